@@ -359,5 +359,5 @@ type GoneError struct {
 func (*GoneError) ErrorType() string { return "kube.GoneError" }
 
 func (e *GoneError) Error() string {
-	return "the server does not know version " + e.Version + " any more (410)"
+	return "resource version " + e.Version + " has expired (HTTP 410)"
 }

@@ -28,17 +28,17 @@ func (*StuckError) ErrorType() string { return "kube.StuckError" }
 // Error lists every pod with its controller, the reason, and how long it has blocked the drain.
 func (e *StuckError) Error() string {
 	if len(e.Blockers) == 0 {
-		return "all pods seem to be gone, but no live list has confirmed that"
+		return "all pods appear to be gone, but the API server has not confirmed it"
 	}
 	var text []string
 	for _, b := range e.Blockers {
 		text = append(text, fmt.Sprintf("%s (waited %v)", b, e.Time.Sub(b.Since).Round(time.Second)))
 	}
-	left := "1 pod is left"
+	remaining := "1 pod remains"
 	if n := len(e.Blockers); n != 1 {
-		left = fmt.Sprintf("%d pods are left", n)
+		remaining = fmt.Sprintf("%d pods remain", n)
 	}
-	return left + ": " + strings.Join(text, "; ")
+	return remaining + ": " + strings.Join(text, "; ")
 }
 
 // remainingPodsError returns the error of a drain whose context has ended.
@@ -55,9 +55,9 @@ func (d *drainer) remainingPodsError(ctx context.Context) error {
 		if err := d.checkNotBlocked(0); err != nil {
 			return err
 		}
-		return kind.Errorf("the node was not empty in time: %w", e)
+		return kind.Errorf("timed out waiting for pods to leave the node: %w", e)
 	}
-	return kind.Errorf("stopped before the node was empty (%w): %w", ctx.Err(), e)
+	return kind.Errorf("stopped before the drain finished (%w): %w", ctx.Err(), e)
 }
 
 // describeBlocker describes what a pod is waiting for, and reports whether the pod blocks the
@@ -70,13 +70,13 @@ func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 		b.Reason, b.Budgets = d.holds[t].explain()
 		stuck = true
 	case t.state == stateMaybeGone:
-		b.Reason = "the pod seems to be gone, but no live list has confirmed that"
+		b.Reason = "the pod appears to be gone, but the API server has not confirmed it"
 	case t.state == stateRefused:
 		b.Reason, stuck = t.lastErr.Error(), true
 	case t.state == stateTerminating:
 		b.Reason, stuck = d.explainTerminatingPod(t)
 	case t.lastErr == nil:
-		b.Reason = "the pod waits for its eviction"
+		b.Reason = "the pod is waiting to be evicted"
 	case errors.As(t.lastErr, &blocked):
 		b.Reason, b.Budgets = d.explainBlockedEviction(t, blocked)
 		stuck = true
@@ -89,19 +89,19 @@ func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) (string, []BudgetStatus) {
 	known, ok := d.budgets[t.pod.Namespace]
 	if !ok {
-		return "the eviction is refused: " + refusal.Message, nil
+		return "the eviction was refused: " + refusal.Message, nil
 	}
 	list := toBudgetStatuses(budgetsForPod(known.list, t.pod))
 	switch {
 	case known.err != nil:
-		return fmt.Sprintf("the eviction is refused: %s (the budgets cannot be read: %v)", refusal.Message,
+		return fmt.Sprintf("the eviction was refused: %s (cannot read PodDisruptionBudgets: %v)", refusal.Message,
 			known.err), list
 	case len(list) > 1:
 		return describeOverlappingBudgets(list), list
 	case len(list) == 1:
 		return list[0].describeWithAdvice(), list
 	}
-	return "the eviction is refused: " + refusal.Message, nil
+	return "the eviction was refused: " + refusal.Message, nil
 }
 
 func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool) {
@@ -109,19 +109,19 @@ func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool)
 	overdue := time.Since(t.since) > grace+extraGrace
 	switch {
 	case !t.terminating && t.lastErr != nil:
-		return "the eviction got no response, and no live list has shown its effect: " + t.lastErr.Error(), overdue
+		return "the eviction got no response, and the pod is not terminating yet: " + t.lastErr.Error(), overdue
 	case !overdue:
-		return fmt.Sprintf("the pod is ending, within its grace period of %v", grace), false
+		return fmt.Sprintf("the pod is terminating, within its grace period of %v", grace), false
 	case len(t.pod.Finalizers) > 0:
-		return fmt.Sprintf("the pod's finalizers are not done (%s): find out what they wait for",
+		return fmt.Sprintf("the pod is waiting for its finalizers (%s): check the controllers that handle them",
 			strings.Join(t.pod.Finalizers, ", ")), true
 	case d.notReady != "" && d.powerOffErr == nil:
-		return "the machine is off, and the pod is about to be removed", true
+		return "the machine is off, so the pod will be force-deleted", true
 	case d.notReady != "":
-		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has ended (%s), and %v", d.notReady,
+		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has terminated (%s), and %v", d.notReady,
 			d.powerOffErr), true
 	}
-	return fmt.Sprintf("the pod has not ended, although its grace period of %v is over: check its containers and the "+
+	return fmt.Sprintf("the pod is still terminating after its grace period of %v: check its containers and the "+
 		"node's kubelet", grace), true
 }
 

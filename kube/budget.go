@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -11,11 +12,12 @@ import (
 
 // BudgetStatus is the current state of a PodDisruptionBudget.
 type BudgetStatus struct {
-	Name     string `json:"name"`
-	Allowed  int    `json:"allowed"`  // disruptions allowed now
-	Healthy  int    `json:"healthy"`  // healthy pods
-	Desired  int    `json:"desired"`  // minimum number of healthy pods
-	Expected int    `json:"expected"` // pods that the budget covers
+	Namespace string `json:"namespace,omitempty"`
+	Name      string `json:"name"`
+	Allowed   int    `json:"allowed"`  // disruptions allowed now
+	Healthy   int    `json:"healthy"`  // healthy pods
+	Desired   int    `json:"desired"`  // minimum number of healthy pods
+	Expected  int    `json:"expected"` // pods that the budget covers
 	// NeverAllows reports that the budget allows no disruptions even when all its pods are healthy.
 	// A drain still waits, because Kubernetes operators such as Longhorn and CloudNativePG relax
 	// their budgets when they see the cordon.
@@ -24,7 +26,8 @@ type BudgetStatus struct {
 
 func (b Budget) toStatus() BudgetStatus {
 	return BudgetStatus{
-		Name: b.Name, Allowed: b.Allowed, Healthy: b.Healthy, Desired: b.Desired, Expected: b.Expected,
+		Namespace: b.Namespace, Name: b.Name,
+		Allowed: b.Allowed, Healthy: b.Healthy, Desired: b.Desired, Expected: b.Expected,
 		NeverAllows: b.Desired >= b.Expected,
 	}
 }
@@ -32,12 +35,18 @@ func (b Budget) toStatus() BudgetStatus {
 // String describes the budget and its current numbers.
 func (b BudgetStatus) String() string {
 	if b.NeverAllows {
-		return fmt.Sprintf("budget %s allows no disruption as it stands: it needs %d healthy of %d pods", b.Name,
-			b.Desired, b.Expected)
+		return fmt.Sprintf("PodDisruptionBudget %s allows no disruptions: it requires %d of %d pods to be healthy",
+			b.qualifiedName(), b.Desired, b.Expected)
 	}
-	return fmt.Sprintf("budget %s allows %d now: it needs %d healthy of %d pods and has %d", b.Name, b.Allowed,
-		b.Desired, b.Expected, b.Healthy)
+	allowed := fmt.Sprintf("%d disruptions", b.Allowed)
+	if b.Allowed == 1 {
+		allowed = "1 disruption"
+	}
+	return fmt.Sprintf("PodDisruptionBudget %s currently allows %s: %d of %d pods healthy, %d required",
+		b.qualifiedName(), allowed, b.Healthy, b.Expected, b.Desired)
 }
+
+func (b BudgetStatus) qualifiedName() string { return path.Join(b.Namespace, b.Name) }
 
 // budgetsForPod returns the budgets that the API server checks before evicting the pod. It checks
 // none for a pending or finished pod (pods/eviction).
@@ -79,17 +88,17 @@ func toBudgetStatuses(budgets []Budget) []BudgetStatus {
 func describeOverlappingBudgets(budgets []BudgetStatus) string {
 	var names []string
 	for _, b := range budgets {
-		names = append(names, b.Name)
+		names = append(names, b.qualifiedName())
 	}
-	return fmt.Sprintf("budgets %s cover the same pod, so the server refuses every eviction: change their selectors",
-		strings.Join(names, " and "))
+	return fmt.Sprintf("PodDisruptionBudgets %s cover the same pod, so the API server refuses to evict it: "+
+		"change their selectors", strings.Join(names, " and "))
 }
 
 // describeWithAdvice describes the budget and suggests a next step. It never suggests overriding
 // the budget, because Rook, for example, uses one to protect the other nodes while Ceph recovers.
 func (b BudgetStatus) describeWithAdvice() string {
 	if b.NeverAllows {
-		return b.String() + "; wait until its owner lifts it, or ask the owner"
+		return b.String() + "; wait for its owner to relax it, or ask them to"
 	}
 	return b.String()
 }

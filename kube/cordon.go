@@ -179,8 +179,8 @@ func (o options) isCordonedByNewerEpoch(m cordonMark) bool {
 }
 
 func (o options) newerEpochConflictError(m cordonMark) error {
-	return lifecycle.Conflict.Errorf("a later owner of %s has marked the node (epoch %d, ours is %d); nothing was "+
-		"changed: leave the node to that owner", m.owner, m.epoch, o.epoch)
+	return lifecycle.Conflict.Errorf("a later owner of %s has cordoned the node (epoch %d, ours is %d); nothing "+
+		"was changed: leave the node to that owner", m.owner, m.epoch, o.epoch)
 }
 
 // RemoveTaint removes the node's taints with that key, if there are any. Options: [WithTimeout],

@@ -78,8 +78,8 @@ func (s *secretCredentials) readCredential(ctx context.Context, name string) (no
 		Version: "v1", Resource: "secrets", Namespace: ref.Namespace, Name: ref.Name,
 	})
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, lifecycle.Denied.Errorf("reading the Secret %s/%s is not permitted; grant the right to get it, "+
-			"by a Role in its namespace with that resourceName: %w", ref.Namespace, ref.Name, err)
+		return none, lifecycle.Denied.Errorf("no RBAC permission to read the Secret %s/%s; grant get on that "+
+			"resourceName with a Role in its namespace: %w", ref.Namespace, ref.Name, err)
 	}
 	if err != nil {
 		return none, err

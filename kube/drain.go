@@ -207,7 +207,7 @@ func (d *drainer) rollbackCordon(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	if err := uncordonNode(ctx, d.api, d.node, d.options); err != nil {
-		return fmt.Errorf("%w; and the node is still cordoned, uncordon it yourself: %w", cause, err)
+		return fmt.Errorf("%w; the node is still cordoned and must be uncordoned manually: %w", cause, err)
 	}
 	return cause
 }

@@ -156,11 +156,11 @@ func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
 	err := kube.Drain(t.Context(), c, here)
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	for _, want := range []string{
-		"ncn-w001", "nothing was changed", "shop/lone: it has no controller", "the rule unmanaged",
-		"shop/cache (ReplicaSet/cache): the data of its emptyDir volumes (cache, tmp) would be lost",
-		"policy's emptyDir",
-		"shop/both: the data of its emptyDir volumes (cache, tmp) would be lost: allow that with the policy's " +
-			"emptyDir; and it has no controller",
+		"ncn-w001", "nothing was changed", "shop/lone: it has no controller", "allow unmanaged pods in namespace shop",
+		"shop/cache (ReplicaSet/cache): the data in its emptyDir volumes (cache, tmp) would be lost",
+		"set emptyDir in the drain policy",
+		"shop/both: the data in its emptyDir volumes (cache, tmp) would be lost: set emptyDir in the drain policy " +
+			"to allow that; and it has no controller",
 	} {
 		require.ErrorContains(t, err, want)
 	}
@@ -214,13 +214,15 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 		want := []kube.Blocker{{
 			Pod:   kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"},
 			Owner: "StatefulSet/db", Since: began,
-			Reason: "budget db allows no disruption as it stands: it needs 2 healthy of 2 pods; " +
-				"wait until its owner lifts it, or ask the owner",
-			Budgets: []kube.BudgetStatus{{Name: "db", Healthy: 2, Desired: 2, Expected: 2, NeverAllows: true}},
+			Reason: "PodDisruptionBudget shop/db allows no disruptions: it requires 2 of 2 pods to be healthy; " +
+				"wait for its owner to relax it, or ask them to",
+			Budgets: []kube.BudgetStatus{
+				{Namespace: "shop", Name: "db", Healthy: 2, Desired: 2, Expected: 2, NeverAllows: true},
+			},
 		}}
 		require.Empty(t, cmp.Diff(want, s.Blockers))
-		require.ErrorContains(t, err,
-			"shop/db-0 (StatefulSet/db): budget db allows no disruption as it stands: it needs 2 healthy of 2 pods")
+		require.ErrorContains(t, err, "shop/db-0 (StatefulSet/db): PodDisruptionBudget shop/db allows no "+
+			"disruptions: it requires 2 of 2 pods to be healthy")
 		require.ErrorContains(t, err, "waited 5m0s")
 		require.Equal(t, 5*time.Minute, time.Since(began))
 		assertCordoned(t, c, false)
@@ -266,8 +268,8 @@ func TestTwoBudgetsOverOnePod(t *testing.T) {
 		c.budgets = []kube.Budget{newTestBudget("one", "web", 5, 9, 4, 9), newTestBudget("two", "web", 5, 9, 4, 9)}
 		s := assertStuckError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
 		require.Len(t, s.Blockers, 2)
-		require.Equal(t, "budgets one and two cover the same pod, so the server refuses every eviction: change "+
-			"their selectors", s.Blockers[0].Reason)
+		require.Equal(t, "PodDisruptionBudgets shop/one and shop/two cover the same pod, so the API server refuses "+
+			"to evict it: change their selectors", s.Blockers[0].Reason)
 		require.Len(t, s.Blockers[0].Budgets, 2)
 		assertCordoned(t, c, false)
 	})
@@ -537,8 +539,8 @@ func TestFinalizer(t *testing.T) {
 				}
 			}))
 		s := assertStuckError(t, err, lifecycle.Timeout)
-		require.Equal(t, "the pod's finalizers are not done (example.com/volume): find out what they wait for",
-			s.Blockers[0].Reason)
+		require.Equal(t, "the pod is waiting for its finalizers (example.com/volume): check the controllers that "+
+			"handle them", s.Blockers[0].Reason)
 		require.Contains(t, why, s.Blockers[0].Reason, "it is told before the deadline too")
 		require.Empty(t, c.zero, "the node is ready")
 		assertCordoned(t, c, false)
@@ -680,7 +682,7 @@ func TestUndoThatFails(t *testing.T) {
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute))
 		require.Equal(t, 90*time.Second, time.Since(began))
 		assertStuckError(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "the node is still cordoned, uncordon it yourself")
+		require.ErrorContains(t, err, "the node is still cordoned and must be uncordoned manually")
 	})
 }
 
@@ -915,11 +917,11 @@ func TestDrainInRunOwnsCordon(t *testing.T) {
 			}
 		})))
 		require.Equal(t, "r-1 1", c.getNode(here).Annotations[markName])
-		require.Contains(t, details, "ncn-w001 to be empty: 0 of 2 pods are gone, 0 are still ending; "+
-			"shop/web-000 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 "+
-			"pods and has 2; "+
-			"shop/web-001 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 "+
-			"pods and has 2")
+		require.Contains(t, details, "pods to leave ncn-w001: 0 of 2 pods evicted, 0 terminating; "+
+			"shop/web-000 (ReplicaSet/web), since 00:00:00 UTC: PodDisruptionBudget shop/web currently allows "+
+			"0 disruptions: 2 of 2 pods healthy, 1 required; "+
+			"shop/web-001 (ReplicaSet/web), since 00:00:00 UTC: PodDisruptionBudget shop/web currently allows "+
+			"0 disruptions: 2 of 2 pods healthy, 1 required")
 		require.LessOrEqual(t, len(details), 11, "at most one per poll")
 	})
 }

@@ -138,7 +138,7 @@ func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
 	go func() {
 		defer func() { <-d.slots }()
 		r := evictionResult{t: t, method: method}
-		r.panicked = guard.Call("the API of Kubernetes", func() error {
+		r.panicked = guard.Call("the Kubernetes API", func() error {
 			_, r.err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
 				switch method {
 				case methodDelete:
@@ -164,7 +164,7 @@ func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, verified time.
 	return d.api.DeletePod(ctx, ref, new(time.Duration))
 }
 
-var errStalePowerCheck = errors.New("the proof that the machine is off is too old")
+var errStalePowerCheck = errors.New("the power-off check is out of date")
 
 // handleEvictionResult handles the result of an eviction or deletion call.
 func (d *drainer) handleEvictionResult(ctx context.Context, r evictionResult) error {

@@ -54,13 +54,14 @@ func ExampleStuckError() {
 	stuck := (*kube.StuckError)(nil)
 	if errors.As(err, &stuck) {
 		for _, b := range stuck.Blockers {
-			fmt.Println(b.Pod, "of", b.Owner, "waits for", b.Budgets[0])
+			fmt.Printf("%s (%s) is blocked:\n%s\n", b.Pod, b.Owner, b.Budgets[0])
 		}
 	}
 	node, _ := cluster.Kubernetes().Node("ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output:
-	// shop/db-0 of StatefulSet/db waits for budget db allows no disruption as it stands: it needs 1 healthy of 1 pods
+	// shop/db-0 (StatefulSet/db) is blocked:
+	// PodDisruptionBudget shop/db allows no disruptions: it requires 1 of 1 pods to be healthy
 	// cordoned: false
 }
 

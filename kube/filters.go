@@ -31,11 +31,11 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	rule := p.ruleForNamespace(pod.Namespace)
 	switch {
 	case isDaemonSetPod(pod) && !pod.IsFinished():
-		return BehaviorSkip, "it belongs to a DaemonSet, whose pods run on cordoned nodes too"
+		return BehaviorSkip, "DaemonSet pods keep running on a cordoned node"
 	case pod.IsMirror():
 		return BehaviorSkip, "it is a static pod, which only its kubelet can stop"
 	case rule.Action == Skip:
-		return BehaviorSkip, "the policy leaves namespace " + pod.Namespace + " alone"
+		return BehaviorSkip, "the drain policy skips namespace " + pod.Namespace
 	case !pod.Deleting.IsZero():
 		return BehaviorWait, "it is already being deleted"
 	case pod.IsFinished():
@@ -51,12 +51,12 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 func (p Policy) evictionRefusalReason(pod Pod) string {
 	var why []string
 	if len(pod.EmptyDirs) > 0 && !p.EmptyDir {
-		why = append(why, fmt.Sprintf("the data of its emptyDir volumes (%s) would be lost: allow that with the "+
-			"policy's emptyDir", strings.Join(pod.EmptyDirs, ", ")))
+		why = append(why, fmt.Sprintf("the data in its emptyDir volumes (%s) would be lost: set emptyDir in the "+
+			"drain policy to allow that", strings.Join(pod.EmptyDirs, ", ")))
 	}
 	if pod.ControlledBy() == nil && !p.ruleForNamespace(pod.Namespace).Unmanaged {
-		why = append(why, fmt.Sprintf("it has no controller that would make it again: delete it yourself, or give "+
-			"namespace %s the rule unmanaged", pod.Namespace))
+		why = append(why, fmt.Sprintf("it has no controller to recreate it: delete it manually, or allow "+
+			"unmanaged pods in namespace %s", pod.Namespace))
 	}
 	return strings.Join(why, "; and ")
 }
@@ -115,8 +115,8 @@ func refusedPodsError(pods []PodPrediction) error {
 	for _, f := range pods {
 		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
 	}
-	err := lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods),
-		strings.Join(text, "; "))
+	err := lifecycle.Precondition.Errorf("not drained (nothing was changed): %d of its pods cannot be evicted: %s",
+		len(pods), strings.Join(text, "; "))
 	if slices.ContainsFunc(pods, func(f PodPrediction) bool { return f.Owner == "" && !f.MustFinish }) {
 		return lifecycle.WrapOption(err, "Rule.Unmanaged")
 	}

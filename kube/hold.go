@@ -133,9 +133,9 @@ func (h *hold) explain() (string, []BudgetStatus) {
 	list := toBudgetStatuses(h.budgets)
 	switch {
 	case h.readErr != nil:
-		return "the budgets cannot be read: " + h.readErr.Error(), list
+		return "cannot read PodDisruptionBudgets: " + h.readErr.Error(), list
 	case len(list) == 0:
-		return "the budgets have not been read yet", nil
+		return "the PodDisruptionBudgets have not been read yet", nil
 	case len(list) > 1:
 		return describeOverlappingBudgets(list), list
 	}

@@ -47,11 +47,11 @@ func TestHeldDrainLeavesAllPods(t *testing.T) {
 		want         lifecycle.Kind
 		reason       string
 	}{
-		"never allows":  {func(*stubAPI) {}, time.Hour, 2 * time.Minute, lifecycle.Precondition, "budget db"},
-		"a short limit": {func(*stubAPI) {}, time.Minute, time.Minute, lifecycle.Precondition, "budget db"},
-		"owned":         {ownBudget, time.Hour, time.Hour, lifecycle.Timeout, "budget db"},
-		"exhausted":     {exhaustBudget, time.Hour, time.Hour, lifecycle.Timeout, "budget db"},
-		"unreadable":    {unreadable, time.Hour, time.Hour, lifecycle.Timeout, "cannot be read"},
+		"never allows":  {func(*stubAPI) {}, time.Hour, 2 * time.Minute, lifecycle.Precondition, "Budget shop/db"},
+		"a short limit": {func(*stubAPI) {}, time.Minute, time.Minute, lifecycle.Precondition, "Budget shop/db"},
+		"owned":         {ownBudget, time.Hour, time.Hour, lifecycle.Timeout, "Budget shop/db"},
+		"exhausted":     {exhaustBudget, time.Hour, time.Hour, lifecycle.Timeout, "Budget shop/db"},
+		"unreadable":    {unreadable, time.Hour, time.Hour, lifecycle.Timeout, "cannot read"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {

@@ -151,7 +151,7 @@ func validateAPIAndNodeName(api any, node string) error {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)"), node)
 	}
 	if lifecycle.CheckName(node) != nil {
-		return lifecycle.Invalid.Errorf("%q is not the name of a node: want a DNS name such as ncn-w001", node)
+		return lifecycle.Invalid.Errorf("%q is not a valid node name: want a DNS name such as ncn-w001", node)
 	}
 	return nil
 }

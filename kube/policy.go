@@ -85,7 +85,7 @@ func (p Policy) mustFinishReason(pod Pod) string {
 		selector, err := ParseSelector(text)
 		isInvalid := err != nil // an invalid selector protects every pod, to be safe
 		if isInvalid || selector.Matches(pod.Labels) {
-			return fmt.Sprintf("the pod matches %q, and must finish first: try again later", text)
+			return fmt.Sprintf("the pod matches %q and must finish first: try again later", text)
 		}
 	}
 	return ""
@@ -116,7 +116,7 @@ func (p Policy) Check() error {
 		return lifecycle.Wrap(err, "")
 	}
 	for _, ns := range sortedKeys(p.Namespaces) {
-		if err := p.Namespaces[ns].validate("the rule of namespace " + ns); err != nil {
+		if err := p.Namespaces[ns].validate("the rule for namespace " + ns); err != nil {
 			return lifecycle.Wrap(err, "")
 		}
 	}
@@ -126,7 +126,7 @@ func (p Policy) Check() error {
 func (r Rule) validate(whose string) error {
 	switch {
 	case r.Action == Delete && r.Reason == "":
-		return fmt.Errorf("%s deletes pods in spite of their disruption budgets: set reason: %w", whose,
+		return fmt.Errorf("%s bypasses PodDisruptionBudgets without a reason: set reason: %w", whose,
 			lifecycle.Invalid)
 	case r.Action == Skip && r.Unmanaged:
 		return fmt.Errorf("%s both skips pods and evicts them: choose one: %w", whose, lifecycle.Invalid)

@@ -121,7 +121,7 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 		}
 		f.WouldReturn = f.Action != BehaviorSkip && !f.MustFinish && wouldReturnAfterEviction(pod, n)
 		if f.WouldReturn && f.Reason == "" {
-			f.Reason = "the pod tolerates the cordon, and would come back"
+			f.Reason = "the pod tolerates the cordon and would be recreated on the node"
 		}
 		if f.Action != BehaviorSkip && !pod.IsFinished() {
 			f.LocalData = pod.EmptyDirs
@@ -174,14 +174,14 @@ func (f *PodPrediction) markIfBudgetBlocked(pod Pod, covering []Budget, eviction
 		if n := evictions[pod.Namespace+"/"+covering[0].Name]; covering[0].Allowed < n {
 			f.Blocked, f.Reason = true, f.Budgets[0].describeWithAdvice()
 			if n > 1 {
-				f.Reason = fmt.Sprintf("%d pods of this node are covered by one budget: %s", n, f.Reason)
+				f.Reason = fmt.Sprintf("%d pods on this node share one budget: %s", n, f.Reason)
 			}
 		}
 	}
 
 	if rule := policy.ruleForNamespace(pod.Namespace); f.Blocked && rule.Action == Delete {
 		f.Action, f.Blocked = BehaviorDelete, false
-		f.Reason += "; the pod is deleted anyway, because: " + rule.Reason
+		f.Reason += "; the drain policy deletes the pod anyway: " + rule.Reason
 	}
 	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(covering, Budget.blocksPermanently)
 }

@@ -26,16 +26,16 @@ func TestPredict(t *testing.T) {
 	c.calls = nil
 	got, err := kube.PredictDrain(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))
 	require.NoError(t, err)
-	db := []kube.BudgetStatus{{Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
+	db := []kube.BudgetStatus{{Namespace: "shop", Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
 	ref := func(name string) kube.PodRef { return newTestPod(name, "").Ref() }
-	why := "2 pods of this node are covered by one budget: budget db allows 1 now: it needs 2 healthy of 3 " +
-		"pods and has 3"
+	why := "2 pods on this node share one budget: PodDisruptionBudget shop/db currently allows 1 disruption: " +
+		"3 of 3 pods healthy, 2 required"
 	require.Empty(t, cmp.Diff(&kube.Prediction{
 		Node: here, Cordoned: true, CordonedBy: "r-9",
 		Pods: []kube.PodPrediction{
 			{
 				Pod: ref("agents/agent"), Owner: "DaemonSet/agent", Action: kube.BehaviorSkip,
-				Reason: "it belongs to a DaemonSet, whose pods run on cordoned nodes too",
+				Reason: "DaemonSet pods keep running on a cordoned node",
 			},
 			{
 				Pod: ref("shop/cache-1"), Owner: "ReplicaSet/cache", Action: kube.BehaviorEvict,
@@ -51,8 +51,8 @@ func TestPredict(t *testing.T) {
 			},
 			{
 				Pod: ref("shop/lone"), Action: kube.BehaviorRefuse,
-				Reason: "it has no controller that would make it again: delete it yourself, or give namespace shop " +
-					"the rule unmanaged",
+				Reason: "it has no controller to recreate it: delete it manually, or allow unmanaged pods in " +
+					"namespace shop",
 			},
 		},
 	}, got))

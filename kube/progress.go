@@ -35,7 +35,7 @@ func (b Blocker) String() string { return formatPodAndOwner(b.Pod, b.Owner) + ":
 // instead of durations, so that the line changes only when the progress does.
 func (p Progress) String() string {
 	const shown = 3
-	text := []string{fmt.Sprintf("%d of %d pods are gone, %d are still ending", p.Gone, p.Total, p.Evicting)}
+	text := []string{fmt.Sprintf("%d of %d pods evicted, %d terminating", p.Gone, p.Total, p.Evicting)}
 	for i, b := range p.Blockers {
 		if i == shown {
 			text = append(text, fmt.Sprintf("and %d more", len(p.Blockers)-shown))
@@ -70,4 +70,4 @@ func (d *drainer) reportProgress(ctx context.Context) {
 	lifecycle.NotifyWaiting(ctx, d.waitName(), p.String())
 }
 
-func (d *drainer) waitName() string { return d.node + " to be empty" }
+func (d *drainer) waitName() string { return "pods to leave " + d.node }

@@ -49,7 +49,7 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 			return err
 		}
 		if !n.Deleting.IsZero() {
-			return lifecycle.Unavailable.Errorf("the old Node waits for its finalizers %q; repair their controller",
+			return lifecycle.Unavailable.Errorf("the old Node is waiting for its finalizers %q; check their controller",
 				n.Finalizers)
 		}
 		if !found {

@@ -26,7 +26,7 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 	}
 
 	if _, missing := m.buildRestorePatch(n); len(missing) > 0 {
-		return false, "the new Node lacks what the old one had: " + strings.Join(missing, ", "), nil
+		return false, "the new Node is still missing: " + strings.Join(missing, ", "), nil
 	}
 	ok, why = n.Ready()
 	return ok, why, nil
@@ -69,7 +69,7 @@ func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...O
 		}
 		ok, why := n.Ready()
 		if _, missing := m.buildRestorePatch(n); len(missing) > 0 { // the node has just become ready
-			return false, "the new Node lacks what the old one had: " + strings.Join(missing, ", "), nil
+			return false, "the new Node is still missing: " + strings.Join(missing, ", "), nil
 		}
 		return ok, why, nil
 	})
@@ -112,8 +112,7 @@ func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o optio
 	})
 }
 
-const reasonOldNodeExists = "the old Node is still there; remove it (kube.RemoveNode), so that the machine " +
-	"registers again"
+const reasonOldNodeExists = "the old Node still exists; remove it (kube.RemoveNode) so that the node can register again"
 
 // findRejoinedNode returns the newly registered Node, or the reason why there is none.
 func findRejoinedNode(ctx context.Context, api Nodes, m NodeSnapshot) (n Node, why string, err error) {
@@ -180,7 +179,7 @@ func (m NodeSnapshot) restorableAnnotations() map[string]string {
 	}
 	restorable := maps.Clone(m.Annotations)
 	maps.DeleteFunc(restorable, func(key, _ string) bool {
-		isAgentState := slices.ContainsFunc(agentPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+		isAgentState := slices.ContainsFunc(agentPrefixes, func(p string) bool { return strings.HasPrefix(key, p) })
 		return isAgentState && !isNetworkSetting(key)
 	})
 	delete(restorable, hostPathsAnnotation)

@@ -131,9 +131,9 @@ func TestHasRejoined(t *testing.T) {
 		require.False(t, ok)
 		return why
 	}
-	require.Contains(t, look(), "the old Node is still there")
+	require.Contains(t, look(), "the old Node still exists")
 	registerNode(c, "True")
-	require.Equal(t, "the new Node lacks what the old one had: label iuf, label node-role.kubernetes.io/worker, "+
+	require.Equal(t, "the new Node is still missing: label iuf, label node-role.kubernetes.io/worker, "+
 		"annotation owner, taint dedicated:NoSchedule", look())
 	require.NoError(t, kube.AwaitAndRestoreNode(t.Context(), c, m))
 	c.nodes[here].Conditions = readyCondition("False")

@@ -122,9 +122,8 @@ func checkNoStatefulSetPods(ctx context.Context, bound []Pod, o options) error {
 	if lifecycle.KindOf(why).Temporary() {
 		kind = lifecycle.Unavailable
 	}
-	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or turn the "+
-		"machine off and prove it (WithPowerOffCheck)",
-		strings.Join(pods, ", "), why)
+	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or power off "+
+		"the machine and verify that it is off (WithPowerOffCheck)", strings.Join(pods, ", "), why)
 }
 
 // verifyPoweredOff returns nil if the machine is confirmed to be off, and otherwise the reason.

@@ -75,7 +75,7 @@ func lastErrorBeforeCancel(ctx context.Context, last, err error) error {
 
 // contextEndedError returns the error for a context that ended while requests were failing.
 func contextEndedError(ctx context.Context, last error) error {
-	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last response: %w", ctx.Err(), last)
+	return lifecycle.KindOf(ctx.Err()).Errorf("%w; last error from the API server: %w", ctx.Err(), last)
 }
 
 // patchNodeWithRetry reads the node, calls f to build a patch, and applies it. It starts over after

@@ -171,9 +171,9 @@ func (d *drainer) confirmCordon(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 
-	why := "somebody uncordoned the node"
+	why := "the node was uncordoned"
 	if n.UID != d.cordonedNode.UID {
-		why = "the Node was deleted, and its machine has registered again,"
+		why = "the Node was deleted and registered again"
 	}
 	return false, lifecycle.Precondition.Errorf("%s during the drain: find out why, and drain the node again", why)
 }

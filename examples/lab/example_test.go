@@ -70,7 +70,7 @@ func Example_drain() {
 	fmt.Println("refused:", len(p.RefusedPods()), "blocked:", len(p.BlockedPods()))
 	s.NCN.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
-			log.Println(e.Detail) // "ncn-w001 to be empty: 1 of 3 pods are gone, …"
+			log.Println(e.Detail) // "pods to leave ncn-w001: 1 of 3 pods evicted, …"
 		}
 	}
 	log.SetOutput(io.Discard) // for this example: when pods go differs from run to run

@@ -88,7 +88,7 @@ func listFailureScenes() []failureScene {
 			"drain", func(o operator) func() {
 				o.blockEvictionsOfBSS()
 				return func() { o.Kubernetes().RemoveBudget("services", "never") }
-			}, "reboot" + one, "budget never", healthy, "continue ", "^$",
+			}, "reboot" + one, "PodDisruptionBudget services/never", healthy, "continue ", "^$",
 		},
 		{
 			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,

@@ -47,10 +47,10 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 		require.Equal(o.t, 5*time.Minute, time.Since(began))
 		require.Regexp(o.t, `(?m)^ncn-w001 +failed `, out)
 		const pod = `services/cray-bss-\S+ \(ReplicaSet/\S+\)`
-		require.Regexp(o.t, `drain: waits for ncn-w001 to be empty: 2 of 3 pods are gone, .*`+pod+
-			`, since [0-9:]+ \S+: budget never allows no`, said)
-		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: the node was not empty in time: .*`+pod+
-			`.*: budget never allows no `, said)
+		require.Regexp(o.t, `drain: waits for pods to leave ncn-w001: 2 of 3 pods evicted, .*`+pod+
+			`, since [0-9:]+ \S+: PodDisruptionBudget services/never allows no`, said)
+		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: timed out waiting for pods to leave the node: .*`+pod+
+			`.*: PodDisruptionBudget services/never allows no `, said)
 		require.Contains(o.t, said, "\ndetails: ncnctl drain ncn-w001 --dry-run\n")
 		require.NotContains(o.t, said, "nothing was changed")
 		out, _ = o.expect(exitFailed, "drain ncn-w001 --dry-run")

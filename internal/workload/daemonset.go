@@ -71,7 +71,7 @@ func (c podCensus) checkWorksNowhere(ctx context.Context, w Workload, fault stri
 	}
 	worksElsewhere := func(p kube.Pod) bool { return w.owns(p) && p.Node != c.node && c.isWorking(p) }
 	if slices.ContainsFunc(pods, worksElsewhere) {
-		return lifecycle.Precondition.Errorf("%s works on other nodes, and %s", w, fault)
+		return lifecycle.Precondition.Errorf("%s is healthy on other nodes, but %s", w, fault)
 	}
 	return nil
 }

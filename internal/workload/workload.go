@@ -334,7 +334,7 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	why := fmt.Sprintf("has %d of %d pods ready", len(ready), wanted)
 	switch {
 	case len(unready) == 0:
-		return why + ", and has created no other", nil
+		return why + ", and has created no replacement", nil
 	case unready[0].Node == "":
 		return why + ", and " + unready[0].Name + " is not scheduled", nil
 	}

@@ -174,7 +174,7 @@ func (cfg Config) validate() error {
 	}
 	switch {
 	case given != 1:
-		return errors.New("give exactly one of REST, Kubeconfig and InCluster, or a clientset to New")
+		return errors.New("set exactly one of REST, Kubeconfig and InCluster, or pass a clientset to New")
 	case cfg.Context != "" && cfg.Kubeconfig == "":
 		return errors.New("a Context needs a Kubeconfig")
 	}

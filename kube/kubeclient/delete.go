@@ -20,7 +20,7 @@ func (c *client) DeleteNode(ctx context.Context, name, uid string) error {
 		return invalidError(name, "%w", err)
 	}
 	if uid == "" {
-		return invalidError(name, "the node's UID is empty: read the node, and give its UID")
+		return invalidError(name, "the node's UID is empty: read the node and pass its UID")
 	}
 	r := request{
 		host: name, action: "delete node " + name,

@@ -250,7 +250,7 @@ func TestDrainHeldByAFinalizer(t *testing.T) {
 			kube.WithPollInterval(100*time.Millisecond))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, stuck.Name)
-		require.ErrorContains(t, err, "the pod is ending")
+		require.ErrorContains(t, err, "the pod is terminating")
 		left := podsToEvict(world, "ncn-w001", "default")
 		require.Len(t, left, 1)
 		require.Equal(t, stuck.UID, left[0].UID)

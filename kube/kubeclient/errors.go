@@ -54,7 +54,7 @@ func (r request) classifyError(ctx, limited context.Context, t *requestTrace, er
 	case errors.Is(err, errNotAPIServer):
 		return r.errorf(lifecycle.Invalid, "%w", err)
 	}
-	return r.errorf(lifecycle.Unavailable, "the API server cannot be reached, or broke off: %w", err)
+	return r.errorf(lifecycle.Unavailable, "the API server is unreachable or closed the connection: %w", err)
 }
 
 // statusError returns the error for a Status from the server.
@@ -69,20 +69,20 @@ func (r request) statusError(s metav1.Status) error {
 	case r.evictedPod != nil && webhookDenied.MatchString(s.Message):
 		// Kubernetes operators deny an eviction while they move the pod themselves. This is not a
 		// BlockedError, because a drain may bypass a pod's budgets but never its operator.
-		return r.errorf(lifecycle.Unavailable, "a webhook keeps the pod for now: %w", err)
+		return r.errorf(lifecycle.Unavailable, "an admission webhook denied the eviction for now: %w", err)
 	case r.isDryRun && webhookDenied.MatchString(s.Message):
 		return r.errorf(lifecycle.Denied, "%w; exempt this account from the webhook", err)
 	case r.isDryRun && webhookNoDryRun.MatchString(s.Message):
 		return r.errorf(lifecycle.Invalid, "%w: %w", errors.ErrUnsupported, err)
 	case code == http.StatusInternalServerError && webhookFailed.MatchString(s.Message):
-		return r.errorf(lifecycle.Unavailable, "a webhook is unreachable, and nothing was changed: %w", err)
+		return r.errorf(lifecycle.Unavailable, "an admission webhook is unreachable, and nothing was changed: %w", err)
 	case code == http.StatusUnauthorized:
-		return r.errorf(lifecycle.Unauthenticated, "the API server does not accept the credentials; renew them: %w",
+		return r.errorf(lifecycle.Unauthenticated, "the API server rejected the credentials; renew them: %w",
 			err)
 	case code == http.StatusForbidden && r.evictedPod != nil && hasStatusCause(s, corev1.NamespaceTerminatingCause):
 		return r.errorf(lifecycle.Unavailable, "the namespace is being deleted; wait until it is gone: %w", err)
 	case code == http.StatusForbidden:
-		return r.errorf(lifecycle.Denied, "grant the permissions that ClusterRole lists: %w", err)
+		return r.errorf(lifecycle.Denied, "missing RBAC permissions; grant those in the lifecycle ClusterRole: %w", err)
 	case code == http.StatusNotFound && !r.mayBeUnserved && hasStatusCause(s, metav1.CauseTypeUnexpectedServerResponse):
 		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // a proxy's 404 must not mean "no such pod"
 	case code == http.StatusNotFound:

@@ -58,7 +58,7 @@ const (
 // serverUsesBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
 func (c *client) serverUsesBetaEvictions(ctx context.Context) bool {
 	r := request{
-		action: "read the resources of the server", method: http.MethodGet, path: "/api/v1",
+		action: "discover API resources", method: http.MethodGet, path: "/api/v1",
 	}
 	var served metav1.APIResourceList
 	return c.doRequest(ctx, r, &served) == nil &&

@@ -66,7 +66,7 @@ func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	case q.Name == "" || object.Name != q.Name:
 		return invalidError("", "the query and the manifest need the same name: set both")
 	case object.Version == "" || object.Version == "0": // the server would overwrite any version
-		return invalidError("", "the manifest has no resourceVersion: read the object, and give its version")
+		return invalidError("", "the manifest has no resourceVersion: read the object and pass its version")
 	}
 	return c.doRequest(ctx, request{
 		action: "update " + q.Resource + " " + q.Namespace + "/" + q.Name,
@@ -84,7 +84,7 @@ func (c *client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid strin
 		return invalidError("", "%w", err)
 	}
 	if q.Name == "" || uid == "" {
-		return invalidError("", "the object's name or UID is empty: read the object, and give both")
+		return invalidError("", "the object's name or UID is empty: read the object and pass both")
 	}
 	return c.doRequest(ctx, request{
 		action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,

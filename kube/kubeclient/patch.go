@@ -35,7 +35,7 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 	}
 	if p.Taints != nil && p.Version == "" {
 		return kube.Node{}, invalidError(name,
-			"a change of taints replaces all of them: read the node, and give its Version")
+			"patching taints replaces all of them: read the node and pass its Version")
 	}
 
 	var body mergePatch
@@ -46,7 +46,7 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 	}
 
 	r := request{
-		host: name, action: "change node " + name,
+		host: name, action: "patch node " + name,
 		method: http.MethodPatch, path: urlPath, body: body, contentType: string(types.MergePatchType),
 		params: map[string]string{"fieldManager": chooseFieldManager(p)},
 	}

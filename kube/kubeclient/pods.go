@@ -52,7 +52,7 @@ func (c *client) listBudgets(ctx context.Context, namespace, version string) ([]
 	if err != nil {
 		return nil, invalidError("", "%w", err)
 	}
-	r := request{action: "list disruption budgets", method: http.MethodGet, path: p, mayBeUnserved: true}
+	r := request{action: "list PodDisruptionBudgets", method: http.MethodGet, path: p, mayBeUnserved: true}
 	var all []kube.Budget
 	_, err = listAllPages(ctx, c, r, true,
 		func() { all = nil }, func(b policyv1.PodDisruptionBudget) { all = append(all, convertBudget(b)) })
@@ -71,7 +71,7 @@ func newPodListRequest(action string, q kube.PodQuery) (request, error) {
 	r.params = map[string]string{"labelSelector": q.Labels}
 	var terms []fields.Selector
 	if q.Node != "" {
-		r.action += " of node " + q.Node
+		r.action += " on node " + q.Node
 		terms = append(terms, fields.OneTermEqualSelector("spec.nodeName", q.Node))
 	}
 	if q.Phase != "" {
@@ -85,14 +85,14 @@ func newPodListRequest(action string, q kube.PodQuery) (request, error) {
 // name would address all pods.
 func podPath(p kube.PodRef, sub string) (string, error) {
 	if p.Namespace == "" || p.Name == "" {
-		return "", errors.New("the pod's namespace or name is empty: give both")
+		return "", errors.New("the pod's namespace or name is empty: set both")
 	}
 	return resourceRef{version: "v1", namespace: p.Namespace, resource: "pods", name: p.Name, sub: sub}.urlPath()
 }
 
 func nodePath(name string) (string, error) {
 	if name == "" {
-		return "", errors.New("the node's name is empty: give one")
+		return "", errors.New("the node's name is empty: set it")
 	}
 	return resourceRef{version: "v1", resource: "nodes", name: name}.urlPath()
 }

@@ -46,7 +46,7 @@ func TestSecretCredentials(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	_, err = creds.Credential(t.Context(), "theirs")
 	require.ErrorIs(t, err, lifecycle.Denied)
-	require.ErrorContains(t, err, "by a Role in its namespace")
+	require.ErrorContains(t, err, "with a Role in its namespace")
 	require.NotContains(t, err.Error(), "canary")
 	require.NotContains(t, err.Error(), "Y2FuYXJ5")
 }

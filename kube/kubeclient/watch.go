@@ -37,7 +37,7 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 		return err
 	}
 	if version == "" {
-		return invalidError(q.Node, "the version is empty: give the version of a list")
+		return invalidError(q.Node, "the version is empty: pass the resource version of a pod list")
 	}
 	core, err := c.restClient()
 	if err != nil {

@@ -81,7 +81,7 @@ func listChecks() []check {
 		{"a watch begins at an old version", testWatchFromOldVersion},
 		{"a watch reports pods that begin or cease to match", testWatchSelector},
 		{"a watch ends with its caller's error", testWatchReturnsCallerError},
-		{"a forgotten version is gone", testWatchExpiredVersion},
+		{"an expired version is a GoneError", testWatchExpiredVersion},
 		{"a node is patched key by key", testPatchNode},
 		{"a node is created with its capacity", testCreateNode},
 		{"later patches keep the time of a cordon", testPatchesKeepCordonTime},
@@ -89,16 +89,16 @@ func listChecks() []check {
 		{"a stale patch is a Conflict", testStalePatchConflicts},
 		{"a patch of taints needs a version", testPatchTaints},
 		{"another UID is a Conflict", testWrongUIDConflicts},
-		{"an evicted pod goes", testEvictPod},
+		{"an evicted pod terminates", testEvictPod},
 		{"an eviction may be repeated", testEvictionIsIdempotent},
 		{"a budget blocks", testBudgetBlocksEviction},
 		{"two budgets block", testOverlappingBudgetsBlock},
 		{"concurrent evictions do not overrun a budget", testConcurrentEvictionsRespectBudget},
-		{"finished pods are evicted past budgets", testFinishedPodIgnoresBudget},
+		{"finished pods are evicted despite budgets", testFinishedPodIgnoresBudget},
 		{"a grace of 0 deletes at once", testDeleteWithZeroGrace},
 		{"objects are read whole", testReadObjects},
 		{"an object is created once and deleted by UID", testCreateAndDeleteObject},
-		{"an update needs the present version", testUpdateObject},
+		{"an update needs the current version", testUpdateObject},
 		{"one of many concurrent updates wins", testContestedUpdate},
 		{"many goroutines at once", testConcurrentCalls},
 	}
@@ -131,7 +131,7 @@ func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 		s.Fatalf("AddPod: %v", err)
 	}
 	var got kube.Pod
-	s.waitUntil("pod "+p.Name+" is there", func() bool {
+	s.waitUntil("pod "+p.Name+" exists", func() bool {
 		for _, other := range s.listPods(kube.PodQuery{Namespace: p.Namespace}).Pods {
 			if other.Name == p.Name && other.Phase == p.Phase {
 				got = other
@@ -155,7 +155,7 @@ func (s *suite) createBudget(name string, b kube.Budget) {
 	if err := s.AddBudget(s.Context(), b); err != nil {
 		s.Fatalf("AddBudget: %v", err)
 	}
-	s.waitUntil("budget "+b.Name+" is there", func() bool { _, ok := s.findBudget(b.Name); return ok })
+	s.waitUntil("budget "+b.Name+" exists", func() bool { _, ok := s.findBudget(b.Name); return ok })
 }
 
 func (s *suite) findBudget(name string) (kube.Budget, bool) {
@@ -200,7 +200,7 @@ func (s *suite) waitUntil(what string, cond func() bool) {
 	s.Helper()
 	for deadline := time.Now().Add(s.Timeout); !cond(); time.Sleep(s.PollInterval) {
 		if time.Now().After(deadline) {
-			s.Fatalf("waited %v for this condition: %s", s.Timeout, what)
+			s.Fatalf("timed out after %v waiting until %s", s.Timeout, what)
 		}
 	}
 }

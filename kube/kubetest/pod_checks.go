@@ -106,10 +106,10 @@ func testWatchSelector(s *suite) {
 	ctx, cancel := context.WithTimeout(s.Context(), 10*s.PollInterval)
 	defer cancel()
 	err := s.API.WatchPods(ctx, q, from, func(c kube.PodChange) error {
-		s.Errorf("a change of %s elsewhere", c.Pod.Name)
+		s.Errorf("WatchPods for another node reported %s", c.Pod.Name)
 		return nil
 	})
-	s.assertErrorKind("WatchPods when its time is over", err, lifecycle.Timeout)
+	s.assertErrorKind("WatchPods after its deadline", err, lifecycle.Timeout)
 }
 
 func testWatchReturnsCallerError(s *suite) {
@@ -138,7 +138,7 @@ func testWatchExpiredVersion(s *suite) {
 	err := s.API.WatchPods(s.Context(), s.ownPodsQuery(), from, func(kube.PodChange) error { return errStopWatch })
 	var gone *kube.GoneError
 	if !errors.As(err, &gone) {
-		s.Errorf("WatchPods from a forgotten version: want a GoneError, got %v", err)
+		s.Errorf("WatchPods from an expired version: want a GoneError, got %v", err)
 	}
 	from = s.listPods(s.ownPodsQuery()).Version
 	b := s.createPod("b")

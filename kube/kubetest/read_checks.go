@@ -105,7 +105,7 @@ func testPodQueries(s *suite) {
 		}
 	}
 	_, err := s.API.Pods(s.Context(), kube.PodQuery{Labels: "a=(b"})
-	s.assertErrorKind("Pods with a selector that cannot be read", err, lifecycle.Invalid)
+	s.assertErrorKind("Pods with an invalid selector", err, lifecycle.Invalid)
 }
 
 func testPodFields(s *suite) {
@@ -170,7 +170,7 @@ func testPatchNode(s *suite) {
 			s.Fatalf("PatchNode, step %d: %v", i+1, err)
 		}
 		if !step.want(n) || !step.want(s.getNode()) {
-			s.Errorf("PatchNode, step %d: responded %+v", i+1, n)
+			s.Errorf("PatchNode, step %d: returned %+v", i+1, n)
 		}
 	}
 	if after := s.getNode(); after.UID != before.UID || len(after.Labels) != len(before.Labels) ||

@@ -59,7 +59,7 @@ func TestLastingBudgetIsNamed(t *testing.T) {
 	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
 		time.Sleep(time.Minute)
-		require.ErrorContains(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001")), "budget db-never")
+		require.ErrorContains(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001")), "PodDisruptionBudget user/db-never")
 		require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
 	})
 }
