@@ -65,7 +65,7 @@ var gossTests = []gossTest{
 	{title: "dedicated-drive", id: "conlib_label_worker", suites: upgradeWorker},
 	{title: "bgp-neighbor", id: "bgp_neighbors_established", suites: upgradeWorker},
 	{title: "ceph-storage-health", id: "ceph_storage_health", suites: upgradeStorage},
-	{title: "lvm-runs", id: "cephetc_label_storage", suites: upgradeStorage},
+	{title: "lvm-drives", id: "cephetc_label_storage", suites: upgradeStorage},
 	{title: "config-files", id: "ceph_storage_config_files", suites: upgradeStorage},
 	{title: "rgw-health", id: "verify_rgw_health", suites: upgradeStorage},
 	{

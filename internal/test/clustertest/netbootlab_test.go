@@ -165,9 +165,9 @@ func (l *netbootLab) powerOn(disks ...disk) {
 		"-device", "virtio-rng-pci", "-device", "virtio-scsi-pci",
 	}
 	for port, d := range disks {
-		device := fmt.Sprintf("scsi-hd,run=disk%d,scsi-id=%[1]d,serial=%s,wwn=%s", port, d.serial, d.wwn)
+		device := fmt.Sprintf("scsi-hd,drive=disk%d,scsi-id=%[1]d,serial=%s,wwn=%s", port, d.serial, d.wwn)
 		if d.isNVMe {
-			device = fmt.Sprintf("nvme,run=disk%d,serial=%s", port, d.serial)
+			device = fmt.Sprintf("nvme,drive=disk%d,serial=%s", port, d.serial)
 		}
 		if d.isBootable && !l.isUEFI {
 			device += fmt.Sprint(",bootindex=", 2+port)

@@ -111,11 +111,11 @@ func (m *machine) startEmulator(snapshot string) error {
 		args = append(args, "-drive",
 			fmt.Sprintf("if=none,id=disk%d,format=qcow2,cache=unsafe,discard=unmap,file=%s", i, m.diskPath(i)),
 			"-device", fmt.Sprintf(
-				"ide-hd,run=disk%d,bus=ahci0.%d,serial=SATA%d,wwn=0x5000c500a0b0c%03[3]d,model=SAMSUNG MZ7LH480",
+				"ide-hd,drive=disk%d,bus=ahci0.%d,serial=SATA%d,wwn=0x5000c500a0b0c%03[3]d,model=SAMSUNG MZ7LH480",
 				i, i, 10*m.diskSet+i))
 	}
 	args = append(args, "-drive", "if=none,id=stick,format=qcow2,cache=unsafe,file="+m.diskPath(len(m.disks)),
-		"-device", "qemu-xhci", "-device", "usb-storage,run=stick,removable=on,serial=STICK")
+		"-device", "qemu-xhci", "-device", "usb-storage,drive=stick,removable=on,serial=STICK")
 	if snapshot != "" {
 		args = append(args, "-loadvm", snapshot)
 	}
