@@ -78,7 +78,7 @@ func TestTopLevelHelpHasOneLineForEachCommand(t *testing.T) {
 
 func TestHelpUsesPlainWords(t *testing.T) {
 	private := regexp.MustCompile(`(?i)\b(go\s+doc|driv(er|es?)|owe[sd]?|debts?|permits?|gates?|armed|proofs?|` +
-		`detailss?|moments?|entry|consent|verbs?|rests)\b`)
+		`forecasts?|moments?|entry|consent|verbs?|rests)\b`)
 	require.Empty(t, private.FindAllString(readHelp(t, ""), -1))
 	for _, command := range listCommands(t) {
 		require.Empty(t, private.FindAllString(readHelp(t, command.Path()), -1), command.Path())
