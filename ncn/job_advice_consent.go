@@ -32,10 +32,14 @@ func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (*planner, 
 func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, holds Consent, err error) []job.Advice {
 	refusal, needsConsent := errors.AsType[*ConsentError](err)
 	isDone := s.State == lifecycle.StateDone // within its failure budget, so it cannot be continued
-
-	if !needsConsent || isDone && b.hasEntryOnlyForUpgrades(n.Role) { // a rebuild would drop it
+	if !needsConsent {
 		return nil
 	}
+	if isDone && b.hasUpgradeOnlyActionOrCheck(n.Role) {
+		// The advice would be a new rebuild, which would drop the upgrade's action or check.
+		return nil
+	}
+
 	var all []job.Advice
 	unreachable := refusal.Unreachable
 	switch seemsAlive := unreachable != nil && unreachable.Alive && !unreachable.MayBeInstalled; {
@@ -48,22 +52,23 @@ func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, hol
 	case slices.Contains(refusal.Losses, riskToOSDs()):
 		all = append(all, b.adviseForcedPowerOn(ctx, n.Node))
 	}
-	for i, answer := range listAnswers(refusal, holds) {
-		advice := b.adviseUpdate(refusal, answer)
+
+	for i, option := range listConsentOptions(refusal, holds) {
+		advice := b.adviseUpdate(refusal, option)
 		if isDone {
 			spec := b.specForNode(n)
-			spec.setConsent(answer)
+			spec.setConsent(option)
 			advice = job.SubmitAdvice(spec, n.Node, advice.Reason)
 		}
-		advice.Alternative = i > 0 || givesUpData(refusal, answer)
+		advice.Alternative = i > 0 || givesUpData(refusal, option)
 		all = append(all, advice)
 	}
 	return all
 }
 
 // givesUpData reports whether the answer does more than to choose among backups or disks.
-func givesUpData(refusal *ConsentError, answer Consent) bool {
-	return refusal.Unreachable != nil || refusal.hasUnacceptedLoss() || answer.Backup == NoFiles
+func givesUpData(refusal *ConsentError, option Consent) bool {
+	return refusal.Unreachable != nil || refusal.hasUnacceptedLoss() || option.Backup == NoFiles
 }
 
 // adviseRecordedLosses is adviseConsent for the other operations, whose refusals stay true.
@@ -79,9 +84,9 @@ func (b batch) adviseRecordedLosses(s job.Status) (all []job.Advice) {
 	return all
 }
 
-func (b batch) adviseUpdate(refusal *ConsentError, answer Consent) job.Advice {
-	spec := b.spec.WithConsent(map[string]Consent{refusal.Node: answer})
-	advice := job.SubmitAdvice(spec, refusal.Node, describeAnswer(refusal, answer))
+func (b batch) adviseUpdate(refusal *ConsentError, option Consent) job.Advice {
+	spec := b.spec.WithConsent(map[string]Consent{refusal.Node: option})
+	advice := job.SubmitAdvice(spec, refusal.Node, describeConsentOption(refusal, option))
 	advice.Remedy = job.RemedyUpdate
 	return advice
 }
@@ -108,31 +113,31 @@ func (b batch) adviseRevival(ctx context.Context, n NodeState, unreachable Unrea
 	return b.advisePowerOn(ctx, n, "try this first"+gain)
 }
 
-// listAnswers returns a complete consent, or one for each of the two likeliest backups.
-func listAnswers(refusal *ConsentError, holds Consent) (all []Consent) {
-	answer := holds.merge(acceptAll(refusal.Losses, reasonPlaceholder))
+// listConsentOptions returns a complete consent, or one for each of the two likeliest backups.
+func listConsentOptions(refusal *ConsentError, holds Consent) (all []Consent) {
+	option := holds.merge(acceptAll(refusal.Losses, reasonPlaceholder))
 	if refusal.Unreachable != nil {
-		answer.Unreachable = true
+		option.Unreachable = true
 	}
 	if refusal.Disks != nil {
-		answer.Disks = []string{"ID"}
+		option.Disks = []string{"ID"}
 	}
 	if refusal.Backup == nil {
-		return []Consent{answer}
+		return []Consent{option}
 	}
 	for _, from := range refusal.Backup.Candidates[:min(len(refusal.Backup.Candidates), 2)] {
-		all = append(all, answer.merge(Consent{Backup: from}))
+		all = append(all, option.merge(Consent{Backup: from}))
 	}
 	return all
 }
 
-// describeAnswer names all that the answer gives up.
-func describeAnswer(refusal *ConsentError, answer Consent) string {
+// describeConsentOption names all that the answer gives up.
+func describeConsentOption(refusal *ConsentError, option Consent) string {
 	var parts []string
-	if answer.Unreachable {
+	if option.Unreachable {
 		parts = append(parts, lossReason)
 	}
-	if answer.Backup == NoFiles {
+	if option.Backup == NoFiles {
 		parts = append(parts, "the node gets none of its files back")
 	}
 	if refusal.Disks != nil {

@@ -98,8 +98,11 @@ func (b batch) specForRollback(
 		return Spec{}, "", false
 	}
 	status, err := nodeInstaller{b.site, node}.probeStatus(ctx)
+	if err != nil {
+		return Spec{}, "", false
+	}
 	fallback := status.Next.Image
-	if err != nil || fallback == (ImageRef{}) || fallback == ImageRef(*p.After) {
+	if fallback == (ImageRef{}) || fallback == ImageRef(*p.After) {
 		return Spec{}, "", false
 	}
 	spec := b.specForRepair(OpRebuild, n)
@@ -117,9 +120,9 @@ func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, 
 		if open.Disks != nil && len(erased) > 0 {
 			consent.Disks, open.Disks = erased, nil
 		}
-		if answers := listAnswers(&open, consent); len(answers) > 0 {
-			spec.setConsent(answers[0])
-			reason += "; " + describeAnswer(&open, answers[0])
+		if options := listConsentOptions(&open, consent); len(options) > 0 {
+			spec.setConsent(options[0])
+			reason += "; " + describeConsentOption(&open, options[0])
 		}
 	}
 	return job.SubmitAdvice(spec, node, reason)
@@ -146,7 +149,10 @@ func (b batch) listRevertedNodes(ctx context.Context, s job.Status) []revertedNo
 	found := mapParallel(rebuilt, func(m batchMember) revertedNode {
 		log := permit.Log{Store: b.site.Backups, Node: lifecycle.Node{Name: m.Host}}
 		p, err := log.Read(ctx)
-		if err != nil || !b.isRevertedBy(ctx, p.Permit, m, findHost(s.Hosts, m.Host)) {
+		if err != nil {
+			return revertedNode{}
+		}
+		if !b.isRevertedBy(ctx, p.Permit, m, findHost(s.Hosts, m.Host)) {
 			return revertedNode{}
 		}
 		return revertedNode{name: m.Host, job: p.Job}
@@ -173,7 +179,10 @@ func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember,
 		return true
 	}
 	runs, err := b.site.loadRuns(ctx, runsOf(host)...)
-	return err != nil || runs.hasChangedNode()
+	if err != nil {
+		return true // assume that the job has changed the node
+	}
+	return runs.hasChangedNode()
 }
 
 // adviseOverview corrects the advice to continue a job, and contacts no node.
@@ -275,13 +284,13 @@ func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
 // withContinueAsAlternative leaves it to an operator to continue with a doubtful image. skips have
 // to come first.
 func withContinueAsAlternative(list, skips []job.Advice) []job.Advice {
-	goesOn := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
-	at := slices.IndexFunc(list, goesOn)
+	continuesJob := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
+	at := slices.IndexFunc(list, continuesJob)
 	if at < 0 {
 		return list
 	}
 	resume := list[at]
 	resume.Reason, resume.Alternative = "installs the image on the remaining nodes", false
 	way := append(slices.Clone(skips), withCondition(resume, "only if the image is good, and the cause is corrected"))
-	return append(slices.DeleteFunc(slices.Clone(list), goesOn), asAlternatives(way)...)
+	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(way)...)
 }

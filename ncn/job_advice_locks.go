@@ -107,7 +107,7 @@ func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []jo
 func (b batch) mayWaitForOtherDisruptions(s job.Status) bool {
 	isBusyOrFailed := func(h job.HostStatus) bool { return h.State == job.HostRunning || h.State.IsFailure() }
 	isActive := s.State != lifecycle.StateDone && s.Canceled == "" && s.Paused == ""
-	return b.outwaitsFailures() && isActive && hasHostIn(s, job.HostWaiting) &&
+	return b.waitsForAbandonedLocks() && isActive && hasHostIn(s, job.HostWaiting) &&
 		!slices.ContainsFunc(s.Hosts, isBusyOrFailed)
 }
 
@@ -123,7 +123,7 @@ func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.A
 		return nil
 	}
 
-	var all ways
+	var all adviceList
 	table, _ := b.site.readCurrentLockTable(ctx) // the job's error names the nodes
 	for _, e := range describeLockTable(table) {
 		if e.isIdle() && isInTheWay(e) {
@@ -208,7 +208,7 @@ func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.A
 		return []job.Advice{resume}
 	}
 
-	var own ways
+	var own adviceList
 	own.add(other.adviseOnEndedJob(ctx, status, nil)...)
 	for _, a := range own.recommended {
 		canBePassedOn := a.Remedy == job.RemedySubmit || a.Remedy == job.RemedyContinue

@@ -29,11 +29,13 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 	if why := n.Errors["backups"]; why != "" { // only the store tells whether the node has its files
 		return append(all, adviseCheck(n.Node, "repair the backup store first: "+why))
 	}
+
 	b := batch{site: s}
 	rollback := b.planRollback(ctx, n)
 	if rollback.isUnbooted {
 		return append(all, rollback.steps...)
 	}
+
 	var own []Problem
 	var pending []job.Advice
 	for _, p := range n.Problems {
@@ -92,9 +94,13 @@ func (n NodeState) HeldBy() (id string) {
 // out only if the job has finished, skipped or installed it.
 func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[string]Consent) (nodes []string) {
 	spec, err := job.SpecOf[Spec](status)
-	if err != nil || !spec.Op.Erases() {
+	if err != nil {
+		return nil // the job is of another kind, or its spec is unreadable
+	}
+	if !spec.Op.Erases() {
 		return nil
 	}
+
 	var recorded JobFacts
 	isReadable := json.Unmarshal(status.Facts, &recorded) == nil
 	members := recorded.facts.newBatch(s, status.ID, spec).members
@@ -106,7 +112,8 @@ func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[
 		isRenewed := slices.ContainsFunc(members, func(m batchMember) bool {
 			return m.Host == h.Name && m.HasLaterConsent
 		})
-		mayRepeat := reinstalls(consent[h.Name]) || isRenewed && reinstalls(spec.Consent[h.Name])
+		reinstallsAlready := isRenewed && reinstalls(spec.Consent[h.Name])
+		mayRepeat := reinstalls(consent[h.Name]) || reinstallsAlready
 		if !isReadable || mayRepeat || h.Attempts == 0 || !s.isInstalledBy(ctx, status.ID, h.Name) {
 			nodes = append(nodes, h.Name)
 		}

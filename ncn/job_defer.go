@@ -44,6 +44,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	case lifecycle.StateOf(cause) != lifecycle.StateRefused:
 		return rollout.BlameAttempt
 	}
+
 	switch isUnverified, err := b.site.isLeftOutOfService(ctx, m); {
 	case err != nil, failed.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage: // Kubernetes, Ceph
 		return rollout.BlameCluster
@@ -52,7 +53,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	case runs.hasBegunAnyAction() && b.checkIsBack(ctx, m.Host, runs) != nil: // the action may be the cause
 		return rollout.BlameAttempt
 	case needsUnreachableConsent(cause):
-		return b.site.blameMissingResponse(ctx, m.Host)
+		return b.site.blameUnreachable(ctx, m.Host)
 	case errors.Is(cause, kubenode.ErrDrainBlocked), lifecycle.KindOf(cause) == lifecycle.Precondition:
 		return rollout.BlameHost // nothing was evicted or waited for
 	case isDatabaseCheckError(cause):
@@ -60,7 +61,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	case failed.ID != "":
 		return rollout.BlameUnknown
 	}
-	return b.site.blameMissingResponse(ctx, m.Host)
+	return b.site.blameUnreachable(ctx, m.Host)
 }
 
 // findObstacle returns the step that has kept the run from taking its node down. The result is zero
@@ -84,10 +85,14 @@ func (s *Site) isClusterWide(cause error) bool {
 	if errors.Is(cause, errDatabaseNeedsNode) {
 		return false
 	}
+	if errors.Is(cause, errUpgradeWouldHalt) {
+		return true
+	}
 	failure, isOfCheck := errors.AsType[*CheckError](cause)
-	return errors.Is(cause, errUpgradeWouldHalt) ||
-		isOfCheck &&
-			slices.ContainsFunc(s.allChecks(), func(c Check) bool { return c.Name == failure.Check && c.ClusterWide })
+	if !isOfCheck {
+		return false
+	}
+	return slices.ContainsFunc(s.allChecks(), func(c Check) bool { return c.Name == failure.Check && c.ClusterWide })
 }
 
 func isDatabaseCheckError(cause error) bool {
@@ -102,9 +107,13 @@ func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, err
 	if lock := table.Lock(m.Host); lock != nil {
 		return lock.Counts() && !isPoweredOffWorker(*lock), nil
 	}
-	if err != nil || m.Role == lifecycle.Storage {
+	if err != nil {
 		return false, err
 	}
+	if m.Role == lifecycle.Storage {
+		return false, nil
+	}
+
 	known, err := s.Kube.Node(ctx, m.Host)
 	if errors.Is(err, lifecycle.NotFound) {
 		return false, nil
@@ -112,8 +121,8 @@ func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, err
 	return kubenode.IsLeftByRun(known), err
 }
 
-// blameMissingResponse tells a node that is dead or new from a login that fails everywhere.
-func (s *Site) blameMissingResponse(ctx context.Context, host string) rollout.Blame {
+// blameUnreachable tells a node that is dead or new from a login that fails everywhere.
+func (s *Site) blameUnreachable(ctx context.Context, host string) rollout.Blame {
 	own, err := s.findNode(ctx, host)
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
@@ -140,12 +149,13 @@ func (s *Site) anyNodeAcceptsLogin(ctx context.Context) bool {
 }
 
 func (s *Site) acceptsLogin(ctx context.Context, node lifecycle.Node) bool {
-	return nil == guard.Call("the request", func() error {
+	err := guard.Call("the request", func() error {
 		return callWithTimeout(ctx, func(ctx context.Context) error {
 			_, err := s.newMachine(node).Inspect(ctx)
 			return err
 		})
 	})
+	return err == nil
 }
 
 // neededGroups returns [rollout.Rollout.Needs]. The masters of a reboot go first, but the workers
@@ -183,9 +193,10 @@ func (b batch) isFirstToGo(ctx context.Context, m batchMember) (bool, error) {
 	return false, err
 }
 
-// wasTurnedAway reports whether the last attempt on a host has left it as it was.
-func wasTurnedAway(h job.HostStatus) bool {
-	return h.State == job.HostRefused || h.State == job.HostDeferred && h.Attempts > 0
+// wasRejected reports whether the last attempt on a host has left it as it was.
+func wasRejected(h job.HostStatus) bool {
+	wasDeferredAfterAttempt := h.State == job.HostDeferred && h.Attempts > 0
+	return h.State == job.HostRefused || wasDeferredAfterAttempt
 }
 
 // predictDeferrals sets NodePreview.Deferred, unless no node can be planned. halt is set if the
@@ -227,13 +238,21 @@ func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.B
 	if cause == nil {
 		n.Err = wrapRefusal(n.obstacle, n.Node)
 	}
-	// An operator has to see the disks and the losses first.
-	isUnseen := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0 || errors.As(cause, new(*ConsentError))
-	holdsBackOthers := b.spec.Op == OpUpgrade && (n.Role != lifecycle.Worker || errors.As(cause, new(*CheckError)))
-	refusesRequest := cause != nil && (isUnseen || holdsBackOthers)
-	if n.Err == nil || n.MayEndWithTurn() || refusesRequest {
+	if n.Err == nil || n.MayEndWithTurn() {
 		return rollout.BlameAttempt
 	}
+	if cause != nil {
+		// An operator has to review the disks and the losses before the job is submitted.
+		hasUnknownDisks := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0
+		if hasUnknownDisks || errors.As(cause, new(*ConsentError)) {
+			return rollout.BlameAttempt
+		}
+		holdsBackOthers := n.Role != lifecycle.Worker || errors.As(cause, new(*CheckError))
+		if b.spec.Op == OpUpgrade && holdsBackOthers {
+			return rollout.BlameAttempt
+		}
+	}
+
 	_ = guard.Call("the planning", func() error { // after a panic, the node stays refused
 		blame = b.blame(ctx, batchMember{Host: n.Node, Role: n.Role}, nil, n.Err)
 		return nil

@@ -38,7 +38,10 @@ func (b *batch) dropNeedlessPostUpgrades(ctx context.Context) error {
 		}
 		p := b.newPlanner(nil)
 		_, err := b.planPostUpgrade(ctx, p, m, m.Host)
-		return errors.Is(err, errNoNodeForPostUpgrade) || err == nil && len(p.facts.allActions()) == 0
+		if err != nil {
+			return errors.Is(err, errNoNodeForPostUpgrade)
+		}
+		return len(p.facts.allActions()) == 0
 	})
 	return ctx.Err()
 }
@@ -55,6 +58,7 @@ func (b batch) planPostUpgrade(ctx context.Context, p *planner, post batchMember
 	if first < 0 {
 		return nil, lifecycle.Precondition.Errorf("%w; add a %s node", errNoNodeForPostUpgrade, post.Role)
 	}
+
 	p.spec = Spec{Op: OpPostUpgrade, Waive: b.spec.Waive}
 	p.facts.Hosts = b.spec.Hosts
 	class := slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
@@ -69,6 +73,7 @@ func (b batch) planPostUpgrade(ctx context.Context, p *planner, post batchMember
 			p.facts.NewImages = appendIfMissing(p.facts.NewImages, c.to)
 		}
 	}
+
 	plan, err := p.buildPlan(ctx, nodes[first].Name, id)
 	if err == nil {
 		plan.Target = post.Host
@@ -92,13 +97,15 @@ func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (c imag
 			c.from, c.to = ImageRef(made.From), ImageRef(made.To)
 			return nil
 		}
+
 		status, err := nodeInstaller{b.site, node}.status(ctx)
 		c.to = *cmp.Or(b.spec.ImageFor(node.Role), &status.Next.Image)
 		id, _ := b.site.newMachine(node).Inspect(ctx)
 		if b.site.keepsRunningImage() && b.spec.ImageFor(node.Role) == nil && id.Booted.Image.Path != "" {
 			c.to = ImageRef(id.Booted.Image)
 		}
-		if c.from = ImageRef(id.Booted.Image); c.from.Path == "" && status.Next.Image != c.to {
+		c.from = ImageRef(id.Booted.Image)
+		if c.from.Path == "" && status.Next.Image != c.to {
 			c.from = status.Next.Image // the node is down, or has booted from its disk
 		}
 		return err
@@ -123,6 +130,7 @@ func (b batch) planJobPhase(ctx context.Context, phase Phase, id string, earlier
 			break
 		}
 	}
+
 	p := b.newPlanner(earlier)
 	p.spec = Spec{Op: b.spec.Op, Waive: b.spec.Waive}
 	p.facts.Node.Name = string(phase)

@@ -43,6 +43,7 @@ func orderUpgradeHosts(site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMe
 	if err := spec.checkImagesCoverRoles(nodes); err != nil {
 		return nil, err
 	}
+
 	groups := map[string][]batchMember{}
 	for _, n := range nodes {
 		group := site.upgradeGroupOf(n)
@@ -83,7 +84,9 @@ func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	for _, n := range nodes {
 		has[n.Role] = true
 	}
-	usesImage := has[lifecycle.Master] || has[lifecycle.Worker] && s.WorkerImage == nil
+	workersUseImage := has[lifecycle.Worker] && s.WorkerImage == nil
+	usesImage := has[lifecycle.Master] || workersUseImage
+
 	switch {
 	case cmp.Or(s.Image, s.WorkerImage, s.StorageImage) == nil:
 	case usesImage && s.Image == nil:
@@ -131,6 +134,7 @@ func (b batch) groupByZone(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	zones := map[string]string{}
 	for _, n := range nodes {
 		zones[n.Name] = n.Labels[zoneLabel]

@@ -84,7 +84,8 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
 	}
-	if b.shouldSortOutIdleNodes(ctx) {
+
+	if b.shouldDropIdleNodes(ctx) {
 		b.members, b.isIdle = b.withoutIdleNodes(f.Nodes)
 	}
 	pinned := f.withExpectedLosses(*spec)
@@ -132,18 +133,23 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 	if !spec.Op.takesOutAndReturnsNode() {
 		return f, b.previewDroppedItems(ctx, f.Nodes)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	byRole := map[lifecycle.Role][]string{}
 	for _, m := range nodes {
 		byRole[m.Role] = append(byRole[m.Role], m.Host)
 	}
-	err = fillKubeVersions(ctx, s.Kube, f.Nodes)
-	if masters := byRole[lifecycle.Master]; err == nil && masters != nil &&
-		s.requireTransports(viaEtcd, viaEtcdPeers) == nil {
-		f.Etcd, err = etcdFailureTolerance(ctx, s, masters)
+	if err := fillKubeVersions(ctx, s.Kube, f.Nodes); err != nil {
+		return f, err
 	}
-	if hosts := byRole[lifecycle.Storage]; err == nil && hosts != nil {
+	if masters := byRole[lifecycle.Master]; masters != nil && s.requireTransports(viaEtcd, viaEtcdPeers) == nil {
+		f.Etcd, err = etcdFailureTolerance(ctx, s, masters)
+		if err != nil {
+			return f, err
+		}
+	}
+	if hosts := byRole[lifecycle.Storage]; hosts != nil {
 		f.Ceph, err = s.cephFailureTolerance(ctx, hosts)
 	}
 	return f, err
@@ -159,6 +165,7 @@ func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodePreview) er
 	if err != nil {
 		return err
 	}
+
 	kubelets := make(map[string]string, len(all))
 	for _, n := range all {
 		kubelets[n.Name] = n.KubeletVersion
@@ -192,19 +199,22 @@ func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Toler
 		okToStop bool
 		err      error
 	}
-	now := 1
-	for _, a := range mapParallel(hosts, func(name string) (a response) { // a node that is off delays each response
-		a.err = guard.Call("the request", func() error {
+	// The queries run in parallel, because a node that is off delays each of them.
+	responses := mapParallel(hosts, func(name string) (r response) {
+		r.err = guard.Call("the request", func() error {
 			status, err := s.newCephClient().HostStatus(ctx, name)
-			a.okToStop = status.OKToStop
+			r.okToStop = status.OKToStop
 			return err
 		})
-		return a
-	}) {
-		if a.err != nil {
-			return nil, a.err
+		return r
+	})
+
+	now := 1
+	for _, r := range responses {
+		if r.err != nil {
+			return nil, r.err
 		}
-		if !a.okToStop {
+		if !r.okToStop {
 			now = 0
 		}
 	}

@@ -29,27 +29,28 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodePreview) (all []jo
 	if first == nil {
 		return all
 	}
-	all = append(all, b.adviseWayWithoutLoss(ctx, first)...)
+
+	all = append(all, b.adviseLosslessOption(ctx, first)...)
 	if first.NeedsAccessRepair() {
 		return all
 	}
-	for i, answer := range listAnswers(first, b.spec.Consent[first.Node]) {
-		spec, reason := b.spec, describeAnswer(first, answer)
+	for i, option := range listConsentOptions(first, b.spec.Consent[first.Node]) {
+		spec, reason := b.spec, describeConsentOption(first, option)
 		spec.Consent = maps.Clone(spec.Consent)
-		spec.addConsent(first.Node, answer)
+		spec.addConsent(first.Node, option)
 		if len(others.Nodes) > 0 {
 			spec = others.AcceptLosses(spec, reasonPlaceholder)
 			reason = fmt.Sprintf("%s: %s; also accepts the listed losses of other nodes", first.Node, reason)
 		}
 		spec = (&PreviewDetails{Nodes: nodes}).withExpectedLosses(spec)
 		advice := job.SubmitAdvice(spec, first.Node, reason)
-		advice.Alternative = i > 0 || givesUpData(first, answer) || len(others.Nodes) > 0
+		advice.Alternative = i > 0 || givesUpData(first, option) || len(others.Nodes) > 0
 		all = append(all, advice)
 	}
 	return all
 }
 
-func (b batch) adviseWayWithoutLoss(ctx context.Context, refusal *ConsentError) []job.Advice {
+func (b batch) adviseLosslessOption(ctx context.Context, refusal *ConsentError) []job.Advice {
 	switch unreachable := refusal.Unreachable; {
 	case unreachable != nil && unreachable.Alive && !unreachable.MayBeInstalled:
 		return []job.Advice{adviseCheck(refusal.Node, "the node seems to be alive; repair the access to it")}

@@ -117,6 +117,7 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	if b.reportPlan != nil {
 		dryRunErr = b.reportPlan(m.Host, plan, wrapRefusal(err, m.Host)).Err()
 	}
+
 	f := NodePreview{
 		Node:           m.Host,
 		Role:           m.Role,
@@ -144,6 +145,7 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 			f.UnsavedPaths = append(f.UnsavedPaths, unsaved.Escape(l.Path))
 		}
 	}
+
 	f.UnevictablePods = unevictable
 	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
 	if at := slices.IndexFunc(unevictable, needsAttention); at >= 0 {
@@ -153,6 +155,7 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	if isPreview := b.reportPlan != nil; isPreview && f.DrainBlocked && dryRunErr == nil {
 		dryRunErr = lifecycle.Precondition.Errorf("%w", f.stuckDrain) // the job itself waits for the budget first
 	}
+
 	f.PowerNotVerified = facts.Switch.Unverified
 	f.MissingBackupPaths = facts.MissingPaths
 	for _, a := range facts.Actions {
@@ -168,10 +171,12 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	if facts.OSDs != nil {
 		f.OSDs, f.ReducesRedundancy = facts.OSDs.All, facts.OSDs.ReducesRedundancy
 	}
-	isUnreachable := facts.rebuildsUnreachable()
-	if f.Unreachable, f.Alive = isUnreachable, isUnreachable && facts.State.seemsAlive(); facts.Source != facts.Backup {
+	f.Unreachable = facts.rebuildsUnreachable()
+	f.Alive = f.Unreachable && facts.State.seemsAlive()
+	if facts.Source != facts.Backup {
 		f.Backup = facts.Source
 	}
+
 	isObstacle := errors.As(dryRunErr, new(*CheckError)) || errors.Is(dryRunErr, kubenode.ErrDrainBlocked)
 	if isObstacle && !b.site.isClusterWide(dryRunErr) {
 		f.obstacle = dryRunErr

@@ -27,9 +27,12 @@ func (s *Site) AwaitPreview(
 	var cause string
 	for {
 		p, err := jobs.Preview(ctx, spec, opts...)
-		f := PreviewDetailsOf(p)
-		if err != nil || f == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
+		if err != nil {
 			return p, err
+		}
+		f := PreviewDetailsOf(p)
+		if f == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
+			return p, nil
 		}
 		at := slices.IndexFunc(f.Nodes, NodePreview.MayEndWithTurn)
 		if at < 0 {
@@ -38,6 +41,7 @@ func (s *Site) AwaitPreview(
 		if !s.hasLiveOwner(ctx) {
 			return jobs.Preview(ctx, spec, opts...) // the disruption may just have ended
 		}
+
 		if n := f.Nodes[at]; onWait != nil && n.WaitsFor != cause {
 			cause = n.WaitsFor
 			onWait(n)
@@ -69,6 +73,7 @@ func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePrev
 	if len(table.Locks)+len(table.Reservations)+len(table.Drains) == 0 {
 		return nodes
 	}
+
 	ends := map[string]func() bool{}
 	for _, e := range table.Locks {
 		ends[e.Node] = sync.OnceValue(func() bool { return b.wouldEndLock(ctx, e) })
@@ -139,7 +144,7 @@ func (b batch) wouldEndLock(ctx context.Context, e disruption.Lock) bool {
 	if b.site.isSkippedInJob(ctx, e) {
 		e.End = disruption.Skipped
 	}
-	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanHeal(ctx, e, nil) == nil
+	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanAutoUnlock(ctx, e, nil) == nil
 }
 
 // checkHasRoom returns Precondition if the reboot of a node would wait for a job, or be refused for

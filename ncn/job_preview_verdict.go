@@ -13,7 +13,8 @@ import (
 // MayEndWithTurn reports whether Err may come from the disruptions before the node's turn.
 func (n NodePreview) MayEndWithTurn() bool {
 	kind := lifecycle.KindOf(n.Err)
-	return n.WaitsFor != "" && (kind == lifecycle.Precondition || kind.Temporary())
+	mayClear := kind == lifecycle.Precondition || kind.Temporary()
+	return n.WaitsFor != "" && mayClear
 }
 
 // judge is [job.Prediction].Judge. A refusal that may end with the node's turn counts only if the
@@ -28,11 +29,8 @@ func (f *PreviewDetails) judge(dryRun job.Status) error {
 		case !n.MayEndWithTurn():
 			return n.Err
 		case f.Op.Erases():
-			return fmt.Errorf(
-				"%w; ask again after the disruption has ended, or its node was unlocked (%s)",
-				n.Err,
-				n.WaitsFor,
-			)
+			return fmt.Errorf("%w; ask again after the disruption has ended, or its node was unlocked (%s)",
+				n.Err, n.WaitsFor)
 		default:
 			isEarly[n.Node] = true
 		}

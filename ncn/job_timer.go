@@ -70,7 +70,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	}
 	return callWithTimeout(ctx, func(ctx context.Context) error {
 		known, err := b.site.Kube.Node(ctx, f.Node.Name)
-		switch out, isOut := kubenode.DescribeDisruption(known); {
+		switch out, isUnavailable := kubenode.DescribeDisruption(known); {
 		case errors.Is(err, lifecycle.NotFound):
 			return lifecycle.Precondition.Errorf("the node is %s; join it, or remove it from the inventory",
 				notInKubernetes)
@@ -78,7 +78,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 			return err
 		case out.By != "":
 			return lifecycle.Precondition.Errorf("%w by %s", errCordonedByOther, out.By)
-		case isOut:
+		case isUnavailable:
 			return lifecycle.Precondition.Errorf("%w: %s", errOutOfService, out.Reason)
 		}
 		if err := b.checkNotLocal(f.Node.Name); err != nil {
@@ -123,11 +123,7 @@ func isPoweredOffWorker(e disruption.Lock) bool {
 // resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
 // last job, or zero. Without work, the batch is idle, and may have no node.
 func resolveTimerJob(
-	ctx context.Context,
-	site *Site,
-	spec Spec,
-	last job.Status,
-	broken []disruption.BrokenWorkload,
+	ctx context.Context, site *Site, spec Spec, last job.Status, broken []disruption.BrokenWorkload,
 	report job.ReportPlan,
 ) (batch, *PreviewDetails, error) {
 	b, refusals, err := resolveTimerHosts(ctx, site, spec)
@@ -147,7 +143,7 @@ func resolveTimerJob(
 	reporting := b
 	reporting.reportPlan = report
 	nodes := reporting.previewNodes(ctx)
-	if err := cmp.Or(ctx.Err(), site.findFaultOfCluster(ctx, nodes)); err != nil {
+	if err := cmp.Or(ctx.Err(), site.findClusterFault(ctx, nodes)); err != nil {
 		return b, nil, err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n NodePreview) bool { return n.Idle && n.Err == nil })
@@ -213,14 +209,15 @@ func (b batch) refuseNodesOfBrokenWorkloads(
 		}
 		for _, node := range placement.Ready {
 			refusals[node] = lifecycle.Precondition.Errorf("%w: a pod of %s has failed on %s; "+
-				"repair that workload, or run a job on this node that waives the check workloads", errRunsBrokenWorkload, broken.Workload, broken.FailedOn)
+				"repair that workload, or run a job on this node that waives the check workloads",
+				errRunsBrokenWorkload, broken.Workload, broken.FailedOn)
 		}
 	}
 	return refusals, nil
 }
 
-// findFaultOfCluster returns a refusal that is no reason to defer single nodes.
-func (s *Site) findFaultOfCluster(ctx context.Context, nodes []NodePreview) error {
+// findClusterFault returns a refusal that is no reason to defer single nodes.
+func (s *Site) findClusterFault(ctx context.Context, nodes []NodePreview) error {
 	for _, n := range nodes {
 		if s.isClusterWide(n.Err) {
 			return n.Err
@@ -242,6 +239,7 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refus
 	if err != nil {
 		return err
 	}
+
 	var full error
 	if slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err == nil }) {
 		ctx, cancel := context.WithTimeout(ctx, planTimeout)
@@ -253,15 +251,14 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refus
 		if limit := b.site.limitsOf(b.spec, "").Total; len(out) >= limit {
 			full = lifecycle.Precondition.Errorf(
 				"%w (%d) is used up by %v; return those nodes, or raise maxUnavailable",
-				errLimitIsUsedUp,
-				limit,
-				out[:min(len(out), maxAdvisedNodes)],
-			)
+				errLimitIsUsedUp, limit, out[:min(len(out), maxAdvisedNodes)])
 		}
 	}
+
 	for i := range nodes {
 		n := &nodes[i]
-		if n.Err = cmp.Or(n.Err, claimed[n.Node], refusals[n.Node], full, n.obstacle); n.Err != nil {
+		n.Err = cmp.Or(n.Err, claimed[n.Node], refusals[n.Node], full, n.obstacle)
+		if n.Err != nil {
 			n.Deferred, n.Refused = true, cmp.Or(n.Refused, n.Err.Error())
 			b.timer.Deferred[n.Node] = deferral{Reason: n.Refused, Causes: journal.CausesOf(n.Err)}
 		}
@@ -302,19 +299,23 @@ func (s *Site) listClaimedNodes(ctx context.Context) (map[string]error, error) {
 
 // keepWaitingNodes narrows the batch to the nodes that need the work. If there are none, the
 // nodes that waited in the last job get runs that change nothing, and so end their waits.
-func (b *batch) keepWaitingNodes(needy []NodePreview, last job.Status) {
+func (b *batch) keepWaitingNodes(needWork []NodePreview, last job.Status) {
 	now, earlier := b.site.currentTime().UTC(), map[string]time.Time{}
 	for _, w := range WaitingNodes(last) {
 		earlier[w.Node] = w.Since
 	}
-	for _, n := range needy {
+	for _, n := range needWork {
 		b.timer.Since[n.Node] = cmp.Or(earlier[n.Node], now)
 	}
+
+	b.isIdle = len(needWork) == 0
 	isPending := hasPendingAfterJob(last)
-	if b.isIdle = len(needy) == 0; b.isIdle && (len(earlier) > 0 || isPending) {
+	hasLeftovers := len(earlier) > 0 || isPending
+	if b.isIdle && hasLeftovers {
 		for _, h := range last.Hosts {
 			isMember := func(m batchMember) bool { return m.Host == h.Name && m.isNode() }
-			if (isPending || h.State != job.HostDone) && slices.ContainsFunc(b.members, isMember) {
+			needsRun := isPending || h.State != job.HostDone
+			if needsRun && slices.ContainsFunc(b.members, isMember) {
 				b.timer.Since[h.Name] = cmp.Or(earlier[h.Name], now)
 			}
 		}
@@ -322,11 +323,12 @@ func (b *batch) keepWaitingNodes(needy []NodePreview, last job.Status) {
 			b.timer.Since[b.nodes()[0].Host] = now
 		}
 	}
+
 	b.members = slices.DeleteFunc(b.members, func(m batchMember) bool {
 		return m.isNode() && b.timer.Since[m.Host].IsZero()
 	})
 	b.spec.Hosts = hostsOf(b.nodes())
-	if canGo := len(needy) > len(b.timer.Deferred); !canGo {
+	if canGo := len(needWork) > len(b.timer.Deferred); !canGo {
 		b.dropJobPhase(BeforeJob)
 		if !isPending {
 			b.dropJobPhase(AfterJob)
@@ -372,6 +374,7 @@ func (b *batch) putTroubledNodesLast(last job.Status) {
 			b.members[i].Group = ""
 		}
 	}
+
 	part := func(m batchMember) int {
 		switch {
 		case m.Host == rollout.BeforeJob:

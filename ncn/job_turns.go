@@ -29,10 +29,10 @@ type turn struct {
 	*requester
 	need disruption.Need
 
-	isPreviewed bool
-	firstHolder *disruption.Reservation // of the node, as first seen
-	healedAt    time.Time
-	healErr     error
+	isPreviewed    bool
+	firstHolder    *disruption.Reservation // of the node, as first seen
+	lastAutoUnlock time.Time
+	autoUnlockErr  error
 }
 
 // requesterOf returns the requester with which a host has got its turn, or nil.
@@ -82,6 +82,7 @@ func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, 
 			return "", wrapRefusal(err, in.Host)
 		}
 	}
+
 	blocker, err = b.takeTurn(ctx, t, m, in)
 	if b.timer != nil && len(in.Runs) == 0 && blocker == "" && err == nil {
 		err = b.checkNoOtherJobHasFailed(ctx)
@@ -91,13 +92,16 @@ func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, 
 
 func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.Turn) (blocker string, err error) {
 	v, err := t.try(ctx, t.need, in.Unavailable)
-	if err == nil && v.Reason != "" && (b.lowerNeed(ctx, t, m, in.Runs) || b.healIfDue(ctx, t, v.Stuck)) {
-		v, err = t.try(ctx, t.need, in.Unavailable)
+	if err == nil && v.Reason != "" {
+		if b.lowerNeed(ctx, t, m, in.Runs) || b.autoUnlockIfDue(ctx, t, v.Stuck) {
+			v, err = t.try(ctx, t.need, in.Unavailable)
+		}
 	}
+
 	switch {
 	case err != nil && t.mayBypassTable(ctx, t.need, err):
 		return "", nil
-	case lifecycle.KindOf(err).Temporary() && (t.isPreviewed || b.outwaitsFailures() || !t.hasStalled()):
+	case lifecycle.KindOf(err).Temporary() && b.shouldRetryReservation(t):
 		return err.Error(), nil // the API may be on the node for which the host waits
 	case err != nil && t.mayUncordonUnclaimed(ctx):
 		return "", nil
@@ -106,28 +110,39 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 	case v.Holder != nil && b.spec.Op == OpUnlock:
 		return v.Reason, t.checkHolderNotAlive(*v.Holder)
 	}
-	if v.Stuck != nil && t.healErr != nil {
-		v.Reason += "; " + t.healErr.Error()
+
+	if v.Stuck != nil && t.autoUnlockErr != nil {
+		v.Reason += "; " + t.autoUnlockErr.Error()
 	}
-	if v.Stuck != nil && b.outwaitsFailures() {
+	if v.Stuck != nil && b.waitsForAbandonedLocks() {
 		return newDisruptionLimitError(v).Error(), nil
 	}
 	return v.Reason, t.checkMayWait(v)
 }
 
-// outwaitsFailures reports whether the job also waits for locks that nobody runs. A power cycle
+// shouldRetryReservation reports whether a host keeps waiting after a temporary error. A host that
+// has had to wait before, or whose job waits for abandoned locks, always does. Any other host gives
+// up once it has stalled.
+func (b batch) shouldRetryReservation(t *turn) bool {
+	return t.isPreviewed || b.waitsForAbandonedLocks() || !t.hasStalled()
+}
+
+// waitsForAbandonedLocks reports whether the job also waits for locks that nobody runs. A power cycle
 // leaves such a lock while its last node boots.
-func (b batch) outwaitsFailures() bool {
-	return b.countsDisruptions() || b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
+func (b batch) waitsForAbandonedLocks() bool {
+	cyclesSeveralNodes := b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
+	return b.countsDisruptions() || cyclesSeveralNodes
 }
 
 // lowerNeed plans a node that has to wait, once, and reports whether the node needs no disruption.
 func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []string) bool {
 	mayBeIdle := b.spec.Op.isOneOf(OpUpgrade, OpMaintain) || b.spec.If != "" || len(runs) > 0
 	isDue := !t.isPreviewed && mayBeIdle && t.need == disruption.Capacity
-	if t.isPreviewed = true; !isDue {
+	t.isPreviewed = true
+	if !isDue {
 		return false
 	}
+
 	_, p, err := b.planMember(ctx, m, runs)
 	if err != nil {
 		return false
@@ -146,31 +161,33 @@ func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
 	return lifecycle.Conflict.Errorf("job %s is at work on the node; wait for that job, or cancel it", holder.Job)
 }
 
-// healIfDue tries to end locks that nobody runs, and reports whether it has tried.
-func (b batch) healIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) bool {
-	if len(stuck) == 0 || time.Since(t.healedAt) < 12*b.site.pollInterval() {
+// autoUnlockIfDue tries to end locks that nobody runs, and reports whether it has tried.
+func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) bool {
+	if len(stuck) == 0 || time.Since(t.lastAutoUnlock) < 12*b.site.pollInterval() {
 		return false
 	}
-	t.healErr = nil
+	t.autoUnlockErr = nil
 	for _, e := range stuck {
-		if e = b.site.noteIfSkipped(ctx, e); !e.Counts() || e.End == disruption.Drained {
+		e = b.site.noteIfSkipped(ctx, e)
+		if !e.Counts() || e.End == disruption.Drained {
 			continue
 		}
-		if err := b.site.heal(ctx, e, nil); err != nil && t.healErr == nil {
-			t.healErr = fmt.Errorf("%s cannot return to service (%s)", e.Node, lifecycle.CauseText(err))
+		if err := b.site.autoUnlock(ctx, e, nil); err != nil && t.autoUnlockErr == nil {
+			t.autoUnlockErr = fmt.Errorf("%s cannot return to service (%s)", e.Node, lifecycle.CauseText(err))
 		}
 	}
-	t.healedAt = time.Now()
+	t.lastAutoUnlock = time.Now()
 	return true
 }
 
-// heal runs the operation unlock on a node whose checks pass now. Each check is asked once before,
+// autoUnlock runs the operation unlock on a node whose checks pass now. Each check is asked once before,
 // because that operation would wait for it.
-func (s *Site) heal(ctx context.Context, e disruption.Lock, waive Waivers) error {
+func (s *Site) autoUnlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	began := time.Now()
-	if err := s.checkCanHeal(ctx, e, waive); err != nil {
+	if err := s.checkCanAutoUnlock(ctx, e, waive); err != nil {
 		return err
 	}
+
 	const timeToSettle = 3 * time.Minute
 	timeout := timeToSettle + s.minReady() + 3*time.Since(began) // the job repeats the checks
 	within, cancel := context.WithTimeout(ctx, timeout)
@@ -185,7 +202,7 @@ func (s *Site) heal(ctx context.Context, e disruption.Lock, waive Waivers) error
 	return err
 }
 
-func (s *Site) checkCanHeal(ctx context.Context, e disruption.Lock, waive Waivers) error {
+func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	if e.Unfinished != "" {
 		return fmt.Errorf("%s is not finished", e.Unfinished)
 	}
@@ -198,6 +215,7 @@ func (s *Site) checkCanHeal(ctx context.Context, e disruption.Lock, waive Waiver
 	if err != nil {
 		return err
 	}
+
 	moments := []Moment{Return}
 	if e.Stage == disruption.Returned || e.Unfit || e.Role == lifecycle.Storage {
 		moments = append(moments, NextNode)
@@ -212,12 +230,13 @@ func (s *Site) noteIfSkipped(ctx context.Context, e disruption.Lock) disruption.
 	if !s.isSkippedInJob(ctx, e) {
 		return e
 	}
-	if _, err := disruption.Update(ctx, s.Kube, e.Node, func(r *disruption.Table) error {
+	_, err := disruption.Update(ctx, s.Kube, e.Node, func(r *disruption.Table) error {
 		if now := r.Lock(e.Node); now != nil && now.Stamp == e.Stamp {
 			now.End = disruption.Skipped
 		}
 		return nil
-	}); err == nil {
+	})
+	if err == nil {
 		e.End = disruption.Skipped
 	}
 	return e
@@ -271,13 +290,18 @@ func (ts *turns) mergeWithLockTable(
 	if slices.ContainsFunc(out, func(o lifecycle.Disruption) bool { return !before.Counts(o.Host) }) {
 		table, _ = disruption.Read(ctx, site.Kube)
 	}
+
 	expectsDrains := ts.batch.expectsDrainedNodes(table, out)
 	var listed []lifecycle.Disruption
 	isListed := map[string]bool{}
 	for _, o := range out {
 		lock, isOwn := table.Lock(o.Host), ts.hasIdleLock(table, o.Host)
 		isRemoved := lock != nil && !lock.Counts() && o.Reason == notInKubernetes
-		if isRemoved || !isOwn && (before.Counts(o.Host) || table.Counts(o.Host)) {
+		if isRemoved {
+			continue
+		}
+		isCountedByTable := before.Counts(o.Host) || table.Counts(o.Host)
+		if isCountedByTable && !isOwn {
 			continue
 		}
 		if isOwn && slices.Contains(lock.Runs, o.By) {
@@ -303,8 +327,8 @@ func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecyc
 		return false
 	}
 	isUndrained := func(host string) bool {
-		isOut := slices.ContainsFunc(unavailable, func(o lifecycle.Disruption) bool { return o.Host == host })
-		return !isOut || table.Drain(host) == nil
+		isUnavailable := slices.ContainsFunc(unavailable, func(o lifecycle.Disruption) bool { return o.Host == host })
+		return !isUnavailable || table.Drain(host) == nil
 	}
 	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
 }
@@ -312,14 +336,19 @@ func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecyc
 // hasIdleLock reports whether a node of the job has a lock that no other job runs.
 func (ts *turns) hasIdleLock(table disruption.Table, node string) bool {
 	holder := table.Holder(node)
-	return ts.byHost[node].isNode() && table.Lock(node) != nil && (holder == nil || holder.Job == ts.batch.job)
+	isHeldByOtherJob := holder != nil && holder.Job != ts.batch.job
+	return ts.byHost[node].isNode() && table.Lock(node) != nil && !isHeldByOtherJob
 }
 
 // describeOwnLock names an owner if the job has to wait for the node instead of repairing it.
 func (b batch) describeOwnLock(e disruption.Lock) lifecycle.Disruption {
 	o := lifecycle.Disruption{Host: e.Node, Reason: "left out of service by job " + e.Job}
-	isHalfBuilt := e.Rebuilds && e.Stage == disruption.Changed
-	if e.Job != b.job && (e.MayRunAction() || isHalfBuilt && !b.spec.Op.Rebuilds()) {
+	if e.Job == b.job {
+		return o
+	}
+	isPartiallyRebuilt := e.Rebuilds && e.Stage == disruption.Changed
+	needsOtherOp := isPartiallyRebuilt && !b.spec.Op.Rebuilds()
+	if e.MayRunAction() || needsOtherOp {
 		o.By, o.Reason = "job "+e.Job, "left unfinished"
 	}
 	return o

@@ -69,6 +69,7 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 	err = c.run(ctx)
 	c.addBlockedAdvice(ctx, err)
 	c.result.Waiting = WaitingNodes(c.last)
+
 	if t.Retention > 0 && ctx.Err() == nil {
 		before := t.Site.currentTime().Add(-t.Retention)
 		if len(c.result.Waiting) > 0 { // the next call needs the job that tells so
@@ -129,10 +130,11 @@ func (c *timerCall) previewUnlocks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.broken, err = c.findBrokenWorkloads(ctx, table); err != nil {
+	c.broken, err = c.findBrokenWorkloads(ctx, table)
+	if err != nil {
 		return err
 	}
-	return c.checkNodesAreVerified(ctx, c.Site.checkCanHeal)
+	return c.checkNodesAreVerified(ctx, c.Site.checkCanAutoUnlock)
 }
 
 const errNothingToDo = lifecycle.Sentinel("no node needs the work")
@@ -158,6 +160,7 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 	if err := cmp.Or(t.Site.requireTransports(viaInventory, viaExec, viaKube, viaJournal), t.check()); err != nil {
 		return nil, err
 	}
+
 	c := &timerCall{Timer: t}
 	for _, o := range opts {
 		if o != nil {
@@ -167,6 +170,7 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 	if err := c.fitPolicyToWindow(); err != nil {
 		return nil, err
 	}
+
 	definition := Definition(t.Site)
 	definition.Resolve, definition.Preview = c.resolve, c.preview
 	c.jobs = job.New(t.Site.Journal, job.Define(definition)).With(opts...)
@@ -216,7 +220,8 @@ func (c *timerCall) labels() map[string]string { return map[string]string{TimerL
 
 // readJobs fails for an unreadable job, which may be the one that an operator has paused.
 func (c *timerCall) readJobs(ctx context.Context) (err error) {
-	if c.open, err = c.jobs.List(ctx, job.Filter{Labels: c.labels(), Open: true}); err != nil {
+	c.open, err = c.jobs.List(ctx, job.Filter{Labels: c.labels(), Open: true})
+	if err != nil {
 		return err
 	}
 	for _, s := range c.open {
@@ -249,8 +254,9 @@ func (c *timerCall) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if !c.mayStartNow() {
-		return c.errOfLastJob()
+		return c.lastJobErr()
 	}
 	if err := c.checkNotStopped(); err != nil {
 		return err
@@ -261,6 +267,7 @@ func (c *timerCall) run(ctx context.Context) error {
 	if err := c.checkNodesAreVerified(ctx, c.unlock); err != nil {
 		return err
 	}
+
 	id, err := c.jobs.Submit(ctx, c.Spec, job.WithLabels(c.labels()), job.WithID(c.Site.newRunID()))
 	switch {
 	case errors.Is(err, errNothingToDo):
@@ -274,7 +281,7 @@ func (c *timerCall) run(ctx context.Context) error {
 }
 
 func (c *timerCall) unlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
-	err := c.Site.heal(ctx, e, waive)
+	err := c.Site.autoUnlock(ctx, e, waive)
 	c.hasUnlocked = c.hasUnlocked || err == nil
 	return err
 }
@@ -292,8 +299,11 @@ func (c *timerCall) checkNotStopped() error {
 // checkNotOvertaken fails if another call has submitted a job since this one has read the last job.
 func (c *timerCall) checkNotOvertaken(ctx context.Context) error {
 	newest, err := c.jobs.List(ctx, job.Filter{Labels: c.labels(), Limit: 1})
-	if len(newest) > 0 && (newest[0].State == lifecycle.StateOpen || newest[0].Began.After(c.last.Began)) {
-		return newOtherCallError(newest[0])
+	if len(newest) == 0 {
+		return err
+	}
+	if s := newest[0]; s.State == lifecycle.StateOpen || s.Began.After(c.last.Began) {
+		return newOtherCallError(s)
 	}
 	return err
 }
@@ -307,7 +317,7 @@ func (c *timerCall) mayStartNow() bool {
 	return !c.result.WindowClosed && c.Spec.Policy.MayStartAt(c.Site.currentTime())
 }
 
-func (c *timerCall) errOfLastJob() error {
+func (c *timerCall) lastJobErr() error {
 	if len(c.result.Jobs) == 0 {
 		return nil
 	}
@@ -327,6 +337,7 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	default:
 		return nil
 	}
+
 	if err := c.jobs.DeferWaiting(ctx, s.ID, "left to the timer's next job"); err != nil {
 		return err
 	}
@@ -335,10 +346,12 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	if at < 0 || c.result.Jobs[at].State == lifecycle.StateOpen {
 		return err
 	}
+
 	// The job also fails for a skipped node. The lock table decides about that node.
 	hasFailed := func(h job.HostStatus) bool { return h.State.IsFailure() }
 	ended := c.result.Jobs[at]
-	if s.Canceled == "" && (ended.Canceled != "" || slices.ContainsFunc(ended.Hosts, hasFailed)) {
+	endedBadly := ended.Canceled != "" || slices.ContainsFunc(ended.Hosts, hasFailed)
+	if s.Canceled == "" && endedBadly {
 		return err
 	}
 	return nil
@@ -349,7 +362,9 @@ func (c *timerCall) execute(ctx context.Context, id string) error {
 	executing, detach := context.WithCancel(ctx)
 	defer detach()
 	detachIfPaused := func(e lifecycle.Event) {
-		if e.Type == lifecycle.EventWait && e.Node == "" || e.Type == lifecycle.EventHostEnd && e.Duration > 0 {
+		isJobWaiting := e.Type == lifecycle.EventWait && e.Node == ""
+		hasRunEnded := e.Type == lifecycle.EventHostEnd && e.Duration > 0
+		if isJobWaiting || hasRunEnded {
 			if s, err := c.jobs.Get(ctx, id); err == nil && waitsOnlyForOperator(s) {
 				detach()
 			}

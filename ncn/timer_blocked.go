@@ -88,14 +88,14 @@ func checkJobNotPaused(s job.Status) error {
 }
 
 func waitsOnlyForOperator(s job.Status) bool {
-	isTimerBlocked := hasHostIn(s, job.HostWaiting) || hasHostIn(s, job.HostHeld)
-	return isTimerBlocked && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
+	hasNodesLeft := hasHostIn(s, job.HostWaiting) || hasHostIn(s, job.HostHeld)
+	return hasNodesLeft && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
 }
 
 // checkNodesAreVerified keeps a bad update at its first node, whatever the limits tolerate. heal is
 // called for each lock that nobody seems to run, and takes no node from a live owner.
 func (c *timerCall) checkNodesAreVerified(
-	ctx context.Context, heal func(context.Context, disruption.Lock, Waivers) error,
+	ctx context.Context, autoUnlock func(context.Context, disruption.Lock, Waivers) error,
 ) error {
 	table, err := disruption.Read(ctx, c.Site.Kube)
 	if err != nil {
@@ -103,7 +103,7 @@ func (c *timerCall) checkNodesAreVerified(
 	}
 	for _, e := range table.Locks {
 		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
-			_ = heal(ctx, e, nil) // until it is back, it only counts against the limit
+			_ = autoUnlock(ctx, e, nil) // until it is back, it only counts against the limit
 		}
 		if !c.Site.isAbandonedUnverified(ctx, table, e) {
 			continue
@@ -113,7 +113,7 @@ func (c *timerCall) checkNodesAreVerified(
 			return err
 		}
 		if err = c.checkConditionHasEnded(ctx, e); err == nil {
-			err = heal(ctx, e, waive)
+			err = autoUnlock(ctx, e, waive)
 		}
 		if err != nil {
 			return cmp.Or(ctx.Err(), newUnverifiedError(e.Job, e.Node, err))
@@ -181,10 +181,13 @@ func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 // checkSurvivedActions leaves a node to the lock table once its disruption has begun.
 func (b batch) checkSurvivedActions(ctx context.Context, h job.HostStatus) error {
 	runs, err := b.site.loadRuns(ctx, h.Run)
-	if err != nil || runs.hasChangedNode() || !runs.hasBegunAnyAction() {
+	if err != nil {
 		return err
 	}
-	return b.checkIsStillBack(ctx, h)
+	if runs.hasChangedNode() || !runs.hasBegunAnyAction() {
+		return nil
+	}
+	return b.checkIsStillHealthy(ctx, h)
 }
 
 // checkLastWave asks the checks between two waves, if the last job has ended before a wave.
@@ -204,7 +207,7 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 			if c.last.Halted == "" && c.isWorkerTakenOut(ctx, h.Name) { // after a halt, the update may be why
 				return nil
 			}
-			return b.checkIsStillBack(ctx, h)
+			return b.checkIsStillHealthy(ctx, h)
 		})
 	})...)
 }
@@ -226,28 +229,26 @@ func (c *timerCall) checkSoakIsOver() error {
 	for _, h := range slices.Backward(c.last.Hosts) {
 		end := h.Ended.Add(time.Duration(c.Spec.Policy.Waves.Soak))
 		if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) && c.Site.currentTime().Before(end) {
-			return lifecycle.Deferred.Errorf(
-				"%s soaks until %s; a later call continues",
-				h.Name,
-				end.Format(time.RFC3339),
-			)
+			return lifecycle.Deferred.Errorf("%s soaks until %s; a later call continues",
+				h.Name, end.Format(time.RFC3339))
 		}
 	}
 	return nil
 }
 
-func (b batch) checkIsStillBack(ctx context.Context, h job.HostStatus) error {
+func (b batch) checkIsStillHealthy(ctx context.Context, h job.HostStatus) error {
 	heads, err := b.site.Journal.Find(ctx, journal.Query{Target: h.Name})
+	if err != nil {
+		return err
+	}
 	isLaterReturn := func(r journal.RunSummary) bool {
 		return r.Run != h.Run && !r.Began.Before(h.Ended) && r.State == lifecycle.StateDone &&
 			opOfKind(r.Kind).has(returnsToService)
 	}
-	if err != nil || slices.ContainsFunc(heads, isLaterReturn) {
-		return err
-	}
-	if b.site.isRetired(ctx, h.Name) {
+	if slices.ContainsFunc(heads, isLaterReturn) || b.site.isRetired(ctx, h.Name) {
 		return nil
 	}
+
 	runs, err := b.site.loadRuns(ctx, h.Run)
 	if err != nil {
 		return err

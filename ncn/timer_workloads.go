@@ -65,7 +65,8 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.broken, err = c.findBrokenWorkloads(ctx, before); err != nil {
+	c.broken, err = c.findBrokenWorkloads(ctx, before)
+	if err != nil {
 		return err
 	}
 	if len(before.BrokenWorkloads)+len(c.broken) == 0 {
@@ -83,10 +84,9 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 }
 
 func containsWorkload(list []disruption.BrokenWorkload, w workload.Workload) bool {
-	return slices.ContainsFunc(
-		list,
-		func(b disruption.BrokenWorkload) bool { return b.Workload.String() == w.String() },
-	)
+	return slices.ContainsFunc(list, func(b disruption.BrokenWorkload) bool {
+		return b.Workload.String() == w.String()
+	})
 }
 
 func (c *timerCall) listUnrecovered(
@@ -111,17 +111,17 @@ func (c *timerCall) findFailureWithoutUpdate(
 		return "", err
 	}
 	for _, node := range placement.Failing {
-		if c.lacksUpdate(ctx, e, node) {
+		if c.isMissingUpdate(ctx, e, node) {
 			return node, nil
 		}
 	}
 	return "", nil
 }
 
-// lacksUpdate reports whether a node still needs the timer's work, and has not been changed since
+// isMissingUpdate reports whether a node still needs the timer's work, and has not been changed since
 // the failed node began to need it. A node may have the update, and need the work for a newer one.
 // In doubt, the response is no.
-func (c *timerCall) lacksUpdate(ctx context.Context, e disruption.Lock, node string) bool {
+func (c *timerCall) isMissingUpdate(ctx context.Context, e disruption.Lock, node string) bool {
 	since := e.Since
 	failedJob, err := c.jobs.Get(ctx, e.Job)
 	switch {
