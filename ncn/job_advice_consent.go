@@ -12,12 +12,12 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// This file turns a ConsentError into advice. A placeholder that Spec.Check refuses stands for each
-// disk and reason, so that an operator has to look.
+// This file turns a ConsentError into advice. Each disk and reason in the advice is a placeholder
+// that Spec.Check refuses, so that an operator cannot submit the advice without reading it.
 
-// planNextRun returns the planner of a node's next run, with the consent that still holds, and the
-// error with which the continued job would refuse the node now. The recorded refusal may be out of
-// date.
+// planNextRun plans a node's next run, because the recorded refusal may be out of date. It returns
+// the planner, which holds the consent that is still valid, and the error with which the continued
+// job would refuse the node now.
 func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (*planner, error) {
 	at := slices.Index(hostsOf(b.members), host.Name)
 	if isNil(b.site.Journal) || at < 0 {
@@ -27,11 +27,11 @@ func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (*planner, 
 	return p, err
 }
 
-// adviseConsent answers the refusal of a rebuild that needs manual intervention's decision. holds
-// is the job's unused consent for the node.
+// adviseConsent returns the advice for a rebuild that was refused because it needs an operator's
+// decision. holds is the job's unused consent for the node.
 func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, holds Consent, err error) []job.Advice {
 	refusal, needsConsent := errors.AsType[*ConsentError](err)
-	isDone := s.State == lifecycle.StateDone // within its failure budget, so it cannot be continued
+	isDone := s.State == lifecycle.StateDone // ended within its failure budget, so it cannot be continued
 	if !needsConsent {
 		return nil
 	}
@@ -66,12 +66,13 @@ func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, hol
 	return all
 }
 
-// givesUpData reports whether the answer does more than to choose among backups or disks.
+// givesUpData reports whether the option does more than choose among backups or disks.
 func givesUpData(refusal *ConsentError, option Consent) bool {
 	return refusal.Unreachable != nil || refusal.hasUnacceptedLoss() || option.Backup == NoFiles
 }
 
-// adviseRecordedLosses is adviseConsent for the other operations, whose refusals stay true.
+// adviseRecordedLosses is adviseConsent for operations that do not rebuild. Their recorded refusals
+// do not go out of date.
 func (b batch) adviseRecordedLosses(s job.Status) (all []job.Advice) {
 	if b.spec.Op.Rebuilds() || s.State == lifecycle.StateDone {
 		return nil
@@ -95,7 +96,7 @@ func adviseCheck(node, reason string) job.Advice {
 	return job.Advice{Remedy: job.RemedyCheck, Host: node, Reason: reason}
 }
 
-// adviseRevival tells how an unreachable node may answer again.
+// adviseRevival returns advice on how to make an unreachable node reachable again.
 func (b batch) adviseRevival(ctx context.Context, n NodeState, unreachable UnreachableNode) job.Advice {
 	const gain = ": a reachable node loses nothing"
 	cycle := Spec{Op: OpPowerCycle, Hosts: []string{n.Node}, Role: n.Role, Force: "the node hangs"}
@@ -106,14 +107,15 @@ func (b batch) adviseRevival(ctx context.Context, n NodeState, unreachable Unrea
 		return adviseCheck(n.Node, "restart it by hand first"+gain)
 	case n.Power == power.On && n.Role == Storage && errors.Is(b.findRefusal(ctx, cycle), ErrBootRisksOSDs):
 		return b.adviseForcedPowerOn(ctx, n.Node)
-	case n.Power == power.On: // as an outlet stays after a halt
+	case n.Power == power.On: // an outlet still reports On after the node has halted
 		return adviseCheck(n.Node, "its power is on; if its console shows that it has halted or hangs, "+
 			"restart it first (operation power-cycle, with force)"+gain)
 	}
 	return b.advisePowerOn(ctx, n, "try this first"+gain)
 }
 
-// listConsentOptions returns a complete consent, or one for each of the two likeliest backups.
+// listConsentOptions returns the complete consent that would resolve the refusal. If a backup has
+// to be chosen, it returns one for each of the two likeliest backups.
 func listConsentOptions(refusal *ConsentError, holds Consent) (all []Consent) {
 	option := holds.merge(acceptAll(refusal.Losses, reasonPlaceholder))
 	if refusal.Unreachable != nil {
@@ -131,14 +133,14 @@ func listConsentOptions(refusal *ConsentError, holds Consent) (all []Consent) {
 	return all
 }
 
-// describeConsentOption names all that the answer gives up.
+// describeConsentOption lists everything that the option gives up.
 func describeConsentOption(refusal *ConsentError, option Consent) string {
 	var parts []string
 	if option.Unreachable {
 		parts = append(parts, lossReason)
 	}
 	if option.Backup == NoFiles {
-		parts = append(parts, "the node gets none of its files back")
+		parts = append(parts, "none of the node's files are restored")
 	}
 	if refusal.Disks != nil {
 		parts = append(parts, "replace ID; each named disk loses all data")
@@ -148,7 +150,7 @@ func describeConsentOption(refusal *ConsentError, option Consent) string {
 	}
 	for _, loss := range refusal.Losses {
 		if loss == riskToOSDs() {
-			loss.Description = "destroys its OSDs, once Ceph can tolerate the loss of them"
+			loss.Description = "destroys its OSDs, once Ceph can tolerate their loss"
 		}
 		parts = append(parts, printable.SanitizeLine(loss.Description, 1000))
 	}

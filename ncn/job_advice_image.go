@@ -11,23 +11,24 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
-// This file has the advice on a bad image: roll its nodes back, and keep it from the other nodes.
-// The evidence is in the permits, which all programs share.
+// This file builds the advice for a bad image: roll back the nodes that have it, and keep it off
+// the others. The evidence comes from the permits, which all programs share.
 
-// rollbackPlan is the way back from the image that a job has given a node. The zero value means
-// that there is no such way.
+// rollbackPlan holds the steps that undo a job's change of a node's image. The zero value means
+// that no rollback is possible.
 type rollbackPlan struct {
 	steps []job.Advice
-	// isUnbooted means that the node has begun to install a new image, and has not answered since.
+	// isUnbooted means that the node has begun to install a new image, and has been unreachable
+	// since.
 	isUnbooted bool
-	// losesNothing means that the node answers, or that its new system was never seen.
+	// losesNothing means that the node is reachable, or that its new system was never seen.
 	losesNothing bool
 }
 
 func (p rollbackPlan) offer() []job.Advice { return asAlternatives(slices.Clone(p.steps)) }
 
-// planRollback returns the way back for a node that has problems. Outside a job, any change of
-// image counts.
+// planRollback returns the rollback for a node that has problems. Outside a job, it considers any
+// change of image.
 func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 	if len(n.Problems) == 0 {
 		return rollbackPlan{}
@@ -38,7 +39,7 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 	}
 	switch {
 	case b.spec.Op == OpReboot && awaitsNewImage(p):
-		b.job = "" // in a step-by-step rebuild, earlier jobs have chosen the image
+		b.job = "" // in a step-by-step rebuild, an earlier job chose the image
 	case b.job != "" && !b.mayChangeImages():
 		return rollbackPlan{}
 	}
@@ -80,7 +81,7 @@ func (s *Site) readPermit(ctx context.Context, name string) (lifecycle.Node, per
 func (b batch) mayChangeImages() bool { return b.spec.Op.isOneOf(OpRebuild, OpUpgrade) }
 
 // specForRollback returns a request that undoes the job's change of the node's image. If the old
-// system did not name its image, the installer's default takes its place.
+// system did not record its image, the request uses the installer's default image.
 func (b batch) specForRollback(
 	ctx context.Context, node lifecycle.Node, p permit.State,
 ) (_ Spec, reason string, ok bool) {
@@ -110,8 +111,9 @@ func (b batch) specForRollback(
 	return spec, "installs the installer's default image, because the earlier one is not recorded", true
 }
 
-// completeConsent returns the advice to submit spec, with the further consent that its node needs.
-// erased are the disks of the failed installation, so only the node's OSDs could be a new loss.
+// completeConsent returns the advice to submit spec, with any additional consent that its node
+// needs. erased lists the disks of the failed installation, so only the node's OSDs could be a new
+// loss.
 func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, reason string) job.Advice {
 	node := spec.Hosts[0]
 	refusal, needsMore := errors.AsType[*ConsentError](b.findRefusal(ctx, spec))
@@ -128,7 +130,7 @@ func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, 
 	return job.SubmitAdvice(spec, node, reason)
 }
 
-// revertedNode is a node that a later job has taken off this job's image, or has begun to.
+// revertedNode is a node on which a later job has replaced this job's image, or has begun to.
 type revertedNode struct {
 	name string
 	job  string // the later job
@@ -138,13 +140,13 @@ func (n revertedNode) describe() string {
 	return "job " + n.job + " has replaced the image of " + n.name
 }
 
-// listRevertedNodes returns the nodes of an unfinished job whose image an operator has rejected
-// since.
+// listRevertedNodes returns the nodes on which an operator has since replaced the image of an
+// unfinished job.
 func (b batch) listRevertedNodes(ctx context.Context, s job.Status) []revertedNode {
 	if !b.mayChangeImages() || s.State == lifecycle.StateDone || isNil(b.site.Backups) {
 		return nil
 	}
-	serials, _ := permit.NewestSerials(ctx, b.site.Backups) // the state of a node reports a broken store
+	serials, _ := permit.NewestSerials(ctx, b.site.Backups) // NodeStates reports a broken store
 	rebuilt := slices.DeleteFunc(b.nodes(), func(m batchMember) bool { return serials[m.Host] <= m.SerialAtConsent })
 	found := mapParallel(rebuilt, func(m batchMember) revertedNode {
 		log := permit.Log{Store: b.site.Backups, Node: lifecycle.Node{Name: m.Host}}
@@ -160,8 +162,9 @@ func (b batch) listRevertedNodes(ctx context.Context, s job.Status) []revertedNo
 	return slices.DeleteFunc(found, func(n revertedNode) bool { return n.name == "" })
 }
 
-// isRevertedBy reports whether p, the newest permit of a member, is for another image than the
-// job's. The repair of a node that never had the job's image says nothing about that image.
+// isRevertedBy reports whether p, a member's newest permit, replaces the job's image with another.
+// Repairing a node that never had the job's image does not count, because it says nothing about
+// that image.
 func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember, host job.HostStatus) bool {
 	if p.Job == b.job || p.Stage == permit.Damaged {
 		return false
@@ -185,16 +188,17 @@ func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember,
 	return runs.hasChangedNode()
 }
 
-// adviseOverview corrects the advice to continue a job, and contacts no node.
+// adviseOverview corrects the service's advice to continue a job, without contacting any node.
 func (b batch) adviseOverview(ctx context.Context, s job.Status) []job.Advice {
-	if isUnderWay := s.Owner != "" && s.Paused == ""; isUnderWay { // programs poll such a job all the time
+	if isUnderWay := s.Owner != "" && s.Paused == ""; isUnderWay {
+		// Programs poll a running job constantly, so skip the reads below.
 		return s.Advice
 	}
 	if reverted := b.listRevertedNodes(ctx, s); len(reverted) > 0 {
 		return withCancelAfterRollback(s, reverted)
 	}
 	if s.State != lifecycle.StateOpen && b.hasNodeThatCannotContinue(ctx, s) {
-		return withoutContinue(s.Advice) // the detail has the repair
+		return withoutContinue(s.Advice) // the job's detailed advice has the repair
 	}
 	return s.Advice
 }
@@ -223,7 +227,7 @@ func awaitsNewImage(p permit.State) bool {
 	return isNewImage && p.AwaitsInstallation() && p.HasBooted
 }
 
-// withCancelOfBadImage returns the advice on an open job. It recommends a cancel if a node was
+// withCancelOfBadImage returns the advice on an open job. It recommends canceling if a node was
 // rolled back, or if the job was interrupted at a node that should have booted long ago.
 func (b batch) withCancelOfBadImage(ctx context.Context, s job.Status) []job.Advice {
 	if reverted := b.listRevertedNodes(ctx, s); len(reverted) > 0 {
@@ -281,8 +285,8 @@ func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
 	return all
 }
 
-// withContinueAsAlternative leaves it to an operator to continue with a doubtful image. skips have
-// to come first.
+// withContinueAsAlternative demotes the advice to continue to an alternative, so that an operator
+// decides whether to trust a suspect image. That alternative starts with skips.
 func withContinueAsAlternative(list, skips []job.Advice) []job.Advice {
 	continuesJob := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
 	at := slices.IndexFunc(list, continuesJob)

@@ -12,10 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// This file has the advice on retired nodes, and on the disruptions of other jobs.
+// This file builds the advice on retired nodes, and on the disruptions of other jobs.
 
-// isRetired reports whether the node has left the inventory. It returns false if the inventory is
-// unreachable.
+// isRetired reports whether the node was removed from the inventory. It returns false if the
+// inventory is unreachable.
 func (s *Site) isRetired(ctx context.Context, name string) bool {
 	return errors.Is(callWithTimeout(ctx, func(ctx context.Context) error {
 		_, err := s.findNode(ctx, name)
@@ -23,7 +23,7 @@ func (s *Site) isRetired(ctx context.Context, name string) bool {
 	}), lifecycle.NotFound)
 }
 
-// listIdleLocks returns the maintenance locks on which no owner works.
+// listIdleLocks returns the maintenance locks that no job is working on or waiting for.
 func (s *Site) listIdleLocks(ctx context.Context) ([]MaintenanceLock, error) {
 	locks, err := s.MaintenanceLocks(ctx)
 	return slices.DeleteFunc(locks, func(e MaintenanceLock) bool { return !e.isIdle() }), err
@@ -44,8 +44,8 @@ func adviseUnlockOfRetiredNode(node string) job.Advice {
 	return withCondition(unlock, "only if it will not come back")
 }
 
-// listRetiredNodes returns the nodes that the job has tried and not finished, and that have left
-// the inventory since.
+// listRetiredNodes returns the nodes that the job has tried but not finished, and that have since
+// been removed from the inventory.
 func (b batch) listRetiredNodes(ctx context.Context, s job.Status) (retired []string) {
 	var tried []string
 	for _, m := range b.nodes() {
@@ -61,7 +61,7 @@ func (b batch) listRetiredNodes(ctx context.Context, s job.Status) (retired []st
 	return retired
 }
 
-// addRetiredNode ends the node's maintenance lock, and takes the node out of the job.
+// addRetiredNode adds the advice to unlock a retired node, and to skip it in the job.
 func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
 	if errors.Is(r.site.checkHasNoLock(ctx, host.Name), lifecycle.Precondition) {
 		r.overrides.add(adviseUnlockOfRetiredNode(host.Name))
@@ -77,8 +77,8 @@ func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
 	}
 }
 
-// withRetiredNodesOfOpenJob returns the advice on an open job, for the case that the job would wait
-// in vain for a retired node.
+// withRetiredNodesOfOpenJob returns the advice on an open job, adjusted if the job would wait
+// forever for a retired node.
 func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []job.Advice {
 	isRunning := func(name string) bool { return findHost(s.Hosts, name).State == job.HostRunning }
 	if s.Owner == "" && s.Canceled == "" && !hasRemedy(s.Advice, job.RemedyCancel) {
@@ -102,8 +102,8 @@ func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []jo
 	return append(unlocks, s.Advice...)
 }
 
-// mayWaitForOtherDisruptions reports whether the job has nodes left, and neither works on a node
-// nor has failed at one.
+// mayWaitForOtherDisruptions reports whether other disruptions may be holding the job up: it has
+// waiting nodes, and none that is running or has failed.
 func (b batch) mayWaitForOtherDisruptions(s job.Status) bool {
 	isBusyOrFailed := func(h job.HostStatus) bool { return h.State == job.HostRunning || h.State.IsFailure() }
 	isActive := s.State != lifecycle.StateDone && s.Canceled == "" && s.Paused == ""
@@ -111,8 +111,8 @@ func (b batch) mayWaitForOtherDisruptions(s job.Status) bool {
 		!slices.ContainsFunc(s.Hosts, isBusyOrFailed)
 }
 
-// adviseOtherDisruptions tells how to end the disruptions for which an ended job was refused, or
-// has waited in vain.
+// adviseOtherDisruptions returns advice on ending the disruptions that made an ended job wait in
+// vain, or caused its refusal.
 func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.Advice {
 	isInTheWay := func(e MaintenanceLock) bool { return e.Job != s.ID && e.State != LockSkipped }
 	if refusal, isRefused := errors.AsType[*DisruptionLimitError](s.Err()); isRefused {
@@ -139,8 +139,8 @@ func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.A
 	return all.list()
 }
 
-// adviseEndOfDrain names kubectl for a node that this program cannot uncordon, such as a retired
-// one.
+// adviseEndOfDrain returns the advice to uncordon a drained node. It points to kubectl if this
+// program cannot uncordon the node, for example because the node is retired.
 func (b batch) adviseEndOfDrain(ctx context.Context, node string) job.Advice {
 	spec := Spec{Op: OpUncordon, Hosts: []string{node}}
 	if refusal := b.findRefusal(ctx, spec); refusal != nil {
@@ -170,10 +170,10 @@ func (b batch) adviseUnlock(ctx context.Context, e MaintenanceLock, isDrained bo
 		spec.Op = OpUncordon
 	}
 	unlock := job.SubmitAdvice(spec, e.Node, reason)
-	return append(all, withCondition(unlock, "finish the work on that node before"))
+	return append(all, withCondition(unlock, "finish the work on that node first"))
 }
 
-// adviseOnNodeOfOtherJob returns the repairs of a node on which the job id has worked last.
+// adviseOnNodeOfOtherJob returns the repairs for a node that job id was the last to work on.
 func (s *Site) adviseOnNodeOfOtherJob(ctx context.Context, id string, n NodeState) []job.Advice {
 	if s.canContinueOnHost(ctx, id, n.Node) {
 		return s.borrowAdvice(ctx, id, n.Node)
@@ -183,9 +183,9 @@ func (s *Site) adviseOnNodeOfOtherJob(ctx context.Context, id string, n NodeStat
 
 type borrowingKey struct{}
 
-// borrowAdvice returns the steps that another job recommends for its node, as part of the advice on
-// this job. Only new jobs and the advice to continue can be passed on, because all other remedies
-// would apply to the wrong job.
+// borrowAdvice returns the steps that job id recommends for its node, for inclusion in another
+// job's advice. Only new jobs and the advice to continue can be passed on, because all other
+// remedies would apply to the wrong job.
 func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.Advice) {
 	resume := job.Advice{Remedy: job.RemedyContinue, Host: node, Job: id}
 	status, err := job.New(s.Journal).Get(ctx, id)

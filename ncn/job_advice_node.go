@@ -13,9 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// AdviseRepairs returns the steps that end the problems of a node, in their order, and changes
-// nothing. n is a result of [Site.NodeStates]. Prefer the advice of a job that names the node,
-// because that advice keeps the job's image, actions and checks.
+// AdviseRepairs returns the steps that would fix the problems of a node from [Site.NodeStates], in
+// order. Prefer the advice of a job that includes the node, which keeps that job's image, actions
+// and checks.
 func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice) {
 	if len(n.Problems) == 0 {
 		return nil
@@ -26,7 +26,7 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 	if n.needsRepair(OpDisarm) {
 		all = append(all, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
 	}
-	if why := n.Errors["backups"]; why != "" { // only the store tells whether the node has its files
+	if why := n.Errors["backups"]; why != "" { // only the store knows whether the node's files were restored
 		return append(all, adviseCheck(n.Node, "repair the backup store first: "+why))
 	}
 
@@ -52,8 +52,8 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 	return slices.Concat(all, b.adviseRepairs(ctx, n, job.HostStatus{State: job.HostDone}), pending)
 }
 
-// advisePendingAction leaves an unfinished action to its job, unless that job would not return to
-// the node.
+// advisePendingAction advises continuing the job that has an unfinished action on the node. If no
+// job would return to the node, it advises running the action in a new job, or a forced unlock.
 func (s *Site) advisePendingAction(ctx context.Context, node string, p Problem) []job.Advice {
 	isGivenUp := s.hasJob(ctx, p.Job) && !s.canContinueOnHost(ctx, p.Job, node)
 	if p.Job == "" || isGivenUp {
@@ -74,8 +74,8 @@ func (s *Site) hasJob(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// HeldBy returns the job that keeps the node out of service, or "". The job may have ended, and may
-// be in another program's journal.
+// HeldBy returns the ID of the job that keeps the node out of service, or "". The job may have
+// ended, or be in another program's journal.
 func (n NodeState) HeldBy() (id string) {
 	if owner, isOfJob := journal.JobOfRun(strings.TrimPrefix(n.CordonedBy, "drain/"), n.Node); isOfJob {
 		id = owner
@@ -89,9 +89,9 @@ func (n NodeState) HeldBy() (id string) {
 	return id
 }
 
-// NodesToErase returns the nodes that a job may still erase if an operator continues it, and
-// changes nothing. consent is that of the job's new spec, or nil without an update. A node is left
-// out only if the job has finished, skipped or installed it.
+// NodesToErase returns the nodes that a job may still erase if it is continued: all that it has not
+// finished, skipped or installed. consent comes from the job's updated spec, and is nil without an
+// update.
 func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[string]Consent) (nodes []string) {
 	spec, err := job.SpecOf[Spec](status)
 	if err != nil {
@@ -121,21 +121,21 @@ func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[
 	return nodes
 }
 
-// isInstalledBy reports whether checkNotInstalledByThisJob protects the node from a job. No
-// response is a no.
+// isInstalledBy reports whether checkNotInstalledByThisJob would keep job id from erasing the node
+// again. It returns false if that cannot be determined.
 func (s *Site) isInstalledBy(ctx context.Context, id, host string) bool {
 	node, err := s.findNode(ctx, host)
 	if err != nil {
 		return false
 	}
-	o := s.observeNode(ctx, node, func() error { return nil }) // another store has no permit of the job
+	o := s.observeNode(ctx, node, func() error { return nil }) // a different store would have no permit of this job
 	p := o.permit
 	hasOtherSystem := o.state.Reachability == NodeReachable && p.IsReplacedBy(o.id)
 	isUnrecorded := p.Job == id && p.AwaitsInstallation() && p.HasBooted && hasOtherSystem
 	return p.Newest.Job == id || isUnrecorded
 }
 
-// withSuccessor returns the job's advice, with a node for its handover.
+// withSuccessor returns the job's advice, with a node filled in for each handover.
 func (b batch) withSuccessor(ctx context.Context, s job.Status) []job.Advice {
 	all := slices.Clone(s.Advice)
 	for i, a := range all {
@@ -146,9 +146,9 @@ func (b batch) withSuccessor(ctx context.Context, s job.Status) []job.Advice {
 	return all
 }
 
-// chooseSuccessor returns a node that the job will leave alone, a master if possible, or "".
+// chooseSuccessor returns a node that the job will not touch, preferably a master, or "".
 func (b batch) chooseSuccessor(ctx context.Context, s job.Status) (name string) {
-	nodes, _ := b.site.Inventory.Nodes(ctx) // the advice holds without a node
+	nodes, _ := b.site.Inventory.Nodes(ctx) // the advice is still valid without a node
 	for _, n := range nodes {
 		h := findHost(s.Hosts, n.Name)
 		isPending := h.Name != "" && h.State != job.HostDone

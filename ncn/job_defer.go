@@ -18,13 +18,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-// This file decides whether a node is deferred or has failed, or the cluster is at fault.
+// This file decides whether an error defers a node, fails it, or is a fault of the cluster.
 
 // errUpgradeWouldHalt refuses an upgrade as a whole.
 const errUpgradeWouldHalt = lifecycle.Sentinel("the upgrade would halt")
 
-// blame is [rollout.Rollout.Blame]. Without evidence that the node is as it was, the node has
-// failed.
+// blame implements [rollout.Rollout.Blame]. A node counts as failed unless there is evidence that
+// it is unchanged.
 func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause error) rollout.Blame {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -46,7 +46,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	}
 
 	switch isUnverified, err := b.site.isLeftOutOfService(ctx, m); {
-	case err != nil, failed.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage: // Kubernetes, Ceph
+	case err != nil, failed.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage: // Kubernetes or Ceph has failed
 		return rollout.BlameCluster
 	case isUnverified:
 		return rollout.BlameAttempt
@@ -64,8 +64,8 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	return b.site.blameUnreachable(ctx, m.Host)
 }
 
-// findObstacle returns the step that has kept the run from taking its node down. The result is zero
-// if the run's own work has failed, such as an action or a verification.
+// findObstacle returns the step that kept the run from taking its node down. The result is zero if
+// the run's own work has failed, such as an action or a verification.
 func (r pastRun) findObstacle() journal.StepStatus {
 	at := slices.IndexFunc(r.Steps, func(s journal.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
 	isSettled := r.State == lifecycle.StateRefused || r.State == lifecycle.StateFailed
@@ -121,7 +121,7 @@ func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, err
 	return kubenode.IsLeftByRun(known), err
 }
 
-// blameUnreachable tells a node that is dead or new from a login that fails everywhere.
+// blameUnreachable distinguishes a dead or new node from a login that fails on all nodes.
 func (s *Site) blameUnreachable(ctx context.Context, host string) rollout.Blame {
 	own, err := s.findNode(ctx, host)
 	switch {
@@ -135,10 +135,10 @@ func (s *Site) blameUnreachable(ctx context.Context, host string) rollout.Blame 
 	return rollout.BlameCluster
 }
 
-// anyNodeAcceptsLogin tries a few nodes, which are spread over the inventory.
+// anyNodeAcceptsLogin tries to log in to a few nodes, sampled evenly from the inventory.
 func (s *Site) anyNodeAcceptsLogin(ctx context.Context) bool {
 	const maxTries = 5
-	nodes, _ := s.Inventory.Nodes(ctx) // that failure concerns all nodes too
+	nodes, _ := s.Inventory.Nodes(ctx) // a failing inventory is a cluster-wide fault too
 	tries := min(len(nodes), maxTries)
 	for i := range tries {
 		if s.acceptsLogin(ctx, nodes[i*len(nodes)/tries]) {
@@ -158,9 +158,9 @@ func (s *Site) acceptsLogin(ctx context.Context, node lifecycle.Node) bool {
 	return err == nil
 }
 
-// neededGroups returns [rollout.Rollout.Needs]. The masters of a reboot go first, but the workers
-// do not depend on them. AfterJob may rely on the work on all nodes, except in a timer's job, which
-// nobody continues.
+// neededGroups returns [rollout.Rollout.Needs]. In a reboot the masters go first, but the workers
+// do not depend on them. AfterJob depends on all nodes, except in a timer's job, because nobody
+// continues that job to finish its deferred nodes.
 func (b batch) neededGroups() map[string][]string {
 	needs := map[string][]string{}
 	maps.Copy(needs, b.spec.Policy.After)
@@ -193,14 +193,15 @@ func (b batch) isFirstToGo(ctx context.Context, m batchMember) (bool, error) {
 	return false, err
 }
 
-// wasRejected reports whether the last attempt on a host has left it as it was.
+// wasRejected reports whether the last attempt on a host was refused or deferred, and so left the
+// host unchanged.
 func wasRejected(h job.HostStatus) bool {
 	wasDeferredAfterAttempt := h.State == job.HostDeferred && h.Attempts > 0
 	return h.State == job.HostRefused || wasDeferredAfterAttempt
 }
 
-// predictDeferrals sets NodePreview.Deferred, unless no node can be planned. halt is set if the
-// deferrals would halt the job, which then leaves the later nodes alone.
+// predictDeferrals sets NodePreview.Deferred, unless no node can be planned. halt is non-nil if the
+// deferrals would halt the job; the later nodes are then not marked.
 func (b batch) predictDeferrals(ctx context.Context, nodes []NodePreview) (_ []NodePreview, halt error) {
 	isPlanned := func(n NodePreview) bool { return n.Err == nil }
 	if !b.countsDisruptions() || !slices.ContainsFunc(nodes, isPlanned) {
@@ -231,8 +232,8 @@ func (b batch) predictDeferrals(ctx context.Context, nodes []NodePreview) (_ []N
 	return nodes, nil
 }
 
-// predictBlame returns what blame would say at the node's turn. The result is BlameAttempt for a
-// node that can go, and for a refusal of the whole request.
+// predictBlame returns what blame would return at the node's turn. The result is BlameAttempt if
+// nothing stops the node, or if its error refuses the whole request.
 func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.Blame) {
 	cause := n.Err
 	if cause == nil {
@@ -258,7 +259,7 @@ func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.B
 		return nil
 	})
 
-	// A dry run asks a check once, whereas the run waits for it until it times out.
+	// A dry run runs a check once, whereas the real run retries it until it times out.
 	waitsForCheck := cause == nil && errors.As(n.obstacle, new(*CheckError)) && !isDatabaseCheckError(n.obstacle)
 	if blame == rollout.BlameHost && waitsForCheck {
 		return rollout.BlameUnknown

@@ -8,13 +8,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// This file keeps a confirmation from covering a loss that has grown while the question was open:
-// see Spec.ExpectedLosses.
+// This file keeps a confirmation from covering a loss that grew while the confirmation prompt was
+// open: see Spec.ExpectedLosses.
 
-// lossExtents has the parts of a node's losses, by ID: see listedLoss.
+// lossExtents maps the ID of each of a node's losses to its parts: see listedLoss.
 type lossExtents = map[string][]string
 
-// droppedItems is the ID for all that a forced unlock drops.
+// droppedItems is the loss ID for everything that a forced unlock drops.
 const droppedItems = "pending items"
 
 func extentsOf(losses []listedLoss) (all lossExtents) {
@@ -28,8 +28,8 @@ func extentsOf(losses []listedLoss) (all lossExtents) {
 	return all
 }
 
-// withExpectedLosses returns the spec with the losses of this preview. A lock that the spec has
-// already is kept, because an operator may have seen only the earlier preview.
+// withExpectedLosses returns the spec with the losses of this preview. Losses that the spec already
+// lists take precedence, because the operator may have seen only the earlier preview.
 func (f *PreviewDetails) withExpectedLosses(spec Spec) Spec {
 	all := map[string]lossExtents{}
 	maps.Copy(all, spec.ExpectedLosses)
@@ -45,7 +45,8 @@ func (f *PreviewDetails) withExpectedLosses(spec Spec) Spec {
 	return spec
 }
 
-// takeExpectedLosses moves the field out of the spec. The job records each acceptance instead.
+// takeExpectedLosses moves ExpectedLosses from the spec to the batch. The job records each
+// acceptance instead of that field.
 func (b *batch) takeExpectedLosses() error {
 	b.expectedLosses = b.spec.ExpectedLosses
 	b.spec.ExpectedLosses = nil
@@ -57,7 +58,8 @@ func (b *batch) takeExpectedLosses() error {
 	return nil
 }
 
-// checkLossesAsExpected refuses the losses that a member accepts now, if they have grown.
+// checkLossesAsExpected returns ErrLossChanged if a newly accepted loss has grown since it was
+// shown.
 func (b batch) checkLossesAsExpected(m batchMember, now lossExtents) error {
 	for _, id := range append(m.newAcceptances(b.spec.Consent[m.Host]), droppedItems) {
 		shown, wasShown := b.expectedLosses[m.Host][id]

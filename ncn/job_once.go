@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// This file plans the work that a job does once, and not for each node. A post-upgrade runs the
-// actions of the phase Upgraded on one node of a class: a storage node, or a master for the masters
-// and workers.
+// This file plans the work that runs once per job rather than once per node. A post-upgrade runs
+// the Upgraded actions on one node of an image class: on a storage node, or on a master for both
+// masters and workers.
 
 // isSameImageClass reports whether nodes of two roles boot the same kind of image.
 func isSameImageClass(a, b lifecycle.Role) bool {
@@ -29,8 +29,8 @@ func (s *Site) hasPostUpgrade(role lifecycle.Role, nodes []lifecycle.Node) bool 
 	})
 }
 
-// dropNeedlessPostUpgrades leaves out each post-upgrade that the platform foresees to have nothing
-// to do and nothing to say, so that a skipped node does not fail the job.
+// dropNeedlessPostUpgrades removes each post-upgrade that would have nothing to do or report, so
+// that a skipped node does not fail the job.
 func (b *batch) dropNeedlessPostUpgrades(ctx context.Context) error {
 	b.members = slices.DeleteFunc(b.members, func(m batchMember) bool {
 		if !m.Post {
@@ -86,7 +86,8 @@ type imageChange struct {
 	err      error
 }
 
-// readImageChange returns the change that the job has made on a node, or else would make.
+// readImageChange returns the image change that the job has made on a node, or else the one that it
+// would make.
 func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (c imageChange) {
 	c.err = guard.Call("the request", func() error {
 		state, err := b.site.newPermitLog(node).Read(ctx)
@@ -120,12 +121,15 @@ func appendIfMissing(images []ImageRef, image ImageRef) []ImageRef {
 	return append(images, image)
 }
 
-// planJobPhase plans the actions of BeforeJob or AfterJob. The job has a host of the phase's name.
+// planJobPhase plans the BeforeJob or AfterJob actions. The job represents the phase as a host of
+// the same name.
 func (b batch) planJobPhase(ctx context.Context, phase Phase, id string, earlier history) (*lifecycle.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	for i, run := range slices.Backward(earlier) {
-		if run.State == lifecycle.StateDone { // the phase runs again for deferred nodes
+		if run.State == lifecycle.StateDone {
+			// The phase runs again for deferred nodes, so only the runs since its last success
+			// count.
 			earlier = earlier[i+1:]
 			break
 		}

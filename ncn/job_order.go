@@ -19,7 +19,7 @@ const (
 	PostKubernetes = "post-kubernetes"
 )
 
-// Groups of an upgrade. Each post-upgrade has a group of its own name.
+// The groups of an upgrade. Each post-upgrade also has a group, which is named after it.
 const (
 	storageGroup = "storage"
 	masterGroup  = "masters"
@@ -27,8 +27,8 @@ const (
 	lastGroup    = "last"
 )
 
-// policyWithUpgradeOrder adds the order of an upgrade to the caller's policy. The caller's
-// concurrency limit applies to the workers.
+// policyWithUpgradeOrder adds the upgrade order to the caller's policy. The caller's concurrency
+// limit applies to the workers.
 func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
 	p.Serial, p.MaxPerGroup, p.MaxByGroup = true, 1, map[string]int{workerGroup: max(1, p.MaxConcurrent)}
 	p.After = map[string][]string{PostStorage: {storageGroup}, PostKubernetes: {masterGroup, workerGroup, lastGroup}}
@@ -119,8 +119,8 @@ func (b batch) orderByRole(nodes []lifecycle.Node) {
 
 const controlPlaneGroup = "control plane" // no label can have this value
 
-// groupByZone gives each node without a cabinet its zone as the group, if the policy has a rule for
-// groups.
+// groupByZone uses the zone as the group of each node that has no cabinet, if the policy has a rule
+// for groups.
 func (b batch) groupByZone(ctx context.Context) error {
 	p := b.spec.Policy
 	usesGroups := p.Serial || p.MaxPerGroup > 0 || len(p.MaxByGroup)+len(p.After) > 0
@@ -152,8 +152,9 @@ func (b batch) groupByZone(ctx context.Context) error {
 	return nil
 }
 
-// putsControlPlaneFirst reports whether a job has masters and workers that boot from disk. A
-// kubelet must not be newer than an API server (Kubernetes, "Version Skew Policy").
+// putsControlPlaneFirst reports whether a job must finish its masters before its workers. Nodes
+// that boot from disk may get a new kubelet, and a kubelet must not be newer than an API server
+// (Kubernetes, "Version Skew Policy").
 func putsControlPlaneFirst(site *Site, op Op, nodes []lifecycle.Node) bool {
 	has := func(role lifecycle.Role) bool {
 		return slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role == role })
@@ -161,8 +162,8 @@ func putsControlPlaneFirst(site *Site, op Op, nodes []lifecycle.Node) bool {
 	return op.servicesNode() && isNil(site.Platform.Boot) && has(lifecycle.Master) && has(lifecycle.Worker)
 }
 
-// orderControlPlaneFirst makes the masters the first group. The node of this program stays last in
-// a reboot, so that the other nodes need not wait for another owner.
+// orderControlPlaneFirst makes the masters the first group. In a reboot, this program's own node
+// stays last, so that the other nodes need not wait for the handover to another owner.
 func (b batch) orderControlPlaneFirst() {
 	var masters, others []batchMember
 	for _, m := range b.members {
@@ -177,8 +178,8 @@ func (b batch) orderControlPlaneFirst() {
 	copy(b.members, slices.Concat(masters, others))
 }
 
-// policyWithControlPlaneFirst lets the masters run one at a time, and the other groups wait for
-// them.
+// policyWithControlPlaneFirst returns a policy that runs the masters one at a time, before all
+// other groups.
 func (b batch) policyWithControlPlaneFirst(p rollout.Policy) rollout.Policy {
 	if !slices.ContainsFunc(b.members, func(m batchMember) bool { return m.Group == controlPlaneGroup }) {
 		return p

@@ -15,9 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 )
 
-// PreviewDetails predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set for
-// operations that take masters or storage nodes out of service and return them; Etcd only at a site
-// with Etcd and [Platform].EtcdPeers.
+// PreviewDetails predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set if the
+// operation takes masters or storage nodes out of service and returns them. Etcd also needs
+// Site.Etcd and [Platform].EtcdPeers.
 type PreviewDetails struct {
 	Op    Op            `json:"op"`
 	Nodes []NodePreview `json:"nodes"` // in the order of their runs
@@ -25,25 +25,22 @@ type PreviewDetails struct {
 	Actions []string   `json:"actions,omitempty"`
 	Etcd    *Tolerance `json:"etcd,omitempty"`
 	Ceph    *Tolerance `json:"ceph,omitempty"`
-	// Advice responds to a refusal that needs manual intervention's decision: first without a loss,
-	// then by the request with more consent. An operator has to replace the placeholders ID and
-	// REASON in it.
+	// Advice lists ways to resolve a refusal that needs an operator's decision, lossless ones
+	// first. The operator must replace its placeholders ID and REASON.
 	Advice []job.Advice `json:"advice,omitempty"`
 
 	halt error // why deferrals would halt the job
 }
 
-// Tolerance is the minimum number of further masters or storage nodes that may fail: now, and at
-// the worst moment of a job. A negative number means that the quorum is lost, or that data is
-// unavailable.
+// Tolerance is how many more masters or storage nodes can fail, at least: now, and at the worst
+// moment of a job. A negative number means lost quorum or unavailable data.
 type Tolerance struct {
 	Now   int `json:"now"`
 	Worst int `json:"worst"`
 }
 
-// PreviewDetailsOf returns the details of a preview of [Kind], or nil if the preview has none. The
-// Spec of such a preview has the preview's disks as [Spec.ExpectedDisks], unless the caller set
-// them, and its losses as [Spec.ExpectedLosses].
+// PreviewDetailsOf returns the details of a preview of [Kind], or nil. The preview's Spec pins its
+// disks and losses in [Spec.ExpectedDisks] and [Spec.ExpectedLosses], unless the caller set them.
 func PreviewDetailsOf(p job.Preview) *PreviewDetails {
 	f, _ := p.Details.(*PreviewDetails)
 	return f
@@ -62,9 +59,8 @@ func (f *PreviewDetails) expectedDisks() map[string][]string {
 	return disks
 }
 
-// AcceptLosses returns the spec with the acceptance of all losses that this preview lists, each
-// for its node. Call it once an operator has seen them: one confirmation then responds many nodes.
-// A loss that appears or grows later is still refused.
+// AcceptLosses returns the spec with consent to all losses in this preview. Call it only after an
+// operator has seen them. A loss that appears or grows later is still refused.
 func (f *PreviewDetails) AcceptLosses(spec Spec, reason string) Spec {
 	spec.Consent = maps.Clone(spec.Consent)
 	for _, n := range f.Nodes {
@@ -73,8 +69,8 @@ func (f *PreviewDetails) AcceptLosses(spec Spec, reason string) Spec {
 	return f.withExpectedLosses(spec)
 }
 
-// previewJob is [job.Definition].Preview. The one plan of each node yields its preview, its steps,
-// and the responses for which resolveJob plans.
+// previewJob implements [job.Definition].Preview. It plans each node only once, and uses that plan
+// for the node's preview, for its steps, and for the decisions that resolveJob makes by planning.
 func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	b, err := resolveAdmittedBatch(ctx, s, *spec)
 	if err != nil {
@@ -99,8 +95,8 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 	return b.exportFacts(), prediction, cmp.Or(f.checkAcceptedLosses(b.spec), b.checkPreviewAsExpected(f.Nodes))
 }
 
-// previewUpdate is [job.Definition].PreviewUpdate. Each node that the job has not finished is
-// planned as the job would plan it, so an acceptance that has ended is open again.
+// previewUpdate implements [job.Definition].PreviewUpdate. It plans each unfinished node as the job
+// would, so a loss whose acceptance has expired needs consent again.
 func (s *Site) previewUpdate(ctx context.Context, old job.Status, spec *Spec, facts JobFacts) (job.Prediction, error) {
 	b, err := resolveUpdate(ctx, s, old, *spec, facts.facts)
 	if err != nil {
@@ -120,7 +116,7 @@ func (s *Site) previewUpdate(ctx context.Context, old job.Status, spec *Spec, fa
 
 func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan) (_ *PreviewDetails, err error) {
 	spec, nodes := b.spec, b.nodes()
-	reporting := b // the advice plans other operations, which are no part of the preview
+	reporting := b // a copy, because the plans made for the advice must not be reported
 	reporting.reportPlan = report
 	f := &PreviewDetails{Op: spec.Op, Nodes: b.predictTurns(ctx, reporting.previewNodes(ctx))}
 	f.Nodes, f.halt = b.predictDeferrals(ctx, f.Nodes)
@@ -155,7 +151,7 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 	return f, err
 }
 
-// fillKubeVersions fills in the versions of Kubernetes.
+// fillKubeVersions sets the kubelet and API server versions of the nodes.
 func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodePreview) error {
 	all, err := nodelist.All(ctx, api)
 	if err != nil {
@@ -192,8 +188,8 @@ func etcdFailureTolerance(ctx context.Context, s *Site, masters []string) (*Tole
 	return &Tolerance{now, worst}, nil
 }
 
-// cephFailureTolerance asks Ceph whether it can do without each of the nodes. While one node is
-// out, Ceph may need all others.
+// cephFailureTolerance queries whether Ceph can tolerate the loss of each of the nodes. While one
+// node is out of service, Ceph may need all the others.
 func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Tolerance, error) {
 	type response struct {
 		okToStop bool

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// adviseRequest answers the first refusal that needs manual intervention's decision. The advised
-// requests also accept the losses of each other node that has no open question.
+// adviseRequest returns the advice for the first refusal that needs an operator's decision. The
+// advised requests also accept the losses of each other node that needs no further decision.
 func (b batch) adviseRequest(ctx context.Context, nodes []NodePreview) (all []job.Advice) {
 	var first *ConsentError
 	var others PreviewDetails

@@ -15,86 +15,80 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// NodePreview predicts the effect of a [Spec] on a node if its run started now. Unknown values are
-// empty. A node that is refused has the values that were read before the refusal.
+// NodePreview predicts the effect of a [Spec] on a node if its run started now. Values that are
+// unknown, or were not read before a refusal, are empty.
 type NodePreview struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`
 	XName        string         `json:"xname,omitempty"`
-	Kubelet      string         `json:"kubelet,omitempty"`      // kubelet version
-	APIServer    string         `json:"apiServer,omitempty"`    // API server version of a master
-	RunningImage string         `json:"runningImage,omitempty"` // running image
-	NextImage    string         `json:"nextImage,omitempty"`    // image of the next boot
+	Kubelet      string         `json:"kubelet,omitempty"`   // kubelet version
+	APIServer    string         `json:"apiServer,omitempty"` // API server version of a master
+	RunningImage string         `json:"runningImage,omitempty"`
+	NextImage    string         `json:"nextImage,omitempty"` // image of the next boot
 
 	Erases       []Disk `json:"erases,omitempty"`       // disks that are erased while the node runs
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
 	KeptDisks    []Disk `json:"keptDisks,omitempty"`    // the disks of OSDs and other data
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
-	// Losses are all that the node would lose. Each needs consent: see
-	// [PreviewDetails.AcceptLosses].
+	// Losses lists what the node would lose. Each needs consent: see [PreviewDetails.AcceptLosses].
 	Losses []Loss `json:"losses,omitempty"`
-	// UnsavedPaths are the locations of the unsaved files among Losses, escaped as entries for
-	// [Site].DisposablePaths.
+	// UnsavedPaths locates the unsaved files among Losses, escaped for [Site].DisposablePaths.
 	UnsavedPaths []string `json:"unsavedPaths,omitempty"`
-	// DisksNotEnforced reports that the site's installer chooses the disks itself, so that
-	// ErasesAtBoot and KeptDisks are only expectations. See [Installer].Asks.
+	// DisksNotEnforced means that the installer chooses the disks itself, so it may not honor
+	// ErasesAtBoot and KeptDisks.
 	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
-	// PowerNotVerified reports that the plan turns the node off by a BMC or an outlet that does not
-	// report the node's UUID. A wrong Node.BMC then turns another machine off.
+	// PowerNotVerified means that the BMC or outlet does not report the node's UUID, so a wrong
+	// Node.BMC would power off another machine.
 	PowerNotVerified bool `json:"powerNotVerified,omitempty"`
-	// ReducesRedundancy reports that Ceph cannot move the data of OSDs first, so that the data lack
-	// a copy until the backfill of the new OSDs ends.
+	// ReducesRedundancy means that Ceph cannot move the OSDs' data first, so one copy is missing
+	// until the backfill ends.
 	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
-	// Armed reports that the node is armed already, so that its reboot erases all its disks.
+	// Armed means that the node is already armed, so a reboot erases all its disks.
 	Armed bool `json:"armed,omitempty"`
-	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
+	// UpToDate means that the node already runs the upgrade's image, and is only validated.
 	UpToDate bool `json:"upToDate,omitempty"`
-	// Idle reports that a maintenance, a rollback or a conditional reboot has nothing to do here.
+	// Idle means that the operation has nothing to do on this node.
 	Idle bool `json:"idle,omitempty"`
-	// Actions are the names of the site's own that would run for the node, and Checks those of all
-	// its checks.
+	// Actions names the site's actions that would run, and Checks all of the node's checks.
 	Actions []string `json:"actions,omitempty"`
 	Checks  []string `json:"checks,omitempty"`
-	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
+	// Drains means that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
-	// UnevictablePods have disruption budgets that need all their pods. The drain would wait.
+	// UnevictablePods would block the drain: their PodDisruptionBudgets need all their pods.
 	UnevictablePods []kube.PodPrediction `json:"unevictablePods,omitempty"`
-	// DrainBlocked reports that no known operator would lift such a budget, so the job is expected
-	// to defer the node.
+	// DrainBlocked means that no known Kubernetes operator would lift such a budget, so the job
+	// would probably defer the node.
 	DrainBlocked bool `json:"drainBlocked,omitempty"`
-	// PodsCannotMove reports that the drain finds no other node that takes ordinary
-	// pods. Evicted pods then wait for this node. See [NoDrain].
+	// PodsCannotMove means that no other node accepts ordinary pods, so evicted pods would wait for
+	// this one. See [NoDrain].
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
-	// Unreachable reports that the node is unreachable, so its disks cannot be listed. Unless
-	// ErasesAtBoot names some, all of them may be erased.
+	// Unreachable means that the node's disks cannot be listed. Unless ErasesAtBoot names some, all
+	// of them may be erased.
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Alive reports that an unreachable node seems to work: see [UnreachableNode].
+	// Alive means that an unreachable node seems to be running: see [UnreachableNode].
 	Alive bool `json:"alive,omitempty"`
-	// Backup is the existing backup that the plan restores. It is empty if the plan restores a new
-	// backup. See [FromBackup].
+	// Backup is the existing backup to restore, or empty for a new one. See [FromBackup].
 	Backup string `json:"backup,omitempty"`
-	// MissingBackupPaths are the [Site.BackupPaths] and [Spec.Paths] that do not exist on the node,
-	// as absolute paths. A missing path is not an error, because nodes of one role may differ, but
-	// check it for typos. For a dead or erased node, the list comes from its backup.
+	// MissingBackupPaths are the [Site.BackupPaths] and [Spec.Paths] that are not on the node or,
+	// if it is dead or erased, in its backup. This is not an error, but check for typos.
 	MissingBackupPaths []string `json:"missingBackupPaths,omitempty"`
 
-	// Err is the reason why the node would be refused. Refused is its cause, as text.
+	// Err is why the node would be refused. Refused is its cause, as text.
 	Err     error  `json:"-"`
 	Refused string `json:"refused,omitempty"`
-	// Deferred reports that Err refuses only this node, and that the job would continue without it.
+	// Deferred means that the job would continue without this node.
 	Deferred bool `json:"deferred,omitempty"`
 
-	// WaitsFor names the disruptions that come before the node's turn, and need no operator. A job
-	// plans the node only then, so Err may no longer apply.
+	// WaitsFor names the disruptions that the node would wait for. Err may not apply after them.
 	WaitsFor string `json:"waitsFor,omitempty"`
-	// Blocked is set instead if no job works on such a disruption, and its lock would not heal.
+	// Blocked is set instead if such a disruption would not end without an operator.
 	Blocked *DisruptionLimitError `json:"blocked,omitempty"`
 
-	// Drops is the lock in the lock table that a forced unlock ends unchecked, or nil.
+	// Drops is the lock that a forced unlock would remove without its checks, or nil.
 	Drops *MaintenanceLock `json:"drops,omitempty"`
 
 	extents    lossExtents
-	obstacle   error // in a dry run: concerns only this node, and stops its run before the disruption
+	obstacle   error // a dry-run error that would stop only this node, before its disruption
 	stuckDrain error // why the drain would wait until its timeout
 }
 
@@ -153,7 +147,7 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		f.stuckDrain = fmt.Errorf("%w: %s: %s", kubenode.ErrDrainBlocked, unevictable[at].Pod, unevictable[at].Reason)
 	}
 	if isPreview := b.reportPlan != nil; isPreview && f.DrainBlocked && dryRunErr == nil {
-		dryRunErr = lifecycle.Precondition.Errorf("%w", f.stuckDrain) // the job itself waits for the budget first
+		dryRunErr = lifecycle.Precondition.Errorf("%w", f.stuckDrain) // the real run would wait for the PDB first
 	}
 
 	f.PowerNotVerified = facts.Switch.Unverified

@@ -14,16 +14,15 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// AwaitPreview is [job.Service.Preview] for a request that an operator is about to confirm. A
-// request that erases needs the disks of all nodes, so AwaitPreview repeats its preview while the
-// disruption of a running job keeps a node from being planned. After [Limits].DisruptionDeadline,
-// the result is the last preview. onWait gets such a node whenever the cause changes, and may be
-// nil.
+// AwaitPreview is [job.Service.Preview] for a request that an operator is about to confirm. If the
+// request erases disks, it retries while a running job keeps a node from being planned, and returns
+// the last preview after [Limits].DisruptionDeadline. onWait, if not nil, is called whenever the
+// reason for waiting changes.
 func (s *Site) AwaitPreview(
 	ctx context.Context, jobs *job.Service, spec Spec, onWait func(NodePreview), opts ...job.PreviewOption,
 ) (job.Preview, error) {
 	deadline := time.Now().Add(cmp.Or(max(s.Limits.DisruptionDeadline, 0), rollout.DefaultDisruptionDeadline))
-	interval := 6 * cmp.Or(max(s.PollInterval, 0), 5*time.Second) // a preview asks every node
+	interval := 6 * cmp.Or(max(s.PollInterval, 0), 5*time.Second) // each preview probes every node
 	var cause string
 	for {
 		p, err := jobs.Preview(ctx, spec, opts...)
@@ -61,7 +60,7 @@ func (s *Site) hasLiveOwner(ctx context.Context) bool {
 	})
 }
 
-// predictTurns returns the previews with WaitsFor and Blocked.
+// predictTurns returns the previews with WaitsFor and Blocked filled in.
 func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePreview {
 	needsTurn := func(n NodePreview) bool {
 		return !n.Idle && !n.UpToDate && b.site.needOf(b.spec, n.Role) == disruption.Capacity
@@ -136,7 +135,8 @@ func (s *Site) readCurrentLockTable(ctx context.Context) (disruption.Table, erro
 	return table, err
 }
 
-// wouldEndLock reports whether the job would get past a lock that nobody runs.
+// wouldEndLock reports whether the job would get past an abandoned lock: the lock does not count,
+// belongs to one of the job's nodes, or can be released automatically.
 func (b batch) wouldEndLock(ctx context.Context, e disruption.Lock) bool {
 	if e.End == disruption.Drained {
 		return false
@@ -147,13 +147,13 @@ func (b batch) wouldEndLock(ctx context.Context, e disruption.Lock) bool {
 	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanAutoUnlock(ctx, e, nil) == nil
 }
 
-// checkHasRoom returns Precondition if the reboot of a node would wait for a job, or be refused for
-// a lock that does not heal.
+// checkHasRoom returns Precondition if a reboot of the node would wait for a job, or would be
+// refused because of a lock that cannot be released automatically.
 func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
 	b := batch{site: site, spec: Spec{Op: OpReboot, Hosts: []string{node.Name}}}
 	table, err := site.readCurrentLockTable(ctx)
 	if holder := table.Holder(node.Name); holder != nil {
-		return lifecycle.Precondition.Errorf("job %s is at work on the node", holder.Job)
+		return lifecycle.Precondition.Errorf("job %s is working on the node", holder.Job)
 	}
 	switch v := b.predictVerdict(ctx, table, node.Name); {
 	case err != nil && newFencedSite(site).readNodeHealth(ctx, node) != nodeDown:

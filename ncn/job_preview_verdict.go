@@ -10,26 +10,26 @@ import (
 
 // This file decides which refusals of a preview count for [job.Preview.Err].
 
-// MayEndWithTurn reports whether Err may come from the disruptions before the node's turn.
+// MayEndWithTurn reports whether Err may clear once the disruptions in WaitsFor have ended.
 func (n NodePreview) MayEndWithTurn() bool {
 	kind := lifecycle.KindOf(n.Err)
 	mayClear := kind == lifecycle.Precondition || kind.Temporary()
 	return n.WaitsFor != "" && mayClear
 }
 
-// judge is [job.Prediction].Judge. A refusal that may end with the node's turn counts only if the
-// request erases, because an operator has to see the disks first.
+// judge implements [job.Prediction].Judge. A refusal that may clear before the node's turn counts
+// only if the request erases disks, because an operator has to see those disks first.
 func (f *PreviewDetails) judge(dryRun job.Status) error {
-	isEarly := map[string]bool{} // the node cannot be judged before its turn
+	isEarly := map[string]bool{} // nodes that cannot be judged before their turn
 	for _, n := range f.Nodes {
 		switch {
 		case n.Deferred:
-		case n.Err == nil: // the gates of a master or a storage node are closed while a peer is out
+		case n.Err == nil: // a master or storage node fails its gates while a peer is out of service
 			isEarly[n.Node] = n.WaitsFor != "" && n.Role != lifecycle.Worker
 		case !n.MayEndWithTurn():
 			return n.Err
 		case f.Op.Erases():
-			return fmt.Errorf("%w; ask again after the disruption has ended, or its node was unlocked (%s)",
+			return fmt.Errorf("%w; try again once the disruption has ended or its node is unlocked (%s)",
 				n.Err, n.WaitsFor)
 		default:
 			isEarly[n.Node] = true
@@ -39,8 +39,8 @@ func (f *PreviewDetails) judge(dryRun job.Status) error {
 	return dryRun.Err()
 }
 
-// findBlocker returns why the job would wait in vain, or nil: a disruption that an operator has to
-// end first, a drain that cannot finish and is not deferred, or too many deferrals.
+// findBlocker returns the reason why the job could not finish, or nil: a disruption that an
+// operator has to end first, a blocked drain that would not be deferred, or too many deferrals.
 func (f *PreviewDetails) findBlocker() error {
 	for _, n := range f.Nodes {
 		if n.Blocked != nil {
@@ -53,8 +53,8 @@ func (f *PreviewDetails) findBlocker() error {
 	return f.halt
 }
 
-// checkAcceptedLosses returns the error of recordAcceptedLosses. Submit refuses the whole request
-// for an accepted loss that its node does not list.
+// checkAcceptedLosses predicts the error of recordAcceptedLosses: Submit refuses the whole request
+// if it accepts a loss that the node does not have.
 func (f *PreviewDetails) checkAcceptedLosses(spec Spec) error {
 	for _, n := range f.Nodes {
 		for id := range spec.Consent[n.Node].Accept {

@@ -18,7 +18,7 @@ import (
 
 // This file chooses the nodes of a job that a Timer submits.
 
-// These causes let a caller tell one reason for a deferral from another without comparing texts.
+// These causes let callers distinguish the reasons for a deferral without comparing messages.
 const (
 	errNotReturned        = lifecycle.Sentinel("has not returned the node")
 	errNodeIsDown         = lifecycle.Sentinel("the node is down")
@@ -29,10 +29,10 @@ const (
 	errRunsBrokenWorkload = lifecycle.Sentinel("the node runs a pod that might not start again")
 )
 
-// timerFacts are the facts of a timer's job, by node.
+// timerFacts holds the additional facts of a timer's job. The maps are keyed by node.
 type timerFacts struct {
 	Since    map[string]time.Time `json:"since,omitempty"`    // see WaitingNode.Since
-	Deferred map[string]deferral  `json:"deferred,omitempty"` // the nodes that get no attempt
+	Deferred map[string]deferral  `json:"deferred,omitempty"` // the nodes that the job will not try
 
 	BlockedDrains map[string]blockedDrain `json:"blockedDrains,omitempty"` // of earlier jobs
 }
@@ -54,8 +54,8 @@ func (f *timerFacts) listDeferred() map[string]error {
 	return reasons
 }
 
-// checkFitForTimer refuses a node that is out of service, unless this job has taken the node
-// out. A failed repair would halt the timer for all nodes.
+// checkFitForTimer refuses a node that is out of service, unless this job took it out. The timer
+// does not attempt repairs, because a failed one would block it for all nodes.
 func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	f := p.facts
 	switch {
@@ -88,8 +88,8 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	})
 }
 
-// checkNoOtherJobHasFailed covers the time since checkNodesAreVerified. The next call of the timer
-// asks the failed node's checks.
+// checkNoOtherJobHasFailed returns an error if another job has left a node unverified since
+// checkNodesAreVerified ran. The timer's next call runs that node's checks.
 func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 	table, err := disruption.Read(ctx, b.site.Kube)
 	for _, e := range table.Locks {
@@ -100,8 +100,8 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 	return err
 }
 
-// isAbandonedUnverified reports whether a job has changed the node, and nobody runs or has skipped
-// it.
+// isAbandonedUnverified reports whether a job has changed the node, no owner is working on it, and
+// no operator has skipped it.
 func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table, e disruption.Lock) bool {
 	holder := table.Holder(e.Node)
 	isOwned := holder != nil && !disruption.SeemsDead(holder.Renewed)
@@ -121,7 +121,7 @@ func isPoweredOffWorker(e disruption.Lock) bool {
 }
 
 // resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
-// last job, or zero. Without work, the batch is idle, and may have no node.
+// last job, or zero. If there is no work, the batch is idle, and may have no nodes.
 func resolveTimerJob(
 	ctx context.Context, site *Site, spec Spec, last job.Status, broken []disruption.BrokenWorkload,
 	report job.ReportPlan,
@@ -155,9 +155,8 @@ func resolveTimerJob(
 	return b, &PreviewDetails{Op: spec.Op, Nodes: nodes}, nil
 }
 
-// resolveTimerHosts is resolveAdmittedBatch, except that a few rejected hosts, such as a retired
-// node or one without a zone, do not refuse the request. They become members, and refusals has
-// their errors.
+// resolveTimerHosts is resolveAdmittedBatch, except that it tolerates a few rejected hosts, such as
+// a retired node or one without a zone. They still become members, and refusals holds their errors.
 func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, refusals map[string]error, err error) {
 	const maxRejectedHosts = 10 // beyond that, the request is at fault
 	refusals = map[string]error{}
@@ -216,7 +215,8 @@ func (b batch) refuseNodesOfBrokenWorkloads(
 	return refusals, nil
 }
 
-// findClusterFault returns a refusal that is no reason to defer single nodes.
+// findClusterFault returns a refusal that affects all nodes, and so fails the call instead of
+// deferring single nodes.
 func (s *Site) findClusterFault(ctx context.Context, nodes []NodePreview) error {
 	for _, n := range nodes {
 		if s.isClusterWide(n.Err) {
@@ -232,8 +232,9 @@ func (s *Site) findClusterFault(ctx context.Context, nodes []NodePreview) error 
 	return nil
 }
 
-// deferRefusedNodes defers all nodes if those that are out for other reasons use up the limit. The
-// next call looks again, so nothing has to wait for them.
+// deferRefusedNodes defers each node that was refused. It defers all nodes if the limit is used up
+// by nodes that are unavailable for other reasons. There is no need to wait for those, because the
+// next call checks again.
 func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refusals map[string]error) error {
 	claimed, err := b.site.listClaimedNodes(ctx)
 	if err != nil {
@@ -289,16 +290,17 @@ func (s *Site) listClaimedNodes(ctx context.Context) (map[string]error, error) {
 		for _, h := range other.Hosts {
 			isDue := h.State == job.HostWaiting && !other.Policy.NotBefore.After(s.currentTime())
 			if isDue || h.State == job.HostRunning || h.State == job.HostHeld {
-				claimed[h.Name] = lifecycle.Conflict.Errorf("job %s has the node; finish that job, or cancel it",
-					other.ID)
+				claimed[h.Name] = lifecycle.Conflict.Errorf(
+					"the node is part of open job %s; finish that job, or cancel it", other.ID)
 			}
 		}
 	}
 	return claimed, err
 }
 
-// keepWaitingNodes narrows the batch to the nodes that need the work. If there are none, the
-// nodes that waited in the last job get runs that change nothing, and so end their waits.
+// keepWaitingNodes narrows the batch to the nodes that need the work. If there are none, the nodes
+// that were waiting in the last job get runs that change nothing, so that they are no longer
+// reported as waiting.
 func (b *batch) keepWaitingNodes(needWork []NodePreview, last job.Status) {
 	now, earlier := b.site.currentTime().UTC(), map[string]time.Time{}
 	for _, w := range WaitingNodes(last) {
@@ -319,7 +321,7 @@ func (b *batch) keepWaitingNodes(needWork []NodePreview, last job.Status) {
 				b.timer.Since[h.Name] = cmp.Or(earlier[h.Name], now)
 			}
 		}
-		if len(b.timer.Since) == 0 { // those nodes have left the selection
+		if len(b.timer.Since) == 0 { // those nodes are no longer selected
 			b.timer.Since[b.nodes()[0].Host] = now
 		}
 	}
@@ -352,10 +354,11 @@ func (b *batch) dropJobPhase(phase Phase) {
 	})
 }
 
-// putTroubledNodesLast keeps nodes that halt a job, or use up its window, from doing so at each
-// call before the others have had their turn.
+// putTroubledNodesLast moves the nodes that the last job tried but did not finish to the end.
+// Otherwise a node that halts the job, or uses up its window, would starve the others at every
+// call.
 func (b *batch) putTroubledNodesLast(last job.Status) {
-	if len(b.spec.Policy.After) > 0 { // that order follows the order of the hosts
+	if len(b.spec.Policy.After) > 0 { // Policy.After depends on the order of the hosts
 		return
 	}
 	rank, hasFailed := map[string]int{}, map[string]bool{}
@@ -370,7 +373,8 @@ func (b *batch) putTroubledNodesLast(last job.Status) {
 		}
 	}
 	for i, m := range b.members {
-		if m.Group == controlPlaneGroup && hasFailed[m.Host] { // as for a deferred master, the workers do not wait
+		if m.Group == controlPlaneGroup && hasFailed[m.Host] {
+			// The workers do not wait for a failed master, just as they do not for a deferred one.
 			b.members[i].Group = ""
 		}
 	}
@@ -394,15 +398,15 @@ func (b *batch) putTroubledNodesLast(last job.Status) {
 // WaitingNode is a node that a [Timer] has not finished.
 type WaitingNode struct {
 	Node string `json:"node"`
-	// Since is the first of the calls in a row at which the node needed the work, or could not be
-	// asked.
+	// Since is the time of the first consecutive call at which the node needed the work, or could
+	// not be checked.
 	Since  time.Time     `json:"since"`
 	State  job.HostState `json:"state"`
 	Reason string        `json:"reason,omitempty"`
 }
 
-// WaitingNodes returns the nodes that a job of a [Timer] has not finished, and nil for other jobs.
-// Only the newest job of a timer is current: see [TimerLabel].
+// WaitingNodes returns the nodes that a [Timer]'s job has not finished, and nil for other jobs.
+// Only a timer's newest job is current: see [TimerLabel].
 func WaitingNodes(s job.Status) (waiting []WaitingNode) {
 	var f jobFacts
 	if decodeKeepingNumbers(s.Facts, &f) != nil || f.Timer == nil {

@@ -12,10 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// This file keeps a Timer from repeating a blocked drain at each call. Every attempt may evict the
-// node's other pods in vain.
+// This file keeps a Timer from repeating a blocked drain at every call, because each attempt may
+// evict the node's other pods for nothing.
 
-// drainRetryDelay is a day less an hour, so that the call at the same time of the next day retries.
+// drainRetryDelay is just under a day, so that the call at the same time on the next day retries.
 const drainRetryDelay = 23 * time.Hour
 
 // blockedDrain is a drain that PodDisruptionBudgets have kept from finishing.
@@ -58,8 +58,8 @@ func listBudgetNames(pod kube.PodRef, budgets []kube.BudgetStatus) (names []stri
 	return names
 }
 
-// checkDrainIsWorthRetrying refuses a node while a budget that has blocked its recent drain still
-// blocks it.
+// checkDrainIsWorthRetrying refuses a node while a PodDisruptionBudget that blocked its recent
+// drain is still blocking it.
 func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error {
 	earlier, wasBlocked := b.timer.BlockedDrains[p.facts.Node.Name]
 	if !wasBlocked || !p.drains {

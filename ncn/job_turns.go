@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// turns reserves the nodes of a job in the lock table. A node is planned only once its turn
-// has come, so that its facts are not as old as its wait.
+// turns reserves the nodes of a job in the lock table. A node is planned only once its turn has
+// come, so that its facts do not go stale while it waits.
 type turns struct {
 	batch  batch
 	byHost map[string]batchMember
@@ -24,18 +24,18 @@ type turns struct {
 	current map[string]*turn // by host
 }
 
-// turn is the wait of one host.
+// turn is the state of one host that is waiting for, or holds, its reservation.
 type turn struct {
 	*requester
 	need disruption.Need
 
 	isPreviewed    bool
-	firstHolder    *disruption.Reservation // of the node, as first seen
+	firstHolder    *disruption.Reservation // the node's reservation, as first seen
 	lastAutoUnlock time.Time
 	autoUnlockErr  error
 }
 
-// requesterOf returns the requester with which a host has got its turn, or nil.
+// requesterOf returns the requester of a host's reservation, or nil.
 func (ts *turns) requesterOf(host string) *requester {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -56,7 +56,7 @@ func (ts *turns) findOrAdd(in rollout.Turn) *turn {
 	return ts.current[in.Host]
 }
 
-// unreserve is [rollout.Rollout.Unreserve].
+// unreserve implements [rollout.Rollout.Unreserve].
 func (ts *turns) unreserve(ctx context.Context, host string) {
 	if c := ts.requesterOf(host); c != nil {
 		c.hold.Leave(ctx, false)
@@ -66,7 +66,7 @@ func (ts *turns) unreserve(ctx context.Context, host string) {
 	delete(ts.current, host)
 }
 
-// reserve is [rollout.Rollout.Reserve]. The run of a post-upgrade reserves its node by itself.
+// reserve implements [rollout.Rollout.Reserve]. A post-upgrade's run reserves its own node.
 func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, err error) {
 	b, m := ts.batch, ts.byHost[in.Host]
 	if !m.isNode() || m.Untouched || b.isIdle || b.site.needOf(b.spec, m.Role) == "" {
@@ -102,7 +102,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 	case err != nil && t.mayBypassTable(ctx, t.need, err):
 		return "", nil
 	case lifecycle.KindOf(err).Temporary() && b.shouldRetryReservation(t):
-		return err.Error(), nil // the API may be on the node for which the host waits
+		return err.Error(), nil // the API server may run on the node that this host is waiting for
 	case err != nil && t.mayUncordonUnclaimed(ctx):
 		return "", nil
 	case err != nil:
@@ -127,14 +127,15 @@ func (b batch) shouldRetryReservation(t *turn) bool {
 	return t.isPreviewed || b.waitsForAbandonedLocks() || !t.hasStalled()
 }
 
-// waitsForAbandonedLocks reports whether the job also waits for locks that nobody runs. A power cycle
-// leaves such a lock while its last node boots.
+// waitsForAbandonedLocks reports whether the job also waits for locks that have no owner. A power
+// cycle must, because it leaves such a lock while its previous node boots.
 func (b batch) waitsForAbandonedLocks() bool {
 	cyclesSeveralNodes := b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
 	return b.countsDisruptions() || cyclesSeveralNodes
 }
 
-// lowerNeed plans a node that has to wait, once, and reports whether the node needs no disruption.
+// lowerNeed reports whether a waiting node turns out to need no disruption, and lowers t.need if
+// so. It plans each node at most once to find out.
 func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []string) bool {
 	mayBeIdle := b.spec.Op.isOneOf(OpUpgrade, OpMaintain) || b.spec.If != "" || len(runs) > 0
 	isDue := !t.isPreviewed && mayBeIdle && t.need == disruption.Capacity
@@ -151,17 +152,18 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 	return t.need != disruption.Capacity
 }
 
-// checkHolderNotAlive keeps an unlock from waiting for a run, and then ending pending items that
-// nobody has seen.
+// checkHolderNotAlive refuses an unlock once the node's holder shows a sign of life. If the unlock
+// waited for that run instead, it could drop pending items that nobody has seen.
 func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
 	if holder.Owner == t.firstHolder.Owner && holder.Beat == t.firstHolder.Beat {
 		return nil
 	}
-	return lifecycle.Conflict.Errorf("job %s is at work on the node; wait for that job, or cancel it", holder.Job)
+	return lifecycle.Conflict.Errorf("job %s is working on the node; wait for that job, or cancel it", holder.Job)
 }
 
-// autoUnlockIfDue tries to end locks that nobody runs, and reports whether it has tried.
+// autoUnlockIfDue tries to release locks that have no owner, at most once in 12 polling intervals.
+// It reports whether it has tried.
 func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) bool {
 	if len(stuck) == 0 || time.Since(t.lastAutoUnlock) < 12*b.site.pollInterval() {
 		return false
@@ -180,8 +182,8 @@ func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.
 	return true
 }
 
-// autoUnlock runs the operation unlock on a node whose checks pass now. Each check is asked once before,
-// because that operation would wait for it.
+// autoUnlock runs an unlock job on a node whose checks pass now. It runs each check once
+// beforehand, because the job would wait for a failing check.
 func (s *Site) autoUnlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	began := time.Now()
 	if err := s.checkCanAutoUnlock(ctx, e, waive); err != nil {
@@ -224,8 +226,8 @@ func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive 
 	return p.askChecks(ctx, moments...)
 }
 
-// noteIfSkipped tells other programs that an operator has skipped the node in its job, and returns
-// the lock as it is then.
+// noteIfSkipped records in the lock table that an operator has skipped the node in its job, so that
+// programs with other journals see it too. It returns the updated lock.
 func (s *Site) noteIfSkipped(ctx context.Context, e disruption.Lock) disruption.Lock {
 	if !s.isSkippedInJob(ctx, e) {
 		return e
@@ -252,7 +254,7 @@ func (s *Site) isSkippedInJob(ctx context.Context, e disruption.Lock) bool {
 	})
 }
 
-// recordSkip is [rollout.Rollout.Skipped].
+// recordSkip implements [rollout.Rollout.Skipped].
 func (s *Site) recordSkip(ctx context.Context, node string) {
 	if isNil(s.Kube) {
 		return
@@ -263,14 +265,14 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 	}
 }
 
-// listUnavailable is [rollout.Rollout.Unavailable]: the nodes that are out for other reasons, and
-// those of the job's own nodes that have a lock without an owner, so that they go first. The rest
-// of the lock table counts when a node takes its turn.
+// listUnavailable implements [rollout.Rollout.Unavailable]. It returns the nodes that are
+// unavailable for other reasons, plus the job's own nodes whose locks have no owner, so that those
+// go first. The other locks are counted when a node is reserved.
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, ts.batch.site.UnavailableNodes)
 }
 
-// listStillUnavailable is [rollout.Rollout.StillUnavailable].
+// listStillUnavailable implements [rollout.Rollout.StillUnavailable].
 func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
 		return ts.batch.site.listUnavailableAmong(ctx, hosts)
@@ -333,14 +335,15 @@ func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecyc
 	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
 }
 
-// hasIdleLock reports whether a node of the job has a lock that no other job runs.
+// hasIdleLock reports whether one of the job's nodes has a lock that no other job is working on.
 func (ts *turns) hasIdleLock(table disruption.Table, node string) bool {
 	holder := table.Holder(node)
 	isHeldByOtherJob := holder != nil && holder.Job != ts.batch.job
 	return ts.byHost[node].isNode() && table.Lock(node) != nil && !isHeldByOtherJob
 }
 
-// describeOwnLock names an owner if the job has to wait for the node instead of repairing it.
+// describeOwnLock describes the lock on one of the job's nodes. It sets By if the job has to wait
+// for the node instead of repairing it.
 func (b batch) describeOwnLock(e disruption.Lock) lifecycle.Disruption {
 	o := lifecycle.Disruption{Host: e.Node, Reason: "left out of service by job " + e.Job}
 	if e.Job == b.job {

@@ -23,41 +23,35 @@ const TimerLabel = "unattended"
 // Timer keeps nodes up to date without an operator. Call [Timer.Run] a few times in each window,
 // from cron, systemd or a ticker. A Timer has no state of its own, and never erases.
 type Timer struct {
-	// Site needs a Journal.
+	// Site must have a Journal.
 	Site *Site
-	// Name tells this timer's jobs from those of other timers. Default: "nightly".
+	// Name distinguishes this timer's jobs from those of other timers. Default: "nightly".
 	Name string
 	// Spec is a reboot, whose If defaults to [RebootRequired], or a maintenance with If or Actions.
-	// Set Policy.MaxUnavailable to 2 in order to continue beside one node that is dead or cordoned.
-	// A percentage refers to all Hosts. A soak must fit into a window.
+	// Set Policy.MaxUnavailable to 2 to keep going while one node is down or cordoned. A percentage
+	// refers to all Hosts. A soak must fit into a window.
 	Spec Spec
 	// Retention is how long the journal keeps ended jobs and runs, including those of other
 	// callers: see [journal.Prune]. Default: forever.
 	Retention time.Duration
 }
 
-// TimerResult tells what one call of [Timer.Run] has done, even after an error.
+// TimerResult reports what one call of [Timer.Run] did. It is valid even after an error.
 type TimerResult struct {
-	// WindowClosed means that the policy lets no node start now.
+	// WindowClosed means that the policy allows no node to start now.
 	WindowClosed bool `json:"windowClosed,omitempty"`
-	// Jobs are those that the call has run: an interrupted one, and then a new one.
+	// Jobs lists the jobs that the call ran: an interrupted one first, then a new one.
 	Jobs []job.Status `json:"jobs,omitempty"`
-	// Waiting has the nodes that still lack the work, as of the timer's newest job.
+	// Waiting lists the nodes that still need the work.
 	Waiting []WaitingNode `json:"waiting,omitempty"`
 }
 
-// Run makes one call of the timer. Outside the policy's windows, Run changes no node. Otherwise Run
-// finishes the nodes of an interrupted call, unlocks failed nodes that pass their checks by now,
-// and runs one new job for the nodes that need the work. That job ends with the window, once its
-// running nodes are back. Run then prunes the journal. The options apply to the jobs.
+// Run finishes an interrupted call, unlocks failed nodes that now pass their checks, runs one new
+// job for the nodes that need the work, and prunes the journal. It starts no node outside the
+// policy's windows. The options apply to the jobs.
 //
-// Run defers each node that is refused, out of service, or this program's own; see also [Kind]. The
-// next call tries these nodes again. A drain that the same PodDisruptionBudget still blocks is
-// retried only once a day.
-//
-// A workload that does not recover from a drain halts the job, and blocks later calls. After 12
-// hours, Run resumes patching if the workload has also failed on a node that still needs the
-// update. Until the workload recovers, Run defers the nodes that host its ready pods.
+// Run defers each node that is refused, is out of service, or hosts this program. Later calls retry
+// those nodes. See docs/kubernetes.md for blocked drains and workloads that cannot restart.
 //
 // Errors: Deferred (see [TimerResult].Waiting), a [TimerBlockedError], Conflict with a
 // [lifecycle.LockedError] (another call is running), Invalid, and those of [job.Service.Run].
@@ -72,7 +66,8 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 
 	if t.Retention > 0 && ctx.Err() == nil {
 		before := t.Site.currentTime().Add(-t.Retention)
-		if len(c.result.Waiting) > 0 { // the next call needs the job that tells so
+		if len(c.result.Waiting) > 0 {
+			// Keep the last job, because the next call reads the waiting nodes from it.
 			before = timewindow.Earlier(before, c.last.Began)
 		}
 		_, unpruned := journal.Prune(ctx, t.Site.Journal, before)
@@ -81,8 +76,9 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 	return c.result, lifecycle.Wrap(c.incompleteIfChanged(err), "")
 }
 
-// incompleteIfChanged replaces a refusal, which promises that nothing was changed, and a temporary
-// error, which promises that the same call is harmless.
+// incompleteIfChanged turns a refusal or a temporary error into Incomplete if the call has changed
+// something. A refusal promises that nothing was changed, and a temporary error that repeating the
+// call is harmless.
 func (c *timerCall) incompleteIfChanged(err error) error {
 	hasChanged := c.hasUnlocked ||
 		slices.ContainsFunc(c.result.Jobs, func(s job.Status) bool { return s.MayHaveChanged })
@@ -97,11 +93,11 @@ func (c *timerCall) incompleteIfChanged(err error) error {
 	case kind == lifecycle.Incomplete, kind == lifecycle.Deferred, kind == lifecycle.Canceled:
 		return err
 	}
-	return lifecycle.Incomplete.Errorf("the call has done a part of its work: %s", lifecycle.CauseText(err))
+	return lifecycle.Incomplete.Errorf("the call finished only part of its work: %s", lifecycle.CauseText(err))
 }
 
-// Preview returns the preview of the new job of [Timer.Run], as if the window were open, and
-// changes nothing. The preview has no hosts if no node needs the work. Do not submit its Spec.
+// Preview previews the job that [Timer.Run] would submit in an open window. The result has no hosts
+// if no node needs the work. Do not submit its Spec.
 //
 // Errors: a [TimerBlockedError], Conflict (Run would finish an open job first), and those of
 // [job.Service.Preview].
@@ -139,7 +135,7 @@ func (c *timerCall) previewUnlocks(ctx context.Context) error {
 
 const errNothingToDo = lifecycle.Sentinel("no node needs the work")
 
-// timerCall is one call of a Timer, whose Spec has become that of a job for the present window.
+// timerCall is one call of a Timer. Its Spec is adjusted to the current window.
 type timerCall struct {
 	Timer
 	jobs   *job.Service
@@ -181,18 +177,19 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 func (t Timer) check() error {
 	switch spec := t.Spec; {
 	case !spec.Op.servicesNode():
-		return lifecycle.Invalid.Errorf("a timer cannot do %.50q; use reboot or maintain", spec.Op)
+		return lifecycle.Invalid.Errorf("a timer cannot run the operation %.50q; use reboot or maintain", spec.Op)
 	case len(spec.Actions) == 0 && spec.If == "":
 		return lifecycle.Invalid.Errorf("the timer would drain every node at every call; give an action or a condition")
 	case len(spec.Consent) > 0:
-		return lifecycle.Invalid.Errorf("a timer takes no decision about single nodes; leave consent out")
+		return lifecycle.Invalid.Errorf("a timer does not accept per-node consent; leave consent out")
 	case t.Retention < 0:
 		return lifecycle.Invalid.Errorf("the retention is %v; give a positive one", t.Retention)
 	}
 	return t.Spec.Check()
 }
 
-// fitPolicyToWindow replaces the windows by the end of the present one, so that no job spans two.
+// fitPolicyToWindow replaces the policy's windows with a deadline at the end of the current window,
+// so that no job spans two windows.
 func (c *timerCall) fitPolicyToWindow() error {
 	p, now := &c.Spec.Policy, c.Site.currentTime()
 	c.result.WindowClosed = !p.MayStartAt(now)
@@ -218,7 +215,8 @@ func (c *timerCall) fitPolicyToWindow() error {
 
 func (c *timerCall) labels() map[string]string { return map[string]string{TimerLabel: c.Name} }
 
-// readJobs fails for an unreadable job, which may be the one that an operator has paused.
+// readJobs loads the timer's open jobs and its newest job. An unreadable job is an error, because
+// it may be the one that an operator has paused.
 func (c *timerCall) readJobs(ctx context.Context) (err error) {
 	c.open, err = c.jobs.List(ctx, job.Filter{Labels: c.labels(), Open: true})
 	if err != nil {
@@ -227,7 +225,8 @@ func (c *timerCall) readJobs(ctx context.Context) (err error) {
 	for _, s := range c.open {
 		var f jobFacts
 		if decodeKeepingNumbers(s.Facts, &f) != nil || f.Timer == nil {
-			return lifecycle.Conflict.Errorf("job %s has the label %s=%s, but no timer made it; rename the timer",
+			return lifecycle.Conflict.Errorf(
+				"job %s has the label %s=%s, but was not created by a timer; rename the timer",
 				s.ID, TimerLabel, c.Name)
 		}
 	}
@@ -293,7 +292,7 @@ func (c *timerCall) checkNotStopped() error {
 	default:
 		return nil
 	}
-	return lifecycle.Canceled.Errorf("stopped before a new job")
+	return lifecycle.Canceled.Errorf("stopped before starting a new job")
 }
 
 // checkNotOvertaken fails if another call has submitted a job since this one has read the last job.
@@ -310,7 +309,7 @@ func (c *timerCall) checkNotOvertaken(ctx context.Context) error {
 
 func newOtherCallError(s job.Status) error {
 	locked := &lifecycle.LockedError{Resource: "job " + s.ID, Run: s.ID, Owner: cmp.Or(s.Owner, "another call")}
-	return lifecycle.Conflict.Errorf("%w; wait for its end", locked)
+	return lifecycle.Conflict.Errorf("%w; wait for it to finish", locked)
 }
 
 func (c *timerCall) mayStartNow() bool {
@@ -324,7 +323,8 @@ func (c *timerCall) lastJobErr() error {
 	return c.result.Jobs[len(c.result.Jobs)-1].Err()
 }
 
-// finishInterruptedJob leaves the nodes that the job has not begun to the new plan.
+// finishInterruptedJob finishes the nodes that an interrupted job has begun. It defers the others,
+// which the new job plans again.
 func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) error {
 	at := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostRunning })
 	switch {
@@ -347,7 +347,8 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 		return err
 	}
 
-	// The job also fails for a skipped node. The lock table decides about that node.
+	// A skipped node also fails the job, but that error is ignored here: the lock table decides
+	// whether such a node blocks the timer.
 	hasFailed := func(h job.HostStatus) bool { return h.State.IsFailure() }
 	ended := c.result.Jobs[at]
 	endedBadly := ended.Canceled != "" || slices.ContainsFunc(ended.Hosts, hasFailed)
@@ -357,7 +358,7 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	return nil
 }
 
-// execute runs a job until it ends, or until only an operator can let it continue.
+// execute runs a job until it ends, or until it needs an operator in order to continue.
 func (c *timerCall) execute(ctx context.Context, id string) error {
 	executing, detach := context.WithCancel(ctx)
 	defer detach()
@@ -391,10 +392,10 @@ func (c *timerCall) execute(ctx context.Context, id string) error {
 	if s.Halted != "" {
 		_ = c.recordBrokenWorkloads(ctx) // the next call tries again, and reports the error
 	}
-	return cmp.Or(s.Err(), err) // also for a failure within the budget
+	return cmp.Or(s.Err(), err) // s.Err also reports a failure within the budget
 }
 
-// resolve is [job.Definition].Resolve.
+// resolve implements [job.Definition].Resolve.
 func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 	b, _, err := resolveTimerJob(jobscope.NewPreview(ctx), c.Site, *spec, c.last, c.broken, nil)
 	err = cmp.Or(c.checkNotStopped(), c.checkNotOvertaken(ctx), err)
@@ -405,7 +406,7 @@ func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 	return b.exportFacts(), wrapRefusal(err, "")
 }
 
-// preview is [job.Definition].Preview.
+// preview implements [job.Definition].Preview.
 func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	spec.Policy.NotAfter = time.Time{} // the schedule only guesses how long a node takes
 	b, details, err := resolveTimerJob(ctx, c.Site, *spec, c.last, c.broken, report)

@@ -16,20 +16,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-// TimerBlockedError tells why a [Timer] starts no node. Either an operator has paused its job or
-// holds a node of it, or a node that a job has changed fails its checks now. The timer continues by
-// itself once that node passes. To continue without the node, skip it in Job, or unlock it by
-// force: see [Unlock]. The kind is Incomplete.
+// TimerBlockedError reports why a [Timer] cannot start any node: its job is paused or has a held
+// node, or a changed node fails its checks. The timer resumes once that node passes. To continue
+// without the node, skip it in Job, or force an [Unlock]. The kind is Incomplete.
 type TimerBlockedError struct {
 	Job    string `json:"job,omitempty"`
 	Node   string `json:"node,omitempty"` // empty for a pause or a hold
 	Reason string `json:"reason"`
-	// Advice has alternatives, of which each ends the rest.
+	// Advice lists alternatives, each of which unblocks the timer.
 	Advice []job.Advice `json:"advice,omitempty"`
 }
 
 func (e *TimerBlockedError) Error() string {
-	return "the timer is blocked, and starts no node: " + cmp.Or(e.Node, "job "+e.Job) + " " + e.Reason
+	return "the timer is blocked: " + cmp.Or(e.Node, "job "+e.Job) + " " + e.Reason
 }
 
 // Unwrap returns Incomplete.
@@ -40,8 +39,8 @@ func newUnverifiedError(job, node string, cause error) error {
 	return &TimerBlockedError{Job: job, Node: node, Reason: reason}
 }
 
-// addBlockedAdvice completes the TimerBlockedError in err, if there is one. A skip would not do for
-// a master.
+// addBlockedAdvice adds advice to the TimerBlockedError in err, if there is one. It offers a forced
+// unlock rather than a skip, because a skipped master would still block the timer.
 func (c *timerCall) addBlockedAdvice(ctx context.Context, err error) {
 	blocked, isBlocked := errors.AsType[*TimerBlockedError](err)
 	if !isBlocked {
@@ -78,7 +77,7 @@ func (c *timerCall) checkNotPaused() (err error) {
 
 func checkJobNotPaused(s job.Status) error {
 	switch {
-	case s.Canceled != "": // running ends the job
+	case s.Canceled != "": // running a canceled job ends it
 	case s.Paused != "":
 		return &TimerBlockedError{Job: s.ID, Reason: "is paused " + s.Paused + "; continue it, or cancel it"}
 	case hasHostIn(s, job.HostHeld):
@@ -92,8 +91,9 @@ func waitsOnlyForOperator(s job.Status) bool {
 	return hasNodesLeft && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
 }
 
-// checkNodesAreVerified keeps a bad update at its first node, whatever the limits tolerate. heal is
-// called for each lock that nobody seems to run, and takes no node from a live owner.
+// checkNodesAreVerified returns an error while a changed node is unverified, whatever the limits
+// tolerate, so that a bad update stops at its first node. It first calls autoUnlock for each lock
+// that seems abandoned; autoUnlock never takes a node from a live owner.
 func (c *timerCall) checkNodesAreVerified(
 	ctx context.Context, autoUnlock func(context.Context, disruption.Lock, Waivers) error,
 ) error {
@@ -103,7 +103,7 @@ func (c *timerCall) checkNodesAreVerified(
 	}
 	for _, e := range table.Locks {
 		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
-			_ = autoUnlock(ctx, e, nil) // until it is back, it only counts against the limit
+			_ = autoUnlock(ctx, e, nil) // if this fails, the node only counts against the limit
 		}
 		if !c.Site.isAbandonedUnverified(ctx, table, e) {
 			continue
@@ -125,8 +125,9 @@ func (c *timerCall) checkNodesAreVerified(
 	return c.checkNodesWithoutLock(ctx)
 }
 
-// checkConditionHasEnded repeats the one check that no lock owes. Otherwise each call would
-// unlock the node, and reboot it again.
+// checkConditionHasEnded repeats the check that the timer's condition no longer holds, which is the
+// only check that a lock does not list as pending. Otherwise each call would unlock the node, and
+// reboot it again.
 func (c *timerCall) checkConditionHasEnded(ctx context.Context, e disruption.Lock) error {
 	runs, err := c.Site.loadRuns(ctx, e.Runs...)
 	hasFailed := runs.lastAttempt(checkStepID(checkCondition, NextNode)).Outcome == lifecycle.OutcomeFailed
@@ -136,8 +137,8 @@ func (c *timerCall) checkConditionHasEnded(ctx context.Context, e disruption.Loc
 	return conditionHasEnded(ctx, Task{site: c.Site, Spec: c.Spec, Node: runs[len(runs)-1].facts.Node})
 }
 
-// checkNoLockIsLost finds a failed node by its cordon or taint, if somebody has deleted the lock
-// table.
+// checkNoLockIsLost detects a failed node by its cordon or taint, in case somebody has deleted the
+// lock table.
 func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Table) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -152,15 +153,16 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 		case now.Lock(n.Name) == nil:
 			return &TimerBlockedError{
 				Node:   n.Name,
-				Reason: "has the cordon or taint of a run, and no lock in the lock table",
+				Reason: "was cordoned or tainted by a run, but has no maintenance lock",
 			}
 		}
 	}
 	return err
 }
 
-// checkNodesWithoutLock asks the nodes that the last job may have broken outside a disruption: by
-// an action before it, or during a soak. A later unlock or repair takes the place of the checks.
+// checkNodesWithoutLock checks the nodes that the last job may have broken while they had no lock:
+// through an action before the disruption, or during a soak. A node that was unlocked or repaired
+// since is not checked.
 func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	var f jobFacts
 	spec, err := job.SpecOf[Spec](c.last)
@@ -178,7 +180,8 @@ func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	return c.checkLastWave(ctx, b)
 }
 
-// checkSurvivedActions leaves a node to the lock table once its disruption has begun.
+// checkSurvivedActions checks a node whose run failed after it began an action, but before it
+// changed the node. The lock table covers nodes that were changed.
 func (b batch) checkSurvivedActions(ctx context.Context, h job.HostStatus) error {
 	runs, err := b.site.loadRuns(ctx, h.Run)
 	if err != nil {
@@ -190,7 +193,8 @@ func (b batch) checkSurvivedActions(ctx context.Context, h job.HostStatus) error
 	return b.checkIsStillHealthy(ctx, h)
 }
 
-// checkLastWave asks the checks between two waves, if the last job has ended before a wave.
+// checkLastWave runs the health checks between two waves, if the last job ended before reaching its
+// next wave.
 func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 	wasNotReached := func(h job.HostStatus) bool { return h.Attempts == 0 && b.timer.Deferred[h.Name].Reason == "" }
 	if !b.checksHealthBetweenWaves() || !slices.ContainsFunc(c.last.Hosts, wasNotReached) {
@@ -204,7 +208,9 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 			return nil
 		}
 		return guard.Call("a check", func() error {
-			if c.last.Halted == "" && c.isWorkerTakenOut(ctx, h.Name) { // after a halt, the update may be why
+			if c.last.Halted == "" && c.isWorkerTakenOut(ctx, h.Name) {
+				// After a halt the worker is checked anyway, because the update may be why it was
+				// cordoned.
 				return nil
 			}
 			return b.checkIsStillHealthy(ctx, h)
@@ -213,7 +219,7 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 }
 
 // isWorkerTakenOut reports whether an operator has cordoned or drained a worker, for example to
-// power it off. In doubt, the response is no.
+// power it off. It returns false if the Node cannot be read.
 func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -221,7 +227,7 @@ func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
 	return err == nil && node.Unschedulable && !node.IsControlPlane() && !kubenode.IsLeftByRun(node)
 }
 
-// checkSoakIsOver keeps a new job from cutting the soak of the last one short.
+// checkSoakIsOver keeps a new job from cutting the last job's soak short.
 func (c *timerCall) checkSoakIsOver() error {
 	if c.Spec.Policy.Waves.Soak == 0 {
 		return nil
@@ -229,13 +235,15 @@ func (c *timerCall) checkSoakIsOver() error {
 	for _, h := range slices.Backward(c.last.Hosts) {
 		end := h.Ended.Add(time.Duration(c.Spec.Policy.Waves.Soak))
 		if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) && c.Site.currentTime().Before(end) {
-			return lifecycle.Deferred.Errorf("%s soaks until %s; a later call continues",
+			return lifecycle.Deferred.Errorf("%s is soaking until %s; a later call continues",
 				h.Name, end.Format(time.RFC3339))
 		}
 	}
 	return nil
 }
 
+// checkIsStillHealthy runs checkIsBack on a node, unless the node is retired or a later run has
+// returned it to service.
 func (b batch) checkIsStillHealthy(ctx context.Context, h job.HostStatus) error {
 	heads, err := b.site.Journal.Find(ctx, journal.Query{Target: h.Name})
 	if err != nil {

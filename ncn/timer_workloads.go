@@ -11,14 +11,14 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// This file lets a Timer continue beside a workload that cannot restart for reasons of its own,
-// such as a deleted image.
+// This file lets a Timer continue despite a workload that cannot restart for reasons unrelated to
+// the update, such as a deleted image.
 
-// brokenWorkloadDelay gives people a working day to react before the timer continues.
+// brokenWorkloadDelay gives operators a working day to react before the timer continues.
 const brokenWorkloadDelay = 12 * time.Hour
 
-// findBrokenWorkloads returns the recorded workloads that have still not recovered, and those that
-// are failing on a node without the update now.
+// findBrokenWorkloads returns the recorded workloads that still have not recovered, plus those that
+// are now failing on a node that does not have the update.
 func (c *timerCall) findBrokenWorkloads(
 	ctx context.Context,
 	table disruption.Table,
@@ -118,9 +118,9 @@ func (c *timerCall) findFailureWithoutUpdate(
 	return "", nil
 }
 
-// isMissingUpdate reports whether a node still needs the timer's work, and has not been changed since
-// the failed node began to need it. A node may have the update, and need the work for a newer one.
-// In doubt, the response is no.
+// isMissingUpdate reports whether a node still needs the timer's work, and has not been changed
+// since the failed node first needed it. The second condition matters because a node may have the
+// update, and need the work for a newer one. It returns false when in doubt.
 func (c *timerCall) isMissingUpdate(ctx context.Context, e disruption.Lock, node string) bool {
 	since := e.Since
 	failedJob, err := c.jobs.Get(ctx, e.Job)
@@ -161,8 +161,9 @@ func (c *timerCall) needsWork(ctx context.Context, node string) bool {
 	return nodePreview.Err == nil && !nodePreview.Idle
 }
 
-// findWorkloadWaiver returns the waiver with which the node of a lock may be unlocked, or nil.
-// All of its unrecovered workloads must be known as broken, and the delay must be over.
+// findWorkloadWaiver returns the waiver with which a lock's node may be unlocked, or nil. All of
+// the node's unrecovered workloads must be known to be broken, and brokenWorkloadDelay must have
+// passed.
 func (c *timerCall) findWorkloadWaiver(ctx context.Context, e disruption.Lock) (Waivers, error) {
 	if e.Stage != disruption.Returned || len(c.broken) == 0 {
 		return nil, nil

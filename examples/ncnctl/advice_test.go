@@ -167,7 +167,7 @@ func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
 }
 
 func TestAdviceWarnsThatContinueRepeatsAnActionWithAnUnknownOutcome(t *testing.T) {
-	const warning = `(?m)^hint: ncn-w001: action-fw: .*Look at the node first: .*runs the action again`
+	const warning = `(?m)^hint: ncn-w001: action-fw: .*Inspect the node first: .*runs the action again`
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Unknown.Errorf("the connection broke"))
 		out, _ := o.expect(exitOK, "show ncn-w001")
