@@ -398,11 +398,19 @@ func (c *timerCall) execute(ctx context.Context, id string) error {
 // resolve implements [job.Definition].Resolve.
 func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 	b, _, err := resolveTimerJob(jobscope.NewPreview(ctx), c.Site, *spec, c.last, c.broken, nil)
-	err = cmp.Or(c.checkNotStopped(), c.checkNotOvertaken(ctx), err)
+	*spec = b.spec
+
+	// Resolving takes a while, and a stop or another call in the meantime takes precedence over
+	// err.
+	if err := c.checkNotStopped(); err != nil {
+		return b.exportFacts(), wrapRefusal(err, "")
+	}
+	if err := c.checkNotOvertaken(ctx); err != nil {
+		return b.exportFacts(), wrapRefusal(err, "")
+	}
 	if err == nil && len(b.members) == 0 {
 		err = errNothingToDo
 	}
-	*spec = b.spec
 	return b.exportFacts(), wrapRefusal(err, "")
 }
 

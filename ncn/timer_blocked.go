@@ -68,11 +68,13 @@ func (c *timerCall) addBlockedAdvice(ctx context.Context, err error) {
 	}
 }
 
-func (c *timerCall) checkNotPaused() (err error) {
+func (c *timerCall) checkNotPaused() error {
 	for _, s := range c.open {
-		err = cmp.Or(err, checkJobNotPaused(s))
+		if err := checkJobNotPaused(s); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 func checkJobNotPaused(s job.Status) error {
