@@ -41,7 +41,7 @@ func BenchmarkIgnition(b *testing.B) {
 	}
 }
 
-// benchmarkAgainstBaseline lets both handlers response b.N requests each, in turns.
+// benchmarkAgainstBaseline lets both handlers serve b.N requests each, in turns.
 func benchmarkAgainstBaseline(b *testing.B, same, server http.Handler, uids []string) {
 	base, ours := newLoadGenerator(b, same, uids), newLoadGenerator(b, server, uids)
 	ours.sendRequests(b, 2_000) // warm

@@ -361,7 +361,7 @@ func requestWithCurl(t *testing.T, curl, ca, base string, e endpointCase) rawRes
 	return readLimitedResponseBody(t, bytes.NewReader(out), e.method == "HEAD")
 }
 
-// TestConformanceUnconfiguredEndpoints checks that endpoints that are not configured response 404.
+// TestConformanceUnconfiguredEndpoints checks that endpoints that are not configured return 404.
 func TestConformanceUnconfiguredEndpoints(t *testing.T) {
 	for _, target := range []string{
 		"/kickstart/ks.cfg", "/ztp/script", "/ignition/bin", "/ignition/uid-1", "/install/head/cw-install",

@@ -87,7 +87,7 @@ type blockingCloseConn struct {
 
 func (c blockingCloseConn) Close() error { <-c.gate; return c.Conn.Close() }
 
-// A request on a connection above the limits is not responded, even if the server reads the request
+// A request on a connection above the limits gets no response, even if the server reads the request
 // before the connection is closed.
 func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -251,7 +251,7 @@ func TestSharedReadRespectsSizeLimit(t *testing.T) {
 	})
 }
 
-// hangingContent is a file server that is unreachable.
+// hangingContent is a file server that never responds.
 type hangingContent struct {
 	*memFiles
 	hang chan struct{}

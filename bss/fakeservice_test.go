@@ -24,7 +24,7 @@ type fakeService struct {
 	writes []bss.Patch // in the order of arrival
 	gets   int
 
-	lose    int                                         // so many patches are handled and forgotten
+	lose    int                                         // so many patches are acknowledged and forgotten
 	onPatch func(n int, apply func() error) error       // decides about patch n, counted from 1
 	onGet   func(n int, e bss.Entry) (bss.Entry, error) // decides about get n, counted from 1
 }

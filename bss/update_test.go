@@ -349,7 +349,7 @@ func TestConcurrentUpdatesAllSurvive(t *testing.T) {
 	})
 }
 
-// Some versions of OpenCHAMI/bss response the PATCH of an existing entry with 404 or 400. The
+// Some versions of OpenCHAMI/bss respond to the PATCH of an existing entry with 404 or 400. The
 // workaround is Put, which loses cloud-init data in those versions.
 func TestUpdateExplainsARefusedPatch(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.NotFound, lifecycle.Invalid} {

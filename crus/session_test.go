@@ -419,7 +419,7 @@ func TestNodeOfAnotherSession(t *testing.T) {
 type unlistableJournal struct{ journal.Journal }
 
 func (unlistableJournal) Find(context.Context, journal.Query) ([]journal.RunSummary, error) {
-	return nil, lifecycle.Unavailable.Errorf("the disk is unreachable")
+	return nil, lifecycle.Unavailable.Errorf("the disk does not respond")
 }
 
 // TestUnknownSessions begins no session while the journal cannot tell whether another one uses the
@@ -433,7 +433,7 @@ func TestUnknownSessions(t *testing.T) {
 	})
 }
 
-// slowJournal takes a second to respond which runs there are.
+// slowJournal takes a second to list the runs.
 type slowJournal struct {
 	journal.Journal
 }

@@ -148,7 +148,7 @@ func (m *Machine) hasRedundantRoot() (found bool) {
 	return found
 }
 
-// listRequiredFiles returns the paths in dir. An older backup owes only the directory.
+// listRequiredFiles returns the paths in dir. An older backup must have only the directory.
 func (m *Machine) listRequiredFiles(dir string, mayBeOlder bool) []string {
 	if dir == "" {
 		return nil

@@ -57,8 +57,8 @@ func (c *Cluster) lastChangeOf(r nodeRun) int {
 	return 0
 }
 
-// checkVerifiedBeforeUncordon checks an uncordon by a run of package ncn. The run responds for all
-// runs since the one that has made the cordon.
+// checkVerifiedBeforeUncordon checks an uncordon by a run of package ncn. The run is responsible
+// for all runs since the one that has made the cordon.
 func (c *Cluster) checkVerifiedBeforeUncordon(node, id, cordonedBy string) {
 	runs := c.loadNodeRuns(node)
 	indexOf := func(id string) int { return slices.IndexFunc(runs, func(r nodeRun) bool { return r.Run == id }) }

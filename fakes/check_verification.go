@@ -56,7 +56,7 @@ func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
 	return c.plans[plan.ID]
 }
 
-// verification is what a machine owes since runs have changed it.
+// verification is what is pending for a machine since runs have changed it.
 type verification struct {
 	changedBy string                  // the last run; empty once the node may take pods
 	scripts   map[string]*pendingItem // by command
@@ -154,7 +154,7 @@ func (c *Cluster) completingPending(name string, f CommandFunc) CommandFunc {
 	}
 }
 
-// noteResult follows a run by its calls, even by those that only read, or that fail.
+// noteResult follows a run by its calls, including those that only read, or that fail.
 func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -51,7 +51,7 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	var response []membss.SLSHardware
 	if err := json.NewDecoder(r).Decode(&response); err != nil {
-		return nil, lifecycle.Invalid.Errorf("want the array that the search for management nodes responds: %w", err)
+		return nil, lifecycle.Invalid.Errorf("want the array that the search for management nodes returns: %w", err)
 	}
 	var nodes []lifecycle.Node
 	seen := map[string]bool{}

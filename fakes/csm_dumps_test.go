@@ -100,7 +100,7 @@ func TestLoadBSS(t *testing.T) {
 
 func TestNodesFromSLS(t *testing.T) {
 	const good = `{"Parent":"x1c0s1b0","Xname":"x1c0s1b0n0","ExtraProperties":{"Aliases":["ncn-m001"],"SubRole":"Master"}}`
-	nodes, err := fakes.NodesFromSLS(strings.NewReader(`null`)) // what SLS responds when it finds nothing
+	nodes, err := fakes.NodesFromSLS(strings.NewReader(`null`)) // what SLS returns when it finds nothing
 	require.NoError(t, err)
 	require.Empty(t, nodes)
 	for name, tc := range map[string]struct{ text, want string }{

@@ -57,7 +57,7 @@ func (c clusterInternals) ISCSIClient(xname string) simenv.ISCSIClient {
 	return nil
 }
 
-// SetHung makes the client ignore SSH, or response again. A hung client keeps its sessions and its
+// SetHung makes the client ignore SSH, or respond again. A hung client keeps its sessions and its
 // heartbeat. To turn a client off, use [Cluster.Compute].
 func (cl *iscsiClient) SetHung(hangs bool) {
 	cl.c.mu.Lock()

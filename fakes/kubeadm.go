@@ -181,7 +181,7 @@ func (n netbootClient) Disarm(ctx context.Context, node lifecycle.Node) error {
 	return n.call(ctx, call, func() error { return n.installer.Disarm(ctx, node) })
 }
 
-// noteOrder tells the checks which run responds for the node's next installation.
+// noteOrder tells the checks which run is responsible for the node's next installation.
 func (c *Cluster) noteOrder(ctx context.Context, o ncn.Order) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -39,7 +39,8 @@ func (m *Machine) putFile(name, data string, mode fs.FileMode) {
 	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: now, BirthTime: now}
 }
 
-// ReadFile returns the content of a file, even in /proc and /sys. Symbolic links are followed.
+// ReadFile returns the content of a file, including those in /proc and /sys. Symbolic links are
+// followed.
 func (m *Machine) ReadFile(name string) ([]byte, error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -559,7 +559,7 @@ func TestDrainStartsNoDuplicatePods(t *testing.T) {
 		removed bool
 		why     string
 	}{
-		"no verification": {nil, "Unknown", false, false, "the machine is not confirmed to be off"},
+		"not confirmed": {nil, "Unknown", false, false, "the machine is not confirmed to be off"},
 		"not off": {
 			func(context.Context) (bool, error) { return false, nil }, "Unknown", false, false,
 			"the machine is not off",
@@ -568,12 +568,12 @@ func TestDrainStartsNoDuplicatePods(t *testing.T) {
 			func(context.Context) (bool, error) { return true, errors.New("BMC is mute") }, "False", false, false,
 			"BMC is mute",
 		},
-		"ready":                    {alwaysPoweredOff, "True", false, false, "check its containers"},
-		"verified, Unknown":        {alwaysPoweredOff, "Unknown", false, true, ""},
-		"verified, False":          {alwaysPoweredOff, "False", false, true, ""},
-		"verified, no Node":        {alwaysPoweredOff, "", true, true, ""},
-		"no Node, no verification": {nil, "", true, false, "the Node was deleted"},
-		"Node and not ready":       {nil, "False", false, false, "Ready is False: Kubelet says so"},
+		"ready":                  {alwaysPoweredOff, "True", false, false, "check its containers"},
+		"confirmed, Unknown":     {alwaysPoweredOff, "Unknown", false, true, ""},
+		"confirmed, False":       {alwaysPoweredOff, "False", false, true, ""},
+		"confirmed, no Node":     {alwaysPoweredOff, "", true, true, ""},
+		"no Node, not confirmed": {nil, "", true, false, "the Node was deleted"},
+		"Node and not ready":     {nil, "False", false, false, "Ready is False: Kubelet says so"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {

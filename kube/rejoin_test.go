@@ -202,7 +202,7 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 		},
 		"it runs, machine is on": {newTestPod("shop/a-0", "StatefulSet/a"), no, "the machine is not off"},
 		"nobody knows":           {newTestPod("shop/a-0", "StatefulSet/a"), mute, "BMC is mute"},
-		"verified to be off":     {newTestPod("shop/a-0", "StatefulSet/a"), alwaysPoweredOff, ""},
+		"confirmed to be off":    {newTestPod("shop/a-0", "StatefulSet/a"), alwaysPoweredOff, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newStubAPI().addPods(row.pod)
@@ -221,7 +221,7 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 	}
 }
 
-// RemoveNode retries when the verification is temporarily unavailable.
+// RemoveNode retries when the power-off check is temporarily unavailable.
 func TestRemoveNodeRechecksPowerOffVerification(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/a-0", "StatefulSet/a"))

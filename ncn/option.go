@@ -62,7 +62,7 @@ func newOptions(opts []Option) (all options, err error) {
 func (o *options) addFields(spec Spec) error {
 	if spec.Op != "" || len(spec.Hosts) > 0 {
 		return lifecycle.Invalid.Errorf(
-			"a single-node operation has its own operation and hosts; leave Op and Hosts out of the Spec",
+			"a single-node operation has its own Op and hosts; leave Op and Hosts out of the Spec",
 		)
 	}
 	from, to := reflect.ValueOf(spec), reflect.ValueOf(&o.spec).Elem()

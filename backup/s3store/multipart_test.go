@@ -418,7 +418,7 @@ func TestSlowCompletion(t *testing.T) {
 	})
 }
 
-// For a body that arrived short, MinIO responds IncompleteBody, and Backblaze B2 InvalidRequest
+// For a body that arrived short, MinIO returns IncompleteBody, and Backblaze B2 InvalidRequest
 // (wal-g, issue 1741).
 func TestPartThatArrivedShortIsSentAgain(t *testing.T) {
 	for op, size := range map[string]int64{"UploadPart": 5<<20 + 1000, "PutObject": 1000} {

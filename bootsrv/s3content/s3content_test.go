@@ -285,8 +285,8 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 	}
 }
 
-// stallingTransport lets the store response the first request. Later responses have a header, and a
-// body that never arrives.
+// stallingTransport lets the store respond to the first request. Later responses have a header, and
+// a body that never arrives.
 type stallingTransport struct {
 	store    http.Handler
 	requests atomic.Int32

@@ -54,7 +54,7 @@ const (
 	Lose   FaultKind = "lose"   // the call takes effect, and the response is lost
 	Ignore FaultKind = "ignore" // the call succeeds without effect; not for reads
 	Late   FaultKind = "late"   // the call succeeds, and takes effect after Duration; not for "exec" or reads
-	// a read responds to what was there before the last write; for "bss.get", "kube.read",
+	// a read returns what was there before the last write; for "bss.get", "kube.read",
 	// "cfs.read"
 	Stale FaultKind = "stale"
 	Crash FaultKind = "crash" // the node loses power when the call has had its effect

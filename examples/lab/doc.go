@@ -26,7 +26,7 @@
 //
 // Every Start makes a new cluster, with new addresses and passwords, nodes freshly installed. A
 // second Start in the same directory replaces the files that are missing or no longer true; the
-// client key stays, wire.jsonl begins again, and journal/ and backups/ are left alone: a run that
+// client key stays, wire.jsonl is truncated, and journal/ and backups/ are left alone: a run that
 // was open stays open, though its node is a new one.
 //
 // # A secured site

@@ -359,7 +359,7 @@ func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure 
 	return "https://" + listener.Addr().String(), nil
 }
 
-// trackInFlightRequests counts the requests that next is responding, so that Close can wait for
+// trackInFlightRequests counts the requests that next is handling, so that Close can wait for
 // them. After Close, counted returns 503.
 func (l *Lab) trackInFlightRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

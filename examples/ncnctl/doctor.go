@@ -73,7 +73,7 @@ type doctorCheck struct {
 func (*doctorCmd) Help() string {
 	return "The exit code is 1 if a check fails, or a node is not back or could not return. The checks are those " +
 		"of a dry run of reboot, maintain and upgrade. " +
-		"A node that the cluster merely cannot tolerate the loss of, such as one of two masters, is no failure."
+		"A node whose loss the cluster cannot tolerate, such as one of two masters, is not a failure."
 }
 
 // Run makes all checks, and asks the gates for each node.

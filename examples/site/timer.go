@@ -93,7 +93,7 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 		oneIf[errors.As(c.Err, new(*ncn.TimerBlockedError))],
 	)
 	const wait = "lifecycle_timer_wait_start_time_seconds"
-	describe(wait, "Since when a node is missing the work of a timer.")
+	describe(wait, "Since when a node has been waiting for the work of a timer.")
 	for _, w := range c.Result.Waiting {
 		text = fmt.Appendf(text, "%s{%s,node=\"%s\"} %d\n", wait, labels, escape(w.Node), w.Since.Unix())
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// fixedCredentials is Credentials with one response.
+// fixedCredentials is Credentials with one fixed result.
 type fixedCredentials lifecycle.Credential
 
 func (s fixedCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {

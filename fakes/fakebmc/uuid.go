@@ -13,8 +13,8 @@ import (
 )
 
 // handleSystemGUID responds to Get System GUID (IPMI v2.0 §22.14) in the byte order of SMBIOS, like
-// AMI MegaRAC and most other BMCs (ipmitool, ipmi_mc.h). If the backend has no UUID, the BMC is
-// missing the command.
+// AMI MegaRAC and most other BMCs (ipmitool, ipmi_mc.h). If the backend has no UUID, the BMC does
+// not support the command.
 func (s *Server) handleSystemGUID(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
 	e.Type = GUIDRead
 	id, err := power.SystemUUID(ctx, s.cfg.Backend, withDefaultHost(s.cfg.BMC))

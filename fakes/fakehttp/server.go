@@ -40,7 +40,7 @@ type Config struct {
 	// AdvertiseURL is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
 	AdvertiseURL string
 
-	// SLS is the hardware in SLS, in the form of its JSON responds; nil means the cluster's own
+	// SLS is the hardware in SLS, in the form of its JSON responses; nil means the cluster's own
 	// nodes.
 	SLS []byte
 

@@ -18,7 +18,7 @@ func (h *Handler) servedResources() []kubemodel.APIResource {
 	return append(h.store.Resources(), accessReviewResource)
 }
 
-// handleAccessReview responds whether the user may do something (kubectl auth can-i).
+// handleAccessReview reports whether the user may do something (kubectl auth can-i).
 func (h *Handler) handleAccessReview(w http.ResponseWriter, q *request) error {
 	if q.verb != "create" {
 		return methodNotSupportedError(q)

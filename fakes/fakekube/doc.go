@@ -30,7 +30,7 @@
 // cluster does not have (pod IPs, host software, requests) get generated values, which
 // are the same each time. Objects in lists have kind and apiVersion. A deletion responds with a
 // Status, never with the object. There is one user, and no audit, admission, server-side apply,
-// field management, logs, exec or proxy. Responds are JSON (otherwise 406), and bodies JSON or
+// field management, logs, exec or proxy. Responses are JSON (otherwise 406), and bodies JSON or
 // protobuf (otherwise 415). A fault during a watch is reported inside the watch. The OpenAPI
 // documents have paths and parameters, but no schemas, so kubectl explain does not work.
 //

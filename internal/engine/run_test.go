@@ -21,7 +21,7 @@ import (
 // scriptedPlan is a plan whose steps record their calls and return what the test sets.
 type scriptedPlan struct {
 	calls []string
-	done  map[string]bool  // what Done responds
+	done  map[string]bool  // what Done returns
 	fail  map[string]error // by "before a", "do a", "done a"
 	on    map[string]func(context.Context)
 }
@@ -363,7 +363,7 @@ func TestInterrupted(t *testing.T) {
 	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
 }
 
-// A request to cancel reaches a run that somebody runs at its next safe point.
+// A request to cancel reaches a run that somebody is executing at its next safe point.
 func TestCancelWhileExecuted(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	other := j.Process("other")

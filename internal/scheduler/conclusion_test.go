@@ -17,7 +17,7 @@ func TestConclusionsAreRecorded(t *testing.T) {
 	conclusions := map[string]rollout.Conclusion{
 		"noted": {Note: "stays out"}, "left": {Skipped: true, Note: "asleep"},
 		"deferred": {Skipped: true, Note: "dead", Deferred: "no response"},
-		"broken":   {Skipped: true, Note: "stays out", Halt: "no verification"},
+		"broken":   {Skipped: true, Note: "stays out", Halt: "not verified"},
 	}
 	r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"noted", "left", "deferred", "broken", "last"}}}
 	r.Policy.Budget.Total.Count = 3
@@ -37,7 +37,7 @@ func TestConclusionsAreRecorded(t *testing.T) {
 
 	status, err := scheduler.Load(t.Context(), j, r.ID)
 	require.NoError(t, err)
-	require.Equal(t, "no verification", status.Hosts.Halted)
+	require.Equal(t, "not verified", status.Hosts.Halted)
 	for i, want := range []struct {
 		outcome lifecycle.Outcome
 		message string

@@ -597,7 +597,7 @@ func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision)
 	d.wakeNoLaterThan(deadline)
 	d.addBlockReason(BlockReason{Rule: "health",
 		Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
-			r.waves, cmp.Or(s.Unhealthy, "the checks have not responded yet"))})
+			r.waves, cmp.Or(s.Unhealthy, "the checks have not finished yet"))})
 }
 
 // selectHostsToStart takes the first hosts that no rule blocks.

@@ -15,8 +15,7 @@ func Decider(p rollout.Policy, s *State) (func(time.Time) Decision, error) {
 	return func(now time.Time) Decision { return r.decideNext(s, now) }, nil
 }
 
-// WindowAt reports whether one of the windows is open, and a time until which the response is
-// valid.
+// WindowAt reports whether one of the windows is open, and a time until which the result is valid.
 func WindowAt(now time.Time, all ...rollout.Window) (bool, time.Time, error) {
 	ws, err := parseWindows(rollout.Policy{Windows: all})
 	if err != nil {

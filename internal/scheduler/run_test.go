@@ -713,7 +713,7 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 	}
 }
 
-// A host that another run runs for hours is no failure, even if it cannot be planned meanwhile.
+// A host that another run holds for hours is no failure, even if it cannot be planned meanwhile.
 // The rollout waits for the host until somebody cancels the rollout.
 func TestRolloutWaitsForAnotherRun(t *testing.T) {
 	for name, c := range map[string]struct {

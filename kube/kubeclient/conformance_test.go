@@ -113,7 +113,7 @@ func TestClusterRole(t *testing.T) {
 
 		mu.Lock()
 		defer mu.Unlock()
-		require.Empty(t, lacking, "the role is missing these")
+		require.Empty(t, lacking, "the role is missing these permissions")
 		var all []string
 		for r := range used {
 			all = append(all, r)

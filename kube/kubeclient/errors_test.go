@@ -369,7 +369,7 @@ func TestServerThatHasJustStarted(t *testing.T) {
 				textHandler(200, `{"kind":"Something"}`)(w, r)
 			})
 			err := use(t.Context(), kubeclient.NewFromConfig(cfg))
-			if name == "watch" { // what is handled is no event
+			if name == "watch" { // the response is not an event
 				require.NotContains(t, []lifecycle.Kind{lifecycle.Denied, lifecycle.Unauthenticated},
 					lifecycle.KindOf(err))
 				continue

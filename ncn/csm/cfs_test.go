@@ -127,7 +127,7 @@ func TestComponentVersions(t *testing.T) {
 	}
 }
 
-// Responds that violate the API are refused.
+// Responses that violate the API are refused.
 func TestComponentAnswers(t *testing.T) {
 	for _, tt := range []struct {
 		name, v2, v3 string // the latter is made of the former when it is empty

@@ -255,7 +255,7 @@ func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
 	case err != nil:
 		return "", err
 	case strings.TrimSpace(string(out.Stdout)) != "installed":
-		return "", lifecycle.Unknown.Errorf("the node responded %.100q", out.Stdout)
+		return "", lifecycle.Unknown.Errorf("the node returned %.100q", out.Stdout)
 	}
 	return "", nil
 }

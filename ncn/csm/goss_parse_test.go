@@ -81,7 +81,7 @@ func TestParseGoss(t *testing.T) {
 	}
 }
 
-// Responds that are not from goss are refused.
+// Output that is not from goss is refused.
 func TestParseGossRefuses(t *testing.T) {
 	const passed = `{"successful":true,"result":0}`
 	for name, c := range map[string]struct{ text, says string }{

@@ -574,9 +574,9 @@ func TestAHungPeerIsDetected(t *testing.T) {
 	})
 }
 
-// A connection that becomes unreachable, as behind a cut cable, is given up after three keep-alive
+// A connection that goes silent, as behind a cut cable, is given up after three keep-alive
 // intervals. The next command gets a new connection.
-func TestAnUnreachableConnectionIsReplaced(t *testing.T) {
+func TestASilentConnectionIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &testServer{addr: "10.0.0.1:22", session: freezeIfStuck, wrap: newFreezableConn}
 		s.applyDefaults(t)

@@ -510,7 +510,7 @@ func TestSessionRefused(t *testing.T) {
 	}
 }
 
-// refuseSessions makes the network response each request for a session, with two bytes.
+// refuseSessions makes the network respond to each request for a session, with two bytes.
 func (r *bmcFixture) refuseSessions(status byte) {
 	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict { return ipmirelay.Verdict{Drop: p.Type == openSession} }
 	r.net.forge = func(request ipmirelay.Packet) [][]byte {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestSystemUUID(t *testing.T) {
-	// without a UUID, the BMC is missing the command
+	// without a UUID, the BMC does not support the command
 	for _, want := range []string{"00112233-4455-4677-8899-aabbccddeeff", ""} {
 		r := newBMCFixture(t, &powertest.Machine{UUID: want}, ipmi.Config{})
 		synctest.Test(t, func(t *testing.T) {

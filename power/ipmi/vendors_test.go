@@ -73,9 +73,9 @@ func TestDefaultSuitesReachABMCWithSuite3(t *testing.T) {
 		"control": {},
 		// pyghmi grants every session, with the algorithms of suite 3 (serversession.py).
 		"responds with other algorithms": {request: func(p []byte) { p[12], p[20], p[28] = 1, 1, 1 }},
-		"responds invalid role":          {respond: replaceRefusal(0x09)},
-		"responds no resources":          {respond: replaceRefusal(0x01)},
-		"responds illegal parameter":     {respond: replaceRefusal(0x12)},
+		"returns invalid role":           {respond: replaceRefusal(0x09)},
+		"returns no resources":           {respond: replaceRefusal(0x01)},
+		"returns illegal parameter":      {respond: replaceRefusal(0x12)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })

@@ -49,8 +49,8 @@ func newScriptedHandler(handlers map[string]http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// newInMemoryController returns a Controller for tests in testing/synctest. The handlers response
-// its requests.
+// newInMemoryController returns a Controller for tests in testing/synctest. The handlers serve its
+// requests.
 func newInMemoryController(t *testing.T, handlers map[string]http.HandlerFunc) (*redfish.Controller, power.BMC) {
 	t.Helper()
 	transport := roundTripFunc(func(r *http.Request) (*http.Response, error) {
@@ -268,7 +268,7 @@ func TestHarmlessRedirect(t *testing.T) {
 	require.Equal(t, power.On, state)
 }
 
-// Responds to a command.
+// Responses to a command.
 func TestHostileCommandAnswers(t *testing.T) {
 	const reset = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
 	status := func(code int, body string, header ...string) http.HandlerFunc {

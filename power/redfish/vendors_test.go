@@ -146,7 +146,7 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 	})
 }
 
-// A new process turns a machine on whose GPU board is unreachable.
+// A new process turns a machine on whose GPU board does not respond.
 func TestSilentGPUBoard(t *testing.T) {
 	for _, hangs := range []string{"", "/redfish/v1/Systems/HGX_Baseboard_0"} {
 		withVendor(

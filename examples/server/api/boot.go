@@ -61,7 +61,7 @@ func bootContract() contract {
 				"Get the repository configuration for another head node", handler{reply: result}},
 			get("getClientInstaller", "/install/client/installer", "Get a script that installs the client packages",
 				parameter{"cpu", arch.description, arches}, pkg,
-				parameter{"os", "rhel, debian, cumulus or sonic, even with a version: rhel8.", stringSchema()}),
+				parameter{"os", "rhel, debian, cumulus or sonic, optionally with a version: rhel8.", stringSchema()}),
 			get("getPackage", download+"{pkgname}", "Get a client package", pkg, arch),
 			get("getPackageOfType", download+"{pkgtype}/{pkgname}", "Get a client package of a type", pkgType, arch),
 			get("getPackageOfTypeAndArch", download+"{pkgtype}/{pkgarch}/{pkgname}",

@@ -107,7 +107,7 @@ func (r *serverFixture) runRebuildFlow(host, name string) nodeChange {
 
 const worker, master, first, storage = "ncn-w001", "ncn-m002", "ncn-m001", "ncn-s001"
 
-// expectSteps checks a request of the flow: it was handled with "ok", and these steps were done.
+// expectSteps checks a request of the flow: it returned "ok", and these steps were done.
 func expectSteps(host, name string, steps ...string) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
 		c := r.runRebuildFlow(host, name)

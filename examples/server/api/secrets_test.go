@@ -53,12 +53,12 @@ func (r *serverFixture) readWireEvents() []lab.Event {
 	return events
 }
 
-// requireRequest fails unless a request whose path contains part was handled with 200.
+// requireRequest fails unless a request whose path contains part returned 200.
 func requireRequest(t require.TestingT, events []lab.Event, face lab.Source, method, part string) {
 	require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
 		return e.Source == face && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) &&
 			e.HTTP.Status == 200
-	}), "%s has not returned %s …%s…", face, method, part)
+	}), "%s has not responded to %s …%s…", face, method, part)
 }
 
 // transferredArchive checks that a request has sent the worker's archive to S3, or has fetched it.

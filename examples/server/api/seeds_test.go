@@ -112,7 +112,7 @@ func readReasons(t *testing.T) map[string]string {
 	return reasons
 }
 
-// A server that responds "ok" to everything, and does nothing, fulfils no row: the checks look at
+// A server that returns "ok" for everything, and does nothing, fulfils no row: the checks look at
 // what became of the cluster.
 func TestSeedsNoticeAServerThatDoesNothing(t *testing.T) {
 	idle := func(http.Handler) http.Handler {

@@ -50,7 +50,7 @@ var (
 		nil,
 	)
 	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
-		"Since when a node is missing the work of a timer.", []string{"timer", "node"}, nil)
+		"Since when a node has been waiting for the work of a timer.", []string{"timer", "node"}, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",
 		"Whether a gauge could be read. A gauge that could not is missing.", []string{"collector"}, nil)
 )

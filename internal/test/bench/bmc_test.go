@@ -90,7 +90,7 @@ func serveBMCs() error {
 	return nil
 }
 
-// bmcLogin is Credentials with one response.
+// bmcLogin is Credentials with one fixed result.
 type bmcLogin struct{}
 
 func (bmcLogin) Credential(context.Context, string) (lifecycle.Credential, error) {

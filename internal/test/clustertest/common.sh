@@ -17,7 +17,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/ncnkit-lifecycle
 kubernetes=$cache/cluster-kubernetes-$(digest <<<"${conda[*]}")
 apt=(apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=300)
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C
-unset TMPDIR # a chroot is missing that directory
+unset TMPDIR # a chroot does not have that directory
 
 # begin_build ends the script if the directory $images exists. Otherwise it installs the host's programs,
 # and makes the directory $work/images.

@@ -30,7 +30,8 @@ type probe struct {
 	spans map[string]span // by ID
 }
 
-// span lasts from a container's first response to the last request that the container responded.
+// span lasts from a container's first response to the last request to which the container
+// responded.
 type span struct{ from, to time.Time }
 
 func startProbe(t *testing.T, api kube.Objects) *probe {
@@ -90,7 +91,7 @@ func (p *probe) askPod(ctx context.Context, ip string) bool {
 	return true
 }
 
-// coveredUntil returns the first moment after start at which no pod is verified to have run.
+// coveredUntil returns the first moment after start at which no pod is known to have run.
 func (p *probe) coveredUntil(start time.Time) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

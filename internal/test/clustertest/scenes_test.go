@@ -112,7 +112,7 @@ func (g guest) countBoots(t *testing.T) int {
 }
 
 // requireInService checks that each kubelet is ready on its guest's present boot, and uncordoned.
-// The lock table must have no entry.
+// The lock table must have no lock.
 func (c *cluster) requireInService(t *testing.T) {
 	for _, g := range c.guests {
 		node, err := c.kube.Node(t.Context(), g.Name)

@@ -29,12 +29,11 @@ var requiredExamples = map[string][]string{
 
 // examplesWithoutOutput are only compiled. The value is what go test cannot give them.
 var examplesWithoutOutput = map[string]string{
-	"backup/s3store.ExampleNew":                     "an S3 server",
-	"backup/s3store.ExampleStore_SweepStaleUploads": "an S3 server",
-	"bootsrv/s3content.ExampleNew":                  "an S3 server",
-	"bootsrv/rpmtar.ExampleNew":                     "the reader's rpm",
-	"journal/etcdjournal.Example":                   "an etcd server",
-	"fakes.ExampleNewCluster":                       "a testing.T",
+	"backup/s3store.ExampleNew":    "an S3 server",
+	"bootsrv/s3content.ExampleNew": "an S3 server",
+	"bootsrv/rpmtar.ExampleNew":    "the reader's rpm",
+	"journal/etcdjournal.Example":  "an etcd server",
+	"fakes.ExampleNewCluster":      "a testing.T",
 }
 
 // publicPackage is the documentation of a package that users can import.

@@ -35,8 +35,8 @@ const racePoll = 200 * time.Millisecond
 // newRaceCluster returns the same machines in each process.
 func newRaceCluster() *fakes.Cluster { return fakes.New(fakes.Layout{Kubeadm: true, Workers: 6}) }
 
-// testDisruptionRace counts the disruptions in every version of the Nodes, and not in the record.
-// The limit of two shows that the count would notice a second disruption.
+// testDisruptionRace counts the disruptions in every version of the Nodes, and not in the lock
+// table. The limit of two shows that the count would notice a second disruption.
 func (s *apiServer) testDisruptionRace(t *testing.T) {
 	var hosts []string
 	for _, m := range newRaceCluster().Machines() {

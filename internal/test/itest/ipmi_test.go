@@ -29,7 +29,7 @@ const (
 	boardUUID   = "00112233-4455-4677-8899-aabbccddeeff"
 )
 
-// fixedCredential is Credentials with one response.
+// fixedCredential is Credentials with one fixed result.
 type fixedCredential lifecycle.Credential
 
 func (v fixedCredential) Credential(context.Context, string) (lifecycle.Credential, error) {

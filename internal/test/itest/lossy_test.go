@@ -139,9 +139,9 @@ var effects = map[power.Action][]string{
 	power.ActionCycle:   {"power 0", "power 1"},
 }
 
-// On a network that loses, delays, repeats and reorders datagrams, what our client responds is
+// On a network that loses, delays, repeats and reorders datagrams, what our client reports is
 // true: nil says that it was done, once; Unknown that it was done once or not at all; and any other
-// kind that it was not done. A question is handled rightly or not at all.
+// kind that it was not done. A query returns the right result or none.
 func TestBadNetworkToIPMISimulator(t *testing.T) {
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
@@ -335,8 +335,8 @@ func TestRepeatedSetup(t *testing.T) {
 }
 
 // Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it
-// responds rightly or says that it cannot, and what was done was done once.
-// It is told not to repeat commands: those that it repeats it numbers again, and they have their
+// returns the right result or says that it cannot, and what was done was done once.
+// It is told not to repeat commands: those that it repeats it renumbers, and they have their
 // effect again, at every BMC.
 func TestBadNetworkFromIPMITool(t *testing.T) {
 	tool := findProgram(t, "ipmitool", "ipmitool")

@@ -330,7 +330,7 @@ func startNode(t *testing.T) *node {
 	return n
 }
 
-// withFakeS3 has the fake cluster response the node's requests for its image. The files to back up
+// withFakeS3 has the fake cluster serve the node's requests for its image. The files to back up
 // are the fake's too: /root is that of this machine.
 type withFakeS3 struct{ node, fake lifecycle.Runner }
 

@@ -30,7 +30,7 @@ var rows = map[string][]string{
 		"internal/test/itest.TestSSHDSessionIsKilled", "internal/test/itest.TestSSHDKilledInAStream",
 		"internal/test/itest.TestWipeBehindACutConnection"},
 	"11 SSH hangs": {"ncn/sshrun.TestAHungPeerIsDetected", "ncn/sshrun.TestTheContextEndsACommand",
-		"ncn/sshrun.TestAHandshakeThatHangsIsUnavailable", "ncn/sshrun.TestAnUnreachableConnectionIsReplaced",
+		"ncn/sshrun.TestAHandshakeThatHangsIsUnavailable", "ncn/sshrun.TestASilentConnectionIsReplaced",
 		"internal/test/itest.TestSSHDDeadline",
 		"internal/test/itest.TestSSHDNeighboursOfAnAbandonedCommand"},
 	"12 another host key": {"ncn/sshrun.TestHostKeys", "ncn/sshrun.TestPinsAndRotation",

@@ -189,8 +189,8 @@ var (
 	commandRPC = regexp.MustCompile(`_INFO|UPDATE_NODE|REBOOT_NODES`)
 )
 
-// countRPCs returns the RPCs of scontrol and squeue, and all that slurmctld has served, even for
-// the jobs.
+// countRPCs returns the RPCs of scontrol and squeue, and all that slurmctld has served, including
+// those for the jobs.
 func (l *slurmLab) countRPCs() (own, all int) {
 	out, err := l.newCommand(l.t.Context(), "sdiag").Output()
 	require.NoError(l.t, err)

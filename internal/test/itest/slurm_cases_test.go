@@ -204,7 +204,7 @@ func TestResumedBeforePowerOff(t *testing.T) {
 	require.NotEmpty(t, c.jobsOn(nodeA))
 }
 
-// pausableWLM responds nothing while mu is locked.
+// pausableWLM does not respond while mu is locked.
 type pausableWLM struct {
 	crus.WLM
 	mu sync.Mutex

@@ -276,7 +276,7 @@ func (s *simulator) setRandomCrashkernelParam(m *fakes.Machine, f *Fault) {
 	}
 }
 
-// injectMisroute makes another machine response at the node's address, with an accepted host key.
+// injectMisroute makes another machine respond at the node's address, with an accepted host key.
 func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
 	all := s.cluster.Machines()
 	other := all[f.randomBelow(len(all))]

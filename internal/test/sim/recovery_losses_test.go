@@ -130,7 +130,7 @@ func loseBackups(all bool) action {
 		for _, f := range w.files {
 			if v := &f.versions[len(f.versions)-1]; v.isPending && !v.hasVanished && !w.isSaved(f, *v) {
 				v.hasVanished = true
-				w.counts["vanished backups: texts that an erased node was pending"]++
+				w.counts["vanished backups: texts that an erased node had to get back"]++
 			}
 		}
 		w.checkNothingDestroyed(func(fileVersion) bool { return true })

@@ -409,7 +409,7 @@ func (w *recoveryModel) recoverNodes(r request) {
 	if peer.refusesLogin() {
 		peer.repairAccess()
 	}
-	isPeerBack := peer.isServing() && peer.observeNode().responses
+	isPeerBack := peer.isServing() && peer.observeNode().isReachable
 	if !isPeerBack && main.refusesLogin() {
 		main.repairAccess()
 	}

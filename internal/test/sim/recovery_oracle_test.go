@@ -211,18 +211,18 @@ func (w *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) 
 
 // nodeView is the state of the node before a command.
 type nodeView struct {
-	isUp, responses bool      // a node with an unknown host key is up, and is unreachable
-	saved           [2]string // checksum of the newest saved text of each file
-	hasNewest       [2]bool   // the node has the newest text of each file
-	isHealthy       bool      // in service, with its newest files
-	generation      int
+	isUp, isReachable bool      // a node with an unknown host key is up, but is unreachable
+	saved             [2]string // checksum of the newest saved text of each file
+	hasNewest         [2]bool   // the node has the newest text of each file
+	isHealthy         bool      // in service, with its newest files
+	generation        int
 }
 
 func (w *nodeModel) observeNode() nodeView {
 	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node},
 		lifecycle.Command{Name: "ncn.inspect", Script: "true"})
 	view := nodeView{
-		isUp: w.machine.IsUp(), responses: err == nil && !w.refusesLogin(), isHealthy: w.isServing(),
+		isUp: w.machine.IsUp(), isReachable: err == nil && !w.refusesLogin(), isHealthy: w.isServing(),
 		generation: w.machine.Generation(),
 	}
 	for i, f := range w.files {
@@ -340,20 +340,20 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 	hasConsent := d.unreachable && d.generation == before.generation
 	if hasConsent && d.returns != w.returns {
 		hasConsent = false
-		if !before.responses {
+		if !before.isReachable {
 			w.counts["commands with consent for an unreachable node that has served since"]++
 		}
 	}
-	w.checkUnsavedFiles(d, hasConsent && !before.responses)
+	w.checkUnsavedFiles(d, hasConsent && !before.isReachable)
 	w.checkVolumes(d, succeeded && r.isReinstall())
 	w.checkNothingDestroyed(func(v fileVersion) bool {
-		return !before.responses && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
+		return !before.isReachable && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
 	})
 	returnsFiles := succeeded && (r.isReinstall() || r.op == ncn.OpRestore)
 	for i, f := range w.files {
 		isRestore := r.op == ncn.OpRestore && d.backup == "" && slices.Contains(r.hosts, w.node)
 		// The volumes of a storage node outlast an installation. A second attempt may erase them.
-		hasUsedConsent := hasConsent && !before.responses && w.machine.Generation() != before.generation
+		hasUsedConsent := hasConsent && !before.isReachable && w.machine.Generation() != before.generation
 		if isRestore || hasUsedConsent && w.role == lifecycle.Storage && !succeeded {
 			f.asked = append(f.asked, before.saved[i])
 		}

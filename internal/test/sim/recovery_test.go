@@ -34,7 +34,7 @@ var (
 )
 
 // Whatever operations, faults and people have done to a node and its peer, one rebuild returns each
-// to service with its newest files, labels and taints. The operator responds refusals as they
+// to service with its newest files, labels and taints. The operator resolves refusals as they
 // advise. See oracle for the rules. The counts that begin with "stuck" are the nodes that do not
 // come back.
 func TestRecovery(t *testing.T) {
@@ -181,7 +181,7 @@ type sequence struct {
 	pinsStore      bool
 	isBasic        bool // see newSequence
 	hasVolumes     bool
-	losesLockTable bool // of disruptions, before each continuation of an open job
+	losesLockTable bool // before each continuation of an open job
 	actions        []action
 	last           request // the rebuild at the end
 }

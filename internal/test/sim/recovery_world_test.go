@@ -207,7 +207,7 @@ func (w *nodeModel) replaceDisks() {
 	})
 }
 
-// installByHand turns on a node with blank disks, which a node of CSM responds by an installation.
+// installByHand turns on a node with blank disks, which makes a CSM node install itself.
 func (w *nodeModel) installByHand() {
 	if !w.layout.Kubeadm {
 		powerAction(power.ActionOn)(w)

@@ -83,7 +83,7 @@ type world struct {
 	nodes     map[string]*kube.Node
 	pods      []kube.Pod
 	budgets   []kube.Budget
-	record    string // of disruptions
+	record    string // the lock table
 	recordErr error
 	heartbeat func() time.Time
 	members   []etcd.Member

@@ -86,7 +86,7 @@ func TestUnchangedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 	})
 }
 
-func TestForcedReleaseLeavesTheCordonToAnOperator(t *testing.T) {
+func TestForcedUnlockLeavesTheCordonToAnOperator(t *testing.T) {
 	releaseTo := func(owner string) func(*world) lifecycle.Step {
 		return func(w *world) lifecycle.Step {
 			return lifecycle.Step{Do: func(ctx context.Context) error {

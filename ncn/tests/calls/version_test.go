@@ -111,7 +111,7 @@ func TestJobCanBeCanceledAfterAnActionGainedAStep(t *testing.T) {
 	}
 }
 
-func TestCheckOwnerAgreesWithExecute(t *testing.T) {
+func TestCheckCanExecuteAgreesWithExecute(t *testing.T) {
 	playVersions(t, "ncn-w002", func(s *versionScene) {
 		// Only the run records an action that the owner adds to the job of another program.
 		plain := job.New(s.cluster.Journal(), ncn.Kind(s.cluster.Site()))

@@ -218,7 +218,7 @@ func TestSeveralCallersHealOneLock(t *testing.T) {
 	}
 }
 
-func TestServingNodeWithAnLockKeepsTheLimit(t *testing.T) {
+func TestServingNodeWithALockKeepsTheLimit(t *testing.T) {
 	layout, _ := withWorkers(4)
 	rig.PlayDisruptions(t, "failed uncordon", layout, func(t *testing.T, w *rig.DisruptionWorld) {
 		w.RunAll("worker1", ncn.OpDrain)

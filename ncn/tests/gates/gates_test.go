@@ -226,7 +226,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 }
 
 // The Node is still Ready, on the same boot.
-func TestUnreachableKubeletIsNotBack(t *testing.T) {
+func TestSilentKubeletIsNotBack(t *testing.T) {
 	rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run := rig.StopOpAfter(t, "safe-to-stop", ncn.Maintain, s.Host(node))
 		w.Kubernetes().StopKubelet(node)

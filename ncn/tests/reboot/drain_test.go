@@ -213,7 +213,7 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 	})
 }
 
-// An administrator's cordon survives the operations, and a rebuild in which the Node is made again;
+// An administrator's cordon survives the operations, and a rebuild in which the Node is recreated;
 // so do labels that no kubelet sets.
 func TestAdministratorsCordonStays(t *testing.T) {
 	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {

@@ -289,7 +289,7 @@ func TestParallelCallsOfATimerMakeOneJob(t *testing.T) {
 	})
 }
 
-// refuseLogins responds as sshrun does for a wrong key, or for an unknown host.
+// refuseLogins fails as sshrun does for a wrong key, or for an unknown host.
 func (c *timedCluster) refuseLogins(nodes ...string) {
 	c.OnCall(func(call fakes.Call) error {
 		if call.Op == fakes.Exec && slices.Contains(nodes, call.Host) {

@@ -23,7 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// hostKeyFixture is a cluster with a runner that records stored keys, and can forge responds.
+// hostKeyFixture is a cluster with a runner that records stored keys, and can forge responses.
 type hostKeyFixture struct {
 	*fakes.Cluster
 	t       *testing.T

@@ -42,7 +42,7 @@ func TestOperations(t *testing.T) {
 		require.Equal(t, "gpt", fakeaccess.MachineOf(m).ProbeSignature("/dev/sda"),
 			"the disks of the running system are left to the armed boot")
 		require.True(t, rig.IsArmed(t, w, "ncn-w001"))
-		require.Empty(t, w.Check(), "a wipe by itself responds for the node's being armed")
+		require.Empty(t, w.Check(), "a wipe by itself is responsible for the armed node")
 
 		require.NoError(t, ncn.SetBootParameters(t.Context(), host, rig.WithImage(rig.NextImage)))
 		e := rig.GetBSSEntry(t, w, m.XName())
@@ -163,7 +163,7 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 	}
 }
 
-// A BMC that turns another machine off is found out by the node's responding still, and the other
+// A BMC that turns another machine off is detected because the node still responds, and the other
 // machine is turned on again.
 func TestBMCOfAnotherMachine(t *testing.T) {
 	for name, run := range map[string]func(context.Context, *fakes.Cluster, *ncn.Site) error{

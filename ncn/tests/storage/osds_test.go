@@ -47,7 +47,7 @@ func TestDestroyOSDs(t *testing.T) {
 	})
 }
 
-// Whatever Ceph cannot tolerate the loss of, and what is no OSD, is refused before anything is
+// OSDs that Ceph cannot do without, and disks that are no OSDs, are refused before anything is
 // changed.
 func TestDestroyOSDsRefuses(t *testing.T) {
 	disk := func(change func(*blockdev.Device)) func(*testing.T, *fakes.Cluster) {
@@ -294,12 +294,12 @@ func TestDestroyOSDsRechecksCeph(t *testing.T) {
 	})
 }
 
-// unreachableCephRunner did not respond about empty OSDs, like a ceph command that is killed.
-type unreachableCephRunner struct {
+// silentCephRunner prints nothing about empty OSDs, like a ceph command that is killed.
+type silentCephRunner struct {
 	lifecycle.Runner
 }
 
-func (r unreachableCephRunner) Run(
+func (r silentCephRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.ceph-empty" {
@@ -313,7 +313,7 @@ func TestDestroyOSDsNeedsAResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site := w.Site()
-		site.Exec = unreachableCephRunner{site.Exec}
+		site.Exec = silentCephRunner{site.Exec}
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
 			"without a message")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())

@@ -357,7 +357,7 @@ function toleranceBadge(service, noun, tolerance) {
   const { nodes, error } = tolerance;
   if (error) return el('span.badge.warn', { title: error }, `${service}: tolerance unknown`);
   if (nodes < 0) return el('span.badge.bad', `${service} has no quorum`);
-  if (nodes === 0) return el('span.badge.warn', `${service} can tolerate the loss of no ${noun}`);
+  if (nodes === 0) return el('span.badge.warn', `${service} cannot tolerate the loss of a ${noun}`);
   return el('span.badge.good', `${service} can tolerate the loss of ${nodes} ${noun}${nodes > 1 ? 's' : ''}`);
 }
 

@@ -71,7 +71,7 @@ func TestAttack(t *testing.T) {
 			opening.Go(func() { startNice(t, 19, append(wave.args, "-boot.role=attack", "-boot.addr="+s.addr)...) })
 		}
 		go func() { opening.Wait(); cancel() }()
-		t.Logf("bootsrv: %s: while they open, a node elsewhere is handled within %s", wave.name,
+		t.Logf("bootsrv: %s: while they open, a node elsewhere is served within %s", wave.name,
 			s.measureLatency(t, opened.Done()))
 		after, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -104,7 +104,7 @@ func TestFullQueue(t *testing.T) {
 		resp, err := http.ReadResponse(bufio.NewReader(node), nil)
 		require.NoError(t, err)
 		require.Equal(t, http.StatusOK, resp.StatusCode)
-		t.Logf("bootsrv: a node behind %d connections is handled within %.0f ms", len(conns),
+		t.Logf("bootsrv: a node behind %d connections is served within %.0f ms", len(conns),
 			time.Since(began).Seconds()*1e3)
 		for _, c := range append(conns, node) {
 			_ = c.Close()

@@ -31,7 +31,7 @@ type request struct {
 	Endpoint, Bucket, User, Secret string
 }
 
-// Credential responds for the store.
+// Credential returns the store's credential.
 func (o request) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: o.User, Password: lifecycle.NewSecret(o.Secret)}, nil
 }

@@ -203,7 +203,7 @@ func TestChangeNodes(t *testing.T) {
 	require.True(t, kept.Unschedulable)
 	require.Equal(t, "2", kept.Labels["x"])
 
-	// A dry run responds to what would be, and keeps what was.
+	// A dry run returns the would-be result, and changes nothing.
 	dry, err := nodes.Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"spec":{"unschedulable":null}}`),
 		metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
 	require.NoError(t, err)

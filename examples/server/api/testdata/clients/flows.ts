@@ -61,7 +61,7 @@ await expect(200, api.DELETE('/ncn/rebuild/{rebuild_job_id}', job));
 // A job of any kind, with a preview and a control.
 const spec: Schemas['NcnSpec'] = { op: 'reboot', hosts: ['ncn-w002'], policy: { canary: 1 } };
 const preview = await expect(200, api.POST('/jobs/preview', { body: { kind: 'ncn', spec } }));
-check(preview.details!.nodes[0].node === 'ncn-w002' && !preview.refusal, 'the preview has no preview');
+check(preview.details!.nodes[0].node === 'ncn-w002' && !preview.refusal, 'the preview has no details');
 const anyJob = { params: { path: { id: (await expect(202, api.POST('/jobs', { body: { kind: 'ncn', spec } }))).id! } } };
 await expect(200, api.POST('/jobs/{id}/pause', { ...anyJob, body: { reason: 'a storm' } }));
 await expect(200, api.POST('/jobs/{id}/continue', anyJob));

@@ -33,7 +33,7 @@ await withPage(ORIGIN, async (page) => {
   await see('h1', /upgrade on lab.*running/);
   await see('.image', 'boot-images');
   await see('.figures', /4 of 11 done.*about .* left/);
-  await see('#tolerance', /etcd can tolerate the loss of no master.*Ceph can tolerate the loss of 1/);
+  await see('#tolerance', /etcd cannot tolerate the loss of a master.*Ceph can tolerate the loss of 1/);
   assert.ok(await page.locator(`${row('ncn-m002')} .timeline rect`).count() > 20, 'a bar for each step');
   await shoot('running');
   await page.evaluate(() => getSelection().selectAllChildren(document.querySelector('h1 small')));
