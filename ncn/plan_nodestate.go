@@ -306,17 +306,18 @@ func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *no
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // an unreachable node must leave time for the store
 	defer cancel()
-	r := newPlanner(s, Spec{}).reader
-	r.facts.Node, r.permit = node, o.permit
-	id, err := r.inspectUnderPermit(ctx)
-	if err != nil || !id.NewKey || !o.permit.IsReplacedBy(id) {
+
+	fenced := newPlanner(s, Spec{}).site
+	id, err := newTarget(fenced, Spec{}, planFacts{Node: node}).inspectUnderPermit(ctx, o.permit)
+	hasNewSystem := err == nil && id.NewKey && o.permit.IsReplacedBy(id)
+	if !hasNewSystem {
 		return s
 	}
 	if s.canContinueOnHost(ctx, o.permit.Job, node.Name) {
 		o.lateForJob = o.permit.Job
 	}
-	r.site.Exec = newKeyRunner{r.runner, node.Name, id.HostKey}
-	return r.site
+	fenced.Exec = newKeyRunner{fenced.Exec, node.Name, id.HostKey}
+	return fenced
 }
 
 // canContinueOnHost reports whether the journal has the job, and the job would return to the host.

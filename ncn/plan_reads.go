@@ -1,39 +1,80 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 // This file has the reads of each operation, in order. Every result goes into the facts at once,
 // because a refusal and its preview show what was read until then.
 
+// target returns the node as planning has found it so far. Reading the state, the permit, the lock
+// or the backups changes the result, so do not keep it across those reads.
+func (p *planner) target() target { return p.reader.target() }
+
+// readPermitAndState reads the permit first, because the permit may admit a new host key. It tries
+// again afterwards, because only the state shows whether a reboot depends on the backup store.
+func (p *planner) readPermitAndState(ctx context.Context) error {
+	if err := p.readPermitIfNeeded(ctx); err != nil {
+		return err
+	}
+	if err := p.readState(ctx); err != nil {
+		return err
+	}
+	if err := p.checkConditionalBootKeepsSystem(); err != nil {
+		return err
+	}
+	return p.readPermitIfNeeded(ctx)
+}
+
+func (p *planner) readFacts(ctx context.Context) error {
+	if err := p.reader.readLock(ctx, p.requester); err != nil {
+		return err
+	}
+	err := step.ChainChecks(p.reader.checkLockNotLost, p.readForOp, p.reader.readBootOfPending)(ctx)
+	if err != nil || p.reader.open.hasQuestion() {
+		return err
+	}
+	p.facts.LeftDisrupted = p.earlier.hasLeftDisrupted(p.facts)
+	if err := p.planOwnActionsAndChecks(ctx); err != nil {
+		return err
+	}
+	if err := p.readLossesOfActions(ctx); err != nil {
+		return err
+	}
+	return p.planPowerSwitch(ctx, p.writeRunbook(p.listSteps))
+}
+
 // readForOp reads the facts that the operation's runbook needs. An operation without a case gets
 // those that its traits imply.
 func (p *planner) readForOp(ctx context.Context) (err error) {
-	f, r, t := &p.facts, p.reader, p.reader.target()
+	f, r := &p.facts, p.reader
 	switch op := p.spec.Op; {
 	case f.NotNeeded:
 	case f.UpToDate:
-		if f.Override, err = t.findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
+		if f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
 			return err
 		}
-		f.Kube, err = t.readKube(ctx, r.endsWithPlan)
+		f.Kube, err = p.target().readKube(ctx, r.endsWithPlan)
 	case op == OpWipe:
-		return p.readForWipe(ctx, t)
+		return p.readForWipe(ctx)
 	case op.Erases():
-		return p.readForRebuild(ctx, t)
+		return p.readForRebuild(ctx)
 	case op.has(restarts), op.servicesNode():
-		return p.readForRestart(ctx, t)
+		return p.readForRestart(ctx)
 	case op == OpBackup:
-		return p.readForBackup(ctx, t)
+		return p.readForBackup(ctx)
 	case op == OpRestore:
-		return p.readForRestore(ctx, t)
+		return p.readForRestore(ctx)
 	case op == OpSetBootParameters:
-		return p.readForBootParameters(ctx, t)
+		return p.readForBootParameters(ctx)
 	case op == OpPostRebuildKube:
 		return p.readForRejoin(ctx)
 	case op == OpValidate:
@@ -41,31 +82,31 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 	case op == OpDisarm:
 		return r.findInterruptedRun(ctx)
 	case op == OpPrepareEtcd:
-		if t.node.Role == lifecycle.Master {
-			f.Etcd, err = t.etcd().ReadRemovableMember(ctx)
+		if f.Node.Role == lifecycle.Master {
+			f.Etcd, err = p.target().etcd().ReadRemovableMember(ctx)
 		}
 	case op == OpUncordon:
-		if f.Kube, err = t.readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
 			return err
 		}
 		return f.Kube.CheckMayUncordon()
 	case op == OpUnlock && p.spec.Force != "":
 	case op.has(returnsToService), op.has(takesOut):
-		f.Kube, err = t.readKube(ctx, r.endsWithPlan)
+		f.Kube, err = p.target().readKube(ctx, r.endsWithPlan)
 	}
 	return err
 }
 
 // readForRebuild finds out whether the node has yet to be installed, and reads on accordingly.
-func (p *planner) readForRebuild(ctx context.Context, t target) (err error) {
+func (p *planner) readForRebuild(ctx context.Context) (err error) {
 	f := &p.facts
-	if t.state.isUnreachable() {
+	if f.State.isUnreachable() {
 		if err := p.reader.checkNotRebuiltByOtherJob(ctx); err != nil {
 			return err
 		}
 	}
 	if f.RollsBack {
-		if f.ChosenImage, err = t.rollbackImage(); err != nil {
+		if f.ChosenImage, err = p.target().rollbackImage(); err != nil {
 			return err
 		}
 		p.spec.Image = f.ChosenImage
@@ -73,93 +114,93 @@ func (p *planner) readForRebuild(ctx context.Context, t target) (err error) {
 			return err
 		}
 	}
-	if f.NextBoot, err = t.readNextBoot(ctx); err != nil {
+	if f.NextBoot, err = p.target().readNextBoot(ctx); err != nil {
 		return err
 	}
-	if f.Finishes, err = t.isInstalledByEarlierRun(ctx, p.spec, f.NextBoot, f.RollsBack); err != nil {
+	if f.Finishes, err = p.target().isInstalledByEarlierRun(ctx, p.spec, f.NextBoot, f.RollsBack); err != nil {
 		return err
 	}
 	if f.Finishes {
-		return p.readForFinishing(ctx, t)
+		return p.readForFinishing(ctx)
 	}
-	return p.readForInstalling(ctx, t)
+	return p.readForInstalling(ctx)
 }
 
 // readForInstalling is for a rebuild that erases the node.
-func (p *planner) readForInstalling(ctx context.Context, t target) error {
+func (p *planner) readForInstalling(ctx context.Context) error {
 	f, r := &p.facts, p.reader
 	consent, err := r.readConsentToErase(ctx)
 	if err != nil {
 		return err
 	}
 	if p.spec.Image == nil {
-		f.ChosenImage = t.imageToKeep()
+		f.ChosenImage = p.target().imageToKeep()
 		p.spec.Image = f.ChosenImage
 	}
-	disks, err := t.selectDisks(ctx, consent.Disks)
+	disks, err := p.target().selectDisks(ctx, consent.Disks)
 	if err != nil {
 		return err
 	}
 	f.Selection, r.open.Disks = disks.Selection, disks.question
-	if f.Override, err = t.readOverride(ctx, power.PXE); err != nil {
+	if f.Override, err = p.target().readOverride(ctx, power.PXE); err != nil {
 		return err
 	}
-	if f.Contents, err = t.readContents(ctx, disks.devices); err != nil {
+	if f.Contents, err = p.target().readContents(ctx, disks.devices); err != nil {
 		return err
 	}
 	if !consent.accepts(lossMirror) {
-		f.Mirror = t.planMirror(ctx, f.Contents.Survey.Mirror, disks, p.newInstallSteps().order)
+		f.Mirror = p.target().planMirror(ctx, f.Contents.Survey.Mirror, disks, p.newInstallSteps().order)
 	}
-	if t.node.Role == lifecycle.Storage && consent.accepts(LossOSDs) {
-		if f.OSDs, err = t.findOSDs(ctx, disks.Kept); err != nil {
+	if f.Node.Role == lifecycle.Storage && consent.accepts(LossOSDs) {
+		if f.OSDs, err = p.target().findOSDs(ctx, disks.Kept); err != nil {
 			return err
 		}
 	}
-	return p.readForErasing(ctx, t, consent, disks.devices)
+	return p.readForErasing(ctx, consent, disks.devices)
 }
 
-func (p *planner) readForWipe(ctx context.Context, t target) (err error) {
+func (p *planner) readForWipe(ctx context.Context) (err error) {
 	f := &p.facts
-	if f.Selection, err = t.selectDisksToWipe(ctx); err != nil {
+	if f.Selection, err = p.target().selectDisksToWipe(ctx); err != nil {
 		return err
 	}
-	if f.NextBoot, err = t.readNextBoot(ctx); err != nil {
+	if f.NextBoot, err = p.target().readNextBoot(ctx); err != nil {
 		return err
 	}
 	consent, err := p.reader.readConsentToErase(ctx)
 	if err != nil {
 		return err
 	}
-	if f.Override, err = t.readOverride(ctx, power.PXE); err != nil {
+	if f.Override, err = p.target().readOverride(ctx, power.PXE); err != nil {
 		return err
 	}
-	return p.readForErasing(ctx, t, consent, nil)
+	return p.readForErasing(ctx, consent, nil)
 }
 
 // readForErasing is the common end of a wipe and a rebuild: the node's part in the cluster, its
 // backup, and the permit.
-func (p *planner) readForErasing(ctx context.Context, t target, consent Consent, devices []disk.Device) (err error) {
+func (p *planner) readForErasing(ctx context.Context, consent Consent, devices []disk.Device) (err error) {
 	f, r := &p.facts, p.reader
 	if f.MissingPaths, err = r.findMissingPaths(ctx); err != nil {
 		return err
 	}
-	if t.node.Role == lifecycle.Storage {
-		if err := p.readStorageImage(ctx, t); err != nil {
+	if f.Node.Role == lifecycle.Storage {
+		if err := p.readStorageImage(ctx, p.target()); err != nil {
 			return err
 		}
 	} else {
-		if f.Kube, err = t.readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
 			return err
 		}
-		if r.volumes, err = t.findVolumes(ctx, f.Kube.Labels, devices); err != nil {
+		if r.volumes, err = p.target().findVolumes(ctx, f.Kube.Labels, devices); err != nil {
 			return err
 		}
 		if err := p.readNote(ctx); err != nil {
 			return err
 		}
 	}
-	if t.node.Role == lifecycle.Master {
-		if f.Etcd, err = t.readMemberToReplace(ctx); err != nil {
+	if f.Node.Role == lifecycle.Master {
+		if f.Etcd, err = p.target().readMemberToReplace(ctx); err != nil {
 			return err
 		}
 	}
@@ -170,7 +211,7 @@ func (p *planner) readForErasing(ctx context.Context, t target, consent Consent,
 		return err
 	}
 	f.RevertsTo = r.findRevertTime()
-	if f.HostKey, err = t.planHostKeyChange(ctx, consent); err != nil {
+	if f.HostKey, err = p.target().planHostKeyChange(ctx, consent); err != nil {
 		return err
 	}
 	if err := r.checkNotJumpHost(ctx); err != nil {
@@ -181,31 +222,31 @@ func (p *planner) readForErasing(ctx context.Context, t target, consent Consent,
 
 // readForFinishing is for a rebuild whose earlier run has installed the node. It takes over the
 // choices of that run.
-func (p *planner) readForFinishing(ctx context.Context, t target) error {
+func (p *planner) readForFinishing(ctx context.Context) error {
 	f, r := &p.facts, p.reader
-	f.OSDs = t.files.Last.OSDs
-	if err := t.checkInstallationNotFailed(ctx, t.permit.Order()); err != nil {
+	f.OSDs = p.reader.files.Last.OSDs
+	if err := p.target().checkInstallationNotFailed(ctx, p.reader.permit.Order()); err != nil {
 		return err
 	}
 	consent, err := r.readConsentToErase(ctx)
 	if err != nil {
 		return err
 	}
-	if f.Override, err = t.findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
+	if f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
 		return err
 	}
-	if f.Contents, err = t.readContents(ctx, nil); err != nil {
+	if f.Contents, err = p.target().readContents(ctx, nil); err != nil {
 		return err
 	}
 	if f.InstallerErases && !consent.accepts(lossMirror) {
-		f.Mirror = t.files.Last.Mirror
+		f.Mirror = p.reader.files.Last.Mirror
 	}
-	if t.node.Role == lifecycle.Storage {
-		if err := p.readStorageImage(ctx, t); err != nil {
+	if f.Node.Role == lifecycle.Storage {
+		if err := p.readStorageImage(ctx, p.target()); err != nil {
 			return err
 		}
 	} else {
-		if f.Kube, err = t.readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
 			return err
 		}
 		if err := p.readNote(ctx); err != nil {
@@ -219,21 +260,21 @@ func (p *planner) readForFinishing(ctx context.Context, t target) error {
 }
 
 // readForRestart is for reboots, maintenance and power operations.
-func (p *planner) readForRestart(ctx context.Context, t target) (err error) {
+func (p *planner) readForRestart(ctx context.Context) (err error) {
 	f, r, op := &p.facts, p.reader, p.spec.Op
 	switch {
-	case !op.servicesNode(), t.node.Role == lifecycle.Storage:
+	case !op.servicesNode(), f.Node.Role == lifecycle.Storage:
 	case op != OpReboot || f.drainsForReboot():
-		if f.Kube, err = t.readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
 			return err
 		}
 		if err := r.readWhetherBetweenOps(ctx); err != nil {
 			return err
 		}
-	case !t.state.Armed:
+	case !f.State.Armed:
 		// Kubernetes may need this node in order to respond. Without a response, the return to
 		// service keeps any cordon that it finds.
-		if f.Kube, err = t.tryReadKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().tryReadKube(ctx, r.endsWithPlan); err != nil {
 			return err
 		}
 	}
@@ -250,42 +291,41 @@ func (p *planner) readForRestart(ctx context.Context, t target) (err error) {
 
 // readForNetworkBoot is for a reboot that the installer may take over, as after a wipe.
 func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
-	f, r := &p.facts, p.reader
+	f := &p.facts
 	isStorage := f.Node.Role == lifecycle.Storage
 	if isStorage && f.State.isOff() {
-		if err := r.detectWipedStorage(ctx); err != nil {
+		if err := p.detectWipedStorage(ctx); err != nil {
 			return err
 		}
 	}
-	t := r.target()
-	if f.NextBoot, err = t.readNextBoot(ctx); err != nil {
+	if f.NextBoot, err = p.target().readNextBoot(ctx); err != nil {
 		return err
 	}
 	if isStorage {
-		if err := t.installer().checkOSDsNotArmed(ctx); err != nil {
+		if err := p.target().installer().checkOSDsNotArmed(ctx); err != nil {
 			return err
 		}
-		if err := p.readStorageImage(ctx, t); err != nil {
+		if err := p.readStorageImage(ctx, p.target()); err != nil {
 			return err
 		}
 	}
 
-	f.Finishes = f.isUnverified() && t.isInstalledByEarlierBoot(f.NextBoot)
+	f.Finishes = f.isUnverified() && p.target().isInstalledByEarlierBoot(f.NextBoot)
 	if f.installsSystem(OpReboot) && !f.Finishes {
 		err = p.readForInstallingBoot(ctx)
-	} else if order := t.earlier.lastOrder(); order != "" {
-		err = t.checkInstallationNotFailed(ctx, order)
+	} else if order := p.earlier.lastOrder(); order != "" {
+		err = p.target().checkInstallationNotFailed(ctx, order)
 	}
 	if err != nil {
 		return err
 	}
 
 	switch {
-	case f.OwnBoot && !t.state.Armed && !t.state.isWiped(): // the run sets no override
+	case f.OwnBoot && !f.State.Armed && !f.State.isWiped(): // the run sets no override
 	case f.Finishes:
-		f.Override, err = t.findUnrestoredOverride(ctx, f.ReplacesRun)
+		f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun)
 	default:
-		f.Override, err = t.readOverride(ctx, f.bootDevice(OpReboot))
+		f.Override, err = p.target().readOverride(ctx, f.bootDevice(OpReboot))
 	}
 	return err
 }
@@ -299,31 +339,30 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 	if err := r.readBackupState(ctx); err != nil {
 		return err
 	}
-	t := r.target()
-	if t.isReachable() {
-		if err := p.tryReadKubeAndNote(ctx, t); err != nil {
+	if p.target().isReachable() {
+		if err := p.tryReadKubeAndNote(ctx); err != nil {
 			return err
 		}
 		if err := r.planBackupBeforeErasingBoot(ctx); err != nil {
 			return err
 		}
 	} else {
-		f.Kube.NodeSnapshot = t.files.Last.Kube // for a Node that somebody has deleted
+		f.Kube.NodeSnapshot = p.reader.files.Last.Kube // for a Node that somebody has deleted
 	}
-	if f.HostKey, err = t.planHostKeyChange(ctx, p.spec.consent()); err != nil {
+	if f.HostKey, err = p.target().planHostKeyChange(ctx, p.spec.consent()); err != nil {
 		return err
 	}
 	return r.planPermit(ctx)
 }
 
-func (p *planner) readForBackup(ctx context.Context, t target) (err error) {
+func (p *planner) readForBackup(ctx context.Context) (err error) {
 	if p.facts.MissingPaths, err = p.reader.findMissingPaths(ctx); err != nil {
 		return err
 	}
-	if err := p.tryReadKubeAndNote(ctx, t); err != nil {
+	if err := p.tryReadKubeAndNote(ctx); err != nil {
 		return err
 	}
-	if p.facts.Contents, err = t.tryReadContents(ctx); err != nil {
+	if p.facts.Contents, err = p.target().tryReadContents(ctx); err != nil {
 		return err
 	}
 	if err := p.reader.planBackup(ctx); err != nil {
@@ -336,16 +375,16 @@ func (p *planner) readForBackup(ctx context.Context, t target) (err error) {
 	return ctx.Err()
 }
 
-func (p *planner) readForRestore(ctx context.Context, t target) error {
+func (p *planner) readForRestore(ctx context.Context) error {
 	f, r := &p.facts, p.reader
-	if !t.files.OnNode {
-		f.Contents.Mounts = t.recordedMounts(ctx)
+	if !p.reader.files.OnNode {
+		f.Contents.Mounts = p.target().recordedMounts(ctx)
 	}
 	if err := r.selectBackupToRestore(ctx); err != nil {
 		return err
 	}
-	if p.site.Kube != nil && len(t.files.Last.Paths) > 0 { // a restore also works without Kubernetes
-		f.Kube.Labels = t.files.Last.Kube.Labels
+	if p.site.Kube != nil && len(p.reader.files.Last.Paths) > 0 { // a restore also works without Kubernetes
+		f.Kube.Labels = p.reader.files.Last.Kube.Labels
 		if err := r.readUnrestoredVolumes(ctx); err != nil {
 			return err
 		}
@@ -359,26 +398,26 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	if err := r.readBackupState(ctx); err != nil {
 		return err
 	}
-	t := r.target()
-	if f.Kube, err = t.readKube(ctx, r.endsWithPlan); err != nil {
+	if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
 		return err
 	}
 	f.NewNode = f.Kube.IsLost || f.Kube.UID == ""
-	f.Joins = f.NewNode || t.files.IsRebuildUnfinished()
+	f.Joins = f.NewNode || p.reader.files.IsRebuildUnfinished()
 	if f.Joins {
-		f.Contents.Mounts = t.recordedMounts(ctx)
+		f.Contents.Mounts = p.target().recordedMounts(ctx)
 	}
 	f.Kube.UID = "" // this plan removes no Node
-	f.Note = t.files.Last.Note
+	f.Note = p.reader.files.Last.Note
 	return r.readVolumesAwaitingRestore(ctx)
 }
 
 // readForBootParameters refuses a new image that a wiped storage node could not install.
-func (p *planner) readForBootParameters(ctx context.Context, t target) error {
-	if t.node.Role != lifecycle.Storage || p.site.Exec == nil || p.spec.Image == nil {
+func (p *planner) readForBootParameters(ctx context.Context) error {
+	if p.facts.Node.Role != lifecycle.Storage || p.site.Exec == nil || p.spec.Image == nil {
 		return nil
 	}
-	t.id, _ = t.machine.Inspect(ctx) // the operation also works for an unreachable node
+	t := p.target()
+	t.id, _ = t.machine.Inspect(ctx) // The operation also works for an unreachable node.
 	if t.id.Wiped == "" {
 		return ctx.Err()
 	}
@@ -397,15 +436,140 @@ func (p *planner) readStorageImage(ctx context.Context, t target) (err error) {
 
 // tryReadKubeAndNote is for the record of a backup. A backup must also work while the cluster is
 // down: the record then keeps the earlier values.
-func (p *planner) tryReadKubeAndNote(ctx context.Context, t target) (err error) {
+func (p *planner) tryReadKubeAndNote(ctx context.Context) (err error) {
 	if p.site.Kube == nil {
 		return nil
 	}
-	if p.facts.Kube, err = t.tryReadKube(ctx, p.reader.endsWithPlan); err != nil {
+	if p.facts.Kube, err = p.target().tryReadKube(ctx, p.reader.endsWithPlan); err != nil {
 		return err
 	}
 	if p.facts.Kube.WasRead {
 		_ = callWithTimeout(ctx, p.readNote)
 	}
 	return ctx.Err()
+}
+
+func (p *planner) readPermitIfNeeded(ctx context.Context) error {
+	if p.facts.Permits != nil || !p.usesBackupStore() {
+		return nil
+	}
+	return p.readPermit(ctx)
+}
+
+// readPermit stores the node's newest permit, and trusts the new host key that it vouches for.
+func (p *planner) readPermit(ctx context.Context) (err error) {
+	f := &p.facts
+	p.reader.permit, f.Permits, err = p.target().readPermit(ctx, p.reader.store)
+	if err != nil {
+		return err
+	}
+	if f.Permits.NewKey != "" {
+		p.trustNewKey(f.Permits.NewKey)
+	}
+	return nil
+}
+
+// trustNewKey makes the plan's Exec accept a host key that no run has stored yet.
+func (p *planner) trustNewKey(key string) {
+	p.site.Exec = newKeyRunner{p.reader.runner, p.facts.Node.Name, key}
+}
+
+// tryReadPermit is readPermit for a plan that must work without the backup store. It keeps the
+// permit only if isRelevant returns true, and reports whether it did.
+func (p *planner) tryReadPermit(ctx context.Context, isRelevant func() bool) bool {
+	if p.site.Backups == nil || p.facts.Permits != nil {
+		return false
+	}
+	if err := callWithTimeout(ctx, p.readPermit); err == nil && isRelevant() {
+		return true
+	}
+	p.reader.permit, p.facts.Permits = permit.State{}, nil
+	return false
+}
+
+// readState stores the node's state, and refuses a state that the operation does not accept.
+func (p *planner) readState(ctx context.Context) error {
+	demand, from := planProbe(p.spec, p.facts)
+	if demand == notAsked {
+		return nil
+	}
+	if from&askStore != 0 {
+		if err := p.target().checkConfiguredPaths(); err != nil {
+			return err
+		}
+	}
+
+	probe := prober{site: p.site, node: p.facts.Node, sources: from, isBrief: demand == anyState}
+	seen := probe.look(ctx)
+	if demand == anyState {
+		p.facts.State = seen.state()
+		return ctx.Err()
+	}
+
+	isDenied := errors.Is(p.target().checkReachability(p.spec, demand, seen), lifecycle.Denied)
+	admitsNewKey := func() bool { return p.facts.Permits.NewKey != "" }
+	if isDenied && p.tryReadPermit(ctx, admitsNewKey) {
+		seen = probe.look(ctx)
+	}
+	p.setObservation(seen)
+
+	reachErr := p.target().checkReachability(p.spec, demand, seen)
+	return cmp.Or(seen.installerErr, reachErr, ctx.Err(), seen.storeErr)
+}
+
+// setObservation binds the plan to the machine and the boot that responded.
+func (p *planner) setObservation(seen observation) {
+	f, id := &p.facts, seen.id
+	f.State = seen.state()
+	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
+	f.RunningImage, f.RunningSystem = ImageRef(id.Booted.Image), id.Booted.System
+	f.FromDisk = f.State.isReachable() && !id.Booted.FromNetwork
+	p.reader.inspected, p.reader.loginErr = id, seen.nodeErr
+	p.reader.files = seen.filesOrOnNode()
+}
+
+// detectWipedStorage completes the state of a storage node that is off. Such a node is never armed,
+// so only its permit shows that it was wiped.
+func (p *planner) detectWipedStorage(ctx context.Context) error {
+	isWiped := func() bool { return p.reader.permit.HasNothingToLose() }
+	if p.spec.If == "" {
+		p.tryReadPermit(ctx, isWiped)
+	}
+	if isWiped() {
+		p.facts.State.System = SystemWiped
+	}
+	return ctx.Err()
+}
+
+// lookAtNode reads only the facts that the checks before a disruption depend on.
+func (p *planner) lookAtNode(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	f, r := &p.facts, p.reader
+	p.setObservation(prober{site: p.site, node: f.Node, sources: askBMC | askCluster}.look(ctx))
+	if r.loginErr != nil && !lifecycle.KindOf(r.loginErr).Temporary() {
+		return r.loginErr
+	}
+	if !p.spec.Op.Erases() {
+		return nil
+	}
+	f.NextBoot, err = p.target().readNextBoot(ctx)
+	return err
+}
+
+// readNote sets planFacts.Note. A node that a rebuild has left partially rebuilt has lost what the
+// last note describes.
+func (p *planner) readNote(ctx context.Context) (err error) {
+	f, r := &p.facts, p.reader
+	if p.site.Platform.Note == nil {
+		return nil
+	}
+	f.Note = nil
+	isDead := f.rebuildsUnreachable() && f.InstallerErases
+	if isDead || f.Kube.IsLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != "" {
+		f.Note = r.files.Last.Note
+	}
+	f.Note, err = p.site.Platform.Note(ctx, p.newTask(selected{}))
+	r.hasReadNote = err == nil
+	return err
 }

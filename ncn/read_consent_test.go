@@ -27,7 +27,7 @@ func TestReaderNeedsConsentForAnUnreachableNode(t *testing.T) {
 	}
 	ranOnBoot := func(id string) func(*scene) {
 		return func(s *scene) {
-			s.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
+			s.reader.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
 		}
 	}
 	type question struct{ isExpired, mayBeInstalled bool }
@@ -184,7 +184,7 @@ func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
 		"booted, and unreachable":   {with{armed, booted, unreachable}, nil},
 		"booted before the arming":  {with{granted, booted}, nil},
 		"armed, and not booted":     {with{armed}, nil},
-	}.run(t, (*factReader).checkNotInstalledByThisJob, runs("new"))
+	}.run(t, (*scene).checkNotInstalledByThisJob, runs("new"))
 }
 
 func TestReaderGivesNoConsentToEraseANewInstallation(t *testing.T) {
@@ -192,7 +192,7 @@ func TestReaderGivesNoConsentToEraseANewInstallation(t *testing.T) {
 		"not installed":            {nil, nil},
 		"installed by the job":     {with{spent}, errInstalledByThisJob},
 		"installed by another job": {with{spent, byOtherJob}, refused},
-	}.run(t, func(r *factReader, ctx context.Context) error {
+	}.run(t, func(r *scene, ctx context.Context) error {
 		_, err := r.readConsentToErase(ctx)
 		return err
 	})

@@ -180,7 +180,7 @@ func TestReaderListsVolumesThatOtherFilesWouldNotRestore(t *testing.T) {
 		"storage node":        {with{inRole(Storage)}, nil},
 		"store denies access": {with{unreadable}, lifecycle.Denied},
 		"backup was removed":  {with{unreadable, func(s *scene) { s.files.Backups = nil }}, refused},
-	}.run(t, thenCheckConsent((*factReader).readUnrestoredVolumes), volumeIsOnlyInBackup, otherFiles)
+	}.run(t, thenCheckConsent((*scene).readUnrestoredVolumes), volumeIsOnlyInBackup, otherFiles)
 }
 
 func TestReaderKeepsANodeWithUnrestoredVolumesOutOfService(t *testing.T) {
@@ -193,7 +193,7 @@ func TestReaderKeepsANodeWithUnrestoredVolumesOutOfService(t *testing.T) {
 		"emptied after the restore": {with{marked(files.Restored)}, nil},
 		"node is unreachable":       {with{failsToList}, noResponse},
 		"store down":                {with{storeDown}, noResponse},
-	}.run(t, thenCheckConsent((*factReader).readVolumesAwaitingRestore), volumeIsOnlyInBackup)
+	}.run(t, thenCheckConsent((*scene).readVolumesAwaitingRestore), volumeIsOnlyInBackup)
 }
 
 func TestReaderOpensAnOlderBackupOnlyIfDataDependOnIt(t *testing.T) {
@@ -205,5 +205,5 @@ func TestReaderOpensAnOlderBackupOnlyIfDataDependOnIt(t *testing.T) {
 		"erased volume":     {with{hasVolume}, opens},
 		"installed already": {with{hasVolume, finishes}, nil},
 		"unrestored volume": {with{lacksVolume, finishes}, opens},
-	}.run(t, (*factReader).readSavedPaths, func(s *scene) { s.facts.Source = backup.Prefix("w1", longAgo(), "run") })
+	}.run(t, (*scene).readSavedPaths, func(s *scene) { s.facts.Source = backup.Prefix("w1", longAgo(), "run") })
 }

@@ -9,9 +9,8 @@ import (
 )
 
 // checkConfiguredPaths validates the backup paths of the platform, the site and the request.
-func (r *factReader) checkConfiguredPaths() error {
-	node := r.facts.Node
-	return checkBackupPaths(slices.Concat(r.site.layoutOf(node).Paths, r.spec.extraBackupPaths(r.site, node)))
+func (t target) checkConfiguredPaths() error {
+	return checkBackupPaths(slices.Concat(t.site.layoutOf(t.node).Paths, t.extraPaths))
 }
 
 // findMissingPaths returns [NodePreview].MissingBackupPaths. It skips the paths inherited from

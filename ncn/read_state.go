@@ -1,84 +1,48 @@
 package ncn
 
 import (
-	"cmp"
-	"context"
-	"errors"
-
 	"github.com/ncnkit/lifecycle"
 )
 
-// readState sets planFacts.State, and refuses a state that the operation does not accept.
-func (r *factReader) readState(ctx context.Context) error {
-	demand, asked := r.planLook()
-	if demand == notAsked {
-		return nil
-	}
-	if asked&askStore != 0 {
-		if err := r.checkConfiguredPaths(); err != nil {
-			return err
-		}
-	}
-	l := prober{site: r.site, node: r.facts.Node, sources: asked, isBrief: demand == anyState}
-	seen := l.look(ctx)
-	if demand == anyState {
-		r.facts.State = seen.state()
-		return ctx.Err()
-	}
-	if errors.Is(r.checkReach(demand, seen), lifecycle.Denied) && r.tryReadPermit(ctx, r.admitsNewKey) {
-		seen = l.look(ctx)
-	}
-	r.adopt(seen)
-	return cmp.Or(seen.installerErr, r.checkReach(demand, seen), ctx.Err(), seen.storeErr)
-}
-
-// planLook returns the states that the plan accepts, and the sources that it may depend on.
-func (r *factReader) planLook() (demand nodeDemand, asked sources) {
-	f, op := r.facts, r.spec.Op
-	switch demand = op.row().node; {
+// planProbe returns the node states that the plan accepts, and the sources that it may depend on.
+func planProbe(spec Spec, f planFacts) (demand nodeDemand, from sources) {
+	op := spec.Op
+	demand = op.row().node
+	switch {
 	case f.NotNeeded:
 		return mustBeReachable, 0
-	case op == OpPrepareEtcd && f.Node.Role != lifecycle.Master, r.spec.Force != "" && demand == anyState:
+	case op == OpPrepareEtcd && f.Node.Role != lifecycle.Master, spec.Force != "" && demand == anyState:
 		return notAsked, 0
-	case r.skipsGates(): // must work while the cluster is down
+	case spec.skipsGates(): // These operations must work while the cluster is down.
 		return demand, 0
 	case f.UpToDate:
 		demand = mustBeReachable
 	case op.has(usesStore):
-		asked |= askStore
+		from |= askStore
 	}
+
 	if demand != mustBeReachable {
-		asked |= askBMC | askCluster
+		from |= askBMC | askCluster
 	}
 	if f.rebootsByInstaller() {
-		asked |= askInstaller
+		from |= askInstaller
 	}
-	return demand, asked
+	return demand, from
 }
 
-func (r *factReader) skipsGates() bool { return r.spec.Force != "" || r.spec.Op == OpPowerOn }
+func (s Spec) skipsGates() bool { return s.Force != "" || s.Op == OpPowerOn }
 
-// adopt binds the plan to the machine and the boot that have responded.
-func (r *factReader) adopt(seen observation) {
-	f, id := r.facts, seen.id
-	f.State = seen.state()
-	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
-	f.RunningImage, f.RunningSystem = ImageRef(id.Booted.Image), id.Booted.System
-	f.FromDisk = f.State.isReachable() && !id.Booted.FromNetwork
-	r.inspected, r.loginErr = id, seen.nodeErr
-	r.files = seen.filesOrOnNode()
-}
-
-// checkReach returns the node's error, unless the plan can do without the node's response.
-func (r *factReader) checkReach(demand nodeDemand, seen observation) error {
+// checkReachability returns the error from contacting the node, unless the plan can proceed without
+// a response.
+func (t target) checkReachability(spec Spec, demand nodeDemand, seen observation) error {
 	switch {
-	case r.skipsGates(), demand == mayBeDead && !seen.isForeign:
+	case spec.skipsGates(), demand == mayBeDead && !seen.isForeign:
 		return nil
 	case demand != mayBeDown || !seen.hasNoReply():
 		return seen.nodeErr
-	case !r.spec.Op.switchesPower(): // an action may repair the node from outside
+	case !spec.Op.switchesPower(): // An action may repair the node from outside.
 		return nil
-	case r.facts.NoBMC:
+	case t.method.NoBMC:
 		return seen.nodeErr
 	}
 	return seen.powerErr

@@ -50,7 +50,7 @@ func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
 		"partially rebuilt, not yet mounted": {with{hadMount, wiped}, nil},
 		"disks cannot be listed":             {with{failsToList}, noResponse},
 		"unreachable as planned":             {with{unreachable}, nil},
-	}.run(t, func(r *factReader, ctx context.Context) error {
+	}.run(t, func(r *scene, ctx context.Context) error {
 		p := &procedure{site: r.site, spec: *r.spec, facts: *r.facts}
 		return p.checkLossesUnchanged(new(stub.Run).Context(ctx))
 	}, planned)
