@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -181,7 +182,7 @@ func (p *planner) readForWipe(ctx context.Context) (err error) {
 // backup, and the permit.
 func (p *planner) readForErasing(ctx context.Context, consent Consent, devices []disk.Device) (err error) {
 	f, r := &p.facts, p.reader
-	if f.MissingPaths, err = r.findMissingPaths(ctx); err != nil {
+	if f.MissingPaths, err = p.target().findMissingPaths(ctx); err != nil {
 		return err
 	}
 	if f.Node.Role == lifecycle.Storage {
@@ -204,10 +205,10 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 			return err
 		}
 	}
-	if err := r.planFilesOfNewSystem(ctx); err != nil {
+	if err := p.planFilesOfNewSystem(ctx); err != nil {
 		return err
 	}
-	if err := r.readUnsavedFiles(ctx); err != nil {
+	if err := p.readUnsavedFiles(ctx); err != nil {
 		return err
 	}
 	f.RevertsTo = r.findRevertTime()
@@ -253,7 +254,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := r.planFilesOfNewSystem(ctx); err != nil {
+	if err := p.planFilesOfNewSystem(ctx); err != nil {
 		return err
 	}
 	return r.checkNotJumpHost(ctx)
@@ -336,14 +337,16 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 	if err := r.checkRebootHasPermit(ctx); err != nil {
 		return err
 	}
-	if err := r.readBackupState(ctx); err != nil {
+	if err := p.readBackupState(ctx); err != nil {
 		return err
 	}
 	if p.target().isReachable() {
 		if err := p.tryReadKubeAndNote(ctx); err != nil {
 			return err
 		}
-		if err := r.planBackupBeforeErasingBoot(ctx); err != nil {
+		plan, err := p.newBackupPlanner().planBeforeErasingBoot(ctx)
+		p.setBackupPlan(plan)
+		if err != nil {
 			return err
 		}
 	} else {
@@ -356,7 +359,7 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 }
 
 func (p *planner) readForBackup(ctx context.Context) (err error) {
-	if p.facts.MissingPaths, err = p.reader.findMissingPaths(ctx); err != nil {
+	if p.facts.MissingPaths, err = p.target().findMissingPaths(ctx); err != nil {
 		return err
 	}
 	if err := p.tryReadKubeAndNote(ctx); err != nil {
@@ -365,13 +368,23 @@ func (p *planner) readForBackup(ctx context.Context) (err error) {
 	if p.facts.Contents, err = p.target().tryReadContents(ctx); err != nil {
 		return err
 	}
-	if err := p.reader.planBackup(ctx); err != nil {
+
+	plan, err := p.newBackupPlanner().planRoutine(ctx)
+	p.setBackupPlan(plan)
+	if err != nil {
 		return err
 	}
-	if err := p.reader.readPodFiles(ctx); err != nil {
+	if err := p.readPodFiles(ctx); err != nil {
 		return err
 	}
-	p.facts.Record.Unsaved.Scope = p.reader.readScanScopeOfBackup(ctx)
+
+	var scope unsaved.Scope
+	if ofSite := p.site.newScanScope(); !ofSite.SkipsEverything() {
+		volumes := p.target().tryFindVolumes(ctx, p.facts.Kube)
+		scope = ofSite
+		scope.Covered = p.reader.listCoveredPaths(p.facts.Record.Paths, volumes)
+	}
+	p.facts.Record.Unsaved.Scope = scope
 	return ctx.Err()
 }
 
@@ -380,7 +393,7 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	if !p.reader.files.OnNode {
 		f.Contents.Mounts = p.target().recordedMounts(ctx)
 	}
-	if err := r.selectBackupToRestore(ctx); err != nil {
+	if err := p.selectBackupToRestore(ctx); err != nil {
 		return err
 	}
 	if p.site.Kube != nil && len(p.reader.files.Last.Paths) > 0 { // a restore also works without Kubernetes
@@ -395,7 +408,7 @@ func (p *planner) readForRestore(ctx context.Context) error {
 // readForRejoin reads the labels, taints, mounts and note that an installed node must get back.
 func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	f, r := &p.facts, p.reader
-	if err := r.readBackupState(ctx); err != nil {
+	if err := p.readBackupState(ctx); err != nil {
 		return err
 	}
 	if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
@@ -572,4 +585,111 @@ func (p *planner) readNote(ctx context.Context) (err error) {
 	f.Note, err = p.site.Platform.Note(ctx, p.newTask(selected{}))
 	r.hasReadNote = err == nil
 	return err
+}
+
+// readBackupState stores where the node's files are.
+func (p *planner) readBackupState(ctx context.Context) (err error) {
+	if err := p.target().checkConfiguredPaths(); err != nil {
+		return err
+	}
+	p.reader.files, err = p.target().locateFiles(ctx)
+	return err
+}
+
+func (p *planner) newBackupPlanner() backupPlanner {
+	f := p.facts
+	return backupPlanner{
+		target: p.target(), spec: p.spec, planned: f.Planned, finishes: f.Finishes,
+		nextImage: f.NextBoot.Image, kube: f.Kube, contents: f.Contents, osds: f.OSDs, mirror: f.Mirror,
+		note: f.Note, hasNote: p.reader.hasReadNote,
+	}
+}
+
+func (p *planner) setBackupPlan(plan backupPlan) {
+	f := &p.facts
+	f.Backup, f.Newest, f.Record = plan.prefix, plan.newest, plan.record
+	f.Source, f.SourceIsChosen, f.LacksFiles = plan.source, plan.isChosen, plan.lacksFiles
+	p.reader.files = plan.files
+	if plan.question != nil {
+		p.reader.open.Backup = plan.question
+	}
+}
+
+func (p *planner) planBackupBeforeErasing(ctx context.Context) error {
+	plan, err := p.newBackupPlanner().planBeforeErasing(ctx, p.spec.consent().Backup)
+	p.setBackupPlan(plan)
+	return err
+}
+
+func (p *planner) selectBackupToRestore(ctx context.Context) error {
+	plan, err := p.newBackupPlanner().planRestore(ctx)
+	p.setBackupPlan(plan)
+	return err
+}
+
+// planFilesOfNewSystem plans the backup of a wipe or a rebuild, and what is restored afterwards.
+func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
+	f := &p.facts
+	if err := p.planBackupBeforeErasing(ctx); err != nil {
+		return err
+	}
+	if err := p.readPodFiles(ctx); err != nil {
+		return err
+	}
+	if f.RestoredPods, err = p.target().readRestoredPodFiles(ctx, f.recoveryFacts); err != nil {
+		return err
+	}
+	if err := p.reader.readUnrestoredVolumes(ctx); err != nil {
+		return err
+	}
+	if err := p.reader.readSavedPaths(ctx); err != nil {
+		return err
+	}
+	return p.target().checkBackupFitsNewSystem(f.Record)
+}
+
+// readPodFiles adds the static pods to the record of the plan's backup. An unreachable node keeps
+// those of its last backup.
+func (p *planner) readPodFiles(ctx context.Context) error {
+	f, t := &p.facts, p.target()
+	if !p.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || f.Finishes {
+		return nil
+	}
+	earlier, err := t.readEarlierPodFiles(ctx)
+	if err != nil {
+		return err
+	}
+	f.Record.StaticPods, err = t.findPodFiles(ctx, f.Record.Paths, earlier)
+	return err
+}
+
+// readUnsavedFiles scans a node that the plan erases. For an unreachable node, it uses the scan
+// result in the last backup.
+func (p *planner) readUnsavedFiles(ctx context.Context) error {
+	f, t := &p.facts, p.target()
+	if !t.isReachable() {
+		f.Record.Unsaved = t.recordedScan(ctx, f.Lock != nil && f.Lock.Rebuilds)
+	}
+	scope := p.site.newScanScope()
+	if scope.SkipsEverything() {
+		return nil
+	}
+
+	restored, err := t.listRestoredPaths(ctx, f.recoveryFacts)
+	if err != nil {
+		return err
+	}
+	scope.Covered = p.reader.listCoveredPaths(restored, p.reader.volumes)
+	if !t.isReachable() {
+		f.Unsaved = new(f.Record.Unsaved.Rescope(scope))
+		return nil
+	}
+
+	report, err := unsaved.Scan(ctx, t.machine, scope)
+	if err != nil {
+		return err
+	}
+	f.Unsaved = &report
+	f.Record.Unsaved = unsaved.Report{Scope: scope}
+	return nil
 }

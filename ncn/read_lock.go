@@ -175,7 +175,7 @@ func (r *factReader) checkBackupNotLost(ctx context.Context) error {
 		return nil
 	}
 
-	state, err := r.newBackup().LocateNodeFiles(ctx, id)
+	state, err := r.target().newBackup().LocateNodeFiles(ctx, id)
 	if err != nil {
 		return err
 	}

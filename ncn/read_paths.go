@@ -15,9 +15,9 @@ func (t target) checkConfiguredPaths() error {
 
 // findMissingPaths returns [NodePreview].MissingBackupPaths. It skips the paths inherited from
 // earlier backups, so that correcting a typo ends the warning.
-func (r *factReader) findMissingPaths(ctx context.Context) ([]string, error) {
+func (t target) findMissingPaths(ctx context.Context) ([]string, error) {
 	var paths []string
-	for _, p := range r.spec.extraBackupPaths(r.site, r.facts.Node) {
+	for _, p := range t.extraPaths {
 		paths = append(paths, path.Join("/", p))
 	}
 	if len(paths) == 0 {
@@ -25,8 +25,8 @@ func (r *factReader) findMissingPaths(ctx context.Context) ([]string, error) {
 	}
 	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
 
-	if r.files.OnNode {
-		return volume.FindAbsent(ctx, r.newMachine(), paths)
+	if t.files.OnNode {
+		return volume.FindAbsent(ctx, t.machine, paths)
 	}
-	return r.newBackup().FindAbsent(ctx, r.files.Source, paths)
+	return t.newBackup().FindAbsent(ctx, t.files.Source, paths)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -17,53 +18,56 @@ import (
 // This file adds the files of a node's static pods to its backup, and lists those that a new
 // system would lack (I24).
 
-// readPodFiles completes the record of the plan's backup. An unreachable node keeps its last set.
-func (r *factReader) readPodFiles(ctx context.Context) error {
-	f := r.facts
-	if !r.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || f.Finishes {
-		return nil
-	}
-	earlier, err := r.readEarlierPodFiles(ctx)
-	if err == nil {
-		f.Record.StaticPods, err = r.findPodFiles(ctx, earlier)
-	}
-	return err
-}
-
 // readEarlierPodFiles returns the set of this installation's last backup, or else of its restore.
-func (r *factReader) readEarlierPodFiles(ctx context.Context) (staticpod.Set, error) {
-	last, restored := r.files.Last, r.inspected.Mark.Source
+func (t target) readEarlierPodFiles(ctx context.Context) (staticpod.Set, error) {
+	last, restored := t.files.Last, t.id.Mark.Source
 	switch {
-	case last.Installation == r.inspected.Installed:
+	case last.Installation == t.id.Installed:
 		return last.StaticPods, nil
-	case !r.files.OnNode, restored == NoFiles:
+	case !t.files.OnNode, restored == NoFiles:
 		return staticpod.Set{}, nil
-	case slices.Contains(r.files.BackupPrefixes(), restored):
-		return r.newBackup().ReadStaticPods(ctx, restored)
+	case slices.Contains(t.files.BackupPrefixes(), restored):
+		return t.newBackup().ReadStaticPods(ctx, restored)
 	}
 	return last.StaticPods, nil
 }
 
-func (r *factReader) findPodFiles(ctx context.Context, earlier staticpod.Set) (staticpod.Set, error) {
-	b := r.newBackup()
-	b.Record.Paths = r.facts.Record.Paths
-	q := staticpod.Query{Machine: r.newMachine(), MaySaveKeys: !b.RefusesKeys, Covers: b.Covers, Earlier: earlier}
+// findPodFiles returns the node's static pods and the files that they need. paths are the extra
+// paths of the backup.
+func (t target) findPodFiles(ctx context.Context, paths []string, earlier staticpod.Set) (staticpod.Set, error) {
+	b := t.newBackup()
+	b.Record.Paths = paths
+	q := staticpod.Query{Machine: t.machine, MaySaveKeys: !b.RefusesKeys, Covers: b.Covers, Earlier: earlier}
 	return staticpod.Find(ctx, q)
 }
 
-// readRestoredPodFiles finds out which of these files the new system gets.
-func (r *factReader) readRestoredPodFiles(ctx context.Context) (err error) {
-	f := r.facts
+// readRestoredPodFiles returns the static pods and files that the new system gets back.
+func (t target) readRestoredPodFiles(ctx context.Context, plan recoveryFacts) (staticpod.Set, error) {
 	switch {
-	case !r.site.keepsPodFiles(f.Node):
-	case f.Source == f.Backup:
-		f.RestoredPods = f.Record.StaticPods
-	case f.Source == CurrentFiles:
-		f.RestoredPods, err = r.newBackup().ReadStaticPods(ctx, r.inspected.Mark.Source)
-	default:
-		f.RestoredPods, err = r.newBackup().ReadStaticPods(ctx, f.Source)
+	case !t.site.keepsPodFiles(t.node):
+		return staticpod.Set{}, nil
+	case plan.Source == plan.Backup:
+		return plan.Record.StaticPods, nil
+	case plan.Source == CurrentFiles:
+		return t.newBackup().ReadStaticPods(ctx, t.id.Mark.Source)
 	}
-	return err
+	return t.newBackup().ReadStaticPods(ctx, plan.Source)
+}
+
+// checkPodFilesUnchanged refuses a node whose static pods need other files than the record lists.
+func (t target) checkPodFilesUnchanged(ctx context.Context, record files.Record) error {
+	if !t.site.keepsPodFiles(t.node) || t.rebuildsUnreachable() || step.MayHaveActed(ctx, stepid.Wipe) {
+		return nil
+	}
+	now, err := t.findPodFiles(ctx, record.Paths, record.StaticPods)
+	if err != nil {
+		return err
+	}
+	if name := now.FirstDifference(record.StaticPods); name != "" {
+		return lifecycle.Precondition.Errorf("the static pods have changed since the plan was made (%s); "+
+			"continue the job for a new backup", name)
+	}
+	return nil
 }
 
 func findLostPodFiles(r *factReader) (all []finding) {
@@ -93,18 +97,4 @@ func findLostPodFiles(r *factReader) (all []finding) {
 		}
 	}
 	return all
-}
-
-// checkPodFilesUnchanged refuses a node whose static pods need other files than its backup has.
-func (r *factReader) checkPodFilesUnchanged(ctx context.Context) error {
-	f := r.facts
-	if !r.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || step.MayHaveActed(ctx, stepid.Wipe) {
-		return nil
-	}
-	now, err := r.findPodFiles(ctx, f.Record.StaticPods)
-	if name := now.FirstDifference(f.Record.StaticPods); err == nil && name != "" {
-		return lifecycle.Precondition.Errorf("the static pods have changed since the plan was made (%s); "+
-			"continue the job for a new backup", name)
-	}
-	return err
 }

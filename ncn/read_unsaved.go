@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
@@ -22,71 +23,34 @@ import (
 // unknownData is the subject of the loss for an incomplete or missing scan.
 const unknownData = "unknown"
 
-// readUnsavedFiles scans a node that the plan erases. For a dead node, it uses the scan result in
-// the last backup.
-func (r *factReader) readUnsavedFiles(ctx context.Context) error {
-	f, t := r.facts, r.target()
-	if !t.isReachable() {
-		f.Record.Unsaved = t.recordedScan(ctx, f.Lock != nil && f.Lock.Rebuilds)
-	}
-	scope := r.site.newScanScope()
-	if scope.SkipsEverything() {
-		return nil
-	}
-
-	restored, err := r.listRestoredPaths(ctx)
-	if err != nil {
-		return err
-	}
-	scope.Covered = r.listCoveredPaths(restored, r.volumes)
-	if !t.isReachable() {
-		f.Unsaved = new(f.Record.Unsaved.Rescope(scope))
-		return nil
-	}
-
-	report, err := unsaved.Scan(ctx, t.machine, scope)
-	if err != nil {
-		return err
-	}
-	f.Unsaved = &report
-	f.Record.Unsaved = unsaved.Report{Scope: scope}
-	return nil
-}
-
 // listRestoredPaths returns the site's backup paths that the new system gets back. An older backup
 // is missing the paths that were configured later.
-func (r *factReader) listRestoredPaths(ctx context.Context) ([]string, error) {
-	f := r.facts
-	if f.Source == f.Backup || len(f.Record.Paths) == 0 {
-		return f.Record.Paths, nil
+func (t target) listRestoredPaths(ctx context.Context, plan recoveryFacts) ([]string, error) {
+	if plan.Source == plan.Backup || len(plan.Record.Paths) == 0 {
+		return plan.Record.Paths, nil
 	}
-	record, err := r.newBackup().ReadRecord(ctx, f.Source)
+	record, err := t.newBackup().ReadRecord(ctx, plan.Source)
 	if err != nil {
 		return nil, err
 	}
-	older, current := files.Backup{Record: record}, r.plannedBackup()
-	return slices.DeleteFunc(slices.Concat(record.Paths, f.Record.Paths), func(name string) bool {
+	older, current := files.Backup{Record: record}, t.plannedBackup(plan)
+	return slices.DeleteFunc(slices.Concat(record.Paths, plan.Record.Paths), func(name string) bool {
 		name = path.Join("/", name)
 		return !older.Covers(name) || !current.Covers(name)
 	}), nil
 }
 
-// readScanScopeOfBackup returns what the scan of a routine backup skips. A backup must work while
-// Kubernetes is down. Volumes then count as unsaved files, so at worst a rebuild asks about them.
-func (r *factReader) readScanScopeOfBackup(ctx context.Context) unsaved.Scope {
-	scope := r.site.newScanScope()
-	if scope.SkipsEverything() {
-		return unsaved.Scope{}
+// tryFindVolumes is findVolumes for a routine backup, which must work while Kubernetes is down. The
+// volumes then count as unsaved files, so at worst a later rebuild needs consent for them.
+func (t target) tryFindVolumes(ctx context.Context, node kubenode.Facts) (volumes []volume.Volume) {
+	if !node.WasRead {
+		return nil
 	}
-	var volumes []volume.Volume
-	if r.facts.Kube.WasRead {
-		_ = callWithTimeout(ctx, func(ctx context.Context) (err error) {
-			volumes, err = r.target().findVolumes(ctx, r.facts.Kube.Labels, nil)
-			return err
-		})
-	}
-	scope.Covered = r.listCoveredPaths(r.facts.Record.Paths, volumes)
-	return scope
+	_ = callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		volumes, err = t.findVolumes(ctx, node.Labels, nil)
+		return err
+	})
+	return volumes
 }
 
 // listCoveredPaths returns the restored paths, and those that another rule is responsible for.
