@@ -218,7 +218,7 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 	if err := r.checkNotJumpHost(ctx); err != nil {
 		return err
 	}
-	return r.planPermit(ctx)
+	return p.planPermit(ctx)
 }
 
 // readForFinishing is for a rebuild whose earlier run has installed the node. It takes over the
@@ -355,7 +355,7 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 	if f.HostKey, err = p.target().planHostKeyChange(ctx, p.spec.consent()); err != nil {
 		return err
 	}
-	return r.planPermit(ctx)
+	return p.planPermit(ctx)
 }
 
 func (p *planner) readForBackup(ctx context.Context) (err error) {
@@ -692,4 +692,14 @@ func (p *planner) readUnsavedFiles(ctx context.Context) error {
 	f.Unsaved = &report
 	f.Record.Unsaved = unsaved.Report{Scope: scope}
 	return nil
+}
+
+// planPermit stores the permit of a plan that erases the node. It must follow all other reads.
+func (p *planner) planPermit(ctx context.Context) (err error) {
+	f := &p.facts
+	if !f.installsSystem(p.spec.Op) || f.Finishes {
+		return nil
+	}
+	f.Permits.Grant, err = p.target().newGrant(ctx, *f, p.spec.Image, p.reader.member.ConsentAt)
+	return err
 }
