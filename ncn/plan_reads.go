@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -35,14 +36,22 @@ func (p *planner) readPermitAndState(ctx context.Context) error {
 	return p.readPermitIfNeeded(ctx)
 }
 
+// readFacts reads everything that follows the node's state. It stops early if an operator has to
+// answer a question first.
 func (p *planner) readFacts(ctx context.Context) error {
-	if err := p.reader.readLock(ctx, p.requester); err != nil {
+	if err := p.readLock(ctx); err != nil {
 		return err
 	}
-	err := step.ChainChecks(p.reader.checkLockNotLost, p.readForOp, p.reader.readBootOfPending)(ctx)
-	if err != nil || p.reader.open.hasQuestion() {
+	if err := p.readForOp(ctx); err != nil {
 		return err
 	}
+	if err := p.readBootID(ctx); err != nil {
+		return err
+	}
+	if p.reader.open.hasQuestion() {
+		return nil
+	}
+
 	p.facts.LeftDisrupted = p.earlier.hasLeftDisrupted(p.facts)
 	if err := p.planOwnActionsAndChecks(ctx); err != nil {
 		return err
@@ -56,14 +65,14 @@ func (p *planner) readFacts(ctx context.Context) error {
 // readForOp reads the facts that the operation's runbook needs. An operation without a case gets
 // those that its traits imply.
 func (p *planner) readForOp(ctx context.Context) (err error) {
-	f, r := &p.facts, p.reader
+	f := &p.facts
 	switch op := p.spec.Op; {
 	case f.NotNeeded:
 	case f.UpToDate:
 		if f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
 			return err
 		}
-		f.Kube, err = p.target().readKube(ctx, r.endsWithPlan)
+		f.Kube, err = p.target().readKube(ctx)
 	case op == OpWipe:
 		return p.readForWipe(ctx)
 	case op.Erases():
@@ -79,21 +88,21 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 	case op == OpPostRebuildKube:
 		return p.readForRejoin(ctx)
 	case op == OpValidate:
-		return r.checkPoweredOn(ctx)
+		return p.target().checkPoweredOn()
 	case op == OpDisarm:
-		return r.findInterruptedRun(ctx)
+		f.HeldBy, err = p.target().findInterruptedRun(ctx)
 	case op == OpPrepareEtcd:
 		if f.Node.Role == lifecycle.Master {
 			f.Etcd, err = p.target().etcd().ReadRemovableMember(ctx)
 		}
 	case op == OpUncordon:
-		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx); err != nil {
 			return err
 		}
 		return f.Kube.CheckMayUncordon()
 	case op == OpUnlock && p.spec.Force != "":
 	case op.has(returnsToService), op.has(takesOut):
-		f.Kube, err = p.target().readKube(ctx, r.endsWithPlan)
+		f.Kube, err = p.target().readKube(ctx)
 	}
 	return err
 }
@@ -190,7 +199,7 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 			return err
 		}
 	} else {
-		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx); err != nil {
 			return err
 		}
 		if r.volumes, err = p.target().findVolumes(ctx, f.Kube.Labels, devices); err != nil {
@@ -215,7 +224,7 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 	if f.HostKey, err = p.target().planHostKeyChange(ctx, consent); err != nil {
 		return err
 	}
-	if err := r.checkNotJumpHost(ctx); err != nil {
+	if err := p.target().checkNotJumpHost(ctx, p.reader.runner); err != nil {
 		return err
 	}
 	return p.planPermit(ctx)
@@ -247,7 +256,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 			return err
 		}
 	} else {
-		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx); err != nil {
 			return err
 		}
 		if err := p.readNote(ctx); err != nil {
@@ -257,25 +266,26 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 	if err := p.planFilesOfNewSystem(ctx); err != nil {
 		return err
 	}
-	return r.checkNotJumpHost(ctx)
+	return p.target().checkNotJumpHost(ctx, p.reader.runner)
 }
 
 // readForRestart is for reboots, maintenance and power operations.
 func (p *planner) readForRestart(ctx context.Context) (err error) {
-	f, r, op := &p.facts, p.reader, p.spec.Op
+	f, op := &p.facts, p.spec.Op
 	switch {
 	case !op.servicesNode(), f.Node.Role == lifecycle.Storage:
 	case op != OpReboot || f.drainsForReboot():
-		if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().readKube(ctx); err != nil {
 			return err
 		}
-		if err := r.readWhetherBetweenOps(ctx); err != nil {
+		f.AwaitsLaterOperation = p.target().awaitsLaterOperation(ctx, f.Kube.Cordoned)
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 	case !f.State.Armed:
 		// Kubernetes may need this node in order to respond. Without a response, the return to
 		// service keeps any cordon that it finds.
-		if f.Kube, err = p.target().tryReadKube(ctx, r.endsWithPlan); err != nil {
+		if f.Kube, err = p.target().tryReadKube(ctx); err != nil {
 			return err
 		}
 	}
@@ -285,7 +295,7 @@ func (p *planner) readForRestart(ctx context.Context) (err error) {
 		}
 	}
 	if op.isOneOf(OpReboot, OpPowerCycle, OpPowerOn) {
-		return r.checkBootSparesOSDs(ctx)
+		return p.checkBootSparesOSDs(ctx)
 	}
 	return nil
 }
@@ -389,7 +399,7 @@ func (p *planner) readForBackup(ctx context.Context) (err error) {
 }
 
 func (p *planner) readForRestore(ctx context.Context) error {
-	f, r := &p.facts, p.reader
+	f := &p.facts
 	if !p.reader.files.OnNode {
 		f.Contents.Mounts = p.target().recordedMounts(ctx)
 	}
@@ -398,20 +408,20 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	}
 	if p.site.Kube != nil && len(p.reader.files.Last.Paths) > 0 { // a restore also works without Kubernetes
 		f.Kube.Labels = p.reader.files.Last.Kube.Labels
-		if err := r.readUnrestoredVolumes(ctx); err != nil {
+		if err := p.readUnrestoredVolumes(ctx); err != nil {
 			return err
 		}
 	}
-	return r.readSavedPaths(ctx)
+	return p.readSavedPaths(ctx)
 }
 
 // readForRejoin reads the labels, taints, mounts and note that an installed node must get back.
 func (p *planner) readForRejoin(ctx context.Context) (err error) {
-	f, r := &p.facts, p.reader
+	f := &p.facts
 	if err := p.readBackupState(ctx); err != nil {
 		return err
 	}
-	if f.Kube, err = p.target().readKube(ctx, r.endsWithPlan); err != nil {
+	if f.Kube, err = p.target().readKube(ctx); err != nil {
 		return err
 	}
 	f.NewNode = f.Kube.IsLost || f.Kube.UID == ""
@@ -421,7 +431,7 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	}
 	f.Kube.UID = "" // this plan removes no Node
 	f.Note = p.reader.files.Last.Note
-	return r.readVolumesAwaitingRestore(ctx)
+	return p.readVolumesAwaitingRestore(ctx)
 }
 
 // readForBootParameters refuses a new image that a wiped storage node could not install.
@@ -453,7 +463,7 @@ func (p *planner) tryReadKubeAndNote(ctx context.Context) (err error) {
 	if p.site.Kube == nil {
 		return nil
 	}
-	if p.facts.Kube, err = p.target().tryReadKube(ctx, p.reader.endsWithPlan); err != nil {
+	if p.facts.Kube, err = p.target().tryReadKube(ctx); err != nil {
 		return err
 	}
 	if p.facts.Kube.WasRead {
@@ -639,10 +649,10 @@ func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	if f.RestoredPods, err = p.target().readRestoredPodFiles(ctx, f.recoveryFacts); err != nil {
 		return err
 	}
-	if err := p.reader.readUnrestoredVolumes(ctx); err != nil {
+	if err := p.readUnrestoredVolumes(ctx); err != nil {
 		return err
 	}
-	if err := p.reader.readSavedPaths(ctx); err != nil {
+	if err := p.readSavedPaths(ctx); err != nil {
 		return err
 	}
 	return p.target().checkBackupFitsNewSystem(f.Record)
@@ -701,5 +711,59 @@ func (p *planner) planPermit(ctx context.Context) (err error) {
 		return nil
 	}
 	f.Permits.Grant, err = p.target().newGrant(ctx, *f, p.spec.Image, p.reader.member.ConsentAt)
+	return err
+}
+
+func (p *planner) readLock(ctx context.Context) (err error) {
+	f := &p.facts
+	f.disruptionFacts, err = p.target().readLock(ctx, p.requester, p.site.needOf(p.spec, f.Node.Role))
+	if err != nil {
+		return err
+	}
+	f.HasUnknownPending, err = p.target().findUnknownPending(ctx, p.spec, f.LockTableUnread)
+	return err
+}
+
+func (p *planner) readBootID(ctx context.Context) error {
+	pending := p.facts.pendingItems()
+	p.reader.boot = p.target().readBootID(ctx, pending)
+	p.facts.RestartedByHand = hasItemOfOtherBoot(pending, p.reader.boot)
+	return ctx.Err()
+}
+
+// checkBootSparesOSDs skips a boot that installs the node, which checkDisksWereListed covers.
+func (p *planner) checkBootSparesOSDs(ctx context.Context) error {
+	if p.facts.installsSystem(p.spec.Op) {
+		return nil
+	}
+	return p.target().checkBootSparesOSDs(ctx, p.spec.Force != "")
+}
+
+// readUnrestoredVolumes stores the volumes that are only in the backup of a partially rebuilt node,
+// if an operator has chosen other files for that node.
+func (p *planner) readUnrestoredVolumes(ctx context.Context) (err error) {
+	f, t := &p.facts, p.target()
+	hasOtherFiles := f.SourceIsChosen && f.Source != t.files.Source
+	if !hasOtherFiles || !t.isReachable() || t.files.OnNode || f.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	p.reader.unrestored, err = t.findUnrestoredVolumes(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
+	p.reader.volumes = slices.DeleteFunc(p.reader.volumes, func(v volume.Volume) bool {
+		return slices.ContainsFunc(p.reader.unrestored, func(u volume.Volume) bool { return u.Name == v.Name })
+	})
+	return err
+}
+
+func (p *planner) readVolumesAwaitingRestore(ctx context.Context) (err error) {
+	f, t := &p.facts, p.target()
+	p.reader.unrestored, err = t.findVolumesAwaitingRestore(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
+	return err
+}
+
+// readSavedPaths stores the paths in the older backup that the plan restores.
+func (p *planner) readSavedPaths(ctx context.Context) (err error) {
+	if p.reader.needsSavedPaths() {
+		p.reader.savedPaths, err = p.target().newBackup().ListPaths(ctx, p.facts.Source)
+	}
 	return err
 }

@@ -14,30 +14,34 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-// readLock reads the node's pending actions and checks.
-func (r *factReader) readLock(ctx context.Context, c *requester) error {
-	f := r.facts
-	need := r.site.needOf(*r.spec, f.Node.Role)
+// readLock returns the node's maintenance lock, with its pending actions and checks. need is what
+// the plan must reserve, or "" if it does not use the lock table.
+func (t target) readLock(ctx context.Context, c *requester, need disruption.Need) (found disruptionFacts, err error) {
 	if need == "" {
-		return nil
+		return found, nil
 	}
+
 	const attemptsBeforeRepair = 3
 	attempts := 0
-	err := r.retryRead(ctx, "the lock table", func(within context.Context) error {
-		table, err := disruption.Read(within, r.site.Kube)
-		f.Lock, f.LockTableUID = table.Lock(f.Node.Name), table.UID
+	err = t.retryRead(ctx, "the lock table", func(within context.Context) error {
+		table, err := disruption.Read(within, t.site.Kube)
+		found.Lock, found.LockTableUID = table.Lock(t.node.Name), table.UID
 		attempts++
 		mayBeBrief := lifecycle.KindOf(err) == lifecycle.Unavailable && attempts < attemptsBeforeRepair
-		if f.LockTableUnread = err != nil && !mayBeBrief && c.mayBypassTable(ctx, need, err); f.LockTableUnread {
+		found.LockTableUnread = err != nil && !mayBeBrief && c.mayBypassTable(ctx, need, err)
+		if found.LockTableUnread {
 			return nil
 		}
 		return err
 	})
-	if f.Lock == nil && r.earlier.knowsPending() &&
-		(f.LockTableUnread || r.earlier[len(r.earlier)-1].facts.LockTableUID != f.LockTableUID) {
-		f.Lock = r.earlier.recallLock()
+
+	if found.Lock == nil && t.earlier.knowsPending() {
+		isRecreated := t.earlier[len(t.earlier)-1].facts.LockTableUID != found.LockTableUID
+		if found.LockTableUnread || isRecreated {
+			found.Lock = t.earlier.recallLock()
+		}
 	}
-	return err
+	return found, err
 }
 
 // recallLock returns a lock for a job that has outlived the lock table, or nil. The job has its own
@@ -55,119 +59,124 @@ func (h history) recallLock() *disruption.Lock {
 	return &lock
 }
 
-// readBootOfPending reads the node's boot, if a pending item depends on it.
-func (r *factReader) readBootOfPending(ctx context.Context) (err error) {
-	f := r.facts
-	r.boot = f.Boot
-	isOfOtherBoot := func(d disruption.PendingItem) bool { return d.Boot != "" && d.Boot != r.boot }
-	if r.boot == "" && r.site.Exec != nil && slices.ContainsFunc(f.pendingItems(), isOfOtherBoot) {
-		id, _ := r.newMachine().ReadVerifiedIdentity(ctx) // an unreachable node owes all its actions
-		r.boot = id.Boot
+// readBootID returns the node's boot ID, or "". It contacts the node only if planning has not done
+// so, and one of the pending items depends on the boot.
+func (t target) readBootID(ctx context.Context, pending []disruption.PendingItem) string {
+	known := t.machine.BootID
+	if known != "" || t.site.Exec == nil || !hasItemOfOtherBoot(pending, known) {
+		return known
 	}
-	f.RestartedByHand = slices.ContainsFunc(f.pendingItems(), isOfOtherBoot)
-	return ctx.Err()
+	id, _ := t.machine.ReadVerifiedIdentity(ctx) // If the node is unreachable, all its actions stay pending.
+	return id.Boot
 }
 
-// readWhetherBetweenOps sets disruptionFacts.AwaitsLaterOperation. The caller of the single-node
-// operations has made the cordon, while a whole rebuild makes its own.
-func (r *factReader) readWhetherBetweenOps(ctx context.Context) error {
-	if f := r.facts; f.isUnverified() && f.Lock.Rebuilds && f.Kube.Cordoned {
-		err := r.checkNotHalfBuilt(ctx)
-		f.AwaitsLaterOperation = lifecycle.KindOf(err) == lifecycle.Precondition
+func hasItemOfOtherBoot(pending []disruption.PendingItem, bootID string) bool {
+	return slices.ContainsFunc(pending, func(d disruption.PendingItem) bool { return d.Boot != "" && d.Boot != bootID })
+}
+
+// awaitsLaterOperation reports whether the node is between two single-node operations of a rebuild.
+// Only a cordoned node can be: the caller of those operations drains it first, whereas a complete
+// rebuild sets its own cordon.
+func (t target) awaitsLaterOperation(ctx context.Context, isCordoned bool) bool {
+	isInRebuild := disruptionFacts{Lock: t.lock}.isUnverified() && t.lock.Rebuilds
+	if !isInRebuild || !isCordoned {
+		return false
 	}
-	return ctx.Err()
+	return lifecycle.KindOf(t.checkNotHalfBuilt(ctx)) == lifecycle.Precondition
 }
 
-// isCordonOfDisruption reports whether the owner of a cordon is a run of the node's present
-// disruption.
-func (r *factReader) isCordonOfDisruption(owner string) bool {
-	isOwner := func(run pastRun) bool { return run.Run == owner }
-	lock := r.facts.Lock
-	return lock != nil && slices.Contains(lock.Runs, owner) || slices.ContainsFunc(r.earlier, isOwner)
+// isRunOfDisruption reports whether a run belongs to the node's current disruption.
+func (t target) isRunOfDisruption(id string) bool {
+	isInLock := t.lock != nil && slices.Contains(t.lock.Runs, id)
+	return isInLock || slices.ContainsFunc(t.earlier, func(run pastRun) bool { return run.Run == id })
 }
 
-// endsWithPlan reports whether the node's cordon ends when the plan returns the node (I8). The
-// cordon of a drain outlasts a reboot, and that of an operator outlasts everything.
-func (r *factReader) endsWithPlan(n kube.Node) bool {
-	f, op := r.facts, r.spec.Op
+// endsCordon reports whether the plan removes the node's cordon when it returns the node to service
+// (I8). A drain's cordon outlasts a reboot, and an operator's cordon outlasts everything.
+func (t target) endsCordon(n kube.Node) bool {
 	switch {
-	case r.isCordonOfDisruption(kube.CordonedBy(n)):
+	case t.isRunOfDisruption(kube.CordonedBy(n)):
 		return true
-	case op == OpUncordon:
+	case t.op == OpUncordon:
 		return kubenode.HasRequestedCordon(n) || kube.CordonedOutsideRun(n)
-	case op == OpPostRebuildKube:
+	case t.op == OpPostRebuildKube:
 		return kubenode.HasRequestedCordon(n)
 	}
-	// A new installation does not inherit the cordon of a run, not even from the record of a
-	// backup.
-	return kube.CordonedInRun(n) && (f.installsSystem(op) && !f.UpToDate || op == OpBackup)
+
+	// A new installation must not inherit a run's cordon, not even through a backup's record.
+	affectsNewSystem := t.reinstalls || t.op == OpBackup
+	return affectsNewSystem && kube.CordonedInRun(n)
 }
 
-// checkLockNotLost refuses a node that a run has left out of service, if nothing tells the node's
-// pending actions and checks. Somebody may have deleted the lock table. A repair without the lock
-// table continues up to the node's return.
-func (r *factReader) checkLockNotLost(ctx context.Context) error {
-	f, op := r.facts, r.spec.Op
-	writesLock := op.has(returnsToService) || op.has(takesOut) && op != OpDrain
-	isRecorded := writesLock && r.spec.Force == "" && r.site.needOf(*r.spec, f.Node.Role) != ""
-	if !isRecorded || f.Lock != nil || f.Node.Role == lifecycle.Storage {
-		return nil
+// findUnknownPending looks for a node that a run has left out of service, and whose pending actions
+// and checks are recorded nowhere, for example because someone deleted the lock table. It refuses
+// such a node, unless the plan is a repair that could not read the lock table. The result is then
+// true, and the repair stops before the node returns to service.
+func (t target) findUnknownPending(ctx context.Context, spec Spec, isTableUnread bool) (bool, error) {
+	takesNodeOut := t.op.has(takesOut) && t.op != OpDrain
+	writesLock := t.op.has(returnsToService) || takesNodeOut
+	isRecorded := writesLock && spec.Force == "" && t.site.needOf(spec, t.node.Role) != ""
+	if !isRecorded || t.lock != nil || t.node.Role == lifecycle.Storage {
+		return false, nil
 	}
+
 	var n kube.Node
-	err := r.retryRead(ctx, "Kubernetes", func(ctx context.Context) (err error) {
-		if n, err = r.site.Kube.Node(ctx, f.Node.Name); errors.Is(err, lifecycle.NotFound) || f.LockTableUnread {
+	err := t.retryRead(ctx, "Kubernetes", func(ctx context.Context) (err error) {
+		n, err = t.site.Kube.Node(ctx, t.node.Name)
+		if errors.Is(err, lifecycle.NotFound) || isTableUnread {
 			return nil
 		}
 		return err
 	})
-	switch owner := kube.CordonedBy(n); {
-	case err != nil, !kubenode.IsLeftByRun(n), r.isCordonOfDisruption(owner) && r.earlier.knowsPending():
-		return err
-	case !f.LockTableUnread:
-		return newLostLockError(f.Node.Name, owner)
+	if err != nil {
+		return false, err
 	}
-	f.HasUnknownPending = true
-	return nil
+
+	owner := kube.CordonedBy(n)
+	isKnownToJob := t.isRunOfDisruption(owner) && t.earlier.knowsPending()
+	switch {
+	case !kubenode.IsLeftByRun(n), isKnownToJob:
+		return false, nil
+	case !isTableUnread:
+		return false, newLostLockError(t.node.Name, owner)
+	}
+	return true, nil
 }
 
-// retryRead outlasts a short outage of the API.
-func (r *factReader) retryRead(ctx context.Context, what string, read func(context.Context) error) error {
-	poll := r.site.pollInterval()
-	return lifecycle.Wait(
-		ctx,
-		what,
-		min(poll, time.Second),
-		time.Minute,
-		func(ctx context.Context) (bool, string, error) {
-			return true, "", callWithTimeout(ctx, read)
-		},
-	)
+// retryRead retries read for up to a minute, to ride out a short outage of the API server.
+func (t target) retryRead(ctx context.Context, what string, read func(context.Context) error) error {
+	poll := min(t.site.pollInterval(), time.Second)
+	return lifecycle.Wait(ctx, what, poll, time.Minute, func(ctx context.Context) (bool, string, error) {
+		return true, "", callWithTimeout(ctx, read)
+	})
 }
 
 // knowsPending reports whether there are runs, and the last one has known what its node pending.
 func (h history) knowsPending() bool { return len(h) > 0 && !h[len(h)-1].facts.HasUnknownPending }
 
-// checkNotLeftArmed refuses to end the disruption of a rebuild while the next boot would erase the
-// node.
-func (r *factReader) checkNotLeftArmed(ctx context.Context) error {
-	if lock := r.facts.Lock; lock == nil || !lock.Rebuilds || r.site.Installer == nil {
+// checkNotLeftArmed refuses to end a rebuild's disruption while the next boot would erase the node.
+func (t target) checkNotLeftArmed(ctx context.Context) error {
+	if t.lock == nil || !t.lock.Rebuilds || t.site.Installer == nil {
 		return nil
 	}
-	status, err := r.newInstaller().status(ctx)
-	if err == nil && (status.Next.Armed || status.Next.ResetsSystem) {
+	status, err := t.installer().status(ctx)
+	if err != nil {
+		return err
+	}
+	if status.Next.Armed || status.Next.ResetsSystem {
 		return lifecycle.Precondition.Errorf("the node's next boot erases it; disarm it first")
 	}
-	return err
+	return nil
 }
 
 // checkBackupNotLost refuses a reinstalled node that was never restored, if the store knows nothing
 // of its earlier installation. Nobody can then tell which files and volumes the node lacks.
-func (r *factReader) checkBackupNotLost(ctx context.Context) error {
-	lock := r.facts.Lock
-	if lock == nil || lock.OldInstallation == "" || isNil(r.site.Exec) || isNil(r.site.Backups) {
+func (t target) checkBackupNotLost(ctx context.Context) error {
+	lock := t.lock
+	if lock == nil || lock.OldInstallation == "" || isNil(t.site.Exec) || isNil(t.site.Backups) {
 		return nil
 	}
-	id, err := r.newMachine().Inspect(ctx)
+	id, err := t.machine.Inspect(ctx)
 	if err != nil {
 		return err
 	}
@@ -175,7 +184,7 @@ func (r *factReader) checkBackupNotLost(ctx context.Context) error {
 		return nil
 	}
 
-	state, err := r.target().newBackup().LocateNodeFiles(ctx, id)
+	state, err := t.newBackup().LocateNodeFiles(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -183,7 +192,7 @@ func (r *factReader) checkBackupNotLost(ctx context.Context) error {
 		return nil
 	}
 	next := "keep the node's files (operation restore, backup: " + CurrentFiles + ")"
-	if r.facts.Node.Role == lifecycle.Storage { // its files can be kept only while Ceph runs
+	if t.node.Role == lifecycle.Storage { // its files can be kept only while Ceph runs
 		next = "copy the files by hand and unlock the node by force (operation unlock)"
 	}
 	return lifecycle.Precondition.Errorf(
@@ -192,9 +201,9 @@ func (r *factReader) checkBackupNotLost(ctx context.Context) error {
 
 // precheckBackupNotLost is checkBackupNotLost for planning. It skips an unreachable node, which may
 // still be booting, because the check runs again before the node returns to service.
-func (r *factReader) precheckBackupNotLost(ctx context.Context) error {
-	if !r.facts.State.isReachable() {
+func (t target) precheckBackupNotLost(ctx context.Context) error {
+	if !t.state.isReachable() {
 		return nil
 	}
-	return r.checkBackupNotLost(ctx)
+	return t.checkBackupNotLost(ctx)
 }

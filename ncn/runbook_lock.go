@@ -258,11 +258,11 @@ func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 		}
 	}
 
-	if err := p.newReader().checkBackupNotLost(ctx); err != nil {
+	if err := p.newTarget().checkBackupNotLost(ctx); err != nil {
 		return err
 	}
 	if e.Rebuilds && p.spec.Op.servicesNode() {
-		return p.newReader().checkNotHalfBuilt(ctx)
+		return p.newTarget().checkNotHalfBuilt(ctx)
 	}
 	return nil
 }

@@ -138,7 +138,7 @@ func TestRunVerifiesTheMirrorOfTheNewSystem(t *testing.T) {
 	} {
 		s := newScene(tt.changes)
 		s.facts.Mirror = tt.disks
-		steps := s.asProcedure().verifyMirrorSteps(s.newMachine())
+		steps := s.asProcedure().verifyMirrorSteps(s.facts.newMachine(s.site))
 		require.Len(t, steps, 1, tt.name)
 		require.ErrorIs(t, stub.Step(new(stub.Run).Context(t.Context()), steps[0]), tt.want, tt.name)
 	}

@@ -12,7 +12,7 @@ import (
 
 // planPostRebuildKube returns a master or worker to service after its files have been restored.
 func (n nodeComponents) planPostRebuildKube(r *runbook) {
-	r.addPlanningChecks(r.newReader().precheckBackupNotLost)
+	r.addPlanningChecks(r.newTarget().precheckBackupNotLost)
 	r.isDisruption = r.facts.Joins || r.facts.hasPendingAction()
 	if r.facts.Joins {
 		n.joinKubernetes(r)
@@ -70,12 +70,12 @@ func (n nodeComponents) planUnlock(r *runbook) {
 		return
 	}
 
-	isFit := p.newReader().checkNotLeftArmed
+	isFit := p.newTarget().checkNotLeftArmed
 	if n.machine.Exec != nil {
 		isFit = step.ChainChecks(isFit, n.checkIsBack)
 	}
 	r.addPlanningChecks(func(ctx context.Context) error {
-		err := p.newReader().checkNotHalfBuilt(ctx)
+		err := p.newTarget().checkNotHalfBuilt(ctx)
 		if err != nil && !errors.Is(err, errUnseen) {
 			return err
 		}
