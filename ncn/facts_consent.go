@@ -110,7 +110,7 @@ func (m serviceMark) hasServedBy(later serviceMark) bool {
 // consentEvidence is the present state of a node, as far as consent depends on it.
 type consentEvidence struct {
 	op       Op
-	facts    *planFacts
+	facts    planFacts
 	permit   permit.State
 	identity machine.Identity
 	earlier  history

@@ -68,7 +68,7 @@ func TestAcceptanceExpiresWhenTheNodeOrTheLossChanges(t *testing.T) {
 	} {
 		s := newScene(with{accepted(LossOSDs)}, tt.changes)
 		s.member.Accepted = map[string]acceptance{LossOSDs: tt.recorded}
-		s.judgeConsent()
-		require.Equal(t, tt.holds, s.spec.destroysOSDs(), tt.name)
+		verdict := s.evidence().judgeConsent()
+		require.Equal(t, tt.holds, verdict.holds.accepts(LossOSDs), tt.name)
 	}
 }

@@ -31,7 +31,7 @@ func TestAdviceThatLosesDataIsOnlyAnAlternative(t *testing.T) {
 		"maybe installed":  {unreachable(UnreachableNode{Alive: true, MayBeInstalled: true}), []offer{check, alternative}},
 	} {
 		s := newScene()
-		b, status := batch{site: s.site, spec: *s.spec}, job.Status{State: lifecycle.StateFailed}
+		b, status := batch{site: s.site, spec: s.spec}, job.Status{State: lifecycle.StateFailed}
 		var got []offer
 		for _, advice := range b.adviseConsent(t.Context(), status, NodeState{Node: "w1"}, Consent{}, tt.refusal) {
 			got = append(got, offer{advice.Remedy, advice.Alternative})

@@ -44,7 +44,7 @@ func (p *planner) checkHasWayToJoin() error {
 // checkUpgradeHasImage refuses to erase an intact node in an upgrade that names no image, unless
 // the node's boot parameters have a new one.
 func (p *planner) checkUpgradeHasImage() error {
-	f, o, id := p.facts, p.outline(), p.reader.inspected
+	f, o, id := p.facts, p.outline(), p.inspected
 	if f.JobOp != OpUpgrade || p.spec.Image != nil || !o.Erases || f.State.isBroken() || p.earlier.hasChangedNode() {
 		return nil
 	}

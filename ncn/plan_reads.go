@@ -19,7 +19,16 @@ import (
 
 // target returns the node as planning has found it so far. Reading the state, the permit, the lock
 // or the backups changes the result, so do not keep it across those reads.
-func (p *planner) target() target { return p.reader.target() }
+func (p *planner) target() target {
+	t := p.newTarget()
+	t.id, t.files, t.permit, t.earlier = p.inspected, p.files, p.permit, p.earlier
+	return t
+}
+
+// evidence returns a copy of everything that has been read so far.
+func (p *planner) evidence() evidence {
+	return evidence{target: p.target(), spec: p.spec, facts: p.facts, member: p.member, lossInputs: p.lossInputs}
+}
 
 // readPermitAndState reads the permit first, because the permit may admit a new host key. It tries
 // again afterwards, because only the state shows whether a reboot depends on the backup store.
@@ -48,7 +57,7 @@ func (p *planner) readFacts(ctx context.Context) error {
 	if err := p.readBootID(ctx); err != nil {
 		return err
 	}
-	if p.reader.open.hasQuestion() {
+	if p.open.hasQuestion() {
 		return nil
 	}
 
@@ -69,7 +78,8 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 	switch op := p.spec.Op; {
 	case f.NotNeeded:
 	case f.UpToDate:
-		if f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
+		f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun)
+		if err != nil {
 			return err
 		}
 		f.Kube, err = p.target().readKube(ctx)
@@ -96,7 +106,8 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 			f.Etcd, err = p.target().etcd().ReadRemovableMember(ctx)
 		}
 	case op == OpUncordon:
-		if f.Kube, err = p.target().readKube(ctx); err != nil {
+		f.Kube, err = p.target().readKube(ctx)
+		if err != nil {
 			return err
 		}
 		return f.Kube.CheckMayUncordon()
@@ -111,12 +122,13 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 func (p *planner) readForRebuild(ctx context.Context) (err error) {
 	f := &p.facts
 	if f.State.isUnreachable() {
-		if err := p.reader.checkNotRebuiltByOtherJob(ctx); err != nil {
+		if err := p.evidence().checkNotRebuiltByOtherJob(); err != nil {
 			return err
 		}
 	}
 	if f.RollsBack {
-		if f.ChosenImage, err = p.target().rollbackImage(); err != nil {
+		f.ChosenImage, err = p.target().rollbackImage()
+		if err != nil {
 			return err
 		}
 		p.spec.Image = f.ChosenImage
@@ -124,10 +136,12 @@ func (p *planner) readForRebuild(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if f.NextBoot, err = p.target().readNextBoot(ctx); err != nil {
+	f.NextBoot, err = p.target().readNextBoot(ctx)
+	if err != nil {
 		return err
 	}
-	if f.Finishes, err = p.target().isInstalledByEarlierRun(ctx, p.spec, f.NextBoot, f.RollsBack); err != nil {
+	f.Finishes, err = p.target().isInstalledByEarlierRun(ctx, p.spec, f.NextBoot, f.RollsBack)
+	if err != nil {
 		return err
 	}
 	if f.Finishes {
@@ -138,8 +152,8 @@ func (p *planner) readForRebuild(ctx context.Context) (err error) {
 
 // readForInstalling is for a rebuild that erases the node.
 func (p *planner) readForInstalling(ctx context.Context) error {
-	f, r := &p.facts, p.reader
-	consent, err := r.readConsentToErase(ctx)
+	f := &p.facts
+	consent, err := p.readConsentToErase(ctx)
 	if err != nil {
 		return err
 	}
@@ -151,18 +165,21 @@ func (p *planner) readForInstalling(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f.Selection, r.open.Disks = disks.Selection, disks.question
-	if f.Override, err = p.target().readOverride(ctx, power.PXE); err != nil {
+	f.Selection, p.open.Disks = disks.Selection, disks.question
+	f.Override, err = p.target().readOverride(ctx, power.PXE)
+	if err != nil {
 		return err
 	}
-	if f.Contents, err = p.target().readContents(ctx, disks.devices); err != nil {
+	f.Contents, err = p.target().readContents(ctx, disks.devices)
+	if err != nil {
 		return err
 	}
 	if !consent.accepts(lossMirror) {
 		f.Mirror = p.target().planMirror(ctx, f.Contents.Survey.Mirror, disks, p.newInstallSteps().order)
 	}
 	if f.Node.Role == lifecycle.Storage && consent.accepts(LossOSDs) {
-		if f.OSDs, err = p.target().findOSDs(ctx, disks.Kept); err != nil {
+		f.OSDs, err = p.target().findOSDs(ctx, disks.Kept)
+		if err != nil {
 			return err
 		}
 	}
@@ -171,17 +188,20 @@ func (p *planner) readForInstalling(ctx context.Context) error {
 
 func (p *planner) readForWipe(ctx context.Context) (err error) {
 	f := &p.facts
-	if f.Selection, err = p.target().selectDisksToWipe(ctx); err != nil {
-		return err
-	}
-	if f.NextBoot, err = p.target().readNextBoot(ctx); err != nil {
-		return err
-	}
-	consent, err := p.reader.readConsentToErase(ctx)
+	f.Selection, err = p.target().selectDisksToWipe(ctx)
 	if err != nil {
 		return err
 	}
-	if f.Override, err = p.target().readOverride(ctx, power.PXE); err != nil {
+	f.NextBoot, err = p.target().readNextBoot(ctx)
+	if err != nil {
+		return err
+	}
+	consent, err := p.readConsentToErase(ctx)
+	if err != nil {
+		return err
+	}
+	f.Override, err = p.target().readOverride(ctx, power.PXE)
+	if err != nil {
 		return err
 	}
 	return p.readForErasing(ctx, consent, nil)
@@ -190,8 +210,9 @@ func (p *planner) readForWipe(ctx context.Context) (err error) {
 // readForErasing is the common end of a wipe and a rebuild: the node's part in the cluster, its
 // backup, and the permit.
 func (p *planner) readForErasing(ctx context.Context, consent Consent, devices []disk.Device) (err error) {
-	f, r := &p.facts, p.reader
-	if f.MissingPaths, err = p.target().findMissingPaths(ctx); err != nil {
+	f := &p.facts
+	f.MissingPaths, err = p.target().findMissingPaths(ctx)
+	if err != nil {
 		return err
 	}
 	if f.Node.Role == lifecycle.Storage {
@@ -199,10 +220,12 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 			return err
 		}
 	} else {
-		if f.Kube, err = p.target().readKube(ctx); err != nil {
+		f.Kube, err = p.target().readKube(ctx)
+		if err != nil {
 			return err
 		}
-		if r.volumes, err = p.target().findVolumes(ctx, f.Kube.Labels, devices); err != nil {
+		p.volumes, err = p.target().findVolumes(ctx, f.Kube.Labels, devices)
+		if err != nil {
 			return err
 		}
 		if err := p.readNote(ctx); err != nil {
@@ -210,7 +233,8 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 		}
 	}
 	if f.Node.Role == lifecycle.Master {
-		if f.Etcd, err = p.target().readMemberToReplace(ctx); err != nil {
+		f.Etcd, err = p.target().readMemberToReplace(ctx)
+		if err != nil {
 			return err
 		}
 	}
@@ -220,11 +244,12 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 	if err := p.readUnsavedFiles(ctx); err != nil {
 		return err
 	}
-	f.RevertsTo = r.findRevertTime()
-	if f.HostKey, err = p.target().planHostKeyChange(ctx, consent); err != nil {
+	f.RevertsTo = p.evidence().findRevertTime()
+	f.HostKey, err = p.target().planHostKeyChange(ctx, consent)
+	if err != nil {
 		return err
 	}
-	if err := p.target().checkNotJumpHost(ctx, p.reader.runner); err != nil {
+	if err := p.target().checkNotJumpHost(ctx, p.runner); err != nil {
 		return err
 	}
 	return p.planPermit(ctx)
@@ -233,30 +258,33 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 // readForFinishing is for a rebuild whose earlier run has installed the node. It takes over the
 // choices of that run.
 func (p *planner) readForFinishing(ctx context.Context) error {
-	f, r := &p.facts, p.reader
-	f.OSDs = p.reader.files.Last.OSDs
-	if err := p.target().checkInstallationNotFailed(ctx, p.reader.permit.Order()); err != nil {
+	f := &p.facts
+	f.OSDs = p.files.Last.OSDs
+	if err := p.target().checkInstallationNotFailed(ctx, p.permit.Order()); err != nil {
 		return err
 	}
-	consent, err := r.readConsentToErase(ctx)
+	consent, err := p.readConsentToErase(ctx)
 	if err != nil {
 		return err
 	}
-	if f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
+	f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun)
+	if err != nil {
 		return err
 	}
-	if f.Contents, err = p.target().readContents(ctx, nil); err != nil {
+	f.Contents, err = p.target().readContents(ctx, nil)
+	if err != nil {
 		return err
 	}
 	if f.InstallerErases && !consent.accepts(lossMirror) {
-		f.Mirror = p.reader.files.Last.Mirror
+		f.Mirror = p.files.Last.Mirror
 	}
 	if f.Node.Role == lifecycle.Storage {
 		if err := p.readStorageImage(ctx, p.target()); err != nil {
 			return err
 		}
 	} else {
-		if f.Kube, err = p.target().readKube(ctx); err != nil {
+		f.Kube, err = p.target().readKube(ctx)
+		if err != nil {
 			return err
 		}
 		if err := p.readNote(ctx); err != nil {
@@ -266,7 +294,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 	if err := p.planFilesOfNewSystem(ctx); err != nil {
 		return err
 	}
-	return p.target().checkNotJumpHost(ctx, p.reader.runner)
+	return p.target().checkNotJumpHost(ctx, p.runner)
 }
 
 // readForRestart is for reboots, maintenance and power operations.
@@ -275,7 +303,8 @@ func (p *planner) readForRestart(ctx context.Context) (err error) {
 	switch {
 	case !op.servicesNode(), f.Node.Role == lifecycle.Storage:
 	case op != OpReboot || f.drainsForReboot():
-		if f.Kube, err = p.target().readKube(ctx); err != nil {
+		f.Kube, err = p.target().readKube(ctx)
+		if err != nil {
 			return err
 		}
 		f.AwaitsLaterOperation = p.target().awaitsLaterOperation(ctx, f.Kube.Cordoned)
@@ -285,7 +314,8 @@ func (p *planner) readForRestart(ctx context.Context) (err error) {
 	case !f.State.Armed:
 		// Kubernetes may need this node in order to respond. Without a response, the return to
 		// service keeps any cordon that it finds.
-		if f.Kube, err = p.target().tryReadKube(ctx); err != nil {
+		f.Kube, err = p.target().tryReadKube(ctx)
+		if err != nil {
 			return err
 		}
 	}
@@ -309,7 +339,8 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if f.NextBoot, err = p.target().readNextBoot(ctx); err != nil {
+	f.NextBoot, err = p.target().readNextBoot(ctx)
+	if err != nil {
 		return err
 	}
 	if isStorage {
@@ -343,8 +374,8 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 
 // readForInstallingBoot is for the reboot that installs a wiped node.
 func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
-	f, r := &p.facts, p.reader
-	if err := r.checkRebootHasPermit(ctx); err != nil {
+	f := &p.facts
+	if err := p.evidence().checkRebootHasPermit(); err != nil {
 		return err
 	}
 	if err := p.readBackupState(ctx); err != nil {
@@ -360,22 +391,25 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 			return err
 		}
 	} else {
-		f.Kube.NodeSnapshot = p.reader.files.Last.Kube // for a Node that somebody has deleted
+		f.Kube.NodeSnapshot = p.files.Last.Kube // for a Node that somebody has deleted
 	}
-	if f.HostKey, err = p.target().planHostKeyChange(ctx, p.spec.consent()); err != nil {
+	f.HostKey, err = p.target().planHostKeyChange(ctx, p.spec.consent())
+	if err != nil {
 		return err
 	}
 	return p.planPermit(ctx)
 }
 
 func (p *planner) readForBackup(ctx context.Context) (err error) {
-	if p.facts.MissingPaths, err = p.target().findMissingPaths(ctx); err != nil {
+	p.facts.MissingPaths, err = p.target().findMissingPaths(ctx)
+	if err != nil {
 		return err
 	}
 	if err := p.tryReadKubeAndNote(ctx); err != nil {
 		return err
 	}
-	if p.facts.Contents, err = p.target().tryReadContents(ctx); err != nil {
+	p.facts.Contents, err = p.target().tryReadContents(ctx)
+	if err != nil {
 		return err
 	}
 
@@ -392,7 +426,7 @@ func (p *planner) readForBackup(ctx context.Context) (err error) {
 	if ofSite := p.site.newScanScope(); !ofSite.SkipsEverything() {
 		volumes := p.target().tryFindVolumes(ctx, p.facts.Kube)
 		scope = ofSite
-		scope.Covered = p.reader.listCoveredPaths(p.facts.Record.Paths, volumes)
+		scope.Covered = p.evidence().listCoveredPaths(p.facts.Record.Paths, volumes)
 	}
 	p.facts.Record.Unsaved.Scope = scope
 	return ctx.Err()
@@ -400,14 +434,14 @@ func (p *planner) readForBackup(ctx context.Context) (err error) {
 
 func (p *planner) readForRestore(ctx context.Context) error {
 	f := &p.facts
-	if !p.reader.files.OnNode {
+	if !p.files.OnNode {
 		f.Contents.Mounts = p.target().recordedMounts(ctx)
 	}
 	if err := p.selectBackupToRestore(ctx); err != nil {
 		return err
 	}
-	if p.site.Kube != nil && len(p.reader.files.Last.Paths) > 0 { // a restore also works without Kubernetes
-		f.Kube.Labels = p.reader.files.Last.Kube.Labels
+	if p.site.Kube != nil && len(p.files.Last.Paths) > 0 { // a restore also works without Kubernetes
+		f.Kube.Labels = p.files.Last.Kube.Labels
 		if err := p.readUnrestoredVolumes(ctx); err != nil {
 			return err
 		}
@@ -421,16 +455,17 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	if err := p.readBackupState(ctx); err != nil {
 		return err
 	}
-	if f.Kube, err = p.target().readKube(ctx); err != nil {
+	f.Kube, err = p.target().readKube(ctx)
+	if err != nil {
 		return err
 	}
 	f.NewNode = f.Kube.IsLost || f.Kube.UID == ""
-	f.Joins = f.NewNode || p.reader.files.IsRebuildUnfinished()
+	f.Joins = f.NewNode || p.files.IsRebuildUnfinished()
 	if f.Joins {
 		f.Contents.Mounts = p.target().recordedMounts(ctx)
 	}
 	f.Kube.UID = "" // this plan removes no Node
-	f.Note = p.reader.files.Last.Note
+	f.Note = p.files.Last.Note
 	return p.readVolumesAwaitingRestore(ctx)
 }
 
@@ -451,7 +486,8 @@ func (p *planner) readForBootParameters(ctx context.Context) error {
 func (p *planner) readStorageImage(ctx context.Context, t target) (err error) {
 	f := &p.facts
 	image := f.nextImage(p.spec.Image)
-	if f.ImageTraits, err = t.readImageTraits(ctx, image); err != nil {
+	f.ImageTraits, err = t.readImageTraits(ctx, image)
+	if err != nil {
 		return err
 	}
 	return t.checkImageFitsWipe(ctx, image, f.ImageTraits)
@@ -463,7 +499,8 @@ func (p *planner) tryReadKubeAndNote(ctx context.Context) (err error) {
 	if p.site.Kube == nil {
 		return nil
 	}
-	if p.facts.Kube, err = p.target().tryReadKube(ctx); err != nil {
+	p.facts.Kube, err = p.target().tryReadKube(ctx)
+	if err != nil {
 		return err
 	}
 	if p.facts.Kube.WasRead {
@@ -482,7 +519,7 @@ func (p *planner) readPermitIfNeeded(ctx context.Context) error {
 // readPermit stores the node's newest permit, and trusts the new host key that it vouches for.
 func (p *planner) readPermit(ctx context.Context) (err error) {
 	f := &p.facts
-	p.reader.permit, f.Permits, err = p.target().readPermit(ctx, p.reader.store)
+	p.permit, f.Permits, err = p.target().readPermit(ctx, p.store)
 	if err != nil {
 		return err
 	}
@@ -494,7 +531,7 @@ func (p *planner) readPermit(ctx context.Context) (err error) {
 
 // trustNewKey makes the plan's Exec accept a host key that no run has stored yet.
 func (p *planner) trustNewKey(key string) {
-	p.site.Exec = newKeyRunner{p.reader.runner, p.facts.Node.Name, key}
+	p.site.Exec = newKeyRunner{p.runner, p.facts.Node.Name, key}
 }
 
 // tryReadPermit is readPermit for a plan that must work without the backup store. It keeps the
@@ -506,7 +543,7 @@ func (p *planner) tryReadPermit(ctx context.Context, isRelevant func() bool) boo
 	if err := callWithTimeout(ctx, p.readPermit); err == nil && isRelevant() {
 		return true
 	}
-	p.reader.permit, p.facts.Permits = permit.State{}, nil
+	p.permit, p.facts.Permits = permit.State{}, nil
 	return false
 }
 
@@ -547,14 +584,14 @@ func (p *planner) setObservation(seen observation) {
 	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
 	f.RunningImage, f.RunningSystem = ImageRef(id.Booted.Image), id.Booted.System
 	f.FromDisk = f.State.isReachable() && !id.Booted.FromNetwork
-	p.reader.inspected, p.reader.loginErr = id, seen.nodeErr
-	p.reader.files = seen.filesOrOnNode()
+	p.inspected, p.loginErr = id, seen.nodeErr
+	p.files = seen.filesOrOnNode()
 }
 
 // detectWipedStorage completes the state of a storage node that is off. Such a node is never armed,
 // so only its permit shows that it was wiped.
 func (p *planner) detectWipedStorage(ctx context.Context) error {
-	isWiped := func() bool { return p.reader.permit.HasNothingToLose() }
+	isWiped := func() bool { return p.permit.HasNothingToLose() }
 	if p.spec.If == "" {
 		p.tryReadPermit(ctx, isWiped)
 	}
@@ -568,10 +605,10 @@ func (p *planner) detectWipedStorage(ctx context.Context) error {
 func (p *planner) lookAtNode(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	f, r := &p.facts, p.reader
+	f := &p.facts
 	p.setObservation(prober{site: p.site, node: f.Node, sources: askBMC | askCluster}.look(ctx))
-	if r.loginErr != nil && !lifecycle.KindOf(r.loginErr).Temporary() {
-		return r.loginErr
+	if p.loginErr != nil && !lifecycle.KindOf(p.loginErr).Temporary() {
+		return p.loginErr
 	}
 	if !p.spec.Op.Erases() {
 		return nil
@@ -583,17 +620,17 @@ func (p *planner) lookAtNode(ctx context.Context) (err error) {
 // readNote sets planFacts.Note. A node that a rebuild has left partially rebuilt has lost what the
 // last note describes.
 func (p *planner) readNote(ctx context.Context) (err error) {
-	f, r := &p.facts, p.reader
+	f := &p.facts
 	if p.site.Platform.Note == nil {
 		return nil
 	}
 	f.Note = nil
 	isDead := f.rebuildsUnreachable() && f.InstallerErases
-	if isDead || f.Kube.IsLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != "" {
-		f.Note = r.files.Last.Note
+	if isDead || f.Kube.IsLost || p.files.IsRebuildUnfinished() || p.inspected.Wiped != "" {
+		f.Note = p.files.Last.Note
 	}
 	f.Note, err = p.site.Platform.Note(ctx, p.newTask(selected{}))
-	r.hasReadNote = err == nil
+	p.hasReadNote = err == nil
 	return err
 }
 
@@ -602,7 +639,7 @@ func (p *planner) readBackupState(ctx context.Context) (err error) {
 	if err := p.target().checkConfiguredPaths(); err != nil {
 		return err
 	}
-	p.reader.files, err = p.target().locateFiles(ctx)
+	p.files, err = p.target().locateFiles(ctx)
 	return err
 }
 
@@ -611,7 +648,7 @@ func (p *planner) newBackupPlanner() backupPlanner {
 	return backupPlanner{
 		target: p.target(), spec: p.spec, planned: f.Planned, finishes: f.Finishes,
 		nextImage: f.NextBoot.Image, kube: f.Kube, contents: f.Contents, osds: f.OSDs, mirror: f.Mirror,
-		note: f.Note, hasNote: p.reader.hasReadNote,
+		note: f.Note, hasNote: p.hasReadNote,
 	}
 }
 
@@ -619,9 +656,9 @@ func (p *planner) setBackupPlan(plan backupPlan) {
 	f := &p.facts
 	f.Backup, f.Newest, f.Record = plan.prefix, plan.newest, plan.record
 	f.Source, f.SourceIsChosen, f.LacksFiles = plan.source, plan.isChosen, plan.lacksFiles
-	p.reader.files = plan.files
+	p.files = plan.files
 	if plan.question != nil {
-		p.reader.open.Backup = plan.question
+		p.open.Backup = plan.question
 	}
 }
 
@@ -646,7 +683,8 @@ func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	if err := p.readPodFiles(ctx); err != nil {
 		return err
 	}
-	if f.RestoredPods, err = p.target().readRestoredPodFiles(ctx, f.recoveryFacts); err != nil {
+	f.RestoredPods, err = p.target().readRestoredPodFiles(ctx, f.recoveryFacts)
+	if err != nil {
 		return err
 	}
 	if err := p.readUnrestoredVolumes(ctx); err != nil {
@@ -689,7 +727,7 @@ func (p *planner) readUnsavedFiles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	scope.Covered = p.reader.listCoveredPaths(restored, p.reader.volumes)
+	scope.Covered = p.evidence().listCoveredPaths(restored, p.volumes)
 	if !t.isReachable() {
 		f.Unsaved = new(f.Record.Unsaved.Rescope(scope))
 		return nil
@@ -710,7 +748,7 @@ func (p *planner) planPermit(ctx context.Context) (err error) {
 	if !f.installsSystem(p.spec.Op) || f.Finishes {
 		return nil
 	}
-	f.Permits.Grant, err = p.target().newGrant(ctx, *f, p.spec.Image, p.reader.member.ConsentAt)
+	f.Permits.Grant, err = p.target().newGrant(ctx, *f, p.spec.Image, p.member.ConsentAt)
 	return err
 }
 
@@ -726,8 +764,8 @@ func (p *planner) readLock(ctx context.Context) (err error) {
 
 func (p *planner) readBootID(ctx context.Context) error {
 	pending := p.facts.pendingItems()
-	p.reader.boot = p.target().readBootID(ctx, pending)
-	p.facts.RestartedByHand = hasItemOfOtherBoot(pending, p.reader.boot)
+	p.bootID = p.target().readBootID(ctx, pending)
+	p.facts.RestartedByHand = hasItemOfOtherBoot(pending, p.bootID)
 	return ctx.Err()
 }
 
@@ -747,23 +785,83 @@ func (p *planner) readUnrestoredVolumes(ctx context.Context) (err error) {
 	if !hasOtherFiles || !t.isReachable() || t.files.OnNode || f.Node.Role == lifecycle.Storage {
 		return nil
 	}
-	p.reader.unrestored, err = t.findUnrestoredVolumes(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
-	p.reader.volumes = slices.DeleteFunc(p.reader.volumes, func(v volume.Volume) bool {
-		return slices.ContainsFunc(p.reader.unrestored, func(u volume.Volume) bool { return u.Name == v.Name })
+	p.unrestored, err = t.findUnrestoredVolumes(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
+	p.volumes = slices.DeleteFunc(p.volumes, func(v volume.Volume) bool {
+		return slices.ContainsFunc(p.unrestored, func(u volume.Volume) bool { return u.Name == v.Name })
 	})
 	return err
 }
 
 func (p *planner) readVolumesAwaitingRestore(ctx context.Context) (err error) {
 	f, t := &p.facts, p.target()
-	p.reader.unrestored, err = t.findVolumesAwaitingRestore(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
+	p.unrestored, err = t.findVolumesAwaitingRestore(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
 	return err
 }
 
 // readSavedPaths stores the paths in the older backup that the plan restores.
 func (p *planner) readSavedPaths(ctx context.Context) (err error) {
-	if p.reader.needsSavedPaths() {
-		p.reader.savedPaths, err = p.target().newBackup().ListPaths(ctx, p.facts.Source)
+	if p.evidence().needsSavedPaths() {
+		p.savedPaths, err = p.target().newBackup().ListPaths(ctx, p.facts.Source)
 	}
 	return err
+}
+
+// readConsentToErase returns the consent that still holds. It refuses a node that the job must not
+// erase again.
+func (p *planner) readConsentToErase(ctx context.Context) (Consent, error) {
+	if err := p.evidence().checkNotRebuiltByOtherJob(); err != nil {
+		return Consent{}, err
+	}
+	if err := p.readConsent(ctx); err != nil {
+		return Consent{}, err
+	}
+	return p.spec.consent(), p.evidence().checkNotInstalledByThisJob()
+}
+
+// readConsent must precede the reads that depend on consent. A missing decision does not stop those
+// reads, so that a single refusal can list all decisions.
+func (p *planner) readConsent(ctx context.Context) (err error) {
+	f, t := &p.facts, p.target()
+	needsConsent := t.needsUnreachableConsent(ctx)
+	usesConsent := f.rebuildsUnreachable() && p.spec.consent().Unreachable
+	isIntactUntilBoot := f.InstallerErases && !f.Finishes
+	if usesConsent || isIntactUntilBoot {
+		f.Service, err = p.site.readServiceMark(ctx, f.Node)
+		if err != nil {
+			return err
+		}
+	}
+	if usesConsent {
+		p.mayHaveRun, err = t.mayHaveRunSince(ctx, p.member.unreachableBasis, f.Service)
+		if err != nil {
+			return err
+		}
+	}
+
+	verdict := p.evidence().judgeConsent()
+	p.spec.setConsent(verdict.holds)
+	p.open.Expired = append(p.open.Expired, verdict.expired...)
+	if needsConsent && !verdict.holds.Unreachable {
+		p.open.Unreachable, p.open.Err = t.newUnreachableQuestion(), p.loginErr
+	}
+
+	switch {
+	case verdict.isChoiceOvertaken:
+		return lifecycle.Precondition.Errorf(
+			"%w, and may have saved newer files than the chosen ones; skip the node, or submit a new job for it",
+			&erasedMeanwhileError{job: p.permit.Job})
+	case verdict.isChoiceForUnreachableNode:
+		p.open.Backup = t.newRecoveredNodeQuestion(ctx, p.spec)
+	}
+	return nil
+}
+
+// settleConsent stores the node's losses and the consent that still holds, and refuses the node
+// unless that consent is complete. readErr is the error that ended the reads early, or nil.
+func (p *planner) settleConsent(readErr error) error {
+	e := p.evidence()
+	losses, verdict := e.reviewLosses()
+	p.facts.Losses = losses
+	p.spec.setConsent(verdict.holds)
+	return e.checkConsent(losses, verdict, readErr)
 }

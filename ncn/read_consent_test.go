@@ -27,7 +27,7 @@ func TestReaderNeedsConsentForAnUnreachableNode(t *testing.T) {
 	}
 	ranOnBoot := func(id string) func(*scene) {
 		return func(s *scene) {
-			s.reader.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
+			s.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
 		}
 	}
 	type question struct{ isExpired, mayBeInstalled bool }
@@ -63,7 +63,7 @@ func TestReaderNeedsConsentForAnUnreachableNode(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newScene(with{unreachable, current}, tt.changes)
-			err := s.checkConsent(s.readConsent(t.Context()))
+			err := s.settleConsent(s.readConsent(t.Context()))
 			if tt.want == nil {
 				require.NoError(t, err)
 				return
@@ -142,7 +142,7 @@ func TestReaderLeavesTheInstallationOfAnotherJob(t *testing.T) {
 		s := newScene(with{spent})
 		s.permit.Newest.Job, s.permit.Newest.SeenBy = tt.installedBy, tt.seenBy
 		s.member.SerialAtConsent = tt.serialAtConsent
-		require.ErrorIs(t, s.checkNotRebuiltByOtherJob(t.Context()), tt.want, tt.name)
+		require.ErrorIs(t, s.evidence().checkNotRebuiltByOtherJob(), tt.want, tt.name)
 	}
 }
 
@@ -184,7 +184,9 @@ func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
 		"booted, and unreachable":   {with{armed, booted, unreachable}, nil},
 		"booted before the arming":  {with{granted, booted}, nil},
 		"armed, and not booted":     {with{armed}, nil},
-	}.run(t, (*scene).checkNotInstalledByThisJob, runs("new"))
+	}.run(t, func(s *scene, _ context.Context) error {
+		return s.evidence().checkNotInstalledByThisJob()
+	}, runs("new"))
 }
 
 func TestReaderGivesNoConsentToEraseANewInstallation(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 
 func (s *scene) lossIDs() string {
 	var ids []string
-	for _, loss := range s.listLosses() {
+	for _, loss := range s.evidence().listLosses() {
 		ids = append(ids, loss.ID)
 	}
 	return strings.Join(ids, " ")
@@ -119,7 +119,7 @@ func TestLossesHaveThePartsThatShowTheirGrowth(t *testing.T) {
 	s.volumes = []volume.Volume{{Name: "db", UID: "uid", Claim: "shop/db"}}
 
 	parts := map[string][]string{}
-	for _, loss := range s.listLosses() {
+	for _, loss := range s.evidence().listLosses() {
 		parts[loss.ID] = loss.Parts
 	}
 	require.Equal(t, map[string][]string{

@@ -70,9 +70,9 @@ func (t target) checkPodFilesUnchanged(ctx context.Context, record files.Record)
 	return nil
 }
 
-func findLostPodFiles(r *factReader) (all []finding) {
-	f := r.facts
-	if !r.erases() {
+func findLostPodFiles(e evidence) (all []finding) {
+	f := e.facts
+	if !e.erases() {
 		return nil
 	}
 	mounts, _ := f.keptMounts()

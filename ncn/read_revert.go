@@ -12,18 +12,18 @@ import (
 
 // findRevertTime returns the time of the backup that a dead node's volumes revert to, or zero if
 // they lose no writes.
-func (r *factReader) findRevertTime() time.Time {
-	at := slices.Index(r.files.BackupPrefixes(), r.facts.Source)
-	if !r.facts.rebuildsUnreachable() || at < 0 || r.hasNewestVolumeData(r.files.Backups[at]) {
+func (e evidence) findRevertTime() time.Time {
+	at := slices.Index(e.files.BackupPrefixes(), e.facts.Source)
+	if !e.facts.rebuildsUnreachable() || at < 0 || e.hasNewestVolumeData(e.files.Backups[at]) {
 		return time.Time{}
 	}
-	return r.files.Backups[at].Time
+	return e.files.Backups[at].Time
 }
 
 // hasNewestVolumeData reports whether an unfinished rebuild took the backup after its drain, or has
 // already erased any newer data. The node must also have stayed out of service since.
-func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
-	node, lock, p, runs := r.facts.Kube, r.facts.Lock, r.permit, r.files.Last.Runs
+func (e evidence) hasNewestVolumeData(source backup.Summary) bool {
+	node, lock, p, runs := e.facts.Kube, e.facts.Lock, e.permit, e.files.Last.Runs
 	isSchedulable := node.UID != "" && !node.Cordoned && node.CordonOwner == ""
 	if isSchedulable || lock == nil || lock.Unfit { // an unfit node has run pods between two cordons
 		return false
@@ -34,24 +34,24 @@ func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
 
 	// Another cordon may have followed months of service, so the permit must be from this
 	// disruption.
-	isUnfinished := r.facts.isUnverified() && lock.Rebuilds && !p.Time.Before(lock.Since)
-	mayHaveNewerData := p.Unreachable && !p.MayHaveErased(r.inspected)
-	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData && r.hasCordonOfPermit()
+	isUnfinished := e.facts.isUnverified() && lock.Rebuilds && !p.Time.Before(lock.Since)
+	mayHaveNewerData := p.Unreachable && !p.MayHaveErased(e.id)
+	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData && e.hasCordonOfPermit()
 }
 
 // hasCordonOfPermit reports whether the node still has the cordon under which its permit was
 // granted. The disruption alone does not show that, because it outlasts a manual uncordon.
-func (r *factReader) hasCordonOfPermit() bool {
-	node, then := r.facts.Kube, r.permit.Record
+func (e evidence) hasCordonOfPermit() bool {
+	node, then := e.facts.Kube, e.permit.Record
 	if node.UID == "" { // the rebuild may have stopped while replacing the Node
-		return r.permit.AwaitsInstallation()
+		return e.permit.AwaitsInstallation()
 	}
 	isSameOwner := then.Kube.Cordoned && then.Kube.CordonedBy == node.CordonOwner
 	return isSameOwner || slices.Contains(then.Runs, node.CordonOwner)
 }
 
-func findRevertedVolumes(r *factReader) (all []finding) {
-	f, fate := r.facts, r.fateOfVolumes()
+func findRevertedVolumes(e evidence) (all []finding) {
+	f, fate := e.facts, e.fateOfVolumes()
 	if !f.rebuildsUnreachable() {
 		return nil
 	}
@@ -61,7 +61,7 @@ func findRevertedVolumes(r *factReader) (all []finding) {
 		effect = fmt.Sprintf(" reverts to a backup that is %s old (%s), and loses all later writes",
 			formatAge(f.Planned.Sub(f.RevertsTo)), f.RevertsTo.Format("2006-01-02 15:04 MST"))
 	}
-	for _, v := range r.volumes {
+	for _, v := range e.volumes {
 		if !v.IsRestored(fate) {
 			continue
 		}

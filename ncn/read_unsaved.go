@@ -54,15 +54,15 @@ func (t target) tryFindVolumes(ctx context.Context, node kubenode.Facts) (volume
 }
 
 // listCoveredPaths returns the restored paths, and those that another rule is responsible for.
-func (r *factReader) listCoveredPaths(restored []string, volumes []volume.Volume) []string {
-	f := r.facts
+func (e evidence) listCoveredPaths(restored []string, volumes []volume.Volume) []string {
+	f := e.facts
 	covered := map[string]bool{}
 	add := func(names ...string) {
 		for _, name := range names {
 			covered[path.Join("/", name)] = true
 		}
 	}
-	add(r.site.layoutOf(f.Node).Paths...)
+	add(e.site.layoutOf(f.Node).Paths...)
 	add(restored...)
 
 	for _, v := range volumes {
@@ -82,7 +82,7 @@ func (r *factReader) listCoveredPaths(restored []string, volumes []volume.Volume
 			add(name)
 		}
 	}
-	if f.Node.Role == lifecycle.Master && !r.site.ExternalEtcd { // the other members have the data
+	if f.Node.Role == lifecycle.Master && !e.site.ExternalEtcd { // the other members have the data
 		add("/var/lib/etcd", f.Record.StaticPods.EtcdData)
 	}
 
@@ -110,12 +110,12 @@ func (t target) recordedScan(ctx context.Context, isRebuildUnfinished bool) unsa
 
 // findUnsavedFiles returns one loss per location. These losses have no parts, so an acceptance
 // also covers the files that are added to its location later.
-func findUnsavedFiles(r *factReader) (all []finding) {
-	report := r.facts.Unsaved
+func findUnsavedFiles(e evidence) (all []finding) {
+	report := e.facts.Unsaved
 	if report == nil {
 		return nil
 	}
-	isDead := r.facts.rebuildsUnreachable()
+	isDead := e.facts.rebuildsUnreachable()
 	for _, l := range report.Locations {
 		all = append(all, describeLocation(l, isDead))
 	}
@@ -137,7 +137,7 @@ func findUnsavedFiles(r *factReader) (all []finding) {
 	}
 
 	// Files come and go, so accepting a location that has become empty is not an error.
-	for _, name := range r.spec.consent().acceptedSubjects(lossData) {
+	for _, name := range e.spec.consent().acceptedSubjects(lossData) {
 		isLocation := path.IsAbs(name) && name == unsaved.LocationOf(name)
 		if isLocation || name == unknownData {
 			all = append(all, finding{subject: name, description: "no unsaved files were found", isAvoided: true})

@@ -14,7 +14,7 @@ import (
 )
 
 func (s *scene) asProcedure() *procedure {
-	return &procedure{site: s.site, spec: *s.spec, facts: *s.facts}
+	return &procedure{site: s.site, spec: s.spec, facts: s.facts}
 }
 
 func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
@@ -51,7 +51,7 @@ func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
 		"disks cannot be listed":             {with{failsToList}, noResponse},
 		"unreachable as planned":             {with{unreachable}, nil},
 	}.run(t, func(r *scene, ctx context.Context) error {
-		p := &procedure{site: r.site, spec: *r.spec, facts: *r.facts}
+		p := &procedure{site: r.site, spec: r.spec, facts: r.facts}
 		return p.checkLossesUnchanged(new(stub.Run).Context(ctx))
 	}, planned)
 

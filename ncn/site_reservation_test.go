@@ -12,7 +12,7 @@ import (
 )
 
 func (s *scene) newRequester() *requester {
-	c := newRequester(s.site, *s.spec, "job")
+	c := newRequester(s.site, s.spec, "job")
 	c.setNode(s.facts.Node)
 	return c
 }
