@@ -89,7 +89,8 @@ func (m serviceMark) hasReturnedBy(later serviceMark) bool {
 	if later.Boot == "" { // a storage node, or a Node to which no kubelet has reported
 		return later.OSDStart > m.OSDStart
 	}
-	hasReported := !later.Since.Equal(m.Since) && (m.Ready == "Unknown" || later.Ready == "True")
+	isFromKubelet := m.Ready == "Unknown" || later.Ready == "True"
+	hasReported := !later.Since.Equal(m.Since) && isFromKubelet
 	return later.Boot != m.Boot || hasReported
 }
 
@@ -146,7 +147,8 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 	case hasErased && !now.ownsPermit() && now.permit.Grant > b.SerialAtChoice:
 		v.isChoiceOvertaken = true
 	case given.Backup != CurrentFiles:
-		wasForUnreachableNode := b.ChoseForUnreachableNode || given.Backup == NoFiles && given.Unreachable
+		gaveUpFiles := given.Backup == NoFiles && given.Unreachable
+		wasForUnreachableNode := b.ChoseForUnreachableNode || gaveUpFiles
 		v.isChoiceForUnreachableNode = wasForUnreachableNode && now.hasFiles
 	case hasErased && now.facts.Permits.Serial > b.SerialAtChoice:
 		v.holds.Backup = "" // the operator has seen other current files
@@ -167,7 +169,8 @@ func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 	hasResponded := slices.ContainsFunc(now.earlier, func(run pastRun) bool {
 		return run.facts.Boot != "" && !slices.Contains(b.RunsBeforeConsent, run.Run)
 	})
-	if hasResponded || now.mayHaveRun || now.facts.State.seemsAlive() && !b.WasAlive {
+	hasComeAlive := now.facts.State.seemsAlive() && !b.WasAlive
+	if hasResponded || now.mayHaveRun || hasComeAlive {
 		return false
 	}
 	isUnusedOwnPermit := now.ownsPermit() && now.permit.Unreachable && !now.permit.MayHaveErased(now.identity)
@@ -177,7 +180,8 @@ func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 func (a acceptance) holds(id string, now consentEvidence) bool {
 	f := now.facts
 	// The rest of an installation still needs its consent, as to purge the destroyed OSDs.
-	isUnfinished := f.Finishes || f.Boot != "" && !now.hasFiles
+	awaitsRestore := f.Boot != "" && !now.hasFiles
+	isUnfinished := f.Finishes || awaitsRestore
 	isUsed := now.op.Erases() && now.permit.Newest.Grant > a.Serial && !isUnfinished
 	hasRecovered := a.WasUnreachable && f.Boot != "" && !f.Finishes
 	hasServed := a.WasUnreachable && f.rebuildsUnreachable() && !a.Service.ReadAt.IsZero() &&
@@ -189,16 +193,15 @@ func (a acceptance) holds(id string, now consentEvidence) bool {
 	return !a.WasIdle && !isUsed && !hasRecovered && !hasServed && !hasGrown
 }
 
-func (e consentEvidence) ownsPermit() bool { return e.facts.owns(e.permit) }
-
-func (f planFacts) owns(p permit.State) bool { return f.Job != "" && p.Job == f.Job }
+func (e consentEvidence) ownsPermit() bool { return e.facts.Job != "" && e.permit.Job == e.facts.Job }
 
 // hasJobErasedSince reports whether the job has replaced the node's installation since the entry
 // with that serial, or may have. A wiped node that still responds with its files is not replaced.
 func (e consentEvidence) hasJobErasedSince(serial int) bool {
 	p := e.permit
 	hasInstalled := e.facts.Job != "" && p.Newest.Job == e.facts.Job && p.Newest.Grant > serial
-	return hasInstalled || e.ownsPermit() && p.Grant > serial && p.MayHaveErased(e.identity) && !e.hasFiles
+	mayHaveErased := e.ownsPermit() && p.Grant > serial && p.MayHaveErased(e.identity) && !e.hasFiles
+	return hasInstalled || mayHaveErased
 }
 
 // wasRebuiltByOtherJob reports whether another job has installed the node since this job was

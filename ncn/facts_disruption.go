@@ -65,7 +65,8 @@ func selectedOf(d disruption.PendingItem) selected {
 func (f planFacts) covers(d disruption.PendingItem) bool {
 	if d.IsAction() {
 		return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
-			return a.Name == d.Name && (a.Named || d.Params == nil)
+			hasParams := a.Named || d.Params == nil
+			return a.Name == d.Name && hasParams
 		})
 	}
 	isPending := func(c selected) bool { return c.Name == d.Name && c.Before == Moment(d.Before) }

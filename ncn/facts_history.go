@@ -65,7 +65,8 @@ func decodeKeepingNumbers(text json.RawMessage, into any) error {
 func (h history) lastAttempt(id string) journal.StepStatus {
 	for _, run := range slices.Backward(h) {
 		for _, s := range run.Steps {
-			if s.ID == id && (s.Begun || s.Outcome != "") {
+			wasReached := s.Begun || s.Outcome != ""
+			if s.ID == id && wasReached {
 				return s
 			}
 		}
@@ -117,14 +118,17 @@ func (h history) hasLeftDisrupted(now planFacts) bool {
 		})
 	}
 	isOutsideEtcd := now.Etcd != nil && now.Etcd.ID == ""
-	return isOutsideEtcd && hasRun(stepid.EtcdLeave) || now.beginsOff() && hasRun(stepid.PowerOff)
+	leftOutsideEtcd := isOutsideEtcd && hasRun(stepid.EtcdLeave)
+	leftOff := now.beginsOff() && hasRun(stepid.PowerOff)
+	return leftOutsideEtcd || leftOff
 }
 
 // sinceLastRestart returns the last run that has restarted the node, and the later runs. Without
 // such a run, the result has all runs. For the phase Booted, a restart by hand counts too.
 func (h history) sinceLastRestart(phase Phase) history {
 	for i, run := range slices.Backward(h) {
-		if run.hasRestartedNode() || phase == Booted && run.facts.RestartedByHand {
+		wasRestartedByHand := phase == Booted && run.facts.RestartedByHand
+		if run.hasRestartedNode() || wasRestartedByHand {
 			return h[i:]
 		}
 	}
@@ -193,10 +197,13 @@ func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(co
 func (s *Site) checkNoActiveRun(ctx context.Context, nodes []string) error {
 	for _, node := range nodes {
 		run, err := s.findOpenRun(ctx, node)
-		if err == nil && run != "" {
-			err = s.withOpenRunLease(ctx, node, run, func(context.Context) error { return nil })
-		}
 		if err != nil {
+			return err
+		}
+		if run == "" {
+			continue
+		}
+		if err := s.withOpenRunLease(ctx, node, run, func(context.Context) error { return nil }); err != nil {
 			return err
 		}
 	}

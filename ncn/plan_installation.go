@@ -14,6 +14,7 @@ func (p *planner) checkHasWayToJoin() error {
 	if !p.spec.Op.Erases() || !p.outline().Erases || f.Node.Role == lifecycle.Storage || f.hasJoinAction() {
 		return nil
 	}
+
 	op, joinsLater := f.JobOp, p.spec.Op == OpWipe
 	if joinsLater {
 		op = OpPostRebuildKube
@@ -49,7 +50,8 @@ func (p *planner) checkUpgradeHasImage() error {
 		return nil
 	}
 	runsNewKernelOnOldSystem := id.Mark.Image != "" && id.Mark.Image != id.Booted.Image.String()
-	if o.To.Path != "" && o.From.Path != "" && (o.To != o.From || runsNewKernelOnOldSystem) {
+	changesImage := o.To != o.From || runsNewKernelOnOldSystem
+	if o.To.Path != "" && o.From.Path != "" && changesImage {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("the upgrade has no image, and the boot parameters show no new one; " +

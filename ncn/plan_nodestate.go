@@ -72,18 +72,21 @@ type Problem struct {
 //
 // Errors: Invalid, NotFound, and those of the inventory. Other errors are in [NodeState.Errors].
 func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
-	var nodes []lifecycle.Node
 	err := s.requireTransports(viaInventory)
-	switch {
-	case err == nil && len(hosts) == 0:
+	if err != nil {
+		return nil, lifecycle.Wrap(err, "")
+	}
+	var nodes []lifecycle.Node
+	if len(hosts) == 0 {
 		nodes, err = s.Inventory.Nodes(ctx)
-	case err == nil:
+	} else {
 		nodes, err = s.findNodes(ctx, hosts)
 	}
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	ctx = jobscope.New(ctx) // the checks of the addresses share one list of Nodes
+
+	ctx = jobscope.New(ctx) // The address checks share one list of Nodes.
 	cluster := s.viewCluster(ctx, nodes)
 	checkStore := sync.OnceValue(func() error {
 		return callWithTimeout(ctx, func(ctx context.Context) error {
@@ -190,8 +193,8 @@ func (v clusterView) describe(o *nodeObservation) {
 	}
 }
 
-// listProblemsOfDisruption returns what keeps a node that is otherwise complete out of service.
-func (o nodeObservation) listProblemsOfDisruption() []Problem {
+// listDisruptionProblems returns what keeps a node that is otherwise complete out of service.
+func (o nodeObservation) listDisruptionProblems() []Problem {
 	lock := o.state.Lock
 	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
 	switch {
@@ -236,7 +239,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 	o := nodeObservation{state: NodeState{
 		Node: node.Name, Role: node.Role, XName: node.XName, BMC: node.BMC, Errors: map[string]string{},
 	}}
-	ask := func(source string, applies bool, f func(context.Context) error) {
+	query := func(source string, applies bool, f func(context.Context) error) {
 		if !applies {
 			return
 		}
@@ -244,16 +247,18 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 			o.state.Errors[source] = err.Error()
 		}
 	}
+
 	l := prober{site: s, node: node, sources: askBMC | askCluster, isBrief: true}
 	if s.mayReinstall(node) {
 		l.sources |= askInstaller
 	}
-	ask("backups", s.requireTransports(viaBackups) == nil && s.mayReinstall(node), func(ctx context.Context) error {
+	query("backups", s.requireTransports(viaBackups) == nil && s.mayReinstall(node), func(ctx context.Context) error {
 		err := checkStore()
 		if err != nil {
 			return err
 		}
-		if o.permit, err = s.newPermitLog(node).Read(ctx); err != nil {
+		o.permit, err = s.newPermitLog(node).Read(ctx)
+		if err != nil {
 			return err
 		}
 		l.sources |= askStore
@@ -261,12 +266,13 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		return nil
 	})
 	o.adopt(l.look(ctx))
+
 	lacksPower := o.state.Power == "" && o.state.Errors["power"] == ""
-	ask("power", lacksPower && !isNil(s.Power) && node.BMC != "", func(ctx context.Context) (err error) {
+	query("power", lacksPower && !isNil(s.Power) && node.BMC != "", func(ctx context.Context) (err error) {
 		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
 		return err
 	})
-	ask("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
+	query("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
 		heads, err := s.Journal.Find(ctx, journal.Query{Target: node.Name})
 		if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
 			return !h.ReadOnly && opOfKind(h.Kind) != ""
@@ -336,11 +342,14 @@ func (o nodeObservation) listProblems() []Problem {
 	if !o.files.OnNode {
 		rebuild.Backup = o.files.Source
 	}
-	wasAsked := o.state.Errors["node"] != "" || o.state.Power == power.Off
+	wasContacted := o.state.Errors["node"] != "" || o.state.Power == power.Off
 	isUnderCordonOfRebuild := o.isMissing || slices.Contains(o.files.Last.Runs, o.state.CordonedBy)
-	isHalfBuilt := o.permit.MayHaveErased(o.id) && (o.permit.Stage != permit.Spent || isUnderCordonOfRebuild)
+	isNotReturned := o.permit.Stage != permit.Spent || isUnderCordonOfRebuild
+	isHalfBuilt := o.permit.MayHaveErased(o.id) && isNotReturned
+	bootInstalls := isStorage || o.state.Armed
+
 	switch isWiped := o.state.System == SystemWiped; {
-	case isWiped && (isStorage || o.state.Armed):
+	case isWiped && bootInstalls:
 		return []Problem{
 			{
 				Description: "its disks are erased, and its next boot installs it", Repair: OpReboot,
@@ -350,7 +359,7 @@ func (o nodeObservation) listProblems() []Problem {
 	case isWiped:
 		rebuild.Description = "its disks are erased, and it is not armed for an installation"
 		return []Problem{rebuild}
-	case !isReachable && isHalfBuilt && wasAsked:
+	case !isReachable && isHalfBuilt && wasContacted:
 		rebuild.Description = "its disks may be erased, and it is unreachable"
 		if o.permit.Stage == permit.Erased && !o.permit.HasBooted {
 			rebuild.Description = "its disks are erased, and it is unreachable"
@@ -360,6 +369,7 @@ func (o nodeObservation) listProblems() []Problem {
 		}
 		return []Problem{rebuild}
 	}
+
 	var all []Problem
 	add := func(holds bool, what string, repair Op) {
 		if holds {
@@ -381,9 +391,10 @@ func (o nodeObservation) listProblems() []Problem {
 	)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
-	add(o.state.Power == power.Off && (o.state.LastRun != "" || o.isAbandoned), "it is off", OpPowerOn)
+	hasHadRun := o.state.LastRun != "" || o.isAbandoned
+	add(o.state.Power == power.Off && hasHadRun, "it is off", OpPowerOn)
 	if !isUnfinished || o.isUnrecorded {
-		all = append(all, o.listProblemsOfDisruption()...)
+		all = append(all, o.listDisruptionProblems()...)
 	}
 	for i, p := range all {
 		if p.Job == "" && p.Repair != OpDisarm {

@@ -141,7 +141,8 @@ func (l prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsho
 	isReady, _ := n.Ready()
 	isOfOldSystem := !kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, recorded)
 	wasReturned := kubenode.WasRecreated(n.Annotations) && !n.Unschedulable
-	return isReady && (isOfOldSystem || wasReturned), err
+	counts := isOfOldSystem || wasReturned
+	return isReady && counts, err
 }
 
 func (s *observation) identify(ctx context.Context, m machine.Machine) error {
