@@ -254,7 +254,7 @@ func (b batch) withCancelOfBadImage(ctx context.Context, s job.Status) []job.Adv
 }
 
 func (s *Site) isOnButUnreachable(ctx context.Context, node lifecycle.Node) bool {
-	now := prober{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
+	now := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
 	return now.isUnreachable() && !now.isOff()
 }
 

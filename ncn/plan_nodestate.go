@@ -248,9 +248,9 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		}
 	}
 
-	l := prober{site: s, node: node, sources: askBMC | askCluster, isBrief: true}
+	pr := prober{site: s, node: node, sources: fromBMC | fromCluster, isBrief: true}
 	if s.mayReinstall(node) {
-		l.sources |= askInstaller
+		pr.sources |= fromInstaller
 	}
 	query("backups", s.requireTransports(viaBackups) == nil && s.mayReinstall(node), func(ctx context.Context) error {
 		err := checkStore()
@@ -261,11 +261,11 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		if err != nil {
 			return err
 		}
-		l.sources |= askStore
-		l.site = s.recognizeLateNode(ctx, node, &o)
+		pr.sources |= fromStore
+		pr.site = s.recognizeLateNode(ctx, node, &o)
 		return nil
 	})
-	o.adopt(l.look(ctx))
+	o.adopt(pr.probe(ctx))
 
 	lacksPower := o.state.Power == "" && o.state.Errors["power"] == ""
 	query("power", lacksPower && !isNil(s.Power) && node.BMC != "", func(ctx context.Context) (err error) {

@@ -549,18 +549,18 @@ func (p *planner) tryReadPermit(ctx context.Context, isRelevant func() bool) boo
 
 // readState stores the node's state, and refuses a state that the operation does not accept.
 func (p *planner) readState(ctx context.Context) error {
-	demand, from := planProbe(p.spec, p.facts)
+	demand, queried := planProbe(p.spec, p.facts)
 	if demand == notAsked {
 		return nil
 	}
-	if from&askStore != 0 {
+	if queried&fromStore != 0 {
 		if err := p.target().checkConfiguredPaths(); err != nil {
 			return err
 		}
 	}
 
-	probe := prober{site: p.site, node: p.facts.Node, sources: from, isBrief: demand == anyState}
-	seen := probe.look(ctx)
+	pr := prober{site: p.site, node: p.facts.Node, sources: queried, isBrief: demand == anyState}
+	seen := pr.probe(ctx)
 	if demand == anyState {
 		p.facts.State = seen.state()
 		return ctx.Err()
@@ -569,7 +569,7 @@ func (p *planner) readState(ctx context.Context) error {
 	isDenied := errors.Is(p.target().checkReachability(p.spec, demand, seen), lifecycle.Denied)
 	admitsNewKey := func() bool { return p.facts.Permits.NewKey != "" }
 	if isDenied && p.tryReadPermit(ctx, admitsNewKey) {
-		seen = probe.look(ctx)
+		seen = pr.probe(ctx)
 	}
 	p.setObservation(seen)
 
@@ -601,12 +601,12 @@ func (p *planner) detectWipedStorage(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// lookAtNode reads only the facts that the checks before a disruption depend on.
-func (p *planner) lookAtNode(ctx context.Context) (err error) {
+// probeNode reads only the facts that the checks before a disruption depend on.
+func (p *planner) probeNode(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	f := &p.facts
-	p.setObservation(prober{site: p.site, node: f.Node, sources: askBMC | askCluster}.look(ctx))
+	p.setObservation(prober{site: p.site, node: f.Node, sources: fromBMC | fromCluster}.probe(ctx))
 	if p.loginErr != nil && !lifecycle.KindOf(p.loginErr).Temporary() {
 		return p.loginErr
 	}

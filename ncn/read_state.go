@@ -5,7 +5,7 @@ import (
 )
 
 // planProbe returns the node states that the plan accepts, and the sources that it may depend on.
-func planProbe(spec Spec, f planFacts) (demand nodeDemand, from sources) {
+func planProbe(spec Spec, f planFacts) (demand nodeDemand, queried sources) {
 	op := spec.Op
 	demand = op.row().node
 	switch {
@@ -18,16 +18,16 @@ func planProbe(spec Spec, f planFacts) (demand nodeDemand, from sources) {
 	case f.UpToDate:
 		demand = mustBeReachable
 	case op.has(usesStore):
-		from |= askStore
+		queried |= fromStore
 	}
 
 	if demand != mustBeReachable {
-		from |= askBMC | askCluster
+		queried |= fromBMC | fromCluster
 	}
 	if f.rebootsByInstaller() {
-		from |= askInstaller
+		queried |= fromInstaller
 	}
-	return demand, from
+	return demand, queried
 }
 
 func (s Spec) skipsGates() bool { return s.Force != "" || s.Op == OpPowerOn }

@@ -157,7 +157,7 @@ func (c *requester) probeHealth(ctx context.Context) nodeHealth {
 
 // readNodeHealth asks the node, its BMC and the cluster. An unreachable node may still be serving.
 func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHealth {
-	now := prober{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
+	now := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
 	if now.isWiped() || now.isOff() {
 		return nodeDown
 	}

@@ -31,7 +31,7 @@ const (
 	SystemRestored        System = "restored"         // a new system has the files, and is not back in service
 )
 
-// state is the state of a node, as prober.look names it.
+// state is the state of a node, as prober.probe names it.
 type state struct {
 	Reachability Reachability `json:"reachability,omitempty"`
 	System       System       `json:"system,omitempty"`

@@ -77,7 +77,7 @@ func cephPrints(status string) func(*scene) {
 }
 
 func (s *scene) probeState(ctx context.Context) state {
-	return prober{site: s.site, node: s.facts.Node, sources: askBMC | askCluster | askInstaller}.look(ctx).state()
+	return prober{site: s.site, node: s.facts.Node, sources: fromBMC | fromCluster | fromInstaller}.probe(ctx).state()
 }
 
 func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
@@ -172,7 +172,7 @@ func TestPartiallyRebuiltNodeIsInUseIfItMayGetWork(t *testing.T) {
 func TestProbeSkipsTheSourcesThatTheSiteLacks(t *testing.T) {
 	s := newReadyScene(with{unreachable, noInstaller})
 	s.site.Backups, s.site.Power = nil, nil
-	seen := prober{site: s.site, node: s.facts.Node, sources: askStore | askInstaller | askBMC}.look(t.Context())
+	seen := prober{site: s.site, node: s.facts.Node, sources: fromStore | fromInstaller | fromBMC}.probe(t.Context())
 	require.NoError(t, errors.Join(seen.storeErr, seen.installerErr, seen.powerErr))
 	require.Equal(t, state{Reachability: NodeUnreachable}, seen.state())
 }

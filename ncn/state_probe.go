@@ -18,10 +18,10 @@ import (
 type sources uint8
 
 const (
-	askBMC     sources = 1 << iota // about an unreachable node
-	askCluster                     // Kubernetes or Ceph: likewise, and about a partially rebuilt node
-	askInstaller
-	askStore
+	fromBMC     sources = 1 << iota // about an unreachable node
+	fromCluster                     // Kubernetes or Ceph: likewise, and about a partially rebuilt node
+	fromInstaller
+	fromStore
 )
 
 // prober reads the state of one node, for plans, gates, claims and [Site.NodeStates].
@@ -47,22 +47,24 @@ type observation struct {
 
 // look asks the node and the sources, as far as the site has them. The caller decides which errors
 // of the observation matter.
-func (l prober) look(ctx context.Context) (seen observation) {
-	s, m := l.site, l.site.newMachine(l.node)
-	if l.sources&askInstaller != 0 && !isNil(s.Installer) {
-		seen.installerErr = l.ask(ctx, func(ctx context.Context) error {
-			status, err := l.readInstallStatus(ctx)
+func (pr prober) probe(ctx context.Context) (seen observation) {
+	s, m := pr.site, pr.site.newMachine(pr.node)
+	if pr.sources&fromInstaller != 0 && !isNil(s.Installer) {
+		seen.installerErr = pr.query(ctx, func(ctx context.Context) error {
+			status, err := pr.readInstallStatus(ctx)
 			if err == nil {
 				seen.next = status.Next
 			}
 			return err
 		})
 	}
+
 	if !isNil(s.Exec) {
-		seen.nodeErr = l.ask(ctx, func(ctx context.Context) error { return seen.identify(ctx, m) })
+		seen.nodeErr = pr.query(ctx, func(ctx context.Context) error { return seen.identify(ctx, m) })
 	}
-	if l.sources&askStore != 0 && !isNil(s.Backups) {
-		seen.storeErr = l.ask(ctx, func(ctx context.Context) error {
+
+	if pr.sources&fromStore != 0 && !isNil(s.Backups) {
+		seen.storeErr = pr.query(ctx, func(ctx context.Context) error {
 			located, err := s.newBackup(m).LocateNodeFiles(ctx, seen.id)
 			if err == nil {
 				seen.files = &located
@@ -70,35 +72,38 @@ func (l prober) look(ctx context.Context) (seen observation) {
 			return err
 		})
 	}
-	if l.sources&askBMC != 0 && seen.hasNoReply() && !isNil(s.Power) && l.node.BMC != "" {
-		seen.powerErr = l.ask(ctx, func(ctx context.Context) (err error) {
+
+	if pr.sources&fromBMC != 0 && seen.hasNoReply() && !isNil(s.Power) && pr.node.BMC != "" {
+		seen.powerErr = pr.query(ctx, func(ctx context.Context) (err error) {
 			seen.power, err = machine.QueryWithTimeout(ctx, func(ctx context.Context) (power.State, error) {
 				return s.Power.State(ctx, boot.BMC{Machine: m}.Address())
 			})
 			return err
 		})
 	}
-	if l.sources&askCluster != 0 && seen.nodeErr != nil {
-		err := l.ask(ctx, func(ctx context.Context) (err error) {
-			seen.isListed, err = l.isListedAsRunning(ctx, seen.filesOrOnNode().Last.Kube)
+
+	if pr.sources&fromCluster != 0 && seen.nodeErr != nil {
+		err := pr.query(ctx, func(ctx context.Context) (err error) {
+			seen.isListed, err = pr.isListedAsRunning(ctx, seen.filesOrOnNode().Last.Kube)
 			return err
 		})
 		seen.isListed = seen.isListed || err != nil
 	}
-	if now := seen.state(); l.sources&askCluster != 0 && now.isHalfBuilt() && !now.isWiped() {
-		seen.isInUse = l.mayGetWork(ctx, seen.id)
+
+	if now := seen.state(); pr.sources&fromCluster != 0 && now.isHalfBuilt() && !now.isWiped() {
+		seen.isInUse = pr.mayGetWork(ctx, seen.id)
 	}
 	return seen
 }
 
 // mayGetWork reports whether Ceph runs on the node, or Kubernetes may schedule pods on it.
-func (l prober) mayGetWork(ctx context.Context, id machine.Identity) bool {
-	if l.node.Role == lifecycle.Storage || isNil(l.site.Kube) {
+func (pr prober) mayGetWork(ctx context.Context, id machine.Identity) bool {
+	if pr.node.Role == lifecycle.Storage || isNil(pr.site.Kube) {
 		return id.Ceph != ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	n, err := l.site.Kube.Node(ctx, l.node.Name)
+	n, err := pr.site.Kube.Node(ctx, pr.node.Name)
 	if err != nil {
 		return !errors.Is(err, lifecycle.NotFound)
 	}
@@ -106,35 +111,35 @@ func (l prober) mayGetWork(ctx context.Context, id machine.Identity) bool {
 	return isReady && !n.Unschedulable
 }
 
-func (l prober) ask(ctx context.Context, read func(context.Context) error) error {
-	if l.isBrief {
+func (pr prober) query(ctx context.Context, read func(context.Context) error) error {
+	if pr.isBrief {
 		return callWithTimeout(ctx, read)
 	}
 	return read(ctx)
 }
 
-func (l prober) readInstallStatus(ctx context.Context) (InstallStatus, error) {
-	if l.isBrief {
-		return nodeInstaller{l.site, l.node}.probeStatus(ctx)
+func (pr prober) readInstallStatus(ctx context.Context) (InstallStatus, error) {
+	if pr.isBrief {
+		return nodeInstaller{pr.site, pr.node}.probeStatus(ctx)
 	}
-	return nodeInstaller{l.site, l.node}.status(ctx)
+	return nodeInstaller{pr.site, pr.node}.status(ctx)
 }
 
 // isListedAsRunning asks Kubernetes or Ceph. A Node that a new kubelet has created, and that no
 // rebuild has completed, does not count. recorded is the Node of the newest backup, or zero.
-func (l prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapshot) (bool, error) {
-	if l.node.Role == lifecycle.Storage {
+func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapshot) (bool, error) {
+	if pr.node.Role == lifecycle.Storage {
 		return machine.QueryWithTimeout(ctx, func(ctx context.Context) (bool, error) {
-			status, err := l.site.newCephClient().HostStatus(ctx, l.node.Name)
+			status, err := pr.site.newCephClient().HostStatus(ctx, pr.node.Name)
 			return status.Up && status.OSDs > 0, err
 		})
 	}
-	if err := l.site.requireTransports(viaKube); err != nil {
+	if err := pr.site.requireTransports(viaKube); err != nil {
 		return false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout) // Kubernetes may need this node in order to respond
 	defer cancel()
-	n, err := l.site.Kube.Node(ctx, l.node.Name)
+	n, err := pr.site.Kube.Node(ctx, pr.node.Name)
 	if errors.Is(err, lifecycle.NotFound) {
 		return false, nil
 	}
