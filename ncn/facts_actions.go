@@ -23,7 +23,7 @@ type ownFacts struct {
 	Checks  []selected      `json:"checks,omitempty"`
 	// Changes are the IDs of the steps that change or verify the node once it is out of service.
 	Changes []string `json:"changes,omitempty"`
-	// LaterBoots counts the job's boots of the node after its first run, with that of this plan.
+	// LaterBoots counts the node's boots since the job's first run, including this plan's.
 	LaterBoots int `json:"laterBoots,omitempty"`
 	// NotNeeded means that the plan leaves the node alone: see [Spec.If] and [Rollback].
 	NotNeeded bool `json:"notNeeded,omitempty"`
@@ -35,15 +35,15 @@ type ownFacts struct {
 type plannedAction struct {
 	selected
 	Facts json.RawMessage `json:"facts,omitempty"`
-	// LeftOut tells why the action has no steps: it is waived, or not needed.
+	// LeftOut is why the action has no steps: it is waived, or not needed.
 	LeftOut string `json:"leftOut,omitempty"`
-	// Steps and Final let a program that is missing the action end the run.
+	// Steps and Final let a program that does not have the action end the run.
 	Steps []journal.StepRecord `json:"steps,omitempty"`
 	Final []journal.StepRecord `json:"final,omitempty"`
 
-	// The earlier runs of the job have completed all steps (Complete), or those in Done, which are
-	// not repeated. HasPendingFinal means that they have begun a step, and not completed the final
-	// steps.
+	// Complete means that the job's earlier runs completed all steps. Done lists the steps that
+	// are not repeated. HasPendingFinal means that those runs started a step, but did not complete
+	// the final steps.
 	Complete        bool     `json:"complete,omitempty"`
 	Done            []string `json:"done,omitempty"`
 	HasPendingFinal bool     `json:"hasPendingFinal,omitempty"`
@@ -79,8 +79,8 @@ func describeNotNeeded(err error) string {
 	return notNeededReason
 }
 
-// hasHalfDoneAction reports whether the run of ctx has begun an action of the phase, and has not
-// completed it.
+// hasHalfDoneAction reports whether the current run has started an action of the phase without
+// completing it.
 func (f ownFacts) hasHalfDoneAction(ctx context.Context, phase Phase) bool {
 	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
 		hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
@@ -88,14 +88,15 @@ func (f ownFacts) hasHalfDoneAction(ctx context.Context, phase Phase) bool {
 	})
 }
 
-// hasOpenStep reports whether the run of ctx has yet to complete the action.
+// hasOpenStep reports whether the current run still has to complete the action.
 func (a plannedAction) hasOpenStep(ctx context.Context) bool {
 	return a.isPending() && slices.ContainsFunc(a.Steps, func(s journal.StepRecord) bool {
 		return !step.Succeeded(ctx, s.ID) && !slices.Contains(a.Done, s.ID)
 	})
 }
 
-// addSteps notes the steps that the action has gained since another version planned the run.
+// addSteps records the steps that the action has gained since another program version planned the
+// run.
 func (a *plannedAction) addSteps(steps ...journal.StepRecord) {
 	for _, s := range steps {
 		isKnown := func(known journal.StepRecord) bool { return known.ID == s.ID }
@@ -105,7 +106,7 @@ func (a *plannedAction) addSteps(steps ...journal.StepRecord) {
 	}
 }
 
-// addGainedSteps gives each action its steps in a later plan record of the run.
+// addGainedSteps adds to each action the steps that it has in a later plan record of the run.
 func (f ownFacts) addGainedSteps(plan *journal.PlanRecord) {
 	for i, a := range f.Actions {
 		for _, s := range plan.Steps {

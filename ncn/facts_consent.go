@@ -11,7 +11,8 @@ import (
 
 // This file judges, without I/O, whether a job's consent still holds for a node.
 
-// consentBasis is the state of a node when its job was submitted, or last got a decision for it.
+// consentBasis is the state of a node when its job was submitted, or when an operator last updated
+// the consent for it.
 type consentBasis struct {
 	unreachableBasis
 
@@ -22,7 +23,7 @@ type consentBasis struct {
 	// Accepted has the accepted losses by ID. An acceptance without an entry is being given now.
 	Accepted map[string]acceptance `json:"accepted,omitempty"`
 
-	// HasLaterConsent means that the node got Unreachable, Disks or LossOSDs after its disks were
+	// HasLaterConsent means that Unreachable, Disks or LossOSDs was given after its disks were
 	// confirmed. That consent covers disks that Spec.ExpectedDisks does not list.
 	HasLaterConsent bool `json:"hasLaterConsent,omitempty"`
 }
@@ -30,11 +31,11 @@ type consentBasis struct {
 // unreachableBasis is the state of a node at the time of Consent.Unreachable.
 type unreachableBasis struct {
 	SerialAtConsent   int         `json:"serialAtConsent,omitempty"`   // of the node's newest permit
-	RunsBeforeConsent []string    `json:"runsBeforeConsent,omitempty"` // the job's, on the node
+	RunsBeforeConsent []string    `json:"runsBeforeConsent,omitempty"` // the job's runs on the node
 	LastFetch         int64       `json:"lastFetch,omitempty"`         // of the node's boot script
 	Service           serviceMark `json:"service,omitzero"`
 	WasAlive          bool        `json:"wasAlive,omitempty"` // the node was unreachable, but seemed alive
-	// ConsentAt is that time, if LastFetch does not show every boot.
+	// ConsentAt is the time of the consent. It is set only if LastFetch can miss a boot.
 	ConsentAt time.Time `json:"consentAt,omitzero"`
 }
 
@@ -52,11 +53,11 @@ type acceptance struct {
 	Parts          []string    `json:"parts,omitempty"`  // see listedLoss
 	WasUnreachable bool        `json:"wasUnreachable,omitempty"`
 	Service        serviceMark `json:"service,omitzero"` // of an unreachable node
-	// WasIdle means that the node needed nothing, and so had no list.
+	// WasIdle means that the node needed nothing, and so had no list of losses.
 	WasIdle bool `json:"wasIdle,omitempty"`
 }
 
-// listedLoss is a loss with the parts by which its growth shows, such as the numbers of OSDs.
+// listedLoss is a loss with the parts that show whether it has grown, such as OSD numbers.
 type listedLoss struct {
 	Loss
 	Parts []string `json:"parts,omitempty"`
@@ -73,10 +74,10 @@ func exportLosses(losses []listedLoss) (all []Loss) {
 	return all
 }
 
-// serviceMark is the cluster's last sign that a node has served.
+// serviceMark is the cluster's latest evidence that a node was in service.
 type serviceMark struct {
 	ReadAt time.Time `json:"readAt"`
-	// The boot ID that the kubelet has reported, and the status and the age of the condition Ready.
+	// The kubelet's boot ID, and the Ready condition's status and last transition time.
 	Boot  string    `json:"boot,omitempty"`
 	Ready string    `json:"ready,omitempty"`
 	Since time.Time `json:"since,omitzero"`
@@ -84,7 +85,7 @@ type serviceMark struct {
 	OSDStart int `json:"osdStart,omitempty"` // see ceph.Client.LastStart
 }
 
-// hasReturnedBy reports whether the node has begun to serve between the two marks.
+// hasReturnedBy reports whether the node has returned to service between the two marks.
 func (m serviceMark) hasReturnedBy(later serviceMark) bool {
 	if later.Boot == "" { // a storage node, or a Node to which no kubelet has reported
 		return later.OSDStart > m.OSDStart
@@ -94,8 +95,8 @@ func (m serviceMark) hasReturnedBy(later serviceMark) bool {
 	return later.Boot != m.Boot || hasReported
 }
 
-// hasServedBy also counts a node that has gone on serving. An operator who has seen such a node
-// alive has consented for some hours.
+// hasServedBy is like hasReturnedBy, but also counts a node that has stayed in service. If the node
+// already seemed alive when the operator consented, the consent lasts for permit.SightLifetime.
 func (m serviceMark) hasServedBy(later serviceMark) bool {
 	const timeToNoticeDeath = 10 * time.Minute
 	switch {
@@ -108,7 +109,7 @@ func (m serviceMark) hasServedBy(later serviceMark) bool {
 	return hasChanged && later.Since.Sub(m.ReadAt) > timeToNoticeDeath
 }
 
-// consentEvidence is the present state of a node, as far as consent depends on it.
+// consentEvidence is the part of a node's current state that consent depends on.
 type consentEvidence struct {
 	op       Op
 	facts    planFacts
@@ -116,22 +117,22 @@ type consentEvidence struct {
 	identity machine.Identity
 	earlier  history
 	hasFiles bool // the node responds, and has its files
-	// mayHaveRun means that an unreachable node has booted or served since the consent, or may
-	// have.
+	// mayHaveRun means that an unreachable node has booted or been in service since the consent, or
+	// may have.
 	mayHaveRun bool
 }
 
-// consentVerdict is the part of a consent that holds, and the cause for the rest.
+// consentVerdict is the part of a consent that still holds, and why the rest does not.
 type consentVerdict struct {
 	holds   Consent
 	expired []string // see ConsentError.Expired
-	// A choice of files that was not used is never dropped silently. It is refused if another job
-	// has erased the node since, or if the choice was made for an unreachable node that has
-	// recovered.
+	// An unused choice of files is never dropped silently. It is refused if another job has
+	// erased the node since, or if it was made for an unreachable node that has since recovered.
 	isChoiceOvertaken, isChoiceForUnreachableNode bool
 }
 
-// judge tells how much of the given consent still holds. Evidence can only end consent.
+// judge returns how much of the given consent still holds. Evidence can only revoke consent, never
+// grant it.
 func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 	v := consentVerdict{holds: given}
 	if given.Unreachable && now.facts.rebuildsUnreachable() && !b.isStillUnreachable(now) {
@@ -143,7 +144,7 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 	switch {
 	case given.Backup == "" || !now.op.Erases():
 	case now.op == OpRebuild && now.hasJobErasedSince(b.SerialAtChoice):
-		v.holds.Backup = "" // the node's record names that backup, as long as it has the newest files
+		v.holds.Backup = "" // The node's record now names that backup, until there is a newer one.
 	case hasErased && !now.ownsPermit() && now.permit.Grant > b.SerialAtChoice:
 		v.isChoiceOvertaken = true
 	case given.Backup != CurrentFiles:
@@ -151,7 +152,7 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 		wasForUnreachableNode := b.ChoseForUnreachableNode || gaveUpFiles
 		v.isChoiceForUnreachableNode = wasForUnreachableNode && now.hasFiles
 	case hasErased && now.facts.Permits.Serial > b.SerialAtChoice:
-		v.holds.Backup = "" // the operator has seen other current files
+		v.holds.Backup = "" // The files that the operator chose have been erased.
 	}
 
 	v.holds.Accept = maps.Clone(given.Accept)
@@ -179,7 +180,7 @@ func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 
 func (a acceptance) holds(id string, now consentEvidence) bool {
 	f := now.facts
-	// The rest of an installation still needs its consent, as to purge the destroyed OSDs.
+	// The rest of a rebuild still needs the consent, for example to purge the destroyed OSDs.
 	awaitsRestore := f.Boot != "" && !now.hasFiles
 	isUnfinished := f.Finishes || awaitsRestore
 	isUsed := now.op.Erases() && now.permit.Newest.Grant > a.Serial && !isUnfinished
@@ -195,8 +196,9 @@ func (a acceptance) holds(id string, now consentEvidence) bool {
 
 func (e consentEvidence) ownsPermit() bool { return e.facts.Job != "" && e.permit.Job == e.facts.Job }
 
-// hasJobErasedSince reports whether the job has replaced the node's installation since the entry
-// with that serial, or may have. A wiped node that still responds with its files is not replaced.
+// hasJobErasedSince reports whether the job has, or may have, replaced the node's installation
+// since the permit with that serial. A wiped node that is still running with its files does not
+// count.
 func (e consentEvidence) hasJobErasedSince(serial int) bool {
 	p := e.permit
 	hasInstalled := e.facts.Job != "" && p.Newest.Job == e.facts.Job && p.Newest.Grant > serial
@@ -205,7 +207,7 @@ func (e consentEvidence) hasJobErasedSince(serial int) bool {
 }
 
 // wasRebuiltByOtherJob reports whether another job has installed the node since this job was
-// submitted, or has got consent for the node.
+// submitted, or last received consent for the node.
 func (b consentBasis) wasRebuiltByOtherJob(job string, p permit.State) bool {
 	newest := p.Newest
 	wasFoundHalfBuilt := newest.Grant <= b.SerialAtConsent && newest.SeenBy == job

@@ -10,21 +10,22 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// disruptionFacts are what the lock table had on the node at planning.
+// disruptionFacts are what the lock table recorded about the node at planning.
 type disruptionFacts struct {
-	Lock         *disruption.Lock `json:"lock,omitempty"` // which the run inherits
+	Lock         *disruption.Lock `json:"lock,omitempty"` // the lock that the run inherits
 	LockTableUID string           `json:"lockTableUID,omitempty"`
 	// LockTableUnread means that the plan is a repair, and was made without the lock table.
 	LockTableUnread bool `json:"lockTableUnread,omitempty"`
-	// HasUnknownPending means that the lock table was unread, and that a run has left the node out.
+	// HasUnknownPending means that a run has left the node out of service, and the lock table
+	// could not be read.
 	HasUnknownPending bool `json:"hasUnknownPending,omitempty"`
-	// LaterChecks are pending after a power operation, which does not ask them itself.
+	// LaterChecks are pending after a power operation, which does not run them itself.
 	LaterChecks []selected `json:"laterChecks,omitempty"`
 	// AwaitsLaterOperation means that the node is between two operations of a rebuild, so that a
 	// reboot or a maintenance does not end its disruption.
 	AwaitsLaterOperation bool `json:"awaitsLaterOperation,omitempty"`
-	// RestartedByHand means that an action of the phase Booted has run in an earlier boot, and that
-	// no run has ended that boot.
+	// RestartedByHand means that a Booted action ran in an earlier boot, and that the node has been
+	// restarted outside a run since.
 	RestartedByHand bool `json:"restartedByHand,omitempty"`
 }
 
@@ -36,7 +37,7 @@ func (f disruptionFacts) pendingItems() []disruption.PendingItem {
 	return f.Lock.Pending
 }
 
-// isUnverified reports whether a run has changed the node, and has not returned it.
+// isUnverified reports whether a run has changed the node without returning it to service.
 func (f disruptionFacts) isUnverified() bool {
 	return f.Lock != nil && f.Lock.Stage == disruption.Changed
 }
@@ -46,7 +47,7 @@ func (s selected) asPendingItem() disruption.PendingItem {
 		Name: s.Name, Phase: string(s.Phase), Before: string(s.Before), Platform: s.Platform, Mandatory: s.Mandatory,
 	}
 	if len(s.Params) > 0 {
-		d.Params, _ = json.Marshal(s.Params) // the plan has stored them as JSON
+		d.Params, _ = json.Marshal(s.Params) // Cannot fail: the plan has stored them as JSON.
 	}
 	return d
 }
@@ -56,7 +57,7 @@ func selectedOf(d disruption.PendingItem) selected {
 		Use: Use{Name: d.Name}, Phase: Phase(d.Phase), Before: Moment(d.Before),
 		Platform: d.Platform, Mandatory: d.Mandatory,
 	}
-	_ = decodeKeepingNumbers(d.Params, &s.Params) // fails if there are none
+	_ = decodeKeepingNumbers(d.Params, &s.Params) // This fails only if there are none.
 	return s
 }
 
@@ -85,18 +86,19 @@ func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
 		e.Job, pending, problem))
 }
 
-// newLostLockError takes the owner of the node's cordon, or "".
+// newLostLockError refuses a node whose lock is lost. owner is the owner of the node's cordon, or
+// "".
 func newLostLockError(node, owner string) error {
 	if id, ok := journal.JobOfRun(owner, node); ok {
 		owner = "job " + id
 	}
 	return lifecycle.Precondition.Errorf(
-		"%s has left the node out of service, and the lock table is missing its pending work; continue that job, or look at the node and unlock it by force (operation unlock)",
-		cmp.Or(owner, "a job"),
-	)
+		"%s has left the node out of service, and the lock table is missing its pending work; "+
+			"continue that job, or look at the node and unlock it by force (operation unlock)",
+		cmp.Or(owner, "a job"))
 }
 
-// setCheckParams gives parameters to each check of a name that has none.
+// setCheckParams sets the parameters of each check with that name, unless it already has some.
 func (f *planFacts) setCheckParams(name string, params map[string]any) {
 	for _, checks := range [][]selected{f.PlatformChecks, f.Checks} {
 		for i, c := range checks {

@@ -12,17 +12,18 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// pastRun is a run of this package, as the journal has it.
+// pastRun is a run of this package, as recorded in the journal.
 type pastRun struct {
 	journal.Status
 	facts planFacts
 	err   error // nil unless the run has ended with an error
 }
 
-// history has runs on one node, oldest first.
+// history is a list of runs on one node, oldest first.
 type history []pastRun
 
-// loadRuns reads runs from Site.Journal. A host that was refused at planning has no run.
+// loadRuns reads runs from Site.Journal. It skips unknown IDs, because a node that was refused at
+// planning has no run.
 func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err error) {
 	if isNil(s.Journal) {
 		return nil, nil
@@ -95,7 +96,7 @@ func (h history) hasBegunAnyAction() bool {
 	})
 }
 
-// hasChangedNode reports whether one of the runs has done more than to drain its node.
+// hasChangedNode reports whether any of the runs has done more than drain its node.
 func (h history) hasChangedNode() bool {
 	return slices.ContainsFunc(h, func(run pastRun) bool {
 		return slices.ContainsFunc(run.facts.Changes, history{run}.wasAttempted)
@@ -108,8 +109,8 @@ func (r pastRun) hasRestartedNode() bool {
 	return own.hasSucceeded(stepid.PowerOff) || own.wasAttempted(stepid.Reboot)
 }
 
-// hasLeftDisrupted reports whether the node is now outside etcd, or off, and one of the runs has
-// caused that. A node that somebody else has left so is intact, as far as these runs are concerned.
+// hasLeftDisrupted reports whether the node is now outside etcd, or off, because of one of the
+// runs. If someone else left it in that state, it counts as intact.
 func (h history) hasLeftDisrupted(now planFacts) bool {
 	hasRun := func(id string) bool {
 		return slices.ContainsFunc(h, func(run pastRun) bool {
@@ -123,8 +124,8 @@ func (h history) hasLeftDisrupted(now planFacts) bool {
 	return leftOutsideEtcd || leftOff
 }
 
-// sinceLastRestart returns the last run that has restarted the node, and the later runs. Without
-// such a run, the result has all runs. For the phase Booted, a restart by hand counts too.
+// sinceLastRestart returns the last run that restarted the node and all later runs, or all runs if
+// none did. For the Booted phase, a manual restart counts too.
 func (h history) sinceLastRestart(phase Phase) history {
 	for i, run := range slices.Backward(h) {
 		wasRestartedByHand := phase == Booted && run.facts.RestartedByHand
@@ -135,7 +136,7 @@ func (h history) sinceLastRestart(phase Phase) history {
 	return h
 }
 
-// lastOrder returns the order of the last run that was to install the node, or "".
+// lastOrder returns the installation order of the last run that had one, or "".
 func (h history) lastOrder() string {
 	for _, run := range slices.Backward(h) {
 		if order := run.facts.order(); order != "" {
@@ -145,7 +146,8 @@ func (h history) lastOrder() string {
 	return ""
 }
 
-// endsWithInstallation reports whether the last run was to install the node, or to finish that.
+// endsWithInstallation reports whether the last run was planned to install the node, or to finish
+// an installation.
 func (h history) endsWithInstallation() bool {
 	if len(h) == 0 {
 		return false
@@ -154,7 +156,7 @@ func (h history) endsWithInstallation() bool {
 	return last.order() != "" || last.Finishes
 }
 
-// lastPlanOfAction returns an action as the last run that had steps for it has planned it.
+// lastPlanOfAction returns the action as planned by the last run that had steps for it.
 func (h history) lastPlanOfAction(name string) (plannedAction, bool) {
 	for _, run := range slices.Backward(h) {
 		for _, a := range run.facts.Actions {
@@ -181,19 +183,19 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 	return heads[i].Run, err
 }
 
-// withOpenRunLease calls f while holding the lease of the node's open run, so that no program can
-// continue the run. If a program is running the run, the error is a Conflict with a
+// withOpenRunLease calls f while holding the lease of the node's open run, so that no process can
+// continue the run. If a process is executing the run, the error is a Conflict that wraps a
 // [lifecycle.LockedError].
 func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(context.Context) error) error {
 	lease, err := s.Journal.Acquire(ctx, node, run, lifecycle.DefaultOwner())
 	if err != nil {
 		return err
 	}
-	defer func() { _ = s.Journal.Release(context.WithoutCancel(ctx), lease) }() // the lock ends with the process
+	defer func() { _ = s.Journal.Release(context.WithoutCancel(ctx), lease) }() // At worst, it ends with the process.
 	return f(ctx)
 }
 
-// checkNoActiveRun refuses nodes whose open run is being run.
+// checkNoActiveRun refuses nodes whose open run is being executed.
 func (s *Site) checkNoActiveRun(ctx context.Context, nodes []string) error {
 	for _, node := range nodes {
 		run, err := s.findOpenRun(ctx, node)
@@ -210,7 +212,8 @@ func (s *Site) checkNoActiveRun(ctx context.Context, nodes []string) error {
 	return nil
 }
 
-// findFailedBoot returns the node's newest rebuild or reboot, if that has begun and is not done.
+// findFailedBoot returns the node's newest rebuild or reboot run if it started but did not succeed,
+// or "".
 func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) {
 	if isNil(s.Journal) {
 		return "", nil

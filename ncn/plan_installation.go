@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// checkHasWayToJoin refuses to erase a master or worker whose new system would stay outside
+// checkHasWayToJoin refuses to erase a master or worker if nothing would join its new system to
 // Kubernetes.
 func (p *planner) checkHasWayToJoin() error {
 	f := p.facts
@@ -32,7 +32,7 @@ func (p *planner) checkHasWayToJoin() error {
 			return nil
 		case a.Applies == OnRequest && !isPlanned:
 			advice = "request the action " + a.Name
-		case a.Name == selfJoinName: // its Do may be wrapped
+		case a.Name == selfJoinName: // Match by name, because its Do may be wrapped.
 			return nil
 		default:
 			advice = "the action " + a.Name + " says that it is not needed; correct it, or declare that the system " +
@@ -58,7 +58,8 @@ func (p *planner) checkUpgradeHasImage() error {
 		"give an image, or use the operation rebuild")
 }
 
-// checkInstallerFitsNode refuses, without I/O, a node that the site cannot erase as the spec asks.
+// checkInstallerFitsNode refuses a node that the site cannot erase in the way that the spec
+// requires. It does no I/O.
 func (p *planner) checkInstallerFitsNode() error {
 	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
 	asks := s.installerAsks()
@@ -99,8 +100,8 @@ func errTransientNode() error {
 		"list the nodes in another inventory, such as lifecycle.StaticInventory")
 }
 
-// hasBecomeTransient reports whether the inventory of a resumed run is known to mark its node as
-// Transient. An inventory that is down must not keep an erased node from being finished.
+// hasBecomeTransient reports whether the inventory now marks a resumed run's node as Transient. It
+// ignores errors, because an inventory outage must not leave an erased node unfinished.
 func (p *planner) hasBecomeTransient(ctx context.Context) bool {
 	var node lifecycle.Node
 	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {

@@ -21,8 +21,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// NodeState is the current state of a node. A field is empty if the site is missing the transport
-// for it, or if that source is listed in Errors.
+// NodeState is the current state of a node. A field is empty if the site has no transport for it,
+// or if its source is listed in Errors.
 type NodeState struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`
@@ -34,43 +34,42 @@ type NodeState struct {
 	Armed        bool           `json:"armed,omitempty"`        // the next boot erases the disks
 	RunningImage string         `json:"runningImage,omitempty"` // image of the running system
 	NextImage    string         `json:"nextImage,omitempty"`    // image of the next boot
-	// Kubernetes is "ready", or tells why the node takes no pods. Storage nodes have no such state.
+	// Kubernetes is "ready", or why the node accepts no pods. It is empty for storage nodes.
 	Kubernetes string `json:"kubernetes,omitempty"`
 	CordonedBy string `json:"cordonedBy,omitempty"` // a run, "drain/RUN", or "an administrator"
-	// Lock is the node's lock in the lock table, or nil.
+	// Lock is the node's maintenance lock, or nil.
 	Lock *MaintenanceLock `json:"lock,omitempty"`
 
 	// LastRun is the newest run of this package that locked the node.
 	LastRun      string          `json:"lastRun,omitempty"`
 	LastRunState lifecycle.State `json:"lastRunState,omitempty"`
-	// Problems lists the work that runs have left undone, in the order of the repairs. While
-	// LastRun is open, continue or cancel that run instead.
+	// Problems are in the order in which to repair them. While LastRun is open, continue or
+	// cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
-	// Errors tells why a source did not respond: "power", "installer", "node", "kubernetes",
-	// "disruptions", "backups" or "journal".
+	// Errors maps each source that failed to its error: "power", "installer", "node", "kubernetes",
+	// "locks", "backups" or "journal".
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
-// Problem is a state in which a node must not stay.
+// Problem is something that a run has left unfinished on a node, and how to repair it.
 type Problem struct {
-	Description string `json:"description"`      // description, such as "its rebuild is not finished"
+	Description string `json:"description"`      // such as "its rebuild is not finished"
 	Repair      Op     `json:"repair"`           // the operation that fixes the problem
 	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
 	// Unreachable reports that the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Force reports that the repair needs [Force], after an operator has looked at the node.
+	// Force reports that the repair needs [Force]. Inspect the node first.
 	Force bool `json:"force,omitempty"`
-	// Job has left Action unfinished on the cordoned node. Continue that job: Repair is refused
-	// unless it has the action, or waives it. Without Action, the node came up after Job had
-	// stopped waiting for it; continuing that job does the repair.
+	// If Job is set, continue that job to repair the node. It has either left Action unfinished
+	// (Repair must then include or waive it), or timed out before the node came up.
 	Job    string `json:"job,omitempty"`
 	Action string `json:"action,omitempty"`
 }
 
-// NodeStates returns the states of the named nodes, or of all nodes if none is named. NodeStates
-// changes nothing, and waits at most 30 s for each response.
+// NodeStates returns the states of the named nodes, or of all nodes if none is named. It changes
+// nothing, and waits at most 30 s for each source.
 //
-// Errors: Invalid, NotFound, and those of the inventory. Other errors are in [NodeState.Errors].
+// Errors: Invalid, NotFound, and the inventory's errors. Other errors are in [NodeState.Errors].
 func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
 	err := s.requireTransports(viaInventory)
 	if err != nil {
@@ -105,8 +104,8 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	return states, lifecycle.Wrap(ctx.Err(), "")
 }
 
-// hasLeftPeers reports whether etcd has no started member for a master, or Ceph misses a storage
-// node. No response is a no.
+// hasLeftPeers reports whether a master has no started etcd member, or a storage node is down in
+// Ceph. It returns false if the cluster cannot be queried.
 func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 	if node.Role == lifecycle.Storage && !isNil(s.Exec) {
 		isUp, err := s.isUpInCluster(ctx, node)
@@ -193,7 +192,7 @@ func (v clusterView) describe(o *nodeObservation) {
 	}
 }
 
-// listDisruptionProblems returns what keeps a node that is otherwise complete out of service.
+// listDisruptionProblems returns what keeps an otherwise intact node out of service.
 func (o nodeObservation) listDisruptionProblems() []Problem {
 	lock := o.state.Lock
 	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
@@ -225,14 +224,14 @@ type nodeObservation struct {
 	resetsSystem   bool
 	hasCordonOfRun bool
 	isDrained      bool // cordoned at the request of an operator
-	isAbandoned    bool // the lock table has the node, and no owner seems to be alive
+	isAbandoned    bool // the node is locked, and the owner appears to be dead
 	isInRebuild    bool // according to the lock table
 	hasLeftPeers   bool
-	isUnrecorded   bool // a run has left the node out of service, and the lock table has no lock
+	isUnrecorded   bool // a run has left the node out of service without a lock
 	isMissing      bool // no kubelet has registered in Kubernetes
 	files          files.State
 	permit         permit.State
-	lateForJob     string // can be continued, and has not seen the installation that it began
+	lateForJob     string // a continuable job that did not see its installation finish
 }
 
 func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore func() error) nodeObservation {
@@ -281,7 +280,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		}
 		return err
 	})
-	if s.keepsRunningImage() && !o.state.Armed { // the node boots from its disks, whatever the installer's default
+	if s.keepsRunningImage() && !o.state.Armed { // The node boots from its disks, not the default image.
 		o.state.NextImage = o.state.RunningImage
 	}
 	return o
@@ -304,13 +303,13 @@ func (o *nodeObservation) adopt(seen observation) {
 	}
 }
 
-// recognizeLateNode returns a site that reaches the node as the next plan would, even if no run has
-// stored the node's new host key.
+// recognizeLateNode returns a site that reaches the node as the next plan would. This matters for a
+// node that came up after its job timed out, because no run has stored its new host key.
 func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *nodeObservation) *Site {
 	if isNil(s.Exec) || !o.permit.AwaitsInstallation() || !o.permit.HasBooted {
 		return s
 	}
-	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // an unreachable node must leave time for the store
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // Leave time for the store if the node is unreachable.
 	defer cancel()
 
 	fenced := newPlanner(s, Spec{}).site
@@ -326,7 +325,8 @@ func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *no
 	return fenced
 }
 
-// canContinueOnHost reports whether the journal has the job, and the job would return to the host.
+// canContinueOnHost reports whether the job can be continued, and would then work on the node
+// again.
 func (s *Site) canContinueOnHost(ctx context.Context, id, host string) bool {
 	if isNil(s.Journal) {
 		return false

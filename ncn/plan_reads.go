@@ -14,8 +14,12 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// This file has the reads of each operation, in order. Every result goes into the facts at once,
-// because a refusal and its preview show what was read until then.
+// This file assembles the facts. It first lists the reads of each operation, and then stores the
+// result of each subject. The functions in read*.go do the reading, and return values.
+//
+// The order of the reads decides which refusal an operator sees. Every result is stored
+// immediately, even after an error, because a refusal and its preview show what was read until
+// then.
 
 // target returns the node as planning has found it so far. Reading the state, the permit, the lock
 // or the backups changes the result, so do not keep it across those reads.
@@ -71,8 +75,8 @@ func (p *planner) readFacts(ctx context.Context) error {
 	return p.planPowerSwitch(ctx, p.writeRunbook(p.listSteps))
 }
 
-// readForOp reads the facts that the operation's runbook needs. An operation without a case gets
-// those that its traits imply.
+// readForOp reads the facts that the operation's runbook needs. For an operation without its own
+// case, they follow from its traits.
 func (p *planner) readForOp(ctx context.Context) (err error) {
 	f := &p.facts
 	switch op := p.spec.Op; {
@@ -118,7 +122,7 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 	return err
 }
 
-// readForRebuild finds out whether the node has yet to be installed, and reads on accordingly.
+// readForRebuild determines whether the node still has to be installed, and continues accordingly.
 func (p *planner) readForRebuild(ctx context.Context) (err error) {
 	f := &p.facts
 	if f.State.isUnreachable() {
@@ -150,7 +154,7 @@ func (p *planner) readForRebuild(ctx context.Context) (err error) {
 	return p.readForInstalling(ctx)
 }
 
-// readForInstalling is for a rebuild that erases the node.
+// readForInstalling reads the facts for a rebuild that erases the node.
 func (p *planner) readForInstalling(ctx context.Context) error {
 	f := &p.facts
 	consent, err := p.readConsentToErase(ctx)
@@ -207,8 +211,8 @@ func (p *planner) readForWipe(ctx context.Context) (err error) {
 	return p.readForErasing(ctx, consent, nil)
 }
 
-// readForErasing is the common end of a wipe and a rebuild: the node's part in the cluster, its
-// backup, and the permit.
+// readForErasing reads the facts that a wipe and a rebuild share: the node's place in the cluster,
+// its backup, and the permit.
 func (p *planner) readForErasing(ctx context.Context, consent Consent, devices []disk.Device) (err error) {
 	f := &p.facts
 	f.MissingPaths, err = p.target().findMissingPaths(ctx)
@@ -255,8 +259,8 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 	return p.planPermit(ctx)
 }
 
-// readForFinishing is for a rebuild whose earlier run has installed the node. It takes over the
-// choices of that run.
+// readForFinishing reads the facts for a rebuild whose earlier run has already installed the node.
+// It reuses that run's choices.
 func (p *planner) readForFinishing(ctx context.Context) error {
 	f := &p.facts
 	f.OSDs = p.files.Last.OSDs
@@ -297,7 +301,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 	return p.target().checkNotJumpHost(ctx, p.runner)
 }
 
-// readForRestart is for reboots, maintenance and power operations.
+// readForRestart reads the facts for reboots, maintenance and power operations.
 func (p *planner) readForRestart(ctx context.Context) (err error) {
 	f, op := &p.facts, p.spec.Op
 	switch {
@@ -312,8 +316,8 @@ func (p *planner) readForRestart(ctx context.Context) (err error) {
 			return err
 		}
 	case !f.State.Armed:
-		// Kubernetes may need this node in order to respond. Without a response, the return to
-		// service keeps any cordon that it finds.
+		// The API server may be down because this node is. If it does not respond, the node
+		// keeps any cordon that it has when it returns to service.
 		f.Kube, err = p.target().tryReadKube(ctx)
 		if err != nil {
 			return err
@@ -330,7 +334,8 @@ func (p *planner) readForRestart(ctx context.Context) (err error) {
 	return nil
 }
 
-// readForNetworkBoot is for a reboot that the installer may take over, as after a wipe.
+// readForNetworkBoot reads the facts for a reboot that the installer may take over, for example
+// after a wipe.
 func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 	f := &p.facts
 	isStorage := f.Node.Role == lifecycle.Storage
@@ -363,7 +368,7 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 	}
 
 	switch {
-	case f.OwnBoot && !f.State.Armed && !f.State.isWiped(): // the run sets no override
+	case f.OwnBoot && !f.State.Armed && !f.State.isWiped(): // The run sets no override.
 	case f.Finishes:
 		f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun)
 	default:
@@ -372,7 +377,7 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 	return err
 }
 
-// readForInstallingBoot is for the reboot that installs a wiped node.
+// readForInstallingBoot reads the facts for the reboot that installs a wiped node.
 func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 	f := &p.facts
 	if err := p.evidence().checkRebootHasPermit(); err != nil {
@@ -391,7 +396,7 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 			return err
 		}
 	} else {
-		f.Kube.NodeSnapshot = p.files.Last.Kube // for a Node that somebody has deleted
+		f.Kube.NodeSnapshot = p.files.Last.Kube // Someone may have deleted the Node.
 	}
 	f.HostKey, err = p.target().planHostKeyChange(ctx, p.spec.consent())
 	if err != nil {
@@ -440,7 +445,7 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	if err := p.selectBackupToRestore(ctx); err != nil {
 		return err
 	}
-	if p.site.Kube != nil && len(p.files.Last.Paths) > 0 { // a restore also works without Kubernetes
+	if p.site.Kube != nil && len(p.files.Last.Paths) > 0 { // A restore also works without Kubernetes.
 		f.Kube.Labels = p.files.Last.Kube.Labels
 		if err := p.readUnrestoredVolumes(ctx); err != nil {
 			return err
@@ -464,7 +469,7 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	if f.Joins {
 		f.Contents.Mounts = p.target().recordedMounts(ctx)
 	}
-	f.Kube.UID = "" // this plan removes no Node
+	f.Kube.UID = "" // This plan does not delete the Node.
 	f.Note = p.files.Last.Note
 	return p.readVolumesAwaitingRestore(ctx)
 }
@@ -493,8 +498,8 @@ func (p *planner) readStorageImage(ctx context.Context, t target) (err error) {
 	return t.checkImageFitsWipe(ctx, image, f.ImageTraits)
 }
 
-// tryReadKubeAndNote is for the record of a backup. A backup must also work while the cluster is
-// down: the record then keeps the earlier values.
+// tryReadKubeAndNote reads the Node and the note for a backup's record. A backup must also work
+// while the cluster is down, in which case the record keeps its earlier values.
 func (p *planner) tryReadKubeAndNote(ctx context.Context) (err error) {
 	if p.site.Kube == nil {
 		return nil
@@ -617,8 +622,8 @@ func (p *planner) probeNode(ctx context.Context) (err error) {
 	return err
 }
 
-// readNote sets planFacts.Note. A node that a rebuild has left partially rebuilt has lost what the
-// last note describes.
+// readNote sets planFacts.Note. A partially rebuilt node has lost whatever its last note describes,
+// so Platform.Note gets that note as input.
 func (p *planner) readNote(ctx context.Context) (err error) {
 	f := &p.facts
 	if p.site.Platform.Note == nil {

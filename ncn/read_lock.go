@@ -44,8 +44,9 @@ func (t target) readLock(ctx context.Context, c *requester, need disruption.Need
 	return found, err
 }
 
-// recallLock returns a lock for a job that has outlived the lock table, or nil. The job has its own
-// actions and checks, and knows what it has inherited.
+// recallLock reconstructs the node's lock from the job's runs, for when the lock table is lost or
+// unreadable. It returns nil if the node had none. The job knows its own actions and checks, and
+// the last run's facts list those that it inherited.
 func (h history) recallLock() *disruption.Lock {
 	last := h[len(h)-1].facts
 	if !h.hasChangedNode() {
@@ -151,7 +152,7 @@ func (t target) retryRead(ctx context.Context, what string, read func(context.Co
 	})
 }
 
-// knowsPending reports whether there are runs, and the last one has known what its node pending.
+// knowsPending reports whether there are runs, and the last one knew its node's pending items.
 func (h history) knowsPending() bool { return len(h) > 0 && !h[len(h)-1].facts.HasUnknownPending }
 
 // checkNotLeftArmed refuses to end a rebuild's disruption while the next boot would erase the node.
@@ -169,8 +170,8 @@ func (t target) checkNotLeftArmed(ctx context.Context) error {
 	return nil
 }
 
-// checkBackupNotLost refuses a reinstalled node that was never restored, if the store knows nothing
-// of its earlier installation. Nobody can then tell which files and volumes the node lacks.
+// checkBackupNotLost refuses a reinstalled node that was never restored, if the store has no record
+// of its earlier installation. There is then no way to know which files and volumes are missing.
 func (t target) checkBackupNotLost(ctx context.Context) error {
 	lock := t.lock
 	if lock == nil || lock.OldInstallation == "" || isNil(t.site.Exec) || isNil(t.site.Backups) {
@@ -192,7 +193,7 @@ func (t target) checkBackupNotLost(ctx context.Context) error {
 		return nil
 	}
 	next := "keep the node's files (operation restore, backup: " + CurrentFiles + ")"
-	if t.node.Role == lifecycle.Storage { // its files can be kept only while Ceph runs
+	if t.node.Role == lifecycle.Storage { // Its files can be kept only while Ceph is running.
 		next = "copy the files by hand and unlock the node by force (operation unlock)"
 	}
 	return lifecycle.Precondition.Errorf(

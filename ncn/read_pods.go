@@ -16,9 +16,10 @@ import (
 )
 
 // This file adds the files of a node's static pods to its backup, and lists those that a new
-// system would lack (I24).
+// system would be missing (I24).
 
-// readEarlierPodFiles returns the set of this installation's last backup, or else of its restore.
+// readEarlierPodFiles returns the static pods in this installation's last backup, or else in the
+// backup that it was restored from.
 func (t target) readEarlierPodFiles(ctx context.Context) (staticpod.Set, error) {
 	last, restored := t.files.Last, t.id.Mark.Source
 	switch {

@@ -10,8 +10,8 @@ import (
 
 // This file lists the volumes of an unreachable node that lose their writes since a backup (I24).
 
-// findRevertTime returns the time of the backup that a dead node's volumes revert to, or zero if
-// they lose no writes.
+// findRevertTime returns the time of the backup that an unreachable node's volumes revert to, or
+// zero if they lose no writes.
 func (e evidence) findRevertTime() time.Time {
 	at := slices.Index(e.files.BackupPrefixes(), e.facts.Source)
 	if !e.facts.rebuildsUnreachable() || at < 0 || e.hasNewestVolumeData(e.files.Backups[at]) {
@@ -25,7 +25,7 @@ func (e evidence) findRevertTime() time.Time {
 func (e evidence) hasNewestVolumeData(source backup.Summary) bool {
 	node, lock, p, runs := e.facts.Kube, e.facts.Lock, e.permit, e.files.Last.Runs
 	isSchedulable := node.UID != "" && !node.Cordoned && node.CordonOwner == ""
-	if isSchedulable || lock == nil || lock.Unfit { // an unfit node has run pods between two cordons
+	if isSchedulable || lock == nil || lock.Unfit { // An unfit node has run pods between two cordons.
 		return false
 	}
 	if slices.Contains(runs, node.CordonOwner) && slices.Contains(runs, source.Run) {
@@ -40,10 +40,10 @@ func (e evidence) hasNewestVolumeData(source backup.Summary) bool {
 }
 
 // hasCordonOfPermit reports whether the node still has the cordon under which its permit was
-// granted. The disruption alone does not show that, because it outlasts a manual uncordon.
+// granted. The lock alone does not show that, because it outlasts a manual uncordon.
 func (e evidence) hasCordonOfPermit() bool {
 	node, then := e.facts.Kube, e.permit.Record
-	if node.UID == "" { // the rebuild may have stopped while replacing the Node
+	if node.UID == "" { // The rebuild may have stopped while replacing the Node.
 		return e.permit.AwaitsInstallation()
 	}
 	isSameOwner := then.Kube.Cordoned && then.Kube.CordonedBy == node.CordonOwner

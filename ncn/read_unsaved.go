@@ -82,15 +82,16 @@ func (e evidence) listCoveredPaths(restored []string, volumes []volume.Volume) [
 			add(name)
 		}
 	}
-	if f.Node.Role == lifecycle.Master && !e.site.ExternalEtcd { // the other members have the data
+	if f.Node.Role == lifecycle.Master && !e.site.ExternalEtcd { // The other members have the data.
 		add("/var/lib/etcd", f.Record.StaticPods.EtcdData)
 	}
 
-	delete(covered, "/") // the result of an empty name
+	delete(covered, "/") // An empty name joins to "/".
 	return slices.Sorted(maps.Keys(covered))
 }
 
-// recordedScan returns what still applies of the scan in a dead node's last backup.
+// recordedScan returns the part of the scan in an unreachable node's last backup that still
+// applies.
 func (t target) recordedScan(ctx context.Context, isRebuildUnfinished bool) unsaved.Report {
 	p, report := t.permit, t.files.Last.Unsaved
 	isNewerThanPermit := report.Backup > p.Record.Prefix // prefixes sort by time

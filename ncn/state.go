@@ -1,47 +1,45 @@
 package ncn
 
-// Reachability tells whether a node responds, and else what its BMC and the cluster know of it.
+// Reachability is whether a node responds and, if not, what its BMC and the cluster report.
 type Reachability string
 
-// The values of Reachability. The zero value means that the node was not asked.
+// The values of Reachability. The zero value means that the node was not probed.
 const (
 	NodeReachable Reachability = "reachable" // the node accepts a login, and has the expected identity
 	NodeForeign   Reachability = "foreign"   // another machine responds at the node's address
-	// NodeAlive means that no login works, but Kubernetes or Ceph reports the node as running, or
-	// cannot be asked.
+	// NodeAlive means that login fails, but the cluster lists the node as up or cannot be queried.
 	NodeAlive       Reachability = "alive"
-	NodeDenied      Reachability = "denied"      // the login or the host key is refused, and the cluster misses the node
-	NodeUnreachable Reachability = "unreachable" // the node shows no sign of life, and no BMC reports it as off
-	// NodeReportedOff means that the BMC reports the node as off, and the cluster does not confirm
-	// that. The node has just gone off, the cluster is down, or the BMC's address is wrong.
+	NodeDenied      Reachability = "denied"      // login or host key refused; the cluster lists the node as down
+	NodeUnreachable Reachability = "unreachable" // no sign of life, and no BMC reports it as off
+	// NodeReportedOff means that the BMC reports the node as off, but the cluster does not confirm
+	// it.
 	NodeReportedOff Reachability = "reported-off"
 	NodeOff         Reachability = "off" // the BMC reports the node as off, and no other source disagrees
 )
 
-// System tells how far a rebuild has taken the system on a node.
+// System is how far a node's rebuild has progressed.
 type System string
 
-// The values of System. The zero value means unknown: the node is unreachable, or the backup store
-// was not asked.
+// The values of System. The zero value means unknown.
 const (
 	SystemOK              System = "ok"               // no rebuild is under way
 	SystemWiped           System = "wiped"            // the disks are erased
-	SystemWipedInUse      System = "wiped-in-use"     // a wipe has begun, but Ceph runs on the node
-	SystemAwaitingRestore System = "awaiting-restore" // a new system runs, and is missing the node's files
-	SystemRestored        System = "restored"         // a new system has the files, and is not back in service
+	SystemWipedInUse      System = "wiped-in-use"     // a wipe has started, but Ceph is running
+	SystemAwaitingRestore System = "awaiting-restore" // a new system is running without the node's files
+	SystemRestored        System = "restored"         // the files are restored, but the node is not in service
 )
 
-// state is the state of a node, as prober.probe names it.
+// state is the state of a node, as prober.probe classifies it.
 type state struct {
 	Reachability Reachability `json:"reachability,omitempty"`
 	System       System       `json:"system,omitempty"`
 	Armed        bool         `json:"armed,omitempty"` // the next boot erases the disks
-	InUse        bool         `json:"inUse,omitempty"` // the node is partially rebuilt, and may get work all the same
+	InUse        bool         `json:"inUse,omitempty"` // the node is partially rebuilt, but may still be given work
 }
 
 func (s state) isReachable() bool { return s.Reachability == NodeReachable }
 
-// isUnreachable reports whether the node was asked, and has not responded.
+// isUnreachable reports whether the node was probed and did not respond.
 func (s state) isUnreachable() bool { return s.Reachability != "" && !s.isReachable() }
 
 func (s state) isOff() bool { return s.Reachability == NodeOff || s.Reachability == NodeReportedOff }
@@ -58,7 +56,7 @@ func (s state) isHalfBuilt() bool { return s.System != "" && s.System != SystemO
 
 func (s state) isBroken() bool { return s.isUnreachable() || s.isHalfBuilt() }
 
-// serves reports whether others may depend on the node.
+// serves reports whether the node may be in service.
 func (s state) serves() bool {
 	return !s.isBroken() || s.Reachability == NodeAlive || s.Reachability == NodeForeign
 }

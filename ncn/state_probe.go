@@ -14,17 +14,17 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// sources is a set of the sources that a look asks besides the node.
+// sources is the set of sources that a probe queries in addition to the node.
 type sources uint8
 
 const (
-	fromBMC     sources = 1 << iota // about an unreachable node
-	fromCluster                     // Kubernetes or Ceph: likewise, and about a partially rebuilt node
+	fromBMC     sources = 1 << iota // queried only if the node is unreachable
+	fromCluster                     // Kubernetes or Ceph, if the node is unreachable or partially rebuilt
 	fromInstaller
 	fromStore
 )
 
-// prober reads the state of one node, for plans, gates, claims and [Site.NodeStates].
+// prober reads the state of one node, for plans, gates, reservations and [Site.NodeStates].
 type prober struct {
 	site    *Site
 	node    lifecycle.Node
@@ -32,12 +32,12 @@ type prober struct {
 	isBrief bool // each source gets only stateTimeout
 }
 
-// observation has the responses of one look. A source that was not asked leaves zero values.
+// observation is the result of one probe. The fields of a source that was not queried are zero.
 type observation struct {
 	id        machine.Identity // zero unless the right machine responds
 	isForeign bool
 	power     power.State
-	isListed  bool // the cluster reports the node as running, or cannot be asked
+	isListed  bool // the cluster reports the node as running, or cannot be queried
 	isInUse   bool // likewise for a partially rebuilt node, which must also be uncordoned
 	next      BootSettings
 	files     *files.State
@@ -45,8 +45,8 @@ type observation struct {
 	nodeErr, powerErr, installerErr, storeErr error
 }
 
-// look asks the node and the sources, as far as the site has them. The caller decides which errors
-// of the observation matter.
+// probe queries the node, and each of the sources that the site has. The caller decides which of
+// the observation's errors matter.
 func (pr prober) probe(ctx context.Context) (seen observation) {
 	s, m := pr.site, pr.site.newMachine(pr.node)
 	if pr.sources&fromInstaller != 0 && !isNil(s.Installer) {
@@ -125,8 +125,9 @@ func (pr prober) readInstallStatus(ctx context.Context) (InstallStatus, error) {
 	return nodeInstaller{pr.site, pr.node}.status(ctx)
 }
 
-// isListedAsRunning asks Kubernetes or Ceph. A Node that a new kubelet has created, and that no
-// rebuild has completed, does not count. recorded is the Node of the newest backup, or zero.
+// isListedAsRunning reports whether Kubernetes or Ceph lists the node as running. A Node that a new
+// kubelet has created does not count until a rebuild has completed it. recorded is the Node in the
+// newest backup, or zero.
 func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapshot) (bool, error) {
 	if pr.node.Role == lifecycle.Storage {
 		return machine.QueryWithTimeout(ctx, func(ctx context.Context) (bool, error) {
@@ -137,7 +138,7 @@ func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsh
 	if err := pr.site.requireTransports(viaKube); err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, stateTimeout) // Kubernetes may need this node in order to respond
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout) // The API server may be down because this node is.
 	defer cancel()
 	n, err := pr.site.Kube.Node(ctx, pr.node.Name)
 	if errors.Is(err, lifecycle.NotFound) {
@@ -156,7 +157,7 @@ func (s *observation) identify(ctx context.Context, m machine.Machine) error {
 		return err
 	}
 	if err := m.CheckXNameAndUUID(id); err != nil {
-		s.isForeign = id.XName != "" // a system whose first boot has failed has no xname
+		s.isForeign = id.XName != "" // A system whose first boot failed has no xname.
 		return err
 	}
 	s.id = id
@@ -168,10 +169,11 @@ func (s observation) hasNoReply() bool {
 	return errors.Is(s.nodeErr, lifecycle.Unavailable) || lifecycle.KindOf(s.nodeErr) == lifecycle.Timeout
 }
 
-// filesOrOnNode returns where the node's files are. Without the store, they count as on the node.
+// filesOrOnNode returns where the node's files are. If the store was not read, they are
+// assumed to be on the node.
 func (s observation) filesOrOnNode() files.State { return *cmp.Or(s.files, &files.State{OnNode: true}) }
 
-// state names the responses, without I/O.
+// state classifies the observation. It does no I/O.
 func (s observation) state() state {
 	return state{Reachability: s.reach(), System: s.system(), Armed: s.next.Armed, InUse: s.isInUse}
 }
