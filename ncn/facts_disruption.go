@@ -79,7 +79,7 @@ func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
 	pending := selectedOf(d)
 	problem := "has not succeeded since"
 	if d.Succeeded {
-		problem = "has to follow each boot"
+		problem = "must run after each boot"
 	}
 	return pending.nameWaiver(lifecycle.Precondition.Errorf(
 		"job %s has changed the node, and %s %s; continue that job with the program that submitted it",

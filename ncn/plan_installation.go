@@ -73,9 +73,9 @@ func (p *planner) checkInstallerFitsNode() error {
 	case f.Node.Transient:
 		return errTransientNode()
 	case f.InstallerAsks != asks:
-		return refuse("the run was planned for another kind of installer; use the site that has begun it")
+		return refuse("the run was planned for another kind of installer; use the site that started it")
 	case len(p.spec.consent().Disks) > 0 && !asks:
-		return refuse("the site's installer cannot be told which disks to erase; leave disks out")
+		return refuse("the site's installer cannot be told which disks to erase; omit disks")
 	case !f.InstallerErases:
 		return nil
 	case len(s.diskLayoutOf(f.Node).SystemMounts) > 0:

@@ -205,7 +205,7 @@ func (o nodeObservation) listDisruptionProblems() []Problem {
 	case o.hasLeftPeers:
 		p = Problem{Description: "it has left etcd or Ceph for a rebuild that is not finished", Repair: OpRebuild}
 	case o.isAbandoned && !lock.isIdle() && !o.isDrained:
-		p = Problem{Description: "the process of job " + lock.Job + " sends no heartbeat", Repair: OpUnlock}
+		p = Problem{Description: "the process of job " + lock.Job + " is not sending heartbeats", Repair: OpUnlock}
 	case !o.isDrained && lock.State == LockInterrupted:
 		p = Problem{Description: "job " + lock.Job + " was interrupted", Repair: OpUnlock}
 	case !o.isDrained && !o.hasCordonOfRun:
@@ -386,7 +386,7 @@ func (o nodeObservation) listProblems() []Problem {
 	add(o.resetsSystem, "its next boot empties its file systems", OpDisarm)
 	add(
 		isStorage && isReachable && o.id.Ceph == "" && len(o.files.Backups) > 0,
-		"Ceph does not run on it",
+		"Ceph is not running on it",
 		OpPostRebuild,
 	)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
