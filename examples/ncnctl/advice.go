@@ -24,11 +24,14 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 		printAdvice(a.stderr, f.help)
 		return nil
 	}
+
 	if stuck := (*kube.StuckError)(nil); errors.As(errors.Join(runErr, f.err), &stuck) {
 		f.help.Details = append(f.help.Details, a.formatNcnctlCommand("drain", stuck.Node, "--dry-run"))
 	}
 	f.help = f.help.WithNext(a.formatNcnctlCommand("show", s.ID))
 	f.blameOneHost(s)
+
+	allRefused := countHostsInState(s, job.HostRefused) == len(listFailedHosts(s))
 	switch {
 	case s.State == lifecycle.StateOpen && hasRemedy(s, job.RemedyOtherProgram):
 		f.code, f.result = exitFailed, "only another program can continue it"
@@ -38,8 +41,7 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 		f.result += "; " + formatHostStateCounts(s)
 	case countHostsInState(s, job.HostDone) > 0:
 		f.code, f.result = exitPartial, f.result+"; "+formatHostStateCounts(s)
-	case s.State != lifecycle.StateOpen && countHostsInState(s, job.HostRefused) == len(listFailedHosts(s)) &&
-		exitCodeForError(f.err) != exitFailed:
+	case s.State != lifecycle.StateOpen && allRefused && exitCodeForError(f.err) != exitFailed:
 		f.result = "" // all hosts that were tried were refused: the error says so
 	case s.State == lifecycle.StateDeferred: // and canceled since, or with a tolerated failure
 		f.code, f.result = exitFailed, f.result+"; "+formatHostStateCounts(s)
@@ -92,7 +94,11 @@ func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host 
 		return ""
 	}
 	id := states[0].HeldBy()
-	if status, err := jobs.Get(ctx, id); err != nil || status.State == lifecycle.StateDone {
+	status, err := jobs.Get(ctx, id)
+	if err != nil {
+		return ""
+	}
+	if status.State == lifecycle.StateDone {
 		return ""
 	}
 	return id

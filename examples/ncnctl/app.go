@@ -48,14 +48,14 @@ type app struct {
 
 func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
 	g.Actor = cmp.Or(g.Actor, osUser(), "unknown user")
-	unread := make(chan struct{}, 1)
+	pipeClosed := make(chan struct{}, 1)
 	return &app{
 		globalFlags:   g,
 		args:          args,
 		canAsk:        isTerminal(stdin),
-		stdout:        brokenPipeNotifier{stdout, unread},
-		stderr:        &console{w: brokenPipeNotifier{stderr, unread}},
-		pipeClosed:    unread,
+		stdout:        brokenPipeNotifier{stdout, pipeClosed},
+		stderr:        &console{w: brokenPipeNotifier{stderr, pipeClosed}},
+		pipeClosed:    pipeClosed,
 		lines:         bufio.NewReader(stdin),
 		color:         isTerminal(stdout) && allowsColor(env),
 		isInteractive: isTerminal(stderr) && env("TERM") != "dumb",
@@ -83,7 +83,7 @@ func isTerminal(stream any) bool {
 }
 
 // brokenPipeNotifier is stdout or stderr. After the reader has closed the pipe, Write sends to
-// unread.
+// pipeClosed.
 type brokenPipeNotifier struct {
 	io.Writer
 	pipeClosed chan<- struct{}
@@ -119,6 +119,7 @@ func (a *app) openSite() (*site.Site, error) {
 		}
 		return nil, &commandError{what: "read the site file", err: err, help: help}
 	}
+
 	s.NCN.Actor = a.Actor
 	s.OnNotifyError = func(err error) { a.printToStderr("%s", sanitizeLine(err.Error())) }
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node

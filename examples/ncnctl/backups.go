@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -62,6 +61,7 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if c.Unpack != "" {
 		return c.unpackBackup(ctx, a, s)
 	}
+
 	entries, err := c.listBackups(ctx, s)
 	if err != nil {
 		return err
@@ -80,11 +80,16 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if len(entries) == 0 {
 		a.printToStderr("%s has no such backup", sanitizeLine(c.Host))
 	}
-	if c.Verify && damage == nil && !slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty }) {
+	hasFiles := slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty })
+	if c.Verify && damage == nil && !hasFiles {
 		damage = lifecycle.NotFound.Errorf("there is no backup with files of %s to verify", c.Host)
 	}
+
 	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.printTable(rows) })
-	return cmp.Or(err, errorWithAdvice("", damage, a.formatNcnctlCommand("step", "backup", c.Host)))
+	if err != nil {
+		return err
+	}
+	return errorWithAdvice("", damage, a.formatNcnctlCommand("step", "backup", c.Host))
 }
 
 func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEntry, error) {
@@ -96,6 +101,7 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEnt
 	if c.Verify {
 		opts = nodeBackupOptions(ctx, s, c.Host)
 	}
+
 	entries := []backupEntry{}
 	withFiles, _ := s.NCN.FindBackup(ctx, c.Host) // none is marked if that is unclear
 	for _, b := range all {
@@ -135,6 +141,7 @@ func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *site.Site) err
 	if err != nil {
 		return errorWithAdvice("", err, "ncnctl backups --help")
 	}
+
 	rows := [][]string{{"MODE", "BYTES", "PATH"}}
 	for _, e := range written {
 		rows = append(rows, []string{e.Mode.String(), strconv.FormatInt(e.Size, 10), e.Path})

@@ -106,9 +106,11 @@ func (c *bootContent) buildBootServerConfig(ctx context.Context, a *app, passwor
 		return cfg, nil, err
 	}
 	cfg.BaseURL = c.BaseURL
-	if cfg.Content, err = c.openDirOrBucket(a); err != nil {
+	cfg.Content, err = c.openDirOrBucket(a)
+	if err != nil {
 		return cfg, nil, err
 	}
+
 	switch {
 	case c.Nodes != "":
 		return cfg, func(ctx context.Context) error { return files.Run(ctx, 2*time.Second) }, files.Load(ctx)
@@ -139,6 +141,7 @@ func (c *bootContent) openDirOrBucket(a *app) (bootsrv.Content, error) {
 		}
 		return bootsrv.NewDir(c.Root), nil
 	}
+
 	bucket, prefix, _ := strings.Cut(where, "/")
 	key, secret, endpoint := a.env("AWS_ACCESS_KEY_ID"), a.env("AWS_SECRET_ACCESS_KEY"), a.env("AWS_ENDPOINT_URL")
 	if key == "" || secret == "" {
@@ -175,11 +178,7 @@ func (*bootServeCmd) Help() string {
 	return "--root has the directories kickstarts/, clientpkgs/, ignition/ and install/. Without nodes, only files that " +
 		"are the same for all nodes are served.\n\n" +
 		"Nodes are described in YAML files, which are read again when they change:\n\n    " +
-		strings.ReplaceAll(
-			strings.TrimSpace(string(nodes)),
-			"\n",
-			"\n    ",
-		) +
+		strings.ReplaceAll(strings.TrimSpace(string(nodes)), "\n", "\n    ") +
 		"\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
 }
 
@@ -201,6 +200,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 	if _, err := cfg.Content.List(ctx, "kickstarts"); err != nil { // now, and not when the first node asks
 		return err
 	}
+
 	if c.Audit != "" {
 		file, err := os.OpenFile(c.Audit, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 		if err != nil {
@@ -213,6 +213,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 			}
 		}
 	}
+
 	server := bootsrv.New(cfg)
 	listener, err := c.listenAndAnnounceURL(ctx, a)
 	if err != nil {
@@ -240,6 +241,7 @@ func (c *bootServeCmd) listenAndAnnounceURL(ctx context.Context, a *app) (net.Li
 		listener = tls.NewListener(listener, config)
 		url = "https://" + listener.Addr().String()
 	}
+
 	fmt.Fprintf(a.stdout, "Serving %s at %s\nCtrl-C ends it.\n", c.Root, url)
 	if tcp, ok := listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
 		a.printToStderr("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
@@ -278,11 +280,12 @@ func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error
 	if err != nil {
 		return err
 	}
-	ofInstallers, err := netboot.Lint(ctx, cfg)
+	installerFindings, err := netboot.Lint(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	findings = append(findings, ofInstallers...)
+	findings = append(findings, installerFindings...)
+
 	severe := 0
 	for _, f := range findings {
 		if f.Severe {
@@ -314,6 +317,7 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 		_, err := a.stdout.Write(e.Served[i].Body)
 		return err
 	}
+
 	n := e.Node
 	fmt.Fprintf(a.stdout, "Node %s, UID %s, addresses %v, architecture %s\n",
 		sanitizeLine(n.Name), cmp.Or(sanitizeLine(n.UID), "-"), n.Addrs,
@@ -328,7 +332,9 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 		rows = append(rows, []string{s.Path, strconv.Itoa(s.Status), size, cmp.Or(s.Source, "-"), s.Note})
 	}
 	writeTable(a.stdout, rows, nil)
-	if cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n}); err != nil {
+
+	cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n})
+	if err != nil {
 		return err
 	}
 	return lintAndPrintFindings(ctx, a, cfg)
@@ -344,8 +350,9 @@ func (*bootHashCmd) Run(a *app) error {
 			lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
 	}
 	hash, err := passhash.Hash(lifecycle.NewSecret(strings.TrimRight(line, "\r\n")))
-	if err == nil {
-		fmt.Fprintln(a.stdout, hash.Reveal())
+	if err != nil {
+		return errorWithAdvice("bootsrv hash", err)
 	}
-	return errorWithAdvice("bootsrv hash", err)
+	fmt.Fprintln(a.stdout, hash.Reveal())
+	return nil
 }

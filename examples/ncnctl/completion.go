@@ -82,7 +82,8 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 		}
 		if strings.HasPrefix(word, "-") {
 			at := slices.IndexFunc(flags, func(f *kong.Flag) bool {
-				return word == "--"+f.Name || f.Short != 0 && word == "-"+string(f.Short)
+				isShortForm := f.Short != 0 && word == "-"+string(f.Short)
+				return word == "--"+f.Name || isShortForm
 			})
 			if at >= 0 && !flags[at].IsBool() {
 				value = flags[at]
@@ -97,15 +98,19 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 		node, args = node.Children[at], 0
 		flags = append(flags, node.Flags...)
 	}
-	var words []string
-	switch {
-	case value != nil && value.Enum != "":
-		return value.EnumSlice()
-	case value != nil && (value.Name == "action" || value.Name == "check"):
-		return a.listActionOrCheckNames(value.Name)
-	case value != nil:
+
+	if value != nil {
+		switch {
+		case value.Enum != "":
+			return value.EnumSlice()
+		case value.Name == "action", value.Name == "check":
+			return a.listActionOrCheckNames(value.Name)
+		}
 		return a.listNodeAndJobNames(ctx, value.Name)
-	case strings.HasPrefix(last, "-"):
+	}
+
+	var words []string
+	if strings.HasPrefix(last, "-") {
 		for _, f := range flags {
 			if !f.Hidden {
 				words = append(words, "--"+f.Name)
@@ -118,7 +123,9 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 			words = append(words, child.Name)
 		}
 	}
-	if n := len(node.Positional); n > 0 && (args < n || node.Positional[n-1].IsCumulative()) {
+	n := len(node.Positional)
+	lastArgRepeats := n > 0 && node.Positional[n-1].IsCumulative()
+	if args < n || lastArgRepeats {
 		arg := node.Positional[min(args, n-1)]
 		if arg.Enum != "" {
 			return arg.EnumSlice()

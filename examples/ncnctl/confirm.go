@@ -19,9 +19,9 @@ type confirmFlag struct {
 // of hosts.
 func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []string) error {
 	total := fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
-	question, wanted := "the cluster's name and the number of nodes, as CLUSTER:COUNT,", total
+	prompt, wanted := "the cluster's name and the number of nodes, as CLUSTER:COUNT,", total
 	if len(hosts) == 1 {
-		question, wanted = "the node's name", hosts[0]
+		prompt, wanted = "the node's name", hosts[0]
 	}
 	answers := flag.Confirm
 	if len(answers) == 0 {
@@ -29,7 +29,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal to ask on")
 			return errorWithAdvice("", err, a.formatOriginalCommand("--confirm", wanted))
 		}
-		fmt.Fprintf(a.stderr, "Type %s to continue: ", question)
+		fmt.Fprintf(a.stderr, "Type %s to continue: ", prompt)
 		typed, err := a.readLine(ctx)
 		if err != nil {
 			return errorWithAdvice("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err),
@@ -37,6 +37,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 		}
 		answers = []string{typed}
 	}
+
 	named, _ := lifecycle.ExpandHosts(answers...) // a malformed list names no host
 	if slices.Equal(answers, []string{total}) || sameNames(named, hosts) {
 		return nil

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"maps"
@@ -24,9 +23,13 @@ func (c *continueCmd) confirmDecisions(
 	}
 	nodes := jobNodeNames(s)
 	answers, err := c.Recovery.toConsent(ctx, a.site.NCN, nodes, c.Waive)
-	if err := cmp.Or(err, a.checkCanShowLosses(c.Recovery.acceptFlags, c.confirmFlag)); err != nil {
+	if err != nil {
 		return nil, err
 	}
+	if err := a.checkCanShowLosses(c.Recovery.acceptFlags, c.confirmFlag); err != nil {
+		return nil, err
+	}
+
 	spec, err := advice.UpdatedSpec(s, answers, waiversWithoutNode(c.Waive))
 	if err != nil {
 		return nil, errorWithAdvice("", err, a.formatNcnctlCommand("continue", s.ID))
@@ -39,6 +42,7 @@ func (c *continueCmd) confirmDecisions(
 	if err != nil {
 		return nil, errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
 	}
+
 	a.printReopening(ctx, s, spec.Consent)
 	for _, n := range ncn.PreviewDetailsOf(p).Nodes {
 		printConsent(a.stderr, a.site.NCN, n, spec.Consent[n.Node])
@@ -68,10 +72,12 @@ func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	if c.Disks != nil {
 		printSanitizedLine(w, "%s loses all data on %s.", n.Node, strings.Join(c.Disks, ", "))
 	}
-	if enforcesDisks(s) && (c.Unreachable || c.Disks != nil) && len(n.ErasesAtBoot) > 0 {
+	affectsDisks := c.Unreachable || c.Disks != nil
+	if enforcesDisks(s) && affectsDisks && len(n.ErasesAtBoot) > 0 {
 		printSanitizedLine(w, "%s", n.Node)
 		printDisksAtBoot(w, s, n)
 	}
+
 	losses := slices.Clone(n.Losses)
 	for _, id := range slices.Sorted(maps.Keys(c.Accept)) {
 		if !slices.ContainsFunc(losses, func(l ncn.Loss) bool { return l.ID == id }) {
@@ -90,6 +96,7 @@ func printUpdatedWaivers(w io.Writer, s job.Status, p job.Preview) {
 	recorded, _ := job.SpecOf[ncn.Spec](p.Job)
 	printWaivers(w, "all nodes of the job", recorded.Waive)
 	printWaiversOfNodes(w, recorded)
+
 	spec, _ := p.Spec.(ncn.Spec)
 	limited := maps.Clone(spec.Waive)
 	maps.DeleteFunc(limited, func(name, _ string) bool { return recorded.Waive[name] != "" })

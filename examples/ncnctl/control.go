@@ -106,6 +106,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if len(before.Advice) > 0 && before.Advice[0].Remedy == job.RemedyCancel {
 		printSanitizedLine(a.stderr, "WARNING: %s.", before.Advice[0].Reason)
 	}
+
 	var updated job.Spec
 	if c.Recovery.isEmpty() && len(c.Waive) == 0 {
 		err = c.prepare(ctx, a, jobs, before)
@@ -115,6 +116,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
+
 	unblock := func() (string, error) {
 		if updated != nil {
 			err := jobs.ContinueWith(ctx, id, updated)
@@ -186,9 +188,13 @@ func (a *app) printReopening(ctx context.Context, s job.Status, consent map[stri
 	printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", s.ID,
 		s.Operation, joinFirstNames(jobNodeNames(s)), s.State, formatTime(s.Updated))
 	spec, err := job.SpecOf[ncn.Spec](s)
-	if err != nil || !spec.Op.Erases() {
+	if err != nil {
 		return
 	}
+	if !spec.Op.Erases() {
+		return
+	}
+
 	nodes := a.site.NCN.NodesToErase(ctx, s, consent)
 	if len(nodes) == 0 {
 		printSanitizedLine(a.stderr, "The job only finishes its remaining steps, and erases no node.")
@@ -311,18 +317,23 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := jobs.Cancel(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
+
 	err = a.executeWithProgress(ctx, jobs, id)
 	if isOwnedElsewhere(err, id) {
 		a.printToStderr("another process runs job %s, and ends it at its next safe point", id)
 		a.printToStderr("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
 		return nil
 	}
+
 	status, getErr := jobs.Get(ctx, id, job.WithSteps)
+	if getErr != nil {
+		return a.reportJobResult(ctx, jobs, id, err)
+	}
 	switch {
-	case getErr == nil && status.State == lifecycle.StateDone:
+	case status.State == lifecycle.StateDone:
 		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
-	case getErr != nil || status.State == lifecycle.StateOpen || status.Canceled == "" || anyHostNeedsAttention(status):
+	case status.State == lifecycle.StateOpen || status.Canceled == "" || anyHostNeedsAttention(status):
 		return a.reportJobResult(ctx, jobs, id, err)
 	}
 	return a.printInOutputFormat(status, func() { a.printJob(status) })

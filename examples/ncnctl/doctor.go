@@ -31,7 +31,7 @@ const (
 	gateMayGoDown     = "may go down"
 	gateCanReturn     = "can return"
 	gatePrerequisites = "prerequisites"
-	gateIsBack        = "is back"
+	gateHealthy       = "is back"
 )
 
 // gatewayKeys are the keys of the site file that every service behind the gateway depends on.
@@ -91,6 +91,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			return err
 		}
 	}
+
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
 	if len(c.Waive) > 0 && len(nodes) > 0 { // only a job knows the names that can be waived
 		spec := ncn.Spec{Op: ncn.OpValidate, Hosts: []string{nodes[0].Name}, Waive: c.Waive}
@@ -98,8 +99,10 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			return err
 		}
 	}
+
 	inventory := doctorCheck{What: "inventory", Field: gatewayKeys}
-	if inventory.run = func(context.Context) error { return inventoryErr }; s.File.Gateway == "" {
+	inventory.run = func(context.Context) error { return inventoryErr }
+	if s.File.Gateway == "" {
 		inventory.Field = "kubeconfig, nodes"
 	}
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
@@ -107,6 +110,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if s.NCN.Platform.Tests != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}
+
 	gates := []doctorCheck{}
 	if slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.What == "ssh" && c.Found == "good" }) {
 		gates = listNodeGateChecks(s.NCN, nodes, upgrade) // without a login, each gate would blame the nodes
@@ -120,7 +124,8 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	for _, c := range checks {
 		field := ""
 		if !slices.Contains([]string{"good", "down", "absent", "warning"}, c.Found) {
-			field, failures = c.Field, failures+1
+			field = c.Field
+			failures++
 		}
 		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
 	}
@@ -131,6 +136,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
+
 	if failures > 0 {
 		err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
 		next := []string{a.formatOriginalCommand() + "   # once the cause is corrected"}
@@ -139,16 +145,20 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 		return errorWithAdvice("", err, next...)
 	}
-	var notBack, next []string
+
+	var unhealthy, next []string
 	for _, c := range slices.Concat(checks, gates) {
-		if (c.Found == "down" || c.What == gateIsBack && c.Found != "yes") && !slices.Contains(notBack, c.Node) {
-			notBack, next = append(notBack, c.Node), append(next, a.formatNcnctlCommand("show", c.Node))
+		failsHealthGate := c.What == gateHealthy && c.Found != "yes"
+		isUnhealthy := c.Found == "down" || failsHealthGate
+		if isUnhealthy && !slices.Contains(unhealthy, c.Node) {
+			unhealthy = append(unhealthy, c.Node)
+			next = append(next, a.formatNcnctlCommand("show", c.Node))
 		}
 	}
-	if len(notBack) == 0 {
+	if len(unhealthy) == 0 {
 		return a.missingPrerequisitesError(gates, len(nodes))
 	}
-	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), joinFirstNames(notBack))
+	err = fmt.Errorf("%d of %d nodes are not back: %s", len(unhealthy), len(nodes), joinFirstNames(unhealthy))
 	const maxAdvised = 3
 	return errorWithAdvice("", err, next[:min(len(next), maxAdvised)]...)
 }
@@ -156,18 +166,18 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 // missingPrerequisitesError returns an error if a node is missing a prerequisite, or if that is
 // unknown.
 func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
-	var lacking []string
+	var affected []string
 	for _, g := range gates {
-		isOnlyNeeded := g.What == gateMayGoDown && g.Found == "no" && !errors.As(g.err, new(*ncn.CheckError))
-		if g.Found != "yes" && !isOnlyNeeded && !slices.Contains(lacking, g.Node) {
-			lacking = append(lacking, g.Node)
+		isOnlyIndispensable := g.What == gateMayGoDown && g.Found == "no" && !errors.As(g.err, new(*ncn.CheckError))
+		if g.Found != "yes" && !isOnlyIndispensable && !slices.Contains(affected, g.Node) {
+			affected = append(affected, g.Node)
 		}
 	}
-	if len(lacking) == 0 {
+	if len(affected) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d nodes lack a prerequisite: %s", len(lacking), nodes,
-		joinFirstNames(lacking))
+	err := fmt.Errorf("%d of %d nodes lack a prerequisite: %s", len(affected), nodes,
+		joinFirstNames(affected))
 	return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 }
 
@@ -197,7 +207,8 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 		group.Go(func() error {
 			err := checks[i].run(ctx)
 			checks[i].err = err
-			if checks[i].Found = verdict(lifecycle.KindOf(err)); errors.Is(err, errAbsent) {
+			checks[i].Found = verdict(lifecycle.KindOf(err))
+			if errors.Is(err, errAbsent) {
 				checks[i].Found = "absent"
 			} else if w, ok := errors.AsType[doctorWarning](err); ok {
 				checks[i].Found, checks[i].Why = "warning", string(w)
@@ -229,7 +240,9 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 			checks = append(checks, doctorCheck{What: what, Field: field, run: withRequestTimeout(run)})
 		}
 	}
-	n, worker := s.NCN, slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Worker })
+
+	n := s.NCN
+	worker := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Worker })
 	add(s.CSM.BSS != nil, "boot parameters", gatewayKeys, func(ctx context.Context) error {
 		return discardValue(s.CSM.BSS.Get(ctx, bss.Global))
 	})
@@ -275,8 +288,11 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 // checkNetbootFiles returns the first severe finding, or else the first finding as a warning.
 func checkNetbootFiles(ctx context.Context, s *site.Site) error {
 	findings, err := s.LintNetboot(ctx)
-	if err != nil || len(findings) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(findings) == 0 {
+		return nil
 	}
 	if at := slices.IndexFunc(findings, func(f bootsrv.Finding) bool { return f.Severe }); at >= 0 {
 		return lifecycle.Invalid.Errorf("%s", findings[at])
@@ -321,7 +337,7 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 				return ncn.CheckPrerequisites(ctx, h, image, rest)
 			})
 		}
-		add(gateIsBack, func(ctx context.Context) error {
+		add(gateHealthy, func(ctx context.Context) error {
 			if known, _ := s.Kube.Node(ctx, n.Name); known.Unschedulable { // the prerequisites exempt such a node
 				return ncn.IsBack(ctx, h, ncn.Spec{Waive: upgrade.Waive})
 			}
@@ -337,9 +353,9 @@ func (a *app) printGateResults(gates []doctorCheck, nodes int) {
 		return
 	}
 	rows := [][]string{{"NODE"}}
-	for ofNode := range slices.Chunk(gates, len(gates)/nodes) {
-		head, row := []string{"NODE"}, []string{ofNode[0].Node}
-		for _, g := range ofNode {
+	for nodeGates := range slices.Chunk(gates, len(gates)/nodes) {
+		head, row := []string{"NODE"}, []string{nodeGates[0].Node}
+		for _, g := range nodeGates {
 			head, row = append(head, strings.ToUpper(g.What)), append(row, g.Found)
 		}
 		rows[0] = head

@@ -51,8 +51,8 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 		return nil, nil
 	}
 	rules := map[string]kube.Rule{}
-	for namespace, because := range d.Delete {
-		rules[namespace] = kube.Rule{Action: kube.Delete, Reason: because}
+	for namespace, reason := range d.Delete {
+		rules[namespace] = kube.Rule{Action: kube.Delete, Reason: reason}
 	}
 	for _, namespace := range d.Skip {
 		if rules[namespace].Action == kube.Delete {
@@ -112,6 +112,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 	if err != nil {
 		return err
 	}
+
 	var predictions []*kube.Prediction
 	var refusal error
 	for _, host := range hosts {
@@ -124,6 +125,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 			refusal = cmp.Or(refusal, p.RefusalError())
 		}
 	}
+
 	details := ncn.PreviewDetailsOf(preview)
 	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
 	err = a.printInOutputFormat(data, func() {
@@ -135,7 +137,13 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		}
 		printDeferrals(a.stdout, preview.Job)
 	})
-	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"), a.dryRunError(preview))
+	if err != nil {
+		return err
+	}
+	if refusal != nil {
+		return errorWithAdvice("", refusal, "ncnctl drain --help")
+	}
+	return a.dryRunError(preview)
 }
 
 func (a *app) printDrainPrediction(p *kube.Prediction) {

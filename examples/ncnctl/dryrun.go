@@ -31,7 +31,10 @@ func (a *app) printDryRun(r jobReview) error {
 			a.printDryRunVerdicts(r.Job)
 		}
 	})
-	return cmp.Or(err, a.dryRunError(r.Preview))
+	if err != nil {
+		return err
+	}
+	return a.dryRunError(r.Preview)
 }
 
 func (a *app) dryRunError(p job.Preview) error {
@@ -56,12 +59,8 @@ func (a *app) printSchedule(s rollout.Schedule) {
 	fmt.Fprintln(a.stdout)
 	a.printTable(withoutEmptyColumns(rows, "GROUP"))
 	if len(s.NotStarted) > 0 {
-		printSanitizedLine(
-			a.stdout,
-			"Not started: %s: %s",
-			joinFirstNames(s.NotStarted),
-			advice.WithLimitFlag(s.Reason),
-		)
+		printSanitizedLine(a.stdout, "Not started: %s: %s",
+			joinFirstNames(s.NotStarted), advice.WithLimitFlag(s.Reason))
 		return
 	}
 	printSanitizedLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",

@@ -125,6 +125,7 @@ func describeErrorOutcome(err error) string {
 func (a *app) suggestCommandForError(err error) string {
 	var locked *lifecycle.LockedError
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
+	isAboutNodeState := errors.Is(err, lifecycle.Precondition) || errors.Is(err, lifecycle.Incomplete)
 	switch {
 	case errors.Is(err, ncn.ErrNewBackupStore):
 		return a.suggestInitStore()
@@ -140,7 +141,7 @@ func (a *app) suggestCommandForError(err error) string {
 		return a.formatCommandWithout(nil) + "   # once the cause is corrected"
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.formatNcnctlCommand("show", locked.Run)
-	case (errors.Is(err, lifecycle.Precondition) || errors.Is(err, lifecycle.Incomplete)) && hostOfError(err) != "":
+	case isAboutNodeState && hostOfError(err) != "":
 		return a.formatNcnctlCommand("show", hostOfError(err))
 	}
 	switch lifecycle.KindOf(err) {

@@ -23,8 +23,9 @@ type hostSelector struct {
 
 // Validate refuses an empty selection, as an unset shell variable makes one. Package kong calls it.
 func (sel *hostSelector) Validate() error {
+	hasOtherSelection := sel.All || len(sel.Hosts) > 0
 	switch {
-	case sel.Selector != nil && (sel.All || len(sel.Hosts) > 0):
+	case sel.Selector != nil && hasOtherSelection:
 		return errors.New("--selector selects the nodes by itself; leave out --all and the names")
 	case sel.Selector != nil:
 	case sel.All && len(sel.Hosts) > 0:
@@ -48,13 +49,15 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 		}
 		isSelected = func(name string) bool { return slices.Contains(matches, name) }
 	}
+
 	nodes, err := s.NCN.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var hosts []string
 	for _, n := range nodes {
-		if hasRole := sel.Role == "" || string(n.Role) == sel.Role; hasRole && isSelected(n.Name) {
+		hasRole := sel.Role == "" || string(n.Role) == sel.Role
+		if hasRole && isSelected(n.Name) {
 			hosts = append(hosts, n.Name)
 		}
 	}
@@ -71,10 +74,11 @@ type imageFlag struct{ value *ncn.ImageRef }
 // nodes" shows it.
 func (i *imageFlag) UnmarshalText(text []byte) error {
 	image, err := site.ParseImage(string(text))
-	if err == nil {
-		i.value = &image
+	if err != nil {
+		return err
 	}
-	return err
+	i.value = &image
+	return nil
 }
 
 // parseJSONOrTextValues reads each value as JSON, or else as text. Numbers stay as they were

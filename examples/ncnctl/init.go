@@ -58,6 +58,7 @@ func (c *initCmd) writeFiles(a *app) error {
 		}
 		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
 	}
+
 	own := filepath.Join(filepath.Dir(a.Site), "known_hosts") // as the template names it
 	source := cmp.Or(c.KnownHosts, rootKnownHosts)
 	if isSameFile(own, source) || isSameFile(own, rootKnownHosts) || isSameFile(own, a.Site) {
@@ -71,6 +72,7 @@ func (c *initCmd) writeFiles(a *app) error {
 		a.printToStderr("%s exists, and is kept", own)
 		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
 	}
+
 	keys, err := c.readHostKeys(source)
 	if err != nil {
 		return err

@@ -50,7 +50,10 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		}
 		a.printTable(rows)
 	})
-	return cmp.Or(err, listErr)
+	if err != nil {
+		return err
+	}
+	return listErr
 }
 
 func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {

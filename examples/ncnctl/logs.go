@@ -47,10 +47,12 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	if err != nil {
 		return err
 	}
+
 	entries := []logEntry{}
 	host = cmp.Or(c.Host, host)
 	for _, h := range status.Hosts {
-		if host != "" && h.Name != host || h.Run == "" {
+		isSelected := host == "" || h.Name == host
+		if !isSelected || h.Run == "" {
 			continue
 		}
 		for _, run := range append(h.EarlierRuns, h.Run) {
@@ -62,7 +64,9 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		}
 	}
 	entries = slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step })
-	if len(entries) == 0 && (c.Step != "" || c.Host != "") {
+
+	isFiltered := c.Step != "" || c.Host != ""
+	if len(entries) == 0 && isFiltered {
 		err := lifecycle.NotFound.Errorf("job %s has no record of %s", id, joinNonEmpty(" on ", c.Step, host))
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}

@@ -45,7 +45,8 @@ func isUnaccepted(loss ncn.Loss) bool { return loss.Accepted == "" }
 
 // checkCanShowLosses refuses --accept-shown unless an operator reads the list before confirming.
 func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error {
-	if accept.AcceptShown == "" || len(confirm.Confirm) == 0 && a.canAsk {
+	willPrompt := len(confirm.Confirm) == 0 && a.canAsk
+	if accept.AcceptShown == "" || willPrompt {
 		return nil
 	}
 	err := lifecycle.Invalid.Errorf("--accept-shown needs a terminal, and no --confirm; name each loss with --accept")

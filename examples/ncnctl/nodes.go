@@ -33,6 +33,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	if err != nil {
 		return err
 	}
+
 	open, err := jobs.List(ctx, job.Filter{Open: true})
 	if err != nil {
 		printSanitizedLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
@@ -40,11 +41,13 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	jobOf := map[string]string{}
 	for _, j := range open {
 		for _, h := range j.Hosts {
-			if h.State == job.HostRunning || h.State == job.HostWaiting && jobOf[h.Name] == "" {
+			isFirstWaiting := h.State == job.HostWaiting && jobOf[h.Name] == ""
+			if h.State == job.HostRunning || isFirstWaiting {
 				jobOf[h.Name] = j.ID
 			}
 		}
 	}
+
 	views := []nodeView{}
 	rows := [][]string{{"NODE", "ROLE", "XNAME", "POWER", "IMAGE", "KUBERNETES", "REACH", "SYSTEM", "JOB", "NOTE"}}
 	for _, n := range states {
@@ -60,6 +63,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	if s.File.Gateway == "" {
 		rows = withoutEmptyColumns(rows, "XNAME", "POWER", "IMAGE")
 	}
+
 	locks, err := c.listLocks(ctx, s.NCN, states)
 	if err != nil {
 		printSanitizedLine(a.stderr, "the locks are not known: %s", formatCause(err, ""))
@@ -82,7 +86,9 @@ func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.Node
 	}
 	for _, e := range locks {
 		isNamed := slices.ContainsFunc(states, func(n ncn.NodeState) bool { return n.Node == e.Node })
-		if (len(c.Hosts) == 0 || isNamed) && (c.Role == "" || c.Role == string(e.Role)) {
+		matchesName := len(c.Hosts) == 0 || isNamed
+		matchesRole := c.Role == "" || c.Role == string(e.Role)
+		if matchesName && matchesRole {
 			selected = append(selected, e)
 		}
 	}

@@ -27,21 +27,26 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if err != nil {
 		return err
 	}
-	if spec.Hosts, err = c.resolveHosts(ctx, s); err != nil {
+
+	spec.Hosts, err = c.resolveHosts(ctx, s)
+	if err != nil {
 		return err
 	}
 	if err := a.checkCanShowLosses(c.consent.acceptFlags, c.confirmFlag); err != nil && !c.DryRun {
 		return err
 	}
-	if spec.Consent, err = c.consent.toConsent(ctx, s.NCN, spec.Hosts, c.Waive); err != nil {
+	spec.Consent, err = c.consent.toConsent(ctx, s.NCN, spec.Hosts, c.Waive)
+	if err != nil {
 		return err
 	}
 	if err := c.checkFlags.addToSpec(&spec); err != nil {
 		return err
 	}
-	if spec.Role = lifecycle.Role(c.Role); c.Role == "" && spec.Op.Erases() {
+	spec.Role = lifecycle.Role(c.Role)
+	if c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
+
 	review := func(jobs *job.Service) (jobReview, error) { return c.review(ctx, a, jobs, spec) }
 	return a.runRequest(ctx, c.jobFlags, review)
 }
@@ -52,6 +57,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	if !spec.Op.Disrupts() && !dropsPending(spec) && !c.DryRun && !acceptsShown {
 		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}
+
 	printWait := func(n ncn.NodePreview) {
 		printSanitizedLine(a.stderr, "%s cannot be planned yet, and waits: %s", n.Node, n.WaitsFor)
 	}
@@ -72,6 +78,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	if err != nil {
 		return jobReview{}, err
 	}
+
 	r := newNodeReview(ctx, s, p, c.DryRun)
 	if dropsPending(spec) {
 		r.describe = func(w io.Writer) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
@@ -109,7 +116,8 @@ func (c *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spe
 }
 
 func (c *rollingJob) submitRestartSpec(ctx context.Context, a *app, spec ncn.Spec, more restartFlags) (err error) {
-	if spec.Drain, err = c.Drain.toDrainArgs(); err != nil {
+	spec.Drain, err = c.Drain.toDrainArgs()
+	if err != nil {
 		return err
 	}
 	if err := more.addToSpec(&spec); err != nil {

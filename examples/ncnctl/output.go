@@ -78,9 +78,10 @@ func (a *app) printInOutputFormat(data any, text func()) error {
 	switch a.Output {
 	case "yaml":
 		out, err := yaml.Marshal(data)
-		if err == nil {
-			_, err = a.stdout.Write(out)
+		if err != nil {
+			return err
 		}
+		_, err = a.stdout.Write(out)
 		return err
 	case "json":
 		enc := json.NewEncoder(a.stdout)

@@ -62,19 +62,21 @@ func (w *windowFlag) UnmarshalText(text []byte) error {
 	fields := strings.Fields(string(text))
 	var got rollout.Window
 	if len(fields) > 1 && !strings.Contains(fields[0], ":") {
-		var ok bool
-		if got.Days, ok = parseWeekdays(fields[0]); !ok {
+		days, ok := parseWeekdays(fields[0])
+		if !ok {
 			return fail
 		}
+		got.Days = days
 		fields = fields[1:]
 	}
 	if len(fields) == 0 || len(fields) > 2 {
 		return fail
 	}
-	var ok bool
-	if got.Start, got.End, ok = strings.Cut(fields[0], "-"); !ok {
+	start, end, ok := strings.Cut(fields[0], "-")
+	if !ok {
 		return fail
 	}
+	got.Start, got.End = start, end
 	if len(fields) == 2 {
 		got.Location = fields[1]
 	}

@@ -100,9 +100,9 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 
 // findOrAddBar returns the bar of the event's run, and adds one for a new run.
 func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
-	isOfJob := e.Run == "" || e.Type == lifecycle.EventHost || e.Type == lifecycle.EventHostEnd
+	isJobEvent := e.Run == "" || e.Type == lifecycle.EventHost || e.Type == lifecycle.EventHostEnd
 	id := e.Run
-	if isOfJob {
+	if isJobEvent {
 		id = e.Job
 	}
 	if at := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == id }); at >= 0 {
@@ -119,7 +119,11 @@ func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
 // printEvent prints a line, unless bars are drawn. With --quiet, only long waits are printed.
 func (p *progressDisplay) printEvent(b *progressBar, line string, at time.Time) {
 	isLongWait := line == b.wait && at.Sub(b.stepStart) >= waitRepeat
-	if line != "" && (p.app.Quiet && isLongWait || !p.app.Quiet && !p.app.isInteractive) {
+	shouldPrint := !p.app.isInteractive
+	if p.app.Quiet {
+		shouldPrint = isLongWait
+	}
+	if line != "" && shouldPrint {
 		p.app.printToStderr("%s %s", at.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
 	}
 }
@@ -181,7 +185,8 @@ func (b *progressBar) waitLineIfDue(now time.Time) string {
 	if b.wait == b.lastWait {
 		gap = waitRepeat
 	}
-	if b.wait == "" || !b.printedAt.IsZero() && now.Sub(b.printedAt) < gap {
+	printedRecently := !b.printedAt.IsZero() && now.Sub(b.printedAt) < gap
+	if b.wait == "" || printedRecently {
 		return ""
 	}
 	b.lastWait, b.printedAt = b.wait, now

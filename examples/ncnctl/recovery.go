@@ -37,9 +37,13 @@ func (f recoveryFlags) isEmpty() bool {
 func (f recoveryFlags) toConsent(
 	ctx context.Context, s *ncn.Site, hosts []string, waive map[string]string,
 ) (map[string]ncn.Consent, error) {
-	if err := cmp.Or(assignBareBackup(f.From, hosts), assignBareDisks(f.Disk, hosts)); err != nil {
+	if err := assignBareBackup(f.From, hosts); err != nil {
 		return nil, err
 	}
+	if err := assignBareDisks(f.Disk, hosts); err != nil {
+		return nil, err
+	}
+
 	all := map[string]ncn.Consent{}
 	var errs []error
 	edit := func(list string, change func(*ncn.Consent)) {
@@ -55,6 +59,7 @@ func (f recoveryFlags) toConsent(
 			all[node] = c
 		}
 	}
+
 	for _, node := range f.Unreachable {
 		edit(node, func(c *ncn.Consent) { c.Unreachable = true })
 	}
@@ -81,8 +86,12 @@ func (f recoveryFlags) toConsent(
 			edit(node, func(c *ncn.Consent) { c.Waive = withReason(c.Waive, check, reason) })
 		}
 	}
-	if err := cmp.Or(errs...); err != nil || len(all) == 0 {
+
+	if err := cmp.Or(errs...); err != nil {
 		return nil, err
+	}
+	if len(all) == 0 {
+		return nil, nil
 	}
 	return all, nil
 }
@@ -230,7 +239,8 @@ func (f *disksFlag) Decode(ctx *kong.DecodeContext) error {
 	if !hasNode {
 		node, id = "", text
 	}
-	if id == "" || hasNode && node == "" {
+	hasEmptyNode := hasNode && node == ""
+	if id == "" || hasEmptyNode {
 		return errors.New("give ID or NODE=ID, where ID is wwn-WWN or serial-SERIAL")
 	}
 	if *f == nil {

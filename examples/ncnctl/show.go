@@ -35,6 +35,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	if err == nil && c.Watch {
 		return a.watchJob(ctx, jobs, id)()
 	}
+
 	var view struct {
 		*job.Status
 		Node *ncn.NodeState `json:"node,omitempty"`
@@ -51,6 +52,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	if err != nil && view.Node == nil {
 		return err
 	}
+
 	var status job.Status
 	if id != "" {
 		if status, err = jobs.Get(ctx, id, job.WithSteps); err != nil {
@@ -58,6 +60,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		}
 		view.Status = &status
 	}
+
 	view.Text = a.adviseOnView(ctx, status, view.Node)
 	return a.printInOutputFormat(view, func() {
 		if view.Node != nil {
@@ -112,13 +115,14 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 	report := func(err error) jobEnding {
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
 	}
-	const onlyTheWatch = "only the watch was stopped, not job %s"
+	const watchStopped = "only the watch was stopped, not job %s"
+
 	shown := map[string]string{}
 	for {
 		status, err := jobs.Get(ctx, id, job.WithSteps)
 		switch {
 		case ctx.Err() != nil: // the status may be incomplete
-			return fail(lifecycle.KindOf(ctx.Err()).Errorf(onlyTheWatch, id))
+			return fail(lifecycle.KindOf(ctx.Err()).Errorf(watchStopped, id))
 		case err != nil:
 			return fail(err)
 		}
@@ -135,7 +139,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 				a.printToStderr("waiting until the process that runs the job is at a safe point, and has " +
 					"finished the nodes that are erased, off or outside etcd; Ctrl-C again ends only this wait")
 			}
-			return fail(lifecycle.Canceled.Errorf(onlyTheWatch, id))
+			return fail(lifecycle.Canceled.Errorf(watchStopped, id))
 		case <-ctx.Done():
 		case <-ticker.C:
 		}
@@ -213,7 +217,8 @@ func describeOwner(s job.Status) string {
 // printSteps prints the steps of the named or the only host.
 func (a *app) printSteps(s job.Status, host string) {
 	for _, h := range s.Hosts {
-		if len(h.Steps) == 0 || h.Name != host && len(s.Hosts) > 1 {
+		isSelected := h.Name == host || len(s.Hosts) == 1
+		if len(h.Steps) == 0 || !isSelected {
 			continue
 		}
 		rows := [][]string{{"#", "STEP", "STATE", "WHAT"}}
@@ -266,8 +271,8 @@ func formatHostStateCounts(s job.Status) string {
 	var parts []string
 	for _, h := range s.Hosts {
 		if !slices.Contains(states, h.State) {
-			states, parts = append(states, h.State),
-				append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", labelHostState(s, h.State)))
+			states = append(states, h.State)
+			parts = append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", labelHostState(s, h.State)))
 		}
 	}
 	return strings.Join(parts, ", ")

@@ -82,9 +82,13 @@ func (a *app) runOwnJob(
 ) error {
 	a.pauseOwnJob.Store(new(func() error { return nil })) // a signal now waits for the job's ID
 	id, err := open()
-	if err != nil && (id == "" || !a.isSignaled.Load()) {
-		return err
+	if err != nil {
+		needsPause := id != "" && a.isSignaled.Load()
+		if !needsPause {
+			return err
+		}
 	}
+
 	pause := sync.OnceValue(func() error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 		defer cancel()
@@ -99,6 +103,7 @@ func (a *app) runOwnJob(
 	if !a.isSignaled.Load() {
 		return end()
 	}
+
 	if err := a.reportJobResult(ctx, jobs, id, a.confirmStop(ctx, jobs, id, pause())); err != nil {
 		return err
 	}
@@ -115,9 +120,9 @@ func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
 	defer cancel()
 	open, err := jobs.List(ctx, job.Filter{Open: true})
 	for _, j := range open {
-		status, unread := jobs.Get(ctx, j.ID, job.WithSteps)
+		status, getErr := jobs.Get(ctx, j.ID, job.WithSteps)
 		a.printStatesOfRunningHosts(status)
-		err = cmp.Or(err, unread)
+		err = cmp.Or(err, getErr)
 	}
 	if err != nil {
 		printSanitizedLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
@@ -144,6 +149,7 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 				disruptions = append(disruptions, step.ID)
 			}
 		}
+
 		state := "neither erased nor turned off by this run"
 		if len(disruptions) > 0 {
 			state = "UNFINISHED after " + strings.Join(disruptions, ", ")

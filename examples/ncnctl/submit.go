@@ -60,6 +60,7 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 			return err
 		}
 	}
+
 	submit := func() (string, error) { return jobs.Submit(ctx, r.Spec, job.WithLabels(flags.Label), job.Confirmed()) }
 	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
 		if flags.Detach {
@@ -80,6 +81,7 @@ func (a *app) printJobPreview(w io.Writer, r jobReview) {
 	if !isForNodes { // describe has printed the order and the limits
 		return
 	}
+
 	var hosts []string
 	isInJob := map[string]bool{}
 	for _, h := range r.Job.Hosts {
@@ -100,8 +102,10 @@ func (a *app) printJobPreview(w io.Writer, r jobReview) {
 		}
 		printSanitizedLine(w, "%s %s; order: %s", count, noun, joinFirstNames(hosts))
 	}
-	if p := r.Job.Policy; len(hosts) > 1 || len(p.Windows) > 0 || !p.NotBefore.IsZero() || !p.NotAfter.IsZero() {
-		spec, _ := r.Spec.(ncn.Spec) // no other kind of job keeps going
+
+	p := r.Job.Policy
+	isScheduled := len(p.Windows) > 0 || !p.NotBefore.IsZero() || !p.NotAfter.IsZero()
+	if len(hosts) > 1 || isScheduled {
 		printFieldIfSet(w, "Policy", describePolicy(p, len(hosts), spec.Op.KeepsGoing()))
 	}
 	printFieldIfSet(w, "Zones or cabinets", describeZoneLimits(spec.Policy))

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,8 +46,11 @@ func (c *unattendedCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if !a.isSignaled.Load() {
 		s.ReportTimer(ctx, site.TimerCall{Name: c.Name, Operation: c.Op, Result: result, Err: err})
 	}
-	unprinted := a.printInOutputFormat(result, func() { a.printTimerResult(result, err) })
-	return cmp.Or(a.timerErrorWithAdvice(ctx, result, err), unprinted)
+	printErr := a.printInOutputFormat(result, func() { a.printTimerResult(result, err) })
+	if err := a.timerErrorWithAdvice(ctx, result, err); err != nil {
+		return err
+	}
+	return printErr
 }
 
 func (c *unattendedCmd) newTimer(ctx context.Context, s *site.Site) (_ ncn.Timer, err error) {
@@ -56,7 +58,13 @@ func (c *unattendedCmd) newTimer(ctx context.Context, s *site.Site) (_ ncn.Timer
 		Op: ncn.Op(c.Op), Role: lifecycle.Role(c.Role), Actions: usesOf(c.Action), Policy: c.Policy.toPolicy(),
 	}
 	spec.Drain, err = c.Drain.toDrainArgs()
-	if err := cmp.Or(err, c.checkFlags.addToSpec(&spec), c.restartFlags.addToSpec(&spec)); err != nil {
+	if err != nil {
+		return ncn.Timer{}, err
+	}
+	if err := c.checkFlags.addToSpec(&spec); err != nil {
+		return ncn.Timer{}, err
+	}
+	if err := c.restartFlags.addToSpec(&spec); err != nil {
 		return ncn.Timer{}, err
 	}
 	if len(spec.Waive) < len(c.Waive) {
@@ -94,6 +102,7 @@ func (c *unattendedCmd) call(ctx context.Context, a *app) (ncn.TimerResult, erro
 	if err != nil {
 		return ncn.TimerResult{}, err
 	}
+
 	progress := a.startProgressDisplay(ctx, jobs)
 	defer progress.close()
 	a.executing.Store(false) // a signal ends the planning at once
@@ -143,6 +152,7 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 	if len(r.Jobs) == 0 || lifecycle.StateOf(err) == "" {
 		return err
 	}
+
 	last := r.Jobs[len(r.Jobs)-1]
 	if lifecycle.StateOf(err) == lifecycle.StateDeferred {
 		f := &commandError{
@@ -152,7 +162,7 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 		f.blameOneHost(last)
 		return f
 	}
-	if detailed, unread := a.site.Jobs().Get(ctx, last.ID, job.WithSteps); unread == nil {
+	if detailed, getErr := a.site.Jobs().Get(ctx, last.ID, job.WithSteps); getErr == nil {
 		last = detailed
 	}
 	if a.isSignaled.Load() {

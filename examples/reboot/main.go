@@ -35,6 +35,7 @@ func runOrResumeRebootJob(ctx context.Context, siteFile string, nodes []string, 
 		return err
 	}
 	defer s.Close()
+
 	show := lifecycle.WithObserver(func(e lifecycle.Event) { fmt.Println(e.Node, e.Type, e.Step, e.Detail) })
 	jobs := job.New(s.NCN.Journal, ncn.Kind(s.NCN)).With(append(opts, show)...)
 	labels := map[string]string{"program": "reboot"}
@@ -42,11 +43,15 @@ func runOrResumeRebootJob(ctx context.Context, siteFile string, nodes []string, 
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: rollout.Policy{MaxConcurrent: 2}}
 		return jobs.Run(ctx, spec, job.WithLabels(labels))
 	}
+
 	open, err := jobs.List(ctx, job.Filter{Open: true, Labels: labels})
+	if err != nil {
+		return err
+	}
 	for _, j := range open {
-		if err == nil {
-			err = jobs.Execute(ctx, j.ID)
+		if err := jobs.Execute(ctx, j.ID); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }

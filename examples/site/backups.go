@@ -61,6 +61,7 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	case f.S3 != nil && f.S3.RoleARN == "" && f.S3.STS != "":
 		wrong.add("s3.sts is used only with s3.roleARN: remove it")
 	}
+
 	for role, paths := range f.Archive.Paths {
 		validateRoleName(wrong, "archive.paths", role)
 		validateLiteralPaths(wrong, "archive.paths", paths)
@@ -68,8 +69,11 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	validateLiteralPaths(wrong, "archive.require", f.Archive.Require)
 	validateLiteralPaths(wrong, "archive.linksTo", f.Archive.LinksTo)
 	validateLiteralPaths(wrong, "archive.allowSetID", f.Archive.AllowSetID)
-	if r := f.Retain; r != nil && (r.Last < 0 || r.Within < 0 || *r == Retain{}) {
-		wrong.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
+
+	if r := f.Retain; r != nil {
+		if r.Last < 0 || r.Within < 0 || *r == (Retain{}) {
+			wrong.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
+		}
 	}
 	if e := f.Encrypt; e != nil {
 		if err := agecrypt.CheckRecipients(e.Recipients); err != nil {
@@ -102,6 +106,7 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	s.NCN.BackupOptions = []backup.Option{
 		backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),
 	}
+
 	if f.Backups != "" {
 		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})
 	}

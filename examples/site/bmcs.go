@@ -74,7 +74,8 @@ func (b BMCs) validate(wrong *fieldErrors) {
 		}
 		hasRedfish = hasRedfish || p == Redfish
 	}
-	if !hasRedfish && (b.CA != "" || len(b.Pins)+len(b.Systems) > 0 || b.Auth != "") {
+	hasRedfishSettings := b.CA != "" || len(b.Pins)+len(b.Systems) > 0 || b.Auth != ""
+	if hasRedfishSettings && !hasRedfish {
 		wrong.add("bmcs.ca, pins, systems and auth are for Redfish: add %s to bmcs.protocols", Redfish)
 	}
 }

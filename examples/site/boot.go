@@ -66,7 +66,10 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 type HSMNodes map[string]map[string]string
 
 func (f *File) validateHSMNodeSettings(wrong *fieldErrors) {
-	if f.HSMNodes != nil && (len(f.HSMNodes) == 0 || f.Gateway == "") {
+	if f.HSMNodes == nil {
+		return
+	}
+	if len(f.HSMNodes) == 0 || f.Gateway == "" {
 		wrong.add("hsmNodes needs a gateway and at least one role, such as Compute: {_ignition: compute.butane}")
 	}
 	for _, role := range slices.Sorted(maps.Keys(f.HSMNodes)) {

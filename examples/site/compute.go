@@ -50,7 +50,8 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 		wrong.add(
 			"compute.reboot is missing: want a script that reboots $NODE, or compute.power, or a gateway with BOS")
 	}
-	if len(c.Images) > 0 && (f.Gateway == "" || !c.bootsWithoutBOS()) {
+	canSetImages := f.Gateway != "" && c.bootsWithoutBOS()
+	if len(c.Images) > 0 && !canSetImages {
 		wrong.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
 	}
 	if c.Power && !f.hasBMCs() {
@@ -81,6 +82,7 @@ func (s *Site) configureComputeUpgrades() {
 	if f.Slurm == "" && !c.bootsWithoutBOS() {
 		return
 	}
+
 	shell := direct.Shell{Runner: slurm.Local{}}
 	if f.Slurm != "" {
 		shell = direct.Shell{Runner: s.exec, Host: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}}
@@ -90,6 +92,7 @@ func (s *Site) configureComputeUpgrades() {
 		DrainTimeout: time.Duration(c.DrainTimeout), BootTimeout: time.Duration(c.BootTimeout),
 		ReadyTimeout: time.Duration(c.ReadyTimeout), HealthGrace: time.Duration(c.HealthGrace),
 	}
+
 	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}
 	if f.Gateway != "" {
 		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", HTTP: s.HTTP, Tokens: s.tokens})

@@ -42,7 +42,11 @@ var vaultTokenPattern = regexp.MustCompile(`^(hv)?[sb]\.[\w-]{24,}(\.\w+)?$`)
 
 func isHTTPURL(text string) bool {
 	u, err := url.Parse(text)
-	return err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
+	if err != nil {
+		return false
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != ""
 }
 
 // validateCredentialSources checks the sources of credentials, and that each user of one has a
@@ -56,6 +60,7 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 			wrong.add("secrets.%s: set username or usernameKey, not both", name)
 		}
 	}
+
 	switch v := f.Vault; {
 	case v == nil:
 	case !isHTTPURL(v.URL):
@@ -73,6 +78,7 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	if f.Credentials != "" {
 		return
 	}
+
 	hasSecureEtcd := slices.ContainsFunc(f.Etcd, func(u string) bool { return strings.HasPrefix(u, "https://") })
 	for _, c := range []struct {
 		name, user string
@@ -118,6 +124,7 @@ func (f *File) newCredentialsAndTokens(
 		}
 		chain = append(chain, csm.NewCache(kube.NewSecretCredentials(api, refs), 0))
 	}
+
 	own := chainCredentialSources(chain)
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, HTTP: client, Credentials: own, Name: "token"})
 	if v := f.Vault; v != nil {

@@ -137,7 +137,8 @@ func (s *Site) configureInstaller() (err error) {
 		})
 		return nil
 	}
-	if s.netboot, err = in.Netboot.newInstaller(s.Journal, s.File.SSH); err != nil {
+	s.netboot, err = in.Netboot.newInstaller(s.Journal, s.File.SSH)
+	if err != nil {
 		return fmt.Errorf("installer.netboot: %s", lifecycle.CauseText(err))
 	}
 	s.NCN.Installer = s.netboot

@@ -53,6 +53,7 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 			return err
 		}
 	}
+
 	hosts, err := s.NCN.Hosts(ctx, node)
 	if err != nil {
 		return err
@@ -61,6 +62,7 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	if err := ncn.CheckCanTakeOver(ctx, to); err != nil {
 		return err
 	}
+
 	return local.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
 		r, w := io.Pipe()
 		packed := make(chan error, 1)
@@ -71,11 +73,14 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 		}()
 		_, err := to.Exec(ctx, lifecycle.Command{Name: "site.move", Script: moveScript, Args: []string{dir}, Stdin: r})
 		_ = r.Close()
-		if unread := <-packed; unread != nil && !errors.Is(unread, io.ErrClosedPipe) {
-			return lifecycle.Precondition.Errorf("a local file cannot be read: %w", unread)
+		if packErr := <-packed; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
+			return lifecycle.Precondition.Errorf("a local file cannot be read: %w", packErr)
 		}
-		if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && (exit.Status >= 75 || exit.Status < 0) {
-			return lifecycle.Unknown.Errorf("%w", err) // the script says so, or was killed
+		if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok {
+			// The directory may exist if the script reports that (75) or was killed.
+			if exit.Status >= 75 || exit.Status < 0 {
+				return lifecycle.Unknown.Errorf("%w", err)
+			}
 		}
 		return err
 	})
@@ -94,6 +99,7 @@ func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error 
 	if _, err := os.Stat(f.SSH.Key + "-cert.pub"); err == nil && f.SSH.Key != "" && f.SSH.Certificate == "" {
 		f.SSH.Certificate = f.SSH.Key + "-cert.pub"
 	}
+
 	paths := f.LocalPathFields()
 	for _, name := range slices.Sorted(maps.Keys(paths)) {
 		if p := paths[name]; *p != "" {
@@ -103,6 +109,7 @@ func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error 
 			*p = name
 		}
 	}
+
 	text, err := yaml.Marshal(f)
 	if err != nil {
 		return err
@@ -140,6 +147,7 @@ func (a *checksumArchive) addTree(name, local string) error {
 	if err != nil {
 		return err
 	}
+
 	h := &tar.Header{Name: name, Mode: int64(info.Mode().Perm() & 0o700), ModTime: info.ModTime()}
 	if !info.IsDir() {
 		h.Size = info.Size()
@@ -150,12 +158,15 @@ func (a *checksumArchive) addTree(name, local string) error {
 		return err
 	}
 	entries, err := os.ReadDir(local)
+	if err != nil {
+		return err
+	}
 	for _, e := range entries {
-		if err == nil {
-			err = a.addTree(name+"/"+e.Name(), filepath.Join(local, e.Name()))
+		if err := a.addTree(name+"/"+e.Name(), filepath.Join(local, e.Name())); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (a *checksumArchive) addText(name string, text []byte) error {

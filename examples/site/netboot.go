@@ -92,9 +92,12 @@ func (n *Netboot) keysForRoot(login SSH) ([]string, error) {
 // ListenAddress returns Listen, or its default. The default prefers the address of URL to all
 // addresses, so that other networks are not served.
 func (n *Netboot) ListenAddress() string {
-	u, err := url.Parse(n.URL)
-	if err != nil || n.Listen != "" {
+	if n.Listen != "" {
 		return n.Listen
+	}
+	u, err := url.Parse(n.URL)
+	if err != nil {
+		return ""
 	}
 	host := ""
 	if _, err := netip.ParseAddr(u.Hostname()); err == nil {
@@ -127,6 +130,7 @@ func (n *Netboot) newInstaller(journal journal.Journal, login SSH) (*netbootInst
 	if err != nil {
 		in.fault = lifecycle.Invalid.Errorf("%v", err)
 	}
+
 	cfg := netboot.Config{
 		Journal: journal, Server: in.server, Listen: n.ListenAddress(), Image: in.image,
 		AuthorizedKeys: keys, OwnLogin: n.OwnLogin || in.fault != nil, // with a fault, no node is armed

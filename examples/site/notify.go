@@ -21,9 +21,9 @@ type Notify struct {
 	Timeout lifecycle.Duration `json:"timeout,omitzero"` // Default: 30s
 }
 
-// notice is the input of [Notify]. The script gets the fields as the variables JOB, OPERATION,
-// STATE and MESSAGE, beside CLUSTER, and EVENT, which is "ended" or "needs-attention".
-type notice struct {
+// notification is the input of [Notify]. The script gets the fields as the variables JOB,
+// OPERATION, STATE and MESSAGE, beside CLUSTER, and EVENT, which is "ended" or "needs-attention".
+type notification struct {
 	Job, Operation string // Job is empty if a request was refused before it became a job
 	State          lifecycle.State
 	Message        string
@@ -33,13 +33,16 @@ type notice struct {
 const defaultNotifyTimeout = 30 * time.Second
 
 func (n *Notify) validate(wrong *fieldErrors) {
-	if n != nil && (n.Run == "" || n.Timeout < 0) {
+	if n == nil {
+		return
+	}
+	if n.Run == "" || n.Timeout < 0 {
 		wrong.add("notify needs run, and no negative timeout: want a script")
 	}
 }
 
 // notify runs the site's command, and reports whether it has succeeded. A failure changes no job.
-func (s *Site) notify(ctx context.Context, n notice) bool {
+func (s *Site) notify(ctx context.Context, n notification) bool {
 	command := s.File.Notify
 	event := "ended"
 	if n.NeedsAttention {
@@ -75,7 +78,7 @@ func withoutNUL(text string) string { return strings.ReplaceAll(text, "\x00", ""
 // notifyOfEvent is a [lifecycle.Observer]. A job that was stopped on request is not reported. A
 // host that has failed is reported at once, because its job may continue for hours.
 func (s *Site) notifyOfEvent(e lifecycle.Event) {
-	n := notice{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
+	n := notification{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
 	switch {
 	case e.Type == lifecycle.EventHostEnd && e.Outcome == lifecycle.OutcomeFailed && e.ErrorKind != lifecycle.Canceled:
 		n.Message = e.Node + ": " + strings.TrimPrefix(e.Detail, e.Node+": ")

@@ -136,7 +136,9 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 	if slices.Max(times) > maxTimeout {
 		wrong.add("timeouts has a time above a year: want at most 8760h")
 	}
-	if f.isComputeOnly() && (len(f.Actions)+len(f.Checks)+len(f.Conditions) > 0 || f.Timeouts != Timeouts{}) {
+
+	hasManagementSettings := len(f.Actions)+len(f.Checks)+len(f.Conditions) > 0 || f.Timeouts != Timeouts{}
+	if f.isComputeOnly() && hasManagementSettings {
 		wrong.add("timeouts, actions, checks and conditions are only for management nodes: use the keys of compute")
 	}
 	for _, a := range f.Actions {

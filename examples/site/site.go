@@ -174,6 +174,7 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	if err := f.validate(); err != nil {
 		return nil, err
 	}
+
 	paths := f.LocalPathFields()
 	paths["metrics"] = &f.MetricsDir // belongs to an exporter, and is not moved
 	for _, p := range paths {
@@ -268,6 +269,7 @@ func (f *File) validate() error {
 	if f.Gateway == "" && f.BMCs.Locks != nil {
 		wrong.add("gateway is missing: bmcs.locks needs the base URL of the API gateway")
 	}
+
 	f.validateCredentialSources(&wrong)
 	f.validateInventorySettings(&wrong)
 	f.validateInstaller(&wrong)
@@ -279,6 +281,7 @@ func (f *File) validate() error {
 	f.validateProcedure(&wrong)
 	f.validateDatastore(&wrong)
 	f.Notify.validate(&wrong)
+
 	if l := f.Limits; l.MaxUnavailable < 0 || l.MaxPerZone < 0 || l.Wait < 0 {
 		wrong.add("limits has a negative value: want a positive one, or none for the default")
 	}
@@ -308,6 +311,7 @@ func (f File) buildSite() (*Site, error) {
 	journal, hostKeys := f.newJournal(secrets)
 	ssh := f.SSH.runnerConfig(secrets, hostKeys)
 	s.Journal, s.tokens, s.exec, s.rebootExec = journal, tokens, sshrun.New(ssh), newRebootRunner(ssh)
+
 	s.NCN = &ncn.Site{
 		Exec:     s.exec,
 		HostKeys: f.SSH.HostKeys,
@@ -330,6 +334,7 @@ func (f File) buildSite() (*Site, error) {
 	if f.HasKubernetes() {
 		s.NCN.Kube = api
 	}
+
 	s.configureBackupStore(secrets)
 	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential
 		s.NCN.Etcd = etcdv3.New(etcdv3.Config{Endpoints: f.Etcd, Credentials: secrets})
@@ -338,6 +343,7 @@ func (f File) buildSite() (*Site, error) {
 		s.NCN.Power = f.BMCs.newPowerController(secrets, bmcRoots)
 	}
 	s.NCN.LegacyBoot, s.NCN.NetworkFirst = f.BMCs.Firmware == Legacy, f.BMCs.NetworkFirst
+
 	if f.Gateway == "" {
 		s.NCN.Inventory = f.newInventory(s.NCN.Kube)
 	} else {

@@ -26,11 +26,11 @@ const remindAfter = 7*24*time.Hour - 30*time.Minute
 
 // Timer returns a timer whose jobs send no notices. Give each result to [Site.ReportTimer].
 func (s *Site) Timer(name string, spec ncn.Spec) ncn.Timer {
-	silent := *s.NCN
+	muted := *s.NCN
 	if s.File.Notify != nil {
-		silent.Observer = nil
+		muted.Observer = nil
 	}
-	return ncn.Timer{Site: &silent, Name: name, Spec: spec, Retention: cmp.Or(time.Duration(s.File.Keep), DefaultKeep)}
+	return ncn.Timer{Site: &muted, Name: name, Spec: spec, Retention: cmp.Or(time.Duration(s.File.Keep), DefaultKeep)}
 }
 
 // TimerCall is one call of [ncn.Timer.Run], or the failure to make that call.
@@ -40,13 +40,15 @@ type TimerCall struct {
 	Err             error
 }
 
-// ReportTimer writes the timer's metrics, and sends a notice if the call has news. A call outside
-// the window, or beside a running one, has not looked at the cluster, and is ignored.
+// ReportTimer writes the timer's metrics, and sends a notification if the call has news. A call
+// outside the window, or beside a running one, has not looked at the cluster, and is ignored.
 func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
-	hasNotLooked := c.Result.WindowClosed && c.Err == nil || errors.As(c.Err, new(*lifecycle.LockedError))
-	if hasNotLooked && len(c.Result.Jobs) == 0 {
+	isOutsideWindow := c.Result.WindowClosed && c.Err == nil
+	wasSkipped := isOutsideWindow || errors.As(c.Err, new(*lifecycle.LockedError))
+	if wasSkipped && len(c.Result.Jobs) == 0 {
 		return
 	}
+
 	name := "ncnctl-" + url.QueryEscape(s.File.Cluster) + "@" + url.QueryEscape(c.Name)
 	if dir := s.File.MetricsDir; dir != "" {
 		if err := replaceFile(filepath.Join(dir, name+".prom"), c.formatMetrics(s.File.Cluster), 0o644); err != nil {
@@ -54,7 +56,7 @@ func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
 		}
 	}
 	if s.File.Notify != nil {
-		s.notifyOfNews(ctx, c, name+".json")
+		s.notifyOfChanges(ctx, c, name+".json")
 	}
 }
 
@@ -100,34 +102,36 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 	return text
 }
 
-// noticeState is what people know of a timer.
-type noticeState struct {
+// notificationState is what people know of a timer.
+type notificationState struct {
 	Sent     time.Time `json:"sent,omitzero"`
-	Troubles []string  `json:"troubles,omitempty"` // of the last notice
-	Done     []string  `json:"done,omitempty"`     // nodes that no notice has named yet
+	Troubles []string  `json:"troubles,omitempty"` // of the last notification
+	Done     []string  `json:"done,omitempty"`     // nodes that no notification has named yet
 }
 
-func (s *Site) notifyOfNews(ctx context.Context, c TimerCall, file string) {
-	var state noticeState
+func (s *Site) notifyOfChanges(ctx context.Context, c TimerCall, file string) {
+	var state notificationState
 	path, err := s.File.prepareStatePath(file)
-	if text, unread := os.ReadFile(path); unread == nil && json.Unmarshal(text, &state) != nil {
-		state = noticeState{}
+	if text, readErr := os.ReadFile(path); readErr == nil && json.Unmarshal(text, &state) != nil {
+		state = notificationState{}
 	}
 	state.Done = slices.Compact(slices.Sorted(slices.Values(append(state.Done, c.listDoneNodes()...))))
 	if err == nil {
 		err = state.save(path) // a state that cannot be replaced may be stale
 	}
-	troubles, age := c.listTroubles(), time.Since(state.Sent)
-	isNews := len(state.Done) > 0 || !slices.Equal(troubles, state.Troubles)
-	isDue := len(troubles) > 0 && (err != nil || age < 0 || age >= remindAfter)
-	if !isNews && !isDue {
+
+	problems, age := c.listProblems(), time.Since(state.Sent)
+	hasChanged := len(state.Done) > 0 || !slices.Equal(problems, state.Troubles)
+	mayBeStale := err != nil || age < 0 || age >= remindAfter
+	isReminderDue := len(problems) > 0 && mayBeStale
+	if !hasChanged && !isReminderDue {
 		return
 	}
-	if isSent := s.notify(ctx, c.newNotice(state.Done)); isSent && err == nil {
-		err = noticeState{Sent: time.Now(), Troubles: troubles}.save(path)
+	if isSent := s.notify(ctx, c.newNotification(state.Done)); isSent && err == nil {
+		err = notificationState{Sent: time.Now(), Troubles: problems}.save(path)
 	}
 	if err != nil {
-		s.warn(fmt.Errorf("the notice cannot be remembered, and will be repeated: %w", err))
+		s.warn(fmt.Errorf("the notification cannot be remembered, and will be repeated: %w", err))
 	}
 }
 
@@ -144,7 +148,7 @@ func (f *File) prepareStatePath(file string) (string, error) {
 	return filepath.Join(dir, file), os.MkdirAll(dir, 0o700)
 }
 
-func (n noticeState) save(path string) error {
+func (n notificationState) save(path string) error {
 	text, err := json.Marshal(n)
 	if err != nil {
 		return err
@@ -184,13 +188,13 @@ func (c TimerCall) listDoneNodes() (nodes []string) {
 	return nodes
 }
 
-// listTroubles identifies each trouble without its text, which has times and the IDs of new jobs.
-func (c TimerCall) listTroubles() (troubles []string) {
+// listProblems identifies each trouble without its text, which has times and the IDs of new jobs.
+func (c TimerCall) listProblems() (problems []string) {
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
 		return []string{"blocked " + blocked.Job + " " + blocked.Node}
 	}
 	if c.hasFailed() {
-		troubles = append(troubles, string(lifecycle.KindOf(c.Err))+" "+identifyCauses(journal.CausesOf(c.Err)))
+		problems = append(problems, string(lifecycle.KindOf(c.Err))+" "+identifyCauses(journal.CausesOf(c.Err)))
 	}
 	causes := map[string]string{}
 	if last := c.lastJob(); last.Halted == "" { // else each call may reach other nodes
@@ -199,10 +203,10 @@ func (c TimerCall) listTroubles() (troubles []string) {
 		}
 	}
 	for _, w := range c.Result.Waiting {
-		troubles = append(troubles, w.Node+" "+causes[w.Node])
+		problems = append(problems, w.Node+" "+causes[w.Node])
 	}
-	slices.Sort(troubles)
-	return troubles
+	slices.Sort(problems)
+	return problems
 }
 
 func identifyCauses(causes []journal.Cause) string {
@@ -219,9 +223,9 @@ func identifyCauses(causes []journal.Cause) string {
 	return strings.Join(slices.Compact(names), " ")
 }
 
-// newNotice puts the most urgent part first, because a long message is cut.
-func (c TimerCall) newNotice(done []string) notice {
-	n := notice{Job: c.lastJob().ID, Operation: c.Operation, State: lifecycle.StateDone, NeedsAttention: c.Err != nil}
+// newNotification puts the most urgent part first, because a long message is cut.
+func (c TimerCall) newNotification(done []string) notification {
+	n := notification{Job: c.lastJob().ID, Operation: c.Operation, State: lifecycle.StateDone, NeedsAttention: c.Err != nil}
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
 		n.Job = blocked.Job
 	}

@@ -13,7 +13,8 @@ import (
 func (s *Site) setUpHTTPAndCAs() (bmcRoots *x509.CertPool, err error) {
 	s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.File.CA != "" {
-		if s.tls.RootCAs, err = x509.SystemCertPool(); err != nil {
+		s.tls.RootCAs, err = x509.SystemCertPool()
+		if err != nil {
 			s.tls.RootCAs = x509.NewCertPool()
 		}
 		if err := addCertificates(s.tls.RootCAs, s.File.CA); err != nil {
@@ -35,8 +36,11 @@ func (s *Site) setUpHTTPAndCAs() (bmcRoots *x509.CertPool, err error) {
 
 func addCertificates(pool *x509.CertPool, path string) error {
 	text, err := os.ReadFile(path)
-	if err == nil && !pool.AppendCertsFromPEM(text) {
+	if err != nil {
+		return err
+	}
+	if !pool.AppendCertsFromPEM(text) {
 		return fmt.Errorf("%s has no certificate: want a PEM file", path)
 	}
-	return err
+	return nil
 }

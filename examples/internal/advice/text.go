@@ -11,7 +11,7 @@ import (
 type Text struct {
 	Hints   []string `json:"hints,omitempty"`   // things to check
 	Details []string `json:"details,omitempty"` // commands that only tell more
-	Next    []string `json:"next"`              // the commands of the recommended way, in their order
+	Next    []string `json:"next"`              // the commands of the recommended commands, in their order
 	// Alternatives are other ways, each with its commands in their order.
 	Alternatives [][]string `json:"alternatives,omitempty"`
 }
@@ -24,15 +24,15 @@ func (t *Text) add(a job.Advice, command string) {
 	if a.Alternative {
 		t.Alternatives = append(t.Alternatives, []string{})
 	}
-	way := &t.Next
+	commands := &t.Next
 	switch {
 	case a.Remedy == job.RemedyDetail, a.Remedy == job.RemedyReadRun:
-		way = &t.Details
+		commands = &t.Details
 	case len(t.Alternatives) > 0:
-		way = &t.Alternatives[len(t.Alternatives)-1]
+		commands = &t.Alternatives[len(t.Alternatives)-1]
 	}
-	if command != "" && !slices.Contains(*way, command) {
-		*way = append(*way, command)
+	if command != "" && !slices.Contains(*commands, command) {
+		*commands = append(*commands, command)
 	}
 }
 
@@ -59,8 +59,8 @@ func (t Text) Lines() (lines []string) {
 	add("hint", "hint", t.Hints)
 	add("details", "details", t.Details)
 	add("next", "  then", t.Next)
-	for _, way := range t.Alternatives {
-		add("or", "  then", way)
+	for _, commands := range t.Alternatives {
+		add("or", "  then", commands)
 	}
 	return lines
 }
