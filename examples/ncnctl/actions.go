@@ -8,19 +8,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// actionFlag is the flag of the commands whose operation can have actions.
+// actionFlag is embedded by the commands whose operation supports actions.
 type actionFlag struct {
-	Action []string `placeholder:"NAME" help:"Action of the site file to run. May be repeated."`
+	Action []string `placeholder:"NAME" help:"Action from the site file to run. May be repeated."`
 }
 
 // checkFlags has the flags that add, configure and skip the site's checks.
 type checkFlags struct {
-	Check []string          `placeholder:"NAME" help:"Check of the site file that must pass. May be repeated."`
-	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter of all named actions and checks."`
+	Check []string          `placeholder:"NAME" help:"Check from the site file that must pass. May be repeated."`
+	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter for all named actions and checks."`
 	Waive reasonsFlag       `placeholder:"[NODE:]CHECK=REASON" help:"Skip a check or an action by name."`
 }
 
-// addToSpec adds the checks and waivers, and gives the parameters to all actions and checks.
+// addToSpec adds the checks and waivers, and passes the --set parameters to all actions and checks.
 func (f checkFlags) addToSpec(spec *ncn.Spec) error {
 	spec.Checks = usesOf(f.Check)
 	spec.Waive = waiversWithoutNode(f.Waive)
@@ -44,8 +44,8 @@ func usesOf(names []string) (uses []ncn.Use) {
 
 // restartFlags has the flags that only a reboot and a maintenance have.
 type restartFlags struct {
-	If      *string `placeholder:"CONDITION" help:"Only nodes that need it: reboot-required, or a condition of the site."`
-	NoDrain bool    `help:"Cordon, and evict nothing. The pods go down with the node."`
+	If      *string `placeholder:"CONDITION" help:"Only nodes that need it: reboot-required, or a site condition."`
+	NoDrain bool    `help:"Cordon without evicting. The pods go down with the node."`
 }
 
 // addToSpec sets the condition and --no-drain. Call it after spec.Drain is set from the flags.
@@ -62,7 +62,7 @@ func (f restartFlags) addToSpec(spec *ncn.Spec) error {
 	policy := kube.Policy{Default: kube.Rule{Action: kube.Skip}}
 	if d := spec.Drain; d != nil {
 		if len(d.Namespaces) > 0 || d.GracePeriod != nil || !d.EmptyDir {
-			return lifecycle.Invalid.Errorf("--no-drain evicts nothing; of the drain's flags, give only " +
+			return lifecycle.Invalid.Errorf("--no-drain evicts nothing; the only drain flag it accepts is " +
 				"--drain-must-finish")
 		}
 		policy.MustFinish = d.MustFinish

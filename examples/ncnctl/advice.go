@@ -12,15 +12,15 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// jobErrorWithAdvice returns the error of a command that leaves a job in this state, with advice
-// and exit code. runErr is the result of running the job here, if this process did.
+// jobErrorWithAdvice returns the command's error, with advice and an exit code, for a job in state
+// s. runErr is the result of running the job, if this process ran it.
 func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	f := &commandError{what: "job " + s.ID, err: s.Err(), result: s.Activity}
 	f.help = a.renderAdvice(s)
 	if s.State == lifecycle.StateOpen {
 		f.err, f.result = runErr, describeOpenJob(s, runErr)
 	}
-	if f.err == nil { // an operation such as a drain succeeds, and leaves the node out of service
+	if f.err == nil { // a successful drain, for example, still leaves the node out of service
 		printAdvice(a.stderr, f.help)
 		return nil
 	}
@@ -42,8 +42,8 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	case countHostsInState(s, job.HostDone) > 0:
 		f.code, f.result = exitPartial, f.result+"; "+formatHostStateCounts(s)
 	case s.State != lifecycle.StateOpen && allRefused && exitCodeForError(f.err) != exitFailed:
-		f.result = "" // all hosts that were tried were refused: the error says so
-	case s.State == lifecycle.StateDeferred: // and canceled since, or with a tolerated failure
+		f.result = "" // every attempted node was refused, and the error already says so
+	case s.State == lifecycle.StateDeferred: // the job was canceled later, or tolerated a failure
 		f.code, f.result = exitFailed, f.result+"; "+formatHostStateCounts(s)
 	default:
 		f.code = exitFailed
@@ -51,7 +51,8 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	return f
 }
 
-// blameOneHost sets the host of a job's error. The job's table has the causes of further hosts.
+// blameOneHost selects the node that a job's error reports on. The job's table shows the causes for
+// the other nodes.
 func (f *commandError) blameOneHost(s job.Status) {
 	f.host = hostOfError(f.err)
 	deferred := advice.DeferredHosts(s)
@@ -63,7 +64,7 @@ func (f *commandError) blameOneHost(s job.Status) {
 		if h.Name == f.host && s.Kind == (crus.Spec{}).JobKind() {
 			f.state = h.Name + ": not rebooted"
 			if crus.HasBegunReboot(h) {
-				f.state = h.Name + ": its reboot was begun, and its upgrade is not finished"
+				f.state = h.Name + ": its reboot has started, but its upgrade is not finished"
 			}
 		}
 	}
@@ -81,7 +82,7 @@ func hasRemedy(s job.Status, remedy job.Remedy) bool {
 	return slices.ContainsFunc(s.Advice, func(a job.Advice) bool { return a.Remedy == remedy })
 }
 
-// renderAdvice returns the advice of a job as things to check, and as commands for this site.
+// renderAdvice returns a job's advice as hints and commands for this site.
 func (a *app) renderAdvice(s job.Status) advice.Text {
 	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil
 	return advice.Render(s, movesJournal, a.formatNcnctlCommand)
@@ -90,7 +91,7 @@ func (a *app) renderAdvice(s job.Status) advice.Text {
 // findJobHoldingCordon returns the unfinished job that has left a node cordoned, or "".
 func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host string) string {
 	states, err := a.site.NCN.NodeStates(ctx, host)
-	if err != nil || len(states) != 1 { // the host of a job may be no node
+	if err != nil || len(states) != 1 { // a job's host is not always a node
 		return ""
 	}
 	id := states[0].HeldBy()

@@ -23,7 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// app has what all commands need: the flags, the three streams, the site, and the signal to stop.
+// app holds the state that all commands share: flags, standard streams, the site and stop signals.
 type app struct {
 	globalFlags
 	name          string     // of the command
@@ -34,10 +34,10 @@ type app struct {
 	stderr        *console
 	lines         *bufio.Reader // of stdin
 	color         bool          // on stdout
-	isInteractive bool          // stderr can be drawn on
+	isInteractive bool          // stderr is a terminal that supports progress bars
 	env           func(string) string
 
-	pipeClosed chan struct{}   // receives when nobody reads stdout or stderr any more
+	pipeClosed chan struct{}   // receives when the reader of stdout or stderr has gone
 	stop       <-chan struct{} // closed by the first signal, or by pipeClosed
 	terminate  <-chan struct{} // closed after stop, by SIGTERM
 	executing  atomic.Bool     // a job runs in this process, and can stop between two steps
@@ -82,8 +82,7 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// brokenPipeNotifier is stdout or stderr. After the reader has closed the pipe, Write sends to
-// pipeClosed.
+// brokenPipeNotifier wraps stdout or stderr, and sends on pipeClosed when a write fails with EPIPE.
 type brokenPipeNotifier struct {
 	io.Writer
 	pipeClosed chan<- struct{}
@@ -122,7 +121,7 @@ func (a *app) openSite() (*site.Site, error) {
 
 	s.NCN.Actor = a.Actor
 	s.OnNotifyError = func(err error) { a.printToStderr("%s", sanitizeLine(err.Error())) }
-	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
+	var reported sync.Map // CSM locks every node, and a rebuild sends seven BMC commands
 	s.OnOverride = func(o power.Override) {
 		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC,
 			sanitizeLine(o.Refusal), o.Reason)
@@ -140,7 +139,7 @@ func (a *app) closeSite() {
 	}
 }
 
-// openJobService returns the jobs of the site, on behalf of the user.
+// openJobService returns the site's job service, which acts on behalf of the user.
 func (a *app) openJobService() (*job.Service, error) {
 	s, err := a.openSite()
 	if err != nil {

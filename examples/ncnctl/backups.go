@@ -12,9 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-// backupsCmd also works for nodes that are gone.
+// backupsCmd also works for nodes that are no longer in the inventory.
 type backupsCmd struct {
-	Host   string `arg:"" help:"Name of the node."`
+	Host   string `arg:"" name:"node" help:"Name of the node."`
 	From   string `placeholder:"BACKUP" help:"Only this backup. Default: all; for --unpack, the one with its files."`
 	Verify bool   `xor:"action" help:"Read the backups completely, and check them."`
 	Unpack string `xor:"action" type:"path" placeholder:"DIR" help:"Rehearse a restore into an empty directory."`
@@ -22,7 +22,7 @@ type backupsCmd struct {
 
 // Help shows examples.
 func (*backupsCmd) Help() string {
-	return "The column FILES marks a backup that is missing some of the node's files (partial), and a record without " +
+	return "The FILES column marks a backup that is missing some of the node's files (partial), and a record without " +
 		"files (none). Retention counts neither.\n\n" +
 		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }
@@ -33,11 +33,11 @@ type backupEntry struct {
 	Run     string    `json:"run"`
 	Time    time.Time `json:"time"`
 	Bytes   int64     `json:"bytes"`             // of the archive
-	Default bool      `json:"default,omitempty"` // has the node's files; newer backups lack them
+	Default bool      `json:"default,omitempty"` // the newest backup that has the node's files
 	Partial bool      `json:"partial,omitempty"` // is missing some of the node's files
 	Empty   bool      `json:"empty,omitempty"`   // only a record, without files
 	Verdict string    `json:"verdict,omitempty"`
-	Why     string    `json:"why,omitempty"`
+	Reason  string    `json:"reason,omitempty"`
 }
 
 func (e backupEntry) describeFiles() string {
@@ -56,7 +56,7 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return errNoStore()
 	}
 	if _, err := s.NCN.CheckBackupStore(ctx); errors.Is(err, lifecycle.Precondition) {
-		return err // other errors may be the journal's, and must not keep an operator from the backups
+		return err // other errors may come from the journal, and must not block access to the backups
 	}
 	if c.Unpack != "" {
 		return c.unpackBackup(ctx, a, s)
@@ -66,15 +66,15 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	rows := [][]string{{"TIME", "SIZE", "BACKUP", "FILES", "VERDICT", "WHY", "DEFAULT"}}
+	rows := [][]string{{"TIME", "SIZE", "BACKUP", "FILES", "VERDICT", "REASON", "DEFAULT"}}
 	var damage error
 	for _, e := range entries {
 		isDefault := map[bool]string{true: "yes"}[e.Default]
 		rows = append(rows, []string{
-			formatTime(e.Time), formatBytes(e.Bytes), e.Prefix, e.describeFiles(), e.Verdict, e.Why, isDefault,
+			formatTime(e.Time), formatBytes(e.Bytes), e.Prefix, e.describeFiles(), e.Verdict, e.Reason, isDefault,
 		})
-		if e.Why != "" && damage == nil {
-			damage = lifecycle.Internal.Errorf("backup %s cannot be used: %s", e.Prefix, e.Why)
+		if e.Reason != "" && damage == nil {
+			damage = lifecycle.Internal.Errorf("backup %s cannot be used: %s", e.Prefix, e.Reason)
 		}
 	}
 	if len(entries) == 0 {
@@ -103,14 +103,14 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEnt
 	}
 
 	entries := []backupEntry{}
-	withFiles, _ := s.NCN.FindBackup(ctx, c.Host) // none is marked if that is unclear
+	withFiles, _ := s.NCN.FindBackup(ctx, c.Host) // on error, no backup is marked as the default
 	for _, b := range all {
 		if c.From != "" && b.Prefix != c.From {
 			continue
 		}
 		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes}
 		e.Default = b.Prefix == withFiles
-		if m, err := backup.LoadManifest(ctx, s.NCN.Backups, b.Prefix); err == nil { // --verify tells of damage
+		if m, err := backup.LoadManifest(ctx, s.NCN.Backups, b.Prefix); err == nil { // damage is reported by --verify
 			e.Partial = m.Partial
 			e.Empty = m.IsEmpty()
 		}
@@ -119,7 +119,7 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEnt
 			case err == nil:
 				e.Verdict = "good"
 			case errors.Is(err, lifecycle.Precondition):
-				e.Verdict, e.Why = "unusable", formatCause(err, c.Host)
+				e.Verdict, e.Reason = "unusable", formatCause(err, c.Host)
 			default:
 				return nil, err
 			}
@@ -151,8 +151,8 @@ func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *site.Site) err
 	return a.printInOutputFormat(data, func() { a.printTable(rows) })
 }
 
-// nodeBackupOptions returns the options for reading a node's backups. People need backups just when
-// services are down, so without the inventory the options are those that hold for all nodes.
+// nodeBackupOptions returns the options for reading a node's backups. Backups are needed most when
+// services are down, so if the inventory fails, it falls back to the options common to all nodes.
 func nodeBackupOptions(ctx context.Context, s *site.Site, host string) []backup.Option {
 	node, err := s.NCN.Inventory.Node(ctx, host)
 	if err != nil {

@@ -34,7 +34,7 @@ import (
 
 type bootsrvCmd struct {
 	Init  bootInitCmd  `cmd:"" help:"Write a small example to serve, or the templates of an installer."`
-	Serve bootServeCmd `cmd:"" help:"Serve nodes that boot, until Ctrl-C."`
+	Serve bootServeCmd `cmd:"" help:"Serve booting nodes until Ctrl-C."`
 	Lint  bootLintCmd  `cmd:"" help:"Check the files and configs of all nodes, or show those of one node."`
 	Hash  bootHashCmd  `cmd:"" help:"Print the hash of the password on standard input, for --password-hash."`
 }
@@ -52,7 +52,7 @@ type bootInitCmd struct {
 func (c *bootInitCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
 		return errorWithAdvice("bootsrv init",
-			lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
+			lifecycle.Invalid.Errorf("%s already exists: name a new directory", c.Dir))
 	}
 	if c.Installer != "" {
 		return errorWithAdvice("bootsrv init", c.writeInstallTemplates(a))
@@ -64,7 +64,7 @@ func (c *bootInitCmd) Run(a *app) error {
 	root, nodes := filepath.Join(c.Dir, "root"), filepath.Join(c.Dir, "nodes")
 	serve := shellJoin([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
 	fmt.Fprintln(a.stdout, "Serve it: ", serve)
-	fmt.Fprintln(a.stdout, "Ask it:    curl http://127.0.0.1:8080/kickstart/node.ks")
+	fmt.Fprintln(a.stdout, "Try it:    curl http://127.0.0.1:8080/kickstart/node.ks")
 	fmt.Fprintf(a.stdout, "Then write your nodes into %s/nodes.yaml, and serve them with --listen :80\n", nodes)
 	return nil
 }
@@ -77,7 +77,7 @@ func (c *bootInitCmd) writeInstallTemplates(a *app) error {
 	if err := os.CopyFS(c.Dir, files); err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stdout, "Add the files that the head of %s/kickstarts/*.ipxe.tmpl lists.\n", c.Dir)
+	fmt.Fprintf(a.stdout, "Add the files listed at the top of %s/kickstarts/*.ipxe.tmpl.\n", c.Dir)
 	fmt.Fprintln(a.stdout, "Name the directory in the site file as installer.netboot.root: see docs/reinstall.md.")
 	fmt.Fprintln(a.stdout, "Check it: ", a.formatNcnctlCommand("doctor"))
 	return nil
@@ -94,9 +94,9 @@ type bootContent struct {
 	Private []netip.Prefix `name:"source-private" placeholder:"CIDR" help:"Private network that configs may come from."`
 }
 
-// buildBootServerConfig returns the configuration of the boot server with its nodes loaded, and a
-// function that keeps the nodes up to date until its context ends. password is a file with a hash,
-// or "".
+// buildBootServerConfig returns the boot server's configuration with its nodes loaded, and a
+// function that keeps the nodes up to date until its context ends. password is the path of a
+// password hash file, or "".
 func (c *bootContent) buildBootServerConfig(ctx context.Context, a *app, password string) (
 	bootsrv.Config, func(context.Context) error, error,
 ) {
@@ -182,7 +182,7 @@ func (*bootServeCmd) Help() string {
 		"\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
 }
 
-// Run serves until somebody interrupts the program, and then lets the requests under way end.
+// Run serves until the program is interrupted, and then waits for in-flight requests to finish.
 func (c *bootServeCmd) Run(ctx context.Context, a *app) error {
 	return errorWithAdvice("bootsrv serve", c.serve(ctx, a), "ncnctl bootsrv serve --help")
 }
@@ -197,7 +197,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 	if err := cfg.Check(); err != nil {
 		return err
 	}
-	if _, err := cfg.Content.List(ctx, "kickstarts"); err != nil { // now, and not when the first node asks
+	if _, err := cfg.Content.List(ctx, "kickstarts"); err != nil { // fail now rather than when a node boots
 		return err
 	}
 
@@ -209,7 +209,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 		defer file.Close()
 		cfg.Audit = func(f bootsrv.FetchRecord) {
 			if err := json.NewEncoder(file).Encode(f); err != nil {
-				cfg.Log.Error("the audit cannot be written", "error", err)
+				cfg.Log.Error("cannot write the audit log", "error", err)
 			}
 		}
 	}
@@ -242,7 +242,7 @@ func (c *bootServeCmd) listenAndAnnounceURL(ctx context.Context, a *app) (net.Li
 		url = "https://" + listener.Addr().String()
 	}
 
-	fmt.Fprintf(a.stdout, "Serving %s at %s\nCtrl-C ends it.\n", c.Root, url)
+	fmt.Fprintf(a.stdout, "Serving %s at %s\nPress Ctrl-C to stop.\n", c.Root, url)
 	if tcp, ok := listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
 		a.printToStderr("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
 	}
@@ -300,8 +300,8 @@ func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error
 	return nil
 }
 
-// explainNode prints what the server knows about the node, which files the node would get, and the
-// findings for this node.
+// explainNode prints what the server knows about the node, the files it would serve to the node,
+// and the node's lint findings.
 func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Config) error {
 	e, err := bootsrv.Explain(ctx, cfg, c.Node)
 	if err != nil {

@@ -28,7 +28,7 @@ type commands struct {
 	globalFlags
 
 	Init      initCmd      `cmd:"" group:"Set up and inspect:" help:"Write a site file for CSM, Kubernetes or Slurm."`
-	InitStore initStoreCmd `cmd:"" group:"Set up and inspect:" help:"Give the backup store of a new site its ID."`
+	InitStore initStoreCmd `cmd:"" group:"Set up and inspect:" help:"Initialize the backup store of a new site."`
 	Doctor    doctorCmd    `cmd:"" group:"Set up and inspect:" help:"Check services, logins, BMCs and nodes."`
 	Nodes     nodesCmd     `cmd:"" group:"Set up and inspect:" help:"List the nodes, their states and their jobs."`
 	Backups   backupsCmd   `cmd:"" group:"Set up and inspect:" help:"List, verify or unpack the backups of a node."`
@@ -43,11 +43,11 @@ type commands struct {
 	Unattended unattendedCmd `cmd:"" group:"Start a job:" help:"For a timer: reboot or maintain nodes that need it."`
 
 	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
-	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a host, and what to do next."`
+	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a node, and what to do next."`
 	Logs     logsCmd     `cmd:"" group:"Follow and control jobs:" help:"Show times, outcomes and output of steps."`
 	Continue continueCmd `cmd:"" group:"Follow and control jobs:" help:"Continue after a stop, a pause or a failure."`
-	Pause    pauseCmd    `cmd:"" group:"Follow and control jobs:" help:"Start no further hosts, or hold some back."`
-	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
+	Pause    pauseCmd    `cmd:"" group:"Follow and control jobs:" help:"Pause a job, or hold some of its nodes."`
+	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave nodes out of a job."`
 	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
 	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
 	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move journal and backups to another node."`
@@ -65,7 +65,7 @@ type commands struct {
 	Complete   completeCmd   `cmd:"" group:"Other:" hidden:""`
 }
 
-// run carries out the command line, and returns the exit code. Tests replace the site with setUp.
+// run executes the command line and returns the exit code. Tests use setUp to replace the site.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string,
 	setUp ...func(*app),
 ) int {
@@ -107,11 +107,11 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	ctx, done := a.watchSignals(timed)
 	defer done()
 	parsed.BindTo(ctx, (*context.Context)(nil))
-	// A command gets the site and its jobs by naming them as parameters of its method Run.
+	// A command receives the site and the job service by declaring them as parameters of Run.
 	if err = errors.Join(parsed.BindToProvider(a.openSite), parsed.BindToProvider(a.openJobService)); err == nil {
 		err = parsed.Run(a, parser.Model.Node)
 	}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) == 1 { // kong's
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) == 1 { // added by kong
 		err = joined.Unwrap()[0]
 	}
 	if err != nil && errors.Is(timed.Err(), context.DeadlineExceeded) {
@@ -124,7 +124,7 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 	return kong.New(grammar, append(opts,
 		kong.Name("ncnctl"),
 		kong.Description("Takes the nodes of a cluster through maintenance.\n\n"+
-			"Begin with init and doctor. Try each job with --dry-run first."),
+			"Start with init and doctor. Try each job with --dry-run first."),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true, NoExpandSubcommands: true}),
 		kong.Help(printHelp),
 		kong.PostBuild(removeZoneFlagsOfUpgrade),
@@ -132,21 +132,20 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 	)...)
 }
 
-// explainUsageError corrects the parser's suggestions, which go by spelling alone.
+// explainUsageError improves on the parser's suggestions, which are based only on spelling.
 func explainUsageError(err error) (cause, next string) {
 	cause, _, _ = strings.Cut(err.Error(), ", did you mean")
 	next = helpCommandForError(err)
 	switch word := strings.TrimPrefix(cause, "unexpected argument "); {
 	case cause == "unknown flag --yes", cause == "unknown flag -y":
-		return cause + "; commands that ask take --confirm with the names of the nodes", next
+		return cause + "; to skip the confirmation prompt, pass --confirm with the names of the nodes", next
 	case next == "ncnctl --help" && slices.Contains(stepSubcommandNames(), word):
 		return fmt.Sprintf("%s, did you mean %q?", cause, "step "+word), "ncnctl step --help"
 	}
 	return err.Error(), next
 }
 
-// helpCommandForError returns the command that prints the help for the command that was used
-// wrongly.
+// helpCommandForError returns the --help command line for the command that failed to parse.
 func helpCommandForError(err error) string {
 	var parse *kong.ParseError
 	if errors.As(err, &parse) && parse.Context != nil && parse.Context.Selected() != nil {

@@ -16,8 +16,8 @@ type completionCmd struct {
 	Shell string `arg:"" help:"bash, zsh or fish." enum:"bash,zsh,fish"`
 }
 
-// completionScripts has the completion script of each shell. The scripts ask this program at every
-// completion, so that the nodes and jobs are always the present ones.
+// completionScripts holds the completion script for each shell. The scripts call this program on
+// every completion, so node and job names are always current.
 var completionScripts = map[string]string{
 	"bash": `_ncnctl() {
     local IFS=$'\n'
@@ -70,7 +70,7 @@ func (c *completeCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
 // listCompletions returns the words that can come after before.
 func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []string, last string) []string {
 	flags := slices.Clone(node.Flags)
-	var value *kong.Flag // that comes next
+	var value *kong.Flag // the flag whose value is the next word
 	args := 0
 	for _, word := range before {
 		if value != nil {
@@ -151,17 +151,17 @@ func (a *app) listActionOrCheckNames(flag string) []string {
 	return names[flag]
 }
 
-// listNodeAndJobNames returns the nodes, and the latest jobs, for an argument or a flag that takes
-// them.
+// listNodeAndJobNames returns the node names and recent job IDs that can complete an argument or
+// flag.
 func (a *app) listNodeAndJobNames(ctx context.Context, arg string) (names []string) {
-	if !slices.Contains([]string{"host", "confirm", "job"}, arg) {
+	if !slices.Contains([]string{"node", "confirm", "job"}, arg) {
 		return nil
 	}
 	jobs, err := a.openJobService()
 	if err != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // somebody waits at the prompt
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // the user is waiting at the prompt
 	defer cancel()
 	if arg == "job" {
 		latest, _ := jobs.List(ctx, job.Filter{Limit: 50})

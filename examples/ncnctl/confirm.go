@@ -10,13 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// confirmFlag is the flag of the commands that ask before they act.
+// confirmFlag is embedded by the commands that prompt for confirmation.
 type confirmFlag struct {
-	Confirm []string `sep:"none" placeholder:"HOSTS" help:"Do not ask. Give the names of all nodes, or CLUSTER:COUNT."`
+	Confirm []string `sep:"none" placeholder:"NODES" help:"Skip the prompt. Give all node names, or CLUSTER:COUNT."`
 }
 
-// askConfirmation returns an error unless the user names all hosts, or the cluster and the number
-// of hosts.
+// askConfirmation returns an error unless the user confirms with all node names or with
+// CLUSTER:COUNT.
 func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []string) error {
 	total := fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
 	prompt, wanted := "the cluster's name and the number of nodes, as CLUSTER:COUNT,", total
@@ -26,7 +26,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 	answers := flag.Confirm
 	if len(answers) == 0 {
 		if !a.canAsk {
-			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal to ask on")
+			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal for a prompt")
 			return errorWithAdvice("", err, a.formatOriginalCommand("--confirm", wanted))
 		}
 		fmt.Fprintf(a.stderr, "Type %s to continue: ", prompt)
@@ -58,7 +58,7 @@ func (a *app) readLine(ctx context.Context) (string, error) {
 		err  error
 	}
 	answers := make(chan answer, 1)
-	go func() { // ends with the process at the latest: a read of a terminal cannot be canceled
+	go func() { // a terminal read cannot be canceled, so this may run until the process exits
 		line, err := a.lines.ReadString('\n')
 		answers <- answer{line, err}
 	}()

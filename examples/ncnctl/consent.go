@@ -13,13 +13,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// confirmDecisions shows what the flags give up, and returns the job's new spec once the user has
-// confirmed it. confirmDecisions changes nothing.
+// confirmDecisions shows what the recovery flags and waivers put at risk, and returns the job's new
+// spec once the user has confirmed it. It changes nothing.
 func (c *continueCmd) confirmDecisions(
 	ctx context.Context, a *app, jobs *job.Service, s job.Status,
 ) (job.Spec, error) {
 	if len(c.Hosts) > 0 {
-		return nil, lifecycle.Invalid.Errorf("nodes after the job are only released; leave out the flags for recovery")
+		return nil, lifecycle.Invalid.Errorf("naming nodes after the job only releases them; leave out the recovery flags")
 	}
 	nodes := jobNodeNames(s)
 	answers, err := c.Recovery.toConsent(ctx, a.site.NCN, nodes, c.Waive)
@@ -54,7 +54,8 @@ func (c *continueCmd) confirmDecisions(
 	return p.Spec, nil
 }
 
-// printConsent prints all that a node gives up, even by the job's earlier consent.
+// printConsent prints everything that a node will lose, including losses that the job accepted
+// earlier.
 func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	if c.Unreachable {
 		printSanitizedLine(w, "%s is erased if it is unreachable, and loses all changes since its last backup.",
@@ -63,7 +64,7 @@ func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	switch c.Backup {
 	case "":
 	case ncn.CurrentFiles:
-		printSanitizedLine(w, "%s keeps its present files, and gets none from its earlier backups.", n.Node)
+		printSanitizedLine(w, "%s keeps its current files, and gets none from its earlier backups.", n.Node)
 	case ncn.NoFiles:
 		printSanitizedLine(w, "%s gets none of its files back.", n.Node)
 	default:
@@ -90,7 +91,7 @@ func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	}
 }
 
-// printUpdatedWaivers says for which nodes each waiver of a job's new spec holds.
+// printUpdatedWaivers prints which nodes each waiver in the job's new spec applies to.
 func printUpdatedWaivers(w io.Writer, s job.Status, p job.Preview) {
 	old, _ := job.SpecOf[ncn.Spec](s) // the preview was made from it
 	recorded, _ := job.SpecOf[ncn.Spec](p.Job)
@@ -107,8 +108,8 @@ func printUpdatedWaivers(w io.Writer, s job.Status, p job.Preview) {
 		maps.DeleteFunc(limited, func(name, reason string) bool { return c.Waive[name] == reason })
 	}
 	printWaivers(w, "the failed steps that run once for the job", limited)
-	printSanitizedLine(w, "  For further nodes, give --waive NODE:CHECK=REASON. A waiver is for all nodes only if "+
-		"none has begun, or if the site file is missing its check or action.")
+	printSanitizedLine(w, "  For other nodes, give --waive NODE:CHECK=REASON. A waiver applies to all nodes only if "+
+		"none has started, or if the site file is missing its check or action.")
 	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {
 		if spec.Consent[node].Unreachable && old.Consent[node].Unreachable {
 			printSanitizedLine(w, "  --unreachable %s is kept, but not renewed. To renew it, give each --waive a NODE.",

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/term"
 )
 
-// console writes to standard error. Lines from Write stay. Below them are the lines from draw,
-// which the next draw replaces. A console is safe for concurrent use.
+// console writes to standard error. Lines from Write are permanent. Below them it keeps the live
+// lines, which each call of setLiveLines replaces. A console is safe for concurrent use.
 type console struct {
 	w io.Writer
 
@@ -19,7 +19,7 @@ type console struct {
 	drawn []string
 }
 
-// Write writes p above the drawn lines.
+// Write writes p above the live lines.
 func (c *console) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -29,8 +29,8 @@ func (c *console) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// setLiveLines replaces the drawn lines. Each is cut to the terminal's width, so that
-// eraseLiveLines finds them all.
+// setLiveLines replaces the live lines. It truncates each to the terminal's width, because
+// eraseLiveLines would miss part of a line that wraps.
 func (c *console) setLiveLines(lines []string) {
 	width := c.terminalWidth()
 	for i, line := range lines {
@@ -47,7 +47,7 @@ func (c *console) setLiveLines(lines []string) {
 	c.printLiveLines()
 }
 
-// makeLiveLinesPermanent makes the drawn lines stay.
+// makeLiveLinesPermanent leaves the current live lines on the screen.
 func (c *console) makeLiveLinesPermanent() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

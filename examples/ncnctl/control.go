@@ -14,7 +14,7 @@ import (
 
 // jobArg is the argument of every command about one job.
 type jobArg struct {
-	Job string `arg:"" help:"ID of a job, or a host, which stands for its open job or else its newest."`
+	Job string `arg:"" help:"Job ID, or a node name to select its open job or else its newest."`
 }
 
 // locateJob returns the job's ID, and the host if the argument names a host or a host's run.
@@ -25,10 +25,11 @@ func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, h
 
 // hostArgs is the argument of the commands that can be limited to some hosts of a job.
 type hostArgs struct {
-	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Hosts of the job, or ranges."`
+	Hosts []string `arg:"" optional:"" name:"node" sep:"none" help:"Nodes in the job, or ranges."`
 }
 
-// prependHost returns the lists of hosts, after the host that named the job, if a host did.
+// prependHost returns the node arguments, preceded by host if the job was identified by a node
+// name.
 func (h hostArgs) prependHost(host string) []string {
 	if host == "" {
 		return h.Hosts
@@ -36,8 +37,7 @@ func (h hostArgs) prependHost(host string) []string {
 	return append([]string{host}, h.Hosts...)
 }
 
-// sendRequestPerHost sends one request for each host. After a refusal, the other requests are still
-// sent.
+// sendRequestPerHost sends one request for each host, and keeps going if one is refused.
 func (a *app) sendRequestPerHost(id string, lists []string, send func(host string) error) error {
 	hosts, err := lifecycle.ExpandHosts(lists...)
 	if err != nil {
@@ -73,16 +73,16 @@ type continueCmd struct {
 
 // Help says what the command does in each state.
 func (*continueCmd) Help() string {
-	return "A failed, deferred or canceled job is reopened, a pause ends, and held hosts are released. " +
-		"With hosts, only these are released. A failed or deferred node is planned again; " +
-		"one that somebody has repaired is only validated. " +
+	return "A failed, deferred or canceled job is reopened, a pause ends, and held nodes are released. " +
+		"If you name nodes, only those are released. A failed or deferred node is planned again; " +
+		"one that has been repaired is only validated. " +
 		"The job then runs here, unless another process runs it. A job is refused if the site file is missing one of " +
 		"its actions or checks. All flags but --confirm and --detach are for a job that has ended. " +
 		"They replace its earlier --unreachable and --from NODE=current, and need a confirmation. " +
-		"So does reopening a job that erases nodes, or that a host stands for.\n\n" +
-		"--waive CHECK=REASON is only for the nodes that have failed, or else were tried and deferred. " +
-		"For further nodes, put a node or a range " +
-		"before CHECK. --accept-shown is for the refused nodes, and for those that have not begun.\n\n" +
+		"So does reopening a job that erases nodes, or that you selected by node name.\n\n" +
+		"--waive CHECK=REASON applies only to the nodes that have failed, or else were tried and deferred. " +
+		"For other nodes, put a node or a range " +
+		"before CHECK. --accept-shown applies to refused nodes, and to those that have not started.\n\n" +
 		formatExamples(
 			"continue ncn-w001", "continue ID --detach", "continue ID --unreachable ncn-w001",
 			"continue ID --accept 'n1:volume:pv-7=a replica'",
@@ -147,8 +147,8 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	})
 }
 
-// finishCanceling ends a canceled job that has lost its owner. The job is not reopened, because
-// that may need a confirmation.
+// finishCanceling completes the cancellation of a job that has lost its owner. It does not reopen
+// the job, because that may need a confirmation.
 func (c *continueCmd) finishCanceling(ctx context.Context, a *app, jobs *job.Service, id string) error {
 	if !c.Detach {
 		if err := a.executeWithProgress(ctx, jobs, id); !isOwnedElsewhere(err, id) {
@@ -175,7 +175,7 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 	}
 	spec, err := job.SpecOf[ncn.Spec](s)
 	erases := err == nil && spec.Op.Erases()
-	if s.ID == c.Job && !erases { // a host's newest job may be weeks old
+	if s.ID == c.Job && !erases { // a node's newest job may be weeks old
 		return nil
 	}
 	a.printReopening(ctx, s, nil)
@@ -207,7 +207,8 @@ func (a *app) printReopening(ctx context.Context, s job.Status, consent map[stri
 	}
 }
 
-// reportContinuedJob is reportJobResult, unless another process runs the job.
+// reportContinuedJob is like reportJobResult, but also handles a job that another process is
+// running.
 func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before job.Status, runErr error) error {
 	id := before.ID
 	if !isOwnedElsewhere(runErr, id) {
@@ -215,17 +216,17 @@ func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before 
 	}
 	watch := a.formatNcnctlCommand("show", id, "--watch")
 	if before.State != lifecycle.StateOpen || before.Paused != "" || countHostsInState(before, job.HostHeld) > 0 {
-		a.printToStderr("another process runs the job, and continues it\nnext: %s", watch)
+		a.printToStderr("another process is running the job, and will continue it\nnext: %s", watch)
 		return nil
 	}
 	locked, _ := errors.AsType[*lifecycle.LockedError](runErr)
-	err := lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
+	err := lifecycle.Conflict.Errorf("job %s is already being run by %s", id, cmp.Or(locked.Owner, "another process"))
 	return &commandError{err: err, code: exitLocked, help: advice.Next(watch)}
 }
 
 // reasonFlag is the flag with the reason of a request.
 type reasonFlag struct {
-	Reason string `required:"" placeholder:"TEXT" help:"Reason, for the records."`
+	Reason string `required:"" placeholder:"TEXT" help:"Reason to record in the journal."`
 }
 
 type pauseCmd struct {
@@ -236,7 +237,8 @@ type pauseCmd struct {
 
 // Help shows examples.
 func (*pauseCmd) Help() string {
-	return "The whole job pauses, even when a host stands for it. Running nodes continue to their end. With nodes after the job, only these are held back.\n\n" +
+	return "The whole job pauses, even if you select it by node name. Nodes in progress run to completion. " +
+		"If you name nodes after the job, only those are held.\n\n" +
 		formatExamples(
 			"pause ID --reason 'a storm'",
 			"pause ID ncn-w004 --reason 'in use until noon'",
@@ -257,7 +259,7 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	a.printToStderr("job %s starts no further node; running nodes continue\nnext: %s", id,
+	a.printToStderr("job %s will not start more nodes; running nodes continue\nnext: %s", id,
 		a.formatNcnctlCommand("continue", id))
 	return nil
 }
@@ -270,7 +272,7 @@ type skipCmd struct {
 
 // Help shows examples.
 func (*skipCmd) Help() string {
-	return "The hosts must be waiting, held, deferred or failed. A failed host stays as it is.\n\n" +
+	return "The nodes must be waiting, held, deferred or failed. A failed node stays as it is.\n\n" +
 		formatExamples("skip ncn-w003 --reason 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --reason 'in use'")
 }
 
@@ -303,8 +305,8 @@ type cancelCmd struct {
 
 // Help says what a cancellation leaves.
 func (*cancelCmd) Help() string {
-	return "The whole job ends, even when a host is named. The final steps of running nodes still run, for example " +
-		"to call off an installation. Other steps are not undone.\n\n" +
+	return "The whole job ends, even if you name a node. The final steps of running nodes still run, for example " +
+		"to cancel an installation. Other steps are not undone.\n\n" +
 		formatExamples("cancel ID --reason 'wrong rack'")
 }
 
@@ -320,7 +322,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 
 	err = a.executeWithProgress(ctx, jobs, id)
 	if isOwnedElsewhere(err, id) {
-		a.printToStderr("another process runs job %s, and ends it at its next safe point", id)
+		a.printToStderr("another process is running job %s, and will end it at its next safe point", id)
 		a.printToStderr("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
 		return nil
 	}

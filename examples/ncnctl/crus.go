@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// crusCmd has the flags of the original CRUS's command line, and those of sites without HSM.
+// crusCmd has the flags of the original CRUS command line, plus flags for sites without HSM.
 type crusCmd struct {
 	Nodes         string `xor:"nodes" required:"" placeholder:"LIST" help:"Nodes to upgrade, such as cn[001-128]."`
 	Partition     string `xor:"nodes" required:"" placeholder:"NAME" help:"Slurm partition to upgrade."`
@@ -28,10 +28,10 @@ type crusCmd struct {
 	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"Image, or BOS template, to boot."`
 	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Nodes that boot at a time."`
 	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for jobs at a time. Default: grows with time."`
-	MaxFailed   int    `placeholder:"N" help:"Halt at so many failed nodes. Default: --max-booting; at first 2."`
+	MaxFailed   int    `placeholder:"N" help:"Halt at this many failed nodes. Default: --max-booting; at first 2."`
 	Order       string `enum:"as-free,steps" default:"as-free" help:"Boot each node when it is free, or in steps."`
 
-	RebootCurrent bool `help:"Also reboot the nodes that run the image already."`
+	RebootCurrent bool `help:"Also reboot the nodes that already run the image."`
 	jobFlags
 }
 
@@ -74,8 +74,8 @@ func checkSlurm(ctx context.Context, s *site.Site) error {
 	return err
 }
 
-// renameFieldErrorsToFlags replaces the JSON names in an error about a spec with the names of the
-// flags.
+// renameFieldErrorsToFlags replaces the JSON field names in a spec validation error with flag
+// names.
 func renameFieldErrorsToFlags(err error) error {
 	fields, ok := errors.AsType[crus.FieldErrors](err)
 	if !ok {
@@ -107,9 +107,9 @@ func (c *crusCmd) printUpgradePreview(w io.Writer, selection crus.Selection) {
 func (c *crusCmd) printOrderAndLimits(w io.Writer, selection crus.Selection) {
 	halts := strconv.Itoa(cmp.Or(c.MaxFailed, c.MaxBooting))
 	if crus.Order(c.Order) == crus.AsFree {
-		printSanitizedLine(w, "One node goes first. When it is back, each node is rebooted once its jobs have ended.")
+		printSanitizedLine(w, "One node goes first. When it has recovered, each node is rebooted once its jobs have ended.")
 		if c.MaxFailed == 0 {
-			halts += ", or 2 until one is back"
+			halts += ", or 2 until one has recovered"
 		}
 	} else {
 		printSanitizedLine(w, "Each step is drained, and rebooted when all its jobs have ended.")

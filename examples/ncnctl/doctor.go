@@ -31,16 +31,16 @@ const (
 	gateMayGoDown     = "may go down"
 	gateCanReturn     = "can return"
 	gatePrerequisites = "prerequisites"
-	gateHealthy       = "is back"
+	gateHealthy       = "healthy"
 )
 
 // gatewayKeys are the keys of the site file that every service behind the gateway depends on.
 const gatewayKeys = "gateway, ca, secrets"
 
-// errAbsent is the response of a check of an optional service that the site does not have.
+// errAbsent is returned by the check of an optional service that the site does not have.
 var errAbsent = errors.New("absent")
 
-// doctorWarning is the response of a check that passes, but has found something to improve.
+// doctorWarning is returned by a check that passes but has found something to improve.
 type doctorWarning string
 
 func (w doctorWarning) Error() string { return string(w) }
@@ -58,25 +58,25 @@ type doctorCmd struct {
 	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check by name, as a job would."`
 }
 
-// doctorCheck is one question to the site, with its response.
+// doctorCheck is one check of the site, with its result.
 type doctorCheck struct {
-	What  string `json:"what"`
-	Node  string `json:"node,omitempty"`
-	Field string `json:"field,omitempty"` // of the site file, where a failure is corrected
-	Found string `json:"found"`           // good, down, absent, warning, or an error's kind; of a gate: yes, no or unknown
-	Why   string `json:"why,omitempty"`
-	run   func(context.Context) error
-	err   error // of run
+	Name   string `json:"name"`
+	Node   string `json:"node,omitempty"`
+	Field  string `json:"field,omitempty"` // the site file keys that can fix a failure
+	Status string `json:"status"`          // good, down, absent, warning or an error kind; for gates: yes, no, unknown
+	Reason string `json:"reason,omitempty"`
+	run    func(context.Context) error
+	err    error // returned by run
 }
 
 // Help says what the exit code means.
 func (*doctorCmd) Help() string {
-	return "The exit code is 1 if a check fails, or a node is not back or could not return. The checks are those " +
+	return "The exit code is 1 if a check fails, or a node is unhealthy or could not return. The checks are those " +
 		"of a dry run of reboot, maintain and upgrade. " +
 		"A node whose loss the cluster cannot tolerate, such as one of two masters, is not a failure."
 }
 
-// Run makes all checks, and asks the gates for each node.
+// Run runs all checks, and evaluates the gates for each node.
 func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	upgrade := ncn.Spec{
 		Op: ncn.OpUpgrade, Hosts: []string{"any"}, Role: ncn.AnyRole,
@@ -100,7 +100,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 
-	inventory := doctorCheck{What: "inventory", Field: gatewayKeys}
+	inventory := doctorCheck{Name: "inventory", Field: gatewayKeys}
 	inventory.run = func(context.Context) error { return inventoryErr }
 	if s.File.Gateway == "" {
 		inventory.Field = "kubeconfig, nodes"
@@ -112,7 +112,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 
 	gates := []doctorCheck{}
-	if slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.What == "ssh" && c.Found == "good" }) {
+	if slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.Name == "ssh" && c.Status == "good" }) {
 		gates = listNodeGateChecks(s.NCN, nodes, upgrade) // without a login, each gate would blame the nodes
 	}
 	runChecksConcurrently(ctx, gates, func(kind lifecycle.Kind) string {
@@ -120,14 +120,14 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	})
 
 	failures := 0
-	rows := [][]string{{"WHAT", "NODE", "FOUND", "SITE FILE", "WHY"}}
+	rows := [][]string{{"CHECK", "NODE", "STATUS", "SITE FILE", "REASON"}}
 	for _, c := range checks {
 		field := ""
-		if !slices.Contains([]string{"good", "down", "absent", "warning"}, c.Found) {
+		if !slices.Contains([]string{"good", "down", "absent", "warning"}, c.Status) {
 			field = c.Field
 			failures++
 		}
-		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
+		rows = append(rows, []string{c.Name, c.Node, c.Status, field, c.Reason})
 	}
 	err := a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
 		a.printTable(rows)
@@ -138,7 +138,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 
 	if failures > 0 {
-		err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
+		err = fmt.Errorf("%d of %d checks failed; the table names the site file keys to check", failures, len(checks))
 		next := []string{a.formatOriginalCommand() + "   # once the cause is corrected"}
 		if slices.ContainsFunc(checks, func(c doctorCheck) bool { return errors.Is(c.err, ncn.ErrNewBackupStore) }) {
 			next = slices.Insert(next, 0, a.suggestInitStore())
@@ -148,8 +148,8 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 	var unhealthy, next []string
 	for _, c := range slices.Concat(checks, gates) {
-		failsHealthGate := c.What == gateHealthy && c.Found != "yes"
-		isUnhealthy := c.Found == "down" || failsHealthGate
+		failsHealthGate := c.Name == gateHealthy && c.Status != "yes"
+		isUnhealthy := c.Status == "down" || failsHealthGate
 		if isUnhealthy && !slices.Contains(unhealthy, c.Node) {
 			unhealthy = append(unhealthy, c.Node)
 			next = append(next, a.formatNcnctlCommand("show", c.Node))
@@ -158,7 +158,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if len(unhealthy) == 0 {
 		return a.missingPrerequisitesError(gates, len(nodes))
 	}
-	err = fmt.Errorf("%d of %d nodes are not back: %s", len(unhealthy), len(nodes), joinFirstNames(unhealthy))
+	err = fmt.Errorf("%d of %d nodes are unhealthy: %s", len(unhealthy), len(nodes), joinFirstNames(unhealthy))
 	const maxAdvised = 3
 	return errorWithAdvice("", err, next[:min(len(next), maxAdvised)]...)
 }
@@ -168,30 +168,30 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	var affected []string
 	for _, g := range gates {
-		isOnlyIndispensable := g.What == gateMayGoDown && g.Found == "no" && !errors.As(g.err, new(*ncn.CheckError))
-		if g.Found != "yes" && !isOnlyIndispensable && !slices.Contains(affected, g.Node) {
+		isOnlyIndispensable := g.Name == gateMayGoDown && g.Status == "no" && !errors.As(g.err, new(*ncn.CheckError))
+		if g.Status != "yes" && !isOnlyIndispensable && !slices.Contains(affected, g.Node) {
 			affected = append(affected, g.Node)
 		}
 	}
 	if len(affected) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d nodes lack a prerequisite: %s", len(affected), nodes,
+	err := fmt.Errorf("%d of %d nodes are missing a prerequisite: %s", len(affected), nodes,
 		joinFirstNames(affected))
 	return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 }
 
-// checkSwitchPasswordExists looks up the password for a test of workers. Its absence is no
-// failure, because the test of later releases gets the password from Vault by itself.
+// checkSwitchPasswordExists looks up the switch password that a worker test needs. A missing
+// password is not a failure, because in later CSM releases the test reads it from Vault.
 func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 	lookUp := func(ctx context.Context) error {
 		return discardValue(s.NCN.Credentials.Credential(ctx, csm.SwitchAdmin))
 	}
-	checks := []doctorCheck{{What: "switch password", Field: "secrets", run: withRequestTimeout(lookUp)}}
+	checks := []doctorCheck{{Name: "switch password", Field: "secrets", run: withRequestTimeout(lookUp)}}
 	runChecksConcurrently(ctx, checks, verdictForErrorKind)
 	c := checks[0]
-	if c.Found == string(lifecycle.NotFound) {
-		c.Found, c.Why = "absent", "in older releases of CSM, a worker fails its BGP test without the "+
+	if c.Status == string(lifecycle.NotFound) {
+		c.Status, c.Reason = "absent", "in older releases of CSM, a worker fails its BGP test without the "+
 			"credential "+csm.SwitchAdmin
 	}
 	return c
@@ -199,7 +199,7 @@ func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 
 func verdictForErrorKind(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
-// runChecksConcurrently runs checks at the same time, and fills in their responses.
+// runChecksConcurrently runs the checks in parallel and fills in their results.
 func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict func(lifecycle.Kind) string) {
 	var group errgroup.Group
 	group.SetLimit(32)
@@ -207,15 +207,15 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 		group.Go(func() error {
 			err := checks[i].run(ctx)
 			checks[i].err = err
-			checks[i].Found = verdict(lifecycle.KindOf(err))
+			checks[i].Status = verdict(lifecycle.KindOf(err))
 			if errors.Is(err, errAbsent) {
-				checks[i].Found = "absent"
+				checks[i].Status = "absent"
 			} else if w, ok := errors.AsType[doctorWarning](err); ok {
-				checks[i].Found, checks[i].Why = "warning", string(w)
+				checks[i].Status, checks[i].Reason = "warning", string(w)
 			} else if errors.Is(err, ncn.ErrNodeDown) {
-				checks[i].Found, checks[i].Field, checks[i].Why = "down", "", formatCause(err, checks[i].Node)
+				checks[i].Status, checks[i].Field, checks[i].Reason = "down", "", formatCause(err, checks[i].Node)
 			} else if err != nil {
-				checks[i].Why = formatCause(err, checks[i].Node)
+				checks[i].Reason = formatCause(err, checks[i].Node)
 			}
 			return nil
 		})
@@ -223,7 +223,7 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 	_ = group.Wait() // the errors are in the checks
 }
 
-// withRequestTimeout is for a single request. The gates limit each of their checks themselves.
+// withRequestTimeout limits a check that makes a single request. The gates set their own timeouts.
 func withRequestTimeout(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -237,7 +237,7 @@ func discardValue[T any](_ T, err error) error { return err }
 func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (checks []doctorCheck) {
 	add := func(isConfigured bool, what, field string, run func(context.Context) error) {
 		if isConfigured {
-			checks = append(checks, doctorCheck{What: what, Field: field, run: withRequestTimeout(run)})
+			checks = append(checks, doctorCheck{Name: what, Field: field, run: withRequestTimeout(run)})
 		}
 	}
 
@@ -304,7 +304,7 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 	for _, n := range nodes {
 		add := func(what, field string, check func(context.Context, ncn.Host) error) {
 			run := func(ctx context.Context) error { return check(ctx, s.NCN.Host(n.Name)) }
-			checks = append(checks, doctorCheck{What: what, Node: n.Name, Field: field, run: run})
+			checks = append(checks, doctorCheck{Name: what, Node: n.Name, Field: field, run: run})
 		}
 		add("ssh", "ssh, nodes", ncn.CheckLogin)
 		if n.BMC != "" {
@@ -326,7 +326,7 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 	for _, n := range nodes {
 		h := s.Host(n.Name)
 		add := func(what string, run func(context.Context) error) {
-			gates = append(gates, doctorCheck{What: what, Node: n.Name, run: run})
+			gates = append(gates, doctorCheck{Name: what, Node: n.Name, run: run})
 		}
 		add(gateMayGoDown, func(ctx context.Context) error { return ncn.MayGoDown(ctx, h, withoutTests) })
 		if s.Installer != nil {
@@ -356,7 +356,7 @@ func (a *app) printGateResults(gates []doctorCheck, nodes int) {
 	for nodeGates := range slices.Chunk(gates, len(gates)/nodes) {
 		head, row := []string{"NODE"}, []string{nodeGates[0].Node}
 		for _, g := range nodeGates {
-			head, row = append(head, strings.ToUpper(g.What)), append(row, g.Found)
+			head, row = append(head, strings.ToUpper(g.Name)), append(row, g.Status)
 		}
 		rows[0] = head
 		rows = append(rows, row)
@@ -364,6 +364,6 @@ func (a *app) printGateResults(gates []doctorCheck, nodes int) {
 	fmt.Fprintln(a.stdout)
 	a.printTable(rows)
 	for _, g := range gates {
-		printFieldIfSet(a.stdout, g.Node+", "+g.What, g.Why)
+		printFieldIfSet(a.stdout, g.Node+", "+g.Name, g.Reason)
 	}
 }

@@ -173,7 +173,7 @@ func TestDoctorFailsForSwappedImages(t *testing.T) {
 		kubernetes, storage := fakes.CSM16.NextImages()
 		o.requireExit(exitOK, fmt.Sprintf(doctor, kubernetes, storage))
 		said := o.requireExit(exitFailed, fmt.Sprintf(doctor, storage, kubernetes))
-		require.Contains(o.t, said, "10 of 10 nodes lack a prerequisite")
+		require.Contains(o.t, said, "10 of 10 nodes are missing a prerequisite")
 	})
 }
 

@@ -23,12 +23,12 @@ type drainFlags struct {
 	KeepEmptyDir bool              `help:"Refuse pods with data in emptyDir volumes. Default: that data is lost."`
 	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict the pods of this namespace."`
 	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Evict pods without a controller, which are lost."`
-	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Bypass disruption budgets."`
+	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Bypass PodDisruptionBudgets."`
 	MustFinish   []string          `placeholder:"SELECTOR" sep:"none" help:"Leave a node alone while such pods run."`
 }
 
-// suggestNoDrain returns the user's command with --no-drain in place of the flags of the drain
-// that --no-drain refuses. The command has to be confirmed again.
+// suggestNoDrain returns the user's command with --no-drain in place of the drain flags that
+// conflict with it. It drops --confirm, because the new command must be confirmed again.
 func (a *app) suggestNoDrain() string {
 	command := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {
@@ -45,7 +45,7 @@ func (a *app) suggestNoDrain() string {
 	return shellJoin(append(command, "--no-drain")) + "   # all pods are down meanwhile"
 }
 
-// toDrainArgs returns the flags in the form of package ncn, or nil if none was given.
+// toDrainArgs converts the flags to [ncn.DrainArgs]. It returns nil if none was given.
 func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged)+len(d.MustFinish) == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {
 		return nil, nil
@@ -81,7 +81,7 @@ type drainCmd struct {
 // Help shows examples.
 func (*drainCmd) Help() string {
 	return "--dry-run shows which pods would be evicted, and which would block the drain. " +
-		"The key timeouts.drain of the site file limits the wait; default: 15m.\n\n" + formatExamples(
+		"timeouts.drain in the site file limits the wait; default: 15m.\n\n" + formatExamples(
 		"drain ncn-w001 --dry-run",
 		"drain ncn-w001 --delete 'ci=the builds start again'",
 	) + stopHelp
@@ -130,7 +130,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
 	err = a.printInOutputFormat(data, func() {
 		for _, n := range details.Nodes {
-			printFieldIfSet(a.stdout, "Checks of "+n.Node, strings.Join(n.Checks, ", "))
+			printFieldIfSet(a.stdout, "Checks for "+n.Node, strings.Join(n.Checks, ", "))
 		}
 		for _, p := range predictions {
 			a.printDrainPrediction(p)
@@ -152,8 +152,8 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 		cordon = "cordoned by " + p.CordonedBy
 	}
 	printSanitizedLine(a.stdout, "%s is %s", p.Node, cordon)
-	pods := [][]string{{"POD", "OWNER", "WHAT", "WHY"}}
-	budgets := [][]string{{"BUDGET", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
+	pods := [][]string{{"POD", "OWNER", "ACTION", "REASON"}}
+	budgets := [][]string{{"PDB", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
 	for _, f := range p.Pods {
 		pods = append(pods, podPredictionRow(f))
 		for _, b := range f.Budgets {
@@ -171,7 +171,7 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 		}
 	}
 	if p.IsNodeDrained() {
-		fmt.Fprintln(a.stdout, "Nothing is left to be evicted.")
+		fmt.Fprintln(a.stdout, "Nothing is left to evict.")
 	}
 }
 
@@ -192,14 +192,15 @@ func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
 		printSanitizedLine(w, "Must finish first: the pods that match %s", strings.Join(args.MustFinish, " or "))
 	}
 	if args != nil && args.Default.Action == kube.Skip {
-		printSanitizedLine(w, "WARNING: nothing is evicted. The pods go down with their node, whatever their budgets.")
+		printSanitizedLine(w, "WARNING: nothing is evicted. The pods go down with their node, "+
+			"regardless of PodDisruptionBudgets.")
 		return
 	}
 	data := "the data of their emptyDir volumes is lost"
 	if args != nil && !args.EmptyDir {
 		data = "a pod with data in emptyDir volumes is refused"
 	}
-	printSanitizedLine(w, "Evicted: all pods except those of DaemonSets; %s", data)
+	printSanitizedLine(w, "Evicted: all pods except DaemonSet pods; %s", data)
 	if args == nil {
 		return
 	}
@@ -210,9 +211,9 @@ func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
 		}
 		switch rule.Action {
 		case kube.Skip:
-			printSanitizedLine(w, "Not evicted: the pods of namespace %s", namespace)
+			printSanitizedLine(w, "Not evicted: the pods in namespace %s", namespace)
 		case kube.Delete:
-			printSanitizedLine(w, "Deleted in spite of their budgets: the pods of namespace %s: %s",
+			printSanitizedLine(w, "Deleted despite PodDisruptionBudgets: the pods in namespace %s: %s",
 				namespace, rule.Reason)
 		}
 	}

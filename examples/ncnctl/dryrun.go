@@ -52,7 +52,7 @@ func (a *app) dryRunError(p job.Preview) error {
 }
 
 func (a *app) printSchedule(s rollout.Schedule) {
-	rows := [][]string{{"HOST", "GROUP", "WAVE", "BEGINS", "ENDS"}}
+	rows := [][]string{{"NODE", "GROUP", "WAVE", "STARTS", "ENDS"}}
 	for _, h := range s.Hosts {
 		rows = append(rows, []string{h.Host, h.Group, strconv.Itoa(h.Wave), formatTime(h.Start), formatTime(h.End)})
 	}
@@ -67,10 +67,10 @@ func (a *app) printSchedule(s rollout.Schedule) {
 		s.End.Sub(s.Start).Round(time.Second), len(s.Peak.Hosts), formatTime(s.Peak.Time))
 }
 
-// printDryRunVerdicts prints all steps of a single host. Of several hosts, it prints only the
-// refusals and deferrals.
+// printDryRunVerdicts prints every step if the job has a single node. For several nodes, it prints
+// only the refusals and deferrals.
 func (a *app) printDryRunVerdicts(status job.Status) {
-	rows := [][]string{{"HOST", "STEP", "VERDICT", "WHAT"}}
+	rows := [][]string{{"NODE", "STEP", "VERDICT", "MESSAGE"}}
 	for _, h := range status.Hosts {
 		if len(h.Steps) == 0 && h.Message != "" {
 			rows = append(rows, []string{h.Name, "", string(h.State), h.Message})

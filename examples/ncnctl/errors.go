@@ -31,7 +31,7 @@ type commandError struct {
 	result string            // how it ended; default: from err
 	nodes  []ncn.NodePreview // whose losses are listed
 	host   string            // whose state is printed; default: from err
-	state  string            // of a host that is no management node
+	state  string            // set for a host that is not a management node
 	help   advice.Text       // default for its next command: from err
 	code   int               // default: from err
 }
@@ -40,8 +40,8 @@ func (f *commandError) Error() string { return f.err.Error() }
 
 func (f *commandError) Unwrap() error { return f.err }
 
-// errorWithAdvice adds to an error what failed, and the commands to type next. errorWithAdvice
-// returns nil for nil.
+// errorWithAdvice annotates err with what failed and the commands to run next. It returns nil if
+// err is nil.
 func errorWithAdvice(what string, err error, next ...string) error {
 	if err == nil {
 		return nil
@@ -49,9 +49,9 @@ func errorWithAdvice(what string, err error, next ...string) error {
 	return &commandError{what: what, err: err, help: advice.Next(next...)}
 }
 
-// formatCause returns the text of an error as one line, without the state of its run. The line
-// begins with the error's host, unless that is the known one, and ends with the flag or the key of
-// the site file that may resolve the error.
+// formatCause returns an error's text as one line, without the state of its run. The line starts
+// with the error's node unless that equals known, and ends with the flag or site file key that may
+// resolve the error.
 func formatCause(err error, known string) string {
 	text, host := lifecycle.CauseText(err), hostOfError(err)
 	switch wanted, ok := errors.AsType[*lifecycle.OptionError](err); {
@@ -95,7 +95,7 @@ func exitCodeForError(err error) int {
 	case state != "":
 		return exitFailed
 	}
-	switch lifecycle.KindOf(err) { // no run was begun
+	switch lifecycle.KindOf(err) { // no run was started
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound,
 		lifecycle.Precondition, lifecycle.Conflict:
 		return exitRefused
@@ -120,8 +120,8 @@ func describeErrorOutcome(err error) string {
 	return "failed"
 }
 
-// suggestCommandForError returns the command that helps most after an error that brings no advice
-// of its own.
+// suggestCommandForError returns the most useful next command for an error that has no advice of
+// its own.
 func (a *app) suggestCommandForError(err error) string {
 	var locked *lifecycle.LockedError
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
@@ -155,8 +155,7 @@ func (a *app) suggestCommandForError(err error) string {
 	return a.formatNcnctlCommand("doctor")
 }
 
-// formatNcnctlCommand returns a command line of this program with these arguments, for the same
-// site.
+// formatNcnctlCommand returns an ncnctl command line with the given arguments, for the same site.
 func (a *app) formatNcnctlCommand(args ...string) string {
 	list := []string{"ncnctl"}
 	if a.Site != "" && a.Site != defaultSite {
@@ -173,7 +172,7 @@ func (a *app) formatOriginalCommand(more ...string) string {
 // shellJoin joins words to one printable line that can be copied into a shell.
 func shellJoin(list []string) string { return sanitizeLine(advice.ShellJoin(list)) }
 
-// hintAtLimitFlag names the flag that admits a node beside a drained one.
+// hintAtLimitFlag names the flag that lets a node start while another one is drained.
 func hintAtLimitFlag(err error) []string {
 	refusal, isRefused := errors.AsType[*ncn.DisruptionLimitError](err)
 	isDrained := func(e ncn.MaintenanceLock) bool { return e.State == ncn.LockDrained }

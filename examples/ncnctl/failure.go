@@ -45,7 +45,7 @@ func printAdvice(w io.Writer, help advice.Text) {
 	}
 }
 
-// listCauses separates the questions of a refusal that has several.
+// listCauses splits a refusal that has several causes into the first cause and the rest.
 func (f *commandError) listCauses() (first string, further []string) {
 	text := advice.WithLimitFlag(cmp.Or(f.cause, formatCause(f.err, "")))
 	for _, hint := range f.help.Hints { // the advice of a job also names the setting
@@ -57,14 +57,15 @@ func (f *commandError) listCauses() (first string, further []string) {
 	}
 	all := strings.Split(text, ". Also, ")
 	hasListOfLosses := slices.ContainsFunc(refusal.Losses, isUnaccepted) && len(f.nodes) > 0
-	if hasListOfLosses && len(all) > 1 { // the losses are the last question
+	if hasListOfLosses && len(all) > 1 { // the last cause is the losses, which are listed separately
 		all = all[:len(all)-1]
 	}
 	return all[0], all[1:]
 }
 
-// readStateOfFailedNode asks nothing after a signal, a wrong request, or a wrong password: further
-// logins could lock the account.
+// readStateOfFailedNode returns the state of the node that an error is about. It queries nothing
+// after a signal or an invalid request, nor after a failed login, because more login attempts could
+// lock the account.
 func (a *app) readStateOfFailedNode(ctx context.Context, f *commandError) (_ ncn.NodeState, ok bool) {
 	host, kind := cmp.Or(f.host, hostOfError(f.err)), lifecycle.KindOf(f.err)
 	isWrongRequest := kind == lifecycle.Invalid && f.host == ""
@@ -72,13 +73,13 @@ func (a *app) readStateOfFailedNode(ctx context.Context, f *commandError) (_ ncn
 		return ncn.NodeState{}, false
 	}
 	states, err := a.site.NCN.NodeStates(ctx, host)
-	if err != nil || len(states) != 1 { // the host of a job may be no management node
+	if err != nil || len(states) != 1 { // a job's host is not always a management node
 		return ncn.NodeState{}, false
 	}
 	return states[0], true
 }
 
-// withoutProblemsOf drops the hints that the state of a node repeats.
+// withoutProblemsOf drops the hints that repeat a problem already shown in the node's state.
 func withoutProblemsOf(n ncn.NodeState, help advice.Text) advice.Text {
 	help.Hints = slices.DeleteFunc(slices.Clone(help.Hints), func(hint string) bool {
 		return slices.ContainsFunc(n.Problems, func(p ncn.Problem) bool { return hint == n.Node+": "+p.Description })
@@ -98,7 +99,7 @@ func describeNodeState(n ncn.NodeState) string {
 	return strings.Join(parts, "; ")
 }
 
-// reachTexts explains the names that are not plain by themselves.
+// reachTexts explains the reachability values that are not self-explanatory.
 var reachTexts = map[ncn.Reachability]string{
 	ncn.NodeForeign:     "foreign (another machine responds)",
 	ncn.NodeAlive:       "alive (no SSH response, but may be running)",
@@ -113,7 +114,7 @@ func describeReachAndSystem(n ncn.NodeState) string {
 
 func nameSystem(n ncn.NodeState) string { return cmp.Or(string(n.System), "unknown") }
 
-// summarizeKubernetes leaves out the kubelet's long explanation. "show HOST" has it.
+// summarizeKubernetes leaves out the kubelet's long explanation. "show NODE" has it.
 func summarizeKubernetes(n ncn.NodeState) string {
 	before, _, isNotReady := strings.Cut(n.Kubernetes, "Ready is ")
 	if isNotReady {

@@ -165,7 +165,7 @@ func TestFailedComputeNodeHasTheSameLayout(t *testing.T) {
 			"--image cos --max-booting 1 --confirm lab:2 --quiet")
 		parts := failureLayout.FindStringSubmatch(said)
 		require.NotNil(o.t, parts)
-		require.Contains(o.t, parts[2], node+": its reboot was begun")
+		require.Contains(o.t, parts[2], node+": its reboot has started")
 		compute.SetBootFault(node, "")
 		o.follow(parts[3])
 	})

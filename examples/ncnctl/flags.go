@@ -14,14 +14,15 @@ import (
 
 // hostSelector has the argument and the flags that select nodes.
 type hostSelector struct {
-	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Nodes, or ranges such as ncn-w[001-003]."`
+	Hosts []string `arg:"" optional:"" name:"node" sep:"none" help:"Nodes, or ranges such as ncn-w[001-003]."`
 	All   bool     `help:"Select all nodes, or all of one --role."`
 	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
 
-	Selector *string `short:"l" placeholder:"LABELS" help:"Select nodes by their labels in Kubernetes: pool=gpu,!spare."`
+	Selector *string `short:"l" placeholder:"LABELS" help:"Select nodes by Kubernetes labels, such as pool=gpu,!spare."`
 }
 
-// Validate refuses an empty selection, as an unset shell variable makes one. Package kong calls it.
+// Validate rejects an empty selection, which an unset shell variable can produce. Package kong
+// calls it.
 func (sel *hostSelector) Validate() error {
 	hasOtherSelection := sel.All || len(sel.Hosts) > 0
 	switch {
@@ -62,7 +63,7 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 		}
 	}
 	if len(hosts) == 0 {
-		return nil, lifecycle.NotFound.Errorf("the selection has no node of the inventory")
+		return nil, lifecycle.NotFound.Errorf("the selection matches no node in the inventory")
 	}
 	return hosts, nil
 }

@@ -9,8 +9,8 @@ import (
 
 const commonJobFlags = "all role selector dry-run confirm detach"
 
-// commonFlags has the flags that a command's help shows first, in this order. The command's other
-// flags follow in [flagGroups]. A command with only a few flags needs no row.
+// commonFlags lists the flags that a command's help shows first, in this order. Its other flags
+// follow in [flagGroups]. A command with only a few flags needs no entry.
 var commonFlags = map[string]string{
 	"rebuild":       "image " + commonJobFlags + " max-concurrent canary",
 	"upgrade":       "image worker-image storage-image configuration " + commonJobFlags + " max-concurrent canary",
@@ -29,8 +29,8 @@ var commonFlags = map[string]string{
 	"bootsrv lint":  "root nodes hsm body",
 }
 
-// flagGroups has the further sections of a command's help, in order. The names lack the prefix
-// "drain-".
+// flagGroups lists the remaining sections of a command's help, in order. Flag names are given
+// without the "drain-" prefix.
 var flagGroups = []struct{ title, flags string }{
 	{"Installation:", "image configuration storage-configuration docs global"},
 	{"HSM groups:", "starting-label upgrading-label failed-label"},
@@ -56,7 +56,8 @@ func printHelp(options kong.HelpOptions, ctx *kong.Context) error {
 	if command == nil {
 		return kong.DefaultHelpPrinter(options, ctx)
 	}
-	// Package kong prints inherited flags first, so the command borrows them.
+	// Package kong prints inherited flags first. To print the global flags last, move them to the
+	// command temporarily.
 	own := command.Flags
 	defer func() {
 		root.Flags = global

@@ -26,8 +26,8 @@ type initCmd struct {
 
 // Help shows examples.
 func (*initCmd) Help() string {
-	return "The file is that of --site. The default is csm; netboot is Kubernetes with an installer. " +
-		"For csm, the file known_hosts beside it gets a copy of root's host keys, " +
+	return "Writes the file that --site names. The default kind is csm; netboot is Kubernetes with an installer. " +
+		"For csm, a known_hosts file next to it gets a copy of root's host keys, " +
 		"because CSM's scripts empty root's file. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
 		"init netboot --cluster lab",
@@ -88,7 +88,8 @@ func (c *initCmd) writeFiles(a *app) error {
 	return nil
 }
 
-// readHostKeys returns whole lines, so that more can be appended. Only root's file may be missing.
+// readHostKeys returns the file's content with a final newline, so that more keys can be appended.
+// A missing file is an error only if --known-hosts named it.
 func (c *initCmd) readHostKeys(source string) ([]byte, error) {
 	keys, err := os.ReadFile(source)
 	if errors.Is(err, fs.ErrNotExist) && c.KnownHosts == "" {

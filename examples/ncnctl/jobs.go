@@ -18,7 +18,7 @@ import (
 type jobsCmd struct {
 	Open  bool              `help:"Only jobs that have not ended."`
 	Kind  string            `help:"Only this kind: ncn, crus, maintenance, or an operation such as rebuild."`
-	Host  string            `help:"Only jobs with this host."`
+	Node  string            `placeholder:"NODE" help:"Only jobs that include this node."`
 	Label map[string]string `placeholder:"KEY=VALUE" help:"Only jobs with this label. May be repeated."`
 	Limit int               `default:"20" help:"Maximum number of jobs; 0 means all."`
 }
@@ -36,7 +36,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 			a.printToStderr("no jobs")
 			return
 		}
-		rows := [][]string{{"JOB", "KIND", "STATE", "HOSTS", "PROGRESS", "BEGAN", "ACTOR", "OWNER", "LABELS"}}
+		rows := [][]string{{"JOB", "KIND", "STATE", "NODES", "PROGRESS", "STARTED", "ACTOR", "OWNER", "LABELS"}}
 		for _, j := range list {
 			var labels []string
 			for _, key := range slices.Sorted(maps.Keys(j.Labels)) {
@@ -57,7 +57,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 }
 
 func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {
-	filter := job.Filter{Kind: c.Kind, Host: c.Host, Open: c.Open, Labels: c.Label, Limit: c.Limit}
+	filter := job.Filter{Kind: c.Kind, Host: c.Node, Open: c.Open, Labels: c.Label, Limit: c.Limit}
 	if !slices.Contains(ncn.Ops(), ncn.Op(c.Kind)) {
 		return jobs.List(ctx, filter)
 	}
@@ -76,7 +76,7 @@ type serveCmd struct{}
 func (*serveCmd) Help() string {
 	return "Ctrl-C or a closed pipe (| head) stops the jobs, but first finishes the nodes that are erased or off. " +
 		"The next server continues them: they are not paused. " +
-		"With installer.netboot, the server also responds to the nodes that boot."
+		"With installer.netboot, the server also serves booting nodes."
 }
 
 // Run runs all jobs, including those that other programs made, until the user stops the program.

@@ -219,7 +219,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 		cmd.Stdout, cmd.Stderr = writer, writer
 		require.NoError(t, cmd.Start())
 		require.NoError(t, writer.Close())
-		readUntil(t, reader, victim+" begins")
+		readUntil(t, reader, victim+" started")
 		require.NoError(t, hangUp(cmd, reader))
 		release()
 		_, _ = io.Copy(io.Discard, reader)

@@ -20,7 +20,7 @@ func (*unlockCmd) Help() string {
 		"ncnctl nodes shows its pending checks. " +
 		"This command repeats those checks, and returns the node to service.\n\n" + formatExamples(
 		"unlock ncn-w001",
-		"unlock ncn-w001 --force 'waits for a new mainboard'",
+		"unlock ncn-w001 --force 'waiting for a new mainboard'",
 	)
 }
 
@@ -31,22 +31,22 @@ func (c *unlockCmd) Run(ctx context.Context, a *app) error {
 
 func dropsPending(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
 
-// printDroppedItems prints the preview of a forced unlock.
+// printDroppedItems prints the pending items that a forced unlock would drop.
 func printDroppedItems(w io.Writer, f *ncn.PreviewDetails) {
 	for _, n := range f.Nodes {
 		if n.Drops != nil {
 			printSanitizedLine(w, "%s: %s", n.Node, describeLock(*n.Drops))
 		} else {
-			printSanitizedLine(w, "%s is not in the lock table.", n.Node)
+			printSanitizedLine(w, "%s has no maintenance lock.", n.Node)
 		}
 	}
 	printSanitizedLine(w, "WARNING: --force drops all pending actions and checks. Other nodes may then go down.")
-	printSanitizedLine(w, "A cordoned node stays so until you uncordon it.")
+	printSanitizedLine(w, "A cordoned node stays cordoned until you uncordon it.")
 }
 
 func describeLock(e ncn.MaintenanceLock) string {
 	text := fmt.Sprintf("%s; job %s (%s) since %s",
-		e.State, e.Job, joinNonEmpty(" for ", string(e.Op), e.Actor), formatTime(e.Since))
+		e.State, e.Job, joinNonEmpty(" by ", string(e.Op), e.Actor), formatTime(e.Since))
 	return joinNonEmpty("; pending ", text, describePending(e))
 }
 
@@ -65,7 +65,7 @@ func (a *app) printLocks(locks []ncn.MaintenanceLock) {
 	if len(locks) == 0 {
 		return
 	}
-	rows := [][]string{{"LOCKED", "STATE", "JOB", "OPERATION", "FOR", "SINCE", "HEARTBEAT", "PENDING"}}
+	rows := [][]string{{"LOCKED", "STATE", "JOB", "OPERATION", "USER", "SINCE", "HEARTBEAT", "PENDING"}}
 	for _, e := range locks {
 		heartbeat := ""
 		if !e.Heartbeat.IsZero() {
@@ -76,5 +76,5 @@ func (a *app) printLocks(locks []ncn.MaintenanceLock) {
 		})
 	}
 	fmt.Fprintln(a.stdout)
-	a.printTable(withoutEmptyColumns(rows, "FOR", "HEARTBEAT"))
+	a.printTable(withoutEmptyColumns(rows, "USER", "HEARTBEAT"))
 }

@@ -18,12 +18,12 @@ import (
 type logsCmd struct {
 	jobArg
 	Step string `arg:"" optional:"" help:"Only this step."`
-	Host string `help:"Only this host of the job."`
+	Node string `placeholder:"NODE" help:"Only this node of the job."`
 }
 
 // Help shows examples.
 func (*logsCmd) Help() string {
-	return formatExamples("logs ncn-w001", "logs ncn-w001 drain", "logs ID --host ncn-w002")
+	return formatExamples("logs ncn-w001", "logs ncn-w001 drain", "logs ID --node ncn-w002")
 }
 
 // logEntry is one attempt at one step.
@@ -37,7 +37,7 @@ type logEntry struct {
 	Message string    `json:"message,omitempty"` // the error or a remark, then lines of kept output
 }
 
-// Run prints every attempt at the steps, host by host.
+// Run prints every attempt at the steps, node by node.
 func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
@@ -49,7 +49,7 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	}
 
 	entries := []logEntry{}
-	host = cmp.Or(c.Host, host)
+	host = cmp.Or(c.Node, host)
 	for _, h := range status.Hosts {
 		isSelected := host == "" || h.Name == host
 		if !isSelected || h.Run == "" {
@@ -65,7 +65,7 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	}
 	entries = slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step })
 
-	isFiltered := c.Step != "" || c.Host != ""
+	isFiltered := c.Step != "" || c.Node != ""
 	if len(entries) == 0 && isFiltered {
 		err := lifecycle.NotFound.Errorf("job %s has no record of %s", id, joinNonEmpty(" on ", c.Step, host))
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
@@ -73,8 +73,8 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	return a.printInOutputFormat(map[string]any{"id": id, "steps": entries}, func() { a.printStepAttempts(entries) })
 }
 
-// listStepAttempts pairs the intents of a run with their results. A step that only reads has no
-// intent, and starts with the record before its result.
+// listStepAttempts pairs a run's intent records with their results. A read-only step has no intent,
+// so its start time is that of the preceding record.
 func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []logEntry) {
 	summaries := map[string]string{}
 	for _, step := range journal.StatusOf(records).Steps {
@@ -104,7 +104,7 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 
 func (a *app) printStepAttempts(entries []logEntry) {
 	if len(entries) == 0 {
-		a.printToStderr("no step has begun")
+		a.printToStderr("no step has started")
 	}
 	for _, e := range entries {
 		outcome := e.Outcome

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// printLosses prints the list of a node, one loss a line.
+// printLosses prints a node's losses, one per line.
 func printLosses(w io.Writer, indent, node string, losses []ncn.Loss) {
 	if len(losses) > 0 {
 		printSanitizedLine(w, indent+"Losses of %s:", node)
@@ -87,8 +87,8 @@ func countUnaccepted(f *ncn.PreviewDetails) (count int) {
 	return count
 }
 
-// formatCommandWithout returns the user's command line without some flags and their values, and
-// with further arguments. The line has no --confirm, because the user has confirmed another one.
+// formatCommandWithout returns the user's command line with the given flags and their values
+// removed, and more appended. It always drops --confirm, which applied to a different command.
 func (a *app) formatCommandWithout(flags []string, more ...string) string {
 	words := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {

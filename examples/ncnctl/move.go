@@ -52,7 +52,8 @@ func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	return err
 }
 
-// formatSSHNcnctlCommand returns a command line of this program for a site that was moved.
+// formatSSHNcnctlCommand returns a command line that runs ncnctl over SSH, for a site that was
+// moved.
 func formatSSHNcnctlCommand(node, dir string, args ...string) string {
 	list := []string{"ssh", "-t", node, "ncnctl", "--site"}
 	for _, w := range append([]string{path.Join(dir, site.MovedSiteFile)}, args...) {

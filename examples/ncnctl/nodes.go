@@ -13,17 +13,17 @@ import (
 )
 
 type nodesCmd struct {
-	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Nodes, or ranges. Default: all."`
+	Hosts []string `arg:"" optional:"" name:"node" sep:"none" help:"Nodes, or ranges. Default: all."`
 	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
 }
 
-// nodeView is the state of a node, with the open job that has the node.
+// nodeView is a node's state and the open job that includes the node.
 type nodeView struct {
 	ncn.NodeState
 	Job string `json:"job,omitempty"`
 }
 
-// Run lists the nodes. A source that is unreachable leaves its column empty, and is named.
+// Run lists the nodes. If a data source is unreachable, its column stays empty and a note names it.
 func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	hosts, err := lifecycle.ExpandHosts(c.Hosts...)
 	if err != nil {
@@ -36,7 +36,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 
 	open, err := jobs.List(ctx, job.Filter{Open: true})
 	if err != nil {
-		printSanitizedLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
+		printSanitizedLine(a.stderr, "some jobs could not be read: %s", formatCause(err, ""))
 	}
 	jobOf := map[string]string{}
 	for _, j := range open {
@@ -66,7 +66,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 
 	locks, err := c.listLocks(ctx, s.NCN, states)
 	if err != nil {
-		printSanitizedLine(a.stderr, "the locks are not known: %s", formatCause(err, ""))
+		printSanitizedLine(a.stderr, "the locks could not be read: %s", formatCause(err, ""))
 	}
 	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views, "locks": locks}, func() {
 		a.printTable(rows)
@@ -74,7 +74,8 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	})
 }
 
-// listLocks also returns nodes that have left the inventory, unless nodes are named.
+// listLocks returns the maintenance locks of the selected nodes. If no nodes are named, this
+// includes nodes that have left the inventory.
 func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.NodeState) ([]ncn.MaintenanceLock, error) {
 	selected := []ncn.MaintenanceLock{}
 	if s.Kube == nil {
@@ -95,7 +96,7 @@ func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.Node
 	return selected, nil
 }
 
-// describeNodeProblems returns what is unusual about a node. "show HOST" has the details.
+// describeNodeProblems returns what is unusual about a node. "show NODE" has the details.
 func describeNodeProblems(n ncn.NodeState) string {
 	var notes []string
 	if n.NextImage != "" && n.NextImage != n.RunningImage {

@@ -18,7 +18,7 @@ type nodeJob struct {
 	jobFlags
 	checkFlags
 
-	consent recoveryFlags // those that the command has
+	consent recoveryFlags // set by the commands that have these flags
 }
 
 // submitSpec completes a spec with the selected nodes, and submits it.
@@ -51,7 +51,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	return a.runRequest(ctx, c.jobFlags, review)
 }
 
-// review returns what the user has to see of a spec, and changes nothing.
+// review returns what the user must see before spec is submitted. It changes nothing.
 func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
 	s, acceptsShown := a.site.NCN, c.consent.AcceptShown != ""
 	if !spec.Op.Disrupts() && !dropsPending(spec) && !c.DryRun && !acceptsShown {
@@ -59,7 +59,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	}
 
 	printWait := func(n ncn.NodePreview) {
-		printSanitizedLine(a.stderr, "%s cannot be planned yet, and waits: %s", n.Node, n.WaitsFor)
+		printSanitizedLine(a.stderr, "%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitsFor)
 	}
 	preview := func() (job.Preview, error) {
 		if c.DryRun {
@@ -169,7 +169,7 @@ type upgradeCmd struct {
 	rollingJob
 	installFlags
 	StorageImage imageFlag `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
-	WorkerImage  imageFlag `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
+	WorkerImage  imageFlag `placeholder:"PATH:VERSION" help:"Image for workers. Default: same as --image."`
 
 	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
 }
@@ -257,7 +257,7 @@ type stepCmd struct {
 	nodeJob
 	actionFlag
 	acceptFlags
-	Path   []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
+	Path   []string          `help:"backup, wipe: additional path to back up, relative to /. May be repeated."`
 	From   backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: a backup, current or none."`
 	Image  imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
 	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: global BSS meta-data."`

@@ -14,8 +14,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// sanitizeLine prepares a text for one line of output. The text may come from a node or a service,
-// so sanitizeLine replaces all characters that could control a terminal.
+// sanitizeLine makes s safe to print as one line. The text may come from a node or a service, so
+// every character that could control a terminal is replaced.
 func sanitizeLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -28,7 +28,7 @@ func sanitizeLine(s string) string {
 	}, s)
 }
 
-// writeTable prints rows with aligned columns. The first row is the head.
+// writeTable prints rows with aligned columns. The first row is the header.
 func writeTable(w io.Writer, rows [][]string, paint func(row, col int, cell string) string) {
 	var widths []int
 	for _, row := range rows {
@@ -73,7 +73,8 @@ func (a *app) colorizeState(row, _ int, cell string) string {
 	return "\x1b[" + code + "m" + cell + "\x1b[0m"
 }
 
-// printInOutputFormat writes a command's result: data as JSON or YAML, or else the text for people.
+// printInOutputFormat writes a command's result: data as JSON or YAML, or else it calls text to
+// print the human-readable form.
 func (a *app) printInOutputFormat(data any, text func()) error {
 	switch a.Output {
 	case "yaml":
@@ -103,7 +104,7 @@ func (a *app) printTable(rows [][]string) {
 	writeTable(a.stdout, rows, a.colorizeState)
 }
 
-// withoutEmptyColumns removes those of the named columns that no row fills. It changes rows.
+// withoutEmptyColumns removes each named column that is empty in every row. It modifies rows.
 func withoutEmptyColumns(rows [][]string, names ...string) [][]string {
 	for _, name := range names {
 		at := slices.Index(rows[0], name)
@@ -117,7 +118,7 @@ func withoutEmptyColumns(rows [][]string, names ...string) [][]string {
 	return rows
 }
 
-// printSanitizedLine writes one cleaned line.
+// printSanitizedLine writes one line through sanitizeLine.
 func printSanitizedLine(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, sanitizeLine(fmt.Sprintf(format, args...)))
 }

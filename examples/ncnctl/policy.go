@@ -58,7 +58,7 @@ var weekdayNames = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
 
 // UnmarshalText reads a window. The library checks the times and the zone.
 func (w *windowFlag) UnmarshalText(text []byte) error {
-	fail := fmt.Errorf("%q is no window: want one such as Mon-Fri 22:00-05:00 Europe/Zurich", text)
+	fail := fmt.Errorf("%q is not a valid window: want one such as Mon-Fri 22:00-05:00 Europe/Zurich", text)
 	fields := strings.Fields(string(text))
 	var got rollout.Window
 	if len(fields) > 1 && !strings.Contains(fields[0], ":") {

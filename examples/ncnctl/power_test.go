@@ -19,6 +19,6 @@ func TestPowerOffKeepsCeph(t *testing.T) {
 	require.True(t, l.Cluster().Machine("ncn-s002").IsUp())
 
 	_, out, _ := runOn(l, "doctor")
-	require.Regexp(t, `ncn-s002 +no +yes +yes +no`, out, "may go down, can return, prerequisites, is back")
+	require.Regexp(t, `ncn-s002 +no +yes +yes +no`, out, "may go down, can return, prerequisites, healthy")
 	require.Regexp(t, `ncn-w001 +\w+ +no +yes +yes`, out, "its first boot needs ncn-s001")
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// maxNodesInFull is the number of nodes up to which a confirmation lists each disk.
+// maxNodesInFull is the largest number of nodes for which a confirmation prompt lists each disk.
 const maxNodesInFull = 3
 
 // printPreviewDetails prints what a request does to each node, and which data is lost. Unless
-// inFull is set, many nodes that are alike share one entry, and only the site's own checks are
+// inFull is set, similar nodes in a large job share one entry, and only the site's own checks are
 // listed.
 func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.PreviewDetails, inFull bool) {
 	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
@@ -114,13 +114,14 @@ func printNodePreview(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodePreview
 		printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
 	}
 	if n.MayEndWithTurn() {
-		printFieldIfSet(w, "  Is planned at its turn; the obstacle now", n.Refused)
+		printFieldIfSet(w, "  Will be planned at its turn; currently blocked by", n.Refused)
 	} else if !n.Deferred { // see printDeferrals
 		printFieldIfSet(w, "  Would be refused", n.Refused)
 	}
 }
 
-// printGroupPreview prints nodes that are alike. The disks have no IDs: --dry-run lists those.
+// printGroupPreview prints one entry for a group of similar nodes. It omits the disk IDs, which
+// --dry-run lists.
 func printGroupPreview(w io.Writer, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview) {
 	var names []string
 	for _, n := range group {
@@ -166,7 +167,7 @@ func isMissedByRollback(spec ncn.Spec, n ncn.NodePreview) bool {
 // printWork prints what happens to a node apart from its disks.
 func printWork(w io.Writer, spec ncn.Spec, n ncn.NodePreview) {
 	if n.UpToDate {
-		printSanitizedLine(w, "  Runs that image already, and is only validated.")
+		printSanitizedLine(w, "  Already runs that image, and is only validated.")
 	}
 	if n.Idle {
 		printSanitizedLine(w, "  Needs nothing, and is left alone.")
@@ -183,7 +184,7 @@ func printWork(w io.Writer, spec ncn.Spec, n ncn.NodePreview) {
 	for _, path := range n.MissingBackupPaths {
 		printSanitizedLine(w, "  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}
-	printFieldIfSet(w, "  Waits for its turn", n.WaitsFor)
+	printFieldIfSet(w, "  Waiting for its turn", n.WaitsFor)
 	if n.Blocked != nil {
 		printFieldIfSet(w, "  Cannot start", n.Blocked.Error())
 	}
@@ -258,7 +259,7 @@ func printFaultTolerance(w io.Writer, what string, t *ncn.Tolerance) {
 	}
 }
 
-// warnOfUnevictablePods warns of the pods whose disruption budgets need all their pods.
+// warnOfUnevictablePods warns about pods whose PodDisruptionBudgets never allow an eviction.
 func warnOfUnevictablePods(w io.Writer, f *ncn.PreviewDetails, inFull bool) {
 	for _, n := range f.Nodes {
 		for _, pod := range n.UnevictablePods {

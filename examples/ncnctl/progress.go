@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// The reason of a wait is repeated after waitRepeat. A new reason is printed at most once in
-// waitMinGap: while several nodes pull images, the reason changes many times a second.
+// An unchanged wait reason is repeated every waitRepeat. A new reason is printed at most once per
+// waitMinGap, because it changes many times a second while several nodes are pulling images.
 const (
 	waitMinGap = time.Second
 	waitRepeat = 30 * time.Second
@@ -35,7 +35,7 @@ type progressDisplay struct {
 	bars []*progressBar
 }
 
-// progressBar is the line of a host's run, which counts steps, or of a job, which counts hosts.
+// progressBar shows the progress of a node's run in steps, or of a job in nodes.
 type progressBar struct {
 	name, run    string
 	isJob        bool
@@ -83,12 +83,13 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	line := b.applyEvent(e)
 	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
 		b.failedStep = e.Step
-		// in every mode
+		// A failure is printed even with --quiet or progress bars.
 		p.app.printToStderr("%s %s", e.Time.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
 	} else {
 		p.printEvent(b, line, e.Time)
 	}
-	// The screen has no room for all hosts: an ended bar moves above the others.
+	// The screen cannot hold a bar for every node, so a finished bar is printed above the live
+	// ones.
 	if e.Type == lifecycle.EventEnd || e.Type == lifecycle.EventJobEnd {
 		p.bars = slices.DeleteFunc(p.bars, func(other *progressBar) bool { return other == b })
 		if p.app.isInteractive && !p.app.Quiet {
@@ -134,7 +135,7 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	step := fmt.Sprintf("%d/%d %s", e.Index, e.Total, e.Step)
 	switch {
 	case e.Type == lifecycle.EventPlan, e.Type == lifecycle.EventJob:
-		b.text = "begins"
+		b.text = "started"
 	case e.Type == lifecycle.EventEnd, e.Type == lifecycle.EventJobEnd:
 		if !b.isJob {
 			b.index = e.Index
@@ -146,32 +147,32 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	case e.Type == lifecycle.EventWait && e.Step == "":
 		b.text = e.Detail
 	case e.Outcome == lifecycle.OutcomeInterrupted:
-		return "" // the end of the run says so, and the host is no progress
+		return "" // the run's end event reports this, and the node does not count as progress
 	case e.Type == lifecycle.EventHost:
-		b.text = e.Node + " begins"
-		return "" // the host's run says so
+		b.text = e.Node + " started"
+		return "" // the node's own run reports this
 	case e.Type == lifecycle.EventHostEnd:
 		b.index++
 		b.text = e.Node + ": " + string(e.Outcome)
 		return joinNonEmpty(": ", fmt.Sprintf("%d/%d %s", b.index, e.Total, b.text), e.Detail)
 	case e.Type == lifecycle.EventStep:
-		if b.failedStep == "" { // the final steps after a failure are no progress
+		if b.failedStep == "" { // cleanup steps after a failure do not count as progress
 			b.index = e.Index
 		}
 		b.stepStart, b.wait, b.printedAt = e.Time, "", time.Time{}
 		b.text = e.Step + ": " + e.Summary
 		return step + ": " + e.Summary
 	case e.Type == lifecycle.EventWait:
-		b.text, b.wait = e.Step+": waits for "+e.Detail, step+": waits for "+e.Detail
+		b.text, b.wait = e.Step+": waiting for "+e.Detail, step+": waiting for "+e.Detail
 		return b.waitLineIfDue(e.Time)
 	default:
 		outcome := journal.StepStatus{Outcome: e.Outcome, Warning: e.Warning}.Label()
 		if e.Outcome == lifecycle.OutcomeUnchanged {
-			outcome = "was in place already"
+			outcome = "already in place"
 		}
 		b.text, b.wait = e.Step+": "+outcome, ""
 		line := joinNonEmpty(": ", step, outcome, e.Detail)
-		if b.stepStart.IsZero() { // another process has begun the step
+		if b.stepStart.IsZero() { // another process started the step
 			return line
 		}
 		return line + ", " + formatDuration(e.Time.Sub(b.stepStart))
@@ -179,7 +180,7 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	return b.text
 }
 
-// waitLineIfDue returns the line about what the step waits for, unless it was printed just now.
+// waitLineIfDue returns the step's "waiting for" line, or "" if one was printed too recently.
 func (b *progressBar) waitLineIfDue(now time.Time) string {
 	gap := waitMinGap
 	if b.wait == b.lastWait {
@@ -193,7 +194,8 @@ func (b *progressBar) waitLineIfDue(now time.Time) string {
 	return b.wait
 }
 
-// refreshPeriodically keeps the times on the bars running, and repeats the reasons of long waits.
+// refreshPeriodically updates the elapsed times on the bars, and repeats the reasons for long
+// waits.
 func (p *progressDisplay) refreshPeriodically() {
 	ticker := time.NewTicker(waitMinGap / 4)
 	defer ticker.Stop()

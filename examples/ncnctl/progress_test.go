@@ -52,7 +52,7 @@ func TestProgressBars(t *testing.T) {
 	require.Regexp(t, `\[Jncn-w002 .* done\n`, text)
 	last := text[strings.LastIndex(text, "\x1b[J")+len("\x1b[J"):]
 	require.Regexp(t, `^job +\[#{9}\.{5}\]  2/3 .* no new start: paused\n`+
-		`ncn-w003 +\[#{7}\.{7}\]  7/14 .* waits for the BMC\x{FFFD}\[2J.*…\nthe end\n$`, last)
+		`ncn-w003 +\[#{7}\.{7}\]  7/14 .* waiting for the BMC\x{FFFD}\[2J.*…\nthe end\n$`, last)
 	for line := range strings.Lines(last) {
 		require.LessOrEqual(t, len([]rune(line)), 80, "%q", line)
 	}
@@ -129,7 +129,7 @@ func TestQuietReportsLongWaits(t *testing.T) {
 		p.handleEvent(e)
 	}
 	p.close()
-	require.Regexp(t, `^\S+ ncn-w001 1/1 check-validate: waits for another suite\n$`, out.String())
+	require.Regexp(t, `^\S+ ncn-w001 1/1 check-validate: waiting for another suite\n$`, out.String())
 }
 
 // A continued run may report the result of a step that another process has begun.

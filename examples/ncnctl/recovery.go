@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// recoveryFlags has the flags that bring a broken node back. Each flag names its nodes.
+// recoveryFlags has the flags for recovering a broken node. Each flag names the nodes it applies
+// to.
 type recoveryFlags struct {
 	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it is unreachable. It gets its last backup."`
 	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Backup to restore, current or none. Default: newest."`
@@ -32,8 +33,8 @@ func (f recoveryFlags) isEmpty() bool {
 	return len(f.Unreachable)+len(f.From)+len(f.Disk)+len(f.Accept) == 0 && f.AcceptShown == ""
 }
 
-// toConsent returns the flags by the inventory's names of their nodes. hosts are the command's
-// nodes. waive is the value of --waive, of which only the entries with a node count.
+// toConsent returns the consent that the flags give, keyed by inventory name. hosts are the
+// command's nodes. waive is the value of --waive; only its entries that name a node are used.
 func (f recoveryFlags) toConsent(
 	ctx context.Context, s *ncn.Site, hosts []string, waive map[string]string,
 ) (map[string]ncn.Consent, error) {
@@ -96,8 +97,8 @@ func (f recoveryFlags) toConsent(
 	return all, nil
 }
 
-// splitLossName reads [NODE:]ID. An ID may have colons too, so only a command for one node may
-// leave NODE out, and only that node's names then count as NODE.
+// splitLossName parses [NODE:]ID. An ID may contain colons too, so NODE is optional only in a
+// command for one node. In that case, the prefix counts as NODE only if it names that node.
 func splitLossName(ctx context.Context, s *ncn.Site, hosts []string, name string) (node, id string, err error) {
 	node, id, hasColon := strings.Cut(name, ":")
 	if len(hosts) == 1 {
@@ -116,7 +117,8 @@ func splitLossName(ctx context.Context, s *ncn.Site, hosts []string, name string
 	return node, id, err
 }
 
-// inventoryName returns an unknown name unchanged, for the library to refuse.
+// inventoryName returns a node's name in the inventory. An unknown name is returned unchanged, so
+// that the library rejects it.
 func inventoryName(ctx context.Context, s *ncn.Site, name string) string {
 	if hosts, err := s.Hosts(ctx, name); err == nil && len(hosts) == 1 {
 		return hosts[0].Name
@@ -211,7 +213,7 @@ func (f *backupsFlag) Decode(ctx *kong.DecodeContext) error {
 	return nil
 }
 
-// assignBareBackup gives a --from without a node to the command's only node.
+// assignBareBackup assigns a --from without a node to the command's only node.
 func assignBareBackup(choices map[string]string, hosts []string) error {
 	choice, isBare := choices[""]
 	if !isBare {
@@ -250,7 +252,7 @@ func (f *disksFlag) Decode(ctx *kong.DecodeContext) error {
 	return nil
 }
 
-// assignBareDisks gives each --disk without a node to the command's only node.
+// assignBareDisks assigns each --disk without a node to the command's only node.
 func assignBareDisks(disks map[string][]string, hosts []string) error {
 	ids, isBare := disks[""]
 	if !isBare {
@@ -273,7 +275,7 @@ type rollbackCmd struct {
 
 // Help shows examples.
 func (*rollbackCmd) Help() string {
-	return "A node gets the image that it ran before its last change of image. Of several nodes, those that the " +
+	return "A node gets the image that it ran before its last change of image. With several nodes, those that the " +
 		"newest change has not reached are left alone.\n\n" + formatExamples(
 		"rollback ncn-w001 --dry-run",
 		"rollback ncn-w001 --unreachable ncn-w001",

@@ -21,15 +21,15 @@ import (
 
 type showCmd struct {
 	jobArg
-	Watch bool `short:"w" help:"Follow the job until it ends, and end with its exit code."`
+	Watch bool `short:"w" help:"Follow the job until it ends, and exit with its exit code."`
 }
 
 // Help shows examples.
 func (*showCmd) Help() string {
-	return "For a host, the node's present state is shown too.\n\n" + formatExamples("show ncn-w001", "show ID --watch")
+	return "For a node, its current state is shown too.\n\n" + formatExamples("show ncn-w001", "show ID --watch")
 }
 
-// Run shows a job, or a host with its job.
+// Run shows a job, or a node and its job.
 func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err == nil && c.Watch {
@@ -44,7 +44,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	if errors.Is(err, lifecycle.NotFound) && !c.Watch { // a node may have had no job yet
 		host = c.Job
 	}
-	if host != "" { // the host of a job may be no node
+	if host != "" { // a job's host is not always a node
 		if states, _ := s.NCN.NodeStates(ctx, host); len(states) == 1 {
 			view.Node = &states[0]
 		}
@@ -74,8 +74,8 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	})
 }
 
-// adviseOnView returns the advice on a job and on a node, without the hints that the view has
-// already. status may be zero, and node may be nil.
+// adviseOnView returns the advice for a job and a node, without the hints that the view already
+// shows. status may be zero, and node may be nil.
 func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
 	help := a.renderAdvice(status)
 	if status.Owner != "" && status.Paused == "" {
@@ -94,7 +94,7 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	if len(help.Details)+len(help.Alternatives) > 0 {
 		help = help.WithNext(a.formatNcnctlCommand("nodes"))
 	}
-	help.Next = append([]string{}, help.Next...) // a list in JSON
+	help.Next = append([]string{}, help.Next...) // encode as [] rather than null
 	return help
 }
 
@@ -158,7 +158,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 	for _, h := range status.Hosts {
 		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", labelHostState(status, h.State), formatStepProgress(h)),
 			describeHostProgress(h)))
-		update(h.Name+" waits for", firstLine(h.Blocker))
+		update(h.Name+" waiting for", firstLine(h.Blocker))
 	}
 	update("owner:", describeOwner(status))
 	update("no new node starts:", advice.WithLimitFlag(status.WaitReason))
@@ -168,7 +168,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 func (a *app) printJob(s job.Status) {
 	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, s.Operation, s.Activity, formatHostStateCounts(s))
 	printSanitizedLine(a.stdout, "%s", a.formatClusterAndImage(s))
-	printSanitizedLine(a.stdout, "Began %s for %s, last record %s",
+	printSanitizedLine(a.stdout, "Started %s by %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
 	printFieldIfSet(a.stdout, "Owner", describeOwner(s))
 	printFieldIfSet(a.stdout, "Paused", s.Paused)
@@ -178,7 +178,7 @@ func (a *app) printJob(s job.Status) {
 	}
 	printFieldIfSet(a.stdout, "No new node starts", advice.WithLimitFlag(s.WaitReason))
 	fmt.Fprintln(a.stdout)
-	rows := [][]string{{"HOST", "STATE", "TRIES", "STEPS", "TIME", "WHAT"}}
+	rows := [][]string{{"NODE", "STATE", "TRIES", "STEPS", "TIME", "MESSAGE"}}
 	for _, h := range s.Hosts {
 		elapsed := ""
 		if !h.Started.IsZero() && !h.Ended.IsZero() {
@@ -192,13 +192,14 @@ func (a *app) printJob(s job.Status) {
 	a.printTable(rows)
 	for _, h := range s.Hosts {
 		if h.Blocker != "" {
-			printSanitizedLine(a.stdout, "%s waits for %s", h.Name, firstLine(h.Blocker))
+			printSanitizedLine(a.stdout, "%s is waiting for %s", h.Name, firstLine(h.Blocker))
 		}
 		printLosses(a.stdout, "", h.Name, advice.Losses(h))
 	}
 }
 
-// labelHostState does not call a host running while its job is interrupted.
+// labelHostState returns the label for a node's state. A running node in an interrupted job is
+// shown as interrupted.
 func labelHostState(s job.Status, state job.HostState) string {
 	if state == job.HostRunning && s.Activity == job.ActivityInterrupted {
 		return s.Activity
@@ -214,14 +215,14 @@ func describeOwner(s job.Status) string {
 	return joinNonEmpty("; the last was ", "none", s.LastOwner)
 }
 
-// printSteps prints the steps of the named or the only host.
+// printSteps prints the steps of the named node, or of the job's only node.
 func (a *app) printSteps(s job.Status, host string) {
 	for _, h := range s.Hosts {
 		isSelected := h.Name == host || len(s.Hosts) == 1
 		if len(h.Steps) == 0 || !isSelected {
 			continue
 		}
-		rows := [][]string{{"#", "STEP", "STATE", "WHAT"}}
+		rows := [][]string{{"#", "STEP", "STATE", "MESSAGE"}}
 		for i, step := range h.Steps {
 			what := firstLine(cmp.Or(step.Message, step.Summary))
 			label := step.Label()
@@ -249,7 +250,7 @@ func jobHostNames(s job.Status) (names []string) {
 	return names
 }
 
-// jobNodeNames is jobHostNames without the post-upgrades, and the phases that run once for the job.
+// jobNodeNames is like jobHostNames, but omits post-upgrades and the phases that run once per job.
 func jobNodeNames(s job.Status) []string {
 	return slices.DeleteFunc(jobHostNames(s), func(host string) bool {
 		return rollout.IsJobPhase(host) || host == ncn.PostStorage || host == ncn.PostKubernetes
@@ -286,12 +287,12 @@ func formatStepProgress(h job.HostStatus) string {
 	return fmt.Sprintf("%d/%d", h.Step, len(h.Steps))
 }
 
-// describeHostProgress returns the step at which a running host is, or else the host's message. A
-// failure is shown at once, while the final steps still run.
+// describeHostProgress returns a running node's current step, or else the node's message. A failure
+// is shown immediately, even while the cleanup steps are still running.
 func describeHostProgress(h job.HostStatus) string {
 	switch at := slices.IndexFunc(h.Steps, func(s journal.StepStatus) bool { return s.Running }); {
 	case h.State == job.HostRunning && h.FailedStep != "":
-		return "FAILED, cleans up: " + firstLine(h.Message)
+		return "FAILED, cleaning up: " + firstLine(h.Message)
 	case h.State == job.HostRunning && at >= 0:
 		return h.Steps[at].ID + ": " + h.Steps[at].Summary
 	}

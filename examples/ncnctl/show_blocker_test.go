@@ -27,6 +27,6 @@ func TestShowNamesTheBlockerAndTheOwner(t *testing.T) {
 		time.Sleep(time.Minute)
 		_, out, _ = o.run("show", id)
 		require.Contains(o.t, out, "Owner: server-1")
-		require.Regexp(o.t, "ncn-w001 waits for another run: .*repair-7", out)
+		require.Regexp(o.t, "ncn-w001 is waiting for another run: .*repair-7", out)
 	})
 }

@@ -32,7 +32,7 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 		}
 		a.isSignaled.Store(true)
 		pause := a.pauseOwnJob.Load()
-		if pause != nil { // first, or a server could take the job over as soon as this process lets go
+		if pause != nil { // pause first, or a server could take over the job as soon as this process releases it
 			_ = (*pause)() // runOwnJob reports the error
 		}
 		close(stop)
@@ -53,7 +53,7 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
 	if a.executing.Load() && !isClosed(sigterm) {
 		a.printToStderr("stopping at the next safe point; a node that is erased, off or outside etcd is finished " +
-			"first, unless you cancel the job; Ctrl-C again leaves at once")
+			"first, unless you cancel the job; Ctrl-C again exits immediately")
 	}
 	select {
 	case <-sigterm:
@@ -107,14 +107,16 @@ func (a *app) runOwnJob(
 	if err := a.reportJobResult(ctx, jobs, id, a.confirmStop(ctx, jobs, id, pause())); err != nil {
 		return err
 	}
-	// A script must not continue to its next node.
+	// Fail even though the job is done, so that a calling script does not continue with its next
+	// node.
 	return &commandError{
-		what: "job " + id, err: lifecycle.Canceled.Errorf("interrupted"), result: "done all the same", code: exitFailed,
+		what: "job " + id, err: lifecycle.Canceled.Errorf("interrupted"), result: "completed anyway", code: exitFailed,
 		help: advice.Next(a.formatNcnctlCommand("show", id)),
 	}
 }
 
-// printStatesOfOpenJobs is for a server that a second signal has ended.
+// printStatesOfOpenJobs prints the state of every running node after a second signal has ended
+// "ncnctl serve".
 func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastStopWait)
 	defer cancel()
@@ -125,12 +127,12 @@ func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
 		err = cmp.Or(err, getErr)
 	}
 	if err != nil {
-		printSanitizedLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
+		printSanitizedLine(a.stderr, "some jobs could not be read: %s", formatCause(err, ""))
 	}
 }
 
-// printStatesOfRunningHosts says how an interrupted command leaves each node. Only the journal is
-// asked, because a node that is down would keep the operator waiting.
+// printStatesOfRunningHosts prints the state in which an interrupted command leaves each node. It
+// uses only the journal, because querying a node that is down would keep the operator waiting.
 func (a *app) printStatesOfRunningHosts(s job.Status) {
 	for _, h := range s.Hosts {
 		if h.State != job.HostRunning {
@@ -184,7 +186,7 @@ func (a *app) confirmStop(ctx context.Context, jobs *job.Service, id string, pau
 	}
 	if err != nil {
 		return &unconfirmedStopError{
-			fmt.Errorf("the pause was recorded, but has not been seen to take effect: %w", err),
+			fmt.Errorf("the pause was recorded, but may not have taken effect: %w", err),
 		}
 	}
 	return lifecycle.Canceled.Errorf("interrupted; the job is paused")
@@ -195,7 +197,7 @@ type unconfirmedStopError struct{ error }
 
 func (e *unconfirmedStopError) Unwrap() error { return e.error }
 
-// describeOpenJob says what becomes of a job that a command leaves open, with that error.
+// describeOpenJob describes what happens next to a job that a command left open with err.
 func describeOpenJob(s job.Status, err error) string {
 	switch {
 	case errors.As(err, new(*unconfirmedStopError)):

@@ -44,7 +44,7 @@ func errNoStore() error {
 // formatStorePin returns the line of the site file that pins a store.
 func formatStorePin(id string) string { return "backupStoreID: " + id }
 
-// suggestInitStore returns the response to [ncn.ErrNewBackupStore].
+// suggestInitStore returns the command to suggest for [ncn.ErrNewBackupStore].
 func (a *app) suggestInitStore() string {
 	return a.formatNcnctlCommand("init-store") + "   # only for a new site; otherwise mount the site's store"
 }

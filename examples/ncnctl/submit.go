@@ -20,12 +20,13 @@ import (
 type jobFlags struct {
 	confirmFlag
 	DryRun   bool              `xor:"detach" help:"Show what would happen, and change nothing."`
-	Duration time.Duration     `default:"1h" help:"Time that each host takes, for the schedule of --dry-run."`
+	Duration time.Duration     `default:"1h" help:"Estimated time per node, for the --dry-run schedule."`
 	Detach   bool              `xor:"detach" help:"Print the job's ID and return. The job runs in ncnctl serve."`
 	Label    map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
 }
 
-// previewOptions leaves the steps and the waits of a real run to its job.
+// previewOptions returns the options for the preview. Only a dry run evaluates the steps and the
+// schedule; a real run leaves them to the job.
 func (f jobFlags) previewOptions() []job.PreviewOption {
 	if f.DryRun {
 		return []job.PreviewOption{job.PerHost(f.Duration)}
@@ -36,11 +37,11 @@ func (f jobFlags) previewOptions() []job.PreviewOption {
 // jobReview is what the user sees of a request before the request becomes a job.
 type jobReview struct {
 	job.Preview
-	hosts    []string        // to confirm; none: the command asks nothing
+	hosts    []string        // the nodes to confirm; if empty, there is no prompt
 	describe func(io.Writer) // prints the consequences
 }
 
-// runRequest is the way of every request: preview, confirm, submit, run.
+// runRequest takes a request through preview, confirmation, submission and execution.
 func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.Service) (jobReview, error)) error {
 	jobs, err := a.openJobService()
 	if err != nil {
@@ -67,7 +68,7 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 			return func() error { return a.printDetachedJobID(id) }
 		}
 		err := a.executeWithProgress(ctx, jobs, id)
-		if isOwnedElsewhere(err, id) { // a server was quicker
+		if isOwnedElsewhere(err, id) { // a server picked up the job first
 			return a.watchJob(ctx, jobs, id)
 		}
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
@@ -119,7 +120,7 @@ func printDeferrals(w io.Writer, dryRun job.Status) {
 		printSanitizedLine(w, "Would be deferred: %s: %s", h.Name, describeHostProgress(h))
 	}
 	if len(deferred) > 0 {
-		printSanitizedLine(w, "  Such a node stays in the job, and goes if the cause has ended by its turn.")
+		printSanitizedLine(w, "  Such a node stays in the job, and starts if the cause is resolved by its turn.")
 	}
 }
 
@@ -143,7 +144,7 @@ func isOwnedElsewhere(err error, id string) bool {
 	return errors.As(err, &locked) && locked.Run == id && lifecycle.StateOf(err) == ""
 }
 
-// reportJobResult prints the state in which run left a job, and returns the command's error.
+// reportJobResult prints the job's state after a run, and returns the command's error.
 func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string, runErr error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after Ctrl-C
 	defer cancel()

@@ -47,7 +47,7 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 		require.Equal(o.t, 5*time.Minute, time.Since(began))
 		require.Regexp(o.t, `(?m)^ncn-w001 +failed `, out)
 		const pod = `services/cray-bss-\S+ \(ReplicaSet/\S+\)`
-		require.Regexp(o.t, `drain: waits for pods to leave ncn-w001: 2 of 3 pods evicted, .*`+pod+
+		require.Regexp(o.t, `drain: waiting for pods to leave ncn-w001: 2 of 3 pods evicted, .*`+pod+
 			`, since [0-9:]+ \S+: PodDisruptionBudget services/never allows no`, said)
 		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: timed out waiting for pods to leave the node: .*`+pod+
 			`.*: PodDisruptionBudget services/never allows no `, said)

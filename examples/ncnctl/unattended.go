@@ -29,7 +29,7 @@ func (*unattendedCmd) Help() string {
 	return "For a timer. The command asks for no confirmation, and never erases. A reboot always has a condition; " +
 		"default: reboot-required.\n\n" +
 		"Each call finishes the node of an interrupted call, and then runs a new job for the nodes that need one. " +
-		"A node that cannot go is deferred to the next call (exit code 7). No node starts outside --window. " +
+		"A node that cannot start is deferred to the next call (exit code 7). No node starts outside --window. " +
 		"No node starts (exit code 4) while its job is paused, or while a node that a job has changed fails its " +
 		"checks. A signal stops the command, and does not pause the job.\n\n" + formatExamples(
 		"unattended reboot --all --max-unavailable 2 --window '02:00-05:00 Europe/Zurich'",
@@ -69,7 +69,7 @@ func (c *unattendedCmd) newTimer(ctx context.Context, s *site.Site) (_ ncn.Timer
 	}
 	if len(spec.Waive) < len(c.Waive) {
 		return ncn.Timer{}, lifecycle.Invalid.Errorf(
-			"a timer takes no decision about single nodes; give --waive CHECK=REASON")
+			"a timer does not accept waivers for single nodes; give --waive CHECK=REASON")
 	}
 	spec.Hosts, err = c.resolveHosts(ctx, s)
 	return s.Timer(c.Name, spec), err
@@ -128,7 +128,7 @@ func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 	if len(r.Waiting) == 0 {
 		return
 	}
-	rows := [][]string{{"WAITING", "FOR", "SINCE", "STATE", "REASON"}}
+	rows := [][]string{{"WAITING", "DURATION", "SINCE", "STATE", "REASON"}}
 	for _, w := range r.Waiting {
 		rows = append(rows, []string{w.Node, site.FormatWait(w), formatTime(w.Since), string(w.State), w.Reason})
 	}

@@ -21,7 +21,7 @@ type versionInfo struct {
 // Run prints the version.
 func (*versionCmd) Run(a *app) error {
 	v := versionInfo{
-		Version: buildinfo.Version(), Lifecycle: buildinfo.Version(), // one repository has both
+		Version: buildinfo.Version(), Lifecycle: buildinfo.Version(), // both are in one repository
 		Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
 	}
 	if info, ok := debug.ReadBuildInfo(); ok {

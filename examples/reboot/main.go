@@ -1,5 +1,5 @@
-// Command reboot reboots nodes, two at a time, as a job. Killed and started again without nodes, it
-// continues where it was; ncnctl shows and runs the same jobs.
+// Command reboot reboots nodes, two at a time, as a job. If it is killed, run it again without
+// nodes to resume the job. ncnctl can show and run the same jobs.
 //
 //	go run ./reboot site.yaml ncn-w001 ncn-w002 ncn-w003
 package main

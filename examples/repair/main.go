@@ -1,6 +1,7 @@
-// Command repair is a team's own service, which embeds packages kube and power: technicians tell it
-// which worker they open. It empties the node and turns it off, and later puts it back into
-// service. These packages know no quorum, so masters and storage nodes need ncn.PowerOff.
+// Command repair is an example of a team's own service that embeds packages kube and power. A
+// technician names the worker to be repaired; the service drains it and turns it off, and later
+// returns it to service. These packages do not check quorum, so use ncn.PowerOff for masters and
+// storage nodes.
 //
 //	go run ./repair /tmp/lab/site.yaml
 //	curl -X PUT http://127.0.0.1:8090/repair/ncn-w001
@@ -41,7 +42,7 @@ func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Contro
 		mux.HandleFunc(method+" /repair/{node}", func(w http.ResponseWriter, r *http.Request) {
 			node, err := nodes.Node(r.Context(), r.PathValue("node"))
 			if err == nil && node.Role != lifecycle.Worker {
-				err = lifecycle.Invalid.Errorf("%s is no worker, and a quorum may need it; use ncnctl power", node.Name)
+				err = lifecycle.Invalid.Errorf("%s is not a worker, and a quorum may need it; use ncnctl power", node.Name)
 			}
 			if err == nil {
 				err = do(r.Context(), node.Name, power.BMCOf(node))

@@ -24,7 +24,8 @@ type S3 struct {
 	STS       string `json:"sts,omitempty"`     // with roleARN: base URL of STS. Default: endpoint
 }
 
-// Archive says what a backup has besides the files of the node's role. Paths are those of the node.
+// Archive configures what a backup contains in addition to the files for the node's role. Paths are
+// paths on the node.
 type Archive struct {
 	Paths      map[lifecycle.Role][]string `json:"paths,omitempty"`      // see ncn.Site.BackupPaths
 	Require    []string                    `json:"require,omitempty"`    // see [backup.RequirePaths]
@@ -34,14 +35,14 @@ type Archive struct {
 	AllowUnencryptedKeys bool `json:"allowUnencryptedKeys,omitempty"` // see ncn.Site.AllowUnencryptedKeys
 }
 
-// Retain selects the backups of a node that stay after a new one was verified. A backup stays if
-// either field selects it, and the newest good one always does: see ncn.Site.Retention.
+// Retain selects which of a node's backups are kept after a new one is verified. A backup is kept
+// if either field selects it, and the newest good one is always kept; see ncn.Site.Retention.
 type Retain struct {
 	Last   int                `json:"last,omitempty"`  // number of the newest good backups
 	Within lifecycle.Duration `json:"within,omitzero"` // age, counted from the newest good backup, such as 720h
 }
 
-// Encrypt has new backups encrypted with age: see package agecrypt. The private keys are the
+// Encrypt enables age encryption of new backups; see package agecrypt. The private keys are the
 // password of the credential "age", one per line. Keep a copy of them outside the cluster.
 type Encrypt struct {
 	Recipients []string `json:"recipients"` // public keys, as age-keygen prints them
@@ -96,7 +97,7 @@ func validateRoleName(wrong *fieldErrors, key string, role lifecycle.Role) {
 	}
 }
 
-// configureBackupStore makes the store of backups, if the file names one.
+// configureBackupStore creates the backup store, if the file names one.
 func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	f, a := s.File, s.File.Archive
 	s.NCN.BackupStoreID = f.BackupStoreID

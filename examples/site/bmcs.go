@@ -11,13 +11,12 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// BMCs says how programs reach the BMCs, and whether they respect the locks in HSM. The keys of
-// Pins and Systems are the xnames of BMCs; without a gateway their addresses, or the names of
-// compute nodes.
+// BMCs configures how programs reach the BMCs, and whether they respect HSM's locks. Pins and
+// Systems are keyed by BMC xname; without a gateway, by BMC address or compute node name.
 type BMCs struct {
 	Protocols []Protocol         `json:"protocols,omitempty"` // in the order in which they are tried. Default: ipmi
 	Timeout   lifecycle.Duration `json:"timeout,omitzero"`    // of one operation. Default: 10s for IPMI, 20s for Redfish
-	Locks     *Locks             `json:"locks,omitempty"`     // ask HSM before each command. Default: locks are ignored
+	Locks     *Locks             `json:"locks,omitempty"`     // query HSM before each command. Default: locks are ignored
 
 	Firmware     Firmware `json:"firmware,omitempty"`     // of boot overrides. Default: uefi
 	NetworkFirst bool     `json:"networkFirst,omitempty"` // see ncn.Site.NetworkFirst
@@ -49,11 +48,11 @@ const (
 	Legacy Firmware = "legacy"
 )
 
-// Locks names the cases in which a BMC gets a command although HSM has locked the BMC, cannot be
-// asked, or does not know the BMC. Each case needs a reason, which [Site.OnOverride] gets.
+// Locks lists the cases in which a command is sent to a BMC even though HSM has locked it, is
+// unreachable, or does not know it. Each case needs a reason, which is passed to [Site.OnOverride].
 type Locks struct {
 	AllowLocked   string    `json:"allowLocked,omitempty"`  // the reason for sending commands to locked BMCs
-	AllowUnasked  string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM cannot be asked
+	AllowUnasked  string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM is unreachable
 	AllowUnlisted *Unlisted `json:"allowUnlisted,omitempty"`
 }
 
@@ -105,8 +104,8 @@ func (b BMCs) newPowerController(secrets lifecycle.Credentials, roots *x509.Cert
 	return power.Fallback(all...)
 }
 
-// withHSMLockGuard returns a controller that asks locks before each command, if the site file says
-// so. Otherwise guard returns ctl.
+// withHSMLockGuard wraps ctl so that it checks HSM's locks before each command. It returns ctl
+// unchanged if the site file does not set bmcs.locks.
 func (s *Site) withHSMLockGuard(ctl power.Controller, locks power.Locks) power.Controller {
 	l := s.File.BMCs.Locks
 	if l == nil {

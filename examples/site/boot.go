@@ -19,8 +19,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
 )
 
-// Boot configures the endpoints that nodes call when they boot. The endpoints have a listener of
-// their own, because they ask for no token.
+// Boot configures the endpoints that booting nodes call. They have their own listener, because they
+// do not require a token.
 type Boot struct {
 	Listen string `json:"listen"`
 	Root   string `json:"root"`  // directory with kickstarts/, clientpkgs/, ignition/ and install/
@@ -52,7 +52,7 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 			return cfg, nil, lifecycle.Invalid.Errorf("the file with the password's hash: %w", err)
 		}
 		cfg.Password = passhash.New(passhash.Config{Hash: lifecycle.NewSecret(strings.TrimSpace(string(hash)))}).Check
-		// now, and not when the first password is tried
+		// Detect a malformed hash now rather than when the first password is tried.
 		if _, err := cfg.Password(ctx, lifecycle.Secret{}); err != nil {
 			return cfg, nil, err
 		}
@@ -60,9 +60,9 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 	return cfg, nodes, cfg.Check()
 }
 
-// HSMNodes selects the nodes of the hardware state manager that boot from this site's boot server.
-// A key is a role of HSM, such as Compute, or a role and a subrole, such as Application/UAN. Its
-// value has the attributes of these nodes, such as _ignition; those of a subrole win.
+// HSMNodes selects the HSM nodes that boot from this site's boot server. Each key is an HSM role,
+// such as Compute, or a role and a subrole, such as Application/UAN. The value holds the attributes
+// for those nodes, such as _ignition. A subrole's attributes override the role's.
 type HSMNodes map[string]map[string]string
 
 func (f *File) validateHSMNodeSettings(wrong *fieldErrors) {

@@ -75,7 +75,7 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	}
 }
 
-// configureComputeUpgrades makes the transports for upgrades of compute nodes, if the file asks for
+// configureComputeUpgrades creates the clients for compute node upgrades, if the file configures
 // them.
 func (s *Site) configureComputeUpgrades() {
 	f, c := s.File, s.File.Compute

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-// Secret locates a credential in a Kubernetes Secret. The kubeconfig needs the right to get that
-// Secret: see [kube.NewSecretCredentials].
+// Secret locates a credential in a Kubernetes Secret. The kubeconfig needs RBAC permission to get
+// that Secret; see [kube.NewSecretCredentials].
 type Secret struct {
 	Namespace   string `json:"namespace"`
 	Name        string `json:"name"`
@@ -49,8 +49,8 @@ func isHTTPURL(text string) bool {
 	return isHTTP && u.Host != ""
 }
 
-// validateCredentialSources checks the sources of credentials, and that each user of one has a
-// source.
+// validateCredentialSources validates the credential sources, and checks that every required
+// credential has one.
 func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(f.Secrets)) {
 		switch s := f.Secrets[name]; {
@@ -105,8 +105,8 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	}
 }
 
-// newCredentialsAndTokens returns the sources of credentials as one, or nil if there are none, and
-// the tokens for the gateway. Responses from the network are cached for a minute.
+// newCredentialsAndTokens returns the combined credential sources, or nil if there are none, and
+// the gateway's token source. Credentials fetched over the network are cached for a minute.
 func (f *File) newCredentialsAndTokens(
 	api kube.Objects, client *http.Client,
 ) (lifecycle.Credentials, lifecycle.TokenSource) {
@@ -164,8 +164,8 @@ func (v vaultToken) Token(ctx context.Context, fresh bool) (lifecycle.Secret, er
 	return c.Password, err
 }
 
-// chainCredentialSources returns nil for no source, and a single source as it is, for its shorter
-// errors.
+// chainCredentialSources combines the sources, and returns nil if there are none. A single source
+// is returned unwrapped, because its errors are shorter than a chain's.
 func chainCredentialSources(chain csm.Chain) lifecycle.Credentials {
 	switch len(chain) {
 	case 0:

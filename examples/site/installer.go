@@ -31,7 +31,7 @@ type InstallCommands struct {
 	Timeout lifecycle.Duration `json:"timeout,omitzero"` // of each command. Default: 2m
 }
 
-// Join tells how a new system becomes a Node of Kubernetes.
+// Join selects how a reinstalled node joins the Kubernetes cluster.
 type Join string
 
 // The ways to join.
@@ -58,8 +58,8 @@ func ParseImage(name string) (ncn.ImageRef, error) {
 	return ncn.ImageRef{Path: name[:at], Version: name[at+1:]}, nil
 }
 
-// resolvePrograms lets a relative path of a program, such as ./arm, start at dir. A bare name is
-// left to $PATH.
+// resolvePrograms resolves relative program paths, such as ./arm, against dir. A bare name is
+// looked up in $PATH.
 func (in *Installer) resolvePrograms(dir string) error {
 	if in == nil || in.Commands == nil {
 		return nil
@@ -124,7 +124,7 @@ func (f *File) hasJoinActionFor(role lifecycle.Role) bool {
 	})
 }
 
-// configureInstaller makes the installer and the join of a site without a gateway.
+// configureInstaller sets up the installer and the join action for a site without a gateway.
 func (s *Site) configureInstaller() (err error) {
 	in := s.File.Installer
 	if in == nil {

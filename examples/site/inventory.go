@@ -71,7 +71,7 @@ func (f *File) hasBMCs() bool {
 	return f.Gateway != ""
 }
 
-// Datastore tells where Kubernetes keeps its data: see [ncn.Site.ExternalEtcd].
+// Datastore says where Kubernetes keeps its data; see [ncn.Site.ExternalEtcd].
 type Datastore string
 
 // The places of the datastore.

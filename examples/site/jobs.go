@@ -15,12 +15,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// DefaultKeep is how long the records of ended runs are kept when the site file does not say.
+// DefaultKeep is the default retention period for the records of finished runs.
 const DefaultKeep = 90 * 24 * time.Hour
 
-// NewJobService returns the jobs of a site: operations on its nodes, maintenance sessions, and
-// upgrades of compute nodes if compute has a WLM. Sessions get the workflow reboot, and with an
-// installer also rebuild.
+// NewJobService returns a site's job service. It runs node operations, maintenance sessions and, if
+// compute has a WLM, compute node upgrades. Sessions get the "reboot" workflow, and also "rebuild"
+// if the site has an installer.
 func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *job.Service {
 	workflows := map[string]ncn.Spec{"reboot": {Op: ncn.OpReboot}}
 	if n.Installer != nil {
@@ -38,7 +38,7 @@ func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Confi
 	return jobs
 }
 
-// Jobs returns the jobs of the site's journal. Their records and runs get the options.
+// Jobs returns the job service for the site's journal. The options apply to its records and runs.
 func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 	jobs := NewJobService(s.NCN, s.Compute, s.File.Maintenance.toConfig(s.tls))
 	jobs.PollInterval = s.File.jobPollInterval()
@@ -48,9 +48,9 @@ func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 
 // Maintenance configures maintenance sessions. Their plug-ins are the site's actions.
 type Maintenance struct {
-	MaxConcurrent int    `json:"maxConcurrent,omitempty"` // hosts maintained at once. Default: 1
+	MaxConcurrent int    `json:"maxConcurrent,omitempty"` // nodes maintained at once. Default: 1
 	Folder        string `json:"directory,omitempty"`     // for downloads; without it there are none
-	// hosts that downloads may come from; .example.com is all below it
+	// hosts that downloads may come from; .example.com matches all its subdomains
 	From    []string       `json:"from,omitempty"`
 	Private []netip.Prefix `json:"private,omitempty"` // addresses of such hosts that are not public
 

@@ -18,7 +18,7 @@ import (
 type JournalEtcd struct {
 	Endpoints []string           `json:"endpoints"`        // client URLs of all members
 	Prefix    string             `json:"prefix,omitempty"` // of all keys. Default: /lifecycle/<cluster>/
-	Lease     lifecycle.Duration `json:"lease,omitzero"`   // after which a silent controller loses its jobs. Default: 15s
+	Lease     lifecycle.Duration `json:"lease,omitzero"`   // until an unreachable controller loses its jobs. Default: 15s
 }
 
 func (f *File) journalEtcdConfig(secrets lifecycle.Credentials) etcdjournal.Config {
@@ -52,8 +52,8 @@ func (f *File) newJournal(secrets lifecycle.Credentials) (journal.Journal, sshru
 	return j, j
 }
 
-// jobPollInterval returns the polling interval of jobs. With etcd it is at most half a lease time,
-// so that a takeover takes less than two.
+// jobPollInterval returns the polling interval for jobs. With etcd it is at most half the lease, so
+// that a takeover takes less than two lease periods.
 func (f *File) jobPollInterval() time.Duration {
 	poll := cmp.Or(time.Duration(f.Poll), rollout.DefaultPollInterval)
 	if f.JournalEtcd == nil {

@@ -36,8 +36,9 @@ const MovedSiteFile = "site.yaml"
 // of [Netboot], credentials and keys. They arrive in the new directory dir, an absolute path, with
 // a site file that names them. Only the SSH user can read that directory.
 //
-// The local files stay, but their journal refuses all work: see [journal.Dir.Move], even for
-// the errors. A move that was interrupted can be repeated. A journal in etcd is refused as Invalid.
+// The local files are kept, but the local journal refuses all further work. See [journal.Dir.Move],
+// which also describes the errors. An interrupted move can be repeated. A journal in etcd is
+// refused as Invalid.
 func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	local, isDir := s.Journal.(*journal.Dir)
 	if !isDir {
@@ -45,7 +46,7 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 			"continue the job on another node, with the same site file")
 	}
 	if !path.IsAbs(dir) || path.Clean(dir) != dir || dir == "/" {
-		return lifecycle.Invalid.Errorf("%q is no absolute path of a new directory; give one such as /var/lib/ncnctl",
+		return lifecycle.Invalid.Errorf("%q is not a clean absolute path; give a new directory such as /var/lib/ncnctl",
 			dir)
 	}
 	if s.File.Backups != "" { // the copy of an unmounted store would be empty
@@ -90,7 +91,7 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error {
 	a := checksumArchive{tar: tar.NewWriter(w), dir: strings.TrimPrefix(dir, "/"), time: began}
 	if f.Vault != nil {
-		f.Vault = new(*f.Vault) // its paths are changed
+		f.Vault = new(*f.Vault) // copy, because its paths are rewritten below
 	}
 	if f.Installer != nil && f.Installer.Netboot != nil { // likewise
 		f.Installer = new(*f.Installer)
@@ -114,7 +115,7 @@ func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error 
 	if err != nil {
 		return err
 	}
-	// The time makes the sums of each move unique.
+	// The timestamp makes the checksums of each move unique.
 	text = fmt.Appendf(nil, "# Moved here at %s.\n%s", began.Format(time.RFC3339Nano), text)
 	if err := a.addText(MovedSiteFile, text); err != nil {
 		return err
@@ -130,7 +131,7 @@ type checksumArchive struct {
 	sums []byte // as sha256sum prints them
 }
 
-// addTree adds a file, or a directory with all that is in it. A missing one is left out.
+// addTree adds a file, or a directory recursively. A missing path is skipped.
 func (a *checksumArchive) addTree(name, local string) error {
 	if name == "journal/"+journal.MovedFile || name == "journal/index" {
 		return nil

@@ -53,21 +53,21 @@ func (n *Netboot) validate(wrong *fieldErrors) {
 	}
 	for i, line := range n.AuthorizedKeys {
 		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line)); err != nil || strings.ContainsAny(line, "\r\n") {
-			wrong.add("installer.netboot.authorizedKeys[%d] is no public key: want one line of authorized_keys", i)
+			wrong.add("installer.netboot.authorizedKeys[%d] is not a public key: want one line of authorized_keys", i)
 		}
 	}
 }
 
-// validateLogin refuses a login that a new system may lack. The shipped templates only authorize
-// keys for root.
+// validateLogin rejects SSH settings that may not work on a reinstalled node. The shipped templates
+// authorize keys only for root.
 func (n *Netboot) validateLogin(login SSH, wrong *fieldErrors) {
 	const orOwn = "or set up the login in your templates and set installer.netboot.ownLogin"
 	switch {
 	case n.OwnLogin:
 	case login.User != "" && login.User != "root", login.Sudo:
-		wrong.add("a new system has only the user root, and may lack sudo: remove ssh.user and ssh.sudo, %s", orOwn)
+		wrong.add("a new system has only the user root, and may not have sudo: remove ssh.user and ssh.sudo, %s", orOwn)
 	case login.User == "" && login.Config+login.Credential != "":
-		wrong.add("ssh.config or ssh.credential may name a user that a new system lacks: set ssh.user to root, %s",
+		wrong.add("ssh.config or ssh.credential may name a user missing on a new system: set ssh.user to root, %s",
 			orOwn)
 	case login.Port != 0 && login.Port != 22:
 		wrong.add("a new system has SSH on port 22: remove ssh.port, %s", orOwn)
@@ -76,8 +76,8 @@ func (n *Netboot) validateLogin(login SSH, wrong *fieldErrors) {
 	}
 }
 
-// keysForRoot returns the keys that a new system authorizes. Unless the site sets up its own login,
-// the keys must let ssh.key in.
+// keysForRoot returns the keys that a reinstalled node authorizes. Unless the site sets up its own
+// login, they must accept ssh.key.
 func (n *Netboot) keysForRoot(login SSH) ([]string, error) {
 	if n.OwnLogin || login.Key == "" {
 		return n.AuthorizedKeys, nil
@@ -106,7 +106,7 @@ func (n *Netboot) ListenAddress() string {
 	return net.JoinHostPort(host, cmp.Or(u.Port(), "80"))
 }
 
-// netbootInstaller is a netboot installer whose local files may be unusable. That fault refuses
+// netbootInstaller wraps a netboot installer whose local files may be unusable. Such a fault blocks
 // only installations, so that jobs can still be read and canceled, and nodes disarmed.
 type netbootInstaller struct {
 	*netboot.Installer
@@ -170,8 +170,8 @@ func (s *Site) LintNetboot(ctx context.Context) ([]bootsrv.Finding, error) {
 	return netboot.Lint(ctx, s.netboot.server, s.netboot.image)
 }
 
-// ServeNetboot responds to nodes that boot until ctx ends, even for the jobs of other
-// processes. Without [Netboot], ServeNetboot returns nil at once.
+// ServeNetboot serves booting nodes until ctx ends, including nodes in the jobs of other processes.
+// Without [Netboot], it returns nil immediately.
 func (s *Site) ServeNetboot(ctx context.Context) error {
 	in := s.netboot
 	if in == nil {
@@ -192,7 +192,7 @@ func (s *Site) closeInstaller() error {
 	if s.netboot == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // for the requests under way
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // lets in-flight requests finish
 	defer cancel()
 	return s.netboot.Close(ctx)
 }

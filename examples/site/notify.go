@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Notify is the site's command that is told when a job ends, or needs manual intervention.
+// Notify is the command that the site runs when a job ends or needs manual intervention.
 type Notify struct {
 	// Run is a script for sh -e on the machine that runs the job. It has the program's
 	// environment, and the variables that docs/site-file.md lists.
@@ -21,8 +21,9 @@ type Notify struct {
 	Timeout lifecycle.Duration `json:"timeout,omitzero"` // Default: 30s
 }
 
-// notification is the input of [Notify]. The script gets the fields as the variables JOB,
-// OPERATION, STATE and MESSAGE, beside CLUSTER, and EVENT, which is "ended" or "needs-attention".
+// notification is the input of [Notify]. The script receives the fields as the variables JOB,
+// OPERATION, STATE and MESSAGE, along with CLUSTER and EVENT, which is "ended" or
+// "needs-attention".
 type notification struct {
 	Job, Operation string // Job is empty if a request was refused before it became a job
 	State          lifecycle.State
@@ -41,7 +42,8 @@ func (n *Notify) validate(wrong *fieldErrors) {
 	}
 }
 
-// notify runs the site's command, and reports whether it has succeeded. A failure changes no job.
+// notify runs the site's command and reports whether it succeeded. A failure does not affect any
+// job.
 func (s *Site) notify(ctx context.Context, n notification) bool {
 	command := s.File.Notify
 	event := "ended"
@@ -58,8 +60,8 @@ func (s *Site) notify(ctx context.Context, n notification) bool {
 	cmd.Env = append(os.Environ(), "CLUSTER="+s.File.Cluster, "EVENT="+event, "JOB="+n.Job,
 		"OPERATION="+n.Operation, "STATE="+string(n.State), fmt.Sprintf("MESSAGE=%.*s", maxText, withoutNUL(n.Message)))
 	cmd.WaitDelay = time.Second
-	if err := cmd.Run(); err != nil { // without the output, which may show the URL of a webhook
-		s.warn(fmt.Errorf("notify.run failed, so nobody was told; try the script by hand: %w", err))
+	if err := cmd.Run(); err != nil { // omit the output, which may contain a webhook URL
+		s.warn(fmt.Errorf("notify.run failed, so no notification was sent; try the script by hand: %w", err))
 		return false
 	}
 	return true

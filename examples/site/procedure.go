@@ -55,7 +55,7 @@ type Action struct {
 // Phase is an [ncn.Phase] in a site file.
 type Phase ncn.Phase
 
-// UnmarshalJSON also reads false, which YAML makes of the word off without quotes.
+// UnmarshalJSON also accepts false, because YAML parses an unquoted off as a boolean.
 func (p *Phase) UnmarshalJSON(text []byte) error {
 	if string(text) == "false" {
 		*p = Phase(ncn.Off)
@@ -78,7 +78,7 @@ type Check struct {
 	ClusterWide bool `json:"clusterWide,omitempty"` // a failure before a disruption halts the job, and defers no node
 }
 
-// Condition tells whether a node needs a reboot or a maintenance: see [ncn.Condition].
+// Condition determines whether a node needs a reboot or maintenance; see [ncn.Condition].
 type Condition struct {
 	Name string `json:"name"`
 	Run  string `json:"run"` // script on the node; status 0 means yes, and 1 means no
@@ -122,7 +122,7 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 	return all
 }
 
-// maxTimeout keeps the sums of limits, which steps have, from overflowing.
+// maxTimeout prevents overflow in the steps that add several timeouts together.
 const maxTimeout = 8760 * time.Hour
 
 func (f *File) validateProcedure(wrong *fieldErrors) {

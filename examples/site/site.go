@@ -1,6 +1,5 @@
-// Package site reads a site file, and makes the transports that ncn's operations need from the site
-// file. Package site only puts parts of the library together, so a program with another
-// configuration can do the same by itself.
+// Package site reads a site file and creates the clients that ncn's operations need. It only wires
+// parts of the library together, so a program with its own configuration format can do the same.
 //
 //	s, err := site.Load("site.yaml")
 //	defer s.Close()
@@ -47,7 +46,7 @@ type File struct {
 	// PEM file with authorities that are trusted besides the system's
 	CA          string `json:"ca,omitempty"`
 	Credentials string `json:"credentials"` // JSON file: name -> username and password; mode 0600
-	// of the Kubernetes cluster that masters and workers are nodes of
+	// kubeconfig for the cluster that the masters and workers belong to
 	Kubeconfig  string `json:"kubeconfig"`
 	KubeContext string `json:"kubeContext,omitempty"` // Default: the kubeconfig's current context
 	InCluster   bool   `json:"inCluster,omitempty"`   // use the pod's service account instead of kubeconfig
@@ -85,12 +84,12 @@ type File struct {
 	MetricsDir string      `json:"metricsDir,omitempty"` // for the textfiles of timers
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
-	// source is asked only if one is missing the name. The names are "token" (client and secret for
-	// the gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of etcdv3 and
-	// etcdjournal.
+	// source is queried only if the previous one does not have the name. The names are "token"
+	// (client and secret for the gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and
+	// those of etcdv3 and etcdjournal.
 	Secrets map[string]Secret `json:"secrets,omitempty"` // by the credential's name
 	Vault   *Vault            `json:"vault,omitempty"`   // for BMCs
-	SCSD    bool              `json:"scsd,omitempty"`    // ask SCSD at the gateway for BMCs
+	SCSD    bool              `json:"scsd,omitempty"`    // query SCSD at the gateway for BMCs
 
 	// BackupStoreID pins the store that "ncnctl init-store" has initialized: see ncn.Site.
 	BackupStoreID string `json:"backupStoreID,omitempty"`
@@ -103,7 +102,7 @@ type File struct {
 	Encrypt *Encrypt `json:"encrypt,omitempty"` // Default: backups are not encrypted
 }
 
-// Node overrides what the inventory says of one node.
+// Node overrides the inventory's data for one node.
 type Node struct {
 	Role lifecycle.Role `json:"role,omitempty"` // master or worker; not with gateway
 	Addr string         `json:"addr,omitempty"` // for SSH
@@ -135,8 +134,8 @@ type Site struct {
 	S3      *s3store.Store // nil unless backups are kept in a bucket
 	HTTP    *http.Client   // trusts File.CA
 
-	// OnOverride is called for each command that a BMC gets by one of the exceptions in [Locks].
-	// Set OnOverride before the first command to a BMC. OnOverride may be nil.
+	// OnOverride, if not nil, is called for each command that is sent to a BMC under one of the
+	// exceptions in [Locks]. Set it before the first BMC command.
 	OnOverride func(o power.Override)
 	// OnNotifyError is called when the command of [Notify] fails, or when [Site.ReportTimer] cannot
 	// write a file. Default: the standard logger.
@@ -194,8 +193,8 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	return f.buildSite()
 }
 
-// LocalPathFields returns the fields that name files and directories of this machine, each under a
-// file name that a copy of the site can use.
+// LocalPathFields returns the fields that name local files and directories, keyed by the file name
+// to use in a copy of the site.
 func (f *File) LocalPathFields() map[string]*string {
 	paths := map[string]*string{
 		"credentials.json": &f.Credentials, "kubeconfig": &f.Kubeconfig, "ssh_key": &f.SSH.Key,
@@ -297,7 +296,7 @@ func (f *File) validate() error {
 // HasKubernetes reports whether the file names a Kubernetes cluster.
 func (f *File) HasKubernetes() bool { return f.Kubeconfig != "" || f.InCluster }
 
-// buildSite makes the transports that the file names. The others stay nil.
+// buildSite creates the clients that the file configures. The others stay nil.
 func (f File) buildSite() (*Site, error) {
 	s := &Site{File: f}
 	bmcRoots, err := s.setUpHTTPAndCAs()
@@ -356,7 +355,7 @@ func (f File) buildSite() (*Site, error) {
 	return s, nil
 }
 
-// configureCrayClients makes the transports that go through the gateway, and sets the platform.
+// configureCrayClients creates the clients that go through the gateway, and sets the platform.
 func (s *Site) configureCrayClients() {
 	f, tokens := s.File, s.tokens
 	nodes := map[string]csm.Override{}

@@ -62,8 +62,9 @@ func (s SSH) runnerConfig(secrets lifecycle.Credentials, hostKeys sshrun.HostKey
 	return cfg
 }
 
-// newRebootRunner returns the runner of compute.reboot. The runner has a session for each
-// command of package direct, so no command waits after its intent, or keeps scontrol waiting.
+// newRebootRunner returns the SSH runner for compute.reboot. It allows one session for each
+// concurrent command of package direct, so that a reboot neither queues after its intent is
+// recorded nor delays scontrol.
 func newRebootRunner(cfg sshrun.Config) *sshrun.Runner {
 	cfg.MaxSessions = direct.MaxCommands
 	return sshrun.New(cfg)

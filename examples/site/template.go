@@ -29,7 +29,7 @@ func Template(kind, cluster string) ([]byte, error) {
 		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: want csm, kubernetes, netboot or slurm", kind)
 	}
 	if !clusterName.MatchString(cluster) {
-		return nil, lifecycle.Invalid.Errorf("%q is no name of a cluster: use letters, digits, '.', '_' and '-'",
+		return nil, lifecycle.Invalid.Errorf("%q is not a valid cluster name: use letters, digits, '.', '_' and '-'",
 			cluster)
 	}
 	return bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1), nil

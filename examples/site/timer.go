@@ -21,10 +21,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// remindAfter is a week, less the time by which two calls at the same hour may differ.
+// remindAfter is one week, minus a margin because calls scheduled for the same hour start at
+// slightly different times.
 const remindAfter = 7*24*time.Hour - 30*time.Minute
 
-// Timer returns a timer whose jobs send no notices. Give each result to [Site.ReportTimer].
+// Timer returns a timer whose jobs send no notifications. Pass each result to [Site.ReportTimer].
 func (s *Site) Timer(name string, spec ncn.Spec) ncn.Timer {
 	muted := *s.NCN
 	if s.File.Notify != nil {
@@ -40,8 +41,9 @@ type TimerCall struct {
 	Err             error
 }
 
-// ReportTimer writes the timer's metrics, and sends a notification if the call has news. A call
-// outside the window, or beside a running one, has not looked at the cluster, and is ignored.
+// ReportTimer writes the timer's metrics, and sends a notification if something has changed or a
+// weekly reminder is due. It ignores a call outside the window or concurrent with another call,
+// because such a call has not examined the cluster.
 func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
 	isOutsideWindow := c.Result.WindowClosed && c.Err == nil
 	wasSkipped := isOutsideWindow || errors.As(c.Err, new(*lifecycle.LockedError))
@@ -91,7 +93,7 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 	add("lifecycle_timer_last_call_failed", "1 after an error other than deferred nodes.", oneIf[c.hasFailed()])
 	add(
 		"lifecycle_timer_blocked",
-		"1 while the timer starts no node.",
+		"1 while the timer is blocked.",
 		oneIf[errors.As(c.Err, new(*ncn.TimerBlockedError))],
 	)
 	const wait = "lifecycle_timer_wait_start_time_seconds"
@@ -102,11 +104,11 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 	return text
 }
 
-// notificationState is what people know of a timer.
+// notificationState records what operators have been told about a timer.
 type notificationState struct {
 	Sent     time.Time `json:"sent,omitzero"`
-	Troubles []string  `json:"troubles,omitempty"` // of the last notification
-	Done     []string  `json:"done,omitempty"`     // nodes that no notification has named yet
+	Troubles []string  `json:"troubles,omitempty"` // in the last notification
+	Done     []string  `json:"done,omitempty"`     // finished nodes that have not been reported yet
 }
 
 func (s *Site) notifyOfChanges(ctx context.Context, c TimerCall, file string) {
@@ -131,11 +133,12 @@ func (s *Site) notifyOfChanges(ctx context.Context, c TimerCall, file string) {
 		err = notificationState{Sent: time.Now(), Troubles: problems}.save(path)
 	}
 	if err != nil {
-		s.warn(fmt.Errorf("the notification cannot be remembered, and will be repeated: %w", err))
+		s.warn(fmt.Errorf("the notification could not be recorded, and will be repeated: %w", err))
 	}
 }
 
-// prepareStatePath uses this machine also for a journal in etcd, which may be down.
+// prepareStatePath returns the path of the state file, and creates its directory. The file is local
+// even if the journal is in etcd, because etcd may be down.
 func (f *File) prepareStatePath(file string) (string, error) {
 	dir := f.Journal
 	if dir == "" {
@@ -156,7 +159,7 @@ func (n notificationState) save(path string) error {
 	return replaceFile(path, text, 0o600)
 }
 
-// replaceFile never lets a reader see a part of the text.
+// replaceFile replaces a file atomically, so that a reader never sees partial content.
 func replaceFile(path string, text []byte, perm fs.FileMode) error {
 	f, err := os.CreateTemp(filepath.Dir(path), ".ncnctl-")
 	if err != nil {
@@ -188,7 +191,8 @@ func (c TimerCall) listDoneNodes() (nodes []string) {
 	return nodes
 }
 
-// listProblems identifies each trouble without its text, which has times and the IDs of new jobs.
+// listProblems returns a stable key for each problem. The messages cannot be compared between
+// calls, because they contain times and new job IDs.
 func (c TimerCall) listProblems() (problems []string) {
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
 		return []string{"blocked " + blocked.Job + " " + blocked.Node}
@@ -197,7 +201,7 @@ func (c TimerCall) listProblems() (problems []string) {
 		problems = append(problems, string(lifecycle.KindOf(c.Err))+" "+identifyCauses(journal.CausesOf(c.Err)))
 	}
 	causes := map[string]string{}
-	if last := c.lastJob(); last.Halted == "" { // else each call may reach other nodes
+	if last := c.lastJob(); last.Halted == "" { // a halted job may reach different nodes on each call
 		for _, h := range last.Hosts {
 			causes[h.Name] = identifyCauses(h.Causes)
 		}
@@ -246,7 +250,7 @@ func (c TimerCall) newNotification(done []string) notification {
 			cmp.Or(w.Reason, string(w.State))))
 	}
 	if len(parts) == 0 {
-		parts = append(parts, "no node waits")
+		parts = append(parts, "no node is waiting")
 	}
 	if len(done) > 0 {
 		parts = append(parts, "up to date: "+strings.Join(done, ", "))

@@ -4,7 +4,7 @@
 // already are left alone.
 //
 // Run the same command again to continue the job after a crash or a failure. ncnctl can
-// show, pause and cancel the job, but cannot run it, because ncnctl is missing the action.
+// show, pause and cancel the job, but cannot run it, because ncnctl does not have the action.
 //
 //	go run ./upgrade site.yaml firmware-2.1 2.1 ncn-w001 ncn-w002 ncn-w003
 //
@@ -71,7 +71,7 @@ func main() {
 	}
 }
 
-// newJobService registers the action and the check, besides those that the site has.
+// newJobService registers the action and the check in addition to the site's own.
 func newJobService(s *ncn.Site) *job.Service {
 	s.Actions = append(s.Actions, flash)
 	s.Checks = append(s.Checks, sensors)

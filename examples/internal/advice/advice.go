@@ -1,5 +1,5 @@
-// Package advice prints the advice of a job as commands of ncnctl, for ncnctl and the server.
-// UpdatedSpec takes an operator's answer back to the job.
+// Package advice renders a job's advice as ncnctl commands, for both ncnctl and the server.
+// UpdatedSpec applies an operator's decisions to the job.
 package advice
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Render returns the advice of a job as things to check, and as command lines. format makes a
-// command line of ncnctl's arguments. movesJournal means that a handover has to move the journal.
+// Render returns a job's advice as hints and command lines. format builds a command line from
+// ncnctl arguments. Set movesJournal if a handover to another node must move the journal.
 func Render(s job.Status, movesJournal bool, format func(args ...string) string) (t Text) {
 	for _, a := range s.Advice {
 		var args []string
@@ -64,8 +64,8 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 	return t
 }
 
-// RenderRefusal is Render for the advice on a request that has not become a job. repeat returns the
-// request's own command line, with other flags for consent.
+// RenderRefusal is like Render, for a request that was refused before it became a job. repeat
+// returns the original command line with its consent flags replaced by args.
 func RenderRefusal(list []job.Advice, format, repeat func(args ...string) string) (t Text) {
 	for _, a := range list {
 		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
@@ -81,8 +81,9 @@ func RenderRefusal(list []job.Advice, format, repeat func(args ...string) string
 	return t
 }
 
-// withComment appends a remark to a command. The remark may have a node's file names. A newline
-// would end the comment, and an interactive zsh expands the text after a "#" by default.
+// withComment appends a remark to a command as a shell comment. The remark may contain file names
+// from a node, so it is sanitized: a newline would end the comment, and by default an interactive
+// zsh expands the text after a "#".
 func withComment(command, remark string) string {
 	defuse := func(r rune) rune {
 		switch {
@@ -121,8 +122,8 @@ func Subcommand(op ncn.Op) []string {
 	return []string{"step", string(op)}
 }
 
-// Arguments returns the arguments with which ncnctl submits a spec. The result is nil if the spec's
-// actions and checks have different parameters, because --set is for all of them.
+// Arguments returns the ncnctl arguments that submit spec. It returns nil if the spec's actions and
+// checks have different parameters, because --set applies to all of them.
 func Arguments(spec ncn.Spec) []string {
 	args := append(Subcommand(spec.Op), spec.Hosts...)
 	add := func(flag, value string) {
@@ -181,7 +182,7 @@ func formatImage(image *ncn.ImageRef) string {
 	return image.Path + ":" + image.Version
 }
 
-// formatValue writes a parameter as --set reads it: as JSON, or else as text.
+// formatValue formats a parameter the way --set parses it: as JSON, or else as plain text.
 func formatValue(value any) string {
 	if text, ok := value.(string); ok && !json.Valid([]byte(text)) {
 		return text
@@ -190,8 +191,8 @@ func formatValue(value any) string {
 	return string(text)
 }
 
-// ShellJoin joins words to a command line for a shell. A node chooses the IDs of its losses, so
-// each command needs it.
+// ShellJoin quotes words and joins them into a shell command line. Use it for every suggested
+// command, because loss IDs come from the node and cannot be trusted.
 func ShellJoin(list []string) string {
 	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:=,@+"
 	var quoted []string

@@ -11,12 +11,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// UpdatedSpec returns the spec with which [job.Service.Update] gives a job an operator's answers:
-// see [ncn.Spec.WithConsent]. The job limits the new waivers to the nodes that have failed.
+// UpdatedSpec returns the job's spec with the operator's consent and waivers added, for
+// [job.Service.Update]; see [ncn.Spec.WithConsent]. The job limits the new waivers to the nodes
+// that have failed.
 func UpdatedSpec(s job.Status, answers map[string]ncn.Consent, waive ncn.Waivers) (ncn.Spec, error) {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {
-		return spec, lifecycle.Invalid.Errorf("job %s takes no consent and no waiver; continue it without them", s.ID)
+		return spec, lifecycle.Invalid.Errorf("job %s does not accept consent or waivers; continue it without them", s.ID)
 	}
 	if spec.Waive == nil && len(waive) > 0 {
 		spec.Waive = ncn.Waivers{}
@@ -28,7 +29,7 @@ func UpdatedSpec(s job.Status, answers map[string]ncn.Consent, waive ncn.Waivers
 // ConsentFlags returns the consent and the waivers of a spec as flags of ncnctl.
 func ConsentFlags(spec ncn.Spec) []string { return listAddedFlags(ncn.Spec{}, spec) }
 
-// listAddedFlags returns the flags for the consent and the waivers that spec has, and old lacks.
+// listAddedFlags returns the flags for the consent and waivers that are in spec but not in old.
 func listAddedFlags(old, spec ncn.Spec) (args []string) {
 	addReasons := func(flag, prefix string, was, now map[string]string) {
 		for _, name := range slices.Sorted(maps.Keys(now)) {
@@ -57,7 +58,7 @@ func listAddedFlags(old, spec ncn.Spec) (args []string) {
 	return args
 }
 
-// Losses returns the complete list of a host that a job has refused for lack of consent, or nil.
+// Losses returns all losses of a node that the job refused for lack of consent, or nil.
 func Losses(h job.HostStatus) []ncn.Loss {
 	if refusal, ok := errors.AsType[*ncn.ConsentError](h.Err()); ok {
 		return refusal.Losses

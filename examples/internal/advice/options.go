@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// optionNames has the flag or the key of the site file for each setting that the library's errors
-// name: see [lifecycle.OptionError].
+// optionNames maps each setting that the library's errors name to its flag or site file key; see
+// [lifecycle.OptionError].
 var optionNames = map[string]string{
 	"Site.Installer":          "installer (with CSM: gateway)",
 	"Site.Platform.Boot":      "gateway",
@@ -33,7 +33,7 @@ var optionNames = map[string]string{
 	"Rule.Unmanaged":          "--drain-unmanaged NAMESPACE (drain: --unmanaged)",
 }
 
-// NameOptions returns the library's settings as a user of ncnctl gives them, such as "backups in
+// NameOptions translates the library's settings into ncnctl's names for them, such as "backups in
 // the site file".
 func NameOptions(options []string) string {
 	var names []string
@@ -49,5 +49,5 @@ func NameOptions(options []string) string {
 	return text + " in the site file"
 }
 
-// OptionHint says how a user of ncnctl gives the settings that an error names.
+// OptionHint returns a hint that names the flags or site file keys for the given settings.
 func OptionHint(options []string) string { return "the setting is " + NameOptions(options) }

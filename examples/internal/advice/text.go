@@ -7,19 +7,19 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// Text is advice in the words of ncnctl. A command may end with a comment.
+// Text is advice expressed as hints and ncnctl commands. A command may end with a shell comment.
 type Text struct {
 	Hints   []string `json:"hints,omitempty"`   // things to check
-	Details []string `json:"details,omitempty"` // commands that only tell more
-	Next    []string `json:"next"`              // the commands of the recommended commands, in their order
-	// Alternatives are other ways, each with its commands in their order.
+	Details []string `json:"details,omitempty"` // commands that only show more information
+	Next    []string `json:"next"`              // the recommended commands, in order
+	// Alternatives are command sequences that can be run instead of Next.
 	Alternatives [][]string `json:"alternatives,omitempty"`
 }
 
-// Next returns the advice to type these commands, one after the other.
+// Next returns advice to run these commands in order.
 func Next(commands ...string) Text { return Text{Next: commands} }
 
-// add files the command of an entry. command is "" if the entry has none.
+// add appends the command for a to the matching list. command is "" if a has no command.
 func (t *Text) add(a job.Advice, command string) {
 	if a.Alternative {
 		t.Alternatives = append(t.Alternatives, []string{})
@@ -36,7 +36,8 @@ func (t *Text) add(a job.Advice, command string) {
 	}
 }
 
-// WithNext returns advice that has a next command: its own, its first detail, or else fallback.
+// WithNext ensures that the advice has a next command. If it has none, the first detail is
+// promoted, or else fallback is used.
 func (t Text) WithNext(fallback string) Text {
 	switch {
 	case len(t.Next) > 0:
@@ -67,7 +68,7 @@ func (t Text) Lines() (lines []string) {
 
 var higherLimit = regexp.MustCompile(`with maxUnavailable (\d+)`)
 
-// WithLimitFlag adds the flag to a reason for waiting that names a higher limit.
+// WithLimitFlag adds the --max-unavailable flag to a wait reason that suggests a higher limit.
 func WithLimitFlag(reason string) string {
 	return higherLimit.ReplaceAllString(reason, "$0 (--max-unavailable $1)")
 }
