@@ -235,7 +235,10 @@ func (t Task) CheckSameBoot(ctx context.Context) error { return t.machine().Chec
 func (t Task) IsUnchanged(ctx context.Context) (bool, error) {
 	m := t.machine()
 	id, err := m.ReadVerifiedIdentity(ctx)
-	return err == nil && id.Boot == m.BootID && id.Wiped == "", err
+	if err != nil {
+		return false, err
+	}
+	return id.Boot == m.BootID && id.Wiped == "", nil
 }
 
 func (t Task) machine() machine.Machine {
@@ -313,6 +316,7 @@ func (a Action) scope() scope {
 }
 
 func (a Action) validate() error {
+	erasesNoNode := a.Phase.isOfJob() || a.Phase == Upgraded
 	switch {
 	case !slices.Contains(allPhases(), a.Phase):
 		return lifecycle.Invalid.Errorf("unknown phase %.50q; use one of %v", a.Phase, allPhases())
@@ -322,7 +326,7 @@ func (a Action) validate() error {
 		return lifecycle.Invalid.Errorf("it does nothing; set Do")
 	case a.Phase == Join && slices.Contains(a.Roles, lifecycle.Storage):
 		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; leave that role out", Join)
-	case a.Losses != nil && (a.Phase.isOfJob() || a.Phase == Upgraded):
+	case a.Losses != nil && erasesNoNode:
 		return lifecycle.Invalid.Errorf("no node is erased in the run of the phase %s; leave Losses out", a.Phase)
 	case a.Phase.isOfJob() && len(a.Roles) > 0:
 		return lifecycle.Invalid.Errorf("the phase %s has no node; leave the roles out", a.Phase)

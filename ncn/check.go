@@ -179,7 +179,7 @@ func (c Check) validate() error {
 }
 
 // ask makes the check once.
-func (c Check) ask(ctx context.Context, t Task) error {
+func (c Check) runOnce(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return c.Run(ctx, t)
 	}
@@ -203,7 +203,7 @@ func (c Check) ask(ctx context.Context, t Task) error {
 func (c Check) askAsGate(ctx context.Context, t Task) error {
 	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
 	defer cancel()
-	err := guard.Call("the check", func() error { return c.ask(within, t) })
+	err := guard.Call("the check", func() error { return c.runOnce(within, t) })
 	switch kind := lifecycle.KindOf(err); {
 	case err == nil, ctx.Err() != nil:
 		return err
@@ -219,7 +219,7 @@ func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return nil
 	}
-	err := c.ask(ctx, t)
+	err := c.runOnce(ctx, t)
 	exit, hasExited := errors.AsType[*lifecycle.ExitError](err)
 	isMissing := hasExited && exit.Status == script.StatusNotFound
 	if isMissing || errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Invalid) {
@@ -234,16 +234,21 @@ func (c Check) wait(ctx context.Context, t Task) error {
 	var last error
 	err := lifecycle.Wait(ctx, "the check "+c.Name, t.site.pollInterval(), c.timeoutAt(t.site),
 		func(ctx context.Context) (isOver bool, why string, _ error) {
-			response := c.ask(ctx, t)
-			isCutShort := ctx.Err() != nil || errors.Is(response, lifecycle.Canceled)
-			if response == nil || !isCutShort || isUnfit(response) {
-				last = response
-			}
-			if response == nil || !isCutShort && errors.As(response, new(permanentError)) {
+			failure := c.runOnce(ctx, t)
+			wasInterrupted := ctx.Err() != nil || errors.Is(failure, lifecycle.Canceled)
+			if failure == nil {
+				last = nil
 				return true, "", nil
 			}
-			return false, printable.SanitizeLine(response.Error(), 1000), nil
+			if !wasInterrupted || isUnfit(failure) {
+				last = failure
+			}
+			if !wasInterrupted && errors.As(failure, new(permanentError)) {
+				return true, "", nil
+			}
+			return false, printable.SanitizeLine(failure.Error(), 1000), nil
 		})
+
 	isCanceled := errors.Is(err, lifecycle.Canceled)
 	switch {
 	case err == nil:

@@ -21,6 +21,7 @@ func kuredIsAbsent(ctx context.Context, t Task) error {
 	if isReady, _ := node.Ready(); !isReady {
 		return err
 	}
+
 	objects, err := t.site.Kube.Objects(ctx, kube.ObjectQuery{Group: "apps", Version: "v1", Resource: "daemonsets"})
 	switch {
 	case lifecycle.KindOf(err).Temporary():
@@ -68,5 +69,8 @@ type containerSpec struct {
 func (c containerSpec) isKured() bool {
 	image, _, _ := strings.Cut(path.Base(c.Image), "@")
 	image, _, _ = strings.Cut(image, ":")
-	return image == "kured" || len(c.Command) > 0 && path.Base(c.Command[0]) == "kured"
+	if image == "kured" {
+		return true
+	}
+	return len(c.Command) > 0 && path.Base(c.Command[0]) == "kured"
 }

@@ -50,9 +50,14 @@ func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
 	if t.Broken {
 		return "it is unreachable, or its rebuild is unfinished", nil
 	}
-	if node, err := t.readKubeNode(ctx); err != nil || node.Unschedulable {
-		return "it is cordoned", err
+	node, err := t.readKubeNode(ctx)
+	if err != nil {
+		return "", err
 	}
+	if node.Unschedulable {
+		return "it is cordoned", nil
+	}
+
 	err = t.site.newSafetyGates(nil).IsBack(ctx, t.Node)
 	hasBecomeUnreachable := t.Outline.Reachable && errors.Is(err, gate.ErrUnreachable)
 	if gate.IsTemporaryBlocker(err) && !hasBecomeUnreachable {
@@ -75,8 +80,9 @@ func nodePassesTests(ctx context.Context, t Task) error {
 			s.Problem = s.Err.Error()
 		}
 	}
-	for _, tell := range t.report {
-		tell(&v.result)
+
+	for _, report := range t.report {
+		report(&v.result)
 	}
 	if v.hasFoundFaultOfNode() {
 		err = Unfit(err)
@@ -113,8 +119,8 @@ func newValidation(t Task) *validation {
 		}
 	}
 	for _, name := range args.Suites {
-		unanswered := lifecycle.Unavailable.Errorf("no response yet")
-		v.result.Suites = append(v.result.Suites, Suite{Name: name, Tests: []Test{}, Err: unanswered})
+		noResponse := lifecycle.Unavailable.Errorf("no response yet")
+		v.result.Suites = append(v.result.Suites, Suite{Name: name, Tests: []Test{}, Err: noResponse})
 	}
 	return v
 }
@@ -124,8 +130,8 @@ func (v *validation) hasFoundFaultOfNode() bool {
 		return slices.ContainsFunc(v.result.Failed(), func(t Test) bool { return t.Scope == scope })
 	}
 	cannotRun := slices.ContainsFunc(v.result.Suites, func(s Suite) bool { return s.Requests > 0 && s.Err != nil })
-	return cannotRun || hasFailed(OfNode) || hasFailed(OfServingNode) ||
-		hasFailed(OfNodeInCluster) && !hasFailed(OfCluster)
+	failsInHealthyCluster := hasFailed(OfNodeInCluster) && !hasFailed(OfCluster)
+	return cannotRun || hasFailed(OfNode) || hasFailed(OfServingNode) || failsInHealthyCluster
 }
 
 func (v *validation) runUntilPassed(ctx context.Context) (err error) {
@@ -135,9 +141,11 @@ func (v *validation) runUntilPassed(ctx context.Context) (err error) {
 		poll := cmp.Or(max(v.task.site.PollInterval, 0), validatePoll)
 		err = lifecycle.Wait(ctx, v.result.Host+" to pass its tests", poll, v.retryWindow, v.runFailedSuites)
 	}
-	if err != nil && (lifecycle.KindOf(err) != lifecycle.Timeout || ctx.Err() != nil) {
+	retriesExhausted := lifecycle.KindOf(err) == lifecycle.Timeout && ctx.Err() == nil
+	if err != nil && !retriesExhausted {
 		return err
 	}
+
 	if v.result.Passed() {
 		return nil
 	}
@@ -179,9 +187,15 @@ func (v *validation) runSuite(ctx context.Context, s *Suite) error {
 		err = lifecycle.Internal.Errorf(
 			"none of the suite's %d tests was run: look at the suite's file and its variables", len(tests))
 	}
-	if ctx.Err() != nil && (err != nil || len(s.Tests) > 0) {
-		return cmp.Or(err, ctx.Err()) // keep the earlier result
+	if ctx.Err() != nil { // An interrupted attempt must not overwrite the previous result.
+		if err != nil {
+			return err
+		}
+		if len(s.Tests) > 0 {
+			return ctx.Err()
+		}
 	}
+
 	s.Requests++
 	s.Err, s.Tests = err, []Test{}
 	switch {
@@ -197,8 +211,8 @@ func (v *validation) runSuite(ctx context.Context, s *Suite) error {
 // services and the packages with the tests come late.
 func isStillStarting(err error) bool {
 	kind := lifecycle.KindOf(err)
-	isUnanswered := kind == lifecycle.Unavailable || kind == lifecycle.Timeout || kind == lifecycle.Unknown
-	return isUnanswered || errors.As(err, new(*lifecycle.ExitError))
+	isUnreachable := kind == lifecycle.Unavailable || kind == lifecycle.Timeout || kind == lifecycle.Unknown
+	return isUnreachable || errors.As(err, new(*lifecycle.ExitError))
 }
 
 // skipExemptTests reports a failed test as skipped if it has a waiver, or needs pods on a node that
@@ -206,9 +220,10 @@ func isStillStarting(err error) bool {
 func (v *validation) skipExemptTests(ctx context.Context, tests []Test) []Test {
 	tests = slices.Clone(tests)
 	for i, t := range tests {
+		needsPods := t.Scope == OfServingNode || t.Scope == OfCluster
 		switch reason := v.task.Spec.Waive[waiveTest+t.Title]; {
 		case !t.Failed():
-		case v.isCordoned && (t.Scope == OfServingNode || t.Scope == OfCluster):
+		case v.isCordoned && needsPods:
 			tests[i].Skipped = true
 			tests[i].Message = "counts only after the uncordon: " + t.Message
 			if v.task.Before == NextNode || v.task.Op == OpValidate {

@@ -126,21 +126,24 @@ func databasesCanSpareNode(
 		if isReady, _ := node.Ready(); !isReady { // the node serves no database
 			return err
 		}
-		ask := func(opts ...database.Option) (bool, string, error) {
+		runCheck := func(opts ...database.Option) (bool, string, error) {
 			if !t.site.databasesAreClusterWide() {
 				opts = append(opts, database.OnlyClustersOn(node.Name))
 			}
 			return check(ctx, t.site.Kube, opts...)
 		}
-		ok, why, err := ask(database.IgnoreFaultsOf(node.Name), database.TolerateLostMember())
+		ok, why, err := runCheck(database.IgnoreFaultsOf(node.Name), database.TolerateLostMember())
 		switch {
 		case lifecycle.KindOf(err).Temporary():
 			return err
-		case err != nil || ok:
+		case err != nil:
 			return Permanent(err)
+		case ok:
+			return nil
 		}
+
 		passes := func(opts ...database.Option) bool {
-			ok, _, _ := ask(opts...) // after an error, the first reason stands
+			ok, _, _ := runCheck(opts...) // after an error, the first reason stands
 			return ok
 		}
 		if passes(database.TolerateLostMember()) && !passes() { // else the fault may just have ended
@@ -157,7 +160,10 @@ func databasesCanSpareNode(
 // mayOtherNodeReturn reports whether a run is at work on the disruption of another node.
 func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
 	table, err := disruption.Read(ctx, t.site.Kube)
-	return err != nil || slices.ContainsFunc(table.Locks, func(e disruption.Lock) bool {
+	if err != nil {
+		return true
+	}
+	return slices.ContainsFunc(table.Locks, func(e disruption.Lock) bool {
 		return e.Node != t.Node.Name && table.Holder(e.Node) != nil
 	})
 }
@@ -192,8 +198,8 @@ func daemonSetsAreBack(ctx context.Context, t Task) error {
 	}
 
 	const maxStartTime = 5 * time.Minute // of a DaemonSet pod that needs no other pod
-	patience := min(maxStartTime, t.site.Timeouts.stepTimeouts().ForServices()/2) + t.site.minReady()
-	if time.Since(t.waitingSince) < patience {
+	gracePeriod := min(maxStartTime, t.site.Timeouts.stepTimeouts().ForServices()/2) + t.site.minReady()
+	if time.Since(t.waitingSince) < gracePeriod {
 		return err
 	}
 	if isPinned, _ := t.work.HasPinnedPod(ctx, t.site.Kube, t.Node.Name, t.stability); !isPinned {

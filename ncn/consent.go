@@ -90,8 +90,9 @@ func checkDiskIDs(ids []string) error {
 	}
 	for i, id := range ids {
 		kind, value, _ := strings.Cut(id, "-")
+		isKnownKind := kind == "wwn" || kind == "serial"
 		switch {
-		case kind != "wwn" && kind != "serial", value == "", strings.ContainsFunc(id, unicode.IsControl):
+		case !isKnownKind, value == "", strings.ContainsFunc(id, unicode.IsControl):
 			return lifecycle.Invalid.Errorf("%.100q is not the ID of a disk; write wwn-WWN or serial-SERIAL, "+
 				"with the value that lsblk -d -o WWN,SERIAL shows", id)
 		case slices.Contains(ids[:i], id):

@@ -49,10 +49,13 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 		return m.CheckXNameAndUUID(id)
 	}
 	known, err := s.Kube.Node(ctx, node.Name)
-	if err == nil && known.BootID != id.Boot {
+	if err != nil {
+		return err
+	}
+	if known.BootID != id.Boot {
 		return lifecycle.Precondition.Errorf("Kubernetes has another boot ID: check the address and the kubelet")
 	}
-	return err
+	return nil
 }
 
 // explainFailedLogin returns the evidence that the site's settings are not at fault, or "".

@@ -400,6 +400,7 @@ func (h Host) runOp(ctx context.Context, op Op, opts []Option) error {
 	if err := cmp.Or(h.checkSiteHasInventory(), err, o.spec.Check()); err != nil {
 		return wrapRefusal(err, h.Name)
 	}
+
 	node, err := h.site.withLockedNodes(op).findNode(ctx, h.Name)
 	if err == nil {
 		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another owner
@@ -408,7 +409,9 @@ func (h Host) runOp(ctx context.Context, op Op, opts []Option) error {
 	if err != nil && !o.mayHaveJob(ctx, jobs) { // a retry gets the response of its job
 		return wrapRefusal(err, h.Name)
 	}
-	if err = h.site.runRequest(ctx, jobs, o); err == nil && o.id != nil {
+
+	err = h.site.runRequest(ctx, jobs, o)
+	if err == nil && o.id != nil {
 		err = checkNotSkipped(ctx, jobs, *o.id)
 	}
 	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), cmp.Or(node.Name, h.Name))
@@ -467,16 +470,18 @@ func runWithoutRetry(ctx context.Context, jobs *job.Service, spec Spec, id strin
 // that has failed. The result still names the job.
 func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error {
 	ended, hasBegun := errors.AsType[*lifecycle.StateError](err)
+	mayBeRetried := ctx.Err() != nil || lifecycle.KindOf(err).Temporary()
 	switch {
 	case err == nil:
 		return nil
-	case !hasBegun && (ctx.Err() != nil || lifecycle.KindOf(err).Temporary()): // an earlier call may have a job
+	case !hasBegun && mayBeRetried: // This is not a refusal, because an earlier call may have started a job.
 		return err
 	case !hasBegun:
 		return wrapRefusal(err, "")
 	case ended.State == lifecycle.StateOpen, ended.State == lifecycle.StateRefused:
 		return err
 	}
+
 	end, ok := errors.AsType[*rollout.EndError](err)
 	if !ok || len(end.Hosts) == 0 {
 		return err
@@ -486,8 +491,8 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 		cause.State, cause.Err = run.State, run.Err
 	}
 	if cause.State == lifecycle.StateRefused || cause.State == lifecycle.StateFailed { // of the last attempt only
-		status, unread := jobs.Get(ctx, ended.Run)
-		if unread != nil || status.MayHaveChanged || ended.State == lifecycle.StateCanceled {
+		status, getErr := jobs.Get(ctx, ended.Run)
+		if getErr != nil || status.MayHaveChanged || ended.State == lifecycle.StateCanceled {
 			cause.State = ended.State
 		}
 	}

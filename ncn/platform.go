@@ -236,7 +236,10 @@ func (s *Site) allScopes() []scope {
 // mayReinstall reports whether a run could have erased the node, so that the installer and the
 // backup store know its state.
 func (s *Site) mayReinstall(node lifecycle.Node) bool {
-	return node.XName != "" || !isNil(s.Installer) && s.Platform.IdentityFile == ""
+	if node.XName != "" {
+		return true
+	}
+	return !isNil(s.Installer) && s.Platform.IdentityFile == ""
 }
 
 // keepsRunningImage reports whether nodes boot their installed image, whatever the installer's

@@ -52,12 +52,13 @@ type Script struct {
 }
 
 func (s Script) validate(phase Phase) error {
+	hasNoRunningNode := phase == Off || phase.isOfJob()
 	switch {
 	case strings.TrimSpace(s.Run) == "":
 		return lifecycle.Invalid.Errorf("the script is empty; give one")
 	case s.Timeout < 0:
 		return lifecycle.Invalid.Errorf("the timeout is %v; give a positive one", s.Timeout)
-	case s.On == "" && (phase == Off || phase.isOfJob()):
+	case s.On == "" && hasNoRunningNode:
 		return lifecycle.Invalid.Errorf(
 			"the phase %s has no running node; run the script on another node, or on the %s", phase, Controller)
 	}
@@ -121,7 +122,8 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeDisruption { // each disruption has a run
 				return e.Run
 			}
-			if (t.Phase == Restored || t.Phase == Booted) && t.laterBoots > 0 { // earlier boots do not count
+			followsBoot := t.Phase == Restored || t.Phase == Booted
+			if followsBoot && t.laterBoots > 0 { // earlier boots do not count
 				return fmt.Sprintf("%s-%s-boot%d", t.Job, t.Node.Name, t.laterBoots+1)
 			}
 			return t.Job + "-" + t.Node.Name

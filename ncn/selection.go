@@ -92,7 +92,8 @@ func (s *Site) checkEntries() error {
 	checkEntry := func(what string, entry scope, malformed error, mayRepeat func(other scope) bool) error {
 		err := cmp.Or(malformed, entry.validate())
 		isDuplicate := func(other scope) bool { return other.name == entry.name && !mayRepeat(other) }
-		if err == nil && (slices.ContainsFunc(earlier, isDuplicate) || entry.name == ceph.HealthWaiver) {
+		isNameTaken := slices.ContainsFunc(earlier, isDuplicate) || entry.name == ceph.HealthWaiver
+		if err == nil && isNameTaken {
 			err = lifecycle.Invalid.Errorf("a built-in or another action or check has this name; rename it")
 		}
 		earlier = append(earlier, entry)
@@ -101,6 +102,7 @@ func (s *Site) checkEntries() error {
 		}
 		return nil
 	}
+
 	checks := s.allChecks()
 	for i, c := range checks {
 		entry, isOfSite := c.scope(), i >= len(checks)-len(s.Checks)
@@ -202,6 +204,7 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	if err := s.checkEntries(); err != nil {
 		return selection{}, err
 	}
+
 	registered := slices.Concat(mapScopes(s.Actions), mapScopes(s.Checks))
 	isMissingAndWaived := func(use Use) bool {
 		isNamed := func(entry scope) bool { return entry.name == use.Name }
@@ -209,6 +212,7 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	}
 	spec.Actions = slices.DeleteFunc(slices.Clone(spec.Actions), isMissingAndWaived)
 	spec.Checks = slices.DeleteFunc(slices.Clone(spec.Checks), isMissingAndWaived)
+
 	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
 	for _, use := range spec.Checks {
 		if slices.ContainsFunc(
@@ -334,7 +338,8 @@ func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []sele
 		part := entry.selected()
 		part.Platform = true
 		part.Mandatory = entry.waiver != Waivable
-		applies := entry.applies == Always || entry.name == checkCondition && hasCondition
+		isRequestedCondition := entry.name == checkCondition && hasCondition
+		applies := entry.applies == Always || isRequestedCondition
 		if applies && entry.fitsOp(op) && slices.ContainsFunc(roles, part.fitsRole) {
 			parts = append(parts, part)
 		}
@@ -346,7 +351,12 @@ func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []sele
 func appendMissing(all, more []selected) []selected {
 	all = slices.Clone(all)
 	for _, s := range more {
-		isSame := func(other selected) bool { return other.Name == s.Name && (!s.Platform || other.Before == s.Before) }
+		isSame := func(other selected) bool {
+			if s.Platform && other.Before != s.Before {
+				return false
+			}
+			return other.Name == s.Name
+		}
 		if !slices.ContainsFunc(all, isSame) {
 			all = append(all, s)
 		}

@@ -323,9 +323,13 @@ func (s *Site) listDisruptions(ctx context.Context) ([]lifecycle.Disruption, err
 // listUnavailableAmong is UnavailableNodes for some nodes.
 func (s *Site) listUnavailableAmong(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
 	known, err := nodelist.Named(ctx, s.Kube, hosts)
-	if err != nil || len(known) == len(hosts) {
+	if err != nil {
 		return describeUnavailable(nil, known), err
 	}
+	if len(known) == len(hosts) {
+		return describeUnavailable(nil, known), nil
+	}
+
 	all, err := nodelist.Inventory(ctx, s.Inventory, known)
 	isOther := func(n lifecycle.Node) bool { return !slices.Contains(hosts, n.Name) }
 	return describeUnavailable(slices.DeleteFunc(slices.Clone(all), isOther), known), err

@@ -140,20 +140,24 @@ func mapParallel[T, R any](items []T, f func(T) R) []R {
 
 // isOutByRun reports whether a run is known to have cordoned the node, and so may turn it off.
 func (s *Site) isOutByRun(ctx context.Context, name string) bool {
+	if s.Kube == nil {
+		return false
+	}
 	var node kube.Node
-	return s.Kube != nil && callWithTimeout(ctx, func(ctx context.Context) (err error) {
+	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
 		node, err = s.Kube.Node(ctx, name)
 		return err
-	}) == nil && kube.CordonedInRun(node)
+	})
+	return err == nil && kube.CordonedInRun(node)
 }
 
 // stateTimeout limits each request of NodeStates.
 const stateTimeout = 30 * time.Second
 
-func callWithTimeout(ctx context.Context, ask func(context.Context) error) error {
+func callWithTimeout(ctx context.Context, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	return guard.Call("the request", func() error { return ask(ctx) })
+	return guard.Call("the request", func() error { return call(ctx) })
 }
 
 // keepsPodFiles reports whether the node's backups have the files of its static pods.
@@ -173,12 +177,15 @@ func (s *Site) newScanScope() unsaved.Scope {
 
 func (s *Site) newBackup(m machine.Machine) files.Backup {
 	layout := s.layoutOf(m.Node)
+	refusesKeys := false
+	if s.keepsPodFiles(m.Node) && !s.AllowUnencryptedKeys {
+		refusesKeys = isNil(s.Backups) || s.Backups.Sealer() == nil
+	}
 	return files.Backup{
 		Machine: m, Store: s.Backups, Options: s.BackupOptionsOf(m.Node),
 		Paths: layout.Paths, Required: layout.RequiredPaths, ReadExtract: s.newPermitLog(m.Node).ReadExtract,
-		Disposable: s.newScanScope().Disposable,
-		RefusesKeys: s.keepsPodFiles(m.Node) && !s.AllowUnencryptedKeys &&
-			(isNil(s.Backups) || s.Backups.Sealer() == nil),
+		Disposable:  s.newScanScope().Disposable,
+		RefusesKeys: refusesKeys,
 		ReadRebuild: func(ctx context.Context) (string, string) { return s.tryReadRebuild(ctx, m) },
 	}
 }

@@ -96,26 +96,33 @@ func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
 		return nil
 	}
 	status, err := i.status(ctx)
-	if err == nil && status.Next.Armed {
+	if err != nil {
+		return err
+	}
+	if status.Next.Armed {
 		return lifecycle.Precondition.Errorf(
 			"its next boot would destroy its OSDs, because it is armed: disarm it (operation disarm)")
 	}
-	return err
+	return nil
 }
 
 // checkOrderNotFailed refuses a new system whose installation has reported a failure. The system
 // may boot all the same, as after a script that failed at the end.
 func (i nodeInstaller) checkOrderNotFailed(ctx context.Context, order string) error {
 	status, err := i.status(ctx)
-	if err == nil && status.hasFailed(order) {
+	if err != nil {
+		return err
+	}
+	if status.hasFailed(order) {
 		return failedSystemError(status.describeFailure())
 	}
-	return err
+	return nil
 }
 
 // hasFailed reports whether the status shows a failure that names the order, or none.
 func (s InstallStatus) hasFailed(order string) bool {
-	return s.Stage == InstallFailed && (s.Order == order || s.Order == "")
+	appliesToOrder := s.Order == order || s.Order == ""
+	return s.Stage == InstallFailed && appliesToOrder
 }
 
 func (s InstallStatus) describeFailure() string {
@@ -141,10 +148,12 @@ func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 	defer cancel()
 	status, err := w.installer.probeStatus(ctx)
 	w.nextRead = time.Now().Add(4 * w.installer.site.pollInterval()) // a read may start a program
-	if err == nil && status.Stage != InstallFailed {
+	isKnown := err == nil
+	if isKnown && status.Stage != InstallFailed {
 		w.hasSeenCleared = true
 	}
-	if err == nil && status.hasFailed(w.order) && (status.Order != "" || w.hasSeenCleared) {
+	isCurrent := status.Order != "" || w.hasSeenCleared
+	if isKnown && status.hasFailed(w.order) && isCurrent {
 		return installFailedError(status)
 	}
 	return nil

@@ -286,9 +286,9 @@ func (i inventoryWithLocks) Node(ctx context.Context, name string) (lifecycle.No
 	if !errors.Is(err, lifecycle.NotFound) {
 		return node, err
 	}
-	table, unread := disruption.Read(ctx, i.api)
+	table, readErr := disruption.Read(ctx, i.api)
 	if lock := table.Lock(name); lock != nil {
 		return lifecycle.Node{Name: name, Role: lock.Role}, nil
 	}
-	return node, cmp.Or(unread, err)
+	return node, cmp.Or(readErr, err)
 }

@@ -22,7 +22,7 @@ type requester struct {
 
 	hasGroup     bool
 	health       nodeHealth
-	lookedAt     time.Time // for health
+	probedAt     time.Time // for health
 	stalledSince time.Time // zero while the wait can end by itself
 }
 
@@ -54,7 +54,7 @@ func (c *requester) try(ctx context.Context, need disruption.Need, unavailable [
 	}
 
 	if c.health == nodeUnknown { // the API is back, and a refusal may follow
-		c.lookedAt = time.Time{}
+		c.probedAt = time.Time{}
 	}
 	switch c.probeHealth(ctx) {
 	case nodeDown:
@@ -148,9 +148,9 @@ func (c *requester) probeHealth(ctx context.Context) nodeHealth {
 	if c.health == nodeInService || c.health == nodeUnknown {
 		lifetime *= 60
 	}
-	if time.Since(c.lookedAt) >= lifetime {
+	if time.Since(c.probedAt) >= lifetime {
 		c.health = newFencedSite(c.site).readNodeHealth(ctx, c.node)
-		c.lookedAt = time.Now()
+		c.probedAt = time.Now()
 	}
 	return c.health
 }

@@ -22,17 +22,21 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 		return nil
 	}
 	members, err := s.Journal.Members(ctx)
-	if err != nil || len(members) == 0 {
+	if err != nil {
 		return err
 	}
+	if len(members) == 0 {
+		return nil
+	}
+
 	var memberHosts []string
 	for _, m := range members {
 		memberHosts = append(memberHosts, resolveNamesAndIPs(ctx, m.Name, m.Addrs...)...)
 	}
 	isMemberHost := func(host string) bool { return slices.Contains(memberHosts, host) }
 	for _, node := range nodes {
-		if node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members) ||
-			slices.ContainsFunc(resolveNamesAndIPs(ctx, node.Name, node.Addr), isMemberHost) {
+		sharesEtcd := node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members)
+		if sharesEtcd || slices.ContainsFunc(resolveNamesAndIPs(ctx, node.Name, node.Addr), isMemberHost) {
 			return lifecycle.Wrap(
 				lifecycle.Precondition.Errorf("the journal has a member on this node, "+
 					"so a run could not finish after a second failure; keep the journal outside the managed nodes, "+

@@ -144,6 +144,7 @@ func isFieldSet(field reflect.Value) bool {
 }
 
 func (s Spec) checkValues() error {
+	hasActionsOrChecks := len(s.Actions)+len(s.Checks)+len(s.Waive) > 0 || s.Validate != nil
 	switch {
 	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage}, s.Role):
 		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
@@ -156,7 +157,7 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("force is blank; give a reason")
 	case s.Force != "" && s.Drain != nil:
 		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
-	case s.Force != "" && (len(s.Actions)+len(s.Checks)+len(s.Waive) > 0 || s.Validate != nil):
+	case s.Force != "" && hasActionsOrChecks:
 		return lifecycle.Invalid.Errorf("force runs no actions and no checks; leave them out")
 	case s.BootTimeout < 0:
 		return lifecycle.Invalid.Errorf("bootTimeout is %v; give a positive duration", s.BootTimeout)
@@ -202,7 +203,8 @@ func (s Spec) checkImages() error {
 
 func (s Spec) checkPolicy() error {
 	p := s.Policy
-	if s.Op == OpUpgrade && (p.Serial || len(p.After) > 0 || p.MaxPerGroup != 0 || len(p.MaxByGroup) > 0) {
+	usesGroups := p.Serial || len(p.After) > 0 || p.MaxPerGroup != 0 || len(p.MaxByGroup) > 0
+	if s.Op == OpUpgrade && usesGroups {
 		return lifecycle.Invalid.Errorf(
 			"an upgrade has its own order; leave serial, after, maxPerGroup and maxByGroup " +
 				"out of the policy, and set maxConcurrent")

@@ -29,7 +29,8 @@ func (a *ValidateArgs) validate() error {
 	if a == nil {
 		return nil
 	}
-	if a.Timeout < 0 || a.Once && a.Timeout > 0 {
+	isContradictory := a.Once && a.Timeout > 0
+	if a.Timeout < 0 || isContradictory {
 		return lifecycle.Invalid.Errorf(
 			"validate has timeout %v and once %v: set a positive timeout, or once, not both",
 			a.Timeout, a.Once)
@@ -162,10 +163,10 @@ func (e *ValidationError) Error() string {
 			parts = append(parts, s.Name+": "+s.Err.Error())
 		}
 	}
-	const most = 5
+	const maxShown = 5
 	for i, t := range failed {
-		if i == most {
-			parts = append(parts, fmt.Sprintf("and %d more", len(failed)-most))
+		if i == maxShown {
+			parts = append(parts, fmt.Sprintf("and %d more", len(failed)-maxShown))
 			break
 		}
 		parts = append(parts, t.Title+": "+t.Message)
@@ -201,8 +202,11 @@ func (e *ValidationError) Unwrap() []error {
 // UnmarshalJSON also restores the Err of each suite, as the text of its Problem.
 func (e *ValidationError) UnmarshalJSON(text []byte) error {
 	type fields ValidationError
-	if err := json.Unmarshal(text, (*fields)(e)); err != nil || e.Report == nil {
+	if err := json.Unmarshal(text, (*fields)(e)); err != nil {
 		return err
+	}
+	if e.Report == nil {
+		return nil
 	}
 	for i, s := range e.Report.Suites {
 		if s.Problem != "" {
