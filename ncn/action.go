@@ -15,61 +15,48 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// Phase is the place of an [Action] in the procedure. Every disruption follows this procedure.
-// Phases are in brackets, and a question mark shows the [Moment] of a [Check]:
+// Phase is the point in a disruption at which an [Action] runs. In this outline, phases are in
+// brackets, and a question mark shows the [Moment] of a [Check]:
 //
 //	job        [BeforeJob]
-//	plan       read the facts; may go down; can return; ?Planning
+//	plan       ?Planning
 //	prepare    ?Disruption; [BeforeDisruption]
-//	take out   cordon, evict, wait until the cluster can tolerate the loss of the node; ?Shutdown; [Drained]
-//	save       back up, in a rebuild
-//	stop       erase, in a rebuild; shut down; [Off]
-//	start      boot or install; verify the host key; disarm
-//	restore    in a rebuild: files; [Restored]; [Join]; rejoin; labels
-//	prove      [Booted]; the node is back, and passes its tests; ?Return
-//	return     uncordon
-//	settle     ?NextNode
-//	job        [Upgraded], in an upgrade; [AfterJob]
+//	take out   cordon and drain; ?Shutdown; [Drained]
+//	stop       back up and erase (rebuild only); shut down; [Off]
+//	start      boot or install
+//	restore    rebuild only: restore files; [Restored]; [Join]
+//	verify     [Booted]; ?Return
+//	return     uncordon; ?NextNode
+//	job        [Upgraded] (upgrade only); [AfterJob]
 //
-// [Maintain] leaves out stop and start. The other operations run one part; docs/actions.md lists
-// their phases, and is the guide. A run that ends before "return" uncordons its node only if the
-// run has made the cordon, has only evicted pods since, and has seen no check fail.
+// [Maintain] skips stop and start. docs/actions.md lists the phases of each operation.
 type Phase string
 
-// The phases, in their order.
+// The phases, in order.
 const (
-	// BeforeJob runs once for a job. No node starts before its actions have succeeded.
+	// BeforeJob runs once per job, before any node starts.
 	BeforeJob Phase = "before-job"
-	// BeforeDisruption runs while the node still serves. If a run fails later and returns the node
-	// unchanged, the continued job repeats the steps that are not one-shot.
+	// BeforeDisruption runs while the node is still in service. A continued job may repeat it.
 	BeforeDisruption Phase = "before-disruption"
-	// Drained runs while the node is up, cordoned and empty, and the cluster can tolerate the loss
-	// of it. Only actions of this phase may restart the node. The restart must begin, or be
-	// scheduled with shutdown(8), within 30 seconds (6 times Site.SettleTime) after the action
-	// ends. A plan erases disks only in the boot in which it has listed them. So in a rebuild or
-	// wipe, a restart fails the run before anything is erased, and the continued job continues
-	// after the action.
+	// Drained runs while the node is up, cordoned and drained. It is the only phase whose actions
+	// may restart the node. The restart must begin, or be scheduled with shutdown(8), within 30
+	// seconds (6 times Site.SettleTime) after the action ends.
 	Drained Phase = "drained"
-	// Off runs while the node is off, and must leave it off. The node needs a BMC. After a failed
-	// action, the node stays off.
+	// Off runs while the node is off, and must leave it off. The node needs a BMC.
 	Off Phase = "off"
-	// Restored runs when a node has got its files back, in a rebuild and in [Restore]. A master or
-	// storage node has not returned to Kubernetes or Ceph yet.
+	// Restored runs after the node's files are restored, before it rejoins Kubernetes or Ceph.
 	Restored Phase = "restored"
-	// Join runs when a new installation of a master or worker has its files, and must make the node
-	// register in Kubernetes, preferably with [UnverifiedTaint]. The Node exists already, without a
-	// boot ID. Package kubeadm has such an action. A plan that erases a master or worker is
-	// refused without one: see [JoinsByItself].
+	// Join must register a reinstalled master or worker in Kubernetes, preferably with
+	// [UnverifiedTaint]. Erasing such a node requires a Join action: see package kubeadm and
+	// [JoinsByItself].
 	Join Phase = "join"
-	// Booted runs when the node is up again with its files, and still cordoned. From Drained to
-	// Join, the node has [UnverifiedTaint], so wait for new pods of DaemonSets only in Booted.
+	// Booted runs when the node is up again but still cordoned. New DaemonSet pods cannot start
+	// before this phase.
 	Booted Phase = "booted"
-	// Upgraded runs once for the storage nodes of an [Upgrade], and once for its masters and
-	// workers, when these have ended. The task's node is the first storage node or master, and no
-	// other run can take it down meanwhile. [PostUpgrade] runs the phase too.
+	// Upgraded runs once after the storage nodes of an [Upgrade], and once after its masters and
+	// workers. The task's node is the first storage node or master.
 	Upgraded Phase = "upgraded"
-	// AfterJob runs once for a job, when all nodes have ended, unless the job has halted. A [Timer]
-	// then runs the phase in its next job.
+	// AfterJob runs once per job after all nodes have finished, unless the job has halted.
 	AfterJob Phase = "after-job"
 )
 
@@ -83,155 +70,136 @@ func (p Phase) compare(other Phase) int {
 	return slices.Index(allPhases(), p) - slices.Index(allPhases(), other)
 }
 
-// Applies tells which jobs have an [Action] or a [Check].
+// Applies selects which jobs include an [Action] or a [Check].
 type Applies string
 
 // The values of Applies.
 const (
-	Always    Applies = "always"     // every job that fits Ops
-	OnRequest Applies = "on-request" // the jobs whose [Spec] names it
+	Always    Applies = "always"     // every job that matches Ops
+	OnRequest Applies = "on-request" // only jobs whose [Spec] names it
 )
 
-// Action is a site's own change to a node, or to the site once for a job. Register it in
-// [Site.Actions].
+// Action is a hook that runs your own work during an operation. Register it in [Site.Actions];
+// actions in the same phase run in that order.
 //
-// A job records the names of its actions, and a program that is missing one does not run the job.
-// The actions of one phase run in the order of Site.Actions, and those on request afterwards, in
-// the order of the spec. A failed action fails the run, and keeps a changed node cordoned. A
-// continued job does not repeat the steps that have succeeded, except as [BeforeDisruption] and
-// [lifecycle.Step].Temporary describe, and in the phase Booted after the node has booted again. A
-// one-shot step without Done, such as a [Script] on the controller without Check, is not repeated
-// even then.
+// A failed action fails the run, and a changed node stays cordoned. A continued job normally skips
+// the steps that have succeeded.
 type Action struct {
-	// Name has up to 100 letters, digits, hyphens, underscores and dots, and is unique among the
-	// site's actions and checks. The action's step is "action-NAME", except in [Platform].Actions.
+	// Name must be unique among the site's actions and checks. It may have up to 100 letters,
+	// digits, hyphens, underscores and dots.
 	Name    string
 	Phase   Phase   // required
 	Applies Applies // required
-	// Ops limits the action to some operations. OpRebuild includes upgrades, rollbacks, and the
-	// operations that run a part of a rebuild. Default: all operations that have the phase.
+	// Ops limits the action to these operations. OpRebuild includes upgrades, rollbacks and the
+	// parts of a rebuild. Default: all operations that have the phase.
 	Ops []Op
-	// Roles limits the action to some nodes. Default: all roles.
+	// Roles limits the action to these roles. Default: all roles.
 	Roles []lifecycle.Role
-	// Waiver tells whether [Waive] can name the action.
+	// Waiver controls whether [Waive] can skip the action.
 	Waiver WaiverRule
-	// Do is a [Func], a [Script], [Steps], or a type of your own. Required.
+	// Do is a [Func], a [Script], [Steps], or your own type. Required.
 	Do Work
-	// Losses lists what the node has, and the action would not give to its new system. A plan that
-	// erases the node calls Losses, and needs consent for each [Loss]. Their IDs become
-	// "action:NAME/ID", so they must be stable, and have no blank or "=". The journal keeps the
-	// texts. An error refuses the node. Default: no losses.
+	// Losses optionally reports what erasing the node would destroy that the action does not
+	// recreate. Each [Loss] needs consent. IDs must be stable and contain no spaces or "=". An
+	// error refuses the node.
 	Losses func(ctx context.Context, t Task) ([]Loss, error)
 }
 
 // Work is what an [Action] does. Its methods are called concurrently for different nodes.
 type Work interface {
-	// Plan reads what the steps need, and changes nothing. Plan may be called more than once, and
-	// also for a preview. The journal keeps the facts, so they must contain no secrets. The error
-	// [NotNeeded] leaves the action out for this node. Any other error refuses the node before any
-	// change. Once a step has begun, a continued job keeps the facts, and does not call Plan.
+	// Plan reads what the steps need, and must change nothing. It may be called repeatedly,
+	// including for previews. The facts are stored in the journal, so they must not contain
+	// secrets. Return [NotNeeded] to skip the action; any other error refuses the node.
 	Plan(ctx context.Context, t Task) (facts json.RawMessage, err error)
-	// Steps makes the steps without I/O, so that a resumed run gets the same ones. In the run,
-	// their IDs are "action-NAME/ID", or "action-NAME" for an empty ID. The final steps run at the
-	// end of the node's run, however it ends, if one of the steps has begun. Actions of [BeforeJob]
-	// cannot have final steps.
+	// Steps builds the steps without I/O, so that a resumed run gets the same ones. Once any step
+	// has started, the final steps run when the node's run ends, even after a failure. [BeforeJob]
+	// actions cannot have final steps.
 	//
-	// A step must not call a single-node operation of this package for the node, which its job has
-	// claimed. A single-node operation that takes another node out would wait for this run: see
-	// [Limits].
+	// A step must not call this package's operations on its own node, or take another node out of
+	// service, because that call would wait for this run.
 	Steps(t Task, facts json.RawMessage) (steps, final []lifecycle.Step)
 }
 
-// NotNeeded is the error with which [Work].Plan says that an action has nothing to do on a node.
-// Wrap it to show the reason in the plan: fmt.Errorf("%w: no such card", ncn.NotNeeded).
+// NotNeeded is returned by [Work].Plan when an action has nothing to do on a node. Wrap it to show
+// the reason in the plan.
 const NotNeeded = lifecycle.Kind("not needed")
 
 // Task is the input of an action or a check.
 type Task struct {
-	Job    string // ID of the job; empty in the gates, and for a node before the job exists
+	Job    string // job ID; empty before the job exists
 	Op     Op
-	Name   string // of the action or check
-	Phase  Phase  // of the action; empty for a check
-	Before Moment // of the check; empty for an action
-	// Node is the node of the run, and Host runs commands on it. Both are zero in the phases
-	// BeforeJob and AfterJob, which have the names of all nodes of the job in Hosts, as the phase
-	// Upgraded does.
+	Name   string // name of the action or check
+	Phase  Phase  // empty for a check
+	Before Moment // empty for an action
+	// Node is the node being worked on, and Host runs commands on it. Both are zero in BeforeJob
+	// and AfterJob. In those phases and in Upgraded, Hosts lists the job's nodes.
 	Node  lifecycle.Node
 	Host  Host
 	Hosts []string
-	// Params are those of the spec's [Use]. Numbers are [json.Number].
+	// Params come from [Use]. Numbers are [json.Number].
 	Params map[string]any
-	// Metadata and Dir are set for the actions of a maintenance session: its metadata, and the
-	// directory of its downloads on the controller.
+	// Metadata and Dir are a maintenance session's metadata and download directory.
 	Metadata map[string]any
 	Dir      string
 
-	// ChangesFirst tells Plan that a boot or another action changes the node before this action's
-	// turn, so that the node's present state may not show whether the action is needed.
+	// ChangesFirst reports that a boot or another action will change the node first, so Plan cannot
+	// rely on the node's current state.
 	ChangesFirst bool
-	// Broken reports that the node did not respond at planning, or is partially rebuilt. Its repair
-	// should not be refused. Broken is false in operations that take a node as it is, such as a
-	// drain. A partially rebuilt node that gets work all the same is broken only in a rebuild or a
-	// wipe.
+	// Broken reports that the node was unreachable at planning or is partially rebuilt. Do not
+	// block its repair.
 	Broken bool
-	// InRun reports that a run waits for the check. Planning, dry runs, the gates and the pause
-	// between waves want one response instead.
+	// InRun reports that a run is polling the check. Otherwise the check is called only once.
 	InRun bool
 
-	// Spec is the request, narrowed to the node, and Outline tells what its plan does. In the
-	// gates, they describe the work that is asked about.
+	// Spec is the request for this node, and Outline summarizes its plan.
 	Spec    Spec
 	Outline Outline
 
 	site       *Site
-	backup     files.Backup // has the machine of the plan
+	backup     files.Backup // includes the machine that was planned for
 	laterBoots int          // see ownFacts.LaterBoots
 
 	// For the built-in checks.
 	work         workload.Baseline
 	stability    *workload.Stability
 	waitingSince time.Time    // start of the wait for the check, if InRun
-	uptime       *gate.Uptime // nil in the gates
+	uptime       *gate.Uptime // nil in MayGoDown, IsBack and the other standalone gates
 	report       []func(*Report)
 }
 
-// Outline tells an action or a check what the plan does to its node.
+// Outline summarizes what a plan does to its node.
 type Outline struct {
-	// Reachable reports that the node responded at planning. Serves reports that others may depend
-	// on it: it is not off, wiped, dead or partially rebuilt. For an exception, see [Task.Broken].
+	// Reachable reports that the node responded at planning. Serves reports that it is in service:
+	// not off, wiped, dead or partially rebuilt.
 	Reachable, Serves bool
-	// Erases reports that the plan erases the node, or has the boot that installs it. Boots reports
-	// that it boots the node, and TurnsOff that it has the phase [Off].
+	// Erases reports that the plan erases or installs the node, Boots that it boots the node, and
+	// TurnsOff that it has the [Off] phase.
 	Erases, Boots, TurnsOff bool
-	// UpToDate reports that the node needs no further rebuild or reboot, and is only verified.
-	// Continues reports that the plan follows a failed run of its job.
+	// UpToDate reports that the node only needs to be verified. Continues reports that the plan
+	// follows a failed run of the same job.
 	UpToDate, Continues bool
-	// Restores reports that the plan puts the files of a backup back.
+	// Restores reports that the plan restores a backup.
 	Restores bool
-	// From is the image that the node runs or last ran, and To that of its next boot. Each is zero
-	// if the plan has not read it.
+	// From is the node's current or last image, and To its next one. Each is zero if unknown.
 	From, To ImageRef
-	// In the phase [Upgraded], the job replaces some images on the nodes of the class by the
-	// Installed ones. An unknown image is zero.
+	// Replaced and Installed are the old and new images, in the [Upgraded] phase.
 	Replaced, Installed []ImageRef
-	// MaxConcurrent is the number of nodes that the job may take out at once, at least 1.
+	// MaxConcurrent is how many nodes the job may disrupt at once.
 	MaxConcurrent int
-	// Labels are those that the Node has, or gets back after its installation.
+	// Labels are the Node's labels, or those that will be restored.
 	Labels map[string]string
-	// Note is the result of [Platform].Note for the installation that last served. For that
-	// function itself, Note is set only while the node is partially rebuilt, or is dead and gets no
-	// wipe.
+	// Note is the result of [Platform].Note for the installation that was last in service.
 	Note json.RawMessage
 }
 
-// CheckIdentity returns Precondition if another machine responds than the one of the plan (I2).
+// CheckIdentity returns Precondition if the responding machine is not the planned one (I2).
 func (t Task) CheckIdentity(ctx context.Context) error { return t.machine().CheckIdentity(ctx) }
 
 // CheckSameBoot is CheckIdentity, and also refuses a node that has rebooted since planning.
 func (t Task) CheckSameBoot(ctx context.Context) error { return t.machine().CheckSameBoot(ctx) }
 
-// IsUnchanged reports whether the node still runs the boot of the plan, and is not wiped. Errors:
-// those of CheckIdentity.
+// IsUnchanged reports whether the node has been neither rebooted nor wiped since planning. Errors
+// are those of CheckIdentity.
 func (t Task) IsUnchanged(ctx context.Context) (bool, error) {
 	m := t.machine()
 	id, err := m.ReadVerifiedIdentity(ctx)
@@ -242,14 +210,14 @@ func (t Task) IsUnchanged(ctx context.Context) (bool, error) {
 }
 
 func (t Task) machine() machine.Machine {
-	if t.backup.Machine.Exec == nil { // a phase of the job has no machine
+	if t.backup.Machine.Exec == nil { // BeforeJob and AfterJob have no machine.
 		return t.site.newMachine(t.Node)
 	}
 	return t.backup.Machine
 }
 
-// ReadSavedFile returns a file of a node that is missing its files, from the backup that the plan
-// restores. name is relative to /. Errors: NotFound, and those of the store.
+// ReadSavedFile returns a file from the backup that the plan restores. name is relative to /.
+// Errors: NotFound, and those of the store.
 func (t Task) ReadSavedFile(ctx context.Context, name string) ([]byte, error) {
 	if t.backup.Source == "" || t.backup.Source == t.backup.Prefix {
 		return nil, lifecycle.NotFound.Errorf("the plan restores no earlier backup")
@@ -257,18 +225,19 @@ func (t Task) ReadSavedFile(ctx context.Context, name string) ([]byte, error) {
 	return t.backup.ReadFile(ctx, name)
 }
 
-// Use names an action or a check of the site in a [Spec].
+// Use refers to one of the site's actions or checks in a [Spec].
 type Use struct {
 	Name string `json:"name"`
-	// Params become [Task.Params]. The journal keeps them, so they must contain no secrets.
+	// Params become [Task.Params]. They are stored in the journal, so they must not contain
+	// secrets.
 	Params map[string]any `json:"params,omitempty"`
 }
 
 // defaultActionTimeout is long, because firmware updates are slow.
 const defaultActionTimeout = time.Hour
 
-// Func is [Work] of one step, which has an hour. After an interruption the function is called
-// again, so a second call must be harmless.
+// Func is single-step [Work] with a one-hour timeout. It must be idempotent, because it is called
+// again after an interruption.
 type Func func(ctx context.Context, t Task) error
 
 // Plan reads nothing.
@@ -282,8 +251,7 @@ func (f Func) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
 	}}, nil
 }
 
-// Steps is [Work] that needs no facts and no final steps. Use it for a one-shot step, whose Done
-// tells after an interruption whether the change has happened.
+// Steps is [Work] without facts or final steps. Use it to define a one-shot step.
 type Steps func(t Task) []lifecycle.Step
 
 // Plan reads nothing.
@@ -292,9 +260,9 @@ func (Steps) Plan(context.Context, Task) (json.RawMessage, error) { return nil, 
 // Steps calls the function.
 func (s Steps) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) { return s(t), nil }
 
-// JoinsByItself returns the action "self-join" of the phase [Join], for [Platform].Actions. The
-// action has no steps. It declares that a new system of the roles registers in Kubernetes without
-// help, as by cloud-init. Default: masters and workers.
+// JoinsByItself returns a [Join] action for [Platform].Actions, which declares that reinstalled
+// nodes register in Kubernetes on their own, for example through cloud-init. Default roles: masters
+// and workers.
 func JoinsByItself(roles ...lifecycle.Role) Action {
 	return Action{Name: selfJoinName, Phase: Join, Applies: Always, Roles: roles, Waiver: Mandatory, Do: selfJoin{}}
 }
@@ -321,9 +289,9 @@ func (a Action) validate() error {
 	case !slices.Contains(allPhases(), a.Phase):
 		return lifecycle.Invalid.Errorf("unknown phase %.50q; use one of %v", a.Phase, allPhases())
 	case a.Applies == "":
-		return lifecycle.Invalid.Errorf("say whether it applies %s or %s", Always, OnRequest)
+		return lifecycle.Invalid.Errorf("Applies is not set; use %s or %s", Always, OnRequest)
 	case isNil(a.Do):
-		return lifecycle.Invalid.Errorf("it does nothing; set Do")
+		return lifecycle.Invalid.Errorf("Do is not set")
 	case a.Phase == Join && slices.Contains(a.Roles, lifecycle.Storage):
 		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; leave that role out", Join)
 	case a.Losses != nil && erasesNoNode:

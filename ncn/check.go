@@ -17,26 +17,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// Moment is what a [Check] must pass before.
+// Moment is the point in a disruption before which a [Check] must pass. See [Phase] for the
+// sequence.
 type Moment string
 
-// The moments, in their order.
+// The moments, in order.
 const (
-	// Planning is before a plan with a disruption is made. Such a check is asked once, and refuses
-	// the node instead of being waited for. An [Upgrade] asks it for each role before its first
-	// node. [SetBootParameters] asks only the checks whose Ops name it.
+	// Planning checks run once before the plan is made. A failure refuses the node without waiting.
 	Planning Moment = "planning"
-	// Disruption is before the node is taken out of service, and before the actions of
-	// [BeforeDisruption].
+	// Disruption checks run while the node is in service, before the [BeforeDisruption] actions.
 	Disruption Moment = "disruption"
-	// Shutdown is after the drain, before the actions of [Drained]. The node is cordoned by then,
-	// so two runs cannot count on each other's nodes.
+	// Shutdown checks run after the drain, before the [Drained] actions.
 	Shutdown Moment = "shutdown"
-	// Return is before the node is uncordoned. A changed node that fails it stays cordoned.
+	// Return checks run before the uncordon. A changed node that fails one stays cordoned.
 	Return Moment = "return"
-	// NextNode is after the uncordon, also of the last node. Use it for what cannot be healthy on a
-	// cordoned node, such as Rook's OSDs. A failure halts the job whatever its failure budget, and
-	// cordons the node again only if it is [Unfit].
+	// NextNode checks run after the uncordon, for things that cannot be healthy on a cordoned node.
+	// A failure always halts the job, and cordons the node again only if it is [Unfit].
 	NextNode Moment = "next-node"
 )
 
@@ -44,47 +40,44 @@ func allMoments() []Moment { return []Moment{Planning, Disruption, Shutdown, Ret
 
 func (m Moment) followsDisruption() bool { return m == Return || m == NextNode }
 
-// Check is a condition that a run waits for. A check changes nothing. The built-in checks, those of
-// [Platform].Checks and those of [Site.Checks] form one table, in this order, except that the
-// node's own health comes last. docs/actions.md shows that table. A job records the names of its
-// checks, and a program that is missing one does not run the job.
+// Check is a read-only health check that a run waits for. Register it in [Site.Checks].
+// docs/actions.md lists the built-in checks.
 type Check struct {
-	// Name is like [Action.Name]. The check's step is "check-NAME", or "settle-NAME" for NextNode.
+	// Name follows the rules of [Action.Name].
 	Name    string
 	Before  Moment  // default: Return
 	Applies Applies // default: Always
-	// Ops and Roles limit the check, as they limit an [Action].
+	// Ops and Roles limit the check, as in [Action].
 	Ops   []Op
 	Roles []lifecycle.Role
-	// OpsReason tells why the other operations need no such check. A check of a [Platform] that has
-	// Ops requires a reason.
+	// OpsReason explains why other operations do not need the check. A [Platform] check with Ops
+	// requires it.
 	OpsReason string
-	// ClusterWide means that a failure before a disruption is no fault of the node, and ends the
-	// job. Default: the node is deferred; see [Kind].
+	// ClusterWide makes a failure before the disruption end the job. By default, only the node is
+	// deferred.
 	ClusterWide bool
-	// Waiver tells whether [Waive] can name the check.
+	// Waiver controls whether [Waive] can skip the check.
 	Waiver WaiverRule
-	// Timeout limits the wait until the check passes, and its single response at planning, in a dry
-	// run and between waves. Default: 10 minutes, and [Timeouts.Capacity] before the Shutdown.
+	// Timeout limits the wait for the check to pass. Default: 10 minutes, or [Timeouts.Capacity] at
+	// Shutdown.
 	Timeout time.Duration
 	// Summary completes "wait until", as in "the node has no alerts". Help tells an operator what
 	// to do after a failure. Both are optional.
 	Summary, Help string
 
-	// Run is called on the controller, every Site.PollInterval until it returns nil. The run shows
-	// the error as its blocker. See also [Permanent] and [Unfit]. Set either Run or Script.
+	// Run is called on the controller every Site.PollInterval until it returns nil. See also
+	// [Permanent] and [Unfit]. Set either Run or Script.
 	Run func(ctx context.Context, t Task) error
-	// Script passes when it ends with status 0, within 2 minutes. It has the input of a [Script].
-	// For package fakes, the command is named "check.NAME".
+	// Script passes if it exits with 0 within 2 minutes. It gets the same input as a [Script].
 	Script string
-	// On is the node that runs Script, or [Controller]. Default: the run's node.
+	// On is the node that runs Script, or [Controller]. Default: the node being checked.
 	On string
 }
 
-// CheckError is the failure of a [Check]. Its message names the waiver, if the check has one.
+// CheckError reports a failed [Check].
 type CheckError struct {
-	Check    string `json:"check"`              // the name
-	Waivable bool   `json:"waivable,omitempty"` // [Waive] can name the check
+	Check    string `json:"check"`              // the check's name
+	Waivable bool   `json:"waivable,omitempty"` // [Waive] can skip the check
 	Err      error  `json:"-"`
 }
 
@@ -101,8 +94,8 @@ func (e *CheckError) Error() string {
 // Unwrap returns Err.
 func (e *CheckError) Unwrap() error { return e.Err }
 
-// Permanent marks the error of a [Check] that waiting cannot cure, so that the run fails at once.
-// Permanent returns nil for nil.
+// Permanent marks a [Check] error as final, so that the run fails without waiting. It returns nil
+// for nil.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -114,8 +107,8 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// Unfit marks the error of a [Check] as a fault of the node itself. If a run ends with that
-// response of a check before [NextNode], the run cordons the node again. Unfit returns nil for nil.
+// Unfit marks a [Check] error as a fault of the node itself. If a [NextNode] check ends with such
+// an error, the node is cordoned again. Unfit returns nil for nil.
 func Unfit(err error) error {
 	if err == nil {
 		return nil
@@ -140,7 +133,7 @@ func (c Check) timeoutAt(s *Site) time.Duration {
 	return cmp.Or(c.Timeout, 10*time.Minute)
 }
 
-// checkStepID returns "" for the moment Planning, which has no steps.
+// checkStepID returns the ID of a check's step, or "" for Planning, which has no steps.
 func checkStepID(name string, moment Moment) string {
 	switch moment {
 	case Planning:
@@ -178,7 +171,7 @@ func (c Check) validate() error {
 	return nil
 }
 
-// ask makes the check once.
+// runOnce runs the check once.
 func (c Check) runOnce(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return c.Run(ctx, t)
@@ -198,8 +191,8 @@ func (c Check) runOnce(ctx context.Context, t Task) error {
 	return err
 }
 
-// askAsGate makes the check once, within its timeout. The error is Precondition, unless the check
-// returned no result.
+// askAsGate runs the check once, within its timeout. A failure is a Precondition error, unless the
+// check could not produce a result.
 func (c Check) askAsGate(ctx context.Context, t Task) error {
 	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
 	defer cancel()
@@ -213,8 +206,8 @@ func (c Check) askAsGate(ctx context.Context, t Task) error {
 	return c.failure(lifecycle.Precondition.Errorf("the check %s fails: %w", c.Name, err))
 }
 
-// checkScriptCanRun refuses, before a disruption, a script that could never pass. Other failures
-// may be the reason for the disruption.
+// checkScriptCanRun refuses, before the disruption, a script that could never pass. Other failures
+// are ignored, because the disruption may be meant to fix them.
 func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return nil
@@ -228,7 +221,7 @@ func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 	return nil
 }
 
-// wait asks the check until it passes.
+// wait polls the check until it passes.
 func (c Check) wait(ctx context.Context, t Task) error {
 	t.InRun, t.waitingSince = true, time.Now()
 	var last error
@@ -254,7 +247,7 @@ func (c Check) wait(ctx context.Context, t Task) error {
 	case err == nil:
 		err = last
 	case last != nil:
-		err = fmt.Errorf("%w%.0w", err, last) // the wait's message quotes the last response already
+		err = fmt.Errorf("%w%.0w", err, last) // wraps last without repeating its text, which err already quotes
 	}
 	if err == nil || isCanceled {
 		return err

@@ -13,19 +13,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// RebootRequired is the name of the built-in [Condition] that holds while the node has the file
-// /run/reboot-required, which the packages of Debian and Ubuntu create.
+// RebootRequired is the built-in [Condition] that holds while /run/reboot-required exists on the
+// node.
 const RebootRequired = "reboot-required"
 
-// Condition tells whether a node needs a reboot or a maintenance. Register it in
-// [Site.Conditions], and name it with [Spec.If]. A condition changes nothing.
+// Condition decides whether a node needs a reboot or maintenance. Register it in [Site.Conditions],
+// and select it with [Spec.If].
 type Condition struct {
-	// Name is like [Action.Name]. A condition with the name [RebootRequired] replaces the built-in
-	// one.
+	// Name follows the rules of [Action.Name]. [RebootRequired] replaces the built-in condition.
 	Name string
-	// Script runs on the node, for at most 2 minutes. Status 0 means that the node needs the work,
-	// and status 1 that it does not. Any other result refuses the node. For package fakes, the
-	// command is named "condition.NAME".
+	// Script runs on the node for at most 2 minutes, and must change nothing. It exits with 0 if
+	// the node needs the work, and 1 if not. Any other result refuses the node.
 	Script string
 }
 
@@ -33,14 +31,14 @@ func (s *Site) checkConditions() error {
 	for i, c := range s.Conditions {
 		isDuplicate := slices.ContainsFunc(s.Conditions[:i], func(other Condition) bool { return other.Name == c.Name })
 		if !ownNamePattern.MatchString(c.Name) || isDuplicate || strings.TrimSpace(c.Script) == "" {
-			return lifecycle.Invalid.Errorf("the condition %.100q: give it a script, and a name of its own with up "+
+			return lifecycle.Invalid.Errorf("the condition %.100q: give it a script, and a unique name with up "+
 				"to 100 letters, digits, hyphens, underscores and dots", c.Name)
 		}
 	}
 	return nil
 }
 
-// conditionCommand returns the command that asks a condition on a node, or NotFound.
+// conditionCommand returns the command that evaluates a condition on a node, or NotFound.
 func (s *Site) conditionCommand(name, node string) (lifecycle.Command, error) {
 	names := []string{RebootRequired}
 	for _, c := range s.Conditions {
@@ -76,7 +74,7 @@ func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Nod
 	})
 	holds = err == nil
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == 1 {
-		_, err = s.newMachine(node).ReadVerifiedIdentity(ctx) // sudo refuses with status 1 too
+		_, err = s.newMachine(node).ReadVerifiedIdentity(ctx) // Rule out a sudo failure, which also exits with 1.
 	}
 	if err != nil {
 		return false, fmt.Errorf("the condition %s returned no result: %w", name, err)

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// kuredIsAbsent refuses a disruption beside kured, which reboots nodes without regard to the other
-// nodes. A node that is down is exempt, so that it can be repaired.
+// kuredIsAbsent refuses a disruption while kured is installed, because kured could reboot another
+// node at the same time. A node that is down is exempt, so that it can be repaired.
 func kuredIsAbsent(ctx context.Context, t Task) error {
 	if t.Broken {
 		return nil
@@ -42,7 +42,7 @@ func kuredIsAbsent(ctx context.Context, t Task) error {
 	return nil
 }
 
-// daemonSet is a part of a DaemonSet of apps/v1.
+// daemonSet holds the fields that we need from an apps/v1 DaemonSet.
 type daemonSet struct {
 	Metadata struct{ Generation int }
 	Spec     struct {
@@ -53,7 +53,8 @@ type daemonSet struct {
 	Status struct{ ObservedGeneration, DesiredNumberScheduled, NumberMisscheduled int }
 }
 
-// hasNoNodes requires a status that the controller has written for the present spec.
+// hasNoNodes reports whether the DaemonSet runs on no node. It trusts only a status that the
+// controller has written for the current spec.
 func (d daemonSet) hasNoNodes() bool {
 	isObserved := d.Status.ObservedGeneration >= max(1, d.Metadata.Generation)
 	return isObserved && d.Status.DesiredNumberScheduled == 0 && d.Status.NumberMisscheduled == 0
@@ -64,8 +65,9 @@ type containerSpec struct {
 	Command []string
 }
 
-// isKured ignores names and labels, which a Helm release can override. Both kured-ds.yaml in
-// kubereboot/kured and the chart in kubereboot/charts have the command /usr/bin/kured.
+// isKured matches on the image and the command, because a Helm release can override names and
+// labels. Both kured-ds.yaml in kubereboot/kured and the chart in kubereboot/charts run
+// /usr/bin/kured.
 func (c containerSpec) isKured() bool {
 	image, _, _ := strings.Cut(path.Base(c.Image), "@")
 	image, _, _ = strings.Cut(image, ":")

@@ -16,11 +16,12 @@ import (
 
 const (
 	validatePoll = 30 * time.Second
-	suiteTimeout = 15 * time.Minute // of one response
+	suiteTimeout = 15 * time.Minute // for one run of one suite
 	maxReason    = 500              // bytes
 )
 
-// testTimeout outlasts the retries of the suites, so that a failure has their report.
+// testTimeout is longer than the suites' retry window, so that a failure is reported with its test
+// results instead of as a bare timeout.
 func (s *Site) testTimeout() time.Duration {
 	return s.validateArgs().retryWindow(s.Timeouts.Validation) + 2*suiteTimeout
 }
@@ -32,8 +33,8 @@ func (s *Site) validateArgs() ValidateArgs {
 	return *s.request.Validate
 }
 
-// healthyNodePassesTests finds a test that fails already, while the node is intact. The tests of a
-// node that is broken or cordoned must not prevent its repair.
+// healthyNodePassesTests catches tests that already fail while the node is still intact. It skips a
+// broken or cordoned node, whose failing tests must not prevent its repair.
 func healthyNodePassesTests(ctx context.Context, t Task) error {
 	switch why, err := explainOutOfService(ctx, t); {
 	case err != nil:
@@ -45,7 +46,7 @@ func healthyNodePassesTests(ctx context.Context, t Task) error {
 	return nodePassesTests(ctx, t)
 }
 
-// explainOutOfService returns "" for a node that serves.
+// explainOutOfService returns why the node is out of service, or "" if it is in service.
 func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
 	if t.Broken {
 		return "it is unreachable, or its rebuild is unfinished", nil
@@ -93,11 +94,11 @@ func nodePassesTests(ctx context.Context, t Task) error {
 // validation runs the suites on a node until they pass.
 type validation struct {
 	task        Task
-	retryWindow time.Duration // in which failed suites are retried; 0 runs each once
-	isCordoned  bool          // the tests that need pods do not count
+	retryWindow time.Duration // how long failed suites are retried; 0 runs each once
+	isCordoned  bool          // if set, failures of tests that need pods are ignored
 
 	result Report
-	waived []string // titles
+	waived []string // titles of the waived tests
 }
 
 func newValidation(t Task) *validation {
@@ -106,7 +107,7 @@ func newValidation(t Task) *validation {
 	switch {
 	case !t.InRun:
 		v.retryWindow = 0
-	case t.Before != Return: // no system is starting
+	case t.Before != Return: // No system is starting up, so a shorter wait is enough.
 		v.retryWindow = min(v.retryWindow, timeouts.stepTimeouts().ForServices())
 	}
 	if len(args.Suites) == 0 {
@@ -178,14 +179,14 @@ func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, 
 func (v *validation) runSuite(ctx context.Context, s *Suite) error {
 	within, cancel := context.WithTimeout(ctx, suiteTimeout)
 	defer cancel()
-	if s.Requests == 0 { // an unreachable node takes minutes
+	if s.Requests == 0 { // Report the wait now, because an unreachable node takes minutes to fail.
 		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
 		defer lifecycle.NotifyWaitEnded(ctx, "the suite "+s.Name)
 	}
 	tests, err := v.task.site.Platform.Tests.Run(within, v.task, s.Name)
 	if err == nil && !slices.ContainsFunc(tests, func(t Test) bool { return !t.Skipped }) {
 		err = lifecycle.Internal.Errorf(
-			"none of the suite's %d tests was run: look at the suite's file and its variables", len(tests))
+			"none of the suite's %d tests was run: check the suite's file and its variables", len(tests))
 	}
 	if ctx.Err() != nil { // An interrupted attempt must not overwrite the previous result.
 		if err != nil {
@@ -207,8 +208,8 @@ func (v *validation) runSuite(ctx context.Context, s *Suite) error {
 	return nil
 }
 
-// isStillStarting reports whether the error may disappear when the node has finished starting: its
-// services and the packages with the tests come late.
+// isStillStarting reports whether the error may go away once the node has finished starting.
+// Services and test packages become available late in the boot.
 func isStillStarting(err error) bool {
 	kind := lifecycle.KindOf(err)
 	isUnreachable := kind == lifecycle.Unavailable || kind == lifecycle.Timeout || kind == lifecycle.Unknown
@@ -256,5 +257,5 @@ func (v *validation) describeFailures() string {
 	return fmt.Sprintf("%s: %s; and %d more", failed[0].Title, failed[0].Message, len(failed)-1)
 }
 
-// suitesParam is the parameter in which a node owes the suites that a request has named.
+// suitesParam is the parameter of a pending check that lists the suites named by the request.
 const suitesParam = "suites"

@@ -25,9 +25,8 @@ const (
 	checkHealthy    = "healthy"
 )
 
-// builtInChecks returns the built-in part of the table of checks, as far as the site has the
-// transports. The gates that guard quorum and disks are no checks, but preconditions of their
-// steps.
+// builtInChecks returns the built-in checks for which the site has the necessary clients. The gates
+// that protect quorum and disks are not listed here, because they are step preconditions.
 func (s *Site) builtInChecks() (table []Check) {
 	var (
 		inKubernetes = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
@@ -38,8 +37,8 @@ func (s *Site) builtInChecks() (table []Check) {
 		hasTests     = !isNil(s.Platform.Tests)
 	)
 	const (
-		helpForPods  = "Look at the pods that the reason names with kubectl describe. Repair them, then continue the job."
-		helpForTests = "Repair what the failed tests name, then continue the job."
+		helpForPods  = "Inspect the listed pods with kubectl describe. Repair them, then continue the job."
+		helpForTests = "Fix the cause of the failed tests, then continue the job."
 	)
 	add := func(isPossible bool, c Check, moments ...Moment) {
 		if !isPossible {
@@ -64,14 +63,14 @@ func (s *Site) builtInChecks() (table []Check) {
 		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanSpareNode(database.CheckEtcdPods),
 		Summary:     "the etcd clusters in pods are complete",
-		Help:        "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
+		Help:        "Repair the listed pod. If its node is dead, repair or remove that node first.",
 	}, Disruption)
 	add(hasKube, Check{
 		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
 		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanSpareNode(database.CheckPostgres),
 		Summary:     "the Postgres clusters are healthy: their leaders, members and lag",
-		Help:        "Check the cluster that the reason names with patronictl list.",
+		Help:        "Inspect the listed cluster with patronictl list.",
 	}, Disruption)
 	add(hasTests && hasGates, Check{
 		Name: "validate-before", Waiver: Waivable, Timeout: s.testTimeout(), Run: healthyNodePassesTests,
@@ -102,7 +101,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Name: checkCondition, Applies: OnRequest, Waiver: Waivable, Run: conditionHasEnded,
 		Ops: []Op{OpReboot}, OpsReason: "a timer would repeat a reboot whose condition still holds",
 		Summary: "the node needs no further reboot",
-		Help:    "Remove what makes the condition hold, or correct its script, then continue the job.",
+		Help:    "Clear the cause of the condition or fix its script, then continue the job.",
 	}, NextNode)
 	add(hasGates, Check{
 		Name: checkHealthy, Waiver: Mandatory, Timeout: s.bootTimeout(), Run: nodeIsHealthy,
@@ -112,18 +111,19 @@ func (s *Site) builtInChecks() (table []Check) {
 	return table
 }
 
-// databasesAreClusterWide reports whether the databases in pods belong to the platform, as on CSM,
-// where each node needs them to boot. Elsewhere they belong to tenants, and concern only the nodes
-// that run their members.
+// databasesAreClusterWide reports whether the in-cluster databases belong to the platform, as on
+// CSM, where every node needs them to boot. Elsewhere they belong to tenants, and matter only to
+// the nodes that run their members.
 func (s *Site) databasesAreClusterWide() bool { return !isNil(s.Platform.Boot) }
 
-// databasesCanSpareNode ignores the faults that the node itself causes, so that it can be repaired.
+// databasesCanSpareNode returns a check that the databases can tolerate losing the node. It ignores
+// faults caused by the node itself, so that the node can be repaired.
 func databasesCanSpareNode(
 	check func(context.Context, kube.API, ...database.Option) (ok bool, why string, err error),
 ) func(context.Context, Task) error {
 	return func(ctx context.Context, t Task) error {
 		node, err := t.readKubeNode(ctx)
-		if isReady, _ := node.Ready(); !isReady { // the node serves no database
+		if isReady, _ := node.Ready(); !isReady { // A node that is not ready serves no database.
 			return err
 		}
 		runCheck := func(opts ...database.Option) (bool, string, error) {
@@ -143,10 +143,10 @@ func databasesCanSpareNode(
 		}
 
 		passes := func(opts ...database.Option) bool {
-			ok, _, _ := runCheck(opts...) // after an error, the first reason stands
+			ok, _, _ := runCheck(opts...) // On error, report the original reason.
 			return ok
 		}
-		if passes(database.TolerateLostMember()) && !passes() { // else the fault may just have ended
+		if passes(database.TolerateLostMember()) && !passes() { // The second call rules out a fault that has just cleared.
 			err := lifecycle.Precondition.Errorf("%w: %s", errDatabaseNeedsNode, why)
 			if t.InRun && t.mayOtherNodeReturn(ctx) {
 				return err
@@ -157,7 +157,8 @@ func databasesCanSpareNode(
 	}
 }
 
-// mayOtherNodeReturn reports whether a run is at work on the disruption of another node.
+// mayOtherNodeReturn reports whether a run is working on another node, which may therefore return
+// to service soon. It assumes so if the lock table cannot be read.
 func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
 	table, err := disruption.Read(ctx, t.site.Kube)
 	if err != nil {
@@ -168,7 +169,7 @@ func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
 	})
 }
 
-// errDatabaseNeedsNode concerns only the nodes that have the other members.
+// errDatabaseNeedsNode blocks only the nodes that run the database's remaining members.
 const errDatabaseNeedsNode = lifecycle.Sentinel("a database on this node has lost a member")
 
 // readKubeNode returns the zero Node for a node that is not in Kubernetes.
@@ -197,7 +198,7 @@ func daemonSetsAreBack(ctx context.Context, t Task) error {
 		return err
 	}
 
-	const maxStartTime = 5 * time.Minute // of a DaemonSet pod that needs no other pod
+	const maxStartTime = 5 * time.Minute // for a DaemonSet pod that depends on no other pod
 	gracePeriod := min(maxStartTime, t.site.Timeouts.stepTimeouts().ForServices()/2) + t.site.minReady()
 	if time.Since(t.waitingSince) < gracePeriod {
 		return err
@@ -209,9 +210,9 @@ func daemonSetsAreBack(ctx context.Context, t Task) error {
 	return nil
 }
 
-// checkResidentPods checks pods that run on a cordoned node, and so can prove it. But they may need
-// evicted pods, such as those of DNS: if these cannot move, only the check after the uncordon
-// counts.
+// checkResidentPods checks the pods that keep running on a cordoned node, and so can verify it
+// before the uncordon. They may depend on evicted pods such as DNS, however. If those have nowhere
+// else to run, only the check after the uncordon counts.
 func (t Task) checkResidentPods(
 	ctx context.Context, check func(context.Context, kube.API, string, *workload.Stability) error,
 ) error {
@@ -224,7 +225,7 @@ func (t Task) checkResidentPods(
 	case !t.work.PodsCannotMove:
 		return blameNode(check(ctx, t.site.Kube, t.Node.Name, t.stability))
 	case t.Before == Return && t.InRun:
-		lifecycle.SetStepMessage(ctx, "asked after the uncordon, because no other node takes pods")
+		lifecycle.SetStepMessage(ctx, "postponed until after the uncordon, because no other node takes pods")
 		return nil
 	}
 	return check(ctx, t.site.Kube, t.Node.Name, t.stability)
@@ -248,7 +249,8 @@ func nodeIsHealthy(ctx context.Context, t Task) error {
 	return err
 }
 
-// blameNode marks a negative response as [Unfit]. A missing response is no fault of the node.
+// blameNode marks a failed check as [Unfit]. A check that produced no result is not the node's
+// fault.
 func blameNode(err error) error {
 	if lifecycle.KindOf(err) == lifecycle.Precondition {
 		return Unfit(err)

@@ -13,41 +13,31 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 )
 
-// Consent is an operator's decision about one node, as the node is at that time: see
-// [Spec.Consent]. A [ConsentError] tells which decisions a node needs. A plain node that answers
-// needs none.
-//
-// Consent covers one installation. A retry never renews consent, and the advice for a new job never
-// includes consent that was used. To answer the refusal of a job, see [Spec.WithConsent].
+// Consent holds an operator's decisions about one node, usually in response to a [ConsentError]. It
+// covers one installation of the node in its current state, and a retry never renews it.
 type Consent struct {
-	// Unreachable lets the node be rebuilt from its last backup if it is unreachable: see
-	// [Unreachable]. This consent ends once the node answers a run of the job, serves Kubernetes or
-	// Ceph again, or boots from the network.
+	// Unreachable allows a rebuild from the last backup: see [Unreachable]. It expires when the
+	// node responds, returns to service or boots from the network.
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Backup names the files that the node gets: the prefix of a backup, [CurrentFiles] or
-	// [NoFiles]. If another job erases the node first, this job refuses the node with Precondition.
-	// Default: the node's newest files.
+	// Backup selects the files to restore: see [FromBackup].
 	Backup string `json:"backup,omitempty"`
-	// Disks are the IDs of the disks that an asking installer erases: see [EraseDisks]. Default:
-	// the disks of the running system.
+	// Disks lists the disks to erase: see [EraseDisks].
 	Disks []string `json:"disks,omitzero"`
-	// Accept has, by the ID of a [Loss], the reason for accepting that loss. An ID that the node's
-	// list lacks is Invalid. An acceptance ends when the node is installed, when the loss grows, or
-	// when an unreachable node answers or serves again. Only another reason then renews the
-	// acceptance.
+	// Accept maps [Loss] IDs to the reason for accepting each. An acceptance expires when the node
+	// is installed or recovers, or when the loss grows. Give a different reason to renew it.
 	Accept map[string]string `json:"accept,omitempty"`
 	// Waive adds to [Spec.Waive] for this node.
 	Waive Waivers `json:"waive,omitempty"`
 }
 
-// reasonPlaceholder stands for an operator's reason in advice.
+// reasonPlaceholder stands in for the operator's reason in suggested commands.
 const reasonPlaceholder = "REASON"
 
 func (c Consent) accepts(loss string) bool { return c.Accept[loss] != "" }
 
 func (c Consent) isEmpty() bool { return len(listSetFields(c)) == 0 }
 
-// merge returns the consent with the decisions of a newer one.
+// merge returns c updated with the decisions in newer.
 func (c Consent) merge(newer Consent) Consent {
 	c.Unreachable = c.Unreachable || newer.Unreachable
 	c.Backup = cmp.Or(newer.Backup, c.Backup)
@@ -111,20 +101,18 @@ func (s Spec) checkConsent() error {
 		case host == onlyHost:
 			return lifecycle.Invalid.Errorf("consent is for single nodes; name each node in Spec.Consent")
 		case s.Force != "":
-			return lifecycle.Invalid.Errorf("force asks for no consent; leave consent out")
+			return lifecycle.Invalid.Errorf("force does not use consent; leave consent out")
 		}
 	}
 	return nil
 }
 
-// onlyHost stands for the host of a call that has one.
+// onlyHost is the Spec.Consent key that options use before the call's single node is known.
 const onlyHost = ""
 
-// WithConsent returns the spec of a job with an operator's answers, for [job.Service.Update]. The
-// answers add to the earlier consent of their nodes.
-//
-// An update renews Unreachable, [CurrentFiles] and [NoFiles] for each failed node that has them,
-// unless the update also adds to Spec.Waive. So the result has these three only from the answers.
+// WithConsent returns the spec with an operator's decisions added, for [job.Service.Update].
+// Earlier Unreachable, [CurrentFiles] and [NoFiles] decisions are dropped, so that the update does
+// not renew them by accident.
 func (s Spec) WithConsent(answers map[string]Consent) Spec {
 	earlier := s.Consent
 	s.Consent = nil
@@ -148,7 +136,8 @@ func (s *Spec) addConsent(host string, c Consent) {
 	s.Consent[host] = s.Consent[host].merge(c)
 }
 
-// consent, setConsent and destroysOSDs are for the spec of one node.
+// consent returns the consent in a single-node spec. setConsent and destroysOSDs also expect such a
+// spec.
 func (s Spec) consent() Consent {
 	if len(s.Hosts) != 1 {
 		return Consent{}
@@ -163,7 +152,7 @@ func (s *Spec) setConsent(c Consent) {
 
 func (s Spec) destroysOSDs() bool { return s.consent().accepts(LossOSDs) }
 
-// waiversOf returns the waivers of the request, and those for one host.
+// waiversOf returns the request's waivers merged with those for one host.
 func (s Spec) waiversOf(host string) Waivers {
 	return Consent{Waive: s.Waive}.merge(s.Consent[host]).Waive
 }
@@ -177,48 +166,24 @@ func (s Spec) allWaivers() Waivers {
 	return all
 }
 
-// Loss is one entry in the list of all that a node would lose, or risk (I24). [NodePreview] and
-// [ConsentError] have the list, and [Consent].Accept answers it. The IDs are:
-//
-//	volume:NAME      the data of a PersistentVolume, or its writes since a dead node's backup
-//	volume:PATH      the data in a pod's hostPath, or in a directory of Longhorn or Rook
-//	data:NAME        a file system, logical volume or raw partition on a disk that is erased
-//	data:PATH        files that are neither backed up nor in [Site].DisposablePaths
-//	data:unknown     the files that an incomplete or missing disk scan may have missed
-//	file:PATH        a file that a static pod or the control plane needs, and the backup lacks
-//	action:NAME/ID   what an [Action] does not bring back, such as a flag that was edited by hand
-//	mirror           the redundancy of the root file system
-//	disk:ID          a further disk, which an installer that does not ask may erase
-//	mount:PATH       the mount of a kept disk, if the new system cannot make it
-//	writes:PATH      the changes beneath a path after its backup, as to a log
-//	attributes:PATH  the ACLs, file capabilities and extended attributes beneath a backup path
-//	osds             the OSDs of a storage node: see [LossOSDs]
-//	board            the proof that the machine at an unreachable node's address is that node
-//	outlet           the proof that the power switch feeds the node, and no other machine
-//	restart          the proof that a master without a BMC runs its installer: see SECURITY.md
-//	in-use           the consistency of volumes that [Restore] overwrites while pods use them
-//
-// A plan avoids mirror, mount, writes, attributes, osds, board and in-use where it can, and then
-// lists them only once they are accepted. A run that fails for one of them names it.
+// Loss is data or a safeguard that an operation would destroy or put at risk (I24). The node is
+// refused until you [Accept] the loss. For example, "volume:NAME" is the data in a
+// PersistentVolume, and "data:PATH" is a set of files that are not backed up. docs/recovery.md
+// lists all IDs.
 type Loss struct {
 	ID          string `json:"id"`
 	Description string `json:"description"`      // what happens
 	Remedy      string `json:"remedy,omitempty"` // how to avoid the loss
-	// Accepted is the reason in the node's consent. It is empty if the loss still needs consent.
+	// Accepted is the operator's reason, or empty if the loss still needs consent.
 	Accepted string `json:"accepted,omitempty"`
 }
 
-// LossOSDs is the [Loss] whose acceptance lets a rebuild destroy the OSDs of a storage node. Ceph
-// moves their data to other nodes first, which takes hours, and is refused when the other nodes
-// cannot hold the data with all copies. Only then is the node armed, right before it is turned on.
-// Until then the OSDs return to service when the run fails. At the end Ceph must have made new OSDs
-// on the node: a service of its orchestrator has to cover the node (ceph orch apply osd
-// --all-available-devices).
+// LossOSDs is the [Loss] that allows a rebuild to destroy a storage node's OSDs. Ceph first moves
+// their data to other nodes, which takes hours. An orchestrator service must cover the node, so
+// that Ceph creates new OSDs afterwards.
 //
-// An [Unreachable] node whose data cannot move, as in a cluster of three, loses its OSDs if they
-// are down, and Ceph shows that every placement group is active and complete on at least two other
-// nodes. Redundancy is then reduced until Ceph has filled the new OSDs; the run waits 24 hours for
-// that.
+// If the node is [Unreachable] and its data cannot move, redundancy is reduced until Ceph has
+// filled the new OSDs.
 const LossOSDs = "osds"
 
 // The other losses that change a plan when they are accepted.
@@ -243,7 +208,7 @@ func (c Consent) acceptedSubjects(kind string) (subjects []string) {
 	return subjects
 }
 
-// acceptAll returns the consent to the losses that still need it.
+// acceptAll returns consent for the losses that are not yet accepted.
 func acceptAll(losses []Loss, reason string) (c Consent) {
 	for _, loss := range losses {
 		if loss.Accepted == "" {
@@ -253,7 +218,7 @@ func acceptAll(losses []Loss, reason string) (c Consent) {
 	return c
 }
 
-// String returns "ID: description (remedy)", or the reason in place of the remedy.
+// String returns "ID: description (remedy)", with the reason instead of the remedy once accepted.
 func (l Loss) String() string {
 	text := l.ID + ": " + l.Description
 	switch {

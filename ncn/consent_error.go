@@ -10,41 +10,34 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// ConsentError refuses a node until an operator has decided about it. Each field asks for a field
-// of [Consent]. The kind is Precondition, or that of Err if that is not temporary, such as Denied.
-//
-// Find the error with [errors.As]. A failed health check names its waiver instead: see [Waive].
+// ConsentError means that a node needs an operator's decision. Its fields correspond to those of
+// [Consent]. The kind is Precondition, unless Err has a permanent kind such as Denied.
 type ConsentError struct {
 	Node string `json:"node"`
-	// Losses are all that the node would lose, including those that are accepted. The responses to
-	// Backup and Disks can change the list.
+	// Losses lists everything that the node would lose, including accepted losses.
 	Losses []Loss `json:"losses,omitempty"`
-	// Unreachable is set if the node is unreachable, and would lose its changes since its last
+	// Unreachable is set if the node is unreachable and would lose all changes since its last
 	// backup.
 	Unreachable *UnreachableNode `json:"unreachable,omitempty"`
-	// Backup is set if it is unclear which files the node must get. The candidates are
-	// [CurrentFiles] if the node responds, the prefixes of its backups, the likeliest first, and
-	// [NoFiles].
+	// Backup is set if it is unclear which files to restore. The candidates are values for
+	// [FromBackup].
 	Backup *Choice `json:"backup,omitempty"`
-	// Disks is set if it is unclear which disks may be erased. The candidates are their IDs; for an
-	// unreachable node, those of its last rebuild.
+	// Disks is set if it is unclear which disks may be erased. The candidates are disk IDs.
 	Disks *Choice `json:"disks,omitempty"`
-	// Expired lists the job's consent that was for an earlier state of the node: "unreachable", or
-	// IDs of Losses.
+	// Expired lists consent that no longer applies: "unreachable", or loss IDs.
 	Expired []string `json:"expired,omitempty"`
-	Err     error    `json:"-"` // with Unreachable: the error of the attempt to inspect the node
+	Err     error    `json:"-"` // why the node is unreachable
 }
 
 const expiredUnreachable = "unreachable"
 
-// UnreachableNode tells what is known of an unreachable node.
+// UnreachableNode describes what is known about an unreachable node.
 type UnreachableNode struct {
-	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or
-	// that the node may be in service. The fault may then be this program's: repair the access
-	// instead.
+	// Alive reports that the node's SSH server responded or that it may be in service. Repair
+	// access to it instead of rebuilding it.
 	Alive bool `json:"alive"`
-	// MayBeInstalled reports that a run has booted the node for an installation that nobody has
-	// seen yet. Once that system is up, it is recognized without consent.
+	// MayBeInstalled reports that an installation was started but has not come up yet. Once it
+	// does, no consent is needed.
 	MayBeInstalled bool `json:"mayBeInstalled"`
 }
 
@@ -60,8 +53,8 @@ func (*ConsentError) ErrorType() string { return "ncn.ConsentError" }
 // Unwrap returns Err, or else the kind.
 func (e *ConsentError) Unwrap() error { return cmp.Or[error](e.Err, lifecycle.Precondition) }
 
-// withKind returns the refusal as the planner and the steps return it. No retry gives consent, so
-// the kind is never temporary.
+// withKind wraps the error with the kind that the planner and steps return. The kind is never
+// temporary, because retrying cannot supply consent.
 func (e *ConsentError) withKind() error {
 	kind := lifecycle.KindOf(e.Unwrap())
 	if kind.Temporary() {
@@ -76,8 +69,8 @@ func needsUnreachableConsent(err error) bool {
 	return ok && refusal.Unreachable != nil
 }
 
-// NeedsAccessRepair reports that an SSH server has refused the login or shown an unknown key, and
-// no installation explains that. A rebuild is then no remedy, and should not be suggested.
+// NeedsAccessRepair reports whether the login or the host key was rejected and no installation
+// explains it. Do not suggest a rebuild in that case.
 func (e *ConsentError) NeedsAccessRepair() bool {
 	return e.Unreachable != nil && isAccessRefused(e.Err) && !e.Unreachable.MayBeInstalled
 }
@@ -86,7 +79,7 @@ func isAccessRefused(err error) bool {
 	return errors.Is(err, lifecycle.Denied) || errors.Is(err, lifecycle.Unauthenticated)
 }
 
-// hasQuestion reports whether more than the acceptance of losses is missing.
+// hasQuestion reports whether the node needs a decision other than accepting losses.
 func (e *ConsentError) hasQuestion() bool {
 	return e.Unreachable != nil || e.Backup != nil || e.Disks != nil
 }
@@ -161,10 +154,10 @@ func (e *ConsentError) describeLosses() string {
 	return "the node has losses; avoid each, or accept it by its ID (option accept): " + strings.Join(all, "; ")
 }
 
-// ErrBootRisksOSDs is in the refusal to boot a storage node whose disks cannot be listed. Firmware
-// that finds no system tries the network. Some images, such as those before CSM 1.5, then partition
-// the two smallest disks, even if those are OSDs: see [ImageTraits]. If the node has both system
-// disks, call [PowerOn] with [Force]. A rebuild lists [LossOSDs] instead. The kind is Precondition.
+// ErrBootRisksOSDs means that a storage node's disks cannot be listed and booting it could destroy
+// its OSDs. If a system disk is missing, some images, including those before CSM 1.5, partition the
+// two smallest disks. Confirm that both system disks are present, then call [PowerOn] with [Force].
+// The kind is Precondition.
 var ErrBootRisksOSDs error = lifecycle.Sentinel(
 	"the node's disks cannot be listed, and its image may install onto OSDs if a system disk is missing")
 

@@ -1,47 +1,44 @@
-// Package ncn reboots, maintains, rebuilds and upgrades the nodes of a cluster without losing its
-// quorum or its data. An NCN, or non-compute node, is a master, worker or storage node.
+// Package ncn reboots, maintains, rebuilds and upgrades the nodes of a cluster without losing
+// quorum or data. An NCN (non-compute node) is a master, worker or storage node.
 //
-// A [Site] has the clients for one cluster. Each operation, called a single-node operation, checks
-// the state first, and returns when its result is verified:
+// Describe your cluster with a [Site], then call an operation on one of its nodes. For example,
+// this drains a worker, reboots it, waits until it is healthy, and uncordons it:
 //
 //	site := &ncn.Site{Inventory: nodes, Exec: ssh, Kube: api, Journal: j}
-//	err := ncn.Reboot(ctx, site.Host("worker1"))
+//	err := ncn.Reboot(ctx, site.Host("worker1"), ncn.WithID("ticket-42"))
 //
-// Each operation has an Example in example_operations_test.go. Begin with ExampleReboot,
-// ExampleWipe and ExampleRebuild_stepByStep.
+// If the program crashes or the reboot fails, repeat the call with the same ID to continue. For
+// complete programs, see ExampleReboot and ExampleRebuild_stepByStep.
 //
 // # Operations
 //
 //   - [Reboot] restarts a node, and [Maintain] runs your own work on it.
-//   - [Rebuild] reinstalls a node, [Rollback] does so with the previous image, and [Upgrade] with a
-//     new image on many nodes. They need an [Installer].
-//   - The parts of a rebuild are [PreRebuild], [Backup], [Drain], [PrepareEtcd], [Wipe],
-//     [SetBootParameters], [Restore], [PostRebuild], [PostRebuildKube], [Validate] and
-//     [PostUpgrade].
-//   - [Uncordon], [Unlock], [Disarm], [PowerOn], [PowerOff] and [PowerCycle] serve repairs.
+//   - [Rebuild] reinstalls a node, [Rollback] reinstalls its previous image, and [Upgrade] rolls a
+//     new image out to many nodes. They need an [Installer].
+//   - [Uncordon], [Unlock], [Disarm] and [PowerCycle] help with repairs.
 //
-// A [Spec] is a request as data, which you can preview, and run on many nodes: see [Kind]. A
-// [Timer] reboots nodes unattended. An [Action] or a [Check] adds your own work or condition.
-// Package csm adds those of HPE's Cray System Management.
+// To preview an operation or run it on many nodes, submit a [Spec] as a job: see [Kind]. A [Timer]
+// reboots nodes unattended. To add your own steps and health checks, register an [Action] or a
+// [Check].
 //
 // # Safety
 //
-//   - A node goes down only if the cluster can tolerate the loss of it ([MayGoDown]), and returns
-//     to service only after its checks ([IsBack]). An operator's cordon is never undone.
-//   - Parallel calls take turns, even with different journals: see [Limits].
-//   - Nothing is erased unless the machine and its disks match the plan, and the node can boot
-//     again ([CanReturn]). Disks are not enforced with [Unreachable], or with package cmdinstall.
+//   - A node goes down only if the cluster can tolerate losing it ([MayGoDown]), and returns to
+//     service only when it is healthy ([IsBack]).
+//   - Concurrent operations take turns, even across programs: see [Limits].
+//   - Nothing is erased unless the machine and its disks match the plan and the node can boot again
+//     ([CanReturn]). Disks are not enforced with [Unreachable] or package cmdinstall.
 //   - An armed node erases itself at its next network boot. [Wipe] leaves a node armed.
-//   - A [Loss] of data needs manual intervention's decision: see [ConsentError].
+//   - Losing data requires an operator's consent: see [ConsentError].
 //
-// # Failures
+// # Further reading
 //
-// With [WithID], the same call continues after a crash or a failure, and never does its work twice.
-// [Host] describes the errors. [Site.NodeStates] tells what is left undone, and docs/recovery.md
-// what to do.
+// In the repository, docs/embedding.md sets up a Site, docs/recovery.md explains what to do after a
+// failure, and docs/go-reference.md covers special cases. Package csm adds support for HPE's Cray
+// System Management.
 package ncn
 
-// The files form seven layers, which docs/architecture.md describes. From the top: the entry points
-// (operations.go, timer.go), job*, plan*, runbook*, read*, facts*, and the vocabulary (site.go,
-// spec.go). Begin with runbook_wipe.go, which lists the steps of a rebuild. The steps themselves
-// are in the packages beneath internal.
+// The files form seven layers, which docs/architecture.md describes. From the top, they are the
+// entry points (operations.go, timer.go), job*, plan*, runbook*, read*, facts*, and the basic types
+// (site.go, spec.go). Start with runbook_wipe.go, which lists the steps of a rebuild. The steps are
+// implemented in the internal packages.

@@ -16,7 +16,8 @@ func wrapRefusal(err error, host string) error {
 	return &lifecycle.Error{Host: host, Kind: lifecycle.KindOf(err), Err: cause}
 }
 
-// SelfTargetError is the refusal to turn off or erase the node that this program runs on.
+// SelfTargetError is returned for an attempt to turn off or erase the node that this program runs
+// on.
 type SelfTargetError struct {
 	Node string `json:"node"`
 }
@@ -29,33 +30,33 @@ func (e *SelfTargetError) Error() string {
 	return "this program runs on " + e.Node + " itself: run it on another node"
 }
 
-// erasedMeanwhileError refuses a node that a later job has erased. Continuing cannot help.
+// erasedMeanwhileError refuses a node that a later job has erased, so this job can never continue.
 type erasedMeanwhileError struct{ job string }
 
 func (e *erasedMeanwhileError) Error() string {
-	return "job " + e.job + " has erased the node meanwhile"
+	return "job " + e.job + " has erased the node in the meantime"
 }
 
 var errInstalledByThisJob = errors.New("this job has installed the node, but cannot finish the new system as it is")
 
 const errInstallFailed = lifecycle.Sentinel("the installation has failed")
 
-// ErrNewBackupStore is in the chain of the Precondition error for a backup store that has no ID,
-// at a site that is not known to have another store. See [Site.InitBackupStore].
+// ErrNewBackupStore means that the backup store has not been initialized: see
+// [Site.InitBackupStore]. The kind is Precondition.
 var ErrNewBackupStore = permit.ErrNewStore
 
 func errNoEarlierImage() error {
 	return lifecycle.Precondition.Errorf("no earlier image is recorded; rebuild with the image that you want")
 }
 
-// ErrPodsCannotMove is in the refusal of a drain that could never finish: the node is the only one,
-// and a disruption budget needs its pods. See [NoDrain].
+// ErrPodsCannotMove means that a drain could never finish, because a PodDisruptionBudget protects
+// pods on the cluster's only node. See [NoDrain].
 var ErrPodsCannotMove error = lifecycle.Sentinel("no pod can move, because the cluster has no other node")
 
-// ErrLossChanged refuses a request whose losses have grown since its preview: see
-// [Spec.ExpectedLosses]. The kind is Conflict.
+// ErrLossChanged means that a loss has grown since the preview: see [Spec.ExpectedLosses]. The kind
+// is Conflict.
 const ErrLossChanged = lifecycle.Sentinel("the loss has changed since it was shown; preview the original request again")
 
-// ErrNodeDown means that [CheckLogin] has failed because of the node's state, and not because of
-// the site's settings. The kind is Unavailable.
+// ErrNodeDown means that [CheckLogin] failed because of the node's state rather than the site's
+// settings. The kind is Unavailable.
 const ErrNodeDown = lifecycle.Sentinel("the node is down")

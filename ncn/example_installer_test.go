@@ -10,7 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// provisioner sets a build flag, as in Foreman. A real one has an API client in place of the fakes.
+// provisioner installs nodes by setting a build flag, as Foreman does. A real one would use an API
+// client instead of the fakes.
 type provisioner struct{ api *fakes.Cluster }
 
 func (p provisioner) Check(_ context.Context, o ncn.Order) error {

@@ -50,9 +50,9 @@ func ExampleRebuild() {
 	// installations: 2
 }
 
-// The parts of a worker's rebuild, each as a call of its own. This flow needs CSM; at a kubeadm
-// site, call Rebuild. Each call has a request ID of the form TICKET-NODE-VERB, so the program can
-// start over after a crash without installing the node twice.
+// Rebuild a worker with one call per step. This needs CSM; at a kubeadm site, call Rebuild. Each
+// call has an ID of the form TICKET-NODE-OPERATION, so the program can start over after a crash
+// without installing the node twice.
 func ExampleRebuild_stepByStep() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
@@ -99,7 +99,7 @@ func ExampleRollback() {
 	// Output: s3://ncn-images/k8s/0.1.109/kernel
 }
 
-// Upgrade reinstalls one node after the other with a new image.
+// Upgrade reinstalls nodes with a new image, one at a time.
 func ExampleUpgrade() {
 	cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Fast: true})
 	hosts := []string{"worker1", "worker2"}
@@ -151,7 +151,7 @@ func ExamplePreRebuild() {
 	// first master: ncn-m002
 }
 
-// Backup copies the files that a new installation would lack into the site's store.
+// Backup saves the files that a new installation would not have.
 func ExampleBackup() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
@@ -199,8 +199,8 @@ func ExampleUncordon() {
 	// Output: cordoned: false
 }
 
-// A node has failed a check after its reboot. After the repair, Unlock checks the node again, and
-// returns it to service.
+// A node failed a check after its reboot. Once it is repaired, Unlock checks it again and returns
+// it to service.
 func ExampleUnlock() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
@@ -239,7 +239,8 @@ func ExamplePrepareEtcd() {
 	// Output: 3 members, of which 0 more may fail
 }
 
-// Wipe backs a drained node up, and erases it. The next boot erases the system disks, and installs.
+// Wipe backs up a drained node and erases it. The next boot erases the system disks and installs
+// the new system.
 func ExampleWipe() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
@@ -265,7 +266,7 @@ func ExampleWipe_refused() {
 	// Output: refused true
 }
 
-// Somebody has set a node to erase itself at its next boot. Disarm undoes that.
+// Disarm keeps an armed node from erasing itself at its next boot.
 func ExampleDisarm() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
@@ -294,7 +295,7 @@ func ExampleSetBootParameters() {
 	// Output: s3://ncn-images/k8s/0.1.110/kernel
 }
 
-// Restore brings a lost file back from the latest backup.
+// Restore recovers a lost file from the latest backup.
 func ExampleRestore() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A request is data. A job service runs it, and refuses what the operation would ignore.
+// A job service runs a Spec on many nodes. It refuses fields that the operation would ignore.
 func ExampleKind() {
 	ctx := context.Background()
 	site := fakes.New(fakes.Layout{Workers: 3, Fast: true}).Site()
@@ -33,7 +33,7 @@ func ExampleKind() {
 	// refused, nothing was changed: the operation backup does not use unreachable; leave it out
 }
 
-// A failed job is continued after the repair, in this process or another one.
+// After a repair, any process can continue a failed job.
 func ExampleKind_continue() {
 	ctx := context.Background()
 	site := fakes.New(fakes.Layout{Workers: 1, Fast: true}).Site()
@@ -90,7 +90,7 @@ func ExampleCheck() {
 	// cordoned: true
 }
 
-// A node that has failed keeps its lock, and so holds back the disruptions of all other callers.
+// A failed node keeps its lock, which blocks other disruptions until the node is unlocked.
 func ExampleSite_MaintenanceLocks() {
 	ctx := context.Background()
 	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
@@ -114,7 +114,8 @@ func ExampleSite_MaintenanceLocks() {
 	// unlock: <nil>
 }
 
-// Reboot the nodes that need it, beside one that an operator has cordoned. Call Run from a ticker.
+// Reboot the nodes that need it, even while an operator has cordoned another one. Call Run from a
+// ticker.
 func ExampleTimer() {
 	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 4, Fast: true})
 	hosts := []string{"ncn-w001", "ncn-w002"}
@@ -140,8 +141,8 @@ func ExampleTimer() {
 	// Output: ncn-w001 deferred
 }
 
-// Other programs that read backups need BackupOptionsOf: the backup of a storage node contains
-// links to its disks, for example.
+// A program that reads backups needs BackupOptionsOf. For example, a storage node's backup contains
+// links to its disks, which are rejected by default.
 func ExampleSite_BackupOptionsOf() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 1, Fast: true})
@@ -166,7 +167,8 @@ func ExampleSite_BackupOptionsOf() {
 	// with them: ncn-s001 <nil>
 }
 
-// A preview changes nothing. Its Spec names the disks that it has shown: the job erases no others.
+// A preview changes nothing. Its Spec lists the disks that it showed, so the job cannot erase
+// others.
 func ExampleKind_preview() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})

@@ -10,12 +10,10 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// CheckLogin returns nil if commands run as root on the right machine, and changes nothing. The
-// machine must have the node's xname, or else the boot ID that Kubernetes has for the node.
+// CheckLogin returns nil if commands run as root on the right machine. It changes nothing.
 //
-// Errors: Denied (the host key; the user is not root), Precondition (another machine responds),
-// Invalid, NotFound, and those of the login. The error has [ErrNodeDown] if the node's state
-// explains the failure.
+// Errors: Denied (wrong host key, or not root), Precondition (wrong machine), [ErrNodeDown],
+// Invalid, NotFound, and those of the login.
 func CheckLogin(ctx context.Context, h Host) error {
 	node, err := h.findNodeFor(ctx, viaExec)
 	if err != nil {
@@ -58,7 +56,8 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 	return nil
 }
 
-// explainFailedLogin returns the evidence that the site's settings are not at fault, or "".
+// explainFailedLogin returns evidence that the node's state caused the failure, or "" if the site's
+// settings may be at fault.
 func (s *Site) explainFailedLogin(ctx context.Context, node lifecycle.Node, failure error) string {
 	kind := lifecycle.KindOf(failure)
 	isUnreachable := kind == lifecycle.Unavailable || kind == lifecycle.Timeout
@@ -92,8 +91,7 @@ func (s *Site) isReportedNotReady(ctx context.Context, node lifecycle.Node) bool
 	return err == nil && !isReady
 }
 
-// CheckBMC returns nil if the node's BMC responds, and no lock forbids commands to it. CheckBMC
-// changes nothing, and unlike [CanReturn] needs no installer.
+// CheckBMC returns nil if the node's BMC is reachable and not locked. It changes nothing.
 //
 // Errors: Invalid (the node has no BMC), NotFound, and those of [power.Controller].
 func CheckBMC(ctx context.Context, h Host) error {
@@ -114,11 +112,10 @@ func CheckBMC(ctx context.Context, h Host) error {
 	return lifecycle.Wrap(err, h.Name)
 }
 
-// CheckCanTakeOver returns nil if a journal directory is safe on the node, and changes nothing. The
-// node must respond, and must have no [Problem], such as being armed. Call CheckCanTakeOver before
-// you move a journal for a handover: see [Site.CheckNotLocal].
+// CheckCanTakeOver returns nil if it is safe to move the journal directory to the node, which must
+// be reachable and have no [Problem]. It changes nothing.
 //
-// Errors: Precondition, Invalid (this program runs on the node), NotFound.
+// Errors: Precondition, Invalid (this program already runs on the node), NotFound.
 func CheckCanTakeOver(ctx context.Context, h Host) error {
 	return lifecycle.Wrap(checkCanTakeOver(ctx, h), h.Name)
 }

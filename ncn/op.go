@@ -5,11 +5,10 @@ import (
 	"strings"
 )
 
-// Op names an operation on nodes. Each Op has a function with its full description, such as
-// [Rebuild] for OpRebuild.
+// Op names an operation. Each is documented at its function, such as [Rebuild] for OpRebuild.
 type Op string
 
-// The operations. [Op.Summary] describes each in one line.
+// The operations.
 const (
 	OpRebuild           Op = "rebuild"
 	OpReboot            Op = "reboot"
@@ -51,7 +50,7 @@ func (o Op) has(t traits) bool { return o.row().traits&t == t }
 func (o Op) phases() []Phase { return o.row().phases }
 func (o Op) partOf() Op      { return o.row().partOf }
 
-// Moments returns the moments at which the operation asks checks, in their order.
+// Moments returns the moments at which the operation runs checks, in order.
 func (o Op) Moments() []Moment { return slices.Clone(o.row().moments) }
 
 // Ops returns all operations.
@@ -63,16 +62,16 @@ func Ops() []Op {
 	return ops
 }
 
-// Summary describes the operation in one line. An unknown operation has the summary "".
+// Summary describes the operation in one line, or returns "" if it is unknown.
 func (o Op) Summary() string { return o.row().summary }
 
 // runKind returns the kind of the operation's plans and runs, such as "ncn.rebuild". Upgrades and
-// rollbacks have no runs of their own kind: they consist of rebuilds and post-upgrades.
+// rollbacks have no run kind of their own, because they consist of rebuilds and post-upgrades.
 func (o Op) runKind() string { return kindPrefix + string(o) }
 
 const kindPrefix = "ncn."
 
-// opOfKind returns the operation of a run's kind, or "" for a run of another package.
+// opOfKind returns the operation for a run kind, or "" if the run belongs to another package.
 func opOfKind(kind string) Op {
 	if name, ok := strings.CutPrefix(kind, kindPrefix); ok && Op(name).Summary() != "" {
 		return Op(name)
@@ -80,8 +79,7 @@ func opOfKind(kind string) Op {
 	return ""
 }
 
-// UsesField reports whether the operation uses the field of [Spec] or of [Consent] with that
-// JSON name.
+// UsesField reports whether the operation uses the [Spec] or [Consent] field with that JSON name.
 func (o Op) UsesField(field string) bool {
 	switch field {
 	case "actions":
@@ -98,37 +96,36 @@ func (o Op) UsesField(field string) bool {
 	return slices.Contains(strings.Fields("op hosts role policy "+o.row().fields), field)
 }
 
-// Erases reports whether the operation erases disks, and so requires [Spec.Role]. A reboot erases
-// only an armed node: see [NodePreview.Armed].
+// Erases reports whether the operation erases disks, and so requires [Spec.Role]. It is false for a
+// reboot, even though rebooting an armed node erases it.
 func (o Op) Erases() bool { return o.has(erasesDisks) }
 
-// KeepsGoing reports whether a job of the operation tries all nodes even if some fail. This holds
-// for backup, validate, power-on, disarm, uncordon and unlock. The job still ends failed. An
-// explicit failure budget takes precedence.
+// KeepsGoing reports whether a job tries all nodes by default even if some fail.
 func (o Op) KeepsGoing() bool { return o.has(harmless) || o.has(onlyReads) || o.has(cleansUp) }
 
-// Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a
-// member of etcd or cuts power. Interactive programs should ask an operator first.
+// Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes an
+// etcd member or cuts power. Interactive programs should ask for confirmation first.
 func (o Op) Disrupts() bool { return o.has(overwritesFiles) || o.has(takesOut) }
 
 // takesOutAndReturnsNode reports whether the operation takes a node out of service, and returns it.
 func (o Op) takesOutAndReturnsNode() bool { return o.has(takesOut | returnsToService) }
 
-// inheritsPending reports whether the operation responds for the failed runs of other jobs.
+// inheritsPending reports whether the operation takes over the pending actions and checks that
+// failed runs of other jobs left behind.
 func (o Op) inheritsPending() bool { return o.has(returnsToService) || o.Erases() }
 
 // Rebuilds reports whether the operation reinstalls nodes, and returns them to service.
 func (o Op) Rebuilds() bool { return o.has(erasesDisks | returnsToService) }
 
-// servicesNode reports whether the operation takes a node out and returns it with the same system,
-// as a reboot and a maintenance do.
+// servicesNode reports whether the operation takes a node out of service and returns it without
+// reinstalling it, as Reboot and Maintain do.
 func (o Op) servicesNode() bool { return o.takesOutAndReturnsNode() && !o.Erases() }
 
-// onlyCutsPower reports whether the operation turns a node off, and leaves its return to the
-// caller.
+// onlyCutsPower reports whether the operation turns a node off, and leaves it to the caller to
+// return the node to service.
 func (o Op) onlyCutsPower() bool { return o.has(takesOut|restarts) && !o.has(returnsToService) }
 
-// runKindsWith returns the kinds of the runs of all operations that have the traits.
+// runKindsWith returns the run kinds of all operations that have the traits.
 func runKindsWith(t traits) (kinds []string) {
 	for _, op := range Ops() {
 		if op.has(t) {

@@ -8,17 +8,11 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Option changes what a single-node operation does. An option is one of these:
-//
-//   - a role, such as [Worker];
-//   - a [Spec] without Op and Hosts, whose other fields apply to the call;
-//   - the result of a function below. All but [WithID] and [WithReport] are short for a field of
-//     Spec.
-//
-// An option that a call would ignore is refused as Invalid. So is a field of a Spec that another
-// option sets too.
+// Option configures an operation. It is a role such as [Worker], a [Spec] without Op and Hosts, or
+// the result of a function such as [Image]. An option that the call would ignore, or a Spec field
+// that another option also sets, is Invalid.
 type Option interface {
-	// NodeOption marks the types that are options. Other types are refused.
+	// NodeOption is a marker method.
 	NodeOption()
 }
 
@@ -32,7 +26,7 @@ type optionFunc func(*options)
 
 func (optionFunc) NodeOption() {}
 
-// NodeOption makes a spec an [Option], and does nothing.
+// NodeOption makes a Spec an [Option].
 func (Spec) NodeOption() {}
 
 func newOptions(opts []Option) (all options, err error) {
@@ -47,10 +41,10 @@ func newOptions(opts []Option) (all options, err error) {
 		case Spec:
 			specs = append(specs, o)
 		default:
-			return all, lifecycle.Invalid.Errorf("a %T is no option; pass a role, a Spec or an option of ncn", o)
+			return all, lifecycle.Invalid.Errorf("%T is not an option; pass a role, a Spec or an ncn option", o)
 		}
 	}
-	for _, spec := range specs { // last, so that no option changes the caller's maps and lists
+	for _, spec := range specs { // These come last, so that no option modifies the caller's maps and slices.
 		if err := all.addFields(spec); err != nil {
 			return all, err
 		}
@@ -62,7 +56,7 @@ func newOptions(opts []Option) (all options, err error) {
 func (o *options) addFields(spec Spec) error {
 	if spec.Op != "" || len(spec.Hosts) > 0 {
 		return lifecycle.Invalid.Errorf(
-			"a single-node operation has its own Op and hosts; leave Op and Hosts out of the Spec",
+			"a Spec that is passed as an option must not set Op or Hosts",
 		)
 	}
 	from, to := reflect.ValueOf(spec), reflect.ValueOf(&o.spec).Elem()
@@ -95,7 +89,8 @@ func newRequest(op Op, hosts []string, opts []Option) (options, error) {
 	return o, nil
 }
 
-// newLimitedSpec returns the spec of a call that takes only the named fields. unset clears them.
+// newLimitedSpec returns the spec for a call that accepts only some options. unset must clear the
+// accepted fields, and fields describes them for the error message.
 func newLimitedSpec(opts []Option, fields string, unset func(*Spec)) (Spec, error) {
 	o, err := newOptions(opts)
 	spec := o.spec
@@ -106,8 +101,8 @@ func newLimitedSpec(opts []Option, fields string, unset func(*Spec)) (Spec, erro
 	return spec, err
 }
 
-// Image sets the image that the node boots. Default: the image that the node is set to boot, or
-// the image in its [StampFile].
+// Image sets the image that the node boots. Default: the image that it is set to boot, or the one
+// in its [StampFile].
 func Image(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.Image = &ImageRef{Path: path, Version: version} })
 }
@@ -117,8 +112,8 @@ func StorageImage(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageImage = &ImageRef{Path: path, Version: version} })
 }
 
-// Accept accepts a [Loss] of the operation's node, by the ID that a [ConsentError] or a preview has
-// listed. The reason is required. For several nodes, use [Spec.Consent].
+// Accept accepts a [Loss] by its ID, as listed in a [ConsentError] or a preview. The reason is
+// required. For several nodes, use [Spec.Consent].
 func Accept(loss, reason string) Option {
 	return consentOption(Consent{Accept: map[string]string{loss: reason}})
 }
@@ -127,58 +122,45 @@ func consentOption(c Consent) Option {
 	return optionFunc(func(o *options) { o.spec.addConsent(onlyHost, c) })
 }
 
-// Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase an unreachable node, or
-// whose host key is unknown. The node gets the files of its last backup, and loses later changes.
-// Its disks cannot be listed, so the armed boot of a master or worker may erase all disks, unless
-// the installer enforces those of [EraseDisks]. A node that does response is backed up as usual.
-// Without [Platform].Boot, a node can run without a trace, so consent lasts at most 4 hours.
+// Unreachable allows [Rebuild], [Rollback] and [Upgrade] to erase a node that is unreachable or has
+// an unknown host key. The node is restored from its last backup and loses all later changes. Each
+// volume that reverts to the backup also needs [Accept].
 //
-// Each volume that reverts to the backup is a [Loss], and also needs [Accept].
-//
-// For several nodes, use [Spec.Consent].
+// Because the node's disks cannot be listed, the installation may erase all disks of a master or
+// worker, unless the installer enforces [EraseDisks].
 func Unreachable() Option { return consentOption(Consent{Unreachable: true}) }
 
-// EraseDisks names the disks that an asking installer erases, by their IDs: "wwn-0x5000c5…" or
-// "serial-S3Z9…", as lsblk shows WWN and SERIAL. All other disks are kept. The list must include
-// the disks of the running system, which are the default, and get the new system. Known data on a
-// named disk are still a [Loss]. A node that is unreachable needs this option, unless a rebuild
-// has just erased its disks; the first named disks then get the system. For several nodes, use
-// [Spec.Consent].
+// EraseDisks lists the disks that an asking installer erases, as "wwn-WWN" or "serial-SERIAL" with
+// the values shown by lsblk. All other disks are kept. The list must include the system disks,
+// which are the default. An unreachable node usually needs this option, with its system disks
+// first.
 func EraseDisks(ids ...string) Option {
 	return consentOption(Consent{Disks: append([]string{}, ids...)})
 }
 
-// FromBackup names the files that a node gets: the prefix of a backup in the store, [CurrentFiles]
-// or [NoFiles]. Default: the node's newest files; see [Restore].
-// For several nodes, use [Spec.Consent].
+// FromBackup selects the files to restore: a backup's prefix in the store, [CurrentFiles] or
+// [NoFiles]. Default: the node's newest files.
 func FromBackup(prefix string) Option { return consentOption(Consent{Backup: prefix}) }
 
-// Force makes [PowerOff] and [PowerCycle] cut the power at once, without asking Kubernetes, etcd or
-// Ceph: pods end uncleanly, and a quorum may be lost. The journal keeps the reason. An empty reason
-// forces nothing.
-//
-// For [PowerOn], Force declares that a storage node has both system disks: see [ErrBootRisksOSDs].
-// For [Unlock], Force drops the node's pending actions and checks.
+// Force makes [PowerOff] and [PowerCycle] cut the power immediately, without checking Kubernetes,
+// etcd or Ceph. Pods are killed, and quorum may be lost. It also overrides the checks of [PowerOn]
+// and [Unlock], as described there. An empty reason forces nothing.
 func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
 }
 
-// WithID gives the request an identity, so that the call can be repeated at any time. The repeated
-// call joins its open job, continues its failed job, or returns the result of its job that is done
-// or was canceled. [job.Service.Submit] has the rules. The job gets this ID.
-//
-// An ID needs [Site.Journal], and is remembered until the job is pruned. Default: a call after a
-// success is a new request, and does the work again.
+// WithID sets the job ID, which makes the call safe to repeat. A repeated call joins the open job,
+// continues the failed job, or returns the finished job's result: see [job.Service.Submit]. WithID
+// needs [Site.Journal]. Without an ID, calling again after a success repeats the work.
 func WithID(id string) Option { return optionFunc(func(o *options) { o.id = &id }) }
 
-// WithReport calls f with the result of each validation, whether the tests passed or not. A
-// disruption has up to three: see [Platform].Tests. Another call that continues the job does not
-// call f.
+// WithReport calls f with the result of each validation that this call runs, whether or not the
+// tests passed.
 func WithReport(f func(*Report)) Option {
 	return optionFunc(func(o *options) { o.report = append(o.report, f) })
 }
 
-// Waive lets an operation continue without a check: see [Waivers]. The reason is required.
+// Waive skips a check or an action: see [Waivers]. The reason is required.
 func Waive(check, reason string) Option {
 	return optionFunc(func(o *options) {
 		if o.spec.Waive == nil {
@@ -188,9 +170,9 @@ func Waive(check, reason string) Option {
 	})
 }
 
-// NoDrain makes [Reboot] and [Maintain] cordon the node, and evict nothing. The pods go down with
-// the node, whatever their disruption budgets. NoDrain is [Spec.Drain] with the default rule
-// [kube.Skip]. NoDrain keeps the selectors of [kube.Policy].MustFinish from an earlier option.
+// NoDrain makes [Reboot] and [Maintain] cordon the node without evicting anything. Pods go down
+// with the node, regardless of their PodDisruptionBudgets. [kube.Policy].MustFinish from an earlier
+// option still applies.
 func NoDrain() Option {
 	return optionFunc(func(o *options) {
 		mustFinish := o.spec.Drain.policyOrDefault().MustFinish
@@ -198,7 +180,7 @@ func NoDrain() Option {
 	})
 }
 
-// WithAction adds an action of [Site.Actions] to the operation. params may be nil.
+// WithAction adds one of [Site.Actions] to the operation. params may be nil.
 func WithAction(name string, params map[string]any) Option {
 	return optionFunc(func(o *options) { o.spec.Actions = append(o.spec.Actions, Use{name, params}) })
 }

@@ -15,38 +15,22 @@ import (
 // Controller is the value of [Script.On] and [Check.On] for the machine that runs the job.
 const Controller = "controller"
 
-// Script is [Work] that runs a script: with `sh -e`, or as its "#!" line says. The
-// variable NODE has the name of the run's node. Standard input has one line key=value for each of
-// [Task.Params], sorted by key; values that are no strings are written as JSON. The journal does
-// not keep the script, but keeps the end of its output: a script must print no secrets.
+// Script is [Work] that runs a script with `sh -e`, or with the interpreter in its "#!" line. $NODE
+// holds the node's name, and standard input has one key=value line for each of [Task.Params]. The
+// end of the output is stored in the journal, so the script must not print secrets.
 //
-// On a node, the script continues when the connection or the controller is lost. The node records
-// each attempt in /var/lib/lifecycle/actions, which must survive a restart. A resumed run reads
-// that record, and only a continued job runs a failed script again. The outcomes:
-//
-//   - Status 0 is a success. A shell script that calls reboot, `shutdown ... now` or
-//     `systemctl reboot` by these names has that status even if the restart ends the script.
-//   - Another status, or a failed Check, is [lifecycle.Internal].
-//   - Without a status, as after a crash or any other restart, Check decides. Without Check, the
-//     error is [lifecycle.Unknown].
-//
-// On the controller, the script has no other environment but PATH, and is killed when the owner
-// dies or loses its lease. The script then has no status.
-//
-// For package fakes, the commands are named "action.NAME" and "action.NAME.check". Their first
-// argument is the name of the run's node.
+// Exit status 0 is success, and any other status is [lifecycle.Internal]. If a crash or restart
+// leaves no status, Check decides; without Check, the error is [lifecycle.Unknown]. A script on a
+// node keeps running if the connection or the controller is lost.
 type Script struct {
 	Run string
-	// Check is an optional script with the same input. Check changes nothing, and ends with status
-	// 0 if the effect of Run is in place. Run is then skipped, and a maintenance with nothing else
-	// to do leaves the node alone. After Run, Check must pass; after a restart, within 5 minutes.
-	// If Run restarts the node, Check must fail until the restart has happened.
+	// Check is an optional read-only script that exits with 0 if Run's effect is already in place,
+	// in which case Run is skipped. It must pass after Run. If Run restarts the node, Check must
+	// fail until the restart has happened.
 	Check string
-	// On is the node that runs the script, or [Controller]. Default: the run's
-	// node. If that node is [Task.Broken] and is unreachable, a script of the phase
-	// BeforeDisruption is not needed.
+	// On is the node that runs the script, or [Controller]. Default: the node being worked on.
 	On string
-	// Timeout limits the wait for the script, and does not kill a script on a node. Default: 1
+	// Timeout limits the wait for the script, but does not kill a script on a node. Default: 1
 	// hour.
 	Timeout time.Duration
 }
@@ -65,7 +49,7 @@ func (s Script) validate(phase Phase) error {
 	return nil
 }
 
-// Plan refuses a script whose machine is unreachable, and asks Check whether the script is needed.
+// Plan verifies that the script's machine is reachable, and runs Check.
 func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	work, err := s.bindToTask(t)
 	if err := cmp.Or(s.validate(t.Phase), err); err != nil {
@@ -90,7 +74,7 @@ func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	return nil, err
 }
 
-// Steps returns one step, which is one-shot except in the phase BeforeDisruption.
+// Steps returns one step, which is one-shot except in BeforeDisruption.
 func (s Script) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
 	work, _ := s.bindToTask(t) // Plan has checked the parameters
 	run := lifecycle.Step{Effect: lifecycle.OneShot, Timeout: work.Timeout, Done: work.IsDone, Do: work.Do}
@@ -119,11 +103,11 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 		WaitUntilUp: t.hostOn(s.On).WaitUntilUp,
 		Timeout:     cmp.Or(s.Timeout, defaultActionTimeout),
 		Key: func(ctx context.Context) string {
-			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeDisruption { // each disruption has a run
+			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeDisruption { // runs once per disruption
 				return e.Run
 			}
 			followsBoot := t.Phase == Restored || t.Phase == Booted
-			if followsBoot && t.laterBoots > 0 { // earlier boots do not count
+			if followsBoot && t.laterBoots > 0 { // runs again after another boot
 				return fmt.Sprintf("%s-%s-boot%d", t.Job, t.Node.Name, t.laterBoots+1)
 			}
 			return t.Job + "-" + t.Node.Name

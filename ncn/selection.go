@@ -33,9 +33,9 @@ func (s scope) validate() error {
 	case !ownNamePattern.MatchString(s.name):
 		return lifecycle.Invalid.Errorf("invalid name; use up to 100 letters, digits, hyphens, underscores and dots")
 	case s.applies != Always && s.applies != OnRequest:
-		return lifecycle.Invalid.Errorf("it cannot apply %.50q; use %s or %s", s.applies, Always, OnRequest)
+		return lifecycle.Invalid.Errorf("invalid Applies %.50q; use %s or %s", s.applies, Always, OnRequest)
 	case s.waiver != Waivable && s.waiver != Mandatory:
-		return lifecycle.Invalid.Errorf("its waiver cannot be %.50q; use %s or %s", s.waiver, Waivable, Mandatory)
+		return lifecycle.Invalid.Errorf("invalid Waiver %.50q; use %s or %s", s.waiver, Waivable, Mandatory)
 	}
 	for _, op := range s.ops {
 		if !s.hasPlaceIn(op) {
@@ -61,9 +61,10 @@ func (s scope) describePlace() string {
 	return "checks before " + string(s.before)
 }
 
-// fitsOp reports whether the operation, or one that it belongs to, is among the scope's.
+// fitsOp reports whether the scope applies to the operation, directly or through the operation that
+// it is part of.
 func (s scope) fitsOp(op Op) bool {
-	isDefault := len(s.ops) == 0 && op != OpSetBootParameters // which is no disruption
+	isDefault := len(s.ops) == 0 && op != OpSetBootParameters // Setting boot parameters disrupts nothing.
 	isListed := isDefault || slices.Contains(s.ops, op) || slices.Contains(s.ops, op.partOf())
 	return isListed && s.hasPlaceIn(op)
 }
@@ -74,9 +75,8 @@ func (s scope) selected() selected {
 	}
 }
 
-// Check refuses a malformed entry of [Site.Actions], [Site.Checks], [Site.Conditions],
-// [Site.BackupPaths] or [Site.DisposablePaths], and an unknown [Site.HostKeys], as Invalid. Check
-// does no I/O. Every operation checks what it uses.
+// Check returns Invalid if the site's actions, checks, conditions, paths or HostKeys are malformed.
+// It does no I/O. Operations validate the settings that they use, so calling it is optional.
 func (s *Site) Check() error {
 	for _, role := range allRoles() {
 		if err := checkBackupPaths(s.BackupPaths[role]); err != nil {
@@ -121,12 +121,12 @@ func (s *Site) checkEntries() error {
 	return cmp.Or(s.Platform.checkEntries(), s.checkConditions())
 }
 
-// checkEntries has the further rules for a platform.
+// checkEntries applies the additional rules for a platform's actions and checks.
 func (p Platform) checkEntries() error {
 	for _, entry := range slices.Concat(mapScopes(p.Actions), mapScopes(p.Checks)) {
 		if entry.applies != Always || entry.phase.isOfJob() {
 			return lifecycle.Invalid.Errorf("%.100q of the platform must apply always, and to a node; "+
-				"else register it with the site", entry.name)
+				"otherwise register it with the site", entry.name)
 		}
 	}
 	for _, c := range p.Checks {
@@ -145,8 +145,8 @@ type selected struct {
 	Before   Moment           `json:"before,omitempty"`
 	Roles    []lifecycle.Role `json:"roles,omitempty"`
 	Named    bool             `json:"named,omitempty"`    // the spec names it
-	Platform bool             `json:"platform,omitempty"` // it is built in, or of Site.Platform
-	// Mandatory keeps a program that is missing the entry from waiving it.
+	Platform bool             `json:"platform,omitempty"` // it is built in, or comes from Site.Platform
+	// Mandatory is recorded so that a program that does not define the entry cannot waive it.
 	Mandatory bool `json:"mandatory,omitempty"`
 }
 
@@ -186,8 +186,8 @@ func (s selected) String() string {
 type selection struct {
 	Actions []selected `json:"actions,omitempty"`
 	Checks  []selected `json:"checks,omitempty"`
-	// Platform has the built-in ones and those of Site.Platform. Each run selects them again; every
-	// owner must have them.
+	// Platform lists the built-in entries and those from Site.Platform. Each run selects them
+	// again, and every owner must define them.
 	Platform []selected `json:"platform,omitempty"`
 }
 
@@ -347,7 +347,7 @@ func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []sele
 	return parts
 }
 
-// appendMissing returns a new list.
+// appendMissing returns a copy of all, followed by the entries of more that it does not contain.
 func appendMissing(all, more []selected) []selected {
 	all = slices.Clone(all)
 	for _, s := range more {

@@ -21,167 +21,140 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Site is one cluster, with the transports to reach it. Set the transports that the program needs.
-// A single-node operation that needs a missing transport returns Invalid before any change, and
-// names the transport. A Site is safe for concurrent use once it is built. Parallel calls take
-// turns, even with those of other programs: see [Limits].
+// Site holds the clients and settings for one cluster. Set only the clients that you need: an
+// operation that needs a missing one returns Invalid before changing anything. A Site is safe for
+// concurrent use once it is built.
 //
-// On plain Kubernetes, [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
-// Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
-// refused. Only Site.Etcd reveals a member that runs and is unhealthy, outside a static pod.
+// On plain Kubernetes, [Reboot] and [Maintain] need only Inventory, Exec and Kube. Without Etcd,
+// every master is assumed to be an etcd member, and an unhealthy member outside a static pod goes
+// unnoticed.
 type Site struct {
 	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
 	Power     power.Controller    // controls the nodes' BMCs
-	Installer Installer           // gives nodes a new system
-	Kube      kube.API            // the Kubernetes cluster of the masters and workers
-	Etcd      etcd.Cluster        // the bare-metal etcd cluster of the masters
-	Backups   backup.Store        // stores the files of nodes, and the permits to erase them
+	Installer Installer           // reinstalls nodes
+	Kube      kube.API            // the Kubernetes API
+	Etcd      etcd.Cluster        // the masters' etcd cluster
+	Backups   backup.Store        // stores backups and permits to erase
 
-	// BackupStoreID is the ID that Backups must have: see [Site.InitBackupStore]. Set it if the
-	// cluster has several controllers, or to change to another store. Default: the ID of the store
-	// that the runs in Journal have used last; without such a run, any store that has an ID.
+	// BackupStoreID is the ID that Backups must have: see [Site.InitBackupStore]. Set it if there
+	// are several controllers, or to switch stores. Default: the store last used in Journal, or any
+	// initialized store.
 	BackupStoreID string
 
-	// BackupPaths lists, by role, additional files and directories for every backup of a node, like
-	// [Spec.Paths]. A resumed run keeps the paths of its plan, and a backup keeps the paths of the
-	// previous backup.
+	// BackupPaths lists additional files and directories to back up, by role.
 	BackupPaths map[lifecycle.Role][]string
 
-	// DisposablePaths lists the files and directories that a rebuild may erase without consent, in
-	// addition to the operating system's programs, /etc, logs and caches. Any other file must be
-	// backed up, or its [Loss] accepted. Entries are absolute [path.Match] patterns, and may start
-	// with "~/" for all home directories. "/" turns the scan for unsaved files off. No entry hides
-	// the loss of a volume or a partition. Default (nil): none, or "/" with
-	// [Platform].DisposableRoot.
+	// DisposablePaths lists what a rebuild may erase without consent, in addition to OS programs,
+	// /etc, logs and caches. Any other file must be backed up, or its [Loss] accepted. Entries are
+	// absolute [path.Match] patterns, or start with "~/" for all home directories. "/" disables the
+	// scan for unsaved files. Default (nil): none, or "/" with [Platform].DisposableRoot.
 	DisposablePaths []string
 
-	// AllowUnencryptedKeys lets the API server's EncryptionConfiguration enter a store without a
-	// [backup.Sealer]. The store also has snapshots of etcd, so its readers can then decrypt all
-	// secrets. Default: backups leave that file out, even beneath BackupPaths, and a rebuild of the
-	// master is refused for that [Loss]. Ignored with [Platform].SuppliesStaticPods.
+	// AllowUnencryptedKeys allows backing up the API server's EncryptionConfiguration to a store
+	// without a [backup.Sealer]. Anyone who can read the store can then decrypt all secrets. By
+	// default the file is left out, which is a [Loss] when a master is rebuilt.
 	AllowUnencryptedKeys bool
 
-	// BackupOptions are this site's options for making, verifying and restoring backups, in
-	// addition to those of the roles: for example to accept set-ID files ([backup.AllowSetID]) or
-	// larger archives. With [backup.AcceptSealed], an encrypted backup without its key is noticed
-	// only by the restore, after the wipe. [Site.BackupOptionsOf] returns all options for a node.
+	// BackupOptions are additional options for creating, verifying and restoring backups. With
+	// [backup.AcceptSealed], a missing decryption key is noticed only after the wipe.
 	BackupOptions []backup.Option
 
-	// Retention selects the backups of a node that stay after a step has made and verified a new
-	// one: see [backup.ApplyRetentionPolicy]. The new backup always stays. Nothing is removed
-	// unless the new backup has the node's files: not while a node was installed and never
-	// restored. A failed removal fails the step. Snapshots of etcd are never removed. Default: all
-	// backups stay.
+	// Retention selects which of a node's backups to keep after a new one is verified: see
+	// [backup.ApplyRetentionPolicy]. Default: keep all.
 	Retention *backup.RetentionPolicy
 
-	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyAnnounced] with an
-	// asking installer, else [HostKeyFirstBoot]. A resumed run keeps the source of its plan.
+	// HostKeys selects how a reinstalled node's host key is authenticated. Default:
+	// [HostKeyAnnounced] with an asking installer, otherwise [HostKeyFirstBoot].
 	HostKeys HostKeySource
 
-	// LegacyBoot makes boot overrides ask for a legacy boot. Also set it for BMCs that keep only
-	// the device of an override, such as VirtualBMC. Default: UEFI.
+	// LegacyBoot makes boot overrides request a legacy boot instead of UEFI. Also set it for BMCs
+	// that ignore the boot mode, such as VirtualBMC.
 	LegacyBoot bool
-	// NetworkFirst says that the boot order of every node begins with the network. A network boot
-	// then needs no boot override, so that Power may be a power strip, and with an
-	// asking installer a node needs no BMC. If a node boots from its disk instead, its rebuild
-	// fails, possibly after a wipe. Default: the BMC selects the network, once.
+	// NetworkFirst declares that every node tries a network boot first, so no boot override is
+	// needed. If a node boots from disk instead, its rebuild fails, possibly after the wipe.
 	NetworkFirst bool
 
-	// Platform has what the nodes' distribution adds to the procedure. Default: plain Kubernetes.
+	// Platform adds distribution-specific behavior. Default: plain Kubernetes.
 	Platform Platform
 
-	// Actions and Checks are the site's own parts of the procedure. Every program that runs a
-	// job must have those of the job. Default: none.
+	// Actions and Checks are the site's own hooks. Every program that runs a job must define the
+	// ones that the job uses.
 	Actions []Action
 	Checks  []Check
-	// Conditions tell which nodes need work: see [Spec.If]. Default: only [RebootRequired].
+	// Conditions can be named in [Spec.If], in addition to [RebootRequired].
 	Conditions []Condition
 
-	// ExternalEtcd says that the datastore of Kubernetes is on other machines than the masters: an
-	// etcd, or the SQL database of k3s. A master may then go down while the other masters are in
-	// service, and Etcd, if set, has a quorum. Default: the masters run etcd, and each of several
-	// masters must show that.
+	// ExternalEtcd declares that the Kubernetes datastore (etcd, or the SQL database of k3s) does
+	// not run on the masters.
 	ExternalEtcd bool
 
-	// Limits are the default limits of disruptions. Default: one node at a time.
+	// Limits are the default disruption limits. Default: one node at a time.
 	Limits Limits
 
-	// Timeouts limit the waits of runs.
+	// Timeouts limit how long runs wait.
 	Timeouts Timeouts
 
-	// Credentials contains the passwords of BMCs, and secrets for the platform. nil is allowed.
+	// Credentials optionally provides BMC passwords and the platform's secrets.
 	Credentials lifecycle.Credentials
 
-	// Journal records the jobs, including those of the single-node operations, so that they can be
-	// continued. With nil, only the lock table remembers a node: see [Site.MaintenanceLocks].
+	// Journal records jobs so that they can be continued. It may be nil.
 	Journal journal.Journal
-	// Observer receives the events of every operation, and of every job of a service that has
-	// [Kind], also of other kinds. Several jobs may call it concurrently. nil is allowed.
+	// Observer optionally receives the events of all operations and jobs. It is called
+	// concurrently.
 	Observer lifecycle.Observer
-	// Actor names the person or program that submits and controls jobs, for the records.
+	// Actor is recorded as the user who submits and controls jobs.
 	Actor string
 
-	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set
-	// LocalNode if the host name differs from the node's name, as in a container. Default: the host
-	// name.
+	// LocalNode is the node that this program runs on: see [Site.CheckNotLocal]. Default: the host
+	// name, which may be wrong in a container.
 	LocalNode string
 
-	// SettleTime is the time that a machine needs to change its state. A node stays off for this
-	// time, and counts as back only after it has stayed up for 6 times as long since its
-	// boot, and since the last action. It also sets the default of [Timeouts].MinReady. Default: 5
-	// s. PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
-	//
-	// A SettleTime below 2 seconds also shortens the gap before a rebuild creates the new Node,
-	// which k3s and RKE2 need.
+	// SettleTime is how long a node stays off during a restart. It must then stay up 6 times as
+	// long to count as healthy. Default: 5 seconds; k3s and RKE2 need at least 2. PollInterval is
+	// how often waits poll. Default: 5 seconds for most waits.
 	SettleTime, PollInterval time.Duration
 
-	// NewID returns a new job ID. Default: the time and a random part. Now is the wall clock.
+	// NewID generates job IDs. Default: a timestamp with a random suffix. Now is the clock.
 	// Default: time.Now.
 	NewID func() string
 	Now   func() time.Time
 
-	request *Spec // set in the copy of the site that serves one request
+	request *Spec // set only in the per-request copy of the site
 }
 
-// BackupOptionsOf returns the options with which this package makes, verifies and restores the
-// backups of a node: those of its [Layout], and [Site.BackupOptions]. Use them for [backup.Verify],
-// [backup.Extract] and [backup.ApplyRetentionPolicy] too. If the inventory no longer has the node,
-// set the known fields: without a role, archives of every role are accepted.
+// BackupOptionsOf returns the options that this package uses for a node's backups. Pass them to
+// [backup.Verify], [backup.Extract] and [backup.ApplyRetentionPolicy]. For a node without a role,
+// the options accept archives of every role.
 func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
 	layout := s.layoutOf(node)
 	required := []backup.Option{backup.RequirePaths(layout.RequiredPaths...)}
 	return slices.Concat(layout.BackupOptions, required, s.BackupOptions)
 }
 
-// Scripts returns all programs that this package runs on nodes, by the names of their commands, for
-// audits, and for servers that permit only known commands. The commands of actions, checks and the
-// platform are not included.
-//
-// The programs are constant, and read their arguments from standard input.
+// Scripts returns the built-in scripts that this package runs on nodes, by command name, for audits
+// and command allowlists. The scripts are constant, and read their arguments from standard input.
 func Scripts() map[string]string { return machine.Scripts() }
 
-// Host is one node of one site, the subject of every operation.
+// Host is a node of a site, and the target of an operation.
 //
-// A single-node operation is short for the job of a [Spec] of one node, and defers nothing. Its
-// [lifecycle.StateError] has the state of the node's run, and the ID of the job. A refusal changes
-// nothing. After the job's first change, a refusal or a failed Precondition has the kind
-// [lifecycle.Incomplete]. [Site.Timeouts] limits the waits.
+// An operation on a Host runs as a single-node job. Its errors carry a [lifecycle.StateError] with
+// the job ID and state. A refused operation has changed nothing; once the node has changed, a
+// failed precondition is reported as [lifecycle.Incomplete].
 type Host struct {
 	Name string
 	site *Site
 }
 
-// Host returns the node of that name. Host does no I/O: the operations refuse a name that the
-// inventory does not know.
+// Host returns the named node without doing I/O. Operations refuse an unknown name.
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 
-// Site returns the host's site. In a [Task] or an [Order], its Power, Kube, Etcd and Backups check
-// the run's lease before each write.
+// Site returns the host's site. In a [Task] or an [Order], its Power, Kube, Etcd and Backups
+// clients check the run's lease before each write.
 func (h Host) Site() *Site { return h.site }
 
-// Exec runs a command on the node. Command.Name identifies the command to fakes and in audits.
-// In a step, Exec first calls [lifecycle.CheckLease], unless the command is ReadOnly.
+// Exec runs a command on the node. In a step, it first calls [lifecycle.CheckLease] unless the
+// command is ReadOnly.
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	node, err := h.resolveNode(ctx)
 	if err == nil && !cmd.ReadOnly {
@@ -195,9 +168,8 @@ func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result
 	return out, lifecycle.Wrap(err, node.Name)
 }
 
-// Hosts returns the named nodes in the given order, with their names in the inventory. An empty
-// list is Invalid, and never means all nodes. Duplicates are Invalid too, even under two names of
-// the same node. An unknown name is NotFound.
+// Hosts looks up nodes by name or alias, in the given order. An empty list or a duplicate is
+// Invalid, and an unknown name is NotFound.
 func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 	nodes, err := s.findNodes(ctx, names)
 	var hosts []Host
@@ -243,7 +215,7 @@ func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node,
 
 func (h Host) checkSiteHasInventory() error {
 	if h.site == nil {
-		return lifecycle.Invalid.Errorf("the host belongs to no site; take it from Site.Host")
+		return lifecycle.Invalid.Errorf("the Host has no site; create it with Site.Host")
 	}
 	return h.site.requireTransports(viaInventory)
 }
@@ -286,8 +258,8 @@ func (s *Site) requireTransports(fields ...string) error {
 	return nil
 }
 
-// findNode returns the node with a name or alias. Callers then use only the inventory's name, for
-// the lock, the backup and the Node in Kubernetes.
+// findNode looks up a node by name or alias. Callers must use the returned name from then on,
+// because it identifies the lock, the backups and the Kubernetes Node.
 func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
 	if err := lifecycle.CheckName(name); err != nil {
 		return lifecycle.Node{}, err
@@ -296,8 +268,8 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 	return node, lifecycle.Wrap(err, name)
 }
 
-// UnavailableNodes returns the masters and workers that are cordoned, not ready or not in
-// Kubernetes, whoever has caused that. See also [Site.MaintenanceLocks].
+// UnavailableNodes returns the masters and workers that are cordoned, not ready or missing from
+// Kubernetes, whatever the cause.
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Disruption, error) {
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, "")
@@ -386,11 +358,11 @@ func isNil(v any) bool {
 	return false
 }
 
-// SelectHosts returns the names of the inventory's nodes whose labels in Kubernetes match a
-// selector, such as "pool=gpu,tier!=test", in the order of the inventory.
+// SelectHosts returns the names of the nodes that match a Kubernetes label selector, such as
+// "pool=gpu,tier!=test", in inventory order.
 //
-// Errors: Invalid (the selector is empty or malformed), NotFound (no node matches), and those of
-// Kubernetes and the inventory.
+// Errors: Invalid (empty or malformed selector), NotFound (no match), and those of Kubernetes and
+// the inventory.
 func (s *Site) SelectHosts(ctx context.Context, selector string) ([]string, error) {
 	hosts, err := s.selectHosts(ctx, selector)
 	return hosts, lifecycle.Wrap(err, "")
@@ -426,35 +398,30 @@ func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string
 	return hosts, nil
 }
 
-// Timeouts limit the waits of a site. Values of 0 or less select the default. A limit in a [Spec]
-// overrides the site's limit. A resumed run has the limits of the site that resumes it.
+// Timeouts limit how long runs wait. Values of 0 or less select the default, and a timeout in a
+// [Spec] takes precedence.
 type Timeouts struct {
-	// Boot limits each wait for a node that boots: until it has fetched its boot script, is up, and
-	// is back. Default: 30 minutes.
+	// Boot limits each stage of a boot: fetching the boot script, coming up, and becoming healthy.
+	// Default: 30 minutes.
 	Boot time.Duration
-	// Install limits an installation that no wipe precedes, from its start to its end, or to the
-	// first boot if the installer reports no end. Default: 1 hour.
+	// Install limits an installation that is not preceded by a wipe. Default: 1 hour.
 	Install time.Duration
 	// Drain limits the eviction of a node's pods. Default: 15 minutes.
 	Drain time.Duration
 	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
 	Capacity time.Duration
-	// Services limits each wait for Ceph, databases, pods and the platform's services, and the
-	// retries of tests on a node that serves. Default: 20 minutes, and 15 for the platform's
-	// services and the move of Postgres leaders.
+	// Services limits each wait for Ceph, databases, pods and platform services. Default: 20
+	// minutes, or 15 for platform services and Postgres switchovers.
 	Services time.Duration
-	// MinReady is how long the node's DaemonSet pods and static pods must stay ready without a
-	// restart before they pass their checks. It is a minimum, is measured by the controller's
-	// clock, and overlaps with the other waits after a boot. Default: 12 times [Site].SettleTime,
-	// which is 60 seconds.
+	// MinReady is how long DaemonSet pods and static pods must stay ready to pass their checks.
+	// Default: 12 times [Site].SettleTime, or 60 seconds.
 	MinReady time.Duration
-	// Configuration limits each wait for the platform's configuration management, such as CFS.
-	// Default: 4 hours.
+	// Configuration limits each wait for configuration management, such as CFS. Default: 4 hours.
 	Configuration time.Duration
-	// Validation is the time in which failed tests are retried. Default: 1 hour.
+	// Validation is how long failed tests are retried. Default: 1 hour.
 	Validation time.Duration
-	// Outage limits the wait for a service, such as Kubernetes or the backup store, that stops
-	// responding after a node was erased. The run then stops, and stays open. Default: 24 hours.
+	// Outage limits the wait for a service, such as Kubernetes, that goes down after a node was
+	// erased. The run then stops and can be resumed. Default: 24 hours.
 	Outage time.Duration
 }
 
@@ -468,13 +435,13 @@ func (t Timeouts) stepTimeouts() step.Timeouts {
 	return step.Timeouts{Capacity: t.Capacity, Services: t.Services}
 }
 
-// WaitUntilUp waits until the node responds, is not shutting down, and has stayed on one boot for 6
-// times [Site.SettleTime]. Call WaitUntilUp after a command that may restart the node.
+// WaitUntilUp waits until the node has been up for 6 times [Site.SettleTime]. Call it after a
+// command that may restart the node.
 //
 // Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.
 func (h Host) WaitUntilUp(ctx context.Context) error {
 	node, err := h.resolveNode(ctx)
-	if err != nil && lifecycle.KindOf(err).Temporary() { // the inventory may run on the node
+	if err != nil && lifecycle.KindOf(err).Temporary() { // The inventory may run on the restarting node.
 		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.bootTimeout(),
 			func(ctx context.Context) (bool, string, error) {
 				node, err = h.resolveNode(ctx)
@@ -487,7 +454,7 @@ func (h Host) WaitUntilUp(ctx context.Context) error {
 	return lifecycle.Wrap(err, h.Name)
 }
 
-// resolveNode returns the node of a host whose site can run commands.
+// resolveNode looks up the host's node, after checking that the site can run commands.
 func (h Host) resolveNode(ctx context.Context) (lifecycle.Node, error) {
 	if err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec)); err != nil {
 		return lifecycle.Node{}, err

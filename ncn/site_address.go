@@ -13,10 +13,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// This file keeps a worker from redirecting its commands to another machine. With kube.Inventory,
-// each kubelet chooses the address of its node. The host key does not reveal a false address,
-// because known_hosts usually lists each key under its address. The other machine is honest,
-// though, so it can be asked who it is.
+// This file keeps a compromised worker from redirecting its commands to another machine. With
+// kube.Inventory, each kubelet reports its own node's address. Host key verification does not
+// detect a false address, because known_hosts usually lists keys by address. The other machine is
+// not compromised, however, so we can ask it for its identity.
 
 // runner returns the runner for all commands to nodes, or nil if the site has none.
 func (s *Site) runner() lifecycle.Runner {
@@ -26,14 +26,14 @@ func (s *Site) runner() lifecycle.Runner {
 	return addressCheckingRunner{s.Exec, s}
 }
 
-// addressCheckingRunner sends a command only to an address at which the node itself responds.
+// addressCheckingRunner verifies that an address belongs to the node before sending commands to it.
 type addressCheckingRunner struct {
 	lifecycle.Runner
 	site *Site
 }
 
-// verifiedAddresses has the nodes, with their addresses, that a job has verified. From then on, the
-// host key binds the address to the machine.
+// verifiedAddresses caches the nodes whose addresses a job has verified. After that, the host key
+// ties the address to the machine.
 type verifiedAddresses struct{ sync.Map }
 
 // Run implements [lifecycle.Runner].
@@ -83,7 +83,7 @@ func (r addressCheckingRunner) checkAddress(ctx context.Context, node lifecycle.
 		return lifecycle.Precondition.Errorf("the machine at the address of %s, %s, matches the Node %s; "+
 			"a compromised kubelet may have forged its status; %s", node.Name, node.Addr, owners[at], advice)
 	}
-	if len(owners) == 0 { // right after a boot, the kubelet has yet to report
+	if len(owners) == 0 { // Right after a boot, the kubelet has not reported the new boot ID yet.
 		return lifecycle.Unavailable.Errorf("the machine at the address of %s, %s, has the hostname %q, "+
 			"and no kubelet has reported its boot; %s", node.Name, node.Addr, id.Hostname, advice)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// bootTimeout is that of the request, or else of the site.
+// bootTimeout returns the request's boot timeout, or the site's if the request has none.
 func (s *Site) bootTimeout() time.Duration {
 	if s.request != nil && s.request.BootTimeout > 0 {
 		return time.Duration(s.request.BootTimeout)
@@ -35,7 +35,7 @@ func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 	return []string{viaExec, viaKube}
 }
 
-// newSafetyGates returns the gates of a fenced site. drain may be nil.
+// newSafetyGates returns the safety gates. s must come from newFencedSite, and drain may be nil.
 func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(),
@@ -138,7 +138,8 @@ func mapParallel[T, R any](items []T, f func(T) R) []R {
 	return results
 }
 
-// isOutByRun reports whether a run is known to have cordoned the node, and so may turn it off.
+// isOutByRun reports whether a run is known to have cordoned the node, in which case that run may
+// turn it off.
 func (s *Site) isOutByRun(ctx context.Context, name string) bool {
 	if s.Kube == nil {
 		return false
@@ -160,13 +161,13 @@ func callWithTimeout(ctx context.Context, call func(context.Context) error) erro
 	return guard.Call("the request", func() error { return call(ctx) })
 }
 
-// keepsPodFiles reports whether the node's backups have the files of its static pods.
+// keepsPodFiles reports whether the node's backups include its static pod files.
 func (s *Site) keepsPodFiles(node lifecycle.Node) bool {
 	return !s.Platform.SuppliesStaticPods && node.Role != lifecycle.Storage
 }
 
-// newScanScope returns the site's part of a scan for unsaved files. A site without an installer
-// erases nothing, so its backups do not scan.
+// newScanScope returns the site's settings for the unsaved-file scan. The scan is disabled at a
+// site without an installer, which never erases anything.
 func (s *Site) newScanScope() unsaved.Scope {
 	isRootDisposable := s.DisposablePaths == nil && s.Platform.DisposableRoot
 	if isRootDisposable || isNil(s.Installer) {
@@ -191,7 +192,8 @@ func (s *Site) newBackup(m machine.Machine) files.Backup {
 }
 
 // tryReadRebuild implements files.Backup.ReadRebuild. It ignores errors, because a node's first
-// backup must work while the API server is down. checkBackupNotLost guards the return to service.
+// backup must work while the API server is down. checkBackupNotLost catches a missing backup before
+// the node returns to service.
 func (s *Site) tryReadRebuild(ctx context.Context, m machine.Machine) (installation, source string) {
 	if isNil(s.Kube) {
 		return "", ""

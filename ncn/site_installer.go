@@ -19,12 +19,13 @@ type nodeInstaller struct {
 	node lifecycle.Node
 }
 
-// retryLimit is a minute by default. The limit is short, because the other checks of a step grow
-// stale meanwhile. Once a run has changed its node, the engine then repeats all of these checks.
+// retryLimit returns how long reads are retried, a minute by default. It is short because the
+// step's other checks go stale in the meantime. If the run has already changed its node, the engine
+// repeats all of the checks after the limit expires.
 func (i nodeInstaller) retryLimit() time.Duration { return 12 * i.site.pollInterval() }
 
-// retryRead repeats a read of the installer after temporary errors, and returns its last error.
-// Every read on which a plan or a step depends goes through retryRead.
+// retryRead retries an installer read after temporary errors, and returns the last error. Every
+// read that a plan or a step depends on must go through it.
 func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read func() error) error {
 	const what = "the installer"
 	defer lifecycle.NotifyWaitEnded(ctx, what)
@@ -54,7 +55,7 @@ func (i nodeInstaller) status(ctx context.Context) (InstallStatus, error) {
 	return i.statusWithin(ctx, i.retryLimit())
 }
 
-// probeStatus asks once, for a caller that can do without a response.
+// probeStatus reads the status without retries, for callers that can tolerate a failure.
 func (i nodeInstaller) probeStatus(ctx context.Context) (InstallStatus, error) {
 	return i.statusWithin(ctx, 0)
 }
@@ -68,8 +69,8 @@ func (i nodeInstaller) statusWithin(ctx context.Context, limit time.Duration) (s
 	return status, err
 }
 
-// LastFetch retries for longer in a run: steps read the value as a part of their change, which the
-// engine does not repeat.
+// LastFetch returns InstallStatus.Fetched. During a run it retries for longer, because steps read
+// the value in the middle of a change, which the engine does not retry.
 func (i nodeInstaller) LastFetch(ctx context.Context) (int64, error) {
 	limit := i.retryLimit()
 	if _, isRunning := lifecycle.ExecutionFrom(ctx); isRunning {
@@ -106,8 +107,8 @@ func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
 	return nil
 }
 
-// checkOrderNotFailed refuses a new system whose installation has reported a failure. The system
-// may boot all the same, as after a script that failed at the end.
+// checkOrderNotFailed refuses a new system whose installation reported a failure. Such a system may
+// still boot, for example if only a post-install script failed.
 func (i nodeInstaller) checkOrderNotFailed(ctx context.Context, order string) error {
 	status, err := i.status(ctx)
 	if err != nil {
@@ -119,7 +120,7 @@ func (i nodeInstaller) checkOrderNotFailed(ctx context.Context, order string) er
 	return nil
 }
 
-// hasFailed reports whether the status shows a failure that names the order, or none.
+// hasFailed reports whether the status shows a failure of this order, or one that names no order.
 func (s InstallStatus) hasFailed(order string) bool {
 	appliesToOrder := s.Order == order || s.Order == ""
 	return s.Stage == InstallFailed && appliesToOrder
@@ -129,8 +130,9 @@ func (s InstallStatus) describeFailure() string {
 	return cmp.Or(printable.SanitizeLine(s.Reason, 1000), "the installer gives no reason")
 }
 
-// failureWatch ends the wait for a boot early. Until the installation has begun, a failure without
-// an order may be that of an earlier installation.
+// failureWatch ends the wait for a boot early when the installation fails. A failure that names no
+// order may be left over from an earlier installation, so it counts only after the status has been
+// seen without a failure.
 type failureWatch struct {
 	installer      nodeInstaller
 	order          string
@@ -138,8 +140,8 @@ type failureWatch struct {
 	hasSeenCleared bool
 }
 
-// checkNotFailed returns an error if the installer reports that the order has failed. An installer
-// that is unreachable is ignored, because it may depend on the node that boots.
+// checkNotFailed returns an error if the installer reports that the order has failed. An
+// unreachable installer is ignored, because it may depend on the node that is booting.
 func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 	if time.Now().Before(w.nextRead) {
 		return nil
@@ -147,7 +149,7 @@ func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, machine.ProbeTimeout)
 	defer cancel()
 	status, err := w.installer.probeStatus(ctx)
-	w.nextRead = time.Now().Add(4 * w.installer.site.pollInterval()) // a read may start a program
+	w.nextRead = time.Now().Add(4 * w.installer.site.pollInterval()) // Each read may start a process.
 	isKnown := err == nil
 	if isKnown && status.Stage != InstallFailed {
 		w.hasSeenCleared = true
@@ -159,14 +161,14 @@ func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 	return nil
 }
 
-// installFailedError is for an unreachable node.
+// installFailedError reports a failed installation on a node that is unreachable.
 func installFailedError(status InstallStatus) error {
 	err := lifecycle.Precondition.Errorf("%w: %s; check the node's console, then rebuild the node from its backup "+
 		"(option unreachable)", errInstallFailed, status.describeFailure())
 	return lifecycle.WrapOption(err, "Consent.Unreachable")
 }
 
-// failedSystemError is for a node that has booted.
+// failedSystemError reports a failed installation on a node that booted anyway.
 func failedSystemError(reason string) error {
 	return lifecycle.Precondition.Errorf("%w, although the node has booted: %s; correct the cause, then rebuild the "+
 		"node in a new job, with a new ID", errInstallFailed, reason)

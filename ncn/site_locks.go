@@ -16,29 +16,26 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// UnverifiedTaint is the key of the NoSchedule taint that keeps pods from a changed node, even if
-// somebody uncordons the node. A run lifts the taint for the node's checks, which need new pods of
-// DaemonSets, and puts the taint back if the node fails. A kubelet should register with this taint,
-// in case an operator has deleted its Node.
+// UnverifiedTaint is the key of the NoSchedule taint that keeps pods off a changed node until its
+// checks run, even if someone uncordons it. Kubelets should register with this taint.
 const UnverifiedTaint = workload.UnverifiedTaint
 
-// Limits are the site's default policy for disruptions. They apply to the single-node operations,
-// and to each job whose [Spec].Policy does not set the same limit. Every limit counts the
-// disruptions of all jobs, programs and journals: see [Site.MaintenanceLocks]. One master and one
-// storage node are always the maximum. Values of 0 or less select the default.
+// Limits caps how many nodes may be out of service at once, counted across all jobs and programs. A
+// job's [Spec].Policy overrides them. At most one master and one storage node are ever disrupted at
+// a time. Values of 0 or less select the default.
 type Limits struct {
-	// MaxUnavailable is the number of nodes that may be out at once, including those that [Drain]
-	// has cordoned. Default: 1.
+	// MaxUnavailable is the cluster-wide limit, which includes nodes cordoned by [Drain]. Default:
+	// 1.
 	MaxUnavailable int
-	// MaxPerGroup is that number for one cabinet or zone. Default: no limit.
+	// MaxPerGroup is the limit per cabinet or zone. Default: none.
 	MaxPerGroup int
 	// DisruptionDeadline limits the wait for a node's turn. Default:
 	// [rollout.DefaultDisruptionDeadline].
 	DisruptionDeadline time.Duration
 }
 
-// fillIn returns the policy by which a job's scheduler counts the nodes that are out for other
-// reasons.
+// fillIn applies the site's limits as defaults to a job's policy, which the scheduler uses to count
+// nodes that are unavailable for other reasons.
 func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
 	p.DisruptionDeadline = cmp.Or(p.DisruptionDeadline, lifecycle.Duration(max(l.DisruptionDeadline, 0)))
 	if l.MaxUnavailable > 1 && p.MaxConcurrent == 0 && p.MaxUnavailable == (rollout.IntOrPercent{}) {
@@ -47,51 +44,48 @@ func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
 	return p
 }
 
-// LockState tells whether an owner works on the node of a [MaintenanceLock].
+// LockState is the state of a [MaintenanceLock].
 type LockState string
 
 // The values of LockState.
 const (
-	LockWaiting     LockState = "waiting"     // the job waits for its turn, and holds nothing
-	LockRunning     LockState = "running"     // an owner has the node; see MaintenanceLock.Heartbeat
-	LockInterrupted LockState = "interrupted" // the run is open, and has no owner
-	LockHandedOver  LockState = "handed-over" // the run is done, and a later operation returns the node
-	LockFailed      LockState = "failed"      // the run has failed, or was canceled
-	LockSkipped     LockState = "skipped"     // an operator has skipped the failed node
+	LockWaiting     LockState = "waiting"     // the job is waiting for its turn
+	LockRunning     LockState = "running"     // a controller is working on the node
+	LockInterrupted LockState = "interrupted" // the run is open, but has no owner
+	LockHandedOver  LockState = "handed-over" // the run is done; a later operation returns the node
+	LockFailed      LockState = "failed"      // the run failed or was canceled
+	LockSkipped     LockState = "skipped"     // an operator skipped the failed node
 	LockDrained     LockState = "drained"     // see [Drain]; only in a [DisruptionLimitError]
 )
 
-// MaintenanceLock is a node in the cluster's lock table.
+// MaintenanceLock is a job's lock on a node, or its request for one.
 type MaintenanceLock struct {
 	Node  string         `json:"node"`
 	Role  lifecycle.Role `json:"role"`
 	Group string         `json:"group,omitempty"` // cabinet or zone
 	State LockState      `json:"state"`
 
-	// Job holds the node, and may be in another program's journal. Actor has submitted that job.
+	// Job is the ID of the job, which may be in another program's journal.
 	Job   string    `json:"job"`
 	Op    Op        `json:"op"`
 	Actor string    `json:"actor,omitempty"`
 	Since time.Time `json:"since"` // start of the disruption, or of the wait
-	// Heartbeat is the owner's last sign of life, by its own clock. An owner sends one every 30 s.
+	// Heartbeat is updated by the owner every 30 seconds, using its own clock.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 
-	// The names of the actions and checks that are pending for the node.
+	// Actions and Checks name what is still pending for the node.
 	Actions []string `json:"actions,omitempty"`
 	Checks  []string `json:"checks,omitempty"`
 }
 
 func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.State != LockWaiting }
 
-// MaintenanceLocks returns the cluster's lock table: the nodes that jobs hold, and then the
-// requests that wait, in their order. All programs share the lock table, which is the ConfigMap
-// kube-system/lifecycle-maintenance-locks.
+// MaintenanceLocks returns the held locks, followed by the waiting requests in order. All programs
+// share them through the ConfigMap kube-system/lifecycle-maintenance-locks.
 //
-// A run enters its node before the first change, once its limits allow one more disruption: see
-// [Limits]. A node that is down needs no such room. A lock never expires. The lock ends when
-// nothing is pending for the node, when the run ends with the node unchanged, or by [Unlock]. A
-// later job on the node inherits the lock. Drained nodes count against the limits, but are not
-// listed: see [Site.UnavailableNodes]. docs/disruptions.md has all rules.
+// A run locks its node before the first change. The lock never expires: it is released when nothing
+// is pending for the node, when the run ends without changing the node, or by [Unlock]. See
+// docs/disruptions.md.
 //
 // Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
 func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {
@@ -118,9 +112,8 @@ func describeLockTable(table disruption.Table) []MaintenanceLock {
 	return append(held, waiting...)
 }
 
-// CheckLockPermissions returns an error unless the site can read, create and update the lock table.
-// A site with an Installer must also be able to create Nodes. CheckLockPermissions changes nothing:
-// it sends invalid writes, which Kubernetes rejects only after it has authorized them.
+// CheckLockPermissions verifies that the site has the RBAC permissions to use the lock table and,
+// with an Installer, to create Nodes. It changes nothing.
 //
 // Errors: Denied, and those of [Site.MaintenanceLocks].
 func (s *Site) CheckLockPermissions(ctx context.Context) error {
@@ -150,7 +143,7 @@ func describeReservation(c disruption.Reservation) MaintenanceLock {
 	return described
 }
 
-// describeLock accepts a nil holder.
+// describeLock converts a lock to the public type. holder may be nil.
 func describeLock(e disruption.Lock, holder *disruption.Reservation) MaintenanceLock {
 	described := describeSubject(e.Subject, cmp.Or(LockState(e.End), LockInterrupted))
 	if holder != nil {
@@ -168,14 +161,12 @@ func describeLock(e disruption.Lock, holder *disruption.Reservation) Maintenance
 	return described
 }
 
-// DisruptionLimitError refuses a node, because other nodes use up a limit and no owner works on
-// them. Its kind is Precondition.
+// DisruptionLimitError means that a limit is used up by nodes that no job is working on, so waiting
+// would not help. Its kind is Precondition.
 type DisruptionLimitError struct {
 	Reason string            `json:"reason"` // the limit, and why the nodes cannot be unlocked
 	Locks  []MaintenanceLock `json:"locks"`
-	// Setting names the limit: "MaxUnavailable" or "MaxPerGroup", which both [Limits] and
-	// [rollout.Policy] have. It is empty for a rule that cannot be relaxed, such as one master at a
-	// time.
+	// Setting is "MaxUnavailable" or "MaxPerGroup", or empty if the limit cannot be raised.
 	Setting string `json:"setting,omitempty"`
 }
 
@@ -197,7 +188,7 @@ func (e *DisruptionLimitError) Error() string {
 	case first.State == LockDrained:
 		return fmt.Sprintf("%s; uncordon %s first", e.Reason, first.Node)
 	}
-	return e.Reason + "; no job works on that disruption: finish it, or unlock its node (operation unlock)"
+	return e.Reason + "; no job is working on that disruption: finish it, or unlock its node (operation unlock)"
 }
 
 // Unwrap returns Precondition.
@@ -211,8 +202,8 @@ func newDisruptionLimitError(v disruption.Verdict) *DisruptionLimitError {
 	return refusal
 }
 
-// needOf returns what a request reserves in the lock table for a node, or "" for nothing. The plan
-// may need less.
+// needOf returns what a request must reserve in the lock table for a node, or "" for nothing. This
+// is an upper bound, since the plan may turn out to need less.
 func (s *Site) needOf(spec Spec, role lifecycle.Role) disruption.Need {
 	switch op := spec.Op; {
 	case isNil(s.Kube), op.has(needsNoLock):
@@ -225,7 +216,7 @@ func (s *Site) needOf(spec Spec, role lifecycle.Role) disruption.Need {
 	return disruption.NodeOnly
 }
 
-// limitsOf returns the limits of a request for a node of a group.
+// limitsOf returns the limits that apply to a request for a node in the given group.
 func (s *Site) limitsOf(spec Spec, group string) disruption.Limits {
 	policy := spec.Policy
 	limits := disruption.Limits{
@@ -265,8 +256,8 @@ var cabinetPattern = regexp.MustCompile(`^x\d+`)
 // cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
-// withLockedNodes returns the site for an operation. An unlock also finds the nodes that have
-// left the inventory, and still have a lock.
+// withLockedNodes returns the site to use for an operation. For an unlock, its inventory also finds
+// nodes that were removed from the inventory but still have a lock.
 func (s *Site) withLockedNodes(op Op) *Site {
 	if op != OpUnlock || s.requireTransports(viaInventory, viaKube) != nil {
 		return s

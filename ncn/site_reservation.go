@@ -11,10 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 )
 
-// requester reserves one node of a request in the lock table: first for the job, which waits
-// for the node's turn, and then for the run.
+// requester reserves one node in the lock table: first for the job while it waits for the node's
+// turn, and then for the run.
 type requester struct {
-	site    *Site // without fences, which ask the requester
+	site    *Site // not fenced, because the fences themselves call the requester
 	spec    Spec  // of the job
 	hold    *disruption.Hold
 	node    lifecycle.Node
@@ -22,8 +22,8 @@ type requester struct {
 
 	hasGroup     bool
 	health       nodeHealth
-	probedAt     time.Time // for health
-	stalledSince time.Time // zero while the wait can end by itself
+	probedAt     time.Time // when health was last probed
+	stalledSince time.Time // zero unless the wait is stalled
 }
 
 func newRequester(site *Site, spec Spec, job string) *requester {
@@ -35,8 +35,9 @@ func (c *requester) setNode(node lifecycle.Node) {
 	c.node, c.subject.Node, c.subject.Role = node, node.Name, node.Role
 }
 
-// try makes one attempt. The node is only probed if it has to wait: one that is down needs no
-// capacity, and one that is degraded only waits for work in progress.
+// try makes one attempt to reserve the node. If the node would have to wait, try probes its health,
+// because a node that is already down needs no capacity, and a degraded one only has to wait for
+// work in progress.
 func (c *requester) try(ctx context.Context, need disruption.Need, unavailable []string) (disruption.Verdict, error) {
 	req, err := c.newRequest(ctx, need)
 	if err != nil {
@@ -53,7 +54,7 @@ func (c *requester) try(ctx context.Context, need disruption.Need, unavailable [
 		return v, nil
 	}
 
-	if c.health == nodeUnknown { // the API is back, and a refusal may follow
+	if c.health == nodeUnknown { // The API has recovered, so probe again before the node is refused.
 		c.probedAt = time.Time{}
 	}
 	switch c.probeHealth(ctx) {
@@ -81,8 +82,8 @@ func (c *requester) mayBypassTable(ctx context.Context, need disruption.Need, er
 	return !errors.Is(err, disruption.ErrNewerFormat) && c.worksWithoutLock(ctx, need)
 }
 
-// worksWithoutLock reports whether the work may begin although the lock table cannot be used.
-// Kubernetes may need the node in order to respond.
+// worksWithoutLock reports whether the work may start while the lock table is unavailable. Repairs
+// must be possible then, because the Kubernetes API may itself depend on the broken node.
 func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) bool {
 	switch need {
 	case disruption.Capacity:
@@ -93,9 +94,9 @@ func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) 
 	return !c.spec.Op.has(returnsToService)
 }
 
-// mayUncordonUnclaimed reports whether an uncordon may continue although the lock table can only be
-// read, as when a webhook for ConfigMaps needs the node. A run writes its lock before each change,
-// so a node that the lock table shows as unchanged is safe to return.
+// mayUncordonUnclaimed reports whether an uncordon may continue while the lock table is read-only,
+// for example because a ConfigMap webhook needs the cordoned node. A run updates its lock before
+// each change, so a node that the table shows as unchanged is safe to return to service.
 func (c *requester) mayUncordonUnclaimed(ctx context.Context) bool {
 	if !c.spec.Op.isOneOf(OpUncordon, OpUnlock) || c.spec.Force != "" {
 		return false
@@ -110,8 +111,8 @@ func (c *requester) mayUncordonUnclaimed(ctx context.Context) bool {
 	return isIntact && isFree
 }
 
-// hasStalled reports whether a wait that may never end has lasted too long. A program that
-// restarts, or the next operation of a rebuild, needs a moment to take its node again.
+// hasStalled reports whether a stalled wait has exceeded its grace period. The grace period gives a
+// restarting program, or the next operation of a step-by-step rebuild, time to take over its lock.
 func (c *requester) hasStalled() bool { return c.hasStalledFor(24 * c.site.pollInterval()) }
 
 func (c *requester) hasStalledFor(limit time.Duration) bool {
@@ -119,7 +120,7 @@ func (c *requester) hasStalledFor(limit time.Duration) bool {
 	return time.Since(c.stalledSince) >= limit
 }
 
-// checkMayWait refuses to wait for locks that nobody runs.
+// checkMayWait refuses to wait for locks that no controller is working on.
 func (c *requester) checkMayWait(v disruption.Verdict) error {
 	hasFailed := func(e disruption.Lock) bool { return e.End == disruption.Failed || e.End == disruption.Skipped }
 	switch {
@@ -131,18 +132,18 @@ func (c *requester) checkMayWait(v disruption.Verdict) error {
 	return nil
 }
 
-// nodeHealth tells how much the cluster would lose by taking a node out.
+// nodeHealth indicates how much the cluster would lose if the node were taken out of service.
 type nodeHealth int
 
 const (
 	nodeInService nodeHealth = iota
-	nodeUnknown              // Kubernetes or Ceph cannot be asked, so the node is treated as in service
+	nodeUnknown              // Kubernetes or Ceph could not be queried, so it is treated as in service
 	nodeDegraded             // down for Kubernetes or Ceph, but reachable, so it may still run containers
-	nodeDown                 // verified to serve nothing
+	nodeDown                 // verified to be out of service
 )
 
-// probeHealth caches a result that waives a limit for one polling interval, and the other results
-// for some minutes.
+// probeHealth returns the node's health. A result that bypasses a limit is cached for only one
+// polling interval, and other results for several minutes.
 func (c *requester) probeHealth(ctx context.Context) nodeHealth {
 	lifetime := c.site.pollInterval()
 	if c.health == nodeInService || c.health == nodeUnknown {
@@ -155,7 +156,8 @@ func (c *requester) probeHealth(ctx context.Context) nodeHealth {
 	return c.health
 }
 
-// readNodeHealth asks the node, its BMC and the cluster. An unreachable node may still be serving.
+// readNodeHealth queries the node, its BMC and the cluster. Probing the node alone is not enough,
+// because an unreachable node may still be in service.
 func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHealth {
 	now := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
 	if now.isWiped() || now.isOff() {

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// checkNotJournalMember refuses to take down a server of the journal. If a second
-// member failed meanwhile, the run could not record the steps that restore the quorum.
+// checkNotJournalMember refuses to take down a node that hosts a journal server. If a second member
+// failed in the meantime, the run could not record the steps that restore quorum.
 func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
 	if isNil(s.Journal) || !op.has(takesOut) || op == OpDrain {
 		return nil
@@ -46,8 +46,8 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	return nil
 }
 
-// sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that is
-// unreachable cannot be the journal's cluster, which has just responded.
+// sharesEtcdMember reports whether the masters' etcd includes one of the journal's members. Errors
+// are ignored: the journal has just responded, so an unreachable cluster must be a different one.
 func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []journal.Member) bool {
 	if isNil(cluster) {
 		return false
@@ -90,12 +90,9 @@ func shortHostname(host string) string {
 	return short
 }
 
-// CheckNotLocal refuses an operation that would turn off or erase [Site.LocalNode], because its run
-// could not finish. The error is a Precondition with a [SelfTargetError]. node is a name of the
-// inventory; domains are ignored. CheckNotLocal does no I/O.
-//
-// A single-node operation is refused with this error, and so is each change of a run that is
-// resumed on its own node. A job does its other nodes first, and then stops open with this error.
+// CheckNotLocal returns a Precondition error with a [SelfTargetError] if the operation would turn
+// off or erase [Site.LocalNode]. It does no I/O. A job processes its other nodes first, then stops
+// with this error and stays open.
 func (s *Site) CheckNotLocal(op Op, node string) error {
 	if !op.has(stopsNode) {
 		return nil

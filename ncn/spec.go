@@ -18,94 +18,76 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Spec is a request as data. The same value is previewed, run as a job ([Kind]), kept
-// in the journal and sent over HTTP. The Args of each run are the Spec of its node.
-//
-// A field that Op does not use is refused: see [Op.UsesField]. A Spec is also an [Option] of the
-// single-node operations.
+// Spec describes an operation on one or more nodes. It can be previewed, submitted as a job (see
+// [Kind]) and encoded as JSON. Setting a field that Op does not use is Invalid.
 type Spec struct {
 	Op Op `json:"op"`
-	// Hosts are names or aliases of nodes. An empty list is Invalid, and never means all nodes.
+	// Hosts are node names or aliases. An empty list is Invalid, and never means all nodes.
 	Hosts []string `json:"hosts"`
-	// Role is the role that every host must have. Operations that erase require it: see [AnyRole].
+	// Role is the role that every node must have. Operations that erase require it: see [AnyRole].
 	Role lifecycle.Role `json:"role,omitempty"`
 
-	// Image is the image that the nodes boot; in an upgrade, that of masters and workers. Default:
-	// the image that each node is set to boot.
+	// Image is the image to boot. In an upgrade, it applies to masters and workers. Default: the
+	// image that each node is set to boot.
 	Image *ImageRef `json:"image,omitempty"`
-	// WorkerImage is the image of workers in an upgrade. Default: Image.
+	// WorkerImage overrides Image for workers in an upgrade.
 	WorkerImage *ImageRef `json:"workerImage,omitempty"`
-	// StorageImage is the image of storage nodes in an upgrade.
+	// StorageImage is the image for storage nodes in an upgrade.
 	StorageImage *ImageRef `json:"storageImage,omitempty"`
-	// Configuration is the configuration that the platform gives the nodes with their images: at a
-	// CSM site, one of CFS. Default: each node keeps its configuration.
+	// Configuration is the platform configuration to apply, such as a CFS configuration on CSM.
+	// Default: unchanged.
 	Configuration string `json:"configuration,omitempty"`
-	// StorageConfiguration is the configuration of storage nodes in an upgrade. Default:
-	// Configuration.
+	// StorageConfiguration overrides Configuration for storage nodes in an upgrade.
 	StorageConfiguration string `json:"storageConfiguration,omitempty"`
-	// GlobalData are values that all nodes share, by dotted key. They are set together with the
-	// boot parameters: at a CSM site, as the meta-data of Global in BSS.
+	// GlobalData are boot values shared by all nodes, by dotted key. On CSM, they are the Global
+	// meta-data in BSS.
 	GlobalData map[string]any `json:"globalData,omitempty"`
-	// Paths are further files and directories to back up, relative to /. Glob patterns (*, ? and [)
-	// are Invalid. See also [NodePreview].MissingBackupPaths.
+	// Paths are additional files and directories to back up, relative to /. Globs are Invalid.
 	Paths []string `json:"paths,omitempty"`
 
-	// Consent has, by host, an operator's decisions about that node: see [ConsentError]. Default:
-	// none, so a node is refused if it would lose anything.
+	// Consent holds an operator's decisions, by node. By default, a node that would lose anything
+	// is refused with a [ConsentError].
 	Consent map[string]Consent `json:"consent,omitempty"`
 
-	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, for
-	// turning on a storage node despite [ErrBootRisksOSDs], or for a [Unlock] without checks.
+	// Force is the reason for skipping safety checks: see [Force].
 	Force string `json:"force,omitempty"`
-	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
-	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
+	// Drain configures pod eviction. Default: evict all pods within 15 minutes, and delete their
+	// emptyDir data.
 	Drain *DrainArgs `json:"drain,omitempty"`
-	// Docs is the rpm package with the site's documentation that a rebuilt node gets: a file on the
-	// machine that executes the runs. A resumed run needs the same file at the same path. Default:
-	// at a CSM site, a master gets /root/docs-csm-latest.noarch.rpm from a master that has that
-	// file.
+	// Docs is the path on the controller of a documentation RPM to install on rebuilt nodes.
+	// Default on CSM: masters copy /root/docs-csm-latest.noarch.rpm from another master.
 	Docs string `json:"docs,omitempty"`
-	// Validate configures the validation, and is refused unless the platform has tests. Default:
-	// the suites of the role, for up to an hour.
+	// Validate configures the platform's tests. Default: the role's suites, for up to an hour.
 	Validate *ValidateArgs `json:"validate,omitempty"`
-	// BootTimeout limits each wait for a boot: until the node has fetched its boot script,
-	// is up, and is back. Default: [Timeouts.Boot].
+	// BootTimeout overrides [Timeouts.Boot].
 	BootTimeout lifecycle.Duration `json:"bootTimeout,omitempty"`
-	// Actions and Checks name entries of [Site.Actions] and [Site.Checks]. Those that always apply
-	// need to be named only to get parameters.
+	// Actions and Checks add entries from [Site.Actions] and [Site.Checks], or pass parameters to
+	// those that always apply.
 	Actions []Use `json:"actions,omitempty"`
 	Checks  []Use `json:"checks,omitempty"`
-	// If limits a reboot or a maintenance to the nodes on which this [Condition] holds. Other nodes
-	// are not touched, and a job with nothing to do succeeds. Such a reboot never installs a node,
-	// and fails if the condition still holds afterwards: see [Waivers]. Default: all hosts.
-	//
-	// The condition is asked when the node's turn comes. A job that may start at once, and has no
-	// action of the phase [BeforeJob], also asks when it is submitted. It then leaves out the nodes
-	// that need nothing, so that none of them is a canary, or is waited for.
+	// If limits a reboot or maintenance to the nodes on which the named [Condition] holds. A reboot
+	// fails if the condition still holds afterwards. Default: all nodes.
 	If string `json:"if,omitempty"`
-	// Waive lists the checks to skip on all hosts, each with a reason. A waiver that
-	// [job.Service.Update] adds is only for the hosts that have failed, and moves to their Consent.
+	// Waive lists the checks and actions to skip on all nodes.
 	Waive Waivers `json:"waive,omitempty"`
 
-	// ExpectedDisks has, by host, the IDs of the disks that an operator agreed to erase: see
-	// [PreviewDetailsOf]. Unless the map is empty, a host is refused if its plan would erase
-	// other disks, or if it has no entry.
+	// ExpectedDisks lists, by node, the IDs of the disks that an operator agreed to erase: see
+	// [PreviewDetailsOf]. If it is set, a node that is missing from it or would erase other disks
+	// is refused.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
-	// ExpectedLosses has, by host and ID, the extent of each [Loss] that an operator has seen, and
-	// of the pending items that a forced unlock drops. A preview and [PreviewDetails.AcceptLosses]
-	// fill it in. A request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss
-	// is accepted as it is at the submission.
+	// ExpectedLosses records, by node and ID, the extent of each [Loss] that an operator has seen.
+	// Previews fill it in. If a loss has grown since, the request fails with [ErrLossChanged].
 	ExpectedLosses map[string]map[string][]string `json:"expectedLosses,omitempty"`
-	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as
-	// x3000, or for nodes without an xname their zones (topology.kubernetes.io/zone). An upgrade
-	// sets its own groups. Default: one host at a time, and halt at a failure.
+	// Policy controls the rollout. Its groups are cabinets, such as x3000, or
+	// topology.kubernetes.io/zone for nodes without an xname. Default: one node at a time, halting
+	// at the first failure.
 	Policy rollout.Policy `json:"policy,omitzero"`
 }
 
 // JobKind returns "ncn".
 func (Spec) JobKind() string { return "ncn" }
 
-// Check refuses a malformed spec as Invalid, without I/O. Errors name fields as JSON does.
+// Check returns Invalid if the spec is malformed. It does no I/O.
 func (s Spec) Check() error {
 	if s.Op.Summary() == "" {
 		return lifecycle.Invalid.Errorf("unknown operation %.50q; use one of %v", s.Op, Ops())
@@ -124,7 +106,7 @@ func (o Op) checkUsesFields(request any) error {
 	return nil
 }
 
-// listSetFields returns the JSON names of the fields that a struct has set.
+// listSetFields returns the JSON names of a struct's non-empty fields.
 func listSetFields(request any) (names []string) {
 	value := reflect.ValueOf(request)
 	for i := range value.NumField() {
@@ -225,7 +207,7 @@ func (s Spec) checkNodeRole(node lifecycle.Node) error {
 	return nil
 }
 
-// ImageFor returns the image that the spec gives to nodes of a role, or nil.
+// ImageFor returns the spec's image for a role, or nil.
 func (s Spec) ImageFor(role lifecycle.Role) *ImageRef {
 	switch {
 	case s.Op == OpUpgrade && role == lifecycle.Storage:
@@ -256,7 +238,7 @@ func (s Spec) describeImages() string {
 	return "the one that each node is set to boot"
 }
 
-// ConfigurationFor returns the configuration that the spec gives to nodes of a role, or "".
+// ConfigurationFor returns the spec's configuration for a role, or "".
 func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 	if role == lifecycle.Storage {
 		return cmp.Or(s.StorageConfiguration, s.Configuration)
@@ -264,7 +246,7 @@ func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 	return s.Configuration
 }
 
-// narrowToNode returns the spec of one node's run.
+// narrowToNode returns the spec for one node's run.
 func (s Spec) narrowToNode(node lifecycle.Node) Spec {
 	s.Hosts, s.Role, s.Policy = []string{node.Name}, node.Role, rollout.Policy{}
 	s.Waive = s.waiversOf(node.Name)
@@ -292,10 +274,10 @@ func diskIDs[D Disk | disk.Disk](lists ...[]D) []string {
 	return ids
 }
 
-// DrainArgs configures the drain of a node. The journal keeps it as JSON.
+// DrainArgs configures a drain.
 type DrainArgs struct {
 	kube.Policy
-	// Timeout limits the time of the drain. Default: [Timeouts.Drain].
+	// Timeout overrides [Timeouts.Drain].
 	Timeout lifecycle.Duration `json:"timeout,omitempty"`
 }
 
@@ -314,7 +296,7 @@ func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
 	return time.Duration(d.Timeout)
 }
 
-// withoutDecisions returns the part of a spec that a job keeps for good.
+// withoutDecisions returns the spec without consent and waivers, which can change during a job.
 func (s Spec) withoutDecisions() Spec {
 	s.Consent = nil
 	s.Waive = nil
@@ -324,13 +306,12 @@ func (s Spec) withoutDecisions() Spec {
 	return s
 }
 
-// Values for [FromBackup] besides the prefix of a backup.
+// Special values for [FromBackup].
 const (
-	// CurrentFiles declares that the files on the node are the right ones, although the node was
-	// installed and never restored. It is ignored unless a [ConsentError] would ask for Backup.
+	// CurrentFiles keeps the files on a node that was installed but never restored.
 	CurrentFiles = files.Current // "current"
-	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused,
-	// unless it is unreachable and keeps its OSDs: intact system disks then keep these files too.
+	// NoFiles restores nothing. It is usually refused for a storage node, which needs its files to
+	// rejoin Ceph.
 	NoFiles = files.None // "none"
 )
 
@@ -341,13 +322,12 @@ func mergeMaps(older, newer map[string]string) map[string]string {
 	return all
 }
 
-// The roles. As an [Option] or in a [Spec], a role is the expected one: a node with another role is
-// refused. Operations that erase require a role.
+// The roles. Pass one as an [Option] to refuse a node that has a different role.
 const (
 	Master  = lifecycle.Master
 	Worker  = lifecycle.Worker
 	Storage = lifecycle.Storage
-	// AnyRole accepts the role that the inventory has for each node.
+	// AnyRole accepts any role.
 	AnyRole lifecycle.Role = "any"
 )
 

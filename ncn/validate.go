@@ -14,13 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// ValidateArgs configures the validation of a node. The journal keeps it as JSON.
+// ValidateArgs configures the validation of a node.
 type ValidateArgs struct {
-	// Suites are the test suites to run. Default: those that the [Tester] names for the node.
+	// Suites are the test suites to run. Default: those chosen by the [Tester].
 	Suites []string `json:"suites,omitempty"`
-	// Timeout limits the time in which failed suites are retried. Default: [Timeouts.Validation].
+	// Timeout is how long failed suites are retried. Default: [Timeouts.Validation].
 	Timeout lifecycle.Duration `json:"timeout,omitempty"`
-	// Once runs every suite once, without retries. [Validate] then also asks its other checks once.
+	// Once runs each suite once, without retries. In [Validate], it also applies to the other
+	// checks.
 	Once bool `json:"once,omitempty"`
 }
 
@@ -49,7 +50,7 @@ func (a *ValidateArgs) validate() error {
 
 var suiteNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,99}$`)
 
-// retryWindow returns the time in which failed suites are retried.
+// retryWindow returns how long failed suites are retried.
 func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 	if a.Once {
 		return 0
@@ -57,15 +58,13 @@ func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 	return cmp.Or(time.Duration(a.Timeout), max(ofSite, 0), time.Hour)
 }
 
-// Tester runs suites of tests on nodes: see [Platform].Tests and [Validate]. Implementations are
-// safe for concurrent use.
-//
-// Tester may gain methods before v1: see "Compatibility" in docs/limits.md.
+// Tester runs test suites on nodes, and must be safe for concurrent use. It may gain methods before
+// v1: see "Compatibility" in docs/limits.md.
 type Tester interface {
 	// Suites returns the names of at least one suite for the task's node, without I/O.
 	Suites(Task) []string
-	// Run runs a suite again, and returns the result of each test. Failed tests are no error. The
-	// run retries after Unavailable, Timeout, Unknown and a [lifecycle.ExitError].
+	// Run runs a suite and returns each test's result. A failed test is not an error. Unavailable,
+	// Timeout, Unknown and [lifecycle.ExitError] are retried.
 	Run(ctx context.Context, t Task, suite string) ([]Test, error)
 }
 
@@ -75,7 +74,7 @@ type Report struct {
 	Suites []Suite `json:"suites"`
 }
 
-// Failed returns the failed tests, with the names of their suites before the titles.
+// Failed returns the failed tests, with each title prefixed by its suite's name.
 func (r *Report) Failed() []Test {
 	var failed []Test
 	for _, s := range r.Suites {
@@ -89,7 +88,7 @@ func (r *Report) Failed() []Test {
 	return failed
 }
 
-// Passed reports whether every suite has given a response, and no test has failed.
+// Passed reports whether every suite ran and no test failed.
 func (r *Report) Passed() bool {
 	return len(r.Suites) > 0 && !slices.ContainsFunc(r.Suites, func(s Suite) bool { return !s.hasPassed() })
 }
@@ -100,29 +99,29 @@ type Test struct {
 	Resource string `json:"resource"`          // the tested property: "Command: k8s_nodes_ready: exit-status"
 	Passed   bool   `json:"passed"`            // false for a skipped test too
 	Skipped  bool   `json:"skipped,omitempty"` // the test was not run
-	// of a failed test: the observation, in one line of at most 500 bytes
+	// Message describes a failure, in one line of at most 500 bytes.
 	Message  string             `json:"message,omitempty"`
 	Duration lifecycle.Duration `json:"duration"`
 	// Scope is the subject of the test. Default: [OfNode].
 	Scope TestScope `json:"scope,omitempty"`
 }
 
-// TestScope is the subject of a [Test]. The scope decides when a failure counts, and whether the
-// node is cordoned again. On a storage node, failures of all scopes count at once.
+// TestScope is what a [Test] covers. It determines when a failure counts, and whether it cordons
+// the node again. On a storage node, all failures count immediately.
 type TestScope string
 
 const (
 	// OfNode tests the node alone, and must pass before the uncordon. A later failure cordons the
 	// node again.
 	OfNode TestScope = ""
-	// OfNodeInCluster is like OfNode, but the test uses services of the cluster. A later failure
-	// cordons the node again only if no test of the cluster fails too.
+	// OfNodeInCluster is like OfNode, but a later failure cordons the node only if the OfCluster
+	// tests pass.
 	OfNodeInCluster TestScope = "node-in-cluster"
-	// OfServingNode tests the node, but may need pods there. A failure counts only while the node
-	// is not cordoned. A failure after the uncordon cordons the node again.
+	// OfServingNode is like OfNode, but may need pods on the node, so it counts only after the
+	// uncordon.
 	OfServingNode TestScope = "serving-node"
-	// OfCluster tests the cluster's nodes or services. A failure counts only while the node is not
-	// cordoned, and halts the job without a new cordon.
+	// OfCluster tests the cluster. It counts only after the uncordon, and a failure halts the job
+	// without cordoning the node.
 	OfCluster TestScope = "cluster"
 )
 
@@ -132,9 +131,9 @@ func (t Test) Failed() bool { return !t.Passed && !t.Skipped }
 // Suite is the result of one suite.
 type Suite struct {
 	Name     string `json:"name"`
-	Requests int    `json:"requests"` // number of requests
-	Tests    []Test `json:"tests"`    // of the last response
-	// Err tells why the suite has no result. Problem is its text.
+	Requests int    `json:"requests"` // how often the suite was run
+	Tests    []Test `json:"tests"`    // from the last attempt
+	// Err is why the suite has no result. Problem is its text.
 	Err     error  `json:"-"`
 	Problem string `json:"problem,omitempty"`
 }
@@ -147,13 +146,13 @@ func (s Suite) hasPassed() bool {
 // ValidationError is the cause of a failed validation. It unwraps to the Err of each suite.
 type ValidationError struct {
 	Report     *Report            `json:"report"`
-	RetriedFor lifecycle.Duration `json:"retriedFor"` // time of the retries; 0 for a single request
+	RetriedFor lifecycle.Duration `json:"retriedFor"` // 0 without retries
 }
 
 // ErrorType implements [lifecycle.DurableError].
 func (*ValidationError) ErrorType() string { return "ncn.ValidationError" }
 
-// Error names the tests that failed, at most five of them, and the suites that did not respond.
+// Error lists up to five failed tests, and the suites that could not run.
 func (e *ValidationError) Error() string {
 	failed, total := e.Report.Failed(), 0
 	var parts []string
@@ -178,7 +177,7 @@ func (e *ValidationError) Error() string {
 	if e.RetriedFor > 0 {
 		head += fmt.Sprintf(", retried for %v", e.RetriedFor)
 	}
-	advice := "; repair that"
+	advice := "; fix the cause"
 	for _, s := range e.Report.Suites {
 		if at := slices.IndexFunc(s.Tests, Test.Failed); at >= 0 {
 			advice += fmt.Sprintf(", or waive %q, or all tests", waiveTest+s.Tests[at].Title)
@@ -199,7 +198,7 @@ func (e *ValidationError) Unwrap() []error {
 	return errs
 }
 
-// UnmarshalJSON also restores the Err of each suite, as the text of its Problem.
+// UnmarshalJSON also restores each suite's Err from its Problem.
 func (e *ValidationError) UnmarshalJSON(text []byte) error {
 	type fields ValidationError
 	if err := json.Unmarshal(text, (*fields)(e)); err != nil {

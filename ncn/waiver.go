@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 )
 
-// WaiverRule tells whether a job may continue without a [Check] or an [Action]. Default: Waivable
-// for the site's own, and Mandatory for those of a [Platform].
+// WaiverRule controls whether a job may skip a [Check] or an [Action]. Default: Waivable for the
+// site's own, and Mandatory for a [Platform]'s.
 type WaiverRule string
 
 // The values of WaiverRule.
@@ -28,15 +28,14 @@ func (w WaiverRule) orDefault(isOfSite bool) WaiverRule {
 	return cmp.Or(w, Mandatory)
 }
 
-// Waivers have, by name, the reason for continuing without a [Check] or an [Action] that is
-// [Waivable]. docs/actions.md lists such checks. The journal keeps the waivers with the request
-// and its actor. A waiver can also name what an earlier job still owes a node (see [Uncordon]), or
-// one of these parts of a gate or a check:
+// Waivers maps the name of each [Waivable] check or action to the reason for skipping it.
+// docs/actions.md lists the built-in checks. Two more names are accepted:
 //
-//	ceph-health       Ceph may have warnings; it must still be able to do without the node
-//	test:TITLE        the test of a validation with that title
+//	ceph-health  tolerate Ceph warnings; Ceph must still tolerate losing the node
+//	test:TITLE   ignore the test with that title
 //
-// No waiver accepts a [Loss]. The gates of identity, disks, backups and quorum cannot be waived.
+// A waiver never accepts a [Loss], and the safety gates for identity, disks, backups and quorum
+// cannot be waived.
 type Waivers map[string]string
 
 const waiveTest = "test:"
@@ -53,14 +52,15 @@ func (s *Site) listWaivers() []string {
 	return slices.Compact(names)
 }
 
-// checkNothingMandatoryIsWaived also refuses the job of a program that has laxer rules.
+// checkNothingMandatoryIsWaived refuses a waiver for a mandatory action or check, even if the job
+// was submitted by a program in which it is waivable.
 func (s *Site) checkNothingMandatoryIsWaived(w Waivers) error {
 	if len(w) == 0 {
 		return nil
 	}
 	for _, entry := range s.allScopes() {
 		if entry.waiver != Waivable && w.hasWaiver(entry.name) {
-			return lifecycle.Invalid.Errorf("%s is mandatory, and cannot be waived; repair its subject", entry.name)
+			return lifecycle.Invalid.Errorf("%s is mandatory, and cannot be waived; fix the cause of its failure", entry.name)
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func isReason(text string) bool { return strings.TrimSpace(text) != "" && len(te
 
 func (w Waivers) hasWaiver(check string) bool { return w[check] != "" }
 
-// isWaived reports whether the request that this copy of the site serves has waived a check.
+// isWaived reports whether the current request waives a check.
 func (s *Site) isWaived(check string) bool {
 	return s.request != nil && s.request.Waive.hasWaiver(check)
 }
