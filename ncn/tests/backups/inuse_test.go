@@ -106,12 +106,12 @@ func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 	for name, resolve := range map[string]func(p *rig.NodeFixture, id string) error{
 		"drain": func(p *rig.NodeFixture, id string) error {
 			p.MustRunOps(ncn.Drain)
-			return p.ContinueJob(p.NewJobs(), id)
+			return p.ContinueJob(p.Jobs(), id)
 		},
 		"accept": func(p *rig.NodeFixture, id string) error {
 			spec := rig.RebuildOf(p.Name).WithConsent(rig.Accepting(p.Name, "in-use"))
-			require.NoError(p.T, p.NewJobs().Update(p.T.Context(), id, spec))
-			return p.NewJobs().Execute(p.T.Context(), id)
+			require.NoError(p.T, p.Jobs().Update(p.T.Context(), id, spec))
+			return p.Jobs().Execute(p.T.Context(), id)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -254,7 +254,7 @@ func TestResumedRunReadsTheBackupBackAgain(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		id := p.KillJobAfter("backup", ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{p.Name}, Role: ncn.Worker})
 		fakeaccess.ClusterOf(p.Cluster).CorruptObjects("/archive")
-		require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), lifecycle.Incomplete)
+		require.ErrorIs(t, p.Jobs().Execute(t.Context(), id), lifecycle.Incomplete)
 		require.Equal(t, 1, p.Machine.Generation())
 	})
 }

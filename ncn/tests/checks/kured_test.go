@@ -16,7 +16,7 @@ import (
 
 // kured reboots a node whenever it gets its own lock, and asks nothing about other nodes.
 func TestQuorumBesideKured(t *testing.T) {
-	rig.PlayTable(t, "refused", rig.PlainLayout(), func(t *testing.T, w *rig.TableWorld) {
+	rig.PlayTable(t, "refused", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.InstallKured()
 		boot, began := w.Machine("master2").BootID(), time.Now()
 		err := w.Run(ncn.OpReboot, "master2")
@@ -33,7 +33,7 @@ func TestQuorumBesideKured(t *testing.T) {
 
 func TestKuredDoesNotPreventARepair(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
-		rig.PlayTable(t, string(op), rig.PlainLayout(), func(t *testing.T, w *rig.TableWorld) {
+		rig.PlayTable(t, string(op), rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			w.InstallKured()
 			w.Kubernetes().StopKubelet("worker2")
 			time.Sleep(10 * time.Minute)
@@ -77,7 +77,7 @@ func TestKuredIsFoundUnderAnyName(t *testing.T) {
 		"on no node":       {container: kured, status: observed, passes: true},
 		"another program":  {container: `"image":"kured/kured-silencer:1"`, status: running, passes: true},
 	} {
-		rig.PlayTable(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.TableWorld) {
+		rig.PlayTable(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			w.Site.Kube = daemonSetLister{w.Site.Kube, fmt.Appendf(nil, `{"metadata":{"generation":2},
 				"spec":{"template":{"spec":{"containers":[{%s}]}}},"status":{%s}}`, tt.container, tt.status), tt.err}
 			if err := ncn.MayGoDown(t.Context(), w.Site.Host("worker1")); tt.passes {

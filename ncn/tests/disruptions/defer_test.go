@@ -18,17 +18,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func playFiveWorkers(t *testing.T, name string, scene func(*testing.T, *rig.DisruptionWorld, ncn.Spec)) {
+func playFiveWorkers(t *testing.T, name string, scene func(*testing.T, *rig.Fixture, ncn.Spec)) {
 	t.Helper()
 	layout, workers := withWorkers(5)
-	rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 		policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}
 		scene(t, w, ncn.Spec{Op: ncn.OpReboot, Hosts: workers, Policy: policy})
 	})
 }
 
 // runToStates runs or repeats the job "j", and returns the states of its hosts.
-func runToStates(w *rig.DisruptionWorld, spec ncn.Spec, want lifecycle.State) string {
+func runToStates(w *rig.Fixture, spec ncn.Spec, want lifecycle.State) string {
 	w.T.Helper()
 	err := w.Jobs().Run(w.T.Context(), spec, job.WithID("j"))
 	require.Equal(w.T, want, lifecycle.StateOf(err), "%v", err)
@@ -42,20 +42,20 @@ func runToStates(w *rig.DisruptionWorld, spec ncn.Spec, want lifecycle.State) st
 	return strings.Join(states, " ")
 }
 
-func statusOfJ(w *rig.DisruptionWorld) job.Status {
+func statusOfJ(w *rig.Fixture) job.Status {
 	status, err := w.Jobs().Get(w.T.Context(), "j")
 	require.NoError(w.T, err)
 	return status
 }
 
-func addBarePods(w *rig.DisruptionWorld, nodes ...string) {
+func addBarePods(w *rig.Fixture, nodes ...string) {
 	for _, node := range nodes {
 		w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug-" + node}, Node: node})
 	}
 }
 
 // addStuckPods adds pods that never end, which no prediction can tell.
-func addStuckPods(w *rig.DisruptionWorld, nodes ...string) *ncn.DrainArgs {
+func addStuckPods(w *rig.Fixture, nodes ...string) *ncn.DrainArgs {
 	for _, node := range nodes {
 		pod := kube.Pod{Meta: kube.Meta{Name: "stuck-" + node}, Node: node}
 		pod.Finalizers = []string{"example.org/forever"}
@@ -78,15 +78,15 @@ func (r loginRefuser) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Com
 }
 
 func TestTroubledCanaryIsDeferredAndReplaced(t *testing.T) {
-	for name, trouble := range map[string]func(*rig.DisruptionWorld, *ncn.Spec){
-		"pod without a controller": func(w *rig.DisruptionWorld, _ *ncn.Spec) { addBarePods(w, "worker1") },
-		"cordon":                   func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.TakeOutOfService("ops", "a DIMM", "worker1") },
-		"check":                    func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.AddFailingCheck(ncn.Disruption, "worker1") },
-		"check after the drain":    func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.AddFailingCheck(ncn.Shutdown, "worker1") },
-		"new":                      func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.Site.Exec = loginRefuser{w.Site.Exec, "worker1"} },
-		"drain":                    func(w *rig.DisruptionWorld, spec *ncn.Spec) { spec.Drain = addStuckPods(w, "worker1") },
+	for name, trouble := range map[string]func(*rig.Fixture, *ncn.Spec){
+		"pod without a controller": func(w *rig.Fixture, _ *ncn.Spec) { addBarePods(w, "worker1") },
+		"cordon":                   func(w *rig.Fixture, _ *ncn.Spec) { w.TakeOutOfService("ops", "a DIMM", "worker1") },
+		"check":                    func(w *rig.Fixture, _ *ncn.Spec) { w.AddFailingCheck(ncn.Disruption, "worker1") },
+		"check after the drain":    func(w *rig.Fixture, _ *ncn.Spec) { w.AddFailingCheck(ncn.Shutdown, "worker1") },
+		"new":                      func(w *rig.Fixture, _ *ncn.Spec) { w.Site.Exec = loginRefuser{w.Site.Exec, "worker1"} },
+		"drain":                    func(w *rig.Fixture, spec *ncn.Spec) { spec.Drain = addStuckPods(w, "worker1") },
 	} {
-		playFiveWorkers(t, name, func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+		playFiveWorkers(t, name, func(t *testing.T, w *rig.Fixture, spec ncn.Spec) {
 			spec.Hosts = spec.Hosts[:3]
 			spec.Policy = rollout.Policy{MaxConcurrent: 3, Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(time.Hour)}}
 			trouble(w, &spec)
@@ -105,35 +105,35 @@ func TestTroubledCanaryIsDeferredAndReplaced(t *testing.T) {
 func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 	const deferred, failed = lifecycle.StateDeferred, lifecycle.StateFailed
 	for name, c := range map[string]struct {
-		arrange func(*rig.DisruptionWorld, *ncn.Spec)
+		arrange func(*rig.Fixture, *ncn.Spec)
 		state   lifecycle.State
 		hosts   string
 	}{
 		"four predicted refusals": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) { addBarePods(w, s.Hosts[:4]...) },
+			func(w *rig.Fixture, s *ncn.Spec) { addBarePods(w, s.Hosts[:4]...) },
 			deferred, "deferred deferred deferred deferred done",
 		},
 		"three timeouts in a row": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) { s.Drain = addStuckPods(w, s.Hosts...) },
+			func(w *rig.Fixture, s *ncn.Spec) { s.Drain = addStuckPods(w, s.Hosts...) },
 			failed, "deferred deferred deferred waiting waiting",
 		},
 		"three timeouts around a success": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) { s.Drain = addStuckPods(w, "worker1", "worker2", "worker4") },
+			func(w *rig.Fixture, s *ncn.Spec) { s.Drain = addStuckPods(w, "worker1", "worker2", "worker4") },
 			deferred, "deferred deferred done deferred done",
 		},
 		"no login anywhere": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+			func(w *rig.Fixture, s *ncn.Spec) {
 				w.Site.Exec = loginRefuser{Runner: w.Site.Exec}
 				s.Policy.Budget.Total.Count = 5
 			},
 			failed, "refused waiting waiting waiting waiting",
 		},
 		"a check of the cluster": {
-			func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.InstallKured() },
+			func(w *rig.Fixture, _ *ncn.Spec) { w.InstallKured() },
 			failed, "refused waiting waiting waiting waiting",
 		},
 		"a bad boot of the next canary": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+			func(w *rig.Fixture, s *ncn.Spec) {
 				addBarePods(w, "worker1")
 				w.AddFailingCheck(ncn.Return, s.Hosts...)
 				s.Policy.Canary, s.Policy.Budget.Total.Count = 1, 5
@@ -141,14 +141,14 @@ func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 			failed, "deferred failed waiting waiting waiting",
 		},
 		"an action before the disruption": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+			func(w *rig.Fixture, s *ncn.Spec) {
 				w.AddAction("patch", ncn.BeforeDisruption, func(context.Context, ncn.Task) error { return errors.New("broken") })
 				s.Actions = []ncn.Use{{Name: "patch"}}
 			},
 			failed, "failed waiting waiting waiting waiting",
 		},
 		"a drain after a harmless action": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+			func(w *rig.Fixture, s *ncn.Spec) {
 				w.AddAction("announce", ncn.BeforeDisruption, func(context.Context, ncn.Task) error { return nil })
 				s.Actions = []ncn.Use{{Name: "announce"}}
 				s.Drain = addStuckPods(w, "worker1")
@@ -156,7 +156,7 @@ func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 			deferred, "deferred done done done done",
 		},
 		"a drain after an action that cannot be undone": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+			func(w *rig.Fixture, s *ncn.Spec) {
 				w.Site.Actions = []ncn.Action{
 					{Name: "mute", Phase: ncn.BeforeDisruption, Applies: ncn.Always, Do: stickyAction{}},
 				}
@@ -165,7 +165,7 @@ func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 			failed, "needs-attention waiting waiting waiting waiting",
 		},
 		"a drain after an action that breaks the node": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+			func(w *rig.Fixture, s *ncn.Spec) {
 				w.AddAction("patch", ncn.BeforeDisruption, func(context.Context, ncn.Task) error { return nil })
 				s.Actions = []ncn.Use{{Name: "patch"}}
 				s.Drain = addStuckPods(w, s.Hosts...)
@@ -174,7 +174,7 @@ func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 			failed, "failed waiting waiting waiting waiting",
 		},
 		"a refusal after each drain": {
-			func(w *rig.DisruptionWorld, _ *ncn.Spec) {
+			func(w *rig.Fixture, _ *ncn.Spec) {
 				refuse := func(context.Context, ncn.Task) error {
 					return ncn.Permanent(lifecycle.Precondition.Errorf("no"))
 				}
@@ -183,22 +183,22 @@ func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 			failed, "deferred deferred deferred waiting waiting",
 		},
 		"a check that waits in vain on each node": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) { w.AddFailingCheck(ncn.Shutdown, s.Hosts...) },
+			func(w *rig.Fixture, s *ncn.Spec) { w.AddFailingCheck(ncn.Shutdown, s.Hosts...) },
 			failed, "deferred deferred deferred waiting waiting",
 		},
 		"a master before workers": {
-			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+			func(w *rig.Fixture, s *ncn.Spec) {
 				addBarePods(w, "master1")
 				s.Hosts = []string{"worker1", "master1"}
 			},
 			deferred, "deferred done",
 		},
 		"the end of its time": {
-			func(_ *rig.DisruptionWorld, s *ncn.Spec) { s.Policy.NotAfter = time.Now().Add(30 * time.Second) },
+			func(_ *rig.Fixture, s *ncn.Spec) { s.Policy.NotAfter = time.Now().Add(30 * time.Second) },
 			deferred, "done deferred deferred deferred deferred",
 		},
 	} {
-		playFiveWorkers(t, name, func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+		playFiveWorkers(t, name, func(t *testing.T, w *rig.Fixture, spec ncn.Spec) {
 			c.arrange(w, &spec)
 			require.Equal(t, c.hosts, runToStates(w, spec, c.state))
 		})
@@ -206,7 +206,7 @@ func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 }
 
 func TestDeferredMasterHoldsBackAnUpgrade(t *testing.T) {
-	rig.PlayDisruptions(t, "cordon", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "cordon", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.Fixture) {
 		spec := w.NewSpec(ncn.OpUpgrade, "ncn-m002", "ncn-w001")
 		spec.Role, spec.Policy.MaxUnavailable.Count = ncn.AnyRole, 2
 		w.TakeOutOfService("ops", "a DIMM", "ncn-m002")
@@ -217,7 +217,7 @@ func TestDeferredMasterHoldsBackAnUpgrade(t *testing.T) {
 }
 
 func TestRetryOfADeferredRebuildErasesEachNodeOnce(t *testing.T) {
-	rig.PlayDisruptions(t, "without an ID", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "without an ID", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.Fixture) {
 		repair := w.AddFailingCheck(ncn.Disruption, "ncn-w001")
 		before := w.Machine("ncn-w002").Generation()
 		for range 2 {
@@ -234,7 +234,7 @@ func TestRetryOfADeferredRebuildErasesEachNodeOnce(t *testing.T) {
 }
 
 func TestRetryDoesNotEraseDisksThatNobodyConfirmed(t *testing.T) {
-	rig.PlayDisruptions(t, "no lock", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "no lock", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.Fixture) {
 		spec := w.NewSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")
 		spec.ExpectedDisks = map[string][]string{"ncn-w002": {"another-disk"}}
 		for range 2 {
@@ -244,7 +244,7 @@ func TestRetryDoesNotEraseDisksThatNobodyConfirmed(t *testing.T) {
 }
 
 func TestPreviewDefersATroubledNode(t *testing.T) {
-	playFiveWorkers(t, "one of five", func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+	playFiveWorkers(t, "one of five", func(t *testing.T, w *rig.Fixture, spec ncn.Spec) {
 		addBarePods(w, "worker1")
 		p, err := w.Jobs().Preview(t.Context(), spec)
 		require.NoError(t, err)
@@ -277,7 +277,7 @@ func (neverNeededAction) Plan(context.Context, ncn.Task) (json.RawMessage, error
 }
 
 func TestIdleMaintenanceOfANodeThatIsOffIsNoSuccess(t *testing.T) {
-	rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, _ string) {
+	rig.PlayEachRole(t, func(t *testing.T, w *rig.Fixture, node, _ string) {
 		w.Site.Actions = []ncn.Action{
 			{Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: neverNeededAction{}},
 		}
@@ -297,7 +297,7 @@ func TestRetryTriesTheFailedNodeBeforeADeferredOne(t *testing.T) {
 		"worker": {"worker1", 0}, "canary": {"worker1", 1},
 		"master": {"master1", 0}, "master as canary": {"master1", 1},
 	} {
-		playFiveWorkers(t, name, func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+		playFiveWorkers(t, name, func(t *testing.T, w *rig.Fixture, spec ncn.Spec) {
 			spec.Hosts = []string{c.first, "worker2", "worker3"}
 			spec.Policy.Canary = c.canary
 			repair := w.AddFailingCheck(ncn.Return, spec.Hosts...)

@@ -19,11 +19,11 @@ import (
 
 // Neither a drained node nor a NotReady one is exempt from the limit (I22).
 
-func drain(w *rig.DisruptionWorld, node string, opts ...ncn.Option) error {
+func drain(w *rig.Fixture, node string, opts ...ncn.Option) error {
 	return ncn.Drain(w.T.Context(), w.Site.Host(node), opts...)
 }
 
-func stopKubelets(w *rig.DisruptionWorld, nodes ...string) {
+func stopKubelets(w *rig.Fixture, nodes ...string) {
 	for _, node := range nodes {
 		w.Kubernetes().StopKubelet(node)
 	}
@@ -33,7 +33,7 @@ func stopKubelets(w *rig.DisruptionWorld, nodes ...string) {
 func TestParallelDrainsKeepTheLimit(t *testing.T) {
 	layout, workers := withWorkers(6)
 	for name, limit := range map[string]int{"one": 1, "three": 3} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			w.Site.Limits.MaxUnavailable = limit
 
 			err := callEach(workers[:5], 0, func(node string) error {
@@ -52,7 +52,7 @@ func TestParallelDrainsKeepTheLimit(t *testing.T) {
 
 func TestParallelDrainsTakeTurnsIfEachIsUncordoned(t *testing.T) {
 	layout, workers := withWorkers(4)
-	rig.PlayDisruptions(t, "drain", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "drain", layout, func(t *testing.T, w *rig.Fixture) {
 		require.NoError(t, callEach(workers, 0, func(node string) error {
 			if err := drain(w, node); err != nil {
 				return err
@@ -68,18 +68,18 @@ func TestParallelDrainsTakeTurnsIfEachIsUncordoned(t *testing.T) {
 
 func TestDrainedNodeCountsUntilItsCordonIsGone(t *testing.T) {
 	layout, _ := withWorkers(4)
-	uncordon := func(w *rig.DisruptionWorld) { w.RunAll("worker1", ncn.OpUncordon) }
-	for name, end := range map[string]func(*rig.DisruptionWorld){
+	uncordon := func(w *rig.Fixture) { w.RunAll("worker1", ncn.OpUncordon) }
+	for name, end := range map[string]func(*rig.Fixture){
 		"uncordon": uncordon,
-		"kubectl":  func(w *rig.DisruptionWorld) { w.Kubernetes().Uncordon("worker1") },
-		"deleted":  func(w *rig.DisruptionWorld) { w.Machine("worker1").Crash(); w.Kubernetes().RemoveNode("worker1") },
-		"rebuild":  func(w *rig.DisruptionWorld) { w.RunAll("worker1", ncn.OpRebuild) },
-		"cordoned again by an operator": func(w *rig.DisruptionWorld) {
+		"kubectl":  func(w *rig.Fixture) { w.Kubernetes().Uncordon("worker1") },
+		"deleted":  func(w *rig.Fixture) { w.Machine("worker1").Crash(); w.Kubernetes().RemoveNode("worker1") },
+		"rebuild":  func(w *rig.Fixture) { w.RunAll("worker1", ncn.OpRebuild) },
+		"cordoned again by an operator": func(w *rig.Fixture) {
 			uncordon(w)
 			w.Kubernetes().Cordon("worker1", "operator")
 		},
 	} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			require.NoError(t, drain(w, "worker1"))
 			require.NoError(t, w.Reboot("worker1"), "keeps the cordon")
 			preview, _ := w.Jobs().Preview(t.Context(), w.NewSpec(ncn.OpReboot, "worker2"))
@@ -98,7 +98,7 @@ func TestDrainedNodeCountsUntilItsCordonIsGone(t *testing.T) {
 
 func TestDrainOfACordonedNodeCounts(t *testing.T) {
 	layout, _ := withWorkers(4)
-	rig.PlayDisruptions(t, "drain", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "drain", layout, func(t *testing.T, w *rig.Fixture) {
 		w.Kubernetes().Cordon("worker1", "operator")
 		require.NoError(t, drain(w, "worker1"))
 
@@ -112,13 +112,13 @@ func TestDrainOfACordonedNodeCounts(t *testing.T) {
 func TestDrainedNodeNeedsNoFurtherSlot(t *testing.T) {
 	layout, _ := withWorkers(4)
 	two := ncn.Spec{Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}}
-	for name, occupy := range map[string]func(*rig.DisruptionWorld){
-		"beside a drained node": func(w *rig.DisruptionWorld) { require.NoError(w.T, drain(w, "worker2", two)) },
-		"beside a failed node": func(w *rig.DisruptionWorld) {
+	for name, occupy := range map[string]func(*rig.Fixture){
+		"beside a drained node": func(w *rig.Fixture) { require.NoError(w.T, drain(w, "worker2", two)) },
+		"beside a failed node": func(w *rig.Fixture) {
 			w.AddFailingCheck(ncn.Return, "worker2")
 			require.ErrorAs(w.T, w.Reboot("worker2", two), new(*ncn.CheckError))
 		},
-		"beside a long job": func(w *rig.DisruptionWorld) {
+		"beside a long job": func(w *rig.Fixture) {
 			hang := w.AddAction("hang", ncn.Drained, func(ctx context.Context, _ ncn.Task) error {
 				<-ctx.Done()
 				return ctx.Err()
@@ -127,7 +127,7 @@ func TestDrainedNodeNeedsNoFurtherSlot(t *testing.T) {
 			w.Wait(time.Minute)
 		},
 	} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			w.Site.Limits.DisruptionDeadline = time.Minute
 			require.NoError(t, drain(w, "worker1"))
 			occupy(w)
@@ -141,21 +141,21 @@ func TestDrainedNodeNeedsNoFurtherSlot(t *testing.T) {
 
 func TestDrainedNodeDoesNotBlockARepair(t *testing.T) {
 	layout, _ := withWorkers(2)
-	crash := func(w *rig.DisruptionWorld, node string) {
+	crash := func(w *rig.Fixture, node string) {
 		w.Machine(node).Crash()
 		w.Wait(6 * time.Minute)
 	}
-	stop := func(w *rig.DisruptionWorld, node string) { stopKubelets(w, node) }
+	stop := func(w *rig.Fixture, node string) { stopKubelets(w, node) }
 	for name, tt := range map[string]struct {
 		drained, broken string
-		breakNode       func(*rig.DisruptionWorld, string)
+		breakNode       func(*rig.Fixture, string)
 	}{
 		"NotReady worker":             {"worker1", "worker2", stop},
 		"dead worker":                 {"worker1", "worker2", crash},
 		"NotReady master":             {"worker1", "master2", stop},
 		"dead master beside a master": {"master1", "master2", crash},
 	} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			require.NoError(t, drain(w, tt.drained))
 			tt.breakNode(w, tt.broken)
 
@@ -167,7 +167,7 @@ func TestDrainedNodeDoesNotBlockARepair(t *testing.T) {
 func TestWorkersThatAreOnlyNotReadyTakeTurns(t *testing.T) {
 	layout, workers := withWorkers(4)
 	for name, call := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			stopKubelets(w, workers...)
 
 			require.Equal(t, 1, w.MostDown(workers, func() {
@@ -184,7 +184,7 @@ func TestNotReadyWorkersAreWipedOneAtATime(t *testing.T) {
 		t,
 		"wipe",
 		fakes.Layout{Masters: 3, Workers: 5, Storage: 3},
-		func(t *testing.T, w *rig.DisruptionWorld) {
+		func(t *testing.T, w *rig.Fixture) {
 			for _, node := range []string{"ncn-w001", "ncn-w002"} { // no pod can end without a kubelet
 				require.NoError(t, kube.Drain(t.Context(), w.Kube(), node))
 			}
@@ -200,7 +200,7 @@ func TestNotReadyWorkersAreWipedOneAtATime(t *testing.T) {
 
 func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
 	layout, _ := withWorkers(4)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
 		stopKubelets(w, "worker1", "worker2")
 		w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.Reboot("worker1"))
@@ -213,7 +213,7 @@ func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
 
 func TestBriefAPIOutageDoesNotCostANotReadyWorkerItsRepair(t *testing.T) {
 	layout, _ := withWorkers(4)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
 		require.NoError(t, drain(w, "worker1"))
 		stopKubelets(w, "worker2")
 		began := time.Now()
@@ -240,7 +240,7 @@ func TestPolicyWithoutEffectChangesNothing(t *testing.T) {
 		"Canary":         {rollout.Policy{Canary: 1}, true},
 		"MaxUnavailable": {oneAtATime(), false},
 	} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			w.Site.Limits.DisruptionDeadline = time.Minute
 			w.Kubernetes().Cordon("worker4", "operator")
 
@@ -253,7 +253,7 @@ func TestPolicyWithoutEffectChangesNothing(t *testing.T) {
 
 func TestJobOfDrainedNodesDoesNotDeferThem(t *testing.T) {
 	layout, workers := withWorkers(4)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
 		w.Site.Limits.MaxUnavailable = 2
 		for _, op := range []ncn.Op{ncn.OpDrain, ncn.OpDrain, ncn.OpReboot} {
 			require.NoError(t, w.Run(op, workers[:2]...), op)
@@ -267,7 +267,7 @@ func TestJobOfDrainedNodesDoesNotDeferThem(t *testing.T) {
 func TestPreviewCountsNodesAsTheJobLeavesThem(t *testing.T) {
 	layout, workers := withWorkers(4)
 	for op, succeeds := range map[ncn.Op]bool{ncn.OpReboot: true, ncn.OpDrain: false} {
-		rig.PlayDisruptions(t, string(op), layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, string(op), layout, func(t *testing.T, w *rig.Fixture) {
 			w.Site.Limits.DisruptionDeadline = time.Minute
 			if op == ncn.OpReboot {
 				stopKubelets(w, "worker2")

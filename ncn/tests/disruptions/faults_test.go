@@ -21,7 +21,7 @@ import (
 
 func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 	for _, node := range []string{rig.Worker, rig.Master, rig.StorageNode} {
-		rig.PlayDisruptions(t, node, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, node, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 			for _, op := range w.FlowOf(node) {
 				w.RunAll(node, op)
 				if len(w.Disruptions()) > 0 {
@@ -34,7 +34,7 @@ func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 }
 
 func TestPowerCycleDoesNotReplaceALostLock(t *testing.T) {
-	rig.PlayDisruptions(t, "drained", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "drained", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.RunAll("worker1", ncn.OpDrain)
 		w.BreakFirmware("worker1")
 		w.DeleteLockTable()
@@ -47,7 +47,7 @@ func TestPowerCycleDoesNotReplaceALostLock(t *testing.T) {
 
 func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
 	for _, op := range []string{"uncordoned", "rebuild"} {
-		rig.PlayDisruptions(t, op, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, op, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 			w.RunAll(rig.Worker, ncn.OpBackup)
 			w.BreakFirmware(rig.Worker)
 			w.CorruptLockTable()
@@ -65,7 +65,7 @@ func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
 }
 
 func TestNewerLockTableRefusesEvenARepair(t *testing.T) {
-	rig.PlayDisruptions(t, "down", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "down", rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 		w.RunAll(rig.Worker, ncn.OpReboot, ncn.OpBackup)
 		w.ReplaceLockTable(`{"version":2}`)
 		w.Machine(rig.Worker).PowerOff()
@@ -79,7 +79,7 @@ func TestNewerLockTableRefusesEvenARepair(t *testing.T) {
 }
 
 func TestNewerLockTableStopsARunningJob(t *testing.T) {
-	rig.PlayDisruptions(t, "drained", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "drained", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		first := w.AddAction("first", ncn.Drained, func(context.Context, ncn.Task) error {
 			w.ReplaceLockTable(`{"version":2}`)
 			time.Sleep(5 * time.Minute)
@@ -96,7 +96,7 @@ func TestNewerLockTableStopsARunningJob(t *testing.T) {
 }
 
 func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
-	rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, peer string) {
+	rig.PlayEachRole(t, func(t *testing.T, w *rig.Fixture, node, peer string) {
 		var now atomic.Int32
 		var overlap atomic.Bool
 		flash := w.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
@@ -119,7 +119,7 @@ func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 }
 
 func TestPendingCheckKeepsItsParams(t *testing.T) {
-	rig.PlayDisruptions(t, "heal", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "heal", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.Site.Checks = []ncn.Check{{Name: "firmware", Before: ncn.Return, Timeout: time.Minute,
 			Run: func(_ context.Context, task ncn.Task) error {
 				if task.Params["min"] == "2" {
@@ -135,7 +135,7 @@ func TestPendingCheckKeepsItsParams(t *testing.T) {
 }
 
 func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
-	rig.PlayDisruptions(t, "booted", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "booted", rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 		other := w.Elsewhere()
 		w.Site.Exec = detachedRunner{w.Site.Exec}
 		w.Site.Actions = []ncn.Action{{Name: "patch", Phase: ncn.Booted, Applies: ncn.Always,
@@ -148,7 +148,7 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 		require.Error(t, ncn.PowerCycle(t.Context(), other.Host(rig.Worker)))
 	})
 	for name, call := range map[string]rig.Operation{"off-cycle": ncn.PowerCycle, "off-on": ncn.PowerOn} {
-		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 			other := w.Elsewhere()
 			flash := w.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
@@ -160,14 +160,14 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 }
 
 func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
-	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.InterruptAfter("untaint", ncn.OpReboot, "worker1"))
 		w.Wait(time.Hour)
 		w.Kubernetes().Uncordon("worker1")
 		require.False(t, w.TakesPods("worker1"))
 	})
-	rig.PlayDisruptions(t, "unlock of a failed node", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "unlock of a failed node", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.Reboot("worker1"))
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
@@ -179,7 +179,7 @@ func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
 }
 
 func TestSkipIsSeenByOtherJournals(t *testing.T) {
-	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.BreakFirmware("worker1")
 		require.NoError(t, w.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
 		require.NoError(t, ncn.Reboot(t.Context(), w.Elsewhere().Host("worker2")))
@@ -188,7 +188,7 @@ func TestSkipIsSeenByOtherJournals(t *testing.T) {
 
 func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 	for _, gap := range []time.Duration{0, 100 * time.Millisecond, time.Minute} {
-		rig.PlayDisruptions(t, gap.String(), rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, gap.String(), rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			w.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
 			require.NoError(t, callEach([]string{"worker1", "worker1"}, gap, func(n string) error {
 				return ncn.Reboot(t.Context(), w.Elsewhere().Host(n), ncn.WithID("nightly"))
@@ -202,7 +202,7 @@ func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 func TestSeveralCallersHealOneLock(t *testing.T) {
 	layout, workers := withWorkers(5)
 	for _, shared := range []bool{true, false} {
-		rig.PlayDisruptions(t, fmt.Sprint(shared), layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, fmt.Sprint(shared), layout, func(t *testing.T, w *rig.Fixture) {
 			repair := w.AddFailingCheck(ncn.Return, "worker1")
 			require.Error(t, w.Reboot("worker1"))
 			repair()
@@ -220,7 +220,7 @@ func TestSeveralCallersHealOneLock(t *testing.T) {
 
 func TestServingNodeWithALockKeepsTheLimit(t *testing.T) {
 	layout, _ := withWorkers(4)
-	rig.PlayDisruptions(t, "failed uncordon", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "failed uncordon", layout, func(t *testing.T, w *rig.Fixture) {
 		w.RunAll("worker1", ncn.OpDrain)
 		repair := w.AddFailingCheck(ncn.NextNode, "worker1")
 		w.Site.Limits.MaxUnavailable = 2
@@ -240,7 +240,7 @@ func TestServingNodeWithALockKeepsTheLimit(t *testing.T) {
 
 func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 	for n := int32(1); n < 8; n++ {
-		rig.PlayDisruptions(t, fmt.Sprint(n), rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, fmt.Sprint(n), rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			other := w.Elsewhere()
 			flash := w.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
@@ -257,7 +257,7 @@ func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 }
 
 func TestPendingValidationKeepsItsSuites(t *testing.T) {
-	rig.PlayDisruptions(t, "heal", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "heal", rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 		w.After("power-on", func() { w.FailGossTest(rig.Worker, "spire-healthcheck") })
 		all := w.Site.Platform.Tests
 		w.Site.Platform.Tests = fewSuites{all}
@@ -272,7 +272,7 @@ func TestPendingValidationKeepsItsSuites(t *testing.T) {
 
 func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 	for _, how := range []string{"interrupted", "failed"} {
-		rig.PlayDisruptions(t, how, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, how, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			isSet := false
 			w.Site.Actions = []ncn.Action{
 				{Name: "noout", Phase: ncn.BeforeDisruption, Applies: ncn.OnRequest, Do: rig.OwnFixedSteps(
@@ -305,7 +305,7 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 }
 
 func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
-	rig.PlayDisruptions(t, "operations", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 		w.RunAll("ncn-s002", ncn.OpPowerCycle) // healthy again; its lock waits to heal
 		w.AddFailingCheck(ncn.Return, "ncn-s003")
 		w.Machine("ncn-s003").PowerOff()
@@ -316,7 +316,7 @@ func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
 }
 
 func TestHealingKeepsTheDeadline(t *testing.T) {
-	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.AddFailingCheck(ncn.NextNode, "worker1")
 		w.Site.Checks[0].Name, w.Site.Checks[0].Timeout = "rebalanced", time.Hour
 		repair := w.AddFailingCheck(ncn.Return, "worker1")
@@ -330,7 +330,7 @@ func TestHealingKeepsTheDeadline(t *testing.T) {
 }
 
 func TestInterruptedHealingLocksNoNode(t *testing.T) {
-	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		repair := w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.Reboot("worker1", ncn.WithID("first")))
 		repair()
@@ -344,7 +344,7 @@ func TestInterruptedHealingLocksNoNode(t *testing.T) {
 
 func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "worker1"} {
-		rig.PlayDisruptions(t, node, rig.LayoutWith(node), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, node, rig.LayoutWith(node), func(t *testing.T, w *rig.Fixture) {
 			isOn, second, flashing := false, make(chan error, 1), make(chan struct{})
 			flash := w.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				close(flashing)
@@ -367,7 +367,7 @@ func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 }
 
 func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
-	rig.PlayDisruptions(t, "operations", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 		other := w.Elsewhere()
 		w.AddFailingCheck(ncn.NextNode, "ncn-s002")
 		w.RunAll("ncn-s002", ncn.OpPowerCycle)
@@ -377,7 +377,7 @@ func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
 }
 
 func TestPendingActionIsNotDoneWithDefaultParams(t *testing.T) {
-	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
 			if task.Params["version"] == "2" {
 				return errors.New("half written")

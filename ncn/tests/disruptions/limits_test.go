@@ -31,7 +31,7 @@ func oneAtATime() rollout.Policy {
 func TestParallelOperationsKeepTheDefaultLimit(t *testing.T) {
 	layout, workers := withWorkers(5)
 	for name, call := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			ends := make(chan string, len(workers))
 			require.Equal(t, 1, w.MostDown(workers, func() {
 				require.NoError(t, callEach(workers, time.Second, func(node string) error {
@@ -57,7 +57,7 @@ func TestLimitsOfTheSiteCountAllJournals(t *testing.T) {
 		"zone":               {ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 1}, 2},
 		"one worker is left": {ncn.Limits{MaxUnavailable: 9}, 3},
 	} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
 			w.Site.Limits = tt.limits
 			for i, node := range workers {
 				w.Kubernetes().ChangeNode(node, func(n *kube.Node) {
@@ -75,7 +75,7 @@ func TestLimitsOfTheSiteCountAllJournals(t *testing.T) {
 
 func TestJobsOfOneWindowShareMaxUnavailable(t *testing.T) {
 	layout, workers := withWorkers(4)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
 		policy := oneAtATime()
 		policy.Windows = []rollout.Window{{Start: "00:20", End: "05:00"}}
 		w.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
@@ -89,7 +89,7 @@ func TestJobsOfOneWindowShareMaxUnavailable(t *testing.T) {
 
 func TestPolicyCountsLocksTogetherWithOtherDisruptions(t *testing.T) {
 	layout, workers := withWorkers(5)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
 		w.Kubernetes().Cordon("worker5", "operator")
 		policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}
 		require.Equal(t, 1, w.MostDown(workers, func() {
@@ -99,7 +99,7 @@ func TestPolicyCountsLocksTogetherWithOtherDisruptions(t *testing.T) {
 }
 
 func TestJobWithoutAPolicyHasTheLimitOfTheSite(t *testing.T) {
-	rig.PlayDisruptions(t, "beside a cordon", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "beside a cordon", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.Site.Limits = ncn.Limits{MaxUnavailable: 2, DisruptionDeadline: time.Minute}
 		w.Kubernetes().Cordon("worker3", "operator")
 		require.NoError(t, w.Run(ncn.OpReboot, "worker1", "worker2"))
@@ -107,7 +107,7 @@ func TestJobWithoutAPolicyHasTheLimitOfTheSite(t *testing.T) {
 }
 
 func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
-	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		ended := make(chan error)
 		go func() {
 			ended <- callEach([]string{"worker1", "worker2"}, time.Second, func(node string) error {
@@ -132,7 +132,7 @@ func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
 
 func TestTaintedWorkerIsNoSpare(t *testing.T) {
 	layout, workers := withWorkers(4)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
 		w.Site.Limits.MaxUnavailable = 3
 		w.Kubernetes().ChangeNode("worker4", func(n *kube.Node) {
 			n.Taints = append(n.Taints, kube.Taint{Key: "example.com/gpu", Effect: "NoSchedule"})
@@ -145,7 +145,7 @@ func TestTaintedWorkerIsNoSpare(t *testing.T) {
 
 func TestNextNodeCheckHoldsBackOtherJobs(t *testing.T) {
 	for name, gap := range map[string]time.Duration{"waiting": time.Minute, "failed": time.Hour} {
-		rig.PlayDisruptions(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			w.AddFailingCheck(ncn.NextNode, "worker1")
 			policy, boot := oneAtATime(), w.Machine("worker2").BootID()
 			policy.DisruptionDeadline = lifecycle.Duration(20 * time.Minute)
@@ -166,7 +166,7 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 		"reboot": ncn.Reboot, "rebuild": ncn.Rebuild, "power cycle": ncn.PowerCycle, "uncordon": ncn.Uncordon,
 		"unlock": forcedUnlock,
 	} {
-		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 			other, second, writes := w.Cluster.Site(), make(chan error, 1), 0
 			w.Site = w.Elsewhere()
 			flash := w.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
@@ -185,7 +185,7 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 }
 
 func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
-	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		other, api := w.Elsewhere(), &cutOffKube{API: w.Site.Kube}
 		w.Site.Kube = api
 		var inherited error
@@ -226,7 +226,7 @@ func (d detachedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecy
 
 func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 	for _, phase := range []ncn.Phase{ncn.BeforeDisruption, ncn.Drained} {
-		rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, peer string) {
+		rig.PlayEachRole(t, func(t *testing.T, w *rig.Fixture, node, peer string) {
 			w.Site.Exec = detachedRunner{w.Site.Exec}
 			script := ncn.Script{Run: "dnf -y upgrade && systemctl reboot", Timeout: time.Minute}
 			w.Site.Actions = []ncn.Action{{Name: "patch", Phase: phase, Applies: ncn.Always, Do: script}}
@@ -251,7 +251,7 @@ func TestFlowOfTheSpecificationLeavesTheLockTableEmpty(t *testing.T) {
 		rig.Master:      {ncn.OpPrepareEtcd, ncn.OpPostRebuildKube},
 		rig.StorageNode: {ncn.OpWipe, ncn.OpPostRebuild},
 	} {
-		rig.PlayDisruptions(t, node, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, node, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 			isOut := false
 			for _, op := range w.FlowOf(node) {
 				w.RunAll(node, op)

@@ -20,14 +20,14 @@ import (
 func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 	for name, tt := range map[string]struct {
 		node   string
-		before func(*rig.DisruptionWorld)
+		before func(*rig.Fixture)
 	}{
-		"own cordon":            {rig.Worker, func(*rig.DisruptionWorld) {}},
-		"storage node":          {rig.StorageNode, func(*rig.DisruptionWorld) {}},
-		"cordon of an operator": {rig.Worker, func(w *rig.DisruptionWorld) { w.Kubernetes().Cordon(rig.Worker, "operator") }},
-		"cordon of a drain":     {rig.Worker, func(w *rig.DisruptionWorld) { w.RunAll(rig.Worker, ncn.OpDrain) }},
+		"own cordon":            {rig.Worker, func(*rig.Fixture) {}},
+		"storage node":          {rig.StorageNode, func(*rig.Fixture) {}},
+		"cordon of an operator": {rig.Worker, func(w *rig.Fixture) { w.Kubernetes().Cordon(rig.Worker, "operator") }},
+		"cordon of a drain":     {rig.Worker, func(w *rig.Fixture) { w.RunAll(rig.Worker, ncn.OpDrain) }},
 	} {
-		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 			tt.before(w)
 			w.BreakFirmware(tt.node)
 			for _, site := range []*ncn.Site{w.Site, w.Elsewhere()} {
@@ -44,7 +44,7 @@ func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 
 func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 	for _, step := range []string{"boot", "untaint", "unlock"} {
-		rig.PlayDisruptions(t, step, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, step, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			repair := w.AddFailingCheck(ncn.Return, "worker2")
 			w.Kubernetes().Cordon("worker2", "operator")
 			tookPods := make(chan bool, 1)
@@ -66,7 +66,7 @@ func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpMaintain, ncn.OpRebuild} {
 		for _, end := range []string{"failed", "interrupted"} {
-			rig.PlayDisruptions(t, string(op)+" "+end, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+			rig.PlayDisruptions(t, string(op)+" "+end, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 				m, tuned := w.Machine("worker2"), ""
 				w.AddAction(
 					"tune",
@@ -100,7 +100,7 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 
 func TestLockHealsOnceItsChecksPass(t *testing.T) {
 	for _, before := range []ncn.Moment{ncn.Return, ncn.NextNode} {
-		rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, peer string) {
+		rig.PlayEachRole(t, func(t *testing.T, w *rig.Fixture, node, peer string) {
 			withoutCheck := w.Elsewhere()
 			repair := w.AddFailingCheck(before, node)
 			require.Error(t, w.Reboot(node, ncn.WithID("first")))
@@ -126,7 +126,7 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 }
 
 func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
-	rig.PlayDisruptions(t, "in the inventory", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "in the inventory", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.BreakFirmware("worker1")
 		require.NoError(t, ncn.Unlock(t.Context(), w.Elsewhere().Host("worker1"), ncn.Force("ticket 7")))
 		require.Empty(t, w.Disruptions())
@@ -135,7 +135,7 @@ func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
 		w.RunAll("worker1", ncn.OpUncordon)
 		require.True(t, w.TakesPods("worker1"))
 	})
-	rig.PlayDisruptions(t, "removed from the inventory", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "removed from the inventory", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.BreakFirmware("worker1")
 		w.Site.Inventory = lifecycle.StaticInventory{}
 		require.NoError(t, ncn.Unlock(t.Context(), w.Site.Host("worker1"), ncn.Force("scrapped")))
@@ -144,7 +144,7 @@ func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
 }
 
 func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) {
-	rig.PlayDisruptions(t, "maintain", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "maintain", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.BreakFirmware("worker1")
 		require.NoError(t, w.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
 		require.NoError(t, w.Reboot("worker2"))
@@ -161,7 +161,7 @@ func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) 
 }
 
 func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
-	rig.PlayDisruptions(t, "failed", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "failed", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.BreakFirmware("worker1")
 		w.DeleteLockTable()
 		for range 2 {
@@ -178,7 +178,7 @@ func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 		)
 		require.True(t, w.TakesPods("worker1"))
 	})
-	rig.PlayDisruptions(t, "running", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "running", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.AddFailingCheck(ncn.Return, "worker1")
 		w.After("power-off", w.DeleteLockTable)
 		require.Error(t, w.Reboot("worker1"))
@@ -187,13 +187,13 @@ func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 }
 
 func TestDamagedLockTableRefusesDisruptionsButNotRepairs(t *testing.T) {
-	for name, repair := range map[string]func(*rig.DisruptionWorld) error{
-		"reboot": func(w *rig.DisruptionWorld) error { return w.Reboot(rig.Worker) },
-		"rebuild": func(w *rig.DisruptionWorld) error {
+	for name, repair := range map[string]func(*rig.Fixture) error{
+		"reboot": func(w *rig.Fixture) error { return w.Reboot(rig.Worker) },
+		"rebuild": func(w *rig.Fixture) error {
 			return ncn.Rebuild(w.T.Context(), w.Site.Host(rig.Worker), ncn.Worker, ncn.Unreachable())
 		},
 	} {
-		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
 			w.RunAll(rig.Worker, ncn.OpPowerOn) // creates the lock table
 			w.CorruptLockTable()
 			require.ErrorIs(t, w.Reboot(rig.Worker), lifecycle.Precondition)
@@ -211,7 +211,7 @@ func TestTwoDeadNodesCanBeRebooted(t *testing.T) {
 		t,
 		"beside a failed one",
 		fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4},
-		func(t *testing.T, w *rig.DisruptionWorld) {
+		func(t *testing.T, w *rig.Fixture) {
 			w.BreakFirmware("worker3")
 			w.Machine("worker1").PowerOff()
 			w.Machine("worker2").PowerOff()
@@ -222,7 +222,7 @@ func TestTwoDeadNodesCanBeRebooted(t *testing.T) {
 }
 
 func TestTwoFailedNodesCanBeRepairedInTurn(t *testing.T) {
-	rig.PlayDisruptions(t, "workers", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "workers", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		nodes := []string{"worker1", "worker2"}
 		repair := w.AddFailingCheck(ncn.Return, nodes...)
 		require.Error(t, w.RebootWith(rollout.Policy{MaxConcurrent: 2}, nodes...))
@@ -235,7 +235,7 @@ func TestTwoFailedNodesCanBeRepairedInTurn(t *testing.T) {
 }
 
 func TestTwoCordonedMastersCanBeRepaired(t *testing.T) {
-	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		nodes := []string{"master2", "master3"}
 		w.Kubernetes().Cordon("master2", "operator")
 		w.Kubernetes().Cordon("master3", "operator")
@@ -248,14 +248,14 @@ func TestTwoCordonedMastersCanBeRepaired(t *testing.T) {
 
 func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 	layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Boot: 10 * time.Minute}
-	rig.PlayDisruptions(t, "beside a waiting operation", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "beside a waiting operation", layout, func(t *testing.T, w *rig.Fixture) {
 		require.NoError(t, callEach([]string{"master1", "worker1"}, time.Second, func(node string) error {
 			return w.Reboot(node)
 		}))
 		require.Empty(t, w.Disruptions())
 	})
 	for _, op := range []ncn.Op{ncn.OpPowerOn, ncn.OpReboot} {
-		rig.PlayDisruptions(t, string(op), layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, string(op), layout, func(t *testing.T, w *rig.Fixture) {
 			for _, node := range []string{"master1", "worker1"} {
 				require.NoError(t, ncn.PowerOff(t.Context(), w.Site.Host(node), ncn.Force("fire")))
 			}
@@ -268,7 +268,7 @@ func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 }
 
 func TestDrainWithoutAJournalCanBeUndone(t *testing.T) {
-	rig.PlayDisruptions(t, "worker", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "worker", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 		w.Site.Journal = nil
 		require.NoError(t, ncn.Drain(t.Context(), w.Site.Host("worker1")))
 		require.NoError(t, w.Reboot("worker1"))
@@ -280,7 +280,7 @@ func TestDrainWithoutAJournalCanBeUndone(t *testing.T) {
 
 func TestDeadlineWithoutAJournalDoesNotLockAllMasters(t *testing.T) {
 	for _, next := range []string{"master2", "master3"} {
-		rig.PlayDisruptions(t, next, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, next, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			w.Site.Journal = nil
 			short, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()

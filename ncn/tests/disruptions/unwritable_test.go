@@ -16,7 +16,7 @@ import (
 
 // An admission webhook guards all ConfigMaps, and its pod can only run on worker1.
 
-func addPinnedWebhook(w *rig.DisruptionWorld, kind lifecycle.Kind) {
+func addPinnedWebhook(w *rig.Fixture, kind lifecycle.Kind) {
 	w.OnCall(func(call fakes.Call) error {
 		if call.Op == fakes.KubeUpdateObject && w.IsCordoned("worker1") {
 			return kind.Errorf("failed calling webhook")
@@ -25,17 +25,17 @@ func addPinnedWebhook(w *rig.DisruptionWorld, kind lifecycle.Kind) {
 	}, nil)
 }
 
-func playWithEachRefusal(t *testing.T, scene func(*testing.T, *rig.DisruptionWorld, lifecycle.Kind)) {
+func playWithEachRefusal(t *testing.T, scene func(*testing.T, *rig.Fixture, lifecycle.Kind)) {
 	layout, _ := withWorkers(2)
 	for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid} {
-		rig.PlayDisruptions(t, string(kind), layout, func(t *testing.T, w *rig.DisruptionWorld) { scene(t, w, kind) })
+		rig.PlayDisruptions(t, string(kind), layout, func(t *testing.T, w *rig.Fixture) { scene(t, w, kind) })
 	}
 }
 
 func TestIntactNodeReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 	for name, waive := range map[string]ncn.Waivers{"plain": nil, "waived": {"workloads": "test"}} {
 		t.Run(name, func(t *testing.T) {
-			playWithEachRefusal(t, func(t *testing.T, w *rig.DisruptionWorld, kind lifecycle.Kind) {
+			playWithEachRefusal(t, func(t *testing.T, w *rig.Fixture, kind lifecycle.Kind) {
 				addPinnedWebhook(w, kind)
 				boot := w.Machine("worker1").BootID()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -53,7 +53,7 @@ func TestIntactNodeReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 
 func TestCancelReturnsAnIntactNodeWhileTheLockTableCannotBeWritten(t *testing.T) {
 	layout, _ := withWorkers(2)
-	rig.PlayDisruptions(t, "cancel", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "cancel", layout, func(t *testing.T, w *rig.Fixture) {
 		addPinnedWebhook(w, lifecycle.Unavailable)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
@@ -69,7 +69,7 @@ func TestCancelReturnsAnIntactNodeWhileTheLockTableCannotBeWritten(t *testing.T)
 }
 
 func TestDrainCanBeUndoneWhileTheLockTableCannotBeWritten(t *testing.T) {
-	playWithEachRefusal(t, func(t *testing.T, w *rig.DisruptionWorld, kind lifecycle.Kind) {
+	playWithEachRefusal(t, func(t *testing.T, w *rig.Fixture, kind lifecycle.Kind) {
 		addPinnedWebhook(w, kind)
 		require.NoError(t, drain(w, "worker1"))
 		w.Wait(3 * time.Minute) // the drain could not remove its reservation
@@ -82,7 +82,7 @@ func TestDrainCanBeUndoneWhileTheLockTableCannotBeWritten(t *testing.T) {
 }
 
 func TestDrainCanBeUndoneIfTheLockTableStaysUnwritable(t *testing.T) {
-	playWithEachRefusal(t, func(t *testing.T, w *rig.DisruptionWorld, kind lifecycle.Kind) {
+	playWithEachRefusal(t, func(t *testing.T, w *rig.Fixture, kind lifecycle.Kind) {
 		require.NoError(t, drain(w, "worker1"))
 		w.OnCall(func(call fakes.Call) error {
 			if call.Op == fakes.KubeUpdateObject {
@@ -99,7 +99,7 @@ func TestDrainCanBeUndoneIfTheLockTableStaysUnwritable(t *testing.T) {
 
 func TestNodeOfALostJobReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 	layout, _ := withWorkers(2)
-	rig.PlayDisruptions(t, "uncordon", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "uncordon", layout, func(t *testing.T, w *rig.Fixture) {
 		addPinnedWebhook(w, lifecycle.Unavailable)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
@@ -114,7 +114,7 @@ func TestNodeOfALostJobReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 }
 
 func TestChangedNodeStaysOutWhileTheLockTableCannotBeWritten(t *testing.T) {
-	playWithEachRefusal(t, func(t *testing.T, w *rig.DisruptionWorld, kind lifecycle.Kind) {
+	playWithEachRefusal(t, func(t *testing.T, w *rig.Fixture, kind lifecycle.Kind) {
 		repair := w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.Reboot("worker1"))
 		repair()
@@ -129,7 +129,7 @@ func TestChangedNodeStaysOutWhileTheLockTableCannotBeWritten(t *testing.T) {
 func TestOutageTimeoutIsTheTotal(t *testing.T) {
 	layout, _ := withWorkers(2)
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
-		rig.PlayDisruptions(t, string(op), layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		rig.PlayDisruptions(t, string(op), layout, func(t *testing.T, w *rig.Fixture) {
 			w.Site.Timeouts.Outage = 4 * time.Hour
 			boot := w.Machine("worker1").BootID()
 			w.OnCall(func(call fakes.Call) error {

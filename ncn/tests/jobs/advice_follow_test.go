@@ -26,7 +26,7 @@ import (
 // incident is a cluster with one broken node, and an operator who only ever follows the first
 // recommendation.
 type incident struct {
-	*rig.DisruptionWorld
+	*rig.Fixture
 	node  string   // the broken node
 	peers []string // the other nodes of its role
 	// correct removes the cause of the failure. It is nil if the operator cannot do that.
@@ -40,8 +40,8 @@ type incident struct {
 const maxCommands = 5
 
 func playIncident(t *testing.T, name, node string, scene func(*incident)) {
-	rig.PlayDisruptions(t, name+"/"+node, rig.LayoutWith(node), func(t *testing.T, w *rig.DisruptionWorld) {
-		in := &incident{DisruptionWorld: w, node: node}
+	rig.PlayDisruptions(t, name+"/"+node, rig.LayoutWith(node), func(t *testing.T, w *rig.Fixture) {
+		in := &incident{Fixture: w, node: node}
 		for _, m := range w.Machines() {
 			if m.Name() != node && w.RoleOf(m.Name()) == w.RoleOf(node) {
 				in.peers = append(in.peers, m.Name())

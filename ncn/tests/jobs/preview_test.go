@@ -119,7 +119,7 @@ func TestPreviewKeepsTheCallersDisks(t *testing.T) {
 }
 
 func TestAwaitPreviewWaitsForTheDisruptionOfARunningJob(t *testing.T) {
-	rig.PlayDisruptions(t, "master", rig.LayoutWith("ncn-s002"), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "master", rig.LayoutWith("ncn-s002"), func(t *testing.T, w *rig.Fixture) {
 		first := make(chan error, 1)
 		go func() { first <- ncn.Rebuild(t.Context(), w.Site.Host("ncn-m001"), ncn.AnyRole) }()
 		for w.Machine("ncn-m001").IsUp() && len(first) == 0 {

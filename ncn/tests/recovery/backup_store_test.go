@@ -58,10 +58,10 @@ func TestRunIsNotResumedWithAnotherStore(t *testing.T) {
 		p.WriteFileNow("mine")
 		id := p.KillJobAfter("arm", rig.RebuildOf(p.Name))
 		p.Site.Backups = wrong
-		requireNoWritesBy(p, func() { require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), lifecycle.Incomplete) })
+		requireNoWritesBy(p, func() { require.ErrorIs(t, p.Jobs().Execute(t.Context(), id), lifecycle.Incomplete) })
 
 		p.Site.Backups = p.Backups()
-		require.NoError(t, p.ContinueJob(p.NewJobs(), id))
+		require.NoError(t, p.ContinueJob(p.Jobs(), id))
 		p.RequireInService("mine")
 	})
 }
@@ -70,8 +70,8 @@ func TestCancelDisarmsWithoutTheStore(t *testing.T) {
 	forEachWrongStore(t, "ncn-w002", func(t *testing.T, p *rig.NodeFixture, wrong backup.Store) {
 		id := p.KillJobAfter("arm", rig.RebuildOf(p.Name))
 		p.Site.Backups = wrong
-		require.NoError(t, p.NewJobs().Cancel(t.Context(), id, "test"))
-		require.Error(t, p.NewJobs().Execute(t.Context(), id))
+		require.NoError(t, p.Jobs().Cancel(t.Context(), id, "test"))
+		require.Error(t, p.Jobs().Execute(t.Context(), id))
 		require.NotContains(t, rig.RepairsOf(t, p.Site, p.Name), ncn.OpDisarm)
 	})
 }

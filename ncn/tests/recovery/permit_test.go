@@ -38,7 +38,7 @@ func timeOutAtBoot(p *rig.NodeFixture) string {
 
 func TestContinueFinishesANodeThatCameUpLate(t *testing.T) {
 	rig.RunOnEachRole(t, func(t *testing.T, p *rig.NodeFixture) {
-		require.NoError(t, p.ContinueJob(p.NewJobs(), timeOutAtBoot(p)))
+		require.NoError(t, p.ContinueJob(p.Jobs(), timeOutAtBoot(p)))
 		require.Equal(t, 2, p.Machine.Generation())
 		require.Equal(t, "mine", p.ReadFile())
 		require.Empty(t, rig.RepairsOf(t, p.Site, p.Name))
@@ -51,7 +51,7 @@ func TestContinueDoesNotEraseAServingNodeWithoutABackup(t *testing.T) {
 		p.WriteFileNow("written while the node served")
 
 		var choice *ncn.ConsentError
-		require.ErrorAs(t, p.ContinueJob(p.NewJobs(), id), &choice)
+		require.ErrorAs(t, p.ContinueJob(p.Jobs(), id), &choice)
 		require.Equal(t, ncn.CurrentFiles, choice.Backup.Candidates[0])
 		require.NoError(t, p.FollowUpdateAdvice(id))
 		require.Equal(t, 2, p.Machine.Generation())
@@ -66,7 +66,7 @@ func TestContinueAsksBeforeItErasesAnInstallationThatNobodyHasSeen(t *testing.T)
 		p.WriteFileNow("written while the node served")
 		p.CrashNode()
 
-		rig.RequireAsks(t, p.ContinueJob(p.NewJobs(), id), "unreachable")
+		rig.RequireAsks(t, p.ContinueJob(p.Jobs(), id), "unreachable")
 		require.Equal(t, 2, p.Machine.Generation())
 	})
 }
@@ -75,7 +75,7 @@ func TestLateHostKeyNeedsTheSitesSource(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		id := timeOutAtBoot(p)
 		p.Site.HostKeys = ncn.HostKeyCA
-		requireNoWritesBy(p, func() { require.ErrorIs(t, p.ContinueJob(p.NewJobs(), id), lifecycle.Denied) })
+		requireNoWritesBy(p, func() { require.ErrorIs(t, p.ContinueJob(p.Jobs(), id), lifecycle.Denied) })
 	})
 }
 
@@ -98,7 +98,7 @@ func TestContinuedRebootDoesNotBootItsNewSystemAgain(t *testing.T) {
 			rig.RunOnEachRole(t, func(t *testing.T, p *rig.NodeFixture) {
 				id := fail(p)
 				boot := p.Machine.BootID()
-				require.NoError(t, p.ContinueJob(p.NewJobs(), id))
+				require.NoError(t, p.ContinueJob(p.Jobs(), id))
 				require.Equal(t, boot, p.Machine.BootID())
 				require.False(t, bss.IsDiskWipeArmed(bootParams(p)))
 				require.True(t, p.IsStorage() || rig.IsCordoned(p.Cluster, p.Name))
@@ -131,8 +131,8 @@ func TestContinuedRebootRepeatsTheFailedActionOfItsSecondBoot(t *testing.T) {
 		p.MustRunOps(ncn.Restore, ncn.PostRebuild)
 		p.CrashNode()
 
-		require.Error(t, p.ContinueJob(p.NewJobs(), id))
-		require.NoError(t, p.ContinueJob(p.NewJobs(), id))
+		require.Error(t, p.ContinueJob(p.Jobs(), id))
+		require.NoError(t, p.ContinueJob(p.Jobs(), id))
 		require.True(t, tune.hasSucceeded)
 		p.MustRunOps(ncn.PostRebuildKube)
 	})
@@ -157,7 +157,7 @@ func TestContinuedRebootRepeatsTheFailedCleanupOfARebuildsAction(t *testing.T) {
 		p.WipeStepByStep()
 		id := p.SubmitFailingJob(ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.Name}})
 
-		require.NoError(t, p.ContinueJob(p.NewJobs(), id))
+		require.NoError(t, p.ContinueJob(p.Jobs(), id))
 		require.True(t, cleanup.hasSucceeded)
 		requireLaterOperationsFinishRebuild(p)
 	})
@@ -225,7 +225,7 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 					if state == "off" {
 						p.CrashNode()
 					}
-					requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
+					requireNoWritesBy(p, func() { require.Error(t, p.Jobs().Execute(t.Context(), id)) })
 					require.Equal(t, "newest", p.ReadFile())
 				})
 			})
@@ -251,7 +251,7 @@ func TestResumedRunDoesNotEraseAnInstallationMadeByHand(t *testing.T) {
 				if state == "off" {
 					p.CrashNode()
 				}
-				require.Error(t, p.NewJobs().Execute(t.Context(), id))
+				require.Error(t, p.Jobs().Execute(t.Context(), id))
 				require.Equal(t, "newest", p.ReadFile())
 				require.False(t, bss.IsDiskWipeArmed(bootParams(p)), "%s, %s", step, state)
 			})
@@ -271,7 +271,7 @@ func TestResumedRunLeavesANodeThatTheOperationsHaveFinished(t *testing.T) {
 		p.WithOtherJournal().MustRunOps(ncn.Restore, ncn.PostRebuild)
 		_ = p.WithOtherJournal().RunOp(ncn.PostRebuildKube) // the old run's cordon may stay
 		require.NoError(t, p.Machine.PutFile("/var/lib/lifecycle/files", fakes.File{Data: []byte("restored x y\n")}))
-		requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
+		requireNoWritesBy(p, func() { require.Error(t, p.Jobs().Execute(t.Context(), id)) })
 	})
 }
 
@@ -343,9 +343,9 @@ func TestContinueLeavesANodeThatAnotherJobRebuilt(t *testing.T) {
 		require.NoError(t, ncn.Rebuild(t.Context(), p.Site.Host("ncn-w003"), ncn.Worker, corrected))
 
 		requireNoWritesBy(p, func() {
-			require.ErrorIs(t, p.ContinueJob(p.NewJobs(), id), lifecycle.Incomplete)
-			require.NoError(t, p.NewJobs().Skip(t.Context(), id, p.Name, "repaired"))
-			require.ErrorIs(t, p.ContinueJob(p.NewJobs(), id), lifecycle.Deferred, "a node that has not begun")
+			require.ErrorIs(t, p.ContinueJob(p.Jobs(), id), lifecycle.Incomplete)
+			require.NoError(t, p.Jobs().Skip(t.Context(), id, p.Name, "repaired"))
+			require.ErrorIs(t, p.ContinueJob(p.Jobs(), id), lifecycle.Deferred, "a node that has not begun")
 		})
 	})
 }
@@ -381,18 +381,18 @@ func TestResumedRecordOfAWipeIsNoSightOfTheDisks(t *testing.T) {
 		p.CrashNode()
 		time.Sleep(rig.Month)
 		removeSystemDisks(p)
-		require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), lifecycle.Incomplete)
+		require.ErrorIs(t, p.Jobs().Execute(t.Context(), id), lifecycle.Incomplete)
 		requireNoPowerOn(p)
 	})
 }
 
 func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 	for name, goOn := range map[string]func(*rig.NodeFixture, string) error{
-		"resume": func(p *rig.NodeFixture, id string) error { return p.NewJobs().Execute(p.T.Context(), id) },
+		"resume": func(p *rig.NodeFixture, id string) error { return p.Jobs().Execute(p.T.Context(), id) },
 		"cancel and continue": func(p *rig.NodeFixture, id string) error {
-			require.NoError(p.T, p.NewJobs().Cancel(p.T.Context(), id, "test"))
-			_ = p.NewJobs().Execute(p.T.Context(), id)
-			return p.ContinueJob(p.NewJobs(), id)
+			require.NoError(p.T, p.Jobs().Cancel(p.T.Context(), id, "test"))
+			_ = p.Jobs().Execute(p.T.Context(), id)
+			return p.ContinueJob(p.Jobs(), id)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -411,7 +411,7 @@ func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 func TestRewoundRunDoesNotUseItsSpentPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 3})
-		p := &rig.NodeFixture{Cluster: w, T: t, Site: w.Site(), Name: "ncn-w002", Machine: w.Machine("ncn-w002")}
+		p := rig.NewNodeFixture(t, w, "ncn-w002")
 		plan, err := rig.PlanHost(t.Context(), p.Site.Host(p.Name), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.NoError(t, rig.RunPlan(t.Context(), p.Site, plan))
@@ -450,7 +450,7 @@ func TestWipedNodeThatMayHaveServedNeedsConsent(t *testing.T) {
 			time.Sleep(rig.Month)
 			p.WriteFileNow("newest")
 			p.CrashNode()
-			require.Error(t, p.ContinueJob(p.NewJobs(), id), name)
+			require.Error(t, p.ContinueJob(p.Jobs(), id), name)
 			require.Equal(t, "newest", p.ReadFile(), name)
 		})
 	}
@@ -461,12 +461,12 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 	rig.RunOnWorker(t, "continued job", func(t *testing.T, p *rig.NodeFixture) {
 		p.WriteFileNow("old")
 		_, id := p.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
-		require.NoError(t, p.NewJobs().Continue(t.Context(), id))
+		require.NoError(t, p.Jobs().Continue(t.Context(), id))
 		p.ExecuteAndKillAfter("backup", id)
 		rig.InstallByHand(t, p.Cluster, p.Name)
 		p.ServeForAMonth()
 		p.CrashNode()
-		require.Error(t, p.NewJobs().Execute(t.Context(), id))
+		require.Error(t, p.Jobs().Execute(t.Context(), id))
 		require.Equal(t, "newest", p.ReadFile())
 	})
 	rig.RunOnWorker(t, "reboot after wipe", func(t *testing.T, p *rig.NodeFixture) {
@@ -488,7 +488,7 @@ func TestResumedRebootDoesNotBootAStorageNodeThatWasOffForLong(t *testing.T) {
 		id := p.KillJobAfter("power-off", ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.Name}})
 		time.Sleep(24 * time.Hour)
 		removeSystemDisks(p)
-		require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), ncn.ErrBootRisksOSDs)
+		require.ErrorIs(t, p.Jobs().Execute(t.Context(), id), ncn.ErrBootRisksOSDs)
 		require.Equal(t, 1, p.Machine.Generation())
 	})
 }
@@ -499,7 +499,7 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 		rig.InstallByHand(t, p.Cluster, p.Name)
 		p.ServeForAMonth()
 		p.Fail(fakes.Exec.On(p.Name).Times(1), lifecycle.Unavailable)
-		requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
+		requireNoWritesBy(p, func() { require.Error(t, p.Jobs().Execute(t.Context(), id)) })
 	})
 	for _, step := range []string{"power-on", "boot-script", "boot"} {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unauthenticated} {
@@ -512,7 +512,7 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 					require.NoError(t, p.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					p.ServeForAMonth()
 					p.Fail(fakes.Exec.On(p.Name).Times(3), kind)
-					requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
+					requireNoWritesBy(p, func() { require.Error(t, p.Jobs().Execute(t.Context(), id)) })
 				},
 			)
 		}
@@ -526,7 +526,7 @@ func TestStalledRunDoesNotEraseALaterInstallation(t *testing.T) {
 		id := p.Submit(rig.RebuildOf(p.Name))
 		ended, reached, goOn := make(chan error, 1), make(chan struct{}), make(chan struct{})
 		go func() {
-			ended <- p.NewJobs().With(lifecycle.WithObserver(func(e lifecycle.Event) {
+			ended <- p.Jobs().With(lifecycle.WithObserver(func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventResult && e.Step == "remove" {
 					close(reached)
 					<-goOn

@@ -15,7 +15,7 @@ import (
 func install(p *rig.NodeFixture, version string, hosts ...string) error {
 	spec := rig.RebuildOf(hosts...)
 	spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: version}
-	return p.NewJobs().Run(p.T.Context(), spec)
+	return p.Jobs().Run(p.T.Context(), spec)
 }
 
 // haltAfterAYear gives the hosts 0.1.110, and a year later fails a job for 0.1.113 at the step.
@@ -30,7 +30,7 @@ func TestRollbackOfAHaltedJobLeavesItsUntouchedNodes(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		hosts := []string{p.Name, "ncn-w003"}
 		haltAfterAYear(p, "check-validate", hosts...)
-		require.NoError(t, p.NewJobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker}))
+		require.NoError(t, p.Jobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker}))
 		require.Contains(t, p.RunningImage(), "0.1.110")
 		require.Equal(t, 2, p.Cluster.Machine("ncn-w003").Generation())
 		require.Empty(t, p.Check())
@@ -41,7 +41,7 @@ func TestRollbackOfAJobThatChangedNothingIsRefused(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		hosts := []string{p.Name, "ncn-w003"}
 		haltAfterAYear(p, "backup", hosts...)
-		err := p.NewJobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker})
+		err := p.Jobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker})
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.Equal(t, 2, p.Machine.Generation())
 	})
@@ -77,7 +77,7 @@ func TestRollbackAfterARefusedJobChangesNothing(t *testing.T) {
 		repairBMC := p.BreakBMC()
 		require.Error(t, install(p, "0.1.113", hosts...))
 		repairBMC()
-		err := p.NewJobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker})
+		err := p.Jobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker})
 		require.Contains(t, p.RunningImage(), "0.1.110", "job: %v", err)
 	})
 }
@@ -87,6 +87,6 @@ func TestRollbackLeavesANodeThatIsRolledBack(t *testing.T) {
 		hosts := []string{p.Name, "ncn-w003"}
 		require.NoError(t, install(p, "0.1.110", hosts...))
 		p.MustRunOps(ncn.Rollback)
-		require.NoError(t, p.NewJobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker}))
+		require.NoError(t, p.Jobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker}))
 	})
 }

@@ -22,7 +22,7 @@ import (
 func runOnOneOfThree(t *testing.T, release fakes.Release, test func(*testing.T, *rig.NodeFixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 3})
-		p := &rig.NodeFixture{Cluster: w, T: t, Site: w.Site(), Name: "ncn-s002", Machine: w.Machine("ncn-s002")}
+		p := rig.NewNodeFixture(t, w, "ncn-s002")
 		p.WriteFile("mine")
 		p.MustRunOps(ncn.Backup)
 		test(t, p)

@@ -21,13 +21,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// TableWorld is a cluster for the tests of the table of checks.
-type TableWorld struct {
+// Fixture is a fake cluster and the site that manages it.
+type Fixture struct {
 	*fakes.Cluster
 	T      *testing.T
 	Site   *ncn.Site
 	HasCSM bool
-	Spec   ncn.Spec // further fields of each request that uses them
+	Spec   ncn.Spec // template for the specs that NewSpec returns
 }
 
 func SmallestCSM() fakes.Layout { return fakes.Layout{Masters: 3, Workers: 3, Storage: 3} }
@@ -40,13 +40,14 @@ func LayoutWith(node string) fakes.Layout {
 	return PlainLayout()
 }
 
-// PlayTable runs a subtest on a new cluster with the given layout.
-func PlayTable(t *testing.T, name string, layout fakes.Layout, scene func(*testing.T, *TableWorld)) {
+// PlayTable runs a subtest on a new cluster with the given layout. The site polls once a minute,
+// and its validation times out after 3 minutes.
+func PlayTable(t *testing.T, name string, layout fakes.Layout, scene func(*testing.T, *Fixture)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := fakes.NewCluster(t, layout)
-			w := &TableWorld{Cluster: c, T: t, Site: c.Site(), HasCSM: !layout.Kubeadm}
+			w := &Fixture{Cluster: c, T: t, Site: c.Site(), HasCSM: !layout.Kubeadm}
 			w.Site.PollInterval = time.Minute
 			w.Site.Timeouts.Validation = 3 * time.Minute
 			scene(t, w)
@@ -54,18 +55,19 @@ func PlayTable(t *testing.T, name string, layout fakes.Layout, scene func(*testi
 	})
 }
 
-func (w *TableWorld) Jobs() *job.Service { return job.New(w.Site.Journal, ncn.Kind(w.Site)) }
+func (w *Fixture) Jobs() *job.Service { return NewJobService(w.Site) }
 
-func (w *TableWorld) RoleOf(name string) lifecycle.Role {
+func (w *Fixture) RoleOf(name string) lifecycle.Role {
 	node, err := w.Node(w.T.Context(), name)
 	require.NoError(w.T, err)
 	return node.Role
 }
 
-func (w *TableWorld) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
+func (w *Fixture) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
 	spec := w.Spec
 	spec.Op, spec.Hosts, spec.Role = op, hosts, ncn.AnyRole
-	if spec.Image != nil || op != ncn.OpUpgrade && op != ncn.OpSetBootParameters {
+	needsImage := op == ncn.OpUpgrade || op == ncn.OpSetBootParameters
+	if spec.Image != nil || !needsImage {
 		return spec
 	}
 	image, ofStorage := w.Release().NextImages()
@@ -82,11 +84,11 @@ func (w *TableWorld) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
 	return spec
 }
 
-func (w *TableWorld) Run(op ncn.Op, hosts ...string) error {
+func (w *Fixture) Run(op ncn.Op, hosts ...string) error {
 	return w.Jobs().Run(w.T.Context(), w.NewSpec(op, hosts...))
 }
 
-func (w *TableWorld) RunAll(node string, ops ...ncn.Op) {
+func (w *Fixture) RunAll(node string, ops ...ncn.Op) {
 	w.T.Helper()
 	for _, op := range ops {
 		require.NoError(w.T, w.Run(op, node), op)
@@ -97,7 +99,7 @@ func (w *TableWorld) RunAll(node string, ops ...ncn.Op) {
 }
 
 // FlowOf returns the operations of the specification's rebuild.
-func (w *TableWorld) FlowOf(node string) []ncn.Op {
+func (w *Fixture) FlowOf(node string) []ncn.Op {
 	middle := []ncn.Op{
 		ncn.OpBackup,
 		ncn.OpWipe,
@@ -113,9 +115,9 @@ func (w *TableWorld) FlowOf(node string) []ncn.Op {
 		[]ncn.Op{ncn.OpPostRebuildKube, ncn.OpValidate})
 }
 
-// PrepareFor brings nodes into the state in which an operation has work to do. Of the nodes, only
-// the first leaves its service.
-func (w *TableWorld) PrepareFor(op ncn.Op, nodes ...string) {
+// PrepareFor brings nodes into the state in which an operation has work to do. Only the first
+// node is taken out of service.
+func (w *Fixture) PrepareFor(op ncn.Op, nodes ...string) {
 	w.T.Helper()
 	switch first := nodes[0]; {
 	case op == ncn.OpRollback:
@@ -132,7 +134,7 @@ func (w *TableWorld) PrepareFor(op ncn.Op, nodes ...string) {
 }
 
 // After calls change once, when a step has ended.
-func (w *TableWorld) After(step string, change func()) {
+func (w *Fixture) After(step string, change func()) {
 	once := sync.OnceFunc(change)
 	w.Site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
@@ -141,13 +143,11 @@ func (w *TableWorld) After(step string, change func()) {
 	}
 }
 
-func (w *TableWorld) IsCordoned(name string) bool {
-	node, _ := w.Kubernetes().Node(name)
-	return node.Unschedulable
-}
+func (w *Fixture) IsCordoned(name string) bool { return IsCordoned(w.Cluster, name) }
 
-// SetPodsReady changes the pods whose names contain a text. The node "" stands for all nodes.
-func (w *TableWorld) SetPodsReady(name, node, status string) {
+// SetPodsReady sets the Ready condition of the pods whose names contain name. An empty node
+// matches all nodes.
+func (w *Fixture) SetPodsReady(name, node, status string) {
 	for _, pod := range w.Kubernetes().Pods() {
 		if strings.Contains(pod.Name, name) && (node == "" || pod.Node == node) {
 			w.Kubernetes().ChangePod(pod.Ref(), func(p *kube.Pod) {
@@ -158,7 +158,7 @@ func (w *TableWorld) SetPodsReady(name, node, status string) {
 }
 
 // AddEtcdOnDistinctNodes follows cray-etcd, charts/cray-etcd-base/values.yaml.
-func (w *TableWorld) AddEtcdOnDistinctNodes() {
+func (w *Fixture) AddEtcdOnDistinctNodes() {
 	w.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "services", Name: "cray-power-control-bitnami-etcd",
 		Replicas: 3, AntiAffinity: true, On: []string{"ncn-w001", "ncn-w002", "ncn-w003"},
@@ -176,7 +176,7 @@ func RequireFailedCheck(t *testing.T, err error, name string) *ncn.CheckError {
 }
 
 // RequireReboot gives the requests a condition that always holds.
-func (w *TableWorld) RequireReboot() {
+func (w *Fixture) RequireReboot() {
 	w.Site.Conditions = []ncn.Condition{{Name: "always", Script: "true"}}
 	w.HandleCommand(
 		"condition.always",
@@ -185,17 +185,17 @@ func (w *TableWorld) RequireReboot() {
 	w.Spec.If = "always"
 }
 
-func (w *TableWorld) InstallKured() {
+func (w *Fixture) InstallKured() {
 	w.Kubernetes().AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "kured"})
 }
 
-func (w *TableWorld) StopMultipath() {
+func (w *Fixture) StopMultipath() {
 	client, _ := fakeaccess.ClusterOf(w.Cluster).ConnectToClient(simenv.ApplicationNode)
 	client.SetServiceEnabled("multipathd.service", false)
 }
 
 // AddStaticPod adds the mirror pod of a static pod.
-func (w *TableWorld) AddStaticPod(name, node string) kube.Pod {
+func (w *Fixture) AddStaticPod(name, node string) kube.Pod {
 	return w.Kubernetes().AddPod(kube.Pod{Node: node, Meta: kube.Meta{
 		Name: name + "-" + node, Annotations: map[string]string{"kubernetes.io/config.mirror": "1"},
 	}})
