@@ -68,7 +68,7 @@ func (l *Lab) newControlHandler() http.Handler {
 // handleJSON returns a handler that decodes the body of a request and calls open with the result.
 // The handler returns 204, or 400 with the reason when the body cannot be decoded or open returns
 // an error. The reason shows example as a good body.
-func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
+func handleJSON[T any](example string, apply func(T) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v T
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16))
@@ -77,7 +77,7 @@ func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 		if err != nil {
 			err = lifecycle.Invalid.Errorf("want a body such as %s: %w", example, err)
 		} else {
-			err = open(v)
+			err = apply(v)
 		}
 		if err != nil {
 			w.Header().Set("Content-Type", "application/json")
@@ -92,8 +92,9 @@ func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 var intOrPercentPattern = regexp.MustCompile(`^[0-9]{1,6}%?$`)
 
 func (l *Lab) addDisruptionBudget(b Budget) error {
-	if b.Name == "" || !intOrPercentPattern.MatchString(b.MaxUnavailable+b.MinAvailable) ||
-		b.MaxUnavailable != "" && b.MinAvailable != "" {
+	hasValidLimit := intOrPercentPattern.MatchString(b.MaxUnavailable + b.MinAvailable)
+	hasBothLimits := b.MaxUnavailable != "" && b.MinAvailable != ""
+	if b.Name == "" || !hasValidLimit || hasBothLimits {
 		return lifecycle.Invalid.Errorf(
 			"give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
 	}

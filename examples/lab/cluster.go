@@ -28,6 +28,7 @@ func (c *Config) setDefaultsAndValidate() error {
 		}
 	}
 	c.Release = cmp.Or(c.Release, fakes.CSM16)
+
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Invalid.Errorf(format, args...)
 	}
@@ -69,6 +70,7 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	if l.cfg.Kubeadm {
 		return nil, l.createKubeadmCluster(layout)
 	}
+
 	layout.Masters, layout.Workers, layout.Storage = l.cfg.Masters, l.cfg.Workers, l.cfg.Storage
 	layout.Compute = 40
 	layout.Release = l.cfg.Release
@@ -80,22 +82,26 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 		if sls, err = readDump(l.cfg.SLS); err != nil {
 			return nil, err
 		}
-		if layout.Nodes, err = fakes.NodesFromSLS(bytes.NewReader(sls)); err != nil {
+		layout.Nodes, err = fakes.NodesFromSLS(bytes.NewReader(sls))
+		if err != nil {
 			return nil, lifecycle.KindOf(err).Errorf("%s: %w", l.cfg.SLS, err)
 		}
 	}
+
 	l.cluster = fakes.New(layout)
 	compute := l.cluster.Compute() // with the names that docs/specification.md uses
 	compute.CreateGroup("compute-all", compute.Nodes()...)
 	compute.CreateGroup("compute-booting")
 	compute.CreateGroup("compute-failed")
 	compute.CreateBOSTemplate("compute-v2", "compute-all")
-	if l.nodes, err = l.cluster.Nodes(context.Background()); err != nil {
+	l.nodes, err = l.cluster.Nodes(context.Background())
+	if err != nil {
 		return nil, err
 	}
 	if l.cfg.BSS == "" {
 		return sls, nil
 	}
+
 	dump, err := readDump(l.cfg.BSS)
 	if err != nil {
 		return nil, err

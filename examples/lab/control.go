@@ -82,14 +82,14 @@ func writeJSON(w http.ResponseWriter, v any) {
 }
 
 // newViolationsResponse returns the body that GET /lab/check responds with.
-func newViolationsResponse(breaches []fakes.Violation) any {
-	type breach struct {
+func newViolationsResponse(violations []fakes.Violation) any {
+	type violation struct {
 		Invariant string `json:"invariant"`
 		Detail    string `json:"detail"`
 	}
-	list := []breach{}
-	for _, b := range breaches {
-		list = append(list, breach(b))
+	list := []violation{}
+	for _, b := range violations {
+		list = append(list, violation(b))
 	}
 	return map[string]any{"breaches": list}
 }
@@ -190,6 +190,9 @@ func (l *Lab) validateFault(f Fault) error {
 	}
 	known := slices.ContainsFunc(l.nodes, func(n lifecycle.Node) bool { return n.Name == f.Host })
 	timed := f.Kind == Slow || f.Kind == Late
+	isValidError := f.Kind == Fail && slices.Contains(errorKinds, f.Error)
+	needsEffect := f.Kind == Late || f.Kind == Ignore
+
 	switch {
 	case !slices.Contains(networkOps, f.Op):
 		return invalid("unknown operation %q: want one of %q", f.Op, networkOps)
@@ -205,11 +208,11 @@ func (l *Lab) validateFault(f Fault) error {
 		return invalid("unknown kind of fault %q: want fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
 	case timed != (f.Duration > 0):
 		return invalid("slow and late need a duration such as \"30s\", and other kinds take none")
-	case f.Error != "" && (f.Kind != Fail || !slices.Contains(errorKinds, f.Error)):
+	case f.Error != "" && !isValidError:
 		return invalid("error is only valid for the kind fail, and must be one of %q", errorKinds)
 	case f.Kind == Late && f.Op == fakes.Exec:
 		return invalid("a command's effect cannot be late: its input does not outlive the connection")
-	case (f.Kind == Late || f.Kind == Ignore) && slices.Contains(readOps, f.Op):
+	case needsEffect && slices.Contains(readOps, f.Op):
 		return invalid("%s is a read, which has no effect", f.Op)
 	case f.Kind == Stale && !slices.Contains(staleReadOps, f.Op):
 		return invalid("only %q can be stale", staleReadOps)

@@ -100,6 +100,7 @@ func (l *Lab) findRunningLab(ctx context.Context) (gateway string, ok bool) {
 		return "", false
 	}
 	gateway = string(bytes.TrimSpace(text))
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, gateway+"/lab/", nil)
@@ -124,6 +125,7 @@ func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 			return signer, os.Chmod(path, 0o600)
 		}
 	}
+
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -248,11 +250,14 @@ func (l *Lab) renderKnownHosts(addrs map[string]string) ([]byte, error) {
 // these data stays untouched. A program that reads the file meanwhile sees the old file or the new
 // one, never a part.
 func writeFileIfChanged(path string, data []byte) error {
-	info, err := os.Lstat(path)
-	if old, readErr := os.ReadFile(path); err == nil && readErr == nil && info.Mode() == 0o600 &&
-		bytes.Equal(old, data) {
+	info, statErr := os.Lstat(path)
+	old, readErr := os.ReadFile(path)
+	hasMode := statErr == nil && info.Mode() == 0o600
+	hasData := readErr == nil && bytes.Equal(old, data)
+	if hasMode && hasData {
 		return nil
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return wrapWriteError(err)
 	}

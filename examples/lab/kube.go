@@ -45,15 +45,20 @@ func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 func (r *eventRecorder) nodeOfKubeRequest(e fakekube.Event) string {
 	path, _, _ := strings.Cut(e.Path, "?")
 	words := strings.Split(strings.TrimPrefix(path, "/api/v1/"), "/")
-	switch {
-	case len(words) >= 2 && words[0] == "nodes":
+	if len(words) >= 2 && words[0] == "nodes" {
 		return r.nodeNameIfKnown(words[1])
-	case e.Method != http.MethodPost && e.Method != http.MethodDelete || len(words) < 4 || words[2] != "pods":
+	}
+
+	mayRemove := e.Method == http.MethodPost || e.Method == http.MethodDelete
+	namesPod := len(words) >= 4 && words[2] == "pods"
+	if !mayRemove || !namesPod {
 		return ""
 	}
 	pod, calls := words[1]+"/"+words[3], r.cluster.Calls()
 	for i := len(calls) - 1; i >= 0; i-- {
-		if c := calls[i]; c.Name == pod && (c.Op == fakes.KubeEvict || c.Op == fakes.KubeDeletePod) {
+		c := calls[i]
+		isRemoval := c.Op == fakes.KubeEvict || c.Op == fakes.KubeDeletePod
+		if isRemoval && c.Name == pod {
 			return c.Host
 		}
 	}

@@ -106,14 +106,14 @@ func (l *Lab) checkLoopbackHas(ip string) error {
 }
 
 // serveKubeadmEtcd serves etcd as kubeadm sets it up: only to clients with a certificate.
-func (f *accessInfo) serveKubeadmEtcd(world *fakes.Cluster) (*fakeetcd.Server, error) {
+func (f *accessInfo) serveKubeadmEtcd(cluster *fakes.Cluster) (*fakeetcd.Server, error) {
 	ca, err := newCertificateAuthority("etcd")
 	if err != nil {
 		return nil, err
 	}
 	f.secrets[etcdv3.ClientCredential] = credential{Username: ca.leafPEM, Password: ca.keyPEM}
 	f.secrets[etcdv3.CACredential] = credential{Password: ca.rootPEM}
-	return serveEtcdForClientsOf(ca, world)
+	return serveEtcdForClientsOf(ca, cluster)
 }
 
 // bootServerAddr returns where a program must serve the machines. The port is that of the control
@@ -145,7 +145,7 @@ func (l *Lab) connectBootNetwork() {
 
 func (l *Lab) forwardBootRequest(w http.ResponseWriter, r *http.Request) {
 	ip, _, _ := net.SplitHostPort(r.RemoteAddr)
-	status, body, err := l.askBootServer(ip, r)
+	status, body, err := l.queryBootServer(ip, r)
 	if err != nil {
 		w.WriteHeader(http.StatusBadGateway)
 		return
@@ -160,9 +160,9 @@ func (l *Lab) forwardBootRequest(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-// askBootServer sends a machine's request from the machine's address. The request goes to the boot
-// server whatever its host is, so that no template makes the lab dial another machine.
-func (l *Lab) askBootServer(fromIP string, r *http.Request) (status int, body []byte, err error) {
+// queryBootServer sends a machine's request from the machine's address. The request goes to the
+// boot server whatever its host is, so that no template makes the lab dial another machine.
+func (l *Lab) queryBootServer(fromIP string, r *http.Request) (status int, body []byte, err error) {
 	r = r.Clone(l.base)
 	r.RequestURI = ""
 	r.Host = l.access.bootServerAddr()
@@ -191,6 +191,7 @@ func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := l.access
 	var b bytes.Buffer
 	fmt.Fprintf(&b, netbootSite, f.storeID, strings.Join(f.etcd, `", "`), f.bootServerAddr(), kubeadmImages[0])
@@ -247,7 +248,8 @@ func (l *Lab) fillBootDir() error {
 	}
 	files := map[string][]byte{}
 	for _, name := range names {
-		if files[name], err = fs.ReadFile(templates, name); err != nil {
+		files[name], err = fs.ReadFile(templates, name)
+		if err != nil {
 			return err
 		}
 	}
@@ -256,6 +258,7 @@ func (l *Lab) fillBootDir() error {
 			files["kickstarts/"+strings.ReplaceAll(image, "/", "-")+suffix] = []byte("\x00 placeholder\n")
 		}
 	}
+
 	for name, data := range files {
 		path := filepath.Join(l.dir, bootDir, name)
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {

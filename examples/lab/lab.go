@@ -120,6 +120,7 @@ func (l *Lab) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	l.journal = openJournal(ctx, filepath.Join(l.dir, journalDir))
 	store := dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)})
 	storeID, err := backup.InitStore(ctx, store)
@@ -127,10 +128,12 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 	l.cluster.SetStoresForChecks(l.journal, store)
-	if l.wire, err = newEventRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log); err != nil {
+	l.wire, err = newEventRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log)
+	if err != nil {
 		return err
 	}
 	l.closers = append(l.closers, l.wire.close, func() error { l.handlers.Wait(); l.work.Wait(); return nil })
+
 	l.access = accessInfo{
 		key: signer.PublicKey(), secrets: map[string]credential{}, serviceAccount: lifecycle.NewSecret(randomHex(16)),
 		storeID: storeID,
@@ -153,6 +156,7 @@ func (l *Lab) start(ctx context.Context) error {
 		l.cluster.RegisterSecret(s.Password)
 	}
 	l.cluster.RegisterSecret(f.kubeToken.Reveal())
+
 	if err := l.writeSiteAndAccessFiles(*f); err != nil {
 		return err
 	}
@@ -276,6 +280,7 @@ func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 	if err != nil {
 		return err
 	}
+
 	name := n.BMC
 	if l.cfg.Kubeadm { // without xnames, programs know a BMC by its address
 		name = ipmi.Addr()
@@ -328,7 +333,8 @@ func (l *Lab) serveAPIGateway(ctx context.Context, f *accessInfo, sls []byte) er
 	if err != nil {
 		return err
 	}
-	if f.issuer, err = newTokenIssuer(url, cred); err != nil {
+	f.issuer, err = newTokenIssuer(url, cred)
+	if err != nil {
 		return err
 	}
 	mux.Handle("/", l.newGatewayHandler(services, f.issuer))

@@ -69,6 +69,7 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 		refuse(http.StatusBadRequest, "invalid_scope")
 		return
 	}
+
 	now, scope := time.Now(), strings.Join(scopes, " ")
 	token, err := jwt.Signed(i.signer).Claims(jwt.Claims{
 		Issuer: i.url, Subject: id, Audience: jwt.Audience{Audience}, IssuedAt: jwt.NewNumericDate(now),

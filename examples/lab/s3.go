@@ -115,12 +115,12 @@ func (b *fakeBucket) listObjects(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *fakeBucket) assumeRole(w http.ResponseWriter, r *http.Request) {
-	probe, response := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil),
-		httptest.NewRecorder()
+	probe := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil)
+	response := httptest.NewRecorder()
 	probe.Header.Set("Authorization", "Bearer "+r.PostFormValue("WebIdentityToken"))
 	b.gateway.ServeHTTP(response, probe)
-	if response.Code == http.StatusUnauthorized || response.Code == http.StatusForbidden ||
-		r.PostFormValue("RoleArn") != RoleARN {
+	isTokenRejected := response.Code == http.StatusUnauthorized || response.Code == http.StatusForbidden
+	if isTokenRejected || r.PostFormValue("RoleArn") != RoleARN {
 		w.WriteHeader(http.StatusForbidden)
 		fmt.Fprint(w, "<ErrorResponse><Error><Code>AccessDenied</Code></Error></ErrorResponse>")
 		return
@@ -148,6 +148,7 @@ func hasValidSigV4(r *http.Request, keys credential) bool {
 		return false
 	}
 	scope, signedHeaders, signature := match[2], match[3], match[4]
+
 	headers := r.Header.Clone()
 	headers.Set("Host", r.Host)
 	headers.Set("Content-Length", strconv.FormatInt(r.ContentLength, 10))
@@ -156,6 +157,7 @@ func hasValidSigV4(r *http.Request, keys credential) bool {
 		canonical = append(canonical, name+":"+strings.Join(headers.Values(name), ","))
 	}
 	canonical = append(canonical, "", signedHeaders, headers.Get("X-Amz-Content-Sha256"))
+
 	toSign := fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x",
 		headers.Get("X-Amz-Date"), scope, sha256.Sum256([]byte(strings.Join(canonical, "\n"))))
 	key := []byte("AWS4" + keys.Password)

@@ -35,25 +35,25 @@ type securedServices struct {
 }
 
 // serveSecureEtcd serves etcd with a CA of its own, as kubeadm sets it up.
-func (f *accessInfo) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, error) {
+func (f *accessInfo) serveSecureEtcd(cluster *fakes.Cluster) (*fakeetcd.Server, error) {
 	ca, err := newCertificateAuthority("etcd")
 	if err != nil {
 		return nil, err
 	}
-	world.RegisterSecret(ca.keyPEM)
+	cluster.RegisterSecret(ca.keyPEM)
 	// docs-csm, operations/kubernetes/Cert_Renewal_for_Kubernetes_and_Bare_Metal_EtcD.md
 	data := map[string]string{"ca.crt": ca.rootPEM, "tls.crt": ca.leafPEM, "tls.key": ca.keyPEM}
-	if err := setKubernetesSecret(world, "kube-system", "kube-etcdbackup-etcd", data); err != nil {
+	if err := setKubernetesSecret(cluster, "kube-system", "kube-etcdbackup-etcd", data); err != nil {
 		return nil, err
 	}
-	return serveEtcdForClientsOf(ca, world)
+	return serveEtcdForClientsOf(ca, cluster)
 }
 
-func serveEtcdForClientsOf(ca *certificateAuthority, world *fakes.Cluster) (*fakeetcd.Server, error) {
+func serveEtcdForClientsOf(ca *certificateAuthority, cluster *fakes.Cluster) (*fakeetcd.Server, error) {
 	config := ca.serverTLSConfig()
 	config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
 	config.ClientCAs.AddCert(ca.root)
-	return fakeetcd.ServeTLS(world, config)
+	return fakeetcd.ServeTLS(cluster, config)
 }
 
 // serveSecuredCSMServices serves the gateway over TLS and S3, creates their Secrets, locks all
@@ -63,19 +63,24 @@ func (l *Lab) serveSecuredCSMServices(ctx context.Context, f *accessInfo) (err e
 		return nil
 	}
 	s := &securedServices{}
-	if s.platformCA, err = newCertificateAuthority("platform"); err != nil {
+	s.platformCA, err = newCertificateAuthority("platform")
+	if err != nil {
 		return err
 	}
-	if s.gateway, err = l.startHTTPServer(ctx, f.handler, s.platformCA.serverTLSConfig()); err != nil {
+	s.gateway, err = l.startHTTPServer(ctx, f.handler, s.platformCA.serverTLSConfig())
+	if err != nil {
 		return err
 	}
+
 	bucket := newBucket(dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}), f.handler)
 	l.cluster.RegisterSecret(bucket.user.Password)
 	// Over HTTP, as CSM mounts the bucket: docs-csm,
 	// operations/utility_storage/Troubleshoot_S3FS_Mounts.md
-	if s.s3, err = l.startHTTPServer(ctx, l.wire.recordS3Requests(bucket), nil); err != nil {
+	s.s3, err = l.startHTTPServer(ctx, l.wire.recordS3Requests(bucket), nil)
+	if err != nil {
 		return err
 	}
+
 	f.secured = s
 	l.cluster.LockManagementNodes()
 	l.enableISCSI()
@@ -111,7 +116,7 @@ func (l *Lab) SetSecret(namespace, name string, data map[string]string) error {
 	return setKubernetesSecret(l.cluster, namespace, name, data)
 }
 
-func setKubernetesSecret(world *fakes.Cluster, namespace, name string, data map[string]string) error {
+func setKubernetesSecret(cluster *fakes.Cluster, namespace, name string, data map[string]string) error {
 	encoded := map[string][]byte{}
 	for key, value := range data {
 		encoded[key] = []byte(value)
@@ -123,7 +128,7 @@ func setKubernetesSecret(world *fakes.Cluster, namespace, name string, data map[
 	if err != nil {
 		return err
 	}
-	return world.Kubernetes().SetObject(kube.Object{JSON: text})
+	return cluster.Kubernetes().SetObject(kube.Object{JSON: text})
 }
 
 const adminKubeconfig = "/etc/kubernetes/admin.conf"
@@ -149,6 +154,7 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	text, err := site.Template("csm", "lab")
 	if err != nil {
 		return nil, err
@@ -174,6 +180,7 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	if f.JournalEtcd != nil {
 		return nil, lifecycle.Invalid.Errorf("the lab has no etcd for a journal: replace journalEtcd with journal")
 	}
+
 	f.Gateway = replaceHost(f.Gateway, l.access.secured.gateway)
 	if f.S3 != nil {
 		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.access.secured.s3)
@@ -195,6 +202,7 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	for _, endpoint := range l.access.etcd {
 		f.Etcd = append(f.Etcd, replaceHost(member, endpoint))
 	}
+
 	for _, path := range f.LocalPathFields() {
 		if rest, isInHome := strings.CutPrefix(*path, "~/"); isInHome {
 			*path = "/root/" + rest
@@ -213,8 +221,14 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 // becomes the other one.
 func replaceHost(original, other string) string {
 	u, err := url.Parse(original)
-	o, otherErr := url.Parse(other)
-	if err != nil || otherErr != nil || u.Host == "" {
+	if err != nil {
+		return other
+	}
+	o, err := url.Parse(other)
+	if err != nil {
+		return other
+	}
+	if u.Host == "" {
 		return other
 	}
 	u.Host = o.Host

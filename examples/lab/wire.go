@@ -39,7 +39,7 @@ const (
 	// Kubernetes is the Kubernetes API. The lab records a watch when the watch begins, and records
 	// no lists.
 	Kubernetes Source = "kubernetes"
-	World      Source = "world"   // not seen on the wire: the state of a machine changed
+	World      Source = "cluster" // not seen on the wire: the state of a machine changed
 	Cluster    Source = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
 )
 
@@ -187,15 +187,15 @@ type machineState struct {
 	generation int
 }
 
-func newEventRecorder(path string, world *fakes.Cluster, log *slog.Logger) (*eventRecorder, error) {
+func newEventRecorder(path string, cluster *fakes.Cluster, log *slog.Logger) (*eventRecorder, error) {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, wrapWriteError(err)
 	}
 	r := &eventRecorder{
-		cluster: world, xnames: map[string]string{}, log: log, file: file, seen: map[string]machineState{},
+		cluster: cluster, xnames: map[string]string{}, log: log, file: file, seen: map[string]machineState{},
 	}
-	for _, m := range world.Machines() {
+	for _, m := range cluster.Machines() {
 		r.xnames[m.XName()] = m.Name()
 	}
 	return r, nil
@@ -234,6 +234,7 @@ func (r *eventRecorder) recordStateChangesLocked() {
 		r.last, r.least = now, ClusterDetail{min(r.least.Masters, now.Masters), min(r.least.Storage, now.Storage)}
 		r.writeEvent(Event{Source: Cluster, What: Tolerates, Cluster: &now})
 	}
+
 	for _, m := range r.cluster.Machines() {
 		was := r.seen[m.Name()]
 		is := machineState{m.IsUp(), m.BootID(), m.Generation()}
@@ -242,15 +243,17 @@ func (r *eventRecorder) recordStateChangesLocked() {
 		}
 		r.seen[m.Name()] = is
 		detail := &MachineDetail{Generation: is.generation, BootID: is.boot, Image: readBootedImage(m)}
-		tell := func(what string) { r.writeEvent(Event{Source: World, Node: m.Name(), What: what, Machine: detail}) }
-		if was.up && (!is.up || is.boot != was.boot) {
-			tell(Down)
+		record := func(what string) { r.writeEvent(Event{Source: World, Node: m.Name(), What: what, Machine: detail}) }
+		hasRebooted := is.boot != was.boot
+		wentDown := !is.up || hasRebooted
+		if was.up && wentDown {
+			record(Down)
 		}
 		if was.generation != 0 && is.generation != was.generation {
-			tell(Installed)
+			record(Installed)
 		}
-		if is.up && is.boot != was.boot {
-			tell(Booted)
+		if is.up && hasRebooted {
+			record(Booted)
 		}
 	}
 }
@@ -258,16 +261,16 @@ func (r *eventRecorder) recordStateChangesLocked() {
 // quorumLossViolations returns a breach for etcd if etcd has failed since the lab started, and a
 // breach for Ceph if Ceph has. A cluster that could not do without one node in the beginning causes
 // no breach.
-func (r *eventRecorder) quorumLossViolations() (breaches []fakes.Violation) {
+func (r *eventRecorder) quorumLossViolations() (violations []fakes.Violation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.first != nil && r.first.Masters > 0 && r.least.Masters < 0 {
-		breaches = append(breaches, fakes.Violation{Invariant: "I1", Detail: "etcd was without its quorum"})
+		violations = append(violations, fakes.Violation{Invariant: "I1", Detail: "etcd was without its quorum"})
 	}
 	if r.first != nil && r.first.Storage > 0 && r.least.Storage < 0 {
-		breaches = append(breaches, fakes.Violation{Invariant: "I1", Detail: "Ceph was below its minimum"})
+		violations = append(violations, fakes.Violation{Invariant: "I1", Detail: "Ceph was below its minimum"})
 	}
-	return breaches
+	return violations
 }
 
 // readBootedImage returns the value of metal.server on the kernel command line of the machine's
@@ -300,6 +303,7 @@ func (r *eventRecorder) writeEvent(e Event) {
 		r.err = fmt.Errorf("cannot write the event log: %w", err)
 		r.log.Error("check the file system of the lab's directory", "error", r.err)
 	}
+
 	level := slog.LevelDebug
 	if e.Source == World {
 		level = slog.LevelInfo

@@ -50,6 +50,7 @@ func loadConfig(path string) (c config, err error) {
 	if err != nil {
 		return c, lifecycle.Invalid.Errorf("%s: %w", path, err)
 	}
+
 	paths := []*string{&c.Site, &c.Docs, &c.Tokens.CA}
 	if c.TLS != nil {
 		paths = append(paths, &c.TLS.Cert, &c.TLS.Key)
@@ -66,6 +67,9 @@ func loadConfig(path string) (c config, err error) {
 }
 
 func (c config) validate() error {
+	hasTLS := c.TLS != nil
+	hasKeyPair := hasTLS && c.TLS.Cert != "" && c.TLS.Key != ""
+
 	for _, rule := range []struct {
 		isBroken bool
 		problem  string
@@ -75,9 +79,9 @@ func (c config) validate() error {
 		{len(c.Tokens.Issuers) == 0, "tokens.issuers is missing"},
 		{c.Tokens.Audience == "", "tokens.audience is missing"},
 		{c.Tokens.Keys == "", "tokens.keys is missing"},
-		{c.TLS != nil && (c.TLS.Cert == "" || c.TLS.Key == ""), "tls needs cert and key"},
-		{c.TLS != nil && c.PlainHTTP, "set tls or plainHTTP, not both"},
-		{c.TLS == nil && !c.PlainHTTP && !isLoopback(c.Listen),
+		{hasTLS && !hasKeyPair, "tls needs cert and key"},
+		{hasTLS && c.PlainHTTP, "set tls or plainHTTP, not both"},
+		{!hasTLS && !c.PlainHTTP && !isLoopback(c.Listen),
 			"tokens would reach " + c.Listen + " unencrypted; set tls, or plainHTTP if a gateway ends TLS"},
 	} {
 		if rule.isBroken {

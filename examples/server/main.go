@@ -44,7 +44,8 @@ func main() {
 				"the jobs of one site. docs/server.md has the settings.")
 	}
 	printVersion := flag.Bool("version", false, "print the version and exit")
-	if flag.Parse(); *printVersion {
+	flag.Parse()
+	if *printVersion {
 		fmt.Println("server", buildinfo.Version())
 		return
 	}
@@ -52,6 +53,7 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
+
 	ctx, interrupts, done := lifecycle.StopOnInterrupt(context.Background())
 	err := runServer(ctx, flag.Arg(0), interrupts)
 	done()
@@ -67,25 +69,27 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	if err != nil {
 		return err
 	}
-	place, err := site.Load(c.Site)
+	loaded, err := site.Load(c.Site)
 	if err != nil {
 		return err
 	}
-	defer place.Close()
-	if err := c.checkBootPort(place.File.Installer); err != nil {
+	defer loaded.Close()
+	if err := c.checkBootPort(loaded.File.Installer); err != nil {
 		return lifecycle.Invalid.Errorf("%s: %w", path, err)
 	}
+
 	logs := slog.New(slog.NewJSONHandler(os.Stderr, nil))
-	place.OnOverride = func(o power.Override) {
+	loaded.OnOverride = func(o power.Override) {
 		logs.Info("bmcs.locks permits a command", "bmc", o.BMC.String(), "command", o.Write,
 			"objection", o.Refusal, "reason", o.Reason)
 	}
-	place.OnNotifyError = func(err error) { logs.Error("notify", "error", err) }
-	tell := lifecycle.WithObserver(func(e lifecycle.Event) {
+	loaded.OnNotifyError = func(err error) { logs.Error("notify", "error", err) }
+	logJobEvents := lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Step == "" { // clients see the steps
 			logs.Info("job", "job", e.Job, "run", e.Run, "event", e.String())
 		}
 	})
+
 	tokens, err := c.Tokens.newVerifier(logs)
 	if err != nil {
 		return err
@@ -94,11 +98,12 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	if err != nil {
 		return err
 	}
-	figures := metrics.New(place.NCN, place.Jobs(), logs)
-	jobs := place.Jobs(interrupts.Option(), tell, lifecycle.WithObserver(figures.Observe))
+
+	collector := metrics.New(loaded.NCN, loaded.Jobs(), logs)
+	jobs := loaded.Jobs(interrupts.Option(), logJobEvents, lifecycle.WithObserver(collector.Observe))
 	s := api.New(api.Config{
-		Site: place.NCN, Jobs: jobs, Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
-		Cluster: place.File.Cluster, BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs,
+		Site: loaded.NCN, Jobs: jobs, Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
+		Cluster: loaded.File.Cluster, BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs,
 		Allow: c.Allow, Log: logs,
 	})
 	if err := s.CheckInventory(ctx); errors.Is(err, lifecycle.Invalid) {
@@ -106,6 +111,7 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	} else if err != nil {
 		logs.Warn("not ready", "error", err)
 	}
+
 	ctx, end := context.WithCancelCause(ctx)
 	web := httpServerGroup{ctx: ctx, end: end, log: logs}
 	defer web.shutdownAndWait()
@@ -117,12 +123,13 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 		case <-ctx.Done():
 		}
 	})
-	api := &http.Server{
-		Addr: c.Listen, Handler: withMetricsEndpoint(s.Handler(), figures), TLSConfig: tlsConfig,
+
+	apiServer := &http.Server{
+		Addr: c.Listen, Handler: withMetricsEndpoint(s.Handler(), collector), TLSConfig: tlsConfig,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
 		MaxHeaderBytes: 32 << 10,
 	}
-	if err := web.startServer(api); err != nil {
+	if err := web.startServer(apiServer); err != nil {
 		return err
 	}
 	if c.Boot != nil {
@@ -131,10 +138,11 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 		}
 	}
 	web.work.Go(func() {
-		if err := place.ServeNetboot(ctx); err != nil {
+		if err := loaded.ServeNetboot(ctx); err != nil {
 			end(err)
 		}
 	})
+
 	if err := s.Serve(ctx); err != nil {
 		return err
 	}
@@ -142,9 +150,9 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 }
 
 // withMetricsEndpoint adds /metrics, which everybody may get: the metrics name no operator.
-func withMetricsEndpoint(next http.Handler, figures prometheus.Collector) http.Handler {
+func withMetricsEndpoint(next http.Handler, collector prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(figures, collectors.NewGoCollector(),
+	registry.MustRegister(collector, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
@@ -176,6 +184,7 @@ func (l *httpServerGroup) startServer(srv *http.Server) error {
 	if srv.TLSConfig != nil {
 		scheme, listener = "https", tls.NewListener(listener, srv.TLSConfig)
 	}
+
 	srv.ErrorLog = slog.NewLogLogger(l.log.Handler(), slog.LevelInfo)
 	srv.BaseContext = func(net.Listener) context.Context { return l.ctx }
 	l.work.Go(func() {

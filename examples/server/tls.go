@@ -28,6 +28,7 @@ func (f *tlsFiles) loadTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("tls: %w", err)
 	}
+
 	var mu sync.Mutex
 	current, lastRead := &first, time.Now()
 	return &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {

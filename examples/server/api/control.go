@@ -121,6 +121,7 @@ func (s *Server) controllableSpec(status job.Status) (job.Spec, error) {
 		return nil, lifecycle.Denied.Errorf("the server can only pause, stop, hold and cancel job %s: %w",
 			status.ID, err)
 	}
+
 	nodes, isForNodes := spec.(ncn.Spec)
 	returnsNodes := nodes.Op.Rebuilds() || nodes.Op == ncn.OpReboot || nodes.Op == ncn.OpMaintain
 	if isForNodes && !returnsNodes {
@@ -199,10 +200,12 @@ func (s *Server) updateJob(c *apiCall, in SpecRequest) (string, error) {
 	if len(in.Labels) > 0 {
 		return "", lifecycle.Invalid.Errorf("a job keeps its labels; leave them out")
 	}
+
 	spec, err := s.decodeSpec(in.Kind, in.Spec)
-	if err == nil {
-		spec, err = s.admitUpdate(spec, old)
+	if err != nil {
+		return "", err
 	}
+	spec, err = s.admitUpdate(spec, old)
 	if err != nil {
 		return "", err
 	}

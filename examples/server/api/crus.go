@@ -71,9 +71,11 @@ type Session struct{ crus.Spec }
 // values.
 func (s *Session) UnmarshalJSON(text []byte) error {
 	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(text, &fields); err != nil || fields == nil {
+	isObject := json.Unmarshal(text, &fields) == nil && fields != nil
+	if !isObject {
 		return lifecycle.Invalid.Errorf("the body is not a JSON object: send a session's six fields")
 	}
+
 	wrong := crus.FieldErrors{}
 	for name, field := range map[string]any{
 		"failed_label": &s.FailedLabel, "starting_label": &s.StartingLabel, "upgrade_step_size": &s.UpgradeStepSize,
@@ -84,8 +86,12 @@ func (s *Session) UnmarshalJSON(text []byte) error {
 		"expected_nodes": &s.ExpectedNodes,
 	} {
 		value, ok := fields[name]
+		if !ok {
+			continue
+		}
 		delete(fields, name)
-		if ok && (bytes.Equal(value, []byte("null")) || json.Unmarshal(value, field) != nil) {
+		isNull := bytes.Equal(value, []byte("null"))
+		if isNull || json.Unmarshal(value, field) != nil {
 			wrong[name] = []string{"the value has the wrong type"}
 		}
 	}
@@ -126,10 +132,10 @@ func (s *Server) getCRUSSession(c *apiCall, _ none) (CrusStatus, error) {
 
 func (s *Server) crusSessionStatus(c *apiCall, id string) (CrusStatus, error) {
 	status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
-	if err == nil {
-		_, err = job.SpecOf[crus.Spec](status)
-	}
 	if err != nil {
+		return CrusStatus{}, err
+	}
+	if _, err := job.SpecOf[crus.Spec](status); err != nil {
 		return CrusStatus{}, err
 	}
 	return summarizeCRUSSession(status), nil

@@ -40,11 +40,13 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 		APIVersion: "1.0.0", Kind: "ComputeUpgradeSession", Spec: spec, UpgradeID: j.ID,
 		State: crusCreated, Messages: []string{},
 	}
+
 	var selection crus.Selection
 	_ = json.Unmarshal(j.Facts, &selection)
 	left := len(selection.Hosts()) - len(selection.Nodes)
 	upgraded := j.Hosts[min(left, len(j.Hosts)):]
 	steps := slices.Collect(slices.Chunk(upgraded, max(1, spec.UpgradeStepSize)))
+
 	for _, warning := range selection.Warnings {
 		s.addMessage("Warning: %s", warning)
 	}
@@ -66,6 +68,7 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 	if j.State == lifecycle.StateOpen {
 		return s
 	}
+
 	s.State, s.Completed = crusReady, true
 	switch {
 	case j.State == lifecycle.StateDone:

@@ -23,13 +23,16 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 			all, byGroup[h.Group] = append(all, took), append(byGroup[h.Group], took)
 		}
 	}
-	if all == nil || j.State != lifecycle.StateOpen || j.Paused+j.Halted+j.Canceled != "" {
+	isProgressing := j.State == lifecycle.StateOpen && j.Paused == "" && j.Halted == "" && j.Canceled == ""
+	if all == nil || !isProgressing {
 		return 0, false
 	}
+
 	overall, typical := medianDuration(all), map[string]time.Duration{}
 	for group, times := range byGroup {
 		typical[group] = medianDuration(times)
 	}
+
 	queues := map[string][]time.Duration{} // the time that each host needs; by group if groups take turns
 	for _, h := range nodes {
 		queue, needs := "", cmp.Or(typical[h.Group], overall)
@@ -43,6 +46,7 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 			queues[queue] = append(queues[queue], needs)
 		}
 	}
+
 	for group, queue := range queues {
 		width := max(1, j.Policy.MaxConcurrent)
 		if j.Policy.Serial {

@@ -25,15 +25,18 @@ func (s *Server) jobServiceAsCaller(c *apiCall) *job.Service {
 func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
 	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
-	if err == nil { // the job would stay open, and the request would never end
-		err = s.Site.CheckNotLocal(spec.Op, hosts[0].Name)
-	}
-	if err == nil {
-		spec, err = s.withServerValues(spec)
-	}
 	if err != nil {
 		return "", err
 	}
+	// A job that takes down the server's own node would stay open, so the request would never end.
+	if err := s.Site.CheckNotLocal(spec.Op, hosts[0].Name); err != nil {
+		return "", err
+	}
+	spec, err = s.withServerValues(spec)
+	if err != nil {
+		return "", err
+	}
+
 	id, err := s.submitJob(c, spec, job.JoinLate())
 	if err != nil {
 		return "", err
@@ -43,6 +46,7 @@ func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 		c.Accepted("/operations/" + id)
 		return "accepted", nil
 	}
+
 	status, err := s.Jobs.Wait(c.Context(), id)
 	switch {
 	case c.Context().Err() != nil:
@@ -53,7 +57,7 @@ func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	case err != nil:
 		return "", err
 	}
-	return "ok", maskAuthErrorAsInternal(s.errorWithWayOut(status))
+	return "ok", maskAuthErrorAsInternal(s.errorWithLockHint(status))
 }
 
 // maskAuthErrorAsInternal hides that a node has refused the site's credentials: a client would take
@@ -118,12 +122,14 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 			Policy:        s.oneNodeAtATime(),
 			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive, If: in.If,
 		}
-		if spec.Consent, err = in.toConsent(); err != nil {
+		spec.Consent, err = in.toConsent()
+		if err != nil {
 			return job.Status{}, err
 		}
 		if spec, err = s.withServerValues(spec); err != nil {
 			return job.Status{}, err
 		}
+
 		if in.DryRun {
 			preview, err := s.Jobs.Preview(c.Context(), spec, job.SkipSchedule())
 			if err == nil {
@@ -187,7 +193,10 @@ func (s *Server) listJobsOfKind(c *apiCall, kind job.Spec) ([]job.Status, error)
 // isJobOfOperation reports whether a job is an operation on nodes: that one, or any for "".
 func isJobOfOperation(status job.Status, op ncn.Op) bool {
 	spec, err := job.SpecOf[ncn.Spec](status)
-	return err == nil && (op == "" || spec.Op == op)
+	if err != nil {
+		return false
+	}
+	return op == "" || spec.Op == op
 }
 
 func (s *Server) newListJobsHandler(op ncn.Op) handler {

@@ -23,8 +23,8 @@ func (s *Server) listLocks(c *apiCall, _ none) (LockList, error) {
 	return list, maskAuthErrorAsInternal(err)
 }
 
-// errorWithWayOut returns a job's error. A refusal for other locks names the routes that help.
-func (s *Server) errorWithWayOut(status job.Status) error {
+// errorWithLockHint returns a job's error. A refusal for other locks names the routes that help.
+func (s *Server) errorWithLockHint(status job.Status) error {
 	err := status.Err()
 	if errors.As(err, new(*ncn.DisruptionLimitError)) {
 		return fmt.Errorf("%w; see GET %s/locks, and the advice in GET %[2]s/jobs/%s/detail",

@@ -128,26 +128,31 @@ func parseImage(id string) *ncn.ImageRef {
 
 // findNewestDocsRPM returns the documentation package that was put into the directory last; "" when
 // there is none.
-func findNewestDocsRPM(folder string) (string, error) {
-	if folder == "" {
+func findNewestDocsRPM(dir string) (string, error) {
+	if dir == "" {
 		return "", nil
 	}
-	entries, err := os.ReadDir(folder)
+	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return "", lifecycle.Internal.Errorf("the directory of documentation packages: %w", err)
 	}
+
 	var newest os.FileInfo
 	for _, e := range entries {
 		info, err := e.Info()
-		if err == nil && strings.HasPrefix(e.Name(), "docs-csm") && strings.HasSuffix(e.Name(), ".rpm") &&
-			(newest == nil || info.ModTime().After(newest.ModTime())) {
+		if err != nil {
+			continue
+		}
+		isDocsRPM := strings.HasPrefix(e.Name(), "docs-csm") && strings.HasSuffix(e.Name(), ".rpm")
+		isNewer := newest == nil || info.ModTime().After(newest.ModTime())
+		if isDocsRPM && isNewer {
 			newest = info
 		}
 	}
 	if newest == nil {
 		return "", nil
 	}
-	return filepath.Join(folder, newest.Name()), nil
+	return filepath.Join(dir, newest.Name()), nil
 }
 
 // submitPostUpgradeJob has the first node of the class do what the whole cluster needs.
@@ -161,6 +166,7 @@ func (s *Server) submitPostUpgradeJob(c *apiCall, _ none) (job.Status, error) {
 	default:
 		return job.Status{}, lifecycle.Invalid.Errorf("there is no type %q: want kubernetes or storage", kind)
 	}
+
 	nodes, err := s.Site.Inventory.Nodes(c.Context())
 	if err != nil {
 		return job.Status{}, err

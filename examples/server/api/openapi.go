@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -20,7 +19,7 @@ const securityScheme = "OAuth2Application"
 
 // buildOpenAPIDocument describes the server's routes.
 func (s *Server) buildOpenAPIDocument() object {
-	configured := slices.DeleteFunc(s.contracts(), s.lacksKind)
+	configured := slices.DeleteFunc(s.contracts(), s.isMissingKind)
 	document := contractsToOpenAPI("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, configured...)
 	scheme := object{"type": "http", "scheme": "bearer"}
 	if s.TokenURL != "" {
@@ -54,6 +53,7 @@ func contractsToOpenAPI(title string, server object, contracts ...contract) obje
 			paths[r.Path][strings.ToLower(r.Method)] = c.openAPIOperation(r, named)
 		}
 	}
+
 	license := object{"name": "Apache-2.0", "url": "https://www.apache.org/licenses/LICENSE-2.0"}
 	return object{
 		"openapi": "3.0.3", "info": object{"title": title, "version": "1.0.0", "license": license},
@@ -95,6 +95,7 @@ func openAPIParameters(r route) []object {
 			"name": p.name, "in": in, "required": in == "path", "description": p.description, "schema": p.schema,
 		})
 	}
+
 	for _, match := range pathParameter.FindAllStringSubmatch(r.Path, -1) {
 		p := parameter{name: match[1], schema: stringSchema()}
 		if i := slices.IndexFunc(declared, func(d parameter) bool { return d.name == p.name }); i >= 0 {
@@ -106,6 +107,7 @@ func openAPIParameters(r route) []object {
 	for _, p := range declared {
 		add("query", p)
 	}
+
 	if r.Handler.submitsJob {
 		add("header", parameter{idempotencyKey, "The job's ID, which makes a retry safe.", stringSchema()})
 	}
@@ -138,6 +140,7 @@ func (c *contract) openAPIResponses(r route, named schemaRegistry) object {
 		response["headers"] = headers
 		all[strconv.Itoa(code)] = response
 	}
+
 	_, problem := c.errorResponse(lifecycle.Internal)
 	for _, code := range append(slices.Collect(maps.Values(c.Codes)), http.StatusInternalServerError) {
 		all[strconv.Itoa(code)] = object{

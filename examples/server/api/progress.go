@@ -66,13 +66,16 @@ func (s *Server) listJobSummaries(c *apiCall, _ none) (JobSummaries, error) {
 		return JobSummaries{}, lifecycle.Invalid.Errorf("open is %.40q; want true or false", query.Get("open"))
 	}
 	limit, err := strconv.Atoi(cmp.Or(query.Get("limit"), strconv.Itoa(defaultJobLimit)))
-	if err != nil || limit < 1 || limit > maxJobLimit {
+	isValidLimit := err == nil && limit >= 1 && limit <= maxJobLimit
+	if !isValidLimit {
 		return JobSummaries{}, lifecycle.Invalid.Errorf("limit is %.40q; want 1 to %d", query.Get("limit"), maxJobLimit)
 	}
+
 	all, err := s.Jobs.List(c.Context(), job.Filter{Open: open, Limit: limit})
 	if all == nil {
 		return JobSummaries{}, err
 	}
+
 	reply := JobSummaries{Cluster: s.Cluster, Jobs: []JobSummary{}}
 	if err != nil {
 		reply.Damage = err.Error()
@@ -101,8 +104,9 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 	}
 	p := JobProgress{Cluster: s.Cluster, Job: j, Operation: j.Operation, Now: time.Now().UTC()}
 	p.Job.Spec = nil // may have the parameters of actions
-	_, movesJournal := s.Site.Journal.(*journal.Dir)
-	help := advice.Render(j, movesJournal, func(args ...string) string {
+
+	_, isDirJournal := s.Site.Journal.(*journal.Dir)
+	help := advice.Render(j, isDirJournal, func(args ...string) string {
 		return "ncnctl " + advice.ShellJoin(args)
 	})
 	p.Hints = help.Hints
@@ -113,6 +117,7 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 		p.Alternatives = append(p.Alternatives,
 			"ncnctl continue "+j.ID+" --accept-shown REASON   # lists the present losses, and asks")
 	}
+
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
 		p.TimeLeft = new(lifecycle.Duration(left.Round(time.Second)))
 	}

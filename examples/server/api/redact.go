@@ -23,6 +23,7 @@ func redactJob(c *apiCall, status *job.Status) {
 	if isAdmin {
 		return
 	}
+
 	var kept []job.Advice
 	for _, a := range status.Advice {
 		isComplete := true

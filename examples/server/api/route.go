@@ -181,6 +181,7 @@ func (s *Server) newRouteHandler(c contract, r route, prefix string) http.Handle
 			// net/http removes it when the body has been read
 			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyReadTimeout))
 		}
+
 		call := &apiCall{
 			Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code,
 			prefix: s.BasePath + prefix,
@@ -190,23 +191,25 @@ func (s *Server) newRouteHandler(c contract, r route, prefix string) http.Handle
 		}
 		call.Reply.Set("X-Request-Id", call.ID)
 		call.Reply.Set("Content-Type", "application/json")
+
 		reply, err := s.authorizeAndCallHandler(r, call)
 		var body []byte
 		if err == nil {
 			body, err = encodeReply(reply)
 		}
-		level, why := slog.LevelInfo, ""
+		level, errText := slog.LevelInfo, ""
 		if err != nil {
 			call.Code, reply = c.errorResponse(err)
 			body, _ = encodeReply(reply) // the body of an error has only text and numbers
 			call.Reply.Set("Content-Type", c.errorContentType())
-			why = err.Error()
+			errText = err.Error()
 			if call.Code == http.StatusInternalServerError {
 				level = slog.LevelError
 			}
 		}
+
 		s.Log.Log(req.Context(), level, "request", "id", call.ID, "method", r.Method, "route", prefix+r.Path,
-			"actor", call.Caller.Name, "code", call.Code, "took", time.Since(began), "error", why)
+			"actor", call.Caller.Name, "code", call.Code, "took", time.Since(began), "error", errText)
 		w.WriteHeader(call.Code)
 		_, _ = w.Write(body) // the client may be gone
 	})
@@ -219,8 +222,10 @@ func (s *Server) authorizeAndCallHandler(r route, call *apiCall) (reply any, err
 			err = call.opaqueInternalError()
 		}
 	}()
+
 	if len(r.Scopes) > 0 {
-		if call.Caller, err = s.authorizeCall(call, r.Scopes); err != nil {
+		call.Caller, err = s.authorizeCall(call, r.Scopes)
+		if err != nil {
 			if errors.Is(err, lifecycle.Unauthenticated) {
 				call.Reply.Set("WWW-Authenticate", "Bearer")
 			}

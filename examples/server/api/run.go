@@ -52,6 +52,7 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	if err != nil {
 		return RunProgress{}, err
 	}
+
 	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}, Step: run.Step}
 	starts := findStepStartTimes(records)
 	for _, step := range run.Steps {
@@ -80,7 +81,9 @@ func findStepStartTimes(records []journal.Record) map[string]time.Time {
 	records = slices.DeleteFunc(slices.Clone(records), isWait)
 	for i, r := range records {
 		isIntent := r.Type == journal.RecordIntent
-		if i > 0 && (isIntent || r.Type == journal.RecordResult && !hasIntent[r.Step]) {
+		isResultWithoutIntent := r.Type == journal.RecordResult && !hasIntent[r.Step]
+		startsAttempt := isIntent || isResultWithoutIntent
+		if i > 0 && startsAttempt {
 			starts[r.Step] = records[i-1].Time
 		}
 		hasIntent[r.Step] = isIntent

@@ -204,6 +204,7 @@ func (s schemaRegistry) schemaForType(t reflect.Type) object {
 	case reflect.TypeFor[json.RawMessage]():
 		return object{"type": "object", "additionalProperties": true}
 	}
+
 	switch kind := t.Kind(); {
 	case kind == reflect.Struct || enums[t] != nil:
 		return s.registerSchema(t)
@@ -246,9 +247,11 @@ func (s schemaRegistry) addStructProperties(name string, t reflect.Type) {
 	properties, required := object{}, []string{}
 	for _, f := range reflect.VisibleFields(t) {
 		key, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if !f.IsExported() || key == "-" || f.Anonymous && key == "" {
+		isInlined := f.Anonymous && key == ""
+		if !f.IsExported() || key == "-" || isInlined {
 			continue
 		}
+
 		key = cmp.Or(key, f.Name)
 		schema := s.schemaForType(f.Type)
 		if values := fieldEnums[name+"."+key]; values != nil {
@@ -257,6 +260,7 @@ func (s schemaRegistry) addStructProperties(name string, t reflect.Type) {
 		if text := fieldDescriptions[name][key]; text != "" {
 			schema = withDescription(schema, text)
 		}
+
 		isOptional := slices.Contains(optionalFields[name], key)
 		if isOptional && f.Type.Kind() != reflect.String {
 			schema["nullable"] = true

@@ -72,8 +72,8 @@ func (s *Server) contracts() []contract {
 	return []contract{s.ncnContract(), s.maintenanceContract(), s.crusContract(), s.jobsContract()}
 }
 
-// lacksKind reports whether Jobs is missing the kind that an API needs.
-func (s *Server) lacksKind(c contract) bool { return c.Kind != nil && !s.Jobs.SupportsKind(c.Kind) }
+// isMissingKind reports whether Jobs is missing the kind that an API needs.
+func (s *Server) isMissingKind(c contract) bool { return c.Kind != nil && !s.Jobs.SupportsKind(c.Kind) }
 
 // Serve runs all jobs of the site until ctx ends, including those that other programs created.
 func (s *Server) Serve(ctx context.Context) error {
@@ -86,7 +86,7 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, c := range s.contracts() {
 		for _, r := range c.Routes {
-			if s.lacksKind(c) {
+			if s.isMissingKind(c) {
 				r.Handler.call = func(*apiCall) (any, error) { return nil, c.notConfiguredError(lifecycle.NotFound) }
 			}
 			for _, prefix := range append([]string{""}, c.Prefixes...) {
@@ -94,6 +94,7 @@ func (s *Server) Handler() http.Handler {
 			}
 		}
 	}
+
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if err := s.CheckInventory(r.Context()); err != nil {

@@ -63,7 +63,8 @@ func (s *Server) listKinds() []job.Spec {
 func (s *Server) decodeSpec(kind string, text json.RawMessage) (job.Spec, error) {
 	var names []string
 	for _, empty := range s.listKinds() {
-		if names = append(names, empty.JobKind()); empty.JobKind() != kind {
+		names = append(names, empty.JobKind())
+		if empty.JobKind() != kind {
 			continue
 		}
 		if len(text) == 0 || string(text) == "null" {
@@ -75,8 +76,9 @@ func (s *Server) decodeSpec(kind string, text json.RawMessage) (job.Spec, error)
 		}
 		return spec.Elem().Interface().(job.Spec), nil
 	}
+
 	for _, c := range s.contracts() {
-		if s.lacksKind(c) && c.Kind.JobKind() == kind {
+		if s.isMissingKind(c) && c.Kind.JobKind() == kind {
 			return nil, c.notConfiguredError(lifecycle.Invalid)
 		}
 	}
@@ -131,7 +133,10 @@ func (s *Server) withServerValuesOfJob(c *apiCall, requested job.Spec, id string
 	spec, isForNodes := requested.(ncn.Spec)
 	status, _ := s.Jobs.Get(c.Context(), id) // Submit reports a journal that fails
 	first, err := job.SpecOf[ncn.Spec](status)
-	if !isForNodes || err != nil {
+	if err != nil {
+		return requested
+	}
+	if !isForNodes {
 		return requested
 	}
 	spec.Docs, spec.GlobalData = first.Docs, first.GlobalData
@@ -165,9 +170,10 @@ func splitFields(v any) (fields map[string]json.RawMessage) {
 
 func (s *Server) submitSpec(c *apiCall, in SpecRequest) (job.Status, error) {
 	spec, err := s.decodeSpec(in.Kind, in.Spec)
-	if err == nil {
-		spec, err = s.admitSpec(spec)
+	if err != nil {
+		return job.Status{}, err
 	}
+	spec, err = s.admitSpec(spec)
 	if err != nil {
 		return job.Status{}, err
 	}
@@ -177,7 +183,8 @@ func (s *Server) submitSpec(c *apiCall, in SpecRequest) (job.Status, error) {
 
 func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 	perHost, err := time.ParseDuration(cmp.Or(c.URL.Query().Get("duration"), "1h"))
-	if err != nil || perHost <= 0 {
+	isValidDuration := err == nil && perHost > 0
+	if !isValidDuration {
 		return JobPreview{}, lifecycle.Invalid.Errorf("duration is %.40q; want a time such as 40m",
 			c.URL.Query().Get("duration"))
 	}
@@ -189,10 +196,12 @@ func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 	if err != nil {
 		return JobPreview{}, err
 	}
+
 	preview, err := s.Jobs.Preview(c.Context(), spec, job.PerHost(perHost))
 	if err != nil {
 		return JobPreview{}, maskAuthErrorAsInternal(err)
 	}
+
 	p := JobPreview{
 		Cluster: s.Cluster, Request: in, Details: ncn.PreviewDetailsOf(preview), Schedule: preview.Schedule,
 		Job: preview.Job,

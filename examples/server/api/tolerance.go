@@ -54,9 +54,9 @@ func (s *Server) getCachedFaultTolerance(c *apiCall, _ none) (ClusterTolerance, 
 func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the response
 	defer cancel()
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	if s.Site.Etcd != nil {
-		asking.Go(func() {
+		wg.Go(func() {
 			members, err := s.Site.Etcd.Members(ctx)
 			t.Etcd = newTolerance(etcd.FaultTolerance(members), err)
 		})
@@ -64,7 +64,7 @@ func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance
 	if nodes, err := ncn.CephTolerance(ctx, s.Site); !errors.Is(err, lifecycle.NotFound) {
 		t.Ceph = newTolerance(nodes, err)
 	}
-	asking.Wait()
+	wg.Wait()
 	return t
 }
 

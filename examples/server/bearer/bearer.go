@@ -82,10 +82,11 @@ func (v *Verifier) Authorize(r *http.Request) (api.Caller, error) {
 	if err != nil {
 		return api.Caller{}, lifecycle.Unauthenticated.Errorf("the bearer token is no JWT with a public-key signature")
 	}
-	payload, err := v.keys.verifyignatureWithRefresh(r.Context(), token)
+	payload, err := v.keys.verifySignatureWithRefresh(r.Context(), token)
 	if err != nil {
 		return api.Caller{}, err
 	}
+
 	var standard jwt.Claims
 	var all map[string]any
 	if json.Unmarshal(payload, &standard) != nil || json.Unmarshal(payload, &all) != nil {

@@ -43,21 +43,22 @@ type keySet struct {
 	fetched time.Time
 }
 
-// verifyignatureWithRefresh returns the payload of a token that one of the keys has signed.
-func (c *keyCache) verifyignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
+// verifySignatureWithRefresh returns the payload of a token that one of the keys has signed.
+func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
 	// One request renews old keys. The others do not wait for the issuer.
 	if set := c.current.Load(); set != nil && time.Since(set.fetched) > maxKeyAge && c.fetching.TryLock() {
 		c.refreshKeysUnlessRecent(ctx)
 		c.fetching.Unlock()
 	}
-	if payload, ok := c.current.Load().verifyignature(token); ok {
+	if payload, ok := c.current.Load().verifySignature(token); ok {
 		return payload, nil
 	}
+
 	c.fetching.Lock()
 	c.refreshKeysUnlessRecent(ctx)
 	isUnreachable := c.lastErr != nil
 	c.fetching.Unlock()
-	if payload, ok := c.current.Load().verifyignature(token); ok {
+	if payload, ok := c.current.Load().verifySignature(token); ok {
 		return payload, nil
 	}
 	if isUnreachable {
@@ -67,7 +68,7 @@ func (c *keyCache) verifyignatureWithRefresh(ctx context.Context, token *jose.JS
 	return nil, lifecycle.Unauthenticated.Errorf("no key of the issuer has signed the bearer token")
 }
 
-func (s *keySet) verifyignature(token *jose.JSONWebSignature) (payload []byte, ok bool) {
+func (s *keySet) verifySignature(token *jose.JSONWebSignature) (payload []byte, ok bool) {
 	if s == nil {
 		return nil, false
 	}
@@ -114,6 +115,7 @@ func (c *keyCache) fetchKeys(ctx context.Context) (keys []jose.JSONWebKey, err e
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s returned %s", c.url, resp.Status)
 	}
+
 	var set struct{ Keys []json.RawMessage }
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxKeySetBytes)).Decode(&set); err != nil {
 		return nil, fmt.Errorf("%s returned no key set: %w", c.url, err)

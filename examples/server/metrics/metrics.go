@@ -43,12 +43,8 @@ var (
 		"Start of a maintenance lock.", []string{"node", "role", "state", "job_id", "op"}, nil)
 	pendingDesc = prometheus.NewDesc("lifecycle_maintenance_lock_pending",
 		"1 for each action or check that is pending for a node.", []string{"node", "type", "name"}, nil)
-	waitingDesc = prometheus.NewDesc(
-		"lifecycle_maintenance_locks_waiting",
-		"Requests that wait for their turn.",
-		nil,
-		nil,
-	)
+	waitingDesc = prometheus.NewDesc("lifecycle_maintenance_locks_waiting",
+		"Requests that wait for their turn.", nil, nil)
 	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
 		"Since when a node has been waiting for the work of a timer.", []string{"timer", "node"}, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",
@@ -133,6 +129,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 		readers["locks"] = c.listLocks
 		readers["timers"] = c.listWaitingNodes
 	}
+
 	results := make(chan []prometheus.Metric)
 	for name, read := range readers {
 		go func() {
@@ -174,16 +171,16 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 func (c *Collector) listLocks(ctx context.Context) (gauges []prometheus.Metric, err error) {
 	locks, err := c.site.MaintenanceLocks(ctx)
 	waiting := 0
-	for _, e := range locks {
-		if e.State == ncn.LockWaiting {
+	for _, lock := range locks {
+		if lock.State == ncn.LockWaiting {
 			waiting++
 			continue
 		}
-		gauges = append(gauges,
-			newGauge(lockDesc, int(e.Since.Unix()), e.Node, string(e.Role), string(e.State), e.Job, string(e.Op)))
-		for kind, names := range map[string][]string{"action": e.Actions, "check": e.Checks} {
+		gauges = append(gauges, newGauge(lockDesc, int(lock.Since.Unix()),
+			lock.Node, string(lock.Role), string(lock.State), lock.Job, string(lock.Op)))
+		for kind, names := range map[string][]string{"action": lock.Actions, "check": lock.Checks} {
 			for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-				gauges = append(gauges, newGauge(pendingDesc, 1, e.Node, kind, name))
+				gauges = append(gauges, newGauge(pendingDesc, 1, lock.Node, kind, name))
 			}
 		}
 	}
@@ -199,6 +196,7 @@ func (c *Collector) listWaitingNodes(ctx context.Context) (gauges []prometheus.M
 	if c.timerOfJob == nil || len(c.timerOfJob) > 2*len(heads) { // most jobs were pruned
 		c.timerOfJob = map[string]string{}
 	}
+
 	isListed := map[string]bool{"": true}
 	for _, h := range heads {
 		if timer, isKnown := c.timerOfJob[h.Run]; isKnown && isListed[timer] {
@@ -272,6 +270,7 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 	for _, n := range nodes {
 		hosts[n.Name] = true
 	}
+
 	heads, err := c.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix})
 	for _, head := range heads {
 		if head.State == lifecycle.StateDone {

@@ -40,6 +40,7 @@ func (f *controlFlags) callLab(ctx context.Context, method, path string, body []
 		return fmt.Errorf("the lab is unreachable: %w", err)
 	}
 	defer resp.Body.Close()
+
 	decoder := json.NewDecoder(resp.Body)
 	var refusal struct{ Error string }
 	switch {

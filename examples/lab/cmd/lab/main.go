@@ -81,6 +81,7 @@ func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	f.printFirstCommands(out, l)
 	if f.ReadyFile != "" {
 		err = renameio.WriteFile(f.ReadyFile, []byte(l.SiteFile()+"\n"), 0o600)
@@ -88,8 +89,8 @@ func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 	if err == nil {
 		<-ctx.Done()
 	}
-	if closed := l.Close(); err == nil {
-		err = closed
+	if closeErr := l.Close(); err == nil {
+		err = closeErr
 	}
 	return err
 }
