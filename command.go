@@ -44,7 +44,8 @@ func (c Command) Check() error {
 	if c.Name == "" || c.Script == "" {
 		return Invalid.Errorf("a command needs a name and a script")
 	}
-	if c.AcceptUnknownHost && (len(c.Args) > 0 || c.Stdin != nil || len(c.HostKeys) > 0) {
+	needsKnownHost := len(c.Args) > 0 || c.Stdin != nil || len(c.HostKeys) > 0
+	if c.AcceptUnknownHost && needsKnownHost {
 		return Invalid.Errorf("%s: AcceptUnknownHost excludes Args, Stdin and HostKeys", c.Name)
 	}
 	for i, arg := range c.Args {

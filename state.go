@@ -100,7 +100,8 @@ func CauseText(err error) string {
 	for e := err; ; {
 		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
 		case *Error:
-			if e = outer.Err; outer.ownStep() != "" || e == nil {
+			e = outer.Err
+			if e == nil || outer.ownStep() != "" {
 				return outer.Error()
 			}
 		case *StateError:

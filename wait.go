@@ -27,17 +27,20 @@ func Wait(
 	defer cancel()
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
+
 	last := ""
 	for {
 		ok, why, err := cond(ctx)
-		switch {
-		case err != nil && ctx.Err() == nil && !KindOf(err).Temporary():
-			return err
-		case err != nil && ctx.Err() == nil:
-			why = err.Error()
-		case err == nil && ok:
+		if err == nil && ok {
 			return nil
 		}
+		if err != nil && ctx.Err() == nil {
+			if !KindOf(err).Temporary() {
+				return err
+			}
+			why = err.Error()
+		}
+
 		isCutShort := ctx.Err() != nil && last != "" // why then describes the deadline, not the blocker
 		if why != "" && why != last && !isCutShort {
 			last = why

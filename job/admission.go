@@ -46,8 +46,11 @@ func remainingClaims(s scheduler.Status) claimSet {
 	}
 	released := map[string]bool{}
 	for _, h := range s.Hosts.Hosts {
-		isSetAside := h.Started.IsZero() && (h.Held != "" || s.Hosts.Canceled != "")
-		if released[h.Host] = h.Outcome != "" || isSetAside; !released[h.Host] && !s.Job.IgnoresOpenRuns {
+		isHeldOrCanceled := h.Held != "" || s.Hosts.Canceled != ""
+		isSetAside := h.Started.IsZero() && isHeldOrCanceled
+		isReleased := h.Outcome != "" || isSetAside
+		released[h.Host] = isReleased
+		if !isReleased && !s.Job.IgnoresOpenRuns {
 			d.hosts = append(d.hosts, h.Host)
 		}
 	}
@@ -112,22 +115,29 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 	for _, s := range w.jobs {
 		other := remainingClaims(s)
 		i := slices.IndexFunc(other.claims, func(name string) bool { return claims[name] })
-		if i >= 0 && other.id != d.id && !isRunOfJob(other.id, d.id, other.claims[i]) &&
-			startOf(other).Equal(startOf(d)) {
-			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
-			if s.Hosts.Canceled != "" {
-				return lifecycle.Conflict.Errorf("%w, which is being canceled; run that job to its end", locked)
-			}
-			return w.newConflict(ctx, locked, "job")
+		if i < 0 || other.id == d.id || isRunOfJob(other.id, d.id, other.claims[i]) {
+			continue
 		}
+		if !startOf(other).Equal(startOf(d)) {
+			continue
+		}
+
+		locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
+		if s.Hosts.Canceled != "" {
+			return lifecycle.Conflict.Errorf("%w, which is being canceled; run that job to its end", locked)
+		}
+		return w.newConflict(ctx, locked, "job")
 	}
+
 	if d.start.After(now) {
 		return nil
 	}
+
 	hosts := toSet(d.hosts)
 	for _, run := range w.runs {
 		isOwn := run.Run == d.id || isRunOfJob(d.id, run.Run, run.Target)
-		if isOwn || run.ReadOnly || !hosts[run.Target] && !claims[run.Target] {
+		isWanted := hosts[run.Target] || claims[run.Target]
+		if isOwn || run.ReadOnly || !isWanted {
 			continue
 		}
 		locked := &lifecycle.LockedError{Resource: run.Target, Run: run.Run, Owner: run.Owner}
@@ -179,9 +189,13 @@ const (
 // checkSameJournal refuses a kind that reads another journal than the service's. The caller has the
 // admission lock, so the same journal refuses that lock, even behind a wrapper.
 func (s *Service) checkSameJournal(ctx context.Context, k Kind) error {
-	if k.journal == nil || reflect.ValueOf(k.journal).Comparable() && k.journal == s.journal {
+	if k.journal == nil {
 		return nil
 	}
+	if reflect.ValueOf(k.journal).Comparable() && k.journal == s.journal {
+		return nil
+	}
+
 	lease, err := k.journal.Acquire(ctx, admissionLock, admissionLock+"_probe", s.runConfig().Owner)
 	if errors.As(err, new(*lifecycle.LockedError)) {
 		return nil
@@ -206,6 +220,7 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	var lease journal.Lease
 	var refusal error
 	const what, interval = "another program to submit its job", 50 * time.Millisecond

@@ -75,14 +75,14 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 	}
 	all = append(all, adviseOptions(status)...)
 	isUnderWay := status.State == lifecycle.StateOpen && status.Paused == "" && status.Activity != ActivityInterrupted
-	return slices.DeleteFunc(append(all, s.adviseHowToGoOn(status)...), func(a Advice) bool {
+	return slices.DeleteFunc(append(all, s.adviseHowToContinue(status)...), func(a Advice) bool {
 		return isUnderWay && a.Remedy == RemedyContinue
 	})
 }
 
 // adviseFully returns the advice of [WithSteps].
 func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
-	status.Advice = slices.Concat(adviseOptions(status), adviseOnFailedHosts(status), s.adviseHowToGoOn(status))
+	status.Advice = slices.Concat(adviseOptions(status), adviseOnFailedHosts(status), s.adviseHowToContinue(status))
 	return s.addAdviceOfKind(ctx, status, WithSteps)
 }
 
@@ -126,8 +126,8 @@ func adviseOnFailedHosts(status Status) []Advice {
 	return append(checks, runs...)
 }
 
-// adviseHowToGoOn says which program can continue the job, without I/O.
-func (s *Service) adviseHowToGoOn(status Status) []Advice {
+// adviseHowToContinue says which program can continue the job, without I/O.
+func (s *Service) adviseHowToContinue(status Status) []Advice {
 	if status.State == lifecycle.StateDone {
 		return nil
 	}

@@ -59,11 +59,10 @@ func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
 // Errors: Conflict (another job or run has claimed the host; the job is canceling), Precondition
 // (the job has ended), NotFound.
 func (s *Service) Unhold(ctx context.Context, id, host string) error {
-	err := s.checkHostsUnclaimed(ctx, id, host)
-	if err == nil {
-		err = s.newRolloutControl(id).Unhold(ctx, host, "released")
+	if err := s.checkHostsUnclaimed(ctx, id, host); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(err, "")
+	return lifecycle.Wrap(s.newRolloutControl(id).Unhold(ctx, host, "released"), "")
 }
 
 // checkHostsUnclaimed applies the admission rule to hosts that a job is about to claim again.
@@ -91,13 +90,13 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	if err := s.newRolloutControl(id).Skip(ctx, host, reason); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	s.tellKindOfSkip(ctx, id, host)
+	s.notifyKindOfSkip(ctx, id, host)
 	return nil
 }
 
-// tellKindOfSkip ignores errors: the skip holds, even in a program that is missing the job's
+// notifyKindOfSkip ignores errors: the skip holds, even in a program that is missing the job's
 // kind.
-func (s *Service) tellKindOfSkip(ctx context.Context, id, host string) {
+func (s *Service) notifyKindOfSkip(ctx context.Context, id, host string) {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {
 		return
@@ -133,11 +132,10 @@ func (s *Service) DeferWaiting(ctx context.Context, id, reason string) error {
 
 // Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
 func (s *Service) Delete(ctx context.Context, id, reason string) error {
-	err := s.newRolloutControl(id).Delete(ctx, reason)
-	if err == nil {
-		err = s.runCleanUpHooks(ctx)
+	if err := s.newRolloutControl(id).Delete(ctx, reason); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(err, "")
+	return lifecycle.Wrap(s.runCleanUpHooks(ctx), "")
 }
 
 func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
@@ -178,10 +176,10 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 // Errors: those of Update and of Continue.
 func (s *Service) ContinueWith(ctx context.Context, id string, spec Spec) error {
 	status, err := s.getStatus(ctx, id)
-	if err == nil {
-		err = s.unblock(ctx, status, func() error { return s.Update(ctx, id, spec) })
+	if err != nil {
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(err, "")
+	return lifecycle.Wrap(s.unblock(ctx, status, func() error { return s.Update(ctx, id, spec) }), "")
 }
 
 // buildUpdatedRollout changes nothing. v is nil, except in a preview.
@@ -257,10 +255,10 @@ func (s *Service) Continue(ctx context.Context, id string) error {
 
 func (s *Service) unblockJob(ctx context.Context, id string) error {
 	status, err := s.getStatus(ctx, id)
-	if err == nil {
-		err = s.checkNotEnding(ctx, status)
-	}
 	if err != nil {
+		return err
+	}
+	if err := s.checkNotEnding(ctx, status); err != nil {
 		return err
 	}
 	return s.unblock(ctx, status, func() error {
@@ -280,19 +278,23 @@ func (s *Service) unblock(ctx context.Context, status Status, reopen func() erro
 			held = append(held, h.Name)
 		}
 	}
-	err := s.checkHostsUnclaimed(ctx, id, held...) // before anything is written
-	if err == nil {
-		err = reopen()
+	// Check for conflicts before anything is written.
+	if err := s.checkHostsUnclaimed(ctx, id, held...); err != nil {
+		return err
+	}
+
+	if err := reopen(); err != nil {
+		return err
 	}
 	for _, host := range held {
-		if err == nil {
-			err = s.newRolloutControl(id).Unhold(ctx, host, "released")
+		if err := s.newRolloutControl(id).Unhold(ctx, host, "released"); err != nil {
+			return err
 		}
 	}
-	if err == nil && status.Paused != "" {
-		err = s.Unpause(ctx, id)
+	if status.Paused != "" {
+		return s.Unpause(ctx, id)
 	}
-	return err
+	return nil
 }
 
 // checkNotEnding refuses to continue an open job that would end all the same. A halted job without

@@ -35,7 +35,8 @@ func (s *Service) Join(ctx context.Context, id string) error {
 		}
 		err = s.Execute(ctx, id)
 	}
-	if lifecycle.StateOf(err) == "" && (ctx.Err() != nil || lifecycle.KindOf(err).Temporary()) {
+	isTransient := ctx.Err() != nil || lifecycle.KindOf(err).Temporary()
+	if lifecycle.StateOf(err) == "" && isTransient {
 		// Another process may be running the job, so this error is no refusal.
 		return lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "")
 	}
@@ -53,7 +54,7 @@ func (s *Service) executeJobByID(ctx context.Context, id string) error {
 		return endedJobError(statusFromRollout(j))
 	}
 	if errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == "" { // another owner may have ended it
-		if status, unread := s.getStatus(ctx, id); unread == nil && status.State != lifecycle.StateOpen {
+		if status, readErr := s.getStatus(ctx, id); readErr == nil && status.State != lifecycle.StateOpen {
 			return endedJobError(status)
 		}
 	}
@@ -80,6 +81,7 @@ func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
 	if err != nil {
 		return err
 	}
+
 	// Without these checks, a server would write a record at each poll.
 	if err := cmp.Or(j.Hosts.CheckNotStopped(), r.CheckHandover(j, s.runConfig().Now())); err != nil {
 		return j.Hosts.KindOfFailure(lifecycle.KindOf(err)).Errorf("%w",
@@ -90,6 +92,7 @@ func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
 			return errOtherJournal(kind)
 		}
 	}
+
 	r.Confirm = func(ctx context.Context) error {
 		now, err := scheduler.Load(ctx, s.journal, j.Run)
 		if err != nil {
@@ -115,10 +118,10 @@ func (s *Service) restoreRollout(j scheduler.Status) (*scheduler.Rollout, error)
 // restoreRunnableRollout is restoreRollout for a job that this program has all parts of.
 func (s *Service) restoreRunnableRollout(j scheduler.Status) (*scheduler.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
-	if err == nil {
-		err = kind.checkCanExecute(j.Job)
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := kind.checkCanExecute(j.Job); err != nil {
 		return nil, err
 	}
 	return kind.build(j.Run, j.Job)

@@ -136,8 +136,11 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 	}
 	k.checkCanExecute = func(j scheduler.Job) error {
 		spec, facts, err := decodeJob[S, F](j)
-		if err != nil || d.CheckCanExecute == nil {
+		if err != nil {
 			return err
+		}
+		if d.CheckCanExecute == nil {
+			return nil
 		}
 		return guard.Call("CheckCanExecute", func() error { return d.CheckCanExecute(spec, facts) })
 	}
@@ -177,9 +180,9 @@ func (d Definition[S, F]) callErases(text json.RawMessage) bool {
 }
 
 // isTrueOrPanics is for questions whose cautious response is yes.
-func isTrueOrPanics[T any](ask func(T) bool, subject T) (response bool) {
-	panicked := guard.Call("the kind", func() error { response = ask(subject); return nil })
-	return response || panicked != nil
+func isTrueOrPanics[T any](predicate func(T) bool, subject T) (result bool) {
+	panicked := guard.Call("the kind", func() error { result = predicate(subject); return nil })
+	return result || panicked != nil
 }
 
 // readFacts returns the facts of a new job, or of the job that the request replaces.
@@ -220,7 +223,8 @@ func (d Definition[S, F]) resolveSpec(ctx context.Context, req submitRequest) (j
 	if d.Operation != nil {
 		j.Operation = d.Operation(spec)
 	}
-	if j.Args, err = encodeJSON(spec); err != nil {
+	j.Args, err = encodeJSON(spec)
+	if err != nil {
 		return j, err
 	}
 	j.Facts, err = encodeJSON(facts)
@@ -257,9 +261,11 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 }
 
 func decodeJob[S Spec, F any](j scheduler.Job) (spec S, facts F, err error) {
-	if spec, err = decodeStrictJSON[S](j.Args); err == nil {
-		facts, err = decodeStrictJSON[F](j.Facts)
+	spec, err = decodeStrictJSON[S](j.Args)
+	if err != nil {
+		return spec, facts, err
 	}
+	facts, err = decodeStrictJSON[F](j.Facts)
 	return spec, facts, err
 }
 

@@ -24,9 +24,13 @@ func (f Filter) matchesJob(s Status) bool {
 			return false
 		}
 	}
-	return (f.Kind == "" || s.Kind == f.Kind) &&
-		(!f.Open || s.State == lifecycle.StateOpen) &&
-		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
+	if f.Kind != "" && s.Kind != f.Kind {
+		return false
+	}
+	if f.Open && s.State != lifecycle.StateOpen {
+		return false
+	}
+	return f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host })
 }
 
 // List returns the jobs that match f, newest first. With [Filter].Host, the open jobs come before
@@ -90,9 +94,11 @@ func (l *jobLister) addQueryResults(ctx context.Context, q journal.Query) error 
 			if l.filter.Limit > 0 && len(l.jobs) >= l.filter.Limit {
 				return nil
 			}
-			if err := l.addJobOfRun(ctx, head); ctx.Err() != nil {
+			err := l.addJobOfRun(ctx, head)
+			if ctx.Err() != nil {
 				return ctx.Err()
-			} else if !errors.Is(err, lifecycle.NotFound) { // else deleted or pruned
+			}
+			if !errors.Is(err, lifecycle.NotFound) { // a job that was deleted or pruned is not an error
 				l.readErr = errors.Join(l.readErr, err)
 			}
 		}
@@ -105,8 +111,10 @@ func (l *jobLister) addQueryResults(ctx context.Context, q journal.Query) error 
 
 func (l *jobLister) addJobOfRun(ctx context.Context, head journal.RunSummary) error {
 	id := head.Run
-	if parent, ok := journal.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.jobExists(ctx, parent)) {
-		id = parent
+	if parent, ok := journal.JobOfRun(id, head.Target); ok {
+		if l.seen[parent] || l.jobExists(ctx, parent) {
+			id = parent
+		}
 	}
 	if l.seen[id] {
 		return nil
@@ -157,10 +165,10 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 		}
 		return "", "", err
 	}
-	isAtWork := func(j Status) bool {
+	isRunningOnHost := func(j Status) bool {
 		return slices.ContainsFunc(j.Hosts, func(h HostStatus) bool { return h.Name == name && h.State == HostRunning })
 	}
-	return jobs[max(0, slices.IndexFunc(jobs, isAtWork))].ID, name, nil
+	return jobs[max(0, slices.IndexFunc(jobs, isRunningOnHost))].ID, name, nil
 }
 
 // findNewestJobWithHost returns at most one job. A host that was refused has no run, so the jobs

@@ -21,19 +21,30 @@ func (s *Service) CheckCanExecute(ctx context.Context, id string) error {
 		return lifecycle.Wrap(err, "")
 	}
 	r, err := s.restoreRunnableRollout(j)
+	if err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+
 	for _, h := range statusFromRollout(j).Hosts {
-		if err == nil && h.State == HostRunning {
-			err = lifecycle.Wrap(s.checkCanRestoreRun(ctx, h.Run, r.Planner), h.Name)
+		if h.State != HostRunning {
+			continue
+		}
+		if err := s.checkCanRestoreRun(ctx, h.Run, r.Planner); err != nil {
+			return lifecycle.Wrap(lifecycle.Wrap(err, h.Name), "")
 		}
 	}
-	return lifecycle.Wrap(err, "")
+	return nil
 }
 
 func (s *Service) checkCanRestoreRun(ctx context.Context, run string, restore lifecycle.Planner) error {
 	records, err := s.journal.Records(ctx, run)
-	if err != nil || records[0].Plan == nil || journal.StatusOf(records).State != lifecycle.StateOpen {
+	if err != nil {
 		return ignoreNotFound(err)
 	}
+	if records[0].Plan == nil || journal.StatusOf(records).State != lifecycle.StateOpen {
+		return nil
+	}
+
 	plan := records[0].Plan
 	return guard.Call("Planner", func() error {
 		_, err := restore(ctx, plan.Kind, plan.Args, plan.Facts)
@@ -62,8 +73,10 @@ func (s *Service) WaitStopped(ctx context.Context, id string) error {
 func (s *Service) checkStopped(ctx context.Context, id string) error {
 	status, err := s.getStatus(ctx, id)
 	switch {
-	case err != nil || status.State != lifecycle.StateOpen:
+	case err != nil:
 		return err
+	case status.State != lifecycle.StateOpen:
+		return nil
 	case !status.Stopped || status.Canceled != "":
 		return lifecycle.Precondition.Errorf("job %s is not stopped; somebody has continued or canceled it", id)
 	}
@@ -73,8 +86,11 @@ func (s *Service) checkStopped(ctx context.Context, id string) error {
 // checkNoOwner returns a [lifecycle.LockedError] while an open job has an owner.
 func (s *Service) checkNoOwner(ctx context.Context, id string) error {
 	owner, err := s.journal.Owner(ctx, id)
-	if err != nil || owner == "" {
+	if err != nil {
 		return err
+	}
+	if owner == "" {
+		return nil
 	}
 	locked := &lifecycle.LockedError{Resource: "job " + id, Run: id, Owner: owner}
 	return lifecycle.Conflict.Errorf("%w: wait for that process to end, or cancel the job", locked)

@@ -169,9 +169,13 @@ func (v *previewer) findRefusal(p Preview) error {
 	if judge == nil {
 		judge = Status.Err
 	}
-	if err := judge(p.Job); err != nil || v.skipsSchedule {
+	if err := judge(p.Job); err != nil {
 		return err
 	}
+	if v.skipsSchedule {
+		return nil
+	}
+
 	left := p.Schedule.NotStarted
 	if len(left) == 0 {
 		return v.prediction.Blocker
@@ -197,10 +201,10 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	}
 	req.previewer = v
 	r, err := s.buildRolloutForRequest(ctx, req)
-	if err == nil {
-		err = r.Check()
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := r.Check(); err != nil {
 		return nil, err
 	}
 	open, err := readOpenJobsAndRuns(ctx, s.journal)

@@ -131,7 +131,9 @@ func (s Status) Err() error {
 		return h.State.IsFailure() && h.State != HostCanceled
 	})
 	for _, h := range s.Hosts {
-		if h.State.IsFailure() && (h.State != HostCanceled || !hasCause) { // a failure can cancel other hosts
+		// A failure can cancel other hosts, so a canceled host counts only if no other host failed.
+		isSideEffect := h.State == HostCanceled && hasCause
+		if h.State.IsFailure() && !isSideEffect {
 			state := s.stateOfRequest(lifecycle.State(h.State))
 			cause := &lifecycle.StateError{Run: s.ID, State: state, Err: h.restoreCause()}
 			return &lifecycle.Error{Host: h.Name, Kind: s.kindOfRequest(h.ErrorKind), Err: cause}
@@ -168,8 +170,9 @@ func (s Status) kindOfRequest(cause lifecycle.Kind) lifecycle.Kind {
 
 // stateOfRequest is kindOfRequest for a state.
 func (s Status) stateOfRequest(state lifecycle.State) lifecycle.State {
+	isUnsuccessful := scheduler.IsRetriable(state) || state == lifecycle.StateRefused
 	switch {
-	case s.Canceled != "" && (scheduler.IsRetriable(state) || state == lifecycle.StateRefused):
+	case s.Canceled != "" && isUnsuccessful:
 		return lifecycle.StateCanceled
 	case state == lifecycle.StateRefused && s.MayHaveChanged:
 		return lifecycle.StateFailed
@@ -298,7 +301,8 @@ func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 	if status.State != lifecycle.StateOpen {
 		return status, nil
 	}
-	if status.Owner, err = s.journal.Owner(ctx, id); err != nil {
+	status.Owner, err = s.journal.Owner(ctx, id)
+	if err != nil {
 		return status, err
 	}
 	isMeantToRun := j.Hosts.WasOwned && status.Paused == "" && status.Canceled == ""
@@ -339,11 +343,13 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 		}
 	}
 	status, err = s.addLastOwnerAndWaitReason(ctx, status)
-	if err == nil {
-		status.Image = s.describeImage(status)
-		status.Advice = slices.DeleteFunc(s.adviseFully(ctx, status), status.isNeedlessContinue)
+	if err != nil {
+		return status, err
 	}
-	return status, err
+
+	status.Image = s.describeImage(status)
+	status.Advice = slices.DeleteFunc(s.adviseFully(ctx, status), status.isNeedlessContinue)
+	return status, nil
 }
 
 // isNeedlessContinue reports whether the advice is to continue this job while it continues by
@@ -355,18 +361,23 @@ func (s Status) isNeedlessContinue(a Advice) bool {
 
 func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error) {
 	status, err := s.getWithOwner(ctx, id)
-	if err == nil {
-		status, err = s.addLastOwnerAndWaitReason(ctx, status)
+	if err != nil {
+		return status, err
 	}
-	if err == nil && status.Owner != "" {
-		err = s.fillStepBlockers(ctx, status.Hosts)
+	status, err = s.addLastOwnerAndWaitReason(ctx, status)
+	if err != nil {
+		return status, err
 	}
-	if err == nil {
-		status.Image = s.describeImage(status)
-		status.Advice = s.adviseBriefly(status)
-		status.Advice = s.addAdviceOfKind(ctx, status, WithOverview)
+	if status.Owner != "" {
+		if err := s.fillStepBlockers(ctx, status.Hosts); err != nil {
+			return status, err
+		}
 	}
-	return status, err
+
+	status.Image = s.describeImage(status)
+	status.Advice = s.adviseBriefly(status)
+	status.Advice = s.addAdviceOfKind(ctx, status, WithOverview)
+	return status, nil
 }
 
 // maxOverviewRuns keeps an overview cheap for a job with thousands of running hosts.
@@ -413,7 +424,8 @@ func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
 	if i < 0 {
 		return
 	}
-	if h.FailedStep = steps[i].ID; h.State == HostRunning {
+	h.FailedStep = steps[i].ID
+	if h.State == HostRunning {
 		h.Message = steps[i].ID + ": " + steps[i].Message
 	}
 }
@@ -421,9 +433,13 @@ func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
 // fillWaitReasonAndHandover sets WaitReason, NeedsHandover and the blockers of the hosts.
 func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status) error {
 	j, err := scheduler.Load(ctx, s.journal, status.ID)
-	if err != nil || j.State != lifecycle.StateOpen {
+	if err != nil {
 		return err
 	}
+	if j.State != lifecycle.StateOpen {
+		return nil
+	}
+
 	status.setBlockers(j.Hosts.Hosts)
 	if j.Hosts.Canceled != "" {
 		status.WaitReason = "canceled " + j.Hosts.Canceled + ": ends at the next safe point"
@@ -438,6 +454,7 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 		status.WaitReason, status.NeedsHandover = err.Error(), true
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var blocks []scheduler.BlockReason
@@ -482,8 +499,12 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	for {
 		status, err := s.getWithOwner(ctx, id)
 		if err == nil && !isSameJobStatus(last, status) {
-			if last, err = status, f(status); err != nil || status.State != lifecycle.StateOpen {
+			last = status
+			if err := f(status); err != nil {
 				return lifecycle.Wrap(err, "")
+			}
+			if status.State != lifecycle.StateOpen {
+				return nil
 			}
 		}
 		if err == nil {

@@ -26,7 +26,8 @@ func WithLabels(labels map[string]string) Option { return func(r *submitRequest)
 func WithID(id string) Option {
 	return func(r *submitRequest) {
 		r.id = id
-		if r.err = lifecycle.CheckRunID(id); r.err == nil && strings.ContainsAny(id[:1], "._-") {
+		r.err = lifecycle.CheckRunID(id)
+		if r.err == nil && strings.ContainsAny(id[:1], "._-") {
 			r.err = lifecycle.Invalid.Errorf("the ID %q must begin with a letter or a digit", id)
 		}
 	}
@@ -53,7 +54,9 @@ type submitRequest struct {
 }
 
 func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
-	if v := reflect.ValueOf(spec); spec == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+	v := reflect.ValueOf(spec)
+	isNilPointer := v.Kind() == reflect.Pointer && v.IsNil()
+	if spec == nil || isNilPointer {
 		return r, lifecycle.Invalid.Errorf("the spec is nil")
 	}
 	for _, o := range opts {
@@ -195,6 +198,7 @@ func (s *Service) submitNewJob(
 		}
 		return "", nil, refusal
 	}
+
 	unlock, err := s.lockAdmission(ctx)
 	if err != nil {
 		return "", nil, err
@@ -204,8 +208,12 @@ func (s *Service) submitNewJob(
 		return "", nil, err
 	}
 	req.spec = r.Job.Args
-	if earlier, err = s.findEarlierJob(ctx, kind, req); earlier != nil || err != nil {
+	earlier, err = s.findEarlierJob(ctx, kind, req)
+	if err != nil {
 		return "", earlier, err
+	}
+	if earlier != nil {
+		return "", earlier, nil
 	}
 	if req.id != "" {
 		if err := s.checkIDIsNew(ctx, req.id, r.Hosts); err != nil {

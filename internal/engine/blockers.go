@@ -94,7 +94,8 @@ func (b *Blockers) update(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	before := b.newest()
-	if change(); b.newest() == before {
+	change()
+	if b.newest() == before {
 		return
 	}
 	if !b.hasWriter {

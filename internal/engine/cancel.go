@@ -21,7 +21,7 @@ import (
 // [lifecycle.LockedError]. If the planner cannot restore the run's steps, the run stays
 // [lifecycle.StateOpen]. In both cases the request stays recorded, and ends the run at the next
 // [Resume].
-func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because string, opts ...lifecycle.Option) error {
+func Cancel(ctx context.Context, id string, planner lifecycle.Planner, reason string, opts ...lifecycle.Option) error {
 	c := NewConfig(opts...)
 	status, err := journal.ReadStatus(ctx, c.Journal, id)
 	if err != nil {
@@ -31,7 +31,7 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 		return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State), status.Target)
 	}
 	if err := c.Journal.Signal(ctx, id, journal.Request{
-		Action: journal.ActionCancel, Actor: c.Actor, Reason: because, Time: c.Now().UTC(),
+		Action: journal.ActionCancel, Actor: c.Actor, Reason: reason, Time: c.Now().UTC(),
 	}); err != nil {
 		return lifecycle.Wrap(err, status.Target)
 	}
@@ -46,11 +46,11 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 			status.Target,
 		)
 	case lifecycle.StateOf(err) == "": // the run was not continued here
-		now, unread := journal.ReadStatus(ctx, c.Journal, id)
+		now, readErr := journal.ReadStatus(ctx, c.Journal, id)
 		switch {
-		case unread == nil && now.State == lifecycle.StateCanceled: // its owner has just ended it
+		case readErr == nil && now.State == lifecycle.StateCanceled: // its owner has just ended it
 			return nil
-		case unread == nil && now.State != lifecycle.StateOpen:
+		case readErr == nil && now.State != lifecycle.StateOpen:
 			return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, now.State), now.Target)
 		}
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+

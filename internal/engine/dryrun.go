@@ -35,13 +35,16 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 			return out, lifecycle.Wrap(ctx.Err(), p.Target)
 		}
 		f := StepPreview{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
-		if f.Verdict, f.Err = d.dryRunStep(ctx, s); f.Err != nil {
+		f.Verdict, f.Err = d.dryRunStep(ctx, s)
+		if f.Err != nil {
 			f.Detail = f.Err.Error()
 		}
 		if changes && f.Verdict == lifecycle.OutcomeAlreadyDone {
 			f.Verdict = lifecycle.OutcomeCheckedLater
 		}
-		changes = changes || s.Effect != lifecycle.Read && f.Verdict != lifecycle.OutcomeAlreadyDone
+		if s.Effect != lifecycle.Read && f.Verdict != lifecycle.OutcomeAlreadyDone {
+			changes = true
+		}
 		out = append(out, f)
 	}
 	return out, nil

@@ -41,16 +41,16 @@ func (d *executor) checkRequests(ctx context.Context, withoutEffect string) erro
 		return nil
 	}
 	isIntact := !d.hasBegunAny(d.plan.Steps, withoutEffect, disrupts)
-	asked, err := d.readRequests(ctx)
+	requests, err := d.readRequests(ctx)
 	switch {
 	case err != nil:
 		return stopError{err}
-	case len(asked.Cancels) > d.oldRequests:
-		return CancelError(asked.Cancels[d.oldRequests])
-	case isIntact && asked.Excluded != nil && !d.isInFinally():
-		return asked.Excluded
-	case isIntact && asked.Stopped != nil:
-		return stopError{asked.Stopped}
+	case len(requests.Cancels) > d.oldRequests:
+		return CancelError(requests.Cancels[d.oldRequests])
+	case isIntact && requests.Excluded != nil && !d.isInFinally():
+		return requests.Excluded
+	case isIntact && requests.Stopped != nil:
+		return stopError{requests.Stopped}
 	}
 	return nil
 }
@@ -71,20 +71,21 @@ func CancelError(r journal.Request) error {
 }
 
 // readRequests returns the job's requests, with the run's own cancellations first.
-func (d *executor) readRequests(ctx context.Context) (asked JobRequests, err error) {
+func (d *executor) readRequests(ctx context.Context) (requests JobRequests, err error) {
 	own, err := cancelRequests(ctx, d.Journal, d.plan.ID)
 	if err == nil && d.readJobRequests != nil {
-		asked, err = d.readJobRequests(ctx)
+		requests, err = d.readJobRequests(ctx)
 	}
-	asked.Cancels = slices.Concat(own, asked.Cancels)
-	return asked, err
+	requests.Cancels = slices.Concat(own, requests.Cancels)
+	return requests, err
 }
 
 // mayHaveActed is false for a step that was found done without an intent, and for a step that a
 // retry has yet to repeat.
 func (d *executor) mayHaveActed(step string) bool {
 	outcome := d.results[step].Outcome
-	return d.intents[step] || outcome == lifecycle.OutcomeDone || outcome != "" && d.begun[step]
+	endedAfterIntent := outcome != "" && d.begun[step]
+	return d.intents[step] || outcome == lifecycle.OutcomeDone || endedAfterIntent
 }
 
 func (d *executor) isInFinally() bool { return d.currentStep > len(d.plan.Steps) }
@@ -125,12 +126,14 @@ func (d *executor) withInterruptibleWaits(
 func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
 	isRepeated := d.intents[s.ID]
 	if !d.isInFinally() {
-		if err := d.checkRequests(parent, ""); err != nil && isRepeated {
-			return err
-		} else if err != nil {
+		if err := d.checkRequests(parent, ""); err != nil {
+			if isRepeated {
+				return err
+			}
 			return notBegunError{err}
 		}
 	}
+
 	if err := d.appendRecord(parent, journal.Record{Type: journal.RecordIntent, Step: s.ID}); err != nil {
 		return stopError{err}
 	}
@@ -138,6 +141,7 @@ func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) err
 	if d.isInFinally() {
 		return s.Do(ctx)
 	}
+
 	e := &effects{checkRequests: func() error { return d.checkRequests(parent, s.ID) }}
 	if isRepeated { // the earlier intent stands, so the Finally steps take care of a late effect
 		e.attempts = 1
@@ -150,6 +154,7 @@ func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) err
 			return err
 		}
 	}
+
 	if err := d.recordWithdrawal(parent, s.ID); err != nil {
 		return stopError{chainErrors(refusal, err)}
 	}

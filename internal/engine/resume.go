@@ -40,7 +40,7 @@ func resumeOrRetryRun(
 	ctx context.Context,
 	id string,
 	planner lifecycle.Planner,
-	again bool,
+	isRetry bool,
 	opts []lifecycle.Option,
 ) error {
 	c := NewConfig(opts...)
@@ -55,7 +55,7 @@ func resumeOrRetryRun(
 	if records[0].Type != journal.RecordPlan || was == nil {
 		return lifecycle.Internal.Errorf("the first record of run %s is not a plan: repair or remove the run", id)
 	}
-	if err := checkCanResumeOrRetry(records, again); err != nil {
+	if err := checkCanResumeOrRetry(records, isRetry); err != nil {
 		return lifecycle.Wrap(err, was.Target)
 	}
 	p, err := planner(ctx, was.Kind, was.Args, was.Facts)
@@ -68,7 +68,8 @@ func resumeOrRetryRun(
 	}
 
 	d := newExecutor(c, p)
-	if d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner); err != nil {
+	d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner)
+	if err != nil {
 		return lifecycle.Wrap(err, was.Target)
 	}
 	// Another process may have executed the run between the first read and Acquire.
@@ -76,24 +77,26 @@ func resumeOrRetryRun(
 		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
 	}
 	next := journal.Record{Type: journal.RecordResume}
-	err = checkCanResumeOrRetry(records, again)
-	if err == nil && again {
+	err = checkCanResumeOrRetry(records, isRetry)
+	if err == nil && isRetry {
 		if !was.ReadOnly && d.lease.Epoch > records[len(records)-1].Epoch+1 {
 			err = checkTargetUnchangedSince(ctx, c.Journal, was.Target, records[len(records)-1])
 		}
-		var asked []journal.Request
+		var requests []journal.Request
 		if err == nil {
-			asked, err = cancelRequests(ctx, c.Journal, id)
+			requests, err = cancelRequests(ctx, c.Journal, id)
 		}
-		next = journal.Record{Type: journal.RecordRetry, OldRequests: len(asked)}
+		next = journal.Record{Type: journal.RecordRetry, OldRequests: len(requests)}
 		records = append(records, next)
 	}
 	if err != nil {
 		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
 	}
+
 	d.resumed = true
 	d.replayRecords(records)
-	if next.Plan, err = d.reconcilePlan(records, again); err != nil {
+	next.Plan, err = d.reconcilePlan(records, isRetry)
+	if err != nil {
 		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
 	}
 	if err := d.appendRecord(ctx, next); err != nil {
@@ -132,15 +135,15 @@ func checkTargetUnchangedSince(ctx context.Context, j journal.Journal, target st
 	return nil
 }
 
-func checkCanResumeOrRetry(records []journal.Record, again bool) error {
+func checkCanResumeOrRetry(records []journal.Record, isRetry bool) error {
 	last := records[len(records)-1]
 	ended := last.Type == journal.RecordEnd
 	switch {
-	case ended && !again:
+	case ended && !isRetry:
 		return lifecycle.Precondition.Errorf("run %s has ended %s: make a new plan", last.Run, last.State)
 	case ended && last.State == lifecycle.StateDone:
 		return lifecycle.Precondition.Errorf("run %s is done: there is nothing to retry", last.Run)
-	case !ended && again:
+	case !ended && isRetry:
 		return lifecycle.Precondition.Errorf("run %s has not ended: resume it", last.Run)
 	}
 	return nil

@@ -41,10 +41,12 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 	}
 	d := newExecutor(NewConfig(opts...), p)
 	record := planRecord(p)
-	var err error
-	if d.lease, err = d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner); err != nil {
+	lease, err := d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner)
+	if err != nil {
 		return lifecycle.Wrap(err, p.Target)
 	}
+	d.lease = lease
+
 	if _, err := d.Journal.Records(ctx, p.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
 			err = lifecycle.Wrap(
@@ -136,9 +138,10 @@ func (d *executor) executePlan(ctx context.Context) error {
 		state, err = d.runFinallyAndRecordEnd(ctx, cause)
 	}
 	d.leaveReservation(ctx, state)
-	if released := d.releaseLease(ctx); released != nil && err == nil {
-		err = released
+	if releaseErr := d.releaseLease(ctx); releaseErr != nil && err == nil {
+		err = releaseErr
 	}
+
 	end := lifecycle.Event{
 		Type:      lifecycle.EventEnd,
 		State:     state,
@@ -149,6 +152,7 @@ func (d *executor) executePlan(ctx context.Context) error {
 		end.Detail = err.Error()
 	}
 	d.emitEvent(end)
+
 	if err == nil {
 		err = d.observers.FirstPanic()
 	}
@@ -266,13 +270,15 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		outcome, err = d.attemptAndRecover(blockers.Attach(ctx), s)
 		return err
 	})
+
 	if leavesNoResult(err) {
 		return err
 	}
 	if err != nil && ctx.Err() != nil {
 		return stopError{lifecycle.Canceled.Errorf("interrupted in step %s: %w", s.ID, err)}
 	}
-	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*journal.OutageError))) {
+	isJournalOutage := d.journalUnreachable.Load() || errors.As(err, new(*journal.OutageError))
+	if err != nil && isJournalOutage {
 		return stopError{
 			lifecycle.Unavailable.Errorf("the journal did not respond in step %s: %w", s.ID, err),
 		}
@@ -280,6 +286,7 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 	if s.Effect == lifecycle.OneShot && lifecycle.KindOf(err) == lifecycle.Unknown {
 		err = fmt.Errorf("%w; %w", err, lifecycle.ErrNeedsAttention)
 	}
+
 	message := d.stepMessage.Load().(stepMessage)
 	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: message.text}
 	rec.Warning = message.isWarning && err == nil
@@ -287,8 +294,8 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), err.Error()
 		rec.Causes = journal.CausesOf(err)
 	}
-	if written := d.recordResult(ctx, s, rec); written != nil {
-		return written
+	if writeErr := d.recordResult(ctx, s, rec); writeErr != nil {
+		return writeErr
 	}
 	if err != nil {
 		return &lifecycle.Error{Step: s.ID, Kind: rec.Kind, Err: err}
@@ -327,17 +334,18 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		Kind:    lifecycle.Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled",
 	}
-	looked, done := lifecycle.Unknown.Errorf(
-		"no check can tell whether step %s took effect: look at the target",
-		s.ID,
-	), false
+	done := false
+	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: look at the target", s.ID)
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
-		looked = guard.Call("the step", func() (err error) {
-			for look := 1; ; look++ {
+		checkErr = guard.Call("the step", func() (err error) {
+			for attempt := 1; ; attempt++ {
 				done, err = s.Done(within)
-				if err != nil || done || look == maxEffectChecks {
+				if err != nil {
 					return err
+				}
+				if done || attempt == maxEffectChecks {
+					return nil
 				}
 				select {
 				case <-within.Done():
@@ -349,14 +357,14 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		cancel()
 	}
 	switch {
-	case looked != nil && ctx.Err() != nil:
-		return stopError{looked}
-	case looked == nil && done:
+	case checkErr != nil && ctx.Err() != nil:
+		return stopError{checkErr}
+	case checkErr == nil && done:
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeUnchanged}
-	case looked != nil && s.Effect == lifecycle.OneShot:
-		looked = fmt.Errorf("%w; %w", looked, lifecycle.ErrNeedsAttention)
-		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, looked.Error(), journal.CausesOf(looked)
-		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, looked)}
+	case checkErr != nil && s.Effect == lifecycle.OneShot:
+		checkErr = fmt.Errorf("%w; %w", checkErr, lifecycle.ErrNeedsAttention)
+		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, checkErr.Error(), journal.CausesOf(checkErr)
+		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, checkErr)}
 	}
 	if err := d.recordResult(ctx, s, rec); err != nil {
 		return err
@@ -369,15 +377,15 @@ func (d *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lif
 	for {
 		outcome, err := d.attemptStep(ctx, s)
 		isTemporary := lifecycle.KindOf(err).Temporary() || lifecycle.KindOf(err) == lifecycle.Unknown
-		if s.Recover == nil || !isTemporary || errors.As(err, new(stopError)) || ctx.Err() != nil ||
-			d.journalUnreachable.Load() {
+		isStopping := errors.As(err, new(stopError)) || ctx.Err() != nil || d.journalUnreachable.Load()
+		if s.Recover == nil || !isTemporary || isStopping {
 			return outcome, err
 		}
-		switch again, gaveUp := s.Recover(d.stepContext(ctx, s), err); {
-		case lifecycle.KindOf(gaveUp) == lifecycle.Canceled && !errors.As(gaveUp, new(stopError)):
-			return "", chainErrors(err, gaveUp) // the step has failed by itself
-		case gaveUp != nil:
-			return "", stopError{markIfTimedOut(gaveUp)}
+		switch again, recoverErr := s.Recover(d.stepContext(ctx, s), err); {
+		case lifecycle.KindOf(recoverErr) == lifecycle.Canceled && !errors.As(recoverErr, new(stopError)):
+			return "", chainErrors(err, recoverErr) // the step has failed by itself
+		case recoverErr != nil:
+			return "", stopError{markIfTimedOut(recoverErr)}
 		case !again:
 			return "", err
 		}
@@ -398,9 +406,13 @@ func (d *executor) attemptStep(parent context.Context, s lifecycle.Step) (lifecy
 	if isUntried && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
 		return "", notBegunError{err} // the Finally steps would take a result for an attempt
 	}
-	if err != nil || outcome != "" {
+	if err != nil {
 		return outcome, err
 	}
+	if outcome != "" {
+		return outcome, nil
+	}
+
 	if err := d.makeChange(parent, ctx, s); err != nil {
 		return d.checkEffectAfterError(parent, s, err)
 	}
@@ -465,13 +477,13 @@ func (d *executor) checkEffectAfterError(
 	}
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
-	done, looked := d.runCheckWithRetry(ctx, s, s.Done)
+	done, checkErr := d.runCheckWithRetry(ctx, s, s.Done)
 	switch {
-	case looked != nil && s.Effect == lifecycle.OneShot:
-		return "", lifecycle.Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, looked)
-	case looked == nil && done:
+	case checkErr != nil && s.Effect == lifecycle.OneShot:
+		return "", lifecycle.Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, checkErr)
+	case checkErr == nil && done:
 		return lifecycle.OutcomeDone, nil
-	case looked == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check has responded: no longer unknown
+	case checkErr == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check has responded: no longer unknown
 		return "", lifecycle.Unavailable.Errorf("step %s did not take effect: %w", s.ID, err)
 	}
 	return "", err
@@ -488,9 +500,13 @@ func (d *executor) runCheckWithRetry(
 	found, err := check(ctx)
 	end, hasDeadline := ctx.Deadline() // ctx.Err may lag behind the check's own timer
 	hasUsedUpTimeout := hasDeadline && !time.Now().Before(end)
-	if err == nil || !d.changed || !lifecycle.KindOf(err).Temporary() || hasUsedUpTimeout {
+	if err == nil {
+		return found, nil
+	}
+	if !d.changed || !lifecycle.KindOf(err).Temporary() || hasUsedUpTimeout {
 		return found, err
 	}
+
 	const unlimited = math.MaxInt64 // ctx has the step's timeout, which a transfer can extend
 	err = lifecycle.Wait(ctx, "a response to "+s.ID, checkInterval, unlimited,
 		func(ctx context.Context) (bool, string, error) {
@@ -563,12 +579,12 @@ func (d *executor) recordEarlyEndCause(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}
-	asked, err := d.readRequests(ctx)
+	requests, err := d.readRequests(ctx)
 	if err != nil {
 		return err
 	}
 	// Only a further cancellation ends the waits of Finally steps.
-	d.oldRequests = min(d.oldRequests+1, len(asked.Cancels))
+	d.oldRequests = min(d.oldRequests+1, len(requests.Cancels))
 	return d.appendRecord(ctx, journal.Record{
 		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
 		Causes: journal.CausesOf(cause),
@@ -663,13 +679,15 @@ func validatePlan(p *lifecycle.Plan) error {
 	}
 	seen := map[string]bool{}
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
+		guardsLaterStep := s.Guards != s.ID && !seen[s.Guards] && hasStep(p, s.Guards)
+		isValidGuard := s.Effect == lifecycle.Read && guardsLaterStep
 		switch {
 		case s.ID == "" || seen[s.ID]:
 			return lifecycle.Wrap(
 				lifecycle.Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID),
 				p.Target,
 			)
-		case s.Guards != "" && (s.Effect != lifecycle.Read || s.Guards == s.ID || seen[s.Guards] || !hasStep(p, s.Guards)):
+		case s.Guards != "" && !isValidGuard:
 			return lifecycle.Wrap(
 				lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
 					s.ID, s.Guards),

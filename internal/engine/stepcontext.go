@@ -15,8 +15,11 @@ func (d *executor) CheckLease(ctx context.Context) error {
 	if err != nil && lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
 		d.journalUnreachable.Store(true)
 	}
-	if err != nil || d.plan.Reservation == nil {
+	if err != nil {
 		return err
+	}
+	if d.plan.Reservation == nil {
+		return nil
 	}
 	return d.plan.Reservation.Check(ctx)
 }

@@ -57,13 +57,16 @@ func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 func (d *coordinator) progress() rollout.Progress {
 	d.hostProgress = d.hostProgress[:0]
 	failedGoFirst := d.state.isRepeatedCall && slices.ContainsFunc(d.state.Hosts, func(h HostState) bool {
-		return h.hasFailedBefore && (h.isWaiting() && h.Held == "" || h.isRunning())
+		isStartable := h.isWaiting() && h.Held == ""
+		isActive := isStartable || h.isRunning()
+		return h.hasFailedBefore && isActive
 	})
 	for i := range d.state.Hosts {
 		h := &d.state.Hosts[i]
+		waitsForFailedHosts := failedGoFirst && h.isWaiting() && !h.hasFailedBefore
 		d.hostProgress = append(d.hostProgress, rollout.HostProgress{
 			Host: h.Host, Attempts: h.Attempts, Outcome: h.Outcome, Started: !h.Started.IsZero(),
-			Held: h.Held != "" || failedGoFirst && h.isWaiting() && !h.hasFailedBefore, NotYet: h.NotYet,
+			Held: h.Held != "" || waitsForFailedHosts, NotYet: h.NotYet,
 		})
 	}
 	return rollout.Progress{

@@ -38,61 +38,61 @@ type Control struct {
 }
 
 // Pause starts no further host until [Control.Resume]. Running hosts continue.
-func (c Control) Pause(ctx context.Context, because string) error {
-	return c.recordRequestInJournal(ctx, ActionPause, "", because)
+func (c Control) Pause(ctx context.Context, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionPause, "", reason)
 }
 
 // Stop is [Control.Pause], and also stops the intact hosts at their next safe point. Once the other
 // hosts have ended, no process runs the rollout until [Control.Resume] or [Control.Cancel].
-func (c Control) Stop(ctx context.Context, because string) error {
-	return c.recordRequestInJournal(ctx, ActionStop, "", because)
+func (c Control) Stop(ctx context.Context, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionStop, "", reason)
 }
 
 // Resume ends a pause.
-func (c Control) Resume(ctx context.Context, because string) error {
-	return c.recordRequestInJournal(ctx, ActionResume, "", because)
+func (c Control) Resume(ctx context.Context, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionResume, "", reason)
 }
 
 // Cancel ends the rollout. No further host is started. The runs of hosts are canceled at their next
 // safe point, and their Finally steps run. A failed rollout can be canceled too.
-func (c Control) Cancel(ctx context.Context, because string) error {
-	return c.recordRequestInJournal(ctx, journal.ActionCancel, "", because)
+func (c Control) Cancel(ctx context.Context, reason string) error {
+	return c.recordRequestInJournal(ctx, journal.ActionCancel, "", reason)
 }
 
 // DeferWaiting defers the hosts that have not begun, until the rollout is reopened.
-func (c Control) DeferWaiting(ctx context.Context, because string) error {
-	return c.recordRequestInJournal(ctx, ActionDefer, "", because)
+func (c Control) DeferWaiting(ctx context.Context, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionDefer, "", reason)
 }
 
 // Delete cancels the rollout, and hides it from [Load] once it has ended. Its records stay. A
 // rollout that has ended can be deleted too.
-func (c Control) Delete(ctx context.Context, because string) error {
-	return c.recordRequestInJournal(ctx, ActionDelete, "", because)
+func (c Control) Delete(ctx context.Context, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionDelete, "", reason)
 }
 
 // Hold keeps a host that has not begun from being started, until [Control.Unhold] or
 // [Control.Skip]. A host that has begun is [lifecycle.Precondition].
-func (c Control) Hold(ctx context.Context, host, because string) error {
-	return c.recordRequestInJournal(ctx, ActionHold, host, because)
+func (c Control) Hold(ctx context.Context, host, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionHold, host, reason)
 }
 
 // Unhold ends the hold of a host.
-func (c Control) Unhold(ctx context.Context, host, because string) error {
-	return c.recordRequestInJournal(ctx, ActionUnhold, host, because)
+func (c Control) Unhold(ctx context.Context, host, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionUnhold, host, reason)
 }
 
 // Skip leaves out a host that waits, is deferred or has failed. A host that runs or is done is
 // [lifecycle.Precondition]. Skip works after the rollout has failed or was canceled too, for
 // [Reopen].
-func (c Control) Skip(ctx context.Context, host, because string) error {
-	return c.recordRequestInJournal(ctx, ActionSkip, host, because)
+func (c Control) Skip(ctx context.Context, host, reason string) error {
+	return c.recordRequestInJournal(ctx, ActionSkip, host, reason)
 }
 
-func (c Control) recordRequestInJournal(ctx context.Context, action, host, because string) error {
+func (c Control) recordRequestInJournal(ctx context.Context, action, host, reason string) error {
 	switch {
 	case c.Journal == nil:
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the Control has no Journal: set it"), host)
-	case strings.TrimSpace(because) == "":
+	case strings.TrimSpace(reason) == "":
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the reason is empty: give one, for the records"), host)
 	}
 	if err := c.checkActionApplicable(ctx, action, host); err != nil {
@@ -106,7 +106,7 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, becau
 		action += " " + host
 	}
 	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout,
-		journal.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), host)
+		journal.Request{Action: action, Actor: c.Actor, Reason: reason, Time: now().UTC()}), host)
 }
 
 // checkActionApplicable refuses a request that can have no effect.

@@ -13,9 +13,10 @@ import (
 // Check returns a [lifecycle.Invalid] error for an invalid policy or list of hosts.
 func (r *Rollout) Check() error {
 	a, err := r.buildPlanArgs()
-	if err == nil {
-		_, err = newDecider(a.Policy, a.initialState().Hosts)
+	if err != nil {
+		return lifecycle.Wrap(err, "")
 	}
+	_, err = newDecider(a.Policy, a.initialState().Hosts)
 	return lifecycle.Wrap(err, "")
 }
 
@@ -23,13 +24,13 @@ func (r *Rollout) Check() error {
 // After an error with [lifecycle.StateOpen], the rollout may exist.
 func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	d := r.newCoordinator(opts)
-	err := d.createRollout(ctx)
-	if err == nil {
-		if err = d.releaseLease(ctx); err != nil {
-			err = &lifecycle.StateError{Run: r.ID, State: lifecycle.StateOpen, Err: err}
-		}
+	if err := d.createRollout(ctx); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(err, "")
+	if err := d.releaseLease(ctx); err != nil {
+		return lifecycle.Wrap(&lifecycle.StateError{Run: r.ID, State: lifecycle.StateOpen, Err: err}, "")
+	}
+	return nil
 }
 
 // Reopening tells how a rollout continues. The zero value is an operator's plain request.
@@ -53,7 +54,7 @@ func Reopen(
 		func(ctx context.Context) (_ bool, _ string, err error) {
 			d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
 			if errors.As(err, new(*lifecycle.LockedError)) {
-				if now, unread := Load(ctx, d.Journal, old.Run); unread == nil && now.rev == old.rev {
+				if now, readErr := Load(ctx, d.Journal, old.Run); readErr == nil && now.rev == old.rev {
 					return false, err.Error(), nil // that owner has ended the rollout, and is about to release it
 				}
 			}
@@ -74,23 +75,28 @@ func (d *coordinator) reopenRollout(ctx context.Context, old Status, how Reopeni
 		return lifecycle.Conflict.Errorf("job %s was continued by another process", old.Run)
 	}
 	requests, err := engine.Signals(ctx, d.Journal, old.Run)
-	if err == nil {
-		err = checkNotDeleted(old.Run, requests)
-	}
-	// One record does both, so that a crash cannot leave a new plan that is halted.
-	// A cancellation that the caller has not seen still counts.
-	retry := journal.Record{Type: journal.RecordRetry, OldRequests: old.requests, RepeatedCall: how.IsRepeatedCall}
-	if err == nil && how.Replacement != nil {
-		retry.Plan, err = how.Replacement.replacementPlanRecord(old)
-	}
-	var s Status
-	if err == nil {
-		s, err = statusFromRecords(append(records[:len(records):len(records)], retry), requests)
-	}
-	if err == nil {
-		err = admit(s)
-	}
 	if err != nil {
+		return err
+	}
+	if err := checkNotDeleted(old.Run, requests); err != nil {
+		return err
+	}
+
+	// A single record both reopens the rollout and replaces its plan, so that a crash cannot leave
+	// a new plan that is still halted. A cancellation that the caller has not seen still applies.
+	retry := journal.Record{Type: journal.RecordRetry, OldRequests: old.requests, RepeatedCall: how.IsRepeatedCall}
+	if how.Replacement != nil {
+		retry.Plan, err = how.Replacement.replacementPlanRecord(old)
+		if err != nil {
+			return err
+		}
+	}
+
+	s, err := statusFromRecords(append(records[:len(records):len(records)], retry), requests)
+	if err != nil {
+		return err
+	}
+	if err := admit(s); err != nil {
 		return err
 	}
 	return d.appendRecord(ctx, retry)

@@ -69,7 +69,7 @@ type HostState struct {
 
 	isUnfinished bool // an attempt has failed after a change, so the host is never deferred
 	wasOvertaken bool // a later host was changed while this one was deferred
-	isDueAgain   bool // the next attempt needs a new run, even if the last run is done
+	needsNewRun  bool // the next attempt needs a new run, even if the last run is done
 
 	hasFailedBefore bool // the result before the last reset was a failure, and no cancellation
 }
@@ -81,7 +81,7 @@ func (h *HostState) canSkip() bool {
 }
 
 func (h *HostState) isBlockedFromStarting() bool {
-	return h.Held != "" || h.ownerErr != nil || h.Disruption != nil && h.Disruption.By != ""
+	return h.Held != "" || h.ownerErr != nil || isTakenOut(h.Disruption)
 }
 
 // isRequiredButSkipped reports whether a host in [Rollout.Required] was refused or skipped.
@@ -181,7 +181,7 @@ type hostCounts struct {
 	nextWave       int // the first wave with a host that can be started now; scheduler.waves if there is none
 	lastOpenedWave int // the last wave with a host that was started
 	runningIndex   int // index of a running host, or -1
-	asideOut       int // waiting hosts that were taken out of service
+	blockedWaiting int // waiting hosts that were taken out of service
 	deferred       int
 	canaryOpen     bool
 	canaryFail     int  // from 1; 0 when no canary failed
@@ -272,8 +272,10 @@ func (r *decider) decideNext(s *State, now time.Time) Decision {
 		d.Halt = r.haltReason(s)
 		halted = d.Halt
 	}
+
+	startsNoMore := c.waiting == 0 || halted != "" || s.Canceled != ""
 	switch {
-	case c.running == 0 && (c.waiting == 0 || halted != "" || s.Canceled != ""):
+	case c.running == 0 && startsNoMore:
 		d.Done, d.State = true, r.finalState(s, halted)
 	case c.waiting == 0:
 	case halted != "":
@@ -283,7 +285,8 @@ func (r *decider) decideNext(s *State, now time.Time) Decision {
 	case s.Paused != "":
 		d.addBlockReason(BlockReason{Rule: "paused", Detail: "paused " + s.Paused})
 	default:
-		if d.Defer = r.listHopelessHosts(s, now); len(d.Defer) > 0 {
+		d.Defer = r.listHostsToDefer(s, now)
+		if len(d.Defer) > 0 {
 			break
 		}
 		r.decideHostsToStart(s, now, &d)
@@ -369,7 +372,9 @@ func (r *decider) markGroupsAwaitingOthers(s *State) {
 	}
 	open := make([]bool, len(r.after))
 	for i := range s.Hosts {
-		open[r.group[i]] = open[r.group[i]] || s.Hosts[i].Outcome == "" && !r.awaitsRepair[i]
+		if s.Hosts[i].Outcome == "" && !r.awaitsRepair[i] {
+			open[r.group[i]] = true
+		}
 	}
 	for g, others := range r.after {
 		r.waitsForGroup[g] = slices.ContainsFunc(others, func(other int) bool { return open[other] })
@@ -417,12 +422,14 @@ func (r *decider) countWaitingHost(h *HostState, i int) {
 	c := &r.counts
 	c.waiting++
 	// An earlier group may have a replaced canary, which waits for the next wave.
-	c.canaryOpen = c.canaryOpen || r.isCanary(i) && !r.waitsForEarlierGroup(i)
+	if r.isCanary(i) && !r.waitsForEarlierGroup(i) {
+		c.canaryOpen = true
+	}
 	switch {
 	case !h.isBlockedFromStarting() && !r.waitsForEarlierGroup(i):
 		c.nextWave = min(c.nextWave, r.wave[i])
 	case h.Held == "":
-		c.asideOut++
+		c.blockedWaiting++
 	}
 }
 
@@ -458,7 +465,8 @@ func (r *decider) haltReason(s *State) string {
 
 // describeFailureBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
 func (r *decider) describeFailureBudgetExcess(a rollout.IntOrPercent, t attemptCount) string {
-	if (a.Count > 0 || a.Percent == 0) && t.failed > a.Count {
+	hasCountLimit := a.Count > 0 || a.Percent == 0
+	if hasCountLimit && t.failed > a.Count {
 		return fmt.Sprintf("%d of %d (the failure budget is %d)", t.failed, t.hosts, a.Count)
 	}
 	enough := t.hosts >= r.Budget.MinTried
@@ -608,7 +616,8 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	var most int                     // width of the last full group
 	inGroup := nameList{}
 	for i := range s.Hosts {
-		if len(d.Start) == slots || r.wave[i] > wave && !s.Hosts[i].wasOvertaken {
+		isPastWave := r.wave[i] > wave && !s.Hosts[i].wasOvertaken
+		if len(d.Start) == slots || isPastWave {
 			break
 		}
 		h, group := &s.Hosts[i], r.group[i]
@@ -773,7 +782,8 @@ type nameList struct {
 const maxListedNames = 10
 
 func (l *nameList) addName(name string) {
-	if l.n++; l.n <= maxListedNames {
+	l.n++
+	if l.n <= maxListedNames {
 		l.names = append(l.names, name)
 	}
 }

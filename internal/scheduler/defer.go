@@ -62,8 +62,12 @@ func (r *decider) markHostsAwaitingRepairs(s *State) {
 	var hasDeferred, hasRepair bool
 	for i := r.first; i < r.end; i++ {
 		h := &s.Hosts[i]
-		hasDeferred = hasDeferred || h.isWaiting() && h.isDueAgain
-		hasRepair = hasRepair || h.isUnfinished && h.Outcome == ""
+		if h.isWaiting() && h.needsNewRun {
+			hasDeferred = true
+		}
+		if h.isUnfinished && h.Outcome == "" {
+			hasRepair = true
+		}
 	}
 	if !hasDeferred || !hasRepair || s.hasAdmitHook {
 		return
@@ -73,8 +77,8 @@ func (r *decider) markHostsAwaitingRepairs(s *State) {
 	}
 }
 
-// listHopelessHosts returns the waiting hosts for which no wait can help.
-func (r *decider) listHopelessHosts(s *State, now time.Time) (hopeless []Deferral) {
+// listHostsToDefer returns the waiting hosts for which no wait can help.
+func (r *decider) listHostsToDefer(s *State, now time.Time) (deferrals []Deferral) {
 	closed := r.checkNotClosed(s, now)
 	deferredIn := r.findDeferredByGroup(s)
 	if closed == nil && len(deferredIn) == 0 && len(s.deferrals) == 0 {
@@ -90,16 +94,18 @@ func (r *decider) listHopelessHosts(s *State, now time.Time) (hopeless []Deferra
 			reason = cmp.Or(reason, closed)
 		}
 		if reason != nil {
-			hopeless = append(hopeless, Deferral{h.Host, reason})
+			deferrals = append(deferrals, Deferral{h.Host, reason})
 		}
 	}
-	return hopeless
+	return deferrals
 }
 
 // needsJobPhases reports whether the job has work that BeforeJob and AfterJob must enclose.
 func (r *decider) needsJobPhases(s *State) bool {
-	return r.first == 0 || !s.Hosts[0].Started.IsZero() ||
-		slices.ContainsFunc(s.Hosts, func(h HostState) bool { return h.isWaiting() && !h.mayDefer() })
+	if r.first == 0 || !s.Hosts[0].Started.IsZero() {
+		return true
+	}
+	return slices.ContainsFunc(s.Hosts, func(h HostState) bool { return h.isWaiting() && !h.mayDefer() })
 }
 
 // checkNotClosed returns the reason why the rollout begins no further host, or nil.
@@ -153,7 +159,8 @@ func (r *decider) checkNeededGroups(s *State, group string, deferredIn map[strin
 // decision passes them over, or waits only for them.
 func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 	waitsForThem := slices.ContainsFunc(d.Reasons, func(b BlockReason) bool { return b.Rule == "out" })
-	if r.counts.asideOut == 0 || len(d.Start) == 0 && !waitsForThem {
+	hasTurnCome := len(d.Start) > 0 || waitsForThem
+	if r.counts.blockedWaiting == 0 || !hasTurnCome {
 		return nil
 	}
 	for i := range s.Hosts {
@@ -191,9 +198,9 @@ func newTakenOutError(o lifecycle.Disruption) error {
 	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
 }
 
-// askBlame calls [Rollout.Blame] for an attempt that has failed. An interrupted call returned no
+// callBlameHook calls [Rollout.Blame] for an attempt that has failed. An interrupted call returned no
 // result, so the next owner asks again.
-func (h *hostRun) askBlame(ctx context.Context, res hostResult) hostResult {
+func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult {
 	blame := h.d.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
 	if res.err == nil || res.open || blame == nil || isCanceled || rollout.IsJobPhase(h.name) {
@@ -245,8 +252,11 @@ func (s *State) resetDeferredHosts() {
 	var hasLaterChange, hasReset bool
 	for i := range slices.Backward(s.Hosts) {
 		h := &s.Hosts[i]
-		isChanged := h.Outcome == lifecycle.OutcomeDone || h.isUnfinished && h.Outcome != lifecycle.OutcomeSkipped
-		hasLaterChange = hasLaterChange || isChanged && !rollout.IsJobPhase(h.Host)
+		isLeftChanged := h.isUnfinished && h.Outcome != lifecycle.OutcomeSkipped
+		isChanged := h.Outcome == lifecycle.OutcomeDone || isLeftChanged
+		if isChanged && !rollout.IsJobPhase(h.Host) {
+			hasLaterChange = true
+		}
 		if h.isDeferred() {
 			h.reset()
 			h.wasOvertaken = hasLaterChange

@@ -46,7 +46,8 @@ func (d *coordinator) extentNeededBy(next Decision) readExtent {
 	if d.rollout.Unavailable == nil || !d.rules.dependsOnDisruptions(&d.state, next) {
 		return readNoHosts
 	}
-	waits := len(next.Start) == 0 || next.Start[0] == d.turn.host && !d.turn.isTaken
+	waitsForTurn := len(next.Start) > 0 && next.Start[0] == d.turn.host && !d.turn.isTaken
+	waits := len(next.Start) == 0 || waitsForTurn
 	if waits && next.Halt == "" && d.disruptions.hasListed && d.rollout.StillUnavailable != nil {
 		return readUnavailableHosts
 	}

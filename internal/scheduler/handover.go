@@ -49,8 +49,11 @@ func (r *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error) 
 		case h.Outcome != "":
 		case h.ownerErr != nil:
 			refusal = h.ownerErr
-			blocksOthers = blocksOthers || h.isRunning() || r.isCanary(i) && waitsForCanary ||
-				h.Disruption != nil && next.Blocked
+			isAwaitedCanary := r.isCanary(i) && waitsForCanary
+			usesUpLimit := h.Disruption != nil && next.Blocked
+			if h.isRunning() || isAwaitedCanary || usesUpLimit {
+				blocksOthers = true
+			}
 		case h.isRunning():
 			return nil
 		case !r.waitsForEarlierGroup(i):

@@ -23,14 +23,14 @@ func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 	if !hasResponded {
 		return true
 	}
-	said := ""
+	failure := ""
 	if err != nil {
-		said = cmp.Or(err.Error(), "Health has failed")
+		failure = cmp.Or(err.Error(), "Health has failed")
 	} else {
 		d.state.Healthy = d.rules.counts.nextWave
 	}
-	changed := said == "" || said != d.state.Unhealthy
-	d.healthAt, d.state.Unhealthy = d.Now(), said
+	changed := failure == "" || failure != d.state.Unhealthy
+	d.healthAt, d.state.Unhealthy = d.Now(), failure
 	return changed
 }
 

@@ -65,7 +65,7 @@ func (d *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	go func() {
 		err, open := h.executeToEnd(ctx, resume)
 		d.unreserve(ctx, h.turn)
-		d.results <- h.attachRun(ctx, h.askBlame(ctx, hostResult{host: i, err: err, open: open}))
+		d.results <- h.attachRun(ctx, h.callBlameHook(ctx, hostResult{host: i, err: err, open: open}))
 	}()
 }
 
@@ -74,7 +74,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 	h.blockers = h.d.newBlockers(ctx, h.name)
 	defer h.blockers.Close()
 	free := time.Now() // when the host was last free of other owners
-	told := ""
+	lastDetail := ""
 	for attempt := 1; ; attempt++ {
 		again := false
 		err = guard.Call("the planning", func() (err error) { // the steps have their own guard
@@ -88,6 +88,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 		if !h.isLockedError(err) {
 			free = time.Now()
 		}
+		isReleaseOverdue := h.isUnfinishedAndLockedElsewhere(err) && time.Since(free) >= hostReleaseTimeout
 		switch {
 		case err == nil:
 			return nil, false
@@ -95,7 +96,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 			return err, false
 		case h.isStopping(ctx), errors.As(err, new(stoppedError)), h.isLockedError(err) && h.isWindingDown(ctx):
 			return nil, true
-		case h.isLockedError(err) && (!h.isUnfinishedAndLockedElsewhere(err) || time.Since(free) < hostReleaseTimeout):
+		case h.isLockedError(err) && !isReleaseOverdue:
 			attempt-- // another run on the target is no failure of the host
 		case h.isLockedError(err), errors.Is(err, engine.ErrWaitTimedOut):
 			return err, true
@@ -106,12 +107,12 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 		if h.isLockedError(err) {
 			detail = "waits for another run: " + err.Error()
 		}
-		if detail != told {
+		if detail != lastDetail {
 			h.d.notifyObservers(lifecycle.Event{
 				Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Node: h.name, Detail: detail,
 			})
 		}
-		told = detail
+		lastDetail = detail
 		h.blockRun(err)
 		h.sleepBeforeRetry(ctx, attempt)
 		resume = true
@@ -220,14 +221,20 @@ func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
 // isUnfinishedAndLockedElsewhere reports whether the host's own run is open while another owner
 // holds the host.
 func (h *hostRun) isUnfinishedAndLockedElsewhere(err error) bool {
-	var held *lifecycle.LockedError
-	return errors.As(err, &held) && (held.Run == h.id || h.isBegun)
+	locked, ok := errors.AsType[*lifecycle.LockedError](err)
+	if !ok {
+		return false
+	}
+	return locked.Run == h.id || h.isBegun
 }
 
 // mayBeUnfinished reports whether the run is open, or may be.
 func (h *hostRun) mayBeUnfinished(ctx context.Context) bool {
 	status, err := journal.ReadStatus(ctx, h.journal, h.id)
-	return err == nil && status.State == lifecycle.StateOpen || err != nil && !errors.Is(err, lifecycle.NotFound)
+	if err != nil {
+		return !errors.Is(err, lifecycle.NotFound)
+	}
+	return status.State == lifecycle.StateOpen
 }
 
 func (h *hostRun) isStopping(ctx context.Context) bool {

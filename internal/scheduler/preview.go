@@ -34,7 +34,8 @@ func (r *Rollout) Preview(
 	p := simulation{
 		state: a.initialState(), durations: durations, now: start, Schedule: rollout.Schedule{Start: start, End: start},
 	}
-	if p.rules, err = newDecider(a.Policy, p.state.Hosts); err != nil {
+	p.rules, err = newDecider(a.Policy, p.state.Hosts)
+	if err != nil {
 		return rollout.Schedule{}, lifecycle.Wrap(err, "")
 	}
 	p.index, p.isOutAfterRun = p.state.indexByHost(), r.IsOutAfterRun
@@ -85,7 +86,8 @@ func (p *simulation) applyDecision(d Decision) {
 	unavailable := p.rules.counts.unavailable
 	for _, host := range d.Start {
 		i := p.index[host]
-		if p.startHost(i); p.state.Hosts[i].Disruption == nil {
+		p.startHost(i)
+		if p.state.Hosts[i].Disruption == nil {
 			unavailable++
 		}
 	}
@@ -111,7 +113,8 @@ func (p *simulation) startHost(i int) {
 	p.Hosts = append(p.Hosts, rollout.Slot{Host: h.Host, Group: h.Group, Wave: wave + 1, Start: p.now, End: end})
 	heap.Push(&p.ends, hostEnd{end, i})
 	w := &p.waves[wave]
-	if w.Hosts++; w.Hosts == 1 {
+	w.Hosts++
+	if w.Hosts == 1 {
 		w.Wave, w.Start = wave+1, p.now
 	}
 	if end.After(w.End) {
@@ -172,7 +175,8 @@ func (p *simulation) finishSchedule(d Decision) {
 		return
 	}
 	p.End = p.now
-	if p.Reason = p.state.Halted; p.Reason == "" {
+	p.Reason = p.state.Halted
+	if p.Reason == "" {
 		p.Reason = formatBlockReasons(d.Reasons)
 	}
 }

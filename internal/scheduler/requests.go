@@ -52,11 +52,11 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 			r.apply(all[r.applied])
 		}
 	}
-	asked := engine.JobRequests{Cancels: slices.Clip(r.cancels), Excluded: cmp.Or(r.held[host], r.skipped[host])}
+	requests := engine.JobRequests{Cancels: slices.Clip(r.cancels), Excluded: cmp.Or(r.held[host], r.skipped[host])}
 	if why := cmp.Or(r.stopped, r.d.checkWindDown()); why != nil && len(r.cancels) == 0 {
-		asked.Stopped = stoppedError{why}
+		requests.Stopped = stoppedError{why}
 	}
-	return asked, r.lastErr
+	return requests, r.lastErr
 }
 
 // apply notes the next request. [Control] refuses to hold or skip a running host, so such a request
@@ -90,23 +90,23 @@ func (h *hostRun) readRequests(ctx context.Context) (engine.JobRequests, error) 
 
 // checkMayStart returns an error if a request or Reserve forbids to begin or to reopen the run.
 func (h *hostRun) checkMayStart(ctx context.Context) error {
-	asked, err := h.readRequests(ctx)
-	if len(asked.Cancels) > 0 {
-		asked.Excluded = engine.CancelError(asked.Cancels[0])
+	requests, err := h.readRequests(ctx)
+	if len(requests.Cancels) > 0 {
+		requests.Excluded = engine.CancelError(requests.Cancels[0])
 	}
 	switch {
-	case err == nil && asked.Excluded != nil:
-		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateCanceled, Err: asked.Excluded}
-	case err != nil || asked.Stopped != nil:
-		cause := cmp.Or(err, asked.Stopped)
+	case err == nil && requests.Excluded != nil:
+		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateCanceled, Err: requests.Excluded}
+	case err != nil || requests.Stopped != nil:
+		cause := cmp.Or(err, requests.Stopped)
 		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateOpen, Err: cause}
 	}
 	return lifecycle.Wrap(h.turn.refusal, h.name)
 }
 
 func (h *hostRun) isWindingDown(ctx context.Context) bool {
-	asked, err := h.readRequests(ctx)
-	return err == nil && asked.Stopped != nil
+	requests, err := h.readRequests(ctx)
+	return err == nil && requests.Stopped != nil
 }
 
 // checkWindDown returns an error once the channel of [lifecycle.WithWindDown] is closed.
@@ -147,7 +147,8 @@ func (d *coordinator) windDown(ctx context.Context, why error) {
 func (d *coordinator) resumeOpenHosts(ctx context.Context) {
 	d.open = slices.DeleteFunc(d.open, func(i int) bool {
 		// A canceled run has only its Finally steps left, which must not wait for another owner.
-		mayRun := d.stopCause == nil && (d.state.Hosts[i].ownerErr == nil || d.state.Canceled != "")
+		mayRunHere := d.state.Hosts[i].ownerErr == nil || d.state.Canceled != ""
+		mayRun := d.stopCause == nil && mayRunHere
 		if mayRun {
 			d.launchHostRun(ctx, i, true)
 		}
@@ -162,8 +163,11 @@ func IsRunCanceled(ctx context.Context, j journal.Journal, run, host string) (bo
 		return false, nil
 	}
 	requests, err := j.Signals(ctx, id)
-	if err != nil || !slices.ContainsFunc(requests, isCancelRequest) {
+	if err != nil {
 		return false, err
+	}
+	if !slices.ContainsFunc(requests, isCancelRequest) {
+		return false, nil
 	}
 	records, err := j.Records(ctx, id)
 	return slices.ContainsFunc(requests[min(len(requests), countRequestsBeforeRetry(records)):], isCancelRequest), err

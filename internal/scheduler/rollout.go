@@ -116,7 +116,9 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	}
 	seen := make(map[string]bool, len(a.Hosts))
 	for i, h := range a.Hosts {
-		if h == rollout.BeforeJob && i > 0 || h == rollout.AfterJob && i < len(a.Hosts)-1 {
+		isMisplacedFirst := h == rollout.BeforeJob && i > 0
+		isMisplacedLast := h == rollout.AfterJob && i < len(a.Hosts)-1
+		if isMisplacedFirst || isMisplacedLast {
 			return a, lifecycle.Invalid.Errorf("the host name %s is reserved: rename the host", h)
 		}
 		if h == "" || seen[h] {
@@ -137,6 +139,7 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	if r.Group == nil {
 		return a, nil
 	}
+
 	order := map[string]int{}
 	groups := make(map[string]string, len(a.Hosts))
 	for _, h := range a.Hosts {
@@ -144,7 +147,8 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 		if !rollout.IsJobPhase(h) {
 			g = r.Group(h)
 		}
-		if groups[h] = g; order[g] == 0 {
+		groups[h] = g
+		if order[g] == 0 {
 			order[g] = len(order) + 1
 		}
 	}
@@ -229,6 +233,7 @@ func (d *coordinator) createRollout(ctx context.Context) error {
 		return err
 	}
 	plan.ReadOnly = d.rollout.ReadOnly
+
 	if err := d.acquireLease(ctx, plan); err != nil {
 		return err
 	}
@@ -298,7 +303,12 @@ func (d *coordinator) replayRecords(records []journal.Record) error {
 	d.oldRequests = countRequestsBeforeRetry(records)
 	d.submitter = records[0].Actor
 	for _, rec := range records {
-		d.isConfirmed = rec.Type == journal.RecordIntent || d.isConfirmed && rec.Type != journal.RecordRetry
+		switch rec.Type {
+		case journal.RecordIntent:
+			d.isConfirmed = true
+		case journal.RecordRetry:
+			d.isConfirmed = false
+		}
 	}
 	for i := range s.Hosts {
 		if s.Hosts[i].isRunning() {
@@ -314,7 +324,8 @@ func (d *coordinator) acquireLease(ctx context.Context, plan *journal.PlanRecord
 }
 
 func (d *coordinator) initState(a planArgs, s State) (err error) {
-	if d.rules, err = newDecider(a.Policy, s.Hosts); err != nil {
+	d.rules, err = newDecider(a.Policy, s.Hosts)
+	if err != nil {
 		return err
 	}
 	if d.rollout.Health == nil {
@@ -341,9 +352,10 @@ func (d *coordinator) executeRollout(ctx context.Context) error {
 	for _, i := range slices.Sorted(maps.Keys(d.announced)) { // their results could not be recorded
 		d.announceInterruption(i)
 	}
-	if released := d.releaseLease(ctx); released != nil && err == nil {
-		err = released
+	if releaseErr := d.releaseLease(ctx); releaseErr != nil && err == nil {
+		err = releaseErr
 	}
+
 	end := lifecycle.Event{
 		Type: lifecycle.EventJobEnd, State: state, Detail: d.formatSummary(),
 		Duration:  lifecycle.Duration(d.Now().Sub(start)),
@@ -375,7 +387,8 @@ func (d *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for state == lifecycle.StateOpen && d.stopCause == nil {
 		state = d.decideAndWait(ctx)
 	}
-	if (state == lifecycle.StateDone || state == lifecycle.StateDeferred) && d.stopCause == nil {
+	isComplete := state == lifecycle.StateDone || state == lifecycle.StateDeferred
+	if isComplete && d.stopCause == nil {
 		if why := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); why != "" {
 			d.recordHalt(ctx, why)
 			state = lifecycle.StateFailed
@@ -420,6 +433,7 @@ func (d *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 	d.resumeOpenHosts(ctx)
 	d.callAdmitHook(ctx)
 	d.state.clampFutureTimes(d.Now())
+
 	var next Decision
 	d.disruptions.read = readNoHosts
 	for again := true; again && d.stopCause == nil; {
@@ -436,6 +450,7 @@ func (d *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 		}
 		again = d.applyDecision(ctx, next)
 	}
+
 	switch {
 	case d.stopCause != nil:
 		return lifecycle.StateOpen
@@ -579,7 +594,10 @@ func (d *coordinator) nextRunID(h *HostState) string {
 func (r *Rollout) needsNewPlan(h *HostState, records []journal.Record) bool {
 	run := journal.StatusOf(records)
 	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
-	return r.Replan != nil && hasFailed || h.isDueAgain && run.State == lifecycle.StateDone
+	if r.Replan != nil && hasFailed {
+		return true
+	}
+	return h.needsNewRun && run.State == lifecycle.StateDone
 }
 
 // appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
@@ -730,13 +748,15 @@ func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 		d.restartHost(ctx, res.host)
 		return
 	}
+
 	rec := journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
 	delete(d.failures, res.host)
 	if err := res.err; err != nil {
 		d.failures[res.host] = err
 		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.CauseText(err)
 		rec.Causes = journal.CausesOf(err)
-		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
+		rec.State = lifecycle.StateOf(err)
+		if rec.State == "" && h.rev == 0 { // the host has no run
 			rec.State = lifecycle.StateRefused
 		}
 		if !d.applyBlame(ctx, h, res.blame, &rec) {
@@ -785,7 +805,8 @@ func (d *coordinator) recordHostResult(ctx context.Context, rec journal.Record) 
 	}
 	i := d.index[rec.Step]
 	h := &d.state.Hosts[i]
-	if rec.Kind == lifecycle.Precondition && (h.MayBeChanged || rec.State != lifecycle.StateRefused) {
+	mayHaveChanged := h.MayBeChanged || rec.State != lifecycle.StateRefused
+	if rec.Kind == lifecycle.Precondition && mayHaveChanged {
 		rec.Kind = lifecycle.Incomplete
 	}
 	if NeedsAttention(rec.State, rec.Err()) {
@@ -842,7 +863,7 @@ func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 	h.MayBeChanged = h.MayBeChanged || h.isRunning()
 	h.isUnfinished = h.isUnfinished || h.isRunning()
 	h.Started, h.rev = now, intent.HostRev
-	h.isDueAgain = false
+	h.needsNewRun = false
 	h.Attempts++
 }
 
@@ -1030,14 +1051,14 @@ func (d *coordinator) pollControlRequests(ctx context.Context) {
 		return
 	default:
 	}
-	asked, err := engine.Signals(ctx, d.Journal, d.rollout.ID)
+	requests, err := engine.Signals(ctx, d.Journal, d.rollout.ID)
 	if err != nil {
 		d.stopRollout(err)
 		return
 	}
-	for ; d.handledRequests < len(asked); d.handledRequests++ {
-		if !endsWithRetry(asked[d.handledRequests]) || d.handledRequests >= d.oldRequests {
-			d.applyControlRequest(ctx, asked[d.handledRequests])
+	for ; d.handledRequests < len(requests); d.handledRequests++ {
+		if !endsWithRetry(requests[d.handledRequests]) || d.handledRequests >= d.oldRequests {
+			d.applyControlRequest(ctx, requests[d.handledRequests])
 		}
 	}
 }
@@ -1050,7 +1071,8 @@ func (d *coordinator) applyControlRequest(ctx context.Context, req journal.Reque
 	case s.consumeRecordedSkip(req, d.index):
 	case !s.applyControlRequest(req, d.index):
 		// Otherwise the request took effect before the host began, or the host's run obeys it.
-		if !known || req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning() {
+		isTooLate := known && req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning()
+		if !known || isTooLate {
 			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
 				Detail: fmt.Sprintf("request %q %s is ignored: the action or node is unknown, or the node has begun",
 					req.Action, formatActorAndReason(req))})

@@ -76,7 +76,7 @@ func loadStatus(ctx context.Context, j journal.Journal, id string) (Status, erro
 	return s, err
 }
 
-func statusFromRecords(records []journal.Record, asked []journal.Request) (Status, error) {
+func statusFromRecords(records []journal.Record, requests []journal.Request) (Status, error) {
 	a, err := decodePlanArgs(records)
 	if err != nil {
 		return Status{}, err
@@ -89,12 +89,13 @@ func statusFromRecords(records []journal.Record, asked []journal.Request) (Statu
 	}
 	s := Status{
 		Status: journal.StatusOf(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
-		Hosts: a.initialState(), rev: len(records), requests: len(asked), FirstJob: first.Job,
+		Hosts: a.initialState(), rev: len(records), requests: len(requests), FirstJob: first.Job,
 	}
 	s.Hosts.replayRecords(records)
 	index := s.Hosts.indexByHost()
-	for i, req := range asked {
-		if endsWithRetry(req) && i < countRequestsBeforeRetry(records) || s.Hosts.consumeRecordedSkip(req, index) {
+	for i, req := range requests {
+		isObsolete := endsWithRetry(req) && i < countRequestsBeforeRetry(records)
+		if isObsolete || s.Hosts.consumeRecordedSkip(req, index) {
 			continue
 		}
 		s.Hosts.applyControlRequest(req, index)
@@ -148,7 +149,7 @@ func (s *State) setDisruptions(out []lifecycle.Disruption, index map[string]int)
 		case !ours && !others[o.Host]:
 			others[o.Host] = true
 			s.OtherDisruptions = append(s.OtherDisruptions, *o)
-		case ours && (s.Hosts[i].Disruption == nil || s.Hosts[i].Disruption.By == ""):
+		case ours && !isTakenOut(s.Hosts[i].Disruption):
 			s.Hosts[i].Disruption = o
 		}
 	}
@@ -233,7 +234,7 @@ func (h *HostState) reset() {
 	*h = HostState{
 		Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns,
 		skips: h.skips, MayBeChanged: h.MayBeChanged, isUnfinished: h.isUnfinished, wasOvertaken: h.wasOvertaken,
-		isDueAgain:      h.isDeferred() || h.Outcome == lifecycle.OutcomeDone,
+		needsNewRun:     h.isDeferred() || h.Outcome == lifecycle.OutcomeDone,
 		hasFailedBefore: h.Outcome == lifecycle.OutcomeFailed && h.Kind != lifecycle.Canceled,
 	}
 }

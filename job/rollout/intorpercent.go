@@ -47,10 +47,11 @@ func (a IntOrPercent) MarshalText() ([]byte, error) { return []byte(a.String()),
 // UnmarshalText parses the text form. Any other text is [lifecycle.Invalid].
 func (a *IntOrPercent) UnmarshalText(text []byte) error {
 	got, err := ParseIntOrPercent(string(text))
-	if err == nil {
-		*a = got
+	if err != nil {
+		return err
 	}
-	return err
+	*a = got
+	return nil
 }
 
 // ParseIntOrPercent parses "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
