@@ -27,8 +27,8 @@ type Command struct {
 	// ReadOnly declares that the script changes nothing. Package fakes then accepts the command
 	// outside a step's Do.
 	ReadOnly bool
-	// Fenced asks the runner to call [CheckLease] after it has connected, right before it sends the
-	// command. Set it for a change that must not come from an owner that has lost its run.
+	// Fenced makes the runner call [CheckLease] after it has connected, right before it sends the
+	// command. Set it for a change that an owner must not make after losing its lease.
 	Fenced bool
 	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys
 	// form.
@@ -39,7 +39,8 @@ type Command struct {
 	AcceptUnknownHost bool
 }
 
-// Check returns an [Invalid] error for a command that no runner may send.
+// Check returns an [Invalid] error if the command is malformed. Runners must not send such a
+// command.
 func (c Command) Check() error {
 	if c.Name == "" || c.Script == "" {
 		return Invalid.Errorf("a command needs a name and a script")
@@ -95,8 +96,8 @@ func (e *ExitError) Error() string {
 //   - [Unavailable]: the node was not reached, and nothing ran.
 //   - [Unknown]: the connection ended after the command was sent, or its output was too large.
 //
-// A node may be compromised, so Run must keep the limits of [Result], and must end the command when
-// a write to Command.Stdout fails.
+// A node may be compromised, so Run must enforce the size limits of [Result], and must terminate
+// the command when a write to Command.Stdout fails.
 //
 // Runner may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Runner interface {

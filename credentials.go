@@ -29,8 +29,8 @@ func (c StaticCredentials) Credential(_ context.Context, name string) (Credentia
 
 // Invalidator is an optional interface of a [Credentials] that caches secrets. After a secret is
 // rejected, call Invalidate with its name, so that the next Credential call reads the secret again.
-// Invalidate ignores names that are not cached, does no I/O, and is safe for concurrent use.
-// Behind a wrapper without Invalidate, a rotated secret is used only once the cached one expires.
+// Invalidate ignores names that are not cached, does no I/O, and is safe for concurrent use. If a
+// wrapper does not forward Invalidate, a rotated secret is used only once the cached one expires.
 type Invalidator interface {
 	Invalidate(name string)
 }

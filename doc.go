@@ -1,14 +1,14 @@
 // Package lifecycle takes the nodes of a cluster through maintenance: back up, drain, wipe, reboot,
-// restore. The operations are in package ncn; begin there. This package has the types that all
+// restore. The operations are in package ncn; start there. This package defines the types that all
 // packages share.
 //
 //	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site() // a cluster in memory
 //	err := ncn.Reboot(ctx, site.Host("ncn-w001"))
 //	fmt.Println(lifecycle.StateOf(err)) // done
 //
-// Example_reboot is a whole program; see also ExampleError and ExampleStep. Each package has its
-// Examples on pkg.go.dev, and in its files example*_test.go. docs/embedding.md connects to a real
-// cluster.
+// Example_reboot is a complete program; see also ExampleError and ExampleStep. Each package's
+// examples are on pkg.go.dev and in its example*_test.go files. To connect to a real cluster, see
+// docs/embedding.md.
 //
 // # Packages
 //
@@ -25,7 +25,7 @@
 //
 // # Types
 //
-//   - An [Error] has a [Kind], by which programs decide.
+//   - An [Error] has a [Kind], which programs use to decide how to handle it.
 //   - A [Node] is a machine of an [Inventory], with a [Role]. A [Runner] runs a [Command] on it.
 //   - A [Secret] never prints itself. [Credentials] looks secrets up by name.
 //   - A [Step] is one change or check. A [Plan] lists the steps for one target, usually a node.

@@ -1,12 +1,12 @@
 package lifecycle
 
-// DurableError is an error that the journal keeps with its type and fields. [errors.As] and
-// [errors.Is] then find the error in the result of a job, whichever process has run the job. Of
-// other errors, the journal keeps the text and the kind.
+// DurableError is an error that the journal stores with its type and fields, so that [errors.As]
+// and [errors.Is] find it in a job's result even if another process ran the job. For any other
+// error, the journal stores only the text and the kind.
 //
 // The fields must survive a round trip through JSON. Every reader of the job sees them, so they
 // must contain no secrets. Keep a wrapped error in a field Err with the tag `json:"-"`: that field
-// gets back its text, its kinds and its own durable errors.
+// is restored with its text, its kinds and its own durable errors.
 type DurableError interface {
 	error
 	// ErrorType returns a unique name that never changes, such as "ncn.ConsentError". ErrorType

@@ -24,8 +24,8 @@ const (
 	Denied          Kind = "denied"          // the remote side does not permit the call
 	NotFound        Kind = "not found"       // the host, run or object does not exist
 	Precondition    Kind = "precondition"    // a required condition does not hold; nothing was changed
-	Incomplete      Kind = "incomplete"      // something was changed, and the rest needs manual intervention's attention
-	Deferred        Kind = "deferred"        // a job has left hosts as they were; continue it later
+	Incomplete      Kind = "incomplete"      // something was changed, and the rest needs manual intervention
+	Deferred        Kind = "deferred"        // a job left some hosts unchanged; continue it later
 	Conflict        Kind = "conflict"        // another party has locked the target, or changed it first
 	Unknown         Kind = "outcome unknown" // the effect may or may not have happened
 	Unavailable     Kind = "unavailable"     // a service or device is unreachable, or cannot respond now
@@ -45,8 +45,8 @@ func (k Kind) Errorf(format string, args ...any) error {
 	return &Error{Kind: k, Err: fmt.Errorf(format, args...)}
 }
 
-// Temporary reports whether the same call is safe to repeat, and may succeed later. Ask [KindOf]:
-// the cause of an [Incomplete] error may be temporary.
+// Temporary reports whether the same call is safe to repeat, and may succeed later. Call it on the
+// result of [KindOf], because an [Incomplete] error may wrap a temporary cause.
 func (k Kind) Temporary() bool { return k == Unavailable || k == Timeout }
 
 // HTTPStatus returns the default status code of a REST service for the kind.
@@ -111,8 +111,8 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Err, e.Kind}
 }
 
-// Wrap returns err as an [Error] about host that keeps err's kind, and nil for nil. Pass "" for an
-// error that concerns no node.
+// Wrap returns err as an [Error] about host, with the same kind. It returns nil if err is nil. Pass
+// "" as the host if the error is not about a node.
 func Wrap(err error, host string) error {
 	if err == nil {
 		return nil
@@ -161,16 +161,16 @@ func KindOf(err error) Kind {
 	return Internal
 }
 
-// ErrNeedsAttention in the error of a step keeps a repeated request from continuing the job. The
-// job then continues only by job.Service.Continue. A run adds ErrNeedsAttention for a [OneShot]
-// step whose outcome is unknown.
+// ErrNeedsAttention marks a step error that requires manual intervention. Repeating the request
+// does not continue such a job; only job.Service.Continue does. A run adds ErrNeedsAttention when
+// the outcome of a [OneShot] step is unknown.
 const ErrNeedsAttention = Sentinel("only an operator can continue the job")
 
 // LockedError is the cause of a [Conflict] when another run has locked a resource, such as a node.
 type LockedError struct {
 	Resource string `json:"resource"` // the name of the locked resource
-	Run      string `json:"run"`      // the ID of the run that has the lock
-	Owner    string `json:"owner"`    // the user, host and process that have the lock
+	Run      string `json:"run"`      // the ID of the run that holds the lock
+	Owner    string `json:"owner"`    // the user, host and process that hold the lock
 }
 
 // ErrorType implements [DurableError].

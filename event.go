@@ -18,7 +18,7 @@ type EventType string
 // having begun. A process that stops ends its steps and hosts with [OutcomeInterrupted], and its
 // runs and jobs with [StateOpen]. The process that resumes them sends their begin events again.
 const (
-	EventRetry   EventType = "retry"    // a repeated request continues its failed job
+	EventRetry   EventType = "retry"    // this process starts running a job
 	EventJob     EventType = "job"      // this process begins to run a job
 	EventHost    EventType = "host"     // the job starts, resumes, defers or skips a host
 	EventPlan    EventType = "plan"     // a run is about to begin, or to be resumed
@@ -36,21 +36,21 @@ type Event struct {
 	Time      time.Time `json:"time"`
 	Type      EventType `json:"type"`
 	Job       string    `json:"job,omitempty"`       // ID of the job
-	Operation string    `json:"operation,omitempty"` // of the job, such as "reboot"
+	Operation string    `json:"operation,omitempty"` // the job's operation, such as "reboot"
 	Request   string    `json:"request,omitempty"`   // from [WithRequestID]; the ID of job.WithID is in Job
 	Run       string    `json:"run,omitempty"`       // ID of the host's run
 	Node      string    `json:"node,omitempty"`      // the host, or the target of the run
 	Step      string    `json:"step,omitempty"`
 	Summary   string    `json:"summary,omitempty"`
-	// Index is the position of the step among the Total steps of its run, from 1; Finally steps
-	// follow the others. At the end of a run, Index is the step that the run has reached. In the
-	// events of a job and of its hosts, both fields count hosts.
+	// Index is the 1-based position of the step among the Total steps of its run, with the Finally
+	// steps last. At the end of a run, Index is the step that the run reached. In job and host
+	// events, both fields count hosts.
 	Index   int     `json:"index,omitempty"`
 	Total   int     `json:"total,omitempty"`
 	Outcome Outcome `json:"outcome,omitempty"` // of a step or a host
 	State   State   `json:"state,omitempty"`   // of a run, a job, or a host that has failed
-	// Duration is the time of the step, run, host or job that has ended. For a host it counts from
-	// the start of the attempt, and otherwise from when this process began to work on it.
+	// Duration is how long the step, run, host or job took. For a host it is measured from the
+	// start of the attempt, and otherwise from when this process started working on it.
 	Duration  Duration `json:"duration,omitempty"`
 	ErrorKind Kind     `json:"errorKind,omitempty"` // set if the step, run, host or job did not succeed
 	Detail    string   `json:"detail,omitempty"`    // the reason for a wait, an error text, or the step's message
@@ -72,7 +72,7 @@ func (e Event) String() string {
 	case EventPlan:
 		texts = append(texts, "run "+e.Run+" begins")
 	case EventWait:
-		texts = append(texts, "waits")
+		texts = append(texts, "waiting")
 	case EventEnd:
 		texts = append(texts, "run "+e.Run+" ended", string(e.State))
 	case EventHostEnd:
@@ -88,5 +88,6 @@ func (e Event) String() string {
 	return printable.ReplaceControls(strings.Join(texts, ": "))
 }
 
-// Observer receives events, one at a time per job, and must not block for long.
+// Observer receives events. It is called with one event at a time per job, and must not block for
+// long.
 type Observer func(Event)

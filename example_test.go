@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A step that is safe to repeat. A site adds its steps to the procedure with ncn.Steps.
+// This example defines a step that is safe to repeat. A site adds its steps to the procedure with
+// ncn.Steps.
 func ExampleStep() {
 	clockIsSet := false
 	step := lifecycle.Step{
@@ -26,7 +27,7 @@ func ExampleStep() {
 	// Output: set-clock is idempotent
 }
 
-// Wait polls a condition. If the time runs out, the error has the last reason.
+// Wait polls a condition. If it times out, the error includes the last reason.
 func ExampleWait() {
 	pods := 3
 	hasNoPods := func(context.Context) (ok bool, why string, err error) {
@@ -38,14 +39,12 @@ func ExampleWait() {
 	// Output: 0 <nil>
 }
 
-// Programs decide by an error's kind; people read the message.
+// Programs handle an error by its kind; the message is for operators.
 func ExampleError() {
-	err := lifecycle.Wrap(lifecycle.NotFound.Errorf("the inventory has no such node; look at its spelling"), "ncn-w009")
+	err := lifecycle.Wrap(lifecycle.NotFound.Errorf("the inventory has no such node; check its spelling"), "ncn-w009")
 	fmt.Println(errors.Is(err, lifecycle.NotFound), lifecycle.KindOf(err).HTTPStatus())
 	fmt.Println(err)
-	// Output:
-	// true 404
-	// ncn-w009: the inventory has no such node; look at its spelling
+	// Output: true 404 ncn-w009: the inventory has no such node; check its spelling
 }
 
 // Printing a secret shows a placeholder.
@@ -55,7 +54,8 @@ func ExampleSecret() {
 	// Output: [redacted] 7
 }
 
-// Reboot a worker of a cluster in memory. An error tells how far the work got, and why it ended.
+// This example reboots a worker in a simulated cluster. The error reports how far the operation got
+// and why it ended.
 func Example_reboot() {
 	ctx := context.Background()
 	site := fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Fast: true}).Site()

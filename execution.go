@@ -46,12 +46,12 @@ func CheckLease(ctx context.Context) error {
 }
 
 // SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for
-// hours before its effect, for example for batch jobs to end, calls SafePoint periodically and
-// returns its error. After a step with [Step.Disrupts], a stop of the job and [WithWindDown] are
-// ignored. In the Do of such a step, only [BeginEffect] sees a stop.
+// hours before its effect, for example for batch jobs to finish, should call SafePoint periodically
+// and return its error. Once a step with [Step.Disrupts] has begun, SafePoint ignores a job stop
+// and [WithWindDown]. Inside the Do of such a step, only [BeginEffect] reports a stop.
 //
-// A Finally step does not see the cancellation that has ended the run, but only further ones.
-// Outside a run, SafePoint returns nil.
+// In a Finally step, SafePoint ignores the cancellation that ended the run, and reports only later
+// ones. Outside a run, SafePoint returns nil.
 func SafePoint(ctx context.Context) error {
 	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
 	if !ok {
@@ -60,13 +60,13 @@ func SafePoint(ctx context.Context) error {
 	return d.SafePoint(ctx)
 }
 
-// BeginEffect is for a [Step.Do] that reads or waits before its first change. Call BeginEffect
-// right before each attempt at a change, and return its error: the job was then canceled or
-// stopped, and the step counts as not begun. After an attempt that was not retracted, BeginEffect
-// always returns nil: see [RetractEffect].
+// BeginEffect returns an error if the job was canceled or stopped before the step made its first
+// change. A [Step.Do] that reads or waits first should call BeginEffect right before each attempt
+// at a change, and return its error; the step then counts as not begun. Once an attempt has been
+// made and not retracted with [RetractEffect], BeginEffect always returns nil.
 //
-// The repetition of an interrupted step begins with one attempt, that of its earlier owner.
-// BeginEffect returns nil outside a run, and in a Finally step.
+// When an interrupted step is repeated, the previous owner's attempt counts as already made.
+// BeginEffect returns nil outside a run and in a Finally step.
 func BeginEffect(ctx context.Context) error {
 	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
 		return e.Begin()
@@ -74,9 +74,9 @@ func BeginEffect(ctx context.Context) error {
 	return nil
 }
 
-// RetractEffect reports that an attempt is known to have changed nothing, as when a service has
-// refused it. A cancel or a stop can then prevent the next attempt: see [BeginEffect]. Call
-// RetractEffect at most once for each attempt, and never for one whose outcome is unknown.
+// RetractEffect reports that an attempt is known to have changed nothing, for example because a
+// service rejected it. A cancel or a stop can then prevent the next attempt: see [BeginEffect].
+// Call RetractEffect at most once for each attempt, and never for one whose outcome is unknown.
 func RetractEffect(ctx context.Context) {
 	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
 		e.Retract()
@@ -91,7 +91,7 @@ func StepBegan(ctx context.Context, step string) bool {
 	return ok && d.StepBegan(step)
 }
 
-// NotifyWaiting tells the run's observers which condition a step is waiting for, and why the
+// NotifyWaiting reports to the run's observers which condition a step is waiting for, and why the
 // condition does not hold yet. Outside a job, NotifyWaiting does nothing.
 //
 // The journal keeps both texts as the step's blocker, until [NotifyWaitEnded] or the end of the
@@ -120,17 +120,17 @@ func NotifyWaitEnded(ctx context.Context, waitingFor string) {
 }
 
 // SetStepMessage attaches a text to the result of the current step, in the journal and in events.
-// Use the message for facts that an operator must know, such as a check that could not be made. The
-// last call wins, and a step that fails has its error text instead. Outside a run, SetStepMessage
-// does nothing.
+// Use the message for facts that an operator must know, such as a check that could not be run. The
+// last call wins, and a step that fails reports its error text instead. Outside a run,
+// SetStepMessage does nothing.
 func SetStepMessage(ctx context.Context, text string) {
 	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
 		d.SetStepMessage(text, false)
 	}
 }
 
-// SetStepWarning is [SetStepMessage] for a step that succeeds, but leaves something that an
-// operator must attend to, such as a cordon. Displays do not show such a step as plainly done.
+// SetStepWarning is like [SetStepMessage], for a step that succeeds but leaves something for an
+// operator to deal with, such as a cordon. Such a step is displayed with a warning.
 func SetStepWarning(ctx context.Context, text string) {
 	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
 		d.SetStepMessage(text, true)

@@ -9,10 +9,10 @@ import (
 // maxExpandedHosts bounds the memory that a mistyped range can take.
 const maxExpandedHosts = 100_000
 
-// ExpandHosts returns the names that host lists stand for, in the order given. The syntax is that
-// of Slurm's "scontrol show hostnames": "ncn-w[001-003,7],ncn-m001". A number is padded with zeros
-// to the width of the range's first number. A name may have several ranges; the last one varies
-// fastest. Duplicates are kept, and names are not checked: see [CheckName].
+// ExpandHosts expands host lists into names, in the order given. The syntax is that of Slurm's
+// "scontrol show hostnames": "ncn-w[001-003,7],ncn-m001". A number is padded with zeros to the
+// width of the range's first number. A name may have several ranges; the last one varies fastest.
+// Duplicates are kept, and names are not checked: see [CheckName].
 //
 // An empty name, a malformed or descending range, and more than 100,000 names are [Invalid].
 func ExpandHosts(lists ...string) ([]string, error) {

@@ -18,7 +18,8 @@ const (
 	Storage Role = "storage"
 )
 
-// NodeOption makes a role an option of the single-node operations of package ncn, and does nothing.
+// NodeOption lets a role be passed as an option to the single-node operations of package ncn. The
+// method itself does nothing.
 func (Role) NodeOption() {}
 
 // Node describes one machine of the inventory.
@@ -29,9 +30,10 @@ type Node struct {
 	BMC   string // address of the BMC, "host" or "host:port", or a PDU's outlet; passed to the power controller
 	Addr  string // address for SSH, "host" or "host:port"; default: Name
 
-	// Transient means that the inventory forgets the node when its Node in Kubernetes is deleted,
-	// as kube.Inventory does. Package ncn refuses to erase such a node. Its Addr may come from its
-	// own kubelet, so package ncn first asks the machine at a worker's address who it is.
+	// Transient means that the node disappears from the inventory when its Kubernetes Node is
+	// deleted, as it does with kube.Inventory. Package ncn refuses to erase such a node. Because
+	// Addr may have been reported by the node's own kubelet, package ncn first verifies the
+	// identity of the machine at a worker's address.
 	Transient bool `json:",omitempty"`
 }
 
@@ -86,8 +88,8 @@ func CheckName(name string) error {
 type Disruption struct {
 	Host string `json:"host"`
 	// By names the person or program that deliberately took the host out of service, such as "ops".
-	// A rollout does not start the host until it is back in service. If By is empty, the host has
-	// failed by itself, and may be started.
+	// A rollout does not start the host until it is back in service. If By is empty, the host
+	// failed on its own, and may be started.
 	By     string `json:"by,omitempty"`
 	Reason string `json:"reason,omitempty"` // for display: "cordoned"
 }

@@ -2,10 +2,10 @@ package lifecycle
 
 import "strings"
 
-// OptionError is an error that a setting can resolve. A program that has its own names for the
-// library's settings, such as flags, finds the settings here, and need not read the message.
+// OptionError is an error that can be resolved by changing a setting. It lists the settings, so
+// that a program can translate them to its own names, such as flags, without parsing the message.
 type OptionError struct {
-	Options []string `json:"options"` // as Go names them: "Site.NetworkFirst", "power.AllowLocked"
+	Options []string `json:"options"` // Go names, such as "Site.NetworkFirst" or "power.AllowLocked"
 	Err     error    `json:"-"`       // nil means that the operation needs the options, and they are not set
 }
 

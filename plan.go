@@ -26,13 +26,13 @@ type Step struct {
 	Effect  Effect
 	// Help tells an operator what to check when the step fails. Default: none.
 	Help string
-	// Args are the values that the step was made from, such as the version to install. A resumed
-	// run takes a step with other Args for another step: see [Planner].
+	// Args are the values that the step was built from, such as the version to install. A resumed
+	// run treats a step with different Args as a different step: see [Planner].
 	Args json.RawMessage
 	// Done reports whether the step's effect has already happened, and must change nothing. If Done
-	// returns false, the run calls Do. So while an effect that a killed process began is still in
-	// progress, Done must wait, or return an [Unavailable] error, which is retried. Default: no
-	// check is possible.
+	// returns false, the run calls Do. If an effect started by a killed process is still in
+	// progress, Done must therefore wait, or return an [Unavailable] error, which is retried.
+	// Default: no check is possible.
 	Done func(ctx context.Context) (bool, error)
 	// Precondition returns an error if the step must not run, and must change nothing. In a dry
 	// run, Precondition returns [NotYet] for a condition that depends on an earlier step. Default:
@@ -56,7 +56,8 @@ type Step struct {
 	// power-off. The target is intact until such a step has begun. From then on, a job that is
 	// stopped or winds down finishes the run first. A cancel and [WithStop] still apply.
 	Disrupts bool
-	// Commits is Disrupts, and also ignores requests to cancel, so each later wait needs a limit.
+	// Commits implies Disrupts, and also makes the run ignore cancellation from this step on. Every
+	// later wait therefore needs a timeout.
 	Commits bool
 	// Recover is called after the step has failed with a temporary error, and has no time limit.
 	// Recover may wait for the cause to pass, and reports whether to attempt the step again, as a
@@ -98,8 +99,8 @@ type Plan struct {
 	Reservation Reservation
 }
 
-// Reservation is a run's right to its target, kept outside the journal. Using a reservation does
-// not count as a change of the target. A dry run calls none of the methods.
+// Reservation is a run's lock on its target, stored outside the journal. Taking a reservation does
+// not count as changing the target. A dry run calls none of the methods.
 //
 // Reservation is unstable: it supports custom job kinds, and may change or be removed in any minor
 // release before v1.
@@ -108,21 +109,21 @@ type Reservation interface {
 	// Enter may wait, and must then call [SafePoint]. An error ends the run before the step. After
 	// a change, a temporary error leaves the run open instead.
 	Enter(ctx context.Context) error
-	// Check is a part of [CheckLease], and returns a [Conflict] if the right is lost. Steps may
-	// call Check concurrently.
+	// Check is called by [CheckLease], and returns a [Conflict] if the reservation was lost. Steps
+	// may call Check concurrently.
 	Check(ctx context.Context) error
-	// Leave is called when the owner stops, even if the run stays open, and if ctx has ended.
-	// isUnused means that the run has ended without a change, and so without its Finally steps.
+	// Leave is called when the owner stops, even if the run stays open or ctx is done. isUnused
+	// means that the run ended without changing anything, and therefore skipped its Finally steps.
 	Leave(ctx context.Context, isUnused bool)
 }
 
 // Planner restores a plan from the kind, arguments and facts in the journal. A Planner must do no
 // I/O; only the steps do.
 //
-// Another version of a program may make other steps. The run then ends early, with its Finally
-// steps, and its job starts the host again: see rollout.Rollout.Replan. The host fails instead if
-// the program is missing a Finally step, or a one-shot step that has begun. After a step with
-// [Step.Disrupts], steps that were only added run in their place.
+// A different version of the program may produce different steps. The run then ends early, after
+// running its Finally steps, and the job restarts the host: see rollout.Rollout.Replan. The host
+// fails instead if the program is missing a Finally step, or a one-shot step that has begun. After
+// a step with [Step.Disrupts], newly added steps run at their position in the plan.
 //
 // Planner is unstable: it supports custom job kinds, and may change or be removed in any minor
 // release before v1.

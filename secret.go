@@ -18,7 +18,7 @@ const redacted = "[redacted]"
 //
 // The zero Secret is empty. A Secret may be copied and compared, and is safe for concurrent use.
 type Secret struct {
-	// The handle hides the value also where fmt does not call the methods below: a Secret in an
+	// The handle hides the value even where fmt does not call the methods below: a Secret in an
 	// unexported field prints as an address.
 	value unique.Handle[string]
 }
@@ -42,9 +42,9 @@ func (s Secret) Reveal() string {
 // IsZero reports whether the secret is empty.
 func (s Secret) IsZero() bool { return s == Secret{} }
 
-// Redact replaces the secret in text by a placeholder, also where JSON, Go's %q or a shell has
-// quoted the secret, once or twice. Call Redact before shortening the text, else part of the secret
-// may be left.
+// Redact replaces the secret in text with a placeholder, even if the secret was quoted once or
+// twice by JSON, Go's %q or a shell. Call Redact before truncating the text, or part of the secret
+// may remain.
 func (s Secret) Redact(text string) string {
 	if s.IsZero() {
 		return text

@@ -16,11 +16,11 @@ const (
 	OutcomeFailed    Outcome = "failed"
 )
 
-// OutcomeDeferred is the outcome of a host that could not go now, and is as it was.
+// OutcomeDeferred is the outcome of a host that could not be started now, and was left unchanged.
 const OutcomeDeferred Outcome = "deferred"
 
-// OutcomeInterrupted ends a step or a host that this process leaves without a result. Only events
-// have it.
+// OutcomeInterrupted is the outcome of a step or host that this process stopped working on before
+// it had a result. It appears only in events.
 const OutcomeInterrupted Outcome = "interrupted"
 
 // The outcomes of a step in a dry run.
@@ -39,10 +39,10 @@ const (
 	StateOpen           State = "open"            // running, or stopped and resumable
 	StateDone           State = "done"            // every step is done
 	StateRefused        State = "refused"         // a precondition failed before anything was changed
-	StateDeferred       State = "deferred"        // of a job: no failure has halted it, but some hosts could not go now
+	StateDeferred       State = "deferred"        // jobs only: not halted by a failure, but some hosts were deferred
 	StateFailed         State = "failed"          // a step failed after something was changed
 	StateCanceled       State = "canceled"        // the run was canceled on request
-	StateUnknown        State = "unknown"         // an effect may or may not have happened, and no check could tell
+	StateUnknown        State = "unknown"         // an effect may or may not have happened, and could not be checked
 	StateNeedsAttention State = "needs-attention" // a Finally step failed, so an operator must clean up
 )
 
@@ -72,7 +72,7 @@ func (e *StateError) Error() string {
 	case StateNeedsAttention:
 		return fmt.Sprintf("%s needs manual intervention: %v", subject, e.Err)
 	case StateUnknown:
-		return fmt.Sprintf("%s: the outcome is unknown, look at the target: %v", subject, e.Err)
+		return fmt.Sprintf("%s: the outcome is unknown, inspect the target: %v", subject, e.Err)
 	default:
 		return fmt.Sprintf("%s %s: %v", subject, e.State, e.Err)
 	}

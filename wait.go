@@ -41,7 +41,8 @@ func Wait(
 			why = err.Error()
 		}
 
-		isCutShort := ctx.Err() != nil && last != "" // why then describes the deadline, not the blocker
+		// If the deadline cut the poll short, why describes the deadline instead of the blocker.
+		isCutShort := ctx.Err() != nil && last != ""
 		if why != "" && why != last && !isCutShort {
 			last = why
 			NotifyWaiting(ctx, what, why)

@@ -38,7 +38,7 @@ func claimsOfNewJob(r *scheduler.Rollout) claimSet {
 	return d
 }
 
-// remainingClaims returns the claims that a recorded job still has.
+// remainingClaims returns the claims that a recorded job still holds.
 func remainingClaims(s scheduler.Status) claimSet {
 	d := claimSet{id: s.Run, start: s.Policy.NotBefore}
 	if s.ReadOnly {
@@ -63,7 +63,7 @@ func withoutJobPhases(hosts []string) []string {
 	return slices.DeleteFunc(slices.Clone(hosts), rollout.IsJobPhase)
 }
 
-// openWork is the open jobs and runs of a journal at one moment.
+// openWork is a snapshot of a journal's open jobs and runs.
 type openWork struct {
 	journal journal.Journal
 	jobs    []scheduler.Status
@@ -95,7 +95,7 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, erro
 	return w, nil
 }
 
-// findEqualJob returns an open job of an equal request that is not canceled, or nil.
+// findEqualJob returns an open, uncanceled job that was created by an equal request, or nil.
 func (w openWork) findEqualJob(req submitRequest) *scheduler.Status {
 	for _, j := range w.jobs {
 		if req.isEqualTo(j) && j.Hosts.Canceled == "" {
@@ -146,7 +146,8 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 	return nil
 }
 
-// newConflict advises waiting only if a process may be running the holder, a "job" or a "run".
+// newConflict returns the Conflict error for a lock held by a "job" or a "run". It suggests waiting
+// only if a process may be running the holder.
 func (w openWork) newConflict(ctx context.Context, locked *lifecycle.LockedError, holder string) error {
 	if owner, err := w.journal.Owner(ctx, locked.Run); err == nil && owner == "" {
 		return lifecycle.Conflict.Errorf("%w, which no process is running; continue that %s, or cancel it",
@@ -186,8 +187,9 @@ const (
 	admissionTimeout = 2 * time.Minute
 )
 
-// checkSameJournal refuses a kind that reads another journal than the service's. The caller has the
-// admission lock, so the same journal refuses that lock, even behind a wrapper.
+// checkSameJournal refuses a kind that uses a different journal from the service. The caller holds
+// the admission lock, so if acquiring that lock through the kind's journal conflicts, both are the
+// same journal, even if one is behind a wrapper.
 func (s *Service) checkSameJournal(ctx context.Context, k Kind) error {
 	if k.journal == nil {
 		return nil
@@ -208,12 +210,12 @@ func (s *Service) checkSameJournal(ctx context.Context, k Kind) error {
 }
 
 func errOtherJournal(k Kind) error {
-	return lifecycle.Invalid.Errorf("jobs of the kind %q use another journal than this service; "+
+	return lifecycle.Invalid.Errorf("jobs of the kind %q use a different journal from this service; "+
 		"give job.New the journal of their site", k.name)
 }
 
-// lockAdmission admits one request at a time across all processes, so that equal requests are
-// joined, and conflicting ones are refused at once. Safety does not depend on the lock.
+// lockAdmission serializes admission across all processes, so that equal requests join the same job
+// and conflicting ones are refused immediately. Safety does not depend on this lock.
 func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) {
 	select {
 	case s.admitting <- struct{}{}:
@@ -236,8 +238,8 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 		return nil, err
 	}
 	return func() {
-		// An error must not make a job look as if it had been refused. The lock ends with the
-		// process.
+		// The error is ignored because it would make an admitted job look refused. The lock is
+		// released anyway when the process exits.
 		_ = s.journal.Release(context.WithoutCancel(ctx), lease)
 		<-s.admitting
 	}, nil

@@ -11,25 +11,26 @@ import (
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
 
-// Advice is one thing that an operator can do about a job. A program prints it in its own words,
-// such as a command line or a button. A list of advice begins with the steps of the recommended
-// way, in their order. Other ways follow.
+// Advice is one action that an operator can take on a job. A program presents it in its own form,
+// such as a command line or a button. A list of advice starts with the steps of the recommended
+// procedure, in order, followed by the alternatives.
 type Advice struct {
 	Remedy Remedy `json:"remedy"`
 	Host   string `json:"host,omitempty"`   // empty for the whole job
-	Reason string `json:"reason,omitempty"` // what to check, or when the remedy fits
+	Reason string `json:"reason,omitempty"` // what to check, or when the remedy applies
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
 	Job    string `json:"job,omitempty"`    // for RemedyContinue and RemedyDetail of another job
-	// Alternative begins another way, whose steps reach to the next Alternative. Such a way may
-	// give up data or undo a decision, so only an operator should choose it.
+	// Alternative marks the first step of an alternative procedure, which extends to the next
+	// Alternative. An alternative may lose data or undo a decision, so only an operator should
+	// choose it.
 	Alternative bool `json:"alternative,omitempty"`
 	// Conditional reports that Reason states a condition, which an operator has to meet or verify
 	// before this step. The step may fail or do harm otherwise.
 	Conditional bool `json:"conditional,omitempty"`
 	// Options are the settings of RemedySetOption: see [lifecycle.OptionError].
 	Options []string `json:"options,omitempty"`
-	// Kind and Spec are the request of RemedySubmit and RemedyUpdate. Spec may have parameters of
-	// this job.
+	// Kind and Spec are the request for RemedySubmit and RemedyUpdate. Spec may contain parameters
+	// of this job.
 	Kind string          `json:"kind,omitempty"`
 	Spec json.RawMessage `json:"spec,omitempty"`
 }
@@ -86,7 +87,7 @@ func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
 	return s.addAdviceOfKind(ctx, status, WithSteps)
 }
 
-// addAdviceOfKind returns the advice of status, as the job's kind completes it.
+// addAdviceOfKind returns status.Advice, extended by the job's kind.
 func (s *Service) addAdviceOfKind(ctx context.Context, status Status, detail Detail) []Advice {
 	kind, err := s.findKind(status.Kind)
 	if err != nil {
@@ -97,7 +98,7 @@ func (s *Service) addAdviceOfKind(ctx context.Context, status Status, detail Det
 	return kind.advise(ctx, status, detail)
 }
 
-// adviseOptions returns the settings that the failures of the hosts name, each once.
+// adviseOptions returns advice for each distinct set of options named in the hosts' errors.
 func adviseOptions(status Status) (all []Advice) {
 	for _, h := range status.Hosts {
 		wanted, ok := errors.AsType[*lifecycle.OptionError](h.Err())
@@ -108,7 +109,8 @@ func adviseOptions(status Status) (all []Advice) {
 	return all
 }
 
-// adviseOnFailedHosts returns the help of each step that failed, and the first failed runs.
+// adviseOnFailedHosts returns the help text of each failed step, followed by advice to read the
+// first few failed runs.
 func adviseOnFailedHosts(status Status) []Advice {
 	var checks, runs []Advice
 	for _, h := range status.Hosts {
@@ -126,7 +128,8 @@ func adviseOnFailedHosts(status Status) []Advice {
 	return append(checks, runs...)
 }
 
-// adviseHowToContinue says which program can continue the job, without I/O.
+// adviseHowToContinue returns advice on how, and with which program, to continue the job. It does no
+// I/O.
 func (s *Service) adviseHowToContinue(status Status) []Advice {
 	if status.State == lifecycle.StateDone {
 		return nil

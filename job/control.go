@@ -10,8 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
 
-// A control is durable when its method returns. Running hosts read the controls at each safe point,
-// and around each intent. An unknown job is NotFound, and a missing reason is Invalid.
+// A control request is durable when its method returns. Running hosts read the requests at each
+// safe point, and before and after recording each intent. An unknown job is NotFound, and a missing
+// reason is Invalid.
 
 func (s *Service) newRolloutControl(id string) scheduler.Control {
 	c := s.runConfig()
@@ -26,18 +27,18 @@ func (s *Service) Pause(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Pause(ctx, reason), "")
 }
 
-// Stop is [Service.Pause], and also stops the running hosts that are intact, wherever the job runs:
-// once Stop has returned, no further change of such a host begins. Its run stays open, so the node
-// may stay cordoned or armed. The present owner finishes each host that is erased, turned off or
-// outside etcd: see [lifecycle.Step.Disrupts]. After that, no process runs the job until the
-// pause ends, or the job is canceled.
+// Stop is like [Service.Pause], but also stops the running hosts that are still intact, in
+// whichever process runs the job. Once Stop has returned, no further change to such a host begins.
+// Its run stays open, so the node may remain cordoned or armed. The current owner finishes each
+// host that is already erased, powered off or removed from etcd: see [lifecycle.Step.Disrupts].
+// After that, no process runs the job until it is unpaused or canceled.
 //
 // Errors: Conflict (the job is canceling), and those of Pause.
 func (s *Service) Stop(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Stop(ctx, reason), "")
 }
 
-// Unpause ends a pause, and keeps held hosts held.
+// Unpause ends a pause. Held hosts remain held.
 //
 // Errors: Conflict (the job is canceling), Precondition (the job has ended), NotFound.
 func (s *Service) Unpause(ctx context.Context, id string) error {
@@ -94,8 +95,8 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return nil
 }
 
-// notifyKindOfSkip ignores errors: the skip holds, even in a program that is missing the job's
-// kind.
+// notifyKindOfSkip calls the kind's Skipped hook. Errors are ignored, because the skip is valid even
+// if this program does not support the job's kind.
 func (s *Service) notifyKindOfSkip(ctx context.Context, id, host string) {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {
@@ -109,10 +110,10 @@ func (s *Service) notifyKindOfSkip(ctx context.Context, id, host string) {
 	}
 }
 
-// Cancel ends a job. Once Cancel has returned, no further host starts, and running hosts begin only
-// their Finally steps, even if they are erased; but see [lifecycle.Step.Commits]. A second Cancel
-// ends the waits of those steps. If no process runs the job, the job ends at the next
-// [Service.Execute] or [Service.Serve].
+// Cancel ends a job. Once Cancel has returned, no further host starts, and running hosts start only
+// their Finally steps, even if they are already erased; but see [lifecycle.Step.Commits]. A second
+// Cancel interrupts the waits in those steps. If no process is running the job, the job ends at the
+// next [Service.Execute] or [Service.Serve].
 //
 // A job that has ended failed or deferred can be canceled too, so that no retry continues it.
 //
@@ -123,7 +124,7 @@ func (s *Service) Cancel(ctx context.Context, id, reason string) error {
 }
 
 // DeferWaiting ends a job without canceling any work: running hosts are finished, and the hosts
-// that have not begun are deferred. [Service.Continue] takes them up again once the job has ended.
+// that have not begun are deferred. [Service.Continue] retries them once the job has ended.
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) DeferWaiting(ctx context.Context, id, reason string) error {
@@ -170,8 +171,8 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 	}), "")
 }
 
-// ContinueWith is [Service.Update] as an operator's decision: like [Service.Continue], it also ends
-// a pause, and releases held hosts.
+// ContinueWith is like [Service.Update], but represents an operator's decision: like
+// [Service.Continue], it also ends a pause and releases held hosts.
 //
 // Errors: those of Update and of Continue.
 func (s *Service) ContinueWith(ctx context.Context, id string, spec Spec) error {
@@ -182,7 +183,8 @@ func (s *Service) ContinueWith(ctx context.Context, id string, spec Spec) error 
 	return lifecycle.Wrap(s.unblock(ctx, status, func() error { return s.Update(ctx, id, spec) }), "")
 }
 
-// buildUpdatedRollout changes nothing. v is nil, except in a preview.
+// buildUpdatedRollout returns the rollout that would replace old, and changes nothing. v is nil
+// except in a preview.
 func (s *Service) buildUpdatedRollout(
 	ctx context.Context, old scheduler.Status, spec Spec, v *previewer,
 ) (*scheduler.Rollout, error) {
@@ -198,7 +200,9 @@ func (s *Service) buildUpdatedRollout(
 	case old.State == lifecycle.StateDone:
 		return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
 	}
-	updated := old // new facts would lose what this program lacks, but the new spec may waive it
+	// Check the new spec against the old facts. New facts would omit whatever this program is
+	// missing, but the new spec may waive it.
+	updated := old
 	updated.Job.Args = req.spec
 	if _, err := s.restoreRunnableRollout(updated); err != nil {
 		return nil, err
@@ -208,7 +212,8 @@ func (s *Service) buildUpdatedRollout(
 	return s.buildRolloutForRequest(ctx, req)
 }
 
-// reopenJob opens an ended job again, with the rollout that replace returns, or unchanged for nil.
+// reopenJob reopens an ended job with the rollout that replace returns, or unchanged if that is
+// nil.
 func (s *Service) reopenJob(
 	ctx context.Context, id string, replace func(scheduler.Status) (*scheduler.Rollout, error),
 ) error {
@@ -235,13 +240,14 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 	}, s.runOptions()...)
 }
 
-// Continue lets a job of any kind continue, after a crash, a pause, a failure or a cancellation.
-// Continue reopens a job that has ended, ends a pause, and releases held hosts. An open job that is
-// not blocked stays unchanged. Continue is an operator's decision, and runs nothing. A program
-// repeats its [Service.Run] instead.
+// Continue unblocks a job of any kind after a crash, a pause, a failure or a cancellation. It
+// reopens the job if it has ended, ends a pause, and releases held hosts. An open job that is not
+// blocked stays unchanged. Continue records an operator's decision, and does not run the job. To
+// retry automatically, a program should repeat its [Service.Run] call instead.
 //
-// Failed and deferred hosts start again, and the rest follows. The kind decides whether a failed
-// host gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
+// Failed and deferred hosts start again, followed by the remaining hosts. The kind decides whether
+// a failed host gets a new plan, or continues at the step that failed: see
+// [rollout.Rollout.Replan].
 //
 // A job that is canceling or halted has to end before it can continue: run it, or call
 // [Service.Wait], and then call Continue.
@@ -297,8 +303,8 @@ func (s *Service) unblock(ctx context.Context, status Status, reopen func() erro
 	return nil
 }
 
-// checkNotEnding refuses to continue an open job that would end all the same. A halted job without
-// an owner passes, so that Continue and Execute still work after a crash or a stop.
+// checkNotEnding refuses to continue an open job that would end anyway. A halted job without an
+// owner is accepted, so that Continue and Execute still work after a crash or a stop.
 func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	switch {
 	case status.State != lifecycle.StateOpen:
@@ -310,7 +316,7 @@ func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	}
 	err := s.checkNoOwner(ctx, status.ID)
 	if errors.As(err, new(*lifecycle.LockedError)) {
-		return lifecycle.Conflict.Errorf("job %s has halted, and waits for its running nodes; "+
+		return lifecycle.Conflict.Errorf("job %s has halted, and is waiting for its running nodes; "+
 			"continue it once it has ended", status.ID)
 	}
 	return err

@@ -6,8 +6,8 @@
 //	err = jobs.Run(ctx, spec)         // or: submit the job, and run it here
 //
 // A [Kind] turns a Spec into a [rollout.Rollout], which runs one plan for each host. Use [Define]
-// to add a kind of your own. All kinds have the same [Status] and the same controls. To run a job
-// means to execute it: a job has at most one owner, which is a process.
+// to add a custom kind. All kinds have the same [Status] and the same controls. A job has at most
+// one owner: the process that is running it.
 //
 // [Service.Preview] returns the schedule, the steps and the consequences of a spec, and changes
 // nothing.
@@ -16,11 +16,11 @@
 //
 // # Done, failed or deferred
 //
-// A host that cannot go now, and that the job has left as it was, is [HostDeferred]. Such a host
+// A host that cannot be started now, and that the job has left unchanged, is [HostDeferred]. It
 // does not count as a failure, and the job continues. The job then ends in
 // [lifecycle.StateDeferred], with an error of the kind [lifecycle.Deferred]. [Service.Continue]
-// tries the deferred hosts again, and a retry treats the job as one that has failed. The kind
-// decides: see [rollout.Blame].
+// retries the deferred hosts, and a repeated request treats the job like a failed one. The job's
+// kind decides which hosts are deferred: see [rollout.Blame].
 //
 // # Retries and conflicts
 //
@@ -29,5 +29,5 @@
 // the work again.
 //
 // A job that changes hosts claims them: a competing request is refused as [lifecycle.Conflict], in
-// all processes that share the journal. [Service.Submit] has the rules.
+// all processes that share the journal. [Service.Submit] describes the rules.
 package job

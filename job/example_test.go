@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Greeting is a request of a user's own kind.
+// Greeting is the spec of a custom job kind.
 type Greeting struct {
 	Hosts []string `json:"hosts"`
 }
@@ -44,7 +44,7 @@ func ExampleDefine() {
 	})
 
 	ctx := context.Background()
-	jobs := job.New(nil, greetings) // a real program gives a journal
+	jobs := job.New(nil, greetings) // a real program passes a journal
 	id, _ := jobs.Submit(ctx, Greeting{Hosts: []string{"n1", "n2"}})
 	_, err := jobs.Submit(ctx, Greeting{Hosts: []string{"n2"}})
 	fmt.Println(lifecycle.KindOf(err))
@@ -57,7 +57,7 @@ func ExampleDefine() {
 	// <nil>
 }
 
-// A schedule shows what a policy means, before anything is changed.
+// The preview's schedule shows the effect of a policy before anything is changed.
 func ExampleService_Preview() {
 	site := fakes.New(fakes.Layout{Workers: 5}).Site()
 	spec := ncn.Spec{
@@ -90,7 +90,7 @@ func ExampleService_Preview() {
 	// ends Sat 23:00 with at most 2 hosts out
 }
 
-// Serve runs the jobs of a journal, whichever process has submitted them.
+// Serve runs the jobs of a journal, no matter which process submitted them.
 func ExampleService_Serve() {
 	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
 	jobs := job.New(site.Journal, ncn.Kind(site))

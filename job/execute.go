@@ -14,9 +14,9 @@ import (
 )
 
 // Execute runs a job in this process until it has ended. Execute returns nil for a job that is
-// done, and otherwise an error with a [lifecycle.StateError] that has the job's state. For a job
-// that has already ended, Execute returns the recorded result. A job whose remaining hosts need
-// another process stays open: see [Status.NeedsHandover]. So does a job after [Service.Stop].
+// done, and otherwise an error with a [lifecycle.StateError] that carries the job's state. For a
+// job that has already ended, Execute returns the recorded result. A job whose remaining hosts need
+// another process stays open (see [Status.NeedsHandover]), as does a job after [Service.Stop].
 //
 // Other errors: Conflict with a [lifecycle.LockedError] (another process runs the job), NotFound
 // (the job, its kind, or something that the job needs: see [Definition].CheckCanExecute).
@@ -24,9 +24,9 @@ func (s *Service) Execute(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.executeJobByID(ctx, id), "")
 }
 
-// Join is [Service.Execute], but waits while another process runs the job, and takes over if that
-// process dies. The end of ctx only detaches the caller, and the job stays open: see
-// [Service.Cancel].
+// Join is like [Service.Execute], but waits while another process is running the job, and takes
+// over if that process dies. Canceling ctx only detaches the caller and leaves the job open; use
+// [Service.Cancel] to end it.
 func (s *Service) Join(ctx context.Context, id string) error {
 	err := s.Execute(ctx, id)
 	for isOwnedElsewhere(err, id) {
@@ -37,7 +37,7 @@ func (s *Service) Join(ctx context.Context, id string) error {
 	}
 	isTransient := ctx.Err() != nil || lifecycle.KindOf(err).Temporary()
 	if lifecycle.StateOf(err) == "" && isTransient {
-		// Another process may be running the job, so this error is no refusal.
+		// Another process may be running the job, so the error must not look like a refusal.
 		return lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "")
 	}
 	return err
@@ -106,7 +106,7 @@ func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
 	return r.Run(ctx, opts...)
 }
 
-// restoreRollout makes the rollout of a recorded job.
+// restoreRollout rebuilds the rollout of a recorded job.
 func (s *Service) restoreRollout(j scheduler.Status) (*scheduler.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
 	if err != nil {
@@ -115,7 +115,8 @@ func (s *Service) restoreRollout(j scheduler.Status) (*scheduler.Rollout, error)
 	return kind.build(j.Run, j.Job)
 }
 
-// restoreRunnableRollout is restoreRollout for a job that this program has all parts of.
+// restoreRunnableRollout is like restoreRollout, but fails unless this program has everything that
+// it needs to run the job.
 func (s *Service) restoreRunnableRollout(j scheduler.Status) (*scheduler.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
 	if err != nil {
@@ -128,8 +129,8 @@ func (s *Service) restoreRunnableRollout(j scheduler.Status) (*scheduler.Rollout
 }
 
 // newCancelOnlyRollout returns a rollout that can only end a canceled job. It stands in for the
-// job's own rollout, which failed to build with cause. An open run of a host is an error, because
-// that run needs its steps.
+// job's own rollout, which failed to build with cause. It returns an error if a host still has an
+// open run, because ending that run requires its steps.
 func (s *Service) newCancelOnlyRollout(
 	ctx context.Context,
 	j scheduler.Status,

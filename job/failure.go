@@ -42,7 +42,7 @@ func (h HostStatus) findRefusedStep() error {
 	return nil
 }
 
-// restoreEndError returns the cause that the job's last owner has returned.
+// restoreEndError returns the cause that the job's last owner returned.
 func (s Status) restoreEndError() *rollout.EndError {
 	end := &rollout.EndError{Message: s.Message}
 	for _, h := range s.Hosts {

@@ -32,8 +32,9 @@ type Definition[S Spec, F any] struct {
 	// Resolve checks a spec against the cluster, and returns the facts. Resolve may normalize the
 	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
 	Resolve func(ctx context.Context, spec *S) (F, error)
-	// Preview takes the place of Resolve in [Service.Preview], and adds the kind's prediction. If
-	// Preview plans a host, it reports the plan; the service plans only the other hosts. Optional.
+	// Preview replaces Resolve in [Service.Preview], and also returns the kind's prediction. If
+	// Preview plans a host, it must pass the plan to report; the service plans only the other
+	// hosts. Optional.
 	Preview func(ctx context.Context, spec *S, report ReportPlan) (F, Prediction, error)
 	// Rollout builds the job's rollout, including Plan and Planner, without I/O. The journal stores
 	// the Hosts, Policy and groups of the first call. Each process that runs the job calls
@@ -47,8 +48,8 @@ type Definition[S Spec, F any] struct {
 	// facts. Runs that have begun continue with their old steps and arguments. Default: refuse once
 	// a host has begun, and otherwise call Resolve.
 	Update func(ctx context.Context, old Status, spec *S, facts F) (F, error)
-	// PreviewUpdate takes the place of Update in [Service.PreviewUpdate]. Only the Spec and the
-	// Details of its prediction are used. Optional.
+	// PreviewUpdate replaces Update in [Service.PreviewUpdate]. Only the Spec and the Details of
+	// its prediction are used. Optional.
 	PreviewUpdate func(ctx context.Context, old Status, spec *S, facts F) (Prediction, error)
 	// CleanUp removes files and other resources of jobs that no longer exist. The service calls
 	// CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.
@@ -60,21 +61,21 @@ type Definition[S Spec, F any] struct {
 	Operation func(spec S) string
 	// Image names what a spec installs or boots, for the heading of its [Status]. Optional.
 	Image func(spec S) string
-	// CheckCanExecute returns a [lifecycle.NotFound] error that names what this program lacks to
-	// run the job, and does no I/O. The service then neither runs nor reopens the job, but still
+	// CheckCanExecute returns a [lifecycle.NotFound] error that names what this program is missing
+	// to run the job, and does no I/O. The service then neither runs nor reopens the job, but still
 	// ends it after [Service.Cancel]. Optional.
 	CheckCanExecute func(spec S, facts F) error
-	// Advise returns the [Status].Advice of [WithSteps]: that of s, which the service gives
-	// for every kind, and the kind's own. Advise may ask a few hosts, within a minute, and must
-	// change nothing. Programs poll WithSteps while a job is open. Optional.
+	// Advise returns the [Status].Advice for [WithSteps]: the generic advice in s, plus the kind's
+	// own. Advise may contact a few hosts, has one minute to do so, and must change nothing.
+	// Programs poll WithSteps while a job is open. Optional.
 	Advise func(ctx context.Context, s Status, spec S, facts F) []Advice
 	// AdviseOverview is Advise for [WithOverview], and must not contact any host. Optional.
 	AdviseOverview func(ctx context.Context, s Status, spec S, facts F) []Advice
 	// Options returns the observer and the default actor for all jobs of the service, even for
 	// those of other kinds. If several kinds have Options, the first wins. Optional.
 	Options func() []lifecycle.Option
-	// Journal is the journal that the kind's plans read. A service with another journal refuses to
-	// submit and to run the kind's jobs, as [lifecycle.Invalid]. Optional.
+	// Journal is the journal that the kind's plans read. A service with a different journal refuses
+	// to submit and to run the kind's jobs, as [lifecycle.Invalid]. Optional.
 	Journal journal.Journal
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
@@ -179,7 +180,7 @@ func (d Definition[S, F]) callErases(text json.RawMessage) bool {
 	return err == nil && d.Erases != nil && isTrueOrPanics(d.Erases, spec)
 }
 
-// isTrueOrPanics is for questions whose cautious response is yes.
+// isTrueOrPanics calls a predicate for which true is the safe result, and treats a panic as true.
 func isTrueOrPanics[T any](predicate func(T) bool, subject T) (result bool) {
 	panicked := guard.Call("the kind", func() error { result = predicate(subject); return nil })
 	return result || panicked != nil
@@ -235,7 +236,8 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 	if d.Rollout == nil {
 		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
 	}
-	// A job with unknown fields can still be canceled. checkCanExecute keeps it from running.
+	// Decode leniently, so that a job with unknown fields can still be canceled. checkCanExecute
+	// keeps such a job from running.
 	spec, badSpec := decodeJSON[S](json.NewDecoder(bytes.NewReader(j.Args)))
 	facts, badFacts := decodeJSON[F](json.NewDecoder(bytes.NewReader(j.Facts)))
 	if err := cmp.Or(badSpec, badFacts); err != nil {

@@ -34,8 +34,9 @@ func (f Filter) matchesJob(s Status) bool {
 }
 
 // List returns the jobs that match f, newest first. With [Filter].Host, the open jobs come before
-// the ended ones. Each Status is that of [Service.Get], plus LastOwner. Unreadable jobs
-// are omitted from the result and named in the error. After any other error, the result is nil.
+// the ended ones. Each Status has the same fields as from [Service.Get], plus LastOwner. Unreadable
+// jobs are omitted from the result and named in the error. After any other error, the result is
+// nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []journal.Query{{Kind: journal.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {
@@ -171,13 +172,13 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 	return jobs[max(0, slices.IndexFunc(jobs, isRunningOnHost))].ID, name, nil
 }
 
-// findNewestJobWithHost returns at most one job. A host that was refused has no run, so the jobs
-// themselves are read.
+// findNewestJobWithHost returns the newest job that includes host, if any. It has to read the jobs
+// themselves, because a host that was refused has no run to search for.
 func (s *Service) findNewestJobWithHost(ctx context.Context, host string) ([]Status, error) {
 	const pageSize = 50
 	l := jobLister{Service: s, filter: Filter{Host: host, Limit: 1}, seen: map[string]bool{}}
 	err := l.addQueryResults(ctx, journal.Query{Kind: journal.JobKindPrefix, Limit: pageSize})
-	if err == nil && len(l.jobs) == 0 && l.readErr != nil { // report only damage that concerns the host
+	if err == nil && len(l.jobs) == 0 && l.readErr != nil { // report only unreadable jobs that involve this host
 		return s.List(ctx, l.filter)
 	}
 	return l.jobs, err

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// CheckCanExecute returns nil if this program has all that it needs to run the job, and changes
-// nothing. Call it before [Service.Continue], which ends a pause for any owner.
+// CheckCanExecute returns nil if this program has everything that it needs to run the job, and
+// changes nothing. Call it before [Service.Continue], which unpauses the job for every process.
 //
 // Errors: NotFound (the job, its kind, or something that the job needs: see
 // [Definition].CheckCanExecute), and those of the kind's [lifecycle.Planner] for each open run.

@@ -18,14 +18,15 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Preview tells what a job would do if it began now.
+// Preview describes what a job would do if it started now.
 type Preview struct {
-	// Spec is the request to submit. The kind has limited Spec to the findings of the preview, such
-	// as the disks to erase.
+	// Spec is the request to submit. The kind has restricted it to what the preview found, such as
+	// the disks to erase.
 	Spec Spec `json:"spec"`
-	// Details has the consequences in the kind's own type, or is nil.
+	// Details describes the consequences, in a type defined by the kind. It may be nil.
 	Details any `json:"details,omitempty"`
-	// Schedule assumes that no host fails, and that hosts that are out of service stay so.
+	// Schedule assumes that no host fails, and that hosts that are out of service remain out of
+	// service.
 	Schedule rollout.Schedule `json:"schedule"`
 	// Job is the dry run: each host is planned as if it started now. Each step has an outcome such
 	// as [lifecycle.OutcomeWouldRun]. A host that cannot be planned is [HostRefused], or
@@ -37,26 +38,27 @@ type Preview struct {
 
 // Err returns the first reason why the request would be refused, or nil: the error of
 // [Service.Preview], a host that cannot be planned, a refused step, or a host that would not start.
-// Unlike Job.Err, Err ignores a refusal that the kind expects to end before the host's turn. A
-// deferred host refuses no request.
+// Unlike Job.Err, Err ignores a refusal that the kind expects to be resolved before the host's
+// turn. A deferred host does not cause a refusal.
 func (p Preview) Err() error { return p.refusal }
 
 // Prediction is a kind's part of a [Preview]: see [Definition].Preview. All fields are optional.
 type Prediction struct {
 	Spec    Spec // Default: the caller's spec
 	Details any
-	// Judge returns the refusal that counts among those of the dry run. Default: [Status.Err].
+	// Judge selects which of the dry run's refusals, if any, refuses the request. Default:
+	// [Status.Err].
 	Judge func(dryRun Status) error
-	// Deferred has the hosts that the job would defer, each with its reason.
+	// Deferred maps the hosts that the job would defer to the reasons.
 	Deferred map[string]error
-	// Blocker keeps a host from starting, and is unknown to the schedule.
+	// Blocker is a reason why a host would not start that the schedule does not account for.
 	Blocker error
 	// Schedule is for a kind that paces its hosts itself. Default: the schedule of the policy.
 	Schedule func(perHost time.Duration) (rollout.Schedule, error)
 }
 
-// ReportPlan adds a host's plan, or its refusal, to a preview. The function asks the steps, does
-// not keep the plan, and is safe for concurrent use. The result is the host's dry run.
+// ReportPlan adds a host's plan, or its refusal, to a preview, and returns the host's dry run. It
+// runs the steps' checks, does not retain the plan, and is safe for concurrent use.
 type ReportPlan func(host string, plan *lifecycle.Plan, refusal error) HostStatus
 
 // PreviewOption configures [Service.Preview].
@@ -65,7 +67,7 @@ type PreviewOption func(*previewer)
 // PerHost sets the time that each host takes in the schedule. Default: 1 hour.
 func PerHost(d time.Duration) PreviewOption { return func(v *previewer) { v.perHost = d } }
 
-// SkipSteps plans the hosts, but neither asks nor lists their steps.
+// SkipSteps plans the hosts, but neither checks nor lists their steps.
 func SkipSteps() PreviewOption { return func(v *previewer) { v.skipsSteps = true } }
 
 // SkipSchedule leaves the schedule empty. [Preview.Err] then accepts a job that has to wait for
@@ -76,7 +78,7 @@ func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule 
 // preview to an operator, and submit its Spec. The job plans each host again when its turn comes.
 //
 // Errors: those with which [Service.Submit] would refuse the spec, and failures to read the
-// cluster. With an error, the preview has only its Details, if that is complete.
+// cluster. On error, only the preview's Details is set, and only if it is complete.
 func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
 	v := &previewer{service: s, perHost: time.Hour}
 	for _, o := range opts {
@@ -89,10 +91,10 @@ func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption)
 	return p, nil
 }
 
-// PreviewUpdate tells what a job would do after [Service.Update], and changes nothing. Show the
-// Details to an operator, and update the job with the preview's Spec. Job is the present status,
+// PreviewUpdate reports what a job would do after [Service.Update], and changes nothing. Show the
+// Details to an operator, and update the job with the preview's Spec. Job is the current status,
 // with the spec as the update would record it. The preview has no schedule, and its Err is nil,
-// because a job takes a new spec even if a host would be refused again.
+// because a job accepts a new spec even if a host would be refused again.
 //
 // Errors: those with which Update would refuse the spec, except for conflicts with other jobs.
 func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Preview, error) {
@@ -215,7 +217,7 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	return r, err
 }
 
-// estimateSchedule makes the same decisions as a job.
+// estimateSchedule simulates the job, with the same decisions that a real job would make.
 func (v *previewer) estimateSchedule(ctx context.Context, r *scheduler.Rollout) (_ rollout.Schedule, err error) {
 	var out []lifecycle.Disruption
 	switch {
@@ -294,7 +296,7 @@ func (v *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle
 				return lifecycle.Invalid.Errorf("Rollout.Plan returned no plan")
 			}
 			named := *plan
-			named.ID = cmp.Or(plan.ID, "preview") // a job names the run itself
+			named.ID = cmp.Or(plan.ID, "preview") // a real job assigns the run ID itself
 			previews, err = engine.DryRun(ctx, &named)
 			return err
 		})

@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Serve runs every open job that has no other owner. Serve returns nil when ctx ends or the
-// channel of [lifecycle.WithStop] or [lifecycle.WithWindDown] is closed. A job that this process
-// submits starts at once, and other jobs start within PollInterval. Several processes can serve one
+// Serve runs every open job that has no other owner. Serve returns nil when ctx ends or the channel
+// of [lifecycle.WithStop] or [lifecycle.WithWindDown] is closed. A job that this process submits
+// starts immediately, and other jobs start within PollInterval. Several processes can serve one
 // journal: when one dies, another takes over its jobs.
 //
 // A job that cannot be run is reported to the observers, and the other jobs continue. Serve
@@ -61,7 +61,7 @@ type jobServer struct {
 
 	mu        sync.Mutex
 	executing map[string]bool   // by job
-	reported  map[string]string // by job, or "" for the journal: the last reported error
+	reported  map[string]string // last reported error by job ID; "" is the journal
 }
 
 func (s *jobServer) startOpenJobs(ctx context.Context) error {
@@ -82,7 +82,7 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 	}
 	isIdle := len(s.executing) == 0
 	s.mu.Unlock()
-	if err != nil && isIdle { // a busy server would return only after its jobs, hours later
+	if err != nil && isIdle { // a busy server could only return after its jobs, hours later
 		return err
 	}
 	s.reportError("", errors.Join(err, s.pruneIfDue(ctx)))

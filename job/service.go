@@ -29,8 +29,8 @@ type Service struct {
 	journal   journal.Journal
 	kinds     []Kind
 	options   []lifecycle.Option
-	wake      chan struct{} // tells Serve that this process has opened a job
-	admitting chan struct{} // a send takes the admission lock of this process, a receive frees it
+	wake      chan struct{} // signals to Serve that this process has opened a job
+	admitting chan struct{} // this process's admission lock: send to acquire, receive to release
 }
 
 // New returns a service for jobs of the given kinds. If j is nil, the service uses a journal in

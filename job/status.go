@@ -27,7 +27,7 @@ type Status struct {
 	Message   string            `json:"message,omitempty"` // why the job ended
 	Actor     string            `json:"actor,omitempty"`   // the user or program that submitted the job
 	Began     time.Time         `json:"began,omitzero"`
-	Updated   time.Time         `json:"updated,omitzero"` // time of the last record, apart from waits
+	Updated   time.Time         `json:"updated,omitzero"` // time of the last record, excluding wait records
 	Policy    rollout.Policy    `json:"policy,omitzero"`
 
 	// MayHaveChanged is false if no attempt of the job has changed a host.
@@ -42,15 +42,15 @@ type Status struct {
 	Paused   string `json:"paused,omitempty"`   // who paused the job, and why
 	Stopped  bool   `json:"stopped,omitempty"`  // the pause also stops running hosts
 	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
-	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
+	Halted   string `json:"halted,omitempty"`   // why the policy starts no more hosts
 
-	// Owner is the process that runs an open job now, and is empty if none does: see
-	// [journal.Journal.Owner]. LastOwner has submitted or run the open job last, and may have
-	// died. [Service.Get] sets LastOwner only with a [Detail].
+	// Owner is the process that is currently running an open job, or empty if there is none: see
+	// [journal.Journal.Owner]. LastOwner is the process that most recently submitted or ran the
+	// open job, and may have died. [Service.Get] sets LastOwner only with a [Detail].
 	Owner     string `json:"owner,omitempty"`
 	LastOwner string `json:"lastOwner,omitempty"`
-	// WaitReason explains why an open job starts no further host, and is empty if the job only
-	// waits for running hosts. [Service.Get] sets the field only with a [Detail].
+	// WaitReason explains why an open job is not starting more hosts, and is empty if the job is
+	// only waiting for running hosts. [Service.Get] sets the field only with a [Detail].
 	WaitReason string `json:"waitReason,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process
 	// must not work on the next host: see [rollout.Rollout.CheckCanExecute]. [Service.Get] sets the
@@ -83,13 +83,13 @@ type HostStatus struct {
 	// FailedStep is the first step of Run that failed, even while the host is still running its
 	// final steps. Message then has the step's error. Only [WithSteps] sets FailedStep.
 	FailedStep string `json:"failedStep,omitempty"`
-	// Steps are those of the host's run. Only [WithSteps] and [Service.Preview] set them.
+	// Steps are the steps of the host's run. Only [WithSteps] and [Service.Preview] set them.
 	Steps []journal.StepStatus `json:"steps,omitempty"`
-	// Step is the one among Steps that the run has reached, from 1: see [journal.Status].Step.
+	// Step is the 1-based index in Steps that the run has reached: see [journal.Status].Step.
 	Step int `json:"step,omitempty"`
-	// Blocker is what a running host waits for, and why. It is empty while the job has no owner.
-	// [WithOverview] reports the blocker of a step for the first 20 running hosts, and [WithSteps]
-	// for all.
+	// Blocker is what a running host is waiting for, and why. It is empty while the job has no
+	// owner. [WithOverview] reports the blocker of a step for the first 20 running hosts, and
+	// [WithSteps] for all.
 	Blocker string `json:"blocker,omitempty"`
 	// Causes are the types and fields of the failure, or of the first refusal in a dry run. In Go,
 	// use [errors.As] on [HostStatus.Err].
@@ -106,7 +106,7 @@ const (
 	HostHeld           HostState = "held"
 	HostRunning        HostState = "running" // started and not ended, even if no process runs the job
 	HostSkipped        HostState = "skipped"
-	HostDeferred       HostState = "deferred" // could not go now, and is as it was; Message has the reason
+	HostDeferred       HostState = "deferred" // could not start now, and is unchanged; Message has the reason
 	HostDone           HostState = "done"
 	HostRefused        HostState = "refused" // nothing was changed
 	HostFailed         HostState = "failed"
@@ -155,7 +155,8 @@ func (s Status) Err() error {
 	return &lifecycle.Error{Kind: s.kindOfRequest(kind), Err: cause}
 }
 
-// kindOfRequest turns the kind of one failure into a kind that is true for the whole request.
+// kindOfRequest converts the error kind of one failure into a kind that is accurate for the whole
+// request.
 func (s Status) kindOfRequest(cause lifecycle.Kind) lifecycle.Kind {
 	switch {
 	case s.Canceled != "" && cause != lifecycle.Unknown:
@@ -168,7 +169,7 @@ func (s Status) kindOfRequest(cause lifecycle.Kind) lifecycle.Kind {
 	return cmp.Or(cause, lifecycle.Internal)
 }
 
-// stateOfRequest is kindOfRequest for a state.
+// stateOfRequest is like kindOfRequest, but for a state.
 func (s Status) stateOfRequest(state lifecycle.State) lifecycle.State {
 	isUnsuccessful := scheduler.IsRetriable(state) || state == lifecycle.StateRefused
 	switch {
@@ -218,7 +219,7 @@ func (s Status) hasHostInState(state HostState) bool {
 	return slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State == state })
 }
 
-// describeImage returns "" for a job whose kind this program lacks.
+// describeImage returns the job's image, or "" if this program does not support the job's kind.
 func (s *Service) describeImage(status Status) string {
 	kind, err := s.findKind(status.Kind)
 	if err != nil {
@@ -241,16 +242,17 @@ func hostStateOf(h scheduler.HostState) HostState {
 	return HostWaiting
 }
 
-// Detail selects the parts of a [Status] that cost more than a read of the job's own records.
+// Detail selects the parts of a [Status] that require more than reading the job's own records.
 type Detail int
 
 // The details of [Service.Get]. Each includes the one before.
 const (
-	// WithOverview adds LastOwner, WaitReason, NeedsHandover and brief Advice, and suits polling.
-	// For an open job without an owner, Get then spends at most 5 seconds asking the cluster which
-	// hosts are out of service. The advice asks no host, and has [RemedyContinue] for an open job
-	// only if that is paused or interrupted. For an unfinished rebuild or upgrade that nobody is
-	// working on, it also reads the backup store, which can take up to a minute.
+	// WithOverview adds LastOwner, WaitReason, NeedsHandover and brief Advice, and is suitable for
+	// polling. For an open job without an owner, Get spends up to 5 seconds querying the cluster
+	// for hosts that are out of service. The advice contacts no host, and includes [RemedyContinue]
+	// for an open job only if the job is paused or interrupted. For an unfinished rebuild or
+	// upgrade that no process is working on, Get also reads the backup store, which can take up to
+	// a minute.
 	WithOverview Detail = iota + 1
 	// WithSteps adds the steps of each host, and all Advice. Get then reads one run for each
 	// started host. The kind's advice may take a minute: see [Definition].Advise.
@@ -282,7 +284,8 @@ func (s *Service) loadJob(ctx context.Context, id string) (scheduler.Status, err
 	return j, err
 }
 
-// getStatus returns what the job's records say, which is not whether a process runs the job.
+// getStatus returns the status from the job's records alone, which do not show whether a process is
+// running the job.
 func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 	j, err := s.loadJob(ctx, id)
 	if err != nil {
@@ -291,7 +294,7 @@ func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 	return statusFromRollout(j), nil
 }
 
-// getWithOwner is getStatus with Owner, and with an Activity that accounts for the owner.
+// getWithOwner is like getStatus, but also sets Owner and adjusts Activity to match.
 func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 	j, err := s.loadJob(ctx, id)
 	if err != nil {
@@ -317,7 +320,7 @@ func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 	return status, err
 }
 
-// awaitsHandover reports whether this program has left the job to another process on purpose.
+// awaitsHandover reports whether this program has deliberately left the job to another process.
 func (s *Service) awaitsHandover(j scheduler.Status) bool {
 	r, err := s.restoreRunnableRollout(j)
 	return err == nil && r.CheckHandover(j, s.runConfig().Now()) != nil
@@ -352,8 +355,8 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 	return status, nil
 }
 
-// isNeedlessContinue reports whether the advice is to continue this job while it continues by
-// itself.
+// isNeedlessContinue reports whether the advice is to continue this job although it is already
+// making progress.
 func (s Status) isNeedlessContinue(a Advice) bool {
 	isUnderWay := s.Owner != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
 	return isUnderWay && a.Remedy == RemedyContinue && cmp.Or(a.Job, s.ID) == s.ID
@@ -472,8 +475,8 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	return nil
 }
 
-// setBlockers sets the Blocker of each running host. Without an owner nothing waits, whatever was
-// recorded last.
+// setBlockers sets the Blocker of each running host. If the job has no owner, nothing is waiting,
+// so recorded blockers are stale and are dropped.
 func (s *Status) setBlockers(recorded []scheduler.HostState) {
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
@@ -490,9 +493,9 @@ func (s *Status) setBlockers(recorded []scheduler.HostState) {
 	}
 }
 
-// Watch calls f with the result of [Service.Get], at once and after each change of the job, until
-// the job has ended or f returns an error. Progress between the steps of a host does not count as a
-// change. Temporary failures of the journal are retried until ctx ends.
+// Watch calls f with the result of [Service.Get], immediately and after each change to the job,
+// until the job has ended or f returns an error. Progress between the steps of a host does not
+// count as a change. Temporary failures of the journal are retried until ctx ends.
 func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) error {
 	var last Status
 	var seen int64
@@ -519,11 +522,12 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	}
 }
 
-// ownerCheckInterval is how soon Watch notices that an owner has died, which writes no record.
+// ownerCheckInterval is how often Watch checks whether the owner has died, since that writes no
+// record.
 const ownerCheckInterval = 30 * time.Second
 
-// waitForChange is [journal.Journal.Wait], but returns after ownerCheckInterval if the job has an
-// owner.
+// waitForChange is like [journal.Journal.Wait], but returns after ownerCheckInterval if the job has
+// an owner.
 func (s *Service) waitForChange(ctx context.Context, status Status, seen int64) (int64, error) {
 	if status.Owner == "" {
 		return s.journal.Wait(ctx, status.ID, seen)

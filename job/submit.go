@@ -37,8 +37,8 @@ func WithID(id string) Option {
 // then never continues a job that has failed.
 func Confirmed() Option { return func(r *submitRequest) { r.isConfirmed = true } }
 
-// JoinLate lets a request without an ID join an equal open job at any point, also a reboot that
-// has begun. JoinLate is for protocols whose clients retry, and have no IDs.
+// JoinLate lets a request without an ID join an equal open job at any point, even after a reboot
+// has begun. JoinLate is for protocols whose clients retry without request IDs.
 func JoinLate() Option { return func(r *submitRequest) { r.joinsLate = true } }
 
 type submitRequest struct {
@@ -50,7 +50,7 @@ type submitRequest struct {
 	joinsLate   bool
 	replaces    *Status    // the job that [Service.Update] changes
 	previewer   *previewer // set in [Service.Preview]
-	err         error      // of an option
+	err         error      // set by an invalid option
 }
 
 func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
@@ -73,9 +73,9 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 // [Service.Execute] then runs the job. For a retry, Submit returns the ID of the earlier job, and
 // reopens that job if it has failed.
 //
-// Errors: Conflict (see Retries and Admission below), NotFound (the kind),
-// and those of the kind's Resolve and of the journal. With an error and an ID, the job may exist:
-// check with [Service.Get].
+// Errors: Conflict (see Retries and Admission below), NotFound (the kind), and those of the kind's
+// Resolve and of the journal. If Submit returns both an error and an ID, the job may exist: check
+// with [Service.Get].
 //
 // # Retries
 //
@@ -91,21 +91,21 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 // (1) A reboot that has begun under a live owner is a [lifecycle.Conflict]; see [JoinLate].
 // (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
 //
-// Without an ID, a job that has been idle for over a day may be last month's request. An erasing
-// request is then a Conflict: continue or cancel that job, or use an ID if it has failed. Any other
-// request resumes an open job, and Run returns [lifecycle.Incomplete] if that job had finished
-// hosts before.
+// Without an ID, a job that has been idle for over a day may be last month's request. A request
+// that erases disks is then a Conflict: continue or cancel that job, or use an ID if it has failed.
+// Any other request resumes an open job, and Run returns [lifecycle.Incomplete] if that job had
+// already finished some hosts.
 //
 // Once a job has disrupted a host, or drained it in order to do so (see [lifecycle.Step.Disrupts]),
 // an error is temporary only with an ID, and only until three retries have made no progress. An
-// error that needs manual intervention never is.
+// error that needs manual intervention is never temporary.
 //
 // A call that continues a job sends [lifecycle.EventRetry]. The job keeps its spec and facts, so a
-// retry never renews consent. A retry ends no pause and no hold either, and returns the stored
+// retry never renews consent. A retry does not end a pause or a hold either, and returns the stored
 // error of a job that has failed with [lifecycle.ErrNeedsAttention].
 //
-// The same ID with another spec is a Conflict, and a new ID is always a new job. The first spec of
-// a job still counts as equal after [Service.Update].
+// The same ID with a different spec is a Conflict, and a new ID is always a new job. The first spec
+// of a job still counts as equal after [Service.Update].
 //
 // An ID is remembered as long as the journal has its job: forever, unless [Service.Retention] or
 // [journal.Prune] removes the job. Keep jobs for longer than any caller retries.
@@ -126,7 +126,7 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //
 // These rules apply to [Service.Submit] and to controls that claim hosts again, across all
 // processes that share the journal. The owner checks the rules once more right before the first
-// change, when its own record is durable. So two competing jobs never both proceed.
+// change, when its own record is durable. Two competing jobs therefore never both proceed.
 func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
 	req, err := newSubmitRequest(spec, opts)
 	if err == nil {
@@ -135,8 +135,8 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 	return id, s.forbidUnsafeRetry(ctx, req, lifecycle.Wrap(err, ""))
 }
 
-// Run calls [Service.Submit] and then [Service.Join]. With [WithID], the same call takes the job up
-// again after a crash, a deadline or a failure.
+// Run calls [Service.Submit] and then [Service.Join]. With [WithID], the same call resumes the job
+// after a crash, a deadline or a failure.
 //
 // Run returns nil for a job that is done, even if hosts have failed within its failure budget:
 // [Status.Err] reports those.
@@ -161,8 +161,8 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	return nil
 }
 
-// submitJob looks for an earlier job before it asks the cluster, because that job may have made the
-// request invalid.
+// submitJob looks for an earlier job before it validates the request against the cluster, because
+// that job's changes may have made the request invalid.
 func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, error) {
 	kind, err := s.findKind(req.kind)
 	if err != nil {
@@ -184,7 +184,8 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, err
 	return earlier.Run, nil
 }
 
-// submitNewJob may still find an earlier job: a parallel retry was quicker, or has used aliases.
+// submitNewJob creates a job for req. It may still find an earlier job instead, if a concurrent
+// retry got there first or if the requests name the same hosts by different aliases.
 func (s *Service) submitNewJob(
 	ctx context.Context, kind Kind, req submitRequest,
 ) (id string, earlier *scheduler.Status, err error) {
@@ -233,7 +234,7 @@ func (s *Service) createJob(ctx context.Context, r *scheduler.Rollout) (string, 
 		return "", err
 	}
 	defer s.wakeServeLoop()
-	// A client that hangs up must not leave half a job.
+	// A client that disconnects must not leave a partially created job.
 	err = r.Create(context.WithoutCancel(ctx), s.runOptions()...)
 	if err != nil && lifecycle.StateOf(err) != lifecycle.StateOpen {
 		return "", err

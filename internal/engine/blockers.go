@@ -12,9 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
-// A blocker is recorded once its text has lasted for the settle time, which doubles with each
-// record of one wait. A text that never lasts so long, such as one with a counter, is recorded
-// after maxSettleRounds times the settle time: in the end, 7 times an hour.
+// A blocker is recorded once its text has been stable for the settle time, which doubles with each
+// record of the same wait. A text that is never stable for that long, such as one with a counter,
+// is recorded after maxSettleRounds times the settle time, which levels off at 7 records an hour.
 const (
 	minSettleTime   = time.Second
 	maxSettleTime   = 64 * time.Second
@@ -23,12 +23,12 @@ const (
 
 const (
 	maxBlockerSize = 2000 // bytes
-	maxOpenWaits   = 8    // a step need not end its waits
+	maxOpenWaits   = 8    // bounded because a step is not required to end its waits
 )
 
-// Blockers records what a step, a host or a job waits for. Of several open waits, the one that was
-// set last counts. The records are written in the background, and a failed write is retried, so a
-// blocker never delays or fails the wait. Blockers is safe for concurrent use.
+// Blockers records what a step, a host or a job is waiting for. If several waits are open, the most
+// recently set one is recorded. The records are written in the background, and a failed write is
+// retried, so a blocker never delays or fails the wait. Blockers is safe for concurrent use.
 type Blockers struct {
 	record  func(text string) error
 	changed chan struct{}
@@ -37,7 +37,7 @@ type Blockers struct {
 
 	mu        sync.Mutex
 	waits     []blocker // the newest last
-	hasWriter bool      // also after Close, so that none starts
+	hasWriter bool      // also set by Close, so that no writer starts afterwards
 }
 
 type blocker struct{ wait, text string }
@@ -71,7 +71,8 @@ func (b *Blockers) End(wait string) { b.update(func() { b.remove(wait) }) }
 // EndAll ends all waits.
 func (b *Blockers) EndAll() { b.update(func() { b.waits = nil }) }
 
-// Close returns when no further record can be written. The caller's next result ends the blocker.
+// Close stops the writer, and returns once no further record can be written. The blocker is cleared
+// by the next result that the caller records.
 func (b *Blockers) Close() {
 	b.update(func() { b.hasWriter = true })
 	close(b.closed)
@@ -89,7 +90,8 @@ func (b *Blockers) newest() blocker {
 	return b.waits[len(b.waits)-1]
 }
 
-// update calls change with the lock, and tells the writer of a new blocker.
+// update calls change while holding the lock, and wakes the writer if the newest blocker has
+// changed.
 func (b *Blockers) update(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,12 +110,13 @@ func (b *Blockers) update(change func()) {
 	}
 }
 
-// read returns the present blocker, and whether the wait of the recorded one has ended.
+// read returns the current blocker, and whether the wait of the recorded one has ended.
 func (b *Blockers) read(recorded blocker) (present blocker, hasEnded bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	isOpen := slices.ContainsFunc(b.waits, func(w blocker) bool { return w.wait == recorded.wait })
-	return b.newest(), !isOpen && len(b.waits) < maxOpenWaits // else newer waits may have displaced it
+	// If the list is full, the recorded wait may have been displaced rather than ended.
+	return b.newest(), !isOpen && len(b.waits) < maxOpenWaits
 }
 
 func (b *Blockers) writeChanges() {
@@ -146,7 +149,7 @@ func (b *Blockers) writeChanges() {
 	}
 }
 
-// sleep returns false if b is closed meanwhile.
+// sleep waits for d, and returns false if b is closed first.
 func (b *Blockers) sleep(d time.Duration) bool {
 	select {
 	case <-b.closed:

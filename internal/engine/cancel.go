@@ -14,8 +14,8 @@ import (
 
 // Cancel ends an open run: its Finally steps run, and its state becomes [lifecycle.StateCanceled].
 //
-// If another process executes the run, Cancel returns nil once the request is durable, and the run
-// ends at its next safe point. If no process executes the run, Cancel ends the run itself.
+// If another process is executing the run, Cancel returns nil once the request is durable, and the
+// run ends at its next safe point. If no process is executing the run, Cancel ends the run itself.
 //
 // If another run has locked the target, the error is a [lifecycle.Conflict] with a
 // [lifecycle.LockedError]. If the planner cannot restore the run's steps, the run stays
@@ -71,7 +71,7 @@ func Signals(ctx context.Context, j journal.Journal, run string) (requests []jou
 	return requests, err
 }
 
-// cancelRequests returns the cancellations of a run. Other requests belong to adapters, which may
+// cancelRequests returns the cancellations of a run. Other requests come from adapters, which may
 // send them at any time, so Record.OldRequests must not count them.
 func cancelRequests(ctx context.Context, j journal.Journal, run string) ([]journal.Request, error) {
 	requests, err := Signals(ctx, j, run)
@@ -81,11 +81,13 @@ func cancelRequests(ctx context.Context, j journal.Journal, run string) ([]journ
 	), err
 }
 
-// readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps
-// its target locked.
+// readJournalWithRetry retries temporary failures for 10 seconds, because giving up would stop the
+// run and leave its target locked.
 func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
-	ctx = context.WithValue(ctx, runenv.BlockersKey{}, nil)  // a write without a response would cost the lease
-	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil) // a safe point would read the journal again
+	// Record no blocker, because a write that gets no response would cost the lease. Check no safe
+	// point either, because that would read the journal again.
+	ctx = context.WithValue(ctx, runenv.BlockersKey{}, nil)
+	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
 	return lifecycle.Wait(
 		ctx,
 		"the journal",

@@ -20,7 +20,7 @@ type Config struct {
 	Owner     string
 	Now       func() time.Time
 	Stop      <-chan struct{} // when closed, the run stops at its next safe point
-	WindDown  <-chan struct{} // for the scheduler, which tells its runs
+	WindDown  <-chan struct{} // used by the scheduler, which passes it on to its runs
 
 	readJobRequests JobRequestReader // nil without a job
 }
@@ -60,7 +60,7 @@ func WithJournal(j journal.Journal) lifecycle.Option {
 	}
 }
 
-// noJournal drops the records of a run without a journal.
+// noJournal is the journal of a run that has none. It discards all records.
 type noJournal struct{}
 
 func (noJournal) Acquire(_ context.Context, target, run, owner string) (journal.Lease, error) {

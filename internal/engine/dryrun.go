@@ -19,8 +19,8 @@ type StepPreview struct {
 	Err     error             `json:"-"` // the refusal
 }
 
-// DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal.
-// DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has
+// DryRun runs the checks that [Run] would run, and writes nothing, not even to the journal. DryRun
+// returns an error only if the plan is invalid or ctx ends. A step that would be refused has
 // [lifecycle.OutcomeRefused] in its preview.
 func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([]StepPreview, error) {
 	if err := validatePlan(p); err != nil {

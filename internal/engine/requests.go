@@ -21,21 +21,23 @@ type JobRequests struct {
 	Stopped  error // leaves the run open
 }
 
-// JobRequestReader returns every request that was recorded before the call.
+// JobRequestReader returns every request that was recorded before it was called.
 type JobRequestReader func(context.Context) (JobRequests, error)
 
-// WithJobRequests makes the run obey the requests to its job, besides its own.
+// WithJobRequests makes the run obey the requests to its job, in addition to its own.
 func WithJobRequests(read JobRequestReader) lifecycle.Option {
 	return func(set *runenv.Settings) { set.JobRequests = read }
 }
 
-// notBegunError means that a request has kept a step from beginning. The step gets no result.
+// notBegunError means that a request prevented a step from beginning. No result is recorded for the
+// step.
 type notBegunError struct{ error }
 
 func (e notBegunError) Unwrap() error { return e.error }
 
-// checkRequests returns an error if a recorded request stops or ends the run here. The intent of
-// the step withoutEffect, which may be "", does not count.
+// checkRequests returns an error if a recorded request stops or ends the run here. withoutEffect
+// names a step, or is "": that step's intent is recorded but has had no effect yet, so it does not
+// count as begun.
 func (d *executor) checkRequests(ctx context.Context, withoutEffect string) error {
 	if d.hasBegunAny(d.plan.Steps, withoutEffect, commits) {
 		return nil
@@ -58,14 +60,15 @@ func (d *executor) checkRequests(ctx context.Context, withoutEffect string) erro
 func commits(s lifecycle.Step) bool  { return s.Commits }
 func disrupts(s lifecycle.Step) bool { return s.Disrupts || s.Commits }
 
-// hasBegunAny reports whether a step of a class may have acted. The step except does not count.
+// hasBegunAny reports whether any step that matches isOfClass, other than except, may have changed
+// the target.
 func (d *executor) hasBegunAny(steps []lifecycle.Step, except string, isOfClass func(lifecycle.Step) bool) bool {
 	return slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
 		return isOfClass(s) && s.ID != except && d.mayHaveActed(s.ID)
 	})
 }
 
-// CancelError returns the error of a run that the request has canceled.
+// CancelError returns the error for a run that was canceled by r.
 func CancelError(r journal.Request) error {
 	return lifecycle.Canceled.Errorf("canceled by %s: %s", cmp.Or(r.Actor, "somebody"), r.Reason)
 }
@@ -80,8 +83,8 @@ func (d *executor) readRequests(ctx context.Context) (requests JobRequests, err 
 	return requests, err
 }
 
-// mayHaveActed is false for a step that was found done without an intent, and for a step that a
-// retry has yet to repeat.
+// mayHaveActed reports whether a step may have changed the target. It is false for a step that was
+// found already done without an intent, and for a step that a retry has yet to repeat.
 func (d *executor) mayHaveActed(step string) bool {
 	outcome := d.results[step].Outcome
 	endedAfterIntent := outcome != "" && d.begun[step]
@@ -90,9 +93,9 @@ func (d *executor) mayHaveActed(step string) bool {
 
 func (d *executor) isInFinally() bool { return d.currentStep > len(d.plan.Steps) }
 
-// withInterruptibleWaits calls read, in which each poll of [lifecycle.Wait] is a safe point, unless
-// an effect of the step may be under way. The error of that safe point replaces the result of read,
-// because a check may ignore a wait that has failed.
+// withInterruptibleWaits calls read with a context in which each poll of [lifecycle.Wait] is a safe
+// point, unless an effect of the step may be in progress. An error from such a safe point overrides
+// the result of read, because a check may ignore a failed wait.
 func (d *executor) withInterruptibleWaits(
 	ctx context.Context,
 	s lifecycle.Step,
@@ -121,8 +124,8 @@ func (d *executor) withInterruptibleWaits(
 	return cmp.Or(interruption, err)
 }
 
-// makeChange records the intent of a step, and calls Do. The requests are read before the intent,
-// and again once the intent is durable, so no request is older than an intent that stands.
+// makeChange records the intent of a step, and calls Do. It reads the requests both before the
+// intent and after the intent is durable, so that an intent stands only if no request preceded it.
 func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
 	isRepeated := d.intents[s.ID]
 	if !d.isInFinally() {
@@ -143,7 +146,7 @@ func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) err
 	}
 
 	e := &effects{checkRequests: func() error { return d.checkRequests(parent, s.ID) }}
-	if isRepeated { // the earlier intent stands, so the Finally steps take care of a late effect
+	if isRepeated { // the earlier intent stands, so the Finally steps will handle a late effect
 		e.attempts = 1
 		return cmp.Or(e.doUnlessRefused(ctx, s))
 	}
@@ -167,7 +170,7 @@ type effects struct {
 	checkRequests func() error
 
 	mu       sync.Mutex
-	attempts int // that may have changed the target
+	attempts int // number of attempts that may have changed the target
 	refusal  error
 }
 
@@ -188,7 +191,7 @@ func (e *effects) Begin() error {
 		e.refusal = e.checkRequests()
 	}
 	if e.refusal != nil {
-		return lifecycle.Canceled.Errorf("%s", e.refusal.Error()) // no step retries this kind
+		return lifecycle.Canceled.Errorf("%s", e.refusal.Error()) // steps never retry a Canceled error
 	}
 	e.attempts++
 	return nil
@@ -200,15 +203,16 @@ func (e *effects) Retract() {
 	e.attempts = max(0, e.attempts-1)
 }
 
-// recordWithdrawal also works after ctx has ended: the intent of a one-shot step would otherwise
-// leave its outcome unknown.
+// recordWithdrawal records that a step's intent was withdrawn. It writes even if ctx is done,
+// because a one-shot step with only an intent would have an unknown outcome.
 func (d *executor) recordWithdrawal(ctx context.Context, step string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout)
 	defer cancel()
 	return d.appendRecord(ctx, journal.Record{Type: journal.RecordWithdrawal, Step: step})
 }
 
-// noteIntent applies a recorded intent to the owner's state. forget applies its withdrawal.
+// noteIntent applies a recorded intent to the executor's state. Calling forget undoes that, when
+// the intent is withdrawn.
 func (d *executor) noteIntent(step string, at time.Time) (forget func()) {
 	d.intentTimes[step] = at
 	hadBegun, hadChanged := d.begun[step], d.changed
@@ -219,7 +223,7 @@ func (d *executor) noteIntent(step string, at time.Time) (forget func()) {
 	}
 }
 
-// leavesNoResult reports whether a step that returns err stays without a result.
+// leavesNoResult reports whether no result is recorded for a step that returns err.
 func leavesNoResult(err error) bool {
 	return errors.As(err, new(stopError)) || errors.As(err, new(notBegunError))
 }

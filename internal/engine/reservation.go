@@ -7,7 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// enterReservation asks the plan's reservation whether a step may begin.
+// enterReservation enters the plan's reservation, if any, and returns an error if the step may not
+// begin.
 func (d *executor) enterReservation(ctx context.Context, s lifecycle.Step) error {
 	if d.plan.Reservation == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 
 // Resume continues an open run where it stopped. The planner restores the steps from the journal.
 // If the steps differ from the recorded ones, the run ends early, with its Finally steps: see
-// [NeedsOnlyNewSteps]. [Retry] then takes the new steps.
+// [NeedsOnlyNewSteps]. [Retry] then uses the new steps.
 //
 // A step that has a result is not repeated, unless it is a failed Finally step. For an interrupted
 // step, Resume first calls Done, and repeats the step only if its effect has not happened. Without
@@ -149,7 +149,7 @@ func checkCanResumeOrRetry(records []journal.Record, isRetry bool) error {
 	return nil
 }
 
-// replayRecords restores the owner's state from the records.
+// replayRecords restores the executor's state from the records.
 func (d *executor) replayRecords(records []journal.Record) {
 	forgetIntent := func() {}
 	for _, r := range records {

@@ -78,10 +78,10 @@ type executor struct {
 	observers          *guard.Observers[lifecycle.Event]
 	plan               *lifecycle.Plan
 	lease              journal.Lease
-	results            map[string]journal.Record // by step: the last result
-	intents            map[string]bool           // by step: an intent without a result
-	intentTimes        map[string]time.Time      // by step: of the last intent
-	begun              map[string]bool           // by step: any intent
+	results            map[string]journal.Record // last result, by step
+	intents            map[string]bool           // by step: has an intent without a result
+	intentTimes        map[string]time.Time      // time of the last intent, by step
+	begun              map[string]bool           // by step: has any intent
 	inherited          map[string]bool           // by step: the result is from an earlier owner
 	cache              sync.Map                  // see runenv.CacheKey
 	resumed            bool                      // an earlier owner began the run
@@ -89,10 +89,10 @@ type executor struct {
 	divergence         *divergence               // nil unless the recorded steps differ from the program's
 	endingCause        error                     // after a resume: why the run was ending early
 	oldRequests        int                       // number of requests before the last retry, or before the Finally steps
-	stepStart          time.Time                 // of the current step
+	stepStart          time.Time                 // start of the current step
 	isStepAnnounced    bool                      // the observers have seen the current step begin, and not end
-	currentStep        int                       // position of the current step, from 1
-	journalUnreachable atomic.Bool               // CheckLease failed during this step, because the journal did not respond
+	currentStep        int                       // 1-based position of the current step
+	journalUnreachable atomic.Bool               // CheckLease could not reach the journal during this step
 	stepMessage        atomic.Value              // the last stepMessage of the current step
 }
 
@@ -168,7 +168,7 @@ func (d *executor) executePlan(ctx context.Context) error {
 
 func (d *executor) runSteps(ctx context.Context) error {
 	if d.endingCause != nil {
-		return d.endingCause // decided before a crash
+		return d.endingCause // the run was already ending before a crash
 	}
 	for i, s := range d.plan.Steps {
 		d.currentStep = i + 1
@@ -176,7 +176,7 @@ func (d *executor) runSteps(ctx context.Context) error {
 			if r.Outcome != lifecycle.OutcomeFailed {
 				continue
 			}
-			// failed before a crash
+			// The step failed before a crash.
 			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: r.Err()}
 		}
 		err := cmp.Or(d.SafePoint(ctx), d.divergence.checkNotReached(i))
@@ -200,8 +200,9 @@ func (d *executor) runSteps(ctx context.Context) error {
 	return d.divergence.checkNotReached(len(d.plan.Steps))
 }
 
-// repeatInheritedGuards repeats the steps that guard the step at index, if an earlier owner ran
-// them: their results may be days old. They also precede the other guards of that step.
+// repeatInheritedGuards repeats the guards of the step at index if an earlier owner ran them,
+// because their results may be days old. If the step is itself a guard, the earlier guards of the
+// same step are repeated before it, to keep their order.
 func (d *executor) repeatInheritedGuards(ctx context.Context, index int) error {
 	guarded := cmp.Or(d.plan.Steps[index].Guards, d.plan.Steps[index].ID)
 	if d.intents[guarded] {
@@ -241,7 +242,7 @@ func (d *executor) runStep(ctx context.Context, s lifecycle.Step) error {
 	return d.announceStep(s, func() error { return d.attemptAndRecordResult(ctx, s) })
 }
 
-// announceStep encloses work in the events of a step, even if work records no result.
+// announceStep emits a step's begin and result events around work, even if work records no result.
 func (d *executor) announceStep(s lifecycle.Step, work func() error) error {
 	d.stepStart, d.isStepAnnounced = d.Now(), true
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
@@ -320,8 +321,8 @@ func (d *executor) recordResult(ctx context.Context, s lifecycle.Step, rec journ
 	return nil
 }
 
-// maxEffectChecks limits the checks, one per second, for the effect of a command that was sent
-// right before its owner died.
+// maxEffectChecks limits how many times, at one-second intervals, the run checks for the effect of
+// a command that was sent right before the previous owner died.
 const maxEffectChecks = 10
 
 // recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is
@@ -335,7 +336,7 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		Message: "the step had begun, but had not taken effect when the run was canceled",
 	}
 	done := false
-	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: look at the target", s.ID)
+	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: inspect the target", s.ID)
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
 		checkErr = guard.Call("the step", func() (err error) {
@@ -383,7 +384,7 @@ func (d *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lif
 		}
 		switch again, recoverErr := s.Recover(d.stepContext(ctx, s), err); {
 		case lifecycle.KindOf(recoverErr) == lifecycle.Canceled && !errors.As(recoverErr, new(stopError)):
-			return "", chainErrors(err, recoverErr) // the step has failed by itself
+			return "", chainErrors(err, recoverErr) // the step failed on its own, before the cancellation
 		case recoverErr != nil:
 			return "", stopError{markIfTimedOut(recoverErr)}
 		case !again:
@@ -404,7 +405,7 @@ func (d *executor) attemptStep(parent context.Context, s lifecycle.Step) (lifecy
 	})
 	isUntried := s.Effect != lifecycle.Read && !d.intents[s.ID] && !d.isInFinally()
 	if isUntried && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
-		return "", notBegunError{err} // the Finally steps would take a result for an attempt
+		return "", notBegunError{err} // the Finally steps would mistake a result for an attempt
 	}
 	if err != nil {
 		return outcome, err
@@ -438,7 +439,7 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 		}
 	case begun && s.Effect == lifecycle.OneShot:
 		return "", lifecycle.Unknown.Errorf(
-			"step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
+			"step %s had begun, and no check can tell whether it took effect: inspect the target", s.ID)
 	}
 	if s.Precondition != nil {
 		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
@@ -470,7 +471,7 @@ func (d *executor) checkEffectAfterError(
 	}
 	if s.Done == nil {
 		if s.Effect == lifecycle.OneShot {
-			return "", lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: look at the target: %w",
+			return "", lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: inspect the target: %w",
 				s.ID, err)
 		}
 		return "", err
@@ -483,17 +484,18 @@ func (d *executor) checkEffectAfterError(
 		return "", lifecycle.Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, checkErr)
 	case checkErr == nil && done:
 		return lifecycle.OutcomeDone, nil
-	case checkErr == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check has responded: no longer unknown
+	case checkErr == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check succeeded, so the outcome is now known
 		return "", lifecycle.Unavailable.Errorf("step %s did not take effect: %w", s.ID, err)
 	}
 	return "", err
 }
 
-// checkInterval is the pause before a check that got no response is retried.
+// checkInterval is the delay before retrying a check that failed temporarily.
 const checkInterval = 5 * time.Second
 
 // runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check
-// are retried until the step's timeout: a run that ended here would leave the target half changed.
+// are retried until the step times out, because ending the run here would leave the target
+// partially changed.
 func (d *executor) runCheckWithRetry(
 	ctx context.Context, s lifecycle.Step, check func(context.Context) (bool, error),
 ) (bool, error) {
@@ -527,7 +529,7 @@ func (d *executor) stepContextWithTimeout(
 func (d *executor) stepContext(parent context.Context, s lifecycle.Step) context.Context {
 	ctx := context.WithValue(parent, runenv.ExecutorKey{}, d)
 	ctx = context.WithValue(ctx, runenv.CacheKey{}, &d.cache)
-	ctx = context.WithValue(ctx, runenv.EffectsKey{}, nil) // hides those of an enclosing run
+	ctx = context.WithValue(ctx, runenv.EffectsKey{}, nil) // hide the values of an enclosing run
 	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
 	return context.WithValue(ctx, runenv.ExecutionKey{}, lifecycle.Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor,
@@ -631,7 +633,7 @@ func (d *executor) appendRecord(ctx context.Context, rec journal.Record) error {
 	return d.Journal.Append(ctx, d.lease, rec)
 }
 
-// lastWriteTimeout limits a write to the journal that outlives the run's context.
+// lastWriteTimeout limits a journal write that outlives the run's context.
 const lastWriteTimeout = 10 * time.Second
 
 // releaseLease releases the target, even when ctx is canceled.

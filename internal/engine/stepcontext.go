@@ -7,11 +7,11 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Steps reach these methods through their context: see runenv.Owner.
+// Steps reach these methods through their context: see runenv.Executor.
 
 func (d *executor) CheckLease(ctx context.Context) error {
 	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.CheckLease(ctx, d.lease) })
-	// If ctx has ended, the journal is not at fault: the step failed otherwise, or timed out.
+	// If ctx is done, the journal is not at fault: the step timed out or failed for another reason.
 	if err != nil && lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
 		d.journalUnreachable.Store(true)
 	}
@@ -46,5 +46,5 @@ type stepMessage struct {
 	isWarning bool
 }
 
-// Plan tells package fakes the plan of a caller, whichever journal has its run.
+// Plan lets package fakes look up the calling step's plan, whichever journal stores the run.
 func (d *executor) Plan() *lifecycle.Plan { return d.plan }

@@ -11,19 +11,20 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// This file takes up a run whose recorded steps differ from those that this program makes.
+// This file handles resuming a run whose recorded steps differ from the steps that this program
+// plans.
 
-const errStepsDiffer = lifecycle.Sentinel("this program has other steps than the one that began the run")
+const errStepsDiffer = lifecycle.Sentinel("this program plans different steps from the one that began the run")
 
-// NeedsOnlyNewSteps reports whether a run has ended because its steps differ, and has left nothing
-// that an operator must look at first: a final step that is missing, or an unknown outcome.
+// NeedsOnlyNewSteps reports whether a run ended only because its steps differ, and left nothing
+// that needs an operator's attention first, such as a missing Finally step or an unknown outcome.
 func NeedsOnlyNewSteps(err error) bool {
 	return errors.Is(err, errStepsDiffer) && !errors.Is(err, lifecycle.ErrNeedsAttention)
 }
 
-// divergence is the place at which a resumed run ends.
+// divergence is the point at which a resumed run ends because its steps differ from the program's.
 type divergence struct {
-	index int // of the first step that is not run
+	index int // index of the first step that is not run
 	cause error
 }
 
@@ -38,8 +39,8 @@ func matchesRecord(s lifecycle.Step, r journal.StepRecord) bool {
 	return s.ID == r.ID && s.Effect == r.Effect && bytes.Equal(compactJSON(s.Args), r.Args)
 }
 
-// reconcilePlan fits the owner's plan to the replayed records. The result is the plan to record,
-// or nil if the steps are the recorded ones.
+// reconcilePlan adapts the executor's plan to the replayed records. It returns the plan to record,
+// or nil if the steps match the recorded ones.
 func (d *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journal.PlanRecord, error) {
 	var was journal.PlanRecord
 	for _, r := range records {
@@ -74,7 +75,8 @@ func (d *executor) hasSucceeded(s lifecycle.Step) bool {
 	return outcome != "" && outcome != lifecycle.OutcomeFailed
 }
 
-// withoutPassedNewSteps returns the program's steps, except for new ones whose turn is over.
+// withoutPassedNewSteps returns the program's steps, except for new ones that the run is already
+// past.
 func (d *executor) withoutPassedNewSteps(recorded []journal.StepRecord) (steps []lifecycle.Step) {
 	isReached := func(s lifecycle.Step) bool { return d.intents[s.ID] || d.results[s.ID].Outcome != "" }
 	for i, s := range d.plan.Steps {
@@ -89,9 +91,10 @@ func isRecorded(recorded []journal.StepRecord, s lifecycle.Step) bool {
 	return slices.ContainsFunc(recorded, func(r journal.StepRecord) bool { return r.ID == s.ID })
 }
 
-// followRecordedSteps makes the run keep its recorded steps, and sets the place at which it ends.
-// An intact target only gets its interrupted step finished. A disrupted target continues, even
-// through added steps, until a step is missing or has moved: an installation must not end halfway.
+// followRecordedSteps makes the run keep its recorded steps, and sets the point at which it ends.
+// If the target is intact, the run finishes only the interrupted step. If the target is disrupted,
+// the run continues, including any added steps, until a step is missing or has moved, because an
+// installation must not stop halfway.
 func (d *executor) followRecordedSteps(recorded []journal.StepRecord) {
 	rest := slices.DeleteFunc(d.withoutPassedNewSteps(recorded), d.hasSucceeded)
 	steps, lostOneShot := d.implementRecordedSteps(recorded)
@@ -129,7 +132,7 @@ func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps 
 		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
 			lostOneShot = lifecycle.Conflict.Errorf(
 				"this program is missing the step %s, or has it with other arguments, "+
-					"so a new plan may repeat its effect; look at the target; %w",
+					"so a new plan may repeat its effect; inspect the target; %w",
 				r.ID,
 				lifecycle.ErrNeedsAttention,
 			)
@@ -139,8 +142,8 @@ func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps 
 	return steps, lostOneShot
 }
 
-// keepRecordedFinally adds a failing step for each final step that the program lacks, so that an
-// operator learns what was not undone.
+// keepRecordedFinally adds a failing step for each recorded Finally step that the program is
+// missing, so that an operator learns what was not undone.
 func (d *executor) keepRecordedFinally(recorded []journal.StepRecord) {
 	for _, r := range recorded {
 		if !slices.ContainsFunc(d.plan.Finally, func(s lifecycle.Step) bool { return s.ID == r.ID }) {

@@ -20,7 +20,8 @@ func (d *coordinator) newBlockers(ctx context.Context, host string) *engine.Bloc
 	})
 }
 
-// needsOwner reports whether the reason depends on more than the journal and the time.
+// needsOwner reports whether only the owner can know the reason, because it depends on more than
+// the journal and the time.
 func (b BlockReason) needsOwner() bool {
 	return slices.Contains([]string{"out-unknown", "health", "unavailable", "out", "reserved", "owner"}, b.Rule)
 }
@@ -35,11 +36,12 @@ func (d *coordinator) recordBlockReasons(why []BlockReason) {
 	d.blockers.Set(waitForStart, formatBlockReasons(why))
 }
 
-// RecordedBlockReasons is [Rollout.BlockReasons] for a rollout that has an owner, without I/O.
+// RecordedBlockReasons is like [Rollout.BlockReasons], for a rollout that has an owner. It does no
+// I/O.
 func (s Status) RecordedBlockReasons(now time.Time) []BlockReason {
 	state := s.Hosts
-	state.Healthy = len(state.Hosts)    // the owner records a closed health gate
-	state.needs = map[string][]string{} // and each deferral
+	state.Healthy = len(state.Hosts)    // the owner records a failing health gate itself
+	state.needs = map[string][]string{} // the owner also records each deferral
 	why := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsOwner)
 	if state.Blocker != "" && state.Paused == "" && state.Halted == "" {
 		why = slices.Insert(why, 0, BlockReason{Detail: state.Blocker})

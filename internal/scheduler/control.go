@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// The actions of requests to a rollout, besides [journal.ActionCancel]. The last three are
+// The actions of requests to a rollout, in addition to [journal.ActionCancel]. The last three are
 // followed by a space and the host's name.
 const (
 	ActionPause  = "pause"
@@ -24,8 +24,8 @@ const (
 )
 
 // Control pauses, resumes and cancels a rollout, and holds or skips its hosts, even while another
-// process runs the rollout. A request is durable when the method returns, and takes effect within
-// one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
+// process is running the rollout. A request is durable when the method returns, and takes effect
+// within one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
 //
 // Errors: [lifecycle.Invalid] (the reason is empty), [lifecycle.NotFound] (unknown rollout),
 // [lifecycle.Precondition] (the rollout has ended), [lifecycle.Conflict] (Stop, Resume or Unhold
@@ -37,13 +37,13 @@ type Control struct {
 	Now     func() time.Time // default: time.Now
 }
 
-// Pause starts no further host until [Control.Resume]. Running hosts continue.
+// Pause keeps further hosts from starting until [Control.Resume]. Running hosts continue.
 func (c Control) Pause(ctx context.Context, reason string) error {
 	return c.recordRequestInJournal(ctx, ActionPause, "", reason)
 }
 
-// Stop is [Control.Pause], and also stops the intact hosts at their next safe point. Once the other
-// hosts have ended, no process runs the rollout until [Control.Resume] or [Control.Cancel].
+// Stop is like [Control.Pause], but also stops the intact hosts at their next safe point. Once the
+// other hosts have ended, no process runs the rollout until [Control.Resume] or [Control.Cancel].
 func (c Control) Stop(ctx context.Context, reason string) error {
 	return c.recordRequestInJournal(ctx, ActionStop, "", reason)
 }
@@ -81,9 +81,9 @@ func (c Control) Unhold(ctx context.Context, host, reason string) error {
 	return c.recordRequestInJournal(ctx, ActionUnhold, host, reason)
 }
 
-// Skip leaves out a host that waits, is deferred or has failed. A host that runs or is done is
-// [lifecycle.Precondition]. Skip works after the rollout has failed or was canceled too, for
-// [Reopen].
+// Skip leaves out a host that is waiting, is deferred or has failed. It returns
+// [lifecycle.Precondition] for a host that is running or done. Skip also works after the rollout
+// has failed or was canceled, in preparation for [Reopen].
 func (c Control) Skip(ctx context.Context, host, reason string) error {
 	return c.recordRequestInJournal(ctx, ActionSkip, host, reason)
 }
@@ -127,7 +127,7 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 			return CancelingError(c.Rollout)
 		}
 	case action == ActionSkip && rollout.IsJobPhase(host):
-		return lifecycle.Precondition.Errorf("job %s cannot do without this step; continue or cancel the job",
+		return lifecycle.Precondition.Errorf("job %s cannot skip this step; continue or cancel the job",
 			c.Rollout)
 	case action == ActionHold && !s.Hosts.Hosts[i].isWaiting(), action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
 		return lifecycle.Precondition.Errorf("job %s has begun or ended this node already", c.Rollout)
@@ -135,12 +135,14 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 	return nil
 }
 
-// CancelingError refuses a request that would be lost, because a cancellation is ending the job.
+// CancelingError returns the error for a request that would be lost because the job is being
+// canceled.
 func CancelingError(id string) error {
 	return lifecycle.Conflict.Errorf("job %s is still canceling; continue it once it has ended", id)
 }
 
-// IsRetriable reports whether a repeated request may continue a rollout that has ended in a state.
+// IsRetriable reports whether a repeated request may continue a rollout that has ended in the given
+// state.
 func IsRetriable(state lifecycle.State) bool {
 	return state == lifecycle.StateFailed || state == lifecycle.StateDeferred
 }

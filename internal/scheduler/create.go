@@ -33,11 +33,12 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	return nil
 }
 
-// Reopening tells how a rollout continues. The zero value is an operator's plain request.
+// Reopening describes how to reopen a rollout. The zero value is an operator's request to continue
+// it unchanged.
 type Reopening struct {
 	// Replacement supplies new hosts, a new policy and a new job. Hosts that have begun must stay.
 	Replacement *Rollout
-	// IsRepeatedCall means that no operator has looked at the failures: see [rollout.HostProgress].
+	// IsRepeatedCall means that no operator has reviewed the failures: see [rollout.HostProgress].
 	IsRepeatedCall bool
 }
 
@@ -55,7 +56,7 @@ func Reopen(
 			d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
 			if errors.As(err, new(*lifecycle.LockedError)) {
 				if now, readErr := Load(ctx, d.Journal, old.Run); readErr == nil && now.rev == old.rev {
-					return false, err.Error(), nil // that owner has ended the rollout, and is about to release it
+					return false, err.Error(), nil // that owner has ended the rollout, and is about to release its lease
 				}
 			}
 			return err == nil, "", err

@@ -24,15 +24,15 @@ type State struct {
 	Canceled         string                 // by whom and why; empty when not canceled
 	RestDeferred     string                 // by whom and why the hosts that have not begun are deferred
 	Halted           string                 // why the rollout halted; empty when it has not
-	LastStarted      int                    // index of the host that was started last, from 1; 0 means none
+	LastStarted      int                    // 1-based index of the host that was started last; 0 means none
 	Healthy          int                    // the last wave, from 0, that passed the health gate
 	Unhealthy        string                 // last error of Health; empty when healthy
 	GateSince        time.Time              // when the current health gate began; zero when there is none
-	BlockedSince     time.Time              // since when disruptions keep every host from running; zero when they do not
-	Blocker          string                 // recorded: the reasons to start no host that only the owner knows
+	BlockedSince     time.Time              // when disruptions began to block every host; zero when they do not
+	Blocker          string                 // recorded block reasons that only the owner can determine
 	WasOwned         bool                   // recorded: a process has run the open rollout since it was created or reopened
 
-	isRepeatedCall bool                // of the last reopening
+	isRepeatedCall bool                // the last reopening was an automatic retry
 	hasAdmitHook   bool                // the kind chooses the order of its hosts
 	keepsGoing     bool                // see [Rollout.KeepGoing]
 	lastWait       string              // the last reported reason why nothing is started
@@ -51,10 +51,10 @@ type HostState struct {
 	MayBeChanged bool
 	Run          string                // ID of the host's last run, once the host was started
 	Outcome      lifecycle.Outcome     // empty until the host has ended
-	State        lifecycle.State       // of its run, when it failed; StateRefused if the host could not be planned
-	Kind         lifecycle.Kind        // of the error, when it failed
+	State        lifecycle.State       // final state of a failed run; StateRefused if planning failed
+	Kind         lifecycle.Kind        // kind of the error, if the host failed
 	Message      string                // the error, or who skipped the host and why
-	Causes       []journal.Cause       // of the error
+	Causes       []journal.Cause       // causes of the error
 	Blocker      string                // recorded: why the run of a started host cannot begin or continue
 	Held         string                // by whom and why the host is held; empty when not held
 	Disruption   *lifecycle.Disruption // nil when the host is available
@@ -63,15 +63,15 @@ type HostState struct {
 	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
 	EarlierRuns []string
 
-	rev      int64 // the last record of its run when it was started
+	rev      int64 // number of records in its run when the host was started
 	skips    int   // recorded skips whose requests were not yet read again
-	ownerErr error // of [Rollout.CheckCanExecute]
+	ownerErr error // the result of [Rollout.CheckCanExecute]
 
 	isUnfinished bool // an attempt has failed after a change, so the host is never deferred
 	wasOvertaken bool // a later host was changed while this one was deferred
 	needsNewRun  bool // the next attempt needs a new run, even if the last run is done
 
-	hasFailedBefore bool // the result before the last reset was a failure, and no cancellation
+	hasFailedBefore bool // the result before the last reset was a failure other than a cancellation
 }
 
 func (h *HostState) isWaiting() bool { return h.Outcome == "" && h.Started.IsZero() }
@@ -92,14 +92,14 @@ func (h *HostState) isRequiredButSkipped() bool {
 // Decision describes what a rollout does next.
 type Decision struct {
 	Start       []string        // start these hosts
-	Defer       []Deferral      // defer these hosts; the decision then has nothing else
+	Defer       []Deferral      // defer these hosts; if set, no other field is
 	CheckHealth bool            // call Health to learn whether the next wave may begin
 	WaitUntil   time.Time       // decide again at this time at the latest; zero means only after an event
 	Blocked     bool            // nothing runs, and disruptions keep every host from starting
 	Halt        string          // the rollout halts now, for this reason
 	Done        bool            // the rollout has ended
 	State       lifecycle.State // set with Done: StateDone, StateDeferred, StateFailed or StateCanceled
-	Reasons     []BlockReason   // reasons why waiting hosts are not started
+	Reasons     []BlockReason   // why waiting hosts are not being started
 }
 
 // BlockReason is one reason why no further host is started now.
@@ -110,7 +110,7 @@ type BlockReason struct {
 	Rule    string
 	Current int       // for "max-concurrent" and "unavailable": the current number
 	Limit   int       // for "max-concurrent" and "unavailable": the limit
-	Until   time.Time // when the block ends by itself; zero when it does not
+	Until   time.Time // when the block expires; zero if it does not
 	Detail  string    // for display, as part of String
 }
 
@@ -128,8 +128,8 @@ func (b BlockReason) String() string {
 }
 
 // Decide returns what a rollout does next, given its policy, its state and the time. Decide is a
-// pure function, and takes time in proportion to the number of hosts. After carrying out Start,
-// Defer or CheckHealth, update the state and call Decide again.
+// pure function, and runs in time linear in the number of hosts. After carrying out Start, Defer or
+// CheckHealth, update the state and call Decide again.
 //
 // If the clock was set back, the state may contain times after now. Decide treats them as now; set
 // them to now in the state too.
@@ -162,7 +162,7 @@ type decider struct {
 	openUntil time.Time
 
 	counts   hostCounts // scratch
-	perGroup []int      // scratch, by group: how many run
+	perGroup []int      // scratch, by group: number of running hosts
 
 	groupWidth []int // by group; 0 means no limit
 
@@ -177,15 +177,15 @@ type attemptCount struct{ hosts, failed int }
 type hostCounts struct {
 	running        int
 	unavailable    int
-	waiting        int // includes hosts that are held or out
-	nextWave       int // the first wave with a host that can be started now; scheduler.waves if there is none
+	waiting        int // includes hosts that are held or out of service
+	nextWave       int // first wave with a host that can start now; decider.waves if there is none
 	lastOpenedWave int // the last wave with a host that was started
 	runningIndex   int // index of a running host, or -1
-	blockedWaiting int // waiting hosts that were taken out of service
+	blockedWaiting int // waiting hosts that are blocked for a reason other than a hold
 	deferred       int
 	canaryOpen     bool
-	canaryFail     int  // from 1; 0 when no canary failed
-	phaseFail      int  // from 1; 0 when neither BeforeJob nor AfterJob failed
+	canaryFail     int  // 1-based index of the first failed canary, or 0
+	phaseFail      int  // 1-based index of a failed BeforeJob or AfterJob, or 0
 	awaitsFirst    bool // BeforeJob is not done
 	awaitsHosts    bool // a host before AfterJob has not ended
 	all            attemptCount
@@ -226,7 +226,7 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 	for name, others := range p.After {
 		for _, other := range others {
 			g, ok := groups[name]
-			if before, known := groups[other]; ok && known && before < g { // else two groups could wait for each other
+			if before, known := groups[other]; ok && known && before < g { // only earlier groups, so that there is no cycle
 				r.after[g] = append(r.after[g], before)
 			}
 		}
@@ -307,10 +307,10 @@ func (r *decider) finalState(s *State, halted string) lifecycle.State {
 	return lifecycle.StateDone
 }
 
-// dependsOnDisruptions reports whether the last decision needs a fresh result of
-// [Rollout.Unavailable], which lists the whole cluster. A rollout that is full, paused or waiting
-// for its start time starts no host anyway. Between waves, only a host that an open wave has left
-// behind can start.
+// dependsOnDisruptions reports whether the last decision needs a fresh result from
+// [Rollout.Unavailable], which is expensive because it lists the whole cluster. A rollout that is
+// at its concurrency limit, paused or waiting for its start time starts no host anyway. Between
+// waves, the only hosts that can start are those still waiting from an earlier wave.
 func (r *decider) dependsOnDisruptions(s *State, d Decision) bool {
 	if len(d.Start)+len(d.Defer) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
@@ -421,7 +421,8 @@ func (r *decider) countSuccessOrFailure(i int, failed bool) {
 func (r *decider) countWaitingHost(h *HostState, i int) {
 	c := &r.counts
 	c.waiting++
-	// An earlier group may have a replaced canary, which waits for the next wave.
+	// A canary that is waiting for an earlier group does not hold up the next wave, because that
+	// group may contain a replaced canary, which itself waits for the next wave.
 	if r.isCanary(i) && !r.waitsForEarlierGroup(i) {
 		c.canaryOpen = true
 	}
@@ -511,7 +512,7 @@ func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	default:
 		r.selectHostsToStart(s, wave, slots, d)
 	}
-	if later { // the other rules are checked all the same, because their deadlines continue
+	if later { // the other rules were still evaluated, because their deadlines keep running
 		d.Start = nil
 	} else if taken := r.listTakenHosts(s, d); len(taken) > 0 {
 		*d = Decision{Defer: taken}
@@ -552,16 +553,16 @@ func (r *decider) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
 func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
 	c := &r.counts
 	switch {
-	case c.nextWave == r.waves: // all waiting hosts are held or out, or wait for those
+	case c.nextWave == r.waves: // every waiting host is held, is out of service, or depends on such a host
 		r.addBlockedHostReasons(s, d)
 		return 0, false
-	case c.waiting == 1 && c.deferred > 0 && r.end < len(s.Hosts) && s.Hosts[r.end].isWaiting(): // only AfterJob
+	case c.waiting == 1 && c.deferred > 0 && r.end < len(s.Hosts) && s.Hosts[r.end].isWaiting(): // only AfterJob is left
 		return c.nextWave, true
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true
 	case c.running > 0:
 		d.addBlockReason(BlockReason{
-			Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.lastOpenedWave+1,
+			Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d running", c.lastOpenedWave+1,
 				r.waves, c.running),
 		})
 		return 0, false
@@ -608,7 +609,7 @@ func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision)
 			r.waves, cmp.Or(s.Unhealthy, "the checks have not finished yet"))})
 }
 
-// selectHostsToStart takes the first hosts that no rule blocks.
+// selectHostsToStart adds the first hosts that no rule blocks to d.Start, up to slots of them.
 func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	only := r.currentSerialGroup(s, wave)
 	unavailable := r.counts.unavailable
@@ -635,7 +636,7 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 			grouped++
 			most = r.groupWidth[group]
 			inGroup.addName(h.Host)
-		case i < r.end && more > 0 && unavailable+more > r.maxUnavailable: // AfterJob takes no host out
+		case i < r.end && more > 0 && unavailable+more > r.maxUnavailable: // AfterJob disrupts no host
 			limited++
 		default:
 			d.Start = append(d.Start, h.Host)
@@ -657,7 +658,7 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	}
 	if serial > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "serial", Detail: fmt.Sprintf("%d nodes wait for another group to end", serial),
+			Rule: "serial", Detail: fmt.Sprintf("%d nodes are waiting for another group to end", serial),
 		})
 	}
 }
@@ -703,7 +704,7 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 	}
 	detail := fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
 		cmp.Or(names.String(), "the running nodes of this job"))
-	if names.n >= r.maxUnavailable { // the end of a running host makes no room
+	if names.n >= r.maxUnavailable { // finishing the running hosts would not free a slot
 		detail += fmt.Sprintf("; return those nodes to service, or replace the job by one with maxUnavailable %d",
 			names.n+1)
 	}
@@ -728,7 +729,7 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 	}
 	if excluded.n > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "serial", Detail: excluded.String() + " must wait until the nodes before have ended",
+			Rule: "serial", Detail: excluded.String() + " must wait until the earlier nodes have ended",
 		})
 	}
 	if held.n > 0 {
@@ -738,7 +739,7 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 	}
 	if out.n > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "out", Detail: fmt.Sprintf("%d out, to return or skip: %s", out.n, out.String()),
+			Rule: "out", Detail: fmt.Sprintf("%d out of service, to return or skip: %s", out.n, out.String()),
 		})
 		d.Blocked = r.counts.running == 0
 	}

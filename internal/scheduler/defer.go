@@ -33,7 +33,8 @@ func (d Deferral) toRecord() journal.Record {
 
 func (h *HostState) isDeferred() bool { return h.Outcome == lifecycle.OutcomeDeferred }
 
-// mayDefer is false for a host that an operator holds, or that an earlier attempt has left changed.
+// mayDefer reports whether the host may be deferred. It may not if an operator is holding it, or if
+// an earlier attempt left it changed.
 func (h *HostState) mayDefer() bool { return h.isWaiting() && h.Held == "" && !h.isUnfinished }
 
 // replaceDeferredCanaries widens the first wave by one host for each deferred canary.
@@ -48,15 +49,15 @@ func (r *decider) replaceDeferredCanaries(hosts []HostState) {
 		r.assignWavesAroundJobPhases(canaries)
 	}
 	for i := r.first; i < min(r.first+canaries, r.end); i++ {
-		if hosts[i].wasOvertaken { // the host waits for the gate after its replacement
+		if hosts[i].wasOvertaken { // the host must wait for the health gate that follows its replacement
 			r.wave[i] = 1
 			r.waves = max(r.waves, 2)
 		}
 	}
 }
 
-// markHostsAwaitingRepairs lets the failed hosts of a continued rollout go first. Otherwise a host
-// that was deferred before them would get the same bad update.
+// markHostsAwaitingRepairs makes the other waiting hosts of a continued rollout wait for its failed
+// hosts. Otherwise a host that was deferred before them would get the same bad update.
 func (r *decider) markHostsAwaitingRepairs(s *State) {
 	clear(r.awaitsRepair)
 	var hasDeferred, hasRepair bool
@@ -77,7 +78,8 @@ func (r *decider) markHostsAwaitingRepairs(s *State) {
 	}
 }
 
-// listHostsToDefer returns the waiting hosts for which no wait can help.
+// listHostsToDefer returns the waiting hosts that must be deferred because waiting longer cannot
+// help.
 func (r *decider) listHostsToDefer(s *State, now time.Time) (deferrals []Deferral) {
 	closed := r.checkNotClosed(s, now)
 	deferredIn := r.findDeferredByGroup(s)
@@ -108,7 +110,7 @@ func (r *decider) needsJobPhases(s *State) bool {
 	return slices.ContainsFunc(s.Hosts, func(h HostState) bool { return h.isWaiting() && !h.mayDefer() })
 }
 
-// checkNotClosed returns the reason why the rollout begins no further host, or nil.
+// checkNotClosed returns the reason why the rollout will start no more hosts, or nil.
 func (r *decider) checkNotClosed(s *State, now time.Time) error {
 	switch {
 	case s.RestDeferred != "":
@@ -155,8 +157,8 @@ func (r *decider) checkNeededGroups(s *State, group string, deferredIn map[strin
 	return nil
 }
 
-// listTakenHosts returns the hosts that somebody else has taken out, and whose turn has come: the
-// decision passes them over, or waits only for them.
+// listTakenHosts returns the hosts that someone else has taken out of service and whose turn has
+// come, meaning that the decision either passes over them or is waiting only for them.
 func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 	waitsForThem := slices.ContainsFunc(d.Reasons, func(b BlockReason) bool { return b.Rule == "out" })
 	hasTurnCome := len(d.Start) > 0 || waitsForThem
@@ -176,7 +178,7 @@ func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 }
 
 // PreviewTakenHosts returns the reason for each host that would be deferred at its turn, because
-// somebody else has taken it out.
+// someone else has taken it out of service.
 func (r *Rollout) PreviewTakenHosts(ctx context.Context) map[string]error {
 	if r.Unavailable == nil {
 		return nil
@@ -193,20 +195,20 @@ func (r *Rollout) PreviewTakenHosts(ctx context.Context) map[string]error {
 
 func isTakenOut(o *lifecycle.Disruption) bool { return o != nil && o.By != "" }
 
-// newTakenOutError returns the reason to defer a host that somebody else has taken out.
+// newTakenOutError returns the reason to defer a host that someone else has taken out of service.
 func newTakenOutError(o lifecycle.Disruption) error {
 	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
 }
 
-// callBlameHook calls [Rollout.Blame] for an attempt that has failed. An interrupted call returned no
-// result, so the next owner asks again.
+// callBlameHook calls [Rollout.Blame] for a failed attempt. If the call is interrupted, the host stays
+// open, so that the next owner calls Blame again.
 func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult {
 	blame := h.d.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
 	if res.err == nil || res.open || blame == nil || isCanceled || rollout.IsJobPhase(h.name) {
 		return res
 	}
-	_ = guard.Call("Blame", func() error { // after a panic, the host has failed
+	_ = guard.Call("Blame", func() error { // after a panic, the host counts as failed
 		res.blame = blame(ctx, h.name, append(slices.Clone(h.earlier), h.id), res.err)
 		return nil
 	})
@@ -236,8 +238,8 @@ func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollou
 		d.unexplained.n, d.unexplained.String()))
 }
 
-// haltBeforeResult reports whether the host's result may be recorded. The halt is recorded first,
-// so that a crash cannot lose it.
+// haltBeforeResult halts the rollout, and reports whether the host's result may be recorded. The
+// halt is recorded first, so that a crash cannot lose it.
 func (d *coordinator) haltBeforeResult(ctx context.Context, why string) bool {
 	if d.state.Halted != "" || d.state.Canceled != "" {
 		return true
@@ -246,7 +248,7 @@ func (d *coordinator) haltBeforeResult(ctx context.Context, why string) bool {
 	return d.state.Halted != ""
 }
 
-// resetDeferredHosts lets the deferred hosts start again. If AfterJob has ended the work of
+// resetDeferredHosts lets the deferred hosts start again. If AfterJob has already started to undo
 // BeforeJob, both run again around these hosts.
 func (s *State) resetDeferredHosts() {
 	var hasLaterChange, hasReset bool

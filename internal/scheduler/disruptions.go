@@ -16,8 +16,8 @@ const (
 )
 
 type disruptionReads struct {
-	read      readExtent // since the owner last woke up
-	hasListed bool       // Unavailable has responded, and no read has failed since
+	read      readExtent // how much was read since the coordinator last woke up
+	hasListed bool       // Unavailable has succeeded, and no read has failed since
 }
 
 // refreshDisruptions reads the disruptions on which a decision depends, and reports whether to
@@ -41,7 +41,9 @@ func (d *coordinator) refreshDisruptions(ctx context.Context, next Decision) boo
 	return true
 }
 
-// extentNeededBy asks for all hosts before a start or a halt. A wait ends by the return of a host.
+// extentNeededBy returns which hosts must be read for a decision. A start or a halt needs all
+// hosts. A wait needs only the unavailable ones, because it ends when one of them returns to
+// service.
 func (d *coordinator) extentNeededBy(next Decision) readExtent {
 	if d.rollout.Unavailable == nil || !d.rules.dependsOnDisruptions(&d.state, next) {
 		return readNoHosts
@@ -54,7 +56,7 @@ func (d *coordinator) extentNeededBy(next Decision) readExtent {
 	return readAllHosts
 }
 
-// listUnavailableHosts leaves out the running hosts.
+// listUnavailableHosts returns the hosts that are out of service, excluding running hosts.
 func (s *State) listUnavailableHosts() (hosts []string) {
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Disruption != nil && !h.isRunning() {

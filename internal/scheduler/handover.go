@@ -18,13 +18,13 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	r.markHosts(&state)
 	rules, err := newDecider(s.Policy, state.Hosts)
 	if err != nil {
-		return nil //nolint:nilerr // any owner reports that
+		return nil //nolint:nilerr // whichever process runs the rollout reports this error
 	}
 	return rules.checkNeedsOtherOwner(&state, rules.decideNext(&state, now))
 }
 
-// markHosts adds to a state what the journal lacks: the hosts to defer, and those that this process
-// must not work on.
+// markHosts adds the information that the journal does not store to s: the hosts to defer, and the
+// hosts that this process must not work on.
 func (r *Rollout) markHosts(s *State) {
 	s.hasAdmitHook, s.keepsGoing = r.Admit != nil, r.KeepGoing
 	s.needs, s.deferrals = r.Needs, r.Deferred

@@ -9,9 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// pollHealthGate calls Health if that is due, and reports whether to decide again at once. The
-// gate's deadline counts from the first failure, so that slow checks of a large wave do not use it
-// up.
+// pollHealthGate calls Health if a call is due, and reports whether to decide again immediately.
+// The gate's deadline counts from the first failure, so that slow checks of a large wave do not use
+// it up.
 func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason) bool {
 	if since := d.Now().Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
 		return false
@@ -34,7 +34,8 @@ func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 	return changed
 }
 
-// callSlowHook shows the reasons while a hook runs, and ends the call at a stop or a request.
+// callSlowHook calls a hook that may take a long time. It reports the reasons while the hook is
+// running, and cancels the hook on a stop or a new control request.
 func (d *coordinator) callSlowHook(
 	ctx context.Context, name string, reasons []BlockReason, hook func(context.Context) error,
 ) (hasResponded bool, err error) {

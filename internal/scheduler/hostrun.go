@@ -28,16 +28,16 @@ const hostReleaseTimeout = 10 * time.Minute
 
 // hostRun is the current run of one host.
 type hostRun struct {
-	d       *coordinator // only its constant fields are used
+	d       *coordinator // only its immutable fields may be used
 	name    string
 	id      string
 	earlier []string // IDs of the host's failed runs
-	rev     int64    // the last record of the run when the rollout started the host
+	rev     int64    // number of records in the run when the rollout started the host
 	isBegun bool     // the run is open, and must end
 	journal *hostJournal
 	turn    turn // zero for a host that is resumed
 
-	blockers *engine.Blockers // of the host, outside the steps of its run
+	blockers *engine.Blockers // the host's waits outside the steps of its run
 }
 
 // hostResult is the result of a host's run. An open run is never a failure of its host.
@@ -97,7 +97,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 		case h.isStopping(ctx), errors.As(err, new(stoppedError)), h.isLockedError(err) && h.isWindingDown(ctx):
 			return nil, true
 		case h.isLockedError(err) && !isReleaseOverdue:
-			attempt-- // another run on the target is no failure of the host
+			attempt-- // waiting for another run's lock does not count as an attempt
 		case h.isLockedError(err), errors.Is(err, engine.ErrWaitTimedOut):
 			return err, true
 		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen, attempt == maxHostAttempts:
@@ -105,7 +105,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 		}
 		detail := "the run is resumed: " + err.Error()
 		if h.isLockedError(err) {
-			detail = "waits for another run: " + err.Error()
+			detail = "waiting for another run: " + err.Error()
 		}
 		if detail != lastDetail {
 			h.d.notifyObservers(lifecycle.Event{
@@ -127,7 +127,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	planning, cancel := deadline.WithTimeout(ctx, orDefault(h.d.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
 	defer cancel()
 	p, err := h.makePlan(h.blockers.Attach(planning))
-	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // without StateRefused
+	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // a journal outage must not refuse the host
 		return true, lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", outage), h.name)
 	}
 	if err != nil {
@@ -202,12 +202,13 @@ func (h *hostRun) runOptions() []lifecycle.Option {
 // another run.
 func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
 
-// checkLockedByOtherRun returns the error with which another run's lock refuses this run, or nil.
+// checkLockedByOtherRun returns the lock conflict if another run has locked the host, or nil.
 func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
 	if h.d.rollout.ReadOnly || rollout.IsJobPhase(h.name) {
 		return nil
 	}
-	// The run's own ID would tie the run to the host's lock, which a plan that only reads avoids.
+	// Probe with a different ID. Using the run's own ID would bind the run to the host's lock,
+	// which a read-only plan does not take.
 	lease, err := h.journal.Acquire(ctx, h.name, h.id+".probe", h.d.Owner)
 	if h.isLockedError(err) {
 		return err
@@ -264,8 +265,8 @@ type hostJournal struct {
 	rollout journal.Lease
 }
 
-// Append refuses to begin a run when the rollout has lost its lease: nobody would execute the run
-// to its end.
+// Append refuses to begin a run when the rollout has lost its lease, because no process would
+// finish that run.
 func (j *hostJournal) Append(ctx context.Context, lease journal.Lease, rec journal.Record) error {
 	if rec.Type == journal.RecordPlan {
 		if err := j.CheckLease(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {

@@ -13,16 +13,16 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// requestReader reads the requests to a rollout for the runs of its hosts. Runs that ask at the
-// same time share one read, so the journal serves at most one at a time.
+// requestReader reads the requests to a rollout for the runs of its hosts. Concurrent callers share
+// one read, so that at most one journal read is in flight.
 type requestReader struct {
-	d     *coordinator // only its constant fields are used
+	d     *coordinator // only its immutable fields may be used
 	reads atomic.Int64 // number of reads that have begun
 
 	turn          chan struct{} // a send locks the fields below, a receive unlocks them
 	lastRead      int64
 	lastErr       error
-	applied       int // number of requests
+	applied       int // number of requests applied so far
 	cancels       []journal.Request
 	stopped       error
 	held, skipped map[string]error // by host
@@ -32,7 +32,7 @@ func newRequestReader(d *coordinator) *requestReader {
 	return &requestReader{d: d, turn: make(chan struct{}, 1), held: map[string]error{}, skipped: map[string]error{}}
 }
 
-// read responds from a read of the journal that began after the call.
+// read returns the requests for a host, from a journal read that began after the call.
 func (r *requestReader) read(ctx context.Context, host string) (engine.JobRequests, error) {
 	stale := r.reads.Load()
 	select {
@@ -44,7 +44,7 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 	if r.lastRead <= stale {
 		read := r.reads.Add(1)
 		all, err := engine.Signals(ctx, r.d.Journal, r.d.rollout.ID)
-		if err != nil && ctx.Err() != nil { // concerns only this caller
+		if err != nil && ctx.Err() != nil { // only this caller's context ended, so do not share the error
 			return engine.JobRequests{}, err
 		}
 		r.lastRead, r.lastErr = read, err
@@ -59,8 +59,9 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 	return requests, r.lastErr
 }
 
-// apply notes the next request. [Control] refuses to hold or skip a running host, so such a request
-// has raced with the host's start, and its sender was told that the host stays untouched.
+// apply records the next request. [Control] refuses to hold or skip a running host, so if such a
+// request exists, it raced with the host's start, and its sender was promised that the host stays
+// untouched.
 func (r *requestReader) apply(req journal.Request) {
 	switch action, host, _ := strings.Cut(req.Action, " "); {
 	case req.Action == ActionStop:
@@ -79,7 +80,7 @@ func (r *requestReader) apply(req journal.Request) {
 	}
 }
 
-// stoppedError means that a host's run stays open because the rollout winds down.
+// stoppedError means that a host's run stays open because the rollout is winding down.
 type stoppedError struct{ error }
 
 func (e stoppedError) Unwrap() error { return e.error }
@@ -88,7 +89,7 @@ func (h *hostRun) readRequests(ctx context.Context) (engine.JobRequests, error) 
 	return h.d.requests.read(ctx, h.name)
 }
 
-// checkMayStart returns an error if a request or Reserve forbids to begin or to reopen the run.
+// checkMayStart returns an error if a request or Reserve forbids starting or reopening the run.
 func (h *hostRun) checkMayStart(ctx context.Context) error {
 	requests, err := h.readRequests(ctx)
 	if len(requests.Cancels) > 0 {
@@ -119,8 +120,8 @@ func (d *coordinator) checkWindDown() error {
 	}
 }
 
-// windDownCause returns why only disrupted hosts continue, or nil. A rollout that is canceled, or
-// has no host left, ends instead.
+// windDownCause returns why the rollout is winding down, so that only disrupted hosts continue, or
+// nil. A rollout that is canceled or has no hosts left ends instead of winding down.
 func (d *coordinator) windDownCause() error {
 	why := cmp.Or(d.state.CheckNotStopped(), d.checkWindDown())
 	if why == nil || d.state.Canceled != "" ||
@@ -130,8 +131,8 @@ func (d *coordinator) windDownCause() error {
 	return why
 }
 
-// windDown waits for the next event, and stops the rollout once no host runs. Until then, a further
-// request can still cancel or resume the rollout.
+// windDown waits for the next event, and stops the rollout once no host is running. Until then, a
+// further request can still cancel or resume the rollout.
 func (d *coordinator) windDown(ctx context.Context, why error) {
 	if len(d.running) == 0 {
 		d.stopRollout(why)
@@ -143,7 +144,7 @@ func (d *coordinator) windDown(ctx context.Context, why error) {
 	d.waitForEvent(ctx, time.Time{})
 }
 
-// resumeOpenHosts launches the hosts that have begun, and do not run.
+// resumeOpenHosts launches the hosts that have begun but are not running in this process.
 func (d *coordinator) resumeOpenHosts(ctx context.Context) {
 	d.open = slices.DeleteFunc(d.open, func(i int) bool {
 		// A canceled run has only its Finally steps left, which must not wait for another owner.

@@ -18,8 +18,9 @@ type turn struct {
 	counted []string // the unavailable hosts of the last call
 }
 
-// reserveNextHost narrows a decision to its first host, or blocks the decision. The result is false
-// if the decision is out of date, because Reserve has taken long, or has ended a wait.
+// reserveNextHost narrows a decision to its first host if Reserve grants that host's turn, and
+// otherwise blocks the decision. It returns false if the decision is stale, because Reserve was
+// slow or has just ended a wait.
 func (d *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
 	if len(next.Start) == 0 || next.Start[0] != d.turn.host || d.hasTurnMissedDisruption() {
 		d.giveUpTurn(ctx)
@@ -40,7 +41,7 @@ func (d *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCu
 	case !d.turn.isTaken:
 		next.Start = nil
 		next.Blocked = len(d.running) == 0
-		next.addBlockReason(BlockReason{Rule: "reserved", Detail: d.turn.host + " waits for its turn: " + blocker})
+		next.addBlockReason(BlockReason{Rule: "reserved", Detail: d.turn.host + " is waiting for its turn: " + blocker})
 		d.rules.haltIfBlockedTooLong(&d.state, d.Now(), next)
 	case time.Since(began) > d.pollInterval(), d.disruptions.read == readUnavailableHosts:
 		d.drainHostResults(ctx)
@@ -58,7 +59,7 @@ func (d *coordinator) hasTurnMissedDisruption() bool {
 
 func (d *coordinator) callReserve(ctx context.Context) (blocker string, hasResponded bool) {
 	input := d.describeTurn()
-	meanwhile := []BlockReason{{Rule: "reserved", Detail: input.Host + " asks for its turn"}}
+	meanwhile := []BlockReason{{Rule: "reserved", Detail: input.Host + " is requesting its turn"}}
 	hasResponded, err := d.callSlowHook(ctx, "Reserve", meanwhile, func(ctx context.Context) (err error) {
 		blocker, err = d.rollout.Reserve(ctx, input)
 		return err
@@ -86,7 +87,8 @@ func (d *coordinator) giveUpTurn(ctx context.Context) {
 	d.turn = turn{}
 }
 
-// unreserve uses only the constant fields of the owner.
+// unreserve calls [Rollout.Unreserve]. It uses only the coordinator's immutable fields, so host
+// goroutines may call it.
 func (d *coordinator) unreserve(ctx context.Context, t turn) {
 	if t.host == "" {
 		return

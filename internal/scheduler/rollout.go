@@ -53,7 +53,7 @@ type Rollout struct {
 // The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or
 // failed within the budget; see also [Rollout.CheckLeftBehind]. Otherwise it carries a
 // [lifecycle.StateError] with the state:
-//   - [lifecycle.StateDeferred]: as StateDone, but some hosts could not go now;
+//   - [lifecycle.StateDeferred]: as StateDone, but some hosts were deferred;
 //   - [lifecycle.StateFailed]: the policy halted the rollout, and the error says why;
 //   - [lifecycle.StateCanceled]: the rollout was canceled;
 //   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it
@@ -63,7 +63,7 @@ type Rollout struct {
 // hosts, [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a
 // [lifecycle.LockedError] while another owner holds it.
 //
-// Observers are told of the rollout, of its hosts and of their runs; one event at a time.
+// Observers receive the events of the rollout, its hosts and their runs, one at a time.
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	if r.Plan == nil {
 		return lifecycle.Invalid.Errorf("Rollout.Plan is nil: set the function that plans a host")
@@ -185,17 +185,17 @@ func (a planArgs) initialState() State {
 	return s
 }
 
-// coordinator is one execution of a rollout under one lease. Only the goroutine that runs changes
-// it.
+// coordinator is one execution of a rollout under one lease. Only the goroutine that runs the
+// rollout may modify it.
 type coordinator struct {
 	engine.Config
-	hostProgress    []rollout.HostProgress // the buffer of progress
+	hostProgress    []rollout.HostProgress // buffer reused by progress
 	rollout         *Rollout
 	lease           journal.Lease
 	rules           *decider
 	state           State
 	index           map[string]int
-	open            []int // hosts that have begun, and do not run
+	open            []int // hosts that have begun but are not running in this process
 	handledRequests int   // number of requests that were handled
 	isConfirmed     bool  // Confirm has passed
 	oldRequests     int   // number of requests before the last retry, which no longer cancel the rollout
@@ -206,16 +206,16 @@ type coordinator struct {
 
 	requests     *requestReader
 	running      map[int]*hostRun
-	failures     map[int]error // of the hosts whose run failed in this process
+	failures     map[int]error // errors of the hosts that failed in this process
 	results      chan hostResult
 	stopHosts    chan struct{}    // closed: the runs of hosts stop at their next safe point, and stay open
-	windDownWake <-chan struct{}  // WindDown, until it has ended a wait
+	windDownWake <-chan struct{}  // WindDown, or nil once it has woken the coordinator
 	stopCause    error            // why the rollout stopped; nil while it runs
-	blockers     *engine.Blockers // of the rollout itself
+	blockers     *engine.Blockers // the waits of the rollout itself
 	unexplained  nameList         // the hosts with BlameUnknown since the last success
-	healthAt     time.Time        // the last call of Health
+	healthAt     time.Time        // time of the last Health call
 	submitter    string
-	turn         turn // of the host that would start next
+	turn         turn // the turn of the host that would start next
 	disruptions  disruptionReads
 }
 
@@ -258,7 +258,7 @@ func (d *coordinator) createRollout(ctx context.Context) error {
 	return nil
 }
 
-// acquireAndRestoreState restores the owner's state from the records of the rollout.
+// acquireAndRestoreState restores the coordinator's state from the records of the rollout.
 func (d *coordinator) acquireAndRestoreState(ctx context.Context) error {
 	records, err := d.Journal.Records(ctx, d.rollout.ID)
 	if err != nil {
@@ -442,7 +442,7 @@ func (d *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 		}
 		next = d.rules.decideNext(&d.state, d.Now())
 		if d.refreshDisruptions(ctx, next) {
-			d.pollControlRequests(ctx) // Unavailable may have taken long
+			d.pollControlRequests(ctx) // Unavailable may have been slow
 			continue
 		}
 		if isCurrent := d.reserveNextHost(ctx, &next); !isCurrent {
@@ -457,7 +457,7 @@ func (d *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 	case next.Done:
 		return next.State
 	case next.CheckHealth && d.pollHealthGate(ctx, next.Reasons):
-		return lifecycle.StateOpen // Health may have taken long, so everything is read again
+		return lifecycle.StateOpen // Health may have been slow, so read everything again
 	}
 	if len(d.running) == 0 {
 		if err := d.rules.checkNeedsOtherOwner(&d.state, next); err != nil {
@@ -486,7 +486,7 @@ func (d *coordinator) callAdmitHook(ctx context.Context) {
 	}
 }
 
-// applyDecision carries out a decision, and reports whether to decide again at once.
+// applyDecision carries out a decision, and reports whether to decide again immediately.
 func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 	d.state.updateDeadlineTimers(next, d.Now())
 	if next.Halt != "" {
@@ -502,7 +502,7 @@ func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 		return d.stopCause == nil
 	}
 	for _, host := range next.Start {
-		// writing the records of other starts may have taken long
+		// Recording the earlier starts may have taken long enough for the window to close.
 		if closed, _ := d.rules.isOutsideTimeWindows(d.Now()); closed {
 			return true
 		}
@@ -517,7 +517,8 @@ func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 	return len(next.Start)+len(next.Defer) > 0
 }
 
-// callConfirmHookOnce calls Confirm if that is due, and reports whether hosts may start.
+// callConfirmHookOnce calls Confirm unless it has already passed, and reports whether hosts may
+// start.
 func (d *coordinator) callConfirmHookOnce(ctx context.Context) bool {
 	if d.isConfirmed || d.rollout.Confirm == nil {
 		return true
@@ -565,8 +566,8 @@ func (d *coordinator) startHost(ctx context.Context, i int) bool {
 	if !d.appendRecordOrStop(ctx, intent) {
 		return false
 	}
-	// Until the intent was durable, a request to hold or cancel could release the host to another
-	// job.
+	// Read the requests again: until the intent was durable, a hold or a cancellation could have
+	// released the host to another job.
 	d.pollControlRequests(ctx)
 	if h.Outcome != "" { // skipped
 		return true
@@ -577,7 +578,8 @@ func (d *coordinator) startHost(ctx context.Context, i int) bool {
 	return true
 }
 
-// nextRunID passes over the IDs of other hosts: the second run of "gpu" would be that of "gpu_2".
+// nextRunID returns the ID of the host's next run. It skips IDs that belong to other hosts: the
+// second run of "gpu" would otherwise collide with the first run of "gpu_2".
 func (d *coordinator) nextRunID(h *HostState) string {
 	taken := append(slices.Clip(h.EarlierRuns), h.Run)
 	for {
@@ -590,7 +592,7 @@ func (d *coordinator) nextRunID(h *HostState) string {
 	}
 }
 
-// needsNewPlan reports whether the host of a run gets a new run.
+// needsNewPlan reports whether the host needs a new run, given the records of its last one.
 func (r *Rollout) needsNewPlan(h *HostState, records []journal.Record) bool {
 	run := journal.StatusOf(records)
 	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
@@ -618,7 +620,7 @@ func (d *coordinator) stopRollout(why error) {
 	}
 }
 
-// BlockReasons returns the reasons why a recorded rollout starts no further host now. BlockReasons
+// BlockReasons returns the reasons why a recorded rollout is not starting more hosts. BlockReasons
 // calls Unavailable.
 func (r *Rollout) BlockReasons(ctx context.Context, s Status, now time.Time) []BlockReason {
 	state := s.Hosts
@@ -656,7 +658,8 @@ func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *Sta
 	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
 		return
 	}
-	for i := range s.Hosts { // else a failed host would keep the only slot, although an operator has skipped it
+	// Otherwise a failed host would keep the only slot even after an operator has skipped it.
+	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
 			h.Disruption = nil
 		}
@@ -741,7 +744,7 @@ func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 		d.announceInterruption(res.host)
 		return
 	}
-	if errors.Is(res.err, lifecycle.Canceled) && d.state.Canceled == "" { // the run has seen the request first
+	if errors.Is(res.err, lifecycle.Canceled) && d.state.Canceled == "" { // the run saw the request first
 		d.pollControlRequests(ctx)
 	}
 	if engine.NeedsOnlyNewSteps(res.err) && d.state.Canceled == "" {
@@ -847,7 +850,8 @@ func (d *coordinator) announceInterruption(i int) {
 	d.announceHostEnd(i, journal.Record{Outcome: lifecycle.OutcomeInterrupted, State: lifecycle.StateOpen})
 }
 
-// markPermanent replaces a temporary kind of failure, which [errors.Is] still finds.
+// markPermanent changes a temporary error kind to Incomplete. [errors.Is] still finds the original
+// kind.
 func markPermanent(rec *journal.Record) {
 	if rec.Kind.Temporary() {
 		rec.Kind, rec.Causes = lifecycle.Incomplete, journal.CausesOf(lifecycle.Incomplete.Errorf("%w", rec.Err()))
@@ -903,8 +907,8 @@ func (d *coordinator) finalError(state lifecycle.State) error {
 	}
 }
 
-// newEndError prefers the original errors of this process, which also have the types that are not
-// durable.
+// newEndError returns the rollout's EndError. It prefers this process's original errors to the
+// recorded ones, because they also contain the error types that are not durable.
 func (d *coordinator) newEndError(message string) *rollout.EndError {
 	e := &rollout.EndError{Message: message}
 	for i := range d.state.Hosts {
@@ -940,8 +944,8 @@ func (d *coordinator) firstHostErrorKind() lifecycle.Kind {
 	return lifecycle.Precondition
 }
 
-// describeHalt returns why the rollout halted, without the failures that formatSummary has. The
-// result is "" if the failure of the only host says it all.
+// describeHalt returns why the rollout halted, without repeating the failures in formatSummary. It
+// returns "" if the rollout has one host, and that host's failure is the reason.
 func (d *coordinator) describeHalt() string {
 	halt := d.state.Halted
 	for i := range d.state.Hosts {
@@ -1001,8 +1005,8 @@ func (h *HostState) describeFailure() string {
 	return (&lifecycle.Error{Host: h.Host, Err: errors.New(message)}).Error()
 }
 
-// reportBlockReasons tells the observers why no host is started, if the reasons have changed.
-// Reaching MaxConcurrent is not reported.
+// reportBlockReasons reports to the observers why no host is being started, if the reasons have
+// changed. Reaching MaxConcurrent is not reported.
 func (d *coordinator) reportBlockReasons(why []BlockReason) {
 	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(why)
@@ -1018,7 +1022,7 @@ func (d *coordinator) emitEvent(e lifecycle.Event) {
 	d.notifyObservers(e)
 }
 
-// notifyObservers tells the observers of the rollout and of its runs, one event at a time.
+// notifyObservers sends an event of the rollout or one of its runs to the observers, one at a time.
 func (d *coordinator) notifyObservers(e lifecycle.Event) {
 	d.observerMu.Lock()
 	defer d.observerMu.Unlock()
@@ -1070,7 +1074,8 @@ func (d *coordinator) applyControlRequest(ctx context.Context, req journal.Reque
 	switch {
 	case s.consumeRecordedSkip(req, d.index):
 	case !s.applyControlRequest(req, d.index):
-		// Otherwise the request took effect before the host began, or the host's run obeys it.
+		// Report the request as ignored, unless it took effect before the host began or the host's
+		// run will obey it.
 		isTooLate := known && req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning()
 		if !known || isTooLate {
 			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,

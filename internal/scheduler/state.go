@@ -20,8 +20,8 @@ type Job struct {
 	Kind      string            `json:"kind,omitempty"`
 	Operation string            `json:"operation,omitempty"` // for display; default: Kind
 	Args      json.RawMessage   `json:"args,omitempty"`      // the spec
-	Digest    string            `json:"digest,omitempty"`    // of the spec before it was normalized
-	Facts     json.RawMessage   `json:"facts,omitempty"`     // read from the cluster at the submission
+	Digest    string            `json:"digest,omitempty"`    // digest of the spec before it was normalized
+	Facts     json.RawMessage   `json:"facts,omitempty"`     // read from the cluster when the job was submitted
 	Labels    map[string]string `json:"labels,omitempty"`
 	Claims    []string          `json:"claims,omitempty"`
 	// IgnoresOpenRuns admits the job even if one of its unclaimed hosts has an open run.
@@ -49,7 +49,7 @@ func Load(ctx context.Context, j journal.Journal, id string) (Status, error) {
 	return s, lifecycle.Wrap(err, "")
 }
 
-// checkNotDeleted returns an error if somebody has deleted the rollout.
+// checkNotDeleted returns an error if the rollout was deleted.
 func checkNotDeleted(id string, requests []journal.Request) error {
 	if slices.ContainsFunc(requests, func(r journal.Request) bool { return r.Action == ActionDelete }) {
 		return lifecycle.NotFound.Errorf("job %s was deleted", id)
@@ -99,7 +99,7 @@ func statusFromRecords(records []journal.Record, requests []journal.Request) (St
 			continue
 		}
 		s.Hosts.applyControlRequest(req, index)
-		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next owner records that
+		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next owner records the skip
 			skip := journal.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
 			s.Hosts.Hosts[at].markEnded(skip, req.Time)
 		}
@@ -201,7 +201,7 @@ func (s *State) MayHaveChanged() bool {
 	return slices.ContainsFunc(s.Hosts, func(h HostState) bool { return h.MayBeChanged || h.isRunning() })
 }
 
-// KindOfFailure returns the kind of the rollout's error, for the kind of its cause.
+// KindOfFailure returns the kind of the rollout's error, given the kind of its cause.
 func (s *State) KindOfFailure(cause lifecycle.Kind) lifecycle.Kind {
 	needsAttention := func(h HostState) bool { return NeedsAttention(h.State, h.Err()) }
 	switch {
@@ -350,7 +350,7 @@ func (s *State) CheckNotStopped() error {
 	return nil
 }
 
-// endsWithRetry reports whether a request no longer holds once the rollout is reopened.
+// endsWithRetry reports whether a request no longer applies once the rollout is reopened.
 func endsWithRetry(req journal.Request) bool {
 	return isCancelRequest(req) || req.Action == ActionDefer
 }

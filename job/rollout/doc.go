@@ -4,7 +4,7 @@
 //
 //	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{MaxConcurrent: 5, Canary: 1}}
 //
-// A kind of job of your own returns a [Rollout], which has a plan for each host. A host is any name
-// with a plan: a node, a group of nodes that boot together, an action between two groups. Package
+// A custom job kind returns a [Rollout], which has a plan for each host. A host is any name that
+// has a plan: a node, a group of nodes that boot together, or an action between two groups. Package
 // job runs rollouts.
 package rollout

@@ -9,8 +9,8 @@ import (
 )
 
 // IntOrPercent is a number of hosts, a percentage of the hosts, or both, in which case the smaller
-// result applies. Each field of this type documents its zero value. The text and JSON forms are
-// "3", "25%" and "3,25%".
+// result applies. The meaning of the zero value is documented wherever the type is used. The text
+// and JSON forms are "3", "25%" and "3,25%".
 type IntOrPercent struct {
 	Count   int // number of hosts
 	Percent int // percentage of the hosts, 1 to 100

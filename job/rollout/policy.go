@@ -7,24 +7,24 @@ import (
 	"github.com/ncnkit/lifecycle/internal/timewindow"
 )
 
-// Policy limits how a [Rollout] goes through its hosts. The zero Policy takes one host at a time
-// and halts at the first failure. Durations are nanoseconds in JSON.
+// Policy controls the pace and order in which a [Rollout] processes its hosts. The zero Policy runs
+// one host at a time and halts at the first failure. In JSON, durations are strings such as "30m".
 type Policy struct {
 	// MaxConcurrent is the number of hosts that run at once, also called the width. Default: 1.
 	MaxConcurrent int `json:"maxConcurrent,omitempty"`
 	// MaxUnavailable limits the number of unavailable hosts: the running hosts, and those that
 	// [Rollout.Unavailable] returns, even if they do not belong to this rollout. A host that is
-	// both counts once. A percentage refers to the rollout's hosts. A host that is unavailable
-	// already may start beyond the limit. Several rollouts share the limit only through
-	// [Rollout.Reserve], as those of package ncn do.
+	// both counts once. A percentage refers to the rollout's hosts. A host that is already
+	// unavailable may start even if the limit is reached. Several rollouts share the limit only
+	// through [Rollout.Reserve], as those of package ncn do.
 	//
 	// Default: MaxConcurrent, so that hosts that others took out of service reduce the number that
 	// the rollout runs at once. With the default, a host that has failed and was then skipped does
 	// not count.
 	MaxUnavailable IntOrPercent `json:"maxUnavailable,omitzero"`
-	// Canary is the number of hosts, from the first, that must all succeed or be skipped before any
-	// other host starts. The canaries are the first wave. When a canary fails, the rollout halts,
-	// whatever the budget. The next host replaces a canary that is deferred.
+	// Canary is the number of hosts at the start of the list that must all succeed or be skipped
+	// before any other host starts. The canaries are the first wave. If a canary fails, the rollout
+	// halts regardless of the failure budget. A deferred canary is replaced by the next host.
 	Canary int `json:"canary,omitempty"`
 	// Waves divide the hosts after the canaries into groups that run one after the other.
 	Waves Waves `json:"waves,omitzero"`
@@ -41,10 +41,10 @@ type Policy struct {
 	// After maps a group to earlier groups that must end before the group starts. Unlike Serial,
 	// After also waits for hosts that are held, and a deferred host defers the later group.
 	After map[string][]string `json:"after,omitempty"`
-	// Windows are the times at which hosts may be started. Default: always. Hosts that run when a
-	// window closes run to their end.
+	// Windows are the times at which hosts may be started. Default: always. Hosts that are running
+	// when a window closes are allowed to finish.
 	Windows []Window `json:"windows,omitempty"`
-	// NotBefore is the earliest start of the first host. Default: at once.
+	// NotBefore is the earliest start of the first host. Default: immediately.
 	NotBefore time.Time `json:"notBefore,omitzero"`
 	// NotAfter is the time at which the hosts that have not begun are deferred. A host that has
 	// failed can still be continued. Default: never.
@@ -74,17 +74,17 @@ type Waves struct {
 // deferred. See also [Rollout.KeepGoing].
 type Budget struct {
 	Total IntOrPercent `json:"total,omitzero"` // limit for the whole rollout; default: no host may fail
-	// percentages apply only after this many hosts were tried
+	// MinTried is the number of hosts that must have been tried before a percentage applies.
 	MinTried int `json:"minTried,omitempty"`
 }
 
 // Window is a time of day in which hosts may be started, on some days of the week. The window opens
 // at Start on each of the Days, and closes at End, which is on the next day if End is not after
-// Start. Both are local times at Location. A time that the clocks skip in spring means the moment
-// of the change; a time that they show twice in autumn means the first.
+// Start. Both are local times at Location. A time that is skipped by a daylight saving change means
+// the moment of the change; a time that occurs twice means its first occurrence.
 type Window struct {
 	Location string         `json:"location,omitempty"` // IANA time zone: "Europe/Zurich"; empty means UTC
-	Days     []time.Weekday `json:"days,omitempty"`     // on which the window opens, 0 is Sunday; default: every day
+	Days     []time.Weekday `json:"days,omitempty"`     // days on which it opens (0 is Sunday); default: every day
 	Start    string         `json:"start"`              // "22:00"
 	End      string         `json:"end"`                // "05:00"; no host starts at End or later
 }
