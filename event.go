@@ -72,7 +72,10 @@ func (e Event) String() string {
 	case EventPlan:
 		texts = append(texts, "run "+e.Run+" begins")
 	case EventWait:
-		texts = append(texts, "waiting")
+		// A step's Detail names what it is waiting for. Any other wait has a complete message.
+		if e.Step != "" {
+			e.Detail = "waiting for " + e.Detail
+		}
 	case EventEnd:
 		texts = append(texts, "run "+e.Run+" ended", string(e.State))
 	case EventHostEnd:

@@ -88,7 +88,7 @@ type executor struct {
 	changed            bool                      // the target was changed, or may have been
 	divergence         *divergence               // nil unless the recorded steps differ from the program's
 	endingCause        error                     // after a resume: why the run was ending early
-	oldRequests        int                       // number of requests before the last retry, or before the Finally steps
+	oldRequests        int                       // requests before the last retry or the Finally steps
 	stepStart          time.Time                 // start of the current step
 	isStepAnnounced    bool                      // the observers have seen the current step begin, and not end
 	currentStep        int                       // 1-based position of the current step
@@ -484,7 +484,7 @@ func (d *executor) checkEffectAfterError(
 		return "", lifecycle.Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, checkErr)
 	case checkErr == nil && done:
 		return lifecycle.OutcomeDone, nil
-	case checkErr == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check succeeded, so the outcome is now known
+	case checkErr == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the outcome is now known
 		return "", lifecycle.Unavailable.Errorf("step %s did not take effect: %w", s.ID, err)
 	}
 	return "", err

@@ -482,7 +482,7 @@ func TestWait(t *testing.T) {
 			}
 		}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "waited 1m0s for the node to respond; last seen: unavailable here")
+		require.ErrorContains(t, err, "timed out after 1m0s waiting for the node to respond; last seen: unavailable here")
 		require.Equal(t, []string{
 			"b: the node to respond: it is booting", "b: the node to respond: unavailable here",
 		}, waited)
@@ -499,7 +499,7 @@ func TestWaitHonorsCallerDeadline(t *testing.T) {
 				return false, "it is booting", nil
 			})
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "waited 2s for the node to respond; last seen: it is booting")
+		require.ErrorContains(t, err, "timed out after 2s waiting for the node to respond; last seen: it is booting")
 	})
 }
 
@@ -569,8 +569,8 @@ func TestEventString(t *testing.T) {
 		"n1 2/9 drain: evict its pods": {
 			Type: lifecycle.EventStep, Node: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
 		},
-		"n1 2/9 drain: waits: 3 pods are left": {
-			Type: lifecycle.EventWait, Node: "n1", Step: "drain", Index: 2, Total: 9, Detail: "3 pods are left",
+		"n1 2/9 drain: waiting for 3 pods": {
+			Type: lifecycle.EventWait, Node: "n1", Step: "drain", Index: 2, Total: 9, Detail: "3 pods",
 		},
 		"n1: run r1 ended: failed: no DHCP": {
 			Type: lifecycle.EventEnd, Run: "r1", Node: "n1", State: lifecycle.StateFailed, Detail: "no DHCP",

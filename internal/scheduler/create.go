@@ -56,7 +56,7 @@ func Reopen(
 			d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
 			if errors.As(err, new(*lifecycle.LockedError)) {
 				if now, readErr := Load(ctx, d.Journal, old.Run); readErr == nil && now.rev == old.rev {
-					return false, err.Error(), nil // that owner has ended the rollout, and is about to release its lease
+					return false, err.Error(), nil // the rollout has ended, and its owner is about to release it
 				}
 			}
 			return err == nil, "", err

@@ -30,7 +30,7 @@ type State struct {
 	GateSince        time.Time              // when the current health gate began; zero when there is none
 	BlockedSince     time.Time              // when disruptions began to block every host; zero when they do not
 	Blocker          string                 // recorded block reasons that only the owner can determine
-	WasOwned         bool                   // recorded: a process has run the open rollout since it was created or reopened
+	WasOwned         bool                   // a process has run the open rollout since it was created or reopened
 
 	isRepeatedCall bool                // the last reopening was an automatic retry
 	hasAdmitHook   bool                // the kind chooses the order of its hosts
@@ -226,7 +226,7 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 	for name, others := range p.After {
 		for _, other := range others {
 			g, ok := groups[name]
-			if before, known := groups[other]; ok && known && before < g { // only earlier groups, so that there is no cycle
+			if before, known := groups[other]; ok && known && before < g { // earlier groups only, to avoid cycles
 				r.after[g] = append(r.after[g], before)
 			}
 		}
@@ -556,7 +556,7 @@ func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave 
 	case c.nextWave == r.waves: // every waiting host is held, is out of service, or depends on such a host
 		r.addBlockedHostReasons(s, d)
 		return 0, false
-	case c.waiting == 1 && c.deferred > 0 && r.end < len(s.Hosts) && s.Hosts[r.end].isWaiting(): // only AfterJob is left
+	case c.waiting == 1 && c.deferred > 0 && r.end < len(s.Hosts) && s.Hosts[r.end].isWaiting(): // only AfterJob waits
 		return c.nextWave, true
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true

@@ -103,7 +103,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen, attempt == maxHostAttempts:
 			return err, h.mayBeUnfinished(ctx)
 		}
-		detail := "the run is resumed: " + err.Error()
+		detail := "resuming the run: " + err.Error()
 		if h.isLockedError(err) {
 			detail = "waiting for another run: " + err.Error()
 		}

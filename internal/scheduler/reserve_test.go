@@ -89,7 +89,7 @@ func TestHostStartsWhenItsTurnComes(t *testing.T) {
 		began, ended := time.Now(), r.start(lifecycle.WithActor("alice"))
 		require.Equal(t, []string{"w001"}, r.turnsAfter(0))
 		require.Equal(t, rollout.Turn{Host: "w001", Actor: "alice", Unavailable: []string{"other"}}, r.turns["w001"])
-		require.True(t, r.hasEventText("w001 waits for its turn: another job"))
+		require.True(t, r.hasEventText("w001 is waiting for its turn: another job"))
 		require.Equal(t, hostNames(2), r.turnsAfter(89*time.Minute))
 		require.NoError(t, ended())
 		require.Equal(t, 90*time.Minute, time.Since(began))

@@ -506,7 +506,7 @@ func TestRolloutOutlivesAJournalFault(t *testing.T) {
 		})
 		require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{}, hostNames(2)), engine.WithJournal(j))())
 		require.Zero(t, faults)
-		require.True(t, f.hasEventText("the run is resumed"))
+		require.True(t, f.hasEventText("resuming the run"))
 		f.assertEachHostRanOnce(t, hostNames(2))
 	})
 }
