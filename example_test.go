@@ -44,7 +44,9 @@ func ExampleError() {
 	err := lifecycle.Wrap(lifecycle.NotFound.Errorf("the inventory has no such node; check its spelling"), "ncn-w009")
 	fmt.Println(errors.Is(err, lifecycle.NotFound), lifecycle.KindOf(err).HTTPStatus())
 	fmt.Println(err)
-	// Output: true 404 ncn-w009: the inventory has no such node; check its spelling
+	// Output:
+	// true 404
+	// ncn-w009: the inventory has no such node; check its spelling
 }
 
 // Printing a secret shows a placeholder.

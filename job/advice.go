@@ -128,8 +128,8 @@ func adviseOnFailedHosts(status Status) []Advice {
 	return append(checks, runs...)
 }
 
-// adviseHowToContinue returns advice on how, and with which program, to continue the job. It does no
-// I/O.
+// adviseHowToContinue returns advice on how, and with which program, to continue the job. It does
+// no I/O.
 func (s *Service) adviseHowToContinue(status Status) []Advice {
 	if status.State == lifecycle.StateDone {
 		return nil

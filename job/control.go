@@ -95,8 +95,8 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return nil
 }
 
-// notifyKindOfSkip calls the kind's Skipped hook. Errors are ignored, because the skip is valid even
-// if this program does not support the job's kind.
+// notifyKindOfSkip calls the kind's Skipped hook. Errors are ignored, because the skip is valid
+// even if this program does not support the job's kind.
 func (s *Service) notifyKindOfSkip(ctx context.Context, id, host string) {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {

@@ -65,7 +65,7 @@ func listFailureScenes() []failureScene {
 				spec := ncn.Spec{Role: ncn.Worker, BootTimeout: lifecycle.Duration(100 * time.Second)}
 				require.Error(o.t, ncn.Rebuild(o.t.Context(), o.site.Host("ncn-w001"), spec))
 				return nil // the node comes up late
-			}, "show ncn-w001 --watch", "boot: waited", "unreachable.* cordoned", "continue ", "--unreachable",
+			}, "show ncn-w001 --watch", "boot: timed out", "unreachable.* cordoned", "continue ", "--unreachable",
 		},
 		{
 			"restore",

@@ -200,8 +200,8 @@ func newTakenOutError(o lifecycle.Disruption) error {
 	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
 }
 
-// callBlameHook calls [Rollout.Blame] for a failed attempt. If the call is interrupted, the host stays
-// open, so that the next owner calls Blame again.
+// callBlameHook calls [Rollout.Blame] for a failed attempt. If the call is interrupted, the host
+// stays open, so that the next owner calls Blame again.
 func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult {
 	blame := h.d.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
