@@ -42,7 +42,7 @@ func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
 		MaxConcurrent: f.MaxConcurrent, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary,
 		NotBefore: f.NotBefore, NotAfter: f.NotAfter,
-		Waves:  rollout.Waves{First: f.Wave, Soak: lifecycle.Duration(f.Soak)},
+		Waves:  rollout.Waves{Size: f.Wave, Soak: lifecycle.Duration(f.Soak)},
 		Budget: rollout.Budget{Total: f.FailureBudget}, MaxPerGroup: f.MaxPerZone, Serial: f.ZoneByZone,
 	}
 	for _, w := range f.Window {
@@ -129,8 +129,8 @@ func describePolicy(p rollout.Policy, hosts int, keepsGoing bool) string {
 	add(p.Budget.Total == unset && keepsGoing, "continues after a failure")
 	add(p.Budget.Total != unset, "%s may fail", p.Budget.Total)
 	add(p.Canary > 0, "canaries: %d", p.Canary)
-	add(p.Waves.First != unset, "wave size: %s", p.Waves.First)
-	hasWaves := p.Canary > 0 || p.Waves.First != unset
+	add(p.Waves.Size != unset, "wave size: %s", p.Waves.Size)
+	hasWaves := p.Canary > 0 || p.Waves.Size != unset
 	add(p.Waves.Soak > 0 && hasWaves, "%v between waves", p.Waves.Soak)
 	add(p.Waves.Soak > 0 && !hasWaves, "%v between nodes", p.Waves.Soak)
 	for _, w := range p.Windows {

@@ -54,7 +54,7 @@ func TestPolicyFlags(t *testing.T) {
 		"--window", "Mon,Tue 22:00-05:00 Europe/Zurich").Reboot.Policy.toPolicy()
 	require.Equal(t, rollout.Policy{
 		MaxConcurrent: 4, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
-		Waves:  rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(10 * time.Minute)},
+		Waves:  rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(10 * time.Minute)},
 		Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}},
 		Windows: []rollout.Window{
 			{Days: []time.Weekday{1, 2}, Start: "22:00", End: "05:00", Location: "Europe/Zurich"},

@@ -202,7 +202,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 		p.Canary = rng.IntN(4)
 	}
 	if withProbability(rng, 40) {
-		p.Waves = rollout.Waves{First: randomIntOrPercent(rng, n)}
+		p.Waves = rollout.Waves{Size: randomIntOrPercent(rng, n)}
 		p.Waves.Soak = lifecycle.Duration(time.Duration(rng.IntN(3)*rng.IntN(900)) * time.Second)
 	}
 	p.Budget = rollout.Budget{Total: randomIntOrPercent(rng, n), MinTried: rng.IntN(10)}
@@ -235,7 +235,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	}
 	w.generateEvents(span, coarse)
 	w.assignWaves()
-	if p.Waves.First != (rollout.IntOrPercent{}) || p.Canary > 0 {
+	if p.Waves.Size != (rollout.IntOrPercent{}) || p.Canary > 0 {
 		for range rng.IntN(3) {
 			from := rng.Int64N(span + 1)
 			w.sick = append(w.sick, [2]int64{from, from + rng.Int64N(4*3600)})
@@ -337,8 +337,8 @@ func (w *rolloutModel) assignWaves() {
 	n, p := len(w.hosts), w.policy
 	p.Canary += w.replacedCanaries
 	w.waves = nil
-	if p.Waves.First == (rollout.IntOrPercent{}) && p.Canary == 0 && p.Waves.Soak > 0 {
-		p.Waves.First.Count = max(1, p.MaxConcurrent)
+	if p.Waves.Size == (rollout.IntOrPercent{}) && p.Canary == 0 && p.Waves.Soak > 0 {
+		p.Waves.Size.Count = max(1, p.MaxConcurrent)
 	}
 	wave := 0
 	take := func(k int) {
@@ -350,11 +350,11 @@ func (w *rolloutModel) assignWaves() {
 	if p.Canary > 0 {
 		take(p.Canary)
 	}
-	if p.Waves.First == (rollout.IntOrPercent{}) {
+	if p.Waves.Size == (rollout.IntOrPercent{}) {
 		take(n)
 	}
 	for len(w.waves) < n {
-		take(expectedHostCount(p.Waves.First, n, 0))
+		take(expectedHostCount(p.Waves.Size, n, 0))
 	}
 }
 

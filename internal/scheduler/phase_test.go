@@ -101,8 +101,8 @@ func TestJobPhasesOnlyShiftThePreview(t *testing.T) {
 			MaxUnavailable: randomIntOrPercent(rng, len(hosts)),
 			Canary:         rng.IntN(3),
 			Waves: rollout.Waves{
-				First: randomIntOrPercent(rng, len(hosts)),
-				Soak:  lifecycle.Duration(time.Duration(rng.IntN(2)) * time.Hour),
+				Size: randomIntOrPercent(rng, len(hosts)),
+				Soak: lifecycle.Duration(time.Duration(rng.IntN(2)) * time.Hour),
 			},
 			MaxPerGroup: rng.IntN(3),
 			Serial:      withProbability(rng, 20),

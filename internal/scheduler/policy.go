@@ -33,16 +33,16 @@ func assignWaves(p rollout.Policy, n int) []int {
 	if p.Canary > 0 {
 		fill(p.Canary)
 	}
-	first := p.Waves.First.HostCount(n)
+	size := p.Waves.Size.HostCount(n)
 	switch {
-	case p.Waves.First != (rollout.IntOrPercent{}):
+	case p.Waves.Size != (rollout.IntOrPercent{}):
 	case p.Waves.Soak > 0 && p.Canary == 0:
-		first = max(1, p.MaxConcurrent)
+		size = max(1, p.MaxConcurrent)
 	default:
 		fill(n)
 	}
 	for next < n {
-		fill(first)
+		fill(size)
 	}
 	return out
 }

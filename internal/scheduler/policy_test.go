@@ -64,7 +64,7 @@ func FuzzParseAmount(f *testing.F) {
 func TestPolicyJSON(t *testing.T) {
 	p := rollout.Policy{
 		MaxConcurrent: 5, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
-		Waves:  rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(time.Minute)},
+		Waves:  rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(time.Minute)},
 		Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}, MinTried: 5},
 		Windows: []rollout.Window{
 			{Location: "Europe/Zurich", Days: []time.Weekday{time.Saturday}, Start: "22:00", End: "05:00"},
@@ -73,7 +73,7 @@ func TestPolicyJSON(t *testing.T) {
 	text, err := json.Marshal(p)
 	require.NoError(t, err)
 	require.JSONEq(t,
-		`{"maxConcurrent":5,"maxUnavailable":"25%","canary":1,"waves":{"first":"2","soak":"1m0s"},
+		`{"maxConcurrent":5,"maxUnavailable":"25%","canary":1,"waves":{"size":"2","soak":"1m0s"},
 		"budget":{"total":"3,10%","minTried":5},"windows":[{"location":"Europe/Zurich","days":[6],"start":"22:00","end":"05:00"}]}`, string(text))
 	var again rollout.Policy
 	require.NoError(t, json.Unmarshal(text, &again))
@@ -156,7 +156,7 @@ func TestPreviewMatchesRun(t *testing.T) {
 		"limit": {MaxConcurrent: 7, MaxUnavailable: rollout.IntOrPercent{Percent: 10}},
 		"waves": {
 			MaxConcurrent: 9, Canary: 2,
-			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 3}, Soak: lifecycle.Duration(15 * time.Minute)},
+			Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 3}, Soak: lifecycle.Duration(15 * time.Minute)},
 		},
 		"groups": {MaxConcurrent: 9, MaxPerGroup: 2},
 		"serial": {MaxConcurrent: 4, Serial: true},
@@ -249,7 +249,7 @@ func TestDecideIsPure(t *testing.T) {
 func TestDecideAfterClockWentBack(t *testing.T) {
 	now := mustParseTime("2026-11-20T12:00:00Z")
 	future := now.AddDate(0, 1, 0)
-	p := rollout.Policy{Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Minute)}}
+	p := rollout.Policy{Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Minute)}}
 	d := scheduler.Decide(p, scheduler.State{LastStarted: 1, Hosts: []scheduler.HostState{
 		{Host: "a", Started: future, Ended: future, Outcome: lifecycle.OutcomeDone}, {Host: "b"},
 	}}, now)

@@ -322,7 +322,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		f.takes = func(string) time.Duration { return time.Hour }
 		p := rollout.Policy{
 			MaxConcurrent: 10, Canary: 1,
-			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 4}, Soak: lifecycle.Duration(10 * time.Minute)},
+			Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 4}, Soak: lifecycle.Duration(10 * time.Minute)},
 		}
 		r := f.newRollout(p, hostNames(10))
 		var sick atomic.Bool
@@ -786,7 +786,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 // When a controller whose clock was a month ahead is replaced, the soak time and the interval of
 // Health are not prolonged.
 func TestRolloutAfterClockWentBack(t *testing.T) {
-	p := rollout.Policy{Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Hour)}}
+	p := rollout.Policy{Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Hour)}}
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		var back time.Time
@@ -866,7 +866,7 @@ func TestHostThatReturnsDuringASoakJoinsItsWave(t *testing.T) {
 		f, began := newTestFleet(), time.Now()
 		r := f.newRollout(rollout.Policy{
 			MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 4},
-			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(soak)},
+			Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(soak)},
 		}, hostNames(4))
 		laterLists := 0
 		r.Unavailable = func(context.Context) ([]lifecycle.Disruption, error) {

@@ -62,10 +62,10 @@ const DefaultDisruptionDeadline = 24 * time.Hour
 // and start once they are released. If Health still fails an hour after its first failure, the
 // rollout halts.
 type Waves struct {
-	// First is the size of each wave after the canaries; percentages are of all hosts. Zero means
-	// no waves; but with Soak and without canaries, it means MaxConcurrent.
-	First IntOrPercent       `json:"first,omitzero"`
-	Soak  lifecycle.Duration `json:"soak,omitempty"` // pause after each wave, canaries included
+	// Size is the number of hosts in each wave after the canaries; a percentage refers to all
+	// hosts. Zero means no waves, except that with Soak and no canaries it means MaxConcurrent.
+	Size IntOrPercent       `json:"size,omitzero"`
+	Soak lifecycle.Duration `json:"soak,omitempty"` // pause after each wave, canaries included
 }
 
 // Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further
@@ -121,7 +121,7 @@ func (p Policy) validate() error {
 		}
 	}
 	for what, a := range map[string]IntOrPercent{
-		"MaxUnavailable": p.MaxUnavailable, "Waves.First": p.Waves.First, "Budget.Total": p.Budget.Total,
+		"MaxUnavailable": p.MaxUnavailable, "Waves.Size": p.Waves.Size, "Budget.Total": p.Budget.Total,
 	} {
 		if err := a.validate(what); err != nil {
 			return err

@@ -180,7 +180,7 @@ func fleetScenario(seed uint64) sim.Config {
 	case 0:
 		policy.MaxUnavailable = rollout.IntOrPercent{Count: 2 + rng.IntN(4)}
 	case 1:
-		policy.Waves = rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(time.Minute)}
+		policy.Waves = rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(time.Minute)}
 	}
 	return sim.Config{
 		Seed:            seed,
