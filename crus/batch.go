@@ -9,10 +9,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// maxLinger is the longest time for which a call waits for other nodes to join.
+// maxLinger is the longest that a call waits for other nodes to join its batch.
 const maxLinger = 500 * time.Millisecond
 
-// batcher merges the calls of many nodes' runs into one call of a service.
+// batcher merges concurrent calls from the runs of many nodes into a single service call.
 type batcher struct {
 	linger func() time.Duration
 
@@ -31,9 +31,9 @@ func newBatcher(linger func() time.Duration) *batcher {
 	return &batcher{linger: linger, open: map[string]*batch{}}
 }
 
-// joinBatchAndWait adds a node to the batch of a key, and returns the node's index. The first node
-// waits for others to join, and then calls f for all. The call begins after each node has joined,
-// so no response is stale.
+// joinBatchAndWait adds a node to the open batch for key, and returns the finished batch and the
+// node's index in it. The first node waits for others to join and then calls f for all of them.
+// Because the call starts after every node has joined, no node gets a stale response.
 func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
 	b.mu.Lock()
 	own := b.open[key]
@@ -63,7 +63,7 @@ func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(node
 	return own.err
 }
 
-// queryNodeInBatch is [batcher.batchUpdate] for a function with one result for each node.
+// queryNodeInBatch is like [batcher.batchUpdate], for a function that returns one result per node.
 func queryNodeInBatch[T any](
 	ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error),
 ) (v T, err error) {

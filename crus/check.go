@@ -8,13 +8,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// shortestBoot is the least time in which a server is assumed to reboot.
+// shortestBoot is the minimum time that a server is assumed to need for a reboot.
 const shortestBoot = 5 * time.Minute
 
-// Check asks the workload manager whether the transports of s can upgrade nodes, and changes
-// nothing. The Spec is ignored. Check returns [lifecycle.Precondition] for a user who may not
-// change nodes, and for a setting with which a reboot would fail or be unsafe. Each new session is
-// checked in the same way.
+// Check verifies that the transports of s can upgrade nodes, and returns warnings about the
+// workload manager's settings. It changes nothing and ignores the Spec. Every new session runs the
+// same check.
+//
+// Check returns [lifecycle.Precondition] if the user is not allowed to change nodes, or if a
+// setting would make a reboot fail or be unsafe.
 func Check(ctx context.Context, s Session) (warnings []string, err error) {
 	if s.WLM == nil || s.Boot == nil {
 		return nil, lifecycle.Invalid.Errorf("the session has no %s: set it", s.missingTransportName())

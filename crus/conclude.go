@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// concludeNode is [rollout.Rollout.Conclude]: it reads a node's result from the records of its run.
+// concludeNode implements [rollout.Rollout.Conclude]. It derives a node's result from the journal
+// records of its run.
 func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.Conclusion {
 	if left := stepResultOf[turn](run, stepDrain).Left; left != nil {
 		if left.Condition != Current {
@@ -35,8 +36,9 @@ func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.
 	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: s.haltReason(all, run)}
 }
 
-// haltReason returns why a session gives up its verification after this run, or "". A node that
-// went down and failed may be broken itself, so a second node is tried.
+// haltReason returns why the session should halt after this run instead of trying to verify the
+// upgrade on another node, or "" to continue. If the first node went down and then failed, the node
+// itself may be faulty, so a second node is tried.
 func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	hasFailedBoot := run.State != lifecycle.StateDone && slices.ContainsFunc(run.Steps, isBegunReboot)
 	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasVerifiedNode(all) {
@@ -52,7 +54,7 @@ func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	return ""
 }
 
-// hasVerifiedNode reports whether a node has been upgraded.
+// hasVerifiedNode reports whether at least one node has been upgraded.
 func hasVerifiedNode(s rollout.Progress) bool {
 	for i := range s.Hosts {
 		if s.Hosts[i].Outcome == lifecycle.OutcomeDone {
@@ -62,7 +64,7 @@ func hasVerifiedNode(s rollout.Progress) bool {
 	return false
 }
 
-// stepResultOf is [loadStepResult] for a run that has ended.
+// stepResultOf is like [loadStepResult], for a run that has ended.
 func stepResultOf[T any](run journal.Status, step string) (v T) {
 	for _, s := range run.Steps {
 		if s.ID == step && s.Outcome == lifecycle.OutcomeDone {
@@ -72,12 +74,12 @@ func stepResultOf[T any](run journal.Status, step string) (v T) {
 	return v
 }
 
-// HasBegunReboot reports whether a session may have requested the reboot of a node. Until then, a
-// running node only drains. Read the job with [job.WithSteps].
+// HasBegunReboot reports whether a session may have requested the node's reboot. Until then, a
+// running node is only draining. The job must have been read with [job.WithSteps].
 func HasBegunReboot(node job.HostStatus) bool { return slices.ContainsFunc(node.Steps, isBegunReboot) }
 
-// isBegunReboot reports whether the step may have requested a reboot. The steps of a node that is
-// left alone have the outcome "unchanged".
+// isBegunReboot reports whether the step may have requested a reboot. The outcome "unchanged" does
+// not count, because all steps of a skipped or deferred node have it.
 func isBegunReboot(s journal.StepStatus) bool {
 	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeUnchanged
 	return s.ID == stepReboot && (s.Begun || hasRun)

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// unknownReason stands for the reason of a node that was out of service without one.
+// unknownReason is recorded for a node that was out of service without a reason.
 const unknownReason = "out of service before the upgrade"
 
 func (n *nodeRun) recordFirstState(ctx context.Context) error {
@@ -27,7 +27,8 @@ func (n *nodeRun) recordFirstState(ctx context.Context) error {
 	})
 }
 
-// drainAndAwaitTurn waits until the node is idle and may boot, or must be left alone.
+// drainAndAwaitTurn waits until the node is idle and allowed to boot, or until it turns out that
+// the node must be skipped or deferred.
 func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 	if left, ok := n.leftBySelection(ctx); ok {
 		saveStepResult(ctx, turn{Left: &left})
@@ -66,7 +67,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		case !n.scheduler.mayKeepDrained(state, n.hasOurDrain(ctx, state)):
 			busyFrom = waited
 			return "in service until it can boot soon", n.returnToService(ctx, state)
-		case state.isSilent() && !isRetry: // the workload manager soon knows whether the node is dead
+		case state.isSilent() && !isRetry: // the workload manager will soon know if it is dead
 			return "no response: " + state.describe(), nil
 		}
 		if why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
@@ -77,8 +78,8 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 	})
 }
 
-// findLaterReboot returns the session that has rebooted the node since this one deferred it, or "".
-// A reboot into this session's image would undo that upgrade.
+// findLaterReboot returns the ID of a session that has rebooted the node since this session
+// deferred it, or "". Rebooting into this session's image would undo that later upgrade.
 func (n *nodeRun) findLaterReboot(ctx context.Context) (session string, _ error) {
 	first := rollout.RunID(n.ID, n.name)
 	execution, _ := lifecycle.ExecutionFrom(ctx)
@@ -104,7 +105,8 @@ func (n *nodeRun) findLaterReboot(ctx context.Context) (session string, _ error)
 	return "", nil
 }
 
-// deferUnlessTouched ends the step drain for a node that cannot boot now.
+// deferUnlessTouched ends the drain step for a node that cannot boot now. The node is deferred, or
+// fails if an earlier attempt began its reboot.
 func deferUnlessTouched(ctx context.Context, e Exception) error {
 	if lifecycle.StepBegan(ctx, stepReboot) {
 		return permanentErrorf(lifecycle.Precondition, "failed before, and is now %s", e.reasonAndRemedy())
@@ -113,7 +115,8 @@ func deferUnlessTouched(ctx context.Context, e Exception) error {
 	return nil
 }
 
-// classifyAtTurn finds the nodes that have died or fallen asleep since the selection.
+// classifyAtTurn classifies the node again, because it may have died or been powered down since it
+// was selected.
 func (n *nodeRun) classifyAtTurn(state Node, silentFor time.Duration) Exception {
 	if state.isSilent() && silentFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
 		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.describe()}
@@ -121,7 +124,7 @@ func (n *nodeRun) classifyAtTurn(state Node, silentFor time.Duration) Exception 
 	return n.classify(state, nodeResponse{})
 }
 
-// returnToService removes the session's drain from a node that has not begun to boot.
+// returnToService removes the session's drain from a node that has not started to boot.
 func (n *nodeRun) returnToService(ctx context.Context, state Node) error {
 	n.drainedSince = time.Time{}
 	if !n.hasOurDrain(ctx, state) {
@@ -130,11 +133,11 @@ func (n *nodeRun) returnToService(ctx context.Context, state Node) error {
 	return n.resumeInWLM(ctx)
 }
 
-// tryTakeTurn lets a drained and idle node boot, or returns why the node must wait.
+// tryTakeTurn takes a boot slot for a drained and idle node, or returns why the node must wait.
 func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string) {
 	n.scheduler.setNodePhase(n.name, drained)
 	if n.Order != AsFree {
-		_ = clock.Sleep(ctx, n.linger()) // the other nodes report too, so that a step boots together
+		_ = clock.Sleep(ctx, n.linger()) // let the other nodes report, so that the step boots together
 	}
 	t := turn{Request: n.requestID, Time: time.Now(), LastBoot: state.Booted, WasAsleep: state.Asleep}
 	if !n.hasOurDrain(ctx, state) {
@@ -144,8 +147,8 @@ func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string)
 	return n.scheduler.tryAcquireBootSlot(n.name)
 }
 
-// ensureDrainedAndIdle keeps the node drained, and returns why the node must not be rebooted yet,
-// or "".
+// ensureDrainedAndIdle keeps the node drained. It returns why the node must not be rebooted yet, or
+// "" if it is ready.
 func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited time.Duration) (why string, err error) {
 	if !state.Drained {
 		n.drainedSince = time.Time{}
@@ -154,7 +157,8 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 	}
 	isHung := n.trackCompletingJobs(state)
 	switch {
-	case state.IsDrainedBySession() && !n.hasOurDrain(ctx, state): // which may resume the node during our reboot
+	case state.IsDrainedBySession() && !n.hasOurDrain(ctx, state):
+		// The other session might resume the node during our reboot.
 		return "", permanentErrorf(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
 	case (!state.Idle || !state.Drained) && waited >= n.DrainTimeout:
@@ -176,7 +180,7 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 	case time.Since(n.drainedSince) < n.SettleTime:
 		return "draining", nil
 	case time.Since(state.Booted) < 2*bootTimeJitter:
-		// otherwise the next boot could not be distinguished from the last
+		// Rebooting now would make the next boot indistinguishable from the last one.
 		return "the node has just booted", nil
 	}
 	return "", nil

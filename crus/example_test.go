@@ -39,7 +39,7 @@ func ExampleRun() {
 	// image: cos-2.5
 }
 
-// A preview names the nodes that get special treatment.
+// Preview a session to see which nodes it would treat specially.
 func ExampleSelection() {
 	cluster := fakes.New(fakes.Layout{Compute: 3, Fast: true})
 	compute := cluster.Compute()
@@ -65,7 +65,7 @@ func ExampleSelection() {
 	// Output: x1000c0s0b0n0: upgraded last, and stays out of service (IDLE+DRAIN: ticket 4711)
 }
 
-// Create, list, read and delete a session, as the requests below /session do.
+// Create, list, read and delete a session, as the /session endpoints do.
 func ExampleKind() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Compute: 3, Fast: true})

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// longestEpilog is the time after which a job in the state COMPLETING probably hangs.
+// longestEpilog is how long a job can be COMPLETING before it is assumed to be hung.
 const longestEpilog = 5 * time.Minute
 
 // hungJobAdvice follows "Jobs and nodes are stuck in COMPLETING state" in Slurm's troubleshooting
@@ -16,13 +16,13 @@ const longestEpilog = 5 * time.Minute
 const hungJobAdvice = "look on the node for a hung epilog or file system; or end all its jobs with " +
 	"`scontrol update NodeName=NAME State=DOWN Reason=hung_proc`, and resume the node after its upgrade"
 
-// reasonWithoutOurDrain returns Reason without the words of a session's drain.
+// reasonWithoutOurDrain returns Reason without the text that a session sets when it drains a node.
 func (n Node) reasonWithoutOurDrain() string {
 	parts := strings.Split(n.Reason, " : ")
 	return strings.Join(slices.DeleteFunc(parts, sessionDrainPattern.MatchString), " : ")
 }
 
-// describe returns the state and the reason in the workload manager's words.
+// describe returns the state and the reason as the workload manager reports them.
 func (n Node) describe() string {
 	if reason := n.reasonWithoutOurDrain(); reason != "" {
 		return n.State + ": " + reason
@@ -30,7 +30,8 @@ func (n Node) describe() string {
 	return n.State
 }
 
-// describeBootingNode restores the notes of the workload manager that a new drain has removed.
+// describeBootingNode is like describe, but includes the workload manager's notes that were
+// overwritten when the node was drained again.
 func (n *nodeRun) describeBootingNode(state Node) string {
 	if state.reasonWithoutOurDrain() == "" || strings.HasPrefix(n.replacedReason, state.Reason) {
 		state.Reason = n.replacedReason
@@ -38,7 +39,7 @@ func (n *nodeRun) describeBootingNode(state Node) string {
 	return state.describe()
 }
 
-// describeWithJobs also names the jobs that are completing, and gives advice if they hang.
+// describeWithJobs is like describe, but also lists completing jobs, with advice if they are hung.
 func (n Node) describeWithJobs(isHung bool) string {
 	switch {
 	case n.CompletingJobs == "":
@@ -49,7 +50,8 @@ func (n Node) describeWithJobs(isHung bool) string {
 	return n.describe() + "; job " + n.CompletingJobs + " is still COMPLETING: " + hungJobAdvice
 }
 
-// trackCompletingJobs reports whether the same jobs have been completing for too long.
+// trackCompletingJobs records the node's completing jobs, and reports whether the same jobs have
+// been completing for too long.
 func (n *nodeRun) trackCompletingJobs(state Node) (isHung bool) {
 	if state.CompletingJobs != n.completingJobs {
 		n.completingJobs = state.CompletingJobs
@@ -58,8 +60,9 @@ func (n *nodeRun) trackCompletingJobs(state Node) (isHung bool) {
 	return n.completingJobs != "" && time.Since(n.completingSince) >= longestEpilog
 }
 
-// invalidRegistrationError explains the state INVALID_REG. Slurm 22.05 keeps the reason of a
-// drained node, and only logs the cause (validate_node_specs in src/slurmctld/node_mgr.c).
+// invalidRegistrationError explains the INVALID_REG state. If the node is already drained, Slurm
+// 22.05 keeps the existing reason and only logs the cause (validate_node_specs in
+// src/slurmctld/node_mgr.c).
 func invalidRegistrationError(state Node, reasonBeforeBoot string) error {
 	advice := "compare `slurmd -C` on the node with slurm.conf"
 	if reason := state.GivenReason(); reason == "" || reason == reasonBeforeBoot {

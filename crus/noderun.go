@@ -15,7 +15,7 @@ import (
 
 const nodeKind = "crus.node"
 
-// The steps of a node's run. Their records are the node's durable record.
+// The steps of a node's run. Their journal records hold the node's durable state.
 const (
 	stepRecord  = "record"  // its result is a firstState
 	stepDrain   = "drain"   // its result is a turn
@@ -27,31 +27,34 @@ const (
 )
 
 const (
-	// outageTimeout limits how long a service may fail continuously.
+	// outageTimeout is how long a service may keep failing before the wait gives up.
 	outageTimeout = time.Hour
-	// stepTimeout is only a backstop: each wait has its own limit, and a pause has none.
+	// stepTimeout is only a backstop: every wait has its own timeout, and a pause may last
+	// indefinitely.
 	stepTimeout = 365 * 24 * time.Hour
 )
 
 // firstState is the state of a node before the session changed it.
 type firstState struct {
 	State  string `json:"state"`
-	Reason string `json:"reason,omitempty"` // why somebody else keeps the node out of service
-	// IsOnlyDown means down and not drained. Such a node may return to service by itself.
+	Reason string `json:"reason,omitempty"` // why someone else is keeping the node out of service
+	// IsOnlyDown means that the node was down but not drained, so it may return to service by
+	// itself.
 	IsOnlyDown bool `json:"isOnlyDown,omitempty"`
 }
 
-// turn has the data that identify and verify a node's reboot, or says why the node has none.
+// turn is the result of the drain step. It holds what is needed to identify and verify the node's
+// reboot, or the reason why the node is not rebooted.
 type turn struct {
 	Left *Exception `json:"left,omitempty"`
 
-	Request   string    `json:"request,omitempty"` // for Boot
+	Request   string    `json:"request,omitempty"` // the request ID for Boot
 	Time      time.Time `json:"time,omitzero"`
 	LastBoot  time.Time `json:"lastBoot,omitzero"`
 	WasAsleep bool      `json:"wasAsleep,omitempty"`
-	// Reason is why somebody else keeps the node out of service. The reason is read again when the
-	// node may boot, because an administrator may have drained or resumed the node in the days of
-	// its drain.
+	// Reason is why someone else is keeping the node out of service. It is read again when the
+	// node's turn comes, because draining can take days, during which an administrator may drain or
+	// resume the node.
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -59,26 +62,26 @@ type turn struct {
 type verifiedBoot struct {
 	Booted       time.Time `json:"booted"`
 	WasInService bool      `json:"wasInService,omitempty"` // see raceWarning
-	// DroppedReason is the reason of somebody else's drain, if the boot has made the workload
-	// manager drop it.
+	// DroppedReason is the reason for someone else's drain, if the workload manager dropped it
+	// during the boot.
 	DroppedReason string `json:"droppedReason,omitempty"`
 }
 
 // finalState is the state in which a run leaves its node.
 type finalState struct {
 	Reason   string `json:"reason,omitempty"`   // why the node stays out of service
-	WentDown bool   `json:"wentDown,omitempty"` // the node has failed, but the reboot did reach it
+	WentDown bool   `json:"wentDown,omitempty"` // the node failed, but the reboot did take it down
 }
 
 // nodeRun takes one node through the upgrade.
 type nodeRun struct {
 	*sessionExecutor
 	name         string
-	drainedSince time.Time // as far as this process has seen
-	lastReason   string    // the last given reason that this process has seen since the node left service
+	drainedSince time.Time // as observed by this process
+	lastReason   string    // the last GivenReason observed since the node went out of service
 	wasInService bool      // the node was seen in service after its reboot was requested
 	wasWoken     bool
-	releaseStart func() // frees the slot of takeStartSlot; nil without one
+	releaseStart func() // frees the slot from takeStartSlot; nil if none is held
 
 	replacedReason  string // the workload manager's reason, before drainAgain replaced it
 	completingJobs  string // see trackCompletingJobs
@@ -91,7 +94,8 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 		stepBoot:    "check the node's console, and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
 	}
-	// A retry starts over with the node's current state, so all steps but the last are Temporary.
+	// A retry must start over from the node's current state, so all steps before resume are
+	// Temporary.
 	step := func(id string, effect lifecycle.Effect, do func(context.Context) error, summary string) lifecycle.Step {
 		s := lifecycle.Step{
 			ID: id, Summary: summary, Effect: effect, Do: do, Timeout: stepTimeout,
@@ -105,7 +109,7 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 		}
 		return s
 	}
-	args, _ := json.Marshal(name) // a string
+	args, _ := json.Marshal(name) // cannot fail for a string
 	return &lifecycle.Plan{
 		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
 		Steps: []lifecycle.Step{
@@ -124,15 +128,15 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 	}
 }
 
-// leftBySelection returns why the selection has left the node out. The selection counts only for
-// the first run: the next run of a deferred node reads the node's state.
+// leftBySelection reports whether the selection skipped or deferred the node, and why. This applies
+// only to the node's first run: a later run of a deferred node uses its current state.
 func (n *nodeRun) leftBySelection(ctx context.Context) (e Exception, isLeft bool) {
 	e, isLeft = n.left[n.name]
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	return e, isLeft && execution.Run == rollout.RunID(n.ID, n.name)
 }
 
-// isLeftAlone reports whether the node needs no reboot.
+// isLeftAlone reports whether the node is skipped or deferred, and so is not rebooted.
 func (n *nodeRun) isLeftAlone(ctx context.Context) (bool, error) {
 	_, isLeft := n.leftBySelection(ctx)
 	if !isLeft && loadStepResult[turn](ctx, stepDrain).Left == nil {
@@ -142,9 +146,9 @@ func (n *nodeRun) isLeftAlone(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// saveStepResult makes v the result of the current step.
+// saveStepResult stores v as the result of the current step.
 func saveStepResult(ctx context.Context, v any) {
-	text, _ := json.Marshal(v) // strings, times and booleans
+	text, _ := json.Marshal(v) // cannot fail for strings, times and booleans
 	lifecycle.SetStepMessage(ctx, string(text))
 }
 
@@ -155,7 +159,7 @@ func loadStepResult[T any](ctx context.Context, step string) (v T) {
 	return v
 }
 
-// permanentError ends a wait. All other errors count as outages, and are retried.
+// permanentError ends a wait. Any other error is treated as a service outage and retried.
 type permanentError struct{ error }
 
 func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
@@ -164,7 +168,7 @@ func permanentErrorf(kind lifecycle.Kind, format string, args ...any) error {
 	return permanentError{kind.Errorf(format, args...)}
 }
 
-// permanentIfRefused marks err as permanent if a service has refused a change.
+// permanentIfRefused marks err as permanent if it means that a service rejected a change.
 func permanentIfRefused(err error) error {
 	if kind := lifecycle.KindOf(err); err == nil || kind.Temporary() || kind == lifecycle.Unknown {
 		return err
@@ -172,12 +176,13 @@ func permanentIfRefused(err error) error {
 	return permanentError{err}
 }
 
-// waitCondition returns why a wait continues, or "" to end it. waited does not include outages.
+// waitCondition returns the reason to keep waiting, or "" to end the wait. waited excludes service
+// outages.
 type waitCondition func(ctx context.Context, waited time.Duration) (why string, err error)
 
-// pollUntil calls cond in each polling interval. All nodes poll at the same moments, so that their
-// calls are batched. An error other than a [permanentError] is not the node's fault, and is retried
-// for outageTimeout.
+// pollUntil calls cond once per polling interval until it ends the wait. All nodes poll at the same
+// instants, so that their calls can be batched. Errors other than a [permanentError] are not the
+// node's fault, and are retried for up to outageTimeout.
 func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition) error {
 	defer lifecycle.NotifyWaitEnded(ctx, what)
 	execution, _ := lifecycle.ExecutionFrom(ctx)
@@ -216,12 +221,15 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 	}
 }
 
-// checkRequests returns an error if a request ends the current wait.
+// checkRequests returns an error if a request, such as a cancel or a stop, should end the current
+// wait.
 func checkRequests(ctx context.Context) error {
 	switch execution, _ := lifecycle.ExecutionFrom(ctx); execution.Step {
 	case stepCleanUp:
 		return nil
-	case stepReboot: // the intent does not commit the node before the first call of Boot.Start
+	case stepReboot:
+		// Although the intent is journaled, the run can still be interrupted until Boot.Start is
+		// first called.
 		if err := lifecycle.BeginEffect(ctx); err != nil {
 			return err
 		}
@@ -230,7 +238,7 @@ func checkRequests(ctx context.Context) error {
 	return lifecycle.SafePoint(ctx)
 }
 
-// readWLMState returns the node's present state in the workload manager.
+// readWLMState returns the node's current state in the workload manager.
 func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
 	state, err := queryNodeInBatch(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
 		return n.WLM.NodeStates(ctx, nodes)
@@ -257,7 +265,7 @@ func (n *nodeRun) resumeInWLM(ctx context.Context) error {
 	return n.batcher.batchUpdate(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
 }
 
-// wakeOnce turns on a node that the workload manager has put to sleep during the upgrade.
+// wakeOnce powers on a node that the workload manager powered down during the upgrade.
 func (n *nodeRun) wakeOnce(ctx context.Context, state Node) error {
 	if n.wasWoken || !state.Idle { // the node is not off yet
 		return nil
@@ -267,7 +275,7 @@ func (n *nodeRun) wakeOnce(ctx context.Context, state Node) error {
 	return err
 }
 
-// setGroupMembership adds the node to a group, or removes it. An empty label is ignored.
+// setGroupMembership adds the node to a group or removes it. It does nothing if label is empty.
 func (n *nodeRun) setGroupMembership(ctx context.Context, label string, isMember bool) error {
 	if label == "" {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// preview is [job.Definition].Preview.
+// preview implements [job.Definition].Preview.
 func (s Session) preview(ctx context.Context, spec *Spec, _ job.ReportPlan) (Selection, job.Prediction, error) {
 	s.Spec = *spec
 	selection, err := s.resolve(ctx)
@@ -30,7 +30,7 @@ func (s Session) preview(ctx context.Context, spec *Spec, _ job.ReportPlan) (Sel
 	return selection, job.Prediction{Spec: s.Spec, Details: selection, Schedule: estimate, Deferred: deferred}, nil
 }
 
-// listDeferred returns the reason for each node that is left out as dead or asleep.
+// listDeferred returns the reason for each node that is deferred because it is dead or asleep.
 func (s Selection) listDeferred() map[string]string {
 	reasons := map[string]string{}
 	for _, e := range s.Exceptions {
@@ -41,7 +41,8 @@ func (s Selection) listDeferred() map[string]string {
 	return reasons
 }
 
-// scheduleBoots returns the schedule of a machine without jobs. Its peak is that of a busy machine.
+// scheduleBoots estimates the schedule for a cluster that runs no jobs. The peak, however, is the
+// worst case for a busy cluster.
 func (s Session) scheduleBoots(selection Selection, perHost time.Duration) (rollout.Schedule, error) {
 	if len(selection.Nodes) == 0 {
 		return rollout.Schedule{}, nil

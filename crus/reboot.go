@@ -15,7 +15,7 @@ const (
 	maxClockSkew   = 5 * time.Minute // the maximum that munge accepts
 )
 
-// raceWarning reports a race that no check can prevent: see docs/slurm.md.
+// raceWarning reports a race that no check can prevent. See docs/slurm.md.
 const raceWarning = "the node was in service during its reboot, so a job may have been killed"
 
 func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
@@ -25,14 +25,14 @@ func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
 	})
 }
 
-// hasRebooted reports whether the node has started since its turn came.
+// hasRebooted reports whether the node has booted since its turn came.
 func hasRebooted(ctx context.Context, state Node) bool {
 	t := loadStepResult[turn](ctx, stepDrain)
 	return state.Booted.After(t.LastBoot.Add(bootTimeJitter)) && state.Booted.After(t.Time.Add(-maxClockSkew))
 }
 
-// awaitStartSlot takes a slot before the intent of the reboot. A reboot that was interrupted does
-// not wait here, because its node may be off.
+// awaitStartSlot takes a start slot before the reboot's intent is journaled. A reboot that is being
+// resumed does not wait here, because its node may be powered off.
 func (n *nodeRun) awaitStartSlot(ctx context.Context) error {
 	if execution, _ := lifecycle.ExecutionFrom(ctx); execution.Begun || lifecycle.InDryRun(ctx) {
 		return nil
@@ -66,7 +66,7 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	mayBeRequested, isInherited := execution.Begun, execution.Begun
 	return n.pollUntil(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
-		defer n.freeStartSlot() // a node that has got a job must not hold up the others
+		defer n.freeStartSlot() // a node that has picked up a job must not hold up the others
 		var status BootStatus
 		var err error
 		if mayBeRequested {
@@ -74,7 +74,7 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 				return "", err
 			}
 		}
-		if isInherited && status.State == BootNone { // a stop can still spare the node
+		if isInherited && status.State == BootNone { // nothing was requested, so a stop is still safe
 			lifecycle.RetractEffect(ctx)
 		}
 		isInherited = false
@@ -107,7 +107,8 @@ func (n *nodeRun) requestRebootIfIdle(
 	return "", permanentIfRefused(n.startReboot(ctx))
 }
 
-// checkMayReboot keeps the node drained, and returns why its reboot must wait, or "".
+// checkMayReboot keeps the node drained. It returns why the reboot must wait, or "" if it can
+// start.
 func (n *nodeRun) checkMayReboot(ctx context.Context, boot BootState, waited time.Duration) (why string, err error) {
 	state, err := n.readWLMState(ctx)
 	if err != nil {
@@ -123,11 +124,11 @@ func (n *nodeRun) checkMayReboot(ctx context.Context, boot BootState, waited tim
 	return n.ensureDrainedAndIdle(ctx, state, waited)
 }
 
-// startReboot calls Boot.Start for a batch, without the nodes whose runs were canceled or stopped
-// while the batch was filling.
+// startReboot calls Boot.Start for a batch of nodes. It leaves out nodes whose runs were canceled
+// or stopped while the batch was filling.
 func (n *nodeRun) startReboot(ctx context.Context) error {
 	id := loadStepResult[turn](ctx, stepDrain).Request
-	if cap(n.starts) > 0 { // in a batch, the slowest node would hold the slots of all
+	if cap(n.starts) > 0 { // do not batch, or the slowest node would hold everyone's slots
 		if err := lifecycle.BeginEffect(ctx); err != nil {
 			return err
 		}
@@ -151,14 +152,15 @@ func (n *nodeRun) startReboot(ctx context.Context) error {
 	return cmp.Or(lifecycle.BeginEffect(ctx), err)
 }
 
-// awaitBoot waits until the boot service has finished the node, and the node has registered with a
-// new boot time. The node is usually down then: Slurm returns no node to service by default.
+// awaitBoot waits until the boot service has finished with the node and the node has registered
+// with a new boot time. The node is usually DOWN at that point, because by default Slurm does not
+// return nodes to service.
 func (n *nodeRun) awaitBoot(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
 	var doneFrom time.Duration
 	return n.pollUntil(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
 		state, unread := n.readWLMState(ctx)
-		if unread == nil { // also while the boot service is silent
+		if unread == nil { // do this even if the boot service is unreachable
 			if err := n.keepDrainedAndAwake(ctx, state); err != nil {
 				return "", err
 			}
@@ -175,9 +177,9 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 		case status.State != BootDone && waited >= n.BootTimeout:
 			return "", permanentErrorf(lifecycle.Timeout, "not booted within %v: %s; the node is %s",
 				n.BootTimeout, status.Message, n.describeBootingNode(state))
-		case status.State == BootRunning && state.Busy: // also after a boot, BOS may turn the node off again
+		case status.State == BootRunning && state.Busy: // BOS may power it off again, even after a boot
 			return "", jobStartedError()
-		case needsRebootRequest(status): // withdrawn together with another node
+		case needsRebootRequest(status): // canceling another node also withdrew this request
 			_, err = n.requestRebootIfIdle(ctx, status, 0)
 			doneFrom = waited
 			return "the reboot is requested again", err
@@ -206,8 +208,8 @@ func (n *nodeRun) recordBoot(ctx context.Context, state Node) {
 	n.firstBoot.CompareAndSwap(0, int64(time.Since(loadStepResult[turn](ctx, stepDrain).Time)))
 }
 
-// keepDrainedAndAwake undoes what others do to a booting node, and abandons the reboot if a job has
-// started.
+// keepDrainedAndAwake drains or wakes a booting node again if something else has resumed it or
+// powered it down. It abandons the reboot if a job has started on the node.
 func (n *nodeRun) keepDrainedAndAwake(ctx context.Context, state Node) error {
 	var err error
 	if !state.Drained {
@@ -216,7 +218,7 @@ func (n *nodeRun) keepDrainedAndAwake(ctx context.Context, state Node) error {
 	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
 		return jobStartedError()
 	}
-	// A node that was asleep stays so for the workload manager until it registers.
+	// The workload manager reports a node that was asleep before as asleep until it registers.
 	isPutToSleep := state.Asleep && (!loadStepResult[turn](ctx, stepDrain).WasAsleep || hasRebooted(ctx, state))
 	if err == nil && isPutToSleep {
 		err = n.wakeOnce(ctx, state)
@@ -224,7 +226,7 @@ func (n *nodeRun) keepDrainedAndAwake(ctx context.Context, state Node) error {
 	return err
 }
 
-// drainAgain drains a booting node that has lost its drain. A node that is down was not resumed:
+// drainAgain drains a booting node that has lost its drain. If the node is down, nobody resumed it:
 // Slurm 22.05 removes the drain itself at ResumeTimeout (check_reboot_nodes in node_mgr.c).
 func (n *nodeRun) drainAgain(ctx context.Context, state Node) error {
 	n.drainedSince = time.Time{}
@@ -244,10 +246,11 @@ func jobStartedError() error {
 }
 
 // withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of SettleTime,
-// if the boot service has a queue. BOS still sets up a deleted session that it had read before.
+// if the boot service queues requests. BOS still sets up a deleted session if it read the session
+// before the deletion.
 const withdrawalSettles = 15
 
-// cancelReboot cancels the reboot, and reports whether the node may have been touched.
+// cancelReboot cancels the reboot, and reports whether it may already have affected the node.
 func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) {
 	id := loadStepResult[turn](ctx, stepDrain).Request
 	var settle time.Duration

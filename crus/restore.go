@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// reconcileUntilStable calls fix until fix has had nothing to do for the duration settle.
+// reconcileUntilStable calls fix repeatedly, until fix has found nothing to do for the settle
+// duration.
 func (n *nodeRun) reconcileUntilStable(
 	ctx context.Context, what string, settle time.Duration, fix func(context.Context) (string, error),
 ) error {
@@ -34,7 +35,8 @@ func (n *nodeRun) reconcileUntilStable(
 	})
 }
 
-// resumeUnlessPreviouslyOut returns an upgraded node to its earlier state, and confirms that.
+// resumeUnlessPreviouslyOut resumes an upgraded node, unless someone else had taken it out of
+// service, and confirms that the state holds.
 func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
 	recorded := n.recordedReason(ctx)
@@ -71,8 +73,8 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 		})
 }
 
-// resumeIfBootIsConfirmed asks the boot service first, because the boot may have been verified days
-// ago, before a crash.
+// resumeIfBootIsConfirmed queries the boot service again before resuming the node, because after a
+// crash the verification of the boot may be days old.
 func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
 	status, err := n.readBootStatus(ctx)
 	if err != nil {
@@ -84,7 +86,7 @@ func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
 	return n.resumeInWLM(ctx)
 }
 
-// restoreStateAndGroups ends the run after any outcome. A node that was not touched returns to its
+// restoreStateAndGroups cleans up after any outcome. A node that was not touched returns to its
 // earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if left, ok := n.leftBySelection(ctx); ok {
@@ -105,7 +107,8 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if !isUpgraded {
 		err = errors.Join(err, n.restoreOrMarkFailed(ctx, isTouched))
 	}
-	// First, because the groups may exclude each other. A withdrawn reboot may have joined too.
+	// Leave the upgrading group before joining the failed group, because they may be mutually
+	// exclusive. A node whose reboot was withdrawn may be a member too.
 	if isRequested || journal.LastRecord(ctx, stepDrain).Outcome == lifecycle.OutcomeDone {
 		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, false))
 	}
@@ -115,8 +118,8 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	return err
 }
 
-// addToFailedGroupUnlessCurrent tells clients of the CRUS API of a node that keeps its old image:
-// they take each node outside the failed group for upgraded.
+// addToFailedGroupUnlessCurrent adds a node that keeps its old image to the failed group, because
+// clients of the CRUS API assume that every node outside that group was upgraded.
 func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, left Exception) error {
 	if left.Condition == Current || left.Condition == superseded {
 		return nil
@@ -124,7 +127,7 @@ func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, left Except
 	return n.setGroupMembership(ctx, n.FailedLabel, true)
 }
 
-// firstFailureKind returns the kind of the step that failed. Without one, the run was canceled.
+// firstFailureKind returns the error kind of the first failed step, or Canceled if no step failed.
 func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	for _, step := range []string{stepRecord, stepDrain, stepReboot, stepBoot, stepVerify, stepResume} {
 		if r := journal.LastRecord(ctx, step); r.Outcome == lifecycle.OutcomeFailed {
@@ -134,8 +137,8 @@ func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	return lifecycle.Canceled
 }
 
-// failureMark returns the reason for a node whose upgrade has failed. Only the checks are quoted:
-// the output of a boot command may have secrets.
+// failureMark returns the reason to set on a node whose upgrade failed. It quotes only the output
+// of checks, because the output of a boot command may contain secrets.
 func (n *nodeRun) failureMark(ctx context.Context) string {
 	mark := reasonFailed + n.ID
 	if firstFailureKind(ctx) == lifecycle.Timeout {
@@ -147,8 +150,8 @@ func (n *nodeRun) failureMark(ctx context.Context) string {
 	return mark
 }
 
-// restoreOrMarkFailed sets the final state of a node that is not upgraded. Drains by other users
-// are kept.
+// restoreOrMarkFailed sets the final state of a node that was not upgraded. It preserves drains set
+// by other users.
 func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error {
 	earlier := loadStepResult[turn](ctx, stepDrain).Reason
 	first := loadStepResult[firstState](ctx, stepRecord)
@@ -160,7 +163,7 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error
 			if err != nil {
 				return "", err
 			}
-			// Somebody may have deleted the boot service's records.
+			// Check the boot time too, because the boot service's records may have been deleted.
 			isTouched = isTouched || (isRequested && hasRebooted(ctx, state))
 			reason := n.reasonOfDrain(ctx, state)
 			hasOldMark := isFailureMark(reason) && !isMarked
@@ -187,7 +190,7 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error
 			if state.isOut() {
 				final.Reason = cmp.Or(state.GivenReason(), state.Reason, state.State)
 			}
-			final.Reason, _, _ = strings.Cut(final.Reason, checkPrefix) // the run's error has that text
+			final.Reason, _, _ = strings.Cut(final.Reason, checkPrefix) // the run's error already has this text
 			saveStepResult(ctx, final)
 			return "", nil
 		})

@@ -16,34 +16,34 @@ type phase int
 
 const (
 	inactive   phase = iota // not started, or ended
-	unreported              // started, but its run has not told this process of its phase yet
+	unreported              // started, but its run has not reported a phase to this process yet
 	returned                // in service again, because it could not boot soon
-	draining                // waits for its jobs
-	emptying                // has no job, and waits for its drain to settle
-	drained                 // waits for its turn to boot
+	draining                // waiting for its jobs to end
+	emptying                // idle, and waiting for its drain to settle
+	drained                 // waiting for its turn to boot
 	booting                 // from its turn until the rollout has its result
 	phaseCount
 )
 
 const (
-	// maxCandidates is the number of nodes that drain until one node has verified the upgrade.
+	// maxCandidates is how many nodes may be draining before the upgrade is verified on one node.
 	maxCandidates = 3
-	// drainPace is the time in which as many busy nodes are drained as may be empty. Boots take
-	// minutes, so draining faster would only make nodes wait.
+	// drainPace is the period over which at most maxEmpty busy nodes start draining. Boots take
+	// minutes, so draining faster would only leave nodes waiting.
 	drainPace = 30 * time.Minute
 )
 
-// maxEmpty is the number of nodes without a job that the order AsFree keeps drained: those that
-// boot, and as many that boot next.
+// maxEmpty returns how many idle nodes the AsFree order keeps drained: those that are booting, and
+// the same number again to boot next.
 func (s Spec) maxEmpty() int { return 2 * s.UpgradeStepSize }
 
-// candidates returns maxCandidates, within the limits of the spec.
+// candidates returns maxCandidates, capped by the spec's limits.
 func (s Spec) candidates() int {
 	return min(maxCandidates, s.maxEmpty(), cmp.Or(s.MaxDraining, maxCandidates))
 }
 
-// peaks returns the most of so many nodes that the session keeps from starting jobs, and the most
-// of those that are empty.
+// peaks returns, for a session with the given number of nodes, the maximum number that are kept
+// from starting jobs at once, and the maximum number of those that are idle.
 func (s Spec) peaks(nodes int) (unavailable, empty int) {
 	if s.Order != AsFree {
 		unavailable = min(nodes, s.UpgradeStepSize)
@@ -55,14 +55,14 @@ func (s Spec) peaks(nodes int) (unavailable, empty int) {
 	return unavailable, min(unavailable, s.maxEmpty())
 }
 
-// scheduler decides which nodes are drained and which boot. Its state is not durable: after a
-// restart, each run reports its phase again before the drain of any node has settled.
+// scheduler decides which nodes drain and which boot. Its state is not durable and need not be:
+// after a restart, every run reports its phase again before any node's drain has settled.
 type scheduler struct {
 	Session
 	index map[string]int
-	left  int // the first hosts are left alone in their first attempt
+	left  int // how many hosts, at the front of the list, the selection skipped or deferred
 
-	isUnhealthy []bool // by node, at the selection
+	isUnhealthy []bool // by node, as of the selection
 
 	states []Node // by node, as of readAt; only admitNodes uses these two
 	readAt time.Time
@@ -73,7 +73,7 @@ type scheduler struct {
 	count      [phaseCount]int
 	isVerified bool // a node has been upgraded
 	isPaused   bool
-	stopErr    error // why no further node may boot
+	stopErr    error // why no more nodes may boot
 }
 
 func newScheduler(s Session, selection Selection) *scheduler {
@@ -92,7 +92,7 @@ func newScheduler(s Session, selection Selection) *scheduler {
 	return sc
 }
 
-// admitNodes is [rollout.Rollout.Admit].
+// admitNodes implements [rollout.Rollout.Admit].
 func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	waiting := sc.syncWithRollout(s)
 	if sc.Order != AsFree {
@@ -132,14 +132,14 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	admit(busy, sc.roomToDrainLocked(), draining)
 }
 
-// isLeftAlone reports whether this attempt leaves node i alone, so that it needs no admission.
+// isLeftAlone reports whether this attempt skips or defers node i, which then needs no admission.
 func (sc *scheduler) isLeftAlone(i int, h rollout.HostProgress) bool {
 	isFirstAttempt := h.Attempts == 0 || h.Attempts == 1 && h.Started
 	return i < sc.left && isFirstAttempt
 }
 
-// stepOf returns the step of node i in the order InSteps. The nodes that the selection has left out
-// have a step of their own.
+// stepOf returns the step that node i belongs to in the InSteps order. Nodes that the selection
+// skipped or deferred form a separate step, -1.
 func (sc *scheduler) stepOf(i int) int {
 	if i < sc.left {
 		return -1
@@ -147,7 +147,8 @@ func (sc *scheduler) stepOf(i int) int {
 	return (i - sc.left) / sc.UpgradeStepSize
 }
 
-// admitStep admits the steps that have begun, or the next step when those have ended.
+// admitStep admits the nodes of the steps that have started, or of the next step once those have
+// ended.
 func (sc *scheduler) admitStep(s rollout.Progress) {
 	last := -1
 	isNext := func(h rollout.HostProgress) bool { return h.Outcome == "" && (h.Started || !h.Held) }
@@ -164,9 +165,9 @@ func (sc *scheduler) admitStep(s rollout.Progress) {
 	}
 }
 
-// selectNextLocked returns the waiting nodes that may be admitted. A node that takes no jobs, or
-// is unhealthy, is likely to fail, and would then halt the session for the healthy nodes. So such
-// nodes wait until all others boot.
+// selectNextLocked returns the waiting nodes that may be admitted. A node that is out of service or
+// unhealthy is likely to fail, which could halt the session before the healthy nodes are upgraded.
+// Such nodes therefore wait until all others have started to boot.
 func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
 	var sound, untried []int
 	for _, i := range waiting {
@@ -178,7 +179,7 @@ func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
 			untried = append(untried, i)
 		}
 	}
-	if !sc.isVerified && len(untried) > 0 { // the node that has failed the verification may be at fault itself
+	if !sc.isVerified && len(untried) > 0 { // a node that failed verification may itself be faulty
 		return untried
 	}
 	if len(sound) > 0 {
@@ -195,8 +196,8 @@ func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
 
 func (sc *scheduler) isDoubtful(i int) bool { return sc.isUnhealthy[i] || sc.states[i].isDoubtful() }
 
-// isInWindow reports whether nodes may be drained now. The rollout checks that only for the nodes
-// that it starts, and not for those that were returned to service.
+// isInWindow reports whether a maintenance window allows draining now. The rollout checks this only
+// for the nodes that it starts, not for those that were returned to service.
 func (sc *scheduler) isInWindow() bool {
 	return rollout.Policy{Windows: sc.Windows}.MayStartAt(time.Now())
 }
@@ -212,7 +213,7 @@ func (sc *scheduler) countEmptyLocked() int {
 	return sc.count[emptying] + sc.count[drained] + sc.count[booting]
 }
 
-// roomToDrainLocked returns how many further busy nodes may be drained.
+// roomToDrainLocked returns how many more busy nodes may be drained.
 func (sc *scheduler) roomToDrainLocked() int {
 	mayBeDraining := sc.count[draining] + sc.count[unreported]
 	switch {
@@ -234,9 +235,10 @@ func (sc *scheduler) roomToDrainLocked() int {
 	return room
 }
 
-// syncWithRollout frees the slots of nodes that have ended, and counts their failures at the same
-// moment, so that no node boots in place of the one that exhausts the failure budget. The result
-// has the nodes that wait for their admission, beginning with those that were returned to service.
+// syncWithRollout frees the slots of nodes whose runs have ended. It counts their failures under
+// the same lock, so that no node takes the slot of the one that exhausts the failure budget. It
+// returns the nodes that are waiting for admission, starting with those that were returned to
+// service.
 func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -275,8 +277,9 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 	return append(waiting, notStarted...)
 }
 
-// refreshStates reads the states of the waiting nodes, once per polling interval. During an outage
-// the last response stays in use: the runs of the nodes wait for the outage to end, and report it.
+// refreshStates reads the states of the waiting nodes, at most once per polling interval. If the
+// read fails, the previous states stay in use; the nodes' own runs report the outage and wait for
+// it to end.
 func (sc *scheduler) refreshStates(ctx context.Context, s rollout.Progress, waiting []int) {
 	if time.Since(sc.readAt) < cmp.Or(sc.PollInterval, rollout.DefaultPollInterval) {
 		return
@@ -309,8 +312,8 @@ func (sc *scheduler) setNodePhase(node string, p phase) {
 	sc.setPhaseLocked(sc.index[node], p)
 }
 
-// pauseNode notes that a node is in service for a pause. In the order AsFree, the node needs a new
-// admission afterwards.
+// pauseNode records that a node is back in service because the session is paused. In the AsFree
+// order, the node must be admitted again afterwards.
 func (sc *scheduler) pauseNode(node string) {
 	if sc.Order == AsFree {
 		sc.setNodePhase(node, returned)
@@ -319,8 +322,8 @@ func (sc *scheduler) pauseNode(node string) {
 	}
 }
 
-// mayKeepDrained takes the state of a node that waits for its turn, and reports whether the node
-// may be drained. If not, the node must serve until it is admitted again.
+// mayKeepDrained updates the phase of a node that is waiting for its turn, and reports whether the
+// node may be drained. If not, the node must stay in service until it is admitted again.
 func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -332,7 +335,7 @@ func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	switch {
 	case sc.phase[i] == returned:
 		next = returned
-	case sc.Order == AsFree && !hasOurDrain && !wasAdmitted: // another process had begun the node
+	case sc.Order == AsFree && !hasOurDrain && !wasAdmitted: // its run was started by another process
 		next = returned
 	case sc.Order == AsFree && isTooMany:
 		next = returned
@@ -345,23 +348,23 @@ func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	return next != returned
 }
 
-// drainPollFactor slows the polling of the nodes that wait for their jobs or their turn. It grows
-// to 6 with their number, because each poll of each node reads the journal.
+// drainPollFactor returns the factor by which to stretch the polling interval of nodes that are
+// waiting for their jobs or their turn. It grows with the number of such nodes, up to 6, because
+// every poll of every node reads the journal.
 func (sc *scheduler) drainPollFactor() time.Duration {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	return time.Duration(min(6, 1+(sc.count[returned]+sc.count[draining]+sc.count[drained])/1000))
 }
 
-// pauseAndStopState returns whether the session is paused, and the reason why it is stopping, if
-// any.
+// pauseAndStopState returns whether the session is paused and, if it is stopping, why.
 func (sc *scheduler) pauseAndStopState() (isPaused bool, ending error) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	return sc.isPaused, sc.stopErr
 }
 
-// tryAcquireBootSlot lets a drained node boot, or returns why the node must wait.
+// tryAcquireBootSlot gives a drained node a boot slot, or returns why the node must wait.
 func (sc *scheduler) tryAcquireBootSlot(node string) (waitsFor string) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()

@@ -15,49 +15,51 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// Selection has the nodes of a session, sorted by their condition. The journal stores the Selection
-// beside the [Spec].
+// Selection lists the nodes of a session, grouped by condition. It is stored in the journal along
+// with the [Spec].
 type Selection struct {
 	// Nodes are the nodes to upgrade. Those that are out of service or unhealthy come last.
 	Nodes []string `json:"nodes"`
-	// Exceptions are the nodes that are left alone, and those of Nodes that take no jobs now or
-	// are unhealthy.
+	// Exceptions are the nodes that are skipped or deferred, and the members of Nodes that
+	// currently accept no jobs or are unhealthy.
 	Exceptions []Exception `json:"exceptions,omitempty"`
-	// Warnings name settings that may disturb the upgrade.
+	// Warnings describe settings that may interfere with the upgrade.
 	Warnings []string `json:"warnings,omitempty"`
 
-	// MaxUnavailable is the most nodes that the session keeps from starting jobs at one time, and
-	// MaxEmpty the most of those that have no job. Failed nodes come on top.
+	// MaxUnavailable is the maximum number of nodes that the session keeps from starting jobs at
+	// once, and MaxEmpty is the maximum number of those that are idle. Neither includes failed
+	// nodes.
 	MaxUnavailable int `json:"maxUnavailable,omitempty"`
 	MaxEmpty       int `json:"maxEmpty,omitempty"`
 }
 
-// Exception is a node that a session does not treat like a healthy one.
+// Exception describes a node that a session treats differently from an ordinary, healthy one.
 type Exception struct {
 	Node      string    `json:"node"`
 	Condition Condition `json:"condition"`
 	IsLeft    bool      `json:"isLeft,omitempty"` // the node is skipped or deferred
-	Detail    string    `json:"detail,omitempty"` // WLM state and reason; error of Health
+	Detail    string    `json:"detail,omitempty"` // the WLM state and reason, and any Health error
 }
 
-// Condition is the group into which a session sorts a node.
+// Condition is the reason why a node is an [Exception].
 type Condition string
 
 // The conditions.
 const (
-	Dead         Condition = "dead"           // is unreachable; deferred
+	Dead         Condition = "dead"           // unreachable; deferred
 	Asleep       Condition = "asleep"         // off to save power; deferred unless [BootTraits].PowersOn
-	Current      Condition = "current"        // runs the image already, and is healthy; left alone
+	Current      Condition = "current"        // already runs the image and is healthy; skipped
 	Unhealthy    Condition = "unhealthy"      // runs the image, but fails [Session.Health]; upgraded last
-	OutOfService Condition = "out of service" // drained or down; upgraded last, and stays out
-	FailedBefore Condition = "failed before"  // in an upgrade; upgraded last, even if dead, and resumed
+	OutOfService Condition = "out of service" // drained or down; upgraded last and not resumed
+	FailedBefore Condition = "failed before"  // failed an upgrade; upgraded last, even if dead, and resumed
 )
 
-// superseded marks a deferred node that a later session has rebooted. No selection has such a node.
+// superseded marks a deferred node that a later session has rebooted. It never appears in a
+// Selection.
 const superseded Condition = "rebooted by a later upgrade"
 
-// Summary says what the session does with the node, and why. Nodes of one group have the same
-// Summary.
+// Summary describes what the session does with the node, and why. It omits node-specific details,
+// so it can be used to group nodes.
 func (e Exception) Summary() string {
 	switch {
 	case e.Condition == Dead:
@@ -97,7 +99,7 @@ func (e Exception) reasonAndRemedy() string {
 	return fmt.Sprintf("%s (%s): %s the node, and continue the upgrade", e.Condition, e.Detail, remedy)
 }
 
-// Hosts returns all nodes of the selection, beginning with those that are left alone.
+// Hosts returns all selected nodes, starting with those that are skipped or deferred.
 func (s Selection) Hosts() (nodes []string) {
 	for _, e := range s.Exceptions {
 		if e.IsLeft {
@@ -107,7 +109,7 @@ func (s Selection) Hosts() (nodes []string) {
 	return append(nodes, s.Nodes...)
 }
 
-// resolve checks the session against the site, and sorts its nodes.
+// resolve validates the session against the site and classifies its nodes.
 func (s Session) resolve(ctx context.Context) (Selection, error) {
 	states, err := s.validateAndReadNodes(ctx)
 	if err != nil {
@@ -144,7 +146,8 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 	return selection, cmp.Or(ctx.Err(), s.checkExpected(selection.Nodes))
 }
 
-// checkExpected refuses the nodes that a confirmed preview would not have booted.
+// checkExpected returns a Conflict error if the session would boot nodes that the confirmed preview
+// did not list.
 func (s Spec) checkExpected(nodes []string) error {
 	isExpected := map[string]bool{}
 	for _, node := range s.ExpectedNodes {
@@ -161,7 +164,7 @@ func (s Selection) hasCurrentNode() bool {
 	return slices.ContainsFunc(s.Exceptions, func(e Exception) bool { return e.Condition == Current })
 }
 
-// nothingToUpgradeError refuses a selection that has only dead and sleeping nodes.
+// nothingToUpgradeError returns the error for a selection in which every node is dead or asleep.
 func (s Selection) nothingToUpgradeError() error {
 	nodes := map[Condition][]string{}
 	for _, e := range s.Exceptions {
@@ -178,8 +181,8 @@ func (s Selection) nothingToUpgradeError() error {
 		strings.Join(remedies, ", or "))
 }
 
-// classify returns the condition of a node, which is empty for an ordinary node. The response is
-// that of askNode, or empty.
+// classify returns the node's Exception, whose Condition is empty for an ordinary node. response
+// comes from askNode, and is zero if the node was not probed.
 func (s Session) classify(state Node, response nodeResponse) Exception {
 	e := Exception{Node: state.Name}
 	if state.isOut() || state.Asleep {
@@ -208,7 +211,7 @@ func (s Session) classify(state Node, response nodeResponse) Exception {
 	return e
 }
 
-// The limits for asking the selected nodes for their image and health.
+// Limits for probing the image and health of the selected nodes.
 const (
 	maxAskedNodes = 8
 	imageTimeout  = 30 * time.Second
@@ -220,11 +223,11 @@ const (
 // nodeResponse is the result of askNode.
 type nodeResponse struct {
 	condition Condition
-	fault     error // of Session.Health
+	fault     error // the error from Session.Health
 }
 
-// askNodes calls askNode for the nodes that may be left alone, and returns "" for all others. The
-// error tells of the nodes whose image is unknown.
+// askNodes probes the nodes that could be skipped, and returns a zero result for all others. The
+// error reports the nodes whose image could not be read.
 func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeResponse, error) {
 	responses, errs := make([]nodeResponse, len(states)), make([]error, len(states))
 	if s.Image == nil || s.RebootCurrent || s.isOriginalRequest() {
@@ -234,7 +237,8 @@ func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeResponse, e
 	for first := range maxAskedNodes {
 		readers.Go(func() {
 			for i := first; i < len(states) && ctx.Err() == nil; i += maxAskedNodes {
-				// the other session may not have checked its node yet
+				// Do not probe a node that another session has drained, because that session may
+				// not have verified it yet.
 				if states[i].Responding && !states[i].IsDrainedBySession() && !states[i].hasFailureMark() {
 					responses[i], errs[i] = s.askNode(ctx, states[i].Name)
 				}
@@ -250,8 +254,9 @@ func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeResponse, e
 	return responses, nil
 }
 
-// askNode returns Current or Unhealthy for a node that runs the session's image, and otherwise "".
-// The image alone proves no upgrade: the node may have failed its check after that boot.
+// askNode returns the condition Current or Unhealthy for a node that runs the session's image, and
+// no condition otherwise. The image alone does not show that the node was upgraded, because the
+// node may have failed its health check after that boot.
 func (s Session) askNode(ctx context.Context, node string) (nodeResponse, error) {
 	var image string
 	err := askWithRetries(ctx, "Image", imageTimeout, func(ctx context.Context) (err error) {
@@ -268,12 +273,13 @@ func (s Session) askNode(ctx context.Context, node string) (nodeResponse, error)
 	}
 	check := func(ctx context.Context) error { return s.Health(ctx, node) }
 	if fault := askWithRetries(ctx, "Health", healthTimeout, check); fault != nil {
-		return nodeResponse{Unhealthy, fault}, nil //nolint:nilerr // the fault is the response
+		return nodeResponse{Unhealthy, fault}, nil //nolint:nilerr // the fault is part of the result
 	}
 	return nodeResponse{condition: Current}, nil
 }
 
-// askWithRetries returns the last error of ask. One lost connection is no reason for a reboot.
+// askWithRetries calls ask until it succeeds or runs out of attempts or time, and returns the last
+// error. It retries so that a single dropped connection does not cause a reboot.
 func askWithRetries(ctx context.Context, name string, timeout time.Duration, ask func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -285,7 +291,7 @@ func askWithRetries(ctx context.Context, name string, timeout time.Duration, ask
 	}
 }
 
-// validateAndReadNodes checks the Spec against the site, and returns the states of its nodes.
+// validateAndReadNodes validates the Spec against the site and returns the states of its nodes.
 func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 	wrong := FieldErrors{}
 	s.validateFields(wrong)
@@ -333,9 +339,9 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 	return states, wrong.errOrNil()
 }
 
-// checkTemplateCanBoot checks that the template can boot each node at its turn. BOS resolves a
-// template's groups again for each request (session_setup.py), and the upgrading group has the node
-// by then.
+// checkTemplateCanBoot checks that the template will be able to boot each node when its turn comes.
+// Naming the upgrading group is enough, because BOS resolves a template's groups again for every
+// request (session_setup.py), and by then the node has joined that group.
 func (s Session) checkTemplateCanBoot(ctx context.Context, nodes []string) error {
 	err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes)
 	uncovered, ok := errors.AsType[*UncoveredError](err)
@@ -345,7 +351,7 @@ func (s Session) checkTemplateCanBoot(ctx context.Context, nodes []string) error
 	return err
 }
 
-// selectNodes returns the nodes of the Spec, and the field that selects them.
+// selectNodes returns the Spec's nodes and the name of the field that selects them.
 func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field string, nodes []string, err error) {
 	switch {
 	case s.Nodes != "":

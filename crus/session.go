@@ -29,63 +29,71 @@ const (
 	defaultSettle       = 7 * time.Second // slurmctld saves its state within 5 seconds
 )
 
-// The default polling interval follows the time of a boot.
+// The default polling interval scales with how long a boot takes.
 const (
 	pollsPerBoot    = 30
 	minPollInterval = 2 * time.Second
 )
 
-// Session is a rolling upgrade: a [Spec], and the transports.
+// Session configures a rolling upgrade: a [Spec], the transports, and optional checks and timeouts.
 type Session struct {
-	// ID identifies the request, so that [Run] can be repeated: see [job.WithID]. An ID needs a
-	// Journal. The reason of a drain shows a UUID as it is, and a hash of any other ID. Default:
-	// a new UUID.
+	// ID identifies the request, so that [Run] can safely be called again; see [job.WithID]. It
+	// requires a Journal. A UUID appears unchanged in the drain reason, and any other ID appears as
+	// a hash. Default: a new UUID.
 	ID string
 	Spec
 	Groups Groups // needed only for a Spec with labels
 	Boot   Boot
 	WLM    WLM
-	// Journal records the session, so that it can be resumed. Default for [Run]: memory; for
-	// [Kind]: the journal of the service, which must otherwise be this one.
+	// Journal records the session so that it can be resumed. [Run] defaults to an in-memory
+	// journal. [Kind] defaults to the service's journal; if Journal is set, it must be that
+	// journal.
 	Journal journal.Journal
 
-	// Image returns the name of the image that a node runs. A node that runs UpgradeTemplateID and
-	// passes Health when it is selected is left alone: see Spec.RebootCurrent. After the boot, any
-	// other name fails the node. Default: all nodes are rebooted, and the result of Boot is
-	// trusted.
+	// Image returns the name of the image that a node is running. A node that already runs
+	// UpgradeTemplateID and passes Health when it is selected is skipped; see Spec.RebootCurrent. A
+	// node that reports any other image after its boot fails. Default: all nodes are rebooted, and
+	// the result from Boot is trusted.
 	Image func(ctx context.Context, node string) (string, error)
-	// Health checks a node after its boot, while the node is still drained. The text of its last
-	// error goes into the node's reason, which all users of Slurm can read. Default: no check.
+	// Health checks a node after its boot, while it is still drained. The text of the last error is
+	// added to the node's reason, which every Slurm user can read. Default: no check.
 	//
-	// A new session and a preview also call Health, up to 3 times in 5 min, for each node that runs
-	// the image already. Such a node may run jobs, so Health must change nothing.
+	// A new session or a preview also calls Health, up to 3 times in 5 min, on each node that
+	// already runs the image. Such a node may be running jobs, so Health must not change anything.
 	Health func(ctx context.Context, node string) error
-	// HealthGrace is how long errors of Image and Health are retried before they fail the node.
-	// Unavailable and Timeout are retried for ReadyTimeout longer. Default: 5 min.
+	// HealthGrace is how long errors from Image and Health are retried before the node fails.
+	// Unavailable and Timeout errors are retried for an additional ReadyTimeout. Default: 5 min.
 	HealthGrace time.Duration
 
-	// Windows say when nodes may be drained. Default: at any time.
+	// Windows restricts when nodes may be drained. Default: any time.
 	Windows []rollout.Window
 
-	DrainTimeout time.Duration // for a node's jobs to end; then the node fails, and stays in service. Default: 7 days
-	BootTimeout  time.Duration // for the boot service to finish a node. Default: 2 h
-	ReadyTimeout time.Duration // from then until the node has registered with the workload manager. Default: 30 min
-	// how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
+	// DrainTimeout is how long to wait for a node's jobs to end. After that, the node fails but
+	// stays in service. Default: 7 days.
+	DrainTimeout time.Duration
+	// BootTimeout is how long to wait for the boot service to finish a node. Default: 2 h.
+	BootTimeout time.Duration
+	// ReadyTimeout is how long to wait after that for the node to register with the workload
+	// manager. Default: 30 min.
+	ReadyTimeout time.Duration
+	// SettleTime is how long a drain or resume must hold before it is trusted, because a workload
+	// manager that is killed loses its latest changes. Default: 7 s.
 	SettleTime time.Duration
-	// polling interval. Default: 10 s; after the first boot 1/30 of its time, from 2 to 10 s
+	// PollInterval is the time between polls. Default: 10 s until the first node has booted, then
+	// 1/30 of that boot's duration, between 2 and 10 s.
 	PollInterval time.Duration
 }
 
-// NodesError lists the nodes that failed or are deferred, in the error of [Run].
+// NodesError lists the nodes that failed or were deferred. The error from [Run] wraps it.
 type NodesError struct {
 	Failed   []job.HostStatus
 	Deferred []job.HostStatus // dead or asleep, and not upgraded
-	Err      error            // why the session ended early, or else the error of its status
+	Err      error            // why the session ended early, or else the error from its status
 
 	isComplete bool // the session has tried all nodes
 }
 
-// Error names the first nodes and their failures.
+// Error lists the first few nodes and their failures.
 func (e *NodesError) Error() string {
 	var parts []string
 	if len(e.Failed) > 0 {
@@ -116,38 +124,41 @@ func describeNodes(nodes []job.HostStatus, outcome string) string {
 // Unwrap returns Err.
 func (e *NodesError) Unwrap() error { return e.Err }
 
-// Run upgrades the nodes of a session, and returns when the session has ended. Without a journal
-// the session cannot be resumed. The error is nil only if no node failed or is deferred; else it
-// has a [NodesError]. A wrong Spec is [lifecycle.Invalid] with [FieldErrors]. Other errors are
-// those of [Check] and [job.Service.Run].
+// Run upgrades the session's nodes and returns when the session has ended. Without a journal, the
+// session cannot be resumed.
 //
-// Dead and sleeping nodes are deferred; a preview lists them beforehand. If no node has failed, the
-// error is then [lifecycle.Deferred]. A call with the same [Session.ID] tries those nodes again.
+// If any node failed or was deferred, the error wraps a [NodesError]. An invalid Spec is reported
+// as [lifecycle.Invalid] with [FieldErrors]. Other errors come from [Check] and [job.Service.Run].
+//
+// Nodes that are dead or asleep are deferred; a preview lists them in advance. If no node failed,
+// the error is then [lifecycle.Deferred], and calling Run again with the same [Session.ID] retries
+// those nodes.
 //
 // # Guarantees
 //
-//   - A reboot is requested only when the workload manager says, right before, that the node is
-//     drained and has no job. If somebody resumes the node afterwards, the session drains it again,
-//     withdraws the reboot if a job has begun, and reports that. A boot service can be faster than
-//     the withdrawal: see docs/slurm.md.
-//   - At most UpgradeStepSize nodes boot at a time. See [Order] for the nodes that drain.
-//   - A node is upgraded when the boot service says so, the node has registered with a new boot
-//     time, [Session.Image] and [Session.Health] agree, and the node takes jobs. A drain that
-//     somebody sets after the boot is a failure.
-//   - The session halts when MaxFailed nodes have failed. Nodes that boot then continue.
+//   - A reboot is requested only immediately after the workload manager has reported the node as
+//     drained and idle. If someone resumes the node afterwards, the session drains it again,
+//     withdraws the reboot if a job has started, and reports this. The boot service may act before
+//     the withdrawal reaches it; see docs/slurm.md.
+//   - At most UpgradeStepSize nodes boot at a time. See [Order] for how many drain.
+//   - A node counts as upgraded when the boot service reports success, the node has registered with
+//     a new boot time, [Session.Image] and [Session.Health] pass, and the node accepts jobs. A node
+//     that someone drains after its boot fails.
+//   - The session halts when MaxFailed nodes have failed. Nodes that are already booting continue.
 //   - A node that fails after it was touched stays out of service, and its reboot is withdrawn. Any
 //     other node that is not upgraded returns to its earlier state.
 //   - A node that is dead before its turn is deferred. So is a sleeping node, unless the boot
-//     service can turn it on. A node that runs the image already is skipped. These nodes use
+//     service can power it on. A node that already runs the image is skipped. These nodes use
 //     neither a boot slot nor the failure budget. See [Selection].
-//   - A node that runs the image, but fails [Session.Health] when it is selected, is upgraded
-//     again, whoever has drained or resumed the node.
+//   - A node that runs the image but fails [Session.Health] when it is selected is upgraded again,
+//     no matter who has drained or resumed it.
 //   - A session succeeds only if no node has failed or is deferred.
-//   - A node that was drained or down, and responds, is upgraded last. It stays drained with its
-//     reason, unless the reason is exactly that of a failed upgrade. Its state at its turn counts.
-//   - A node that another session has drained fails, and is not touched.
-//   - An outage of a service of up to an hour fails no node, and counts towards no timeout.
-//   - The nodes are those that were selected when the session was created.
+//   - A node that was drained or down, but is reachable, is upgraded last. It stays drained and
+//     keeps its reason, unless that is exactly the reason left by a failed upgrade. What counts is
+//     the node's state when its turn comes.
+//   - A node that another session has drained fails without being touched.
+//   - A service outage of up to an hour does not fail any node or count toward any timeout.
+//   - The set of nodes is fixed when the session is created.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	jobs := job.New(s.Journal, Kind(s)).With(opts...)
 	jobs.PollInterval = s.PollInterval
@@ -186,8 +197,8 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), "")
 }
 
-// isRetrySafe reports whether repeating [Run] reboots no node again. Without an ID, the call may
-// start a new session, which would also take further nodes down.
+// isRetrySafe reports whether [Run] can be called again without rebooting any node a second time.
+// Without an ID, the call may start a new session, which would also take more nodes down.
 func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) bool {
 	status, err := jobs.Get(ctx, id, job.WithSteps)
 	if err != nil {
@@ -201,28 +212,30 @@ func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) 
 	})
 }
 
-// Kind returns the kind of job whose specs are [Spec], with the transports and times of template.
-// The hosts of such a job are its nodes. A job claims its nodes and its groups.
+// Kind returns the job kind for [Spec], using the transports and timeouts of template. The job's
+// hosts are the selected nodes, and the job claims those nodes and its groups.
 //
-// A job is refused as [lifecycle.Invalid] with [FieldErrors] unless the groups exist, the starting
-// group has nodes, the other two are empty, the workload manager knows all nodes, and the template
-// can boot them. [Check] must pass too. A job whose nodes would all be deferred as dead or asleep
-// is refused as [lifecycle.Precondition].
+// A job is rejected as [lifecycle.Invalid] with [FieldErrors] unless the groups exist, the starting
+// group has nodes, the other two groups are empty, the workload manager knows all nodes, and the
+// template can boot them. [Check] must also pass. A job whose nodes are all dead or asleep is
+// rejected as [lifecycle.Precondition].
 //
-// The Details of a [job.Preview] is a [Selection], and its Spec has ExpectedNodes. Its schedule
-// leaves out the time that nodes wait for their jobs.
+// In a [job.Preview], Details is a [Selection] and the Spec has ExpectedNodes set. The schedule
+// does not include the time that nodes spend waiting for their jobs.
 //
-// # The record of a node
+// # Recovery
 //
-// Each node is a host of the job, and has a run of its own. The results of its steps are durable:
-// record (state and reason before the drain), drain (the same at its turn, and the last boot time),
-// reboot (requested), boot (verified), verify, resume, cleanup. Another process continues from
-// there after a crash. The record says whose drain a node has. Slurm's reason counts only when
-// somebody has given a new one, because Slurm itself drops and replaces reasons.
+// Each node has its own run, whose step results are journaled so that another process can continue
+// after a crash. The steps are record (the state and reason before the drain), drain (the same at
+// the node's turn, and its last boot time), reboot (requested), boot (verified), verify, resume and
+// cleanup. The journal also determines who drained a node. Slurm drops and replaces reasons by
+// itself, so its reason is used only when someone has set a new one.
 //
-// Pause and cancel take effect until a node's reboot begins: a node that drains returns to service,
-// and a node that boots is finished. [job.Service.Continue] tries the failed and deferred nodes of
-// a halted or deferred session again. After a session that is done, create a new one for them.
+// # Pausing and canceling
+//
+// Pause and cancel affect a node only until its reboot starts: a draining node returns to service,
+// and a booting node finishes its upgrade. [job.Service.Continue] retries the failed and deferred
+// nodes of a halted or deferred session. If the session is done, create a new one for them.
 func Kind(template Session) job.Kind {
 	return job.Define(job.Definition[Spec, Selection]{
 		NewID: randid.UUID,
@@ -254,7 +267,8 @@ func Kind(template Session) job.Kind {
 	})
 }
 
-// adviseCancel offers the way out of a session that has drained nodes.
+// adviseCancel suggests canceling an open session that has drained nodes, which returns them to
+// service.
 func adviseCancel(_ context.Context, s job.Status, _ Spec, _ Selection) []job.Advice {
 	isRunning := func(h job.HostStatus) bool { return h.State == job.HostRunning }
 	if s.State != lifecycle.StateOpen || !slices.ContainsFunc(s.Hosts, isRunning) {
@@ -276,21 +290,21 @@ func (s Session) missingTransportName() string {
 	return ""
 }
 
-// sessionExecutor has the state that the runs of a session's nodes share in one process.
+// sessionExecutor holds the state shared by a session's node runs within one process.
 type sessionExecutor struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
 	starts    slots.Pool           // see BootTraits.Slots
-	left      map[string]Exception // the nodes that the selection leaves alone
-	requestID string               // for Boot; new in each owner, so that a retried node gets a new reboot
+	left      map[string]Exception // the nodes that the selection skipped or deferred
+	requestID string               // for Boot; unique per owner, so that a retried node is rebooted again
 	firstBoot atomic.Int64         // duration of the first boot that this owner has seen
 
-	starting sync.Map // by node: the context of the step that waits for Boot.Start
+	starting sync.Map // by node: the context of the step that is waiting for Boot.Start
 }
 
-// pollInterval returns Session.PollInterval, or its default. A node loses about one interval: half
-// when its jobs end, and half when it has booted.
+// pollInterval returns Session.PollInterval or its default. Polling delays each node by about one
+// interval: half when its jobs end, and half when it has booted.
 func (d *sessionExecutor) pollInterval() time.Duration {
 	boot := time.Duration(d.firstBoot.Load())
 	if d.PollInterval > 0 || boot == 0 {
@@ -299,7 +313,7 @@ func (d *sessionExecutor) pollInterval() time.Duration {
 	return min(max(minPollInterval, (boot/pollsPerBoot).Truncate(time.Second)), rollout.DefaultPollInterval)
 }
 
-// linger returns how long a call of a service waits for other nodes to join.
+// linger returns how long a service call waits for other nodes to join its batch.
 func (d *sessionExecutor) linger() time.Duration { return min(d.pollInterval()/10, maxLinger) }
 
 func (s Session) newExecutor(selection Selection) *sessionExecutor {
@@ -329,7 +343,7 @@ func (s Session) buildRollout(selection Selection) *rollout.Rollout {
 	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows}
 	policy.Budget.Total.Count = s.maxFailed() - 1
 	if s.Order == AsFree {
-		policy.MaxConcurrent += len(selection.Nodes) // the scheduler has the limits
+		policy.MaxConcurrent += len(selection.Nodes) // the scheduler enforces the limits
 	}
 	return &rollout.Rollout{
 		Hosts: selection.Hosts(), Policy: policy, PollInterval: s.PollInterval,

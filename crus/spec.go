@@ -10,52 +10,52 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Spec is the request for a session: the six fields of the CRUS API, and optional further ones.
-// Select the nodes by exactly one of StartingLabel, Nodes and Partition. StartingLabel needs the
-// two other labels, and the other selections take none.
+// Spec is the request for a session: the six fields of the CRUS API, plus optional extensions.
+// Select nodes with exactly one of StartingLabel, Nodes and Partition. StartingLabel requires the
+// other two labels; Nodes and Partition do not allow them.
 type Spec struct {
-	FailedLabel         string `json:"failed_label"`          // group that receives the nodes that fail; empty at first
-	StartingLabel       string `json:"starting_label"`        // group of the nodes to upgrade
-	UpgradeStepSize     int    `json:"upgrade_step_size"`     // how many nodes boot at a time, at most
+	FailedLabel         string `json:"failed_label"`          // group for failed nodes; must start empty
+	StartingLabel       string `json:"starting_label"`        // group of nodes to upgrade
+	UpgradeStepSize     int    `json:"upgrade_step_size"`     // maximum number of nodes booting at once
 	UpgradeTemplateID   string `json:"upgrade_template_id"`   // name of the boot template or image
-	UpgradingLabel      string `json:"upgrading_label"`       // group of the nodes that boot; empty at first
+	UpgradingLabel      string `json:"upgrading_label"`       // group for booting nodes; must start empty
 	WorkloadManagerType string `json:"workload_manager_type"` // "slurm"
 
 	Nodes     string `json:"nodes,omitempty"`     // a host list: "cn[001-128],gpu1"
-	Partition string `json:"partition,omitempty"` // a partition of the workload manager
+	Partition string `json:"partition,omitempty"` // a workload manager partition
 	Order     Order  `json:"order,omitempty"`     // Default: InSteps
-	// MaxDraining limits the drained nodes that wait for their jobs in the order AsFree. Default:
-	// no limit, but nodes are drained only as fast as they could boot.
+	// MaxDraining limits how many drained nodes may be waiting for their jobs in the AsFree order.
+	// Default: no limit, but nodes are drained only as fast as they can boot.
 	MaxDraining int `json:"max_draining,omitempty"`
 	// MaxFailed is the number of failed nodes at which the session halts. Default: UpgradeStepSize.
-	// By default, the order AsFree also halts if the first node cannot be rebooted, or the first
-	// two fail.
+	// If it is not set, the AsFree order also halts when the first node cannot be rebooted or the
+	// first two nodes fail.
 	MaxFailed int `json:"max_failed,omitempty"`
-	// RebootCurrent also reboots the nodes that run the image already. A Spec with only the six
-	// fields of the CRUS API always does, because a template can change under its name.
+	// RebootCurrent also reboots nodes that already run the image. A Spec with only the six CRUS
+	// API fields always does this, because a template can change while keeping its name.
 	RebootCurrent bool `json:"reboot_current,omitempty"`
-	// ExpectedNodes are the Nodes of a confirmed [Selection]. A session that would
-	// boot another node is refused as [lifecycle.Conflict]. nil allows all, an empty list none.
-	// A session that is continued also boots the nodes that the preview has shown as deferred.
+	// ExpectedNodes are the Nodes of a confirmed [Selection]. A session that would boot any other
+	// node is rejected as [lifecycle.Conflict]. nil allows all nodes, and an empty list allows
+	// none. A continued session also boots the nodes that the preview listed as deferred.
 	ExpectedNodes []string `json:"expected_nodes,omitzero"`
 }
 
-// Order is the order in which a session takes its nodes.
+// Order determines how a session works through its nodes.
 type Order string
 
 // The orders.
 const (
-	// InSteps drains UpgradeStepSize nodes, reboots them together when all are idle, and then
-	// begins the next step. One long job keeps the other nodes of its step idle.
+	// InSteps drains UpgradeStepSize nodes, reboots them together once all are idle, and then
+	// starts the next step. A single long job keeps the other nodes in its step idle.
 	InSteps Order = "steps"
-	// AsFree first upgrades one node, for which at most three busy nodes drain. Then it drains the
-	// nodes that run jobs, and reboots each when its jobs have ended. Idle nodes stay in service
-	// until they can boot. If twice UpgradeStepSize nodes are drained and empty, a further node
-	// whose jobs end returns to service until there is room.
+	// AsFree first upgrades a single node, draining at most three busy nodes to get one. It then
+	// drains the nodes that are running jobs, and reboots each as soon as its jobs have ended. Idle
+	// nodes stay in service until they can boot. Once twice UpgradeStepSize nodes are drained and
+	// idle, any other node whose jobs end returns to service until there is room.
 	AsFree Order = "as-free"
 )
 
-// JobKind returns "crus", the kind of a session in a job.Service.
+// JobKind returns "crus", the job kind of a session in a job.Service.
 func (Spec) JobKind() string { return "crus" }
 
 func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
@@ -63,14 +63,14 @@ func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
 // isOriginalRequest reports whether the spec has only the six fields of the CRUS API.
 func (s Spec) isOriginalRequest() bool { return s.usesGroups() && s.Order == "" && s.MaxFailed == 0 }
 
-// FieldErrors lists the problems of a [Spec] by the JSON names of its fields. It is returned inside
-// a [lifecycle.Invalid] error.
+// FieldErrors lists the problems with a [Spec], keyed by JSON field name. It is wrapped in a
+// [lifecycle.Invalid] error.
 type FieldErrors map[string][]string
 
 // ErrorType implements [lifecycle.DurableError].
 func (FieldErrors) ErrorType() string { return "crus.FieldErrors" }
 
-// Error returns one line, in the order of the names.
+// Error returns all problems on one line, sorted by field name.
 func (e FieldErrors) Error() string {
 	var parts []string
 	for _, field := range slices.Sorted(maps.Keys(e)) {
@@ -81,7 +81,7 @@ func (e FieldErrors) Error() string {
 
 func (e FieldErrors) addProblem(field, problem string) { e[field] = append(e[field], problem) }
 
-// errOrNil returns nil when nothing is wrong.
+// errOrNil returns e as an Invalid error, or nil if e is empty.
 func (e FieldErrors) errOrNil() error {
 	if len(e) == 0 {
 		return nil
@@ -89,7 +89,7 @@ func (e FieldErrors) errOrNil() error {
 	return &lifecycle.Error{Kind: lifecycle.Invalid, Err: e}
 }
 
-// groupLabel matches the labels of groups in HSM.
+// groupLabel matches valid HSM group labels.
 var groupLabel = regexp.MustCompile(`^[a-z0-9_:.-]{1,120}$`)
 
 type labelField struct{ field, label string }

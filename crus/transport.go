@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Groups are named groups of nodes. Implementations are safe for concurrent use. An unknown group
-// is a [github.com/ncnkit/lifecycle.NotFound].
+// Groups manages named groups of nodes. Implementations must be safe for concurrent use, and return
+// [github.com/ncnkit/lifecycle.NotFound] for an unknown group.
 //
 // Groups may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Groups interface {
@@ -19,10 +19,11 @@ type Groups interface {
 	Remove(ctx context.Context, label string, nodes []string) error
 }
 
-// Boot reboots nodes into the image of a template. Implementations are safe for concurrent use.
+// Boot reboots nodes into a template's image. Implementations must be safe for concurrent use.
 //
-// The caller chooses the id of a request: at most 40 of a-z, 0-9 and -. Several calls of Start may
-// share an id. A node is identified with its request, so that another process finds it again.
+// The caller chooses the request id: up to 40 characters from a-z, 0-9 and -. Several calls to
+// Start may share an id. Implementations associate each node with its request, so that another
+// process can look up the node's progress.
 //
 // Boot may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Boot interface {
@@ -30,21 +31,22 @@ type Boot interface {
 	// unknown template is NotFound, and an unusable one is Invalid. If the template's only problem
 	// is that it does not select some of the nodes, the Invalid error wraps an [UncoveredError].
 	CheckCanBoot(ctx context.Context, template string, nodes []string) error
-	// Start requests the reboot of exactly these nodes, whose status is [BootNone] or
+	// Start requests a reboot of exactly these nodes. Their status must be [BootNone] or
 	// [BootPartial].
 	Start(ctx context.Context, id, template string, nodes []string) error
-	// Status returns the progress of the request, in the order of the nodes.
+	// Status returns the request's progress for each node, in the same order as nodes.
 	Status(ctx context.Context, id string, nodes []string) ([]BootStatus, error)
 	// Cancel withdraws the request, so that nothing further happens to the nodes. Other nodes of
 	// the request that were not touched yet may return to [BootNone]. Canceling an unknown or
 	// finished request is not an error.
 	Cancel(ctx context.Context, id string, nodes []string) error
-	// Traits describes the service, without I/O.
+	// Traits describes the service. It does no I/O.
 	Traits() BootTraits
 }
 
-// UncoveredError reports the nodes that a boot template does not select at present. A session
-// accepts such a template if it names the upgrading group, which gets each node before its boot.
+// UncoveredError reports the nodes that a boot template does not currently select. A session
+// accepts such a template if it names the upgrading group, because each node joins that group
+// before it boots.
 type UncoveredError struct {
 	Template string
 	Nodes    []string // the nodes that the template does not select; at least one
@@ -57,21 +59,22 @@ func (e *UncoveredError) Error() string {
 
 // BootTraits describes a [Boot].
 type BootTraits struct {
-	// PowersOn means that the service can boot a node that is off. Otherwise, sleeping nodes are
-	// left alone.
+	// PowersOn means that the service can boot a node that is powered off. Otherwise, sleeping
+	// nodes are deferred.
 	PowersOn bool
-	// Queues means that the service may still begin a request shortly after Cancel. A failed node
-	// is then watched for 15 times Session.SettleTime.
+	// Queues means that the service may still start a request shortly after Cancel. The session
+	// then watches a failed node for 15 times Session.SettleTime.
 	Queues bool
 	// UsesWLM means that the workload manager reboots the nodes, so [Check] examines its settings.
 	UsesWLM bool
-	// IgnoresTemplate means that the service selects no image. A session that names one then needs
-	// Session.Image, because its nodes would count as upgraded with their old image.
+	// IgnoresTemplate means that the service does not select an image. A session that names a
+	// template then requires Session.Image; otherwise nodes would count as upgraded while still
+	// running their old image.
 	IgnoresTemplate bool
-	// Slots limits the nodes for which Start runs at a time, each in its own call, to the capacity
-	// of the channel. The other nodes wait untouched, so a cancel or a stop spares them. Return the
-	// same channel at each call, so that all sessions share it. Only sessions may use the channel.
-	// Without a capacity, there is no limit.
+	// Slots limits concurrent calls to Start to the channel's capacity, with one node per call. The
+	// other nodes wait untouched, so a cancel or a stop leaves them as they are. Traits must always
+	// return the same channel, so that all sessions share it, and nothing else may use the channel.
+	// A nil or unbuffered channel means no limit.
 	Slots chan struct{}
 }
 
@@ -88,37 +91,37 @@ const (
 	BootFailed  BootState = "failed"  // the node may be off, or run any image
 )
 
-// BootStatus is the progress of a node's reboot, a plain value.
+// BootStatus is the state of a node's reboot, with a message. It is a plain value.
 type BootStatus struct {
 	State   BootState
-	Message string // for people: what happens now, or what failed
+	Message string // human-readable: what is happening, or what failed
 }
 
-// WLM is a workload manager. Each call is for many nodes. Implementations are safe for concurrent
-// use.
+// WLM is a workload manager. Each call handles many nodes. Implementations must be safe for
+// concurrent use.
 //
 // WLM may gain methods before v1: see "Compatibility" in docs/limits.md.
 type WLM interface {
 	// PartitionNodes returns the nodes of a partition. An unknown or empty partition is NotFound.
 	PartitionNodes(ctx context.Context, name string) ([]string, error)
-	// NodeStates returns the states of the nodes, in their order.
+	// NodeStates returns the state of each node, in the same order as nodes.
 	NodeStates(ctx context.Context, nodes []string) ([]Node, error)
 	// Drain stops new jobs from starting on the nodes; running jobs continue. The reason replaces
 	// an earlier one.
 	Drain(ctx context.Context, nodes []string, reason string) error
 	// Resume returns drained and down nodes to service. Nodes that are in service are ignored.
 	Resume(ctx context.Context, nodes []string) error
-	// Undrain removes the drain of nodes. A node that is down stays down.
+	// Undrain clears the drain on nodes. A node that is down stays down.
 	Undrain(ctx context.Context, nodes []string) error
 	// Fail drains nodes that need an administrator's attention.
 	Fail(ctx context.Context, nodes []string, reason string) error
-	// Wake turns on nodes that are off to save power, and keeps their drains.
+	// Wake powers on nodes that are off to save power. Drained nodes stay drained.
 	Wake(ctx context.Context, nodes []string) error
-	// Settings returns the settings on which an upgrade depends, and changes nothing.
+	// Settings returns the settings that an upgrade depends on. It changes nothing.
 	Settings(ctx context.Context) (WLMSettings, error)
 }
 
-// WLMSettings are the settings of a workload manager, a plain value.
+// WLMSettings holds the workload manager settings that affect an upgrade. It is a plain value.
 type WLMSettings struct {
 	MayChangeNodes     bool          // the caller may drain and resume nodes
 	CanReboot          bool          // Slurm has a RebootProgram
@@ -126,42 +129,43 @@ type WLMSettings struct {
 	ResumesBootedNodes bool          // Slurm's ReturnToService is 2
 }
 
-// Node is a node as the workload manager sees it, a plain value. A node can be neither Idle nor
-// Busy, for example right after a restart of the workload manager.
+// Node is a node's state as the workload manager reports it. It is a plain value. A node can be
+// neither Idle nor Busy, for example right after the workload manager restarts.
 type Node struct {
 	Name  string
-	State string // in the workload manager's words; empty for an unknown node
+	State string // as the workload manager reports it; empty for an unknown node
 
 	Busy       bool // a job is on the node: running, suspended or in its epilog
 	Idle       bool // no job is on the node, and the workload manager is not about to reboot it or turn it off
-	Responding bool // the node has registered, and responds
+	Responding bool // the node has registered and is reachable
 	Down       bool // the node gets no jobs until it is resumed, even if it responds
 	Invalid    bool // the node has registered with less hardware than is configured
 	Rebooting  bool // the workload manager has a reboot of its own pending or under way
-	PoweringUp bool // the node is started for a job, which a drain would requeue
-	Asleep     bool // the workload manager turns the node off to save power, or has done so
+	PoweringUp bool // the node is powering up for a job, which a drain would requeue
+	Asleep     bool // the node is powering down or powered down to save power
 
 	CompletingJobs string // IDs of the jobs that have ended, but still hold the node: "41,42"
 
 	Drained    bool      // the node gets no new jobs
 	Reason     string    // why the node is drained or down
-	ReasonTime time.Time // when Reason was set, by the clock of Booted
+	ReasonTime time.Time // when Reason was set, on the same clock as Booted
 	Booted     time.Time // when its operating system started, to within 2 seconds; zero if unknown
 }
 
 // AcceptsJobs reports whether the workload manager would start a job on the node.
 func (n Node) AcceptsJobs() bool { return n.Responding && !n.Down && !n.Invalid && !n.Drained }
 
-// isOut reports whether the node is out of service until somebody resumes it. The drain of a
-// pending "scontrol reboot ASAP" ends by itself.
+// isOut reports whether the node is out of service until someone resumes it. The drain set by a
+// pending "scontrol reboot ASAP" does not count, because it ends by itself.
 func (n Node) isOut() bool { return (n.Drained || n.Down) && !n.Rebooting }
 
-// isSilent reports whether the node did not respond, and nothing explains that.
+// isSilent reports whether the node is not responding, for no known reason.
 func (n Node) isSilent() bool {
 	return !n.Responding && !n.Busy && !n.Asleep && !n.Rebooting && !n.hasFailureMark()
 }
 
-// isDoubtful reports whether the node may be broken already. A node that was not read is not.
+// isDoubtful reports whether the node may already be broken. It is false if the node's state has
+// not been read.
 func (n Node) isDoubtful() bool {
 	isOutForOthers := n.isOut() && !n.IsDrainedBySession()
 	return n.State != "" && (isOutForOthers || n.Invalid || n.isSilent())

@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// verifyImageAndHealth runs the site's checks while the node is still drained. A node registers
-// before all its services are up, so a check may fail for a while.
+// verifyImageAndHealth runs the site's checks while the node is still drained. Failures are retried
+// for a while, because a node registers before all of its services are up.
 func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
 	if n.Image == nil && n.Health == nil {
@@ -24,7 +24,7 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 		waited += time.Since(began)
 		state, err := n.readWLMState(ctx)
 		isUnreachable := lifecycle.KindOf(failure).Temporary() || (err == nil && !state.Responding)
-		switch { // a change that fails is tried again at the next poll
+		switch { // errors are ignored because the next poll retries the change
 		case err != nil:
 		case !state.Drained:
 			_ = n.drainInWLM(ctx, n.reasonToKeep(ctx))

@@ -3,12 +3,12 @@
 //
 //	boot := bos.New(bos.Config{URL: "https://api-gw-service-nmn.local/apis/bos", Tokens: tokens, Inventory: hsm.New(…)})
 //
-// A session of BOS that is "complete" is one in which nothing more happens: nodes may have failed,
-// been left out because they are locked or disabled in HSM, or been taken over by another session.
-// So each node is asked for.
+// A "complete" BOS session is not necessarily a successful one: nodes may have failed, been left
+// out because they are locked or disabled in HSM, or been taken over by another session. The client
+// therefore queries the status of each node.
 //
-// The sessions of a request are named after its ID. A component keeps the name of its last session,
-// even when that session was deleted; deleting a session does not stop its reboots.
+// BOS sessions are named after the request ID. A component keeps the name of its last session even
+// after that session is deleted, and deleting a session does not stop its reboots.
 package bos
 
 import (
@@ -28,29 +28,29 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// Config configures the access to BOS.
+// Config configures access to BOS.
 type Config struct {
 	URL string // base URL without the version: "https://api-gw-service-nmn.local/apis/bos"
-	// HTTP sets the CA bundle, proxy, tracing, and the timeout of one attempt at a request.
-	// Default: a plain client, and 30 s.
+	// HTTP sets the CA bundle, proxy, tracing, and the timeout for each request attempt. Default: a
+	// plain client with a 30 s timeout.
 	HTTP   *http.Client
 	Tokens lifecycle.TokenSource // nil means that no token is sent
 
-	// Inventory resolves the groups and roles of templates. If nil, a template with groups or roles
-	// is assumed to cover all nodes.
+	// Inventory resolves the groups and roles that templates refer to. If nil, a template with
+	// groups or roles is assumed to cover all nodes.
 	Inventory Inventory
-	// SkipValidation accepts templates that BOS does not report as valid. The response of BOS does
-	// not distinguish warnings from errors.
+	// SkipValidation accepts templates that BOS does not report as valid. This can be necessary
+	// because BOS does not distinguish warnings from errors.
 	SkipValidation bool
 }
 
-// Inventory has the groups and roles of nodes. Package crus/hsm implements it.
+// Inventory looks up nodes by group or role. Package crus/hsm implements it.
 type Inventory interface {
 	Members(ctx context.Context, label string) ([]string, error)
 	RoleMembers(ctx context.Context, role string) ([]string, error)
 }
 
-// client is the Boot of [New].
+// client is the crus.Boot that [New] returns.
 type client struct {
 	http *httpx.Client
 	cfg  Config
@@ -58,16 +58,16 @@ type client struct {
 
 var _ crus.Boot = (*client)(nil)
 
-// New returns the [crus.Boot] of BOS, and does no I/O; the first use reports a bad Config as
-// Invalid.
+// New returns a [crus.Boot] backed by BOS. It does no I/O; an invalid Config is reported as Invalid
+// on first use.
 //
-// BOS calls a node stable only if the node reports the boot artifacts of the template, so
-// [crus.BootDone] proves the image. Cancel deletes the pending sessions that have one of the nodes,
-// and disables the components on which BOS works. A power command that BOS has sent is not undone.
+// BOS considers a node stable only if it reports the template's boot artifacts, so [crus.BootDone]
+// verifies the image. Cancel deletes pending sessions that include any of the nodes, and disables
+// the components that BOS is working on. It cannot undo a power command that BOS has already sent.
 //
-// The kinds of its errors: NotFound for an unknown template; Invalid for a template that BOS
-// refuses to boot; Unknown when the response to Start was lost; Unauthenticated, Denied,
-// Unavailable, Canceled and Timeout.
+// Errors: NotFound for an unknown template; Invalid for a template that BOS refuses to boot;
+// Unknown if the response to Start was lost; Unauthenticated, Denied, Unavailable, Canceled and
+// Timeout.
 func New(cfg Config) crus.Boot {
 	return &client{
 		httpx.New(httpx.Config{
@@ -76,8 +76,8 @@ func New(cfg Config) crus.Boot {
 	}
 }
 
-// getJSON reads from BOS. A 404 counts as NotFound only if BOS itself sent it: a gateway may have
-// no route to BOS while it starts.
+// getJSON sends a GET request to BOS. A 404 counts as NotFound only if BOS itself sent it, because
+// a gateway that is starting up may not have a route to BOS yet.
 func (c *client) getJSON(ctx context.Context, path string, query url.Values, out any) error {
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path, Query: query}, out)
 	var status *httpx.StatusError
@@ -112,7 +112,7 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 		return err
 	}
 	if !c.cfg.SkipValidation {
-		var verdict string // with status 200, valid or not
+		var verdict string // BOS returns status 200 whether or not the template is valid
 		if err := c.getJSON(ctx, "/v2/sessiontemplatesvalid/"+url.PathEscape(name), nil, &verdict); err != nil {
 			return err
 		}
@@ -141,8 +141,7 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 	return nil
 }
 
-// listBootSetNodes returns the nodes of a boot set. Like BOS, listBootSetNodes ignores unknown
-// groups.
+// listBootSetNodes returns the nodes in a boot set. Like BOS, it ignores unknown groups.
 func (c *client) listBootSetNodes(ctx context.Context, set bootSet) ([]string, error) {
 	nodes := set.Nodes
 	for i, name := range slices.Concat(set.Groups, set.Roles) {
@@ -159,7 +158,8 @@ func (c *client) listBootSetNodes(ctx context.Context, set bootSet) ([]string, e
 	return nodes, nil
 }
 
-// xnamePattern matches nodes. BOS interprets other words in a limit as groups, roles and operators.
+// xnamePattern matches node xnames. BOS interprets anything else in a limit as a group, a role or
+// an operator.
 var xnamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.
@@ -178,26 +178,29 @@ func (c *client) createRebootSession(ctx context.Context, id, template string, x
 	}
 	limit := strings.Join(slices.Sorted(slices.Values(xnames)), ",")
 	name := fmt.Sprintf("%s-%.5x", id, sha256.Sum256([]byte(limit)))
-	var session struct{} // older versions of BOS replace a session of that name, and reboot its nodes again
+
+	// Check whether the session exists, because older versions of BOS would replace it and reboot
+	// its nodes again.
+	var session struct{}
 	if err := c.getJSON(ctx, "/v2/sessions/"+url.PathEscape(name), nil, &session); !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
 	body := map[string]string{"name": name, "operation": "reboot", "template_name": template, "limit": limit}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPost, Path: "/v2/sessions", JSON: body}, nil)
 	var status *httpx.StatusError
-	if errors.As(err, &status) && status.Status == http.StatusConflict { // a session of that name exists
+	if errors.As(err, &status) && status.Status == http.StatusConflict { // the session already exists
 		return nil
 	}
 	return err
 }
 
-// withdrawnMessage is the error that Cancel gives a component. Without it, a component that is
-// disabled before BOS has begun would look like one that has booted.
+// withdrawnMessage is the error that Cancel sets on a component. Without it, a component that was
+// disabled before BOS started on it would look as if it had booted.
 const withdrawnMessage = "the reboot was withdrawn"
 
 type component struct {
 	ID      string `json:"id"`
-	Enabled bool   `json:"enabled"` // BOS works on it, even while its status is "stable"
+	Enabled bool   `json:"enabled"` // BOS is working on it, even if its status is "stable"
 	Error   string `json:"error"`
 	Session string `json:"session"`
 	Status  struct {
@@ -208,7 +211,7 @@ type component struct {
 type session struct {
 	Name       string `json:"name"`
 	Limit      string `json:"limit"`
-	Components string `json:"components"` // those of Limit that BOS has accepted
+	Components string `json:"components"` // the nodes in Limit that BOS has accepted
 	Status     struct {
 		Status string `json:"status"`
 		Error  string `json:"error"`
@@ -234,7 +237,7 @@ func (c *client) readComponents(ctx context.Context, xnames []string) (map[strin
 	return byID, nil
 }
 
-// readSessionsByNode returns the sessions of a request, by the nodes of their limits.
+// readSessionsByNode returns a request's sessions, keyed by each node in their limits.
 func (c *client) readSessionsByNode(ctx context.Context, id string, query url.Values) (map[string]session, error) {
 	var all []session
 	err := c.getJSON(ctx, "/v2/sessions", query, &all)
@@ -249,8 +252,8 @@ func (c *client) readSessionsByNode(ctx context.Context, id string, query url.Va
 	return byNode, err
 }
 
-// Status implements [crus.Boot]. BOS calls a node stable only if the node reports the boot
-// artifacts of the template, so [crus.BootDone] proves the image.
+// Status implements [crus.Boot]. BOS considers a node stable only if it reports the template's boot
+// artifacts, so [crus.BootDone] verifies the image.
 func (c *client) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
 	components, err := c.readComponents(ctx, xnames)
 	var sessions map[string]session
@@ -290,8 +293,9 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 	return crus.BootSkipped, cmp.Or(s.Status.Error, "BOS left the node out: is it locked or disabled in HSM?")
 }
 
-// Cancel implements [crus.Boot]. It deletes the pending sessions that have one of the nodes, and
-// disables the components on which BOS works. A power command that BOS has sent is not undone.
+// Cancel implements [crus.Boot]. It deletes pending sessions that include any of the nodes, and
+// disables the components that BOS is working on. It cannot undo a power command that BOS has
+// already sent.
 func (c *client) Cancel(ctx context.Context, id string, xnames []string) error {
 	return lifecycle.Wrap(c.cancelPendingReboots(ctx, id, xnames), "")
 }

@@ -1,12 +1,12 @@
-// Package crustest tests implementations of the transports of package crus: [Groups], [Boot] and
-// [WLM].
+// Package crustest provides conformance tests for implementations of the crus transports: [Groups],
+// [Boot] and [WLM].
 //
 //	func TestConformance(t *testing.T) {
 //		crustest.Groups(t, mine.New(…), crustest.Site{Nodes: xnames, Group: "empty", …})
 //	}
 //
-// Each takes a small interface instead of a *testing.T, so that a command can run it against real
-// services, on nodes that may be rebooted.
+// Each test takes a small interface instead of a *testing.T, so that a command can run it against
+// real services, using nodes that may be rebooted.
 package crustest
 
 import (
@@ -27,13 +27,13 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Site is what the suites use of a site. A Site is a plain value.
+// Site describes the resources that the tests may use. It is a plain value.
 type Site struct {
 	Nodes        []string      // xnames of at least 3 nodes that are idle, in service, and may be rebooted
 	Group        string        // an empty group
-	Template     string        // a boot template of all of the nodes
+	Template     string        // a boot template that covers all of the nodes
 	PollInterval time.Duration // polling interval
-	Timeout      time.Duration // for a reboot to end
+	Timeout      time.Duration // how long to wait for a reboot
 }
 
 func requireNoError(tb TB, what string, err error) {
@@ -84,7 +84,8 @@ func Groups(tb TB, g crus.Groups, s Site) {
 func WLM(tb TB, w crus.WLM, s Site) {
 	tb.Helper()
 	ctx := tb.Context()
-	// soon waits until all nodes are as wanted: a workload manager may need a moment.
+	// soon waits until every node satisfies as, because a workload manager may take a moment to
+	// apply a change.
 	soon := func(what string, xnames []string, as func(crus.Node) bool) {
 		tb.Helper()
 		err := lifecycle.Wait(ctx, what, s.PollInterval, s.Timeout, func(ctx context.Context) (bool, string, error) {
@@ -147,8 +148,8 @@ func WLM(tb TB, w crus.WLM, s Site) {
 	soon("drain no nodes", s.Nodes, free)
 }
 
-// Boot checks an implementation of [crus.Boot]. Two of the nodes are rebooted, and no other.
-// Drain them first.
+// Boot checks an implementation of [crus.Boot]. It reboots exactly two of the nodes, so drain them
+// first.
 func Boot(tb TB, b crus.Boot, s Site) {
 	tb.Helper()
 	ctx := tb.Context()

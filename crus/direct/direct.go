@@ -21,71 +21,74 @@ import (
 
 // Config configures how nodes are rebooted. Set Script or Command, Power, or both.
 type Config struct {
-	// BSS gets the image of each node. If BSS records fetches, a node has booted only once it has
-	// fetched its boot script. Default: the image is chosen by Command, or stays the same.
+	// BSS is where each node's image is set. If BSS records fetches, a node counts as booted only
+	// after it has fetched its boot script. Default: Command selects the image, or the image stays
+	// the same.
 	BSS bss.API
-	// Images are the boot templates for BSS, by the name in a session's UpgradeTemplateID.
+	// Images are the boot templates for BSS, keyed by the name in a session's UpgradeTemplateID.
 	Images map[string]Image
 
-	// Command selects the image, and without Power also reboots the node. It need not wait for the
-	// boot, but must not defer the reboot: nothing can withdraw it. It must keep the reason of the
-	// node's drain. Up to [MaxCommands] run at a time, each for up to an hour.
+	// Command selects the image and, if Power is not set, also reboots the node. It need not wait
+	// for the boot, but it must not schedule the reboot for later, because nothing could withdraw
+	// it. It must not change the node's drain reason. Up to [MaxCommands] commands run at a time,
+	// each for up to an hour.
 	Command func(ctx context.Context, node, image string) error
-	// CommandUsesWLM says that Command runs "scontrol reboot". A session then checks beforehand
+	// CommandUsesWLM declares that Command runs "scontrol reboot". A session then checks in advance
 	// that Slurm is configured for it.
 	CommandUsesWLM bool
-	// Script is a Command that Shell runs, with the template's name in $IMAGE. CommandUsesWLM is
-	// implied if the script has the words "scontrol reboot". A script without the word IMAGE is
-	// assumed to select no image: see [crus.BootTraits].IgnoresTemplate.
+	// Script is an alternative to Command that Shell runs with the template's name in $IMAGE.
+	// CommandUsesWLM is implied if the script contains "scontrol reboot". A script that does not
+	// contain IMAGE is assumed not to select an image; see [crus.BootTraits].IgnoresTemplate.
 	Script string
 	Shell  Shell
 
-	// Power turns nodes off and on. Power needs BMC and WLM.
+	// Power power-cycles nodes. It requires BMC and WLM.
 	Power power.Controller
-	// BootDevice is the device from which Power boots a node, once: [power.PXE], [power.Disk], or
-	// [power.DeviceNone] for the node's own boot order. Default: DeviceNone; with BSS, PXE if the
-	// node's BMC has a boot override.
+	// BootDevice is the device that Power sets for the next boot only: [power.PXE], [power.Disk],
+	// or [power.DeviceNone] for the node's own boot order. Default: DeviceNone; with BSS, PXE if
+	// the node's BMC supports a boot override.
 	BootDevice power.Device
-	// LegacyBoot asks for a legacy boot from that device. Default: UEFI.
+	// LegacyBoot requests a legacy BIOS boot from that device. Default: UEFI.
 	LegacyBoot bool
-	// BMC returns the BMC of a node. Each node needs one of its own.
+	// BMC returns a node's BMC. Nodes must not share a BMC.
 	BMC func(ctx context.Context, node string) (power.BMC, error)
-	// WLM is the workload manager of the sessions. Right before Command and the power-off, it must
-	// show the node drained and idle.
+	// WLM is the sessions' workload manager. It must report the node as drained and idle
+	// immediately before Command runs and before the power-off.
 	WLM crus.WLM
 
-	// Journal records the reboots; use the journal of the sessions. Default: in memory.
+	// Journal records the reboots. Use the same journal as the sessions. Default: in memory.
 	Journal journal.Journal
 }
 
-// Image is what a node boots, a plain value. The kernel command line replaces that of the node.
+// Image is what a node boots. It is a plain value. Params replaces the node's kernel command line.
 type Image struct {
 	Kernel string `json:"kernel"`
 	Initrd string `json:"initrd"`
 	Params string `json:"params"`
 }
 
-// MaxCommands limits the concurrent calls of Config.Command, in all sessions that share the result
+// MaxCommands limits concurrent calls to Config.Command, across all sessions that share the result
 // of [New].
 const MaxCommands = 8
 
 const maxWLMCalls = 8
 
-// booter is the Boot of [New].
+// booter is the crus.Boot that [New] returns.
 type booter struct {
 	cfg      Config
-	starts   slots.Pool    // sessions wait here, before their intent
+	starts   slots.Pool    // sessions wait here before they journal their intent
 	commands slots.Pool    // limits any caller of Start
 	wlmCalls chan struct{} // a send takes a slot, a receive frees it
 
-	invalid error // of Config.Script
+	invalid error // the problem with Config.Script, if any
 }
 
 var _ crus.Boot = (*booter)(nil)
 
-// New returns a [crus.Boot], and does no I/O. Start returns when the commands have run and the
-// nodes are on again; Status then tells which nodes have failed. Without Config.BSS, any template
-// is accepted.
+// New returns a [crus.Boot] that reboots nodes as cfg describes. It does no I/O.
+//
+// Start returns once the commands have run and the nodes are powered on again; Status then reports
+// which nodes failed. Without Config.BSS, any template is accepted.
 func New(cfg Config) crus.Boot {
 	if cfg.Journal == nil {
 		cfg.Journal = journal.NewMemory()
@@ -106,10 +109,10 @@ func New(cfg Config) crus.Boot {
 	}
 }
 
-// scontrolReboot finds that command in a script, outside comments.
+// scontrolReboot matches "scontrol reboot" in a script, except in comments.
 var scontrolReboot = regexp.MustCompile(`(?m)^[^#\n]*\bscontrol[ \t]+(-\S+[ \t]+)*reboot`)
 
-// Traits implements [crus.Boot]. A Command alone is assumed to need a running node.
+// Traits implements [crus.Boot]. Without Power, Command is assumed to need a running node.
 func (c *booter) Traits() crus.BootTraits {
 	commandGetsImage := c.cfg.Command != nil && c.cfg.Script == "" || strings.Contains(c.cfg.Script, "IMAGE")
 	traits := crus.BootTraits{
@@ -177,8 +180,8 @@ func (c *booter) bootDevice() power.Device {
 
 func runID(id, node string) string { return id + "-" + node }
 
-// Start implements [crus.Boot]. Start returns when the commands have run and the nodes are on
-// again. Status tells which nodes have failed.
+// Start implements [crus.Boot]. It returns once the commands have run and the nodes are powered on
+// again. Status reports which nodes failed.
 func (c *booter) Start(ctx context.Context, id, template string, nodes []string) error {
 	if len(nodes) == 0 {
 		return lifecycle.Invalid.Errorf("no nodes are selected")
@@ -200,7 +203,7 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 	return errors.Join(errs...)
 }
 
-// runOrResumeReboot begins or continues the run of a node.
+// runOrResumeReboot starts a node's reboot run, or resumes it if it was interrupted.
 func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
 	status, err := journal.ReadStatus(ctx, c.cfg.Journal, run)
 	isOpen := err == nil && status.State == lifecycle.StateOpen
@@ -235,8 +238,8 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	return engine.Run(ctx, plan, opts...)
 }
 
-// Status implements [crus.Boot]. A reboot that was interrupted is [crus.BootNone], or
-// [crus.BootPartial] once it may have reached the node: Start continues it.
+// Status implements [crus.Boot]. An interrupted reboot is [crus.BootNone], or [crus.BootPartial] if
+// it may have reached the node. Start resumes it in both cases.
 func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
 	all := make([]crus.BootStatus, len(nodes))
 	for i, node := range nodes {
@@ -262,7 +265,7 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 	case run.State == lifecycle.StateRefused:
 		return crus.BootStatus{State: crus.BootSkipped, Message: run.Message}, nil
 	case run.State == lifecycle.StateUnknown && last.Outcome != "":
-		// only the node can tell whether the command has run
+		// The command may or may not have run. Only the node's next boot can show which.
 	case run.State != lifecycle.StateDone:
 		return crus.BootStatus{State: crus.BootFailed, Message: run.Message}, nil
 	}
@@ -284,12 +287,13 @@ func stepMayHaveRebooted(s journal.StepStatus) bool {
 	return (s.ID == stepCommand || s.ID == stepPowerOff) && (s.Begun || s.Outcome != "")
 }
 
-// Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.
+// Cancel implements [crus.Boot]. It ends interrupted reboots, which are the only ones that can be
+// pending.
 func (c *booter) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
 		err := engine.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn",
 			engine.WithJournal(c.cfg.Journal))
-		if errors.Is(err, lifecycle.Precondition) { // the run has ended: only Status still waits for the node
+		if errors.Is(err, lifecycle.Precondition) { // the run has ended, but Status may still be waiting
 			err = c.cfg.Journal.Signal(ctx, runID(id, node), journal.Request{Action: journal.ActionCancel})
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {

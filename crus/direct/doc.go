@@ -1,7 +1,7 @@
-// Package direct implements crus.Boot for sites that have no boot orchestration service. For each
-// node it does what [Config] has, in this order: it writes the image into the boot script service
-// (package bss), runs the site's command, and turns the node off and on through its BMC (package
-// power).
+// Package direct implements crus.Boot for sites without a boot orchestration service. For each node
+// it performs whichever of these steps [Config] enables, in this order: set the image in the boot
+// script service (package bss), run the site's command, and power-cycle the node through its BMC
+// (package power).
 //
 //	shell := direct.Shell{Runner: slurm.Local{}}
 //	boot := direct.New(direct.Config{
@@ -13,7 +13,7 @@
 //		Images: map[string]direct.Image{"cos-2.5": {Kernel: "http://images/kernel", Initrd: "http://images/initrd", Params: "quiet"}},
 //	})
 //
-// Each reboot is a run in the journal. After a crash it is continued: no command runs twice, and no
-// node is turned off twice. Package direct does not see which image a node runs; set Session.Image
-// for that. docs/slurm.md has recipes.
+// Each reboot is a journaled run that resumes after a crash, so no command runs twice and no node
+// is powered off twice. This package cannot see which image a node is running; set Session.Image to
+// verify that. See docs/slurm.md for recipes.
 package direct

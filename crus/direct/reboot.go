@@ -21,22 +21,21 @@ const (
 	stepPowerOff = "power-off"
 )
 
-// shutdownTime is how long the operating system may take to shut down before the node is forced
-// off.
+// shutdownTime is how long the operating system has to shut down before the node is forced off.
 const shutdownTime = 2 * time.Minute
 
 const (
 	commandTimeout = time.Hour
-	idleTimeout    = 8 * time.Minute // until the workload manager shows the node as idle
+	idleTimeout    = 8 * time.Minute // for the workload manager to report the node as idle
 	pollInterval   = 5 * time.Second
 )
 
-// rebootArgs is the journal's record of a node's reboot.
+// rebootArgs holds the journaled arguments of a node's reboot.
 type rebootArgs struct {
 	Node       string `json:"node"`
 	Template   string `json:"template"`
 	HasHistory bool   `json:"hasHistory,omitempty"` // BSS records fetches
-	LastFetch  int64  `json:"lastFetch,omitempty"`  // of the boot script, before the reboot
+	LastFetch  int64  `json:"lastFetch,omitempty"`  // the last boot script fetch before the reboot
 }
 
 func (c *booter) planFromJournalArgs(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
@@ -47,10 +46,10 @@ func (c *booter) planFromJournalArgs(_ context.Context, kind string, text, _ jso
 	return c.buildRebootPlan(args), nil
 }
 
-// buildRebootPlan returns the plan of a reboot. The plan has its own target, because the session's
-// run has locked the node.
+// buildRebootPlan returns the plan for a reboot. It uses a target other than the node's name,
+// because the session's run already holds the lock on that.
 func (c *booter) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
-	args, _ := json.Marshal(a) // strings and numbers
+	args, _ := json.Marshal(a) // cannot fail for strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
 	if c.cfg.BSS != nil {
 		image := c.cfg.Images[a.Template]
@@ -63,7 +62,8 @@ func (c *booter) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 		p.Steps = append(p.Steps, lifecycle.Step{
 			ID: stepCommand, Summary: "run the site's command", Effect: lifecycle.OneShot,
 			Timeout: idleTimeout + commandTimeout,
-			// Wait before the intent. Do checks again, because the journal may be slow.
+			// Wait before the intent is journaled. Do repeats the check, because writing the
+			// journal may be slow.
 			Precondition: func(ctx context.Context) error {
 				_, err := c.awaitDrainedAndIdle(ctx, a.Node)
 				return err
@@ -112,7 +112,8 @@ func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
 	}...)
 }
 
-// setBootDevice accepts a BMC without a boot override, unless the site has named a device.
+// setBootDevice sets the boot override. A BMC that does not support overrides is tolerated, unless
+// the site configured a device explicitly.
 func (c *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
 	if _, err := c.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) && c.cfg.BootDevice == "" {
 		lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so its boot order counts")
@@ -121,9 +122,9 @@ func (c *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
 	return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: c.bootDevice(), EFI: !c.cfg.LegacyBoot})
 }
 
-// runSiteRebootCommand fails if the command replaces the reason of the session's drain. The session
-// would take that for an administrator's drain, and so leave every node out of service without an
-// error.
+// runSiteRebootCommand runs the site's command, and fails if the command replaces the session's
+// drain reason. The session would mistake the new reason for an administrator's drain, and leave
+// every node out of service without reporting an error.
 func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	before, err := c.awaitDrainedAndIdle(ctx, a.Node)
 	if err != nil {
@@ -132,7 +133,7 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	if err := c.cfg.Command(ctx, a.Node, a.Template); err != nil || !before.IsDrainedBySession() {
 		return err
 	}
-	after, _ := c.readWLMState(ctx, a.Node) // an outage is no fault of the node
+	after, _ := c.readWLMState(ctx, a.Node) // an outage is not the node's fault
 	if len(after) == 1 && after[0].Drained && after[0].GivenReason() != "" && !after[0].IsDrainedBySession() {
 		return lifecycle.Precondition.Errorf("the reason of the drain became %q while the command ran: "+
 			"the command must set no reason; resume the node by hand", after[0].Reason)
@@ -140,8 +141,8 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	return nil
 }
 
-// awaitDrainedAndIdle returns a node's state, and refuses a node that somebody has resumed since
-// the session last checked.
+// awaitDrainedAndIdle waits until the node is idle and returns its state. It fails if someone has
+// resumed the node since the session last checked.
 func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state crus.Node, err error) {
 	if c.cfg.WLM == nil {
 		return state, nil
@@ -174,7 +175,8 @@ func (c *booter) readWLMState(ctx context.Context, node string) ([]crus.Node, er
 	}
 }
 
-// setBootImageInBSS refuses management nodes, whose disks depend on their boot parameters.
+// setBootImageInBSS sets the node's image in BSS. It refuses management nodes, because their boot
+// parameters control what happens to their disks.
 func (c *booter) setBootImageInBSS(ctx context.Context, xname string, image Image) error {
 	update := func() error {
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {

@@ -10,25 +10,26 @@ import (
 	"github.com/ncnkit/lifecycle/internal/output"
 )
 
-// Runner runs commands. Every [lifecycle.Runner] is one, and its errors are the same.
+// Runner runs commands. Every [lifecycle.Runner] implements it, and the same error kinds apply.
 type Runner interface {
 	Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error)
 }
 
-// Shell runs a site's shell scripts, for [Config] and as the functions of crus.Session. The
-// scripts run on one machine, such as the head node, and find the node's name in $NODE. A script
-// fails with an exit status other than 0, and should say why on standard error. For Image and
-// Health, the error also has the end of standard output, and the status 255 of ssh is Unavailable.
+// Shell runs a site's shell scripts, both for [Config] and as the Image and Health functions of a
+// crus.Session. The scripts run on one machine, such as the head node, with the node's name in
+// $NODE. A script fails by exiting with a non-zero status, and should explain why on standard
+// error. For Image and Health, the error also includes the end of standard output, and ssh's exit
+// status 255 is reported as Unavailable.
 //
-// The Runner of [Config].Shell must run [MaxCommands] commands at once, because a command that
-// waits for a session counts as begun. Over SSH, give that Shell a runner of its own, with that
-// number as MaxSessions.
+// The Runner in [Config].Shell must be able to run [MaxCommands] commands at once, because a
+// command that is waiting for an SSH session already counts as started. Over SSH, give that Shell
+// its own runner, with MaxSessions set to that number.
 type Shell struct {
 	Runner Runner
 	Host   lifecycle.Node // where Runner runs the scripts
 }
 
-// rebootFunc returns a function for Config.Command. The script finds the template's name in $IMAGE.
+// rebootFunc returns a function for Config.Command. The script gets the template's name in $IMAGE.
 func (s Shell) rebootFunc(script string) func(ctx context.Context, node, image string) error {
 	return func(ctx context.Context, node, image string) error {
 		_, err := s.runScript(ctx, "direct.command", script, node, image)
@@ -52,10 +53,11 @@ func (s Shell) HealthCheckFunc(script string) func(ctx context.Context, node str
 	}
 }
 
-// sshFailed is the exit status of an ssh that has not reached the node.
+// sshFailed is ssh's exit status when it cannot reach the node.
 const sshFailed = 255
 
-// runCheckScript runs a script that may be repeated: a node can register before its sshd listens.
+// runCheckScript runs a check script and classifies its failure. An ssh failure is Unavailable, so
+// that it is retried, because a node can register before its sshd is listening.
 func (s Shell) runCheckScript(ctx context.Context, name, script, node string) (string, error) {
 	out, err := s.runScript(ctx, name, script, node, "")
 	exit, ok := errors.AsType[*lifecycle.ExitError](err)
@@ -70,12 +72,12 @@ func (s Shell) runCheckScript(ctx context.Context, name, script, node string) (s
 	return out, lifecycle.Precondition.Errorf("%w", &said)
 }
 
-// maxCheckOutput limits the output of a check in an error, in bytes.
+// maxCheckOutput is how many bytes of a check's output are included in an error.
 const maxCheckOutput = 1000
 
 // lastBytes returns the end of a check's output, on one line.
 func lastBytes(text string) string {
-	text = text[max(0, len(text)-64*maxCheckOutput):] // Fields needs 16 bytes for each word
+	text = text[max(0, len(text)-64*maxCheckOutput):] // cut first: Fields allocates 16 bytes per word
 	text = strings.Join(strings.Fields(text), " ")
 	if len(text) <= maxCheckOutput {
 		return text

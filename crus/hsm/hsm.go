@@ -3,7 +3,7 @@
 //
 //	groups := hsm.New(hsm.Config{URL: "https://api-gw-service-nmn.local/apis/smd/hsm/v2", Tokens: tokens})
 //
-// The client also knows the NIDs, by which clusters name their nodes in Slurm.
+// The client can also look up NIDs, from which clusters derive their Slurm node names.
 package hsm
 
 import (
@@ -21,20 +21,19 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// Config configures the access to HSM.
+// Config configures access to HSM.
 type Config struct {
 	URL string // base URL with the version: "https://api-gw-service-nmn.local/apis/smd/hsm/v2"
-	// HTTP sets the CA bundle, proxy, tracing, and the timeout of one attempt at a request.
-	// Default: a plain client, and 30 s.
+	// HTTP sets the CA bundle, proxy, tracing, and the timeout for each request attempt. Default: a
+	// plain client with a 30 s timeout.
 	HTTP   *http.Client
 	Tokens lifecycle.TokenSource // nil means that no token is sent
 }
 
-// Client is the [crus.Groups] of HSM. A Client is safe for concurrent use.
+// Client implements [crus.Groups] for HSM. It is safe for concurrent use.
 //
-// The kinds of its errors: NotFound for an unknown group; Conflict for a node that is in another
-// group of the same exclusive set; Invalid, Unauthenticated, Denied, Unavailable, Canceled and
-// Timeout.
+// Errors: NotFound for an unknown group; Conflict for a node that is in another group of the same
+// exclusive set; Invalid, Unauthenticated, Denied, Unavailable, Canceled and Timeout.
 type Client struct {
 	http *httpx.Client
 
@@ -44,7 +43,7 @@ type Client struct {
 
 var _ crus.Groups = (*Client)(nil)
 
-// New returns a client. New does no I/O; the first use reports a bad Config as Invalid.
+// New returns a client. It does no I/O; an invalid Config is reported as Invalid on first use.
 func New(cfg Config) *Client {
 	return &Client{
 		http: httpx.New(httpx.Config{
@@ -72,12 +71,12 @@ func (c *Client) listMembers(ctx context.Context, label string) ([]string, error
 	return response.IDs, err
 }
 
-// Add implements [crus.Groups]. HSM takes one node at a time.
+// Add implements [crus.Groups]. It sends one request per node, as HSM requires.
 func (c *Client) Add(ctx context.Context, label string, xnames []string) error {
 	return lifecycle.Wrap(c.addOrRemoveMembers(ctx, label, xnames, true), "")
 }
 
-// Remove implements [crus.Groups]. HSM takes one node at a time.
+// Remove implements [crus.Groups]. It sends one request per node, as HSM requires.
 func (c *Client) Remove(ctx context.Context, label string, xnames []string) error {
 	return lifecycle.Wrap(c.addOrRemoveMembers(ctx, label, xnames, false), "")
 }
@@ -101,7 +100,8 @@ func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []
 			}
 		}
 		_, err := c.http.Do(ctx, r, nil)
-		// either somebody made the same change meanwhile, or HSM refuses it
+		// Either someone else just made the same change, or HSM rejected it. Re-read the group to
+		// find out which.
 		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
 			now, looked := c.listMembers(ctx, label)
 			if looked == nil && slices.Contains(now, x) == in {
@@ -115,9 +115,9 @@ func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []
 	return nil
 }
 
-// NodeNames returns the names that clusters give their nodes in Slurm: nid000001 for the node with
-// the NID 1. A node that HSM does not know has none. NIDs are remembered; HSM is asked again when a
-// node is new.
+// NodeNames returns the Slurm name of each node, such as nid000001 for the node with NID 1, or ""
+// for a node that HSM does not know. NIDs are cached, and HSM is queried again if a node is not in
+// the cache.
 func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -140,7 +140,7 @@ func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, erro
 	return names, nil
 }
 
-// RoleMembers returns the nodes of a role, such as Compute, or of a role and subrole, such as
+// RoleMembers returns the nodes that have a role, such as Compute, or a role and subrole, such as
 // Application_UAN.
 func (c *Client) RoleMembers(ctx context.Context, role string) (xnames []string, err error) {
 	all, err := c.listNodes(ctx)

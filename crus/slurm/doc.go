@@ -1,21 +1,21 @@
 // Package slurm implements crus.WLM: it drains Slurm nodes and returns them to service. The client
-// runs scontrol, on this machine or on another, with one call for a whole list of nodes.
+// runs scontrol, locally or on another machine, with one call for a whole list of nodes.
 //
 //	wlm := slurm.New(slurm.Config{Names: groups})                         // scontrol on this machine, nodes called nid000001
 //	wlm := slurm.New(slurm.Config{Runner: site.Exec, Node: uan, Names: groups}) // scontrol on the node uan
 //
-// Versions before 22.05 are refused; newer options are not used. The user who runs scontrol and
-// squeue must be Slurm's administrator.
+// Slurm 22.05 or later is required, and no newer options are used. The user who runs scontrol and
+// squeue must be a Slurm administrator.
 //
-// # How it reads nodes
+// # How node state is read
 //
-// A node's start is its BootTime and not its SlurmdStartTime, which moves also when only the daemon
-// is restarted. Slurm computes BootTime from the node's uptime, so that it differs by a second or
-// two from one registration to the next, and is unknown for a moment after a node was resumed.
+// A node's boot time is its BootTime, not its SlurmdStartTime, which also changes when only the
+// daemon restarts. Slurm computes BootTime from the node's uptime, so it varies by a second or two
+// between registrations, and is briefly unknown after the node is resumed.
 //
-// A node with a suspended job has the state IDLE, so the client asks squeue about every idle node.
-// The same call names the jobs of the nodes that are COMPLETING.
+// A node with a suspended job is reported as IDLE, so the client checks every idle node with
+// squeue. The same call lists the jobs on COMPLETING nodes.
 //
-// After a slurmctld was killed, a job that ended meanwhile can stay "running", and an upgrade waits
-// for it. `scontrol reconfigure` ends such jobs in Slurm 22.05, but not in 26.05.
+// If slurmctld is killed, a job that ends while it is down can remain "running", and an upgrade
+// waits for that job. `scontrol reconfigure` ends such jobs in Slurm 22.05, but not in 26.05.
 package slurm

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/output"
 )
 
-// Local is a [Runner] that runs every command on this machine, whatever the node. It
-// needs Command.Stdout, and ignores Command.Stdin. Commands have no terminal.
+// Local is a [Runner] that runs every command on this machine, regardless of the node. It requires
+// Command.Stdout and ignores Command.Stdin. Commands run without a terminal.
 type Local struct{}
 
 // Run implements [Runner].

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// isolateProcessGroup keeps the terminal's Ctrl-C from a command, and ends the command's children
-// with it.
+// isolateProcessGroup shields the command from the terminal's Ctrl-C, and makes canceling it kill
+// its children too.
 func isolateProcessGroup(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

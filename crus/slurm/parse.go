@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 )
 
-// A line of `scontrol -o show node` has fields whose values may contain blanks. State and BootTime
-// stand before those that people write; of the reason, its author and time mark the end.
+// Field values in a line of `scontrol -o show node` may contain spaces. State and BootTime come
+// before the free-text fields, so the first match is the right one. The reason ends at its author
+// and timestamp.
 var (
 	nameField       = regexp.MustCompile(`^NodeName=(\S+) `)
 	partitionsField = regexp.MustCompile(` Partitions=(\S+)`)

@@ -13,8 +13,8 @@ import (
 // probeNode is the name of a node that does not exist.
 const probeNode = "lifecycle-permission-probe"
 
-// Settings implements [crus.WLM]. To learn the user's permissions, Settings asks Slurm to change a
-// node that does not exist: slurmctld checks the user first, and logs the attempt.
+// Settings implements [crus.WLM]. To test the user's permissions, it tries to update a node that
+// does not exist. slurmctld checks the user before the node name, and logs the attempt.
 func (c *wlm) Settings(ctx context.Context) (crus.WLMSettings, error) {
 	settings, err := c.readSettings(ctx)
 	return settings, lifecycle.Wrap(err, "")
@@ -43,7 +43,7 @@ func (c *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) 
 	return s, err
 }
 
-// parseConfig parses the lines "KEY = VALUE" of `scontrol show config`.
+// parseConfig parses the "KEY = VALUE" lines of `scontrol show config`.
 func parseConfig(text string) (s crus.WLMSettings, err error) {
 	config := map[string]string{}
 	for line := range strings.Lines(text) {

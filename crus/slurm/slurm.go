@@ -28,7 +28,7 @@ const (
 	jobsCommand   = "slurm.jobs"   // runs squeue
 )
 
-// Scripts returns the programs that this package runs on nodes, by the names of their commands.
+// Scripts returns the scripts that this package runs on nodes, keyed by command name.
 func Scripts() map[string]string {
 	return map[string]string{
 		showCommand:   "# " + showCommand + "\n" + scontrolScript,
@@ -40,11 +40,11 @@ func Scripts() map[string]string {
 // Names maps xnames to Slurm's node names. Package crus/hsm implements Names for clusters that name
 // nodes by their NIDs.
 type Names interface {
-	// NodeNames returns the names in the order of the xnames; "" for a node without one.
+	// NodeNames returns the names in the same order as xnames, with "" for a node that has none.
 	NodeNames(ctx context.Context, xnames []string) ([]string, error)
 }
 
-// Runner runs commands. Every [lifecycle.Runner] is one, and its errors are the same.
+// Runner runs commands. Every [lifecycle.Runner] implements it, and the same error kinds apply.
 type Runner interface {
 	Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error)
 }
@@ -54,10 +54,10 @@ type Runner interface {
 type Config struct {
 	Runner Runner         // default: this machine
 	Node   lifecycle.Node // where Runner runs it
-	Names  Names          // default: the names are Slurm's
+	Names  Names          // default: node names are used unchanged
 }
 
-// wlm is the WLM of [New].
+// wlm is the crus.WLM that [New] returns.
 type wlm struct {
 	cfg         Config
 	isSupported atomic.Bool // the version was checked
@@ -65,14 +65,14 @@ type wlm struct {
 
 var _ crus.WLM = (*wlm)(nil)
 
-// New returns the [crus.WLM] of Slurm, and does no I/O. With Config.Names, PartitionNodes returns
-// Invalid. To learn the user's permissions, Settings asks Slurm to change a node that does not
+// New returns a [crus.WLM] for Slurm. It does no I/O. If Config.Names is set, PartitionNodes
+// returns Invalid. To test the user's permissions, Settings tries to update a node that does not
 // exist, and slurmctld logs that attempt.
 //
-// The kinds of its errors: Denied when the user may not change nodes; NotFound for a change of a
-// node that Slurm does not know; Invalid when there is no scontrol, or one before 22.05;
-// Unavailable when slurmctld, munge or the node is unreachable; Unknown when the response to a
-// change was lost; Internal for other refusals of Slurm.
+// Errors: Denied if the user is not allowed to change nodes; NotFound when changing a node that
+// Slurm does not know; Invalid if scontrol is missing or older than 22.05; Unavailable if
+// slurmctld, munge or the node is unreachable; Unknown if the response to a change was lost;
+// Internal if Slurm rejects a request for any other reason.
 func New(cfg Config) crus.WLM {
 	if cfg.Runner == nil {
 		cfg.Runner = Local{}
@@ -80,12 +80,12 @@ func New(cfg Config) crus.WLM {
 	return &wlm{cfg: cfg}
 }
 
-// callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld is
+// callTimeout limits one scontrol call. scontrol itself gives up after 10 s if slurmctld is
 // unreachable.
 const callTimeout = time.Minute
 
-// maxListBytes limits the node names in one call of scontrol. An argument can have 128 KiB on
-// Linux.
+// maxListBytes limits the size of the node list in one scontrol call. Linux limits a single
+// argument to 128 KiB.
 const maxListBytes = 100_000
 
 // NodeStates implements [crus.WLM].
@@ -133,8 +133,8 @@ func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) 
 	return nodes, nil
 }
 
-// scontrolShowNodes returns one line for each node of a list, or for all nodes, also of hidden
-// partitions.
+// scontrolShowNodes returns one line for each node in the list or, without a list, for all nodes,
+// including those in hidden partitions.
 func (c *wlm) scontrolShowNodes(ctx context.Context, list ...string) (string, error) {
 	if err := c.checkMinSlurmVersion(ctx); err != nil {
 		return "", err
@@ -151,7 +151,8 @@ type nodeJobs struct {
 	completing []string // IDs
 }
 
-// readJobs returns the jobs by node. A node with a suspended job has the state IDLE.
+// readJobs returns the jobs on each node. The node's state is not enough, because a node with a
+// suspended job is reported as IDLE.
 func (c *wlm) readJobs(ctx context.Context, names []string) (map[string]nodeJobs, error) {
 	jobs := map[string]nodeJobs{}
 	for _, list := range chunkNodeLists(names) {
@@ -202,7 +203,7 @@ func (c *wlm) checkMinSlurmVersion(ctx context.Context) error {
 	return nil
 }
 
-// PartitionNodes implements [crus.WLM]. With Config.Names the error is Invalid.
+// PartitionNodes implements [crus.WLM]. It returns Invalid if Config.Names is set.
 func (c *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []string, err error) {
 	if c.cfg.Names != nil {
 		return nil, lifecycle.Invalid.Errorf("this site names nodes by xnames: select them by a group")
@@ -227,7 +228,7 @@ func (c *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []str
 // nodeName matches the name of a single node, not a range.
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
-// slurmNames returns Slurm's names of the nodes.
+// slurmNames returns the nodes' names in Slurm.
 func (c *wlm) slurmNames(ctx context.Context, xnames []string) (names []string, err error) {
 	names = xnames
 	if c.cfg.Names != nil {
@@ -291,7 +292,7 @@ func (c *wlm) Wake(ctx context.Context, xnames []string) error {
 func (c *wlm) Resume(ctx context.Context, xnames []string) error {
 	err := c.scontrolUpdateNodes(ctx, xnames, "State=RESUME")
 	var exit *lifecycle.ExitError
-	// some were in service already; the others are now
+	// scontrol fails if some nodes were already in service, but still resumes the others.
 	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") {
 		nodes, looked := c.readNodes(ctx, xnames)
 		if looked == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return n.Drained }) {
@@ -334,7 +335,7 @@ func (c *wlm) runScontrolOrSqueue(ctx context.Context, name string, args ...stri
 	return string(out.Stdout), err
 }
 
-// classifyExitError returns the kind of error that the message of scontrol indicates.
+// classifyExitError returns the error kind that scontrol's message indicates.
 func classifyExitError(exit *lifecycle.ExitError, name string) lifecycle.Kind {
 	for _, r := range []struct {
 		text string

@@ -34,12 +34,12 @@ func WithTimeout(parent context.Context, limit time.Duration) (context.Context, 
 	return newTimeout(parent, limit, false)
 }
 
-// Transfer calls move with a context that times out if [ReportProgress] is not called for the
-// duration stall. It pauses each enclosing [WithTimeout]. A [context.WithTimeout] keeps running, so
-// do not put one around a transfer.
+// Transfer calls move with a context that times out if [ReportProgress] is not called for the stall
+// duration. It pauses every enclosing [WithTimeout]. A [context.WithTimeout] keeps running, so do
+// not put one around a transfer.
 //
-// A transfer that fails with a temporary error does count against the enclosing timeouts, because
-// they are what ends the caller's retries.
+// A transfer that fails with a temporary error does count against the enclosing timeouts; otherwise
+// the caller could retry forever.
 func Transfer(ctx context.Context, what string, stall time.Duration, move func(context.Context) error) (err error) {
 	for t := innermost(ctx); t != nil; t = innermost(t.Context) {
 		t.pause()

@@ -9,28 +9,29 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Limits are those of a reservation's policy. Each counts the reservation's own node.
+// Limits are the policy limits that apply to a reservation. Each includes the reservation's own
+// node.
 type Limits struct {
-	Total   int  `json:"total,omitempty"`   // less the nodes that are out for other reasons; at least 1
+	Total   int  `json:"total,omitempty"`   // minus nodes unavailable for other reasons; at least 1
 	InZone  int  `json:"inZone,omitempty"`  // 0 means no limit
-	OneZone bool `json:"oneZone,omitempty"` // no node of another zone may be out
+	OneZone bool `json:"oneZone,omitempty"` // all unavailable nodes must be in the same zone
 }
 
-// Verdict is the response to a reservation. The zero Verdict grants the reservation.
+// Verdict is the decision on a reservation. The zero Verdict grants it.
 type Verdict struct {
-	// Reason names the rule and the nodes for which the reservation waits.
+	// Reason names the rule and the nodes that the reservation is waiting for.
 	Reason string
-	// Holder is the reservation of another owner on the same node, if that is the reason.
+	// Holder is another owner's reservation on the same node, if that is the reason.
 	Holder *Reservation
-	// Stuck has the locks without an owner, if these alone keep the reservation waiting. A drained
-	// node appears as a lock with the End [Drained].
+	// Stuck lists the locks that have no owner, if they alone block the reservation. A drained node
+	// appears as a lock whose End is [Drained].
 	Stuck []Lock
 	// Setting is the public name of the limit that Stuck uses up, or "" if no setting can raise it.
 	Setting string
 }
 
-// Decide tells whether a reservation may be granted now. A reservation that the lock table lacks is
-// the last in the queue. Decide is a pure function.
+// Decide determines whether a reservation can be granted now. A reservation that is not in the
+// table yet is treated as last in the queue. Decide is a pure function.
 func (r Table) Decide(c Reservation) Verdict {
 	t := r.tallyWithout(c.Owner)
 	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
@@ -46,7 +47,8 @@ func (r Table) Decide(c Reservation) Verdict {
 		}
 		switch v := t.judge(earlier); {
 		case v.Reason == "":
-			// That reservation is granted only when its owner asks again, and must still fit then.
+			// The earlier reservation is granted only when its owner next polls, so granting this
+			// one must leave room for it.
 			out := slices.Concat(t.owned, subjectsOf(t.idleLocksAgainst(earlier)), []Subject{c.Subject})
 			if earlier.findBrokenRule(out) != nil {
 				yields = yieldTo(earlier)
@@ -62,12 +64,14 @@ func (r Table) Decide(c Reservation) Verdict {
 	return yields
 }
 
-// yieldTo keeps wider jobs from starving an earlier reservation.
+// yieldTo returns the verdict that makes a reservation wait for an earlier one, so that jobs with
+// higher limits cannot starve it.
 func yieldTo(earlier Reservation) Verdict {
 	return Verdict{Reason: "an earlier request goes first: " + earlier.String()}
 }
 
-// tally sorts the nodes of a record by whether an owner works on them.
+// tally groups the nodes in a lock table by whether an owner is working on them (owned) or not
+// (idle).
 type tally struct {
 	table   Table
 	holders map[string]Reservation
@@ -102,8 +106,9 @@ func (t *tally) grant(c Reservation) {
 	}
 }
 
-// queues reports whether a reservation waits for earlier ones. The reservation on a node that
-// already counts does not, because those reservations may wait for that node.
+// queues reports whether a reservation must wait behind earlier ones. If its node already counts
+// against the limits it skips the queue, because the earlier reservations may be waiting for that
+// very node.
 func (t *tally) queues(c Reservation) bool {
 	return c.Need == Capacity && !t.hasCountedLock(c.Node) && t.table.Drain(c.Node) == nil
 }
@@ -115,14 +120,14 @@ func (t *tally) hasCountedLock(node string) bool {
 
 func (t *tally) all() []Subject { return slices.Concat(t.owned, subjectsOf(t.idle)) }
 
-// judge ignores the queue.
+// judge returns the verdict on a reservation without considering the queue.
 func (t *tally) judge(c Reservation) Verdict {
 	if holder, isHeld := t.holders[c.Node]; isHeld {
 		return Verdict{Reason: "another job has the node: " + holder.String(), Holder: &holder}
 	}
 	idle := t.idleLocksAgainst(c)
 	if drain := t.table.Drain(c.Node); drain != nil && drain.HasSlot {
-		c.Limits = Limits{Total: math.MaxInt} // only the rule for its role remains
+		c.Limits = Limits{Total: math.MaxInt} // only the per-role rule still applies
 	}
 
 	if broken := c.findBrokenRule(subjectsOf(idle)); broken != nil {
@@ -135,7 +140,7 @@ func (t *tally) judge(c Reservation) Verdict {
 	return Verdict{}
 }
 
-// idleLocksAgainst returns the locks without an owner that count against a reservation.
+// idleLocksAgainst returns the ownerless locks that count against a reservation.
 func (t *tally) idleLocksAgainst(c Reservation) []Lock {
 	if c.Need != Capacity {
 		return nil
@@ -143,7 +148,9 @@ func (t *tally) idleLocksAgainst(c Reservation) []Lock {
 	return slices.DeleteFunc(slices.Clone(t.idle), func(e Lock) bool { return !t.countsAgainst(e, c) })
 }
 
-// countsAgainst lets every node that is already out be repaired, whatever else is out.
+// countsAgainst reports whether the ownerless lock e counts against reservation c. The exceptions
+// ensure that nodes that are already out of service can be repaired, no matter what else is out of
+// service.
 func (t *tally) countsAgainst(e Lock, c Reservation) bool {
 	isPeer := e.Role == c.Role && e.Role != lifecycle.Worker
 	isBetweenOps := e.Rebuilds && e.End == HandedOver
@@ -157,14 +164,14 @@ func (t *tally) countsAgainst(e Lock, c Reservation) bool {
 		return true
 	}
 
-	// Of two nodes with locks, the one in the worse state goes first. So does a peer that an
-	// action may take down at any moment.
+	// When both nodes are locked, the one in the worse state goes first. So does a peer that a
+	// running action may take down at any moment.
 	own := t.table.Lock(c.Node)
 	isPeerAtRisk := isPeer && e.MayRunAction() && !own.MayRunAction()
 	return e.severity() > own.severity() || isPeerAtRisk
 }
 
-// brokenRule is a rule that a reservation would break, with the nodes that count for it.
+// brokenRule is a rule that a reservation would break, with the nodes that count against it.
 type brokenRule struct {
 	text    string
 	nodes   []Subject
@@ -173,8 +180,8 @@ type brokenRule struct {
 
 func (r *brokenRule) String() string { return r.text + ": " + describe(r.nodes) }
 
-// findBrokenRule returns the first rule that the reservation would break beside some nodes that are
-// out, or nil.
+// findBrokenRule returns the first rule that the reservation would break while the given nodes are
+// out of service, or nil.
 func (c Reservation) findBrokenRule(out []Subject) *brokenRule {
 	var ofRole, inZone, elsewhere []Subject
 	for _, s := range out {

@@ -8,16 +8,17 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Drain marks a node that a drain has cordoned. The node counts against the limits until anyone
-// uncordons it or deletes its Node. Unlike a [Lock], it has not failed, and needs no checks.
+// Drain marks a node that a drain operation has cordoned. The node counts against the limits until
+// someone uncordons it or deletes its Node object. Unlike a [Lock], a Drain does not indicate a
+// failure and requires no checks.
 //
-// The Node is the truth. The record only tells which Nodes to read, so that a reservation needs no
-// list of all Nodes, and cannot miss a drain that ends at the same moment.
+// The Node object is the source of truth. The table only records which Nodes to read, so that a
+// reservation does not have to list all Nodes and cannot miss a drain that finishes concurrently.
 type Drain struct {
 	Subject
-	// HasSlot is false if the node was down or degraded, so that the drain has bypassed the limits.
+	// HasSlot is false if the drain bypassed the limits because the node was down or degraded.
 	HasSlot bool `json:"hasSlot,omitempty"`
-	// WasCordoned means that the drain has found the node cordoned, and has kept that cordon.
+	// WasCordoned means that the node was already cordoned, and the drain kept that cordon.
 	WasCordoned bool `json:"wasCordoned,omitempty"`
 }
 
@@ -26,7 +27,7 @@ func (r Table) Drain(node string) *Drain {
 	return find(r.Drains, func(d Drain) bool { return d.Node == node })
 }
 
-// RemoveEndedDrains reads the Node of each drain, and removes the drains whose cordon is gone.
+// RemoveEndedDrains reads each drained Node, and removes the drains whose cordon is gone.
 func (r *Table) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
 	var names []string
 	for _, d := range r.Drains {
@@ -54,9 +55,8 @@ func (d Drain) isInEffectOn(n kube.Node) bool {
 	return kube.CordonedInRun(n)
 }
 
-// RecordDrain marks the node as drained. Call it after [Hold.Keep], and before the cordon.
-//
-// Errors: those of Keep.
+// RecordDrain marks the node as drained. Call it after [Hold.Keep] and before cordoning the node.
+// It returns the same errors as Keep.
 func (h *Hold) RecordDrain(ctx context.Context, wasCordoned bool) error {
 	defer h.enter()()
 	return h.update(ctx, func(r *Table, c *Reservation) error {

@@ -14,8 +14,8 @@ import (
 const formatVersion = 1
 
 // ErrNewerFormat is the cause of the Precondition error for a lock table with a newer format
-// version. Unlike a damaged table, such a table is in use by other programs, so no work may bypass
-// it.
+// version. Unlike a damaged table, such a table is in use by other programs, so it must never be
+// bypassed.
 const ErrNewerFormat = lifecycle.Sentinel("the lock table was written by a newer program")
 
 // storedTable is the JSON value under dataKey.
@@ -30,9 +30,9 @@ type contents struct {
 	BinaryData map[string][]byte `json:"binaryData,omitempty"`
 }
 
-// Decode returns the lock table in the JSON of its ConfigMap. Unknown fields are ignored.
+// Decode parses the lock table from its ConfigMap's JSON, ignoring unknown fields.
 //
-// Errors: Precondition if the table is damaged, or with [ErrNewerFormat].
+// Errors: Precondition if the table is damaged or has a newer format ([ErrNewerFormat]).
 func Decode(manifest []byte) (Table, error) {
 	var configMap contents
 	if err := json.Unmarshal(manifest, &configMap); err != nil {

@@ -16,40 +16,40 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// The causes of the Conflict with which a run learns that its node is no longer its own.
+// Causes of the Conflict error that a run gets when it no longer owns its node.
 const (
 	ErrDisplaced = lifecycle.Sentinel("another job has taken the node over")
 	ErrEnded     = lifecycle.Sentinel("another job or an operator has ended the node's disruption")
-	ErrBusy      = lifecycle.Sentinel("another job has the node") // and may leave it unchanged
+	ErrBusy      = lifecycle.Sentinel("another job has the node") // that job may leave the node unchanged
 )
 
 // Run identifies the run for which a [Hold] keeps its node.
 type Run struct {
 	Stamp        string
 	Need         Need
-	Inherited    *Lock  // the node's lock at planning, or nil
-	LockTableUID string // at planning
-	IsOver       bool   // other evidence than the lock table shows that the run's disruption has ended
+	Inherited    *Lock  // the node's lock at planning time, or nil
+	LockTableUID string // at planning time
+	IsOver       bool   // evidence outside the lock table shows that the disruption has ended
 }
 
-// Hold is an owner's side of its reservation. A Hold sends heartbeats from its first reservation
-// until Leave, and is safe for concurrent use.
+// Hold manages one owner's reservation. It sends heartbeats from the first reservation until Leave,
+// and is safe for concurrent use.
 type Hold struct {
 	api      kube.API
 	lastKeep atomic.Pointer[attempt] // nil before the first Keep
 	turn     chan struct{}           // a send locks the fields below, a receive unlocks them
 
-	reservation Reservation // as the lock table should have it
+	reservation Reservation // as it should appear in the lock table
 	run         Run
 	lock        *Lock     // as last written; nil before the run's first change
-	renewed     time.Time // start of the last write of a heartbeat; zero if the reservation is in doubt
-	hasJoined   bool      // the lock table has had the reservation
+	renewed     time.Time // when the last heartbeat write started; zero if the reservation is in doubt
+	hasJoined   bool      // the reservation has been written to the lock table
 	deletedAt   time.Time // when the lock table was last found deleted
 	lapses      lapseWatch
 	stopBeats   func() // nil without heartbeats
 }
 
-// NewHold does no I/O.
+// NewHold returns a Hold with a new random owner ID. It does no I/O.
 func NewHold(api kube.API) *Hold {
 	return &Hold{api: api, turn: make(chan struct{}, 1), reservation: Reservation{Owner: rand.Text()[:16]}}
 }
@@ -59,7 +59,8 @@ func (h *Hold) enter() (unlock func()) {
 	return func() { <-h.turn }
 }
 
-// Bind names the run. written is the lock that an earlier owner of the run has made, or nil.
+// Bind associates the Hold with a run. written is the lock written by an earlier owner of the run,
+// or nil.
 func (h *Hold) Bind(subject Subject, run Run, written *Lock) {
 	defer h.enter()()
 	h.reservation.Subject, h.run, h.lock = subject, run, written
@@ -72,11 +73,12 @@ type Request struct {
 	Erases   bool
 	Degraded bool // see [Reservation]
 	Limits   Limits
-	// Unavailable nodes reduce Limits.Total, unless the lock table counts them itself.
+	// Unavailable nodes reduce Limits.Total, unless the lock table already counts them.
 	Unavailable []string
 }
 
-// Try makes the reservation, or keeps its place in the queue.
+// Try requests the reservation and returns the verdict. A reservation that is not granted keeps its
+// place in the queue.
 func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 	defer h.enter()()
 	h.reservation.Subject = req.Subject
@@ -104,7 +106,7 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 			v = Verdict{Reason: "the lock table was deleted, and other owners may not have entered their nodes again"}
 		}
 		if c.Granted = v.Reason == ""; c.Granted {
-			r.removeReservation(c.Owner) // the grant goes to the end
+			r.removeReservation(c.Owner) // update appends it again, which keeps grants in order
 			r.removeDeadWaiters(c.Node)
 		}
 		return nil
@@ -112,7 +114,7 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 	return v, err
 }
 
-// countUnrecorded returns the number of nodes, apart from own, that [Table.Decide] does not count.
+// countUnrecorded returns how many of nodes, other than own, [Table.Decide] does not count.
 func (r Table) countUnrecorded(nodes []string, own string) (count int) {
 	for _, node := range nodes {
 		if node != own && !r.Counts(node) && r.Drain(node) == nil {
@@ -122,11 +124,11 @@ func (r Table) countUnrecorded(nodes []string, own string) (count int) {
 	return count
 }
 
-// Keep confirms that the node belongs to the run, which is about to change it or has done so, and
-// writes the lock unless that is nil. Keep does no I/O if the lock is the same as before, and the
-// last heartbeat is recent.
+// Keep confirms that the run still owns the node that it is about to change or has changed, and
+// writes the lock e unless it is nil. Keep does no I/O if the lock is unchanged and the last
+// heartbeat is recent.
 //
-// Errors: Conflict with [ErrDisplaced], [ErrEnded] or [ErrBusy], and those of [Update].
+// Errors: Conflict with [ErrDisplaced], [ErrEnded] or [ErrBusy], and any error from [Update].
 func (h *Hold) Keep(ctx context.Context, e *Lock) error {
 	defer h.enter()()
 	if e == nil {
@@ -167,15 +169,15 @@ func (h *Hold) keep(ctx context.Context, e *Lock) error {
 	return err
 }
 
-// attempt is the result of one look at the lock table.
+// attempt is the result of one attempt to confirm ownership in the lock table.
 type attempt struct {
 	began time.Time
 	lost  error
 }
 
-// Check returns the Conflict of Keep, if the run is known to have lost its node. Check does no I/O
-// while the heartbeats continue, so that an API that hangs does not delay the power-on that it
-// needs.
+// Check returns Keep's Conflict error if the run is known to have lost its node. It does no I/O
+// while the heartbeats are running, so that a hung API server cannot delay powering on the node
+// that it needs to recover.
 func (h *Hold) Check(ctx context.Context) error {
 	last := h.lastKeep.Load()
 	if last == nil {
@@ -192,7 +194,8 @@ func (h *Hold) Check(ctx context.Context) error {
 	return h.lastKeep.Load().lost
 }
 
-// checkOwnsNode accepts a record that somebody has deleted, so that the run enters its node again.
+// checkOwnsNode returns a Conflict error if the run has lost its node. A missing lock is accepted
+// if the whole table was deleted, so that the run can write its lock again.
 func (h *Hold) checkOwnsNode(r Table) error {
 	const advice = "continue this job to plan the node again"
 	lock, holder := r.Lock(h.reservation.Node), r.Holder(h.reservation.Node)
@@ -209,7 +212,7 @@ func (h *Hold) checkOwnsNode(r Table) error {
 	return nil
 }
 
-// End removes the node's lock. Errors are those of Keep, without ErrEnded.
+// End removes the node's lock. It returns the same errors as Keep, except ErrEnded.
 func (h *Hold) End(ctx context.Context) error {
 	defer h.enter()()
 	h.lock = nil
@@ -220,8 +223,9 @@ func (h *Hold) End(ctx context.Context) error {
 	})
 }
 
-// Leave ends the heartbeats and the reservation, even if ctx has ended. With undo, the node gets
-// back the lock that it had at planning. If the API is unreachable, the reservation lapses.
+// Leave stops the heartbeats and removes the reservation, even if ctx is done. If undo is set, it
+// restores the lock that the node had at planning time. If the API is unreachable, the reservation
+// is left to expire.
 func (h *Hold) Leave(ctx context.Context, undo bool) {
 	unlock := h.enter()
 	stop := h.stopBeats
@@ -253,7 +257,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 	h.lastKeep.Store(nil)
 }
 
-// IsRecorded reads the lock table, and reports whether this owner has the node.
+// IsRecorded reads the lock table and reports whether this owner holds the node.
 func (h *Hold) IsRecorded(ctx context.Context) bool {
 	defer h.enter()()
 	r, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.api)
@@ -261,7 +265,8 @@ func (h *Hold) IsRecorded(ctx context.Context) bool {
 	return err == nil && holder != nil && holder.Owner == h.reservation.Owner && h.checkOwnsNode(r) == nil
 }
 
-// IsFresh reports whether the last heartbeat is so recent that no other owner can have the node.
+// IsFresh reports whether the last heartbeat is recent enough that no other owner can hold the
+// node.
 func (h *Hold) IsFresh() bool {
 	defer h.enter()()
 	return h.reservation.Granted && h.isFresh()
@@ -269,14 +274,14 @@ func (h *Hold) IsFresh() bool {
 
 func (h *Hold) isFresh() bool { return isRecent(h.renewed) }
 
-// isRecent also asks the wall clock, because the monotonic one stops while the machine is
-// suspended.
+// isRecent reports whether t is less than trustedFor ago. It also checks the wall clock, because
+// the monotonic clock stops while the machine is suspended.
 func isRecent(t time.Time) bool {
 	return time.Since(t) < trustedFor && time.Since(t.Round(0)) < trustedFor
 }
 
-// update changes the lock table and the own reservation, with a heartbeat if the reservation is new
-// or not recent.
+// update applies a change to the lock table and to this owner's reservation. It includes a
+// heartbeat if the reservation is new or a heartbeat is due.
 func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) error) error {
 	began := time.Now()
 	isBeatDue := !h.isFresh() || began.Sub(h.renewed) >= BeatInterval
@@ -315,9 +320,9 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	return nil
 }
 
-// succeedEarlierOwner takes over the reservation of the owner from which the journal has passed
-// the job on. A job of another journal can have the same ID, and keeps a reservation under which it
-// has changed something.
+// succeedEarlierOwner takes over the reservation of the job's previous owner, which the journal has
+// replaced with this one. A job in another journal can have the same ID, so a reservation stamped
+// by a different run is left alone: that run has already changed something.
 func (h *Hold) succeedEarlierOwner(r *Table) {
 	if h.hasJoined || r.reservationOf(h.reservation.Owner) != nil {
 		return
@@ -340,7 +345,7 @@ func (h *Hold) startBeats(ctx context.Context) {
 		cancel()
 		<-stopped
 	}
-	// Owners that have begun together must not collide at each heartbeat.
+	// Add jitter so that owners that started together do not conflict on every heartbeat.
 	interval := BeatInterval/3 + jitter(h.reservation.Node, BeatInterval/100)
 	go func() {
 		defer close(stopped)
@@ -360,7 +365,7 @@ func (h *Hold) beatIfDue(ctx context.Context) error {
 	}
 	return h.update(ctx, func(r *Table, c *Reservation) error {
 		recorded := r.reservationOf(c.Owner)
-		c.Granted = recorded != nil && recorded.Granted // a lapsed reservation has to queue again
+		c.Granted = recorded != nil && recorded.Granted // an expired reservation must queue again
 		return nil
 	})
 }

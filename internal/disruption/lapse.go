@@ -6,19 +6,20 @@ import (
 )
 
 const (
-	// BeatInterval is the time between two heartbeats of an owner.
+	// BeatInterval is the time between an owner's heartbeats.
 	BeatInterval = 30 * time.Second
-	// LapseAfter is the time without a heartbeat after which another owner removes a reservation.
+	// LapseAfter is how long a reservation can go without a heartbeat before another owner removes
+	// it.
 	LapseAfter = 4 * BeatInterval
-	// trustedFor is the time after its heartbeat in which an owner relies on its reservation.
+	// trustedFor is how long after a heartbeat an owner relies on its reservation.
 	trustedFor = LapseAfter / 2
 )
 
-// lapseWatch finds the reservations of dead owners. As in Kubernetes' leader election, no clocks
-// of two machines are compared: a reservation lapses after this owner has seen one beat for
-// LapseAfter.
+// lapseWatch detects the reservations of dead owners. As in Kubernetes leader election, it never
+// compares the clocks of two machines: a reservation expires once this owner has observed the same
+// heartbeat for LapseAfter.
 type lapseWatch struct {
-	seen     map[beat]time.Time // when first
+	seen     map[beat]time.Time // when each heartbeat was first observed
 	lastLook time.Time
 }
 
@@ -27,7 +28,8 @@ type beat struct {
 	number int
 }
 
-// restart forgets all observations, because time without the API does not count.
+// restart discards all observations, because time during which the API was unreachable must not
+// count.
 func (w *lapseWatch) restart() { w.seen = nil }
 
 func (w *lapseWatch) removeLapsedReservations(r *Table, ownOwner string, now time.Time) {
@@ -46,11 +48,13 @@ func (w *lapseWatch) removeLapsedReservations(r *Table, ownOwner string, now tim
 	w.seen, w.lastLook = seen, now
 }
 
-// SeemsDead judges a heartbeat by the clocks of two machines, so safety must not depend on it.
+// SeemsDead reports whether a heartbeat looks expired. It compares the clocks of two machines, so
+// safety must not depend on it.
 func SeemsDead(renewed time.Time) bool { return time.Since(renewed) >= LapseAfter }
 
-// removeDeadWaiters tidies the queue for a node, which a short job would not watch for long enough.
-// An owner that is alive after all queues again.
+// removeDeadWaiters removes apparently dead reservations from a node's queue, because a short job
+// does not run long enough to see them expire. This is safe: an owner that is still alive simply
+// queues again.
 func (r *Table) removeDeadWaiters(node string) {
 	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool {
 		return c.Node == node && !c.Granted && SeemsDead(c.Renewed)

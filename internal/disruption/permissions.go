@@ -10,8 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// The API server authorizes a request before it validates the object. So a write with an invalid
-// label shows a right, and changes nothing.
+// invalidLabels returns labels that the API server rejects. The server authorizes a request before
+// validating the object, so a write with these labels tests an RBAC permission without changing
+// anything.
 func invalidLabels() map[string]string {
 	return map[string]string{"": "lifecycle-checks-its-permissions"}
 }
@@ -37,7 +38,8 @@ func CheckMayUpdate(ctx context.Context, api kube.API) error {
 	return checkAuthorized("update the lock table", write(ctx, api, kube.Object{Meta: stale}, Table{}), lifecycle.NotFound)
 }
 
-// CheckMayCreateNodes returns an error unless the client can create the Node of a rebuilt node.
+// CheckMayCreateNodes returns an error unless the client can create Node objects, which a rebuild
+// requires.
 func CheckMayCreateNodes(ctx context.Context, api kube.API) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -45,7 +47,8 @@ func CheckMayCreateNodes(ctx context.Context, api kube.API) error {
 	return checkAuthorized("create Nodes", api.CreateNode(ctx, probe))
 }
 
-// checkAuthorized accepts the rejections that come after the authorization.
+// checkAuthorized returns nil if response is a rejection that happens only after authorization has
+// succeeded.
 func checkAuthorized(action string, response error, more ...lifecycle.Kind) error {
 	switch kind := lifecycle.KindOf(response); {
 	case response == nil:

@@ -16,24 +16,26 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// The ConfigMap of the lock table.
+// The ConfigMap that stores the lock table.
 const (
 	Namespace = "kube-system"
 	Name      = "lifecycle-maintenance-locks"
 	dataKey   = "locks.json"
 )
 
-// callTimeout limits a read or an update, so that a server that hangs does not use up a whole wait.
+// callTimeout limits each read or update, so that a hung server cannot use up the caller's whole
+// wait.
 const callTimeout = 20 * time.Second
 
-// Query names the ConfigMap.
+// Query returns the query that selects the ConfigMap.
 func Query() kube.ObjectQuery {
 	return kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: Namespace, Name: Name}
 }
 
-// Read returns the lock table. A cluster without the ConfigMap has an empty one.
+// Read returns the lock table, which is empty if the ConfigMap does not exist.
 //
-// Errors: Precondition (the lock table is damaged, or [ErrNewerFormat]), and those of the API.
+// Errors: Precondition if the table is damaged or has a newer format ([ErrNewerFormat]), and any
+// error from the API.
 func Read(ctx context.Context, api kube.Objects) (Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -56,12 +58,12 @@ func read(ctx context.Context, api kube.Objects) (Table, kube.Object, error) {
 	return r, objects[0], err
 }
 
-// Update applies a change, and returns the changed record. After a conflict or a lost response,
-// change is called again, so a second call must be harmless. change must replace the slices within
-// a lock, and not modify them. The name of the writer spreads the retries of several writers.
+// Update applies change to the lock table and returns the updated table. After a conflict or a lost
+// response it calls change again, so change must be safe to repeat. change must replace the slices
+// within a lock instead of modifying them. writer seeds the retry jitter, so that concurrent
+// writers spread out.
 //
-// Errors: those of change, of [Read] and of the API; Unavailable if no attempt has succeeded in
-// time.
+// Errors: any error from change, [Read] or the API; Unavailable if no attempt succeeded in time.
 func Update(ctx context.Context, api kube.API, writer string, change func(*Table) error) (Table, error) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ReservationKey{}, writer), callTimeout)
 	defer cancel()
@@ -79,7 +81,7 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Table
 		switch err = write(ctx, api, object, r); {
 		case err == nil && r.UID != "":
 			return r, nil
-		case err == nil: // the next read has the UID
+		case err == nil: // the ConfigMap was just created; read it again to get its UID
 		case !isRaceOrLostResponse(err):
 			return old, fmt.Errorf("cannot write the lock table: %w", err)
 		case attempt > 0 && clock.Sleep(ctx, retryDelay(writer, attempt)) != nil:
@@ -93,12 +95,13 @@ func isRaceOrLostResponse(err error) bool {
 	return kind == lifecycle.Conflict || kind == lifecycle.NotFound || kind == lifecycle.Unknown
 }
 
-// retryDelay grows up to 2.5 s.
+// retryDelay returns an exponential backoff with jitter, of up to about 2.5 s.
 func retryDelay(writer string, attempt int) time.Duration {
 	return jitter(fmt.Sprint(attempt, writer), 10*time.Millisecond<<min(attempt, 8))
 }
 
-// jitter returns a time below the ceiling. The time is a hash, so that simulations replay.
+// jitter returns a duration below ceiling. It hashes key instead of using random numbers, so that
+// simulations are reproducible.
 func jitter(key string, ceiling time.Duration) time.Duration {
 	return time.Duration(crc32.ChecksumIEEE([]byte(key))) % ceiling
 }

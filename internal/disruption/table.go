@@ -1,18 +1,18 @@
-// Package disruption keeps a cluster's lock table: one ConfigMap, which all programs change by
-// compare-and-swap (I22).
+// Package disruption maintains a cluster's lock table: a single ConfigMap that all programs update
+// by compare-and-swap (I22).
 //
-// A [Lock] belongs to a node that a run has taken out, and never expires. A [Reservation] belongs
-// to an owner that works on a node or waits for its turn, and lapses without heartbeats. A [Hold]
-// is an owner's side of its reservation, and [Table.Decide] has the rules for granting one. A
-// [Drain] marks a node that stays cordoned after its run.
+// A [Lock] marks a node that a run has taken out of service, and never expires. A [Reservation]
+// belongs to an owner that is working on a node or waiting for its turn, and expires without
+// heartbeats. An owner manages its reservation through a [Hold], and [Table.Decide] implements the
+// rules for granting one. A [Drain] marks a node that stays cordoned after its run.
 //
 // # Format changes
 //
 // Programs of different versions share the table. They ignore unknown fields, and preserve them for
-// as long as the lock, reservation or other item that has them exists. So a new field needs no new
-// format version only if older programs may safely ignore it, even while they change the rest of
-// the item. A field or value that older programs must honor needs a new formatVersion, which they
-// refuse with [ErrNewerFormat]. Every version must keep the key "version" in locks.json.
+// as long as the lock, reservation or other item that has them exists. A new field can therefore
+// keep the format version only if older programs can safely ignore it, even while they change the
+// rest of the item. A field or value that older programs must honor needs a new formatVersion,
+// which they reject with [ErrNewerFormat]. Every version must keep the key "version" in locks.json.
 package disruption
 
 import (
@@ -24,30 +24,30 @@ import (
 	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
-// Table is the lock table at one moment.
+// Table is a snapshot of the lock table.
 type Table struct {
 	Locks []Lock `json:"locks,omitempty"`
-	// Reservations that wait are in the order of their arrival, the others in that of their grants.
+	// Reservations are in order of arrival if they are waiting, and in the order granted otherwise.
 	Reservations []Reservation `json:"reservations,omitempty"`
-	// Drains may include nodes that were uncordoned since: see [Table.RemoveEndedDrains].
+	// Drains may include nodes that have since been uncordoned; see [Table.RemoveEndedDrains].
 	Drains []Drain `json:"drains,omitempty"`
-	// BrokenWorkloads are kept by timers, until they recover.
+	// BrokenWorkloads are recorded by timers, and kept until the workloads recover.
 	BrokenWorkloads []BrokenWorkload `json:"brokenWorkloads,omitempty"`
 
-	// UID identifies the ConfigMap, and is empty while there is none.
+	// UID identifies the ConfigMap. It is empty if the ConfigMap does not exist.
 	UID string `json:"-"`
 }
 
 // BrokenWorkload is a workload that has not recovered from a drain, and whose pods also fail on a
-// node without the update. So the update is not the cause, but each further eviction would cost a
-// replica.
+// node that was not updated. The update is therefore not the cause, but every further eviction
+// would cost a replica.
 type BrokenWorkload struct {
 	Workload workload.Workload `json:"workload"`
-	Node     string            `json:"node"`     // that was drained
+	Node     string            `json:"node"`     // the node that was drained
 	FailedOn string            `json:"failedOn"` // the node without the update
 }
 
-// Subject tells who wants which node.
+// Subject identifies a node, and the job and operation that need it.
 type Subject struct {
 	Node  string         `json:"node"`
 	Role  lifecycle.Role `json:"role"`
@@ -65,69 +65,70 @@ type Stage string
 const (
 	Unchanged Stage = "unchanged" // the node is at most drained
 	Changed   Stage = "changed"
-	Returned  Stage = "returned" // the node serves, and owes the checks before the next node
+	Returned  Stage = "returned" // in service, but the checks before the next node are pending
 )
 
-// End tells how the last run has left a lock. The zero End means that the run is open.
+// End records how the last run left a lock. The zero End means that the run is still open.
 type End string
 
 // The values of End.
 const (
 	Failed     End = "failed"      // or canceled
-	HandedOver End = "handed-over" // the run is done, and a later operation returns the node
+	HandedOver End = "handed-over" // the run is done, and a later operation will restore the node
 	Skipped    End = "skipped"     // an operator has skipped the node in its failed job
 	Drained    End = "drained"     // only in a [Verdict]: the node has a [Drain] instead of a lock
 )
 
-// Lock is the disruption of one node.
+// Lock is a maintenance lock. It records the disruption of one node.
 type Lock struct {
 	Subject
-	Stamp   string        `json:"stamp"`          // identifies the last run, even among journals
-	Runs    []string      `json:"runs,omitempty"` // whose cordon belongs to the disruption
+	Stamp   string        `json:"stamp"`          // identifies the last run, even across journals
+	Runs    []string      `json:"runs,omitempty"` // the runs whose cordon is part of this disruption
 	Stage   Stage         `json:"stage"`
 	End     End           `json:"end,omitempty"`
 	Pending []PendingItem `json:"pending,omitempty"`
 
-	// Unfinished names work whose absence no check shows. Only an operator's request ends such a
-	// lock.
+	// Unfinished describes incomplete work that no check can detect. Such a lock is released only
+	// at an operator's request.
 	Unfinished string `json:"unfinished,omitempty"`
 
-	NeedsTaint bool `json:"needsTaint,omitempty"` // the node must take no pods while it is Changed
-	Unfit      bool `json:"unfit,omitempty"`      // the node has failed a check after its uncordon
+	NeedsTaint bool `json:"needsTaint,omitempty"` // no pods may be scheduled on the node while it is Changed
+	Unfit      bool `json:"unfit,omitempty"`      // the node failed a check after it was uncordoned
 	Rebuilds   bool `json:"rebuilds,omitempty"`   // the node may be partially rebuilt
 
-	// OldInstallation is the installation that a rebuild replaces, and Backup the prefix of the
-	// backup with its files. They show what the node needs, even if the backup store is lost.
+	// OldInstallation is the installation that a rebuild replaces, and Backup is the prefix of the
+	// backup that holds its files. They show what the node needs even if the backup store is lost.
 	OldInstallation string `json:"oldInstallation,omitempty"`
 	Backup          string `json:"backup,omitempty"`
 
 	Work []byte `json:"work,omitempty"` // the pods from before the disruption: see workload.Baseline.Pack
 }
 
-// PendingItem is an action or a check without which a lock does not end.
+// PendingItem is an action or a check that must succeed before a lock can be released.
 type PendingItem struct {
 	Name      string          `json:"name"`
-	Phase     string          `json:"phase,omitempty"`  // of an action
-	Before    string          `json:"before,omitempty"` // of a check
+	Phase     string          `json:"phase,omitempty"`  // set for an action
+	Before    string          `json:"before,omitempty"` // set for a check
 	Params    json.RawMessage `json:"params,omitempty"`
 	Platform  bool            `json:"platform,omitempty"`
 	Mandatory bool            `json:"mandatory,omitempty"`
 
-	// MayRun means that the action has begun, and that its outcome is unknown.
+	// MayRun means that the action has started and its outcome is unknown.
 	MayRun bool `json:"mayRun,omitempty"`
-	// Boot is the ID of the boot in which an action has begun that counts only for one boot.
-	// Succeeded means that the action has succeeded. A check counts only for the run that asks it.
+	// Boot is the ID of the boot in which the action started, for an action whose effect lasts for
+	// only one boot. Succeeded means that the action has succeeded. A check's result counts only
+	// for the run that ran it.
 	Boot      string `json:"boot,omitempty"`
 	Succeeded bool   `json:"succeeded,omitempty"`
 }
 
-// IsAction reports whether the pending item is an action, and not a check.
+// IsAction reports whether the item is an action rather than a check.
 func (d PendingItem) IsAction() bool { return d.Phase != "" }
 
-// IsDueOn reports whether the node owes the pending item in a boot. "" stands for an unknown boot.
+// IsDueOn reports whether the item still has to run in the given boot. "" means an unknown boot.
 func (d PendingItem) IsDueOn(boot string) bool { return !d.Succeeded || boot == "" || boot != d.Boot }
 
-// MayRunAction reports whether an action may still be at work on the node.
+// MayRunAction reports whether an action may still be running on the node.
 func (e Lock) MayRunAction() bool {
 	return slices.ContainsFunc(e.Pending, func(d PendingItem) bool { return d.MayRun })
 }
@@ -135,7 +136,7 @@ func (e Lock) MayRunAction() bool {
 // IsIntact reports whether the node is at most drained, and has no pending actions or checks.
 func (e Lock) IsIntact() bool { return e.Stage == Unchanged && len(e.Pending) == 0 }
 
-// severity ranks a lock by how surely its node is out.
+// severity ranks a lock by how likely its node is to be out of service.
 func (e Lock) severity() int {
 	switch {
 	case e.Stage == Returned:
@@ -146,19 +147,21 @@ func (e Lock) severity() int {
 	return 2
 }
 
-// Counts reports whether limits count the lock. A skipped worker is out for other reasons.
+// Counts reports whether the lock counts against the limits. A skipped worker does not, unless an
+// action may still be running on it; it is treated like a node that is unavailable for other
+// reasons.
 func (e Lock) Counts() bool {
 	return e.End != Skipped || e.Role != lifecycle.Worker || e.MayRunAction()
 }
 
-// Need tells what a reservation asks of the cluster.
+// Need is what a reservation requires from the cluster.
 type Need string
 
-// The needs. Each excludes other owners from the node.
+// The values of Need. Each of them excludes other owners from the node.
 const (
-	NodeOnly Need = "node"     // the node stays as available as it is
-	Repair   Need = "repair"   // the node is down already: the reservation counts, and waits for no limit
-	Capacity Need = "capacity" // the cluster has to do without the node
+	NodeOnly Need = "node"     // the node's availability does not change
+	Repair   Need = "repair"   // the node is already down: counts against the limits, but is not subject to them
+	Capacity Need = "capacity" // the cluster must tolerate the loss of the node
 )
 
 // Reservation is an owner's right to work on a node, or its place in the queue.
@@ -168,12 +171,12 @@ type Reservation struct {
 	Erases  bool   `json:"erases,omitempty"`
 	Limits  Limits `json:"limits,omitzero"`
 	Granted bool   `json:"granted,omitempty"`
-	// Degraded means that the cluster already lists the node as down, although the machine is
-	// reachable and may still run containers.
+	// Degraded means that the cluster already reports the node as down, although the machine is
+	// reachable and may still be running containers.
 	Degraded bool `json:"degraded,omitempty"`
 
 	Owner   string    `json:"owner"`           // random
-	Stamp   string    `json:"stamp,omitempty"` // of the run, from its first change on
+	Stamp   string    `json:"stamp,omitempty"` // the run's stamp, set from its first change on
 	Beat    int       `json:"beat"`
 	Renewed time.Time `json:"renewed"` // see SeemsDead
 }
@@ -188,13 +191,13 @@ func (r Table) Holder(node string) *Reservation {
 	return find(r.Reservations, func(c Reservation) bool { return c.Granted && c.Node == node })
 }
 
-// Counts reports whether the limits of a reservation count the node.
+// Counts reports whether the node counts against a reservation's limits.
 func (r Table) Counts(node string) bool {
 	lock, holder := r.Lock(node), r.Holder(node)
 	return lock != nil && lock.Counts() || holder != nil && holder.Need != NodeOnly
 }
 
-// GrantedBefore returns the nodes whose disruptions were granted before that of the given node.
+// GrantedBefore returns the nodes whose disruptions were granted before the given node's.
 func (r Table) GrantedBefore(node string) (nodes []string) {
 	for _, c := range r.Reservations {
 		if c.Granted && c.Node == node {
@@ -207,7 +210,7 @@ func (r Table) GrantedBefore(node string) (nodes []string) {
 	return nodes
 }
 
-// SetLock replaces the lock of a node. nil removes the lock.
+// SetLock replaces a node's lock, or removes it if e is nil.
 func (r *Table) SetLock(node string, e *Lock) {
 	switch old := r.Lock(node); {
 	case e == nil:

@@ -20,7 +20,7 @@ func Call(what string, f func() error) (err error) {
 	return f()
 }
 
-// formatPanicStack returns the calls between Call and the panic that it recovers, in one line, the
+// formatPanicStack returns the stack frames between Call and the recovered panic on one line,
 // innermost first.
 func formatPanicStack() string {
 	pc := make([]uintptr, 64)
@@ -46,7 +46,7 @@ type Observers[T any] struct {
 	first atomic.Pointer[error]
 }
 
-// NewObservers returns observers of T.
+// NewObservers returns an Observers that notifies the given functions.
 func NewObservers[T any, F ~func(T)](all []F) *Observers[T] {
 	o := &Observers[T]{}
 	for _, f := range all {
@@ -68,7 +68,7 @@ func (o *Observers[T]) Notify(v T) {
 	}
 }
 
-// FirstPanic returns the first panic of an observer; nil when there was none.
+// FirstPanic returns the first panic from any observer, or nil.
 func (o *Observers[T]) FirstPanic() error {
 	if err := o.first.Load(); err != nil {
 		return *err

@@ -1,6 +1,6 @@
 // Package jobscope lets the runs of one job share values in memory, so that cluster-wide work is
-// not repeated for each host. The values are lost when the job's owner returns. They must
-// therefore only save work: a run that finds none must be correct too.
+// not repeated for each host. The values are lost when the job's owner returns, so use them only as
+// a cache: a run must still be correct without them.
 package jobscope
 
 import (
@@ -30,7 +30,7 @@ func SharedValue[T any](ctx context.Context) *T {
 
 type previewKey struct{}
 
-// NewPreview is [New] for planning whose plans are never run.
+// NewPreview is like [New], for building plans that will never run.
 func NewPreview(ctx context.Context) context.Context {
 	return context.WithValue(New(ctx), previewKey{}, true)
 }
@@ -38,14 +38,15 @@ func NewPreview(ctx context.Context) context.Context {
 // IsPreview reports whether the scope comes from [NewPreview].
 func IsPreview(ctx context.Context) bool { return ctx.Value(previewKey{}) != nil }
 
-// ReadOnceInPreview shares the first successful response of type T among the hosts of a preview.
-// Callers must not change the response. Outside a preview, each call reads fresh state.
+// ReadOnceInPreview caches the first successful response of type T for all hosts in a preview.
+// Callers must not modify the response. Outside a preview, every call reads fresh state.
 func ReadOnceInPreview[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
 	return ReadOnceForKey(ctx, "", read)
 }
 
-// ReadOnceForKey is [ReadOnceInPreview] with a response for each key. Callers wait for the first
-// read. If that read fails, they read by themselves, so that their timeouts do not add up.
+// ReadOnceForKey is like [ReadOnceInPreview], but caches one response per key. Concurrent callers
+// wait for the first read. If it fails, they each read independently, so that their timeouts do not
+// add up.
 func ReadOnceForKey[T any](ctx context.Context, key string, read func(context.Context) (T, error)) (T, error) {
 	if !IsPreview(ctx) {
 		return read(ctx)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// HandleInterrupts closes windDown at the first signal and stop at the first SIGTERM, and calls
-// cancel at a later signal. It returns when ctx ends.
+// HandleInterrupts closes windDown on the first signal, closes stop on the first SIGTERM, and calls
+// cancel on a later signal. It returns when ctx is done.
 func HandleInterrupts(ctx context.Context, signals <-chan os.Signal, windDown, stop chan<- struct{}, cancel func()) {
 	var first time.Time
 	for {

@@ -1,5 +1,6 @@
-// Package runenv connects the public vocabulary to the engine, which imports that vocabulary: it
-// has the values that options set, the keys of a step's context, and the signal handler.
+// Package runenv holds what the root package and the engine share: option settings, the context
+// keys of a step, and the signal handler. It exists because the engine imports the root package,
+// which therefore cannot import the engine.
 package runenv
 
 import (
@@ -24,17 +25,17 @@ type Settings struct {
 	JobRequests any // an engine.JobRequestReader, or nil
 }
 
-// ExecutorKey is the key of the Owner in a step's context.
+// ExecutorKey is the context key for a step's [Executor].
 type ExecutorKey struct{}
 
-// CacheKey is the key of a *sync.Map that the steps of a run share. It is not journaled, so a
-// resumed run starts with an empty one. Planning has its own.
+// CacheKey is the context key for a *sync.Map shared by the steps of a run. The map is not
+// journaled, so a resumed run starts with an empty one. Planning has a separate map.
 type CacheKey struct{}
 
-// ExecutionKey is the key of the lifecycle.Execution in a step's context.
+// ExecutionKey is the context key for a step's lifecycle.Execution.
 type ExecutionKey struct{}
 
-// EffectsKey is the key of the Effects in the context of Do.
+// EffectsKey is the context key for the [Effects] of a call to Do.
 type EffectsKey struct{}
 
 // Effects implements lifecycle.BeginEffect and lifecycle.RetractEffect for one call of Do.
@@ -43,18 +44,21 @@ type Effects interface {
 	Retract()
 }
 
-// InterruptKey is the key of the func() error behind CheckInterrupt.
+// InterruptKey is the context key for the func() error that [CheckInterrupt] calls.
 type InterruptKey struct{}
 
-// BesideStep replaces that function in a goroutine that runs beside its step.
+// BesideStep replaces the value under [InterruptKey] in a goroutine that runs concurrently with its
+// step.
 type BesideStep struct{}
 
-// ReservationKey is the key of the node for which a call uses the lock table. Outside a step,
-// nothing else tells such calls apart, which a simulation needs in order to replay.
+// ReservationKey is the context key for the node on whose behalf a call accesses the lock table.
+// Simulations need it to replay deterministically, because outside a step nothing else
+// distinguishes these calls.
 type ReservationKey struct{}
 
-// CheckInterrupt is for the polls of any wait. The result is that of a safe point while the step of
-// ctx only reads, and nil anywhere else, or once ctx has ended the wait.
+// CheckInterrupt returns an error if a wait should be interrupted; any wait can call it on each
+// poll. It acts as a safe point while the step in ctx is only reading. Anywhere else, or once ctx
+// is done, it returns nil.
 func CheckInterrupt(ctx context.Context) error {
 	if check, ok := ctx.Value(InterruptKey{}).(func() error); ok && ctx.Err() == nil {
 		return check()
@@ -62,11 +66,11 @@ func CheckInterrupt(ctx context.Context) error {
 	return nil
 }
 
-// DryRunKey is the key of the value true in the context of a dry run.
+// DryRunKey is the context key whose value is true during a dry run.
 type DryRunKey struct{}
 
-// Executor is the run, as its steps see it. The root package documents the functions of these
-// names.
+// Executor is a step's view of its run. The methods are documented on the root package's functions
+// of the same names.
 type Executor interface {
 	CheckLease(ctx context.Context) error
 	SafePoint(ctx context.Context) error
@@ -75,16 +79,16 @@ type Executor interface {
 	SetStepMessage(text string, isWarning bool)
 }
 
-// BlockersKey is the key of the Blockers in the context of a step, or of the planning of a host.
+// BlockersKey is the context key for the [Blockers] of a step, or of a host that is being planned.
 type BlockersKey struct{}
 
-// Blockers records the waits of a step or a host, by name.
+// Blockers records what a step or a host is waiting for, keyed by the name of the wait.
 type Blockers interface {
 	Set(wait, text string)
 	End(wait string)
 }
 
-// OutsideRun hides the run of ctx, for a goroutine that outlives its step.
+// OutsideRun returns ctx without the values of its run, for a goroutine that outlives its step.
 func OutsideRun(ctx context.Context) context.Context {
 	for _, key := range []any{ExecutorKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}, CacheKey{}} {
 		ctx = context.WithValue(ctx, key, nil)

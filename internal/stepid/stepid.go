@@ -1,9 +1,9 @@
-// Package stepid has the IDs of those steps of ncn whose records other code reads: later steps,
-// later plans, and the fakes' checks of the invariants. A misspelled ID would read as a step that
-// never ran. Journals store the IDs, so their values must not change.
+// Package stepid defines the IDs of the ncn steps whose records are read by other code: later
+// steps, later plans, and the invariant checks in the fakes. A misspelled ID would look like a step
+// that never ran. The IDs are stored in journals, so their values must not change.
 package stepid
 
-// Before the disruption.
+// Steps before the disruption.
 const (
 	BMCCheck     = "bmc-check"
 	BMCRecheck   = "bmc-recheck"
@@ -15,7 +15,7 @@ const (
 	Permit       = "permit"
 )
 
-// The disruption.
+// Steps during the disruption.
 const (
 	EtcdLeave      = "etcd-leave"
 	Wipe           = "wipe"
@@ -35,7 +35,7 @@ const (
 	HostKey        = "host-key"
 )
 
-// The return.
+// Steps that return the node to service.
 const (
 	Disarm      = "disarm"
 	Untaint     = "untaint"
@@ -46,7 +46,7 @@ const (
 	Finish      = "finish"
 )
 
-// Ceph.
+// Ceph steps.
 const (
 	CephNoOut      = "ceph-noout"
 	CephStop       = "ceph-stop"
@@ -56,7 +56,7 @@ const (
 	OSDsPurge      = "osds-purge"
 )
 
-// CSM.
+// CSM steps.
 const (
 	FirstMaster      = "first-master"
 	JoinCommand      = "join-command"
@@ -73,9 +73,9 @@ const (
 	Unlock         = "unlock"
 )
 
-// Prefixes, which the name of an action or a check follows.
+// Prefixes that are followed by the name of an action or a check.
 const (
 	ActionPrefix = "action-"
 	CheckPrefix  = "check-"
-	SettlePrefix = "settle-" // of a check before the next node
+	SettlePrefix = "settle-" // for a check that must pass before the next node starts
 )

@@ -1,4 +1,4 @@
-// Package slots limits the number of nodes whose reboot command runs at a time.
+// Package slots limits how many reboot commands run at a time.
 package slots
 
 import (
@@ -10,11 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Pool has as many slots as its capacity. A send takes a slot, a receive frees it.
+// Pool is a semaphore with as many slots as its capacity. A send takes a slot and a receive frees
+// it.
 type Pool chan struct{}
 
-// Take waits for a slot. At each interval, an error of check ends the wait. The holders' timeouts
-// bound the wait. release may be called more than once.
+// Take waits for a slot and returns a function that frees it, which may be called more than once.
+// While waiting, Take calls check at every interval and gives up if it fails. It needs no timeout
+// of its own, because the slot holders have theirs.
 func (p Pool) Take(
 	ctx context.Context, interval time.Duration, check func(context.Context) error,
 ) (release func(), err error) {
@@ -42,12 +44,14 @@ func (p Pool) Take(
 
 type releaseKey struct{}
 
-// WithRelease lets a callee free the caller's slot by [ReleaseEarly].
+// WithRelease returns a context through which a callee can free the caller's slot with
+// [ReleaseEarly].
 func WithRelease(ctx context.Context, release func()) context.Context {
 	return context.WithValue(ctx, releaseKey{}, release)
 }
 
-// ReleaseEarly frees the caller's slot, if any, because the rest of the call needs none.
+// ReleaseEarly frees the caller's slot, if any. Call it when the remaining work does not need a
+// slot.
 func ReleaseEarly(ctx context.Context) {
 	if release, ok := ctx.Value(releaseKey{}).(func()); ok {
 		release()
