@@ -44,10 +44,12 @@ func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func
 	i := len(own.nodes)
 	own.nodes = append(own.nodes, node)
 	b.mu.Unlock()
+
 	if i > 0 {
 		<-own.done // all runs of an owner end with the same context
 		return own, i
 	}
+
 	defer close(own.done)
 	_ = clock.Sleep(ctx, b.linger())
 	b.mu.Lock()

@@ -42,6 +42,7 @@ func (s Session) checkWLM(ctx context.Context) (warnings []string, err error) {
 	case settings.RebootTimeout == 0 || settings.RebootTimeout >= shortestBoot:
 		return nil, nil
 	}
+
 	problem := fmt.Sprintf("ResumeTimeout in slurm.conf is only %.0f s", settings.RebootTimeout.Seconds())
 	advice := fmt.Sprintf("raise it above the time of a boot, and to at least %.0f", shortestBoot.Seconds())
 	if settings.ResumesBootedNodes { // Slurm 22.05 removes the drain at the timeout

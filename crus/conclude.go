@@ -20,6 +20,7 @@ func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.
 		}
 		return rollout.Conclusion{Skipped: true, Note: left.String()}
 	}
+
 	var notes []string
 	if stepResultOf[verifiedBoot](run, stepBoot).WasInService {
 		notes = append(notes, raceWarning)
@@ -44,6 +45,7 @@ func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasVerifiedNode(all) {
 		return ""
 	}
+
 	isFailed := func(h rollout.HostProgress) bool { return h.Outcome == lifecycle.OutcomeFailed }
 	switch {
 	case !stepResultOf[finalState](run, stepCleanUp).WentDown:
@@ -82,5 +84,6 @@ func HasBegunReboot(node job.HostStatus) bool { return slices.ContainsFunc(node.
 // not count, because all steps of a skipped or deferred node have it.
 func isBegunReboot(s journal.StepStatus) bool {
 	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeUnchanged
-	return s.ID == stepReboot && (s.Begun || hasRun)
+	hasStarted := s.Begun || hasRun
+	return s.ID == stepReboot && hasStarted
 }

@@ -19,7 +19,7 @@ func (n *nodeRun) recordFirstState(ctx context.Context) error {
 	return n.pollUntil(ctx, "the workload manager", func(ctx context.Context, _ time.Duration) (string, error) {
 		state, err := n.readWLMState(ctx)
 		first := firstState{State: state.State, IsOnlyDown: state.Down && !state.Drained}
-		if state.isOut() && state.GivenReason() != n.ourReason() {
+		if state.isOutOfService() && state.GivenReason() != n.ourReason() {
 			first.Reason = cmp.Or(state.GivenReason(), state.Reason, unknownReason)
 		}
 		saveStepResult(ctx, first)
@@ -40,25 +40,29 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 	case later != "":
 		return deferUnlessTouched(ctx, Exception{Node: n.name, Condition: superseded, IsLeft: true, Detail: later})
 	}
+
 	// An earlier attempt may have broken the node. Deferring it as dead would hide the failure.
 	isRetry := lifecycle.StepBegan(ctx, stepReboot)
-	var busyFrom, silentFrom time.Duration
+	var busyFrom, unreachableFrom time.Duration
 	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
-		isPaused, ending := n.scheduler.pauseAndStopState()
-		if ending != nil {
-			return "", permanentError{ending}
+		isPaused, stopErr := n.scheduler.pauseAndStopState()
+		if stopErr != nil {
+			return "", permanentError{stopErr}
 		}
 		state, err := n.readWLMState(ctx)
 		if err != nil {
 			return "", err
 		}
-		if !state.isSilent() {
-			silentFrom = waited
+
+		if !state.isUnreachable() {
+			unreachableFrom = waited
 		}
-		e := n.classifyAtTurn(state, waited-silentFrom)
-		if e.IsLeft && !isPaused && (e.Condition != Dead || !isRetry) {
+		e := n.classifyAtTurn(state, waited-unreachableFrom)
+		mayHideFailure := isRetry && e.Condition == Dead
+		if e.IsLeft && !isPaused && !mayHideFailure {
 			return "", deferUnlessTouched(ctx, e)
 		}
+
 		switch {
 		case isPaused:
 			busyFrom = waited
@@ -67,11 +71,16 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		case !n.scheduler.mayKeepDrained(state, n.hasOurDrain(ctx, state)):
 			busyFrom = waited
 			return "in service until it can boot soon", n.returnToService(ctx, state)
-		case state.isSilent() && !isRetry: // the workload manager will soon know if it is dead
+		case state.isUnreachable() && !isRetry: // the workload manager will soon know if it is dead
 			return "no response: " + state.describe(), nil
 		}
-		if why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
+
+		why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom)
+		if err != nil {
 			return why, err
+		}
+		if why != "" {
+			return why, nil
 		}
 		busyFrom = waited
 		return n.tryTakeTurn(ctx, state), nil
@@ -86,6 +95,7 @@ func (n *nodeRun) findLaterReboot(ctx context.Context) (session string, _ error)
 	if execution.Run == first || n.Journal == nil || lifecycle.StepBegan(ctx, stepReboot) {
 		return "", nil
 	}
+
 	newestFirst, err := n.Journal.Find(ctx, journal.Query{Target: n.name, Kind: nodeKind})
 	if err != nil {
 		return "", err
@@ -117,11 +127,11 @@ func deferUnlessTouched(ctx context.Context, e Exception) error {
 
 // classifyAtTurn classifies the node again, because it may have died or been powered down since it
 // was selected.
-func (n *nodeRun) classifyAtTurn(state Node, silentFor time.Duration) Exception {
-	if state.isSilent() && silentFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
+func (n *nodeRun) classifyAtTurn(state Node, unreachableFor time.Duration) Exception {
+	if state.isUnreachable() && unreachableFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
 		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.describe()}
 	}
-	return n.classify(state, nodeResponse{})
+	return n.classify(state, probeResult{})
 }
 
 // returnToService removes the session's drain from a node that has not started to boot.
@@ -156,12 +166,14 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		n.drainedSince = time.Now()
 	}
 	isHung := n.trackCompletingJobs(state)
+
+	isDrainedAndIdle := state.Drained && state.Idle
 	switch {
 	case state.IsDrainedBySession() && !n.hasOurDrain(ctx, state):
 		// The other session might resume the node during our reboot.
 		return "", permanentErrorf(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
-	case (!state.Idle || !state.Drained) && waited >= n.DrainTimeout:
+	case !isDrainedAndIdle && waited >= n.DrainTimeout:
 		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s",
 			n.DrainTimeout, state.describeWithJobs(true))
 	case state.PoweringUp && !state.Drained:

@@ -94,6 +94,7 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 		stepBoot:    "check the node's console, and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
 	}
+
 	// A retry must start over from the node's current state, so all steps before resume are
 	// Temporary.
 	step := func(id string, effect lifecycle.Effect, do func(context.Context) error, summary string) lifecycle.Step {
@@ -109,6 +110,7 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 		}
 		return s
 	}
+
 	args, _ := json.Marshal(name) // cannot fail for a string
 	return &lifecycle.Plan{
 		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
@@ -170,7 +172,10 @@ func permanentErrorf(kind lifecycle.Kind, format string, args ...any) error {
 
 // permanentIfRefused marks err as permanent if it means that a service rejected a change.
 func permanentIfRefused(err error) error {
-	if kind := lifecycle.KindOf(err); err == nil || kind.Temporary() || kind == lifecycle.Unknown {
+	if err == nil {
+		return nil
+	}
+	if kind := lifecycle.KindOf(err); kind.Temporary() || kind == lifecycle.Unknown {
 		return err
 	}
 	return permanentError{err}
@@ -187,11 +192,12 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 	defer lifecycle.NotifyWaitEnded(ctx, what)
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	var waited, outage time.Duration
-	for told := ""; ; {
+	for reported := ""; ; {
 		began := time.Now()
-		if err := checkRequests(ctx); err != nil {
+		if err := interruptIfRequested(ctx); err != nil {
 			return err
 		}
+
 		why, err := cond(ctx, waited)
 		if f, ok := errors.AsType[permanentError](err); ok {
 			return f.error
@@ -206,24 +212,27 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 		case err != nil:
 			why = err.Error()
 		}
-		if why != told {
-			told = why
+		if why != reported {
+			reported = why
 			lifecycle.NotifyWaiting(ctx, what, why)
 		}
+
 		now, interval := time.Now(), n.pollInterval()
 		if execution.Step == stepDrain {
 			interval *= n.scheduler.drainPollFactor()
 		}
 		_ = clock.Sleep(ctx, now.Truncate(interval).Add(interval).Sub(now))
-		if outage += time.Since(began); err == nil {
+
+		outage += time.Since(began)
+		if err == nil {
 			waited, outage = waited+time.Since(began), 0
 		}
 	}
 }
 
-// checkRequests returns an error if a request, such as a cancel or a stop, should end the current
-// wait.
-func checkRequests(ctx context.Context) error {
+// interruptIfRequested returns an error if a request, such as a cancel or a stop, should end the
+// current wait.
+func interruptIfRequested(ctx context.Context) error {
 	switch execution, _ := lifecycle.ExecutionFrom(ctx); execution.Step {
 	case stepCleanUp:
 		return nil

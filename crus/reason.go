@@ -47,7 +47,7 @@ func (n Node) IsDrainedBySession() bool {
 }
 
 // hasFailureMark reports whether a failed upgrade has left the node out of service.
-func (n Node) hasFailureMark() bool { return n.isOut() && isFailureMark(n.GivenReason()) }
+func (n Node) hasFailureMark() bool { return n.isOutOfService() && isFailureMark(n.GivenReason()) }
 
 func isFailureMark(reason string) bool { return failureMarkPattern.MatchString(reason) }
 

@@ -1,7 +1,6 @@
 package crus
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -41,14 +40,18 @@ func (n *nodeRun) awaitStartSlot(ctx context.Context) error {
 }
 
 // takeStartSlot enforces BootTraits.Slots.
-func (n *nodeRun) takeStartSlot(ctx context.Context) (err error) {
+func (n *nodeRun) takeStartSlot(ctx context.Context) error {
 	if cap(n.starts) == 0 || n.releaseStart != nil {
 		return nil
 	}
-	if n.releaseStart, err = n.starts.Take(ctx, n.pollInterval(), checkRequests); err == nil {
-		context.AfterFunc(ctx, n.releaseStart) // the step may end without a request
+
+	release, err := n.starts.Take(ctx, n.pollInterval(), interruptIfRequested)
+	if err != nil {
+		return err
 	}
-	return err
+	n.releaseStart = release
+	context.AfterFunc(ctx, release) // the step may end without ever requesting the reboot
+	return nil
 }
 
 func (n *nodeRun) freeStartSlot() {
@@ -63,6 +66,7 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 	if err := n.setGroupMembership(ctx, n.UpgradingLabel, true); err != nil {
 		return err
 	}
+
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	mayBeRequested, isInherited := execution.Begun, execution.Begun
 	return n.pollUntil(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
@@ -70,14 +74,19 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 		var status BootStatus
 		var err error
 		if mayBeRequested {
-			if status, err = n.readBootStatus(ctx); err != nil || !needsRebootRequest(status) {
+			status, err = n.readBootStatus(ctx)
+			if err != nil {
 				return "", err
+			}
+			if !needsRebootRequest(status) {
+				return "", nil
 			}
 		}
 		if isInherited && status.State == BootNone { // nothing was requested, so a stop is still safe
 			lifecycle.RetractEffect(ctx)
 		}
 		isInherited = false
+
 		why, err := n.requestRebootIfIdle(ctx, status, waited)
 		mayBeRequested = mayBeRequested || why == ""
 		return why, err
@@ -98,18 +107,24 @@ func (n *nodeRun) requestRebootIfIdle(
 			return "", permanentError{err}
 		}
 	}
-	if why, err := n.checkMayReboot(ctx, status.State, waited); why != "" || err != nil {
+
+	why, err = n.prepareReboot(ctx, status.State, waited)
+	if err != nil {
 		return why, err
 	}
+	if why != "" {
+		return why, nil
+	}
+
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return "", permanentError{err}
 	}
 	return "", permanentIfRefused(n.startReboot(ctx))
 }
 
-// checkMayReboot keeps the node drained. It returns why the reboot must wait, or "" if it can
+// prepareReboot keeps the node drained. It returns why the reboot must wait, or "" if it can
 // start.
-func (n *nodeRun) checkMayReboot(ctx context.Context, boot BootState, waited time.Duration) (why string, err error) {
+func (n *nodeRun) prepareReboot(ctx context.Context, boot BootState, waited time.Duration) (why string, err error) {
 	state, err := n.readWLMState(ctx)
 	if err != nil {
 		return "", err
@@ -118,8 +133,11 @@ func (n *nodeRun) checkMayReboot(ctx context.Context, boot BootState, waited tim
 		return "", permanentErrorf(lifecycle.Conflict,
 			"somebody else has rebooted the node meanwhile: upgrade it again")
 	}
-	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && (!state.Idle || boot == BootNone) {
-		return "", permanentError{ending}
+
+	// A stopping session still finishes a partial reboot, as long as the node is idle.
+	mustFinish := boot != BootNone && state.Idle
+	if _, stopErr := n.scheduler.pauseAndStopState(); stopErr != nil && !mustFinish {
+		return "", permanentError{stopErr}
 	}
 	return n.ensureDrainedAndIdle(ctx, state, waited)
 }
@@ -137,6 +155,7 @@ func (n *nodeRun) startReboot(ctx context.Context) error {
 		}
 		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, []string{n.name})
 	}
+
 	n.starting.Store(n.name, ctx)
 	defer n.starting.Delete(n.name)
 	err := n.batcher.batchUpdate(ctx, "start "+id, n.name, func(nodes []string) error {
@@ -149,7 +168,10 @@ func (n *nodeRun) startReboot(ctx context.Context) error {
 		}
 		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, nodes)
 	})
-	return cmp.Or(lifecycle.BeginEffect(ctx), err)
+	if interrupted := lifecycle.BeginEffect(ctx); interrupted != nil {
+		return interrupted // this node was left out of the batch
+	}
+	return err
 }
 
 // awaitBoot waits until the boot service has finished with the node and the node has registered
@@ -159,16 +181,17 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
 	var doneFrom time.Duration
 	return n.pollUntil(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
-		state, unread := n.readWLMState(ctx)
-		if unread == nil { // do this even if the boot service is unreachable
+		state, readErr := n.readWLMState(ctx)
+		if readErr == nil { // do this even if the boot service is unreachable
 			if err := n.keepDrainedAndAwake(ctx, state); err != nil {
 				return "", err
 			}
 		}
+
 		status, err := n.readBootStatus(ctx)
 		switch {
-		case unread != nil:
-			return "", unread
+		case readErr != nil:
+			return "", readErr
 		case err != nil:
 			return "", err
 		case status.State == BootFailed, status.State == BootSkipped:
@@ -218,12 +241,19 @@ func (n *nodeRun) keepDrainedAndAwake(ctx context.Context, state Node) error {
 	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
 		return jobStartedError()
 	}
-	// The workload manager reports a node that was asleep before as asleep until it registers.
-	isPutToSleep := state.Asleep && (!loadStepResult[turn](ctx, stepDrain).WasAsleep || hasRebooted(ctx, state))
-	if err == nil && isPutToSleep {
-		err = n.wakeOnce(ctx, state)
+	if err != nil {
+		return err
 	}
-	return err
+	if !state.Asleep {
+		return nil
+	}
+
+	// The workload manager reports a node that was asleep before as asleep until it registers.
+	isStillWaking := loadStepResult[turn](ctx, stepDrain).WasAsleep && !hasRebooted(ctx, state)
+	if isStillWaking {
+		return nil
+	}
+	return n.wakeOnce(ctx, state)
 }
 
 // drainAgain drains a booting node that has lost its drain. If the node is down, nobody resumed it:
@@ -257,6 +287,7 @@ func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) 
 	if n.Boot.Traits().Queues {
 		settle = withdrawalSettles * n.SettleTime
 	}
+
 	err = n.reconcileUntilStable(ctx, "the reboot to be withdrawn", settle, func(ctx context.Context) (string, error) {
 		err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
 			return n.Boot.Cancel(ctx, id, nodes)

@@ -22,9 +22,12 @@ func (n *nodeRun) reconcileUntilStable(
 		switch {
 		case err == nil && why != "" && waited >= n.ReadyTimeout:
 			return "", permanentErrorf(lifecycle.Timeout, "waited %v for %s; last seen: %s", n.ReadyTimeout, what, why)
-		case err != nil || why != "":
+		case err != nil:
 			since = time.Time{}
 			return why, err
+		case why != "":
+			since = time.Time{}
+			return why, nil
 		case since.IsZero():
 			since = time.Now()
 		}
@@ -48,6 +51,7 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 			if err != nil {
 				return "", err
 			}
+
 			reason := n.reasonOfDrain(ctx, state)
 			isRepaired := hadFailed && state.Drained && isFailureMark(reason)
 			isAsleepInService := state.Asleep && !state.Drained && !state.Down
@@ -95,6 +99,7 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if left := loadStepResult[turn](ctx, stepDrain).Left; left != nil {
 		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupUnlessCurrent(ctx, *left))
 	}
+
 	isUpgraded := journal.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := journal.LastRecord(ctx, stepReboot).Type != ""
 	isTouched, cause := false, firstFailureKind(ctx)
@@ -107,6 +112,7 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if !isUpgraded {
 		err = errors.Join(err, n.restoreOrMarkFailed(ctx, isTouched))
 	}
+
 	// Leave the upgrading group before joining the failed group, because they may be mutually
 	// exclusive. A node whose reboot was withdrawn may be a member too.
 	if isRequested || journal.LastRecord(ctx, stepDrain).Outcome == lifecycle.OutcomeDone {
@@ -164,20 +170,25 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error
 				return "", err
 			}
 			// Check the boot time too, because the boot service's records may have been deleted.
-			isTouched = isTouched || (isRequested && hasRebooted(ctx, state))
+			if !isTouched && isRequested {
+				isTouched = hasRebooted(ctx, state)
+			}
+
 			reason := n.reasonOfDrain(ctx, state)
 			hasOldMark := isFailureMark(reason) && !isMarked
+			isOurDrain := state.Drained && reason == n.ourReason()
+			needsMark := isOurDrain || !state.Drained || hasOldMark
 			hasAddedDrain := first.IsOnlyDown && state.Down && state.Drained && reason == first.Reason
 			switch {
 			case earlier != "" && !state.Drained && !state.Down:
 				return "draining as before", n.drainInWLM(ctx, earlier)
-			case isTouched && (n.hasOurDrain(ctx, state) || !state.Drained || hasOldMark):
+			case isTouched && needsMark:
 				err := n.batcher.batchUpdate(ctx, "fail "+mark, n.name, func(nodes []string) error {
 					return n.WLM.Fail(ctx, nodes, mark)
 				})
 				isMarked = err == nil
 				return "marking as failed", err
-			case n.hasOurDrain(ctx, state):
+			case isOurDrain:
 				return "resuming", n.resumeInWLM(ctx)
 			case !isTouched && hasAddedDrain:
 				return "removing the drain", n.batcher.batchUpdate(ctx, "undrain", n.name, func(nodes []string) error {
@@ -186,8 +197,12 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error
 			case isTouched && n.hasLostReason(ctx, state):
 				return "restoring the reason", n.drainInWLM(ctx, reason)
 			}
-			final := finalState{WentDown: isTouched && (hasRebooted(ctx, state) || !state.Responding)}
-			if state.isOut() {
+
+			var final finalState
+			if isTouched {
+				final.WentDown = hasRebooted(ctx, state) || !state.Responding
+			}
+			if state.isOutOfService() {
 				final.Reason = cmp.Or(state.GivenReason(), state.Reason, state.State)
 			}
 			final.Reason, _, _ = strings.Cut(final.Reason, checkPrefix) // the run's error already has this text

@@ -99,12 +99,14 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 		sc.admitStep(s)
 		return
 	}
+
 	for i, h := range s.Hosts {
 		s.Hosts[i].NotYet = h.Held && !sc.isLeftAlone(i, h)
 	}
 	if len(waiting) == 0 {
 		return
 	}
+
 	sc.refreshStates(ctx, s, waiting)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -114,6 +116,7 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	if !sc.isInWindow() {
 		return
 	}
+
 	var idle, busy []int
 	for _, i := range sc.selectNextLocked(s, waiting) {
 		if sc.states[i].Busy {
@@ -134,7 +137,8 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 
 // isLeftAlone reports whether this attempt skips or defers node i, which then needs no admission.
 func (sc *scheduler) isLeftAlone(i int, h rollout.HostProgress) bool {
-	isFirstAttempt := h.Attempts == 0 || h.Attempts == 1 && h.Started
+	isInFirstRun := h.Attempts == 1 && h.Started
+	isFirstAttempt := h.Attempts == 0 || isInFirstRun
 	return i < sc.left && isFirstAttempt
 }
 
@@ -151,7 +155,10 @@ func (sc *scheduler) stepOf(i int) int {
 // ended.
 func (sc *scheduler) admitStep(s rollout.Progress) {
 	last := -1
-	isNext := func(h rollout.HostProgress) bool { return h.Outcome == "" && (h.Started || !h.Held) }
+	isNext := func(h rollout.HostProgress) bool {
+		mayRun := h.Started || !h.Held
+		return h.Outcome == "" && mayRun
+	}
 	if i := slices.IndexFunc(s.Hosts, isNext); i >= 0 {
 		last = sc.stepOf(i)
 	}
@@ -169,32 +176,33 @@ func (sc *scheduler) admitStep(s rollout.Progress) {
 // unhealthy is likely to fail, which could halt the session before the healthy nodes are upgraded.
 // Such nodes therefore wait until all others have started to boot.
 func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
-	var sound, untried []int
+	var healthy, untried []int
 	for _, i := range waiting {
-		if sc.isDoubtful(i) {
+		if sc.isSuspect(i) {
 			continue
 		}
-		sound = append(sound, i)
+		healthy = append(healthy, i)
 		if s.Hosts[i].Attempts == 0 {
 			untried = append(untried, i)
 		}
 	}
+
 	if !sc.isVerified && len(untried) > 0 { // a node that failed verification may itself be faulty
 		return untried
 	}
-	if len(sound) > 0 {
-		return sound
+	if len(healthy) > 0 {
+		return healthy
 	}
 	for i, p := range sc.phase {
 		isBeforeBoot := p != inactive && p != returned && p != booting
-		if isBeforeBoot && !sc.isDoubtful(i) {
+		if isBeforeBoot && !sc.isSuspect(i) {
 			return nil
 		}
 	}
 	return waiting
 }
 
-func (sc *scheduler) isDoubtful(i int) bool { return sc.isUnhealthy[i] || sc.states[i].isDoubtful() }
+func (sc *scheduler) isSuspect(i int) bool { return sc.isUnhealthy[i] || sc.states[i].isSuspect() }
 
 // isInWindow reports whether a maintenance window allows draining now. The rollout checks this only
 // for the nodes that it starts, not for those that were returned to service.
@@ -225,6 +233,7 @@ func (sc *scheduler) roomToDrainLocked() int {
 		waitingToBoot := max(0, sc.countEmptyLocked()-sc.UpgradeStepSize)
 		return sc.MaxDraining - mayBeDraining - waitingToBoot
 	}
+
 	room := sc.maxEmpty() - sc.countEmptyLocked() - sc.count[unreported]
 	now := time.Now()
 	for i, p := range sc.phase {
@@ -263,6 +272,7 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 			waiting = append(waiting, i)
 		}
 	}
+
 	sc.isVerified = hasVerifiedNode(s)
 	sc.isPaused = s.Paused != ""
 	switch {
@@ -331,6 +341,7 @@ func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	wasAdmitted := sc.phase[i] != inactive && sc.phase[i] != unreported
 	wasEmpty := sc.phase[i] == emptying || sc.phase[i] == drained
 	isTooMany := state.Idle && !wasEmpty && sc.countEmptyLocked() >= sc.maxEmpty()
+
 	next := draining
 	switch {
 	case sc.phase[i] == returned:
@@ -358,7 +369,7 @@ func (sc *scheduler) drainPollFactor() time.Duration {
 }
 
 // pauseAndStopState returns whether the session is paused and, if it is stopping, why.
-func (sc *scheduler) pauseAndStopState() (isPaused bool, ending error) {
+func (sc *scheduler) pauseAndStopState() (isPaused bool, stopErr error) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	return sc.isPaused, sc.stopErr

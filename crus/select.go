@@ -1,7 +1,6 @@
 package crus
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -119,20 +118,21 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 	if err != nil {
 		return Selection{}, err
 	}
-	responses, unread := s.askNodes(ctx, states)
-	if unread != nil {
-		warnings = append(warnings, unread.Error())
+	probed, probeErr := s.probeNodes(ctx, states)
+	if probeErr != nil {
+		warnings = append(warnings, probeErr.Error())
 	}
+
 	selection := Selection{Warnings: warnings}
 	var last []string
 	for i, state := range states {
-		e := s.classify(state, responses[i])
+		e := s.classify(state, probed[i])
 		if e.Condition != "" {
 			selection.Exceptions = append(selection.Exceptions, e)
 		}
 		switch {
 		case e.IsLeft:
-		case state.isOut(), e.Condition == Unhealthy:
+		case state.isOutOfService(), e.Condition == Unhealthy:
 			last = append(last, state.Name)
 		default:
 			selection.Nodes = append(selection.Nodes, state.Name)
@@ -143,7 +143,11 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 		return Selection{}, selection.nothingToUpgradeError()
 	}
 	selection.MaxUnavailable, selection.MaxEmpty = s.peaks(len(selection.Nodes))
-	return selection, cmp.Or(ctx.Err(), s.checkExpected(selection.Nodes))
+
+	if err := ctx.Err(); err != nil {
+		return selection, err
+	}
+	return selection, s.checkExpected(selection.Nodes)
 }
 
 // checkExpected returns a Conflict error if the session would boot nodes that the confirmed preview
@@ -182,15 +186,16 @@ func (s Selection) nothingToUpgradeError() error {
 }
 
 // classify returns the node's Exception, whose Condition is empty for an ordinary node. response
-// comes from askNode, and is zero if the node was not probed.
-func (s Session) classify(state Node, response nodeResponse) Exception {
+// comes from probeNode, and is zero if the node was not probed.
+func (s Session) classify(state Node, response probeResult) Exception {
 	e := Exception{Node: state.Name}
-	if state.isOut() || state.Asleep {
+	if state.isOutOfService() || state.Asleep {
 		e.Detail = state.describeWithJobs(false)
 	}
 	if response.fault != nil {
 		e.Detail = strings.TrimPrefix(e.Detail+"; "+response.fault.Error(), "; ")
 	}
+
 	isDead := state.Down && !state.Responding && !state.Rebooting
 	switch {
 	case isDead && !state.hasFailureMark():
@@ -201,7 +206,7 @@ func (s Session) classify(state Node, response nodeResponse) Exception {
 		e.Condition = FailedBefore
 	case response.condition == Current:
 		e.Condition, e.IsLeft = Current, true
-	case state.isOut():
+	case state.isOutOfService():
 		e.Condition = OutOfService
 	case response.condition == Unhealthy:
 		e.Condition = Unhealthy
@@ -213,79 +218,82 @@ func (s Session) classify(state Node, response nodeResponse) Exception {
 
 // Limits for probing the image and health of the selected nodes.
 const (
-	maxAskedNodes = 8
-	imageTimeout  = 30 * time.Second
-	healthTimeout = 5 * time.Minute
-	askAttempts   = 3
-	askPause      = 2 * time.Second
+	maxConcurrentProbes = 8
+	imageTimeout        = 30 * time.Second
+	healthTimeout       = 5 * time.Minute
+	probeAttempts       = 3
+	probeRetryDelay     = 2 * time.Second
 )
 
-// nodeResponse is the result of askNode.
-type nodeResponse struct {
+// probeResult is the result of probeNode.
+type probeResult struct {
 	condition Condition
 	fault     error // the error from Session.Health
 }
 
-// askNodes probes the nodes that could be skipped, and returns a zero result for all others. The
+// probeNodes probes the nodes that could be skipped, and returns a zero result for all others. The
 // error reports the nodes whose image could not be read.
-func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeResponse, error) {
-	responses, errs := make([]nodeResponse, len(states)), make([]error, len(states))
+func (s Session) probeNodes(ctx context.Context, states []Node) ([]probeResult, error) {
+	probed, errs := make([]probeResult, len(states)), make([]error, len(states))
 	if s.Image == nil || s.RebootCurrent || s.isOriginalRequest() {
-		return responses, nil
+		return probed, nil
 	}
+
 	var readers sync.WaitGroup
-	for first := range maxAskedNodes {
+	for first := range maxConcurrentProbes {
 		readers.Go(func() {
-			for i := first; i < len(states) && ctx.Err() == nil; i += maxAskedNodes {
+			for i := first; i < len(states) && ctx.Err() == nil; i += maxConcurrentProbes {
 				// Do not probe a node that another session has drained, because that session may
 				// not have verified it yet.
 				if states[i].Responding && !states[i].IsDrainedBySession() && !states[i].hasFailureMark() {
-					responses[i], errs[i] = s.askNode(ctx, states[i].Name)
+					probed[i], errs[i] = s.probeNode(ctx, states[i].Name)
 				}
 			}
 		})
 	}
 	readers.Wait()
+
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	if len(errs) > 0 {
-		return responses, fmt.Errorf("%d nodes are upgraded because their image is unknown, such as %w",
+		return probed, fmt.Errorf("%d nodes are upgraded because their image is unknown, such as %w",
 			len(errs), errs[0])
 	}
-	return responses, nil
+	return probed, nil
 }
 
-// askNode returns the condition Current or Unhealthy for a node that runs the session's image, and
-// no condition otherwise. The image alone does not show that the node was upgraded, because the
+// probeNode returns the condition Current or Unhealthy for a node that runs the session's image,
+// and no condition otherwise. The image alone does not show that the node was upgraded, because the
 // node may have failed its health check after that boot.
-func (s Session) askNode(ctx context.Context, node string) (nodeResponse, error) {
+func (s Session) probeNode(ctx context.Context, node string) (probeResult, error) {
 	var image string
-	err := askWithRetries(ctx, "Image", imageTimeout, func(ctx context.Context) (err error) {
+	err := probeWithRetries(ctx, "Image", imageTimeout, func(ctx context.Context) (err error) {
 		image, err = s.Image(ctx, node)
 		return err
 	})
 	switch {
 	case err != nil:
-		return nodeResponse{}, fmt.Errorf("%s: %w", node, err)
+		return probeResult{}, fmt.Errorf("%s: %w", node, err)
 	case image != s.UpgradeTemplateID:
-		return nodeResponse{}, nil
+		return probeResult{}, nil
 	case s.Health == nil:
-		return nodeResponse{condition: Current}, nil
+		return probeResult{condition: Current}, nil
 	}
+
 	check := func(ctx context.Context) error { return s.Health(ctx, node) }
-	if fault := askWithRetries(ctx, "Health", healthTimeout, check); fault != nil {
-		return nodeResponse{Unhealthy, fault}, nil //nolint:nilerr // the fault is part of the result
+	if fault := probeWithRetries(ctx, "Health", healthTimeout, check); fault != nil {
+		return probeResult{Unhealthy, fault}, nil //nolint:nilerr // the fault is part of the result
 	}
-	return nodeResponse{condition: Current}, nil
+	return probeResult{condition: Current}, nil
 }
 
-// askWithRetries calls ask until it succeeds or runs out of attempts or time, and returns the last
-// error. It retries so that a single dropped connection does not cause a reboot.
-func askWithRetries(ctx context.Context, name string, timeout time.Duration, ask func(context.Context) error) error {
+// probeWithRetries calls probe until it succeeds or runs out of attempts or time, and returns the
+// last error. It retries so that a single dropped connection does not cause a reboot.
+func probeWithRetries(ctx context.Context, name string, timeout time.Duration, probe func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for attempt := 1; ; attempt++ {
-		err := guard.Call(name, func() error { return ask(ctx) })
-		if err == nil || attempt == askAttempts || clock.Sleep(ctx, askPause) != nil {
+		err := guard.Call(name, func() error { return probe(ctx) })
+		if err == nil || attempt == probeAttempts || clock.Sleep(ctx, probeRetryDelay) != nil {
 			return err
 		}
 	}
@@ -293,18 +301,19 @@ func askWithRetries(ctx context.Context, name string, timeout time.Duration, ask
 
 // validateAndReadNodes validates the Spec against the site and returns the states of its nodes.
 func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
-	wrong := FieldErrors{}
-	s.validateFields(wrong)
+	problems := FieldErrors{}
+	s.validateFields(problems)
 	if s.Image != nil && s.UpgradeTemplateID == "" {
-		wrong.addProblem("upgrade_template_id", "want the name of the image that the nodes must run")
+		problems.addProblem("upgrade_template_id", "want the name of the image that the nodes must run")
 	}
-	if len(wrong) > 0 {
-		return nil, wrong.errOrNil()
+	if len(problems) > 0 {
+		return nil, problems.errOrNil()
 	}
 	if name := s.missingTransportName(); name != "" {
 		return nil, lifecycle.Invalid.Errorf("the session has no %s: set it", name)
 	}
-	field, nodes, err := s.selectNodes(ctx, wrong)
+
+	field, nodes, err := s.selectNodes(ctx, problems)
 	if err != nil {
 		return nil, err
 	}
@@ -312,6 +321,7 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var unknown []string
 	for _, n := range states {
 		if n.State == "" {
@@ -319,24 +329,25 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 		}
 	}
 	if len(unknown) > 0 {
-		wrong.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out",
+		problems.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out",
 			abbreviateList(unknown)))
 	}
+
 	if s.Image == nil && s.UpgradeTemplateID != "" && s.Boot.Traits().IgnoresTemplate {
-		wrong.addProblem("upgrade_template_id", "nothing would select or check the image: "+
+		problems.addProblem("upgrade_template_id", "nothing would select or check the image: "+
 			"use $IMAGE in the reboot script, or add a check of the running image")
 	}
 	switch err := s.checkTemplateCanBoot(ctx, nodes); lifecycle.KindOf(err) {
 	case "":
 	case lifecycle.NotFound:
-		wrong.addProblem("upgrade_template_id",
+		problems.addProblem("upgrade_template_id",
 			fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
 	case lifecycle.Invalid:
-		wrong.addProblem("upgrade_template_id", err.Error())
+		problems.addProblem("upgrade_template_id", err.Error())
 	default:
 		return nil, err
 	}
-	return states, wrong.errOrNil()
+	return states, problems.errOrNil()
 }
 
 // checkTemplateCanBoot checks that the template will be able to boot each node when its turn comes.
@@ -352,32 +363,33 @@ func (s Session) checkTemplateCanBoot(ctx context.Context, nodes []string) error
 }
 
 // selectNodes returns the Spec's nodes and the name of the field that selects them.
-func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field string, nodes []string, err error) {
+func (s Session) selectNodes(ctx context.Context, problems FieldErrors) (field string, nodes []string, err error) {
 	switch {
 	case s.Nodes != "":
 		if nodes, err = lifecycle.ExpandHosts(s.Nodes); err != nil {
-			wrong.addProblem("nodes", err.Error())
+			problems.addProblem("nodes", err.Error())
 		}
 		return "nodes", nodes, nil
 	case s.Partition != "":
 		if nodes, err = s.WLM.PartitionNodes(ctx, s.Partition); errors.Is(err, lifecycle.NotFound) {
-			wrong.addProblem("partition", err.Error())
+			problems.addProblem("partition", err.Error())
 			err = nil
 		}
 		return "partition", nodes, err
 	}
+
 	for _, g := range s.groupLabels() {
 		members, err := s.Groups.Members(ctx, g.label)
 		isStarting := g.label == s.StartingLabel
 		switch {
 		case errors.Is(err, lifecycle.NotFound):
-			wrong.addProblem(g.field, fmt.Sprintf("there is no group %s: create it", g.label))
+			problems.addProblem(g.field, fmt.Sprintf("there is no group %s: create it", g.label))
 		case err != nil:
 			return "", nil, err
 		case isStarting && len(members) == 0:
-			wrong.addProblem(g.field, fmt.Sprintf("the group %s has no nodes: add those to upgrade", g.label))
+			problems.addProblem(g.field, fmt.Sprintf("the group %s has no nodes: add those to upgrade", g.label))
 		case !isStarting && len(members) > 0:
-			wrong.addProblem(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
+			problems.addProblem(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
 		case isStarting:
 			nodes = members
 		}

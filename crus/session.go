@@ -169,12 +169,14 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 		}
 		identity = append(identity, job.WithID(s.ID))
 	}
+
 	id, err := jobs.Submit(ctx, s.Spec, identity...)
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
 	err = jobs.Join(ctx, id)
-	status, unread := jobs.Get(ctx, id)
+	status, readErr := jobs.Get(ctx, id)
+
 	hasEnded := err == nil || lifecycle.StateOf(err) == lifecycle.StateDeferred
 	listed := &NodesError{Err: err, isComplete: hasEnded}
 	if hasEnded {
@@ -188,13 +190,15 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 			listed.Failed = append(listed.Failed, h)
 		}
 	}
-	if len(listed.Failed) > 0 || len(listed.Deferred) > 0 && hasEnded {
+	endedWithDeferred := hasEnded && len(listed.Deferred) > 0
+	if len(listed.Failed) > 0 || endedWithDeferred {
 		err = listed
 	}
+
 	if lifecycle.KindOf(err).Temporary() && !s.isRetrySafe(ctx, jobs, id) {
 		err = lifecycle.Incomplete.Errorf("%w", err)
 	}
-	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), "")
+	return lifecycle.Wrap(cmp.Or(err, readErr, status.Err()), "")
 }
 
 // isRetrySafe reports whether [Run] can be called again without rebooting any node a second time.
@@ -322,6 +326,7 @@ func (s Session) newExecutor(selection Selection) *sessionExecutor {
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, defaultReadyTimeout)
 	s.HealthGrace = cmp.Or(s.HealthGrace, defaultHealthGrace)
 	s.SettleTime = cmp.Or(s.SettleTime, defaultSettle)
+
 	d := &sessionExecutor{
 		Session: s, scheduler: newScheduler(s, selection), left: map[string]Exception{},
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),

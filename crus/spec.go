@@ -102,21 +102,22 @@ func (s Spec) groupLabels() []labelField {
 
 func (s Spec) usesGroups() bool { return s.Nodes == "" && s.Partition == "" }
 
-func (s Spec) validateFields(wrong FieldErrors) {
+func (s Spec) validateFields(problems FieldErrors) {
 	fields := map[string]string{} // by label
 	for _, l := range s.groupLabels() {
 		switch {
 		case !s.usesGroups():
 			if l.label != "" {
-				wrong.addProblem(l.field, "want no group together with nodes or partition")
+				problems.addProblem(l.field, "want no group together with nodes or partition")
 			}
 		case !groupLabel.MatchString(l.label):
-			wrong.addProblem(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ : . -")
+			problems.addProblem(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ : . -")
 		case fields[l.label] != "":
-			wrong.addProblem(l.field, "want another group than "+fields[l.label])
+			problems.addProblem(l.field, "want another group than "+fields[l.label])
 		}
 		fields[l.label] = l.field
 	}
+
 	for _, rule := range []struct {
 		isBroken       bool
 		field, problem string
@@ -131,7 +132,7 @@ func (s Spec) validateFields(wrong FieldErrors) {
 		{s.MaxFailed < 0, "max_failed", "want at least 1"},
 	} {
 		if rule.isBroken {
-			wrong.addProblem(rule.field, rule.problem)
+			problems.addProblem(rule.field, rule.problem)
 		}
 	}
 }

@@ -155,18 +155,26 @@ type Node struct {
 // AcceptsJobs reports whether the workload manager would start a job on the node.
 func (n Node) AcceptsJobs() bool { return n.Responding && !n.Down && !n.Invalid && !n.Drained }
 
-// isOut reports whether the node is out of service until someone resumes it. The drain set by a
-// pending "scontrol reboot ASAP" does not count, because it ends by itself.
-func (n Node) isOut() bool { return (n.Drained || n.Down) && !n.Rebooting }
+// isOutOfService reports whether the node is out of service until someone resumes it. The drain set
+// by a pending "scontrol reboot ASAP" does not count, because it ends by itself.
+func (n Node) isOutOfService() bool {
+	if n.Rebooting {
+		return false
+	}
+	return n.Drained || n.Down
+}
 
-// isSilent reports whether the node is not responding, for no known reason.
-func (n Node) isSilent() bool {
+// isUnreachable reports whether the node is not responding, for no known reason.
+func (n Node) isUnreachable() bool {
 	return !n.Responding && !n.Busy && !n.Asleep && !n.Rebooting && !n.hasFailureMark()
 }
 
-// isDoubtful reports whether the node may already be broken. It is false if the node's state has
+// isSuspect reports whether the node may already be broken. It is false if the node's state has
 // not been read.
-func (n Node) isDoubtful() bool {
-	isOutForOthers := n.isOut() && !n.IsDrainedBySession()
-	return n.State != "" && (isOutForOthers || n.Invalid || n.isSilent())
+func (n Node) isSuspect() bool {
+	if n.State == "" {
+		return false
+	}
+	isOutForOtherReason := n.isOutOfService() && !n.IsDrainedBySession()
+	return isOutForOtherReason || n.Invalid || n.isUnreachable()
 }

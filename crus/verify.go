@@ -14,6 +14,7 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 	if n.Image == nil && n.Health == nil {
 		return nil
 	}
+
 	var graceFrom time.Duration
 	return n.pollUntil(ctx, "the checks", func(ctx context.Context, waited time.Duration) (string, error) {
 		began := time.Now()
@@ -21,9 +22,11 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 		if failure == nil || isPermanent(failure) || ctx.Err() != nil {
 			return "", failure
 		}
+
 		waited += time.Since(began)
 		state, err := n.readWLMState(ctx)
-		isUnreachable := lifecycle.KindOf(failure).Temporary() || (err == nil && !state.Responding)
+		isNotResponding := err == nil && !state.Responding
+		isUnreachable := lifecycle.KindOf(failure).Temporary() || isNotResponding
 		switch { // errors are ignored because the next poll retries the change
 		case err != nil:
 		case !state.Drained:
@@ -31,6 +34,7 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 		case state.Asleep:
 			_ = n.wakeOnce(ctx, state)
 		}
+
 		if isUnreachable {
 			graceFrom = waited
 		}

@@ -120,6 +120,7 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 			return lifecycle.Invalid.Errorf("BOS reports the template %s as invalid: %.500q", name, verdict)
 		}
 	}
+
 	var groups []string
 	covered := map[string]bool{}
 	for _, set := range template.Sets {
@@ -176,17 +177,23 @@ func (c *client) createRebootSession(ctx context.Context, id, template string, x
 			return lifecycle.Invalid.Errorf("%.64q is not the xname of a node", x)
 		}
 	}
+
 	limit := strings.Join(slices.Sorted(slices.Values(xnames)), ",")
 	name := fmt.Sprintf("%s-%.5x", id, sha256.Sum256([]byte(limit)))
 
 	// Check whether the session exists, because older versions of BOS would replace it and reboot
 	// its nodes again.
 	var session struct{}
-	if err := c.getJSON(ctx, "/v2/sessions/"+url.PathEscape(name), nil, &session); !errors.Is(err, lifecycle.NotFound) {
+	err := c.getJSON(ctx, "/v2/sessions/"+url.PathEscape(name), nil, &session)
+	if err == nil {
+		return nil
+	}
+	if !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
+
 	body := map[string]string{"name": name, "operation": "reboot", "template_name": template, "limit": limit}
-	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPost, Path: "/v2/sessions", JSON: body}, nil)
+	_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodPost, Path: "/v2/sessions", JSON: body}, nil)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusConflict { // the session already exists
 		return nil
@@ -256,17 +263,24 @@ func (c *client) readSessionsByNode(ctx context.Context, id string, query url.Va
 // artifacts, so [crus.BootDone] verifies the image.
 func (c *client) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
 	components, err := c.readComponents(ctx, xnames)
-	var sessions map[string]session
-	if err == nil && slices.ContainsFunc(xnames, func(x string) bool {
-		return !isSessionOfRequest(components[x].Session, id)
-	}) {
-		if sessions, err = c.readSessionsByNode(ctx, id, nil); err == nil {
-			components, err = c.readComponents(ctx, xnames) // BOS may have set a session up in between
-		}
-	}
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
+
+	var sessions map[string]session
+	isUnassigned := func(x string) bool { return !isSessionOfRequest(components[x].Session, id) }
+	if slices.ContainsFunc(xnames, isUnassigned) {
+		sessions, err = c.readSessionsByNode(ctx, id, nil)
+		if err != nil {
+			return nil, lifecycle.Wrap(err, "")
+		}
+		// Read the components again, because BOS may have set up a session in the meantime.
+		components, err = c.readComponents(ctx, xnames)
+		if err != nil {
+			return nil, lifecycle.Wrap(err, "")
+		}
+	}
+
 	all := make([]crus.BootStatus, len(xnames))
 	for i, x := range xnames {
 		all[i].State, all[i].Message = bootStateOf(id, components[x], sessions[x])
@@ -276,6 +290,7 @@ func (c *client) Status(ctx context.Context, id string, xnames []string) ([]crus
 
 func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 	isOurs := isSessionOfRequest(n.Session, id)
+	wasAccepted := n.ID != "" && slices.Contains(strings.Split(s.Components, ","), n.ID)
 	switch {
 	case isOurs && n.Enabled:
 		return crus.BootRunning, n.Status.Status
@@ -287,7 +302,7 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 		return crus.BootNone, "BOS has no session for the node"
 	case s.Status.Status == "pending":
 		return crus.BootRunning, "the session " + s.Name + " is pending"
-	case n.Enabled || n.ID != "" && slices.Contains(strings.Split(s.Components, ","), n.ID):
+	case n.Enabled || wasAccepted:
 		return crus.BootFailed, fmt.Sprintf("the session %q has taken the node over", n.Session)
 	}
 	return crus.BootSkipped, cmp.Or(s.Status.Error, "BOS left the node out: is it locked or disabled in HSM?")
@@ -317,6 +332,7 @@ func (c *client) cancelPendingReboots(ctx context.Context, id string, xnames []s
 			}
 		}
 	}
+
 	components, err := c.readComponents(ctx, xnames)
 	if err != nil {
 		return err

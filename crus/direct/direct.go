@@ -114,7 +114,8 @@ var scontrolReboot = regexp.MustCompile(`(?m)^[^#\n]*\bscontrol[ \t]+(-\S+[ \t]+
 
 // Traits implements [crus.Boot]. Without Power, Command is assumed to need a running node.
 func (c *booter) Traits() crus.BootTraits {
-	commandGetsImage := c.cfg.Command != nil && c.cfg.Script == "" || strings.Contains(c.cfg.Script, "IMAGE")
+	hasCommandFunc := c.cfg.Command != nil && c.cfg.Script == ""
+	commandGetsImage := hasCommandFunc || strings.Contains(c.cfg.Script, "IMAGE")
 	traits := crus.BootTraits{
 		PowersOn:        c.cfg.Power != nil,
 		UsesWLM:         c.cfg.CommandUsesWLM || scontrolReboot.MatchString(c.cfg.Script),
@@ -128,26 +129,34 @@ func (c *booter) Traits() crus.BootTraits {
 
 // CheckCanBoot implements [crus.Boot]. Without BSS, any template is accepted.
 func (c *booter) CheckCanBoot(ctx context.Context, template string, nodes []string) error {
-	err := c.checkConfig(template)
+	if err := c.checkConfig(template); err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	if c.cfg.Power == nil {
+		return nil
+	}
+
 	for _, node := range nodes {
-		if err == nil && c.cfg.Power != nil {
-			_, err = c.cfg.BMC(ctx, node)
-			if errors.Is(err, lifecycle.NotFound) {
-				err = lifecycle.Invalid.Errorf("%s has no BMC: %w", node, err)
-			}
+		_, err := c.cfg.BMC(ctx, node)
+		if errors.Is(err, lifecycle.NotFound) {
+			err = lifecycle.Invalid.Errorf("%s has no BMC: %w", node, err)
+		}
+		if err != nil {
+			return lifecycle.Wrap(err, "")
 		}
 	}
-	return lifecycle.Wrap(err, "")
+	return nil
 }
 
 func (c *booter) checkConfig(template string) error {
 	image, ok := c.cfg.Images[template]
+	hasBMCAndWLM := c.cfg.BMC != nil && c.cfg.WLM != nil
 	switch {
 	case c.invalid != nil:
 		return c.invalid
 	case c.cfg.Command == nil && c.cfg.Power == nil:
 		return lifecycle.Invalid.Errorf("no way to reboot a node is configured: set Script, Command or Power")
-	case c.cfg.Power != nil && (c.cfg.BMC == nil || c.cfg.WLM == nil):
+	case c.cfg.Power != nil && !hasBMCAndWLM:
 		return lifecycle.Invalid.Errorf("Power needs BMC and WLM: set them")
 	case !slices.Contains([]power.Device{power.DeviceNone, power.PXE, power.Disk}, c.bootDevice()):
 		return lifecycle.Invalid.Errorf("BootDevice is %q: want none, pxe or disk", c.cfg.BootDevice)
@@ -189,6 +198,7 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 	if err := c.checkConfig(template); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
+
 	errs := make([]error, len(nodes))
 	var runs sync.WaitGroup
 	for i, node := range nodes {
@@ -210,8 +220,10 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	if !isOpen && !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
+
 	opts := []lifecycle.Option{engine.WithJournal(c.cfg.Journal)}
-	if hasBegun := isOpen && slices.ContainsFunc(status.Steps, stepMayHaveRebooted); c.cfg.Command != nil && !hasBegun {
+	hasBegun := isOpen && slices.ContainsFunc(status.Steps, stepMayHaveRebooted)
+	if c.cfg.Command != nil && !hasBegun {
 		release, err := c.commands.Take(ctx, pollInterval, lifecycle.SafePoint) // before any intent or timeout
 		if err != nil {
 			return err
@@ -224,14 +236,16 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 			}
 		}))
 	}
+
 	if isOpen {
 		return engine.Resume(ctx, run, c.planFromJournalArgs, opts...)
 	}
 	if c.cfg.BSS != nil {
 		args.LastFetch, err = c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
-		if args.HasHistory = err == nil; err != nil && !errors.Is(err, lifecycle.NotFound) {
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return err
 		}
+		args.HasHistory = err == nil
 	}
 	plan := c.buildRebootPlan(args)
 	plan.ID = run
@@ -269,10 +283,15 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 	case run.State != lifecycle.StateDone:
 		return crus.BootStatus{State: crus.BootFailed, Message: run.Message}, nil
 	}
+
 	var args rebootArgs
-	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil || !args.HasHistory || c.cfg.BSS == nil {
+	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil {
 		return crus.BootStatus{State: crus.BootDone}, err
 	}
+	if !args.HasHistory || c.cfg.BSS == nil {
+		return crus.BootStatus{State: crus.BootDone}, nil
+	}
+
 	fetched, err := c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 	if fetched == args.LastFetch {
 		if signals, _ := c.cfg.Journal.Signals(ctx, run.Run); len(signals) > 0 {
@@ -284,7 +303,9 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 }
 
 func stepMayHaveRebooted(s journal.StepStatus) bool {
-	return (s.ID == stepCommand || s.ID == stepPowerOff) && (s.Begun || s.Outcome != "")
+	takesNodeDown := s.ID == stepCommand || s.ID == stepPowerOff
+	hasStarted := s.Begun || s.Outcome != ""
+	return takesNodeDown && hasStarted
 }
 
 // Cancel implements [crus.Boot]. It ends interrupted reboots, which are the only ones that can be

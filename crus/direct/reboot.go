@@ -130,9 +130,13 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	if err != nil {
 		return err
 	}
-	if err := c.cfg.Command(ctx, a.Node, a.Template); err != nil || !before.IsDrainedBySession() {
+	if err := c.cfg.Command(ctx, a.Node, a.Template); err != nil {
 		return err
 	}
+	if !before.IsDrainedBySession() {
+		return nil
+	}
+
 	after, _ := c.readWLMState(ctx, a.Node) // an outage is not the node's fault
 	if len(after) == 1 && after[0].Drained && after[0].GivenReason() != "" && !after[0].IsDrainedBySession() {
 		return lifecycle.Precondition.Errorf("the reason of the drain became %q while the command ran: "+
@@ -151,8 +155,10 @@ func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state cr
 	err = lifecycle.Wait(ctx, what, pollInterval, idleTimeout, func(ctx context.Context) (bool, string, error) {
 		nodes, err := c.readWLMState(ctx, node)
 		switch {
-		case err != nil || len(nodes) != 1:
+		case err != nil:
 			return false, "no response", err
+		case len(nodes) != 1:
+			return false, "no response", nil
 		case nodes[0].Busy || !nodes[0].Drained:
 			return false, "", lifecycle.Precondition.Errorf("somebody has resumed the node: %s", nodes[0].State)
 		}
@@ -189,12 +195,17 @@ func (c *booter) setBootImageInBSS(ctx context.Context, xname string, image Imag
 		})
 	}
 	err := update()
-	if errors.Is(err, lifecycle.NotFound) { // the node has no entry yet
-		if err = c.cfg.BSS.Put(ctx, bss.Entry{
-			Hosts: []string{xname}, Kernel: image.Kernel, Initrd: image.Initrd, Params: image.Params,
-		}); err == nil {
-			err = update()
-		}
+	if err == nil {
+		return nil
 	}
-	return err
+	if !errors.Is(err, lifecycle.NotFound) {
+		return err
+	}
+
+	// The node has no entry yet, so create one.
+	entry := bss.Entry{Hosts: []string{xname}, Kernel: image.Kernel, Initrd: image.Initrd, Params: image.Params}
+	if err := c.cfg.BSS.Put(ctx, entry); err != nil {
+		return err
+	}
+	return update()
 }

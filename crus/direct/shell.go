@@ -64,12 +64,12 @@ func (s Shell) runCheckScript(ctx context.Context, name, script, node string) (s
 	if !ok {
 		return out, err
 	}
-	said := *exit
-	said.Stderr = lastBytes(strings.TrimSpace(out + "\n" + exit.Stderr)) // NHC writes to standard output
+	withOutput := *exit
+	withOutput.Stderr = lastBytes(strings.TrimSpace(out + "\n" + exit.Stderr)) // NHC writes to standard output
 	if exit.Status == sshFailed {
-		return out, lifecycle.Unavailable.Errorf("%w", &said)
+		return out, lifecycle.Unavailable.Errorf("%w", &withOutput)
 	}
-	return out, lifecycle.Precondition.Errorf("%w", &said)
+	return out, lifecycle.Precondition.Errorf("%w", &withOutput)
 }
 
 // maxCheckOutput is how many bytes of a check's output are included in an error.

@@ -82,19 +82,19 @@ func (c *Client) Remove(ctx context.Context, label string, xnames []string) erro
 }
 
 // addOrRemoveMembers adds nodes to the group, or removes them.
-func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []string, in bool) error {
-	is, err := c.listMembers(ctx, label)
+func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []string, add bool) error {
+	members, err := c.listMembers(ctx, label)
 	if err != nil {
 		return err
 	}
 	for _, x := range xnames {
-		if slices.Contains(is, x) == in {
+		if slices.Contains(members, x) == add {
 			continue
 		}
 		r := httpx.Request{
 			Method: http.MethodDelete, Path: membersPath(label) + "/" + url.PathEscape(x), Repeatable: true,
 		}
-		if in {
+		if add {
 			r = httpx.Request{
 				Method: http.MethodPost, Path: membersPath(label), JSON: map[string]string{"id": x}, Repeatable: true,
 			}
@@ -103,8 +103,8 @@ func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []
 		// Either someone else just made the same change, or HSM rejected it. Re-read the group to
 		// find out which.
 		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
-			now, looked := c.listMembers(ctx, label)
-			if looked == nil && slices.Contains(now, x) == in {
+			now, readErr := c.listMembers(ctx, label)
+			if readErr == nil && slices.Contains(now, x) == add {
 				err = nil
 			}
 		}

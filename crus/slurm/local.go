@@ -26,6 +26,7 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 	sh.Stdout, sh.Stderr = cmd.Stdout, &stderr
 	sh.WaitDelay = 5 * time.Second // scontrol may hang, and keep the output open when the shell is killed
 	isolateProcessGroup(sh)
+
 	err := sh.Run()
 	var exit *exec.ExitError
 	switch {

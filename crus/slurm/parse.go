@@ -36,6 +36,7 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	if found := reasonField.FindStringSubmatch(line); found != nil {
 		n.Reason, n.ReasonTime = found[1], parseTime(found[2])
 	}
+
 	words := strings.Split(n.State, "+") // "IDLE+DRAIN+NOT_RESPONDING"
 	has := func(states ...string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(states, word) })
@@ -45,9 +46,11 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	n.Drained = has("DRAIN", "FAIL")
 	n.Invalid = has("INVALID_REG")
 	n.PoweringUp = n.Busy && has("POWERED_DOWN", "POWERING_UP")
-	n.Rebooting = has("REBOOT_ISSUED") || has("REBOOT_REQUESTED") && !n.Down
+	isRebootPending := has("REBOOT_REQUESTED") && !n.Down
+	n.Rebooting = has("REBOOT_ISSUED") || isRebootPending
 	isTurningOff := has("POWER_DOWN", "POWERING_DOWN")
-	n.Asleep = !n.Busy && (isTurningOff || has("POWERED_DOWN"))
+	isPowerSaving := isTurningOff || has("POWERED_DOWN")
+	n.Asleep = !n.Busy && isPowerSaving
 	n.Idle = has("IDLE", "DOWN") && !n.Busy && !n.Rebooting && !isTurningOff
 	n.Responding = !has("UNKNOWN", "FUTURE", "NOT_RESPONDING", "REBOOT_ISSUED", "POWERED_DOWN", "POWERING_DOWN",
 		"POWERING_UP")

@@ -31,12 +31,13 @@ func (c *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) 
 	if s, err = parseConfig(out); err != nil {
 		return s, err
 	}
+
 	_, err = c.runScontrolOrSqueue(ctx, showCommand, "update", "NodeName="+probeNode, "State=UNDRAIN")
-	isScontrolsResponse := errors.As(err, new(*lifecycle.ExitError))
+	isExitError := errors.As(err, new(*lifecycle.ExitError))
 	switch kind := lifecycle.KindOf(err); {
-	case isScontrolsResponse && kind == lifecycle.Denied:
+	case isExitError && kind == lifecycle.Denied:
 		return s, nil
-	case isScontrolsResponse && kind == lifecycle.NotFound, err == nil:
+	case isExitError && kind == lifecycle.NotFound, err == nil:
 		s.MayChangeNodes = true
 		return s, nil
 	}
@@ -53,7 +54,8 @@ func parseConfig(text string) (s crus.WLMSettings, err error) {
 	s.CanReboot = config["RebootProgram"] != "" && config["RebootProgram"] != "(null)"
 	s.ResumesBootedNodes = config["ReturnToService"] == "2"
 	if timeout := config["ResumeTimeout"]; timeout != "INFINITE" {
-		if s.RebootTimeout, err = time.ParseDuration(strings.TrimSuffix(timeout, " sec") + "s"); err != nil {
+		s.RebootTimeout, err = time.ParseDuration(strings.TrimSuffix(timeout, " sec") + "s")
+		if err != nil {
 			return s, lifecycle.Internal.Errorf("scontrol show config has the ResumeTimeout %q", timeout)
 		}
 	}

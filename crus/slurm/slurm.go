@@ -114,6 +114,7 @@ func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) 
 			}
 		}
 	}
+
 	needsNoJobs := func(name string) bool {
 		return !found[name].Idle && !strings.Contains(found[name].State, completing)
 	}
@@ -121,6 +122,7 @@ func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	nodes := make([]crus.Node, len(ids))
 	for i, name := range names {
 		n := found[name]
@@ -214,8 +216,8 @@ func (c *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []str
 	}
 	for line := range strings.Lines(out) {
 		name, _, ok := parseNodeLine(line)
-		if found := partitionsField.FindStringSubmatch(line); ok && found != nil &&
-			slices.Contains(strings.Split(found[1], ","), partition) {
+		found := partitionsField.FindStringSubmatch(line)
+		if ok && found != nil && slices.Contains(strings.Split(found[1], ","), partition) {
 			nodes = append(nodes, name)
 		}
 	}
@@ -240,7 +242,10 @@ func (c *wlm) slurmNames(ctx context.Context, xnames []string) (names []string, 
 		return nil, lifecycle.Internal.Errorf("Config.Names returned %d names for %d nodes", len(names), len(xnames))
 	}
 	for _, name := range names {
-		if name != "" && !nodeName.MatchString(name) || strings.EqualFold(name, "all") {
+		if name == "" {
+			continue
+		}
+		if !nodeName.MatchString(name) || strings.EqualFold(name, "all") {
 			return nil, lifecycle.Invalid.Errorf("%q is not the name of a node in Slurm", name)
 		}
 	}
@@ -294,8 +299,8 @@ func (c *wlm) Resume(ctx context.Context, xnames []string) error {
 	var exit *lifecycle.ExitError
 	// scontrol fails if some nodes were already in service, but still resumes the others.
 	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") {
-		nodes, looked := c.readNodes(ctx, xnames)
-		if looked == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return n.Drained }) {
+		nodes, readErr := c.readNodes(ctx, xnames)
+		if readErr == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return n.Drained }) {
 			err = nil
 		}
 	}

@@ -87,7 +87,8 @@ func newTimeout(parent context.Context, limit time.Duration, isTransfer bool) (*
 func (t *timeout) pause() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.transfers++; t.transfers == 1 {
+	t.transfers++
+	if t.transfers == 1 {
 		t.timer.Stop()
 		t.pausedAt = time.Now()
 	}

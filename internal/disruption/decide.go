@@ -37,6 +37,7 @@ func (r Table) Decide(c Reservation) Verdict {
 	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
 		return v
 	}
+
 	var yields Verdict
 	for _, earlier := range r.Reservations {
 		if earlier.Owner == c.Owner {
@@ -58,6 +59,7 @@ func (r Table) Decide(c Reservation) Verdict {
 			return yieldTo(earlier)
 		}
 	}
+
 	if v := t.judge(c); v.Reason != "" {
 		return v
 	}
@@ -194,8 +196,11 @@ func (c Reservation) findBrokenRule(out []Subject) *brokenRule {
 			elsewhere = append(elsewhere, s)
 		}
 	}
+
+	isErasingRepair := c.Need == Repair && c.Erases
+	needsPeersInService := c.Need == Capacity || isErasingRepair
 	switch limits := c.Limits; {
-	case len(ofRole) > 0 && (c.Need == Capacity || c.Need == Repair && c.Erases):
+	case len(ofRole) > 0 && needsPeersInService:
 		return &brokenRule{text: fmt.Sprintf("only one %s node may be out", c.Role), nodes: ofRole}
 	case c.Need != Capacity:
 	case len(out) >= limits.total():

@@ -82,10 +82,14 @@ type Request struct {
 func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 	defer h.enter()()
 	h.reservation.Subject = req.Subject
-	covers := func(c Reservation) bool { return c.Granted && (c.Need == Capacity || req.Need != Capacity) }
+	covers := func(c Reservation) bool {
+		isSufficient := c.Need == Capacity || req.Need != Capacity
+		return c.Granted && isSufficient
+	}
 	if covers(h.reservation) && h.isFresh() {
 		return Verdict{}, nil
 	}
+
 	err = h.update(ctx, func(r *Table, c *Reservation) error {
 		if recorded := r.reservationOf(c.Owner); recorded != nil && covers(*recorded) {
 			v, *c = Verdict{}, *recorded
@@ -105,7 +109,8 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 		if c.Need == Capacity && isRecent(h.deletedAt) {
 			v = Verdict{Reason: "the lock table was deleted, and other owners may not have entered their nodes again"}
 		}
-		if c.Granted = v.Reason == ""; c.Granted {
+		c.Granted = v.Reason == ""
+		if c.Granted {
 			r.removeReservation(c.Owner) // update appends it again, which keeps grants in order
 			r.removeDeadWaiters(c.Node)
 		}
@@ -150,11 +155,15 @@ func (h *Hold) keep(ctx context.Context, e *Lock) error {
 			return lifecycle.Conflict.Errorf("%w, or had it: the reservation expired before the first change", ErrBusy)
 		}
 		c.Granted, c.Stamp, c.Need = true, h.run.Stamp, cmp.Or(c.Need, h.run.Need)
-		if e != nil && (e != h.lock || r.Lock(c.Node) == nil) { // a heartbeat overwrites nothing
+
+		// A heartbeat passes h.lock. It may restore a missing lock, but must not overwrite one.
+		wouldOverwrite := e == h.lock && r.Lock(c.Node) != nil
+		if e != nil && !wouldOverwrite {
 			r.SetLock(c.Node, e)
 		}
 		return nil
 	})
+
 	last := attempt{began: began}
 	switch earlier := h.lastKeep.Load(); {
 	case err == nil:
@@ -200,13 +209,16 @@ func (h *Hold) checkOwnsNode(r Table) error {
 	const advice = "continue this job to plan the node again"
 	lock, holder := r.Lock(h.reservation.Node), r.Holder(h.reservation.Node)
 	isInherited := lock != nil && h.run.Inherited != nil && lock.Stamp == h.run.Inherited.Stamp
+	isLockGone := lock == nil && h.lock != nil
+	matchesUID := h.run.LockTableUID == "" || r.UID == h.run.LockTableUID
+	isSameTable := r.UID != "" && matchesUID
+
 	switch {
 	case lock != nil && lock.Stamp != h.run.Stamp && !isInherited:
 		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrDisplaced, lock.Job, advice)
 	case holder != nil && holder.Owner != h.reservation.Owner:
 		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrBusy, holder.Job, advice)
-	case lock == nil && h.lock != nil && h.run.IsOver,
-		lock == nil && h.lock != nil && r.UID != "" && (h.run.LockTableUID == "" || r.UID == h.run.LockTableUID):
+	case isLockGone && h.run.IsOver, isLockGone && isSameTable:
 		return lifecycle.Conflict.Errorf("%w; %s", ErrEnded, advice)
 	}
 	return nil
@@ -233,6 +245,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 	if stop != nil {
 		stop()
 	}
+
 	defer h.enter()()
 	if h.reservation.Node == "" {
 		return
@@ -240,7 +253,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout/2)
 	defer cancel()
 	leave := func(r *Table) error {
-		h.succeedEarlierOwner(r)
+		h.takeOverReservation(r)
 		r.removeReservation(h.reservation.Owner)
 		if e := r.Lock(h.reservation.Node); undo && e != nil && e.Stamp == h.run.Stamp {
 			r.SetLock(e.Node, h.run.Inherited)
@@ -252,6 +265,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 			break
 		}
 	}
+
 	h.reservation, h.run, h.lock = Reservation{Owner: h.reservation.Owner}, Run{}, nil
 	h.renewed, h.hasJoined, h.stopBeats = time.Time{}, false, nil
 	h.lastKeep.Store(nil)
@@ -288,7 +302,7 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	var reservation Reservation
 	r, err := Update(ctx, h.api, h.reservation.Node, func(r *Table) error {
 		h.lapses.removeLapsedReservations(r, h.reservation.Owner, time.Now())
-		h.succeedEarlierOwner(r)
+		h.takeOverReservation(r)
 		if h.hasJoined && h.run.LockTableUID != "" && r.UID != h.run.LockTableUID {
 			h.deletedAt = began
 		}
@@ -302,6 +316,7 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 		r.setReservation(reservation)
 		return nil
 	})
+
 	switch {
 	case errors.Is(err, lifecycle.Conflict):
 		h.renewed = time.Time{}
@@ -320,15 +335,16 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	return nil
 }
 
-// succeedEarlierOwner takes over the reservation of the job's previous owner, which the journal has
+// takeOverReservation takes over the reservation of the job's previous owner, which the journal has
 // replaced with this one. A job in another journal can have the same ID, so a reservation stamped
 // by a different run is left alone: that run has already changed something.
-func (h *Hold) succeedEarlierOwner(r *Table) {
+func (h *Hold) takeOverReservation(r *Table) {
 	if h.hasJoined || r.reservationOf(h.reservation.Owner) != nil {
 		return
 	}
 	earlier := find(r.Reservations, func(c Reservation) bool {
-		return c.Node == h.reservation.Node && c.Job == h.reservation.Job && (c.Stamp == "" || c.Stamp == h.run.Stamp)
+		isOtherRun := c.Stamp != "" && c.Stamp != h.run.Stamp
+		return c.Node == h.reservation.Node && c.Job == h.reservation.Job && !isOtherRun
 	})
 	if earlier != nil {
 		earlier.Owner = h.reservation.Owner

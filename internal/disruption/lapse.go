@@ -19,8 +19,8 @@ const (
 // compares the clocks of two machines: a reservation expires once this owner has observed the same
 // heartbeat for LapseAfter.
 type lapseWatch struct {
-	seen     map[beat]time.Time // when each heartbeat was first observed
-	lastLook time.Time
+	seen         map[beat]time.Time // when each heartbeat was first observed
+	lastObserved time.Time
 }
 
 type beat struct {
@@ -33,7 +33,7 @@ type beat struct {
 func (w *lapseWatch) restart() { w.seen = nil }
 
 func (w *lapseWatch) removeLapsedReservations(r *Table, ownOwner string, now time.Time) {
-	if now.Sub(w.lastLook) > trustedFor {
+	if now.Sub(w.lastObserved) > trustedFor {
 		w.restart()
 	}
 	seen := make(map[beat]time.Time, len(r.Reservations))
@@ -45,7 +45,7 @@ func (w *lapseWatch) removeLapsedReservations(r *Table, ownOwner string, now tim
 		seen[beat{c.Owner, c.Beat}] = since
 		return c.Owner != ownOwner && now.Sub(since) >= LapseAfter
 	})
-	w.seen, w.lastLook = seen, now
+	w.seen, w.lastObserved = seen, now
 }
 
 // SeemsDead reports whether a heartbeat looks expired. It compares the clocks of two machines, so

@@ -75,9 +75,13 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Table
 		r := Table{Locks: slices.Clone(old.Locks), Reservations: slices.Clone(old.Reservations), UID: old.UID}
 		r.Drains = slices.Clone(old.Drains)
 		r.BrokenWorkloads = slices.Clone(old.BrokenWorkloads)
-		if err := change(&r); err != nil || reflect.DeepEqual(r, old) {
+		if err := change(&r); err != nil {
 			return r, err
 		}
+		if reflect.DeepEqual(r, old) {
+			return r, nil
+		}
+
 		switch err = write(ctx, api, object, r); {
 		case err == nil && r.UID != "":
 			return r, nil

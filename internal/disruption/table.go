@@ -193,8 +193,11 @@ func (r Table) Holder(node string) *Reservation {
 
 // Counts reports whether the node counts against a reservation's limits.
 func (r Table) Counts(node string) bool {
-	lock, holder := r.Lock(node), r.Holder(node)
-	return lock != nil && lock.Counts() || holder != nil && holder.Need != NodeOnly
+	if lock := r.Lock(node); lock != nil && lock.Counts() {
+		return true
+	}
+	holder := r.Holder(node)
+	return holder != nil && holder.Need != NodeOnly
 }
 
 // GrantedBefore returns the nodes whose disruptions were granted before the given node's.
