@@ -38,7 +38,7 @@ func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func
 	b.mu.Lock()
 	own := b.open[key]
 	if own == nil {
-		own = &batch{done: make(chan struct{}), err: lifecycle.Internal.Errorf("the call %q has panicked", key)}
+		own = &batch{done: make(chan struct{}), err: lifecycle.Internal.Errorf("the call %q panicked", key)}
 		b.open[key] = own
 	}
 	i := len(own.nodes)

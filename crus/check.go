@@ -44,7 +44,7 @@ func (s Session) checkWLM(ctx context.Context) (warnings []string, err error) {
 	}
 
 	problem := fmt.Sprintf("ResumeTimeout in slurm.conf is only %.0f s", settings.RebootTimeout.Seconds())
-	advice := fmt.Sprintf("raise it above the time of a boot, and to at least %.0f", shortestBoot.Seconds())
+	advice := fmt.Sprintf("raise it above the node boot time, and to at least %.0f", shortestBoot.Seconds())
 	if settings.ResumesBootedNodes { // Slurm 22.05 removes the drain at the timeout
 		return nil, lifecycle.Precondition.Errorf(
 			"%s, so with ReturnToService=2 a slower node could take jobs before its checks: %s", problem, advice)

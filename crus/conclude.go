@@ -51,7 +51,7 @@ func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	case !stepResultOf[finalState](run, stepCleanUp).WentDown:
 		return "the first node, " + run.Target + ", could not be rebooted"
 	case slices.ContainsFunc(all.Hosts, isFailed):
-		return "the first two nodes have failed, and none has come back"
+		return "the first two nodes have failed, and no node has been upgraded"
 	}
 	return ""
 }

@@ -177,7 +177,7 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s",
 			n.DrainTimeout, state.describeWithJobs(true))
 	case state.PoweringUp && !state.Drained:
-		return "the node powers up for a job", nil
+		return "the node is powering up for a job", nil
 	case !state.Drained:
 		reason := cmp.Or(loadStepResult[turn](ctx, stepDrain).Reason, n.ourReason())
 		if state.Down && state.Reason != "" { // keep the reason for which the node was set down

@@ -13,7 +13,7 @@ const longestEpilog = 5 * time.Minute
 
 // hungJobAdvice follows "Jobs and nodes are stuck in COMPLETING state" in Slurm's troubleshooting
 // guide.
-const hungJobAdvice = "look on the node for a hung epilog or file system; or end all its jobs with " +
+const hungJobAdvice = "check the node for a hung epilog or file system, or end all its jobs with " +
 	"`scontrol update NodeName=NAME State=DOWN Reason=hung_proc`, and resume the node after its upgrade"
 
 // reasonWithoutOurDrain returns Reason without the text that a session sets when it drains a node.
@@ -66,7 +66,7 @@ func (n *nodeRun) trackCompletingJobs(state Node) (isHung bool) {
 func invalidRegistrationError(state Node, reasonBeforeBoot string) error {
 	advice := "compare `slurmd -C` on the node with slurm.conf"
 	if reason := state.GivenReason(); reason == "" || reason == reasonBeforeBoot {
-		advice = "search the log of slurmctld for INVAL to see the reason, or " + advice
+		advice = "search the slurmctld log for INVAL to see the reason, or " + advice
 	}
 	return permanentErrorf(lifecycle.Precondition, "registered with less hardware than is configured: %s; %s",
 		state.describe(), advice)

@@ -17,7 +17,7 @@ import (
 func TestInvalidRegistrationHasSlurmsReason(t *testing.T) {
 	for replacesReason, want := range map[bool]string{
 		true:  `INVALID_REG: Low RealMemory \(reported:500.*slurmd -C`,
-		false: `INVALID_REG; .*log of slurmctld.*slurmd -C`,
+		false: `INVALID_REG; .*slurmctld log.*slurmd -C`,
 	} {
 		runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 			c.ConfigureSlurm(memcompute.SlurmConfig{ReplacesReason: replacesReason})

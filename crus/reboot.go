@@ -131,7 +131,7 @@ func (n *nodeRun) prepareReboot(ctx context.Context, boot BootState, waited time
 	}
 	if boot == BootNone && hasRebooted(ctx, state) { // that boot would be mistaken for the requested one
 		return "", permanentErrorf(lifecycle.Conflict,
-			"somebody else has rebooted the node meanwhile: upgrade it again")
+			"someone else has rebooted the node in the meantime: upgrade it again")
 	}
 
 	// A stopping session still finishes a partial reboot, as long as the node is idle.
@@ -169,7 +169,7 @@ func (n *nodeRun) startReboot(ctx context.Context) error {
 		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, nodes)
 	})
 	if interrupted := lifecycle.BeginEffect(ctx); interrupted != nil {
-		return interrupted // this node was left out of the batch
+		return interrupted
 	}
 	return err
 }
@@ -205,7 +205,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 		case needsRebootRequest(status): // canceling another node also withdrew this request
 			_, err = n.requestRebootIfIdle(ctx, status, 0)
 			doneFrom = waited
-			return "the reboot is requested again", err
+			return "requesting the reboot again", err
 		case status.State != BootDone:
 			doneFrom = waited
 			return "boot service: " + status.Message, nil
@@ -272,7 +272,7 @@ func (n *nodeRun) drainAgain(ctx context.Context, state Node) error {
 }
 
 func jobStartedError() error {
-	return permanentErrorf(lifecycle.Conflict, "the reboot is given up, because a job has begun: %s", raceWarning)
+	return permanentErrorf(lifecycle.Conflict, "the reboot was abandoned because a job has started: %s", raceWarning)
 }
 
 // withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of SettleTime,

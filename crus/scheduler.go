@@ -381,13 +381,13 @@ func (sc *scheduler) tryAcquireBootSlot(node string) (waitsFor string) {
 	defer sc.mu.Unlock()
 	switch {
 	case sc.isPaused || sc.stopErr != nil:
-		return "the session boots no further node"
+		return "the session is not booting any more nodes"
 	case sc.count[booting] >= sc.UpgradeStepSize:
-		return "idle; the limit of booting nodes is reached"
+		return "idle; waiting for a free boot slot"
 	case sc.count[booting] >= sc.maxBootingLocked():
-		return "idle; the first node has not come back yet"
+		return "idle; waiting for the first node to be verified"
 	case sc.Order != AsFree && sc.count[unreported]+sc.count[emptying]+sc.count[draining] > 0:
-		return "idle; other nodes of the step are not"
+		return "idle; waiting for the other nodes in this step"
 	}
 	sc.setPhaseLocked(sc.index[node], booting)
 	return ""

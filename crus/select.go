@@ -64,7 +64,7 @@ func (e Exception) Summary() string {
 	case e.Condition == Dead:
 		return "deferred, dead"
 	case e.Condition == Current:
-		return "left alone, runs the image already"
+		return "left alone, already runs the image"
 	case e.Condition == Asleep && e.IsLeft:
 		return "deferred, asleep"
 	case e.Condition == Asleep:
@@ -288,7 +288,9 @@ func (s Session) probeNode(ctx context.Context, node string) (probeResult, error
 
 // probeWithRetries calls probe until it succeeds or runs out of attempts or time, and returns the
 // last error. It retries so that a single dropped connection does not cause a reboot.
-func probeWithRetries(ctx context.Context, name string, timeout time.Duration, probe func(context.Context) error) error {
+func probeWithRetries(
+	ctx context.Context, name string, timeout time.Duration, probe func(context.Context) error,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for attempt := 1; ; attempt++ {
@@ -387,7 +389,7 @@ func (s Session) selectNodes(ctx context.Context, problems FieldErrors) (field s
 		case err != nil:
 			return "", nil, err
 		case isStarting && len(members) == 0:
-			problems.addProblem(g.field, fmt.Sprintf("the group %s has no nodes: add those to upgrade", g.label))
+			problems.addProblem(g.field, fmt.Sprintf("the group %s has no nodes: add the nodes to upgrade", g.label))
 		case !isStarting && len(members) > 0:
 			problems.addProblem(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
 		case isStarting:

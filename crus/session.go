@@ -104,7 +104,7 @@ func (e *NodesError) Error() string {
 	}
 	text := strings.Join(parts, "; ")
 	if !e.isComplete {
-		text += fmt.Sprintf("; the session has stopped early, in the state %s", lifecycle.StateOf(e.Err))
+		text += fmt.Sprintf("; the session stopped early, in state %s", lifecycle.StateOf(e.Err))
 	}
 	return text
 }
@@ -165,7 +165,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	var identity []job.Option
 	if s.ID != "" {
 		if s.Journal == nil {
-			return lifecycle.Invalid.Errorf("only a journal remembers Session.ID; set Session.Journal")
+			return lifecycle.Invalid.Errorf("Session.ID requires a journal; set Session.Journal")
 		}
 		identity = append(identity, job.WithID(s.ID))
 	}

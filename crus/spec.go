@@ -113,7 +113,7 @@ func (s Spec) validateFields(problems FieldErrors) {
 		case !groupLabel.MatchString(l.label):
 			problems.addProblem(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ : . -")
 		case fields[l.label] != "":
-			problems.addProblem(l.field, "want another group than "+fields[l.label])
+			problems.addProblem(l.field, "want a different group from "+fields[l.label])
 		}
 		fields[l.label] = l.field
 	}

@@ -303,7 +303,7 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 	case s.Status.Status == "pending":
 		return crus.BootRunning, "the session " + s.Name + " is pending"
 	case n.Enabled || wasAccepted:
-		return crus.BootFailed, fmt.Sprintf("the session %q has taken the node over", n.Session)
+		return crus.BootFailed, fmt.Sprintf("the session %q has taken over the node", n.Session)
 	}
 	return crus.BootSkipped, cmp.Or(s.Status.Error, "BOS left the node out: is it locked or disabled in HSM?")
 }

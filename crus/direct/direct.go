@@ -295,9 +295,9 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 	fetched, err := c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 	if fetched == args.LastFetch {
 		if signals, _ := c.cfg.Journal.Signals(ctx, run.Run); len(signals) > 0 {
-			return crus.BootStatus{State: crus.BootFailed, Message: "given up before the boot script was fetched"}, err
+			return crus.BootStatus{State: crus.BootFailed, Message: "canceled before the boot script was fetched"}, err
 		}
-		return crus.BootStatus{State: crus.BootRunning, Message: "the boot script is not fetched yet"}, err
+		return crus.BootStatus{State: crus.BootRunning, Message: "waiting for the node to fetch its boot script"}, err
 	}
 	return crus.BootStatus{State: crus.BootDone}, err
 }

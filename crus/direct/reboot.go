@@ -116,7 +116,7 @@ func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
 // the site configured a device explicitly.
 func (c *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
 	if _, err := c.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) && c.cfg.BootDevice == "" {
-		lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so its boot order counts")
+		lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so the node uses its own boot order")
 		return nil
 	}
 	return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: c.bootDevice(), EFI: !c.cfg.LegacyBoot})
@@ -139,8 +139,8 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 
 	after, _ := c.readWLMState(ctx, a.Node) // an outage is not the node's fault
 	if len(after) == 1 && after[0].Drained && after[0].GivenReason() != "" && !after[0].IsDrainedBySession() {
-		return lifecycle.Precondition.Errorf("the reason of the drain became %q while the command ran: "+
-			"the command must set no reason; resume the node by hand", after[0].Reason)
+		return lifecycle.Precondition.Errorf("the drain reason changed to %q while the command ran: "+
+			"the command must not set a reason; resume the node manually", after[0].Reason)
 	}
 	return nil
 }
@@ -160,7 +160,7 @@ func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state cr
 		case len(nodes) != 1:
 			return false, "no response", nil
 		case nodes[0].Busy || !nodes[0].Drained:
-			return false, "", lifecycle.Precondition.Errorf("somebody has resumed the node: %s", nodes[0].State)
+			return false, "", lifecycle.Precondition.Errorf("someone has resumed the node: %s", nodes[0].State)
 		}
 		state = nodes[0]
 		return state.Idle, state.State, nil
@@ -188,7 +188,7 @@ func (c *booter) setBootImageInBSS(ctx context.Context, xname string, image Imag
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {
 			if strings.Contains(e.Params, "metal.") {
 				return lifecycle.Wrap(lifecycle.Precondition.Errorf(
-					"this is a management node, by its boot parameters: take it out of the group"), xname)
+					"its boot parameters show that this is a management node: remove it from the group"), xname)
 			}
 			e.Kernel, e.Initrd, e.Params = image.Kernel, image.Initrd, image.Params
 			return nil

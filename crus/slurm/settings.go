@@ -56,7 +56,7 @@ func parseConfig(text string) (s crus.WLMSettings, err error) {
 	if timeout := config["ResumeTimeout"]; timeout != "INFINITE" {
 		s.RebootTimeout, err = time.ParseDuration(strings.TrimSuffix(timeout, " sec") + "s")
 		if err != nil {
-			return s, lifecycle.Internal.Errorf("scontrol show config has the ResumeTimeout %q", timeout)
+			return s, lifecycle.Internal.Errorf("cannot parse ResumeTimeout %q from scontrol show config", timeout)
 		}
 	}
 	return s, nil

@@ -170,7 +170,7 @@ func (c *wlm) readJobs(ctx context.Context, names []string) (map[string]nodeJobs
 			}
 			busy, err := lifecycle.ExpandHosts(hosts)
 			if err != nil {
-				return nil, lifecycle.Internal.Errorf("the output of squeue: %w", err)
+				return nil, lifecycle.Internal.Errorf("cannot parse the output of squeue: %w", err)
 			}
 			for _, name := range busy {
 				ids := jobs[name].completing

@@ -125,7 +125,7 @@ func (t *tally) all() []Subject { return slices.Concat(t.owned, subjectsOf(t.idl
 // judge returns the verdict on a reservation without considering the queue.
 func (t *tally) judge(c Reservation) Verdict {
 	if holder, isHeld := t.holders[c.Node]; isHeld {
-		return Verdict{Reason: "another job has the node: " + holder.String(), Holder: &holder}
+		return Verdict{Reason: "another job is working on the node: " + holder.String(), Holder: &holder}
 	}
 	idle := t.idleLocksAgainst(c)
 	if drain := t.table.Drain(c.Node); drain != nil && drain.HasSlot {
@@ -201,16 +201,16 @@ func (c Reservation) findBrokenRule(out []Subject) *brokenRule {
 	needsPeersInService := c.Need == Capacity || isErasingRepair
 	switch limits := c.Limits; {
 	case len(ofRole) > 0 && needsPeersInService:
-		return &brokenRule{text: fmt.Sprintf("only one %s node may be out", c.Role), nodes: ofRole}
+		return &brokenRule{text: fmt.Sprintf("only one %s node may be out of service", c.Role), nodes: ofRole}
 	case c.Need != Capacity:
 	case len(out) >= limits.total():
-		text := fmt.Sprintf("the limit of unavailable nodes (%d) is used up", limits.total())
+		text := fmt.Sprintf("the limit of unavailable nodes (%d) has been reached", limits.total())
 		return &brokenRule{text: text, nodes: out, setting: "MaxUnavailable"}
 	case limits.InZone > 0 && len(inZone) >= limits.InZone:
 		text := fmt.Sprintf("the limit for the group %q is %d", c.Zone, limits.InZone)
 		return &brokenRule{text: text, nodes: inZone, setting: "MaxPerGroup"}
 	case limits.OneZone && len(elsewhere) > 0:
-		return &brokenRule{text: "only nodes of one group may be out", nodes: elsewhere}
+		return &brokenRule{text: "only one group may have nodes out of service", nodes: elsewhere}
 	}
 	return nil
 }

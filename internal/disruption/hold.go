@@ -18,9 +18,9 @@ import (
 
 // Causes of the Conflict error that a run gets when it no longer owns its node.
 const (
-	ErrDisplaced = lifecycle.Sentinel("another job has taken the node over")
+	ErrDisplaced = lifecycle.Sentinel("another job has taken over the node")
 	ErrEnded     = lifecycle.Sentinel("another job or an operator has ended the node's disruption")
-	ErrBusy      = lifecycle.Sentinel("another job has the node") // that job may leave the node unchanged
+	ErrBusy      = lifecycle.Sentinel("another job is working on the node") // that job may leave the node unchanged
 )
 
 // Run identifies the run for which a [Hold] keeps its node.
@@ -107,7 +107,7 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 
 		v = r.Decide(*c)
 		if c.Need == Capacity && isRecent(h.deletedAt) {
-			v = Verdict{Reason: "the lock table was deleted, and other owners may not have entered their nodes again"}
+			v = Verdict{Reason: "the lock table was deleted, and other jobs may not have restored their locks yet"}
 		}
 		c.Granted = v.Reason == ""
 		if c.Granted {
@@ -152,7 +152,7 @@ func (h *Hold) keep(ctx context.Context, e *Lock) error {
 			return err
 		}
 		if c.Need == Capacity && c.Stamp == "" && r.Holder(c.Node) == nil {
-			return lifecycle.Conflict.Errorf("%w, or had it: the reservation expired before the first change", ErrBusy)
+			return lifecycle.Conflict.Errorf("%w, or was: the reservation expired before the first change", ErrBusy)
 		}
 		c.Granted, c.Stamp, c.Need = true, h.run.Stamp, cmp.Or(c.Need, h.run.Need)
 
@@ -215,9 +215,9 @@ func (h *Hold) checkOwnsNode(r Table) error {
 
 	switch {
 	case lock != nil && lock.Stamp != h.run.Stamp && !isInherited:
-		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrDisplaced, lock.Job, advice)
+		return lifecycle.Conflict.Errorf("%w (job %s); after it ends, %s", ErrDisplaced, lock.Job, advice)
 	case holder != nil && holder.Owner != h.reservation.Owner:
-		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrBusy, holder.Job, advice)
+		return lifecycle.Conflict.Errorf("%w (job %s); after it ends, %s", ErrBusy, holder.Job, advice)
 	case isLockGone && h.run.IsOver, isLockGone && isSameTable:
 		return lifecycle.Conflict.Errorf("%w; %s", ErrEnded, advice)
 	}

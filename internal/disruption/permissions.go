@@ -52,7 +52,7 @@ func CheckMayCreateNodes(ctx context.Context, api kube.API) error {
 func checkAuthorized(action string, response error, more ...lifecycle.Kind) error {
 	switch kind := lifecycle.KindOf(response); {
 	case response == nil:
-		return lifecycle.Internal.Errorf("the API has accepted an invalid request to %s", action)
+		return lifecycle.Internal.Errorf("the API accepted an invalid request to %s", action)
 	case kind == lifecycle.Invalid, kind == lifecycle.Conflict, slices.Contains(more, kind):
 		return nil
 	case kind == lifecycle.Unknown: // an invalid write cannot have had an effect

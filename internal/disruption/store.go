@@ -51,7 +51,7 @@ func read(ctx context.Context, api kube.Objects) (Table, kube.Object, error) {
 	case err != nil:
 		return Table{}, kube.Object{}, fmt.Errorf("cannot read the lock table: %w", err)
 	case len(objects) != 1:
-		return Table{}, kube.Object{}, lifecycle.Unavailable.Errorf("the API has not sent the lock table")
+		return Table{}, kube.Object{}, lifecycle.Unavailable.Errorf("the API did not return the lock table")
 	}
 	r, err := Decode(objects[0].JSON)
 	r.UID = objects[0].UID

@@ -27,7 +27,7 @@ func (p Pool) Take(
 	default:
 	}
 	const what = "a turn to reboot"
-	lifecycle.NotifyWaiting(ctx, what, fmt.Sprintf("the commands of %d other nodes are running", cap(p)))
+	lifecycle.NotifyWaiting(ctx, what, fmt.Sprintf("reboot commands are running for %d other nodes", cap(p)))
 	defer lifecycle.NotifyWaitEnded(ctx, what)
 	for err == nil {
 		select {

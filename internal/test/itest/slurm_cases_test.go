@@ -247,7 +247,7 @@ func TestInvalidRegistration(t *testing.T) {
 		require.Regexp(t, `INVALID_REG\S*: Low RealMemory`, message)
 		return
 	}
-	require.Regexp(t, `INVALID_REG.*log of slurmctld for INVAL`, message)
+	require.Regexp(t, `INVALID_REG.*slurmctld log for INVAL`, message)
 	log, err := os.ReadFile(c.filePath("slurmctld.log"))
 	require.NoError(t, err)
 	require.Contains(t, string(log), "INVAL with reason:Low RealMemory")
