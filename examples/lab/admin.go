@@ -14,7 +14,8 @@ import (
 type Budget struct {
 	Namespace string `json:"namespace,omitempty"` // empty means "default"
 	Name      string `json:"name"`
-	// of the pods that it covers; none: of all in its namespace
+	// Labels selects the pods that the budget covers. If empty, it covers all pods in the
+	// namespace.
 	Labels         map[string]string `json:"labels,omitempty"`
 	MaxUnavailable string            `json:"maxUnavailable,omitempty"` // "0" allows no disruption, ever
 	MinAvailable   string            `json:"minAvailable,omitempty"`   // set either MinAvailable or MaxUnavailable
@@ -23,13 +24,13 @@ type Budget struct {
 // Cordon is an administrator's cordon to set or remove in the lab.
 type Cordon struct {
 	Node string `json:"node"`
-	By   string `json:"by,omitempty"` // for the verdict; Kubernetes does not know
+	By   string `json:"by,omitempty"` // shown in violations; not visible in Kubernetes
 }
 
 // Lock is an administrator's HSM lock on a BMC to set or remove in the lab.
 type Lock struct {
 	Node   string `json:"node"`
-	By     string `json:"by,omitempty"` // who and why, for those who read the lab; HSM does not know
+	By     string `json:"by,omitempty"` // By and Reason are informational; not visible in HSM
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -65,9 +66,9 @@ func (l *Lab) newControlHandler() http.Handler {
 	return mux
 }
 
-// handleJSON returns a handler that decodes the body of a request and calls open with the result.
-// The handler returns 204, or 400 with the reason when the body cannot be decoded or open returns
-// an error. The reason shows example as a good body.
+// handleJSON returns a handler that decodes the request body and passes it to apply. It responds
+// with 204, or with 400 and the error if decoding or apply fails. A decoding error shows example as
+// a valid body.
 func handleJSON[T any](example string, apply func(T) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v T
@@ -138,7 +139,7 @@ func (l *Lab) lockBMC(k Lock) error {
 		return lifecycle.Invalid.Errorf("only a lab with CSM has locks")
 	}
 	if l.cluster.Machine(k.Node) == nil {
-		return lifecycle.Invalid.Errorf("%q is no node of this lab", k.Node)
+		return lifecycle.Invalid.Errorf("there is no node %q in the lab", k.Node)
 	}
 	l.cluster.LockBMC(k.Node, k.By, k.Reason)
 	return nil

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// certificateAuthority is a private CA, with one certificate for servers on loopback and for their
-// clients.
+// certificateAuthority is a private CA. It has a single leaf certificate, which both loopback
+// servers and their clients use.
 type certificateAuthority struct {
 	root *x509.Certificate
 	leaf tls.Certificate

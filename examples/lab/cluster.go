@@ -39,13 +39,13 @@ func (c *Config) setDefaultsAndValidate() error {
 	case c.Speed < 0 || math.IsNaN(c.Speed) || math.IsInf(c.Speed, 0):
 		return invalid("invalid speed %v: want a factor relative to real machines, such as 100", c.Speed)
 	case !slices.Contains([]fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17}, c.Release):
-		return invalid("the release is %q: want 1.2, 1.4, 1.6 or 1.7", c.Release)
+		return invalid("unknown release %q: want 1.2, 1.4, 1.6 or 1.7", c.Release)
 	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0:
 		return invalid("the number of nodes must not be negative")
 	case c.BSS != "" && c.SLS == "":
-		return invalid("boot parameters are kept by xname: give the SLS dump that they belong to as well")
+		return invalid("a BSS dump identifies nodes by xname: also provide the matching SLS dump")
 	case c.SLS != "" && counted:
-		return invalid("the SLS dump says which nodes there are: give no counts")
+		return invalid("the SLS dump defines the nodes: remove the node counts")
 	}
 	if c.SLS == "" && !counted {
 		c.Masters, c.Workers, c.Storage = 3, 3, 3
@@ -53,14 +53,14 @@ func (c *Config) setDefaultsAndValidate() error {
 	return nil
 }
 
-// divideBySpeed divides a duration of real machines by the lab's speed. The result is at least 1
-// ms, because other packages take 0 to mean their default.
+// divideBySpeed scales a real machine's duration to the lab's speed. The result is at least 1 ms,
+// because other packages treat 0 as "use the default".
 func (c *Config) divideBySpeed(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)/c.Speed), time.Millisecond)
 }
 
-// createFakeCluster makes the fake cluster, and returns the dump that SLS responds with. Without a
-// dump sls is nil, and SLS responds with the cluster's own nodes.
+// createFakeCluster creates the fake cluster, and returns the dump for SLS to serve. If no dump is
+// configured, sls is nil and SLS serves the cluster's own nodes.
 func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	layout := fakes.Layout{
 		POST: l.cfg.divideBySpeed(90 * time.Second), Boot: l.cfg.divideBySpeed(4 * time.Minute),
@@ -109,9 +109,10 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	if err := l.cluster.LoadBSS(bytes.NewReader(dump)); err != nil {
 		return nil, lifecycle.KindOf(err).Errorf("%s: %w", l.cfg.BSS, err)
 	}
-	for _, n := range l.nodes { // of a dump, which may have been taken while a node was armed
+	for _, n := range l.nodes { // the dump may have been taken while a node was armed
 		if l.readNodeState(n).Armed {
-			l.cfg.Log.Warn("the dump has this node armed, so the lab does not report it as a violation", "node", n.Name)
+			l.cfg.Log.Warn("this node is armed in the dump, so the lab does not report it as a violation",
+				"node", n.Name)
 			l.cluster.AllowArmed(n.Name)
 		}
 	}

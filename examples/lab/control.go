@@ -17,10 +17,10 @@ import (
 type Node struct {
 	Name       string `json:"name"`
 	Generation int    `json:"generation"` // starts at 1, and grows with each installation
-	BootID     string `json:"bootID"`     // of the last boot
+	BootID     string `json:"bootID"`     // ID of the last boot
 	Image      string `json:"image"`      // metal.server of the last boot; without CSM, the installed image
 	Power      string `json:"power"`      // "on" or "off"
-	Up         bool   `json:"up"`         // the operating system responds
+	Up         bool   `json:"up"`         // the operating system is reachable
 	Finished   bool   `json:"finished"`   // cloud-init has finished
 	Armed      bool   `json:"armed"`      // its next boot from the network starts an installation
 }
@@ -34,12 +34,12 @@ type Fault struct {
 	// ("services/web-0"), "kube.read" and "kube.watch" to a resource ("pods"), "cfs.read" to an
 	// xname. Empty matches all.
 	Name  string `json:"name,omitempty"`
-	Count int    `json:"count,omitempty"` // how many calls it hits; 0 means 1
-	After int    `json:"after,omitempty"` // how many matching calls pass first
+	Count int    `json:"count,omitempty"` // how many calls are affected; 0 means 1
+	After int    `json:"after,omitempty"` // how many matching calls succeed before the fault starts
 
 	Kind  FaultKind      `json:"kind"`
-	Error lifecycle.Kind `json:"error,omitempty"` // of a fail; empty means "unavailable"
-	// of a slow and a late: real time, not divided by the lab's speed
+	Error lifecycle.Kind `json:"error,omitempty"` // for Fail; empty means "unavailable"
+	// Duration is for Slow and Late. It is real time, and is not scaled by the lab's speed.
 	Duration lifecycle.Duration `json:"duration,omitzero"`
 }
 
@@ -54,13 +54,13 @@ const (
 	Lose   FaultKind = "lose"   // the call takes effect, and the response is lost
 	Ignore FaultKind = "ignore" // the call succeeds without effect; not for reads
 	Late   FaultKind = "late"   // the call succeeds, and takes effect after Duration; not for "exec" or reads
-	// a read returns what was there before the last write; for "bss.get", "kube.read",
-	// "cfs.read"
+	// Stale makes a read return the state before the last write. It applies only to "bss.get",
+	// "kube.read" and "cfs.read".
 	Stale FaultKind = "stale"
-	Crash FaultKind = "crash" // the node loses power when the call has had its effect
+	Crash FaultKind = "crash" // the node loses power after the call takes effect
 )
 
-// labInfo is the body that GET /lab/ responds with.
+// labInfo is the response body of GET /lab/.
 type labInfo struct {
 	Dir string `json:"dir"`
 }
@@ -81,7 +81,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// newViolationsResponse returns the body that GET /lab/check responds with.
+// newViolationsResponse returns the response body of GET /lab/check.
 func newViolationsResponse(violations []fakes.Violation) any {
 	type violation struct {
 		Invariant string `json:"invariant"`
@@ -94,8 +94,8 @@ func newViolationsResponse(violations []fakes.Violation) any {
 	return map[string]any{"breaches": list}
 }
 
-// Nodes returns the present state of all machines, sorted by name. A call of Nodes uses up no armed
-// fault, and the cluster does not record the call.
+// Nodes returns the current state of all machines, sorted by name. It does not trigger injected
+// faults, and the cluster does not record the call.
 func (l *Lab) Nodes() []Node {
 	var all []Node
 	for _, n := range l.nodes {
@@ -104,8 +104,8 @@ func (l *Lab) Nodes() []Node {
 	return all
 }
 
-// readNodeState reads the cluster's own description of a node. A request over SSH or HTTP would use
-// up armed faults, and the cluster would record the request.
+// readNodeState reads a node's state directly from the cluster, because a request over SSH or HTTP
+// would trigger injected faults and would be recorded.
 func (l *Lab) readNodeState(n lifecycle.Node) Node {
 	m := l.cluster.Machine(n.Name)
 	is := Node{Name: n.Name, Generation: m.Generation(), BootID: m.BootID(), Image: readBootedImage(m), Armed: true}
@@ -138,13 +138,13 @@ var csmOps = []fakes.Op{
 	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy,
 }
 
-// Some kinds of faults and some fields of a [Fault] are only for these operations, or not for them.
+// These lists restrict which fault kinds and [Fault] fields are valid for an operation.
 var (
-	// by more than a host
+	// namedOps can be narrowed with Fault.Name.
 	namedOps = []fakes.Op{
 		fakes.Exec, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubeRead, fakes.KubeWatch, fakes.CFSRead,
 	}
-	// there is a state before
+	// staleReadOps can return an earlier state.
 	staleReadOps = []fakes.Op{fakes.BSSGet, fakes.KubeRead, fakes.CFSRead}
 	readOps      = []fakes.Op{
 		fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.BSSGet, fakes.BSSHistory, fakes.KubeRead,
@@ -153,7 +153,8 @@ var (
 	}
 )
 
-// InjectFault arms a fault. The error is Invalid for a fault that cannot happen in a lab.
+// InjectFault injects a fault into future calls. It returns an error of kind Invalid if the fault
+// cannot occur in a lab.
 func (l *Lab) InjectFault(f Fault) error {
 	if err := l.validateFault(f); err != nil {
 		return lifecycle.Wrap(err, "")

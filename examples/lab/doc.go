@@ -1,8 +1,8 @@
-// Package lab is a whole fake cluster on this machine's loopback: SSH servers and BMCs of nine
-// nodes or of those of a real site's dumps, the boot script service, the inventory, CFS, CPS and
-// the token endpoint behind one gateway, and the API of their Kubernetes, for kubectl too. Programs
-// that are made for a real site run against it unchanged, in processes of their own; killing them
-// never kills the lab.
+// Package lab runs a complete fake cluster on this machine's loopback interface. It has nine nodes
+// by default, or the nodes from a real site's dumps. The lab serves SSH and a BMC for each node,
+// the Kubernetes API (kubectl works too), and a gateway with the boot script service, the
+// inventory, CFS, CPS and the token endpoint. Programs written for a real site run against it
+// unchanged. They run in their own processes, so killing them never stops the lab.
 //
 //	l, err := lab.Start(ctx, lab.Config{Dir: "lab"}) // a boot that takes 5.5 min takes 3.3 s here
 //	if err != nil {
@@ -22,35 +22,37 @@
 //
 // # The directory
 //
-// docs/lab.md lists the files, and the requests by which other processes inject faults.
+// docs/lab.md lists the files, and the requests that other processes can use to inject faults.
 //
-// Every Start makes a new cluster, with new addresses and passwords, nodes freshly installed. A
-// second Start in the same directory replaces the files that are missing or no longer true; the
-// client key stays, wire.jsonl is truncated, and journal/ and backups/ are left alone: a run that
-// was open stays open, though its node is a new one.
+// Every call to Start creates a new cluster with new addresses, new passwords and freshly installed
+// nodes. Starting again in the same directory rewrites the files that are missing or outdated, and
+// truncates wire.jsonl. The client key, journal/ and backups/ are kept, so a run that was open
+// stays open even though its node is new.
 //
 // # A secured site
 //
-// With [Config.Secured], the lab keeps access as a CSM site does after its installation. The
-// gateway has a certificate of a private CA, etcd requires a client certificate, and all management
-// nodes are locked in HSM. Kubernetes Secrets have the client secret, etcd's certificates and the
-// keys of the bucket config-data, whose objects are the files in backups/. Vault and SCSD have the
-// passwords of the BMCs. The directory master/ has the files that a program finds on a master.
-// site.yaml is the file of "ncnctl init csm" after [Lab.RewriteSiteFile], and does not use
-// credentials.json. Its known_hosts is the copy that init makes of master/root/.ssh/known_hosts.
+// With [Config.Secured], the lab restricts access like a freshly installed CSM site. The gateway's
+// certificate is issued by a private CA, etcd requires a client certificate, and all management
+// nodes are locked in HSM. Kubernetes Secrets hold the client secret, etcd's certificates and the
+// keys for the config-data bucket, whose objects are the files in backups/. Vault and SCSD hold the
+// BMC passwords.
 //
-// From CSM 1.6 on, all workers are iSCSI targets of the compute nodes and of one application node.
-// A lab with fewer than three workers has no iSCSI, because two must serve while one is out.
+// The directory master/ contains the files that a program would find on a master. site.yaml is the
+// output of "ncnctl init csm" after [Lab.RewriteSiteFile], and does not use credentials.json. Its
+// known_hosts is the copy that init makes of master/root/.ssh/known_hosts.
 //
-// # What it does not imitate
+// From CSM 1.6 on, all workers are iSCSI targets for the compute nodes and one application node. A
+// lab with fewer than three workers has no iSCSI, because two targets must remain in service while
+// one is down.
 //
-// For the limits of the simulation see fakessh, fakehttp, fakebmc and fakekube of this module. S3
-// has no multipart uploads and no policies. Host keys and hardware are the same in every lab of the
-// same layout, so nothing here is safe to be reached from elsewhere. One clock runs everything:
-// [Config.Speed] divides the times of machines and of what Kubernetes, CFS and CPS do by
-// themselves, not those of programs, and the BMC still forgets its boot flags after 60 real
-// seconds.
+// # Limitations
 //
-// Where to look next: [Config] and [Start]; package site for the file; package fakes for the world
-// behind it.
+// See packages fakessh, fakehttp, fakebmc and fakekube for the limits of the simulation. S3
+// supports neither multipart uploads nor policies. Host keys and hardware are identical in every
+// lab with the same layout, so never expose a lab to the network. [Config.Speed] speeds up the
+// machines and the background work of Kubernetes, CFS and CPS, but not the programs under test. A
+// BMC still clears its boot flags after 60 real seconds.
+//
+// Start with [Config] and [Start]. Package site describes the site file, and package fakes the
+// simulated cluster.
 package lab

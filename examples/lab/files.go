@@ -42,9 +42,9 @@ const (
 	backupsDir         = "backups"
 )
 
-const siteFileHeading = "# A lab: a fake cluster on this machine. It is written again whenever the lab starts.\n"
+const siteFileHeading = "# A lab: a fake cluster on this machine. This file is rewritten whenever the lab starts.\n"
 
-// accessInfo has the addresses, keys and passwords that writeSiteAndAccessFiles writes for
+// accessInfo holds the addresses, keys and passwords that writeSiteAndAccessFiles writes for
 // programs.
 type accessInfo struct {
 	gateway        string
@@ -60,7 +60,7 @@ type accessInfo struct {
 	ssh            map[string]string     // node -> address
 	bmcs           map[string]string     // node -> address
 	pins           map[string][]string   // name of a BMC -> fingerprints of its certificate
-	secrets        map[string]credential // by the name under which programs ask for them
+	secrets        map[string]credential // by credential name
 }
 
 // credential is a credential as csm.NewCredentialsFile reads it.
@@ -76,18 +76,18 @@ func randomHex(n int) string {
 	return hex.EncodeToString(b)
 }
 
-// createDirUnlessInUse makes the directory, and refuses one that another lab serves.
+// createDirUnlessInUse creates the lab's directory. It fails if another lab is using it.
 func (l *Lab) createDirUnlessInUse(ctx context.Context) error {
 	dir, err := filepath.Abs(l.cfg.Dir)
 	if err != nil {
-		return lifecycle.Invalid.Errorf("%q is no directory: %w", l.cfg.Dir, err)
+		return lifecycle.Invalid.Errorf("invalid directory %q: %w", l.cfg.Dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return wrapWriteError(err)
 	}
 	l.dir = dir
 	if gateway, ok := l.findRunningLab(ctx); ok {
-		return lifecycle.Conflict.Errorf("another lab serves %s at %s: end it, or choose another directory", dir,
+		return lifecycle.Conflict.Errorf("another lab is using %s at %s: stop it, or choose another directory", dir,
 			gateway)
 	}
 	return nil
@@ -117,8 +117,8 @@ func (l *Lab) findRunningLab(ctx context.Context) (gateway string, ok bool) {
 	return gateway, err == nil && about.Dir == l.dir
 }
 
-// loadOrCreateClientKey returns the key in the file, and makes a new one when there is none that
-// can be used.
+// loadOrCreateClientKey returns the key in the file. If the file is missing or invalid, it
+// generates and saves a new key.
 func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 	if text, err := os.ReadFile(path); err == nil {
 		if signer, err := ssh.ParsePrivateKey(text); err == nil {
@@ -140,8 +140,8 @@ func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 	return ssh.NewSignerFromKey(private)
 }
 
-// writeSiteAndAccessFiles writes all files for programs. The site file comes last, because programs
-// find the other files by the site file.
+// writeSiteAndAccessFiles writes the files that programs need. The site file is written last,
+// because it refers to the others.
 func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
 	known, err := l.renderKnownHosts(f.ssh)
 	if err != nil {
@@ -197,7 +197,7 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 		Kubeconfig:  kubeconfigFile,
 		Etcd:        f.etcd,
 		Slurm:       l.slurmNode(),
-		Compute:     site.Compute{Settle: lifecycle.Duration(time.Millisecond)}, // its slurmctld is never killed
+		Compute:     site.Compute{Settle: lifecycle.Duration(time.Millisecond)}, // slurmctld never crashes here
 		SSH:         site.SSH{User: "root", Key: keyFile, KnownHosts: knownHostsFile},
 		Backups:     backupsDir,
 		Journal:     journalDir,
@@ -221,13 +221,13 @@ func (l *Lab) nodeAddresses() map[string]site.Node {
 	return nodes
 }
 
-// scaleAndClampInterval divides a waiting time of programs by the lab's speed. The result is at
-// least 20 ms, so that programs do not flood the lab, and at most 5 s, as at a real site.
+// scaleAndClampInterval scales a program's wait interval to the lab's speed. The result is at least
+// 20 ms, so that programs do not flood the lab, and at most 5 s, as at a real site.
 func (c *Config) scaleAndClampInterval(d time.Duration) time.Duration {
 	return min(max(c.divideBySpeed(d), 20*time.Millisecond), 5*time.Second)
 }
 
-// renderKnownHosts lists the present host keys under the nodes' names and addresses, as ncn/sshrun
+// renderKnownHosts lists the current host keys under the nodes' names and addresses, as ncn/sshrun
 // looks them up.
 func (l *Lab) renderKnownHosts(addrs map[string]string) ([]byte, error) {
 	var b bytes.Buffer
@@ -246,9 +246,8 @@ func (l *Lab) renderKnownHosts(addrs map[string]string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// writeFileIfChanged writes data to the file, with mode 0600. A file that already has this mode and
-// these data stays untouched. A program that reads the file meanwhile sees the old file or the new
-// one, never a part.
+// writeFileIfChanged atomically replaces a file with data, using mode 0600. It does nothing if the
+// file already has that mode and content.
 func writeFileIfChanged(path string, data []byte) error {
 	info, statErr := os.Lstat(path)
 	old, readErr := os.ReadFile(path)
@@ -272,5 +271,5 @@ func wrapWriteError(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		kind = lifecycle.Denied
 	}
-	return kind.Errorf("choose a directory that can be written: %w", err)
+	return kind.Errorf("cannot write to the lab's directory; choose another one: %w", err)
 }

@@ -15,7 +15,7 @@ type Replacement struct {
 	Part string `json:"part"` // "board", or "disks" while the machine is off; OSD disks stay
 }
 
-// BrokenImage is a boot image that installs and never comes up.
+// BrokenImage is a boot image that installs but never boots.
 type BrokenImage struct {
 	Image string `json:"image"` // path in S3, such as "boot-images/IMAGE_ID"; without CSM, "debian/13"
 }
@@ -24,7 +24,7 @@ func (l *Lab) replaceBoardOrDisks(r Replacement) error {
 	m := l.cluster.Machine(r.Node)
 	switch {
 	case m == nil:
-		return lifecycle.Invalid.Errorf("%q is no node of this lab", r.Node)
+		return lifecycle.Invalid.Errorf("there is no node %q in the lab", r.Node)
 	case r.Part == "board":
 		m.ReplaceBoard()
 		return nil
@@ -40,13 +40,13 @@ func (l *Lab) makeImageUnbootable(b BrokenImage) error {
 	case l.cfg.Kubeadm && !slices.Contains(kubeadmImages, b.Image):
 		return lifecycle.Invalid.Errorf("the image %q is unknown: want one of %q", b.Image, kubeadmImages)
 	case !l.cfg.Kubeadm && !isInS3:
-		return lifecycle.Invalid.Errorf("the image %q is no path below ncn-images or boot-images", b.Image)
+		return lifecycle.Invalid.Errorf("the image %q is not a path under ncn-images or boot-images", b.Image)
 	}
 	l.cluster.BreakBootImage(b.Image)
 	return nil
 }
 
-// brokenInstaller is a fault of the next installer that a node boots.
+// brokenInstaller is a fault to inject into the next installer that a node boots.
 type brokenInstaller struct {
 	Node  string               `json:"node"`
 	Fault fakes.InstallerFault `json:"fault"`
@@ -61,7 +61,7 @@ func (l *Lab) breakInstaller(b brokenInstaller) error {
 	case !l.cfg.Kubeadm:
 		return lifecycle.Invalid.Errorf("only a kubeadm lab has an installer")
 	case m == nil:
-		return lifecycle.Invalid.Errorf("%q is no node of this lab", b.Node)
+		return lifecycle.Invalid.Errorf("there is no node %q in the lab", b.Node)
 	case !slices.Contains(faults, b.Fault):
 		return lifecycle.Invalid.Errorf("the fault %q is unknown: want one of %q", b.Fault, faults)
 	}
@@ -80,14 +80,14 @@ func (l *Lab) findMachines(list nodeList) (machines []*fakes.Machine, err error)
 	for _, name := range list.Nodes {
 		m := l.cluster.Machine(name)
 		if m == nil {
-			return nil, lifecycle.Invalid.Errorf("%q is no node of this lab", name)
+			return nil, lifecycle.Invalid.Errorf("there is no node %q in the lab", name)
 		}
 		machines = append(machines, m)
 	}
 	return machines, nil
 }
 
-// requireReboot plays an update of the kernel: see Debian Policy, section 9.12.
+// requireReboot simulates a kernel update: see Debian Policy, section 9.12.
 func (l *Lab) requireReboot(list nodeList) error {
 	machines, err := l.findMachines(list)
 	for _, m := range machines {

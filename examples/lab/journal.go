@@ -9,10 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// labJournal is the journal in the lab's directory. The fake cluster reads the journal to judge
-// what happens: a node may be armed while a run for that node is open. The lab writes nothing to
-// the journal. labJournal leaves out runs that had ended when the lab started, because those runs
-// were about the nodes of an earlier cluster.
+// labJournal is a read-only view of the journal in the lab's directory. The fake cluster needs it
+// to check invariants: for example, a node may be armed while it has an open run. Runs that ended
+// before the lab started are hidden, because they belong to an earlier cluster.
 type labJournal struct {
 	*journal.Dir
 	endedRuns []string
@@ -20,7 +19,7 @@ type labJournal struct {
 
 func openJournal(ctx context.Context, dir string) *labJournal {
 	j := &labJournal{Dir: journal.NewDir(dir)}
-	heads, _ := j.Dir.Find(ctx, journal.Query{}) // the verdict reports a failure
+	heads, _ := j.Dir.Find(ctx, journal.Query{}) // Lab.Violations reports read errors
 	for _, h := range heads {
 		if h.State != lifecycle.StateOpen {
 			j.endedRuns = append(j.endedRuns, h.Run)
@@ -37,7 +36,7 @@ func (j *labJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSu
 	}), err
 }
 
-// unreadableRunViolations returns a breach of I14 for each run whose records cannot be read.
+// unreadableRunViolations returns an I14 violation for each run whose records cannot be read.
 func (j *labJournal) unreadableRunViolations(ctx context.Context) []fakes.Violation {
 	heads, err := j.Find(ctx, journal.Query{})
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
 )
 
-// serveKube serves the Kubernetes API at an address of its own, because the gateway uses some of
-// the same paths. The API is served over TLS, because client-go sends no token without TLS.
+// serveKube serves the Kubernetes API on a separate address, because some of its paths collide with
+// the gateway's. It uses TLS, because client-go does not send tokens over plain HTTP.
 func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 	ca, err := newCertificateAuthority("kubernetes")
 	if err != nil {
@@ -27,8 +27,8 @@ func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 	return err
 }
 
-// recordKubeRequest records a request to the Kubernetes API. It leaves out lists and discovery,
-// which are so many that nobody would find the other requests.
+// recordKubeRequest records a request to the Kubernetes API. It omits list and discovery requests,
+// which would drown out the others.
 func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb == "list" || e.Verb == "" {
 		return
@@ -41,7 +41,7 @@ func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 }
 
 // nodeOfKubeRequest returns the node that a request names, or the node of the pod that a request
-// evicted or deleted. nodeOfKubeRequest returns "" when the node is not known.
+// evicted or deleted. It returns "" if the node is unknown.
 func (r *eventRecorder) nodeOfKubeRequest(e fakekube.Event) string {
 	path, _, _ := strings.Cut(e.Path, "?")
 	words := strings.Split(strings.TrimPrefix(path, "/api/v1/"), "/")

@@ -22,13 +22,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/netboot"
 )
 
-// This file has the parts of a lab with [Config.Kubeadm].
+// This file implements [Config.Kubeadm].
 
 const (
 	bootDir       = "boot"
 	plainSiteFile = "plain/site.yaml"
 
-	// A boot server knows a node by its source address, so each node has its own on loopback.
+	// A boot server identifies a node by its source address, so each node has its own loopback
+	// address.
 	bootServerIP = "127.77.0.1"
 	firstNodeIP  = "127.77.0.11"
 )
@@ -68,7 +69,7 @@ func (c *Config) listKubeadmNodes() (nodes []lifecycle.Node) {
 	return nodes
 }
 
-// createKubeadmCluster makes the fake cluster, with the labels and files that the guides use.
+// createKubeadmCluster creates the fake cluster, with the labels and files that the guides use.
 func (l *Lab) createKubeadmCluster(layout fakes.Layout) (err error) {
 	layout.Kubeadm = true
 	layout.Nodes = l.cfg.listKubeadmNodes()
@@ -116,8 +117,8 @@ func (f *accessInfo) serveKubeadmEtcd(cluster *fakes.Cluster) (*fakeetcd.Server,
 	return serveEtcdForClientsOf(ca, cluster)
 }
 
-// bootServerAddr returns where a program must serve the machines. The port is that of the control
-// endpoint, so no other lab has the same one.
+// bootServerAddr returns the address on which a program must run its boot server. It reuses the
+// control endpoint's port number, so that it cannot collide with another lab's.
 func (f *accessInfo) bootServerAddr() string {
 	return bootServerIP + f.gateway[strings.LastIndexByte(f.gateway, ':'):]
 }
@@ -133,10 +134,10 @@ func (l *Lab) connectBootNetwork() {
 		for {
 			select {
 			case <-ticker.C:
-				l.cluster.ServeBoot(network) // wakes the installers that have waited long
+				l.cluster.ServeBoot(network) // wakes installers that have been waiting a long time
 			case <-l.base.Done():
 				refuse := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }
-				l.cluster.ServeBoot(http.HandlerFunc(refuse)) // without a response, an installer asks for ever
+				l.cluster.ServeBoot(http.HandlerFunc(refuse)) // an installer retries forever until it gets a response
 				return
 			}
 		}
@@ -160,8 +161,9 @@ func (l *Lab) forwardBootRequest(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-// queryBootServer sends a machine's request from the machine's address. The request goes to the
-// boot server whatever its host is, so that no template makes the lab dial another machine.
+// queryBootServer sends a machine's request from that machine's address. The request always goes to
+// the boot server, regardless of the URL's host, so that a template cannot make the lab connect to
+// another machine.
 func (l *Lab) queryBootServer(fromIP string, r *http.Request) (status int, body []byte, err error) {
 	r = r.Clone(l.base)
 	r.RequestURI = ""

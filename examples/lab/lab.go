@@ -33,11 +33,11 @@ const loopback = "127.0.0.1:0"
 
 // Config describes the cluster that a lab serves. Only Dir is required.
 type Config struct {
-	Dir string // where the files for programs are written; made with mode 0700 when it is not there
+	Dir string // where the lab writes its files; created with mode 0700 if it does not exist
 
-	// Kubeadm plays a cluster without CSM: Debian, kubeadm and network boot. The nodes are named
-	// master1, worker1 and so on. SLS, BSS, Storage, Nodes, Release, Secured and Samples must not
-	// be set.
+	// Kubeadm simulates a cluster without CSM: Debian, kubeadm and network boot. The nodes are
+	// named master1, worker1 and so on. SLS, BSS, Storage, Nodes, Release, Secured and Samples must
+	// not be set.
 	Kubeadm bool
 
 	// SLS and BSS are paths of a real site's dumps: the responses to GET
@@ -48,28 +48,27 @@ type Config struct {
 	// Nodes is empty, each role has three nodes.
 	Masters, Workers, Storage int
 
-	// Nodes are further nodes with names of their own. Each needs a name, a role and an xname.
+	// Nodes are additional nodes with custom names. Each needs a name, a role and an xname.
 	Nodes []lifecycle.Node
 
-	// Release is the release of CSM that the lab plays. Default: 1.6.
+	// Release is the CSM release to simulate. Default: 1.6.
 	Release fakes.Release
-	// Secured keeps access as a CSM site does after its installation: see the package's
-	// documentation.
+	// Secured restricts access like a freshly installed CSM site: see the package documentation.
 	Secured bool
 
-	// the BMCs speak Redfish too, over TLS on the TCP port of the same number, and the site file
-	// prefers it
+	// Redfish makes the BMCs also serve Redfish over TLS, on the TCP port with the same number as
+	// their IPMI port. The site file then prefers Redfish.
 	Redfish bool
 
 	// Samples adds what docs/specification.md uses: the plug-ins and downloads of a Fenix session,
-	// and boot endpoints in the server's configuration. The command lab sets Samples for CSM.
+	// and boot endpoints in the server's configuration. The lab command sets Samples for CSM.
 	Samples bool
 
 	Speed float64      // speed relative to real machines. Default: 100
-	Log   *slog.Logger // gets changes of machines, and requests at level Debug. Default: discard
+	Log   *slog.Logger // logs machine state changes, and requests at Debug level. Default: discard
 }
 
-// Lab is a running lab, safe for concurrent use. Close it.
+// Lab is a running lab. It is safe for concurrent use. Call Close to stop it.
 type Lab struct {
 	cfg     Config
 	dir     string // absolute
@@ -79,22 +78,22 @@ type Lab struct {
 	journal *labJournal
 	access  accessInfo
 
-	base     context.Context // ends with Close; waits inside the gateway are under it
+	base     context.Context // canceled by Close; the parent of all request contexts
 	cancel   context.CancelFunc
 	work     sync.WaitGroup // goroutines
 	handlers sync.WaitGroup // requests at the gateway
 
 	mu      sync.Mutex
 	closed  bool
-	closers []func() error // run from the last to the first
+	closers []func() error // run in reverse order
 }
 
-// Start makes a cluster, serves the cluster on loopback, and writes the files by which programs
-// find the cluster. ctx bounds the start only: the lab runs until Close.
+// Start creates a cluster, serves it on loopback, and writes the files that programs need to
+// connect to it. ctx only bounds the startup: the lab runs until Close.
 //
-// Start returns an error of kind Invalid when the Config or a dump describes no possible cluster,
-// and Conflict when another lab serves Dir. The kind is Denied or Unavailable when Start cannot
-// write to the directory, and Unavailable when no port is free.
+// Errors: Invalid if the Config or a dump describes an impossible cluster; Conflict if another lab
+// is using Dir; Denied or Unavailable if the directory is not writable; Unavailable if no port is
+// free.
 func Start(ctx context.Context, cfg Config) (*Lab, error) {
 	l := &Lab{cfg: cfg}
 	l.base, l.cancel = context.WithCancel(context.Background())
@@ -170,8 +169,8 @@ func (l *Lab) start(ctx context.Context) error {
 	return nil
 }
 
-// Close stops all servers of the lab, and waits for them. The files stay. A second Close does
-// nothing.
+// Close stops the lab's servers and waits for them to exit. It keeps the files. Calling Close again
+// does nothing.
 func (l *Lab) Close() error {
 	l.mu.Lock()
 	closers := l.closers
@@ -191,25 +190,26 @@ func (l *Lab) SiteFile() string { return filepath.Join(l.dir, siteFile) }
 // ServerConfigPath returns the path of the configuration with which examples/server serves the lab.
 func (l *Lab) ServerConfigPath() string { return filepath.Join(l.dir, serverFile) }
 
-// EventsFile returns the path of wire.jsonl, the record of all requests and of all changes of
-// machines. [ReadEvents] reads this file.
+// EventsFile returns the path of wire.jsonl, which logs all requests and machine state changes. Use
+// [ReadEvents] to read it.
 func (l *Lab) EventsFile() string { return filepath.Join(l.dir, wireFile) }
 
 // Cluster returns the fake cluster behind the lab, for tests in the same process.
 func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 
-// Violations returns the violations of the library's invariants up to now. Violations judges by
-// what the fake cluster saw, by the runs in Dir/journal, and by the backups in Dir/backups. An
-// armed node is not a violation while the journal has a run for the node that is open or that asked
-// for an operator. A run whose records cannot be read violates I14. Violations leaves out the
-// invariants that cannot be judged from outside a program: see [fakes.Cluster.SetStoresForChecks].
+// Violations returns the violations of the library's invariants so far. They are derived from what
+// the fake cluster observed, the runs in Dir/journal, and the backups in Dir/backups.
+//
+// An armed node is not a violation while the journal has a run for it that is open or needs manual
+// intervention. A run whose records cannot be read violates I14. Invariants that cannot be checked
+// from outside a program are omitted: see [fakes.Cluster.SetStoresForChecks].
 func (l *Lab) Violations() []fakes.Violation {
 	return slices.Concat(l.journal.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(),
 		l.cluster.Check())
 }
 
-// runClockLoop moves the cluster's time on, so that machines boot while no program asks, and
-// records the changes of machines.
+// runClockLoop advances the cluster's timers and records machine state changes, so that machines
+// keep booting even while no program is sending requests.
 func (l *Lab) runClockLoop() {
 	ticker := time.NewTicker(50 * time.Millisecond)
 	defer ticker.Stop()
@@ -365,8 +365,8 @@ func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure 
 	return "https://" + listener.Addr().String(), nil
 }
 
-// trackInFlightRequests counts the requests that next is handling, so that Close can wait for
-// them. After Close, counted returns 503.
+// trackInFlightRequests counts the requests that next is handling, so that Close can wait for them.
+// After Close, the handler responds with 503.
 func (l *Lab) trackInFlightRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()

@@ -15,14 +15,14 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-// Audience is the audience that the lab's tokens name.
+// Audience is the audience of the lab's tokens.
 const Audience = "lifecycle"
 
 // tokenLifetime is how long a token of the lab is valid.
 const tokenLifetime = time.Hour
 
-// tokenIssuer signs bearer tokens for examples/server. The other services of the lab do not take
-// these tokens, but those of their own token endpoint.
+// tokenIssuer signs bearer tokens for examples/server. The lab's other services do not accept these
+// tokens, because they have their own token endpoint.
 type tokenIssuer struct {
 	url    string // of the gateway
 	client credential
@@ -85,14 +85,14 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 	})
 }
 
-// renderShellVariables returns the variables with which a shell gets a token.
+// renderShellVariables returns the shell variables needed to request a token.
 func (i *tokenIssuer) renderShellVariables() []byte {
 	return fmt.Appendf(nil, "TOKEN_URL=%s/oauth/token\nCLIENT=%s:%s\n", i.url, i.client.Username, i.client.Password)
 }
 
 // renderServerConfig returns the configuration with which examples/server serves the lab.
 func (i *tokenIssuer) renderServerConfig() []byte {
-	return fmt.Appendf(nil, `# For examples/server. Written again whenever the lab starts.
+	return fmt.Appendf(nil, `# For examples/server. Rewritten whenever the lab starts.
 site: %s
 listen: 127.0.0.1:8080
 docs: .

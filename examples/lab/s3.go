@@ -22,11 +22,11 @@ import (
 // bucketName is the bucket in which CSM keeps its own backups.
 const bucketName = "config-data"
 
-// RoleARN is the role that a token of the gateway can assume at the S3 of a secured lab.
+// RoleARN is the role that a gateway token can assume in a secured lab's S3 service.
 const RoleARN = "arn:aws:iam:::role/lab"
 
-// fakeBucket serves a store as one private bucket, in path style, as the API reference of Amazon S3
-// describes it. It also responds to AssumeRoleWithWebIdentity of STS.
+// fakeBucket serves a store as a private, path-style bucket, following the Amazon S3 API reference.
+// It also implements the STS action AssumeRoleWithWebIdentity.
 type fakeBucket struct {
 	store      backup.Store
 	gateway    http.Handler // knows which tokens are valid
@@ -169,7 +169,7 @@ func hasValidSigV4(r *http.Request, keys credential) bool {
 	return hmac.Equal([]byte(hex.EncodeToString(key)), []byte(signature))
 }
 
-// recordS3Requests records the requests to next, each before the client has its response.
+// recordS3Requests records each request to next before the response is sent.
 func (r *eventRecorder) recordS3Requests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		response := httptest.NewRecorder()

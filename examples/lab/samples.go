@@ -24,7 +24,7 @@ const (
 	downloadsCAFile = "downloads-ca.pem"
 )
 
-// sampleSiteKeys has the plug-ins of the Fenix session in docs/specification.md, and permits
+// sampleSiteKeys defines the plug-ins of the Fenix session in docs/specification.md, and allows
 // downloads from the lab.
 const sampleSiteKeys = `
 maintenance: {directory: downloads, from: [127.0.0.1], private: [127.0.0.1/32]}

@@ -25,10 +25,10 @@ import (
 // The sources named in this file are in github.com/Cray-HPE: docs-csm (release/1.2, 1.4 and 1.6),
 // and node-images (lts/csm-1.2).
 
-// masterDir stands for the root directory of a master.
+// masterDir represents a master's root directory.
 const masterDir = "master"
 
-// securedServices has what a lab serves only with [Config.Secured].
+// securedServices holds the services that exist only with [Config.Secured].
 type securedServices struct {
 	gateway, s3 string // URLs
 	platformCA  *certificateAuthority
@@ -163,12 +163,14 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	return l.RewriteSiteFile(append(text, "backupStoreID: "+l.access.storeID+"\n"...))
 }
 
-// RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which
-// needs [Config.Secured]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses and
-// the Slurm node, selects the lab's Kubernetes, removes ssh.proxyJump, ssh.config and s3.sts, moves
-// paths outside the file's directory below master/, and adapts poll and settle to the lab's speed.
-// Save the result in the lab's directory. Comments are lost. All other keys stay, so the site's own
-// commands for this machine really run. A file with journalEtcd is Invalid.
+// RewriteSiteFile adapts a real CSM site's file so that it points to the lab. The lab must use
+// [Config.Secured]. Save the result in the lab's directory.
+//
+// It replaces the hosts in URLs, sets the node addresses and the Slurm node, selects the lab's
+// Kubernetes, removes ssh.proxyJump, ssh.config and s3.sts, moves paths outside the file's
+// directory under master/, and scales poll and settle to the lab's speed. Comments are lost. All
+// other keys are kept, so commands that the site runs on this machine are really executed. A file
+// with journalEtcd returns an error of kind Invalid.
 func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	var f site.File
 	if err := yaml.UnmarshalStrict(siteFile, &f); err != nil {
@@ -217,8 +219,8 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	return yaml.Marshal(f)
 }
 
-// replaceHost returns a URL with the host and port of another one. An empty or malformed URL
-// becomes the other one.
+// replaceHost returns original with the host and port of other. If original is empty or malformed,
+// it returns other.
 func replaceHost(original, other string) string {
 	u, err := url.Parse(original)
 	if err != nil {

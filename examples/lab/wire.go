@@ -36,45 +36,45 @@ const (
 	IPMI    Source = "ipmi"
 	Redfish Source = "redfish"
 	S3      Source = "s3"
-	// Kubernetes is the Kubernetes API. The lab records a watch when the watch begins, and records
-	// no lists.
+	// Kubernetes is the Kubernetes API. A watch is recorded when it starts, and lists are not
+	// recorded.
 	Kubernetes Source = "kubernetes"
 	World      Source = "cluster" // not seen on the wire: the state of a machine changed
 	Cluster    Source = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
 )
 
-// Events of the World. The events of the other faces are named by fakessh.EventType,
-// fakebmc.EventType, "request" for HTTP and Redfish, and verb and resource for Kubernetes ("create
-// pods/eviction").
+// Values of Event.What for the sources World and Cluster. The other sources use fakessh.EventType,
+// fakebmc.EventType, "request" for HTTP and Redfish, and the verb and resource for Kubernetes
+// ("create pods/eviction").
 const (
-	Booted    = "boot"      // the operating system is up on a new boot; each machine begins with one
+	Booted    = "boot"      // the operating system has booted; also logged for each machine at startup
 	Installed = "installed" // the machine got a new operating system
-	Down      = "down"      // the operating system does not respond any more
-	Tolerates = "tolerates" // what the Cluster does
+	Down      = "down"      // the operating system is no longer reachable
+	Tolerates = "tolerates" // the cluster's fault tolerance changed
 )
 
-// Event is one line of wire.jsonl. Of the last six fields only one is set, the one for the Source.
-// An Event has no secrets.
+// Event is one line of wire.jsonl. Only the detail field that matches Source is set. Events contain
+// no secrets.
 //
-// The lab records a request when the response is sent, and first records the changes of machines up
-// to then. At a high speed, a machine can therefore be recorded as down just before the command
-// that turned the machine off.
+// A request is recorded when its response is sent, after any machine state changes up to that
+// point. At high speeds, a machine may therefore be logged as down just before the command that
+// turned it off.
 type Event struct {
-	Time   time.Time `json:"time"` // when it was written down; events stand in that order
+	Time   time.Time `json:"time"` // when it was recorded; events are in this order
 	Source Source    `json:"source"`
-	Node   string    `json:"node,omitempty"` // empty where no one node is meant
+	Node   string    `json:"node,omitempty"` // empty if the event is not about a single node
 	What   string    `json:"what"`
 
 	SSH     *SSHDetail     `json:"ssh,omitempty"`
-	HTTP    *HTTPDetail    `json:"http,omitempty"` // also of Kubernetes and S3
+	HTTP    *HTTPDetail    `json:"http,omitempty"` // also for Kubernetes and S3
 	IPMI    *IPMIDetail    `json:"ipmi,omitempty"`
 	Redfish *RedfishDetail `json:"redfish,omitempty"`
 	Machine *MachineDetail `json:"machine,omitempty"`
 	Cluster *ClusterDetail `json:"cluster,omitempty"`
 }
 
-// ClusterDetail has the numbers of masters that may still fail before etcd fails, and of storage
-// nodes that may still fail before Ceph fails. A number below 0 means that etcd or Ceph has failed.
+// ClusterDetail reports how many more masters etcd can lose, and how many more storage nodes Ceph
+// can lose. A negative number means that the service has failed.
 type ClusterDetail struct {
 	Masters int `json:"masters"`
 	Storage int `json:"storage"`
@@ -84,15 +84,15 @@ type ClusterDetail struct {
 type SSHDetail struct {
 	Remote string `json:"remote"` // address of the client
 
-	User     string `json:"user,omitempty"`     // of a login
-	Key      string `json:"key,omitempty"`      // of a login: fingerprint of the client's key
-	Accepted bool   `json:"accepted,omitempty"` // of a login
+	User     string `json:"user,omitempty"`     // for a login
+	Key      string `json:"key,omitempty"`      // for a login: fingerprint of the client's key
+	Accepted bool   `json:"accepted,omitempty"` // for a login
 
-	SHA256    string `json:"sha256,omitempty"`    // of the command's text, in hex
-	FirstLine string `json:"firstLine,omitempty"` // of the command's text
-	Command   string `json:"command,omitempty"`   // its name, where the text is known: "ncn.inspect"
+	SHA256    string `json:"sha256,omitempty"`    // hash of the command's text, in hex
+	FirstLine string `json:"firstLine,omitempty"` // first line of the command's text
+	Command   string `json:"command,omitempty"`   // name of a known script, such as "ncn.inspect"
 
-	Exit *Exit `json:"exit,omitempty"` // of a command that ended
+	Exit *Exit `json:"exit,omitempty"` // set when a command has exited
 }
 
 // Exit is how a command ended.
@@ -108,7 +108,7 @@ type HTTPDetail struct {
 	Method string          `json:"method"`
 	Path   string          `json:"path"` // with the query
 	Status int             `json:"status"`
-	Body   json.RawMessage `json:"body,omitempty"` // of a write of boot parameters, of a projector, or in Kubernetes
+	Body   json.RawMessage `json:"body,omitempty"` // for writes to BSS, CPS or Kubernetes
 }
 
 // IPMIDetail describes an event at a BMC that speaks IPMI.
@@ -137,14 +137,14 @@ type RedfishDetail struct {
 
 // MachineDetail is the state of a machine after a change.
 type MachineDetail struct {
-	Generation int    `json:"generation"` // 1 is how the lab begins; grows with each installation
+	Generation int    `json:"generation"` // starts at 1, and grows with each installation
 	BootID     string `json:"bootID"`     // of the last boot
 	Image      string `json:"image"`      // as in [Node]
 }
 
-// ReadEvents returns the events in a wire.jsonl, oldest first. ReadEvents leaves out a last line
-// that is not complete yet. Errors are those of os.ReadFile, and of kind Invalid when a line is no
-// event.
+// ReadEvents returns the events in a wire.jsonl file, oldest first. It ignores an incomplete last
+// line. It returns errors from os.ReadFile unchanged, and an error of kind Invalid if a line is not
+// an event.
 func ReadEvents(path string) ([]Event, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -157,7 +157,7 @@ func ReadEvents(path string) ([]Event, error) {
 		}
 		var e Event
 		if err := json.Unmarshal(line, &e); err != nil {
-			return nil, lifecycle.Invalid.Errorf("line %d of %s is no event: %w",
+			return nil, lifecycle.Invalid.Errorf("line %d of %s is not an event: %w",
 				len(events)+1, path, err)
 		}
 		events = append(events, e)
@@ -173,10 +173,10 @@ type eventRecorder struct {
 
 	mu   sync.Mutex
 	file *os.File
-	err  error // of the first write that failed
+	err  error // the first write error
 	seen map[string]machineState
 
-	first       *ClusterDetail // nil before the first look
+	first       *ClusterDetail // nil until the first observation
 	last, least ClusterDetail
 }
 
@@ -209,7 +209,7 @@ func (r *eventRecorder) close() error {
 	return err
 }
 
-// recordEvent writes an event to wire.jsonl, after the changes of machines up to now.
+// recordEvent writes an event to wire.jsonl, after any unrecorded machine state changes.
 func (r *eventRecorder) recordEvent(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,7 +217,7 @@ func (r *eventRecorder) recordEvent(e Event) {
 	r.writeEvent(e)
 }
 
-// recordStateChanges writes the changes of machines since the last look to wire.jsonl.
+// recordStateChanges writes any unrecorded machine state changes to wire.jsonl.
 func (r *eventRecorder) recordStateChanges() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -258,14 +258,13 @@ func (r *eventRecorder) recordStateChangesLocked() {
 	}
 }
 
-// quorumLossViolations returns a breach for etcd if etcd has failed since the lab started, and a
-// breach for Ceph if Ceph has. A cluster that could not do without one node in the beginning causes
-// no breach.
+// quorumLossViolations returns a violation for each of etcd and Ceph that has failed since the lab
+// started. It ignores a service that could not tolerate the loss of a node to begin with.
 func (r *eventRecorder) quorumLossViolations() (violations []fakes.Violation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.first != nil && r.first.Masters > 0 && r.least.Masters < 0 {
-		violations = append(violations, fakes.Violation{Invariant: "I1", Detail: "etcd was without its quorum"})
+		violations = append(violations, fakes.Violation{Invariant: "I1", Detail: "etcd lost its quorum"})
 	}
 	if r.first != nil && r.first.Storage > 0 && r.least.Storage < 0 {
 		violations = append(violations, fakes.Violation{Invariant: "I1", Detail: "Ceph was below its minimum"})
@@ -361,7 +360,7 @@ func (r *eventRecorder) recordHTTPRequest(e fakehttp.Event) {
 }
 
 // singleHostOfBody returns the host that boot parameters are for, or the node that projectors are
-// deployed on. singleHostOfBody returns "" when the body names none, or several.
+// deployed on. It returns "" unless the body names exactly one.
 func singleHostOfBody(body json.RawMessage) string {
 	var p struct{ Hosts, Nodes []string }
 	if json.Unmarshal(body, &p) != nil {
@@ -386,7 +385,7 @@ func rawOrQuotedJSON(body string) json.RawMessage {
 	if json.Valid([]byte(body)) {
 		return json.RawMessage(body)
 	}
-	text, _ := json.Marshal(body) // of a string
+	text, _ := json.Marshal(body) // cannot fail for a string
 	return text
 }
 

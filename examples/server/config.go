@@ -18,25 +18,26 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-// config is the content of the server's file. Relative paths start at the directory of the file.
+// config is the server's configuration file. Relative paths are resolved from the file's directory.
 type config struct {
 	Site   string    `json:"site"`
 	Listen string    `json:"listen"`
 	TLS    *tlsFiles `json:"tls,omitempty"`
-	// PlainHTTP permits an address other than loopback without TLS, for a gateway that ends TLS.
+	// PlainHTTP allows listening on a non-loopback address without TLS, for use behind a gateway
+	// that terminates TLS.
 	PlainHTTP  bool           `json:"plainHTTP,omitempty"`
-	BasePath   string         `json:"basePath,omitempty"` // the prefix that a gateway removes
+	BasePath   string         `json:"basePath,omitempty"` // the path prefix that a gateway strips
 	Tokens     tokenConfig    `json:"tokens"`
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	Docs       string         `json:"docs,omitempty"`
 	Allow      api.Allow      `json:"allow,omitzero"`
-	Boot       *site.Boot     `json:"boot,omitempty"` // nil: nodes that boot are not served
+	Boot       *site.Boot     `json:"boot,omitempty"` // nil disables the boot listener
 }
 
 type tokenConfig struct {
 	bearer.Config
 	URL string `json:"url,omitempty"` // where clients get a token, for /openapi.json
-	CA  string `json:"ca,omitempty"`  // PEM file with the CAs of the keys' URL. Default: the system's
+	CA  string `json:"ca,omitempty"`  // PEM file of CAs to trust when fetching the keys. Default: system roots
 }
 
 func loadConfig(path string) (c config, err error) {
@@ -82,7 +83,7 @@ func (c config) validate() error {
 		{hasTLS && !hasKeyPair, "tls needs cert and key"},
 		{hasTLS && c.PlainHTTP, "set tls or plainHTTP, not both"},
 		{!hasTLS && !c.PlainHTTP && !isLoopback(c.Listen),
-			"tokens would reach " + c.Listen + " unencrypted; set tls, or plainHTTP if a gateway ends TLS"},
+			"tokens would reach " + c.Listen + " unencrypted; set tls, or plainHTTP if a gateway terminates TLS"},
 	} {
 		if rule.isBroken {
 			return errors.New(rule.problem)
@@ -91,14 +92,15 @@ func (c config) validate() error {
 	return nil
 }
 
-// checkBootPort refuses a boot server that would get the requests for the site's installer.
+// checkBootPort returns an error if the boot listener would receive the requests that are meant for
+// the site's netboot installer.
 func (c config) checkBootPort(in *site.Installer) error {
 	if c.Boot == nil || in == nil || in.Netboot == nil {
 		return nil
 	}
 	_, own, _ := net.SplitHostPort(c.Boot.Listen)
 	if _, port, _ := net.SplitHostPort(in.Netboot.ListenAddress()); port == own {
-		return errors.New("boot.listen has the port of the site's installer.netboot; choose another port")
+		return errors.New("boot.listen uses the same port as the site's installer.netboot; choose another port")
 	}
 	return nil
 }
@@ -117,7 +119,7 @@ func (t tokenConfig) newVerifier(log *slog.Logger) (*bearer.Verifier, error) {
 		}
 		roots := x509.NewCertPool()
 		if !roots.AppendCertsFromPEM(text) {
-			return nil, lifecycle.Invalid.Errorf("tokens.ca: %s has no certificate in PEM", t.CA)
+			return nil, lifecycle.Invalid.Errorf("tokens.ca: %s contains no PEM certificate", t.CA)
 		}
 		t.Client = &http.Client{Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots},

@@ -1,12 +1,12 @@
-// Command server serves the library over HTTP: the NCN lifecycle API, CRUS, maintenance sessions,
-// and, on a listener of its own, what nodes ask for when they boot. Package api has the routes, and
-// docs/server.md the settings.
+// Command server exposes the library over HTTP. It serves the NCN lifecycle API, CRUS and
+// maintenance sessions, and has a separate listener for the files that nodes fetch when they boot.
+// See package api for the routes and docs/server.md for the settings.
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
 //	go run ./server /tmp/lab/server.yaml
 //
-// docs/specification.md gets a token, and sends the requests of each API. The site file says which
-// plug-ins maintenance sessions have, so that "ncnctl serve" runs them too.
+// docs/specification.md shows how to get a token and call each API. Maintenance plug-ins are
+// configured in the site file, so "ncnctl serve" can run them too.
 package main
 
 import (
@@ -22,7 +22,7 @@ import (
 	"os"
 	"sync"
 	"time"
-	_ "time/tzdata" // for the windows of jobs: the container image has no zone files
+	_ "time/tzdata" // maintenance windows need time zones, which the container image does not have
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -40,8 +40,8 @@ import (
 func main() {
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr,
-			"Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a page and metrics, and runs "+
-				"the jobs of one site. docs/server.md has the settings.")
+			"Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a status page and metrics, and runs "+
+				"the jobs of one site. See docs/server.md for the settings.")
 	}
 	printVersion := flag.Bool("version", false, "print the version and exit")
 	flag.Parse()
@@ -62,8 +62,8 @@ func main() {
 	}
 }
 
-// runServer serves until somebody interrupts the program. Jobs then stop as
-// [lifecycle.Interrupts] describes, and continue when the server is started again.
+// runServer serves until the program is interrupted. Jobs then stop as described in
+// [lifecycle.Interrupts], and resume when the server restarts.
 func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts) error {
 	c, err := loadConfig(path)
 	if err != nil {
@@ -80,12 +80,12 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 
 	logs := slog.New(slog.NewJSONHandler(os.Stderr, nil))
 	loaded.OnOverride = func(o power.Override) {
-		logs.Info("bmcs.locks permits a command", "bmc", o.BMC.String(), "command", o.Write,
+		logs.Info("bmcs.locks allowed a command despite an HSM lock", "bmc", o.BMC.String(), "command", o.Write,
 			"objection", o.Refusal, "reason", o.Reason)
 	}
 	loaded.OnNotifyError = func(err error) { logs.Error("notify", "error", err) }
 	logJobEvents := lifecycle.WithObserver(func(e lifecycle.Event) {
-		if e.Step == "" { // clients see the steps
+		if e.Step == "" { // steps are not logged, because clients can read them from the API
 			logs.Info("job", "job", e.Job, "run", e.Run, "event", e.String())
 		}
 	})
@@ -118,8 +118,8 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	web.work.Go(func() {
 		select {
 		case <-interrupts.WindDown:
-			logs.Info("stopping at the next safe point of each job; except after SIGTERM, nodes that are erased " +
-				"or off are finished first; a second signal interrupts the running steps")
+			logs.Info("stopping at the next safe point of each job; unless the signal was SIGTERM, erased " +
+				"or powered-off nodes are finished first; a second signal interrupts the running steps")
 		case <-ctx.Done():
 		}
 	})
@@ -149,7 +149,8 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	return context.Cause(ctx)
 }
 
-// withMetricsEndpoint adds /metrics, which everybody may get: the metrics name no operator.
+// withMetricsEndpoint adds /metrics. It needs no authentication, because the metrics do not name
+// operators.
 func withMetricsEndpoint(next http.Handler, collector prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector, collectors.NewGoCollector(),
@@ -160,7 +161,7 @@ func withMetricsEndpoint(next http.Handler, collector prometheus.Collector) http
 	return mux
 }
 
-// httpServerGroup serve until ctx ends. A listener that fails ends ctx.
+// httpServerGroup runs HTTP servers until ctx ends. If one listener fails, it cancels ctx.
 type httpServerGroup struct {
 	ctx  context.Context
 	end  context.CancelCauseFunc
@@ -168,8 +169,8 @@ type httpServerGroup struct {
 	work sync.WaitGroup
 }
 
-// shutdownAndWait gives the requests under way 10 seconds to end. A request that waits for a job
-// gets a response at once, which says where to ask for the end of the job.
+// shutdownAndWait gives in-flight requests 10 seconds to finish. A request that is waiting for a
+// job returns immediately, with the URL at which the client can poll the job.
 func (l *httpServerGroup) shutdownAndWait() {
 	l.end(nil)
 	l.work.Wait()
@@ -203,7 +204,7 @@ func (l *httpServerGroup) onShutdown(f func(context.Context) error) {
 		grace, done := context.WithTimeout(context.WithoutCancel(l.ctx), 10*time.Second)
 		defer done()
 		if err := f(grace); err != nil {
-			l.log.Warn("ended", "error", err)
+			l.log.Warn("graceful shutdown failed", "error", err)
 		}
 	})
 }
@@ -216,7 +217,7 @@ func (l *httpServerGroup) startBootServer(b site.Boot) error {
 	if err := nodes.Load(l.ctx); err != nil {
 		return err
 	}
-	l.work.Go(func() { _ = nodes.Run(l.ctx, 2*time.Second) }) // reads files again that change, until ctx ends
+	l.work.Go(func() { _ = nodes.Run(l.ctx, 2*time.Second) }) // reloads changed files until ctx ends
 	server := bootsrv.New(cfg)
 	l.onShutdown(server.Close)
 	return l.startServer(server.HTTPServer(b.Listen))

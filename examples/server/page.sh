@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Starts the lab and the server, submits an upgrade of all nodes, and opens the page on that job until
-# Ctrl-C. SPEED is that of the lab's machines (default: 30), and BROWSER opens the address.
+# Ctrl-C. SPEED sets the speed of the lab's machines (default: 30), and BROWSER selects the browser.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 dir=$(mktemp -d)

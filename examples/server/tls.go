@@ -15,11 +15,13 @@ type tlsFiles struct {
 	Key  string `json:"key"`
 }
 
-// certificateReloadInterval is short against the time in which tools renew a certificate.
+// certificateReloadInterval is much shorter than the time by which tools renew a certificate ahead
+// of its expiry.
 const certificateReloadInterval = time.Minute
 
-// loadTLSConfig returns a configuration that picks up a renewed certificate, and nil for nil. While
-// the files are unusable, as in the middle of a renewal, the last certificate stays.
+// loadTLSConfig returns a configuration that picks up renewed certificates, or nil if f is nil.
+// While the files are unusable, for example during a renewal, the previous certificate stays in
+// use.
 func (f *tlsFiles) loadTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	if f == nil {
 		return nil, nil
@@ -39,7 +41,7 @@ func (f *tlsFiles) loadTLSConfig(log *slog.Logger) (*tls.Config, error) {
 		}
 		lastRead = time.Now()
 		if renewed, err := tls.LoadX509KeyPair(f.Cert, f.Key); err != nil {
-			log.Error("the certificate cannot be read again, so the last one stays", "error", err)
+			log.Error("cannot reload the certificate; keeping the previous one", "error", err)
 		} else {
 			current = &renewed
 		}

@@ -11,7 +11,7 @@ import (
 // The scopes of callers.
 const (
 	Admin = "admin" // may call every route
-	Read  = "read"  // may look and validate, and sees no metadata of plug-ins
+	Read  = "read"  // may read and validate, but cannot see plug-in metadata
 )
 
 var (
@@ -25,10 +25,11 @@ type Caller struct {
 	Scopes []string // [Admin] or [Read]; others are ignored
 }
 
-// Authorizer identifies the sender of a request. An error of kind [lifecycle.Unauthenticated] is
-// handled with 401, and one of kind [lifecycle.Denied] with 403. The client sees the text of an
-// error that has a kind. Any other error returns 500, and its text is only logged. Package bearer
-// has an Authorizer for JWTs.
+// Authorizer identifies the sender of a request. Package bearer provides one for JWTs.
+//
+// The server responds with 401 to an error of kind [lifecycle.Unauthenticated], and with 403 to
+// [lifecycle.Denied]. If the error has a kind, the client sees its text. Any other error results in
+// 500, and its text is only logged.
 //
 // The server has no defense against cross-site requests. If an Authorizer trusts cookies, wrap the
 // handler in [http.CrossOriginProtection].
@@ -37,7 +38,7 @@ type Authorizer func(*http.Request) (Caller, error)
 // authorizeCall returns the caller, and an error unless the caller has one of the scopes.
 func (s *Server) authorizeCall(call *apiCall, scopes []string) (Caller, error) {
 	if s.Authorize == nil {
-		return Caller{}, lifecycle.Unauthenticated.Errorf("the server accepts no caller; set api.Config.Authorize")
+		return Caller{}, lifecycle.Unauthenticated.Errorf("the server has no authorizer; set api.Config.Authorize")
 	}
 	caller, err := s.Authorize(call.Request)
 	if lifecycle.KindOf(err) == lifecycle.Internal {

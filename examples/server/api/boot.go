@@ -10,12 +10,12 @@ import (
 // buildBootOpenAPIDocument describes the boot-time endpoints, which package bootsrv serves on
 // another listener.
 func buildBootOpenAPIDocument() object {
-	host := object{"default": "head", "description": "The host and the port of the boot listener."}
+	host := object{"default": "head", "description": "The host and port of the boot listener."}
 	server := object{"url": "http://{host}", "variables": object{"host": host}}
 	return contractsToOpenAPI("lifecycle boot-time endpoints", server, bootContract())
 }
 
-// fileReply stands for a reply that is a file of any type.
+// fileReply marks a route that responds with a file of any media type.
 type fileReply struct{}
 
 var fileType = reflect.TypeFor[fileReply]()
@@ -42,18 +42,18 @@ func bootContract() contract {
 	pkgType, pkgArch := parameter{"pkgtype", pkg.description, types}, parameter{"pkgarch", arch.description, arches}
 	result := reflect.TypeFor[InstallResult]()
 	return contract{
-		Title: "Boot", Description: "Files for nodes that boot.", Prefixes: []string{"/api/v1"},
+		Title: "Boot", Description: "Files that nodes fetch while they boot.", Prefixes: []string{"/api/v1"},
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.NotFound: 404, lifecycle.Unavailable: 503,
 		},
 		Problem: func(code int, err error) (int, any) { return code, err.Error() }, ProblemType: "*/*",
 		Routes: []route{
 			get("getKickstart", "/kickstart/{name}", "Get a kickstart file"),
-			get("getZTPScript", "/ztp/script", "Get the ZTP script of the node that asks"),
+			get("getZTPScript", "/ztp/script", "Get the ZTP script for the requesting node"),
 			get("getIgnitionBinary", "/ignition/bin", "Get the Ignition binary", arch),
 			get("getIgnitionConfig", "/ignition/{uid}", "Get the Ignition config of a node"),
 			get("getHeadInstaller", "/install/head/scyld-install", "Get a script that joins a head node"),
-			{"checkPassword", "POST", "/install/password", nil, http.StatusOK, "Check the password of the database",
+			{"checkPassword", "POST", "/install/password", nil, http.StatusOK, "Check the database password",
 				handler{
 					request: reflect.TypeFor[PasswordRequest](), reply: result, otherCode: http.StatusUnauthorized,
 				}},
@@ -63,9 +63,9 @@ func bootContract() contract {
 				parameter{"cpu", arch.description, arches}, pkg,
 				parameter{"os", "rhel, debian, cumulus or sonic, optionally with a version: rhel8.", stringSchema()}),
 			get("getPackage", download+"{pkgname}", "Get a client package", pkg, arch),
-			get("getPackageOfType", download+"{pkgtype}/{pkgname}", "Get a client package of a type", pkgType, arch),
+			get("getPackageOfType", download+"{pkgtype}/{pkgname}", "Get a client package by type", pkgType, arch),
 			get("getPackageOfTypeAndArch", download+"{pkgtype}/{pkgarch}/{pkgname}",
-				"Get a client package of a type and an architecture", pkgType, pkgArch),
+				"Get a client package by type and architecture", pkgType, pkgArch),
 		},
 	}
 }

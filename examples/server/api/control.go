@@ -11,13 +11,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// jobsContract submits, shows and controls the jobs of all kinds. The page uses only its GET
-// routes. An administrator can pause, stop, hold and cancel any job. The other controls need a job
-// that the server would accept: see [Server.controllableSpec].
+// jobsContract defines the routes that submit, show and control jobs of every kind. The web page
+// uses only the GET routes. An administrator can pause, stop, hold and cancel any job. The other
+// controls work only on jobs that the server would accept: see [Server.controllableSpec].
 func (s *Server) jobsContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
-	perHost := parameter{"duration", "Time that each host takes, for the schedule. Default: 1h.", stringSchema()}
+	perHost := parameter{"duration", "Assumed time per node, for the schedule. Default: 1h.", stringSchema()}
 	return contract{
 		Title: "Jobs", Description: "Jobs of all kinds, and the state of the cluster.",
 		Codes: map[lifecycle.Kind]int{
@@ -33,41 +33,41 @@ func (s *Server) jobsContract() contract {
 			{"getJobDetail", "GET", "/jobs/{id}/detail", readScopes, ok,
 				"Get a job with its spec, its steps and all advice", handle(s.getJobDetail)},
 			{"getRun", "GET", "/runs/{id}", readScopes, ok,
-				"Get the steps of one host's run", handle(s.getRunProgress)},
+				"Get the steps of one node's run", handle(s.getRunProgress)},
 			{"getTolerance", "GET", "/tolerance", readScopes, ok,
 				"Get the fault tolerance of etcd and Ceph", handle(s.getCachedFaultTolerance)},
 			{"listLocks", "GET", "/locks", readScopes, ok,
-				"List the nodes that jobs hold, and then the requests that wait", handle(s.listLocks)},
+				"List the maintenance locks, followed by the waiting requests", handle(s.listLocks)},
 
 			{"submitJob", "POST", "/jobs", adminScopes, accepted,
 				"Submit a job", s.newSpecHandler(handle(s.submitSpec).withIdempotencyKey())},
-			{"previewJob", "POST", "/jobs/preview", adminScopes, ok, "Tell what a job would do, and change nothing",
+			{"previewJob", "POST", "/jobs/preview", adminScopes, ok, "Preview a job without changing anything",
 				s.newSpecHandler(handle(s.previewSpec)).withParameters(perHost)},
 			{"updateJob", "PUT", "/jobs/{id}", adminScopes, ok,
 				"Reopen a failed, deferred or canceled job with a changed spec", s.newSpecHandler(handle(s.updateJob))},
 			{"deleteJob", "DELETE", "/jobs/{id}", adminScopes, ok,
 				"Cancel a job, and hide it once it has ended", handle(s.deleteJob)},
 			{"pauseJob", "POST", "/jobs/{id}/pause", adminScopes, ok,
-				"Start no further node", s.newHaltHandler((*job.Service).Pause)},
+				"Pause a job, so that it starts no more nodes", s.newHaltHandler((*job.Service).Pause)},
 			{"stopJob", "POST", "/jobs/{id}/stop", adminScopes, ok,
 				"Pause a job, and stop intact nodes at their next safe point", s.newHaltHandler((*job.Service).Stop)},
 			{"cancelJob", "POST", "/jobs/{id}/cancel", adminScopes, ok,
-				"End a job; the final steps of running nodes still run", s.newHaltHandler((*job.Service).Cancel)},
+				"Cancel a job; the final steps of running nodes still run", s.newHaltHandler((*job.Service).Cancel)},
 			{"resumeJob", "POST", "/jobs/{id}/resume", adminScopes, ok,
-				"End a pause, and keep held hosts held", handle(s.unpauseJob)},
+				"Resume a paused job; held nodes stay held", handle(s.unpauseJob)},
 			{"continueJob", "POST", "/jobs/{id}/continue", adminScopes, ok,
-				"Reopen a job, end its pause, and release its held hosts", newOptionalBodyHandler(s.continueAnyJob)},
+				"Reopen and resume a job, and release its held nodes", newOptionalBodyHandler(s.continueAnyJob)},
 			{"holdHost", "POST", "/jobs/{id}/hosts/{host}/hold", adminScopes, ok,
-				"Keep a job from starting a host", handle(s.holdHost)},
+				"Prevent a job from starting a node", handle(s.holdHost)},
 			{"releaseHost", "POST", "/jobs/{id}/hosts/{host}/release", adminScopes, ok,
-				"Let a job start a held host", handle(s.releaseHost)},
+				"Let a job start a held node", handle(s.releaseHost)},
 			{"skipHost", "POST", "/jobs/{id}/hosts/{host}/skip", adminScopes, ok,
-				"Leave out a host that is waiting, held, deferred or failed", handle(s.skipHost)},
+				"Skip a node that is waiting, held, deferred or failed", handle(s.skipHost)},
 		},
 	}
 }
 
-// Reason is the body of a control that the journal records with its reason.
+// Reason is the body of a control request. The reason is recorded in the journal.
 type Reason struct {
 	Reason string `json:"reason"`
 }
@@ -78,7 +78,7 @@ func (s *Server) getJobDetail(c *apiCall, _ none) (job.Status, error) {
 	return status, err
 }
 
-// controlJob calls a control with the ID in the path, which must name a job.
+// controlJob calls control on the job that the path names.
 func (s *Server) controlJob(c *apiCall, control func(jobs *job.Service, id string) error) (string, error) {
 	status, err := s.Jobs.Get(c.Context(), c.PathValue("id"))
 	if err != nil {
@@ -111,10 +111,12 @@ func (s *Server) controllableJob(c *apiCall, id string) (job.Status, job.Spec, e
 	return status, spec, err
 }
 
-// controllableSpec refuses a job that the server may only halt. The job may be from another
-// program, so it needs a kind that the server accepts. A job that returns its nodes to service may
-// have any field. Other jobs, such as a forced power-off, need [Allow]. Every job keeps its docs
-// and globalData, because the server's values may have changed since the job was submitted.
+// controllableSpec returns a job's spec, or an error if the server may only halt the job.
+//
+// The job may come from another program, so its kind must be one that the server accepts. A job
+// that returns its nodes to service may use any field. Other jobs, such as a forced power-off, are
+// subject to [Allow]. The fields docs and globalData are never checked, because the server's values
+// may have changed since the job was submitted.
 func (s *Server) controllableSpec(status job.Status) (job.Spec, error) {
 	spec, err := s.decodeSpec(status.Kind, status.Spec)
 	if err != nil {
@@ -130,7 +132,7 @@ func (s *Server) controllableSpec(status job.Status) (job.Spec, error) {
 	return spec, err
 }
 
-// advanceJob is controlJob for a control that can make a job do more.
+// advanceJob is like controlJob, for controls that can make a job do more work.
 func (s *Server) advanceJob(c *apiCall, control func(jobs *job.Service, id string) error) (string, error) {
 	status, _, err := s.controllableJob(c, c.PathValue("id"))
 	if err != nil {
@@ -143,13 +145,13 @@ func (s *Server) unpauseJob(c *apiCall, _ none) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error { return jobs.Unpause(c.Context(), id) })
 }
 
-// JobDecisions is the optional body of the route continue, for a job that has failed or was
-// canceled. A body with decisions ends the job's earlier unreachable, and its choices of "current"
-// and "none": see [ncn.Spec.WithConsent].
+// JobDecisions is the optional body of the continue route, for a job that has failed or was
+// canceled. Sending any decision resets the job's earlier "unreachable" consent and its "current"
+// and "none" backup choices: see [ncn.Spec.WithConsent].
 type JobDecisions struct {
-	// Consent adds, by host, to the job's consent.
+	// Consent is added to the job's consent. The keys are node names.
 	Consent map[string]ncn.Consent `json:"consent,omitempty"`
-	// Waive is for the hosts that have failed. The waivers of further hosts go into their Consent.
+	// Waive applies to the nodes that have failed. Put waivers for other nodes in their Consent.
 	Waive map[string]string `json:"waive,omitempty"`
 }
 
@@ -198,7 +200,7 @@ func (s *Server) updateJob(c *apiCall, in SpecRequest) (string, error) {
 		return "", err
 	}
 	if len(in.Labels) > 0 {
-		return "", lifecycle.Invalid.Errorf("a job keeps its labels; leave them out")
+		return "", lifecycle.Invalid.Errorf("a job's labels cannot be changed; remove them from the request")
 	}
 
 	spec, err := s.decodeSpec(in.Kind, in.Spec)
@@ -212,8 +214,8 @@ func (s *Server) updateJob(c *apiCall, in SpecRequest) (string, error) {
 	return "ok", maskAuthErrorAsInternal(s.jobServiceAsCaller(c).Update(c.Context(), status.ID, spec))
 }
 
-// admitUpdate returns a caller's spec with the values of the old spec that callers cannot set or
-// see. [job.Service.Update] refuses a spec of another kind than the old one.
+// admitUpdate returns the requested spec, with the values that callers cannot set or see copied
+// from the old spec. If the kinds differ, [job.Service.Update] rejects the spec later.
 func (s *Server) admitUpdate(requested, old job.Spec) (job.Spec, error) {
 	switch spec := requested.(type) {
 	case ncn.Spec:

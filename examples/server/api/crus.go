@@ -12,15 +12,16 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// crusContract is the API of the Compute Rolling Upgrade Service. Where its document is
-// unreachable:
-//   - A wrong field, an unknown group or template, and a group that another session uses are 422.
-//   - So is a Slurm whose settings or permissions forbid the upgrade: see [crus.Check].
-//   - So is a starting group that has only dead nodes.
-//   - A dead node is deferred: it joins the failed group, but does not halt a session. The
-//     messages have its reason, and end with "Upgrade session deferred".
-//   - A body that is missing or no JSON is 400.
-//   - GET needs the scope read or admin, everything else admin.
+// crusContract defines the Compute Rolling Upgrade Service API. Where the specification is silent,
+// the server behaves as follows:
+//   - An invalid field, an unknown group or template, or a group that another session is using
+//     returns 422.
+//   - So do Slurm settings or permissions that forbid the upgrade: see [crus.Check].
+//   - So does a starting group that has only dead nodes.
+//   - A dead node is deferred: it joins the failed group, but does not halt the session. The
+//     messages give the reason, and end with "Upgrade session deferred".
+//   - A body that is missing or is not JSON returns 400.
+//   - GET requires the read or admin scope. Everything else requires admin.
 func (s *Server) crusContract() contract {
 	return contract{
 		Title: "CRUS", Description: "Rolling upgrades of compute nodes.", Prefixes: []string{"/apis/crus"},
@@ -45,7 +46,7 @@ func (s *Server) crusContract() contract {
 	}
 }
 
-// Problem is the body of an error (RFC 9457), with what is wrong by field.
+// Problem is the body of an error response (RFC 9457). Errors lists the problems by field.
 type Problem struct {
 	Type   string              `json:"type"`
 	Title  string              `json:"title"`
@@ -67,8 +68,8 @@ func crusErrorResponse(code int, err error) (int, any) {
 // Session is the request for an upgrade.
 type Session struct{ crus.Spec }
 
-// UnmarshalJSON names the fields that are unknown or of the wrong type. The job service checks the
-// values.
+// UnmarshalJSON decodes a session. Its error lists the fields that are unknown or have the wrong
+// type. The job service validates the values later.
 func (s *Session) UnmarshalJSON(text []byte) error {
 	var fields map[string]json.RawMessage
 	isObject := json.Unmarshal(text, &fields) == nil && fields != nil
@@ -119,7 +120,7 @@ func (s *Server) listCRUSSessions(c *apiCall, _ none) ([]CrusStatus, error) {
 		switch status, err := s.crusSessionStatus(c, j.ID); {
 		case err == nil:
 			all = append(all, status)
-		case !errors.Is(err, lifecycle.NotFound): // else it was deleted meanwhile
+		case !errors.Is(err, lifecycle.NotFound): // NotFound means that it was deleted after the listing
 			damage = errors.Join(damage, err)
 		}
 	}
@@ -141,7 +142,7 @@ func (s *Server) crusSessionStatus(c *apiCall, id string) (CrusStatus, error) {
 	return summarizeCRUSSession(status), nil
 }
 
-// deleteCRUSSession responds with the status of a moment before.
+// deleteCRUSSession deletes a session, and returns its status from just before the deletion.
 func (s *Server) deleteCRUSSession(c *apiCall, _ none) (CrusStatus, error) {
 	status, err := s.getCRUSSession(c, none{})
 	if err != nil {

@@ -31,9 +31,9 @@ type CrusStatus struct {
 	UpgradeID string   `json:"upgrade_id"`
 }
 
-// summarizeCRUSSession returns a session in the form of the CRUS API, from a status that was read
-// with [job.WithSteps]. The messages name the nodes that failed, are left alone, or stay out of
-// service. In the order [crus.InSteps], the other messages have the words of the original CRUS.
+// summarizeCRUSSession converts a job to a CRUS status. The job must have been read with
+// [job.WithSteps]. The messages name the nodes that failed, were skipped, or remain out of service.
+// With the order [crus.InSteps], the other messages use the wording of the original CRUS.
 func summarizeCRUSSession(j job.Status) CrusStatus {
 	spec, _ := job.SpecOf[crus.Spec](j)
 	s := CrusStatus{
@@ -55,7 +55,7 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 		if spec.Order == crus.AsFree {
 			s.addNodeSummaryMessages(j.Hosts)
 		} else {
-			s.addFailureMessages(j.Hosts[:len(j.Hosts)-len(upgraded)]) // deferred at first, and in no step
+			s.addFailureMessages(j.Hosts[:len(j.Hosts)-len(upgraded)]) // initially deferred, so not in any step
 			for i, nodes := range steps {
 				s.addStepMessages(i, nodes)
 			}
@@ -91,7 +91,8 @@ func (s *CrusStatus) addMessage(format string, args ...any) {
 	s.Messages = append(s.Messages, fmt.Sprintf(format, args...))
 }
 
-// addExceptionMessages tells what is planned for unusual nodes, and then what became of them.
+// addExceptionMessages reports the nodes that need special handling: the plan for each node until
+// it has an outcome, and the outcome after that.
 func (s *CrusStatus) addExceptionMessages(nodes []job.HostStatus, selection crus.Selection) {
 	planned := map[string]string{}
 	for _, e := range selection.Exceptions {

@@ -10,9 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// estimateTimeLeft assumes that each further host takes the median time of the done hosts of its
-// group, or else of the job. Windows, soak times, disruptions and the actions of the job's own
-// phases are not counted.
+// estimateTimeLeft estimates how long a job still needs. It assumes that each remaining node takes
+// the median time of the finished nodes in its group, or in the whole job if its group has none. It
+// ignores windows, soak times, waits for maintenance locks and job-level actions.
 func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool) {
 	nodes := withoutJobPhases(j.Hosts)
 	var all []time.Duration
@@ -33,7 +33,7 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 		typical[group] = medianDuration(times)
 	}
 
-	queues := map[string][]time.Duration{} // the time that each host needs; by group if groups take turns
+	queues := map[string][]time.Duration{} // remaining time per node; one queue per group if Serial
 	for _, h := range nodes {
 		queue, needs := "", cmp.Or(typical[h.Group], overall)
 		if j.Policy.Serial {
@@ -66,8 +66,8 @@ func medianDuration(times []time.Duration) time.Duration {
 	return times[len(times)/2]
 }
 
-// estimateMakespan returns the time in which tasks are done, if they are dealt out in turn to width
-// lanes.
+// estimateMakespan returns how long the tasks take if they are assigned round-robin to width
+// parallel lanes.
 func estimateMakespan(tasks []time.Duration, width int) time.Duration {
 	lanes := make([]time.Duration, max(1, min(width, len(tasks))))
 	for i, task := range tasks {

@@ -15,13 +15,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// jobServiceAsCaller returns the jobs, with the sender and the ID of the request for their records.
+// jobServiceAsCaller returns a job service that records the caller and the request ID in the
+// journal.
 func (s *Server) jobServiceAsCaller(c *apiCall) *job.Service {
 	return s.Jobs.With(lifecycle.WithActor(c.Caller.Name), lifecycle.WithRequestID(c.ID))
 }
 
-// runOperationOnNode runs an operation on the node that the path names. The reply is "ok" when the
-// job has ended, unless the client prefers a response at once.
+// runOperationOnNode runs an operation on the node that the path names. It waits for the job to
+// finish and returns "ok", unless the client asked for an asynchronous response.
 func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
 	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
@@ -51,17 +52,17 @@ func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	switch {
 	case c.Context().Err() != nil:
 		return "", lifecycle.Unavailable.Errorf(
-			"the operation continues, and GET %s/operations/%s tells its end", c.prefix, id)
-	case errors.Is(err, lifecycle.NotFound): // an unknown job, but no unknown node
-		return "", lifecycle.Internal.Errorf("operation %s was canceled and deleted; look at the node", id)
+			"the operation is still running; poll GET %s/operations/%s for its result", c.prefix, id)
+	case errors.Is(err, lifecycle.NotFound): // a 404 would suggest that the node is unknown
+		return "", lifecycle.Internal.Errorf("operation %s was canceled and deleted; check the node's state", id)
 	case err != nil:
 		return "", err
 	}
 	return "ok", maskAuthErrorAsInternal(s.errorWithLockHint(status))
 }
 
-// maskAuthErrorAsInternal hides that a node has refused the site's credentials: a client would take
-// 401 and 403 for responses about its own token.
+// maskAuthErrorAsInternal turns a rejection of the site's credentials into an internal error. A
+// client would assume that a 401 or 403 refers to its own token.
 func maskAuthErrorAsInternal(err error) error {
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Unauthenticated || kind == lifecycle.Denied {
 		return lifecycle.Internal.Errorf("%s", err.Error())
@@ -69,29 +70,30 @@ func maskAuthErrorAsInternal(err error) error {
 	return err
 }
 
-// JobRequest asks for a job over several nodes.
+// JobRequest is the body of a request to reboot or rebuild nodes.
 type JobRequest struct {
 	Hosts  []string          `json:"hosts"`
 	DryRun bool              `json:"dryRun,omitempty"` // report what would be done, and change nothing
 	Labels map[string]string `json:"labels,omitempty"`
-	// Image is a path and a version, such as boot-images/IMAGE_ID. Default: as the node has it.
+	// Image is a path and a version, such as boot-images/IMAGE_ID. Default: the node's current
+	// image.
 	Image string `json:"imageId,omitempty"`
 
-	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
+	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // per boot. Default: 1800
 
-	// Consent has, by host, an operator's decisions about that node.
+	// Consent holds the operator's decisions, by node name.
 	Consent map[string]ncn.Consent `json:"consent,omitempty"`
-	// DestroyOSDs is the specification's way to accept [ncn.LossOSDs], for a request with one host.
+	// DestroyOSDs is the specification's way to accept [ncn.LossOSDs], for a single-node request.
 	DestroyOSDs bool `json:"destroyOSDs,omitempty"`
 
 	// Configuration is set in CFS together with the image. Default: each node keeps its own.
 	Configuration string `json:"desiredCfsConfig,omitempty"`
-	// Actions and Checks name those of the site, with their parameters: see [ncn.Spec].
+	// Actions and Checks select the site's actions and checks, with parameters: see [ncn.Spec].
 	Actions []ncn.Use `json:"actions,omitempty"`
 	Checks  []ncn.Use `json:"checks,omitempty"`
-	// If names the condition without which a reboot leaves a node alone: see [ncn.Spec.If].
+	// If names a condition. Nodes that do not meet it are not rebooted: see [ncn.Spec.If].
 	If string `json:"if,omitempty"`
-	// Waive has the health checks to continue without, each with a reason: see [ncn.Waivers].
+	// Waive lists the health checks to waive, each with a reason: see [ncn.Waivers].
 	Waive map[string]string `json:"waive,omitempty"`
 }
 
@@ -101,7 +103,8 @@ func (r JobRequest) toConsent() (map[string]ncn.Consent, error) {
 	case !r.DestroyOSDs:
 		return r.Consent, nil
 	case len(r.Hosts) != 1:
-		return nil, lifecycle.Invalid.Errorf("destroyOSDs is for one host; accept osds in the consent of each node")
+		return nil, lifecycle.Invalid.Errorf(
+			"destroyOSDs requires exactly one node; accept osds in each node's consent")
 	}
 	osds := ncn.Consent{Accept: map[string]string{ncn.LossOSDs: "the request has destroyOSDs"}}
 	return ncn.Spec{Consent: map[string]ncn.Consent{r.Hosts[0]: osds}}.WithConsent(r.Consent).Consent, nil
@@ -143,11 +146,11 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 	}).withIdempotencyKey().withExtraSuccessCode(http.StatusOK)
 }
 
-// idempotencyKey is the header of draft-ietf-httpapi-idempotency-key-header, which quotes the
-// value. Most clients do not.
+// idempotencyKey is the header defined by draft-ietf-httpapi-idempotency-key-header. The draft
+// requires a quoted value, but most clients send it unquoted, so both forms are accepted.
 const idempotencyKey = "Idempotency-Key"
 
-// submitJob submits a job in the caller's name, and with the caller's ID.
+// submitJob submits a job on behalf of the caller. An idempotency key becomes the job's ID.
 func (s *Server) submitJob(c *apiCall, spec job.Spec, opts ...job.Option) (string, error) {
 	if keys := c.Request.Header.Values(idempotencyKey); len(keys) > 0 {
 		id := strings.Trim(strings.Join(keys, ","), `"`)
@@ -162,7 +165,7 @@ func (h handler) withIdempotencyKey() handler {
 	return h
 }
 
-// submitJobAndAccept returns 202, with the job's address below path.
+// submitJobAndAccept submits a job and responds with 202. The Location is path plus the job's ID.
 func (s *Server) submitJobAndAccept(c *apiCall, path string, spec job.Spec, opts ...job.Option) (job.Status, error) {
 	id, err := s.submitJob(c, spec, opts...)
 	if err != nil {
@@ -174,13 +177,13 @@ func (s *Server) submitJobAndAccept(c *apiCall, path string, spec job.Spec, opts
 	return status, err
 }
 
-// JobList has the jobs that were not deleted, newest first.
+// JobList lists the jobs that have not been deleted, newest first.
 type JobList struct {
 	Jobs []job.Status `json:"jobs"`
 }
 
-// listJobsOfKind returns the jobs of a spec's kind, newest first. Damaged jobs are logged, and left
-// out.
+// listJobsOfKind returns the jobs of the given kind, newest first. Damaged jobs are logged and
+// omitted.
 func (s *Server) listJobsOfKind(c *apiCall, kind job.Spec) ([]job.Status, error) {
 	all, err := s.Jobs.List(c.Context(), job.Filter{Kind: kind.JobKind()})
 	if err != nil && all != nil {
@@ -190,7 +193,7 @@ func (s *Server) listJobsOfKind(c *apiCall, kind job.Spec) ([]job.Status, error)
 	return all, err
 }
 
-// isJobOfOperation reports whether a job is an operation on nodes: that one, or any for "".
+// isJobOfOperation reports whether a job runs op. An empty op matches every node operation.
 func isJobOfOperation(status job.Status, op ncn.Op) bool {
 	spec, err := job.SpecOf[ncn.Spec](status)
 	if err != nil {
@@ -218,7 +221,7 @@ func (s *Server) jobIDFromPath(c *apiCall, op ncn.Op) (string, error) {
 	}
 	status, err := s.Jobs.Get(c.Context(), id)
 	if err == nil && !isJobOfOperation(status, op) {
-		err = lifecycle.NotFound.Errorf("job %s is of another kind", id)
+		err = lifecycle.NotFound.Errorf("job %s is a different kind of job", id)
 	}
 	return id, err
 }

@@ -23,7 +23,8 @@ func (s *Server) listLocks(c *apiCall, _ none) (LockList, error) {
 	return list, maskAuthErrorAsInternal(err)
 }
 
-// errorWithLockHint returns a job's error. A refusal for other locks names the routes that help.
+// errorWithLockHint returns a job's error. If other maintenance locks blocked the job, the error
+// also names the routes that show them.
 func (s *Server) errorWithLockHint(status job.Status) error {
 	err := status.Err()
 	if errors.As(err, new(*ncn.DisruptionLimitError)) {

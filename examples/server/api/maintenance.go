@@ -11,19 +11,20 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// maintenanceContract is Fenix's maintenance API. Where its document is unreachable:
-//   - PUT continues a failed session, and repeats no action that has succeeded. Fields in the body
-//     replace those of the session before that. The body may be missing.
-//   - A session with deferred hosts ends as MAINTENANCE_FAILED, and PUT tries those hosts again.
-//   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are
-//     422.
-//   - While a session has a host, another one for that host at the same time is 409. An equal one
-//     joins it.
-//   - GET /v1/maintenance/{session_id}/detail has the steps of each host. Only the scope admin
-//     sees the metadata of the session and of its actions.
+// maintenanceContract defines Fenix's maintenance API. Where the specification is silent, the
+// server behaves as follows:
+//   - PUT continues a failed session without repeating the actions that succeeded. The body is
+//     optional, and its fields first replace those of the session.
+//   - A session with deferred nodes ends as MAINTENANCE_FAILED, and PUT retries those nodes.
+//   - Changing a session that is running or waiting for its start time returns 409. An invalid
+//     body returns 422.
+//   - Creating a session for a node that another session has at the same time returns 409. An
+//     identical request joins the existing session.
+//   - GET /v1/maintenance/{session_id}/detail returns each node's steps. Only callers with the
+//     admin scope see the metadata of the session and its actions.
 func (s *Server) maintenanceContract() contract {
 	return contract{
-		Title: "Maintenance", Description: "Sessions that run plug-ins on hosts.",
+		Title: "Maintenance", Description: "Sessions that run plug-ins on nodes.",
 		Kind: maintenance.Session{}, Setup: "add maintenance.Kind to the job service",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 422, lifecycle.Precondition: 422, lifecycle.Conflict: 409,
@@ -31,7 +32,7 @@ func (s *Server) maintenanceContract() contract {
 		},
 		Routes: []route{
 			{"createMaintenance", "POST", "/v1/maintenance", adminScopes, 200,
-				"Schedule the maintenance of hosts", handle(s.createMaintenanceSession).withIdempotencyKey()},
+				"Schedule maintenance for nodes", handle(s.createMaintenanceSession).withIdempotencyKey()},
 			{"listMaintenances", "GET", "/v1/maintenance", readScopes, 200,
 				"List the IDs of maintenance sessions", handle(s.listMaintenanceSessionIDs)},
 			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", readScopes, 200,
@@ -56,12 +57,12 @@ type SessionIDs struct {
 	IDs []string `json:"session_id"`
 }
 
-// SessionState is where a session stands: a result of [maintenance.StateOf].
+// SessionState is a session's state, as returned by [maintenance.StateOf].
 type SessionState struct {
 	State string `json:"state"`
 }
 
-// SessionDetail is a session, and the state of its job with the steps of each host.
+// SessionDetail is a session, and the state of its job with each node's steps.
 type SessionDetail struct {
 	ID      string              `json:"session_id"`
 	State   string              `json:"state"`
@@ -104,7 +105,7 @@ func (s *Server) getMaintenanceDetail(c *apiCall, _ none) (SessionDetail, error)
 		status, err = s.Jobs.Get(c.Context(), status.ID, job.WithSteps)
 	}
 	redactJob(c, &status)
-	status.Spec = nil // the reply has the session
+	status.Spec = nil // already in the Session field
 	return SessionDetail{status.ID, maintenance.StateOf(status), redactSession(c, session), status}, err
 }
 
@@ -128,7 +129,7 @@ func (s *Server) updateMaintenanceSession(c *apiCall, change map[string]any) (Se
 		return SessionState{}, err
 	}
 	session := stored
-	body, _ := json.Marshal(change) // it was JSON before
+	body, _ := json.Marshal(change) // cannot fail: change was decoded from JSON
 	if err := session.Merge(body); err != nil {
 		return SessionState{}, err
 	}

@@ -12,19 +12,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ncnContract is the NCN lifecycle API. Where its document is unreachable or contradicts itself:
-//   - The inventory says which role a node has. An unknown node is 404.
-//   - A storage node has no member of etcd: 400.
-//   - DELETE needs the scope admin.
-//   - Reboot and rebuild jobs, 501 in the document, work.
-//   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job
+// ncnContract defines the NCN lifecycle API. Where the specification is silent or contradicts
+// itself, the server behaves as follows:
+//   - A node's role comes from the inventory. An unknown node returns 404.
+//   - Preparing etcd on a storage node returns 400, because it has no etcd member.
+//   - DELETE requires the admin scope.
+//   - Reboot and rebuild jobs are implemented, although the specification lists them as 501.
+//   - Deleting a rebuild job that has erased a node leaves the node cordoned. A new rebuild job
 //     returns the node to service. If the node is unreachable, that job needs "unreachable"
 //     in the node's consent.
 func (s *Server) ncnContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	nodeClass := parameter{"type", "The class of nodes.", stringSchema("kubernetes", "master", "worker", "storage")}
 	return contract{
-		Title: "NCN", Description: "The lifecycle of management nodes.",
+		Title: "NCN", Description: "Lifecycle operations on management nodes.",
 		// The basePath in docs/swagger.yaml of Cray-HPE/cray-nls is /api/v1. From commit be176c6f
 		// on, the routes are below /apis/nls/v1.
 		Prefixes: []string{"/api/v1", "/apis/nls/v1"},
@@ -78,14 +79,14 @@ func (s *Server) ncnContract() contract {
 				s.newDeleteJobHandler(ncn.OpRebuild)},
 
 			{"getOperation", "GET", "/operations/{id}", readScopes, ok,
-				"Get status of an operation that returned 202", s.newGetJobHandler("")},
+				"Get the status of an operation that returned 202", s.newGetJobHandler("")},
 			{"cancelOperation", "DELETE", "/operations/{id}", adminScopes, ok,
 				"Cancel an operation", s.newDeleteJobHandler("")},
 		},
 	}
 }
 
-// BootParameters are what a node boots next.
+// BootParameters select the image for a node's next boot.
 type BootParameters struct {
 	Image *ImageObject `json:"image,omitempty"`
 }
@@ -102,8 +103,8 @@ func newAsyncCapableHandler[In any](f func(*apiCall, In) (string, error)) handle
 	return h
 }
 
-// newNodeOperationHandler runs an operation without further arguments on the node that the path
-// names.
+// newNodeOperationHandler returns a handler that runs op, without arguments, on the node that the
+// path names.
 func (s *Server) newNodeOperationHandler(op ncn.Op) handler {
 	return newAsyncCapableHandler(func(c *apiCall, _ none) (string, error) {
 		return s.runOperationOnNode(c, ncn.Spec{Op: op})
@@ -126,15 +127,15 @@ func parseImage(id string) *ncn.ImageRef {
 	return &ncn.ImageRef{Path: id[:at], Version: strings.TrimPrefix(id[at:], "/")}
 }
 
-// findNewestDocsRPM returns the documentation package that was put into the directory last; "" when
-// there is none.
+// findNewestDocsRPM returns the path of the most recently modified documentation package in dir, or
+// "" if there is none.
 func findNewestDocsRPM(dir string) (string, error) {
 	if dir == "" {
 		return "", nil
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return "", lifecycle.Internal.Errorf("the directory of documentation packages: %w", err)
+		return "", lifecycle.Internal.Errorf("read the documentation package directory: %w", err)
 	}
 
 	var newest os.FileInfo
@@ -155,7 +156,8 @@ func findNewestDocsRPM(dir string) (string, error) {
 	return filepath.Join(dir, newest.Name()), nil
 }
 
-// submitPostUpgradeJob has the first node of the class do what the whole cluster needs.
+// submitPostUpgradeJob submits the cluster-wide post-upgrade work. The job runs on the first
+// storage node for the type "storage", and otherwise on the first master.
 func (s *Server) submitPostUpgradeJob(c *apiCall, _ none) (job.Status, error) {
 	kind := c.PathValue("type")
 	role := lifecycle.Master
@@ -164,7 +166,7 @@ func (s *Server) submitPostUpgradeJob(c *apiCall, _ none) (job.Status, error) {
 	case "storage":
 		role = lifecycle.Storage
 	default:
-		return job.Status{}, lifecycle.Invalid.Errorf("there is no type %q: want kubernetes or storage", kind)
+		return job.Status{}, lifecycle.Invalid.Errorf("unknown type %q: want kubernetes or storage", kind)
 	}
 
 	nodes, err := s.Site.Inventory.Nodes(c.Context())

@@ -14,7 +14,7 @@ import (
 
 type object = map[string]any
 
-// securityScheme has the name that the NCN lifecycle API gave it.
+// securityScheme is the scheme's name in the NCN lifecycle API specification.
 const securityScheme = "OAuth2Application"
 
 // buildOpenAPIDocument describes the server's routes.
@@ -35,15 +35,15 @@ func (s *Server) buildOpenAPIDocument() object {
 	return document
 }
 
-// contractsToOpenAPI returns an OpenAPI document, by the Go types that the handlers use. The
-// version is 3.0, because several generators of clients cannot read 3.1.
+// contractsToOpenAPI returns an OpenAPI document, derived from the Go types that the handlers use.
+// It uses version 3.0, because several client generators cannot read 3.1.
 func contractsToOpenAPI(title string, server object, contracts ...contract) object {
 	paths, named := map[string]object{}, schemaRegistry{}
 	var tags []object
 	for _, c := range contracts {
 		description := c.Description
 		if len(c.Prefixes) > 0 {
-			description += " Also served below " + strings.Join(c.Prefixes, " and ") + "."
+			description += " Also served under " + strings.Join(c.Prefixes, " and ") + "."
 		}
 		tags = append(tags, object{"name": c.Title, "description": description})
 		for _, r := range c.Routes {
@@ -80,7 +80,7 @@ func (c *contract) openAPIOperation(r route, named schemaRegistry) object {
 	return op
 }
 
-// parameter is a parameter of a route, in the path or in the query.
+// parameter is a path or query parameter of a route.
 type parameter struct {
 	name, description string
 	schema            object
@@ -109,13 +109,13 @@ func openAPIParameters(r route) []object {
 	}
 
 	if r.Handler.submitsJob {
-		add("header", parameter{idempotencyKey, "The job's ID, which makes a retry safe.", stringSchema()})
+		add("header", parameter{idempotencyKey, "The job ID to use, so that retries are safe.", stringSchema()})
 	}
 	if r.Handler.allowsAsync {
-		add("header", parameter{"Prefer", "Respond at once, with 202.", stringSchema("respond-async")})
+		add("header", parameter{"Prefer", "Respond immediately with 202.", stringSchema("respond-async")})
 	}
 	if len(r.Scopes) > 0 {
-		add("header", parameter{"X-Request-Id", "Names the request in logs and in the journal.", stringSchema()})
+		add("header", parameter{"X-Request-Id", "Identifies the request in logs and the journal.", stringSchema()})
 	}
 	return all
 }
@@ -134,7 +134,7 @@ func (c *contract) openAPIResponses(r route, named schemaRegistry) object {
 		}
 		if code == http.StatusAccepted {
 			headers["Location"] = object{
-				"description": "The path that tells the job's state.", "schema": stringSchema(),
+				"description": "The path at which to poll the job's state.", "schema": stringSchema(),
 			}
 		}
 		response["headers"] = headers

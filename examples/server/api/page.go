@@ -8,8 +8,8 @@ import (
 //go:embed page
 var pageFiles embed.FS
 
-// pagePolicy lets the page load only its own files, ask only its own server, and never turn text
-// into HTML.
+// pagePolicy is the page's Content Security Policy. The page may load only its own files and
+// connect only to its own server, and can never interpret text as HTML.
 const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 

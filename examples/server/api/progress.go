@@ -18,7 +18,7 @@ const (
 	maxJobLimit     = 1000
 )
 
-// JobSummary is a job without its hosts.
+// JobSummary is a job without its per-node details.
 type JobSummary struct {
 	ID        string                `json:"id"`
 	Operation string                `json:"operation"` // such as "rebuild"; for other jobs, their kind
@@ -26,36 +26,36 @@ type JobSummary struct {
 	Activity  string                `json:"activity"`         // see [job.Status]
 	Paused    string                `json:"paused,omitempty"` // by whom and why
 	Actor     string                `json:"actor,omitempty"`
-	Owner     string                `json:"owner,omitempty"` // missing if no process runs the job
+	Owner     string                `json:"owner,omitempty"` // omitted if no process is running the job
 	Began     time.Time             `json:"began"`
 	FirstHost string                `json:"firstHost,omitempty"`
-	Counts    map[job.HostState]int `json:"counts"` // of hosts, by state; the phases of the job count too
-	Nodes     int                   `json:"nodes"`  // the number of hosts without those phases
+	Counts    map[job.HostState]int `json:"counts"` // nodes and job phases, by state
+	Nodes     int                   `json:"nodes"`  // number of nodes, excluding job phases
 }
 
 // JobSummaries is the reply of GET /jobs.
 type JobSummaries struct {
 	Cluster string       `json:"cluster,omitempty"`
 	Jobs    []JobSummary `json:"jobs"`
-	// Damage names the jobs that are left out, because their records cannot be read.
+	// Damage names the jobs that were omitted because their records cannot be read.
 	Damage string `json:"damage,omitempty"`
 }
 
-// JobProgress is a job with its hosts. The job has no spec, and its hosts have no steps.
+// JobProgress is a job with the state of each node. It omits the spec and the nodes' steps.
 type JobProgress struct {
 	Cluster   string     `json:"cluster,omitempty"`
 	Job       job.Status `json:"job"`
 	Operation string     `json:"operation"`
 	Now       time.Time  `json:"now"` // by the server's clock
-	// TimeLeft is an estimate from the hosts that are done. It is missing without such a host,
-	// and while the job is paused, halted or canceled.
+	// TimeLeft is estimated from the nodes that are done. It is omitted until a node is done, and
+	// while the job is paused, halted or canceled.
 	TimeLeft *lifecycle.Duration `json:"timeLeft,omitempty"`
-	// Hints and Next are the job's advice as things to check, and as commands of ncnctl in order.
+	// Hints and Next are the job's advice: things to check, and ncnctl commands to run in order.
 	Hints []string `json:"hints,omitempty"`
 	Next  []string `json:"next,omitempty"`
-	// Alternatives are commands or routes, of which each takes the place of Next.
+	// Alternatives are commands or routes that can each be used instead of Next.
 	Alternatives []string `json:"alternatives,omitempty"`
-	// Losses has the complete list of each host that was refused for lack of consent.
+	// Losses lists all losses of each node that was refused because consent is missing.
 	Losses map[string][]ncn.Loss `json:"losses,omitempty"`
 }
 
@@ -103,7 +103,7 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 		return JobProgress{}, err
 	}
 	p := JobProgress{Cluster: s.Cluster, Job: j, Operation: j.Operation, Now: time.Now().UTC()}
-	p.Job.Spec = nil // may have the parameters of actions
+	p.Job.Spec = nil // may contain action parameters
 
 	_, isDirJournal := s.Site.Journal.(*journal.Dir)
 	help := advice.Render(j, isDirJournal, func(args ...string) string {
@@ -115,7 +115,7 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 	p.Losses = listLosses(j)
 	if len(p.Losses) > 0 && j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone {
 		p.Alternatives = append(p.Alternatives,
-			"ncnctl continue "+j.ID+" --accept-shown REASON   # lists the present losses, and asks")
+			"ncnctl continue "+j.ID+" --accept-shown REASON   # lists the current losses and prompts for confirmation")
 	}
 
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
@@ -134,8 +134,8 @@ func listLosses(j job.Status) map[string][]ncn.Loss {
 	return all
 }
 
-// listContinueRoutes returns the advice to continue a job as a request to this server, because
-// ncnctl cannot continue a job whose actions are Go code of the service.
+// listContinueRoutes returns the advice to continue a job in the form of HTTP requests. These are
+// needed because ncnctl cannot continue a job whose actions are Go code in this server.
 func (s *Server) listContinueRoutes(j job.Status) (routes []string) {
 	if _, err := s.controllableSpec(j); err != nil {
 		return nil

@@ -10,8 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// redactJob removes from a job what the caller may not see. Nobody sees the queries of downloads.
-// Only the scope admin sees the server's own values, parameters, metadata, and specs of own kinds.
+// redactJob removes what the caller may not see from a job. The query strings of download URLs are
+// hidden from everyone. Only administrators see the values that the server sets, parameters,
+// metadata, and the specs of custom job kinds.
 func redactJob(c *apiCall, status *job.Status) {
 	isAdmin := c.Caller.hasScope(Admin)
 	switch session, err := job.SpecOf[maintenance.Session](*status); {
@@ -37,8 +38,8 @@ func redactJob(c *apiCall, status *job.Status) {
 	status.Advice = kept
 }
 
-// redactSpec returns an [ncn.Spec] as a reader sees it, and nil for another kind. isComplete
-// reports that only values are missing which the server sets itself.
+// redactSpec returns an [ncn.Spec] as a caller with the read scope may see it, or nil for any other
+// kind. isComplete reports whether the only values removed are those that the server sets itself.
 func redactSpec(kind string, text json.RawMessage) (_ json.RawMessage, isComplete bool) {
 	spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: kind, Spec: text})
 	if err != nil {
@@ -69,15 +70,15 @@ func redactSession(c *apiCall, session maintenance.Session) maintenance.Session 
 	return session
 }
 
-// restoreHiddenQueries replaces each download that a caller has sent back as the server showed it
-// by that download of the stored session.
+// restoreHiddenQueries restores the query strings of download URLs that the caller sent back in
+// redacted form, using the URLs of the stored session.
 func restoreHiddenQueries(session, stored maintenance.Session) maintenance.Session {
 	shown := slices.Clone(stored.Redacted().Download)
 	session.Download = slices.Clone(session.Download)
 	for i, url := range session.Download {
 		if at := slices.Index(shown, url); at >= 0 {
 			session.Download[i] = stored.Download[at]
-			shown[at] = session.Download[i] // the next equal URL stands for the next download
+			shown[at] = session.Download[i] // so that a repeated URL matches the next download
 		}
 	}
 	return session

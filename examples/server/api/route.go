@@ -19,14 +19,14 @@ import (
 )
 
 // contract describes one of the server's APIs. The router, the OpenAPI document and the tests are
-// made from the contracts.
+// generated from the contracts.
 type contract struct {
 	Title       string
 	Description string
 	Prefixes    []string               // the routes are served under these paths as well
 	Codes       map[lifecycle.Kind]int // status codes of errors; other kinds are 500
-	// Problem makes the body of an error, and may choose another code than that of Codes. Default:
-	// a [ResponseError].
+	// Problem builds the body of an error response, and may override the status code from Codes.
+	// Default: a [ResponseError].
 	Problem     func(code int, err error) (int, any)
 	ProblemType string // content type of an error. Default: application/json
 	Routes      []route
@@ -40,23 +40,23 @@ type route struct {
 	ID      string // the operationId: the name of the method in a generated client
 	Method  string
 	Path    string   // in the form of [http.ServeMux]
-	Scopes  []string // one of them is required; none: everybody may call
-	Code    int      // of success
+	Scopes  []string // the caller needs one of these; empty means public
+	Code    int      // status code on success
 	Summary string
 	Handler handler
 }
 
-// handler calls the library for one operation. handle returns a handler.
+// handler implements one operation by calling the library. Create one with handle.
 type handler struct {
 	request, reply reflect.Type // nil: no body
 	allowsAsync    bool         // returns 202 to a client that sends "Prefer: respond-async"
 	submitsJob     bool         // reads the header Idempotency-Key
 	optional       bool         // a missing body means {}
-	otherCode      int          // a second code whose body is the reply; 0 means none
+	otherCode      int          // a second status code with the same body type; 0 means none
 	parameters     []parameter  // those that are not in the route's path are in the query
 	call           func(*apiCall) (any, error)
 
-	requestSchema func(schemaRegistry) object // default: that of the type request
+	requestSchema func(schemaRegistry) object // default: the schema of the request type
 }
 
 // withParameters documents parameters.
@@ -65,7 +65,7 @@ func (h handler) withParameters(parameters ...parameter) handler {
 	return h
 }
 
-// withExtraSuccessCode documents a second code of success.
+// withExtraSuccessCode documents a second success status code.
 func (h handler) withExtraSuccessCode(code int) handler {
 	h.otherCode = code
 	return h
@@ -75,7 +75,7 @@ func (h handler) withExtraSuccessCode(code int) handler {
 type none struct{}
 
 // handle returns the handler that decodes a request, calls f, and encodes its result. Unknown
-// fields and a missing body are refused as [lifecycle.Invalid].
+// fields and a missing body are rejected as [lifecycle.Invalid].
 func handle[In, Out any](f func(*apiCall, In) (Out, error)) handler {
 	body := func(t reflect.Type) reflect.Type {
 		if t == reflect.TypeFor[none]() {
@@ -96,7 +96,7 @@ func handle[In, Out any](f func(*apiCall, In) (Out, error)) handler {
 	return h
 }
 
-// The limits of a request's body.
+// Limits on request bodies.
 const (
 	bodyLimit       = 1 << 20 // bytes
 	bodyReadTimeout = time.Minute
@@ -110,7 +110,7 @@ func decodeJSONBody(r *http.Request, in any) error {
 	case len(text) > bodyLimit:
 		return lifecycle.Invalid.Errorf("the body is longer than %d bytes", bodyLimit)
 	case len(bytes.TrimSpace(text)) == 0:
-		return lifecycle.Invalid.Errorf("the body is missing: send JSON, see /openapi.json")
+		return lifecycle.Invalid.Errorf("the body is missing: send JSON as described in /openapi.json")
 	}
 	return decodeJSON(text, in)
 }
@@ -128,10 +128,10 @@ func decodeJSON(text []byte, in any) error {
 	return nil
 }
 
-// apiCall is one authorized request, and the head of its reply.
+// apiCall is an authorized request, with the headers and status code of its response.
 type apiCall struct {
 	*http.Request
-	ID     string // of the request, for logs and records
+	ID     string // request ID, for logs and the journal
 	Caller Caller
 	Reply  http.Header
 	Code   int
@@ -139,16 +139,15 @@ type apiCall struct {
 	prefix string
 }
 
-// Accepted makes the reply a 202, whose Location is the path under which the client can ask for the
-// end of the job.
+// Accepted sets the status to 202, and Location to the path at which the client can poll the job.
 func (c *apiCall) Accepted(path string) {
 	c.Code = http.StatusAccepted
 	c.Reply.Set("Location", c.prefix+path)
 }
 
-// opaqueInternalError stands for an error whose text is only for the log.
+// opaqueInternalError returns the error that clients see when the details must stay in the log.
 func (c *apiCall) opaqueInternalError() error {
-	return lifecycle.Internal.Errorf("the server has a fault: its log has more under request %s", c.ID)
+	return lifecycle.Internal.Errorf("internal server error; search the server's log for request %s", c.ID)
 }
 
 // ResponseError is the body of an error.
@@ -176,9 +175,10 @@ var requestIDPattern = regexp.MustCompile(`^[\w.:-]{1,64}$`)
 func (s *Server) newRouteHandler(c contract, r route, prefix string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		began := time.Now()
-		// else net/http waits for ever for a body that does not come, before it sends the response
+		// Without a deadline, net/http would wait forever for a body that never arrives before it
+		// sends the response.
 		if req.ContentLength != 0 {
-			// net/http removes it when the body has been read
+			// net/http clears the deadline once the body has been read.
 			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyReadTimeout))
 		}
 
@@ -200,7 +200,7 @@ func (s *Server) newRouteHandler(c contract, r route, prefix string) http.Handle
 		level, errText := slog.LevelInfo, ""
 		if err != nil {
 			call.Code, reply = c.errorResponse(err)
-			body, _ = encodeReply(reply) // the body of an error has only text and numbers
+			body, _ = encodeReply(reply) // cannot fail: error bodies contain only strings and numbers
 			call.Reply.Set("Content-Type", c.errorContentType())
 			errText = err.Error()
 			if call.Code == http.StatusInternalServerError {
@@ -241,7 +241,7 @@ func encodeReply(reply any) ([]byte, error) {
 	}
 	text, err := json.Marshal(reply)
 	if err != nil {
-		return nil, lifecycle.Internal.Errorf("the reply cannot be written as JSON: %w", err)
+		return nil, lifecycle.Internal.Errorf("cannot encode the response as JSON: %w", err)
 	}
 	return append(text, '\n'), nil
 }

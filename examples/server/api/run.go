@@ -8,13 +8,13 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// RunProgress is the run of one host.
+// RunProgress is the progress of one node's run.
 type RunProgress struct {
 	ID    string          `json:"id"`
 	Host  string          `json:"host"`
 	State lifecycle.State `json:"state"`
 	Steps []StepProgress  `json:"steps"`
-	Step  int             `json:"step"` // the one among Steps that the run has reached, from 1
+	Step  int             `json:"step"` // 1-based index of the step that the run has reached
 }
 
 // StepProgress is the last attempt at a step.
@@ -23,20 +23,20 @@ type StepProgress struct {
 	Summary string            `json:"summary"`
 	Effect  lifecycle.Effect  `json:"effect"`
 	Help    string            `json:"help,omitempty"`    // what to check after a failure
-	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // missing until the step has ended
+	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // omitted until the step has ended
 	Current bool              `json:"current,omitempty"` // the open run is at this step
 	Label   string            `json:"label,omitempty"`   // the state for display: see [journal.StepStatus.Label]
 	Started time.Time         `json:"started,omitzero"`
 	Ended   time.Time         `json:"ended,omitzero"`
-	Output  string            `json:"output,omitempty"` // the error or a remark, and the kept output
-	// Blocker tells what the current step waits for, and why. It is missing while no process
-	// executes the run.
+	Output  string            `json:"output,omitempty"` // the error or a note, and the captured output
+	// Blocker describes what the current step is waiting for, and why. It is omitted while no
+	// process is executing the run.
 	Blocker string `json:"blocker,omitempty"`
 }
 
 func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	id := c.PathValue("id")
-	unknown := lifecycle.NotFound.Errorf("there is no run %.80q of a host", id)
+	unknown := lifecycle.NotFound.Errorf("there is no node run with the ID %.80q", id)
 	if lifecycle.CheckRunID(id) != nil || s.Site.Journal == nil {
 		return RunProgress{}, unknown
 	}
@@ -73,8 +73,8 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	return reply, nil
 }
 
-// findStepStartTimes returns, by step, the time of the record before the step's last attempt. A
-// step may wait for long before its own first record.
+// findStepStartTimes returns the start time of each step's last attempt. It uses the time of the
+// preceding record, because a step may wait a long time before it writes its own first record.
 func findStepStartTimes(records []journal.Record) map[string]time.Time {
 	starts, hasIntent := map[string]time.Time{}, map[string]bool{}
 	isWait := func(r journal.Record) bool { return r.Type == journal.RecordWait }

@@ -17,13 +17,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// schemaRegistry are the named schemas of an OpenAPI document.
+// schemaRegistry holds the named schemas of an OpenAPI document.
 type schemaRegistry map[string]object
 
 // dryRunState is the state in the reply to a dry run.
 const dryRunState lifecycle.State = "dry run"
 
-// enums are the values of string types.
+// enums lists the allowed values of named string types.
 var enums = map[reflect.Type][]any{
 	reflect.TypeFor[lifecycle.State](): {
 		lifecycle.StateOpen,
@@ -88,7 +88,7 @@ var activities = []any{
 	lifecycle.StateDeferred, lifecycle.StateCanceled, lifecycle.StateUnknown, lifecycle.StateNeedsAttention,
 }
 
-// fieldEnums are the values of fields of the type string, by schema and field.
+// fieldEnums lists the allowed values of plain string fields, by schema and field.
 var fieldEnums = map[string][]any{
 	"CrusSession.workload_manager_type": {"slurm"},
 	"CrusStatus.workload_manager_type":  {"slurm"},
@@ -102,54 +102,54 @@ var fieldEnums = map[string][]any{
 	"SessionDetail.state":               sessionStates,
 }
 
-// fieldDescriptions has one line for a field, by schema and field.
+// fieldDescriptions holds one-line descriptions, by schema and field.
 var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"op":    "The operation.",
-	"hosts": "Names or aliases of nodes. An empty list is refused.",
-	"role": "The role that every host must have; any accepts the role in the inventory. " +
+	"hosts": "Node names or aliases. Must not be empty.",
+	"role": "The role that every node must have; any accepts the node's role from the inventory. " +
 		"Required if the operation erases disks.",
-	"image":                "The image to boot; in an upgrade, of masters and workers. Default: each node's own.",
-	"workerImage":          "The image of workers in an upgrade. Default: image.",
-	"storageImage":         "The image of storage nodes in an upgrade.",
-	"configuration":        "The configuration that the nodes get, such as one of CFS. Default: each node's own.",
-	"storageConfiguration": "The configuration of storage nodes in an upgrade. Default: configuration.",
-	"globalData":           "Set by the server for boot-parameters; leave it out. Values that all nodes share.",
-	"paths":                "Further files and directories to back up, relative to /. Needs allow.paths.",
-	"consent":              "By host, an operator's decisions. Default: none, so a node with a loss is refused.",
-	"force":                "The reason for switching the power without safety checks. Needs allow.force.",
-	"drain":                "The pods that are evicted, deleted or left. Needs allow.drain. Default: evict all.",
-	"docs":                 "Set by the server; leave it out. The documentation package that a rebuilt node gets.",
-	"validate":             "The test suites and their time limit. Needs allow.validate. Default: those of the role.",
-	"bootTimeout":          "The limit of each wait for a boot. Default: the site's.",
-	"actions":              "Actions of the site to run, with their parameters.",
-	"checks":               "Checks of the site to run, with their parameters.",
-	"if":                   "A condition of the site. A reboot or maintenance touches only nodes on which it holds.",
-	"waive":                "By the name of a check, the reason for continuing without that check.",
-	"expectedLosses":       "By host and ID, the extent of each loss as it was shown. A preview fills it in.",
-	"expectedDisks":        "By host, the IDs of the only disks that the job may erase. A preview fills it in.",
-	"policy":               "How the job goes through the hosts. Default: one at a time, and halt at a failure.",
+	"image":                "The image to boot; in an upgrade, for masters and workers. Default: the current image.",
+	"workerImage":          "The image for workers in an upgrade. Default: image.",
+	"storageImage":         "The image for storage nodes in an upgrade.",
+	"configuration":        "The configuration to apply, such as a CFS configuration. Default: the current one.",
+	"storageConfiguration": "The configuration for storage nodes in an upgrade. Default: configuration.",
+	"globalData":           "Values shared by all nodes. The server sets this for boot-parameters; omit it.",
+	"paths":                "Additional files and directories to back up, relative to /. Requires allow.paths.",
+	"consent":              "The operator's decisions, by node. Default: none, so a node with a loss is refused.",
+	"force":                "The reason for changing the power state without safety checks. Requires allow.force.",
+	"drain":                "Which pods to evict, delete or leave. Requires allow.drain. Default: evict all.",
+	"docs":                 "The documentation package to install on a rebuilt node. The server sets this; omit it.",
+	"validate":             "The test suites and their timeout. Requires allow.validate. Default: the role's suites.",
+	"bootTimeout":          "How long to wait for each boot. Default: the site's boot timeout.",
+	"actions":              "Site actions to run, with their parameters.",
+	"checks":               "Site checks to run, with their parameters.",
+	"if":                   "A site condition. A reboot or maintenance job only affects nodes that meet it.",
+	"waive":                "Checks to waive, as a map from check name to reason.",
+	"expectedLosses":       "The extent of each loss as it was shown, by node and loss ID. Filled in by a preview.",
+	"expectedDisks":        "The IDs of the only disks that the job may erase, by node. Filled in by a preview.",
+	"policy":               "The rollout policy. Default: one node at a time, halting at the first failure.",
 }, "NcnDrainArgs": {
-	"mustFinish": "Label selectors, as for kubectl. A node is left alone while a matching pod has not finished.",
+	"mustFinish": "Label selectors, as for kubectl. A node is not disrupted until its matching pods have finished.",
 }, "NcnConsent": {
 	"unreachable": "Rebuild the node from its last backup if it is unreachable.",
 	"backup":      "The files to restore: a backup's prefix, current or none. Default: the newest.",
-	"disks":       "The IDs of the disks that the installer netboot erases. Default: those under /.",
-	"accept":      "By the ID of a loss that a preview or a refusal lists, the reason for accepting that loss.",
-	"waive":       "By the name of a check, the reason for continuing without that check on this node.",
+	"disks":       "The IDs of the disks that the netboot installer erases. Default: those under /.",
+	"accept":      "Losses to accept, as a map from loss ID to reason. A preview or a refusal lists the IDs.",
+	"waive":       "Checks to waive on this node, as a map from check name to reason.",
 }, "NcnLoss": {
 	"id":       "The key for accept in the node's consent, such as osds or volume:NAME.",
 	"remedy":   "How to avoid the loss.",
-	"accepted": "The reason in the node's consent. Missing if the loss still needs consent.",
+	"accepted": "The reason in the node's consent. Omitted if the loss still needs consent.",
 }, "JobDecisions": {
-	"consent": "By host, decisions to add to the job's consent.",
-	"waive":   "By the name of a check, the reason for skipping it on the hosts that have failed.",
+	"consent": "Decisions to add to the job's consent, by node.",
+	"waive":   "Checks to waive on the nodes that have failed, as a map from check name to reason.",
 }, "JobStatus": {
-	"owner":      "The process that runs the job now. Missing if none does.",
-	"lastOwner":  "The process that has submitted or run the open job last. It may have died.",
-	"waitReason": "Why the job starts no further node.",
+	"owner":      "The process that is running the job. Omitted if there is none.",
+	"lastOwner":  "The last process that submitted or ran the open job. It may have died.",
+	"waitReason": "Why the job is not starting more nodes.",
 }, "JobHostStatus": {
-	"blocker": "What the running host waits for, and why. Without steps, only waits outside its run.",
-	"causes":  "The typed errors of the failure, the outermost first.",
+	"blocker": "What the node is waiting for, and why. Without steps, this covers only waits outside its run.",
+	"causes":  "The typed errors behind the failure, outermost first.",
 }, "JournalCause": {
 	"type":   "The name of the error, such as ncn.ConsentError.",
 	"fields": "The fields of the error. lifecycle.Kind and lifecycle.Sentinel have only value.",
@@ -157,7 +157,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"wraps":  "The number of following causes that belong to err.",
 }}
 
-// optionalFields may be missing or null, although their tags lack omitempty.
+// optionalFields may be missing or null, although their tags do not have omitempty.
 var optionalFields = map[string][]string{
 	"CrusSession":        {"starting_label", "upgrading_label", "failed_label", "upgrade_template_id"},
 	"MaintenanceSession": {"metadata", "download", "actions"},
@@ -189,8 +189,8 @@ func schemaName(t reflect.Type) string {
 
 func (s schemaRegistry) schemaForValue(v any) object { return s.schemaForType(reflect.TypeOf(v)) }
 
-// schemaForType returns the schema of a type's JSON. Structs and enums are added to s, and referred
-// to.
+// schemaForType returns the schema of a type's JSON encoding. Structs and enums are added to s and
+// returned as references.
 func (s schemaRegistry) schemaForType(t reflect.Type) object {
 	switch t {
 	case reflect.TypeFor[time.Time]():
@@ -198,9 +198,9 @@ func (s schemaRegistry) schemaForType(t reflect.Type) object {
 	case reflect.TypeFor[lifecycle.Duration]():
 		return object{"type": "string", "description": "A duration with units, such as 30m or 1h30m0s."}
 	case reflect.TypeFor[maintenance.Time]():
-		return object{"type": "string", "description": "2020-05-17 22:30:15, which is UTC, or RFC 3339."}
+		return object{"type": "string", "description": "A UTC time such as 2020-05-17 22:30:15, or RFC 3339."}
 	case reflect.TypeFor[rollout.IntOrPercent]():
-		return object{"type": "string", "description": "A number of hosts, a percentage, or both: 3,25%."}
+		return object{"type": "string", "description": "A number of nodes, a percentage, or both: 3,25%."}
 	case reflect.TypeFor[json.RawMessage]():
 		return object{"type": "object", "additionalProperties": true}
 	}

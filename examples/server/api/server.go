@@ -5,15 +5,15 @@
 //	go s.Serve(ctx) // runs the jobs
 //	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", s.Handler()))
 //
-// The package imports no transport: the caller brings the site, and an [Authorizer].
+// The package does not import any transport. The caller provides the site and an [Authorizer].
 //
-// Each API is a contract: a table of routes in a file of its own. A handler decodes the request,
-// calls one function of the library, and encodes its result.
+// Each API is defined by a contract, which is a table of routes in its own file. A handler decodes
+// the request, calls one library function, and encodes the result.
 //
-// Every operation that changes something is a durable job. A route for one node replies when the
-// job has ended, or at once, with 202 and a Location, if the client sends "Prefer: respond-async".
-// The job continues when the client hangs up, and when the server is started again. A repeated
-// request joins its unfinished job, and may continue a failed one: see "Retries" in docs/server.md.
+// Every operation that changes something is a durable job. A single-node route responds when the
+// job has finished. If the client sends "Prefer: respond-async", it responds immediately with 202
+// and a Location header. Jobs survive client disconnects and server restarts. A repeated request
+// joins its unfinished job, and may continue a failed one: see "Retries" in docs/server.md.
 package api
 
 import (
@@ -33,20 +33,21 @@ import (
 // Config configures a [Server]. Site, Jobs and Authorize are required.
 type Config struct {
 	Site      *ncn.Site
-	Jobs      *job.Service // of that site
-	Authorize Authorizer   // nil refuses every caller
+	Jobs      *job.Service // the job service for Site
+	Authorize Authorizer   // nil rejects every caller
 	Cluster   string       // the name that the page shows. Default: none
-	// BasePath is the path below which clients reach the handler, such as "/lifecycle". The handler
-	// gets its requests without BasePath, from [http.StripPrefix] or from a gateway.
+	// BasePath is the path prefix under which clients reach the handler, such as "/lifecycle".
+	// [http.StripPrefix] or a gateway must remove it before requests reach the handler.
 	BasePath string
 	TokenURL string // where clients get an OAuth2 token, for /openapi.json
-	// GlobalData is written by the operation boot-parameters, and by no rebuild or upgrade: see
-	// [ncn.Spec.GlobalData].
+	// GlobalData is written by the boot-parameters operation, but never by a rebuild or upgrade:
+	// see [ncn.Spec.GlobalData].
 	GlobalData map[string]any
-	// directory with docs-csm packages, of which the newest is installed on a node that was rebuilt
+	// Docs is a directory of docs-csm packages. The newest one is installed on rebuilt nodes.
 	Docs string
-	// OwnKinds has an empty spec of each further kind of Jobs that administrators may submit under
-	// /jobs, with any values. Default: jobs of such kinds can only be shown, paused and canceled.
+	// OwnKinds holds an empty spec for each custom job kind that administrators may submit under
+	// /jobs. The server does not restrict their values. Jobs of custom kinds that are not listed
+	// can only be shown, paused and canceled.
 	OwnKinds []job.Spec
 	Allow    Allow
 	Log      *slog.Logger // nil means discard
@@ -80,8 +81,9 @@ func (s *Server) Serve(ctx context.Context) error {
 	return s.Jobs.Serve(ctx)
 }
 
-// Handler returns the routes of all contracts. Everybody may get /healthz, /readyz, /openapi.json,
-// /openapi-boot.json, and the files of the read-only page at /, which has no data of its own.
+// Handler returns a handler for all APIs. No authentication is required for /healthz, /readyz,
+// /openapi.json, /openapi-boot.json, or the static files of the read-only page at /, which contain
+// no data.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, c := range s.contracts() {
@@ -98,8 +100,8 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if err := s.CheckInventory(r.Context()); err != nil {
-			s.Log.WarnContext(r.Context(), "not ready", "error", err) // the caller may be a stranger
-			writeJSON(w, http.StatusServiceUnavailable, ResponseError{Message: "not ready; the server's log says why"})
+			s.Log.WarnContext(r.Context(), "not ready", "error", err) // not returned: the caller is unauthenticated
+			writeJSON(w, http.StatusServiceUnavailable, ResponseError{Message: "not ready; see the server's log"})
 			return
 		}
 		writeJSON(w, http.StatusOK, "ok")
@@ -122,7 +124,8 @@ func newJSONDocumentHandler(describe func() object) http.Handler {
 	})
 }
 
-// setHeadersAndTrimSlash removes a slash at the end of a request's path.
+// setHeadersAndTrimSlash sets the default response headers, and removes a trailing slash from the
+// request's path.
 func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -138,8 +141,8 @@ func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 	})
 }
 
-// CheckInventory returns an error when the inventory is unreachable. The error is of kind
-// [lifecycle.Invalid] when a node is called "reboot" or "rebuild", because these are words of the
+// CheckInventory returns an error if the inventory is unreachable. It returns an error of kind
+// [lifecycle.Invalid] if a node is named "reboot" or "rebuild", because these names collide with
 // routes.
 func (s *Server) CheckInventory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -151,7 +154,7 @@ func (s *Server) CheckInventory(ctx context.Context) error {
 	for _, n := range nodes {
 		if n.Name == "reboot" || n.Name == "rebuild" {
 			return lifecycle.Wrap(lifecycle.Invalid.Errorf(
-				"a node cannot have this name, which is a word of the routes: rename it in the inventory"), n.Name)
+				"this node name collides with a route: rename the node in the inventory"), n.Name)
 		}
 	}
 	return nil

@@ -25,27 +25,28 @@ type SpecRequest struct {
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
-// JobPreview tells what a job would do if it began now.
+// JobPreview describes what a job would do if it started now.
 type JobPreview struct {
 	Cluster string `json:"cluster,omitempty"`
-	// Request is the request to submit. A spec of the kind ncn has the disks of Details as
-	// expectedDisks, so that the job erases no others. A maintenance session names its hosts, and
-	// cannot name disks. A spec of the kind crus has the nodes to boot as expected_nodes.
+	// Request is the request to submit in order to run the previewed job. An ncn spec lists the
+	// disks from Details in expectedDisks, so that the job erases no others. A maintenance session
+	// lists its nodes, but cannot list disks. A crus spec lists the nodes to boot in
+	// expected_nodes.
 	Request SpecRequest `json:"request"`
-	// Refusal tells why the job would refuse a host, or would not start one. The hosts without
-	// which the job would continue are in Schedule.Deferred instead.
+	// Refusal explains why the job would refuse a node or would not start one. Nodes that the job
+	// would defer are listed in Schedule.Deferred instead.
 	Refusal  string              `json:"refusal,omitempty"`
 	Details  *ncn.PreviewDetails `json:"details,omitempty"` // for the kinds ncn and maintenance
 	Schedule rollout.Schedule    `json:"schedule"`
-	Job      job.Status          `json:"job"` // the dry run, with a verdict on each step
+	Job      job.Status          `json:"job"` // the dry run, with each step's outcome
 }
 
-// Allow permits fields of an [ncn.Spec] that override a safeguard, or that name things on a node.
-// By default, POST /jobs refuses them. A caller can never set docs and globalData.
+// Allow enables the [ncn.Spec] fields that override a safeguard or refer to things on a node. By
+// default, POST /jobs rejects them. Callers can never set docs or globalData.
 type Allow struct {
-	Force    bool `json:"force,omitempty"`    // switch the power without the gates, or drop a node's pending items
-	Drain    bool `json:"drain,omitempty"`    // delete pods against their budgets, or leave pods on a node
-	Paths    bool `json:"paths,omitempty"`    // copy any file of a node into its backup
+	Force    bool `json:"force,omitempty"`    // skip power safety checks, or drop a node's pending items
+	Drain    bool `json:"drain,omitempty"`    // bypass PodDisruptionBudgets, or leave pods on a node
+	Paths    bool `json:"paths,omitempty"`    // include any file in a node's backup
 	Validate bool `json:"validate,omitempty"` // choose the test suites that verify a node
 }
 
@@ -59,7 +60,7 @@ func (s *Server) listKinds() []job.Spec {
 	return slices.DeleteFunc(all, func(kind job.Spec) bool { return !s.Jobs.SupportsKind(kind) })
 }
 
-// decodeSpec refuses a kind that the server does not accept, and unknown fields.
+// decodeSpec decodes a spec. It rejects unknown fields, and kinds that the server does not accept.
 func (s *Server) decodeSpec(kind string, text json.RawMessage) (job.Spec, error) {
 	var names []string
 	for _, empty := range s.listKinds() {
@@ -82,12 +83,12 @@ func (s *Server) decodeSpec(kind string, text json.RawMessage) (job.Spec, error)
 			return nil, c.notConfiguredError(lifecycle.Invalid)
 		}
 	}
-	return nil, lifecycle.Invalid.Errorf("the server accepts no jobs of the kind %.40q; use %s", kind,
+	return nil, lifecycle.Invalid.Errorf("the server does not accept jobs of kind %.40q; use %s", kind,
 		strings.Join(names, ", "))
 }
 
-// admitSpec returns a caller's spec with the server's own values, unless the caller may not set one
-// of its fields.
+// admitSpec returns the caller's spec with the server's values filled in. It returns an error if
+// the spec has a field that the caller may not set.
 func (s *Server) admitSpec(requested job.Spec) (job.Spec, error) {
 	spec, isForNodes := requested.(ncn.Spec)
 	if !isForNodes {
@@ -98,7 +99,9 @@ func (s *Server) admitSpec(requested job.Spec) (job.Spec, error) {
 		return nil, err
 	}
 	if s.Docs != "" && filepath.Dir(spec.Docs) == filepath.Clean(s.Docs) {
-		spec.Docs = own.Docs // advice repeats the package that was the newest for its job
+		// A spec copied from advice names the package that was the newest when its job was
+		// submitted.
+		spec.Docs = own.Docs
 	}
 	if err := s.checkFields(spec, ncn.Spec{Docs: own.Docs, GlobalData: own.GlobalData}); err != nil {
 		return nil, err
@@ -128,10 +131,11 @@ func (s *Server) withServerValues(spec ncn.Spec) (_ ncn.Spec, err error) {
 	return spec, err
 }
 
-// withServerValuesOfJob keeps a retry equal to its job, although the server's values have changed.
+// withServerValuesOfJob copies the server's values from the existing job with this ID, so that a
+// retried request still matches that job after the values have changed.
 func (s *Server) withServerValuesOfJob(c *apiCall, requested job.Spec, id string) job.Spec {
 	spec, isForNodes := requested.(ncn.Spec)
-	status, _ := s.Jobs.Get(c.Context(), id) // Submit reports a journal that fails
+	status, _ := s.Jobs.Get(c.Context(), id) // Submit reports journal errors
 	first, err := job.SpecOf[ncn.Spec](status)
 	if err != nil {
 		return requested
@@ -143,8 +147,9 @@ func (s *Server) withServerValuesOfJob(c *apiCall, requested job.Spec, id string
 	return spec
 }
 
-// checkFields refuses each field that is neither open, nor allowed, nor equal to that of known.
-// Advice repeats the values of the server and of the job, so a caller may send those back.
+// checkFields returns an error if spec sets a field that is not in openFields, is not enabled by
+// [Allow], and differs from known. Advice includes the server's and the job's values, so callers
+// must be able to send those back.
 func (s *Server) checkFields(spec, known ncn.Spec) error {
 	allowed, repeated, fields := splitFields(s.Allow), splitFields(known), splitFields(spec)
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
@@ -152,16 +157,16 @@ func (s *Server) checkFields(spec, known ncn.Spec) error {
 		switch {
 		case isOpen, allowed[name] != nil, bytes.Equal(fields[name], repeated[name]):
 		case name == "docs", name == "globalData":
-			return lifecycle.Denied.Errorf("only the server's configuration sets %s; leave it out, or use ncnctl", name)
+			return lifecycle.Denied.Errorf("only the server's configuration sets %s; omit it, or use ncnctl", name)
 		default:
-			return lifecycle.Denied.Errorf("the server does not allow %s in a spec; leave it out, use ncnctl, "+
+			return lifecycle.Denied.Errorf("the server does not allow %s in a spec; omit it, use ncnctl, "+
 				"or set allow.%[1]s in the server's configuration", name)
 		}
 	}
 	return nil
 }
 
-// splitFields returns the fields that a struct has as JSON.
+// splitFields returns the JSON encoding of a struct, split by key.
 func splitFields(v any) (fields map[string]json.RawMessage) {
 	text, _ := json.Marshal(v) // the values were read from JSON; Submit refuses others
 	_ = json.Unmarshal(text, &fields)

@@ -12,24 +12,26 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ClusterTolerance tells how many more nodes may fail. A service that the site lacks is missing.
+// ClusterTolerance reports how many more nodes may fail. A field is nil if the site does not have
+// that service.
 type ClusterTolerance struct {
 	Etcd *Tolerance `json:"etcd,omitempty"` // masters; below 0, the quorum is lost
 	Ceph *Tolerance `json:"ceph,omitempty"` // storage nodes; 1 means at least 1
 }
 
-// Tolerance has a number of nodes, or the reason why the number is unknown.
+// Tolerance is a number of nodes, or the reason why that number is unknown.
 type Tolerance struct {
 	Nodes *int   `json:"nodes,omitempty"`
 	Error string `json:"error,omitempty"`
 }
 
 const (
-	toleranceMaxAge  = 5 * time.Second // bounds the commands that readers can cause on storage nodes
+	toleranceMaxAge  = 5 * time.Second // limits how often requests run commands on storage nodes
 	toleranceTimeout = 30 * time.Second
 )
 
-// toleranceCache has the last response. Its lock is a channel, so that a request can stop waiting.
+// toleranceCache caches the last response. Its lock is a channel, so that a canceled request can
+// stop waiting.
 type toleranceCache struct {
 	lock     chan struct{}
 	response ClusterTolerance
@@ -52,7 +54,8 @@ func (s *Server) getCachedFaultTolerance(c *apiCall, _ none) (ClusterTolerance, 
 }
 
 func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the response
+	// Other callers share the response, so this caller's cancellation must not affect it.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	if s.Site.Etcd != nil {

@@ -1,4 +1,4 @@
-// Package bearer authorizes callers of the REST API by signed JWTs, such as those of Keycloak.
+// Package bearer authorizes REST API callers using signed JWTs, such as Keycloak's.
 //
 //	tokens := bearer.New(bearer.Config{Issuers: issuers, Audience: "shasta", Keys: keysURL})
 //	server := api.New(api.Config{Site: site, Jobs: jobs, Authorize: tokens.Authorize})
@@ -21,16 +21,17 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/api"
 )
 
-// Config says which tokens are accepted. Issuers, Audience and Keys are required.
+// Config defines which tokens are accepted. Issuers, Audience and Keys are required.
 type Config struct {
-	// Issuers are the accepted values of the claim "iss". One realm of Keycloak has one value for
-	// each host name under which clients reach it.
+	// Issuers are the accepted values of the "iss" claim. A Keycloak realm has a different value
+	// for each host name that clients use to reach it.
 	Issuers  []string `json:"issuers"`
 	Audience string   `json:"audience"`
 	Keys     string   `json:"keys"` // URL of the issuer's keys (JWKS)
 
-	// Claims are the claims that list a caller's permissions, as a list or separated by spaces.
-	// Dots lead into objects: CSM has "resource_access.shasta.roles". Default: "scope".
+	// Claims names the claims that hold a caller's permissions, either as a list or as a
+	// space-separated string. Dots select nested fields, as in CSM's
+	// "resource_access.shasta.roles". Default: "scope".
 	Claims []string `json:"claims,omitempty"`
 	Admin  string   `json:"admin,omitempty"` // the value that grants [api.Admin]. Default: "admin"
 	Read   string   `json:"read,omitempty"`  // the value that grants [api.Read]. Default: "read"
@@ -41,8 +42,9 @@ type Config struct {
 
 // Verifier checks bearer tokens. A Verifier is safe for concurrent use.
 //
-// A Verifier fetches the issuer's keys when they are 5 minutes old or do not fit a token, but at
-// most every 10 seconds. While the issuer is unreachable, the last keys stay valid.
+// A Verifier refetches the issuer's keys when they are 5 minutes old or none of them matches a
+// token, but at most once every 10 seconds. While the issuer is unreachable, the cached keys remain
+// valid.
 type Verifier struct {
 	config Config
 	keys   keyCache
@@ -60,27 +62,29 @@ func New(c Config) *Verifier {
 	}}
 }
 
-// algorithms are asymmetric: with a symmetric one, everybody who knows the public key could sign.
+// algorithms are all asymmetric. With a symmetric algorithm, anyone who knows the public key could
+// sign a token.
 var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.ES256, jose.ES384, jose.ES512,
 	jose.PS256, jose.PS384, jose.PS512, jose.EdDSA,
 }
 
-// clockSkew is the tolerated difference between the clocks of issuer and server.
+// clockSkew is the tolerated difference between the issuer's and the server's clocks.
 const clockSkew = 30 * time.Second
 
 // Authorize returns the subject and the scopes of the request's token, for [api.Config].
 //
-// Errors: Unauthenticated; Unavailable if no known key fits and the keys cannot be fetched.
+// Errors: Unauthenticated; Unavailable if no cached key matches and the keys cannot be fetched.
 func (v *Verifier) Authorize(r *http.Request) (api.Caller, error) {
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") || text == "" {
 		return api.Caller{}, lifecycle.Unauthenticated.Errorf(
-			"the bearer token is missing; get one at the token URL of /openapi.json")
+			"the bearer token is missing; get one from the token URL in /openapi.json")
 	}
 	token, err := jose.ParseSignedCompact(strings.TrimSpace(text), algorithms)
 	if err != nil {
-		return api.Caller{}, lifecycle.Unauthenticated.Errorf("the bearer token is no JWT with a public-key signature")
+		return api.Caller{}, lifecycle.Unauthenticated.Errorf(
+			"the bearer token is not a JWT signed with an asymmetric key")
 	}
 	payload, err := v.keys.verifySignatureWithRefresh(r.Context(), token)
 	if err != nil {
@@ -90,7 +94,7 @@ func (v *Verifier) Authorize(r *http.Request) (api.Caller, error) {
 	var standard jwt.Claims
 	var all map[string]any
 	if json.Unmarshal(payload, &standard) != nil || json.Unmarshal(payload, &all) != nil {
-		return api.Caller{}, lifecycle.Unauthenticated.Errorf("the claims of the bearer token are malformed")
+		return api.Caller{}, lifecycle.Unauthenticated.Errorf("the bearer token's claims are malformed")
 	}
 	if err := v.checkClaims(standard); err != nil {
 		return api.Caller{}, err
@@ -110,7 +114,7 @@ func (v *Verifier) checkClaims(c jwt.Claims) error {
 	case errors.Is(err, jwt.ErrExpired):
 		return refuse("the bearer token has expired; get a new one")
 	case err != nil:
-		return refuse("the bearer token is not valid yet; compare the clocks of issuer and server")
+		return refuse("the bearer token is not valid yet; check the issuer's and the server's clocks")
 	}
 	return nil
 }
@@ -129,7 +133,8 @@ func (v *Verifier) scopesFromClaims(claims map[string]any) (scopes []string) {
 	return scopes
 }
 
-// readClaim returns the words of a claim. A claim's own name may have dots, as a URL has.
+// readClaim returns the values of a claim. It tries the whole path first, because a claim's name
+// may itself contain dots, for example if it is a URL.
 func readClaim(claims map[string]any, path string) (words []string) {
 	switch value := claims[path].(type) {
 	case string:

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	maxKeyAge        = 5 * time.Minute  // a key that the issuer has withdrawn is accepted this long
+	maxKeyAge        = 5 * time.Minute  // how long a revoked key may still be accepted
 	minFetchInterval = 10 * time.Second // bounds the requests that forged tokens can cause
 	fetchTimeout     = 5 * time.Second
 	maxKeySetBytes   = 1 << 20
 )
 
-// keyCache has the issuer's public keys. The key set of go-oidc fetches them for every token with a
-// wrong signature, and never drops a withdrawn key.
+// keyCache caches the issuer's public keys. We do not use go-oidc's key set, because it refetches
+// the keys for every token with a bad signature and never drops a revoked key.
 type keyCache struct {
 	url    string
 	client *http.Client
@@ -43,9 +43,9 @@ type keySet struct {
 	fetched time.Time
 }
 
-// verifySignatureWithRefresh returns the payload of a token that one of the keys has signed.
+// verifySignatureWithRefresh returns the token's payload if one of the issuer's keys signed it.
 func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
-	// One request renews old keys. The others do not wait for the issuer.
+	// Only one request refreshes stale keys, so that the others do not have to wait for the issuer.
 	if set := c.current.Load(); set != nil && time.Since(set.fetched) > maxKeyAge && c.fetching.TryLock() {
 		c.refreshKeysUnlessRecent(ctx)
 		c.fetching.Unlock()
@@ -65,7 +65,7 @@ func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.J
 		return nil, lifecycle.Unavailable.Errorf(
 			"the issuer's keys cannot be fetched to check the token; try again later")
 	}
-	return nil, lifecycle.Unauthenticated.Errorf("no key of the issuer has signed the bearer token")
+	return nil, lifecycle.Unauthenticated.Errorf("the bearer token is not signed by any of the issuer's keys")
 }
 
 func (s *keySet) verifySignature(token *jose.JSONWebSignature) (payload []byte, ok bool) {
@@ -90,7 +90,7 @@ func (c *keyCache) refreshKeysUnlessRecent(ctx context.Context) {
 	if time.Since(c.lastAttempt) < minFetchInterval {
 		return
 	}
-	// A client that hangs up must not make the attempt fail for everybody.
+	// The result is shared, so a client that disconnects must not cancel the fetch.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
 	keys, err := c.fetchKeys(ctx)

@@ -1,4 +1,4 @@
-# Two servers on a CSM system. docs/server.md has the steps, and the values to change.
+# Two servers on a CSM system. See docs/server.md for the steps and the values to change.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -93,7 +93,7 @@ data:
     ca: ../access/ca.crt
     inCluster: true
     etcd: ["https://ncn-m001:2379", "https://ncn-m002:2379", "https://ncn-m003:2379"]
-    # known_hosts can be read-only, because the journal's etcd gets the keys of rebuilt nodes.
+    # known_hosts can be read-only, because the host keys of rebuilt nodes are stored in the journal's etcd.
     ssh: {key: ../access/ssh-key, knownHosts: ../access/known_hosts}
     secrets:
       token: {namespace: default, name: admin-client-auth, usernameKey: client-id, passwordKey: client-secret}
@@ -146,7 +146,7 @@ spec:
         - name: server
           image: lifecycle-server:0.1.0
           args: [/etc/lifecycle/config/server.yaml]
-          # The server leaves the node that it runs on to the other server.
+          # A server never takes down its own node; the other server handles that node.
           env: [{name: LIFECYCLE_NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
           ports: [{name: https, containerPort: 8443}]
           # Not /readyz: the page must respond while the inventory is down.

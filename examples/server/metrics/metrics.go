@@ -4,9 +4,9 @@
 //	registry.MustRegister(collector)
 //	err := jobs.With(lifecycle.WithObserver(collector.Observe)).Serve(ctx)
 //
-// The gauges are read from the journal, Kubernetes and BSS, so all servers of a site report the
-// same values. The durations are those of the steps that this process has run. Only the gauges of
-// locks and timers name nodes and jobs. No label names an operator.
+// The gauges are read from the journal, Kubernetes and BSS, so all of a site's servers report the
+// same values. Step durations cover only the steps that this process ran. Only the lock and timer
+// gauges have node and job labels, and no label identifies an operator.
 package metrics
 
 import (
@@ -29,26 +29,26 @@ import (
 
 const (
 	maxAge      = 15 * time.Second // bounds the work that scrapes can cause
-	readTimeout = 8 * time.Second  // Prometheus waits for 10 s
+	readTimeout = 8 * time.Second  // below Prometheus's default scrape timeout of 10 s
 )
 
 var (
 	jobsDesc = prometheus.NewDesc("lifecycle_jobs",
-		"Jobs in the journal, also deleted ones until they are pruned.", []string{"kind", "state"}, nil)
+		"Number of jobs in the journal, including deleted jobs until they are pruned.", []string{"kind", "state"}, nil)
 	armedDesc = prometheus.NewDesc("lifecycle_nodes_armed",
-		"Management nodes that erase their disks at their next boot.", nil, nil)
+		"Number of management nodes that will erase their disks at the next boot.", nil, nil)
 	needAttentionDesc = prometheus.NewDesc("lifecycle_runs_needing_attention",
-		"Runs that ended needs-attention or unknown, and are the last run of their node.", nil, nil)
+		"Number of nodes whose last run ended in the state needs-attention or unknown.", nil, nil)
 	lockDesc = prometheus.NewDesc("lifecycle_maintenance_lock_start_time_seconds",
-		"Start of a maintenance lock.", []string{"node", "role", "state", "job_id", "op"}, nil)
+		"Unix time at which a maintenance lock was acquired.", []string{"node", "role", "state", "job_id", "op"}, nil)
 	pendingDesc = prometheus.NewDesc("lifecycle_maintenance_lock_pending",
 		"1 for each action or check that is pending for a node.", []string{"node", "type", "name"}, nil)
 	waitingDesc = prometheus.NewDesc("lifecycle_maintenance_locks_waiting",
-		"Requests that wait for their turn.", nil, nil)
+		"Number of requests that are waiting for a maintenance lock.", nil, nil)
 	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
-		"Since when a node has been waiting for the work of a timer.", []string{"timer", "node"}, nil)
+		"Unix time since which a node has been waiting for a timer.", []string{"timer", "node"}, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",
-		"Whether a gauge could be read. A gauge that could not is missing.", []string{"collector"}, nil)
+		"Whether a collector succeeded. A failed collector's gauges are omitted.", []string{"collector"}, nil)
 )
 
 // Collector is a [prometheus.Collector]. A Collector is safe for concurrent use.
@@ -61,11 +61,11 @@ type Collector struct {
 	mu         sync.Mutex
 	gauges     []prometheus.Metric
 	lastRead   time.Time
-	timerOfJob map[string]string // "" for a job of no timer
+	timerOfJob map[string]string // job ID -> timer name, or "" if no timer started the job
 }
 
-// New returns a collector for a site with an inventory and a journal, and for that journal's jobs.
-// A nil log discards the errors of scrapes. New does no I/O.
+// New returns a collector for a site and its jobs. The site must have an inventory and a journal.
+// If log is nil, scrape errors are discarded. New does no I/O.
 func New(site *ncn.Site, jobs *job.Service, log *slog.Logger) *Collector {
 	return &Collector{
 		site: site, jobs: jobs, log: cmp.Or(log, slog.New(slog.DiscardHandler)),
@@ -76,7 +76,7 @@ func New(site *ncn.Site, jobs *job.Service, log *slog.Logger) *Collector {
 	}
 }
 
-// Observe measures steps; give it to [lifecycle.WithObserver].
+// Observe records step durations. Pass it to [lifecycle.WithObserver].
 func (c *Collector) Observe(e lifecycle.Event) {
 	if e.Type == lifecycle.EventResult {
 		c.durations.WithLabelValues(e.Step, string(e.Outcome)).Observe(time.Duration(e.Duration).Seconds())
@@ -115,7 +115,8 @@ func newGauge(d *prometheus.Desc, value int, labels ...string) prometheus.Metric
 	return m
 }
 
-// readGauges asks all sources at once, so that one that hangs leaves the others their time.
+// readGauges queries all sources concurrently, so that one that hangs does not use up the timeout
+// for the others.
 func (c *Collector) readGauges() (all []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
 	defer cancel()
@@ -136,7 +137,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 			gauges, err := read(ctx)
 			success := 1
 			if err != nil {
-				c.log.Warn("a metric cannot be read", "collector", name, "error", err)
+				c.log.Warn("cannot read a metric", "collector", name, "error", err)
 				gauges, success = nil, 0
 			}
 			results <- append(gauges, newGauge(successDesc, success, name))
@@ -153,7 +154,9 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 	counts := map[string]map[lifecycle.State]int{}
 	for _, h := range heads {
 		kind := strings.TrimPrefix(h.Kind, journal.JobKindPrefix)
-		if counts[kind] == nil { // a series that appears only with its first failure defeats increase()
+		if counts[kind] == nil {
+			// Start at zero, because increase() misses the first failure if the series appears with
+			// it.
 			counts[kind] = map[lifecycle.State]int{
 				lifecycle.StateOpen: 0, lifecycle.StateDone: 0, lifecycle.StateFailed: 0, lifecycle.StateDeferred: 0,
 			}
@@ -187,7 +190,8 @@ func (c *Collector) listLocks(ctx context.Context) (gauges []prometheus.Metric, 
 	return append(gauges, newGauge(waitingDesc, waiting)), err
 }
 
-// listWaitingNodes reads the newest job of each timer, and every other job only once.
+// listWaitingNodes returns a gauge for each node that is waiting for a timer. It rereads only the
+// newest job of each timer, and caches which timer every other job belongs to.
 func (c *Collector) listWaitingNodes(ctx context.Context) (gauges []prometheus.Metric, err error) {
 	heads, err := c.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix + ncn.Spec{}.JobKind()})
 	if err != nil {
@@ -203,7 +207,7 @@ func (c *Collector) listWaitingNodes(ctx context.Context) (gauges []prometheus.M
 			continue
 		}
 		s, err := c.jobs.Get(ctx, h.Run)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) { // else deleted
+		if err != nil && !errors.Is(err, lifecycle.NotFound) { // NotFound means that the job was deleted
 			return nil, err
 		}
 		timer := s.Labels[ncn.TimerLabel]
@@ -259,7 +263,7 @@ func needsAttention(s lifecycle.State) bool {
 	return s == lifecycle.StateNeedsAttention || s == lifecycle.StateUnknown
 }
 
-// listManagementAndStuckHosts returns the management nodes, and those other hosts, such as compute
+// listManagementAndStuckHosts returns the management nodes, plus any other nodes, such as compute
 // nodes, that need manual intervention in a job that is not done.
 func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string]bool, error) {
 	hosts := map[string]bool{}
@@ -277,7 +281,7 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 			continue
 		}
 		j, err := c.jobs.Get(ctx, head.Run)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) { // else deleted
+		if err != nil && !errors.Is(err, lifecycle.NotFound) { // NotFound means that the job was deleted
 			return nil, err
 		}
 		for _, h := range j.Hosts {
@@ -289,8 +293,8 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 	return hosts, err
 }
 
-// findLastMutatingRun passes over runs that have changed nothing, because these repair nothing
-// either.
+// findLastMutatingRun returns a node's last run that may have changed it. Read-only and refused
+// runs are skipped, because they cannot have repaired the node.
 func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (journal.RunSummary, error) {
 	for q := (journal.Query{Target: host, Limit: 4}); ; {
 		heads, err := c.site.Journal.Find(ctx, q)

@@ -13,14 +13,14 @@ import (
 	"time"
 )
 
-// controlFlags name a running lab.
+// controlFlags identify a running lab.
 type controlFlags struct {
 	Dir string `help:"Directory of the running lab." required:"" type:"path" placeholder:"DIR"`
 }
 
 type nodeFlags struct {
 	Lab   controlFlags `embed:""`
-	Nodes []string     `arg:"" help:"Names of nodes."`
+	Nodes []string     `arg:"" help:"Node names."`
 }
 
 // callLab sends a request to the control endpoint, and decodes the response if there is one.
@@ -62,7 +62,8 @@ func (f *nodeFlags) postNodes(ctx context.Context, path string) error {
 	return f.Lab.callLab(ctx, http.MethodPost, path, body, nil)
 }
 
-// checkInvariants asks a running lab which invariants were broken, and returns an error if any was.
+// checkInvariants prints a running lab's invariant violations, and returns an error if there are
+// any.
 func (f *controlFlags) checkInvariants(ctx context.Context, out io.Writer) error {
 	var response struct {
 		Breaches []struct{ Invariant, Detail string }

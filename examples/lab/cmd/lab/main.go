@@ -1,8 +1,9 @@
-// Lab runs a fake cluster on loopback, to try ncnctl and other programs on, until Ctrl-C.
+// Lab runs a fake cluster on loopback until Ctrl-C, so that you can try out ncnctl and other
+// programs.
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
 //	go run ./lab/cmd/lab --dir /tmp/kubelab --kubeadm
-//	go run ./lab/cmd/lab check --dir /tmp/lab    # was an invariant of the library broken?
+//	go run ./lab/cmd/lab check --dir /tmp/lab    # check for invariant violations
 package main
 
 import (
@@ -25,28 +26,28 @@ import (
 
 type serveFlags struct {
 	Dir       string        `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
-	Kubeadm   bool          `help:"Play a cluster without CSM: Debian, kubeadm and network boot."`
+	Kubeadm   bool          `help:"Simulate a cluster without CSM: Debian, kubeadm and network boot."`
 	BSS       string        `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
 	SLS       string        `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
 	Masters   *int          `help:"Number of masters. Default: 3." placeholder:"N"`
 	Workers   *int          `help:"Number of workers. Default: 3." placeholder:"N"`
-	Storage   *int          `help:"Number of CSM's storage nodes. Default: 3." placeholder:"N"`
+	Storage   *int          `help:"Number of CSM storage nodes. Default: 3." placeholder:"N"`
 	Redfish   bool          `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
-	Release   fakes.Release `help:"Release of CSM: 1.2, 1.4, 1.6 or 1.7. Default: 1.6." placeholder:"VERSION"`
-	Secured   bool          `help:"Keep access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
+	Release   fakes.Release `help:"CSM release: 1.2, 1.4, 1.6 or 1.7. Default: 1.6." placeholder:"VERSION"`
+	Secured   bool          `help:"Restrict access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
 	Speed     float64       `help:"Speed of the lab's machines, compared with real ones." default:"100"`
 	ReadyFile string        `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
-	Verbose   bool          `help:"Log what happens to the machines." short:"v"`
+	Verbose   bool          `help:"Log machine state changes." short:"v"`
 }
 
 func main() {
 	var commands struct {
 		Serve      serveFlags   `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
-		Check      controlFlags `cmd:"" help:"Ask a running lab whether an invariant of the library was broken."`
-		NeedReboot nodeFlags    `cmd:"" help:"Make nodes of a running lab need a reboot, as an update of the kernel does."`
-		Crash      nodeFlags    `cmd:"" help:"Cut the power of nodes of a running lab."`
+		Check      controlFlags `cmd:"" help:"Check a running lab for violations of the library's invariants."`
+		NeedReboot nodeFlags    `cmd:"" help:"Mark nodes in a running lab as needing a reboot, as a kernel update does."`
+		Crash      nodeFlags    `cmd:"" help:"Cut the power to nodes in a running lab."`
 	}
-	parsed := kong.Parse(&commands, kong.Description("Runs a cluster on loopback to try things on."))
+	parsed := kong.Parse(&commands, kong.Description("Runs a fake cluster on loopback for experiments."))
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	switch parsed.Command() {
@@ -95,7 +96,7 @@ func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 	return err
 }
 
-// buildConfig gives three nodes to each role whose number is not set.
+// buildConfig returns the lab's configuration. Node counts default to 3 per role.
 func (f *serveFlags) buildConfig() (lab.Config, error) {
 	count := func(flag *int, hasRole bool) int {
 		switch {
@@ -112,7 +113,7 @@ func (f *serveFlags) buildConfig() (lab.Config, error) {
 		Release: f.Release, Secured: f.Secured, Redfish: f.Redfish, Speed: f.Speed, Samples: !f.Kubeadm,
 	}
 	if f.SLS == "" && cfg.Masters == 0 && cfg.Workers == 0 && cfg.Storage == 0 {
-		return cfg, errors.New("the lab would have no node: raise --masters or --workers")
+		return cfg, errors.New("the lab would have no nodes: increase --masters or --workers")
 	}
 	return cfg, nil
 }
@@ -131,6 +132,6 @@ func (f *serveFlags) printFirstCommands(out io.Writer, l *lab.Lab) {
 	} {
 		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
 	}
-	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n",
+	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nPress Ctrl-C to stop the lab.\n",
 		filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
 }

@@ -1,5 +1,5 @@
-// The read-only page. The URL's fragment is its whole state: #job=ID&host=NAME&state=failed&page=2.
-// Texts from nodes are untrusted, and only ever become text nodes or attribute values.
+// The read-only page. All of its state is in the URL fragment: #job=ID&host=NAME&state=failed&page=2.
+// Text from nodes is untrusted, so it only ever becomes text nodes or attribute values.
 
 const ROWS_PER_PAGE = 25;
 const MAX_SUMMARY = 80; // characters
@@ -31,11 +31,11 @@ async function get(path) {
   throw Object.assign(new Error(body.message ?? `The server returned ${reply.status}.`), { status: reply.status });
 }
 
-const endedRuns = new Map(); // by run and time of its end, because a run can be reopened
+const endedRuns = new Map(); // keyed by run and end time, because a run can be reopened
 
 const NO_RUN = { steps: [] };
 
-// getRun returns no steps for a host without a run. An unreadable run spoils only its own row.
+// getRun returns no steps for a host without a run. An unreadable run affects only its own row.
 async function getRun(host) {
   const key = `${host.run} ${host.ended}`;
   if (!host.run || endedRuns.has(key)) return endedRuns.get(key) ?? NO_RUN;
@@ -66,7 +66,7 @@ function el(selector, ...children) {
   return node;
 }
 
-// patch gives a node the children of another. Unchanged nodes stay, and so do selection and focus.
+// patch updates a node's children to match wanted. Unchanged nodes are kept, to preserve selection and focus.
 function patch(node, wanted) {
   const children = [...wanted.childNodes];
   while (node.childNodes.length > children.length) node.lastChild.remove();
@@ -139,10 +139,10 @@ async function viewJobs() {
   const [open, newest] = await Promise.all([get('jobs?open=true&limit=1000'), get('jobs')]);
   const jobs = [...open.jobs, ...newest.jobs.filter((job) => !open.jobs.some((other) => other.id === job.id))];
   return [
-    el('h1', 'Jobs', newest.cluster && ` of ${newest.cluster}`),
+    el('h1', 'Jobs', newest.cluster && ` on ${newest.cluster}`),
     notice('bad', 'Unreadable jobs', open.damage ?? newest.damage),
     jobs.length === 0 ? el('p.faint', 'There are no jobs.') : el('table.jobs',
-      headings('Job', 'Operation', 'State', 'Nodes', 'Progress', 'Began', 'For'), el('tbody', jobs.map(jobRow))),
+      headings('Job', 'Operation', 'State', 'Nodes', 'Progress', 'Started', 'User'), el('tbody', jobs.map(jobRow))),
   ];
 }
 
@@ -182,7 +182,7 @@ async function viewJob(place) {
   ];
 }
 
-// choosePage follows the work, unless the reader has chosen a page or a host.
+// choosePage returns the page of the first running or failed node, unless the user chose a page or a node.
 function choosePage(hosts, place) {
   if (place.page > 0) return Math.max(1, Math.min(Math.floor(place.page), Math.ceil(hosts.length / ROWS_PER_PAGE)));
   const tests = [(host) => host.name === place.host, (host) => host.state === 'running', hasFailed];
@@ -198,7 +198,7 @@ function jobSummary({ cluster, job, operation, timeLeft }, counts, now) {
   return el('section',
     el('h1', operation, cluster && ` on ${cluster}`, el('small.faint', job.id), badge(job.activity)),
     job.image && el('p.image', `Image: ${job.image}`),
-    el('p.faint', `Began ${formatTime(job.began)}`, job.actor && ` for ${job.actor}`,
+    el('p.faint', `Started ${formatTime(job.began)}`, job.actor && ` by ${job.actor}`,
       job.owner && `. Owner: ${job.owner}`),
     el('div.figures',
       figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(job.hosts.length)}`, 'done'),
@@ -218,19 +218,19 @@ function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = []
     ...alternatives.map((command, i) => [el('b', i + next.length === 0 ? 'Optional' : 'Or'), el('code', command)]),
   ];
   return [
-    hasNoOwner(job) && notice('warn', 'No owner', `the last was ${job.lastOwner ?? 'not recorded'}`),
-    notice('warn', 'No new node starts', job.waitReason),
+    hasNoOwner(job) && notice('warn', 'No owner', `the last owner was ${job.lastOwner ?? 'not recorded'}`),
+    notice('warn', 'Not starting more nodes', job.waitReason),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),
     failures.length > 0 && el('div.notice.bad', failures),
     Object.entries(losses).map(([host, list]) =>
-      el('div.notice.warn.losses', el('b', `Losses of ${host}`), el('ul', list.map(lossItem)))),
+      el('div.notice.warn.losses', el('b', `Losses on ${host}`), el('ul', list.map(lossItem)))),
     hints.map((hint) => notice('warn', 'Hint', hint)),
     commands.length > 0 && el('div.notice.busy.next', commands),
   ];
 }
 
-// describeResult leaves the causes to the notice of the failed hosts.
+// describeResult omits the causes, because the list of failed nodes already shows them.
 function describeResult(job) {
   const causes = job.hosts.filter(hasFailed).map((host) => firstLine(host.message));
   if (causes.length === 0) return job.message;
@@ -302,9 +302,9 @@ function timeline(host, steps, axis) {
   return el('svg.timeline', bars.length > 0 ? bars : host.started && bar(host, colorOf(host.state), host.state));
 }
 
-const describeWait = (step) => step.blocker && el('div.waits', `waits for ${step.blocker}`);
+const describeWait = (step) => step.blocker && el('div.waits', `waiting for ${step.blocker}`);
 
-// summarize shortens the message of a failed host. The host's open row has all of it.
+// summarize shortens the message of a failed host. The expanded row shows the full text.
 function summarize(host) {
   const line = firstLine(host.message);
   return hasFailed(host) && line.length > MAX_SUMMARY ? `${line.slice(0, MAX_SUMMARY)}…` : line;
@@ -320,7 +320,7 @@ function describeHost(host, { steps, step: reached }) {
 }
 
 function stepTable(host, steps, now) {
-  if (steps.length === 0) return el('pre.faint', host.message ?? 'No step has begun.');
+  if (steps.length === 0) return el('pre.faint', host.message ?? 'No step has started.');
   return el('table.steps', steps.map((step, i) => el('tr', { 'data-step': step.id },
     el('td.short.detail', `${i + 1}`),
     el('td.short', step.id),
@@ -335,9 +335,9 @@ function stepTable(host, steps, now) {
 async function viewLocks() {
   const { locks, error } = await get('locks').catch((reason) => ({ error: reason }));
   if ([401, 403].includes(error?.status)) return [];
-  if (error) return [notice('bad', 'The locks are not known', error.message)];
-  return locks.length === 0 ? [] : [el('h1', 'Locks'), el('table',
-    headings('Node', 'State', 'Job', 'For', 'Since', 'Pending'), el('tbody', locks.map(lockRow)))];
+  if (error) return [notice('bad', 'Cannot read the maintenance locks', error.message)];
+  return locks.length === 0 ? [] : [el('h1', 'Maintenance locks'), el('table',
+    headings('Node', 'State', 'Job', 'User', 'Since', 'Pending'), el('tbody', locks.map(lockRow)))];
 }
 
 function lockRow({ node, state, heartbeat, job, op, actor, since, actions, checks }) {
@@ -368,7 +368,7 @@ async function viewTolerance() {
 
 // Polling
 
-// follow keeps an element up to date until the signal is aborted. Old content stays, and is dimmed.
+// follow keeps an element up to date until the signal is aborted. After an error, old content is dimmed.
 async function follow(element, view, interval, signal, report) {
   while (!signal.aborted) {
     if (!document.hidden) {
@@ -386,7 +386,7 @@ function showProblem(error) {
   const needsToken = [401, 403].includes(error?.status);
   byId('login').hidden = !needsToken;
   byId('problem').hidden = !error || (error.status === 401 && !sessionStorage.getItem(TOKEN_KEY));
-  if (error) byId('problem').textContent = error.status ? error.message : `No update: ${error.message}`;
+  if (error) byId('problem').textContent = error.status ? error.message : `Update failed: ${error.message}`;
 }
 
 let following = new AbortController();

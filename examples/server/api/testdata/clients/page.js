@@ -92,5 +92,5 @@ await withPage(ORIGIN, async (page) => {
   // Old content is marked while the server is unreachable.
   await page.context().setOffline(true);
   await see('#view.stale', '998 done');
-  await see('#problem', 'No update');
+  await see('#problem', 'Update failed');
 });
