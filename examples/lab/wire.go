@@ -39,7 +39,7 @@ const (
 	// Kubernetes is the Kubernetes API. A watch is recorded when it starts, and lists are not
 	// recorded.
 	Kubernetes Source = "kubernetes"
-	World      Source = "cluster" // not seen on the wire: the state of a machine changed
+	World      Source = "world"   // not seen on the wire: the state of a machine changed
 	Cluster    Source = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
 )
 
