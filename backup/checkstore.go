@@ -10,11 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// CheckStoreRoundTrip tests a store before a node's files depend on it: CheckStoreRoundTrip puts a
-// small object under "lifecycle-check/", reads the object back, and deletes it.
+// CheckStoreRoundTrip checks that a store works, before a node's files depend on it. It writes a
+// small object under "lifecycle-check/", reads it back, and deletes it.
 //
 // Errors: those of the store, such as Precondition for a public bucket; Unavailable if the store
-// returns other bytes than it was given.
+// returns different bytes than were written.
 func CheckStoreRoundTrip(ctx context.Context, store Store) error {
 	text := rand.Text()
 	key := "lifecycle-check/" + text

@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// Info identifies the node and the run of a backup. Host and Run must be those of the prefix.
+// Info identifies the node and the run of a backup. Host and Run must be the same as in the prefix.
 type Info struct {
 	Host    string
 	XName   string // optional
@@ -30,31 +30,31 @@ type Info struct {
 	// none.
 	Meta json.RawMessage
 	// Partial marks a backup that is missing some of the host's files, for example because the host
-	// was installed and not restored yet. [ApplyRetentionPolicy] never lets it replace another
-	// backup.
+	// has been reinstalled but not yet restored. [ApplyRetentionPolicy] never lets it replace
+	// another backup.
 	Partial bool
-	// Base is the prefix of the backup that has the files which a partial one lacks. That backup is
-	// kept until a good one is newer than the partial one. Default: none.
+	// Base is the prefix of the backup that has the files that are missing from a partial one. That
+	// backup is kept until there is a good backup newer than the partial one. Default: none.
 	Base string
 }
 
 // Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax,
 // ustar or GNU) with names relative to the root directory. It returns the requested paths that do
-// not exist on the node, which the manifest then lists. The context of write is canceled when the
-// archive cannot be stored, or when it fails the archive checks.
+// not exist on the node, which the manifest then lists. The context passed to write is canceled
+// when the archive cannot be stored, or when it fails the archive checks.
 //
 // The archive is checked, hashed and compressed while it is stored, in limited memory and without a
 // temporary file. The manifest is stored after the archive. If a complete backup of the same host
 // and run exists, Create returns it without calling write, so a resumed run may call Create again.
-// When several attempts run at the same time, the first to finish makes the backup, and the others
-// return that backup. [ApplyRetentionPolicy] removes the archives of killed attempts.
+// When several attempts run at the same time, the first to finish creates the backup, and the
+// others return that backup. [ApplyRetentionPolicy] removes the archives of killed attempts.
 //
 // If store has a [Sealer], the archive is encrypted. The manifest then lists no entries, because
 // names and hashes would reveal information about the files.
 //
 // After an error there is no backup. Errors:
 //
-//   - Precondition: there are no files (but see [AllowEmpty]), a path of [RequirePaths] is missing
+//   - Precondition: there are no files (but see [AllowEmpty]), a path in [RequirePaths] is missing
 //     or has no files, or the archive is refused.
 //   - Conflict: prefix holds another backup, or an unencrypted backup although store encrypts.
 //   - Invalid: bad arguments.
@@ -298,7 +298,7 @@ func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWrite
 	return nil
 }
 
-// writeManifest writes the manifest. If the write fails, record reads the manifest, because the
+// writeManifest writes the manifest. If the write fails, it reads the manifest back, because the
 // response may have been lost, or another attempt may have been faster.
 func writeManifest(
 	ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, m Manifest, o options,

@@ -1,5 +1,5 @@
 // Package backup saves the files of a node before its disks are erased, and restores them
-// afterwards. [Verify] proves that a backup can be read back: the caller must call it before
+// afterwards. [Verify] checks that a backup can be read back: the caller must call it before
 // anything is erased.
 //
 // A backup consists of two objects in a [Store]: the archive, archive-<id>.tar.zst, and
@@ -26,8 +26,8 @@
 //
 // [Extract] unpacks a backup into a directory for inspection. [List] and [Latest] find backups.
 // [Remove] removes one backup, and [ApplyRetentionPolicy] all that a policy does not keep, but
-// never the last good one. [InitStore] gives a store an identity, by which [StoreID] tells it from
-// an empty or foreign one. Archives of any size need only some tens of MiB of memory.
+// never the last good one. [InitStore] gives a store an identity, by which [StoreID] distinguishes
+// it from an empty or foreign one. Archives of any size need only some tens of MiB of memory.
 //
 // An archive that would be harmful to unpack is refused: [Create] lists the checks.
 //

@@ -14,10 +14,10 @@ import (
 )
 
 // Extract unpacks the backup under prefix into dir, for inspection, and returns the entries that it
-// wrote. dir must be empty or not exist. Extract never writes outside dir, even if others change
-// dir at the same time. Owners, set-ID bits and permissions of group and others are not restored,
-// so that secrets stay private. Symbolic links that are absolute or leave the archive
-// ([AllowLinksTo]) are left out.
+// wrote. dir must be empty or not exist. Extract never writes outside dir, even if another process
+// modifies dir concurrently. Ownership, set-ID bits, and group and other permissions are not
+// restored, so that secrets stay private. Symbolic links that are absolute or leave the archive
+// ([AllowLinksTo]) are skipped.
 //
 // Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and
 // Unavailable when dir cannot be written. After an error, dir may contain some of the files.

@@ -17,8 +17,8 @@ type Summary struct {
 }
 
 // List returns the complete backups of host, newest first, without reading them: use [Verify] to
-// check a backup. Other objects are ignored. Errors: Invalid for bad arguments, and the store's
-// own.
+// check a backup. Other objects are ignored. Errors: Invalid for bad arguments, and those of the
+// store.
 func List(ctx context.Context, store Store, host string) ([]Summary, error) {
 	all, err := listBackups(ctx, store, host)
 	return all, lifecycle.Wrap(err, host)

@@ -32,13 +32,13 @@ type Manifest struct {
 	Created      time.Time `json:"created"`
 	Archive      string    `json:"archive,omitempty"` // name beneath the prefix; default: archive.tar.zst
 	Bytes        int64     `json:"bytes"`             // size of the plain tar
-	SHA256       string    `json:"sha256,omitempty"`  // of the plain tar, in hex; set only for a sealed archive
+	SHA256       string    `json:"sha256,omitempty"`  // of the plain tar, in hex; set only for an encrypted archive
 	ArchiveBytes int64     `json:"archiveBytes"`
 	// of the stored archive, after compression and encryption, in hex
 	ArchiveSHA256 string   `json:"archiveSHA256"`
 	Sealed        *Sealing `json:"sealed,omitempty"`  // nil: the archive is not encrypted
 	Absent        []string `json:"absent,omitempty"`  // requested paths that did not exist
-	Entries       []Entry  `json:"entries,omitempty"` // for a sealed backup, set only after decryption
+	Entries       []Entry  `json:"entries,omitempty"` // for an encrypted backup, set only after decryption
 	// Meta is [Info.Meta]. It is not encrypted.
 	Meta    json.RawMessage `json:"meta,omitempty"`
 	Partial bool            `json:"partial,omitempty"` // see [Info]
@@ -50,8 +50,8 @@ type Manifest struct {
 // emptyTarBytes is the size of the end marker, which is all that a tar without entries has.
 const emptyTarBytes = 1024
 
-// IsEmpty reports whether the backup is known to have no file or link. Of a sealed backup that was
-// not decrypted, only the size is known.
+// IsEmpty reports whether the backup is known to have no file or link. For an encrypted backup that
+// has not been decrypted, only the size is known.
 func (m Manifest) IsEmpty() bool {
 	if m.Sealed != nil && len(m.Entries) == 0 {
 		return m.Bytes <= emptyTarBytes
@@ -94,18 +94,18 @@ type Entry struct {
 	Mode   Mode   `json:"mode"`
 	UID    int    `json:"uid"`
 	GID    int    `json:"gid"`
-	Size   int64  `json:"size,omitempty"`   // bytes, of a file
-	SHA256 string `json:"sha256,omitempty"` // of a file, in hex
+	Size   int64  `json:"size,omitempty"`   // file size in bytes
+	SHA256 string `json:"sha256,omitempty"` // hash of a file, in hex
 	Link   string `json:"link,omitempty"`   // target of a link
 }
 
 // LoadManifest returns the manifest of the backup under prefix, after checking that it is undamaged
-// and belongs to that host and run. The manifest of a sealed backup lists no entries. LoadManifest
-// does not read the archive: use [Verify] to check a backup.
+// and belongs to that host and run. The manifest of an encrypted backup lists no entries.
+// LoadManifest does not read the archive: use [Verify] to check a backup.
 //
 // Errors: NotFound when there is no complete backup, Precondition for a manifest that is damaged,
-// of another host or written by a newer version, Invalid for a malformed prefix, and the store's
-// own.
+// belongs to another host or was written by a newer version, Invalid for a malformed prefix, and
+// those of the store.
 func LoadManifest(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {

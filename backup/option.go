@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Option changes how an archive is made and checked. Use the same options for all calls for one
+// Option changes how an archive is created and checked. Use the same options for all calls for one
 // backup, so that a backup that Create accepted is also accepted by Restore.
 type Option func(*options)
 
@@ -21,12 +21,12 @@ type options struct {
 	now          time.Time
 }
 
-// Limits are the limits for an archive. A field that is 0 has its default.
+// Limits are the limits for an archive. A zero field selects the default.
 type Limits struct {
 	MaxEntries int   // number of files, directories and links; default: 1,000,000
 	MaxBytes   int64 // size of the plain tar; default: 256 GiB
 	MaxRatio   int64 // bytes of plain tar per byte of archive, checked above 64 MiB; default: 1,000
-	MaxDepth   int   // number of names in a path; default: 256
+	MaxDepth   int   // number of components in a path; default: 256
 }
 
 // minRatioCheckBytes is the size in bytes up to which the compression ratio is not checked.
@@ -48,10 +48,10 @@ func AllowMissing() Option {
 	return func(o *options) { o.allowEmpty, o.allowMissing = true, true }
 }
 
-// RequirePaths makes [Create] fail when write reports one of these paths as absent, or it is a
+// RequirePaths makes [Create] fail if one of these paths is reported as absent by write, or is a
 // directory without files. A leading slash is ignored. Other absent paths are listed in the
-// manifest, and are no error. Paths that write does not back up are ignored, so that one list can
-// serve several kinds of nodes.
+// manifest, and are not an error. Paths that write does not back up are ignored, so that one list
+// can serve several kinds of nodes.
 func RequirePaths(paths ...string) Option {
 	return func(o *options) {
 		for _, p := range paths {
@@ -64,8 +64,8 @@ func RequirePaths(paths ...string) Option {
 func toArchivePath(p string) string { return path.Join(".", strings.TrimLeft(p, "/")) }
 
 // AllowLinksTo accepts symbolic links that leave the archive, when they lead to one of these
-// absolute directories or into it: the "block" of a Ceph OSD's directory is a link into /dev.
-// [Extract] leaves such links out.
+// absolute directories or below it. For example, "block" in a Ceph OSD's directory is a link into
+// /dev. [Extract] skips such links.
 func AllowLinksTo(dirs ...string) Option {
 	return func(o *options) {
 		for _, dir := range dirs {
@@ -75,8 +75,8 @@ func AllowLinksTo(dirs ...string) Option {
 }
 
 // AllowSetID accepts files with a set-user-ID or set-group-ID bit at and beneath these paths. By
-// default, such files are refused when an archive is made or read, because the files that are
-// usually backed up have no such bits. Paths are those of the node; "/" means all paths.
+// default, such files are refused when an archive is created or read, because the files that are
+// usually backed up have no such bits. Paths refer to the node's file system; "/" means all paths.
 func AllowSetID(paths ...string) Option {
 	return func(o *options) {
 		for _, p := range paths {
@@ -88,9 +88,9 @@ func AllowSetID(paths ...string) Option {
 }
 
 // AcceptSealed lets [Verify] and [ApplyRetentionPolicy] accept an encrypted archive without a key
-// to decrypt it, if the stored archive has the size and hash in the manifest. That does not prove
-// that the backup can be restored: without its key, the backup is useless. The manifest that Verify
-// returns then lists no entries. A wrong key is still an error.
+// to decrypt it, if the stored archive has the size and hash in the manifest. That does not
+// guarantee that the backup can be restored: without its key, the backup is useless. The manifest
+// that Verify returns then lists no entries. A wrong key is still an error.
 func AcceptSealed() Option {
 	return func(o *options) { o.acceptSealed = true }
 }

@@ -25,9 +25,9 @@ func newArchiveName() string { return "archive-" + rand.Text() + ".tar.zst" }
 
 var runNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`)
 
-// Prefix returns the key prefix of the backup that run makes of host at time t:
+// Prefix returns the key prefix of the backup that run takes of host at time t:
 // "ncn-backups/<host>/<UTC time>-<run>". The time is precise to the second. Functions that take the
-// prefix refuse a host that is not a node name, and a run that is not 1 to 128 letters, digits,
+// prefix reject a host that is not a node name, and a run that is not 1 to 128 letters, digits,
 // ".", "_" and "-".
 func Prefix(host string, t time.Time, run string) string {
 	return rootPrefix + "/" + host + "/" + t.UTC().Format(timeLayout) + "-" + run

@@ -7,9 +7,9 @@ import (
 )
 
 // Remove removes the backup under prefix, or the remains of an unfinished one. A missing backup is
-// no error. The manifest is removed first, so that a partly removed backup never looks complete.
-// Remove also removes the last good backup; [ApplyRetentionPolicy] never does. Errors: Invalid for
-// bad arguments, and the store's own.
+// not an error. The manifest is removed first, so that a partly removed backup never looks
+// complete. Unlike [ApplyRetentionPolicy], Remove will delete even the last good backup. Errors:
+// Invalid for bad arguments, and those of the store.
 func Remove(ctx context.Context, store Store, prefix string) error {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err == nil {

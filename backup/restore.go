@@ -13,7 +13,7 @@ import (
 // Restore verifies the backup under prefix like [Verify], and then passes its files to sink as a
 // plain tar (pax).
 //
-// The tar is written again from the checked entries, so that the program that unpacks it cannot
+// The tar is regenerated from the checked entries, so that the program that unpacks it cannot
 // interpret it differently. While sink reads, the archive is compared with the manifest a second
 // time. Entries that are not in the manifest are never passed on. The reader returns io.EOF only if
 // the whole archive is unchanged, and otherwise an error. A sink that returns nil before it has
@@ -22,9 +22,9 @@ import (
 // The returned manifest lists the restored entries, in order.
 //
 // Before sink is called, errors are those of Verify, and nothing was changed. Afterwards: Conflict
-// when the archive changed in the meantime, and errors of sink and of the store. Then sink has
-// received some of the files: call Restore again. A sink should replace no files before the reader
-// has returned io.EOF.
+// when the archive changed in the meantime, and errors of sink and of the store. In that case, sink
+// has already received some of the files: call Restore again. A sink should not replace any files
+// before the reader has returned io.EOF.
 func Restore(ctx context.Context, store Store, prefix string,
 	sink func(ctx context.Context, tar io.Reader, m Manifest) error, opts ...Option,
 ) (Manifest, error) {

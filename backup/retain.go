@@ -28,7 +28,7 @@ type RetentionPolicy struct {
 	DropUnfinished bool // remove archives without a manifest that are older than a day
 }
 
-// Condition is the condition of a backup, as [ApplyRetentionPolicy] found it.
+// Condition is the condition of a backup, as determined by [ApplyRetentionPolicy].
 type Condition string
 
 // The conditions.

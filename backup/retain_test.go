@@ -265,7 +265,7 @@ func TestRetainIgnoresForeignObjects(t *testing.T) {
 	}
 }
 
-// Old archives of killed attempts are removed, and the good backup beside them is kept.
+// Old archives of killed attempts are removed, and the good backup next to them is kept.
 func TestRetainOrphanedArchives(t *testing.T) {
 	s := newRetentionFixture(t, "gg")
 	old := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXYZ.tar.zst"

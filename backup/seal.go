@@ -15,16 +15,16 @@ type Sealer interface {
 	// Seal returns a writer that encrypts into w, and the description for the manifest. Closing the
 	// writer completes the archive, and does not close w. Errors: Invalid without a recipient.
 	Seal(ctx context.Context, w io.Writer) (io.WriteCloser, Sealing, error)
-	// Open returns a reader that decrypts r. The reader fails if r was changed, cut off or
-	// extended. Errors: NotFound without a private key, Precondition when r was sealed for others
-	// or in another way, Invalid for a malformed key, and those of the source of the keys.
+	// Open returns a reader that decrypts r. The reader fails if r was changed, truncated or
+	// extended. Errors: NotFound without a private key, Precondition when r was encrypted for other
+	// recipients or with another method, Invalid for a malformed key, and those of the key source.
 	Open(ctx context.Context, r io.Reader, s Sealing) (io.Reader, error)
 }
 
 // Sealing describes how an archive was encrypted, and for which keys. It contains no secrets.
 type Sealing struct {
 	Algorithm  string   `json:"algorithm"`
-	Recipients []string `json:"recipients"` // fingerprints of their public keys
+	Recipients []string `json:"recipients"` // fingerprints of the recipients' public keys
 }
 
 // missingKeyError is the error for a sealed archive that is undamaged, but cannot be opened with

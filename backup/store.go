@@ -10,19 +10,19 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Store stores objects under slash-separated keys. Put, Get and Delete refuse, as Invalid, a key
+// Store stores objects under slash-separated keys. Put, Get and Delete return Invalid for a key
 // that [CheckKey] refuses. Implementations are safe for concurrent use, and pass backuptest.Run.
 //
 // Store may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Store interface {
-	// Put stores the data of r under key, all or nothing: after an error of r, there is no object.
-	// An existing key is a Conflict error, and its object is unchanged.
+	// Put stores the data of r under key, atomically: if reading r fails, no object is created. An
+	// existing key is a Conflict error, and its object is unchanged.
 	Put(ctx context.Context, key string, r io.Reader) error
 	// Get opens an object, or returns a NotFound error.
 	Get(ctx context.Context, key string) (io.ReadCloser, error)
 	// List returns the objects whose keys start with prefix, in key order.
 	List(ctx context.Context, prefix string) ([]Object, error)
-	// Delete removes an object. A missing object is no error.
+	// Delete removes an object. A missing object is not an error.
 	Delete(ctx context.Context, key string) error
 	// Sealer returns the encryption of the store's archives, or nil if they are not encrypted.
 	Sealer() Sealer
@@ -39,9 +39,9 @@ const maxKeyLen = 1024 // bytes; the limit of S3
 
 var keyPartPattern = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]{0,199}$`)
 
-// CheckKey refuses, as Invalid, a key that some stores do not support: the parts between slashes
-// are 1 to 200 letters, digits, ".", "_" and "-", none begins with a dot, and the whole is at most
-// 1024 bytes.
+// CheckKey returns an Invalid error for a key that some stores do not support. A valid key is at
+// most 1024 bytes long. Each of its slash-separated parts consists of 1 to 200 letters, digits,
+// ".", "_" and "-", and does not begin with a dot.
 func CheckKey(key string) error {
 	bad := len(key) > maxKeyLen
 	for part := range strings.SplitSeq(key, "/") {

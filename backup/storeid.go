@@ -17,8 +17,8 @@ var storeIDPattern = regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`)
 
 // InitStore gives a new store its identity, and returns that ID. A store that has an ID keeps it.
 //
-// Call InitStore once, when an operator sets the site up, and never at the start of a program: a
-// directory that is not mounted would become a second store. To move a store, copy all its objects.
+// Call InitStore once, when an operator sets up the site, and never at program startup: an
+// unmounted directory would become a second store. To move a store, copy all its objects.
 //
 // Errors: those of [StoreID] and of the store.
 func InitStore(ctx context.Context, store Store) (string, error) {
@@ -32,8 +32,8 @@ func InitStore(ctx context.Context, store Store) (string, error) {
 	return id, lifecycle.Wrap(err, "")
 }
 
-// StoreID returns the ID that [InitStore] has given to a store. The ID tells a site's own store
-// from an empty or a foreign one.
+// StoreID returns the ID that [InitStore] has given to a store. The ID distinguishes a site's own
+// store from an empty or a foreign one.
 //
 // Errors: NotFound (the store has no ID, for example because it is not mounted), Precondition (the
 // ID is damaged), Invalid (store is nil), and those of the store.

@@ -17,16 +17,16 @@ import (
 const maxDecompressionWindow = 32 << 20
 
 // Verify reads the whole backup under prefix back from the store, compares every entry with the
-// manifest by size and hash, and makes the archive checks. Erase nothing before Verify has
+// manifest by size and hash, and runs the archive checks. Do not erase anything before Verify has
 // succeeded (I4).
 //
-// A sealed archive is decrypted, and the returned manifest lists its entries. Without a key, Verify
-// can only compare the hash of the encrypted archive. That does not prove that the backup can be
-// restored, so Verify returns a Precondition error, unless [AcceptSealed] is given.
+// An encrypted archive is decrypted, and the returned manifest lists its entries. Without a key,
+// Verify can only compare the hash of the encrypted archive. That does not guarantee that the
+// backup can be restored, so Verify returns a Precondition error, unless [AcceptSealed] is given.
 //
-// Errors: Precondition when the backup is missing, incomplete, damaged, not of that host and run,
-// or not safe to restore; Invalid for bad arguments; Unavailable when reading fails; and the
-// store's own. Each error names the difference.
+// Errors: Precondition when the backup is missing, incomplete, damaged, from another host or run,
+// or not safe to restore; Invalid for bad arguments; Unavailable when reading fails; and those of
+// the store. Each error describes the mismatch.
 func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {

@@ -68,16 +68,17 @@ type API interface {
 	// [CheckHostName] refuses is Invalid.
 	Get(ctx context.Context, host string) (Entry, error)
 	// Patch changes parts of the entry of p.Host, or returns a NotFound error. Unknown means that
-	// the response was lost, so that the write may have happened.
+	// the response was lost, so the write may have happened.
 	Patch(ctx context.Context, p Patch) error
 	// Put creates or replaces a whole entry; fields that are empty in e are deleted. An e without
 	// exactly one host is Invalid.
 	Put(ctx context.Context, e Entry) error
 	// LastFetchTime returns when host last fetched the endpoint ([BootScript], [UserData]), in Unix
-	// seconds; 0 means never. Another endpoint is Invalid.
+	// seconds; 0 means never. Any other endpoint is Invalid.
 	LastFetchTime(ctx context.Context, host, endpoint string) (int64, error)
-	// Lock waits until this client's lock of host is free, or ctx ends. [Update] holds the lock, so
-	// that updates through one client do not overwrite each other. The other methods ignore it.
+	// Lock acquires this client's lock for host, waiting until it is free or ctx ends. [Update]
+	// holds the lock, so that updates through one client do not overwrite each other. The other
+	// methods ignore it.
 	Lock(ctx context.Context, host string) (unlock func(), err error)
 }
 

@@ -18,8 +18,8 @@ import (
 type Config struct {
 	// base URL with any prefix, before /boot/v1: "https://api-gw-service-nmn.local/apis/bss"
 	URL string
-	// HTTP sets the CA bundle, proxy, tracing, and the timeout of one attempt at a request.
-	// Default: a plain client, and 30 s.
+	// HTTP sets the CA bundle, proxy, tracing, and the timeout of each request attempt. Default: a
+	// plain client, and 30 s.
 	HTTP   *http.Client
 	Tokens lifecycle.TokenSource // default: no token is sent
 }
@@ -34,7 +34,7 @@ var _ API = (*client)(nil)
 
 // New returns an [API] over HTTP, for Cray-HPE/hms-bss and OpenCHAMI/bss, and does no I/O. With an
 // invalid Config, every call returns Invalid. Share one client in a process, so that its updates
-// run one after the other.
+// are serialized.
 //
 // Errors have these kinds: Unauthenticated for 401, after a retry with a fresh token; Denied for
 // 403; NotFound for 404; Conflict for 400 "Already exists"; Invalid for other 4xx, and for
@@ -142,7 +142,7 @@ func (c *client) readLastFetchTime(ctx context.Context, host, endpoint string) (
 	if err := CheckHostName(host); err != nil {
 		return 0, err
 	}
-	// For another endpoint the service responds [], which would mean "never".
+	// For any other endpoint, the service returns [], which would mean "never".
 	if endpoint != BootScript && endpoint != UserData {
 		return 0, lifecycle.Invalid.Errorf("%q is not recorded by BSS: want %s or %s", endpoint, BootScript, UserData)
 	}

@@ -35,8 +35,8 @@ func SetUserData(e *Entry, dotted string, value any) error {
 	return setDottedKey(&e.CloudInit.UserData, dotted, value)
 }
 
-// DeleteMetaData deletes a dotted key from e's meta-data. A missing key is no error; a malformed
-// key is Invalid.
+// DeleteMetaData deletes a dotted key from e's meta-data. A missing key is not an error; a
+// malformed key is Invalid.
 func DeleteMetaData(e *Entry, dotted string) error {
 	return deleteDottedKey(e.CloudInit.MetaData, dotted)
 }

@@ -15,13 +15,13 @@
 //		return bss.SetImage(e, lifecycle.Worker, img)
 //	})
 //
-// The service can lose a write that it has responded with 200, because its PATCH reads, merges and
-// stores without a lock. [Update] therefore reads the entry back after half a second, and writes
-// again if necessary.
+// The service can lose a write that it has acknowledged with 200, because its PATCH reads, merges
+// and stores without a lock. [Update] therefore reads the entry back after half a second, and
+// writes again if necessary.
 //
 // Some versions of OpenCHAMI/bss drop cloud-init data on PUT: after Put, read the entry back. Some
-// response the PATCH of an existing entry with 404 or 400: the error of [Update] says so. Package
-// bsstest shows what a service supports.
+// reject a PATCH of an existing entry with 404 or 400, which [Update] explains in its error.
+// Package bsstest shows what a service supports.
 //
 // A kernel command line without metal.no-wipe erases the node's disks at its next boot; see
 // [IsDiskWipeArmed].

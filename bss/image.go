@@ -64,10 +64,10 @@ func (i Image) KernelURL() string { return "s3://" + i.Path + "/" + i.Version + 
 // InitrdURL returns the S3 address of the initial RAM disk.
 func (i Image) InitrdURL() string { return "s3://" + i.Path + "/" + i.Version + "/initrd" }
 
-// MetalServerURL returns the value of metal.server for the image. The host of present, the old
-// value, is kept if present is an http address; present may be empty. In the older form, the
-// command line of a running node has the same value. In the newer form, the service replaces the s3
-// address by a signed http address with the same path.
+// MetalServerURL returns the value of metal.server for the image. present is the current value, and
+// may be empty; if it is an http address, its host is kept. In the older form, the command line of
+// a running node has the same value. In the newer form, the service replaces the s3 address by a
+// signed http address with the same path.
 func (i Image) MetalServerURL(present string) string {
 	if strings.HasPrefix(i.Path, imsPath) {
 		return "s3://" + i.Path + "/" + i.Version + "/rootfs"

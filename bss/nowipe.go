@@ -8,11 +8,12 @@ import (
 
 const noWipeKey = "metal.no-wipe"
 
-// IsDiskWipeArmed reports whether a node that boots with e erases its disks. The metal modules of
-// dracut do so unless metal.no-wipe is on; its default is off (Cray-HPE/dracut-metal-mdsquash,
-// README, "metal.no-wipe"). IsDiskWipeArmed is false only if metal.no-wipe occurs and is "1" each
-// time. With different values it is true, because readers of the command line disagree about which
-// occurrence counts. IsDiskWipeArmed is meaningless for nodes that boot without those modules.
+// IsDiskWipeArmed reports whether a node that boots with e erases its disks. The dracut metal
+// modules do so unless metal.no-wipe is on; its default is off (Cray-HPE/dracut-metal-mdsquash,
+// README, "metal.no-wipe"). IsDiskWipeArmed is false only if metal.no-wipe is present and every
+// occurrence is "1". Conflicting values count as armed, because command-line parsers disagree about
+// which occurrence counts. IsDiskWipeArmed is meaningless for nodes that boot without those
+// modules.
 func IsDiskWipeArmed(e Entry) bool {
 	values := ParseParams(e.Params).Values(noWipeKey)
 	for _, v := range values {
@@ -23,8 +24,9 @@ func IsDiskWipeArmed(e Entry) bool {
 	return len(values) == 0
 }
 
-// ArmDiskWipe sets metal.no-wipe=0 for the node with that xname: its next boot erases its disks, on
-// a storage node the data of its OSDs too. After Arm, call [DisarmDiskWipe] on every outcome.
+// ArmDiskWipe sets metal.no-wipe=0 for the node with that xname: its next boot erases its disks,
+// including the OSD data on a storage node. Always call [DisarmDiskWipe] afterwards, whatever the
+// outcome.
 //
 // After the write, the key occurs exactly once, and the entry is read back. Errors are those of
 // [Update]. An argument that is not the xname of a node is Invalid.

@@ -111,9 +111,9 @@ func (p Params) Values(key string) []string {
 }
 
 // Set replaces the first occurrence of key by key=value and removes the others, or appends
-// key=value. A value with blanks must be quoted as a whole ("a b", quotes included). A key or value
-// that is not allowed on a command line, and a line with unbalanced quotes, are Invalid, and p is
-// unchanged.
+// key=value. A value with blanks must be quoted as a whole ("a b", quotes included). Set returns
+// Invalid, and leaves p unchanged, if the key or value is not allowed on a command line or the line
+// has unbalanced quotes.
 func (p *Params) Set(key, value string) error {
 	if err := p.validateParam(key, value); err != nil {
 		return err

@@ -11,18 +11,17 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// Update changes the entry of host, and makes sure that the change lasts. Update reads the entry,
-// calls edit with a copy, writes only the changed fields, and reads the entry again after half a
-// second. If the change was lost, Update tries up to 8 times, 0.1 to 5 s apart. If edit changes
-// nothing, nothing is written, and Update returns at once.
+// Update changes the entry of host, and makes sure that the change persists. Update reads the
+// entry, calls edit with a copy, writes only the changed fields, and reads the entry again after
+// half a second. If the change was lost, Update tries up to 8 times, 0.1 to 5 s apart. If edit
+// changes nothing, nothing is written, and Update returns at once.
 //
-// The half second is necessary because the service may be handling another write at the same time,
-// such as that of a node that phones home, and then store the old entry again.
+// The delay is necessary because the service may be handling another write at the same time, such
+// as that of a node that phones home, and then store the old entry again.
 //
 // edit must be idempotent, and must depend only on the entry: edit is called again for every entry
-// that is read back. Errors of edit are returned. Updates of one host through one client run
-// one after the other, and each takes half a second: put changes that belong together into one
-// edit.
+// that is read back. Errors of edit are returned. Updates of one host through one client are
+// serialized and take half a second each, so combine related changes in one edit.
 //
 // Errors have these kinds: Invalid for a change that a patch cannot express (clearing params,
 // kernel or initrd; changing hosts, macs, nids or phone-home; null in cloud-init data); NotFound

@@ -10,7 +10,7 @@
 //	…
 //	joined, err := etcd.AddMemberIfAbsent(ctx, cluster, m.Peer, m.ID) // right before the node is powered on
 //
-// ExampleRemoveMemberSafely is a whole program.
+// ExampleRemoveMemberSafely is a complete program.
 //
 // # Fault tolerance
 //
@@ -24,15 +24,15 @@
 //	4        1        1             0
 //	5        2        1             1
 //
-// Below 0 the cluster has no quorum. A rebuild of one of three masters runs at 0 from beginning to
-// end, so [CheckCanLeave] refuses unless every other member is healthy.
+// Below 0 the cluster has no quorum. With three masters, the tolerance is 0 throughout a rebuild,
+// so [CheckCanLeave] refuses unless every other member is healthy.
 //
 // # Member identity
 //
-// A member is identified by its ID and its peer URL. The name is not reliable: a member that was
-// added and has not started has none, and a rebuilt node has the name of its predecessor. A removed
-// ID is never reused: a member whose data was erased has forgotten its votes and must join under a
-// new ID.
+// A member is identified by its ID and its peer URL. The name is not reliable: a member that has
+// been added but not started has none, and a rebuilt node has the name of its predecessor. A
+// removed ID is never reused: a member whose data was erased has forgotten its votes and must join
+// under a new ID.
 //
 // # Lost responses
 //

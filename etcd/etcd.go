@@ -12,7 +12,7 @@ import (
 
 // Cluster is an etcd cluster. Implementations are safe for concurrent use.
 //
-// Kinds of errors: Invalid, Unauthenticated and Denied; Unavailable when no quorum responds;
+// Error kinds: Invalid, Unauthenticated and Denied; Unavailable when no quorum is reachable;
 // Unknown for an Add or Remove whose response was lost. Invalid, Precondition and Unavailable
 // guarantee that the call had no effect, so a timeout after the request was sent must be Unknown.
 //
@@ -36,10 +36,10 @@ type Member struct {
 	ID      uint64 // usually above 2^53, so some programs cannot read it as a JSON number
 	Name    string // the node's name; empty until the member has started for the first time
 	Peer    string // peer URL; several are separated by commas, as etcdctl writes them
-	Client  string // client URLs, likewise; empty if unknown
+	Client  string // client URLs, in the same format; empty if unknown
 	Learner bool   // does not vote
-	Healthy bool   // the member responds, agrees with the leader, and has no alarm
-	Reason  string // the reason why Healthy is false
+	Healthy bool   // the member is reachable, agrees with the leader, and has no alarm
+	Reason  string // why Healthy is false
 }
 
 // String returns the member's name, or else its peer URL, and its ID in hexadecimal.
@@ -57,7 +57,7 @@ func (m Member) isHealthyVoter() bool { return m.Healthy && m.Name != "" && !m.L
 // or still empty.
 //
 // Errors: NotFound when there is no such member; Conflict when the name and the peer URL belong to
-// different members, or several members have one of them.
+// different members, or several members match either.
 func FindMember(members []Member, name, peer string) (Member, error) {
 	if name == "" || peer == "" {
 		return Member{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(

@@ -11,8 +11,8 @@ import (
 // previous member ID, or 0. If a member with a different ID has the peer URL, the node has already
 // joined: AddMemberIfAbsent returns that member and adds nothing.
 //
-// AddMemberIfAbsent proceeds while other voters are down, as long as the cluster keeps its quorum
-// with one more voter, because a node without data must be able to rejoin. Otherwise
+// AddMemberIfAbsent proceeds even while other voters are down, as long as the cluster keeps its
+// quorum with one more voter, because a node without data must be able to rejoin. Otherwise
 // AddMemberIfAbsent waits a minute for those voters.
 //
 // The data directory of the new member must be empty when the member starts.

@@ -25,7 +25,7 @@ func FaultTolerance(members []Member) int {
 }
 
 // PredictTolerance returns the current fault tolerance, and the lowest tolerance while each member
-// of out is rebuilt or rebooted. The preview assumes that the members go down one at a time, and
+// of out is rebuilt or rebooted. The prediction assumes that the members go down one at a time, and
 // that each is healthy again before the next. A member of out that has already left counts as a
 // joining member.
 func PredictTolerance(members, out []Member) (now int, while []int) {
@@ -39,7 +39,8 @@ func PredictTolerance(members, out []Member) (now int, while []int) {
 }
 
 // CheckCanLeave returns nil if m can safely leave the cluster for a while. The cluster must keep
-// its quorum until m is back, and every other member must be healthy, started, a voter, and unique.
+// its quorum until m has rejoined, and every other member must be healthy, started, a voter, and
+// unique.
 //
 // Errors: Precondition, which names the members that must be repaired first; Conflict when the
 // member with m's ID has a different peer URL.

@@ -11,12 +11,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Cause is the stored form of a [lifecycle.DurableError]. A list of causes has the order in which
+// Cause is the stored form of a [lifecycle.DurableError]. Causes are listed in the order in which
 // [errors.As] visits the errors.
 type Cause struct {
 	Type   string          `json:"type"`   // such as "ncn.ConsentError"
-	Fields json.RawMessage `json:"fields"` // an object; an error that is no struct has one field, "value"
-	// Err is the text of the error's field Err, unless the outermost message hides that text. The
+	Fields json.RawMessage `json:"fields"` // a JSON object; a non-struct error has the single field "value"
+	// Err is the text of the error's Err field, unless the outermost message hides that text. The
 	// next Wraps causes of the list belong to Err.
 	Err   string `json:"err,omitempty"`
 	Wraps int    `json:"wraps,omitempty"`
@@ -26,7 +26,7 @@ type Cause struct {
 const maxFieldsSize = 256 << 10
 
 // CausesOf returns the durable errors in err's tree, without the kind of err itself. An error is
-// left out if its fields cannot be written as JSON, or exceed 256 KiB.
+// omitted if its fields cannot be written as JSON, or exceed 256 KiB.
 func CausesOf(err error) []Cause {
 	if err == nil {
 		return nil
@@ -36,8 +36,8 @@ func CausesOf(err error) []Cause {
 	return list.causes
 }
 
-// Err returns the error that the record describes by Kind, Message and Causes. Call Err only for
-// the record of a failure.
+// Err returns the error described by the record's Kind, Message and Causes. Call Err only for a
+// failure record.
 func (r Record) Err() error {
 	return &restoredError{kind: cmp.Or(r.Kind, lifecycle.Internal), message: r.Message, causes: r.Causes}
 }

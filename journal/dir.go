@@ -19,29 +19,29 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Dir is a [Journal] of plain files in one directory, for one machine. A Dir needs no
-// cluster, and people can read the files with cat.
+// Dir is a [Journal] of plain files in one directory, for one machine. A Dir needs no cluster, and
+// its files can be read with cat.
 //
-//	runs/<run>.jsonl      the records, one a line: CRC-32C of the JSON in 8 hex digits, a space, the JSON
+//	runs/<run>.jsonl      the records, one per line: CRC-32C of the JSON in 8 hex digits, a space, the JSON
 //	requests/<run>.jsonl  the requests to the run, in the same format
 //	targets/<target>/     owner: the last owner, its run and its epoch; locked while that owner lives
-//	                      lock: locked with flock(2) while somebody runs the target
+//	                      lock: locked with flock(2) while a run is executing on the target
 //	                      door: locked for a moment by each process that acquires the target
 //	index/                empty files: open/<run>, targets/<target>/<run>, kinds/<kind>/<time>-<run>
 //	                      complete: exists when the index has all runs
 //	moved                 exists once the journal was moved to another place; see [Dir.Move]
 //
-// A run that only reads has a target of its own here; see [PlanRecord.LeaseTarget].
+// A read-only run has its own directory under targets/; see [PlanRecord.LeaseTarget].
 //
-// The kernel frees a lock when its process dies. Never remove a lock file: the file alone locks
-// nothing.
+// The kernel frees a lock when its process dies. Never remove a lock file: its mere existence does
+// not lock anything.
 //
 // Every record is on disk (fsync) when Append returns. A crash can leave a last line without a
 // newline, which was never acknowledged: readers ignore that line, and the next Acquire removes it.
-// Any other damage is an error that names the file, the line (from 1) and the byte (from 0).
+// Any other corruption is an error that names the file, the line (from 1) and the byte (from 0).
 // Records may show a record whose Append has not returned yet.
 //
-// When the directory is removed or replaced while a Dir is in use, Append and Acquire refuse with
+// When the directory is removed or replaced while a Dir is in use, Append and Acquire fail with
 // [lifecycle.Precondition], so that a run stops before its next effect. Put the directory back and
 // resume, or restart the program to use the new directory.
 //
@@ -54,12 +54,15 @@ import (
 // read-only directory.
 // Files have mode 0600, directories 0700.
 //
-// Besides what [Journal] says, errors have the Kinds [lifecycle.Invalid] for names that
-// cannot be names of files, for an empty path, and for a run that belongs to another target;
-// [lifecycle.Denied] where the file system refuses permission; [lifecycle.Unavailable] where the
-// file system fails or is full, and nothing was written; [lifecycle.Unknown] where the record may
-// or may not have been written; [lifecycle.Internal] for damage; [lifecycle.Precondition] for a
-// record that a newer version wrote.
+// In addition to the errors that [Journal] documents, a Dir returns:
+//
+//   - [lifecycle.Invalid] for a name that is not a valid file name, an empty path, or a run that
+//     belongs to another target
+//   - [lifecycle.Denied] if the file system denies access
+//   - [lifecycle.Unavailable] if the file system fails or is full, and nothing was written
+//   - [lifecycle.Unknown] if the record may or may not have been written
+//   - [lifecycle.Internal] for corrupt data
+//   - [lifecycle.Precondition] for a record written by a newer version
 //
 // A Dir is safe for concurrent use, even by several processes.
 type Dir struct {
@@ -74,7 +77,7 @@ type Dir struct {
 var _ Journal = (*Dir)(nil)
 
 // NewDir returns the journal in the directory path, and does no I/O. The first write creates
-// missing directories. With an empty path, every call is [lifecycle.Invalid].
+// missing directories. With an empty path, every call returns [lifecycle.Invalid].
 func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{}} }
 
 // dirLease is a lease that this process holds.
@@ -646,5 +649,5 @@ func (j *Dir) wrapIOError(outcome string, err error) error {
 	return lifecycle.Unavailable.Errorf("%s: check the file system of %s and resume: %w", outcome, j.path, err)
 }
 
-// Members returns none, even for a directory on a network file system.
+// Members returns no members, even for a directory on a network file system.
 func (*Dir) Members(context.Context) ([]Member, error) { return nil, nil }

@@ -17,7 +17,7 @@ import (
 // MovedFile is the file in a journal's directory that marks the journal as moved.
 const MovedFile = "moved"
 
-// MovedError is the cause of every error of a journal that was moved. Its Kind is
+// MovedError is the cause of every error returned by a journal that has been moved. Its Kind is
 // [lifecycle.Precondition].
 type MovedError struct {
 	To   string    `json:"to"`   // as given to [Dir.Move]
@@ -52,17 +52,17 @@ func (j *Dir) CheckNotMoved() error {
 	return lifecycle.Precondition.Errorf("%w", &moved)
 }
 
-// Move hands the journal over to another place, so that at most one copy is in use at any time.
-// Move marks the directory as moved: from then on, Acquire and Signal refuse with a [MovedError].
+// Move hands the journal over to another location, so that at most one copy is in use at any time.
+// Move marks the directory as moved: from then on, Acquire and Signal fail with a [MovedError].
 // Move then calls transfer, which must copy the directory without [MovedFile]. It may leave out
 // index/ too.
 //
-// After an error of transfer, the mark is removed again, unless the copy may exist: the error is
+// If transfer fails, the mark is removed unless the copy may exist, that is, unless the error is
 // Unknown, Timeout or Canceled, or an earlier call has set the mark. Call Move again with the same
-// place to finish. transfer then gets the same time, and must not overwrite a complete copy.
+// location to finish. transfer then gets the same time, and must not overwrite a complete copy.
 //
-// Errors: Conflict (a program executes a run, or moves the journal), Precondition (the journal was
-// moved to another place), and those of transfer.
+// Errors: Conflict (a program is executing a run or moving the journal), Precondition (the journal
+// was moved to a different location), and those of transfer.
 func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
 	return lifecycle.Wrap(j.markMovedAndTransfer(ctx, to, transfer), "")
 }

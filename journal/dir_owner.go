@@ -31,7 +31,7 @@ func (j *Dir) publishOwner(l *dirLease) error {
 	return j.syncDir(filepath.Dir(name))
 }
 
-// Owner implements [Journal]. The death of a process shows at once.
+// Owner implements [Journal]. It detects a dead process immediately.
 func (j *Dir) Owner(ctx context.Context, run string) (owner string, err error) {
 	recs, err := j.readRecords(ctx, run)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {

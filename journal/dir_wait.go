@@ -20,8 +20,8 @@ const (
 	waitLimit    = 5 * time.Second
 )
 
-// Wait implements [Journal]. Wait polls every 100 ms, and reads no run. The death of an
-// owner changes no file, so Wait returns after 5 seconds at the latest.
+// Wait implements [Journal]. It polls every 100 ms without reading any run. It returns after at
+// most 5 seconds, because no file changes when an owner dies.
 func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, err := j.waitForChange(ctx, run, seen)
 	return now, lifecycle.Wrap(err, "")

@@ -6,8 +6,8 @@
 //	j := journal.NewDir("/var/lib/lifecycle/journal")
 //	jobs := job.New(j, ncn.Kind(site))
 //
-// To read a run, call [ReadStatus]. For another store, implement [Journal], with the help of
+// To read a run, call [ReadStatus]. To use another store, implement [Journal], with the help of
 // [Query] and [SummaryOf], and test it with package journaltest.
 //
-// ExampleNewDir is a whole program.
+// ExampleNewDir is a complete program.
 package journal

@@ -9,14 +9,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Version is the format of the records that this version writes. A record in a newer format
-// is refused. Unknown fields are ignored, so that an older program can still end a job: raise
-// Version for a field that no reader may ignore.
+// Version is the version of the record format that this package writes. A record in a newer format
+// is refused. Unknown fields are ignored, so that an older program can still end a job. Increment
+// Version when adding a field that readers must not ignore.
 const Version = 1
 
 // Journal stores the records of runs, and locks their targets. The records are the audit log, the
-// state from which a run resumes, and the source of [ReadStatus]. The process that has the lease of
-// a run is called its owner.
+// state from which a run resumes, and the source of [ReadStatus]. The process that holds a run's
+// lease is called its owner.
 //
 // Implementations are safe for concurrent use, and pass journaltest.Run.
 //
@@ -26,9 +26,8 @@ type Journal interface {
 	// than every earlier lease of the target.
 	//
 	// If the target has another owner or another unfinished run, the error is a Conflict with a
-	// [lifecycle.LockedError] that names that run. A refused attempt never causes the refusal of
-	// another attempt. An implementation that cannot determine the owner in time returns
-	// Unavailable.
+	// [lifecycle.LockedError] that names that run. A refused attempt never causes another attempt
+	// to be refused. An implementation that cannot determine the owner in time returns Unavailable.
 	Acquire(ctx context.Context, target, run, owner string) (Lease, error)
 	// Append durably stores rec as the next record of the lease's run, and fills in Version, Run,
 	// Rev and Epoch. If the lease was superseded, the error is a Conflict and nothing was written.
@@ -43,19 +42,19 @@ type Journal interface {
 	// CheckLease returns nil only if Append would accept the lease now. A lease that was released,
 	// has expired or was superseded is a Conflict. CheckLease reads no records.
 	CheckLease(ctx context.Context, lease Lease) error
-	// Owner returns the owner of the valid lease of an open run. The result is "" if the run has
-	// no owner, has ended or is unknown. A process that has died counts until its lease expires.
+	// Owner returns the current lease holder of an open run. The result is "" if the run has no
+	// owner, has ended or is unknown. A dead process remains the owner until its lease expires.
 	// Owner writes nothing, and never makes an Acquire fail.
 	Owner(ctx context.Context, run string) (owner string, err error)
 
 	// Find returns the runs that match q, newest first: by the time of the first record, and then
 	// by ID. With a Target, the runs that locked the target are ordered by epoch instead, because
-	// clocks can be wrong. Find sees every Append that has returned, so it must not respond from a
-	// cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
+	// clocks can be wrong. Find sees every Append that has returned, so it must not be served from
+	// a cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
 	Find(ctx context.Context, q Query) ([]RunSummary, error)
-	// Remove deletes an ended run and its requests, which frees its ID. A run that has an owner, or
-	// has changed since Find returned h, is a Conflict. An open run is a Precondition error. See
-	// [Prune].
+	// Remove deletes an ended run and its requests, which frees its ID. It returns Conflict if the
+	// run has an owner or has changed since Find returned h, and Precondition if the run is open.
+	// See [Prune].
 	Remove(ctx context.Context, h RunSummary) error
 
 	// Signal durably stores a request for the owner of run, such as a cancellation, and needs no
@@ -66,9 +65,9 @@ type Journal interface {
 	Signals(ctx context.Context, run string) ([]Request, error)
 
 	// Wait blocks until run has a new record or request. If run is "", Wait blocks until any run
-	// opens or loses its owner. Pass 0 as seen at first, and then the result of the previous call;
-	// the value is opaque. Wait may return early, so callers read the journal again after each
-	// call.
+	// opens or loses its owner. Pass 0 as seen on the first call, and the previous result after
+	// that; the value is opaque. Wait may return early, so callers must re-read the journal after
+	// each call.
 	Wait(ctx context.Context, run string, seen int64) (now int64, err error)
 
 	// Members returns the servers that store the journal, or none for a journal on the caller's own
@@ -80,10 +79,10 @@ type Journal interface {
 type Member struct {
 	Name   string   // usually the host name
 	Addrs  []string // each "host" or "host:port"
-	EtcdID uint64   // the ID of a member of etcd; otherwise 0
+	EtcdID uint64   // the etcd member ID, or 0
 }
 
-// OutageError marks an error of a journal that is temporarily unreachable. Such an error
+// OutageError marks an error caused by the journal being temporarily unreachable. Such an error
 // does not count as a failure of the target: the run stays open, and a rollout tries the host
 // again.
 type OutageError struct{ Err error }
@@ -116,7 +115,7 @@ type RecordType string
 
 // The record types, in the order in which a run writes them.
 const (
-	RecordPlan   RecordType = "plan"   // the first record: the steps, and the facts that they were made from
+	RecordPlan   RecordType = "plan"   // the first record: the steps, and the facts from which they were planned
 	RecordResume RecordType = "resume" // another owner has taken over
 	RecordIntent RecordType = "intent" // the step's effect is about to happen; a Read step has no intent
 	RecordWait   RecordType = "wait"   // Message is the new blocker, or empty; only a job sets Step, to a host
@@ -125,7 +124,8 @@ const (
 	RecordEnd    RecordType = "end"    // the final state; the last record unless the run is retried
 	RecordRetry  RecordType = "retry"  // the run is open again, and continues at the step that failed
 
-	// RecordWithdrawal voids the last intent: a cancel or a stop came before the step's effect.
+	// RecordWithdrawal voids the last intent: the run was canceled or stopped before the step took
+	// effect.
 	RecordWithdrawal RecordType = "withdrawal"
 )
 
@@ -144,7 +144,7 @@ type Record struct {
 	Plan    *PlanRecord       `json:"plan,omitempty"`
 	Step    string            `json:"step,omitempty"`    // in intent, withdrawal and result records
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // in result records
-	// in end records, and in the result of a rollout's failed host
+	// in end records, and in a rollout's result record for a failed host
 	State   lifecycle.State `json:"state,omitempty"`
 	Kind    lifecycle.Kind  `json:"kind,omitempty"`    // the kind of the error, if any
 	Message string          `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
@@ -152,7 +152,8 @@ type Record struct {
 	Warning bool `json:"warning,omitempty"`
 	// in the records of a failure: see [Record.Err]
 	Causes []Cause `json:"causes,omitempty"`
-	// in a rollout's retry records: a repeated request has reopened the job, and no operator
+	// in a rollout's retry records: the job was reopened by a repeated request rather than by an
+	// operator
 	RepeatedCall bool `json:"repeatedCall,omitempty"`
 	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
 	// earlier requests), which are ignored

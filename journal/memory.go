@@ -66,20 +66,20 @@ func (m *Memory) Process(owner string) *Process {
 	return &Process{store: m, owner: owner}
 }
 
-// OnAppend makes every Append of every process call f twice. If f fails before the write, the
-// record is not written. If f fails after the write, the record is there, but Append returns f's
-// error as [lifecycle.Unknown], as when a reply is lost. f may call methods of the journal and its
-// processes; killing the process that appends simulates a crash at that point. nil removes the
-// hook. f is not called for a [RecordWait]: the number of those records depends on timing, and no
-// run reads them.
+// OnAppend makes every Append of every process call f twice, before and after the write. If f fails
+// before the write, the record is not written. If f fails after the write, the record is stored,
+// but Append returns f's error as [lifecycle.Unknown], as when a reply is lost. f may call methods
+// of the journal and its processes; killing the process that appends simulates a crash at that
+// point. nil removes the hook. f is not called for a [RecordWait]: the number of those records
+// depends on timing, and no run reads them.
 func (m *Memory) OnAppend(f func(before bool, lease Lease, rec Record) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hook = f
 }
 
-// Kill simulates the death of the process: its locks are free at once, and every later call of c
-// fails with [lifecycle.Unavailable].
+// Kill simulates the death of the process: its locks are released immediately, and every later call
+// of c fails with [lifecycle.Unavailable].
 func (c *Process) Kill() {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
@@ -441,7 +441,7 @@ func (c *Process) Signals(ctx context.Context, run string) ([]Request, error) {
 	return reqs, lifecycle.Wrap(err, "")
 }
 
-// Members returns none.
+// Members returns no members.
 func (*Process) Members(context.Context) ([]Member, error) { return nil, nil }
 
 func (c *Process) readRequests(ctx context.Context, run string) ([]Request, error) {
@@ -517,5 +517,5 @@ func (m *Memory) Signals(ctx context.Context, run string) ([]Request, error) {
 	return m.defaultProcess().Signals(ctx, run)
 }
 
-// Members returns none.
+// Members returns no members.
 func (*Memory) Members(context.Context) ([]Member, error) { return nil, nil }

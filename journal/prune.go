@@ -14,7 +14,7 @@ import (
 // Prune reads all runs, and removes each run for which all of the following hold:
 //
 //   - The run ended before the given time.
-//   - No open run began before that end.
+//   - No open run started before the run ended.
 //   - The run is a job, or a later run of the same kind on the same target is done.
 //
 // A corrupt run counts as open. Prune then removes the runs that it can, and also returns the

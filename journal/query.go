@@ -15,8 +15,8 @@ const JobKindPrefix = "job/"
 func IsJob(kind string) bool { return strings.HasPrefix(kind, JobKindPrefix) }
 
 // JobOfRun returns the ID of the job to which a run on target would belong. A job's first run on a
-// host has the ID JOB-HOST, and later ones JOB-HOST_2 and so on. A run outside a job may have such
-// an ID too.
+// host has the ID JOB-HOST, and later ones JOB-HOST_2 and so on. A run outside a job can have an ID
+// of the same form.
 func JobOfRun(run, target string) (job string, ok bool) {
 	if job, ok := strings.CutSuffix(run, "-"+target); ok {
 		return job, true
@@ -28,7 +28,7 @@ func JobOfRun(run, target string) (job string, ok bool) {
 }
 
 // Query selects runs for [Journal.Find]. A run must match every field that is set. The zero Query
-// selects all runs, and is the only one whose cost grows with every run in the journal.
+// selects all runs, and is the only one whose cost grows with the size of the journal.
 type Query struct {
 	// Target matches the plan's target, even for read-only runs.
 	Target string
@@ -55,8 +55,8 @@ func (q Query) Check() error {
 	return nil
 }
 
-// Matches reports whether the run has the query's Target, Kind and Open. A run whose plan cannot be
-// read matches any Target and Kind.
+// Matches reports whether the run matches the query's Target, Kind and Open. A run whose plan
+// cannot be read matches any Target and Kind.
 func (q Query) Matches(h RunSummary) bool {
 	if q.Open && h.State != lifecycle.StateOpen {
 		return false
@@ -72,8 +72,8 @@ func (q Query) Matches(h RunSummary) bool {
 // RunSummary is the summary of a run that [Journal.Find] returns.
 type RunSummary struct {
 	Run      string
-	Target   string // of the first plan record
-	Kind     string // of the first plan record
+	Target   string // from the first plan record
+	Kind     string // from the first plan record
 	ReadOnly bool   // see [PlanRecord.ReadOnly]
 	Owner    string // the last owner of an open run, which may have died; empty when unknown
 	State    lifecycle.State
@@ -83,7 +83,7 @@ type RunSummary struct {
 	Ended    time.Time // zero while the run is open
 
 	// Err is the error of [Journal.Records] for a run that is corrupt or has a newer format. Such a
-	// run has [lifecycle.StateOpen], because nothing proves its end. The other fields are set as
-	// far as the records can be read.
+	// run has [lifecycle.StateOpen], because it is not known to have ended. The other fields are
+	// set as far as the records can be read.
 	Err error `json:"-"`
 }

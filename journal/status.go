@@ -21,9 +21,8 @@ type Status struct {
 	Epoch   int64           `json:"epoch"`
 	Message string          `json:"message,omitempty"` // why the run ended
 	Steps   []StepStatus    `json:"steps"`
-	// Step tells how far the run has come, from 1 to len(Steps): the first step that has not
-	// succeeded, or the last step of a run that is done. Finally steps after a failure do not
-	// count.
+	// Step is the run's progress, from 1 to len(Steps): the first step that has not succeeded, or
+	// the last step of a run that is done. Finally steps after a failure do not count.
 	Step int `json:"step,omitempty"`
 	// ReadOnly marks a run that changes nothing and does not lock its target.
 	ReadOnly bool `json:"readOnly,omitempty"`
@@ -42,10 +41,10 @@ type StepStatus struct {
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"`
 	Message string            `json:"message,omitempty"`
 	Time    time.Time         `json:"time,omitzero"` // time of the step's last record
-	// Running marks the step at which an open run is, even if no process executes the run.
+	// Running marks the step that an open run has reached, even if no process is executing the run.
 	Running bool `json:"running,omitempty"`
-	// Blocker is what the running step waits for, and why: see [lifecycle.NotifyWaiting]. The text
-	// is out of date if the run has no owner.
+	// Blocker is what the running step is waiting for, and why: see [lifecycle.NotifyWaiting]. The
+	// text is out of date if the run has no owner.
 	Blocker string `json:"blocker,omitempty"`
 	// Warning marks a step that has succeeded, but whose Message is from
 	// [lifecycle.SetStepWarning].

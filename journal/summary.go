@@ -58,8 +58,8 @@ func sortByEpoch(heads []RunSummary) {
 	}
 }
 
-// CheckRemovable returns the error of [Journal.Remove] for a run that has changed since h was read,
-// or is open. now is the run's current summary.
+// CheckRemovable returns the error that [Journal.Remove] must return for a run that has changed
+// since h was read, or is open. now is the run's current summary.
 func (h RunSummary) CheckRemovable(now RunSummary) error {
 	if now.Rev != h.Rev || now.Epoch != h.Epoch || !now.Began.Equal(h.Began) {
 		return lifecycle.Conflict.Errorf("run %s has changed, and was kept: read it again", h.Run)

@@ -4,13 +4,13 @@ import (
 	"context"
 )
 
-// Cycle turns a machine off and on again, and verifies both states. Between them the machine stays
+// Cycle turns a machine off and on again, and verifies both states. In between, the machine stays
 // off for a few seconds. A machine that is off already is turned on.
 //
-// Canceling ctx ends Cycle only until the machine's state is known. After that, Cycle runs to its
-// end within the deadline of each wait ([WithTimeout]), so that a canceled caller does not leave
-// the machine off. If the process dies in between, the machine may be off: call Cycle again, or
-// [TurnOn].
+// Canceling ctx stops Cycle only before it has read the machine's state. After that, Cycle runs to
+// completion, within the deadline of each wait ([WithTimeout]), so that a canceled caller does not
+// leave the machine off. If the process dies in between, the machine may be off: call Cycle again,
+// or [TurnOn].
 //
 // Errors are those of [TurnOff] and [TurnOn]. A nil error means that the machine was off and is on.
 // To verify that the operating system has restarted, compare its boot ID.

@@ -4,7 +4,7 @@
 //
 // A BMC may accept a command and ignore it, obey minutes later, or obey and lose the response. So
 // each function reads the state, sends a command if necessary, and polls until the machine is in
-// the wanted state. Only commands that are safe to repeat are repeated. Only a nil error proves
+// the wanted state. Only commands that are safe to repeat are repeated. Only a nil error guarantees
 // success.
 //
 //	ctl := ipmi.New(ipmi.Config{Credentials: creds})          // or power/redfish, or a fake
@@ -15,15 +15,15 @@
 //		log.Printf("waiting for %s: %s", waitingFor, why)
 //	}))
 //	switch {
-//	case errors.Is(err, lifecycle.Unknown):  // sent, and nobody knows: look at the machine
-//	case errors.Is(err, lifecycle.Timeout):  // it did not get there; the error names the last state
+//	case errors.Is(err, lifecycle.Unknown):  // sent, but the outcome is unknown: check the machine
+//	case errors.Is(err, lifecycle.Timeout):  // the state was not reached; the error names the last state
 //	}
 //
-// The functions are [TurnOn], [TurnOff], [Cycle] and [SetBoot]. Each takes a [Controller],
-// the interface of a transport: package power/ipmi for IPMI v2.0, package power/redfish for
-// Redfish. [Fallback] combines several transports, and [Guard] respects the locks of a site.
-// [SystemUUID] identifies the machine behind a BMC. Package power/powertest tests transports. All
-// functions are safe for concurrent use.
+// The functions are [TurnOn], [TurnOff], [Cycle] and [SetBoot]. Each takes a [Controller], the
+// interface of a transport: package power/ipmi for IPMI v2.0, package power/redfish for Redfish.
+// [Fallback] combines several transports, and [Guard] respects a site's locks. [SystemUUID]
+// identifies the machine behind a BMC. Package power/powertest tests transports. All functions are
+// safe for concurrent use.
 //
 // Examples: ExampleTurnOn, ExampleSetBoot and ExampleController.
 package power

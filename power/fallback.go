@@ -57,8 +57,8 @@ var _ Controller = (*chain)(nil)
 //
 // When the outcome of a command is Unknown, the state is read first. If the command took effect,
 // the call succeeds. If not, and the command is safe to repeat (on, off, a boot override), the next
-// Controller is tried; else the error is Unknown. Each attempt has an equal share of the time until
-// the context's deadline.
+// Controller is tried; otherwise the error is Unknown. Each attempt has an equal share of the time
+// until the context's deadline.
 //
 // For each BMC and operation, the next call starts with the Controller that succeeded last, for up
 // to ten minutes. A boot override is read through the Controller that wrote it. When the same
@@ -66,9 +66,9 @@ var _ Controller = (*chain)(nil)
 // next Controller is tried first.
 //
 // An error names every attempt, and wraps each attempt's error. Its kind is the first of these that
-// applies: Unknown, if the outcome of any attempt is; the kind of the final refusal; Unavailable,
-// if a retry may help; Unauthenticated or Invalid. Without a Controller, or with a nil one, every
-// call is Invalid. The Controller is safe for concurrent use.
+// applies: Unknown, if any attempt has an unknown outcome; the kind of the final refusal;
+// Unavailable, if a retry may help; Unauthenticated or Invalid. Without a Controller, or with a nil
+// one, every call returns Invalid. The Controller is safe for concurrent use.
 func Fallback(controllers ...Controller) Controller {
 	c := &chain{controllers: slices.Clone(controllers), preferences: make(map[operationKey]preference)}
 	count := map[string]int{}

@@ -23,11 +23,11 @@ type Lock struct {
 	OwnReservation bool // the reservation is the caller's own, and has just been confirmed
 	Disabled       bool // reservations are disabled, by an administrator or after an emergency power off
 
-	By     string    // the person or program that locked or reserved; "" if unknown
-	Reason string    // the reason; "" if unknown
+	By     string    // the user or program that holds the lock or reservation; "" if unknown
+	Reason string    // why it was locked or reserved; "" if unknown
 	Since  time.Time // start of the reservation; zero if unknown
 	Until  time.Time // when the reservation expires; zero for never or unknown
-	Remedy string    // how to unlock, such as a command of the site; "" for general advice
+	Remedy string    // how to unlock, such as a site-specific command; "" for general advice
 }
 
 // String returns a short description: "locked by alice (firmware update)".
@@ -63,8 +63,8 @@ func (l Lock) String() string {
 	return s
 }
 
-// Locks looks up the locks of BMCs. Implementations are safe for concurrent use, and do not cache.
-// Package ncn/csm has an implementation for the Hardware State Manager.
+// Locks looks up BMC locks. Implementations are safe for concurrent use, and do not cache. Package
+// ncn/csm has an implementation for the Hardware State Manager.
 type Locks interface {
 	// LookupLock returns the lock of the BMC and of the machine behind it, whichever is stricter.
 	// NotFound means that the site does not know this BMC; the BMC may still be in use.
@@ -77,37 +77,37 @@ type Override struct {
 	BMC     BMC
 	Write   string // "off", "boot from pxe, UEFI, next boot only"
 	Refusal string // why the write would be refused, such as "locked"
-	Reason  string // the reason that the option gave
+	Reason  string // the reason given to the Allow option
 }
 
 // GuardOption permits writes that a [Guard] refuses by default.
 type GuardOption func(*lockCheckingController)
 
-// AllowLocked permits writes to all locked BMCs, for a reason that must not be empty.
+// AllowLocked permits writes to all locked BMCs. The reason must not be empty.
 //
 // Use AllowLocked at sites that keep all management nodes locked, as CSM advises, to protect them
 // from other tools. Elsewhere an operator may have locked the node on purpose: unlock the node, or
-// work under a reservation. Writes to BMCs that others have reserved, or with disabled
-// reservations, are refused all the same.
+// work under a reservation. Writes are still refused if someone else has reserved the BMC, or if
+// its reservations are disabled.
 func AllowLocked(because string) GuardOption {
 	return func(g *lockCheckingController) {
 		g.allowLockedReason, g.err = because, cmp.Or(g.err, requireReason("AllowLocked", because))
 	}
 }
 
-// AllowUnasked permits writes while the source of the locks cannot be reached or is too slow, for a
-// reason that must not be empty. Use AllowUnasked when the cluster's services are down because of
-// the nodes that are to be repaired. When the source refuses the query or sends an invalid
-// response, writes are still refused.
+// AllowUnasked permits writes while the lock service is unreachable or times out. The reason must
+// not be empty. Use AllowUnasked when the cluster's services are down because of the nodes that
+// need repair. If the lock service refuses the query or sends an invalid response, writes are still
+// refused.
 func AllowUnasked(because string) GuardOption {
 	return func(g *lockCheckingController) {
 		g.allowUnaskedReason, g.err = because, cmp.Or(g.err, requireReason("AllowUnasked", because))
 	}
 }
 
-// AllowUnlisted permits writes to the named BMCs if the source of the locks does not know them, for
-// a reason that must not be empty. In CSM, the BMC of ncn-m001 is often unknown, because it is on
-// the site's own network.
+// AllowUnlisted permits writes to the named BMCs if the lock service does not know them. The reason
+// must not be empty. In CSM, the BMC of ncn-m001 is often unknown, because it is on the site's own
+// network.
 func AllowUnlisted(because string, names ...string) GuardOption {
 	names = slices.Clone(names)
 	return func(g *lockCheckingController) {
@@ -139,15 +139,15 @@ func OnOverride(record func(ctx context.Context, o Override) error) GuardOption 
 // the BMC's lock, and refuses writes to locked BMCs. Reads need no lookup. The Controller is safe
 // for concurrent use.
 //
-//	what locks say                          a write
-//	nothing against it                      passes
+//	lock state                              result of a write
+//	not locked or reserved                  passes
 //	reserved by us, with or without a lock  passes
 //	locked                                  Conflict, unless AllowLocked
 //	reserved by somebody else               Conflict
 //	closed to reservations                  Conflict, unless it is reserved by us
 //	the BMC is not known                    NotFound, unless AllowUnlisted names it
-//	cannot be asked, or not in 10 s         Unavailable, unless AllowUnasked
-//	Unauthenticated, Denied, Invalid, …     the same
+//	lookup unavailable, or takes over 10 s  Unavailable, unless AllowUnasked
+//	Unauthenticated, Denied, Invalid, …     the lookup's error
 //
 // A refused write was not sent to the BMC. The functions of this package return a Conflict at once,
 // and retry until their deadline while the lookup is Unavailable. A lock that is set between the

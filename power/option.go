@@ -54,8 +54,8 @@ func (o options) retryIntervalOr(def time.Duration) time.Duration {
 	return def
 }
 
-// WithTimeout sets the deadline of each wait for a state (a cycle has two: for off, and for on).
-// The default is 2 minutes.
+// WithTimeout sets how long to wait for each state (a cycle waits twice, for off and for on). The
+// default is 2 minutes.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithPollInterval sets the polling interval, which starts at first after each command and grows to
@@ -77,8 +77,8 @@ func WithRetryInterval(d time.Duration) Option { return func(o *options) { o.ret
 // twice that time. The default is 5 seconds.
 func WithSettleTime(d time.Duration) Option { return func(o *options) { o.settleTime = d } }
 
-// WithSoftShutdownFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn
-// the machine off hard when it is still on after grace.
+// WithSoftShutdownFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and
+// force the power off if the machine is still on after grace.
 func WithSoftShutdownFirst(grace time.Duration) Option {
 	return func(o *options) {
 		o.isSoftFirst = true
@@ -86,10 +86,11 @@ func WithSoftShutdownFirst(grace time.Duration) Option {
 	}
 }
 
-// WithShutdownFallback gives a soft shutdown another way to ask the operating system, such as a
-// command over SSH. shutDown is called if the Controller has no [ActionSoftOff]. If it returns an
-// error, the operation fails with that error, and the power is not cut. A power strip reports a
-// halted machine as on, so the whole grace time of [WithSoftShutdownFirst] then passes.
+// WithShutdownFallback gives a soft shutdown another way to reach the operating system, such as a
+// command over SSH. shutDown is called if the Controller does not support [ActionSoftOff]. If it
+// returns an error, the operation fails with that error, and the power is not cut. A power strip
+// reports a halted machine as on, so the operation then waits for the full grace period of
+// [WithSoftShutdownFirst].
 func WithShutdownFallback(shutDown func(context.Context) error) Option {
 	return func(o *options) { o.shutdownFallback = shutDown }
 }
@@ -105,8 +106,8 @@ func WithCheckBeforeForceOff(check func(context.Context) error) Option {
 	return func(o *options) { o.forceCheck = check }
 }
 
-// WithProgress calls f after every poll that did not end the wait, with the awaited condition and
-// the last observation. f runs in the caller's goroutine and must not block.
+// WithProgress calls f after every poll that did not end the wait, with the condition being waited
+// for and the last observation. f runs in the caller's goroutine and must not block.
 func WithProgress(f func(waitingFor, why string)) Option {
 	return func(o *options) {
 		if f != nil {

@@ -20,8 +20,9 @@ const (
 // Action is one command to a BMC (IPMI v2.0 §28.3, Chassis Control; Redfish, ComputerSystem.Reset).
 type Action string
 
-// The actions. All but ActionSoftOff are hard: the operating system is not asked. The functions of
-// this package never send ActionCycle or ActionReset, whose effect cannot be verified.
+// The actions. All but ActionSoftOff act on the hardware without notifying the operating system.
+// The functions of this package never send ActionCycle or ActionReset, whose effect cannot be
+// verified.
 const (
 	ActionOn      Action = "on"
 	ActionOff     Action = "off"
@@ -45,13 +46,13 @@ type Boot struct {
 	Device     Device `json:"device"`
 	EFI        bool   `json:"efi,omitempty"`        // UEFI, not legacy
 	Persistent bool   `json:"persistent,omitempty"` // for all boots, not only the next
-	// FirmwareUnknown is set by [Controller.BootOverride] if the BMC does not tell the firmware.
-	// EFI is then meaningless: the machine boots with the firmware of its setup. Writes ignore the
-	// field.
+	// FirmwareUnknown is set by [Controller.BootOverride] if the BMC does not report the firmware
+	// type. EFI is then meaningless: the machine boots in the mode configured in its firmware
+	// setup. Writes ignore the field.
 	FirmwareUnknown bool `json:"firmwareUnknown,omitempty"`
 }
 
-// String names the override in one line: "pxe, UEFI, next boot only".
+// String describes the override in one line: "pxe, UEFI, next boot only".
 func (b Boot) String() string {
 	if b.Device == DeviceNone || b.Device == "" {
 		return "no override"
@@ -83,8 +84,8 @@ type BMC struct {
 }
 
 // BMCOf returns the BMC of a node, as package ncn addresses it. Its Name selects the credential and
-// the locks: x3000c0s7b0 for the node x3000c0s7b0n0, and node.BMC for a node without an xname. Its
-// Host is node.BMC, which is empty if the node has no BMC.
+// the locks: it is x3000c0s7b0 for the node x3000c0s7b0n0, and node.BMC for a node without an
+// xname. Its Host is node.BMC, which is empty if the node has no BMC.
 func BMCOf(node lifecycle.Node) BMC {
 	if i := strings.LastIndexByte(node.XName, 'n'); i > 0 {
 		return BMC{Name: node.XName[:i], Host: node.BMC}
@@ -105,14 +106,14 @@ func (b BMC) String() string {
 // machine obeyed. Implementations are safe for concurrent use, keep at most one session per BMC,
 // never resend a command of Do, and honour the context.
 //
-// Every device must support State, [ActionOn] and [ActionOff]. A device that lacks another action
-// or the boot override, such as a PDU, returns Invalid for it.
+// Every device must support State, [ActionOn] and [ActionOff]. A device that does not support some
+// other action or the boot override, such as a PDU, returns Invalid for it.
 //
 // Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and
 // Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary:
 // the functions of this package retry on, off and a boot override until their deadline. Unknown
-// means that the command was sent and no response came. Canceled means that the context was
-// canceled, and leaves the effect open.
+// means that the command was sent and no response arrived. Canceled means that the context was
+// canceled, and the command may or may not have taken effect.
 //
 // Controller may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Controller interface {
@@ -121,13 +122,13 @@ type Controller interface {
 	// Do sends one command, once. A controller that must log in first should call
 	// [lifecycle.CheckLease] right before it sends the command.
 	Do(ctx context.Context, bmc BMC, a Action) error
-	// BootOverride reads the boot override that the BMC keeps.
+	// BootOverride reads the boot override stored in the BMC.
 	BootOverride(ctx context.Context, bmc BMC) (Boot, error)
 	// SetBoot writes the boot override.
 	SetBoot(ctx context.Context, bmc BMC, b Boot) error
 	// SystemUUID returns the UUID of the machine as the BMC reports it, whether the machine is on
-	// or off. The result is "" without an error if the device has no UUID or is missing the
-	// command. A wrong BMC address is then noticed only after a machine has lost its power.
+	// or off. The result is "" without an error if the device has no UUID or does not support the
+	// command. A wrong BMC address is then noticed only after a machine has been powered off.
 	SystemUUID(ctx context.Context, bmc BMC) (string, error)
 	// CheckWritePermitted returns the error with which the Controller itself would refuse a write
 	// to bmc now, as a [Guard] does, or nil. Nothing is sent to the BMC. Call it before draining or

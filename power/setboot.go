@@ -21,7 +21,7 @@ import (
 // from the network every time; but see [WithPersistenceAllowed].
 //
 // Other errors: Invalid for a device that the transport does not know; Timeout; Canceled; and the
-// refusals of the BMC.
+// BMC's refusals.
 func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Option) error {
 	if err := validateArgs(ctl, bmc); err != nil {
 		return err

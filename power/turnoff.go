@@ -9,12 +9,12 @@ import (
 
 // TurnOff turns a machine off, and returns when the BMC has reported it off for 10 seconds, or
 // twice the time of [WithSettleTime]. A machine that another program is restarting is off only
-// briefly; TurnOff then turns it off again. To a machine that is off already, nothing is sent. By
-// default the operating system is not asked; see [WithSoftShutdownFirst].
+// briefly; TurnOff then turns it off again. No command is sent if the machine is already off. By
+// default, the operating system is not shut down first; see [WithSoftShutdownFirst].
 //
 // Retries and errors are as for [TurnOn]. Conflict also means that somebody else turned the machine
-// on three times. Only a nil error proves that the machine is off: before you fence a node, check
-// for nil.
+// on three times. Only a nil error guarantees that the machine is off: before you fence a node,
+// check for nil.
 func TurnOff(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	if err := validateArgs(ctl, bmc); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 // the machine is off. BMCs differ in the byte order: compare UUIDs with [SameUUID].
 //
 // The result is "" without an error if the BMC has no UUID, or if the UUID is malformed or a
-// placeholder that many machines share. SystemUUID asks once. Kinds of errors are those of
+// placeholder that many machines share. SystemUUID queries the BMC once. Errors are those of
 // [Controller.State].
 func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
 	if err := validateArgs(ctl, bmc); err != nil {
@@ -39,8 +39,8 @@ func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
 // RFC 4122, that of SMBIOS 2.6 with the first three fields reversed, and that of IPMI v2.0 §20.8
 // with all bytes reversed.
 //
-// A BMC may have a UUID that is unrelated to the SMBIOS UUID. So a mismatch proves another machine
-// only between two UUIDs from the same source.
+// A BMC may have a UUID that is unrelated to the SMBIOS UUID. A mismatch therefore indicates a
+// different machine only if both UUIDs come from the same source.
 func SameUUID(a, b string) bool {
 	x, okX := parseUUID(a)
 	y, okY := parseUUID(b)

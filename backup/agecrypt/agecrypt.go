@@ -10,10 +10,10 @@ import (
 
 // Config configures a store.
 type Config struct {
-	Recipients []string // public keys: "age1…", "age1pq1…"; the owner of any of them can open a backup
+	Recipients []string // public keys ("age1…", "age1pq1…"); any matching private key can decrypt a backup
 
-	// Identities has the private keys, one per line, as the password of the credential "age".
-	// Without it, backups can be made but not opened.
+	// Identities provides the private keys, one per line, as the password of the credential "age".
+	// Without it, backups can be created but not decrypted.
 	Identities lifecycle.Credentials
 }
 

@@ -34,7 +34,7 @@ func (s *sealer) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Se
 	return out, sealing, lifecycle.Wrap(err, "")
 }
 
-// CheckRecipients returns the Invalid error with which a store would refuse these public keys.
+// CheckRecipients returns an Invalid error if a store would refuse these public keys.
 func CheckRecipients(recipients []string) error {
 	_, _, err := parseRecipients(recipients)
 	return lifecycle.Wrap(err, "")

@@ -19,7 +19,7 @@ type TB interface {
 type Config struct {
 	Prefix           string // prefix of all keys, without a trailing slash; default: "backuptest"
 	LargeObjectBytes int64  // size of the large object in bytes; default: 32 MiB
-	ListedObjects    int    // number of listed objects, best more than one page of the store's listing; default: 40
+	ListedObjects    int    // number of objects to list, ideally more than one page; default: 40
 	PartSize         int    // the store's part size in bytes, at which the suite interrupts uploads; default: 1 MiB
 }
 

@@ -26,8 +26,8 @@ type dirStore struct {
 var _ backup.Store = (*dirStore)(nil)
 
 // New returns a store in cfg.Dir, and does no I/O. Several processes may share the directory. An
-// object is written to a temporary file, synced, and linked to its name. Temporary files that are
-// left after a crash are removed after a day.
+// object is written to a temporary file, synced, and linked to its name. Temporary files left
+// behind by a crash are removed after a day.
 //
 // Errors: Invalid for a key that [backup.CheckKey] refuses and for an empty Dir; Conflict for a key
 // that exists or whose parent is an object; NotFound; Denied when the file system denies access;

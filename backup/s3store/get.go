@@ -11,7 +11,7 @@ import (
 )
 
 // Get opens the object under key. Close it after use. If the connection breaks, reading ends with
-// an error, never with io.EOF, provided that the server has told the object's length.
+// an error, never with io.EOF, provided that the server has reported the object's length.
 func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	body, err := s.openObject(ctx, key)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 )
 
 // List returns the objects whose keys start with prefix, in key order (ListObjectsV2, page by
-// page). Objects of other programs whose names are not valid keys are ignored.
+// page). Other programs' objects whose names are not valid keys are ignored.
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {

@@ -70,10 +70,10 @@ func (s *Store) checkBucketNotPublic(ctx context.Context, key string) error {
 // probe that could not be deleted.
 const probeName = "public-access-probe~"
 
-// probeUnsignedRead writes a harmless object beside key, reads it without credentials, and deletes
-// it. A missing object would prove nothing: without the right to list, it is denied to everybody.
-// The result is inconclusive (false, nil) if the probe may not be written, or if the server does
-// not find the bucket without credentials, as for a tenant of RGW.
+// probeUnsignedRead writes a harmless object next to key, reads it without credentials, and deletes
+// it. A missing object would prove nothing: without list permission, it is denied to everybody. The
+// result is inconclusive (false, nil) if the probe may not be written, or if the server does not
+// find the bucket without credentials, as for a tenant of RGW.
 func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool, err error) {
 	probe := s.addKeyPrefix(key[:strings.LastIndexByte(key, '/')+1] + probeName + rand.Text())
 	if len(probe) > maxKeyLen {
@@ -120,7 +120,7 @@ func isUnsupportedOrDenied(err error) bool {
 	case lifecycle.Invalid: // MethodNotAllowed or NotImplemented, but not a missing or moved bucket
 		return s3client.HTTPStatusOf(err) >= 400 && !s3client.IsKnownErrorCode(s3client.ErrorCode(err))
 	}
-	return s3client.HTTPStatusOf(err) == 200 // the server ignored the query and responded another one
+	return s3client.HTTPStatusOf(err) == 200 // the server ignored the query and treated it as another request
 }
 
 func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {

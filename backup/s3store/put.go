@@ -23,7 +23,8 @@ import (
 // key may both succeed; then the later object stays.
 //
 // A public bucket is refused before anything is read from r: see the package documentation. Failed
-// and canceled uploads are aborted. Uploads of killed processes are removed by a Put after a day.
+// and canceled uploads are aborted. Uploads left by killed processes are removed by a later Put
+// once they are a day old.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	return lifecycle.Wrap(s.putObject(ctx, key, r), "")
 }

@@ -22,14 +22,14 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Harness is the API under test, with a function for what the API lacks.
+// Harness is the API under test, plus a function for the one operation that the API does not offer.
 type Harness struct {
 	API bss.API // must be empty
 	// Fetch fetches an endpoint as a node would. Nil skips the check that fetches are recorded.
 	Fetch func(ctx context.Context, host, endpoint string) error
 }
 
-// Run runs all checks, each on a new Harness that open returns.
+// Run runs all checks, calling open for a new Harness each time.
 func Run(tb TB, open func() Harness) {
 	tb.Helper()
 	for _, c := range listChecks() {

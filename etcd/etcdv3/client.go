@@ -15,7 +15,7 @@ import (
 // Names of the secrets in [Config].Credentials.
 const (
 	ClientCredential = "etcd-client" // Username is the client certificate, Password its key, both as PEM
-	// Password is the certificate of the CA that signs the servers' certificates, as PEM
+	// Password is the PEM certificate of the CA that signs the server certificates
 	CACredential = "etcd-ca"
 )
 
@@ -26,7 +26,7 @@ type Config struct {
 	Endpoints []string
 	// Credentials are needed for endpoints that begin with https://.
 	Credentials lifecycle.Credentials
-	// Timeout is how long to wait for the response of one member. Default: 5 s.
+	// Timeout is how long to wait for one member to respond. Default: 5 s.
 	Timeout time.Duration
 }
 

@@ -23,5 +23,5 @@
 // # Connections
 //
 // Every call opens its own connections and closes them, so credentials may rotate at any time, and
-// there is nothing to close. Proxies from the environment are not used.
+// the client need not be closed. Proxies from the environment are not used.
 package etcdv3

@@ -11,7 +11,7 @@ import (
 )
 
 // Members implements [etcd.Cluster]. When a member is unreachable, the call takes up to twice
-// [Config].Timeout. Conflict: the endpoints belong to different clusters.
+// [Config].Timeout. It returns Conflict if the endpoints belong to different clusters.
 func (c *cluster) Members(ctx context.Context) ([]etcd.Member, error) {
 	v, err := c.probeCluster(ctx)
 	if err != nil {

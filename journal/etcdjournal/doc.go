@@ -1,5 +1,5 @@
 // Package etcdjournal keeps a [journal.Journal] in etcd, so that several controllers share their
-// jobs, and take over from one that dies. See docs/controllers.md for its operation.
+// jobs, and take over from one that dies. See docs/controllers.md for how to operate it.
 //
 //	j := etcdjournal.New(etcdjournal.Config{Endpoints: endpoints, Credentials: secrets})
 //	defer j.Close()
@@ -22,19 +22,19 @@
 //	live/target/<target>        the owner's nonce, on the etcd lease of its process
 //	live/run/<run>              the same nonce
 //	target/<target>             the last run, owner and epoch; never removed
-//	hostkey/<node>              SSH host keys, one a line, not as JSON
+//	hostkey/<node>              SSH host keys, one per line, not as JSON
 //
 // # Fencing
 //
-// Each Append is one transaction, which requires that live/target/<target> still has the nonce of
-// the owner. So a controller that was paused or cut off, and has lost its etcd lease, writes
-// nothing. Writes can be repeated: the journal recognizes its own write after a lost response.
+// Each Append is one transaction, which requires that live/target/<target> still has the owner's
+// nonce. As a result, a controller that was paused or cut off, and has lost its etcd lease, cannot
+// write. Writes are safe to retry: the journal recognizes its own write after a lost response.
 //
 // # Errors
 //
 // Temporary failures are retried for [Config.Timeout], and are then [lifecycle.Unavailable] with a
-// [journal.OutageError]. An Append or Signal that may have been applied is
-// [lifecycle.Unknown]. After such an Append, the lease only permits Release. A full quota is
+// [journal.OutageError]. An Append or Signal that may have been applied is [lifecycle.Unknown].
+// After such an Append, the lease only permits Release. An exceeded quota is
 // [lifecycle.Unavailable] too, and is not retried. A record that is too large for etcd is
 // [lifecycle.Invalid].
 //

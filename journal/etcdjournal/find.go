@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// pageSize is the maximum number of summaries in one response of etcd.
+// pageSize is the maximum number of summaries in one etcd response.
 const pageSize = 5000
 
 // Find implements [journal.Journal].

@@ -10,8 +10,8 @@ import (
 )
 
 // KeepHostKeys replaces the SSH host keys of a node for all controllers. With [Journal.HostKeys],
-// it makes the journal a store for sshrun.Config.SharedKeys. The keys have the authorized_keys
-// form.
+// it makes the journal a store for sshrun.Config.SharedKeys. The keys are in authorized_keys
+// format.
 func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	err := lifecycle.CheckName(node.Name)
 	if err == nil {
@@ -21,7 +21,7 @@ func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []
 	return lifecycle.Wrap(err, node.Name)
 }
 
-// HostKeys returns the keys of the last [Journal.KeepHostKeys] for the node, or none.
+// HostKeys returns the keys that [Journal.KeepHostKeys] last stored for the node, if any.
 func (j *Journal) HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error) {
 	resp, err := j.getWithRetry(ctx, j.keys.hostKeysKey(node.Name))
 	if err != nil || len(resp.Kvs) == 0 {

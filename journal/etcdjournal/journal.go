@@ -42,7 +42,7 @@ type Config struct {
 	// Endpoints are the client URLs of all members: either all https://, or all http://. Required.
 	Endpoints []string
 	// Credentials are needed for https. The client certificate is read for each new connection, so
-	// it may rotate. While it cannot be read, the last one is used. The CA is read once.
+	// it may rotate. If it cannot be read, the previous one is used. The CA is read once.
 	Credentials lifecycle.Credentials
 	// Prefix is the prefix of all keys, and must end in "/". Each managed cluster needs its own
 	// prefix, and no prefix may begin with another. Default: [DefaultPrefix].
@@ -50,7 +50,7 @@ type Config struct {
 	// Lease is the time, in whole seconds, after which an unresponsive process loses its runs. etcd
 	// raises it to at least 1.5 election timeouts. Default: [DefaultLease].
 	Lease time.Duration
-	// Timeout limits the retries of one request. Default: [DefaultTimeout].
+	// Timeout limits how long one request is retried. Default: [DefaultTimeout].
 	Timeout time.Duration
 }
 
@@ -73,7 +73,7 @@ func (c Config) Check() error {
 	return nil
 }
 
-// Journal is a [journal.Journal] in etcd. A Journal is safe for concurrent use. Make one for each
+// Journal is a [journal.Journal] in etcd. A Journal is safe for concurrent use. Create one per
 // process with [New], and call Close when done.
 type Journal struct {
 	cfg   Config
@@ -108,7 +108,7 @@ func New(cfg Config) *Journal {
 }
 
 // Close releases all targets, and closes the connections. If etcd does not respond within a second,
-// the targets are free when the lease expires. Later calls are [lifecycle.Invalid].
+// the targets become free when the lease expires. Later calls return [lifecycle.Invalid].
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	j.stop()

@@ -36,7 +36,7 @@ func (j *Journal) appendRecord(ctx context.Context, lease journal.Lease, rec jou
 		return err
 	}
 	conditions := []clientv3.Cmp{cmpValueIsNonce(j.keys.targetLockKey(l.Target), l.nonce), cmpKeyAbsent(key)}
-	if rec.Rev > 1 { // a restored snapshot may have the lock, and lack the last records
+	if rec.Rev > 1 { // a restored snapshot may contain the lock but not the latest records
 		conditions = append(conditions, cmpKeyExists(j.keys.recordKey(l.Run, rec.Rev-1)))
 	}
 	resp, isUncertain, err := j.commitTxn(ctx,

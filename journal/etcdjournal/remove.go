@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Remove implements [journal.Journal]. etcd reuses the space after its next compaction. If a
-// response of etcd is lost, Remove may remove the run and return NotFound.
+// Remove implements [journal.Journal]. etcd reuses the space after its next compaction. If etcd's
+// response is lost, Remove may remove the run and return NotFound.
 func (j *Journal) Remove(ctx context.Context, h journal.RunSummary) error {
 	err := lifecycle.CheckRunID(h.Run)
 	if err == nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // Wait implements [journal.Journal] with an etcd watch. Wait returns after Config.Lease at the
-// latest, because a watch on a hanging member stays silent.
+// latest, because a watch on a hung member delivers no events.
 func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, err := j.waitForChange(ctx, run, seen)
 	if err != nil {

@@ -22,15 +22,15 @@ type Store struct {
 	// share nothing but the store.
 	Open func() journal.Journal
 	// Crash simulates the sudden death of the process that uses j, without Release. Crash returns
-	// when the store can have noticed, for example when j's leases have expired.
+	// once the store has had time to notice, for example when j's leases have expired.
 	Crash func(j journal.Journal)
 	// Expire ends j's leases without killing its process. Leave Expire nil for a store whose leases
 	// do not expire.
 	Expire func(j journal.Journal)
 }
 
-// Run tests an implementation of [journal.Journal]. Run calls run once for each test, with the
-// test's name, and start for a new empty store.
+// Run tests an implementation of [journal.Journal]. It calls run once per test, with the test's
+// name, and calls start to get a new, empty store.
 func Run(run func(name string, f func(TB)), start func(TB) Store) {
 	parts := []struct {
 		name string

@@ -17,10 +17,10 @@ var chassisControls = map[power.Action]chassis.ChassisControl{
 	power.ActionReset:   chassis.ChassisControlHardReset,
 }
 
-// Do sends Chassis Control (IPMI v2.0 §28.3), once. Kinds as for State, and:
-// Precondition when the machine's present state does not allow the action, Invalid for an action
-// that the BMC does not have, Unavailable when the command was not sent, Unknown when the command
-// was sent and no response came.
+// Do sends Chassis Control (IPMI v2.0 §28.3), once. Errors are those of State, plus: Precondition
+// when the machine's present state does not allow the action, Invalid for an action that the BMC
+// does not support, Unavailable when the command was not sent, Unknown when the command was sent
+// and no response came.
 func (c *controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	control, ok := chassisControls[a]
 	if !ok {

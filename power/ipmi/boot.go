@@ -27,7 +27,7 @@ const (
 // SetBoot writes the boot flags (IPMI v2.0 §28.12, parameter 5). First, SetBoot tells the BMC not
 // to drop the flags after 60 seconds (parameter 3), and that the firmware has not handled them yet
 // (parameter 4). BMCs without these parameters are accepted. Use power.SetBoot to verify that the
-// BMC keeps the flags. Kinds as for Do.
+// BMC keeps the flags. Errors are those of Do.
 //
 // "No override" is written as flags that are not valid. Valid flags would select a firmware, even
 // without a device. The flags repeat the firmware that the BMC shows, because OpenBMC stores that

@@ -4,16 +4,17 @@
 //	ctl := ipmi.New(ipmi.Config{Credentials: creds})      // creds knows "bmc/x3000c0s7b0"
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 //
-//	state, err := ctl.State(ctx, bmc)                     // what the BMC says
-//	err = power.TurnOff(ctx, ctl, bmc)                    // what the machine does: use the functions of package power
+//	state, err := ctl.State(ctx, bmc)                     // one raw query
+//	err = power.TurnOff(ctx, ctl, bmc)                    // verified: prefer the functions of package power
 //
 // Each operation opens a session, does its work and closes the session, because many BMCs allow
-// only four sessions. Operations on the same BMC run one after the other. A command that changes a
-// machine is never sent twice: when its response is lost, the error is of kind Unknown, and the
-// functions of package power check the machine's state.
+// only four sessions. Operations on the same BMC are serialized. A command that changes a machine
+// is never sent twice: when its response is lost, the error is of kind Unknown, and the functions
+// of package power check the machine's state.
 //
-// Responds within a session are accepted only with the session's integrity code. Cipher suites 17
-// and 3 are supported, 17 first; the one that worked is remembered for each BMC. The next suite is
-// tried when a BMC refuses Open Session for any reason, or grants it with other algorithms. IPMI
-// v1.5 and BMC keys (K_G) are not supported. For a BMC on loopback see package fakes/fakebmc.
+// Responses within a session are accepted only if they carry the session's integrity code. Cipher
+// suites 17 and 3 are supported, 17 first; the one that worked is remembered for each BMC. The next
+// suite is tried when a BMC refuses Open Session for any reason, or grants it with other
+// algorithms. IPMI v1.5 and BMC keys (K_G) are not supported. For a BMC on loopback see package
+// fakes/fakebmc.
 package ipmi

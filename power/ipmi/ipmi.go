@@ -22,10 +22,10 @@ const (
 	maxPassword    = 20 // bytes (IPMI v2.0 §22.30)
 )
 
-// Privilege is the privilege level that a session asks for (IPMI v2.0, table 6-1).
+// Privilege is the privilege level that a session requests (IPMI v2.0, table 6-1).
 type Privilege string
 
-// The privilege levels. Chassis commands need Operator at least.
+// The privilege levels. Chassis commands require at least Operator.
 const (
 	User          Privilege = "user"
 	Operator      Privilege = "operator"
@@ -42,7 +42,7 @@ type Config struct {
 	CipherSuites []int         // 17 or 3, in order of preference (IPMI v2.0, table 22-20); default: 17, 3
 	Privilege    Privilege     // default: Administrator
 	Port         int           // UDP port for hosts without one; default: 623
-	Timeout      time.Duration // for one operation, from session setup to respond; at most 25 s; default: 10 s
+	Timeout      time.Duration // per operation, from session setup to response; at most 25 s; default: 10 s
 }
 
 // controller is the Controller of [New].
@@ -67,14 +67,13 @@ type peerState struct {
 	rakp4Failures int // number of operations in a row whose session was refused in RAKP message 4
 }
 
-// New returns a Controller for IPMI, and does no I/O.
-// Operations on the same BMC run one after the other. With an invalid Config, every operation
-// returns Invalid.
+// New returns a Controller for IPMI, and does no I/O. Operations on the same BMC are serialized.
+// With an invalid Config, every operation returns Invalid.
 //
 // Errors: Unauthenticated for a wrong user or password; Denied for too low a privilege level;
-// Invalid for a command or cipher suite that the BMC lacks; Precondition when the machine's state
-// forbids a command; Unavailable when the BMC is unreachable or is busy; Unknown for a command
-// that was sent and got no response; Canceled and Timeout.
+// Invalid for a command or cipher suite that the BMC does not support; Precondition when the
+// machine's state forbids a command; Unavailable when the BMC is unreachable or busy; Unknown for a
+// command that was sent and got no response; Canceled and Timeout.
 func New(cfg Config) power.Controller {
 	c := &controller{dial: new(net.Dialer).DialContext}
 	if len(cfg.CipherSuites) == 0 {

@@ -119,8 +119,9 @@ func (c *controller) openSession(
 	return nil, last
 }
 
-// moreHopefulRefusal returns the refusal of the suite that is closer to working. A BMC that has no
-// free session for one suite must not be given up because it is missing the other.
+// moreHopefulRefusal returns the refusal of the suite that is closer to working. If a BMC has no
+// free session for one suite, its lack of support for the other suite must not make the error
+// permanent.
 func moreHopefulRefusal(earlier, later error) error {
 	if earlier == nil || lifecycle.KindOf(earlier) == lifecycle.Invalid || lifecycle.KindOf(later).Temporary() {
 		return later

@@ -6,7 +6,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// State reads the chassis status (IPMI v2.0 §28.2). Kinds: Invalid for an unusable Config or
+// State reads the chassis status (IPMI v2.0 §28.2). Errors: Invalid for an unusable Config or
 // address; Unauthenticated and Denied for the user; Unavailable when the BMC is unreachable or has
 // no free session; Timeout and Canceled when ctx ends before the response.
 func (c *controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {

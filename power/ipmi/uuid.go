@@ -9,9 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC is missing this
-// optional command. The bytes are read in the order of SMBIOS, which most BMCs use in spite of the
-// standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Kinds as for State.
+// SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC does not support
+// this optional command. The bytes are read in the order of SMBIOS, which most BMCs use in spite of
+// the standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Errors are those of State.
 func (c *controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
 	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {

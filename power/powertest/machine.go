@@ -24,19 +24,19 @@ const (
 // Call is one recorded call of a [Machine].
 type Call struct {
 	Op     Op
-	Action power.Action // of Do
-	Boot   power.Boot   // of SetBoot
+	Action power.Action // the argument of Do
+	Boot   power.Boot   // the argument of SetBoot
 	N      int          // number of the call among those of this Op, from 1
 	At     time.Time
 }
 
-// Machine is a power.Controller for one simulated machine, whatever the BMC argument. The zero
+// Machine is a power.Controller for one simulated machine, regardless of the BMC argument. The zero
 // Machine is off, obeys at once and keeps every boot override. Set the fields before the first
 // call. A Machine is safe for concurrent use, and starts no goroutines and no timers.
 type Machine struct {
 	Initial    power.State                 // default: off
 	UUID       string                      // default: none
-	Delay      time.Duration               // from a command to its effect
+	Delay      time.Duration               // time from a command to its effect
 	OffFor     time.Duration               // how long ActionCycle leaves the machine off
 	BootFilter func(power.Boot) power.Boot // changes an override before the BMC stores it; default: unchanged
 
@@ -70,7 +70,7 @@ func (m *Machine) State(ctx context.Context, _ power.BMC) (power.State, error) {
 	return m.currentState(), nil
 }
 
-// Do implements power.Controller. ActionCycle and ActionReset of a machine that is off are refused.
+// Do implements power.Controller. It refuses ActionCycle and ActionReset while the machine is off.
 func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	effect, err := m.recordCallAndRunHook(ctx, Call{Op: Do, Action: a})
 	if !effect {
@@ -152,7 +152,7 @@ func (m *Machine) Calls(ops ...Op) []Call {
 	return out
 }
 
-// RecordedActions returns the actions of Do so far.
+// RecordedActions returns the actions passed to Do so far.
 func (m *Machine) RecordedActions() []power.Action {
 	var out []power.Action
 	for _, c := range m.Calls(Do) {

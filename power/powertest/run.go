@@ -26,7 +26,7 @@ type Harness struct {
 	BMC        power.BMC
 	// the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
 	UUID           string
-	UnreachableBMC power.BMC     // an address that is unreachable; without Host, that test is skipped
+	UnreachableBMC power.BMC     // an address without a BMC; if Host is empty, that test is skipped
 	Timeout        time.Duration // time limit for the effect of a command; default: 10 s
 	PollInterval   time.Duration // polling interval; default: 10 ms
 
@@ -95,7 +95,7 @@ func (s suite) lacksBootOverride(err error) bool {
 }
 
 // mustReadState reads the state, and fails the test if there is no response. While the machine is
-// turning on or off, state retries.
+// turning on or off, it retries.
 func (s suite) mustReadState() power.State {
 	s.Helper()
 	got, err := s.Controller.State(s.Context(), s.BMC)

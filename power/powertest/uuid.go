@@ -6,7 +6,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// SystemUUID implements power.Controller. The call is not recorded, and Hook is not asked.
+// SystemUUID implements power.Controller. The call is not recorded, and Hook is not called.
 func (m *Machine) SystemUUID(ctx context.Context, _ power.BMC) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err

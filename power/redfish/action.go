@@ -28,16 +28,17 @@ var resetTypes = map[power.Action][]string{
 
 // Do sends ComputerSystem.Reset, once. Before that, Do reads the machine's state. A cycle or reset
 // of a machine that is off is not sent (Precondition). When a BMC refuses to turn on a machine that
-// is on, or to turn off one that is off, Do succeeds. Kinds as for [Controller.State], and:
-// Precondition when the machine's present state does not allow the action; Invalid for an action
-// that the BMC does not list or implement; Conflict when the BMC is locked; Unavailable when the
-// command was not sent, or the BMC is busy; Unknown when the command was sent and no response came,
-// or its task has failed.
+// is on, or to turn off one that is off, Do succeeds.
+//
+// Errors are those of [Controller.State], plus: Precondition when the machine's present state does
+// not allow the action; Invalid for an action that the BMC does not list or implement; Conflict
+// when the BMC is locked; Unavailable when the command was not sent, or the BMC is busy; Unknown
+// when the command was sent and no response came, or its task has failed.
 //
 // A reset type that the BMC does not list is Invalid, and is not sent. An absent property or an
-// empty list means unknown. "Off" is the clean shutdown of a BMC without GracefulShutdown (Cray EX
-// blades). Responds that mean "not now", such as an iLO's during the self-test, are Precondition or
-// Unavailable whatever their status, and the functions of package power wait.
+// empty list means unknown. On a BMC without GracefulShutdown (Cray EX blades), "Off" is the clean
+// shutdown. Temporary refusals, such as an iLO's during the power-on self-test, are Precondition or
+// Unavailable regardless of their HTTP status, so the functions of package power retry them.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	words, ok := resetTypes[a]
 	if !ok {

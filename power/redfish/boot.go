@@ -23,7 +23,9 @@ var bootTargets = map[power.Device]string{
 // BootOverride reads the boot override of the machine's ComputerSystem, or the one in its
 // @Redfish.Settings object that applies from the next reset. A disabled override means none.
 // Devices without a constant in package power are "cdrom", "bios-setup", or the BMC's name in lower
-// case. Kinds as for [Controller.State], and Invalid for a BMC without a boot override.
+// case.
+//
+// Errors are those of [Controller.State], plus Invalid for a BMC without a boot override.
 func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
 	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
@@ -69,8 +71,8 @@ func applyPendingSettings(current, pending jsonObject) jsonObject {
 	return next
 }
 
-// isResourceMissing reports whether a read failed because the BMC is missing the resource that it
-// links to.
+// isResourceMissing reports whether a read failed because the BMC does not have the resource that
+// it links to.
 func isResourceMissing(err error) bool {
 	kind := lifecycle.KindOf(err)
 	return kind == lifecycle.NotFound || kind == lifecycle.Invalid
@@ -142,8 +144,9 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 // SetBoot writes the boot override. BMCs accept different forms: see the table below. After each
 // refusal, SetBoot tries the next form. An override that was accepted but cannot be read back is
 // also written to the settings object, if there is one. A nil error means that the BMC accepted the
-// override; use power.SetBoot to verify that the BMC keeps it. Kinds as for [Controller.Do]; an
-// Invalid error quotes the BMC's refusal of each form.
+// override; use power.SetBoot to verify that the BMC keeps it.
+//
+// Errors are those of [Controller.Do]; an Invalid error quotes the BMC's refusal of each form.
 //
 //	BMC                                       what SetBoot does
 //	follows the standard                      PATCH of the System with target, firmware and persistence

@@ -5,12 +5,12 @@
 //	defer ctl.Close()
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 //
-//	state, err := ctl.State(ctx, bmc)                     // what the BMC says
-//	err = power.TurnOff(ctx, ctl, bmc)                    // what the machine does: use the functions of package power
-//	both := power.Fallback(ctl, ipmi.New(…))              // and IPMI where Redfish cannot
+//	state, err := ctl.State(ctx, bmc)                     // one raw query
+//	err = power.TurnOff(ctx, ctl, bmc)                    // verified: prefer the functions of package power
+//	both := power.Fallback(ctl, ipmi.New(…))              // falls back to IPMI
 //
-// Operations on the same BMC run one after the other over one connection, which stays open for a
-// few seconds. If the BMC requires a session, each operation opens and closes one. Only reads are
+// Operations on the same BMC are serialized over one connection, which stays open for a few
+// seconds. If the BMC requires a session, each operation opens and closes one. Only reads are
 // retried. When the response to a command is lost, the error is of kind Unknown, and the functions
 // of package power check the machine's state.
 //
@@ -23,6 +23,6 @@
 //
 // # Known differences
 //
-// BMCs differ most in the boot override, and in their types of reset: see [Controller.SetBoot] and
+// BMCs differ most in the boot override, and in their reset types: see [Controller.SetBoot] and
 // [Controller.Do]. Package fakes/fakebmc simulates these differences.
 package redfish

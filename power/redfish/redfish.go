@@ -20,7 +20,7 @@ const (
 	closeTimeout   = 2 * time.Second // for closing a session
 )
 
-// Auth is a method of authentication (DSP0266, Authentication).
+// Auth is an authentication method (DSP0266, Authentication).
 type Auth string
 
 // The methods. By default, basic authentication is used, or a session if the BMC does not offer
@@ -56,13 +56,13 @@ type Config struct {
 
 	Auth        Auth          // default: Basic, or Session if the BMC does not offer Basic
 	Port        int           // TCP port for hosts without one; default: 443
-	Timeout     time.Duration // for one operation, from connection to respond; at most 2 min; default: 20 s
+	Timeout     time.Duration // per operation, from connection to response; at most 2 min; default: 20 s
 	MaxBody     int64         // maximum size of a response in bytes; default: 1 MiB
 	IdleTimeout time.Duration // how long idle connections stay open; negative closes them at once; default: 10 s
 }
 
-// Controller is a power.Controller for Redfish. Make one with [New], and close it. A Controller is
-// safe for concurrent use; operations on the same BMC run one after the other.
+// Controller is a power.Controller for Redfish. Create one with [New], and call Close when done. A
+// Controller is safe for concurrent use; operations on the same BMC are serialized.
 type Controller struct {
 	cfg       Config
 	configErr error // returned by every operation

@@ -41,7 +41,7 @@ type request struct {
 	body      any  // as JSON; nil for none
 }
 
-// response is the response of a BMC, with any status.
+// response is a BMC's HTTP response, with any status.
 type response struct {
 	status int
 	header http.Header

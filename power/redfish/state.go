@@ -8,11 +8,12 @@ import (
 )
 
 // State reads PowerState of the machine's ComputerSystem. While the machine is turning on or off,
-// or its state is unknown, the error is Unavailable. Kinds: Invalid for an unusable Config or
-// address, a BMC that does not speak Redfish, invalid responses; Unauthenticated; Denied for the
-// user's permissions, and for a certificate that is not trusted; NotFound when the machine's
-// resource is gone; Unavailable when the BMC is unreachable, or is busy; Timeout and Canceled when
-// ctx ends before the response.
+// or its state is unknown, the error is Unavailable.
+//
+// Errors: Invalid for an unusable Config or address, a BMC that does not speak Redfish, or an
+// invalid response; Unauthenticated; Denied for the user's permissions, and for a certificate that
+// is not trusted; NotFound when the machine's resource is gone; Unavailable when the BMC is
+// unreachable or busy; Timeout and Canceled when ctx ends before the response.
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	var state power.State
 	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {

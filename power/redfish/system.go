@@ -75,7 +75,7 @@ func (t *session) readComputerSystem(ctx context.Context) (resource, error) {
 }
 
 // selectSystem finds the machine among the members of Systems. Other members need not respond: a
-// GPU baseboard is a System too, and is silent while the machine is off.
+// GPU baseboard is a System too, and does not respond while the machine is off.
 func (t *session) selectSystem(ctx context.Context, members []jsonObject) (resource, error) {
 	var others []string
 	var unread error

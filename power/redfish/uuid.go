@@ -7,7 +7,7 @@ import (
 )
 
 // SystemUUID reads UUID of the machine's ComputerSystem (DMTF DSP0268). The result is "" if the BMC
-// leaves this optional property out. Kinds as for [Controller.State].
+// omits this optional property. Errors are those of [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
 	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {

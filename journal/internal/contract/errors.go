@@ -6,13 +6,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// LockedByOwnerError refuses a resource that owner runs for run.
+// LockedByOwnerError returns the error for a resource that owner has locked for run.
 func LockedByOwnerError(resource, run, owner string) error {
 	held := &lifecycle.LockedError{Resource: resource, Run: run, Owner: owner}
 	return lifecycle.Conflict.Errorf("%w: wait for that process to end, or cancel its run", held)
 }
 
-// UnfinishedRunError refuses a target that has another, unfinished run, last run by owner.
+// UnfinishedRunError returns the error for a target that has another, unfinished run, last executed
+// by owner.
 func UnfinishedRunError(target, run, owner string) error {
 	held := &lifecycle.LockedError{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown owner")}
 	return lifecycle.Conflict.Errorf("%w, which is unfinished: resume or cancel that run first", held)
