@@ -12,18 +12,18 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Config configures a server. Endpoints that need a nil field response 404. Programs should call
-// [Config.Check] before they listen.
+// Config configures a server. An endpoint returns 404 if a field that it needs is nil. Programs
+// should call [Config.Check] before they listen.
 type Config struct {
 	Content  Content
 	Nodes    Nodes
-	Ignition Compiler // bootsrv/ignconf
-	// of Ignition configs that are not local, by URL scheme: "https", "git+https", "git+ssh"
+	Ignition Compiler // see package bootsrv/ignconf
+	// sources of remote Ignition configs, by URL scheme: "https", "git+https", "git+ssh"
 	Sources   map[string]Source
 	Converter Converter      // bootsrv/rpmtar; nil: rpms are not converted into tars
 	Gate      Gate           // decides which nodes may fetch now; nil: all
-	Director  Director       // responds /boot, and identifies the clients of all other endpoints
-	Password  PasswordCheck  // of /install/password
+	Director  Director       // serves /boot, and identifies the clients of all other endpoints
+	Password  PasswordCheck  // checks passwords for /install/password
 	Proxies   []netip.Prefix // trusted proxies, whose X-Forwarded-For is used; default: none
 	Allow     []netip.Prefix // allowed clients; empty: all
 	// TrustHeaders identifies clients with an unknown address by their identity headers (Anaconda,
@@ -31,13 +31,13 @@ type Config struct {
 	// contain secrets.
 	TrustHeaders bool
 	BaseURL      string   // URL of this server for nodes, used in scripts; empty: from the request's Host header
-	Packages     []string // packages of the client installer; empty: "clusterware-node"
+	Packages     []string // packages that the client installer installs; empty: "clusterware-node"
 	Limits       Limits
 	Audit        func(FetchRecord) // called for each fetch, one at a time; see [Server.LostAuditRecords]
 	Log          *slog.Logger      // nil means discard
 }
 
-// Limits limits the resources that clients can use. A zero field means its default.
+// Limits bounds the resources that clients can use. A zero field selects the default.
 type Limits struct {
 	Connections int // open connections, except those of Config.Proxies. Default: 16384
 	Concurrent  int // concurrent requests for small bodies. Default: 8192
@@ -50,10 +50,10 @@ type Limits struct {
 	RenderBytes  int64         // maximum size of a rendered or remote config. Default: 4 MiB
 	CacheBytes   int64         // memory for cached files and configs. Default: 64 MiB
 	RemoteTTL    time.Duration // time between two fetches of a remote config. Default: 1 min
-	// how long an old remote config is used while its source fails or has an invalid one. Default:
-	// 24 h
+	// how long a cached remote config is served while its source is failing or returns an invalid
+	// config. Default: 24 h
 	RemoteMaxStale     time.Duration
-	RemoteTimeout      time.Duration // maximum time of a fetch. Default: 10 s
+	RemoteTimeout      time.Duration // timeout for fetching a remote config. Default: 10 s
 	PasswordBurst      int           // guesses in a row per client; then one per minute. Default: 5
 	PasswordsPerMinute int           // guesses per minute from all clients. Default: 60
 }
@@ -85,8 +85,8 @@ func (l Limits) connectionsPerClient() int { return 2 * l.PerClient }
 // Compiler returns the Ignition config for a file, or an Invalid error if Ignition would refuse the
 // config. A Compiler is safe for concurrent use.
 type Compiler interface {
-	// Compile gets the name and content of a file. The name's ending tells the format: ".butane"
-	// and ".bu" are Butane, all others Ignition.
+	// Compile receives the name and content of a file. The name's extension determines the format:
+	// ".butane" and ".bu" are Butane, all others Ignition.
 	Compile(name string, data []byte) ([]byte, error)
 }
 
@@ -99,8 +99,8 @@ type Linter interface {
 
 // Source fetches remote configs. A Source is safe for concurrent use.
 type Source interface {
-	// Fetch tries once to fetch a URL, and returns at most limit bytes, and a file name whose
-	// ending tells the format. Errors: Invalid for a bad URL, Denied for a host that is not
+	// Fetch makes one attempt to fetch a URL. It returns at most limit bytes, and a file name whose
+	// extension determines the format. Errors: Invalid for a bad URL, Denied for a host that is not
 	// allowed, NotFound, Unavailable, Timeout.
 	Fetch(ctx context.Context, url string, limit int64) (name string, data []byte, err error)
 }
@@ -110,31 +110,31 @@ type Converter interface {
 	Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error
 }
 
-// PasswordCheck reports whether a password is correct. The time of a check must not depend on the
-// password.
+// PasswordCheck reports whether a password is correct. The duration of a check must not depend on
+// the password.
 type PasswordCheck func(ctx context.Context, password lifecycle.Secret) (bool, error)
 
-// Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and responds from
-// memory.
+// Gate decides whether a node may fetch now. A Gate must be safe for concurrent use, and decide
+// from data in memory.
 type Gate interface {
 	// Admit returns a Denied error to refuse a request. node is nil for an unknown client, from is
 	// the client's address, and token is the request's token (the header X-Boot-Token or the
-	// parameter token) or "". The note is for the audit.
+	// parameter token) or "". The note goes into the audit record.
 	Admit(ctx context.Context, node *Node, from netip.Addr, token string) (note string, err error)
 }
 
-// FetchRecord is the audit record of a responded request.
+// FetchRecord is the audit record of a request that the server has handled.
 type FetchRecord struct {
 	At       time.Time
 	Took     time.Duration
 	Endpoint Endpoint
-	Name     string     // of the file, script, package
-	Client   netip.Addr // the original client, also behind trusted proxies
+	Name     string     // name of the file, script or package
+	Client   netip.Addr // the original client, even behind trusted proxies
 	Node     string     // may be empty
 	Status   int
-	ETag     string // of the response
+	ETag     string // ETag of the response
 	Bytes    int64
-	Note     string // the note of the [Gate], a warning, or the reason of a refusal
+	Note     string // the [Gate]'s note, a warning, or the reason for a refusal
 }
 
 // Endpoint names an endpoint.

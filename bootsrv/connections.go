@@ -24,14 +24,14 @@ type connTracker struct {
 }
 
 // HTTPServer returns an [http.Server] for s on addr with the limits that a public server needs: a
-// maximum number of connections, in all and per client (see [Limits]), 10 s and 8 KiB for the
-// headers of a request, and 30 s for an idle connection. The http.Server has no time limit for
-// responses, because s sets one for each response. To serve other paths too, replace the Handler.
+// maximum number of connections, in total and per client (see [Limits]), 10 s and 8 KiB for request
+// headers, and 30 s for an idle connection. The http.Server has no time limit for responses,
+// because s sets one for each response. To serve other paths too, replace the Handler.
 func (s *Server) HTTPServer(addr string) *http.Server {
 	return &http.Server{
 		Addr: addr, Handler: s,
 		ReadHeaderTimeout: 10 * time.Second,
-		// for the bodies of requests that net/http responds without the handler
+		// for the bodies of requests that net/http handles without calling the handler
 		ReadTimeout:    s.cfg.Limits.WriteTimeout,
 		IdleTimeout:    30 * time.Second,
 		MaxHeaderBytes: 8 << 10,
@@ -43,9 +43,9 @@ func (s *Server) HTTPServer(addr string) *http.Server {
 // shutdownGrace is the time that requests under way get when [Server.Serve] ends.
 const shutdownGrace = 10 * time.Second
 
-// Serve serves the connections of listener with the limits of [Server.HTTPServer], until ctx ends
-// or listener fails. Requests under way then get 10 s to end. Serve closes listener and s, and
-// returns nil after an orderly end.
+// Serve accepts connections on listener with the limits of [Server.HTTPServer], until ctx ends or
+// listener fails. In-flight requests then have 10 s to finish. Serve closes listener and s, and
+// returns nil after a graceful shutdown.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	srv := s.HTTPServer("")
 	ended := make(chan error, 1)

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// Content has the served files, under slash-separated names as [io/fs.ValidPath] defines them:
+// Content provides the files to serve, under slash-separated names as [io/fs.ValidPath] defines
+// them:
 //
 //	kickstarts/<name>                    kickstart files, ZTP scripts, Ignition configs
-//	clientpkgs/{rpm,deb,tar}/<name>      packages of clients
+//	clientpkgs/{rpm,deb,tar}/<name>      client packages
 //	ignition/{x86_64,aarch64}/ignition   the Ignition binary
 //	install/<name>                       what the head node's installers need
 //

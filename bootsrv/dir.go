@@ -29,8 +29,8 @@ const tempFilePrefix = ".keep-"
 // are files with several hard links, because another link may be outside the directory; see
 // HardLinks.
 //
-// Kinds of errors: NotFound as above; Invalid for an empty path; Unavailable when the file system
-// fails or denies access, so that booting nodes retry; Canceled or Timeout when the context ended.
+// Errors: NotFound as above; Invalid for an empty path; Unavailable when the file system fails or
+// denies access, so that booting nodes retry; Canceled or Timeout when the context ended.
 type Dir struct {
 	path      string
 	HardLinks bool // serve files with several hard links too
@@ -215,10 +215,10 @@ func fileNotFoundError(name string) error {
 	return lifecycle.NotFound.Errorf("there is no file %s", name)
 }
 
-// Store stores the output of write under name, readable for everybody. Store writes a temporary
-// file, syncs the file, and links it to name. If name exists already, Store leaves the existing
-// file, and returns no error. If name exists from the start, Store does not call write. The
-// returned error wraps that of write. The file system must support hard links.
+// Store stores the output of write under name, world-readable. Store writes a temporary file, syncs
+// the file, and links it to name. If name exists already, Store leaves the existing file, and
+// returns no error. If name exists before the call, Store does not call write. The returned error
+// wraps that of write. The file system must support hard links.
 func (d *Dir) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	return lifecycle.Wrap(d.classifyError(name, d.storeFile(ctx, name, write)), "")
 }

@@ -10,16 +10,17 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Director decides what each node boots, as package ncn/netboot does. A Director responds to the
-// paths below /boot, and decides who may use the other endpoints. The server applies Config.Allow,
+// Director decides what each node boots, as package ncn/netboot does. A Director serves the paths
+// below /boot, and decides who may use the other endpoints. The server applies Config.Allow,
 // Config.Proxies and its limits first. A Director is safe for concurrent use, and may do I/O.
 type Director interface {
 	// Respond returns the text for a request below /boot. The kind of an error selects the status:
-	// NotFound 404, Denied 403, Invalid 400, and 503 for a failure. The client gets the text of an
-	// error with 4xx. An error that wraps [ErrAskAgain] is a 503 that is not logged.
+	// NotFound 404, Denied 403, Invalid 400, and 503 for a failure. With a 4xx status, the client
+	// also receives the error's text. An error that wraps [ErrAskAgain] is a 503 that is not
+	// logged.
 	Respond(ctx context.Context, r BootRequest) (body []byte, node string, err error)
 	// Identify returns the node for which templates are rendered, or a Denied error if the client
-	// may fetch nothing now. Config.Gate is asked after Identify.
+	// may not fetch anything now. Config.Gate is called after Identify.
 	Identify(ctx context.Context, from netip.Addr) (*Node, error)
 }
 
@@ -29,14 +30,14 @@ var ErrAskAgain error = &httpError{status: http.StatusServiceUnavailable, reason
 // BootRequest is a request below /boot.
 type BootRequest struct {
 	Method string     // GET or POST
-	Path   string     // below /boot/, of one or two plain names: "ipxe"
-	From   netip.Addr // the original client, also behind trusted proxies
+	Path   string     // one or two plain names below /boot/, such as "ipxe"
+	From   netip.Addr // the original client, even behind trusted proxies
 	Body   []byte     // at most 64 KiB
 }
 
 const maxBootRequestBytes = 64 << 10
 
-// handleBoot responds to the paths below /boot.
+// handleBoot serves the paths below /boot.
 func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Director == nil {
 		return nil, notConfiguredError("installations")
@@ -67,8 +68,8 @@ func (s *Server) identifyThroughDirector(r *request) (err error) {
 }
 
 // Render returns the response to a node's request for /kickstart/{name}: the file, or its rendered
-// template. Render reads the Content again at each call, and ignores all restrictions of clients.
-// The caller closes the File's Body.
+// template. Render reads the Content again at each call, and ignores all client restrictions. The
+// caller closes the File's Body.
 //
 // Errors: Invalid for a bad configuration or one without Content, NotFound, Precondition for a
 // template that fails, and those of the Content.

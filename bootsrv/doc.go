@@ -1,4 +1,4 @@
-// Package bootsrv is an HTTP server for nodes that boot over the network. The server has kickstart
+// Package bootsrv is an HTTP server for nodes that boot over the network. It serves kickstart
 // files, ZTP scripts, Ignition configs, installers and client packages. A [Server] is an
 // [http.Handler], which any Go service can mount.
 //
@@ -15,17 +15,17 @@
 // Examples: ExampleServer_Serve, ExampleServer_ztp, ExampleServer_ignition and
 // ExampleServer_download.
 //
-// [Server] lists the endpoints and the values of templates, and [Server.ServeHTTP] the statuses.
+// [Server] lists the endpoints and the template variables, and [Server.ServeHTTP] the status codes.
 // [Lint] finds mistakes before a node boots. docs/boot-server.md is the guide.
 //
 // # Safety
 //
-// The endpoints are public: anybody who reaches the server can read the files of the nodes. Put
-// secrets behind a [Gate] of your own, restrict Config.Allow, use TLS, and keep secrets out of
-// files where possible. The headers X-Forwarded-For and X-Forwarded-Proto are ignored unless the
-// peer is in Config.Proxies. The server limits connections ([Server.HTTPServer]) and concurrent
-// requests, in all and per client. The time for a response, the memory of the cache and the audit
-// queue are limited, too. Names in paths are decoded once, and must then be plain names.
+// The endpoints are public: anybody who reaches the server can read the nodes' files. Put secrets
+// behind a [Gate] of your own, restrict Config.Allow, use TLS, and keep secrets out of files where
+// possible. The headers X-Forwarded-For and X-Forwarded-Proto are ignored unless the peer is in
+// Config.Proxies. The server limits connections ([Server.HTTPServer]) and concurrent requests, in
+// total and per client. Response time, cache memory and the audit queue are limited too. Names in
+// paths are decoded once, and must then be plain names.
 //
 // # Where to look next
 //
@@ -38,7 +38,7 @@ package bootsrv
 //
 //	config.go server.go connections.go    Config and Limits; Server and the path of a request; the listener
 //	router.go client.go endpoint.go       path to endpoint; the client's address and node; what endpoints share
-//	reply.go refusal.go audit.go          responds; error responds; the audit queue
+//	reply.go refusal.go audit.go          responses; error responses; the audit queue
 //	kickstart.go ztp.go ignition.go       endpoints of the boot
 //	install.go installer.go               endpoints below /install: head node and repository; client installer
 //	download.go password.go               client packages; the password check

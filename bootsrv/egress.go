@@ -16,14 +16,14 @@ import (
 )
 
 // Egress lists the hosts and networks to which a [Source] may connect. Everything else is denied,
-// because URLs of configs come from attributes of nodes, and people who may set attributes could
-// otherwise reach any host that this server can reach.
+// because config URLs come from node attributes, and anyone who can set attributes could otherwise
+// reach any host that this server can reach.
 //
 // Egress checks the address of each connection when it is made, so DNS rebinding has no effect.
-// Addresses that are not of the public internet (IANA special-purpose registries: loopback,
-// private, shared, documentation, …) need a prefix in Private. Link-local addresses (including the
-// metadata services of clouds), multicast and unspecified addresses are always denied. An IPv6
-// address that contains an IPv4 address (mapped, NAT64, 6to4) is treated like that IPv4 address.
+// Addresses outside the public internet (IANA special-purpose registries: loopback, private,
+// shared, documentation, …) need a prefix in Private. Link-local addresses (including cloud
+// metadata services), multicast and unspecified addresses are always denied. An IPv6 address that
+// contains an IPv4 address (mapped, NAT64, 6to4) is treated like that IPv4 address.
 //
 // Do not change an Egress after its first use. Egress is safe for concurrent use.
 type Egress struct {
@@ -36,9 +36,9 @@ type Egress struct {
 
 const dialTimeout = 10 * time.Second
 
-// CheckHostAllowed returns nil if Hosts allows a host. Errors: Denied when Hosts does not have the
-// host; Invalid when host, or an entry of Hosts, is not a host name or address. Addresses in octal,
-// in hexadecimal or as a single number are Invalid.
+// CheckHostAllowed returns nil if Hosts allows a host. Errors: Denied when Hosts does not include
+// the host; Invalid when host, or an entry of Hosts, is not a host name or address. Addresses in
+// octal, in hexadecimal or as a single number are Invalid.
 func (e Egress) CheckHostAllowed(host string) error {
 	return lifecycle.Wrap(e.checkHostInAllowlist(host), "")
 }
@@ -83,7 +83,8 @@ func canonicalHost(host string) (string, bool) {
 }
 
 // DialContext connects to "host:port" if both the host and its resolved address are allowed.
-// DialContext fits [http.Transport]. Errors: Denied, Invalid, Unavailable, Timeout, Canceled.
+// DialContext can be used in an [http.Transport]. Errors: Denied, Invalid, Unavailable, Timeout,
+// Canceled.
 func (e Egress) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := e.dialAllowed(ctx, network, address)
 	if err != nil {
@@ -154,8 +155,8 @@ func (e Egress) checkAddrAllowed(to netip.Addr) error {
 }
 
 // Transport returns an HTTP transport that connects only to allowed hosts. The transport keeps no
-// idle connections, uses no proxy, and neither requests nor unpacks compressed responses. A nil
-// config means the system's certificate authorities.
+// idle connections, uses no proxy, and neither requests nor decompresses compressed responses. A
+// nil config means the system's certificate authorities.
 func (e Egress) Transport(config *tls.Config) *http.Transport {
 	return &http.Transport{
 		DialContext: e.dialAllowed, TLSClientConfig: config.Clone(), TLSHandshakeTimeout: dialTimeout,

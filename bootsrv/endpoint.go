@@ -30,10 +30,10 @@ type reply struct {
 	note        string
 }
 
-// handler responds to one endpoint. For an error, the Kind determines the status. The refusal's
-// text has the syntax of the requested file. Statuses: NotFound 404, Denied 403, Unauthenticated
-// 401, Invalid 400 (of the request), Unavailable, Timeout and all others 503 with Retry-After, so
-// that a booting node retries.
+// handler serves one endpoint. For an error, the Kind determines the status. The refusal's text has
+// the syntax of the requested file. Statuses: NotFound 404, Denied 403, Unauthenticated 401,
+// Invalid 400 (of the request), Unavailable, Timeout and all others 503 with Retry-After, so that a
+// booting node retries.
 type handler func(s *Server, ctx context.Context, r *request) (*reply, error)
 
 // cachedBody is a small content in memory, with its headers. A cachedBody is shared, and never

@@ -13,28 +13,29 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
-// Explanation has the responses of a server to one node.
+// Explanation lists the responses that a server would send to one node.
 type Explanation struct {
 	Node   *Node
 	Served []Served
 }
 
-// Served is the response to one request of a node.
+// Served is the response to one of a node's requests.
 type Served struct {
 	Endpoint Endpoint
-	Path     string // with the query
+	Path     string // request path, including the query
 	Source   string // the file of the Content, or the URL without user, query and fragment; may be empty
 	Status   int
 	Media    string // Content-Type
-	ETag     string // of a response from memory
+	ETag     string // set only for a response served from memory
 	Bytes    int64
-	Body     []byte // of a response from memory
-	Note     string // the note for the audit, or the reason of a refusal
+	Body     []byte // set only for a response served from memory
+	Note     string // the audit note, or the reason for a refusal
 }
 
-// Explain returns the responses of a server with this configuration to the node of that name: its
-// ZTP script, its Ignition config and binary, each file of kickstarts/, and the installers. Explain
-// ignores Config.Gate and Config.Allow. Without Config.BaseURL, .base is "http://localhost".
+// Explain returns the responses that a server with this configuration would send to the named node:
+// its ZTP script, its Ignition config and binary, each file in kickstarts/, and the installers.
+// Explain ignores Config.Gate and Config.Allow. Without Config.BaseURL, .base is
+// "http://localhost".
 //
 // Errors: Invalid for a bad configuration or one without Nodes, and the errors of Nodes and of
 // listing kickstarts/.

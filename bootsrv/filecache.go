@@ -47,7 +47,7 @@ const (
 // changes.
 type cachedFile struct {
 	key     string // name in the Content, or URL
-	name    string // file name without ".tmpl"; its ending tells the format
+	name    string // file name without ".tmpl"; its extension determines the format
 	version string
 	raw     *cachedBody      // nil for a template
 	tmpl    *render.Template // nil for a raw file

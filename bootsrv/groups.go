@@ -24,14 +24,14 @@ const (
 )
 
 // ResolveGroups returns the nodes with the attributes of their groups merged into their own. Groups
-// inherit from groups, too. In a list of groups, a later group overrides an earlier one. The own
-// attributes of a node or group override all inherited ones. Nodes without own attributes share one
-// map per list of groups, so that 100,000 nodes need little memory. ResolveGroups does not change
-// its arguments.
+// inherit from groups, too. In a list of groups, a later group overrides an earlier one. A node's
+// or group's own attributes override all inherited ones. Nodes with no attributes of their own
+// share one map per list of groups, so that 100,000 nodes need little memory. ResolveGroups does
+// not change its arguments.
 //
 // Errors are Invalid: an unknown or duplicate group, a cycle of groups, an attribute name that is
-// not an identifier, or more than 32 groups in a chain, 1,000 attributes of a node or 5 million
-// attributes in all.
+// not an identifier, or more than 32 groups in a chain, 1,000 attributes per node or 5 million
+// attributes in total.
 func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
 	f := groupResolver{
 		groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{},

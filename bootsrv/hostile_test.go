@@ -60,7 +60,7 @@ func writeHostileTree(tb testing.TB) (root string) {
 		}
 	}
 	require.NoError(tb, os.Link(filepath.Join(outside, "canary.txt"), filepath.Join(kick, "hard.cfg")))
-	// below the root, beside what is served
+	// below the root, next to the served files
 	require.NoError(tb, os.WriteFile(filepath.Join(root, "canary.txt"), []byte(canaryText), 0o644))
 	require.NoError(tb, os.Symlink(filepath.Join(outside, "canary.txt"), filepath.Join(kick, "out-template.cfg.tmpl")))
 	createSpecialFiles(tb, kick)

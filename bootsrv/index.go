@@ -43,9 +43,9 @@ func NewIndex(nodes []Node) (*Index, error) {
 }
 
 // Replace replaces the list of nodes. On an error, the old list stays. MAC addresses and UUIDs may
-// have any usual spelling. Malformed values and keys of several nodes are Invalid. An empty list is
-// allowed; callers that load lists should treat an empty one as an error. Replace does not copy
-// attributes and groups: do not change them afterwards.
+// have any common notation. Malformed values, and keys shared by several nodes, are Invalid. An
+// empty list is allowed; callers that load lists should treat an empty one as an error. Replace
+// does not copy attributes and groups: do not change them afterwards.
 //
 // An unchanged node keeps its pointer, so that cached results for the node stay valid.
 func (x *Index) Replace(nodes []Node) error {

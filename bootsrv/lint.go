@@ -23,10 +23,10 @@ const maxFindingNodes = 10
 // Finding is a problem that [Lint] found, with all affected nodes.
 type Finding struct {
 	Severe bool     // true for an error that keeps nodes from booting; false for a warning
-	File   string   // in the Content, or a URL without user, query and fragment; may be empty
+	File   string   // path in the Content, or a URL without user, query and fragment; may be empty
 	Text   string   // the problem and its solution
-	Nodes  []string // the first ten affected nodes, in the order of [Nodes.All]; empty for a problem of the file alone
-	Count  int      // of all affected nodes
+	Nodes  []string // the first ten affected nodes, in the order of [Nodes.All]; empty if only the file is affected
+	Count  int      // total number of affected nodes
 }
 
 // String returns the finding as one line: "error: kickstarts/a.sh: ... (n1, n2 and 3 more nodes)".

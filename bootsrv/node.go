@@ -17,15 +17,15 @@ type Node struct {
 	UID        string       // name of the node's Ignition config in /ignition/{uid}; may be empty
 	Addrs      []netip.Addr // source addresses of the node's requests
 	MACs       []string     // lower case, with colons: "52:54:00:12:34:56"
-	UUID       string       // of its system board, lower case
+	UUID       string       // system board UUID, in lower case
 	Serial     string
 	Arch       string            // "x86_64" or "aarch64"; empty means unknown
 	Groups     []string          // see [ResolveGroups]
 	Attributes map[string]string // "_boot_config", "_ignition", and values for templates
 }
 
-// Attributes that the server uses. Names that begin with "_" are reserved for them. An empty value
-// means unset, so that a node can override the value of its group.
+// Attributes that the server interprets. Names that begin with "_" are reserved for them. An empty
+// value means unset, so that a node can override the value of its group.
 const (
 	AttrBootConfig = "_boot_config" // "ztp:<script>" for a node that boots by ZTP
 	AttrIgnition   = "_ignition"    // a file in kickstarts/, a URL or a git URL
@@ -44,7 +44,7 @@ const (
 	BySerial KeyKind = "serial"
 )
 
-// Nodes looks up nodes. Implementations are safe for concurrent use, and response from memory,
+// Nodes looks up nodes. Implementations are safe for concurrent use, and serve lookups from memory,
 // because each boot request needs a lookup. Package bootsrvtest has tests for implementations.
 type Nodes interface {
 	// Find returns the node with that key. Errors: NotFound for an unknown or malformed key,

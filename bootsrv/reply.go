@@ -22,7 +22,7 @@ func newCachedBody(data []byte) *cachedBody {
 }
 
 // writeReply writes a reply. If the file cannot be read to its end, the connection breaks, so that
-// the client does not take the response for complete.
+// the client does not mistake the response for a complete one.
 func (s *Server) writeReply(w http.ResponseWriter, r *request, p *reply) (status int, written int64, etag string) {
 	slow := s.newDeadlineSetter(w)
 	defer slow.flushAndClear()

@@ -20,13 +20,13 @@ import (
 // maxValidDigests is the size of Server.validDigests, in digests of 32 bytes.
 const maxValidDigests = 1 << 17
 
-// Server is an [http.Handler] that serves booting nodes. A Server is safe for concurrent use. Make
-// one with [New]; mount it at the root of a host, or below a prefix with [http.StripPrefix]; call
-// [Server.Close] after the HTTP server has shut down.
+// Server is an [http.Handler] that serves booting nodes. A Server is safe for concurrent use.
+// Create one with [New]; mount it at the root of a host, or below a prefix with [http.StripPrefix];
+// call [Server.Close] after the HTTP server has shut down.
 //
 // # Endpoints
 //
-//	GET  /kickstart/{name}                                    a file of kickstarts/
+//	GET  /kickstart/{name}                                    a file in kickstarts/
 //	GET  /ztp/script                                          what the node's _boot_config "ztp:<script>" names
 //	GET  /ignition/bin                                        the Ignition binary; ?arch=
 //	GET  /ignition/{uid}                                      the config that the node's _ignition names
@@ -35,21 +35,22 @@ const maxValidDigests = 1 << 17
 //	POST /install/password                                    JSON; only when configured
 //	GET  /install/client/installer                            ?cpu= ?os= ?pkg=
 //	GET  /install/client/download/[{type}/[{arch}/]]{name}    ?pkg= ?arch=
-//	GET, POST /boot/…                                         the responses of Config.Director
+//	GET, POST /boot/…                                         served by Config.Director
 //
-// Each GET endpoint outside /boot also responds to HEAD. All endpoints are served below /api/v1
-// too, and packages also as /api/v1/download/…. Other paths are 404.
+// Each GET endpoint outside /boot also accepts HEAD. All endpoints are served below /api/v1 too,
+// and packages also as /api/v1/download/…. Other paths are 404.
 //
 // # Files and templates
 //
 // The server sends an existing file unchanged. If there is no file <name>, but a template
-// <name>.tmpl, the server renders the template for the requesting node. Templates are those of
-// text/template. Their data are .name .uid .addr .mac .uuid .serial .arch .base and .attr.<name>,
-// and an unset value is an error. Values with special characters need a function that escapes them
-// for their context: sh, arg, json or yaml. The server checks once a second whether a cached file
-// has changed. While the store fails, the server uses cached files. A new or changed file is served
-// after a second without further changes, because it may still be incomplete. The server cannot
-// detect a copy that pauses for longer: write large files under another name, and rename them.
+// <name>.tmpl, the server renders the template for the requesting node. Templates use text/template
+// syntax, with the variables .name .uid .addr .mac .uuid .serial .arch .base and .attr.<name>, and
+// an unset value is an error. Values with special characters need a function that escapes them for
+// their context: sh, arg, json or yaml. The server checks once a second whether a cached file has
+// changed. While the store is failing, the server uses cached files. A new or changed file is
+// served after a second without further changes, because it may still be incomplete. The server
+// cannot detect a copy that pauses for longer: write large files under another name, and rename
+// them.
 type Server struct {
 	cfg       Config // with the defaults of Limits
 	err       error  // the problem of a bad configuration
@@ -72,7 +73,7 @@ type Server struct {
 var _ http.Handler = (*Server)(nil)
 
 // New returns a server, and does no I/O. With a bad configuration (see [Config.Check]), all
-// endpoints response 503.
+// endpoints return 503.
 func New(cfg Config) *Server {
 	cfg.Limits = cfg.Limits.withDefaults()
 	if len(cfg.Packages) == 0 {
@@ -98,16 +99,16 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// ServeHTTP responds to one request.
+// ServeHTTP handles one request.
 //
 // Each response has a strong ETag and a Content-Length. Range and conditional requests are
 // supported. Statuses: 404 for an unknown file or node and for an endpoint that is not configured;
 // 403 for a client without permission; 400 for a malformed request; 405; 503 with Retry-After for
 // temporary failures, including an overload and a broken config. Only clients that guess passwords
-// get 429, because Ignition gives up at any 4xx, and retries after a 5xx. The text of a refusal has
-// the syntax of the requested file: a comment for a kickstart file, a failing script for a script.
-// The text explains errors of the client. For errors of the server, the text has a number, under
-// which the log has the details.
+// get 429, because Ignition gives up at any 4xx, and retries after a 5xx. The body of an error
+// response uses the syntax of the requested file: a comment for a kickstart file, a failing script
+// for a script. For a client error, the body gives the reason. For a server error, it gives only a
+// reference number, under which the details are logged.
 func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if hr.Context().Value(refusedKey{}) != nil {
 		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http closes the connection without a response
@@ -201,11 +202,11 @@ func (s *Server) overloadError() error {
 // newRequestID returns a number under which a request can be found in the log.
 func newRequestID() string { return strconv.FormatUint(rand.Uint64(), 36) }
 
-// LostAuditRecords returns the number of fetches without a completed call of Config.Audit: the
-// queue was full, the server was closed, or Audit panicked.
+// LostAuditRecords returns the number of fetches for which Config.Audit did not complete, because
+// the queue was full, the server was closed, or Audit panicked.
 func (s *Server) LostAuditRecords() int64 { return s.audit.lost.Load() }
 
-// Close cancels running conversions of packages, and waits until Config.Audit was called for all
+// Close cancels running package conversions, and waits until Config.Audit has been called for all
 // queued fetches. Later fetches are counted as lost. Errors: Timeout and Canceled when ctx ends
 // first.
 func (s *Server) Close(ctx context.Context) error {

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// URLConfig has the allowed hosts and the TLS configuration of a [URLSource].
+// URLConfig sets the allowed hosts and the TLS configuration of a [URLSource].
 type URLConfig struct {
 	Egress    Egress
 	TLS       *tls.Config // certificate authorities of the site; nil means the system's
@@ -42,12 +42,12 @@ const (
 	fetchTimeout = time.Minute // maximum time of a fetch
 )
 
-// Fetch returns the content of a URL, and the last part of the URL's path as the name. The server's
-// headers for the type and name are ignored.
+// Fetch returns the content of a URL, and the last part of the URL's path as the name. Response
+// headers that give a type or file name are ignored.
 //
 // Errors: Invalid for a malformed URL, or one with a fragment; Denied for a host or address that is
 // not allowed, for a refused redirect, and for the statuses 401 and 403; NotFound for 404 and 410;
-// Unavailable for other statuses, failed connections, and responds of more than limit bytes;
+// Unavailable for other statuses, failed connections, and responses of more than limit bytes;
 // Timeout; Canceled.
 func (s *URLSource) Fetch(ctx context.Context, rawURL string, limit int64) (name string, data []byte, err error) {
 	name, data, err = s.fetchURL(ctx, rawURL, limit)
@@ -71,8 +71,9 @@ func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (s
 	return path.Base("/" + u.Path), data, err
 }
 
-// Copy writes the content of a URL to w, without unpacking compressed content. The errors are those
-// of [URLSource.Fetch]. After an error, w may have a part of the content. Only ctx limits the time.
+// Copy writes the content of a URL to w, without decompressing it. The errors are those of
+// [URLSource.Fetch]. After an error, w may have received part of the content. Only ctx limits the
+// duration.
 func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit int64) error {
 	_, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // copyLimitedResponseBody does
 	if err == nil {

@@ -24,7 +24,7 @@ const (
 	storeID    = "fake-store"
 )
 
-// Backups returns the cluster's object store, which has an ID already: see [backup.StoreID].
+// Backups returns the cluster's object store, which already has an ID: see [backup.StoreID].
 func (c *Cluster) Backups() backup.Store { return objectStore{c} }
 
 type objectStore struct{ c *Cluster }

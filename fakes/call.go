@@ -9,11 +9,11 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
-// Op is the operation of a call to the cluster, for faults and records.
+// Op identifies the operation of a call to the cluster, for matching faults and recording calls.
 type Op string
 
 // The basic operations. The first group reads, and the second group writes. Each service declares
-// its further operations.
+// its own additional operations.
 const (
 	InventoryRead Op = "inventory.read"
 	PowerState    Op = "power.state"
@@ -38,7 +38,7 @@ const (
 type Call struct {
 	Op     Op
 	Host   string
-	Name   string              // of the command, for Exec
+	Name   string              // command name, for Exec
 	By     lifecycle.Execution // the run and step that made the call, if known
 	Detail string              // depends on Op: a power action, an object's key, boot parameters
 	Time   time.Time
@@ -49,7 +49,7 @@ type Call struct {
 }
 
 // Context returns the context of the call, or nil if the call has none. A hook can use the context
-// to identify the caller, and to notice the end of the caller's wait.
+// to identify the caller, and to notice when the caller stops waiting.
 func (c Call) Context() context.Context { return c.ctx }
 
 // callHooks has the functions set by [Cluster.OnCall].
@@ -60,9 +60,10 @@ type callHooks struct {
 }
 
 // OnCall sets functions that are called before and after each call to the cluster, without a lock
-// held. Tests use them to kill or pause a controller. An error of before becomes the call's error,
-// without effect. An error of after becomes the call's error, after the effect. Either function may
-// be nil. Even one run calls from several goroutines, for example for its heartbeats.
+// held. Tests use them to kill or pause a controller. If before returns an error, the call fails
+// with it and has no effect. If after returns an error, the call fails with it after taking effect.
+// Either function may be nil. Both must be safe for concurrent use, because even a single run makes
+// calls from several goroutines, for example for its heartbeats.
 func (c *Cluster) OnCall(before, after func(Call) error) {
 	c.hooks.mu.Lock()
 	defer c.hooks.mu.Unlock()

@@ -65,7 +65,7 @@ func (c clusterInternals) CephServices() []string {
 
 // FailureTolerance returns how many more masters may fail before etcd loses its quorum, and how
 // many more storage nodes before Ceph falls below its minimum. A negative number means that the
-// quorum or minimum is lost already.
+// quorum or minimum is already lost.
 func (c *Cluster) FailureTolerance() (masters, storage int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -36,7 +36,7 @@ func (c *Cluster) RegisterSecret(value string) {
 	c.secrets = append(c.secrets, value)
 }
 
-// RestrictWritesTo sets the nodes that the program may change. A change of any other node violates
+// RestrictWritesTo sets the nodes that the program may change. Changing any other node violates
 // I10. Without names, no node may be changed. By default, all nodes may be changed.
 func (c *Cluster) RestrictWritesTo(names ...string) {
 	c.mu.Lock()
@@ -45,9 +45,10 @@ func (c *Cluster) RestrictWritesTo(names ...string) {
 }
 
 // Check returns the violations so far, without duplicates. The checks that need a run's records use
-// [Cluster.Journal], or the journal of [Cluster.SetStoresForChecks].
+// [Cluster.Journal], or the journal passed to [Cluster.SetStoresForChecks].
 //
-// These rules apply to every call through the cluster's transports, inside a job or not:
+// These rules apply to every call through the cluster's transports, whether or not it is part of a
+// job:
 //
 //   - I1: stopping a master or its etcd service must not cost etcd its quorum, and removing members
 //     must leave a majority of the masters in service. Stopping a storage node or its Ceph daemons
@@ -56,8 +57,9 @@ func (c *Cluster) RestrictWritesTo(names ...string) {
 //   - I17: a node that the program has stopped must not be uncordoned before it has booted again.
 //
 // A node is stopped by any power command except "on", and by a reboot or shutdown command. The
-// fakes do not read scripts: your own command counts if its [CommandFunc] calls [Machine.Reboot],
-// [Machine.PowerOff] or [Machine.SetServiceEnabled] on its machine before returning.
+// fakes do not interpret scripts: your own command counts if its [CommandFunc] calls
+// [Machine.Reboot], [Machine.PowerOff] or [Machine.SetServiceEnabled] on its machine before
+// returning.
 //
 // All other calls to the methods of [Machine] and of the administrator's handles inject faults, and
 // are exempt. So is a power operation with [ncn.Force]. A test that breaks one of these rules on
@@ -99,8 +101,8 @@ func (c *Cluster) Check() []Violation {
 // SetStoresForChecks sets the journal and the backup store that the checks read. Call
 // SetStoresForChecks if the program under test has its own journal or store, or changes the cluster
 // over the network. Otherwise, the checks that need a run's records are skipped. Network calls do
-// not name their run, so I6, I9, I10, I14 and I20 are not checked for them, and I21 only for wipes,
-// which are identified by their tokens.
+// not identify their run, so I6, I9, I10, I14 and I20 are not checked for them, and I21 only for
+// wipes, which are identified by their tokens.
 func (c *Cluster) SetStoresForChecks(journal journal.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,7 +110,7 @@ func (c *Cluster) SetStoresForChecks(journal journal.Journal, backups backup.Sto
 }
 
 // wasChangedFromUnknownJournal reports whether a run has changed the machine, although the
-// cluster's journal is missing that run, and the test has named no other journal.
+// cluster's journal does not contain that run, and the test has named no other journal.
 func (c *Cluster) wasChangedFromUnknownJournal(m *Machine) bool {
 	if c.watchedJournal != journal.Journal(c.journal) {
 		return false

@@ -23,7 +23,7 @@ type ownEntry struct {
 	Phase    ncn.Phase        `json:"phase"`
 	Before   ncn.Moment       `json:"before"`
 	Roles    []lifecycle.Role `json:"roles"`
-	Named    bool             `json:"named"`    // the spec names the entry
+	Named    bool             `json:"named"`    // the spec names the action or check
 	LeftOut  string           `json:"leftOut"`  // why a run has no steps for the action
 	Complete bool             `json:"complete"` // according to the run's plan, earlier runs did the action
 }
@@ -97,7 +97,8 @@ func (r runRecords) succeededAt(step string) int {
 
 func (r runRecords) hasSucceeded(step string) bool { return r.succeededAt(step) > 0 }
 
-// hasSettled reports whether the run has completed or waived the entry, or found it not needed.
+// hasSettled reports whether the run has completed or waived the action or check, or found it not
+// needed.
 func (r nodeRun) hasSettled(e ownEntry) bool {
 	isLeftOut := func(a ownEntry) bool { return a.Name == e.Name && a.LeftOut != "" }
 	if r.waivers[e.Name] != "" || slices.ContainsFunc(r.facts.Actions, isLeftOut) {
@@ -114,7 +115,7 @@ func (r nodeRun) hasSettled(e ownEntry) bool {
 }
 
 // hasPassedThrough reports whether a run that is done has taken its node through the place of the
-// entry. An action that the spec names must run in any case.
+// action or check. An action that the spec names must run in any case.
 func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 	hasVerified := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
 	switch {
@@ -151,8 +152,8 @@ func (c *Cluster) loadJobEntries(id string) (entries []ownEntry, isOriginal bool
 	return slices.Concat(facts.Actions, facts.Checks, facts.Session.Actions, facts.Session.Checks), isOriginal
 }
 
-// checkNothingDropped checks the entries of a run's job for which isDue is true. event names what
-// has made them due.
+// checkNothingDropped checks the actions and checks of a run's job for which isDue is true. event
+// names what has made them due.
 func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(nodeRun, ownEntry) bool) {
 	runs := c.loadNodeRuns(m.node.Name)
 	at := slices.IndexFunc(runs, func(r nodeRun) bool { return r.Run == id })

@@ -24,10 +24,10 @@ func (c clusterInternals) WatchDisruptions(limitOf func(lifecycle.Execution) int
 	c.limitOf, c.pollInterval = limitOf, pollInterval
 }
 
-// share is a machine's part in the limits.
+// share records how a machine counts toward the limit of unavailable nodes.
 type share struct {
-	takenBy string // the last run that has found the machine in service, and has taken it out
-	limit   int    // the widest of the runs since the machine's last return
+	takenBy string // the last run that found the machine in service and took it out of service
+	limit   int    // the highest limit among the runs since the machine last returned to service
 }
 
 func (m *Machine) noteLimit(by lifecycle.Execution) {
@@ -60,7 +60,7 @@ func (m *Machine) isUnverified() bool {
 }
 
 // checkMayTakeOut checks a run that cordons or changes its machine. Runs need not act in the order
-// in which they got their turns, so the widest limit among the nodes that are out applies.
+// in which they got their turns, so the highest limit among the unavailable nodes applies.
 func (m *Machine) checkMayTakeOut(run string, plan *callerPlan) {
 	isUnderRepair := m.c.limitOf != nil && m.share.takenBy == "" && m.isUnverified()
 	if m.isTakenOut() || isUnderRepair {

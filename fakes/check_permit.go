@@ -57,8 +57,8 @@ func (c *Cluster) listBackupKeys(prefix string) (keys []string) {
 	return keys
 }
 
-// planIDOf returns the ID by which permits name a run. It returns "" for a run that the journal
-// lacks, and for a program's own plan, which has no means to store a permit.
+// planIDOf returns the ID by which permits name a run. It returns "" for a run that is not in the
+// journal, and for a program's own plan, which has no means to store a permit.
 func (c *Cluster) planIDOf(run string) string {
 	records, err := c.watchedJournal.Records(context.Background(), run)
 	if err != nil || len(records) == 0 || records[0].Plan == nil || !strings.HasPrefix(records[0].Plan.Kind, "ncn.") {

@@ -70,7 +70,7 @@ type verification struct {
 type pendingItem struct {
 	ownEntry
 	hasSucceeded bool
-	hasRun       bool // else the entry may be a function with the name of a command
+	hasRun       bool // if false, the item may be a Go function that has the name of a command
 }
 
 // executorID identifies one process of a run.
@@ -88,7 +88,7 @@ func (e ownEntry) command() string {
 	return "check." + e.Name
 }
 
-// listUnpaid returns the commands that must succeed before a moment.
+// listUnpaid returns the commands that must still succeed before the given moment.
 func (p *verification) listUnpaid(before ncn.Moment) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
 		d := p.scripts[command]
@@ -235,7 +235,7 @@ func (m *Machine) checkTakesNoPodsUnverified() {
 	}
 }
 
-// checkProverCordonsAgain checks a call in a verification.
+// checkProverCordonsAgain checks a call that is made during a verification.
 func (m *Machine) checkProverCordonsAgain(by lifecycle.Execution) {
 	p, now := &m.verification, m.c.clock.Now()
 	if p.prover != executorOf(by) {

@@ -23,27 +23,27 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-// Layout configures the nodes and the times of a cluster. The zero Layout has no nodes.
+// Layout configures a cluster's nodes and timings. The zero Layout has no nodes.
 type Layout struct {
 	Masters, Workers, Storage int
 	// Compute is the number of diskless compute nodes: see [Cluster.Compute].
 	Compute int
 
-	// Nodes are further nodes with their own names, for example from a site's inventory.
+	// Nodes are additional nodes with their own names, for example from a site's inventory.
 	Nodes []lifecycle.Node
 
-	// Kubeadm replaces CSM by Debian, a cluster of kubeadm, and package netboot.
-	// The nodes are named master1, worker1 and so on. Storage, Release and PhoneHome belong to CSM,
-	// and are ignored. See "A site without CSM" in docs/fakes.md.
+	// Kubeadm replaces CSM with Debian, a kubeadm cluster, and package netboot. The nodes are named
+	// master1, worker1 and so on. Storage, Release and PhoneHome belong to CSM, and are ignored.
+	// See "A site without CSM" in docs/fakes.md.
 	Kubeadm bool
-	// NoBMC leaves the BMCs of a kubeadm site out. Its machines try the network first at each boot.
+	// NoBMC omits the BMCs of a kubeadm site. Its machines then try network boot first every time.
 	NoBMC bool
 
-	// Release is the release of CSM that the cluster simulates. Default: CSM16.
+	// Release is the CSM release that the cluster simulates. Default: CSM16.
 	Release Release
 
 	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a
-	// site can arrange in runcmd. The images of CSM 1.2 to 1.6 announce nothing.
+	// site can arrange in runcmd. The CSM 1.2 to 1.6 images do not do this.
 	PhoneHome bool
 
 	// Fast is for programs on the real clock, such as Examples. POST, Boot, Erase and PowerDelay
@@ -57,14 +57,13 @@ type Layout struct {
 	POST, Boot time.Duration
 	// Erase is the time to erase one disk. Default: 2 s.
 	Erase time.Duration
-	// PowerDelay is the time between the acceptance of a power command and its effect. Default: 3
-	// s.
+	// PowerDelay is how long an accepted power command takes to have an effect. Default: 3 s.
 	PowerDelay time.Duration
-	// Pace is the speed of Kubernetes, CFS, CPS, BOS and Slurm relative to real ones: at 2, a pod
-	// starts in half the time. Default: 4 minutes divided by Boot, and at least 1.
+	// Pace is the speed of Kubernetes, CFS, CPS, BOS and Slurm relative to the real services: at 2,
+	// a pod starts in half the time. Default: 4 minutes divided by Boot, and at least 1.
 	Pace float64
-	// EvictTime is the time that the API server needs to respond to an eviction. Default: 0. Real
-	// API servers need about 100 ms.
+	// EvictTime is how long the API server takes to respond to an eviction. Default: 0. Real API
+	// servers take about 100 ms.
 	EvictTime time.Duration
 }
 
@@ -82,7 +81,7 @@ type Cluster struct {
 	guarded            []*Machine // may have a guard that waits
 	byXName            map[string]*Machine
 	byBMC              map[string]*Machine
-	routes             map[string]string // node name -> name of the machine that responds there
+	routes             map[string]string // node name -> name of the machine at its address
 	bss                *membss.Store
 	kube               *kubemodel.Cluster
 	kubeadmVersion     string // kubernetesVersion in the ConfigMap kubeadm-config
@@ -229,8 +228,8 @@ type TB interface {
 	Cleanup(func())
 }
 
-// NewCluster returns [New](layout) for a test. At its end, the test fails for each [Violation], and
-// for each injected fault that no call has triggered.
+// NewCluster returns [New](layout) for a test. When the test ends, it fails for each [Violation],
+// and for each injected fault that no call has triggered.
 func NewCluster(tb TB, layout Layout) *Cluster {
 	tb.Helper()
 	c := New(layout)
@@ -247,7 +246,7 @@ func NewCluster(tb TB, layout Layout) *Cluster {
 	return c
 }
 
-// Journal returns the cluster's own journal in memory, which [Cluster.Check] reads.
+// Journal returns the cluster's own in-memory journal, which [Cluster.Check] reads.
 func (c *Cluster) Journal() *journal.Memory { return c.journal }
 
 // inventoryNode returns a node from the inventory.
@@ -259,14 +258,14 @@ func (c *Cluster) inventoryNode(name string) (lifecycle.Node, bool) {
 	return m.node, true
 }
 
-// Machine returns the machine of that name, or nil.
+// Machine returns the named machine, or nil.
 func (c *Cluster) Machine(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machines[name]
 }
 
-// Machines returns all machines in the order of their names.
+// Machines returns all machines sorted by name.
 func (c *Cluster) Machines() []*Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -282,15 +281,15 @@ func (c *Cluster) sortedMachines() []*Machine {
 	return all
 }
 
-// Misroute redirects connections for the node name to the machine of the node at, like a reused
-// address or a swapped cable. Misroute(name, name) restores the route.
+// Misroute redirects connections for the node called name to the machine of the node called at,
+// simulating a reused address or a swapped cable. Misroute(name, name) restores the route.
 func (c *Cluster) Misroute(name, at string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.routes[name] = at
 }
 
-// machineAtAddress returns the machine that responds at the node's address.
+// machineAtAddress returns the machine that is reachable at the node's address.
 func (c *Cluster) machineAtAddress(name string) *Machine {
 	if at, ok := c.routes[name]; ok {
 		name = at
@@ -368,8 +367,8 @@ func (c *Cluster) CSM() csm.Services {
 	return csm.Services{BSS: c.BSS(), CFS: c.CFS(), CPS: c.CPS(), IMS: clusterInternals{c}, HSM: clusterInternals{c}}
 }
 
-// MachineAtAddress returns the machine that responds at the address of the node name, or nil. This
-// is the node's own machine, unless [Cluster.Misroute] has redirected the name.
+// MachineAtAddress returns the machine that is reachable at the address of the node name, or nil.
+// This is the node's own machine, unless [Cluster.Misroute] has redirected the name.
 func (c clusterInternals) MachineAtAddress(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()

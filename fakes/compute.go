@@ -35,21 +35,22 @@ const (
 	squeueJobs     = "slurm.jobs"
 )
 
-// Compute returns the actions on the cluster's compute nodes: see [Layout].Compute.
+// Compute returns a handle for controlling the cluster's compute nodes: see [Layout].Compute.
 func (c *Cluster) Compute() memcompute.Admin { return c.compute.Admin() }
 
 // ComputeStore returns the records of BOS and the groups of HSM, for HTTP servers.
 func (c clusterInternals) ComputeStore() computemodel.Store { return c.compute.Store() }
 
 // BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot
-// takes the times in [Layout], and up to a minute more until BOS notices the end.
+// takes as long as [Layout] specifies, plus up to a minute until BOS notices that it has finished.
 func (c *Cluster) BOS() crus.Boot { return c.compute.BOS() }
 
 // Slurm returns the cluster's workload manager, which is safe for concurrent use.
 //
-// The fake has the observed behavior of Slurm 22.05.8 with its defaults: a node is down after a
-// reboot, and keeps its drain; a resumed node does not respond for a moment; an update of several
-// nodes changes the possible ones; a killed slurmctld loses the last changes.
+// The fake reproduces the observed behavior of Slurm 22.05.8 with its defaults: a node is down
+// after a reboot, and keeps its drain; a resumed node does not respond for a moment; an update of
+// several nodes changes those that can be changed; a killed slurmctld loses the most recent
+// changes.
 func (c *Cluster) Slurm() crus.WLM { return c.compute.Slurm() }
 
 // Groups returns the groups in HSM, which are safe for concurrent use. Like the real service, HSM

@@ -16,8 +16,8 @@ import (
 )
 
 // BSS returns a client of the boot script service. As in the real service, concurrent writes can
-// overwrite each other. Each call returns a new client. Like that of [bss.New], the client has
-// its own locks.
+// overwrite each other. Each call returns a new client. Like a client from [bss.New], each has its
+// own locks.
 func (c *Cluster) BSS() bss.API { return &bssClient{c: c} }
 
 type bssClient struct {

@@ -45,7 +45,7 @@ func (c *Cluster) addCFSComponent(m *Machine) {
 // CFS returns the cluster's configuration service, safe for concurrent use.
 //
 // A boot or an installation changes nothing in CFS. 5 s after the end of each boot, the node's
-// state reporter enables the component with the status pending. 60 s later, the status is
+// state reporter enables the component and sets its status to pending. 60 s later, the status is
 // configured. Without a desired configuration, the status is unconfigured instead. Sources:
 // cfs-state-reporter, components/state.py; config-framework-service, controllers/components.py.
 func (c *Cluster) CFS() csm.Configuration { return cfsClient{c} }

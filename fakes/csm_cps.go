@@ -53,10 +53,10 @@ func (p *cpsState) addPod(node, state string) *csm.Projector {
 
 // CPS returns the cluster's projection service, safe for concurrent use.
 //
-// At the start, the first worker has a projector. A projector ends when its machine goes down, and
-// is not restarted automatically. A new projector is running after 10 s, or 10 s after the end of
+// Initially, the first worker has a projector. A projector stops when its machine goes down, and is
+// not restarted automatically. A new projector is running after 10 s, or 10 s after the end of
 // cloud-init if the node is not up yet. From [CSM17] on, the service is not installed, and every
-// call is NotFound.
+// call returns NotFound.
 func (c *Cluster) CPS() csm.Projection { return cpsClient{c} }
 
 type cpsClient struct{ c *Cluster }

@@ -12,9 +12,9 @@ import (
 // CredentialRead is a read of a BMC's credential. Call.Host is the node.
 const CredentialRead Op = "credentials.read"
 
-// SetBMCCredential changes the credential that the site's credential store has for the BMC of a
-// node. The zero Credential removes it. A network BMC of package fakebmc keeps its password, which
-// must be changed separately.
+// SetBMCCredential changes the credential for a node's BMC in the site's credential store. The zero
+// Credential removes it. A network BMC from package fakebmc keeps its password, which must be
+// changed separately.
 func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 )
 
 // LoadBSS loads boot parameters from a dump: the JSON array that GET /boot/v1/bootparameters
-// returns. Entries of hosts that are not in the dump stay. Running machines get the kernel command
-// line and image of the dump, as if they had booted with it. A malformed dump, or an entry without
-// host and image, is Invalid, and changes nothing.
+// returns. Entries for hosts that are not in the dump are kept. Running machines get the kernel
+// command line and image of the dump, as if they had booted with it. A malformed dump, or an entry
+// without host and image, is Invalid, and changes nothing.
 func (c *Cluster) LoadBSS(r io.Reader) error {
 	var dump []membss.BootParams
 	if err := json.NewDecoder(r).Decode(&dump); err != nil {

@@ -42,9 +42,10 @@ func (m *Machine) isGossSuiteFile(name string) bool {
 	return yaml && path.Dir(name) == gossSuites && m.hasGossSuite(suite)
 }
 
-// FailGossTest makes a test fail on a node until [Cluster.HealGossTest], in all suites with a test
-// of that title. If the release has no such test, FailGossTest adds it to all suites. Titles
-// are short names of HPE's test files, such as "bgp-neighbor", "clock-skew" and "nodes-ready".
+// FailGossTest makes a test fail on a node in every suite that has a test with that title, until
+// [Cluster.HealGossTest] is called. If the release has no such test, FailGossTest adds it to all
+// suites. Titles are short names of HPE's test files, such as "bgp-neighbor", "clock-skew" and
+// "nodes-ready".
 func (c *Cluster) FailGossTest(node, title string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

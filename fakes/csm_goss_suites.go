@@ -126,8 +126,8 @@ var gossTests = []gossTest{
 	{title: "spire-pods", id: "k8s_verify_spire_pods", suites: healthKube, until: CSM12},
 }
 
-// passesGossTest judges the subjects that the cluster simulates. Other tests pass, and so does the
-// test of a service that the cluster lacks.
+// passesGossTest evaluates the tests of components that the cluster simulates. Other tests pass,
+// and so does the test of a service that the cluster does not have.
 func (m *Machine) passesGossTest(title string, password lifecycle.Secret) bool {
 	c, name := m.c, m.node.Name
 	switch title {

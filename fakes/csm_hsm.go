@@ -28,7 +28,7 @@ func (c *Cluster) LockBMC(name, by, why string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.Locked, l.By, l.Reason = true, by, why })
 }
 
-// UnlockBMC removes the lock of [Cluster.LockBMC].
+// UnlockBMC removes a lock set by [Cluster.LockBMC].
 func (c *Cluster) UnlockBMC(name string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.Locked = false })
 }
@@ -156,7 +156,7 @@ func (c *Cluster) hostOfComponents(xnames []string) string {
 
 // Locks returns the locks in HSM for a program with these deputy keys. Locks is safe for concurrent
 // use. As in package csm, a BMC counts as locked if the BMC or one of its nodes is locked. Unlike
-// HSM, Locks tells who locked the BMC.
+// HSM, Locks reports who locked the BMC.
 func (c *Cluster) Locks(deputyKeys ...string) power.Locks { return locksClient{c, deputyKeys} }
 
 type locksClient struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// IMSRead is a request for the record of an image.
+// IMSRead is a request for an image record.
 const IMSRead Op = "ims.read"
 
 func defaultBootImages() map[string]string {
@@ -46,9 +46,9 @@ func (c *Cluster) RemoveBootImage(image string) {
 	delete(c.bootImages, image)
 }
 
-// BreakBootImage makes an image unbootable, such as "ncn-images/k8s/0.1.110". A node that boots the
-// image fetches its boot script, is installed, and then stays powered on without ever coming up.
-// Running nodes are not affected. At a kubeadm site, name the image as in "debian/13".
+// BreakBootImage makes an image, such as "ncn-images/k8s/0.1.110", unbootable. A node that boots
+// the image fetches its boot script, is installed, and then stays powered on without ever coming
+// up. Running nodes are not affected. At a kubeadm site, name the image as in "debian/13".
 func (c *Cluster) BreakBootImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

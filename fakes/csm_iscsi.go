@@ -31,14 +31,14 @@ const HSMNodesRead Op = "hsm.nodes-read"
 // (config_sbps_iscsi_targets.yml), docs-csm (operations/iscsi_sbps), open-iscsi and Linux.
 //
 //   - After an installation, CFS labels the worker iscsi=sbps, and creates its target. Three
-//     minutes later, the LUNs appear one by one, in another order than before.
+//     minutes later, the LUNs appear one by one, in a different order than before.
 //   - From CSM 1.7 on, the target of a worker without the label is disabled, and keeps its LUNs.
 //   - A client logs in to all targets at its boot, and sees the LUNs that exist at the login.
-//   - A session outlasts its target, and reconnects by itself. If the LUNs have other numbers then,
-//     that violates I8.
-//   - The state of a session is LOGGED_IN, or FAILED while its target is away.
+//   - A session outlives its target, and reconnects by itself. If the LUNs have been renumbered by
+//     then, that violates I8.
+//   - The state of a session is LOGGED_IN, or FAILED while its target is down.
 //   - Clients have iscsid.safe_logout=Yes, so a session that has disks cannot log out.
-//   - dynamic_sessions of a target ends after 4096 bytes.
+//   - A target's dynamic_sessions is truncated at 4096 bytes.
 //
 // The target's restart after a scan (each one in sbps-marshal 1.0.2, the first in 1.0.3) and
 // iscsid's restart are not simulated.

@@ -5,7 +5,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Release is the release of CSM that a cluster plays. The sources are repositories of
+// Release is the CSM release that a cluster simulates. The sources are repositories under
 // github.com/Cray-HPE, in the branches release/1.2 to 1.6.
 //
 //	                     1.2                 1.4          1.6          source
@@ -22,34 +22,34 @@ import (
 //
 // # CSM 1.7
 //
-// The cluster plays a fresh installation. The sources are single files of docs-csm, mainly the
-// release notes. 1.7 differs from 1.6 as follows:
+// The cluster simulates a fresh installation. The sources are individual files in docs-csm, mainly
+// the release notes. 1.7 differs from 1.6 as follows:
 //
 //   - The images have the versions 7.2.x, and Kubernetes is 1.32.5.
 //   - Cilium replaces Weave, and the global meta-data in BSS have k8s-primary-cni=cilium. An
 //     upgraded site keeps Weave until cilium_migration.sh has run.
 //   - CPS is not installed, and the Hook cos-prechecks-for-worker-reboots is gone (USS-4483).
 //
-// No source shows the following for 1.7, so the cluster behaves like 1.6: the suites of the health
-// checks, the kernel's parameters, the disks, the first boot (kubernetes-cloudinit.sh), the
-// promotion of a master, the other Hook objects, and the scripts after an upgrade. It is also
-// unknown whether workers still have the module dvs, and whether 7.2.x has a later patch of
-// Kubernetes than CSM 1.7.0.
+// No source shows the following for 1.7, so the cluster behaves like 1.6: the health check suites,
+// the kernel parameters, the disks, the first boot (kubernetes-cloudinit.sh), the promotion of a
+// master, the other Hook objects, and the scripts after an upgrade. It is also unknown whether
+// workers still have the module dvs, and whether 7.2.x has a later Kubernetes patch release than
+// CSM 1.7.0.
 //
-// The cluster does not simulate rack resiliency, Fabric Manager nodes, Kyverno's check of
-// signatures, and the interim versions of Kubernetes during the upgrade from 1.6.
+// The cluster does not simulate rack resiliency, Fabric Manager nodes, Kyverno's signature checks,
+// or the intermediate Kubernetes versions during the upgrade from 1.6.
 //
-// # Versions of Kubernetes
+// # Kubernetes versions
 //
 // A kubelet has the version of its node's image. If neither the image's path nor its name in IMS
-// tells the release, the version stays.
+// identifies the release, the version is unchanged.
 //
-// A reinstalled master's API server has the version in the ConfigMap kubeadm-config, whatever the
-// image is (kubeadm join). upgrade_control_plane.sh gives the ConfigMap and all API servers the
+// A reinstalled master's API server has the version in the ConfigMap kubeadm-config, regardless of
+// the image (kubeadm join). upgrade_control_plane.sh gives the ConfigMap and all API servers the
 // version of the image on which the script runs. prerequisites.sh of CSM 1.6 sets the ConfigMap to
 // 1.24.17 beforehand (its state PREPARE_KUBEADM), so each master changes with its rebuild. The
-// cluster takes /etc/cray/upgrade/csm/csm-1.6.N/prereqs.done on a master as that script's run. It
-// does not enforce the version skew policy.
+// cluster treats /etc/cray/upgrade/csm/csm-1.6.N/prereqs.done on a master as evidence that this
+// script has run. It does not enforce the version skew policy.
 type Release string
 
 // The releases. A newer release compares as greater.
@@ -60,11 +60,11 @@ const (
 	CSM17 Release = "1.7"
 )
 
-// Images returns the images that the nodes of a new cluster run: that of masters and workers, and
-// that of storage nodes.
+// Images returns the images that the nodes of a new cluster run: one for masters and workers, and
+// one for storage nodes.
 func (r Release) Images() (kubernetes, storage ncn.ImageRef) { return r.imagesAtPatch(0) }
 
-// NextImages returns newer images of the same release, which are uploaded already.
+// NextImages returns newer images of the same release, which have already been uploaded.
 func (r Release) NextImages() (kubernetes, storage ncn.ImageRef) { return r.imagesAtPatch(1) }
 
 func (r Release) imagesAtPatch(patch int) (kubernetes, storage ncn.ImageRef) {

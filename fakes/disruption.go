@@ -8,8 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// TakeOutOfService cordons nodes on behalf of the administrator by, for the reason why. Nothing
-// else changes on the nodes.
+// TakeOutOfService cordons nodes on behalf of the administrator named in by, with the reason given
+// in why. Nothing else changes on the nodes.
 func (c *Cluster) TakeOutOfService(by, why string, names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

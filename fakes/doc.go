@@ -19,7 +19,7 @@
 // # Where to start
 //
 //   - Build a cluster: [NewCluster] with a [Layout]. [Cluster.Site] returns the site for package
-//     ncn. [Cluster.Power], [Cluster.Exec], [Cluster.Kube] and others return single clients, so
+//     ncn. [Cluster.Power], [Cluster.Exec], [Cluster.Kube] and others return individual clients, so
 //     that your own PDU or runner can wrap one.
 //   - Inject a fault into the calls that a [Match] selects: [Cluster.Fail], [Cluster.Slow],
 //     [Cluster.Hang], [Cluster.LoseReply], [Cluster.Ignore], [Cluster.DelayEffect],
@@ -36,7 +36,7 @@
 // [NewCluster] fails the test for each violated invariant ([Cluster.Check]), and for each fault
 // that no call has triggered.
 //
-// Inside a job or not, the fakes report a call that costs etcd its quorum, makes Ceph unavailable,
+// Even outside a job, the fakes report a call that costs etcd its quorum, makes Ceph unavailable,
 // or stops an undrained node; [AllowUnsafe] exempts a call. [Cluster.Check] has the rules.
 // docs/fakes.md lists all invariants, what is not detected or simulated, and the known differences
 // from real systems.

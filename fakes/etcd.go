@@ -16,7 +16,7 @@ import (
 
 // Calls to the masters' etcd cluster.
 const (
-	EtcdRead   Op = "etcd.read" // of the members, or a snapshot
+	EtcdRead   Op = "etcd.read" // lists the members, or takes a snapshot
 	EtcdChange Op = "etcd.change"
 )
 

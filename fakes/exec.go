@@ -16,13 +16,14 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Exec returns a [lifecycle.Runner] for the cluster's nodes. The runner simulates the commands of
-// this module by their names. Tests can add commands with [Cluster.HandleCommand].
+// Exec returns a [lifecycle.Runner] for the cluster's nodes. The runner simulates this module's
+// commands, which it recognizes by name. Tests can add commands with [Cluster.HandleCommand].
 func (c *Cluster) Exec() lifecycle.Runner { return commandRunner{c} }
 
-// CommandFunc implements a test's own command on a machine. A CommandFunc is called without a lock.
-// While it runs, [Machine.Reboot], [Machine.PowerOff] and [Machine.SetServiceEnabled] on m count as
-// effects of the command, and are checked like any other call of the program.
+// CommandFunc implements a test's own command on a machine. A CommandFunc is called without the
+// cluster's lock held. While it runs, [Machine.Reboot], [Machine.PowerOff] and
+// [Machine.SetServiceEnabled] on m count as effects of the command, and are checked like any other
+// call that the program makes.
 type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error
 
 // HandleCommand sets the function for commands of that name. The commands of an ncn.Script are

@@ -15,7 +15,7 @@ import (
 type Match struct {
 	Op    Op
 	Host  string
-	Name  string // of the command, for Exec
+	Name  string // command name, for Exec
 	Count int    // number of affected calls; 0 means 1
 	Skip  int    // number of matching calls before the first affected one
 }
@@ -23,7 +23,7 @@ type Match struct {
 // On returns a Match for the operation on one host.
 func (o Op) On(host string) Match { return Match{Op: o, Host: host} }
 
-// Command returns a Match for the command of that name; o must be [Exec].
+// Command returns a Match for the named command; o must be [Exec].
 func (o Op) Command(name string) Match { return Match{Op: o, Name: name} }
 
 // On restricts the match to one host.
@@ -43,7 +43,7 @@ type fault struct {
 	Match
 	kind      lifecycle.Kind // the call fails, and has no effect
 	slow      time.Duration  // the call takes that long
-	hang      bool           // the call never responds
+	hang      bool           // the call never returns
 	loseReply bool           // the effect happens, the response is lost
 	ignore    bool           // the response is success, and there is no effect
 	late      time.Duration  // the response is success, and the effect comes later
@@ -66,17 +66,17 @@ func (c *Cluster) Hang(m Match) { c.addFault(&fault{Match: m, hang: true}) }
 // were lost.
 func (c *Cluster) LoseReply(m Match) { c.addFault(&fault{Match: m, loseReply: true}) }
 
-// Ignore makes matching calls succeed without effect, like a BMC that drops a command, or a lost
-// write.
+// Ignore makes matching calls succeed without effect, like a BMC that drops a command, or a write
+// that is lost.
 func (c *Cluster) Ignore(m Match) { c.addFault(&fault{Match: m, ignore: true}) }
 
 // DelayEffect makes matching calls succeed at once, and delays their effect by d.
 func (c *Cluster) DelayEffect(m Match, d time.Duration) { c.addFault(&fault{Match: m, late: d}) }
 
-// ServeStale makes matching reads return the state before the last write.
+// ServeStale makes matching reads return the state from before the last write.
 func (c *Cluster) ServeStale(m Match) { c.addFault(&fault{Match: m, stale: true}) }
 
-// Crash cuts the node's power after the effect of a matching call.
+// Crash cuts the node's power after a matching call has taken effect.
 func (c *Cluster) Crash(m Match) { c.addFault(&fault{Match: m, crash: true}) }
 
 func (c *Cluster) addFault(f *fault) {

@@ -28,10 +28,10 @@ const (
 )
 
 // Kube returns the Kubernetes API of the cluster. The masters and workers are its nodes. See
-// [Cluster.Kubernetes] for the actions of tests and administrators.
+// [Cluster.Kubernetes] for a handle for tests and administrator actions.
 func (c *Cluster) Kube() kube.API { return c.kube.API() }
 
-// Kubernetes returns the actions on the Kubernetes part of the cluster.
+// Kubernetes returns a handle for controlling the Kubernetes part of the cluster.
 func (c *Cluster) Kubernetes() memkube.Admin { return c.kube.Admin() }
 
 // KubeStore returns the objects of the Kubernetes API, for HTTP servers.

@@ -37,7 +37,7 @@ const (
 
 // kubeadmSite is what a kubeadm site has in place of the services of CSM.
 type kubeadmSite struct {
-	server    http.Handler       // that machines ask; nil if none responds
+	server    http.Handler       // the boot server; nil if there is none
 	installer *netboot.Installer // of the last call of Cluster.Netboot
 	joins     kubeadmState
 }
@@ -79,8 +79,8 @@ func (c *Cluster) configureKubeadmSite(site *ncn.Site) {
 }
 
 // ServeBoot sets the boot server of a kubeadm site. Each request has the node's Addr as its
-// RemoteAddr, and the first is for /boot/ipxe. With nil, no server responds. Default: the server of
-// the last call of [Cluster.Netboot] or [Cluster.Site].
+// RemoteAddr, and the first is for /boot/ipxe. With nil, no server responds. Default: the server
+// from the last call to [Cluster.Netboot] or [Cluster.Site].
 func (c *Cluster) ServeBoot(server http.Handler) {
 	defer c.wakeGuards()
 	c.mu.Lock()
@@ -89,10 +89,10 @@ func (c *Cluster) ServeBoot(server http.Handler) {
 	c.kubeadm.server = server
 }
 
-// Netboot returns an installer of package netboot that keeps its orders in the journal, and makes
-// it the boot server. Its calls pass through the cluster's hooks, faults and checks. It has the
-// templates for FAI, and the images debian/12 (the default), debian/13 and debian/14.
-// [Cluster.Site] calls Netboot with [Cluster.Journal].
+// Netboot returns a netboot installer that stores its orders in the journal, and makes it the boot
+// server. Its calls pass through the cluster's hooks, faults and checks. It has the templates for
+// FAI, and the images debian/12 (the default), debian/13 and debian/14. [Cluster.Site] calls
+// Netboot with [Cluster.Journal].
 func (c *Cluster) Netboot(journal journal.Journal) ncn.Installer {
 	templates, _ := netboot.Templates("fai") // never fails
 	installer := netboot.New(netboot.Config{
@@ -200,9 +200,9 @@ func (m *Machine) hasOpenOrder() bool {
 	return err == nil && status.Next.Armed
 }
 
-// SetBuildFlag arms a node of a kubeadm site, like the build mode of Foreman. Call it from the Arm
-// of your own [ncn.Installer]. At its next network boot, the node erases its first disk without
-// asking, installs the image without [ncn.StampFile], and clears the flag.
+// SetBuildFlag arms a node of a kubeadm site, like Foreman's build mode. Call it from the Arm
+// method of your own [ncn.Installer]. At its next network boot, the node erases its first disk
+// without asking, installs the image without [ncn.StampFile], and clears the flag.
 func (c *Cluster) SetBuildFlag(ctx context.Context, node string, image ncn.ImageRef) error {
 	return c.withKubeadmMachine(ctx, Call{Op: InstallerArm, Host: node, Writes: true}, func(m *Machine, call *Call) {
 		m.kubeadm.buildFlag, m.kubeadm.armedBy = &image, call.By.Run
@@ -216,7 +216,7 @@ func (c *Cluster) ClearBuildFlag(ctx context.Context, node string) error {
 	})
 }
 
-// BuildFlag returns the state of [Cluster.SetBuildFlag].
+// BuildFlag returns the state of the flag that [Cluster.SetBuildFlag] sets.
 func (c *Cluster) BuildFlag(ctx context.Context, node string) (next ncn.BootSettings, err error) {
 	err = c.withKubeadmMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "status"}, func(m *Machine, _ *Call) {
 		if image := m.kubeadm.buildFlag; image != nil {
@@ -226,8 +226,8 @@ func (c *Cluster) BuildFlag(ctx context.Context, node string) (next ncn.BootSett
 	return next, err
 }
 
-// BuildFailure returns why the last installation by [Cluster.SetBuildFlag] has failed, or "". The
-// reason stays until the next installation begins. See [InstallerFails].
+// BuildFailure returns why the last installation triggered by [Cluster.SetBuildFlag] failed, or "".
+// The reason is kept until the next installation begins. See [InstallerFails].
 func (c *Cluster) BuildFailure(ctx context.Context, node string) (reason string, err error) {
 	err = c.withKubeadmMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "failure"}, func(m *Machine, _ *Call) {
 		reason = m.kubeadm.buildFailure

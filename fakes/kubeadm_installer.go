@@ -30,11 +30,11 @@ type InstallerFault string
 const (
 	InstallerHangsBeforeAsking InstallerFault = "hangs before asking" // nothing is written
 	InstallerHangsAfterBegin   InstallerFault = "hangs after begin"   // the old system is erased
-	InstallerFails             InstallerFault = "fails"               // the same, and the failure is reported
+	InstallerFails             InstallerFault = "fails"               // as above, but the failure is reported
 )
 
-// BreakInstaller gives the fault to the next installer that the machine boots. The cluster must be
-// a kubeadm site.
+// BreakInstaller injects the fault into the next installer that the machine boots. The cluster must
+// be a kubeadm site.
 func (m *Machine) BreakInstaller(fault InstallerFault) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

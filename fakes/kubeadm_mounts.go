@@ -44,7 +44,8 @@ func (m *Machine) mountByUUID(target, uuid string, stderr io.Writer) error {
 	return nil
 }
 
-// leaveFilesOnDisks keeps the files beside the root for a later system that mounts them.
+// leaveFilesOnDisks keeps the files outside the root file system, for a later installation that
+// mounts them.
 func (m *Machine) leaveFilesOnDisks() {
 	if m.kubeadm.unmounted == nil {
 		m.kubeadm.unmounted = map[string]map[string]*File{}

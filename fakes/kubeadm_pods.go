@@ -156,7 +156,8 @@ func controlPlanePods() []string {
 
 var (
 	inputFlag = regexp.MustCompile(`^--[a-z-]*(?:config|(?:config|policy|auth|ca)-file)=(/.*)`)
-	// unsimulatedFile matches the files of kubeadm and of the image that the machines lack.
+	// unsimulatedFile matches the files of kubeadm and of the image that the simulated machines do
+	// not have.
 	unsimulatedFile = regexp.MustCompile(
 		`^/etc/(ssl/certs/ca-certificates\.crt|kubernetes/((scheduler|controller-manager)\.conf|` +
 			`pki/(etcd/|front-proxy-)?ca\.crt))$`)

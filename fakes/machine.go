@@ -107,7 +107,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 // Name returns the node's name.
 func (m *Machine) Name() string { return m.node.Name }
 
-// Generation returns the number of installations of the operating system.
+// Generation returns how many times the operating system has been installed.
 func (m *Machine) Generation() int {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -130,7 +130,7 @@ func (m *Machine) HostKey() ed25519.PrivateKey {
 	return stableid.HostKey(m.node.Name, m.generation)
 }
 
-// IsUp reports whether the operating system responds.
+// IsUp reports whether the operating system is up and reachable.
 func (m *Machine) IsUp() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -159,7 +159,7 @@ func (m *Machine) XName() string { return m.node.XName }
 // BMC returns the name and address of the machine's BMC.
 func (m *Machine) BMC() string { return m.node.BMC }
 
-// PublicHostKey returns the running system's host key in authorized_keys form.
+// PublicHostKey returns the running system's host key in authorized_keys format.
 func (m *Machine) PublicHostKey() string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -190,7 +190,7 @@ func (m *Machine) UUID() string {
 }
 
 // ReplaceBoard gives the machine a new mainboard, with a new UUID and without a boot override. The
-// disks, the MAC addresses, the BMC's address and login, and the power state stay.
+// disks, the MAC addresses, the BMC's address and login, and the power state are unchanged.
 func (m *Machine) ReplaceBoard() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -198,9 +198,9 @@ func (m *Machine) ReplaceBoard() {
 	m.uuid, m.boot = stableid.UUID("dmi", m.uuid), power.Boot{Device: power.DeviceNone}
 }
 
-// ReplaceDisks replaces the machine's disks by blank ones with new WWNs and serial numbers. All
+// ReplaceDisks replaces the machine's disks with blank ones with new WWNs and serial numbers. All
 // files are lost, and so is a master's etcd data. USB media, the OSD disks of a storage node and
-// the data disk of a kubeadm machine stay. The error is Precondition while the machine is on.
+// the data disk of a kubeadm machine are kept. The error is Precondition while the machine is on.
 func (m *Machine) ReplaceDisks() error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 )
 
-// BlockDevice returns the block device of that path, or nil.
+// BlockDevice returns the block device at that path, or nil.
 func (m *Machine) BlockDevice(name string) *blockdev.Device {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

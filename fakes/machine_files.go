@@ -16,9 +16,9 @@ import (
 
 // File is a file, directory or symbolic link of a machine.
 type File struct {
-	Mode     fs.FileMode // with fs.ModeDir or fs.ModeSymlink
+	Mode     fs.FileMode // may include fs.ModeDir or fs.ModeSymlink
 	Data     []byte
-	Link     string // of a symbolic link
+	Link     string // target of a symbolic link
 	UID, GID int
 	ModTime  time.Time
 	// BirthTime is known only for the files that the system itself has created.
@@ -278,9 +278,9 @@ func (m machineInternals) AppendToFile(name string, data []byte) error {
 	return nil
 }
 
-// PutFile writes f as name, including its time, and creates missing parent directories, like an
-// archiver. PutFile replaces symbolic links without following them, and does not replace a
-// directory by a file. The caller must not change f.Data afterwards.
+// PutFile writes f as name, including its modification time, and creates missing parent
+// directories, like an archiver. PutFile replaces symbolic links without following them, and does
+// not replace a directory by a file. The caller must not change f.Data afterwards.
 func (m *Machine) PutFile(name string, f File) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -84,8 +84,8 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 	})
 }
 
-// Reboot simulates "systemctl reboot": the call returns at once (systemctl(1)), and the system ends
-// after [Layout.PowerDelay]. The power stays on.
+// Reboot simulates "systemctl reboot": the call returns at once (systemctl(1)), and the system goes
+// down after [Layout.PowerDelay]. The power stays on.
 func (m *Machine) Reboot() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -105,7 +105,7 @@ func (m *Machine) scheduleReboot() {
 	})
 }
 
-// PowerOff simulates "systemctl poweroff": the call returns at once, and the system ends after
+// PowerOff simulates "systemctl poweroff": the call returns at once, and the system goes down after
 // [Layout.PowerDelay].
 func (m *Machine) PowerOff() {
 	m.c.mu.Lock()

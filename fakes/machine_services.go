@@ -186,7 +186,7 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 }
 
 // SetServiceEnabled enables and starts a service, or stops and disables it. SetServiceEnabled does
-// not end processes.
+// not kill processes.
 func (m *Machine) SetServiceEnabled(unit string, on bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -223,7 +223,7 @@ func (m *Machine) hasEtcdUnit() bool {
 	return m.files["/etc/systemd/system/"+etcdUnit] != nil && (isSet || !isK3s)
 }
 
-// ServiceEnabled reports whether a service runs, and starts at each boot.
+// ServiceEnabled reports whether a service is running and starts at each boot.
 func (m *Machine) ServiceEnabled(unit string) bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

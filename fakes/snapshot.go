@@ -11,8 +11,8 @@ import (
 )
 
 // DescribeNodeState returns a description of a node's state in the cluster, without values that
-// differ between equal runs, such as boot IDs and times. Tests use the text to compare the result
-// of an interrupted run with that of an uninterrupted one.
+// differ between equivalent runs, such as boot IDs and times. Tests use the text to compare the
+// result of an interrupted run with that of an uninterrupted one.
 func (c *Cluster) DescribeNodeState(name string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,10 +19,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// ContentHarness is a [bootsrv.Content] under test, empty at first.
+// ContentHarness is a [bootsrv.Content] under test. It starts out empty.
 type ContentHarness struct {
 	Content bootsrv.Content
-	// Put writes a file, and replaces an existing one.
+	// Put writes a file, replacing any existing one.
 	Put func(ctx context.Context, name string, data []byte) error
 	// Timeout is how long the content may still serve the old version after a change. Default: 10
 	// s.
@@ -336,7 +336,7 @@ func (s contentSuite) testCanceledContext() error {
 	cancel()
 	f, err := s.Content.Open(ctx, "kickstarts/a.ks")
 	if err == nil {
-		return f.Body.Close() // a content that responds from memory may ignore ctx
+		return f.Body.Close() // a Content that serves from memory may ignore ctx
 	}
 	if lifecycle.KindOf(err) != lifecycle.Canceled {
 		return fmt.Errorf("want an error of kind Canceled, got %v", err)

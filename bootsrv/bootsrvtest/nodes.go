@@ -12,7 +12,7 @@ import (
 )
 
 // RunNodes tests a [bootsrv.Nodes]. RunNodes calls open more than once, each time with the nodes
-// that the result must have.
+// that the returned value must contain.
 func RunNodes(tb TB, open func(tb TB, nodes []bootsrv.Node) bootsrv.Nodes) {
 	tb.Helper()
 	nodes := sampleNodes()

@@ -18,11 +18,11 @@ type Config struct {
 	TLS    *tls.Config // certificate authorities of the site; nil means the system's
 	// allow git+http:// URLs, whose content anybody on the network can read and change
 	AllowHTTP   bool
-	Credentials lifecycle.Credentials // for HTTP, by the name of the host; nil means that no credentials are sent
+	Credentials lifecycle.Credentials // for HTTP, looked up by host name; nil means that no credentials are sent
 	SSH         *ssh.ClientConfig     // for git+ssh://, with a HostKeyCallback; nil means that such URLs are refused
 
-	MaxPackBytes     int64 // of a server's response. Default: 32 MiB
-	MaxUnpackedBytes int64 // of all unpacked objects. Default: 64 MiB
+	MaxPackBytes     int64 // size of the server's response. Default: 32 MiB
+	MaxUnpackedBytes int64 // total size of the unpacked objects. Default: 64 MiB
 	MaxObjects       int   // number of objects. Default: 100,000
 }
 
@@ -42,12 +42,12 @@ const (
 )
 
 // New returns a source, and does no I/O; the first use reports a bad config as Invalid. To limit
-// its memory, the source runs two fetches at a time; others wait. It keeps no connections, and need
-// not be closed.
+// its memory use, the source runs two fetches at a time; others wait. It keeps no connections, and
+// need not be closed.
 //
 // Errors: Invalid for a malformed URL or a bad Config; Denied for a host or address that [Config]
-// does not allow, for refused credentials, and for a link or submodule in place of a file; NotFound
-// for a missing repository, ref, commit or file; Unavailable for a server that cannot be reached or
+// does not allow, for refused credentials, and for a link or submodule instead of a file; NotFound
+// for a missing repository, ref, commit or file; Unavailable for a server that is unreachable or
 // sends a malformed response, and for a file or commit above the limits; Timeout; Canceled. No
 // error quotes the URL's query.
 func New(cfg Config) bootsrv.Source {

@@ -11,9 +11,9 @@
 //	})
 //	go nodes.Run(ctx, time.Minute)
 //
-// The service has the nodes, and their architectures, MAC and IP addresses (GET /State/Components
-// and /Inventory/EthernetInterfaces). Attributes come from Overlay and Groups. The default name and
-// UID of a node are its xname; Overlay can change them.
+// The service provides the nodes, and their architectures, MAC and IP addresses (GET
+// /State/Components and /Inventory/EthernetInterfaces). Attributes come from Overlay and Groups.
+// The default name and UID of a node are its xname; Overlay can change them.
 //
-// While the service fails, the nodes of the last successful load stay in use.
+// While the service is failing, the nodes from the last successful load stay in use.
 package hsmnodes

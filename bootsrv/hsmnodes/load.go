@@ -18,8 +18,9 @@ import (
 // Config, a malformed response, and bad results of Overlay and Groups; Precondition for an empty
 // list of nodes, which is usually a mistake.
 //
-// Load ignores malformed addresses and those that several nodes have, and logs new ones. Duplicates
-// occur because the service keeps old addresses of hardware that was moved.
+// Load ignores malformed addresses and addresses shared by several nodes, and logs each when it
+// first appears. Duplicates occur because the service keeps old addresses of hardware that was
+// moved.
 func (n *Nodes) Load(ctx context.Context) error {
 	return lifecycle.Wrap(n.loadFromHSM(ctx), "")
 }

@@ -19,24 +19,24 @@ type Config struct {
 	URL      string
 	HTTP     *http.Client          // CA bundle, proxy, tracing; nil means a plain client
 	Tokens   lifecycle.TokenSource // nil means that no token is sent
-	Timeout  time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
-	MaxBytes int64                 // of one response. Default: 64 MiB
+	Timeout  time.Duration         // per request attempt; 0 means HTTP.Timeout, or else 30 s
+	MaxBytes int64                 // size of one response. Default: 64 MiB
 
 	// Overlay completes a node, and may change all its fields. If Overlay returns false, the node
-	// is left out. Each load calls Overlay for each node, one at a time. Nil: all nodes, without
-	// attributes.
+	// is omitted. Each load calls Overlay for each node, one at a time. If Overlay is nil, all
+	// nodes are included, without attributes.
 	Overlay func(c Component, n *bootsrv.Node) bool
 	Groups  []bootsrv.Group // groups for the nodes; see Node.Groups
 
-	OnError func(error)  // called when a load of Run fails
-	Log     *slog.Logger // for failed loads of Run and ignored addresses; nil means discard
+	OnError func(error)  // called when Run fails to load the nodes
+	Log     *slog.Logger // logs Run's failed loads and ignored addresses; nil means discard
 }
 
 // Component is the service's record of a node, without the addresses.
 type Component struct {
 	ID      string `json:"ID"`      // xname
 	State   string `json:"State"`   // "Ready", "Off", "Empty", …
-	Enabled *bool  `json:"Enabled"` // nil when the service does not say
+	Enabled *bool  `json:"Enabled"` // nil if the service omits it
 	Role    string `json:"Role"`    // "Management", "Compute", "Application", …
 	SubRole string `json:"SubRole"` // "Master", "Worker", "Storage", "UAN", …
 	NID     int64  `json:"NID"`
@@ -44,8 +44,8 @@ type Component struct {
 	Class   string `json:"Class"` // "River", "Mountain", "Hill"
 }
 
-// Nodes is a [bootsrv.Nodes] with the nodes of the hardware state manager. Until the first
-// successful load, all lookups return Unavailable. Nodes is safe for concurrent use.
+// Nodes is a [bootsrv.Nodes] backed by the hardware state manager. Until the first successful load,
+// all lookups return Unavailable. Nodes is safe for concurrent use.
 type Nodes struct {
 	cfg   Config
 	http  *httpx.Client
@@ -57,8 +57,7 @@ type Nodes struct {
 
 var _ bootsrv.Nodes = (*Nodes)(nil)
 
-// New returns a Nodes without nodes, and does no I/O; the first load reports a bad Config as
-// Invalid.
+// New returns an empty Nodes, and does no I/O; the first load reports a bad Config as Invalid.
 func New(cfg Config) *Nodes {
 	if cfg.MaxBytes == 0 {
 		cfg.MaxBytes = 64 << 20
@@ -76,13 +75,13 @@ func (n *Nodes) Find(ctx context.Context, kind bootsrv.KeyKind, key string) (*bo
 	return n.index.Find(ctx, kind, key)
 }
 
-// All goes through the nodes by name; see [bootsrv.Nodes].
+// All calls yield for each node, sorted by name; see [bootsrv.Nodes].
 func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 	return n.index.All(ctx, yield)
 }
 
-// Run calls Load at once and then periodically until ctx ends; then Run returns nil. A failed
-// load is retried after 1, 2, 4, … seconds. Run returns Invalid if every is not positive.
+// Run calls Load immediately and then periodically. It returns nil when ctx ends. A failed load is
+// retried after 1, 2, 4, … seconds. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
 	return lifecycle.Wrap(reload.Periodically(ctx, every, n.Load, func(err error) {
 		if n.cfg.OnError != nil {

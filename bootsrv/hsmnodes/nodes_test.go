@@ -137,7 +137,7 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// The conformance suite passes when Overlay supplies the fields that HSM lacks.
+// The conformance suite passes when Overlay supplies the fields that HSM does not have.
 func TestConformance(t *testing.T) {
 	bootsrvtest.RunNodes(t, func(tb bootsrvtest.TB, nodes []bootsrv.Node) bootsrv.Nodes {
 		var components, interfaces []string

@@ -6,9 +6,9 @@
 // A file is Butane if its name ends in ".butane" or ".bu", or if it has a line "variant:" and its
 // name does not end in ".ign". Anything else is Ignition, of any version 3.x. A valid Ignition
 // config is served unchanged. Errors name the line and field, and are found before a node fails to
-// boot. [Compiler.Warnings] and `ncnctl bootsrv lint` return the warnings of Ignition.
+// boot. [Compiler.Warnings] and `ncnctl bootsrv lint` return Ignition's warnings.
 //
-// A node's Ignition may be newer than this package. A config of a later version than 3.6.0 is
+// A node's Ignition may be newer than this package. A config with a version later than 3.6.0 is
 // checked by the rules of 3.6.0, and served; its version, unknown keys and unknown values are
 // warnings. Butane is translated up to fcos 1.7.0; a later version must be translated first.
 //

@@ -18,10 +18,10 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// Config has the limits for a config. A zero field means its default.
+// Config sets the limits for a config. A zero field selects the default.
 type Config struct {
-	MaxBytes int // of a config, before and after its translation. Default: 4 MiB
-	MaxNodes int // keys and values, with YAML's aliases expanded. Default: 50,000, which take Butane some seconds
+	MaxBytes int // size of a config, before and after translation. Default: 4 MiB
+	MaxNodes int // keys and values, after expanding YAML aliases. Default: 50,000 (a few seconds in Butane)
 }
 
 // Compiler checks Ignition configs and translates Butane configs. A Compiler is safe for concurrent
@@ -48,8 +48,8 @@ func positiveOrDefault(value, preset int) int {
 }
 
 // Compile returns the Ignition config for the content of a file. Compile translates Butane to
-// compact JSON; it checks Ignition, and returns it unchanged. The package documentation tells which
-// files are Butane. Errors are Invalid, and name the line and field.
+// compact JSON; it checks Ignition, and returns it unchanged. The package documentation explains
+// which files are Butane. Errors are Invalid, and name the line and field.
 func (c *Compiler) Compile(name string, data []byte) ([]byte, error) {
 	compiled, _, err := c.compileWithWarnings(name, data)
 	return compiled, err

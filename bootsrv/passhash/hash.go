@@ -125,8 +125,8 @@ func (h *argon2Hash) matchesPassword(password lifecycle.Secret) bool {
 	return subtle.ConstantTimeCompare(sum, h.sum) == 1 && len(given) > 0
 }
 
-// Hash returns the argon2id hash of a password, with the parameters that RFC 9106 section 4
-// recommends second: 64 MiB, 3 passes, 4 threads. Error: Invalid for an empty password.
+// Hash returns the argon2id hash of a password, with the second recommended parameter set of RFC
+// 9106 section 4: 64 MiB, 3 passes, 4 threads. Error: Invalid for an empty password.
 func Hash(password lifecycle.Secret) (lifecycle.Secret, error) {
 	if password.IsZero() {
 		return lifecycle.Secret{}, lifecycle.Invalid.Errorf("the password is empty: choose one")

@@ -11,7 +11,7 @@ import (
 // queueTimeout limits how long a check waits for a free slot.
 const queueTimeout = 5 * time.Second
 
-// Config has the password's hash, and limits for the checks.
+// Config holds the password hash, and limits for the checks.
 type Config struct {
 	Hash          lifecycle.Secret // "$argon2id$v=19$m=…,t=…,p=…$salt$hash" or "$2b$12$…"
 	MaxConcurrent int              // concurrent checks, each with the memory of the hash's parameters; 0 means 2
@@ -36,8 +36,8 @@ func New(cfg Config) *Checker {
 }
 
 // Check reports whether the password is correct. Every password, including the empty one, takes the
-// same work. Errors: Invalid for a malformed hash; Unavailable when other checks delayed this one
-// for longer than 5 s; Canceled and Timeout when ctx ended first.
+// same amount of work. Errors: Invalid for a malformed hash; Unavailable when other checks delayed
+// this one for longer than 5 s; Canceled and Timeout when ctx ended first.
 func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, error) {
 	h, err := c.parse()
 	if err != nil {

@@ -244,7 +244,7 @@ func (p *tarBuilder) writeHeader(f *file, kind byte) error {
 	return p.tar.WriteHeader(h)
 }
 
-// checkNoFilesMissing returns an error if the payload is missing files of the header.
+// checkNoFilesMissing returns an error if the payload is missing files that the header lists.
 func (p *tarBuilder) checkNoFilesMissing() error {
 	for i := range p.listing.files {
 		f := &p.listing.files[i]

@@ -2,13 +2,13 @@ package rpmtar
 
 import "github.com/ncnkit/lifecycle/bootsrv"
 
-// Config has the limits of a conversion. A zero field means its default.
+// Config sets the limits for a conversion. A zero field selects the default.
 type Config struct {
-	MaxHeaderBytes int64 // of each of the package's two headers, in memory. Default: 64 MiB
+	MaxHeaderBytes int64 // size of each of the two headers, which are held in memory. Default: 64 MiB
 	MaxEntries     int   // files, directories and links. Default: 200,000
-	MaxBytes       int64 // of all unpacked files. Default: 8 GiB
+	MaxBytes       int64 // total size of the unpacked files. Default: 8 GiB
 	MaxRatio       int64 // unpacked bytes per byte of the package, after the first 16 MiB. Default: 250
-	MaxNameBytes   int   // of a name or a link's target. Default: 4096
+	MaxNameBytes   int   // length of a name or link target. Default: 4096
 }
 
 // converter is the Converter of [New].

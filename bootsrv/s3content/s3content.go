@@ -17,20 +17,20 @@ import (
 
 // Config configures the access to a bucket, and the cache.
 type Config struct {
-	Endpoint    string                // base URL of the service; empty means that of AWS in Region
+	Endpoint    string                // base URL of the service; empty means AWS in Region
 	Region      string                // empty means "us-east-1", which most services accept
 	Bucket      string                //
-	Prefix      string                // of all names, without a slash at the end; empty means none
+	Prefix      string                // prepended to all names, without a trailing slash; empty means none
 	PathStyle   bool                  // https://endpoint/bucket/key in place of https://bucket.endpoint/key
-	PlainHTTP   bool                  // allow an Endpoint of http://, where anybody on the network can change the files
+	PlainHTTP   bool                  // allow an http:// Endpoint, where anyone on the network can alter the files
 	Owner       string                // account that must own the bucket (x-amz-expected-bucket-owner); empty means any
-	Credentials lifecycle.Credentials // asked for "s3": user name is the access key ID, password the secret key
+	Credentials lifecycle.Credentials // credential "s3": user name is the access key ID, password the secret key
 
 	HTTP    *http.Client  // CA bundle, tracing; nil means a plain client without a proxy. Its Timeout is not used
-	Timeout time.Duration // of a request, and of a transfer without progress; 0 means 10 s
+	Timeout time.Duration // for a request, or a stalled transfer; 0 means 10 s
 
-	CacheTTL   time.Duration // how long a response of the store is cached; 0 means 1 s
-	CacheBytes int64         // of small objects in memory; 0 means 32 MiB
+	CacheTTL   time.Duration // how long the store's responses are cached; 0 means 1 s
+	CacheBytes int64         // memory for caching small objects; 0 means 32 MiB
 	SpoolDir   string        // directory for the temporary files of Store; empty means [os.TempDir]
 }
 
@@ -58,9 +58,9 @@ var (
 // New returns the content of a bucket, and does no I/O; the first use reports a bad Config as
 // Invalid. The content is also a [bootsrv.Storer]. Several processes may share the bucket.
 //
-// Kinds of errors: NotFound for missing objects, invalid names, and names with an element that
-// begins with a dot; Invalid for a bad [Config], and for an invalid name in Store; Unavailable for
-// all errors of the store, so that booting nodes retry; Timeout; Canceled.
+// Errors: NotFound for missing objects, invalid names, and names with an element that begins with a
+// dot; Invalid for a bad [Config], and for an invalid name in Store; Unavailable for all errors of
+// the store, so that booting nodes retry; Timeout; Canceled.
 func New(cfg Config) bootsrv.Content {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
 	cfg.CacheTTL = cmp.Or(cfg.CacheTTL, time.Second)

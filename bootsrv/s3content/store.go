@@ -21,8 +21,8 @@ import (
 
 // Store stores the output of write under name, unless the object exists. The request has the header
 // If-None-Match, so that the store does not replace an object of another server. With a store that
-// is missing this header, the last of two concurrent calls wins. Before the request, Store writes
-// the output to an unnamed temporary file in Config.SpoolDir.
+// does not support this header, the last of two concurrent calls wins. Before the request, Store
+// writes the output to an unnamed temporary file in Config.SpoolDir.
 func (c *content) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	return lifecycle.Wrap(c.storeIfAbsent(ctx, name, write), "")
 }

@@ -42,7 +42,7 @@ func newTTLCache[T any](
 	}
 }
 
-// getOrFetch returns the cached response if it is recent enough, and otherwise asks the store.
+// getOrFetch returns the cached response if it is recent enough, and otherwise queries the store.
 func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
@@ -60,8 +60,8 @@ func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err 
 	return a.value, a.err
 }
 
-// refreshEntry asks the store, and caches the response. The time limit includes the wait for a free
-// slot.
+// refreshEntry queries the store, and caches the response. The time limit includes the wait for a
+// free slot.
 func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
 	last := m.entries.Get(r.name)
 	if time.Since(last.at) < m.cfg.CacheTTL { // another request has just ended
@@ -88,7 +88,7 @@ func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEnt
 	return a
 }
 
-// invalidateEntry removes the response for a name, so that the next get asks the store.
+// invalidateEntry removes the response for a name, so that the next get queries the store.
 func (m *ttlCache[T]) invalidateEntry(name string) {
 	m.writes.Add(1)
 	m.entries.Remove(name)

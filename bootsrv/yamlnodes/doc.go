@@ -6,7 +6,7 @@
 //	go nodes.Run(ctx, 2*time.Second)
 //	srv := bootsrv.New(bootsrv.Config{Nodes: nodes, …})
 //
-// The package reads all files of the directory with the ending .yaml or .yml, except names that
+// The package reads all files in the directory with the extension .yaml or .yml, except names that
 // begin with a dot. Subdirectories are ignored. A file has groups, nodes or both, and may refer to
 // groups in other files:
 //
@@ -26,11 +26,11 @@
 //	    attributes:
 //	      rack: 4
 //
-// Only name is required. Values are texts, without YAML's conversions: the rack is "4", and on is
-// "on". See [bootsrv.ResolveGroups] for the precedence of attributes.
+// Only name is required. Values are always strings, without YAML's type conversions: the rack is
+// "4", and on is "on". See [bootsrv.ResolveGroups] for the precedence of attributes.
 //
 // Files are checked strictly, because a mistake can keep a node from booting. Unknown or duplicate
-// fields, anchors, aliases, tags and several documents in a file are errors. So are files that are
+// fields, anchors, aliases, tags and multiple documents in a file are errors. So are files that are
 // not regular or too large, and links out of the directory. If one file has an error, no file is
 // loaded, and the old nodes stay in use.
 package yamlnodes

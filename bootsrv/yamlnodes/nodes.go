@@ -16,14 +16,14 @@ import (
 // Config configures the directory and its limits. Only Dir is required.
 type Config struct {
 	Dir           string
-	MaxFileBytes  int64        // bytes of one file. Default: 4 MiB
-	MaxTotalBytes int64        // bytes of all. Default: 64 MiB
-	OnError       func(error)  // called when a load of Run fails; repeated errors are reported once
-	Log           *slog.Logger // likewise; nil means discard
+	MaxFileBytes  int64        // size of one file. Default: 4 MiB
+	MaxTotalBytes int64        // total size of all files. Default: 64 MiB
+	OnError       func(error)  // called when Run fails to load the files; repeated errors are reported once
+	Log           *slog.Logger // logs the same errors; nil means discard
 }
 
-// Nodes is a [bootsrv.Nodes] with the nodes in YAML files. Until the first successful load, all
-// lookups return Unavailable. Nodes is safe for concurrent use.
+// Nodes is a [bootsrv.Nodes] backed by YAML files. Until the first successful load, all lookups
+// return Unavailable. Nodes is safe for concurrent use.
 type Nodes struct {
 	cfg   Config
 	index bootsrv.Index
@@ -37,8 +37,7 @@ type Nodes struct {
 
 var _ bootsrv.Nodes = (*Nodes)(nil)
 
-// New returns a Nodes without nodes, and does no I/O; the first load reports a bad Config as
-// Invalid.
+// New returns an empty Nodes, and does no I/O; the first load reports a bad Config as Invalid.
 func New(cfg Config) *Nodes {
 	cfg.MaxFileBytes = cmp.Or(cfg.MaxFileBytes, 4<<20)
 	cfg.MaxTotalBytes = cmp.Or(cfg.MaxTotalBytes, 64<<20)
@@ -98,10 +97,10 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 	return before, n.index.Replace(nodes)
 }
 
-// Run loads the files, unless Load has, and then reloads them after changes, until ctx ends; then
-// Run returns nil. every is the polling interval. Run compares names, inodes, sizes and times.
-// Changed files are loaded when two polls in a row find the same state, so that Run does not load
-// incomplete files. Run returns Invalid if every is not positive.
+// Run loads the files, unless Load has already done so, and reloads them whenever they change. It
+// returns nil when ctx ends. every is the polling interval. Run compares names, inodes, sizes and
+// times. Changed files are loaded when two polls in a row find the same state, so that Run does not
+// load incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
 	return lifecycle.Wrap(reload.Periodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated),
 		"")

@@ -9,7 +9,7 @@ type Device struct {
 	Name      string // "/dev/sda1"
 	Type      string // lsblk's TYPE: disk, part, raid1, lvm, crypt
 	Size      int64  // bytes
-	Tran      string // of a disk: sata, sas, nvme, usb
+	Tran      string // a disk's transport: sata, sas, nvme, usb
 	WWN       string
 	Serial    string
 	Model     string
@@ -22,13 +22,13 @@ type Device struct {
 	Overlay   string // mount point of an overlay with its upper directory on this file system; not shown by lsblk
 	Held      bool   // opened exclusively by a process, or mounted in another namespace; not shown in any list
 	Children  []*Device
-	Tags      string // of a logical volume
-	// InactiveVolumes names further logical volumes of an LVM2_member. Only lvs shows them.
+	Tags      string // LVM tags of a logical volume
+	// InactiveVolumes names additional logical volumes of an LVM2_member. Only lvs shows them.
 	InactiveVolumes []string
 
 	// Owner is the volume group of an LVM2_member ("-" means none), or the array name of a
-	// linux_raid_member, such as "any:ROOT". If Owner is empty, only the active volumes tell the
-	// volume group.
+	// linux_raid_member, such as "any:ROOT". If Owner is empty, the volume group is derived from
+	// the active volumes.
 	Owner string
 	// Transport is the transport of an NVMe disk: pcie, or the networks tcp, rdma and fc.
 	Transport  string

@@ -12,8 +12,8 @@
 //	defer srv.Close()
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}   // for ipmi.New(…), ipmitool -I lanplus, …
 //
-// The client gets an error of the backend as a completion code. For an Unknown error, the BMC sends
-// no response, as if the response were lost.
+// The client receives a backend error as a completion code. For an Unknown error, the BMC sends no
+// response, as if the response were lost.
 //
 // # Limitations
 //
@@ -23,7 +23,7 @@
 // 10 to 1000 times slower, store fewer bits, and lose their settings at a restart. A repeated
 // datagram is executed twice here. A real BMC drops the second one by its sequence number.
 //
-// The Redfish server has the root, Systems, one machine with its reset and boot override, and
-// sessions. There are no schemas, events, chassis, managers or accounts. For cipher suite 0, only
-// the first step of a session is simulated.
+// The Redfish server implements the service root, Systems, one machine with its reset and boot
+// override, and sessions. There are no schemas, events, chassis, managers or accounts. For cipher
+// suite 0, only the first step of a session is simulated.
 package fakebmc

@@ -44,7 +44,7 @@ type Config struct {
 	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
 	// server sends no response.
 	CallTimeout time.Duration
-	// AfterFunc starts the timer that invalidates boot flags 60 seconds after their write, and
+	// AfterFunc starts the timer that invalidates boot flags 60 seconds after they are written, and
 	// returns a function that stops the timer. Nil means time.AfterFunc. A test can set AfterFunc
 	// to control the time.
 	AfterFunc func(d time.Duration, f func()) (stop func() bool)
@@ -71,8 +71,7 @@ type Server struct {
 	flags  bootFlags
 }
 
-// Serve starts a BMC. Kinds of errors: Invalid for a bad Config, Unavailable if the address cannot
-// be used.
+// Serve starts a BMC. Errors: Invalid for a bad Config, Unavailable if the address cannot be used.
 func Serve(cfg Config) (*Server, error) {
 	if err := cfg.validateAndSetDefaults(); err != nil {
 		return nil, err
@@ -170,7 +169,7 @@ func newBMC(cfg Config) (*bmc.BMC, error) {
 // Addr returns the address that the server listens on, "host:port".
 func (s *Server) Addr() string { return s.addr }
 
-// SessionCount returns how many session slots are taken.
+// SessionCount returns how many session slots are in use.
 func (s *Server) SessionCount() int { return s.bmc.Sessions.Count() }
 
 // Close stops the server, cancels running calls to the backend, and waits for them. A second Close

@@ -31,12 +31,12 @@ type RedfishEvent struct {
 	Lost   bool // no response was sent
 }
 
-// RedfishServer is one BMC behind TLS on a TCP socket, which obeys the standard (DMTF DSP0266). A
-// RedfishServer is safe for concurrent use.
+// RedfishServer is one BMC behind TLS on a TCP socket, which conforms to the standard (DMTF
+// DSP0266). A RedfishServer is safe for concurrent use.
 type RedfishServer struct{ server *redfishserver.Server }
 
-// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.Fingerprint]. Kinds
-// of errors: Invalid for a bad RedfishConfig, Unavailable if the address cannot be used.
+// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.Fingerprint].
+// Errors: Invalid for a bad RedfishConfig, Unavailable if the address cannot be used.
 func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	server, err := redfishserver.Serve(redfishserver.Config{
 		Addr: cfg.Addr, BMC: cfg.BMC, Backend: cfg.Backend, Username: cfg.Username, Password: cfg.Password,

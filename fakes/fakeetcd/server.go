@@ -81,7 +81,7 @@ func startServers(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption
 	return s, nil
 }
 
-// Endpoints returns the client URLs of the masters, in the order of their names.
+// Endpoints returns the client URLs of the masters, sorted by the masters' names.
 func (s *Server) Endpoints() []string {
 	var urls []string
 	for _, n := range s.nodes {
@@ -90,7 +90,7 @@ func (s *Server) Endpoints() []string {
 	return urls
 }
 
-// Close ends all connections.
+// Close closes all connections.
 func (s *Server) Close() error {
 	for _, n := range s.nodes {
 		n.grpc.Stop()

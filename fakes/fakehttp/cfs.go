@@ -79,7 +79,7 @@ func (s *server) handleGetCFSComponent(w http.ResponseWriter, r *http.Request, v
 // enabled.
 func (s *server) handlePatchCFSComponent(w http.ResponseWriter, r *http.Request, version int) {
 	var body map[string]any
-	_ = json.NewDecoder(r.Body).Decode(&body) // a bad body is missing the fields
+	_ = json.NewDecoder(r.Body).Decode(&body) // a malformed body leaves the fields empty
 	name, ok := body[map[int]string{2: "desiredConfig", 3: "desired_config"}[version]].(string)
 	enabled, isSet := body["enabled"].(bool)
 	if !ok || !isSet || len(body) != 2 {

@@ -29,7 +29,7 @@ func callerIP(r *http.Request) string {
 
 var errNoKey = &membss.Error{Kind: lifecycle.NotFound, Detail: "Not Found"}
 
-// handleMetaData responds to cloud-init, and questions for one key
+// handleMetaData serves cloud-init's meta-data, and queries for a single key
 // ("Global.first-master-hostname").
 func (s *server) handleMetaData(w http.ResponseWriter, r *http.Request) {
 	var value any

@@ -12,7 +12,7 @@ import (
 
 // routeCPS serves the deployment of the Content Projection Service: listing and starting pods
 // (version 2.2.0 of its API document). The responses were never compared with a real service, so
-// details that the document lacks are guessed.
+// details that the document omits are guessed.
 func (s *server) routeCPS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /deployment", s.handleGetCPSDeployment)
 	mux.HandleFunc("PUT /deployment", s.handlePutCPSDeployment)

@@ -2,7 +2,7 @@
 // the paths of an API gateway:
 //
 //   - Boot Script Service (Cray-HPE/hms-bss and OpenCHAMI/bss)
-//   - System Layout Service (hms-sls): the search for hardware
+//   - System Layout Service (hms-sls): hardware search
 //   - Configuration Framework Service (config-framework-service, API versions 2 and 3): components
 //   - Content Projection Service: deployment
 //   - Hardware State Manager (hms-smd): locks and groups
@@ -33,13 +33,13 @@
 //
 // The responses follow recorded exchanges with the real services, which the tests replay. Like the
 // real BSS, this one can lose updates, because a PATCH releases the lock between reading and
-// storing. Faults armed on the cluster also apply here. For a lost response or an unreachable node,
-// the connection closes without a response.
+// storing. Faults injected into the cluster also apply here. For a lost response or an unreachable
+// node, the connection closes without a reply.
 //
 // Only the routes that this module or a booting node calls are served. Not simulated: the
-// architecture entries of unknown hosts' discovery, Spire's join tokens (the variable stays in the
-// command line), signatures that an object store would accept, Keycloak's own keys (tokens are
-// opaque), SLS's networks, and sessions of CFS. CFS follows its API document and source, CPS only
+// per-architecture entries for discovering unknown hosts, Spire's join tokens (the variable stays
+// in the command line), signatures that an object store would accept, Keycloak's own keys (tokens
+// are opaque), SLS's networks, and CFS sessions. CFS follows its API document and source, CPS only
 // its document, and HSM, BOS and SCSD their source. HSM has only compute and application nodes,
 // groups and locks, which are selected by component IDs. SCSD requires a list of BMCs. Vault has
 // one key-value store, version 1, and accepts one service account.

@@ -31,7 +31,7 @@ type Config struct {
 
 	// OpenCHAMI makes BSS behave like OpenCHAMI/bss instead of hms-bss.
 	OpenCHAMI bool
-	// S3 has BSS's access to the object store. Without S3, boot scripts for s3:// images are
+	// S3 configures BSS's access to the object store. Without S3, boot scripts for s3:// images are
 	// refused.
 	S3 *S3
 	// ChainURL is the base URL in boot scripts, before /boot/v1; empty means
@@ -48,7 +48,7 @@ type Config struct {
 	// admin-client. Without a ClientSecret, no token is issued. A token lasts 5 minutes.
 	ClientID     string
 	ClientSecret lifecycle.Secret
-	// RequireToken refuses requests under /apis/ without a valid token.
+	// RequireToken rejects requests under /apis/ without a valid token.
 	RequireToken bool
 
 	// VaultRole and VaultJWT are the credentials of the service account that may log in to Vault.
@@ -74,7 +74,7 @@ type S3 struct {
 type Event struct {
 	Time   time.Time // when the request arrived
 	Method string
-	Path   string // with the query
+	Path   string // request path, including the query
 	Status int    // HTTP status of the response; 0 if there was none
 	Body   string // request body, with possible secrets redacted
 }

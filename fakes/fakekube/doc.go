@@ -1,5 +1,5 @@
 // Package fakekube serves the Kubernetes API of the cluster of package fakes over HTTP. The API has
-// nodes, pods, disruption budgets and evictions, and is read-only for most other objects.
+// nodes, pods, PodDisruptionBudgets and evictions, and is read-only for most other objects.
 // Client-go, its informers, and kubectl get, describe, cordon, uncordon and drain work with this
 // API.
 //
@@ -15,10 +15,10 @@
 //	err := os.WriteFile("kubeconfig", fakekube.Kubeconfig(server.URL, lifecycle.NewSecret("s3cr3t"), server.Certificate()), 0o600)
 //	// kubectl --kubeconfig kubeconfig drain ncn-w002 --ignore-daemonsets
 //
-// Errors are Status objects with the reasons, details and texts of the API server. Lists can be
-// read in chunks. Watches can start at a version, with the current objects, or as a streamed list,
-// and send bookmarks. Faults armed on the cluster also apply here. For a lost response, the
-// connection closes without a response.
+// Errors are Status objects with the same reasons, details and messages as the real API server's.
+// Lists can be read in chunks. Watches can start at a version, with the current objects, or as a
+// streamed list, and send bookmarks. Faults injected into the cluster also apply here. For a lost
+// response, the connection closes without a reply.
 //
 // # Limitations
 //
@@ -27,12 +27,12 @@
 //
 // Clients can change only the labels, annotations, taints and spec.unschedulable of nodes; other
 // changes in a patch are ignored. Nodes and pods can be deleted only one at a time. Fields that the
-// cluster does not have (pod IPs, host software, requests) get generated values, which
-// are the same each time. Objects in lists have kind and apiVersion. A deletion responds with a
-// Status, never with the object. There is one user, and no audit, admission, server-side apply,
-// field management, logs, exec or proxy. Responses are JSON (otherwise 406), and bodies JSON or
-// protobuf (otherwise 415). A fault during a watch is reported inside the watch. The OpenAPI
-// documents have paths and parameters, but no schemas, so kubectl explain does not work.
+// cluster does not have (pod IPs, host software, requests) get generated values, which are the same
+// each time. Objects in lists have kind and apiVersion. A deletion returns a Status, never with the
+// object. There is one user, and no audit, admission, server-side apply, field management, logs,
+// exec or proxy. Responses are JSON (otherwise 406), and bodies JSON or protobuf (otherwise 415). A
+// fault during a watch is reported inside the watch. The OpenAPI documents have paths and
+// parameters, but no schemas, so kubectl explain does not work.
 //
 // See also: package fakes for the cluster, [kube/kubeclient] for a client.
 //

@@ -8,10 +8,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Kubeconfig returns a configuration of kubectl and client-go for the server at url. The server's
-// certificate must be one of signers, or signed by one of them. The configuration has one cluster,
-// one user and one context, all named "fake". The text is JSON, which is also YAML, and contains
-// the token: write it with mode 0600.
+// Kubeconfig returns a kubeconfig with which kubectl and client-go can reach the server at url. The
+// server's certificate must be one of signers, or signed by one of them. The configuration has one
+// cluster, one user and one context, all named "fake". The text is JSON, which is also YAML, and
+// contains the token: write it with mode 0600.
 //
 // Client-go ignores the token in a kubeconfig unless url is https. With httptest:
 //

@@ -183,7 +183,7 @@ func objectsAfter(objects []kubemodel.AnyObject, at sortKey) []kubemodel.AnyObje
 	return nil
 }
 
-// continueToken is the end of a chunk. Clients get a position as the opaque continue token.
+// continueToken marks the end of a chunk. Clients receive it as the opaque continue token.
 type continueToken struct {
 	version int64 // of the list; -1 continues with the current list
 	key     sortKey

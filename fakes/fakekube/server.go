@@ -26,15 +26,15 @@ const userName = "lifecycle"
 type Config struct {
 	Cluster *fakes.Cluster
 
-	// Token is the required bearer token of requests, except those for the version and the server's
-	// health. The zero Token means that no token is required.
+	// Token is the bearer token that requests must carry, except on the version and health
+	// endpoints. The zero Token means that no token is required.
 	Token lifecycle.Secret
 	// Allow decides whether a request is permitted. verb is "get", "list", "watch", "create",
 	// "patch", "update" or "delete"; namespace is "" for all namespaces. Nil permits all requests.
 	// Allow must be safe for concurrent use.
 	Allow func(verb, group, resource, subresource, namespace string) bool
 
-	// NodeAddrs has the InternalIP of each node, which kube.Inventory uses for SSH. Set it to the
+	// NodeAddrs maps each node to its InternalIP, which kube.Inventory uses for SSH. Set it to the
 	// Addrs of a fakessh.Server: unlike a real InternalIP, a value can have a port. Default:
 	// 127.0.0.1:0, which cannot be dialed.
 	NodeAddrs map[string]string
@@ -51,7 +51,7 @@ type Config struct {
 type Event struct {
 	Time     time.Time // when the request arrived
 	Method   string
-	Path     string // with the query
+	Path     string // request path, including the query
 	Verb     string // "get", "list", "watch", "create", "patch", "update" or "delete"; empty for non-resource paths
 	Resource string // such as "pods" or "pods/eviction"; empty for non-resource paths
 	Status   int    // HTTP status of the response; 0 if there was none

@@ -1,7 +1,7 @@
 // Package fakessh serves SSH for each node of a [fakes.Cluster], so that programs can run their
 // real shell commands on fake nodes. A shell interpreter parses and runs each exec request, with
-// the commands, files and devices of the fake machine. So tests cover the real quoting and control
-// flow, and never touch the real machine.
+// the commands, files and devices of the fake machine. Tests therefore cover the real quoting and
+// control flow without touching the real machine.
 //
 //	world := fakes.New(fakes.Layout{Workers: 3})
 //	server, err := fakessh.Serve(fakessh.Config{
@@ -17,9 +17,9 @@
 //
 // Each node has its own listener, with the host key of the machine's current installation. While
 // the machine is down, new connections are closed at once. When the machine goes down, its
-// connections and processes end. Faults armed for [fakes.Exec] apply to exec requests: see
+// connections and processes end. Faults injected for [fakes.Exec] apply to exec requests: see
 // [Config.Names].
 //
-// The shell has only the commands and options that the scripts of this module use. [Server] lists
-// the limitations. ExampleServe is a whole program.
+// The shell has only the commands and options that this module's scripts use. [Server] lists the
+// limitations. ExampleServe is a complete program.
 package fakessh

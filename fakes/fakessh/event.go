@@ -15,7 +15,7 @@ const (
 	Closed    EventType = "closed"    // a connection ended
 )
 
-// Event is an event of a connection or command.
+// Event is a connection or command event.
 type Event struct {
 	Time   time.Time
 	Type   EventType

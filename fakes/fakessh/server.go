@@ -18,17 +18,17 @@ import (
 
 // Config configures a [Server].
 type Config struct {
-	// Cluster has the machines. Required.
+	// Cluster provides the machines. Required.
 	Cluster *fakes.Cluster
 	// Addr is the address of each machine's listener; empty means "127.0.0.1:0".
 	Addr string
-	// NodeAddrs replaces Addr for single machines, by their names.
+	// NodeAddrs overrides Addr for individual machines, by name.
 	NodeAddrs map[string]string
 	// AuthorizedKeys are accepted for all user names. If AuthorizedKeys is empty, all logins are
 	// refused.
 	AuthorizedKeys []ssh.PublicKey
-	// Names maps the complete text of a command to a name, for events and for faults armed with
-	// fakes.Exec.Command. Names does not change the execution of commands.
+	// Names maps the complete text of a command to a name, for events and for faults injected with
+	// fakes.Exec.Command. Names does not affect how commands are executed.
 	Names map[string]string
 	// OnEvent is called for each event, one at a time, and may be nil. OnEvent must not call the
 	// Server.
@@ -45,14 +45,14 @@ const (
 //
 // # Limitations
 //
-//   - Shells: dash's messages and the rarely used parts of its language. Functions do not hide the
-//     built-in commands kill, pwd and umask; umask in a subshell changes the shell's own; ~user,
-//     source and aliases are refused. A background command that keeps standard output open does not
-//     keep the session open.
+//   - Shells: dash's messages and the rarely used parts of its language are not simulated.
+//     Functions do not hide the built-in commands kill, pwd and umask; umask in a subshell changes
+//     the shell's own; ~user, source and aliases are refused. A background command that keeps
+//     standard output open does not keep the session open.
 //   - Commands: only those that the scripts of this module use, with the options that they use.
 //     Other commands end with status 127, and other options with status 64 and a message that names
-//     this package, so that changes of the scripts are noticed.
-//   - The scripts of kubeadm and of mounts are not interpreted: package fakes simulates them.
+//     this package, so that changes to the scripts are noticed.
+//   - The kubeadm and mount scripts are not interpreted: package fakes simulates them.
 //   - crictl pulls at once. Registries have all images, whose sizes are generated.
 //   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
 //   - goss runs simulated suites: see [fakes.Cluster.FailGossTest]. rpm has one version of a
@@ -63,7 +63,7 @@ const (
 //   - Users: everybody is root, and permissions are recorded but not checked.
 //   - SSH: no terminals, subsystems, forwarding, agent or environment; exec requests only.
 //   - Memory, load and time: commands use none, except sleep, which takes at most 5 ms.
-//   - [fakes.Cluster.DelayEffect] and [fakes.Cluster.ServeStale] for commands.
+//   - [fakes.Cluster.DelayEffect] and [fakes.Cluster.ServeStale] do not work for commands.
 type Server struct {
 	cfg   Config
 	base  context.Context

@@ -3,7 +3,8 @@
 //
 // The nodes are diskless, run jobs under Slurm, are booted by the boot orchestration service (BOS),
 // and are in groups of the hardware state manager (HSM). A job killed by a reboot violates the
-// invariant I8. A job uses a whole node, and there is no queue. Templates of BOS have only groups.
+// invariant I8. A job uses a whole node, and there is no queue. BOS templates select nodes only by
+// group.
 package memcompute
 
 import (
@@ -13,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Admin controls the compute nodes of a cluster, with the actions of administrators and with
+// Admin controls the compute nodes of a cluster: it performs administrator actions and injects
 // faults. The methods are safe for concurrent use.
 //
 // Only package fakes implements Admin, and later versions may add methods.
@@ -27,7 +28,7 @@ type Admin interface {
 	// BootCount returns how many times the node was booted.
 	BootCount(xname string) (boots int)
 
-	// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured],
+	// SetBootFault sets a fault for a node's subsequent boots: [NeverBoots], [NotConfigured],
 	// [NeverRegisters], [LowMemory] or [IgnoresReboot]. An empty fault repairs the node.
 	SetBootFault(xname, how string)
 
@@ -55,7 +56,7 @@ type Admin interface {
 	// sessions with it.
 	MarkTemplateInvalid(name, why string)
 
-	// StallBOS stops the operators of BOS for a time: new sessions stay pending.
+	// StallBOS stops the BOS operators for a time: new sessions stay pending.
 	StallBOS(d time.Duration)
 
 	// BootSessionCount returns the number of sessions in BOS.
@@ -97,24 +98,23 @@ type Admin interface {
 	// SlurmState returns the node's state and reason in `scontrol show node`.
 	SlurmState(xname string) (state, reason string)
 
-	// KillAndRestartSlurmctld kills slurmctld, which restarts after the time away. Drains of the
-	// last 5 seconds are lost, and nodes are unknown until they register again. Jobs continue.
+	// KillAndRestartSlurmctld kills slurmctld, which restarts after the duration away. Drains of
+	// the last 5 seconds are lost, and nodes are unknown until they register again. Jobs continue.
 	KillAndRestartSlurmctld(away time.Duration)
 
-	// ConfigureSlurm replaces the settings of Slurm.
+	// ConfigureSlurm replaces the Slurm settings.
 	ConfigureSlurm(cfg SlurmConfig)
 
 	// Suspend turns a node off as Slurm's power saving does after SuspendTime, even if the node is
-	// drained, or is being booted by others. Like Slurm, Suspend passes over a node that has a job,
-	// or that Slurm is booting (_do_power_work in src/slurmctld/power_save.c). No job wakes the
-	// node.
+	// drained, or is being booted by others. Like Slurm, Suspend skips a node that has a job, or
+	// that Slurm is booting (_do_power_work in src/slurmctld/power_save.c). No job wakes the node.
 	Suspend(xname string)
 
 	// ScontrolReboot simulates `scontrol reboot NODE` for an idle node, and has the type of
 	// direct.Config.Command. The image is ignored. Without a RebootProgram the command fails. Slurm
-	// passes over a sleeping node without an error (_slurm_rpc_reboot_nodes in
-	// src/slurmctld/proc_req.c), and removes the drain of a node that is not back at ResumeTimeout
-	// (check_reboot_nodes in node_mgr.c).
+	// skips a sleeping node without an error (_slurm_rpc_reboot_nodes in src/slurmctld/proc_req.c),
+	// and clears the drain of a node that has not returned by ResumeTimeout (check_reboot_nodes in
+	// node_mgr.c).
 	ScontrolReboot(ctx context.Context, xname, image string) error
 }
 
@@ -127,7 +127,7 @@ const (
 	IgnoresReboot  = "ignores the reboot" // BOS reports success, but the node did not reboot
 )
 
-// SlurmConfig has settings of Slurm. The zero SlurmConfig has Slurm's defaults, and a user who is
+// SlurmConfig holds Slurm settings. The zero SlurmConfig has Slurm's defaults, and a user who is
 // its administrator.
 type SlurmConfig struct {
 	HasRebootProgram bool

@@ -1,21 +1,21 @@
 // Package memkube controls the Kubernetes part of a fakes.Cluster. Tests get an [Admin] from
 // fakes.Cluster.Kubernetes.
 //
-// Masters and workers are nodes; the API server runs on the masters, where there are any. 40 s
-// after a machine's system ends, its node is not ready, and 5 minutes later, its pods are deleted.
-// A booted machine joins 10 s after the end of cloud-init, with only the labels of the kubelet and
-// kubeadm. A new cluster has a few services, including an etcd and a Postgres cluster in pods.
-// Deployments, StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to
-// nodes. Pods are ready after 10 s, and end within 2 s. Budgets are updated at each change.
+// Masters and workers are nodes; the API server runs on the masters, if there are any. 40 s after a
+// machine goes down, its node becomes NotReady, and 5 minutes later, its pods are deleted. A booted
+// machine joins 10 s after the end of cloud-init, with only the labels of the kubelet and kubeadm.
+// A new cluster has a few services, including an etcd and a Postgres cluster in pods. Deployments,
+// StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to nodes. Pods are
+// ready after 10 s, and terminate within 2 s. PodDisruptionBudgets are updated on every change.
 //
 // # What is not simulated
 //
 // Pods have no resource requests, and no placement rules beyond those of [Workload]. Pods tolerate
-// no taints, except that of a cordon if their Workload sets it. DaemonSets have a pod on every
+// no taints, except the cordon taint if their Workload says so. DaemonSets have a pod on every
 // node. Controllers react at once. Kubelets write no heartbeats, so resource versions change only
-// with relevant updates. Objects other than nodes, pods and budgets never change by themselves,
-// except the leader records of Postgres clusters. The checks do not know a drain's policy: use
-// [Admin.AllowBudgetOverride].
+// with relevant updates. Objects other than nodes, pods and PodDisruptionBudgets never change by
+// themselves, except the leader records of Postgres clusters. The checks do not know a drain's
+// policy: use [Admin.AllowBudgetOverride].
 package memkube
 
 import (
@@ -24,8 +24,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Admin has the actions of tests and administrators on the Kubernetes part of the cluster. Injected
-// faults do not apply to them. Actions on an unknown node or pod do nothing, and a [kube.PodRef]
+// Admin lets tests act as an administrator of the Kubernetes part of the cluster. Injected faults
+// do not apply to its methods. Actions on an unknown node or pod do nothing, and a [kube.PodRef]
 // without UID matches any pod of that name. Admin is safe for concurrent use.
 //
 // Only package fakes implements Admin, and later versions may add methods.
@@ -38,29 +38,30 @@ type Admin interface {
 	// AddWorkload adds a workload with its pods, which have been running and ready for an hour.
 	AddWorkload(w Workload)
 
-	// AddBudget adds a disruption budget. Its status is counted from the pods.
+	// AddBudget adds a PodDisruptionBudget. Its status is computed from the pods.
 	AddBudget(b kube.Budget)
 
-	// RemoveBudget removes a disruption budget.
+	// RemoveBudget removes a PodDisruptionBudget.
 	RemoveBudget(namespace, name string)
 
 	// SetObject adds or replaces an object. o.JSON must have apiVersion and kind; otherwise, the
-	// error is Invalid. Metadata missing in o.Meta are taken from o.JSON.
+	// error is Invalid. Metadata missing from o.Meta is taken from o.JSON.
 	SetObject(o kube.Object) (err error)
 
 	// RemoveObjects removes the objects that match the query, ignoring its labels.
 	RemoveObjects(q kube.ObjectQuery)
 
-	// Pods returns all pods, by namespace and name.
+	// Pods returns all pods, sorted by namespace and name.
 	Pods() []kube.Pod
 
 	// Node returns a node, and reports whether the node exists.
 	Node(name string) (node kube.Node, ok bool)
 
-	// Cordon cordons a node on behalf of the administrator by. A cordoned node stays unchanged.
+	// Cordon cordons a node on behalf of the administrator named in by. A node that is already
+	// cordoned is unchanged.
 	Cordon(name, by string)
 
-	// Uncordon uncordons a node on behalf of an administrator, regardless of the cordon's owner.
+	// Uncordon uncordons a node on behalf of an administrator, regardless of who cordoned it.
 	Uncordon(name string)
 
 	// ChangeNode changes a node on behalf of another client. change gets a copy of the node, and
@@ -77,8 +78,8 @@ type Admin interface {
 	// RemovePod removes a pod at once, like a forced deletion by another client.
 	RemovePod(p kube.PodRef)
 
-	// SetFinalizers sets a pod's finalizers, which keep the object after the end of its containers.
-	// An empty list lets a deleted pod go.
+	// SetFinalizers sets a pod's finalizers, which keep the object after its containers have
+	// terminated. An empty list lets a pending deletion complete.
 	SetFinalizers(p kube.PodRef, finalizers ...string)
 
 	// SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace
@@ -90,44 +91,45 @@ type Admin interface {
 	// doubles from 10 s to 5 minutes. A lifetime of 0 ends the crash loop.
 	SetCrashLoop(p kube.PodRef, lifetime time.Duration)
 
-	// CompactWatchHistory ends all watches, and drops all resource versions so far, like a
-	// compaction of etcd.
+	// CompactWatchHistory ends all watches, and drops all resource versions so far, like an etcd
+	// compaction.
 	CompactWatchHistory()
 
-	// EndWatches ends all watches, like a restart of the API server. No versions are lost.
+	// EndWatches ends all watches, like an API server restart. No versions are lost.
 	EndWatches()
 
 	// StopAPIServer makes the API server unreachable for a time, and ends all watches with an
 	// error.
 	StopAPIServer(long time.Duration)
 
-	// AllowBudgetOverride permits deletions of the namespace's pods against their disruption
-	// budgets. By default, such deletions violate I8.
+	// AllowBudgetOverride permits deleting pods in the namespace despite their
+	// PodDisruptionBudgets. By default, such deletions violate I8.
 	AllowBudgetOverride(namespace string)
 
-	// StopKubelet ends a node's kubelet, while the machine and its containers continue. 40 s later,
-	// the Node is not ready. Deleted pods on the node do not end. The next boot starts the kubelet
-	// again.
+	// StopKubelet stops a node's kubelet, while the machine and its containers keep running. 40 s
+	// later, the Node becomes NotReady. Deleted pods on the node remain Terminating. The next boot
+	// starts the kubelet again.
 	StopKubelet(name string)
 }
 
-// Workload describes a controller of pods, for [Admin.AddWorkload].
+// Workload describes a pod controller, for [Admin.AddWorkload].
 type Workload struct {
 	Kind            string // Deployment, StatefulSet or DaemonSet
 	Namespace, Name string
 	Replicas        int               // ignored for a DaemonSet
-	Labels          map[string]string // of the pods; nil means app=Name
-	Annotations     map[string]string // of the pods
+	Labels          map[string]string // pod labels; nil means app=Name
+	Annotations     map[string]string // pod annotations
 	EmptyDirs       []string
 	HostPaths       []string         // absolute paths that the pods mount for writing
 	Containers      []kube.Container // nil means one with the workload's name
-	Grace           time.Duration    // of the pods; 0 means 30 s
+	Grace           time.Duration    // termination grace period; 0 means 30 s
 	StopTime        time.Duration    // how long a pod takes to stop; 0 means 2 s
 	On              []string         // the nodes of the first pods; the scheduler assigns the others
-	ToleratesCordon bool             // of the pods; always true for a DaemonSet
+	ToleratesCordon bool             // the pods tolerate the cordon taint; always true for a DaemonSet
 	AntiAffinity    bool             // no two of the pods may share a node
-	Pinned          bool             // as with local volumes, only the nodes of On take a pod, one each
+	Pinned          bool             // pods run only on the nodes in On, one each, as with local volumes
 
-	// ToleratesAllTaints is for a DaemonSet. Default: the taints of masters and of conditions.
+	// ToleratesAllTaints applies to a DaemonSet. By default, it tolerates only the master and node
+	// condition taints.
 	ToleratesAllTaints bool
 }

@@ -1,4 +1,4 @@
-# What rpmbuild makes of this are the sample-*.rpm beside it. Debian 12, rpm 4.18.0, 2026-11-20, as root:
+# rpmbuild built the sample-*.rpm in this directory from this file. Debian 12, rpm 4.18.0, 2026-11-20, as root:
 #   for p in w.ufdio w9.gzdio w9.bzdio w6.xzdio w19.zstdio; do
 #     rpmbuild -bb --define "_topdir $PWD/top" --define "_binary_payload $p" --define "_rpmfilename sample-$p.rpm" \
 #       --define "_rpmdir $PWD" --define "_buildhost build" --define "__os_install_post %{nil}" \
