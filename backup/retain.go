@@ -216,7 +216,7 @@ func (f *storedBackup) verifyAndSetCondition(ctx context.Context, store Store, o
 	}
 	switch {
 	case err == nil && (m.Partial || m.IsEmpty()):
-		f.Condition, f.Reason = Partial, "it is missing files of the host"
+		f.Condition, f.Reason = Partial, "it is missing some of the host's files"
 		f.base = m.Base
 	case err == nil:
 		f.Condition = Good

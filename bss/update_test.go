@@ -87,7 +87,7 @@ func TestUpdateRefuses(t *testing.T) {
 		},
 		"what is not JSON":  func(e *bss.Entry) error { e.CloudInit.MetaData["n"] = make(chan int); return nil },
 		"what edit refuses": func(*bss.Entry) error { return lifecycle.Invalid.Errorf("no") },
-		"null beside a real": func(e *bss.Entry) error {
+		"null next to a real": func(e *bss.Entry) error {
 			e.Kernel = "k"
 			e.CloudInit.MetaData["mtu"] = nil
 			return nil

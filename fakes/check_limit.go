@@ -84,7 +84,7 @@ func (m *Machine) checkMayTakeOut(run string, plan *callerPlan) {
 	}
 	if m.c.limitOf != nil && len(out) >= limit {
 		slices.Sort(out)
-		m.c.addViolation("I22", "run %s takes %s out beside %s, and the limit is %d",
+		m.c.addViolation("I22", "run %s takes %s out of service in addition to %s, but the limit is %d",
 			run, m.node.Name, strings.Join(out, ", "), limit)
 	}
 	m.share.takenBy = run

@@ -124,7 +124,7 @@ func TestFakesReportAProgramThatCutsPowerUnsafely(t *testing.T) {
 			p.drain(p.masters[1:]...)
 			p.send(power.ActionReset, p.masters[1:]...)
 		}},
-		{name: "a master off beside a dead one", want: "I1", program: func(p ownProgram) {
+		{name: "a master off while another is dead", want: "I1", program: func(p ownProgram) {
 			p.drain(p.masters[1])
 			p.cluster.Machine(p.masters[2]).Crash()
 			p.turnOff(p.masters[1])

@@ -64,7 +64,7 @@ func (s *dirStore) classifyError(err error) error {
 			s.dir, err)
 	case errors.Is(err, fs.ErrPermission):
 		return lifecycle.Denied.Errorf(
-			"this user has no access to %s, or its file system lacks hard links: check both: %w", s.dir, err)
+			"this user has no access to %s, or its file system does not support hard links: check both: %w", s.dir, err)
 	}
 	return lifecycle.Unavailable.Errorf("the directory %s cannot be used: check its disk: %w", s.dir, err)
 }

@@ -112,7 +112,7 @@ func (cfg Config) validate() error {
 	case (cfg.Credentials == nil) == (cfg.WebIdentity == nil):
 		return fmt.Errorf("set either Credentials or WebIdentity, not both")
 	case cfg.WebIdentity != nil && (cfg.WebIdentity.Tokens == nil || cfg.WebIdentity.RoleARN == ""):
-		return fmt.Errorf("WebIdentity lacks Tokens or RoleARN")
+		return fmt.Errorf("WebIdentity is missing Tokens or RoleARN")
 	case cfg.PartSize < minPartSize || cfg.PartSize > maxPartSize:
 		return fmt.Errorf("PartSize is %d: want %d to %d bytes", cfg.PartSize, minPartSize, maxPartSize)
 	case cfg.Concurrency < 1 || cfg.Concurrency > 64:

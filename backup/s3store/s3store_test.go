@@ -156,7 +156,7 @@ func TestBadConfig(t *testing.T) {
 		"Prefix":                func(c *s3store.Config) { c.Prefix = "a//b" },
 		"either Credentials":    func(c *s3store.Config) { c.Credentials = nil },
 		"or WebIdentity":        func(c *s3store.Config) { c.WebIdentity = &s3store.WebIdentity{} },
-		"lacks Tokens":          func(c *s3store.Config) { c.Credentials, c.WebIdentity = nil, &s3store.WebIdentity{} },
+		"missing Tokens":        func(c *s3store.Config) { c.Credentials, c.WebIdentity = nil, &s3store.WebIdentity{} },
 		"PartSize":              func(c *s3store.Config) { c.PartSize = 1 << 20 },
 		"Concurrency":           func(c *s3store.Config) { c.Concurrency = -1 },
 		"MaxObjectSize":         func(c *s3store.Config) { c.MaxObjectSize = 1 << 50 },

@@ -50,7 +50,7 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 	c := out.Credentials
 	if c == nil || aws.ToString(c.AccessKeyId) == "" || aws.ToString(c.SecretAccessKey) == "" {
 		return aws.Credentials{}, lifecycle.Unavailable.Errorf(
-			"STS responded for the role %s without credentials: check that the endpoint is an STS server", web.RoleARN)
+			"STS returned no credentials for the role %s: check that the endpoint is an STS server", web.RoleARN)
 	}
 	return aws.Credentials{
 		AccessKeyID: *c.AccessKeyId, SecretAccessKey: *c.SecretAccessKey, SessionToken: aws.ToString(c.SessionToken),

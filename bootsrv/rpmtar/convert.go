@@ -251,7 +251,7 @@ func (p *tarBuilder) checkNoFilesMissing() error {
 		switch {
 		case f.ghost || f.optional && !p.seen[i]:
 		case !p.seen[i]:
-			return fmt.Errorf("its payload lacks %q", f.name)
+			return fmt.Errorf("its payload is missing %q", f.name)
 		case f.links != nil && f.links.written == "":
 			return fmt.Errorf("its payload is missing the content of %q", f.name)
 		}

@@ -280,7 +280,7 @@ func TestConvertRefusesUnsafePackages(t *testing.T) {
 		},
 		"a file that is not there": {
 			files: []rpmpack.RPMFile{plain("/a"), {Name: "/b", Type: rpmpack.GhostFile}},
-			tags:  map[int]rpmpack.IndexEntry{1037: rpmpack.EntryUint32([]uint32{0, 0})}, want: "lacks",
+			tags:  map[int]rpmpack.IndexEntry{1037: rpmpack.EntryUint32([]uint32{0, 0})}, want: `payload is missing "`,
 		},
 		"names of one file, no content": {files: []rpmpack.RPMFile{
 			{Name: "/a", Mode: 0o644}, {Name: "/b", Mode: 0o644},
@@ -378,7 +378,7 @@ func TestNumberedPayload(t *testing.T) {
 		"an end":             {"07070X00000000", "ends early"},
 		"half a file":        {"07070X00000002\x00\x00hel", "ends early"},
 		"no end":             {whole, "ends early"},
-		"a file twice":       {whole + dir + end, `has "d" twice`}, "a file less": {dir + linked + end, `lacks "d/l"`},
+		"a file twice":       {whole + dir + end, `has "d" twice`}, "a file less": {dir + linked + end, `is missing "d/l"`},
 		"another magic": {"070702", "not a cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "not a cpio"},
 		"a huge name": {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.MaxNameBytes"},
 		"a sign": {

@@ -95,10 +95,10 @@ func TestTemplateMayNameTheUpgradingGroup(t *testing.T) {
 		groups    []string
 		isRefused bool
 	}{
-		"alone":                {groups: []string{"upgrading"}},
-		"beside another group": {groups: []string{"first", "upgrading"}},
-		"another empty group":  {groups: []string{"first", "empty"}, isRefused: true},
-		"the failed group":     {groups: []string{"failed"}, isRefused: true},
+		"alone":               {groups: []string{"upgrading"}},
+		"with another group":  {groups: []string{"first", "upgrading"}},
+		"another empty group": {groups: []string{"first", "empty"}, isRefused: true},
+		"the failed group":    {groups: []string{"failed"}, isRefused: true},
 	} {
 		for _, face := range []string{"memory", "wire"} {
 			t.Run(name+"/"+face, func(t *testing.T) {

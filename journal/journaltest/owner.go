@@ -50,7 +50,7 @@ func (s *journalSuite) testOwnerDisturbsNoLease() {
 	asking.Go(func() {
 		for !isDone.Load() {
 			if _, err := viewer.Owner(s.ctx, "r1"); err != nil {
-				s.Errorf("Owner failed beside Acquire: %v", err)
+				s.Errorf("Owner failed during a concurrent Acquire: %v", err)
 				return
 			}
 		}

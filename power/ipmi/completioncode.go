@@ -79,12 +79,12 @@ func wrapCommandError(bmc power.BMC, what string, sent bool, err error) error {
 		return nil
 	case ok && code.errorKind(true) == lifecycle.Unknown:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
-			"the BMC does not say whether it did %s: %s; look before you send it again", what, code), bmc.String())
+			"the BMC does not say whether it did %s: %s; check the machine before retrying", what, code), bmc.String())
 	case ok:
 		return lifecycle.Wrap(code.errorKind(true).Errorf("the BMC refuses %s: %s", what, code), bmc.String())
 	case sent:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
-			"%s was sent and got no response; look before you send it again: %w", what, err), bmc.String())
+			"%s was sent and got no response; check the machine before retrying: %w", what, err), bmc.String())
 	}
 	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s was not sent: %w", what, err), bmc.String())
 }

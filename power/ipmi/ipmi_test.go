@@ -171,7 +171,7 @@ func TestLostResponse(t *testing.T) {
 				err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 				require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 				require.Equal(t, 2*time.Second, time.Since(start))
-				require.ErrorContains(t, err, "look before you send it again")
+				require.ErrorContains(t, err, "check the machine before retrying")
 				require.Equal(t, []power.Action{tt.action}, r.machine.RecordedActions())
 				require.EqualValues(t, 1, sent.Load())
 				require.Zero(t, r.srv.SessionCount(), "closed all the same")

@@ -361,7 +361,7 @@ func (s suite) testUnreachableBMC() {
 	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)
 	defer cancel()
 	_, err := s.Controller.State(ctx, s.UnreachableBMC)
-	s.assertErrorKind("State where nobody responds", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertErrorKind("State of an unreachable BMC", err, lifecycle.Unavailable, lifecycle.Timeout)
 	err = s.Controller.Do(ctx, s.UnreachableBMC, power.ActionOff)
-	s.assertErrorKind("Do where nobody responds", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertErrorKind("Do on an unreachable BMC", err, lifecycle.Unavailable, lifecycle.Timeout)
 }

@@ -147,7 +147,7 @@ func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) er
 			return nil // as above
 		case a.status > 299 && a.status != http.StatusServiceUnavailable:
 			return t.errorf(lifecycle.Unknown,
-				"the BMC at %s accepted the command and failed with %d%s: look before you send it again", t.addr,
+				"the BMC at %s accepted the command and failed with %d%s: check the machine before retrying", t.addr,
 				a.status, t.redactedErrorText(a))
 		}
 		o, err := parseStrictJSONObject(a.body)
@@ -157,7 +157,7 @@ func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) er
 		switch state := o.getString("TaskState"); state {
 		case "Exception", "Killed", "Cancelled":
 			return t.errorf(lifecycle.Unknown,
-				"the BMC at %s accepted the command, and its task ended as %s: look before you send it again",
+				"the BMC at %s accepted the command, and its task ended as %s: check the machine before retrying",
 				t.addr, state)
 		case "Completed":
 			return nil

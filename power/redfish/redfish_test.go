@@ -501,7 +501,7 @@ func TestLostResponse(t *testing.T) {
 			r := newBMCFixture(t, m, redfishserver.Personality{})
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-			require.ErrorContains(t, err, "look before you send it again")
+			require.ErrorContains(t, err, "check the machine before retrying")
 			require.Equal(t, actionList(tt.action), m.RecordedActions())
 		})
 	}

@@ -154,7 +154,7 @@ func (t *session) getWithRetry(
 	}
 	if media, _, err := mime.ParseMediaType(a.header.Get("Content-Type")); err == nil && media != "application/json" {
 		return nil, a, t.errorf(lifecycle.Invalid,
-			"the BMC at %s responds for %s with %s instead of JSON: check that this is its address", t.addr, r.path,
+			"the BMC at %s responded to %s with %s instead of JSON: check that this is its address", t.addr, r.path,
 			sanitizeLine(media))
 	}
 	if o, err = parseStrictJSONObject(a.body); err != nil {
@@ -198,7 +198,7 @@ func (t *session) sendCommand(ctx context.Context, what string, r request) (resp
 	switch {
 	case l != nil && l.sent:
 		return a, t.errorf(lifecycle.Unknown,
-			"%s was sent to the BMC at %s and got no response; look before you send it again: %w", what, t.addr, l.err)
+			"%s was sent to the BMC at %s and got no response; check the machine before retrying: %w", what, t.addr, l.err)
 	case err != nil:
 		return a, t.noResponseError(ctx, "accept "+what, err)
 	case a.status >= 200 && a.status <= 299:
@@ -252,7 +252,7 @@ func (t *session) statusError(what string, a response, command bool) error {
 func adviceForErrorKind(kind lifecycle.Kind) string {
 	switch kind {
 	case lifecycle.Unknown:
-		return "; look before you send it again"
+		return "; check the machine before retrying"
 	case lifecycle.Denied:
 		return "; give the user the role Operator or Administrator"
 	case lifecycle.Unavailable:
