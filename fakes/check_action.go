@@ -17,8 +17,8 @@ import (
 // This file checks that no action or check of a site is dropped (I19). It compares the names that a
 // job has recorded with the steps that its runs have completed.
 
-// ownEntry is an action or a check in the facts of a job or a run. An action has a phase.
-type ownEntry struct {
+// siteHook is an action or a check in the facts of a job or a run. An action has a phase.
+type siteHook struct {
 	Name     string           `json:"name"`
 	Phase    ncn.Phase        `json:"phase"`
 	Before   ncn.Moment       `json:"before"`
@@ -28,17 +28,17 @@ type ownEntry struct {
 	Complete bool             `json:"complete"` // according to the run's plan, earlier runs did the action
 }
 
-type ownEntries struct {
-	Actions []ownEntry `json:"actions"`
-	Checks  []ownEntry `json:"checks"`
+type siteHooks struct {
+	Actions []siteHook `json:"actions"`
+	Checks  []siteHook `json:"checks"`
 }
 
-func (e ownEntry) precedesDisruption() bool {
+func (e siteHook) precedesDisruption() bool {
 	return e.Phase == ncn.BeforeDisruption || e.Phase == ncn.Drained || e.Before == ncn.Disruption
 }
 
 // ownsStep reports whether the step belongs to the action or check.
-func (e ownEntry) ownsStep(id string) bool {
+func (e siteHook) ownsStep(id string) bool {
 	switch {
 	case e.Phase != "":
 		return id == stepid.ActionPrefix+e.Name || strings.HasPrefix(id, stepid.ActionPrefix+e.Name+"/")
@@ -53,8 +53,8 @@ type nodeRun struct {
 	runRecords
 	waivers ncn.Waivers
 	facts   struct {
-		ownEntries
-		PlatformChecks []ownEntry `json:"platformChecks"` // with the built-in ones
+		siteHooks
+		PlatformChecks []siteHook `json:"platformChecks"` // with the built-in ones
 
 		Job      string `json:"job"`
 		UpToDate bool   `json:"upToDate"`
@@ -99,8 +99,8 @@ func (r runRecords) hasSucceeded(step string) bool { return r.succeededAt(step) 
 
 // hasSettled reports whether the run has completed or waived the action or check, or found it not
 // needed.
-func (r nodeRun) hasSettled(e ownEntry) bool {
-	isLeftOut := func(a ownEntry) bool { return a.Name == e.Name && a.LeftOut != "" }
+func (r nodeRun) hasSettled(e siteHook) bool {
+	isLeftOut := func(a siteHook) bool { return a.Name == e.Name && a.LeftOut != "" }
 	if r.waivers[e.Name] != "" || slices.ContainsFunc(r.facts.Actions, isLeftOut) {
 		return true
 	}
@@ -116,7 +116,7 @@ func (r nodeRun) hasSettled(e ownEntry) bool {
 
 // hasPassedThrough reports whether a run that is done has taken its node through the place of the
 // action or check. An action that the spec names must run in any case.
-func (r nodeRun) hasPassedThrough(e ownEntry) bool {
+func (r nodeRun) hasPassedThrough(e siteHook) bool {
 	hasVerified := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
 	switch {
 	case e.Phase != "" && e.Named:
@@ -135,13 +135,13 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 	return hasVerified || r.Kind == "ncn.validate"
 }
 
-// loadJobEntries returns the actions and checks that a job has recorded, in either form: that of an
+// loadJobHooks returns the actions and checks that a job has recorded, in either form: that of an
 // [ncn.Spec], or that of a maintenance session. isOriginal is false after an update of the spec.
-func (c *Cluster) loadJobEntries(id string) (entries []ownEntry, isOriginal bool) {
+func (c *Cluster) loadJobHooks(id string) (entries []siteHook, isOriginal bool) {
 	status, err := job.New(c.watchedJournal).Get(context.Background(), id)
 	var facts struct {
-		ownEntries
-		Session ownEntries `json:"facts"`
+		siteHooks
+		Session siteHooks `json:"facts"`
 	}
 	if err != nil || json.Unmarshal(status.Facts, &facts) != nil {
 		return nil, false
@@ -154,7 +154,7 @@ func (c *Cluster) loadJobEntries(id string) (entries []ownEntry, isOriginal bool
 
 // checkNothingDropped checks the actions and checks of a run's job for which isDue is true. event
 // names what has made them due.
-func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(nodeRun, ownEntry) bool) {
+func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(nodeRun, siteHook) bool) {
 	runs := c.loadNodeRuns(m.node.Name)
 	at := slices.IndexFunc(runs, func(r nodeRun) bool { return r.Run == id })
 	if at < 0 {
@@ -162,7 +162,7 @@ func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(n
 	}
 	run := runs[at]
 	entries := slices.Concat(run.facts.Actions, run.facts.Checks)
-	if ofJob, isOriginal := c.loadJobEntries(run.facts.Job); isOriginal { // an update may be newer than the run
+	if ofJob, isOriginal := c.loadJobHooks(run.facts.Job); isOriginal { // an update may be newer than the run
 		entries = append(entries, ofJob...)
 	}
 	for _, e := range entries {
@@ -183,7 +183,7 @@ func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(n
 	}
 }
 
-func hasJobSettled(runs []nodeRun, job string, e ownEntry) bool {
+func hasJobSettled(runs []nodeRun, job string, e siteHook) bool {
 	return slices.ContainsFunc(runs, func(r nodeRun) bool { return r.facts.Job == job && r.hasSettled(e) })
 }
 
@@ -193,7 +193,7 @@ func (c *Cluster) checkNothingDroppedBeforeErasing(m *Machine, run string) {
 		m,
 		run,
 		"erases "+m.node.Name,
-		func(_ nodeRun, e ownEntry) bool { return e.precedesDisruption() },
+		func(_ nodeRun, e siteHook) bool { return e.precedesDisruption() },
 	)
 }
 
@@ -209,7 +209,7 @@ func (c *Cluster) checkNothingDroppedWhenDone(r runRecords) {
 	if !journal.IsJob(r.Kind) {
 		return
 	}
-	entries, _ := c.loadJobEntries(r.Run)
+	entries, _ := c.loadJobHooks(r.Run)
 	for _, e := range entries {
 		isOfJob := e.Phase == ncn.BeforeJob || e.Phase == ncn.AfterJob
 		if isOfJob && !hasJobSettled(c.loadNodeRuns(string(e.Phase)), r.Run, e) {

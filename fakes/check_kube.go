@@ -48,7 +48,7 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	c.checkUpBeforeUncordon(old.Name, run)
 	c.checkVerifiedBeforeUncordon(old.Name, run, owner)
 	if m := c.machines[old.Name]; m != nil {
-		m.checkAssetsAreBack()
+		m.checkAssetsRestored()
 	}
 	if owner != run && !c.mayUndoForeignCordon(c.plans[run], old) {
 		c.addViolation("I8", "the run %s uncordons %s, which it did not cordon", run, old.Name)
@@ -69,7 +69,7 @@ func (c *Cluster) mayUndoForeignCordon(plan *callerPlan, n kube.Node) bool {
 	case isRequestedCordon(n):
 		return plan.op == ncn.OpUncordon || plan.op == ncn.OpPostRebuildKube || plan.op == ncn.OpRebuild
 	case kube.CordonedInRun(n):
-		return !c.isAtWork(kube.CordonedBy(n))
+		return !c.hasActiveOwner(kube.CordonedBy(n))
 	}
 	return kube.CordonedOutsideRun(n) && plan.op == ncn.OpUncordon
 }
@@ -80,9 +80,9 @@ func isRequestedCordon(n kube.Node) bool {
 	return strings.HasPrefix(owner, "drain/") || strings.HasPrefix(owner, "unlock/")
 }
 
-// isAtWork reports whether the owner of a run has its lease, and has written too recently to be
-// displaced. checkOwnerWasNotOverruled finds the other live owners, in any journal.
-func (c *Cluster) isAtWork(run string) bool {
+// hasActiveOwner reports whether the owner of a run has its lease, and has written too recently to
+// be displaced. checkOwnerWasNotOverruled finds the other live owners, in any journal.
+func (c *Cluster) hasActiveOwner(run string) bool {
 	a := c.activity[run]
 	if c.clock.Now().Sub(a.lastWrite) >= disruption.BeatInterval || c.hasRunEnded(run) {
 		return false

@@ -36,7 +36,7 @@ func (m *Machine) noteLimit(by lifecycle.Execution) {
 	}
 }
 
-func (m *Machine) endShareIfBack() {
+func (m *Machine) resetShareIfInService() {
 	if !m.isTakenOut() {
 		m.share = share{}
 	}
@@ -56,7 +56,7 @@ func (m *Machine) isTakenOut() bool {
 // isUnverified reports whether a run has changed the machine, and some of its checks have not
 // passed.
 func (m *Machine) isUnverified() bool {
-	return m.verification.changedBy != "" || len(m.verification.listUnpaid(ncn.NextNode)) > 0
+	return m.verification.changedBy != "" || len(m.verification.listPending(ncn.NextNode)) > 0
 }
 
 // checkMayTakeOut checks a run that cordons or changes its machine. Runs need not act in the order

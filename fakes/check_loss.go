@@ -183,8 +183,8 @@ func (m *Machine) isInBackup(dir string, manifest []byte, mayBeOlder bool) bool 
 	})
 }
 
-// checkAssetsAreBack checks a machine that a run returns to service.
-func (m *Machine) checkAssetsAreBack() {
+// checkAssetsRestored checks a machine that a run returns to service.
+func (m *Machine) checkAssetsRestored() {
 	for _, a := range m.assets.pending {
 		isMissing := slices.ContainsFunc(a.files, func(name string) bool { return m.files[name] == nil })
 		if a.loss == mirrorLoss {

@@ -67,7 +67,7 @@ func (m *Machine) checkMayStop(ctx context.Context, what string) {
 		return
 	}
 	m.c.checkMasterMayStop(m, what)
-	m.checkCephCanSpare(what)
+	m.checkCephToleratesLoss(what)
 	m.checkNoEvictablePods(request.Drain, what)
 }
 
@@ -81,9 +81,9 @@ func (m *Machine) checkServiceMayStop(ctx context.Context, unit string) {
 		return
 	}
 	if isEtcd {
-		m.checkEtcdCanSpare("stops " + unit)
+		m.checkEtcdToleratesLoss("stops " + unit)
 	} else {
-		m.checkCephCanSpare("stops " + unit)
+		m.checkCephToleratesLoss("stops " + unit)
 	}
 }
 
@@ -155,7 +155,7 @@ func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
 		global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
 		c.addViolation("I1", "%s %s, which is the first master", m.node.Name, what)
 	}
-	m.checkEtcdCanSpare(what)
+	m.checkEtcdToleratesLoss(what)
 	if what == "is erased" && c.etcd.IsMemberRunning(m.node.Name) {
 		c.addViolation("I1", "the master %s is erased while it is a member of etcd", m.node.Name)
 	}
@@ -173,9 +173,9 @@ func (c *Cluster) etcdMembersAfterPendingStops() []etcd.Member {
 	return members
 }
 
-// checkEtcdCanSpare checks that etcd keeps its quorum without the machine's member. A cluster of
-// one member cannot be maintained in any other way, and is exempt.
-func (m *Machine) checkEtcdCanSpare(what string) {
+// checkEtcdToleratesLoss checks that etcd keeps its quorum without the machine's member. A cluster
+// of one member cannot be maintained in any other way, and is exempt.
+func (m *Machine) checkEtcdToleratesLoss(what string) {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
@@ -215,9 +215,9 @@ func (c *Cluster) checkEtcdRemoval(ctx context.Context, before []etcd.Member, id
 	}
 }
 
-// checkCephCanSpare checks that Ceph stays available without the machine's daemons (I1). As with
-// etcd, a cluster of one node is exempt.
-func (m *Machine) checkCephCanSpare(what string) {
+// checkCephToleratesLoss checks that Ceph stays available without the machine's daemons (I1). As
+// with etcd, a cluster of one node is exempt.
+func (m *Machine) checkCephToleratesLoss(what string) {
 	if !m.runsCeph() || m.isStopping() || len(m.c.storage) == 1 {
 		return
 	}

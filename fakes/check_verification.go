@@ -29,7 +29,7 @@ type callerPlan struct {
 		Force string
 		Waive ncn.Waivers
 	}
-	facts             ownEntries
+	facts             siteHooks
 	verificationSteps []string
 
 	source weak.Pointer[lifecycle.Plan] // two journals can have one ID
@@ -63,12 +63,12 @@ type verification struct {
 
 	isUnderWay bool       // a run has lifted the taint, and none has restarted the machine since
 	givenUpAt  time.Time  // when a run has ended without the verification, and has reached the API throughout
-	prover     executorID // the last owner that has made a call in the verification
+	verifier   executorID // the last owner that has made a call in the verification
 	openSince  time.Time  // the first of its calls at which the node took pods
 }
 
 type pendingItem struct {
-	ownEntry
+	siteHook
 	hasSucceeded bool
 	hasRun       bool // if false, the item may be a Go function that has the name of a command
 }
@@ -81,15 +81,15 @@ type executorID struct {
 
 func executorOf(by lifecycle.Execution) executorID { return executorID{by.Run, by.Epoch} }
 
-func (e ownEntry) command() string {
+func (e siteHook) command() string {
 	if e.Phase != "" {
 		return "action." + e.Name
 	}
 	return "check." + e.Name
 }
 
-// listUnpaid returns the commands that must still succeed before the given moment.
-func (p *verification) listUnpaid(before ncn.Moment) []string {
+// listPending returns the commands that must still succeed before the given moment.
+func (p *verification) listPending(before ncn.Moment) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
 		d := p.scripts[command]
 		return d.hasSucceeded || d.Before == ncn.NextNode && before == ncn.Return
@@ -102,7 +102,7 @@ func restartsOrErases(call Call) bool {
 
 // noteChange adds the pending items of a write that changes the run's machine.
 func (m *Machine) noteChange(call Call, plan *callerPlan) {
-	isAction := slices.ContainsFunc(plan.facts.Actions, func(a ownEntry) bool {
+	isAction := slices.ContainsFunc(plan.facts.Actions, func(a siteHook) bool {
 		return a.command() == call.Name && a.Phase != ncn.BeforeDisruption
 	})
 	if !isAction && !restartsOrErases(call) {
@@ -111,7 +111,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	m.checkOwnerWasNotOverruled(call.By)
 	m.checkMayTakeOut(call.By.Run, plan)
 	p := &m.verification
-	if p.changedBy == "" && len(p.listUnpaid(ncn.NextNode)) == 0 {
+	if p.changedBy == "" && len(p.listPending(ncn.NextNode)) == 0 {
 		p.scripts = map[string]*pendingItem{}
 	}
 	for command, d := range p.scripts {
@@ -129,7 +129,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 			e.Phase != "" && e.Phase != ncn.BeforeDisruption && !e.Complete && e.LeftOut == ""
 		mustRun := m.c.commands[e.command()] != nil && m.c.commands[e.command()+".check"] == nil
 		if isDue && mustRun && p.scripts[e.command()] == nil && plan.spec.Waive[e.Name] == "" {
-			p.scripts[e.command()] = &pendingItem{ownEntry: e}
+			p.scripts[e.command()] = &pendingItem{siteHook: e}
 		}
 	}
 }
@@ -164,24 +164,24 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 	}
 	m.noteLimit(call.By)
 	switch p, step := &m.verification, call.By.Step; {
-	case err != nil && p.prover == executorOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
+	case err != nil && p.verifier == executorOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
 		p.openSince, p.givenUpAt = time.Time{}, time.Time{}
 	case err != nil:
 	case step == stepid.Unlock && plan.op == ncn.OpUnlock && plan.spec.Force != "":
 		*p, m.share.takenBy = verification{}, ""
 	case step == stepid.Unlock:
 		if call.Op == KubeUpdateObject {
-			p.prover, p.givenUpAt = executorOf(call.By), c.clock.Now()
-			m.endShareIfBack()
+			p.verifier, p.givenUpAt = executorOf(call.By), c.clock.Now()
+			m.resetShareIfInService()
 		}
 	case step == stepid.Uncordon, strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
 		maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return plan.spec.Waive[d.Name] != "" })
-		if m.up && len(p.listUnpaid(ncn.Return)) == 0 {
+		if m.up && len(p.listPending(ncn.Return)) == 0 {
 			p.changedBy, p.isUnderWay = "", false
 			maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return d.Before != ncn.NextNode })
 		}
 	case slices.Contains(plan.verificationSteps, step) && call.Name != "configmaps":
-		m.checkProverCordonsAgain(call.By)
+		m.checkVerifierCordonsAgain(call.By)
 	}
 }
 
@@ -215,7 +215,7 @@ func (m *Machine) isOpenUnverified() bool {
 // checkScriptsPassed checks an uncordon by a run.
 func (m *Machine) checkScriptsPassed(run string) {
 	mayBeFunction := func(command string) bool { return m.c.limitOf == nil && !m.verification.scripts[command].hasRun }
-	if unpaid := slices.DeleteFunc(m.verification.listUnpaid(ncn.Return), mayBeFunction); len(unpaid) > 0 {
+	if unpaid := slices.DeleteFunc(m.verification.listPending(ncn.Return), mayBeFunction); len(unpaid) > 0 {
 		m.c.addViolation("I20", "run %s uncordons %s, which run %s has changed, although %s has not succeeded since",
 			run, m.node.Name, m.verification.changedBy, strings.Join(unpaid, ", "))
 	}
@@ -235,11 +235,11 @@ func (m *Machine) checkTakesNoPodsUnverified() {
 	}
 }
 
-// checkProverCordonsAgain checks a call that is made during a verification.
-func (m *Machine) checkProverCordonsAgain(by lifecycle.Execution) {
+// checkVerifierCordonsAgain checks a call that is made during a verification.
+func (m *Machine) checkVerifierCordonsAgain(by lifecycle.Execution) {
 	p, now := &m.verification, m.c.clock.Now()
-	if p.prover != executorOf(by) {
-		p.prover, p.openSince = executorOf(by), time.Time{}
+	if p.verifier != executorOf(by) {
+		p.verifier, p.openSince = executorOf(by), time.Time{}
 	}
 	switch {
 	case !m.isOpenUnverified():
