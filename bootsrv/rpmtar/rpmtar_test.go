@@ -378,8 +378,9 @@ func TestNumberedPayload(t *testing.T) {
 		"an end":             {"07070X00000000", "ends early"},
 		"half a file":        {"07070X00000002\x00\x00hel", "ends early"},
 		"no end":             {whole, "ends early"},
-		"a file twice":       {whole + dir + end, `has "d" twice`}, "a file less": {dir + linked + end, `is missing "d/l"`},
-		"another magic": {"070702", "not a cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "not a cpio"},
+		"a file twice":       {whole + dir + end, `has "d" twice`},
+		"a file less":        {dir + linked + end, `is missing "d/l"`},
+		"another magic":      {"070702", "not a cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "not a cpio"},
 		"a huge name": {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.MaxNameBytes"},
 		"a sign": {
 			"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00",

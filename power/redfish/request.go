@@ -198,7 +198,8 @@ func (t *session) sendCommand(ctx context.Context, what string, r request) (resp
 	switch {
 	case l != nil && l.sent:
 		return a, t.errorf(lifecycle.Unknown,
-			"%s was sent to the BMC at %s and got no response; check the machine before retrying: %w", what, t.addr, l.err)
+			"%s was sent to the BMC at %s and got no response; check the machine before retrying: %w",
+			what, t.addr, l.err)
 	case err != nil:
 		return a, t.noResponseError(ctx, "accept "+what, err)
 	case a.status >= 200 && a.status <= 299:
