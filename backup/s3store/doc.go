@@ -24,10 +24,10 @@
 //
 // Put refuses a public bucket. Before the first Put into a top-level directory, and again after ten
 // minutes, the store writes a harmless object ("public-access-probe~…") next to the key, tries to
-// read it without credentials, and deletes it. The bucket counts as public if the read succeeds and
-// as private if it is denied, regardless of the policy that the server reports. A bucket whose ACL
-// grants anything to AllUsers or AuthenticatedUsers is refused too. The probe cannot see access
-// that is open only to other networks.
+// read it without credentials, and deletes it. A successful read means public and a denied one
+// private, regardless of the reported policy. A bucket whose ACL grants anything to AllUsers or
+// AuthenticatedUsers is refused too. The probe cannot see access that is open only to other
+// networks.
 //
 // # Differences between servers
 //
