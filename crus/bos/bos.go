@@ -290,7 +290,6 @@ func (c *client) Status(ctx context.Context, id string, xnames []string) ([]crus
 
 func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 	isOurs := isSessionOfRequest(n.Session, id)
-	wasAccepted := n.ID != "" && slices.Contains(strings.Split(s.Components, ","), n.ID)
 	switch {
 	case isOurs && n.Enabled:
 		return crus.BootRunning, n.Status.Status
@@ -302,10 +301,15 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 		return crus.BootNone, "BOS has no session for the node"
 	case s.Status.Status == "pending":
 		return crus.BootRunning, "the session " + s.Name + " is pending"
-	case n.Enabled || wasAccepted:
+	case n.Enabled || s.hasAccepted(n.ID):
 		return crus.BootFailed, fmt.Sprintf("the session %q has taken over the node", n.Session)
 	}
 	return crus.BootSkipped, cmp.Or(s.Status.Error, "BOS left the node out: is it locked or disabled in HSM?")
+}
+
+// hasAccepted reports whether BOS lists the node among the session's components.
+func (s session) hasAccepted(xname string) bool {
+	return xname != "" && slices.Contains(strings.Split(s.Components, ","), xname)
 }
 
 // Cancel implements [crus.Boot]. It deletes pending sessions that include any of the nodes, and
