@@ -680,16 +680,18 @@ func validatePlan(p *lifecycle.Plan) error {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the plan %s has no steps", p.Kind), p.Target)
 	}
 	seen := map[string]bool{}
-	for _, s := range slices.Concat(p.Steps, p.Finally) {
+	isValidGuard := func(s lifecycle.Step) bool {
 		guardsLaterStep := s.Guards != s.ID && !seen[s.Guards] && hasStep(p, s.Guards)
-		isValidGuard := s.Effect == lifecycle.Read && guardsLaterStep
+		return s.Effect == lifecycle.Read && guardsLaterStep
+	}
+	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		switch {
 		case s.ID == "" || seen[s.ID]:
 			return lifecycle.Wrap(
 				lifecycle.Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID),
 				p.Target,
 			)
-		case s.Guards != "" && !isValidGuard:
+		case s.Guards != "" && !isValidGuard(s):
 			return lifecycle.Wrap(
 				lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
 					s.ID, s.Guards),
