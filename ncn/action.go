@@ -163,7 +163,7 @@ type Task struct {
 	work         workload.Baseline
 	stability    *workload.Stability
 	waitingSince time.Time    // start of the wait for the check, if InRun
-	uptime       *gate.Uptime // nil in MayGoDown, IsBack and the other standalone gates
+	uptime       *gate.Uptime // nil in CheckSafeToDisrupt, CheckHealthy and the other standalone gates
 	report       []func(*Report)
 }
 

@@ -59,7 +59,7 @@ func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
 		return "it is cordoned", nil
 	}
 
-	err = t.site.newSafetyGates(nil).IsBack(ctx, t.Node)
+	err = t.site.newSafetyGates(nil).CheckHealthy(ctx, t.Node)
 	hasBecomeUnreachable := t.Outline.Reachable && errors.Is(err, gate.ErrUnreachable)
 	if gate.IsTemporaryBlocker(err) && !hasBecomeUnreachable {
 		return err.Error(), nil

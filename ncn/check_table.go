@@ -61,14 +61,14 @@ func (s *Site) builtInChecks() (table []Check) {
 	add(hasKube, Check{
 		Name: checkEtcdPods, Roles: inKubernetes, Waiver: etcdWaiver, Timeout: services,
 		ClusterWide: s.databasesAreClusterWide(),
-		Run:         databasesCanSpareNode(database.CheckEtcdPods),
+		Run:         databasesCanLoseNode(database.CheckEtcdPods),
 		Summary:     "the etcd clusters in pods are complete",
 		Help:        "Repair the listed pod. If its node is dead, repair or remove that node first.",
 	}, Disruption)
 	add(hasKube, Check{
 		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
 		ClusterWide: s.databasesAreClusterWide(),
-		Run:         databasesCanSpareNode(database.CheckPostgres),
+		Run:         databasesCanLoseNode(database.CheckPostgres),
 		Summary:     "the Postgres clusters are healthy: their leaders, members and lag",
 		Help:        "Inspect the listed cluster with patronictl list.",
 	}, Disruption)
@@ -116,9 +116,9 @@ func (s *Site) builtInChecks() (table []Check) {
 // the nodes that run their members.
 func (s *Site) databasesAreClusterWide() bool { return !isNil(s.Platform.Boot) }
 
-// databasesCanSpareNode returns a check that the databases can tolerate losing the node. It ignores
+// databasesCanLoseNode returns a check that the databases can tolerate losing the node. It ignores
 // faults caused by the node itself, so that the node can be repaired.
-func databasesCanSpareNode(
+func databasesCanLoseNode(
 	check func(context.Context, kube.API, ...database.Option) (ok bool, why string, err error),
 ) func(context.Context, Task) error {
 	return func(ctx context.Context, t Task) error {
@@ -240,7 +240,7 @@ func workloadsAreBack(ctx context.Context, t Task) error {
 func nodeIsHealthy(ctx context.Context, t Task) error {
 	gates := t.site.newSafetyGates(nil)
 	if t.uptime == nil {
-		return gates.IsBack(ctx, t.Node)
+		return gates.CheckHealthy(ctx, t.Node)
 	}
 	err := blameNode(gates.IsStillBack(ctx, t.Node, t.uptime))
 	if errors.Is(err, gate.ErrRestarted) {

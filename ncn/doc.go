@@ -23,11 +23,11 @@
 //
 // # Safety
 //
-//   - A node goes down only if the cluster can tolerate losing it ([MayGoDown]), and returns to
-//     service only when it is healthy ([IsBack]).
+//   - A node goes down only if the cluster can tolerate losing it ([CheckSafeToDisrupt]), and
+//     returns to service only when it is healthy ([CheckHealthy]).
 //   - Concurrent operations take turns, even across programs: see [Limits].
 //   - Nothing is erased unless the machine and its disks match the plan and the node can boot again
-//     ([CanReturn]). Disks are not enforced with [Unreachable] or package cmdinstall.
+//     ([CheckBootable]). Disks are not enforced with [Unreachable] or package cmdinstall.
 //   - An armed node erases itself at its next network boot. [Wipe] leaves a node armed.
 //   - Losing data requires an operator's consent: see [ConsentError].
 //

@@ -70,7 +70,7 @@ func exportDisks(lists ...[]disk.Disk) (all []Disk) {
 
 // Order describes the installation of one node.
 type Order struct {
-	// ID is unique per run and safe to use in a file name. It is empty in [CanReturn].
+	// ID is unique per run and safe to use in a file name. It is empty in [CheckBootable].
 	ID   string
 	Node lifecycle.Node
 	Host Host
@@ -82,7 +82,7 @@ type Order struct {
 
 	// UUID is the machine's DMI UUID. Erase lists the disks that may be erased; for an asking
 	// installer, the system disk is first. Keep lists the disks that must survive. All three may be
-	// empty for an unreachable node, and are empty in [CanReturn].
+	// empty for an unreachable node, and are empty in [CheckBootable].
 	UUID        string
 	Erase, Keep []Disk
 	// Mirror is the number of leading Erase disks that must hold the root file system as RAID1, or

@@ -50,7 +50,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 		return rollout.BlameCluster
 	case isUnverified:
 		return rollout.BlameAttempt
-	case runs.hasBegunAnyAction() && b.checkIsBack(ctx, m.Host, runs) != nil: // the action may be the cause
+	case runs.hasBegunAnyAction() && b.checkNodeHealthy(ctx, m.Host, runs) != nil: // the action may be the cause
 		return rollout.BlameAttempt
 	case needsUnreachableConsent(cause):
 		return b.site.blameUnreachable(ctx, m.Host)

@@ -56,8 +56,8 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // action in the [Drained] phase may restart the node. If all named actions return [NotNeeded], the
 // node is not touched.
 //
-// Errors: Precondition (see [MayGoDown]; a restart would erase the node), Timeout, Invalid,
-// NotFound, Unavailable.
+// Errors: Precondition (see [CheckSafeToDisrupt]; a restart would erase the node), Timeout,
+// Invalid, NotFound, Unavailable.
 func Maintain(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpMaintain, opts)
 }
@@ -127,9 +127,9 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 // Call [Drain] first, and for a master also [PreRebuild] and [PrepareEtcd]. A storage node is never
 // armed and keeps its OSDs.
 //
-// Nothing is erased unless the cluster can tolerate losing the node, the node passes [CanReturn],
-// and the machine and its disks match the plan. A disk that is busy or holds unknown data fails the
-// whole wipe before anything is written, and this cannot be forced.
+// Nothing is erased unless the cluster can tolerate losing the node, the node passes
+// [CheckBootable], and the machine and its disks match the plan. A disk that is busy or holds
+// unknown data fails the whole wipe before anything is written, and this cannot be forced.
 //
 // Wipe needs a role option, and a platform such as CSM whose [Layout] describes the disks. At a
 // kubeadm site, call [Rebuild] instead.

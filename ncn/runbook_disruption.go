@@ -49,14 +49,14 @@ func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
 func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
 	r.addDrain(n.drain.CordonAndEvictStep(before...))
 	n.waitUntilSafeToStop(r, n.drain.Disruption)
-	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckMayGoDown)
+	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckSafeToDisrupt)
 }
 
 // waitUntilSafeToStop waits until a drained node can safely go down. The checks in before run ahead
 // of the wait.
 func (n nodeComponents) waitUntilSafeToStop(r *runbook, disruption gate.Disruption, before ...step.Check) {
 	r.checkBefore(Shutdown)
-	r.addSteps(disruption.WaitMayGoDownStep(before...))
+	r.addSteps(disruption.WaitSafeToDisruptStep(before...))
 }
 
 // phaseDrained adds the actions that run while the node is out of service. Any of them may restart

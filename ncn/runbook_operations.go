@@ -72,7 +72,7 @@ func (n nodeComponents) planUnlock(r *runbook) {
 
 	isFit := p.newTarget().checkNotLeftArmed
 	if n.machine.Exec != nil {
-		isFit = step.ChainChecks(isFit, n.checkIsBack)
+		isFit = step.ChainChecks(isFit, n.checkNodeHealthy)
 	}
 	r.addPlanningChecks(func(ctx context.Context) error {
 		err := p.newTarget().checkNotHalfBuilt(ctx)
@@ -103,8 +103,8 @@ func noDisruptionStep(f planFacts) lifecycle.Step {
 	return idle
 }
 
-func (n nodeComponents) checkIsBack(ctx context.Context) error {
-	if err := n.disruption.Cluster.IsBack(ctx, n.machine.Node); err != nil {
+func (n nodeComponents) checkNodeHealthy(ctx context.Context) error {
+	if err := n.disruption.Cluster.CheckHealthy(ctx, n.machine.Node); err != nil {
 		return fmt.Errorf("the node is not healthy: %w; repair it, or unlock it by force (operation unlock)", err)
 	}
 	return nil

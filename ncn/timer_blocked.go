@@ -244,8 +244,8 @@ func (c *timerCall) checkSoakIsOver() error {
 	return nil
 }
 
-// checkIsStillHealthy runs checkIsBack on a node, unless the node is retired or a later run has
-// returned it to service.
+// checkIsStillHealthy runs checkNodeHealthy on a node, unless the node is retired or a later run
+// has returned it to service.
 func (b batch) checkIsStillHealthy(ctx context.Context, h job.HostStatus) error {
 	heads, err := b.site.Journal.Find(ctx, journal.Query{Target: h.Name})
 	if err != nil {
@@ -263,7 +263,7 @@ func (b batch) checkIsStillHealthy(ctx context.Context, h job.HostStatus) error 
 	if err != nil {
 		return err
 	}
-	if err := b.checkIsBack(ctx, h.Name, runs); err != nil {
+	if err := b.checkNodeHealthy(ctx, h.Name, runs); err != nil {
 		return cmp.Or(ctx.Err(), newUnverifiedError(b.job, h.Name, err))
 	}
 	return nil

@@ -132,7 +132,7 @@ func TestAdviceNamesTheJobThatHasPendingAnAction(t *testing.T) {
 				require.Equal(o.t, want, next)
 
 				o.expect(exitOK, want[0])
-				require.NoError(o.t, ncn.IsBack(o.t.Context(), o.Site().Host("ncn-w001")))
+				require.NoError(o.t, ncn.CheckHealthy(o.t.Context(), o.Site().Host("ncn-w001")))
 			})
 		})
 	}
@@ -195,7 +195,7 @@ func TestAdviceRollsBackABadImageAndCancelsTheUpgrade(t *testing.T) {
 		require.Regexp(o.t, "^cancel ", next[1])
 		o.requireCode(exitOK, next[0])
 		o.requireCode(exitOK, next[1])
-		require.NoError(o.t, ncn.IsBack(o.t.Context(), o.site.Host("worker1")))
+		require.NoError(o.t, ncn.CheckHealthy(o.t.Context(), o.site.Host("worker1")))
 		require.Equal(o.t, 1, o.Machine("worker2").Generation())
 	})
 }

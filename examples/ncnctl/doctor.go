@@ -26,10 +26,10 @@ import (
 // requestTimeout limits each request of a command that changes nothing.
 const requestTimeout = 30 * time.Second
 
-// The gates. A healthy cluster passes all but gateMayGoDown for every node.
+// The gates. A healthy cluster passes all but gateSafeToDisrupt for every node.
 const (
-	gateMayGoDown     = "may go down"
-	gateCanReturn     = "can return"
+	gateSafeToDisrupt = "may go down"
+	gateBootable      = "can return"
 	gatePrerequisites = "prerequisites"
 	gateHealthy       = "healthy"
 )
@@ -168,7 +168,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	var affected []string
 	for _, g := range gates {
-		isOnlyIndispensable := g.Name == gateMayGoDown && g.Status == "no" && !errors.As(g.err, new(*ncn.CheckError))
+		isOnlyIndispensable := g.Name == gateSafeToDisrupt && g.Status == "no" && !errors.As(g.err, new(*ncn.CheckError))
 		if g.Status != "yes" && !isOnlyIndispensable && !slices.Contains(affected, g.Node) {
 			affected = append(affected, g.Node)
 		}
@@ -328,20 +328,20 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 		add := func(what string, run func(context.Context) error) {
 			gates = append(gates, doctorCheck{Name: what, Node: n.Name, run: run})
 		}
-		add(gateMayGoDown, func(ctx context.Context) error { return ncn.MayGoDown(ctx, h, withoutTests) })
+		add(gateSafeToDisrupt, func(ctx context.Context) error { return ncn.CheckSafeToDisrupt(ctx, h, withoutTests) })
 		if s.Installer != nil {
 			image := ncn.Spec{Image: upgrade.ImageFor(n.Role)}
 			rest := ncn.Spec{Configuration: upgrade.ConfigurationFor(n.Role), Waive: upgrade.Waive}
-			add(gateCanReturn, func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
+			add(gateBootable, func(ctx context.Context) error { return ncn.CheckBootable(ctx, h, image) })
 			add(gatePrerequisites, func(ctx context.Context) error {
 				return ncn.CheckPrerequisites(ctx, h, image, rest)
 			})
 		}
 		add(gateHealthy, func(ctx context.Context) error {
 			if known, _ := s.Kube.Node(ctx, n.Name); known.Unschedulable { // the prerequisites exempt such a node
-				return ncn.IsBack(ctx, h, ncn.Spec{Waive: upgrade.Waive})
+				return ncn.CheckHealthy(ctx, h, ncn.Spec{Waive: upgrade.Waive})
 			}
-			return ncn.IsBack(ctx, h, withoutTests)
+			return ncn.CheckHealthy(ctx, h, withoutTests)
 		})
 	}
 	return gates

@@ -100,7 +100,7 @@ func (o operator) writeKeptFile(host, text string) {
 func (o operator) requireInService(host, text string) {
 	got, _ := o.Machine(host).ReadFile(keptFileOf(host))
 	require.Equal(o.t, text, string(got))
-	require.NoError(o.t, ncn.IsBack(o.t.Context(), o.Site().Host(host)))
+	require.NoError(o.t, ncn.CheckHealthy(o.t.Context(), o.Site().Host(host)))
 	states, err := o.Site().NodeStates(o.t.Context(), host)
 	require.NoError(o.t, err)
 	require.Empty(o.t, states[0].Problems)

@@ -176,7 +176,7 @@ func TestAdviceBringsBackANodeWhoseInstallerFailed(t *testing.T) {
 				code, next = o.runCommand(o.nextWith("continue", next))
 			}
 			require.Equal(o.t, exitOK, code, fault)
-			require.NoError(o.t, ncn.IsBack(o.t.Context(), o.site.Host("worker1")))
+			require.NoError(o.t, ncn.CheckHealthy(o.t.Context(), o.site.Host("worker1")))
 		})
 	}
 }

@@ -143,7 +143,7 @@ func (s *suite) disarm(ctx context.Context) error {
 }
 
 // testReads calls Check and Status concurrently, including with the diskless order that
-// ncn.CanReturn uses.
+// ncn.CheckBootable uses.
 func (s *suite) testReads(ctx context.Context) error {
 	planned, bare := s.Order, s.Order
 	planned.Planning = true

@@ -423,7 +423,7 @@ func TestCheckRefusesOrders(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, func(c *Config) { c.Server.Allow = []netip.Prefix{netip.MustParsePrefix("10.77.0.0/24")} })
 			o := newOrder("r1")
-			must(t, s.Check(t.Context(), ncn.Order{Node: o.Node})) // as CanReturn asks
+			must(t, s.Check(t.Context(), ncn.Order{Node: o.Node})) // as CheckBootable asks
 			change(&o)
 			if err := s.Check(t.Context(), o); err == nil || lifecycle.KindOf(err).Temporary() {
 				t.Errorf("got %v, want a refusal", err)

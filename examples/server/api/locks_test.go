@@ -112,7 +112,7 @@ func TestElevenStepsLeaveTheRecordEmpty(t *testing.T) {
 				require.Equal(t, ncn.LockHandedOver, held[0].State)
 				send("POST /ncn/*/post-rebuild", "POST /kubernetes/*/post-rebuild", "POST /ncn/*/validate")
 				require.Empty(t, e.locks(t))
-				require.NoError(t, ncn.IsBack(t.Context(), e.Site.Host(node)))
+				require.NoError(t, ncn.CheckHealthy(t.Context(), e.Site.Host(node)))
 			})
 		})
 	}

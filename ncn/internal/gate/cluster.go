@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Cluster holds the transports for the MayGoDown and IsBack gates.
+// Cluster holds the transports for the CheckSafeToDisrupt and CheckHealthy gates.
 type Cluster struct {
 	Inventory lifecycle.Inventory
 	Kube      kube.API
@@ -25,7 +25,7 @@ type Cluster struct {
 	// runs a member with the master's name, as in CSM.
 	ExternalEtcd, NamesMembers bool
 	// Inspect queries a node for its state, and returns an Unavailable error if the node is
-	// unreachable. It may be nil when calling CanSpare for a worker, which then relies on
+	// unreachable. It may be nil when calling CanTolerateLoss for a worker, which then relies on
 	// Kubernetes alone.
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)
 	// Ceph queries another storage node for the Ceph status of a host.

@@ -100,10 +100,10 @@ func (c Cluster) areMembersUnnamed(ctx context.Context, master lifecycle.Node, m
 	return !slices.ContainsFunc(append(peers, master), isMember), err
 }
 
-// canSpareMasterOfUnnamedEtcd continues canSpareMaster once the other masters are known to be in
+// canLoseMasterOfUnnamedEtcd continues canLoseMaster once the other masters are known to be in
 // service. Unless the site declares etcd external, it assumes that any one member may go down with
 // the master.
-func (c Cluster) canSpareMasterOfUnnamedEtcd(
+func (c Cluster) canLoseMasterOfUnnamedEtcd(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, members []etcd.Member,
 ) error {
 	plane, err := c.readControlPlane(ctx, peers, node.Name)
@@ -129,7 +129,7 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	hasOwnMember := runsUnit || findEtcdMember(members, node.Name).Name != ""
 	switch tolerance := etcd.FaultTolerance(members); {
 	case c.Etcd == nil && runsUnit:
-		return c.canSpareEtcdUnit(ctx, peers)
+		return c.canLoseEtcdUnit(ctx, peers)
 	case c.Etcd == nil:
 	case tolerance < 0:
 		return newBlocker("etcd has no quorum; repair it first")
@@ -162,9 +162,9 @@ func (c Cluster) mayRunEtcdUnit(ctx context.Context, master lifecycle.Node, isRe
 	})
 }
 
-// canSpareEtcdUnit requires that the etcd units on the other masters keep a quorum. A single master
+// canLoseEtcdUnit requires that the etcd units on the other masters keep a quorum. A single master
 // has no quorum to keep.
-func (c Cluster) canSpareEtcdUnit(ctx context.Context, peers []lifecycle.Node) error {
+func (c Cluster) canLoseEtcdUnit(ctx context.Context, peers []lifecycle.Node) error {
 	running := 0
 	for _, peer := range peers {
 		machine, err := c.Inspect(ctx, peer)

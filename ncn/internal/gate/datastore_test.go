@@ -8,7 +8,7 @@ import (
 
 func TestMastersStandForMembersWithoutAnEtcdClient(t *testing.T) {
 	kubeadm, rke2 := etcdPod("m1", "m2", "m3"), withEtcdRole("m1", "m2", "m3")
-	runRows(t, gate.Cluster.CanSpare, "m1", noEtcdClient, []row{
+	runRows(t, gate.Cluster.CanTolerateLoss, "m1", noEtcdClient, []row{
 		{"etcd in static pods", kubeadm, open},
 		{"etcd as a role", rke2, open},
 		{"etcd as units", unitRuns("m1", "m2", "m3"), open},
@@ -39,7 +39,7 @@ func TestMastersStandForMembersWithoutAnEtcdClient(t *testing.T) {
 }
 
 func TestAnyUnnamedMemberMayRunOnTheMaster(t *testing.T) {
-	runRows(t, gate.Cluster.CanSpare, "m1", renamed("m1", "m2", "m3"), []row{
+	runRows(t, gate.Cluster.CanTolerateLoss, "m1", renamed("m1", "m2", "m3"), []row{
 		{"healthy", nil, open},
 		{"etcd in static pods", etcdPod("m1", "m2", "m3"), open},
 		{"a member is sick", sickMember("m1"), refused},
@@ -51,7 +51,7 @@ func TestAnyUnnamedMemberMayRunOnTheMaster(t *testing.T) {
 
 func TestMasterWithExternalEtcd(t *testing.T) {
 	elsewhere := renamed("m1", "m2", "m3")
-	runRows(t, gate.Cluster.CanSpare, "m1", externalEtcd, []row{
+	runRows(t, gate.Cluster.CanTolerateLoss, "m1", externalEtcd, []row{
 		{"healthy", elsewhere, open},
 		{"a member elsewhere is sick", all(elsewhere, sickMember("m3")), open},
 		{"no quorum", all(elsewhere, sickMember("m2", "m3")), refused},
@@ -60,7 +60,7 @@ func TestMasterWithExternalEtcd(t *testing.T) {
 		{"etcd needs the node's unit", all(elsewhere, sickMember("m3"), unitRuns("m1")), refused},
 	})
 	units := unitRuns("m1", "m2", "m3")
-	runRows(t, gate.Cluster.CanSpare, "m1", all(externalEtcd, noEtcdClient), []row{
+	runRows(t, gate.Cluster.CanTolerateLoss, "m1", all(externalEtcd, noEtcdClient), []row{
 		{"no client", nil, open},
 		{"Kubernetes alone", noExec, open},
 		{"the node has a pod of etcd", etcdPod("m1", "m2", "m3"), refused},

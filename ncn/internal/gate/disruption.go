@@ -36,15 +36,19 @@ func (o Disruption) WithDrain() Disruption {
 	return o
 }
 
-// CanSpare is [Cluster.CanSpare] for the node.
-func (o Disruption) CanSpare(ctx context.Context) error { return o.Cluster.CanSpare(ctx, o.Node) }
+// CanTolerateLoss is [Cluster.CanTolerateLoss] for the node.
+func (o Disruption) CanTolerateLoss(ctx context.Context) error {
+	return o.Cluster.CanTolerateLoss(ctx, o.Node)
+}
 
-// MayGoDown is [Cluster.MayGoDown] for the node.
-func (o Disruption) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDown(ctx, o.Node) }
+// CheckSafeToDisrupt is [Cluster.CheckSafeToDisrupt] for the node.
+func (o Disruption) CheckSafeToDisrupt(ctx context.Context) error {
+	return o.Cluster.CheckSafeToDisrupt(ctx, o.Node)
+}
 
-// PrecheckCapacity is like CanSpare, but ignores temporary blockers, which a run waits for.
+// PrecheckCapacity is like CanTolerateLoss, but ignores temporary blockers, which a run waits for.
 func (o Disruption) PrecheckCapacity(ctx context.Context) error {
-	return ignoreTemporary(o.CanSpare(ctx))
+	return ignoreTemporary(o.CanTolerateLoss(ctx))
 }
 
 // PrecheckEviction is like [Cluster.CheckEvictable], but ignores temporary blockers.
@@ -52,13 +56,13 @@ func (o Disruption) PrecheckEviction(ctx context.Context) error {
 	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
 }
 
-// PrecheckShutdown is like MayGoDown, but ignores temporary blockers. It also ignores pods if the
-// plan drains the node.
+// PrecheckShutdown is like CheckSafeToDisrupt, but ignores temporary blockers. It also ignores pods
+// if the plan drains the node.
 func (o Disruption) PrecheckShutdown(ctx context.Context) error {
 	if o.drains {
 		return o.PrecheckCapacity(ctx)
 	}
-	return ignoreTemporary(o.MayGoDown(ctx))
+	return ignoreTemporary(o.CheckSafeToDisrupt(ctx))
 }
 
 func ignoreTemporary(err error) error {
@@ -73,7 +77,7 @@ func ignoreTemporary(err error) error {
 func (o Disruption) WaitForCapacity(ctx context.Context) error {
 	return lifecycle.Wait(ctx, o.describeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
 		func(ctx context.Context) (bool, string, error) {
-			err := o.canSpareAfterEarlierReservations(ctx)
+			err := o.canTolerateLossAfterEarlierReservations(ctx)
 			if errors.As(err, new(*Blocker)) {
 				return false, err.Error(), lifecycle.SafePoint(ctx)
 			}
@@ -81,10 +85,10 @@ func (o Disruption) WaitForCapacity(ctx context.Context) error {
 		})
 }
 
-// canSpareAfterEarlierReservations is like CanSpare, but does not count on workers whose
-// reservation was granted earlier, since they may not be cordoned yet. This keeps two workers from
-// counting on each other.
-func (o Disruption) canSpareAfterEarlierReservations(ctx context.Context) error {
+// canTolerateLossAfterEarlierReservations is like CanTolerateLoss, but does not count on workers
+// whose reservation was granted earlier, since they may not be cordoned yet. This keeps two workers
+// from counting on each other.
+func (o Disruption) canTolerateLossAfterEarlierReservations(ctx context.Context) error {
 	if o.Node.Role == lifecycle.Worker {
 		table, err := disruption.Read(ctx, o.Cluster.Kube)
 		if errors.Is(err, disruption.ErrNewerFormat) {
@@ -97,7 +101,7 @@ func (o Disruption) canSpareAfterEarlierReservations(ctx context.Context) error 
 		}
 		o.Cluster.leaving = table.GrantedBefore(o.Node.Name)
 	}
-	return o.CanSpare(ctx)
+	return o.CanTolerateLoss(ctx)
 }
 
 // describeCapacityWait describes the condition of WaitForCapacity, for progress messages.
@@ -115,9 +119,9 @@ func (o Disruption) waitForGate(
 		func(ctx context.Context) error { return check(ctx, o.Node) })
 }
 
-// WaitCanSpareStep waits until the other nodes of the same role, etcd and Ceph can tolerate the
-// loss of the node.
-func (o Disruption) WaitCanSpareStep() lifecycle.Step {
+// WaitCanTolerateLossStep waits until the other nodes of the same role, etcd and Ceph can tolerate
+// the loss of the node.
+func (o Disruption) WaitCanTolerateLossStep() lifecycle.Step {
 	timeout := o.Cluster.Timeouts.ForServices()
 	if o.Node.Role == lifecycle.Worker {
 		timeout = o.Cluster.Timeouts.ForCapacity()
@@ -139,33 +143,33 @@ func (o Disruption) WaitCanSpareStep() lifecycle.Step {
 	}
 }
 
-// WaitMayGoDownStep runs the checks in before, and then waits for MayGoDown to pass.
-func (o Disruption) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
+// WaitSafeToDisruptStep runs the checks in before, and then waits for CheckSafeToDisrupt to pass.
+func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
 		Summary:      "wait until " + o.Node.Name + " has no pods or volumes, and can safely go down",
 		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.Cluster.MayGoDown)
+			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.Cluster.CheckSafeToDisrupt)
 		},
 	}
 }
 
-// RecheckMayGoDown repeats MayGoDown right before an effect, because the run may have been
-// interrupted since the last check.
-func (o Disruption) RecheckMayGoDown(ctx context.Context) error {
+// RecheckSafeToDisrupt repeats CheckSafeToDisrupt right before an effect, because the run may have
+// been interrupted since the last check.
+func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		if o.drains {
 			return lifecycle.NotYet
 		}
-		return o.Cluster.MayGoDown(ctx, o.Node)
+		return o.Cluster.CheckSafeToDisrupt(ctx, o.Node)
 	}
 
 	var last error
 	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
 		func(ctx context.Context) error {
-			err := o.Cluster.MayGoDown(ctx, o.Node)
+			err := o.Cluster.CheckSafeToDisrupt(ctx, o.Node)
 			if ctx.Err() == nil {
 				last = err
 			}

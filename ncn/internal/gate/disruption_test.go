@@ -57,7 +57,7 @@ func TestWaitsEndOnlyWithAnOpenGate(t *testing.T) {
 		{"a master is unreachable", unreachable("m3"), lifecycle.Timeout},
 		{"a master is unreachable, and the run is canceled", all(unreachable("m3"), canceled), lifecycle.Canceled},
 	})
-	runRows(t, askStep(gate.Disruption.WaitCanSpareStep), "s1", nil, []row{
+	runRows(t, askStep(gate.Disruption.WaitCanTolerateLossStep), "s1", nil, []row{
 		{"Ceph is healthy", nil, open},
 		{"Ceph warns", cephWarns, lifecycle.Timeout},
 		{"Ceph warns in a dry run", all(cephWarns, dryRun), waits},
@@ -72,8 +72,8 @@ func TestWaitsEndOnlyWithAnOpenGate(t *testing.T) {
 
 func TestRunAsksTheGateBeforeItsEffect(t *testing.T) {
 	for name, ask := range map[string]question{
-		"step":    askStep(func(o gate.Disruption) lifecycle.Step { return o.WaitMayGoDownStep() }),
-		"recheck": askWithDrain(gate.Disruption.RecheckMayGoDown),
+		"step":    askStep(func(o gate.Disruption) lifecycle.Step { return o.WaitSafeToDisruptStep() }),
+		"recheck": askWithDrain(gate.Disruption.RecheckSafeToDisrupt),
 	} {
 		t.Run(name, func(t *testing.T) {
 			runRows(t, ask, "m1", nil, []row{
@@ -86,7 +86,7 @@ func TestRunAsksTheGateBeforeItsEffect(t *testing.T) {
 
 func TestRecheckReturnsTheBlocker(t *testing.T) {
 	recovers := afterProbes("s1", 2, func(w *world) { w.ceph["s1"].OKToStop = true })
-	runRows(t, askDisruption(gate.Disruption.RecheckMayGoDown), "s1", all(cephNeeds("s1"), skipFaults), []row{
+	runRows(t, askDisruption(gate.Disruption.RecheckSafeToDisrupt), "s1", all(cephNeeds("s1"), skipFaults), []row{
 		{"the blocker clears", recovers, open},
 		{"the blocker stays", nil, waits},
 		{"a dry run does not wait", all(recovers, dryRun), waits},
@@ -97,7 +97,7 @@ func TestRecheckReturnsTheBlocker(t *testing.T) {
 			}
 		}, lifecycle.Timeout},
 	})
-	runRows(t, askWithDrain(gate.Disruption.RecheckMayGoDown), "w1", nil, []row{
+	runRows(t, askWithDrain(gate.Disruption.RecheckSafeToDisrupt), "w1", nil, []row{
 		{"a dry run has not drained", dryRun, lifecycle.NotYet},
 	})
 }

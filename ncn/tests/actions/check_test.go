@@ -161,20 +161,20 @@ func TestGatesAskTheChecks(t *testing.T) {
 		w.addCheck("quiet", ncn.Disruption)
 		w.addCheck("health", ncn.Return)
 		w.setFailing("quiet")
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.host(ownWorker)), lifecycle.Denied)
-		require.NoError(t, ncn.IsBack(t.Context(), w.host(ownWorker)))
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), w.host(ownWorker)), lifecycle.Denied)
+		require.NoError(t, ncn.CheckHealthy(t.Context(), w.host(ownWorker)))
 		dryRun, err := w.jobs().Preview(t.Context(), ownSpec(ncn.OpReboot, ownWorker))
 		require.NoError(t, err)
 		require.ErrorContains(t, dryRun.Err(), "quiet")
 
 		w.setFailing("health")
-		require.ErrorIs(t, ncn.IsBack(t.Context(), w.host(ownWorker)), lifecycle.Denied)
+		require.ErrorIs(t, ncn.CheckHealthy(t.Context(), w.host(ownWorker)), lifecycle.Denied)
 
 		for i := range w.site.Checks {
 			w.site.Checks[i].Run = func(context.Context, ncn.Task) error { return errors.New("an alert fires") }
 		}
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.host(ownWorker)), lifecycle.Precondition)
-		require.ErrorIs(t, ncn.IsBack(t.Context(), w.host(ownWorker)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), w.host(ownWorker)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.CheckHealthy(t.Context(), w.host(ownWorker)), lifecycle.Precondition)
 		require.Empty(t, w.Calls())
 	})
 }

@@ -21,7 +21,7 @@ func TestQuorumBesideKured(t *testing.T) {
 		boot, began := w.Machine("master2").BootID(), time.Now()
 		err := w.Run(ncn.OpReboot, "master2")
 		rig.RequireFailedCheck(t, err, "kured")
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.Site.Host("master2")), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), w.Site.Host("master2")), lifecycle.Precondition)
 		require.Less(t, time.Since(began), 5*time.Minute, "waiting does not help")
 		require.Equal(t, boot, w.Machine("master2").BootID())
 		require.False(t, w.IsCordoned("master2"))
@@ -80,7 +80,7 @@ func TestKuredIsFoundUnderAnyName(t *testing.T) {
 		rig.PlayTable(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
 			w.Site.Kube = daemonSetLister{w.Site.Kube, fmt.Appendf(nil, `{"metadata":{"generation":2},
 				"spec":{"template":{"spec":{"containers":[{%s}]}}},"status":{%s}}`, tt.container, tt.status), tt.err}
-			if err := ncn.MayGoDown(t.Context(), w.Site.Host("worker1")); tt.passes {
+			if err := ncn.CheckSafeToDisrupt(t.Context(), w.Site.Host("worker1")); tt.passes {
 				require.NoError(t, err)
 			} else {
 				rig.RequireFailedCheck(t, err, "kured")

@@ -110,11 +110,11 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 			require.ErrorAs(t, w.Reboot(peer, ncn.WithID("second")), &refusal)
 			require.Less(t, time.Since(began), time.Minute)
 			require.Equal(t, node, refusal.Locks[0].Node)
-			require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.Site.Host(peer)), lifecycle.Precondition)
+			require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), w.Site.Host(peer)), lifecycle.Precondition)
 
 			repair()
 			if node == "worker1" {
-				require.NoError(t, ncn.MayGoDown(t.Context(), w.Site.Host(peer)))
+				require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), w.Site.Host(peer)))
 			}
 			require.ErrorAs(t, ncn.Reboot(t.Context(), withoutCheck.Host(peer)), &refusal)
 			require.NoError(t, ncn.Reboot(t.Context(), w.Elsewhere().Host(peer)))

@@ -101,7 +101,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 				both.Wait()
 			}))
 			require.NoError(t, errors.Join(first, second))
-			require.NoError(t, ncn.MayGoDown(t.Context(), other.Host(node)), "the record has room again")
+			require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), other.Host(node)), "the record has room again")
 		}, rig.Master, rig.StorageNode)
 	}
 }
@@ -168,9 +168,9 @@ func TestANodesOwnFaultDoesNotForbidItsRebuild(t *testing.T) {
 			w.Machine(node).SetServiceEnabled("etcd.service", false)
 		}
 		time.Sleep(time.Hour)
-		require.ErrorIs(t, ncn.IsBack(t.Context(), s.Host(node)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.CheckHealthy(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host(node), rig.RoleByName(node)))
-		require.NoError(t, ncn.IsBack(t.Context(), s.Host(node)))
+		require.NoError(t, ncn.CheckHealthy(t.Context(), s.Host(node)))
 		masters, ceph := w.FailureTolerance()
 		require.Equal(t, []int{1, 1, 2}, []int{masters, ceph, w.Machine(node).Generation()})
 	}, "ncn-w001", rig.Worker, rig.Master, rig.StorageNode)

@@ -183,8 +183,8 @@ func TestForgedAddressInAStaticInventoryClosesTheGate(t *testing.T) {
 		require.NoError(t, err)
 		c.site.Inventory = lifecycle.StaticInventory(nodes)
 
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), c.site.Host("worker2")), lifecycle.Precondition)
-		require.NoError(t, ncn.MayGoDown(t.Context(), c.site.Host("master1")))
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), c.site.Host("worker2")), lifecycle.Precondition)
+		require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), c.site.Host("master1")))
 	})
 }
 

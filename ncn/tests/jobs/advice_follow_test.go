@@ -150,7 +150,7 @@ func (in *incident) requireRecovery(id string) {
 	require.NoError(in.T, err)
 	for _, n := range states {
 		require.Empty(in.T, n.Problems, n.Node)
-		require.NoError(in.T, ncn.IsBack(in.T.Context(), in.Site.Host(n.Node)))
+		require.NoError(in.T, ncn.CheckHealthy(in.T.Context(), in.Site.Host(n.Node)))
 	}
 	for name, generation := range generations {
 		require.Equal(in.T, generation, in.Machine(name).Generation(), "%s was erased", name)

@@ -131,7 +131,7 @@ func TestNoAdviceToOverrideAnOperatorsBudget(t *testing.T) {
 			Meta: kube.Meta{Namespace: "rook-ceph", Name: budget}, MaxUnavailable: "0",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "osd"}},
 		})
-		err := ncn.MayGoDown(t.Context(), c.site.Host("ncn-w002"))
+		err := ncn.CheckSafeToDisrupt(t.Context(), c.site.Host("ncn-w002"))
 		require.ErrorContains(t, err, budget)
 		require.NotContains(t, err.Error(), "delete")
 		require.NotContains(t, err.Error(), "never")
@@ -212,7 +212,7 @@ func TestUnlockBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			require.Len(t, c.podsIn("storage"), 3)
-			require.ErrorContains(t, ncn.IsBack(ctx, host), ncn.UnverifiedTaint)
+			require.ErrorContains(t, ncn.CheckHealthy(ctx, host), ncn.UnverifiedTaint)
 			require.ErrorAs(t, ncn.Reboot(ctx, c.site.Host("ncn-w002")), new(*ncn.DisruptionLimitError))
 
 			if way == "unlock" {
@@ -474,17 +474,17 @@ func TestOneOfTwoServersWithAnExternalDatabaseMayGoDown(t *testing.T) {
 			c.k.ChangeNode(name, func(n *kube.Node) { n.Labels["node.kubernetes.io/instance-type"] = "k3s" })
 		}
 		server := c.site.Host("ncn-m001")
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), server), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), server), lifecycle.Precondition)
 
 		c.site.ExternalEtcd = true
-		require.NoError(t, ncn.MayGoDown(t.Context(), server))
+		require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), server))
 
 		c.k.Cordon("ncn-m002", "ops")
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), server), lifecycle.Precondition, "the other server is out")
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), server), lifecycle.Precondition, "the other server is out")
 		c.k.Uncordon("ncn-m002")
 
 		c.k.ChangeNode("ncn-m001", func(n *kube.Node) { n.Labels["node-role.kubernetes.io/etcd"] = "true" })
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), server), lifecycle.Precondition, "the site is wrong")
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), server), lifecycle.Precondition, "the site is wrong")
 	})
 }
 
@@ -497,10 +497,10 @@ func TestK3sServersThatRunEtcdKeepTheirQuorum(t *testing.T) {
 			c.site.ExternalEtcd = true
 			server := c.site.Host("ncn-m001")
 			if masters == 3 {
-				require.NoError(t, ncn.MayGoDown(t.Context(), server))
+				require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), server))
 				c.Machine("ncn-m002").SetServiceEnabled("etcd.service", false)
 			}
-			require.ErrorIs(t, ncn.MayGoDown(t.Context(), server), lifecycle.Precondition)
+			require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), server), lifecycle.Precondition)
 		})
 	}
 }
@@ -532,8 +532,8 @@ func TestAbsentEvidenceIsNoHealthyControlPlane(t *testing.T) {
 		onPlainKubernetes(t, fakes.Layout{Masters: 3, Workers: 2}, func(t *testing.T, c plainCluster) {
 			c.site.ExternalEtcd = isExternal
 			c.site.Kube = withoutStaticPods{c.Kube(), "ncn-m002"}
-			require.ErrorIs(t, ncn.IsBack(t.Context(), c.site.Host("ncn-m002")), lifecycle.Precondition)
-			require.ErrorIs(t, ncn.MayGoDown(t.Context(), c.site.Host("ncn-m001")), lifecycle.Precondition)
+			require.ErrorIs(t, ncn.CheckHealthy(t.Context(), c.site.Host("ncn-m002")), lifecycle.Precondition)
+			require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), c.site.Host("ncn-m001")), lifecycle.Precondition)
 
 			c.site.Kube = c.Kube()
 			c.site.Exec = withoutEtcdUnit{c.Exec()}
@@ -567,8 +567,8 @@ func TestMembersOfEtcdNeedNotHaveTheNamesOfNodes(t *testing.T) {
 		}{{false, 0, true}, {false, 1, false}, {true, 1, true}, {true, 2, false}} {
 			c.site.ExternalEtcd, c.site.Etcd = tt.isExternal, etcdWithOwnNames{down: tt.down}
 			master := c.site.Host("ncn-m001")
-			require.Equal(t, tt.mayGoDown, ncn.MayGoDown(t.Context(), master) == nil, "%+v", tt)
-			require.Equal(t, tt.isExternal || tt.down == 0, ncn.IsBack(t.Context(), master) == nil, "%+v", tt)
+			require.Equal(t, tt.mayGoDown, ncn.CheckSafeToDisrupt(t.Context(), master) == nil, "%+v", tt)
+			require.Equal(t, tt.isExternal || tt.down == 0, ncn.CheckHealthy(t.Context(), master) == nil, "%+v", tt)
 		}
 	})
 }
@@ -618,7 +618,7 @@ func TestQuorumIsKeptAlthoughTheSiteSaysThatEtcdIsElsewhere(t *testing.T) {
 			onPlainKubernetes(t, fakes.Layout{Masters: tt.masters, Workers: 1}, func(t *testing.T, c plainCluster) {
 				c.site.ExternalEtcd = true
 				tt.change(c)
-				require.ErrorIs(t, ncn.MayGoDown(t.Context(), c.site.Host("ncn-m001")), lifecycle.Precondition)
+				require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), c.site.Host("ncn-m001")), lifecycle.Precondition)
 			})
 		})
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 func TestWorkerIsBack(t *testing.T) {
-	runRows(t, gate.Cluster.IsBack, "w1", nil, []row{
+	runRows(t, gate.Cluster.CheckHealthy, "w1", nil, []row{
 		{"healthy", nil, open},
 		{"cordoned", cordoned("w1"), open},
 		{"etcd has no say", sickMember("m1"), open},
@@ -30,7 +30,7 @@ func TestWorkerIsBack(t *testing.T) {
 
 func TestMasterIsBack(t *testing.T) {
 	unnamed := renamed("m1", "m2", "m3")
-	runRows(t, gate.Cluster.IsBack, "m1", nil, []row{
+	runRows(t, gate.Cluster.CheckHealthy, "m1", nil, []row{
 		{"healthy", nil, open},
 		{"the member is sick", sickMember("m1"), waits},
 		{"the member has not started", unstarted("m1"), waits},
@@ -45,7 +45,7 @@ func TestMasterIsBack(t *testing.T) {
 		{"an external member is sick", all(externalEtcd, sickMember("m3")), open},
 		{"external etcd, and a pod is not ready", all(externalEtcd, unreadyPod("m1")), waits},
 	})
-	runRows(t, gate.Cluster.IsBack, "m1", noEtcdClient, []row{
+	runRows(t, gate.Cluster.CheckHealthy, "m1", noEtcdClient, []row{
 		{"a pod of etcd", etcdPod("m1"), open},
 		{"no sign of etcd", removed("m3"), waits},
 		{"the only master needs no sign", removed("m2", "m3"), open},
@@ -58,7 +58,7 @@ func TestMasterIsBack(t *testing.T) {
 }
 
 func TestStorageNodeIsBack(t *testing.T) {
-	runRows(t, gate.Cluster.IsBack, "s1", nil, []row{
+	runRows(t, gate.Cluster.CheckHealthy, "s1", nil, []row{
 		{"healthy", nil, open},
 		{"unreachable", unreachable("s1"), waits},
 		{"an OSD is down", osdDown("s1"), waits},

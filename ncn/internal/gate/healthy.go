@@ -12,10 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// IsBack returns a [Blocker] unless the node is currently healthy: the machine responds, Kubernetes
-// reports it Ready on its current boot, and etcd or Ceph is healthy with it. Cordons are ignored.
-// After an action on the node, call WaitBackInService and IsStillBack instead.
-func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
+// CheckHealthy returns a [Blocker] unless the node is currently healthy: the machine responds,
+// Kubernetes reports it Ready on its current boot, and etcd or Ceph is healthy with it. Cordons are
+// ignored. After an action on the node, call WaitBackInService and IsStillBack instead.
+func (c Cluster) CheckHealthy(ctx context.Context, node lifecycle.Node) error {
 	return c.isBackOnBoot(ctx, node, new(Uptime))
 }
 
@@ -38,8 +38,8 @@ func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Upti
 	}
 }
 
-// IsStillBack is like IsBack, but also requires a kubelet heartbeat that is newer than the call,
-// and the same boot that WaitBackInService saw. It does not compare the clocks of different
+// IsStillBack is like CheckHealthy, but also requires a kubelet heartbeat that is newer than the
+// call, and the same boot that WaitBackInService saw. It does not compare the clocks of different
 // machines.
 func (c Cluster) IsStillBack(ctx context.Context, node lifecycle.Node, up *Uptime) error {
 	if err := c.isBackOnBoot(ctx, node, up); err != nil {
@@ -105,7 +105,7 @@ func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, time
 	})
 }
 
-// WaitBackInService waits until IsBack passes, and the node has been up for MinUptime without
+// WaitBackInService waits until CheckHealthy passes, and the node has been up for MinUptime without
 // rebooting.
 func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up *Uptime, timeout time.Duration) error {
 	boot := up.take(ctx)

@@ -78,7 +78,7 @@ func TestBMCIsCheckedAgainBeforeTheErasing(t *testing.T) {
 func TestCanReturn(t *testing.T) {
 	rig.WithAllRoles(t, "a healthy cluster", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		for _, m := range w.Machines() {
-			require.NoError(t, ncn.CanReturn(t.Context(), s.Host(m.Name())))
+			require.NoError(t, ncn.CheckBootable(t.Context(), s.Host(m.Name())))
 		}
 		require.Empty(t, w.Calls())
 	})
@@ -87,7 +87,7 @@ func TestCanReturn(t *testing.T) {
 		for _, image := range []ncn.Option{
 			ncn.Image("ncn-images/k8s", "0.1.1100"), ncn.Image("boot-images", rig.UnnamedImage),
 		} {
-			require.ErrorIs(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001"), image), lifecycle.Precondition)
+			require.ErrorIs(t, ncn.CheckBootable(t.Context(), s.Host("ncn-w001"), image), lifecycle.Precondition)
 			_, err := rig.PlanHost(t.Context(), s.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker, image)
 			require.ErrorIs(t, err, lifecycle.Precondition)
 		}
@@ -99,9 +99,9 @@ func TestCanReturn(t *testing.T) {
 		})
 		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), rig.BMCOfNode(w, "ncn-w002")))
 		time.Sleep(2 * time.Minute)
-		require.ErrorIs(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001")), lifecycle.Unavailable)
+		require.ErrorIs(t, ncn.CheckBootable(t.Context(), s.Host("ncn-w001")), lifecycle.Unavailable)
 		time.Sleep(10 * time.Minute)
-		require.NoError(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001")))
+		require.NoError(t, ncn.CheckBootable(t.Context(), s.Host("ncn-w001")))
 	})
 }
 
@@ -116,7 +116,7 @@ func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 			}
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker, image), lifecycle.Precondition)
 			rig.RequireNotErased(t, w, "ncn-w002")
-			require.NoError(t, ncn.CanReturn(t.Context(), s.Host("ncn-s001"), image))
+			require.NoError(t, ncn.CheckBootable(t.Context(), s.Host("ncn-s001"), image))
 		})
 	}
 }
@@ -129,7 +129,7 @@ func TestWorkerIsNotErasedWhileItsSourcesAreOff(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, source)
 			rig.RequireNotErased(t, w, "ncn-w002")
-			require.NoError(t, ncn.CanReturn(t.Context(), s.Host(source)), "its own fault")
+			require.NoError(t, ncn.CheckBootable(t.Context(), s.Host(source)), "its own fault")
 		})
 	}
 }
@@ -208,6 +208,6 @@ func TestImageOfCSM13NeedsEvidence(t *testing.T) {
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Master), lifecycle.Precondition)
 		rig.RequireNotErased(t, w, node)
 		encryptSecrets(t, w, "d857.yaml")
-		require.ErrorContains(t, ncn.CanReturn(t.Context(), s.Host(node)), "encrypt")
+		require.ErrorContains(t, ncn.CheckBootable(t.Context(), s.Host(node)), "encrypt")
 	}, rig.Master)
 }

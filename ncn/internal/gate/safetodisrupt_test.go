@@ -53,11 +53,11 @@ func TestCanSpareNeedsNewEvidenceInAJob(t *testing.T) {
 			c.Inspect = func(context.Context, lifecycle.Node) (gate.Machine, error) { return machine, nil }
 			ctx := jobscope.New(t.Context())
 			for range 3 {
-				require.NoError(t, c.CanSpare(ctx, inventory[0]))
+				require.NoError(t, c.CanTolerateLoss(ctx, inventory[0]))
 			}
 			require.Equal(t, 1, k.lists)
 			change(k, &machine)
-			require.ErrorIs(t, c.CanSpare(ctx, inventory[0]), lifecycle.Precondition)
+			require.ErrorIs(t, c.CanTolerateLoss(ctx, inventory[0]), lifecycle.Precondition)
 		})
 	}
 }
@@ -95,16 +95,16 @@ func TestRememberedWorkerMustStillBeASpare(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(cordoned("w3"))
 			ctx := w.context(t)
-			require.NoError(t, w.gates.CanSpare(ctx, nodeNamed("w1")))
+			require.NoError(t, w.gates.CanTolerateLoss(ctx, nodeNamed("w1")))
 			w.calls.Count = 0
 			all(tt.change)(w)
-			require.Equal(t, tt.want, verdictOf(w.gates.CanSpare(ctx, nodeNamed(tt.node))))
+			require.Equal(t, tt.want, verdictOf(w.gates.CanTolerateLoss(ctx, nodeNamed(tt.node))))
 		})
 	}
 }
 
 func TestWorkerNeedsAnotherWorkerInService(t *testing.T) {
-	runRows(t, gate.Cluster.CanSpare, "w1", cordoned("w2"), []row{
+	runRows(t, gate.Cluster.CanTolerateLoss, "w1", cordoned("w2"), []row{
 		{"one spare", nil, open},
 		{"the spare has no Node", noNode("w3"), waits},
 		{"the spare is not ready", notReady("w3"), waits},
@@ -135,7 +135,7 @@ func TestWorkerNeedsAnotherWorkerInService(t *testing.T) {
 
 func TestMachineMustBeTheOneBehindItsNode(t *testing.T) {
 	respondsAs := func(node string) change { return func(w *world) { w.machines["w1"].BootID = node } }
-	runRows(t, gate.Cluster.CanSpare, "w1", removed("m2", "m3", "w3"), []row{
+	runRows(t, gate.Cluster.CanTolerateLoss, "w1", removed("m2", "m3", "w3"), []row{
 		{"healthy", nil, open},
 		{"another machine responds", respondsAs("m1"), refused},
 		{"another machine responds, and no worker is spare", all(respondsAs("m1"), cordoned("w2")), refused},
@@ -157,7 +157,7 @@ func TestMachineMustBeTheOneBehindItsNode(t *testing.T) {
 
 func TestMasterNeedsAllOtherMastersAndAQuorum(t *testing.T) {
 	erased := all(wiped("m1"), noMember("m1"), skipFaults)
-	runRows(t, gate.Cluster.CanSpare, "m1", unitRuns("m1"), []row{
+	runRows(t, gate.Cluster.CanTolerateLoss, "m1", unitRuns("m1"), []row{
 		{"healthy", nil, open},
 		{"a master is not ready", notReady("m3"), refused},
 		{"a master is cordoned", cordoned("m3"), refused},
@@ -193,7 +193,7 @@ func TestMasterNeedsAllOtherMastersAndAQuorum(t *testing.T) {
 
 func TestStorageNodeNeedsCephAndAllOtherStorageNodes(t *testing.T) {
 	erased := all(wiped("s1"), cephStopped("s1"), skipFaults)
-	runRows(t, gate.Cluster.MayGoDown, "s1", nil, []row{
+	runRows(t, gate.Cluster.CheckSafeToDisrupt, "s1", nil, []row{
 		{"healthy", nil, open},
 		{"Kubernetes has no say", all(podOn("s1"), unreachable("m1", "m2", "m3", "w1", "w2", "w3")), open},
 		{"Ceph needs the node", cephNeeds("s1"), waits},
@@ -229,7 +229,7 @@ func TestNodeGoesDownOnlyWhenEmpty(t *testing.T) {
 	tolerant := podOn("w1", func(p *kube.Pod) { p.ToleratesCordon = true })
 	drained := all(cordoned("w1"), func(w *world) { w.nodes["w1"].CordonedAt = time.Now() })
 	volume := func(w *world) { w.nodes["w1"].Volumes = []string{"data"} }
-	runRows(t, gate.Cluster.MayGoDown, "w1", podOn("w2"), []row{
+	runRows(t, gate.Cluster.CheckSafeToDisrupt, "w1", podOn("w2"), []row{
 		{"drained", drained, open},
 		{"no spare", all(drained, unreachable("w2", "w3")), waits},
 		{"a pod runs", all(drained, podOn("w1")), refused},
@@ -247,7 +247,7 @@ func TestNodeGoesDownOnlyWhenEmpty(t *testing.T) {
 		{"a deleted Node has a finished pod", all(noNode("w1"), podOn("w1", finished)), open},
 		{"a deleted Node has a static pod", all(noNode("w1"), podOn("w1", mirror)), open},
 	})
-	runRows(t, gate.Cluster.MayGoDown, "m1", nil, []row{
+	runRows(t, gate.Cluster.CheckSafeToDisrupt, "m1", nil, []row{
 		{"a master needs no cordon", nil, open},
 		{"a pod runs on a master", podOn("m1"), refused},
 	})

@@ -16,10 +16,10 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// MayGoDown returns a [Blocker] unless the node can safely be powered off or erased now: the
-// cluster can tolerate its loss, and it is drained.
-func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
-	spare := c.CanSpare(ctx, node)
+// CheckSafeToDisrupt returns a [Blocker] unless the node can safely be powered off or erased now:
+// the cluster can tolerate its loss, and it is drained.
+func (c Cluster) CheckSafeToDisrupt(ctx context.Context, node lifecycle.Node) error {
+	spare := c.CanTolerateLoss(ctx, node)
 	if spare != nil && !IsTemporaryBlocker(spare) {
 		return spare
 	}
@@ -29,20 +29,20 @@ func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	return spare
 }
 
-// CanSpare returns a [Blocker] unless the other nodes can tolerate the loss of the node. A node
-// that provides no service always passes, so that its own failure never prevents its repair.
-func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
+// CanTolerateLoss returns a [Blocker] unless the other nodes can tolerate the loss of the node. A
+// node that provides no service always passes, so that its own failure never prevents its repair.
+func (c Cluster) CanTolerateLoss(ctx context.Context, node lifecycle.Node) error {
 	sameNode := c.checkMachineMatchesKubeNode(ctx, node)
 	if sameNode != nil && !IsTemporaryBlocker(sameNode) {
 		return sameNode
 	}
-	if err := c.canSpare(ctx, node); err != nil {
+	if err := c.canTolerateLoss(ctx, node); err != nil {
 		return err
 	}
 	return sameNode
 }
 
-func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
+func (c Cluster) canTolerateLoss(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Worker {
 		return c.findSpareWorker(ctx, node)
 	}
@@ -51,7 +51,7 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 		return err
 	}
 	if node.Role == lifecycle.Storage {
-		return c.canSpareStorage(ctx, node, peers)
+		return c.canLoseStorageNode(ctx, node, peers)
 	}
 
 	var labeled []string
@@ -64,7 +64,7 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 	if err != nil {
 		return err
 	}
-	return c.canSpareMaster(ctx, node, peers, nodes)
+	return c.canLoseMaster(ctx, node, peers, nodes)
 }
 
 func (c Cluster) findSpareWorker(ctx context.Context, node lifecycle.Node) error {
@@ -79,7 +79,7 @@ func (c Cluster) findSpareWorker(ctx context.Context, node lifecycle.Node) error
 	if err != nil {
 		return err
 	}
-	return c.canSpareWorker(ctx, node, selectPeers(all, node), indexByName(list))
+	return c.canLoseWorker(ctx, node, selectPeers(all, node), indexByName(list))
 }
 
 // lastSpare caches the name of the worker that the job last found in service.
@@ -152,9 +152,9 @@ func (c Cluster) appearsAvailable(ctx context.Context, n, own kube.Node) bool {
 	return !hasUntoleratedTaint(n, own) && c.whyCannotTakePods(ctx, lifecycle.Node{Name: n.Name}, n) == ""
 }
 
-// canSpareWorker requires another worker in service that accepts the same pods. If the cluster has
+// canLoseWorker requires another worker in service that accepts the same pods. If the cluster has
 // no other worker for those pods, the check passes, and they have to wait for the node to return.
-func (c Cluster) canSpareWorker(
+func (c Cluster) canLoseWorker(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
 ) error {
 	if nodes[node.Name].IsControlPlane() {
@@ -212,9 +212,9 @@ func KeepsPodsAwayForGood(t kube.Taint) bool {
 	return t.Effect != "PreferNoSchedule" && !workload.IsDisruptionTaint(t)
 }
 
-// canSpareMaster requires that every other master is in service, and that etcd keeps its quorum
+// canLoseMaster requires that every other master is in service, and that etcd keeps its quorum
 // without the node.
-func (c Cluster) canSpareMaster(
+func (c Cluster) canLoseMaster(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
 ) error {
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
@@ -261,7 +261,7 @@ func (c Cluster) canSpareMaster(
 	}
 
 	if areUnnamed {
-		return c.canSpareMasterOfUnnamedEtcd(ctx, node, peers, members)
+		return c.canLoseMasterOfUnnamedEtcd(ctx, node, peers, members)
 	}
 	if len(members) == 1 && own.Name != "" && !c.KeepsControlPlane {
 		return nil // a single master has no quorum to keep; the control plane pauses
@@ -278,10 +278,10 @@ func (c Cluster) canSpareMaster(
 	return c.checkOtherControlPlanes(ctx, node, peers)
 }
 
-// canSpareStorage requires that Ceph reports the node as OK to stop. Ceph takes about 20 s to
+// canLoseStorageNode requires that Ceph reports the node as OK to stop. Ceph takes about 20 s to
 // notice that a host has lost power (osd_heartbeat_grace), so the other storage nodes must also
 // respond.
-func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
+func (c Cluster) canLoseStorageNode(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
 		return nil
 	}
@@ -302,11 +302,11 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 	return nil
 }
 
-// CheckCanStartMaintenance is like CanSpare, for the start of work on a node. For a storage node,
-// Ceph must also be healthy unless that node is itself the cause, because the node cannot return to
-// service until Ceph is healthy.
+// CheckCanStartMaintenance is like CanTolerateLoss, for the start of work on a node. For a storage
+// node, Ceph must also be healthy unless that node is itself the cause, because the node cannot
+// return to service until Ceph is healthy.
 func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.Node) error {
-	if err := c.CanSpare(ctx, node); err != nil {
+	if err := c.CanTolerateLoss(ctx, node); err != nil {
 		return err
 	}
 	if node.Role != lifecycle.Storage {
