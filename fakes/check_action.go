@@ -21,7 +21,7 @@ import (
 type siteHook struct {
 	Name     string           `json:"name"`
 	Phase    ncn.Phase        `json:"phase"`
-	Before   ncn.Moment       `json:"before"`
+	Before   ncn.CheckStage   `json:"before"`
 	Roles    []lifecycle.Role `json:"roles"`
 	Named    bool             `json:"named"`    // the spec names the action or check
 	LeftOut  string           `json:"leftOut"`  // why a run has no steps for the action

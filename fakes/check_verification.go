@@ -89,7 +89,7 @@ func (e siteHook) command() string {
 }
 
 // listPending returns the commands that must still succeed before the given moment.
-func (p *verification) listPending(before ncn.Moment) []string {
+func (p *verification) listPending(before ncn.CheckStage) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
 		d := p.scripts[command]
 		return d.hasSucceeded || d.Before == ncn.NextNode && before == ncn.Return
@@ -120,7 +120,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 		}
 	}
 	isPowerOp := plan.op == ncn.OpPowerOff || plan.op == ncn.OpPowerCycle
-	if isPowerOp || !slices.Contains(plan.op.Moments(), ncn.Shutdown) {
+	if isPowerOp || !slices.Contains(plan.op.CheckStages(), ncn.Shutdown) {
 		return // the caller of a power operation decides when the node takes pods
 	}
 	p.changedBy, p.isUnderWay = call.By.Run, p.isUnderWay && isAction

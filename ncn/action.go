@@ -16,7 +16,7 @@ import (
 )
 
 // Phase is the point in a disruption at which an [Action] runs. In this outline, phases are in
-// brackets, and a question mark shows the [Moment] of a [Check]:
+// brackets, and a question mark shows the [CheckStage] of a [Check]:
 //
 //	job        [BeforeJob]
 //	plan       ?Planning
@@ -128,9 +128,9 @@ const NotNeeded = lifecycle.Kind("not needed")
 type Task struct {
 	Job    string // job ID; empty before the job exists
 	Op     Op
-	Name   string // name of the action or check
-	Phase  Phase  // empty for a check
-	Before Moment // empty for an action
+	Name   string     // name of the action or check
+	Phase  Phase      // empty for a check
+	Before CheckStage // empty for an action
 	// Node is the node being worked on, and Host runs commands on it. Both are zero in BeforeJob
 	// and AfterJob. In those phases and in Upgraded, Hosts lists the job's nodes.
 	Node  lifecycle.Node

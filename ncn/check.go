@@ -17,36 +17,36 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// Moment is the point in a disruption before which a [Check] must pass. See [Phase] for the
+// CheckStage is the point in a disruption before which a [Check] must pass. See [Phase] for the
 // sequence.
-type Moment string
+type CheckStage string
 
-// The moments, in order.
+// The stages, in order.
 const (
 	// Planning checks run once before the plan is made. A failure refuses the node without waiting.
-	Planning Moment = "planning"
+	Planning CheckStage = "planning"
 	// Disruption checks run while the node is in service, before the [BeforeDisruption] actions.
-	Disruption Moment = "disruption"
+	Disruption CheckStage = "disruption"
 	// Shutdown checks run after the drain, before the [Drained] actions.
-	Shutdown Moment = "shutdown"
+	Shutdown CheckStage = "shutdown"
 	// Return checks run before the uncordon. A changed node that fails one stays cordoned.
-	Return Moment = "return"
+	Return CheckStage = "return"
 	// NextNode checks run after the uncordon, for things that cannot be healthy on a cordoned node.
 	// A failure always halts the job, and cordons the node again only if it is [Unfit].
-	NextNode Moment = "next-node"
+	NextNode CheckStage = "next-node"
 )
 
-func allMoments() []Moment { return []Moment{Planning, Disruption, Shutdown, Return, NextNode} }
+func allStages() []CheckStage { return []CheckStage{Planning, Disruption, Shutdown, Return, NextNode} }
 
-func (m Moment) followsDisruption() bool { return m == Return || m == NextNode }
+func (m CheckStage) followsDisruption() bool { return m == Return || m == NextNode }
 
 // Check is a read-only health check that a run waits for. Register it in [Site.Checks].
 // docs/actions.md lists the built-in checks.
 type Check struct {
 	// Name follows the rules of [Action.Name].
 	Name    string
-	Before  Moment  // default: Return
-	Applies Applies // default: Always
+	Before  CheckStage // default: Return
+	Applies Applies    // default: Always
 	// Ops and Roles limit the check, as in [Action].
 	Ops   []Op
 	Roles []lifecycle.Role
@@ -134,8 +134,8 @@ func (c Check) timeoutAt(s *Site) time.Duration {
 }
 
 // checkStepID returns the ID of a check's step, or "" for Planning, which has no steps.
-func checkStepID(name string, moment Moment) string {
-	switch moment {
+func checkStepID(name string, stage CheckStage) string {
+	switch stage {
 	case Planning:
 		return ""
 	case NextNode:
@@ -159,8 +159,8 @@ func (c Check) scope() scope {
 func (c Check) validate() error {
 	hasScript := strings.TrimSpace(c.Script) != ""
 	switch {
-	case c.Before != "" && !slices.Contains(allMoments(), c.Before):
-		return lifecycle.Invalid.Errorf("unknown moment %.50q; use one of %v", c.Before, allMoments())
+	case c.Before != "" && !slices.Contains(allStages(), c.Before):
+		return lifecycle.Invalid.Errorf("unknown stage %.50q; use one of %v", c.Before, allStages())
 	case hasScript == (c.Run != nil):
 		return lifecycle.Invalid.Errorf("give either a script or a function")
 	case !hasScript && c.On != "":

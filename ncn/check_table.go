@@ -40,12 +40,12 @@ func (s *Site) builtInChecks() (table []Check) {
 		helpForPods  = "Inspect the listed pods with kubectl describe. Repair them, then continue the job."
 		helpForTests = "Fix the cause of the failed tests, then continue the job."
 	)
-	add := func(isPossible bool, c Check, moments ...Moment) {
+	add := func(isPossible bool, c Check, stages ...CheckStage) {
 		if !isPossible {
 			return
 		}
-		for _, moment := range moments {
-			c.Before = moment
+		for _, stage := range stages {
+			c.Before = stage
 			table = append(table, c)
 		}
 	}

@@ -54,7 +54,7 @@ func (s selected) asPendingItem() disruption.PendingItem {
 
 func selectedOf(d disruption.PendingItem) selected {
 	s := selected{
-		Use: Use{Name: d.Name}, Phase: Phase(d.Phase), Before: Moment(d.Before),
+		Use: Use{Name: d.Name}, Phase: Phase(d.Phase), Before: CheckStage(d.Before),
 		Platform: d.Platform, Mandatory: d.Mandatory,
 	}
 	_ = decodeKeepingNumbers(d.Params, &s.Params) // This fails only if there are none.
@@ -70,7 +70,7 @@ func (f planFacts) covers(d disruption.PendingItem) bool {
 			return a.Name == d.Name && hasParams
 		})
 	}
-	isPending := func(c selected) bool { return c.Name == d.Name && c.Before == Moment(d.Before) }
+	isPending := func(c selected) bool { return c.Name == d.Name && c.Before == CheckStage(d.Before) }
 	return slices.ContainsFunc(f.allChecks(), isPending)
 }
 

@@ -218,12 +218,12 @@ func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive 
 		return err
 	}
 
-	moments := []Moment{Return}
+	stages := []CheckStage{Return}
 	if e.Stage == disruption.Returned || e.Unfit || e.Role == lifecycle.Storage {
-		moments = append(moments, NextNode)
+		stages = append(stages, NextNode)
 	}
 	p.uptime = nil
-	return p.askChecks(ctx, moments...)
+	return p.askChecks(ctx, stages...)
 }
 
 // noteIfSkipped records in the lock table that an operator has skipped the node in its job, so that

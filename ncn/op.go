@@ -50,8 +50,8 @@ func (o Op) has(t traits) bool { return o.row().traits&t == t }
 func (o Op) phases() []Phase { return o.row().phases }
 func (o Op) partOf() Op      { return o.row().partOf }
 
-// Moments returns the moments at which the operation runs checks, in order.
-func (o Op) Moments() []Moment { return slices.Clone(o.row().moments) }
+// CheckStages returns the stages at which the operation runs checks, in order.
+func (o Op) CheckStages() []CheckStage { return slices.Clone(o.row().stages) }
 
 // Ops returns all operations.
 func Ops() []Op {
@@ -85,13 +85,13 @@ func (o Op) UsesField(field string) bool {
 	case "actions":
 		return len(o.phases()) > 0
 	case "checks":
-		return len(o.Moments()) > 0
+		return len(o.CheckStages()) > 0
 	case "expectedLosses":
 		return o.UsesField("accept") || o == OpUnlock
 	case "consent":
 		return o.UsesField("waive")
 	case "waive":
-		return len(o.phases())+len(o.Moments()) > 0
+		return len(o.phases())+len(o.CheckStages()) > 0
 	}
 	return slices.Contains(strings.Fields("op hosts role policy "+o.row().fields), field)
 }

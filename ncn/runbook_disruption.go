@@ -27,7 +27,7 @@ func prepareDisruption(r *runbook) {
 // omitDisruption replaces prepareDisruption and waitUntilSafeToStop for a node that is already out
 // of service.
 func omitDisruption(r *runbook) {
-	r.omitMoments(Planning, Disruption, Shutdown)
+	r.omitStages(Planning, Disruption, Shutdown)
 	r.omitPhases(BeforeDisruption, Drained)
 }
 

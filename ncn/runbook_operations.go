@@ -65,7 +65,7 @@ func (n nodeComponents) planDrain(r *runbook) {
 func (n nodeComponents) planUnlock(r *runbook) {
 	p := r.procedure
 	if n.kube.CordonedByRun == "" && p.facts.Lock == nil {
-		r.omitMoments(Return, NextNode)
+		r.omitStages(Return, NextNode)
 		r.addSteps(noDisruptionStep(p.facts))
 		return
 	}

@@ -22,7 +22,7 @@ type scope struct {
 	ops     []Op
 	roles   []lifecycle.Role
 	phase   Phase
-	before  Moment
+	before  CheckStage
 	waiver  WaiverRule
 }
 
@@ -51,7 +51,7 @@ func (s scope) validate() error {
 }
 
 func (s scope) hasPlaceIn(op Op) bool {
-	return slices.Contains(op.phases(), s.phase) || slices.Contains(op.Moments(), s.before)
+	return slices.Contains(op.phases(), s.phase) || slices.Contains(op.CheckStages(), s.before)
 }
 
 func (s scope) describePlace() string {
@@ -142,7 +142,7 @@ func (p Platform) checkEntries() error {
 type selected struct {
 	Use
 	Phase    Phase            `json:"phase,omitempty"`
-	Before   Moment           `json:"before,omitempty"`
+	Before   CheckStage       `json:"before,omitempty"`
 	Roles    []lifecycle.Role `json:"roles,omitempty"`
 	Named    bool             `json:"named,omitempty"`    // the spec names it
 	Platform bool             `json:"platform,omitempty"` // it is built in, or comes from Site.Platform
@@ -198,7 +198,7 @@ func (s selection) hasPhase(phase Phase) bool {
 // selectForSpec returns the actions and checks that always apply to the spec's operation, and those
 // that the spec names. roles are those of the spec's nodes.
 func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, error) {
-	if len(spec.Op.phases())+len(spec.Op.Moments()) == 0 { // a malformed action must not block a disarm
+	if len(spec.Op.phases())+len(spec.Op.CheckStages()) == 0 { // a malformed action must not block a disarm
 		return selection{}, nil
 	}
 	if err := s.checkEntries(); err != nil {
@@ -292,7 +292,7 @@ func (s *Site) findAction(recorded selected) (Action, bool) {
 	return Action{}, false
 }
 
-// findCheck returns the site's check with the name and the moment of a recorded one.
+// findCheck returns the site's check with the name and the stage of a recorded one.
 func (s *Site) findCheck(recorded selected) (Check, bool) {
 	for _, c := range s.allChecks() {
 		if recorded.isCheck(c) {

@@ -13,7 +13,7 @@ import (
 )
 
 // refuseNode adds the check "idle", which fails for one node.
-func (o operator) refuseNode(name string, before ncn.Moment) {
+func (o operator) refuseNode(name string, before ncn.CheckStage) {
 	run := func(_ context.Context, task ncn.Task) error {
 		if task.Node.Name == name {
 			return lifecycle.Precondition.Errorf("a user is logged in")

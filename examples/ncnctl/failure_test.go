@@ -35,7 +35,7 @@ func failStep(step string) func(operator) func() {
 	}
 }
 
-func failCheck(before ncn.Moment) func(operator) func() {
+func failCheck(before ncn.CheckStage) func(operator) func() {
 	return func(o operator) func() {
 		o.refuseNode("ncn-w001", before)
 		return func() { o.refuseNode("", before) }

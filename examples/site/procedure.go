@@ -66,9 +66,9 @@ func (p *Phase) UnmarshalJSON(text []byte) error {
 
 // Check is the site's own condition: see [ncn.Check].
 type Check struct {
-	Name    string      `json:"name"`
-	Before  ncn.Moment  `json:"before,omitempty"`  // Default: return
-	Applies ncn.Applies `json:"applies,omitempty"` // Default: always
+	Name    string         `json:"name"`
+	Before  ncn.CheckStage `json:"before,omitempty"`  // Default: return
+	Applies ncn.Applies    `json:"applies,omitempty"` // Default: always
 	Limits
 
 	Run     string             `json:"run"`              // script; $NODE has the node's name

@@ -20,8 +20,8 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 		"cfs-configuration", "image-role", "dvs-removal", "etcd-clusters", "hooks", "docs-package", "spire-script",
 		"ceph-images", "release-upgrade",
 	}
-	addFor := func(reason string, ops ...ncn.Op) func(ncn.Moment, []ncn.Check) {
-		return func(before ncn.Moment, rows []ncn.Check) {
+	addFor := func(reason string, ops ...ncn.Op) func(ncn.CheckStage, []ncn.Check) {
+		return func(before ncn.CheckStage, rows []ncn.Check) {
 			for _, c := range rows {
 				c.Before, c.Ops, c.OpsReason = before, ops, reason
 				c.ClusterWide = slices.Contains(clusterWide, c.Name)
@@ -31,7 +31,7 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 	}
 	forImages := addFor("only these choose an image", ncn.OpRebuild, ncn.OpSetBootParameters)
 	forRebuilds := addFor("only a new system needs it", ncn.OpRebuild)
-	hasNoShutdown := func(op ncn.Op) bool { return !slices.Contains(op.Moments(), ncn.Shutdown) }
+	hasNoShutdown := func(op ncn.Op) bool { return !slices.Contains(op.CheckStages(), ncn.Shutdown) }
 	forShutdowns := addFor("a drain leaves the node running", slices.DeleteFunc(ncn.Ops(), hasNoShutdown)...)
 
 	forImages(ncn.Planning, []ncn.Check{

@@ -56,7 +56,7 @@ func (w *Fixture) AddAction(name string, phase ncn.Phase, do ncn.Func) ncn.Optio
 }
 
 // AddFailingCheck adds a check that fails for some nodes, until repair is called.
-func (w *Fixture) AddFailingCheck(before ncn.Moment, nodes ...string) (repair func()) {
+func (w *Fixture) AddFailingCheck(before ncn.CheckStage, nodes ...string) (repair func()) {
 	var isRepaired atomic.Bool
 	w.Site.Checks = append(w.Site.Checks, ncn.Check{
 		Name: "sensor", Before: before, Timeout: 3 * time.Minute,

@@ -56,22 +56,22 @@ func TestCheckWaitsAndShowsItsBlocker(t *testing.T) {
 
 func TestFailedCheckAtEachMoment(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild} {
-		for _, moment := range op.Moments() {
-			ownCase(t, fmt.Sprint(op, " ", moment), ownWorker, func(t *testing.T, w *ownWorld) {
+		for _, stage := range op.CheckStages() {
+			ownCase(t, fmt.Sprint(op, " ", stage), ownWorker, func(t *testing.T, w *ownWorld) {
 				w.addAction("flash", ncn.Drained)
-				w.addCheck("health", moment)
+				w.addCheck("health", stage)
 				w.setFailing("health")
 				kind := lifecycle.Timeout
-				if moment == ncn.Planning {
+				if stage == ncn.Planning {
 					kind = lifecycle.Denied
 				}
 				require.ErrorIs(t, w.run(ownSpec(op, ownWorker)), kind)
 				notes := w.takeNotes()
-				require.Equal(t, moment == ncn.Return || moment == ncn.NextNode, slices.Contains(notes, "flash"))
-				require.Equal(t, moment == ncn.Return, w.isCordoned(ownWorker))
+				require.Equal(t, stage == ncn.Return || stage == ncn.NextNode, slices.Contains(notes, "flash"))
+				require.Equal(t, stage == ncn.Return, w.isCordoned(ownWorker))
 
 				require.ErrorIs(t, w.continueJob(), kind, "the check is asked again")
-				require.Equal(t, moment == ncn.Return, w.isCordoned(ownWorker))
+				require.Equal(t, stage == ncn.Return, w.isCordoned(ownWorker))
 
 				w.setFailing()
 				require.NoError(t, w.continueJob())
@@ -85,14 +85,14 @@ func TestFailedCheckAtEachMoment(t *testing.T) {
 }
 
 func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
-	for moment, want := range map[ncn.Moment]job.HostState{ncn.Disruption: job.HostDone, ncn.NextNode: job.HostWaiting} {
-		ownCase(t, string(moment), ownWorker, func(t *testing.T, w *ownWorld) {
-			w.addCheck("osds", moment).Run = func(_ context.Context, task ncn.Task) error { return w.note(task.Node.Name) }
+	for stage, want := range map[ncn.CheckStage]job.HostState{ncn.Disruption: job.HostDone, ncn.NextNode: job.HostWaiting} {
+		ownCase(t, string(stage), ownWorker, func(t *testing.T, w *ownWorld) {
+			w.addCheck("osds", stage).Run = func(_ context.Context, task ncn.Task) error { return w.note(task.Node.Name) }
 			w.setFailing("ncn-w001")
 			spec := ownSpec(ncn.OpReboot, "ncn-w001", "ncn-w002")
 			spec.Policy = ownPolicyWithBudget(5)
 			err := w.run(spec)
-			require.Equal(t, moment == ncn.NextNode, lifecycle.StateOf(err) == lifecycle.StateFailed, "%v", err)
+			require.Equal(t, stage == ncn.NextNode, lifecycle.StateOf(err) == lifecycle.StateFailed, "%v", err)
 			status, err := w.jobs().Get(t.Context(), ownJob)
 			require.NoError(t, err)
 			require.Equal(t, want, status.Hosts[1].State)
@@ -104,15 +104,15 @@ func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
 // A check has passed, the owner is interrupted, and the node's health changes meanwhile.
 func TestCheckIsAskedAgainAfterAnInterruption(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
-		for _, moment := range []ncn.Moment{ncn.Disruption, ncn.Return} {
-			ownCase(t, fmt.Sprint(op, " ", moment), ownWorker, func(t *testing.T, w *ownWorld) {
-				w.addCheck("health", moment)
+		for _, stage := range []ncn.CheckStage{ncn.Disruption, ncn.Return} {
+			ownCase(t, fmt.Sprint(op, " ", stage), ownWorker, func(t *testing.T, w *ownWorld) {
+				w.addCheck("health", stage)
 				w.submit(ownSpec(op, ownWorker))
 				w.executeUntil(lifecycle.EventResult, "check-health")
 				w.setFailing("health")
 				require.ErrorIs(t, w.execute(), lifecycle.Timeout)
-				require.Equal(t, moment == ncn.Return, w.isCordoned(ownWorker))
-				require.Equal(t, moment == ncn.Return, w.countPowerOns() == 1)
+				require.Equal(t, stage == ncn.Return, w.isCordoned(ownWorker))
+				require.Equal(t, stage == ncn.Return, w.countPowerOns() == 1)
 			})
 		}
 	}

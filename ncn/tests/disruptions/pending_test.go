@@ -99,7 +99,7 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 }
 
 func TestLockHealsOnceItsChecksPass(t *testing.T) {
-	for _, before := range []ncn.Moment{ncn.Return, ncn.NextNode} {
+	for _, before := range []ncn.CheckStage{ncn.Return, ncn.NextNode} {
 		rig.PlayEachRole(t, func(t *testing.T, w *rig.Fixture, node, peer string) {
 			withoutCheck := w.Elsewhere()
 			repair := w.AddFailingCheck(before, node)

@@ -60,11 +60,11 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker), lifecycle.Incomplete)
 		require.Equal(t, 1, w.Machine("worker2").Generation())
 	})
-	for _, moment := range []ncn.Moment{ncn.Return, ncn.NextNode} {
-		run("continued before "+string(moment), func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	for _, stage := range []ncn.CheckStage{ncn.Return, ncn.NextNode} {
+		run("continued before "+string(stage), func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			failure := errors.New("not yet")
 			s.Checks = []ncn.Check{
-				{Name: "mine", Before: moment, Run: func(context.Context, ncn.Task) error { return failure }},
+				{Name: "mine", Before: stage, Run: func(context.Context, ncn.Task) error { return failure }},
 			}
 			jobs := rig.NewJobService(s)
 			spec := ncn.Spec{Op: ncn.OpUpgrade, Hosts: []string{"worker2"}, Role: ncn.Worker, Image: &image}
