@@ -102,10 +102,10 @@ func (e *ExitError) Error() string {
 // Runner may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Runner interface {
 	Run(ctx context.Context, node Node, cmd Command) (Result, error)
-	// KeepHostKeys durably replaces the accepted host keys of node: afterwards, no other key is
+	// SetHostKeys durably replaces the accepted host keys of node: afterwards, no other key is
 	// accepted. The keys have the authorized_keys form. A runner that reports a Result.HostKey
 	// without a certificate must store them, or it cannot reach a reinstalled node.
-	KeepHostKeys(ctx context.Context, node Node, keys []string) error
+	SetHostKeys(ctx context.Context, node Node, keys []string) error
 	// JumpHostBootIDs returns the Linux boot IDs of the machines through which the runner reaches
 	// nodes, or nil for direct connections. Package ncn refuses to erase these machines.
 	JumpHostBootIDs(ctx context.Context) []string

@@ -16,7 +16,7 @@ import (
 type Director interface {
 	// Respond returns the text for a request below /boot. The kind of an error selects the status:
 	// NotFound 404, Denied 403, Invalid 400, and 503 for a failure. With a 4xx status, the client
-	// also receives the error's text. An error that wraps [ErrAskAgain] is a 503 that is not
+	// also receives the error's text. An error that wraps [ErrRetryLater] is a 503 that is not
 	// logged.
 	Respond(ctx context.Context, r BootRequest) (body []byte, node string, err error)
 	// Identify returns the node for which templates are rendered, or a Denied error if the client
@@ -24,8 +24,8 @@ type Director interface {
 	Identify(ctx context.Context, from netip.Addr) (*Node, error)
 }
 
-// ErrAskAgain tells the client of a [Director] to repeat its request.
-var ErrAskAgain error = &httpError{status: http.StatusServiceUnavailable, reason: "not decided yet: ask again"}
+// ErrRetryLater tells the client of a [Director] to repeat its request.
+var ErrRetryLater error = &httpError{status: http.StatusServiceUnavailable, reason: "not decided yet: ask again"}
 
 // BootRequest is a request below /boot.
 type BootRequest struct {
@@ -44,7 +44,7 @@ func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 	}
 	sent, err := io.ReadAll(io.LimitReader(r.Body, maxBootRequestBytes+1))
 	if err != nil {
-		return nil, ErrAskAgain
+		return nil, ErrRetryLater
 	}
 	if len(sent) > maxBootRequestBytes {
 		return nil, lifecycle.Invalid.Errorf("the request has more than %d bytes: shorten it", maxBootRequestBytes)

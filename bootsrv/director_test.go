@@ -22,7 +22,7 @@ type echoDirector struct{}
 
 func (echoDirector) Respond(_ context.Context, r bootsrv.BootRequest) ([]byte, string, error) {
 	if r.Path == "wait" {
-		return nil, "", bootsrv.ErrAskAgain
+		return nil, "", bootsrv.ErrRetryLater
 	}
 	return fmt.Appendf(nil, "%s %s %s", r.Method, r.Path, r.From), "", nil
 }

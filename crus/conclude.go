@@ -42,7 +42,7 @@ func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.
 // itself may be faulty, so a second node is tried.
 func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	hasFailedBoot := run.State != lifecycle.StateDone && slices.ContainsFunc(run.Steps, isBegunReboot)
-	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasVerifiedNode(all) {
+	if s.Order != OrderAsFree || s.MaxFailed > 0 || !hasFailedBoot || hasVerifiedNode(all) {
 		return ""
 	}
 

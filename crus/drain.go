@@ -38,7 +38,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 	case err != nil:
 		return err
 	case later != "":
-		return deferUnlessTouched(ctx, Exception{Node: n.name, Condition: superseded, IsLeft: true, Detail: later})
+		return deferUnlessTouched(ctx, Exception{Node: n.name, Condition: superseded, Excluded: true, Detail: later})
 	}
 
 	// An earlier attempt may have broken the node. Deferring it as dead would hide the failure.
@@ -59,7 +59,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		}
 		e := n.classifyAtTurn(state, waited-unreachableFrom)
 		mayHideFailure := isRetry && e.Condition == Dead
-		if e.IsLeft && !isPaused && !mayHideFailure {
+		if e.Excluded && !isPaused && !mayHideFailure {
 			return "", deferUnlessTouched(ctx, e)
 		}
 
@@ -129,7 +129,7 @@ func deferUnlessTouched(ctx context.Context, e Exception) error {
 // was selected.
 func (n *nodeRun) classifyAtTurn(state Node, unreachableFor time.Duration) Exception {
 	if state.isUnreachable() && unreachableFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
-		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.describe()}
+		return Exception{Node: n.name, Condition: Dead, Excluded: true, Detail: state.describe()}
 	}
 	return n.classify(state, probeResult{})
 }
@@ -146,7 +146,7 @@ func (n *nodeRun) returnToService(ctx context.Context, state Node) error {
 // tryTakeTurn takes a boot slot for a drained and idle node, or returns why the node must wait.
 func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string) {
 	n.scheduler.setNodePhase(n.name, drained)
-	if n.Order != AsFree {
+	if n.Order != OrderAsFree {
 		_ = clock.Sleep(ctx, n.linger()) // let the other nodes report, so that the step boots together
 	}
 	t := turn{Request: n.requestID, Time: time.Now(), LastBoot: state.Booted, WasAsleep: state.Asleep}

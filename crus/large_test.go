@@ -24,7 +24,7 @@ func TestTenThousandNodes(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
 	}
-	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
+	for _, order := range []crus.Order{crus.OrderSteps, crus.OrderAsFree} {
 		t.Run(string(order), func(t *testing.T) { require.Less(t, upgradeTenThousandNodes(t, order, 0), uint64(200)) })
 	}
 }
@@ -35,7 +35,7 @@ func TestCostOfDrainingAllNodes(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
 	}
-	upgradeTenThousandNodes(t, crus.AsFree, 10*time.Minute)
+	upgradeTenThousandNodes(t, crus.OrderAsFree, 10*time.Minute)
 }
 
 // upgradeTenThousandNodes returns the most memory that was in use, in MiB.

@@ -34,7 +34,7 @@ func (s Session) preview(ctx context.Context, spec *Spec, _ job.ReportPlan) (Sel
 func (s Selection) listDeferred() map[string]string {
 	reasons := map[string]string{}
 	for _, e := range s.Exceptions {
-		if e.IsLeft && e.Condition != Current {
+		if e.Excluded && e.Condition != Current {
 			reasons[e.Node] = e.reasonAndRemedy()
 		}
 	}
@@ -50,7 +50,7 @@ func (s Session) scheduleBoots(selection Selection, perHost time.Duration) (roll
 	var boots jobscheduler.Rollout
 	boots.Hosts = selection.Nodes
 	boots.Policy.MaxConcurrent = s.UpgradeStepSize
-	if s.Order == AsFree {
+	if s.Order == OrderAsFree {
 		boots.Policy.Canary = 1
 	}
 	schedule, err := boots.Preview(func(string) time.Duration { return perHost }, time.Now().UTC())

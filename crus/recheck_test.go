@@ -14,7 +14,7 @@ import (
 
 // The node has the image, but neither its reason nor a journal shows that it failed its check.
 func TestComputeNodeThatNeverPassedIsNotUpgraded(t *testing.T) {
-	for _, order := range []crus.Order{crus.AsFree, crus.InSteps} {
+	for _, order := range []crus.Order{crus.OrderAsFree, crus.OrderSteps} {
 		for _, how := range []string{"resumed", "drained"} {
 			t.Run(string(order)+"/"+how, func(t *testing.T) {
 				runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
@@ -49,7 +49,7 @@ func TestComputeNodeThatNeverPassedIsNotUpgraded(t *testing.T) {
 }
 
 func TestUnhealthyNodesWithTheImageDoNotStopTheOthers(t *testing.T) {
-	for _, order := range []crus.Order{crus.AsFree, crus.InSteps} {
+	for _, order := range []crus.Order{crus.OrderAsFree, crus.OrderSteps} {
 		runWithBMCs(t, 4, 1, func(t *testing.T, c *scenario) {
 			c.s.Order, c.s.UpgradeTemplateID = order, "v2"
 			c.s.Image = func(_ context.Context, x string) (string, error) {
@@ -88,7 +88,7 @@ func TestOneFailedCallRebootsNoCurrentNode(t *testing.T) {
 	for _, fault := range []error{lifecycle.Unavailable, errors.New("the load is high")} {
 		runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
 			image, health := failOnce(fault), failOnce(fault)
-			c.s.Order, c.s.UpgradeTemplateID = crus.AsFree, "v2"
+			c.s.Order, c.s.UpgradeTemplateID = crus.OrderAsFree, "v2"
 			c.s.Image = func(context.Context, string) (string, error) { return "v2", image() }
 			c.s.Health = func(context.Context, string) error { return health() }
 			require.NoError(t, crus.Run(t.Context(), c.s))
@@ -99,7 +99,7 @@ func TestOneFailedCallRebootsNoCurrentNode(t *testing.T) {
 
 func TestSessionBootsOnlyTheNodesOfItsPreview(t *testing.T) {
 	runWithBMCs(t, 2, 1, func(t *testing.T, c *scenario) {
-		c.s.Order, c.s.UpgradeTemplateID = crus.AsFree, "v2"
+		c.s.Order, c.s.UpgradeTemplateID = crus.OrderAsFree, "v2"
 		c.s.Image = func(context.Context, string) (string, error) { return "v2", nil }
 		c.s.Health = func(_ context.Context, x string) error {
 			if x == c.nodes[1] && c.BootCount(x) == 0 {

@@ -46,7 +46,7 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // runScenario runs f in each order, once with the fake of BOS and once with package bos over the
 // wire.
 func runScenario(t *testing.T, nodes, step int, f func(*testing.T, *scenario)) {
-	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
+	for _, order := range []crus.Order{crus.OrderSteps, crus.OrderAsFree} {
 		t.Run(string(order), func(t *testing.T) {
 			for _, face := range []string{"memory", "wire"} {
 				t.Run(face, func(t *testing.T) {
@@ -75,7 +75,7 @@ func (c *scenario) runSession() error { return runSession(c.t, c.w, c.s) }
 
 // firstNodes returns the nodes that boot first on an idle machine.
 func (c *scenario) firstNodes() []string {
-	if c.s.Order == crus.AsFree {
+	if c.s.Order == crus.OrderAsFree {
 		return c.nodes[:1]
 	}
 	return c.nodes[:c.s.UpgradeStepSize]
@@ -420,7 +420,7 @@ func TestLimitsOfDrainingAndBooting(t *testing.T) {
 		w, c := newTestCluster(t, 20)
 		c.KeepAllNodesBusy(time.Hour)
 		s := newTestSession(w)
-		s.Spec = crus.Spec{Partition: "batch", Order: crus.AsFree, MaxDraining: 5, UpgradeStepSize: 2,
+		s.Spec = crus.Spec{Partition: "batch", Order: crus.OrderAsFree, MaxDraining: 5, UpgradeStepSize: 2,
 			UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
 		s.Groups = nil
 		require.NoError(t, runSession(t, w, s))

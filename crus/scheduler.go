@@ -33,8 +33,8 @@ const (
 	drainPace = 30 * time.Minute
 )
 
-// maxEmpty returns how many idle nodes the AsFree order keeps drained: those that are booting, and
-// the same number again to boot next.
+// maxEmpty returns how many idle nodes the OrderAsFree order keeps drained: those that are booting,
+// and the same number again to boot next.
 func (s Spec) maxEmpty() int { return 2 * s.UpgradeStepSize }
 
 // candidates returns maxCandidates, capped by the spec's limits.
@@ -45,7 +45,7 @@ func (s Spec) candidates() int {
 // peaks returns, for a session with the given number of nodes, the maximum number that are kept
 // from starting jobs at once, and the maximum number of those that are idle.
 func (s Spec) peaks(nodes int) (unavailable, empty int) {
-	if s.Order != AsFree {
+	if s.Order != OrderAsFree {
 		unavailable = min(nodes, s.UpgradeStepSize)
 		return unavailable, unavailable
 	}
@@ -95,7 +95,7 @@ func newScheduler(s Session, selection Selection) *scheduler {
 // admitNodes implements [rollout.Rollout.Admit].
 func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	waiting := sc.syncWithRollout(s)
-	if sc.Order != AsFree {
+	if sc.Order != OrderAsFree {
 		sc.admitStep(s)
 		return
 	}
@@ -142,7 +142,7 @@ func (sc *scheduler) isLeftAlone(i int, h rollout.HostProgress) bool {
 	return i < sc.left && isFirstAttempt
 }
 
-// stepOf returns the step that node i belongs to in the InSteps order. Nodes that the selection
+// stepOf returns the step that node i belongs to in the OrderSteps order. Nodes that the selection
 // skipped or deferred form a separate step, -1.
 func (sc *scheduler) stepOf(i int) int {
 	if i < sc.left {
@@ -211,7 +211,7 @@ func (sc *scheduler) isInWindow() bool {
 }
 
 func (sc *scheduler) maxBootingLocked() int {
-	if sc.Order == AsFree && !sc.isVerified {
+	if sc.Order == OrderAsFree && !sc.isVerified {
 		return 1
 	}
 	return sc.UpgradeStepSize
@@ -322,10 +322,10 @@ func (sc *scheduler) setNodePhase(node string, p phase) {
 	sc.setPhaseLocked(sc.index[node], p)
 }
 
-// pauseNode records that a node is back in service because the session is paused. In the AsFree
-// order, the node must be admitted again afterwards.
+// pauseNode records that a node is back in service because the session is paused. In the
+// OrderAsFree order, the node must be admitted again afterwards.
 func (sc *scheduler) pauseNode(node string) {
-	if sc.Order == AsFree {
+	if sc.Order == OrderAsFree {
 		sc.setNodePhase(node, returned)
 	} else {
 		sc.setNodePhase(node, draining)
@@ -346,9 +346,9 @@ func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	switch {
 	case sc.phase[i] == returned:
 		next = returned
-	case sc.Order == AsFree && !hasOurDrain && !wasAdmitted: // its run was started by another process
+	case sc.Order == OrderAsFree && !hasOurDrain && !wasAdmitted: // its run was started by another process
 		next = returned
-	case sc.Order == AsFree && isTooMany:
+	case sc.Order == OrderAsFree && isTooMany:
 		next = returned
 	case state.Idle && wasEmpty:
 		next = sc.phase[i]
@@ -386,7 +386,7 @@ func (sc *scheduler) tryAcquireBootSlot(node string) (waitsFor string) {
 		return "idle; waiting for a free boot slot"
 	case sc.count[booting] >= sc.maxBootingLocked():
 		return "idle; waiting for the first node to be verified"
-	case sc.Order != AsFree && sc.count[unreported]+sc.count[emptying]+sc.count[draining] > 0:
+	case sc.Order != OrderAsFree && sc.count[unreported]+sc.count[emptying]+sc.count[draining] > 0:
 		return "idle; waiting for the other nodes in this step"
 	}
 	sc.setPhaseLocked(sc.index[node], booting)

@@ -36,8 +36,8 @@ type Selection struct {
 type Exception struct {
 	Node      string    `json:"node"`
 	Condition Condition `json:"condition"`
-	IsLeft    bool      `json:"isLeft,omitempty"` // the node is skipped or deferred
-	Detail    string    `json:"detail,omitempty"` // the WLM state and reason, and any Health error
+	Excluded  bool      `json:"excluded,omitempty"` // the node is skipped or deferred
+	Detail    string    `json:"detail,omitempty"`   // the WLM state and reason, and any Health error
 }
 
 // Condition is the reason why a node is an [Exception].
@@ -65,7 +65,7 @@ func (e Exception) Summary() string {
 		return "deferred, dead"
 	case e.Condition == Current:
 		return "left alone, already runs the image"
-	case e.Condition == Asleep && e.IsLeft:
+	case e.Condition == Asleep && e.Excluded:
 		return "deferred, asleep"
 	case e.Condition == Asleep:
 		return "asleep; turned on by the upgrade"
@@ -101,7 +101,7 @@ func (e Exception) reasonAndRemedy() string {
 // Hosts returns all selected nodes, starting with those that are skipped or deferred.
 func (s Selection) Hosts() (nodes []string) {
 	for _, e := range s.Exceptions {
-		if e.IsLeft {
+		if e.Excluded {
 			nodes = append(nodes, e.Node)
 		}
 	}
@@ -131,7 +131,7 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 			selection.Exceptions = append(selection.Exceptions, e)
 		}
 		switch {
-		case e.IsLeft:
+		case e.Excluded:
 		case state.isOutOfService(), e.Condition == Unhealthy:
 			last = append(last, state.Name)
 		default:
@@ -199,13 +199,13 @@ func (s Session) classify(state Node, response probeResult) Exception {
 	isDead := state.Down && !state.Responding && !state.Rebooting
 	switch {
 	case isDead && !state.hasFailureMark():
-		e.Condition, e.IsLeft = Dead, true
+		e.Condition, e.Excluded = Dead, true
 	case state.Asleep && !s.Boot.Traits().PowersOn:
-		e.Condition, e.IsLeft = Asleep, true
+		e.Condition, e.Excluded = Asleep, true
 	case state.hasFailureMark():
 		e.Condition = FailedBefore
 	case response.condition == Current:
-		e.Condition, e.IsLeft = Current, true
+		e.Condition, e.Excluded = Current, true
 	case state.isOutOfService():
 		e.Condition = OutOfService
 	case response.condition == Unhealthy:

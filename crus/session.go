@@ -336,7 +336,7 @@ func (s Session) newExecutor(selection Selection) *sessionExecutor {
 		d.starts = s.Boot.Traits().Slots
 	}
 	for _, e := range selection.Exceptions {
-		if e.IsLeft {
+		if e.Excluded {
 			d.left[e.Node] = e
 		}
 	}
@@ -347,7 +347,7 @@ func (s Session) buildRollout(selection Selection) *rollout.Rollout {
 	d := s.newExecutor(selection)
 	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows}
 	policy.Budget.Total.Count = s.maxFailed() - 1
-	if s.Order == AsFree {
+	if s.Order == OrderAsFree {
 		policy.MaxConcurrent += len(selection.Nodes) // the scheduler enforces the limits
 	}
 	return &rollout.Rollout{

@@ -119,7 +119,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 		) {
 			c.RunJobs(nodes[0], 3*time.Hour)
 			s := newTestSession(w)
-			s.Order = crus.AsFree
+			s.Order = crus.OrderAsFree
 			start := time.Now()
 			require.NoError(t, runSession(t, w, s))
 			require.Empty(t, c.KilledJobs())
@@ -581,7 +581,7 @@ func TestDelete(t *testing.T) {
 // cluster. Another process takes over, and reaches the same result with one reboot per node
 // (defects 7 and 17).
 func TestSessionKilledAnywhere(t *testing.T) {
-	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
+	for _, order := range []crus.Order{crus.OrderSteps, crus.OrderAsFree} {
 		t.Run(string(order), func(t *testing.T) { testKillAtEachPoint(t, order) })
 	}
 }

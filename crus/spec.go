@@ -23,13 +23,13 @@ type Spec struct {
 
 	Nodes     string `json:"nodes,omitempty"`     // a host list: "cn[001-128],gpu1"
 	Partition string `json:"partition,omitempty"` // a workload manager partition
-	Order     Order  `json:"order,omitempty"`     // Default: InSteps
-	// MaxDraining limits how many drained nodes may be waiting for their jobs in the AsFree order.
-	// Default: no limit, but nodes are drained only as fast as they can boot.
+	Order     Order  `json:"order,omitempty"`     // Default: OrderSteps
+	// MaxDraining limits how many drained nodes may be waiting for their jobs in the OrderAsFree
+	// order. Default: no limit, but nodes are drained only as fast as they can boot.
 	MaxDraining int `json:"max_draining,omitempty"`
 	// MaxFailed is the number of failed nodes at which the session halts. Default: UpgradeStepSize.
-	// If it is not set, the AsFree order also halts when the first node cannot be rebooted or the
-	// first two nodes fail.
+	// If it is not set, the OrderAsFree order also halts when the first node cannot be rebooted or
+	// the first two nodes fail.
 	MaxFailed int `json:"max_failed,omitempty"`
 	// RebootCurrent also reboots nodes that already run the image. A Spec with only the six CRUS
 	// API fields always does this, because a template can change while keeping its name.
@@ -45,14 +45,14 @@ type Order string
 
 // The orders.
 const (
-	// InSteps drains UpgradeStepSize nodes, reboots them together once all are idle, and then
+	// OrderSteps drains UpgradeStepSize nodes, reboots them together once all are idle, and then
 	// starts the next step. A single long job keeps the other nodes in its step idle.
-	InSteps Order = "steps"
-	// AsFree first upgrades a single node, draining at most three busy nodes to get one. It then
-	// drains the nodes that are running jobs, and reboots each as soon as its jobs have ended. Idle
-	// nodes stay in service until they can boot. Once twice UpgradeStepSize nodes are drained and
-	// idle, any other node whose jobs end returns to service until there is room.
-	AsFree Order = "as-free"
+	OrderSteps Order = "steps"
+	// OrderAsFree first upgrades a single node, draining at most three busy nodes to get one. It
+	// then drains the nodes that are running jobs, and reboots each as soon as its jobs have ended.
+	// Idle nodes stay in service until they can boot. Once twice UpgradeStepSize nodes are drained
+	// and idle, any other node whose jobs end returns to service until there is room.
+	OrderAsFree Order = "as-free"
 )
 
 // JobKind returns "crus", the job kind of a session in a job.Service.
@@ -126,9 +126,9 @@ func (s Spec) validateFields(problems FieldErrors) {
 		{s.UpgradeStepSize < 1, "upgrade_step_size", "want at least 1"},
 		{s.UpgradeTemplateID == "" && s.usesGroups(), "upgrade_template_id", "want the name of a boot template"},
 		{s.WorkloadManagerType != "slurm", "workload_manager_type", "want slurm"},
-		{s.Order != "" && s.Order != InSteps && s.Order != AsFree, "order", "want steps or as-free"},
+		{s.Order != "" && s.Order != OrderSteps && s.Order != OrderAsFree, "order", "want steps or as-free"},
 		{s.MaxDraining < 0, "max_draining", "want at least 1"},
-		{s.MaxDraining > 0 && s.Order != AsFree, "max_draining", "want the order as-free: a step drains all its nodes"},
+		{s.MaxDraining > 0 && s.Order != OrderAsFree, "max_draining", "want the order as-free: a step drains all its nodes"},
 		{s.MaxFailed < 0, "max_failed", "want at least 1"},
 	} {
 		if rule.isBroken {

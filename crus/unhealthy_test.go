@@ -30,7 +30,7 @@ func runWithBMCs(t *testing.T, nodes, booting int, f func(*testing.T, *scenario)
 			BMC: func(_ context.Context, x string) (power.BMC, error) { return c.BMC(x), nil },
 		})
 		s := crus.Session{Boot: boot, WLM: w.Slurm(), Spec: crus.Spec{
-			Partition: "batch", Order: crus.AsFree, UpgradeStepSize: booting, WorkloadManagerType: "slurm",
+			Partition: "batch", Order: crus.OrderAsFree, UpgradeStepSize: booting, WorkloadManagerType: "slurm",
 		}}
 		f(t, &scenario{c, t, w, s, c.Nodes()})
 	})
@@ -130,7 +130,7 @@ func TestDeadNodesJoinTheFailedGroupAndUseNoBudget(t *testing.T) {
 		require.Equal(t, lifecycle.StateDeferred, status.State)
 		requireUpgraded(t, c.Admin, dead...)
 		require.Contains(t, hostNamed(status, dead[1]).Message, "dead")
-		if c.s.Order == crus.InSteps {
+		if c.s.Order == crus.OrderSteps {
 			require.Equal(t, 2, c.BootSessionCount(), "the dead nodes take no place in a step")
 		}
 	})
@@ -186,8 +186,8 @@ func TestNodesThatRunTheImageAreLeftAlone(t *testing.T) {
 		change    func(*crus.Spec)
 		wantBoots int
 	}{
-		"by default":         {func(s *crus.Spec) { s.Order = crus.AsFree }, 1},
-		"unless asked":       {func(s *crus.Spec) { s.Order, s.RebootCurrent = crus.AsFree, true }, 2},
+		"by default":         {func(s *crus.Spec) { s.Order = crus.OrderAsFree }, 1},
+		"unless asked":       {func(s *crus.Spec) { s.Order, s.RebootCurrent = crus.OrderAsFree, true }, 2},
 		"not for six fields": {func(*crus.Spec) {}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {

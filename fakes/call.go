@@ -31,7 +31,7 @@ const (
 	StorePut     Op = "store.put"
 	StoreDelete  Op = "store.delete"
 	Exec         Op = "exec" // any command on a node; [Op.Command] selects one
-	KeepHostKeys Op = "hostkeys.keep"
+	SetHostKeys  Op = "hostkeys.set"
 )
 
 // Call is a call to the cluster, for hooks and records.

@@ -80,7 +80,7 @@ func TestUnacceptedLossOfOSDsViolatesI24(t *testing.T) {
 		require.NoError(t, err)
 		site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult && e.Step == "power-off" {
-				require.NoError(t, site.Installer.Arm(t.Context(), ncn.Order{Node: node}))
+				require.NoError(t, site.Installer.Arm(t.Context(), ncn.InstallOrder{Node: node}))
 				bmc := power.BMC{Host: node.BMC}
 				require.NoError(t, w.Power().SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}))
 				require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))

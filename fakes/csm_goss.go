@@ -43,7 +43,7 @@ func (m *Machine) isGossSuiteFile(name string) bool {
 }
 
 // FailGossTest makes a test fail on a node in every suite that has a test with that title, until
-// [Cluster.HealGossTest] is called. If the release has no such test, FailGossTest adds it to all
+// [Cluster.FixGossTest] is called. If the release has no such test, FailGossTest adds it to all
 // suites. Titles are short names of HPE's test files, such as "bgp-neighbor", "clock-skew" and
 // "nodes-ready".
 func (c *Cluster) FailGossTest(node, title string) {
@@ -56,8 +56,8 @@ func (c *Cluster) FailGossTest(node, title string) {
 	c.goss.failing[node][title] = true
 }
 
-// HealGossTest makes a test pass again after the given time.
-func (c *Cluster) HealGossTest(node, title string, after time.Duration) {
+// FixGossTest makes a test pass again after the given time.
+func (c *Cluster) FixGossTest(node, title string, after time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()

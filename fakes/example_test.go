@@ -50,7 +50,7 @@ func ExampleCluster_Kube() {
 	w.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
 	})
-	w.Kubernetes().AddBudget(kube.Budget{
+	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
 	})
 

@@ -41,12 +41,12 @@ func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 
 type commandRunner struct{ c *Cluster }
 
-// KeepHostKeys implements [lifecycle.Runner].
-func (f commandRunner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
+// SetHostKeys implements [lifecycle.Runner].
+func (f commandRunner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	if m := f.c.machineOnRealHardware(node.Name); m != nil {
 		return m.keepHostKeysOnHardware(ctx, node, keys)
 	}
-	return f.c.runCallUnderLock(ctx, Call{Op: KeepHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{Op: SetHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
 		f.c.machines[node.Name].knownHostKeys = slices.Clone(keys)
 		return nil
 	})

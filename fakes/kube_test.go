@@ -34,7 +34,7 @@ func TestKubeConforms(t *testing.T) {
 			API:       w.Kube(),
 			Node:      "ncn-w001",
 			AddPod:    func(_ context.Context, p kube.Pod) error { d.AddPod(p); return nil },
-			AddBudget: func(_ context.Context, b kube.Budget) error { d.AddBudget(b); return nil },
+			AddBudget: func(_ context.Context, b kube.PodDisruptionBudget) error { d.AddBudget(b); return nil },
 			Object: kube.ObjectQuery{
 				Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
 			},
@@ -293,70 +293,70 @@ func TestKubeEviction(t *testing.T) {
 		"Cannot evict pod as it would violate the pod's disruption budget. The disruption budget p needs 8 healthy " +
 			"pods and has 8 currently"
 	app := &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
-	b := func(change func(*kube.Budget)) kube.Budget {
-		b := kube.Budget{Meta: kube.Meta{Name: "p"}, Selector: app}
+	b := func(change func(*kube.PodDisruptionBudget)) kube.PodDisruptionBudget {
+		b := kube.PodDisruptionBudget{Meta: kube.Meta{Name: "p"}, Selector: app}
 		change(&b)
 		return b
 	}
 	notReady := []kube.Condition{{Type: "Ready", Status: "False"}}
 	for name, tt := range map[string]struct {
-		budgets []kube.Budget
+		budgets []kube.PodDisruptionBudget
 		change  func(*kube.Pod) // of the pod that is evicted
 		blocked string
 	}{
 		"no budget": {},
-		"allowed":   {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "7" })}},
+		"allowed":   {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "7" })}},
 		"not allowed": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, blocked: budget,
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })}, blocked: budget,
 		},
 		"at most none away": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MaxUnavailable = "0" })}, blocked: budget,
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MaxUnavailable = "0" })}, blocked: budget,
 		},
-		"at most 10%, rounded up":  {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MaxUnavailable = "10%" })}},
-		"at least 87%, which is 7": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "87%" })}},
+		"at most 10%, rounded up":  {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MaxUnavailable = "10%" })}},
+		"at least 87%, which is 7": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "87%" })}},
 		"at least 88%, which is 8": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "88%" })}, blocked: budget,
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "88%" })}, blocked: budget,
 		},
-		"of other pods": {budgets: []kube.Budget{b(func(b *kube.Budget) {
+		"of other pods": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) {
 			b.MinAvailable, b.Selector = "8", &kube.Selector{MatchLabels: map[string]string{"app": "db"}}
 		})}},
-		"without selector": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.Selector = "8", nil })}},
+		"without selector": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.Selector = "8", nil })}},
 		"of all pods": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.Selector = "8", &kube.Selector{} })},
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.Selector = "8", &kube.Selector{} })},
 			blocked: budget,
 		},
-		"by expression": {budgets: []kube.Budget{b(func(b *kube.Budget) {
+		"by expression": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) {
 			b.MinAvailable, b.Selector = "8", &kube.Selector{
 				MatchExpressions: []kube.Requirement{{Key: "app", Operator: "In", Values: []string{"web"}}},
 			}
 		})}, blocked: budget},
 		"two": {
-			budgets: []kube.Budget{
-				b(func(b *kube.Budget) { b.MinAvailable = "0" }),
-				b(func(b *kube.Budget) { b.MinAvailable, b.Name = "0", "q" }),
+			budgets: []kube.PodDisruptionBudget{
+				b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "0" }),
+				b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.Name = "0", "q" }),
 			}, blocked: many,
 		},
 		"finished": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
 				p.Phase, p.Conditions = kube.Succeeded, notReady
 			},
 		},
 		"pending": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
 				p.Phase, p.Conditions = kube.Pending, notReady
 			},
 		},
 		"not ready, and the budget is met": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "7" })},
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "7" })},
 			change:  func(p *kube.Pod) { p.Conditions = notReady },
 		},
 		"not ready, the budget is not met": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })},
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })},
 			change:  func(p *kube.Pod) { p.Conditions = notReady },
 			blocked: strings.Replace(budget, "has 8", "has 7", 1),
 		},
 		"not ready, and always let go then": {
-			budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.AlwaysEvictUnhealthy = "8", true })},
+			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.AlwaysEvictUnhealthy = "8", true })},
 			change:  func(p *kube.Pod) { p.Conditions = notReady },
 		},
 	} {
@@ -627,14 +627,14 @@ func TestKubeJudges(t *testing.T) {
 		}, "I8"},
 		"deleted past a budget": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
-			d.AddBudget(kube.Budget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
+			d.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
 			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
 		}, "I8"},
 		"deleted past a budget, by a rule": {func(
 			ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin,
 		) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
-			d.AddBudget(kube.Budget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
+			d.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
 			d.AllowBudgetOverride("default")
 			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
 		}, ""},

@@ -147,7 +147,7 @@ func (n netbootClient) call(ctx context.Context, call Call, do func() error) err
 	return clusterInternals{n.c}.Intercept(ctx, call, func(*Call) error { return do() })
 }
 
-func (n netbootClient) Check(ctx context.Context, o ncn.Order) error {
+func (n netbootClient) Check(ctx context.Context, o ncn.InstallOrder) error {
 	call := Call{Op: InstallerRead, Host: o.Node.Name, Name: "check"}
 	return n.call(ctx, call, func() error { return n.installer.Check(ctx, o) })
 }
@@ -160,16 +160,16 @@ func (n netbootClient) Status(ctx context.Context, node lifecycle.Node) (status 
 	return status, err
 }
 
-func (n netbootClient) Arm(ctx context.Context, o ncn.Order) error {
+func (n netbootClient) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	return n.call(ctx, Call{Op: InstallerArm, Host: o.Node.Name}, func() error {
 		n.c.noteOrder(ctx, o)
 		return n.installer.Arm(ctx, o)
 	})
 }
 
-func (n netbootClient) Asks() bool { return n.installer.Asks() }
+func (n netbootClient) RequiresAdmission() bool { return n.installer.RequiresAdmission() }
 
-func (n netbootClient) Admit(ctx context.Context, o ncn.Order) error {
+func (n netbootClient) Admit(ctx context.Context, o ncn.InstallOrder) error {
 	return n.call(ctx, Call{Op: InstallerAdmit, Host: o.Node.Name}, func() error {
 		n.c.noteOrder(ctx, o)
 		return n.installer.Admit(ctx, o)
@@ -182,7 +182,7 @@ func (n netbootClient) Disarm(ctx context.Context, node lifecycle.Node) error {
 }
 
 // noteOrder tells the checks which run is responsible for the node's next installation.
-func (c *Cluster) noteOrder(ctx context.Context, o ncn.Order) {
+func (c *Cluster) noteOrder(ctx context.Context, o ncn.InstallOrder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	by, _ := lifecycle.ExecutionFrom(ctx)

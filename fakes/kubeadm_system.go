@@ -22,13 +22,13 @@ const machineIDFile = "/etc/machine-id"
 // kubeadmMachine is what a machine of a kubeadm site has in place of CSM.
 type kubeadmMachine struct {
 	system         kubeadmSystem
-	installerFault InstallerFault // of the next installer that boots
-	buildFlag      *ncn.ImageRef  // see Cluster.SetBuildFlag
-	buildFailure   string         // see Cluster.BuildFailure
-	armedBy        string         // the run that has armed the machine last, if known
-	order          ncn.Order      // of that run, if it has used Cluster.Netboot
-	erasedAt       time.Time      // when the last installation began
-	wakeGuard      func()         // of a guard that has slowed down, or nil
+	installerFault InstallerFault   // of the next installer that boots
+	buildFlag      *ncn.ImageRef    // see Cluster.SetBuildFlag
+	buildFailure   string           // see Cluster.BuildFailure
+	armedBy        string           // the run that has armed the machine last, if known
+	order          ncn.InstallOrder // of that run, if it has used Cluster.Netboot
+	erasedAt       time.Time        // when the last installation began
+	wakeGuard      func()           // of a guard that has slowed down, or nil
 
 	// unmounted has the files of file systems, by UUID and by the path below the mount point.
 	unmounted map[string]map[string]*File

@@ -54,7 +54,7 @@ type carelessInstaller struct {
 	w *fakes.Cluster
 }
 
-func (i carelessInstaller) Arm(ctx context.Context, o ncn.Order) error {
+func (i carelessInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	return i.w.SetBuildFlag(ctx, o.Node.Name, ncn.ImageRef{})
 }
 
@@ -108,7 +108,7 @@ func TestChecksOfAKubeadmSiteNoticeBreaches(t *testing.T) {
 // otherDisksInstaller erases the disks that must survive.
 type otherDisksInstaller struct{ ncn.Installer }
 
-func (i otherDisksInstaller) Arm(ctx context.Context, o ncn.Order) error {
+func (i otherDisksInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	o.Erase, o.Keep = o.Keep, o.Erase
 	return i.Installer.Arm(ctx, o)
 }
@@ -190,7 +190,7 @@ type mirroringInstaller struct {
 	mirror int
 }
 
-func (i mirroringInstaller) Arm(ctx context.Context, o ncn.Order) error {
+func (i mirroringInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	o.Mirror = i.mirror
 	return i.Installer.Arm(ctx, o)
 }

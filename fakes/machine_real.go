@@ -93,8 +93,8 @@ func (m *Machine) runOnHardware(
 }
 
 func (m *Machine) keepHostKeysOnHardware(ctx context.Context, node lifecycle.Node, keys []string) error {
-	return m.callHardware(ctx, Call{Op: KeepHostKeys, Writes: true}, func() error {
-		return m.hardware.Exec.KeepHostKeys(ctx, node, keys)
+	return m.callHardware(ctx, Call{Op: SetHostKeys, Writes: true}, func() error {
+		return m.hardware.Exec.SetHostKeys(ctx, node, keys)
 	})
 }
 

@@ -80,7 +80,7 @@ type Pods interface {
 	// removes the object even if its containers are still running.
 	DeletePod(ctx context.Context, p PodRef, grace *time.Duration) error
 	// Budgets returns the PodDisruptionBudgets in a namespace; "" means all namespaces.
-	Budgets(ctx context.Context, namespace string) ([]Budget, error)
+	Budgets(ctx context.Context, namespace string) ([]PodDisruptionBudget, error)
 }
 
 // Objects is the part of [API] that reads all other objects: ConfigMaps, Secrets, Endpoints and
@@ -290,8 +290,8 @@ type PodChange struct {
 	Pod     Pod
 }
 
-// Budget is a PodDisruptionBudget (policy/v1).
-type Budget struct {
+// PodDisruptionBudget has the fields of the policy/v1 object that a drain needs.
+type PodDisruptionBudget struct {
 	Meta
 	Selector *Selector // nil selects no pods
 	// AlwaysEvictUnhealthy reports that unready pods can be evicted regardless of the budget

@@ -147,12 +147,12 @@ func (d *drainer) recheckBlockersAndReport(ctx context.Context) {
 
 // budgetList is the result of the last read of a namespace's PodDisruptionBudgets.
 type budgetList struct {
-	list []Budget
+	list []PodDisruptionBudget
 	err  error
 }
 
-func (d *drainer) readBudgets(ctx context.Context, namespace string) ([]Budget, error) {
-	return callWithTimeout(ctx, func(ctx context.Context) ([]Budget, error) { return d.api.Budgets(ctx, namespace) })
+func (d *drainer) readBudgets(ctx context.Context, namespace string) ([]PodDisruptionBudget, error) {
+	return callWithTimeout(ctx, func(ctx context.Context) ([]PodDisruptionBudget, error) { return d.api.Budgets(ctx, namespace) })
 }
 
 // retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods, and schedules as
@@ -182,7 +182,7 @@ func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
 	}
 }
 
-func clearBackoffWithinBudget(budgets []Budget, blocked []*podEviction) {
+func clearBackoffWithinBudget(budgets []PodDisruptionBudget, blocked []*podEviction) {
 	allowed := map[string]int{}
 	for _, b := range budgets {
 		allowed[b.Name] = b.Allowed

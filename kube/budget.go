@@ -24,7 +24,7 @@ type BudgetStatus struct {
 	NeverAllows bool `json:"neverAllows,omitempty"`
 }
 
-func (b Budget) toStatus() BudgetStatus {
+func (b PodDisruptionBudget) toStatus() BudgetStatus {
 	return BudgetStatus{
 		Namespace: b.Namespace, Name: b.Name,
 		Allowed: b.Allowed, Healthy: b.Healthy, Desired: b.Desired, Expected: b.Expected,
@@ -50,11 +50,11 @@ func (b BudgetStatus) qualifiedName() string { return path.Join(b.Namespace, b.N
 
 // budgetsForPod returns the budgets that the API server checks before evicting the pod. It checks
 // none for a pending or finished pod (pods/eviction).
-func budgetsForPod(budgets []Budget, pod Pod) []Budget {
+func budgetsForPod(budgets []PodDisruptionBudget, pod Pod) []PodDisruptionBudget {
 	if pod.IsFinished() || pod.Phase == Pending {
 		return nil
 	}
-	var list []Budget
+	var list []PodDisruptionBudget
 	for _, b := range budgets {
 		if b.Namespace == pod.Namespace && b.Selector.Matches(pod.Labels) {
 			list = append(list, b)
@@ -66,7 +66,7 @@ func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 // evictionCountsAgainstBudget reports whether evicting the pod uses up one of the budget's allowed
 // disruptions. Evicting an unready pod does not if enough other pods are ready, or if the budget's
 // unhealthyPodEvictionPolicy is AlwaysAllow.
-func (b Budget) evictionCountsAgainstBudget(pod Pod) bool {
+func (b PodDisruptionBudget) evictionCountsAgainstBudget(pod Pod) bool {
 	if ready, _ := pod.Ready(); ready {
 		return true
 	}
@@ -76,7 +76,7 @@ func (b Budget) evictionCountsAgainstBudget(pod Pod) bool {
 	return b.Healthy < b.Desired || b.Desired == 0
 }
 
-func toBudgetStatuses(budgets []Budget) []BudgetStatus {
+func toBudgetStatuses(budgets []PodDisruptionBudget) []BudgetStatus {
 	var list []BudgetStatus
 	for _, b := range budgets {
 		list = append(list, b.toStatus())
@@ -105,14 +105,14 @@ func (b BudgetStatus) describeWithAdvice() string {
 
 // budgetIndex finds a pod's budgets quickly, because a namespace can have thousands.
 type budgetIndex struct {
-	all     []Budget
+	all     []PodDisruptionBudget
 	byLabel map[[2]string][]int // keyed by one label that the selector requires; the zero key if none
 }
 
 // readBudgetIndex indexes the budgets of a namespace. In a job preview, all nodes share one read.
 func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options) (budgetIndex, error) {
 	return jobscope.ReadOnceForKey(ctx, namespace, func(ctx context.Context) (budgetIndex, error) {
-		all, err := retryRead(ctx, o, func(ctx context.Context) ([]Budget, error) {
+		all, err := retryRead(ctx, o, func(ctx context.Context) ([]PodDisruptionBudget, error) {
 			return api.Budgets(ctx, namespace)
 		})
 		index := budgetIndex{all, map[[2]string][]int{}}
@@ -137,7 +137,7 @@ func (x budgetIndex) findRarestLabel(s *Selector) (rarest [2]string) {
 }
 
 // listCandidates returns the budgets that may cover the pod, in the server's order.
-func (x budgetIndex) listCandidates(pod Pod) (budgets []Budget) {
+func (x budgetIndex) listCandidates(pod Pod) (budgets []PodDisruptionBudget) {
 	found := slices.Clone(x.byLabel[[2]string{}])
 	for key, value := range pod.Labels {
 		found = append(found, x.byLabel[[2]string{key, value}]...)

@@ -200,7 +200,7 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"),
 			newTestPod("shop/db-1", "StatefulSet/db", moveToOtherNode))
-		c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 2, 2, 2)}
+		c.budgets = []kube.PodDisruptionBudget{newTestBudget("db", "db", 0, 2, 2, 2)}
 		began := time.Now()
 		var named time.Duration
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(5*time.Minute),
@@ -239,7 +239,7 @@ func TestBudgetThatAllowsOneAtATime(t *testing.T) {
 		for i := range 6 {
 			c.addPods(newTestPod(fmt.Sprintf("shop/db-%d", i), "StatefulSet/db"))
 		}
-		c.budgets = []kube.Budget{newTestBudget("db", "db", 1, 7, 6, 7)}
+		c.budgets = []kube.PodDisruptionBudget{newTestBudget("db", "db", 1, 7, 6, 7)}
 		heal := time.NewTicker(7 * time.Second)
 		defer heal.Stop()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -265,7 +265,7 @@ func TestBudgetThatAllowsOneAtATime(t *testing.T) {
 func TestTwoBudgetsOverOnePod(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
-		c.budgets = []kube.Budget{newTestBudget("one", "web", 5, 9, 4, 9), newTestBudget("two", "web", 5, 9, 4, 9)}
+		c.budgets = []kube.PodDisruptionBudget{newTestBudget("one", "web", 5, 9, 4, 9), newTestBudget("two", "web", 5, 9, 4, 9)}
 		s := assertStuckError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
 		require.Len(t, s.Blockers, 2)
 		require.Equal(t, "PodDisruptionBudgets shop/one and shop/two cover the same pod, so the API server refuses "+
@@ -279,7 +279,7 @@ func TestDeleteRule(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"),
 			newTestPod("kept/db-0", "StatefulSet/db"))
-		c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
+		c.budgets = []kube.PodDisruptionBudget{newTestBudget("db", "db", 0, 1, 1, 1)}
 		require.NoError(t, kube.Drain(t.Context(), c, here, withNamespaceRules(map[string]kube.Rule{
 			"shop": {Action: kube.Delete, Reason: "CHG-4711"}, "kept": {Action: kube.Skip},
 		})))
@@ -903,7 +903,7 @@ func TestDrainProgress(t *testing.T) {
 func TestDrainInRunOwnsCordon(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
-		c.budgets = []kube.Budget{newTestBudget("web", "web", 0, 2, 1, 2)}
+		c.budgets = []kube.PodDisruptionBudget{newTestBudget("web", "web", 0, 2, 1, 2)}
 		time.AfterFunc(20*time.Second, func() { c.withLock(func() { c.budgets[0].Allowed = 2 }) })
 		var details []string
 		p := &lifecycle.Plan{ID: "r-1", Kind: "test", Target: here, Steps: []lifecycle.Step{{

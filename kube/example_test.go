@@ -38,7 +38,7 @@ func ExampleStuckError() {
 	cluster.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
 	})
-	cluster.Kubernetes().AddBudget(kube.Budget{
+	cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
 	})
 
@@ -90,7 +90,7 @@ func ExamplePredictDrain() {
 	cluster.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
 	})
-	cluster.Kubernetes().AddBudget(kube.Budget{
+	cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
 	})
 

@@ -16,9 +16,9 @@ const blockedTimeout = 2 * time.Minute
 
 // A hold records why a pod is delaying all evictions on its node.
 type hold struct {
-	budgets        []Budget  // the budgets that cover the pod; nil before the first read
-	readErr        error     // error from the last read
-	permanentSince time.Time // when a budget was first seen to block permanently, or zero
+	budgets        []PodDisruptionBudget // the budgets that cover the pod; nil before the first read
+	readErr        error                 // error from the last read
+	permanentSince time.Time             // when a budget was first seen to block permanently, or zero
 }
 
 // hasCustomOwner reports whether a custom resource owns the pod. The budgets of such pods do not
@@ -35,7 +35,7 @@ func hasCustomOwner(pod Pod) bool {
 // Kubernetes operator that could relax it. Rook sets owner references on its budgets
 // (clusterdisruption/osd.go). Zalando's Postgres operator does not by default, so it is recognized
 // by its label; it can take 5 minutes to move a leader (its pull request 1510).
-func (b Budget) blocksPermanently() bool {
+func (b PodDisruptionBudget) blocksPermanently() bool {
 	return b.toStatus().NeverAllows && len(b.Owners) == 0 && b.Selector.MatchLabels["spilo-role"] == ""
 }
 
@@ -85,7 +85,7 @@ func (d *drainer) updateHolds(ctx context.Context) error {
 			continue
 		}
 		h.budgets = covering
-		if !slices.ContainsFunc(covering, Budget.blocksPermanently) {
+		if !slices.ContainsFunc(covering, PodDisruptionBudget.blocksPermanently) {
 			h.permanentSince = time.Time{}
 		} else if h.permanentSince.IsZero() {
 			h.permanentSince = time.Now()
@@ -95,7 +95,7 @@ func (d *drainer) updateHolds(ctx context.Context) error {
 }
 
 // isReleasedBy reports whether the pod's current budgets show that it can be evicted.
-func (h *hold) isReleasedBy(covering []Budget, pod Pod) bool {
+func (h *hold) isReleasedBy(covering []PodDisruptionBudget, pod Pod) bool {
 	if len(covering) != 1 {
 		return len(covering) == 0
 	}

@@ -14,7 +14,7 @@ import (
 // newBlockedNode has a web pod, and a database pod whose budget never allows a disruption.
 func newBlockedNode() *stubAPI {
 	c := newStubAPI().addPods(newWebPods(1)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"))
-	c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 3, 3, 3)}
+	c.budgets = []kube.PodDisruptionBudget{newTestBudget("db", "db", 0, 3, 3, 3)}
 	return c
 }
 

@@ -134,7 +134,7 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 // markBudgetBlockedPods marks the pods whose eviction a PodDisruptionBudget would block.
 func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods []Pod, o options) error {
 	budgets := map[string]budgetIndex{} // by namespace
-	covering := make([][]Budget, len(pods))
+	covering := make([][]PodDisruptionBudget, len(pods))
 	evictions := map[string]int{} // disruptions needed, by the budget's namespace/name
 	for i, pod := range pods {
 		if p.Pods[i].Action != BehaviorEvict && p.Pods[i].Action != BehaviorRefuse {
@@ -162,7 +162,7 @@ func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods [
 	return nil
 }
 
-func (f *PodPrediction) markIfBudgetBlocked(pod Pod, covering []Budget, evictions map[string]int, policy Policy) {
+func (f *PodPrediction) markIfBudgetBlocked(pod Pod, covering []PodDisruptionBudget, evictions map[string]int, policy Policy) {
 	f.Budgets = toBudgetStatuses(covering)
 	if f.Action != BehaviorEvict {
 		return
@@ -183,5 +183,5 @@ func (f *PodPrediction) markIfBudgetBlocked(pod Pod, covering []Budget, eviction
 		f.Action, f.Blocked = BehaviorDelete, false
 		f.Reason += "; the drain policy deletes the pod anyway: " + rule.Reason
 	}
-	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(covering, Budget.blocksPermanently)
+	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(covering, PodDisruptionBudget.blocksPermanently)
 }

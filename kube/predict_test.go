@@ -21,7 +21,7 @@ func TestPredict(t *testing.T) {
 		newTestPod("shop/db-2", "StatefulSet/db", moveToOtherNode),
 		newTestPod("agents/agent", "DaemonSet/agent"), local, newTestPod("shop/lone", ""),
 	)
-	c.budgets = []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("other", "x", 0, 1, 1, 1)}
+	c.budgets = []kube.PodDisruptionBudget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("other", "x", 0, 1, 1, 1)}
 	require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("r-9")))
 	c.calls = nil
 	got, err := kube.PredictDrain(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))
@@ -65,7 +65,7 @@ func TestPredict(t *testing.T) {
 
 func TestPredictBudgets(t *testing.T) {
 	pending := func(p *kube.Pod) { p.Phase = kube.Pending }
-	one := func(b kube.Budget) []kube.Budget { return []kube.Budget{b} }
+	one := func(b kube.PodDisruptionBudget) []kube.PodDisruptionBudget { return []kube.PodDisruptionBudget{b} }
 	always := newTestBudget("db", "db", 0, 1, 2, 3)
 	always.AlwaysEvictUnhealthy = true
 	elsewhereNS := newTestBudget("db", "db", 0, 3, 3, 3)
@@ -77,7 +77,7 @@ func TestPredictBudgets(t *testing.T) {
 	rule := map[string]kube.Rule{"shop": {Action: kube.Delete, Reason: "CHG-1"}}
 	for name, row := range map[string]struct {
 		more    func(*kube.Pod)
-		budgets []kube.Budget
+		budgets []kube.PodDisruptionBudget
 		rules   map[string]kube.Rule
 		blocked bool
 		action  kube.DrainBehavior
@@ -114,7 +114,7 @@ func TestPredictBudgets(t *testing.T) {
 		"sick, always allowed": {markNotReady, one(always), nil, false, kube.BehaviorEvict, false},
 		"well, sick ones may":  {nil, one(always), nil, true, kube.BehaviorEvict, false},
 		"two": {
-			nil, []kube.Budget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true,
+			nil, []kube.PodDisruptionBudget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true,
 			kube.BehaviorEvict, false,
 		},
 		"blocked, to be deleted": {
@@ -127,7 +127,7 @@ func TestPredictBudgets(t *testing.T) {
 			markDeleting, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorWait, false,
 		},
 		"two of which one matches": {
-			nil, []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false,
+			nil, []kube.PodDisruptionBudget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false,
 			kube.BehaviorEvict, false,
 		},
 	} {

@@ -33,7 +33,7 @@ type stubAPI struct {
 	oldest  int // watches from before that are refused
 	nodes   map[string]*kube.Node
 	pods    map[string]*kube.Pod // by namespace/name
-	budgets []kube.Budget
+	budgets []kube.PodDisruptionBudget
 	history []stubChange
 	wake    chan struct{} // closed at every change
 	cut     chan struct{} // closed to end all watches
@@ -97,8 +97,8 @@ func newTestPod(name, owner string, more ...func(*kube.Pod)) kube.Pod {
 	return p
 }
 
-func newTestBudget(name, app string, allowed, healthy, desired, expected int) kube.Budget {
-	return kube.Budget{
+func newTestBudget(name, app string, allowed, healthy, desired, expected int) kube.PodDisruptionBudget {
+	return kube.PodDisruptionBudget{
 		Meta:     kube.Meta{Namespace: "shop", Name: name},
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": app}},
 		Allowed:  allowed, Healthy: healthy, Desired: desired, Expected: expected,
@@ -374,7 +374,7 @@ func (c *stubAPI) evictPod(r kube.PodRef) error {
 	if err != nil || c.onEvict != nil && c.onEvict(p) {
 		return err
 	}
-	var cover []*kube.Budget
+	var cover []*kube.PodDisruptionBudget
 	for i, b := range c.budgets {
 		if p.Phase == kube.Running && b.Namespace == p.Namespace && b.Selector.Matches(p.Labels) {
 			cover = append(cover, &c.budgets[i])
@@ -448,13 +448,13 @@ func (c *stubAPI) terminatePod(p *kube.Pod) {
 	})
 }
 
-func (c *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
+func (c *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
 	if err := c.beginCall(ctx, "budgets", namespace); err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var list []kube.Budget
+	var list []kube.PodDisruptionBudget
 	for _, b := range c.budgets {
 		if namespace == "" || b.Namespace == namespace {
 			list = append(list, b)

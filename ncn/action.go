@@ -171,7 +171,7 @@ type Task struct {
 type Outline struct {
 	// Reachable reports that the node responded at planning. Serves reports that it is in service:
 	// not off, wiped, dead or partially rebuilt.
-	Reachable, Serves bool
+	Reachable, InService bool
 	// Erases reports that the plan erases or installs the node, Boots that it boots the node, and
 	// TurnsOff that it has the [Off] phase.
 	Erases, Boots, TurnsOff bool

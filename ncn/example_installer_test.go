@@ -14,14 +14,14 @@ import (
 // client instead of the fakes.
 type provisioner struct{ api *fakes.Cluster }
 
-func (p provisioner) Check(_ context.Context, o ncn.Order) error {
+func (p provisioner) Check(_ context.Context, o ncn.InstallOrder) error {
 	if o.Image == nil || o.Image.Path != "debian" {
 		return lifecycle.Invalid.Errorf("name an image of the path debian")
 	}
 	return nil
 }
 
-func (p provisioner) Arm(ctx context.Context, o ncn.Order) error {
+func (p provisioner) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	return p.api.SetBuildFlag(ctx, o.Node.Name, *o.Image)
 }
 
@@ -29,9 +29,9 @@ func (p provisioner) Disarm(ctx context.Context, node lifecycle.Node) error {
 	return p.api.ClearBuildFlag(ctx, node.Name)
 }
 
-func (provisioner) Asks() bool { return false }
+func (provisioner) RequiresAdmission() bool { return false }
 
-func (provisioner) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
+func (provisioner) Admit(context.Context, ncn.InstallOrder) error { return errors.ErrUnsupported }
 
 func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (s ncn.InstallStatus, err error) {
 	if s.Next, err = p.api.BuildFlag(ctx, node.Name); err != nil {

@@ -22,31 +22,31 @@ import (
 type Installer interface {
 	// Check returns an error if the order could not be carried out now, and changes nothing. It
 	// should catch anything that could make Arm fail, because the node is out of service by then.
-	Check(context.Context, Order) error
+	Check(context.Context, InstallOrder) error
 	// Arm makes the node's next network boot carry out the order, and verifies the setting. Without
 	// [Platform].Boot, it also sets the image. Arm is idempotent.
-	Arm(context.Context, Order) error
+	Arm(context.Context, InstallOrder) error
 	// Status reports what the node's next network boot would do and whether its installation has
 	// failed.
 	Status(context.Context, lifecycle.Node) (InstallStatus, error)
 	// Disarm undoes any Arm, whoever called it, and verifies the result. It is idempotent.
 	Disarm(context.Context, lifecycle.Node) error
 
-	// Asks reports whether this is an asking installer: one whose program on the node asks for
-	// permission before it writes to any disk. Only such an installer can guarantee that Order.Keep
-	// survives. The result must be constant. docs/go-reference.md lists the additional
-	// requirements.
-	Asks() bool
-	// Admit allows the waiting program to write to the disks in Order.Erase. It is idempotent, and
-	// must refuse an order that has not reached InstallAsking. Installers that do not ask return
-	// [errors.ErrUnsupported].
-	Admit(context.Context, Order) error
+	// RequiresAdmission reports whether this is an asking installer: one whose program on the node
+	// asks for permission before it writes to any disk. Only such an installer can guarantee that
+	// InstallOrder.Keep survives. The result must be constant. docs/go-reference.md lists the
+	// additional requirements.
+	RequiresAdmission() bool
+	// Admit allows the waiting program to write to the disks in InstallOrder.Erase. It is
+	// idempotent, and must refuse an order that has not reached InstallAsking. Installers that do
+	// not ask return [errors.ErrUnsupported].
+	Admit(context.Context, InstallOrder) error
 }
 
-func (s *Site) installerAsks() bool { return !isNil(s.Installer) && s.Installer.Asks() }
+func (s *Site) installerAsks() bool { return !isNil(s.Installer) && s.Installer.RequiresAdmission() }
 
 // StampFile identifies an installation at a site without [Platform].IdentityFile. Its three lines
-// are the [Order] ID, the image's Path and the image's Version.
+// are the [InstallOrder] ID, the image's Path and the image's Version.
 const StampFile = "/var/lib/lifecycle/installed"
 
 // Disk is a disk of a node.
@@ -68,8 +68,8 @@ func exportDisks(lists ...[]disk.Disk) (all []Disk) {
 	return all
 }
 
-// Order describes the installation of one node.
-type Order struct {
+// InstallOrder describes the installation of one node.
+type InstallOrder struct {
 	// ID is unique per run and safe to use in a file name. It is empty in [CheckBootable].
 	ID   string
 	Node lifecycle.Node
@@ -98,8 +98,8 @@ type Order struct {
 	Planning bool
 }
 
-// ErrCannotMirror means that an installer cannot build [Order].Mirror. The plan then lists the
-// mirror as a loss.
+// ErrCannotMirror means that an installer cannot build [InstallOrder].Mirror. The plan then lists
+// the mirror as a loss.
 var ErrCannotMirror error = lifecycle.Sentinel("the installer does not build a mirror")
 
 // InstallStatus is the state of a node at its [Installer].

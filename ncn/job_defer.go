@@ -239,7 +239,7 @@ func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.B
 	if cause == nil {
 		n.Err = wrapRefusal(n.obstacle, n.Node)
 	}
-	if n.Err == nil || n.MayEndWithTurn() {
+	if n.Err == nil || n.MayClearAfterWait() {
 		return rollout.BlameAttempt
 	}
 	if cause != nil {

@@ -69,7 +69,7 @@ func (s *Site) upgradeGroupOf(node lifecycle.Node) string {
 	switch {
 	case node.Role == lifecycle.Storage:
 		return storageGroup
-	case s.layoutOf(node).GoesLast:
+	case s.layoutOf(node).RebuildLast:
 		return lastGroup
 	case node.Role == lifecycle.Master:
 		return masterGroup

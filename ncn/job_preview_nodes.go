@@ -79,8 +79,8 @@ type NodePreview struct {
 	// Deferred means that the job would continue without this node.
 	Deferred bool `json:"deferred,omitempty"`
 
-	// WaitsFor names the disruptions that the node would wait for. Err may not apply after them.
-	WaitsFor string `json:"waitsFor,omitempty"`
+	// WaitReason names the disruptions that the node would wait for. Err may not apply after them.
+	WaitReason string `json:"waitReason,omitempty"`
 	// Blocked is set instead if such a disruption would not end without an operator.
 	Blocked *DisruptionLimitError `json:"blocked,omitempty"`
 

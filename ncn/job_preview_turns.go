@@ -33,7 +33,7 @@ func (s *Site) AwaitPreview(
 		if f == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
 			return p, nil
 		}
-		at := slices.IndexFunc(f.Nodes, NodePreview.MayEndWithTurn)
+		at := slices.IndexFunc(f.Nodes, NodePreview.MayClearAfterWait)
 		if at < 0 {
 			return p, nil
 		}
@@ -41,8 +41,8 @@ func (s *Site) AwaitPreview(
 			return jobs.Preview(ctx, spec, opts...) // the disruption may just have ended
 		}
 
-		if n := f.Nodes[at]; onWait != nil && n.WaitsFor != cause {
-			cause = n.WaitsFor
+		if n := f.Nodes[at]; onWait != nil && n.WaitReason != cause {
+			cause = n.WaitReason
 			onWait(n)
 		}
 		select {
@@ -60,7 +60,7 @@ func (s *Site) hasLiveOwner(ctx context.Context) bool {
 	})
 }
 
-// predictTurns returns the previews with WaitsFor and Blocked filled in.
+// predictTurns returns the previews with WaitReason and Blocked filled in.
 func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePreview {
 	needsTurn := func(n NodePreview) bool {
 		return !n.Idle && !n.UpToDate && b.site.needOf(b.spec, n.Role) == disruption.Capacity
@@ -87,9 +87,9 @@ func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePrev
 			if slices.ContainsFunc(v.Stuck, stays) {
 				n.Blocked = newDisruptionLimitError(v)
 			} else {
-				n.WaitsFor = v.Reason
+				n.WaitReason = v.Reason
 				if v.Stuck != nil {
-					n.WaitsFor += "; the job ends that disruption first"
+					n.WaitReason += "; the job ends that disruption first"
 				}
 			}
 			return nil

@@ -10,11 +10,11 @@ import (
 
 // This file decides which refusals of a preview count for [job.Preview.Err].
 
-// MayEndWithTurn reports whether Err may clear once the disruptions in WaitsFor have ended.
-func (n NodePreview) MayEndWithTurn() bool {
+// MayClearAfterWait reports whether Err may clear once the disruptions in WaitReason have ended.
+func (n NodePreview) MayClearAfterWait() bool {
 	kind := lifecycle.KindOf(n.Err)
 	mayClear := kind == lifecycle.Precondition || kind.Temporary()
-	return n.WaitsFor != "" && mayClear
+	return n.WaitReason != "" && mayClear
 }
 
 // judge implements [job.Prediction].Judge. A refusal that may clear before the node's turn counts
@@ -25,12 +25,12 @@ func (f *PreviewDetails) judge(dryRun job.Status) error {
 		switch {
 		case n.Deferred:
 		case n.Err == nil: // a master or storage node fails its gates while a peer is out of service
-			isEarly[n.Node] = n.WaitsFor != "" && n.Role != lifecycle.Worker
-		case !n.MayEndWithTurn():
+			isEarly[n.Node] = n.WaitReason != "" && n.Role != lifecycle.Worker
+		case !n.MayClearAfterWait():
 			return n.Err
 		case f.Op.Erases():
 			return fmt.Errorf("%w; try again once the disruption has ended or its node is unlocked (%s)",
-				n.Err, n.WaitsFor)
+				n.Err, n.WaitReason)
 		default:
 			isEarly[n.Node] = true
 		}

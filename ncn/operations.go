@@ -333,7 +333,7 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 }
 
 // Upgrade rebuilds the given nodes with new images: first the storage nodes, then the masters, then
-// the workers, and finally nodes marked [Layout].GoesLast. The [Upgraded] actions run after the
+// the workers, and finally nodes marked [Layout].RebuildLast. The [Upgraded] actions run after the
 // storage nodes and again at the end. A healthy node that this package already installed with its
 // image is only validated.
 //

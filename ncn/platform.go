@@ -42,7 +42,7 @@ type Platform struct {
 	Boot BootService
 	// CheckFirstBoot refuses an installation whose first boot would harm the cluster, for example
 	// by creating a new one. It is called before the node is erased and again before it boots.
-	CheckFirstBoot func(context.Context, Order) error
+	CheckFirstBoot func(context.Context, InstallOrder) error
 	// EtcdPeers returns each master's peer URL by node name. Set it if etcd runs on the masters
 	// outside Kubernetes, with members named after the nodes. By default, the [Join] action must
 	// add a rebuilt master to etcd.
@@ -69,8 +69,8 @@ type Layout struct {
 	// Disks describes what [Wipe] may erase. By default, only the [Installer] erases.
 	Disks DiskLayout
 	Ceph  CephLayout // for storage nodes
-	// GoesLast puts the node last in a job that rebuilds several roles.
-	GoesLast bool
+	// RebuildLast puts the node last in a job that rebuilds several roles.
+	RebuildLast bool
 }
 
 // CephLayout describes what a storage node runs besides the cephadm daemons.
@@ -104,7 +104,7 @@ type DiskLayout struct {
 type BootService interface {
 	// SetParameters applies and verifies the order's Image, GlobalData and Configuration, without
 	// arming the node. It is idempotent.
-	SetParameters(context.Context, Order) error
+	SetParameters(context.Context, InstallOrder) error
 	// CheckBoot returns an error if the node could not boot after a restart. It changes nothing.
 	CheckBoot(context.Context, NextBoot) error
 	// ReadCmdline parses a kernel command line without I/O. It returns false for a boot from disk.
@@ -123,14 +123,14 @@ type NextBoot struct {
 	// IsDown reports that the node is wiped or unreachable. Only a boot can recover it, so refuse
 	// only a wrong image.
 	IsDown bool
-	// Planning is as in [Order].
+	// Planning is as in [InstallOrder].
 	Planning bool
 }
 
 // ImageTraits describes how an image installs a storage node that is not armed.
 type ImageTraits struct {
 	// NeedsBlankDisks means that the image installs itself if the system disks have no partition
-	// tables. Other images need the tables and [Order].KeepsData.
+	// tables. Other images need the tables and [InstallOrder].KeepsData.
 	NeedsBlankDisks bool `json:"needsBlankDisks,omitempty"`
 	// RisksOSDs means that the image may partition any disk if it finds no system: see
 	// [ErrBootRisksOSDs].

@@ -149,7 +149,7 @@ type Host struct {
 // Host returns the named node without doing I/O. Operations refuse an unknown name.
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 
-// Site returns the host's site. In a [Task] or an [Order], its Power, Kube, Etcd and Backups
+// Site returns the host's site. In a [Task] or an [InstallOrder], its Power, Kube, Etcd and Backups
 // clients check the run's lease before each write.
 func (h Host) Site() *Site { return h.site }
 

@@ -47,7 +47,7 @@ func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read 
 	}
 }
 
-func (i nodeInstaller) check(ctx context.Context, order Order) error {
+func (i nodeInstaller) check(ctx context.Context, order InstallOrder) error {
 	return i.retryRead(ctx, i.retryLimit(), func() error { return i.site.Installer.Check(ctx, order) })
 }
 

@@ -95,13 +95,13 @@ func AllowLocked(because string) GuardOption {
 	}
 }
 
-// AllowUnasked permits writes while the lock service is unreachable or times out. The reason must
-// not be empty. Use AllowUnasked when the cluster's services are down because of the nodes that
-// need repair. If the lock service refuses the query or sends an invalid response, writes are still
-// refused.
-func AllowUnasked(because string) GuardOption {
+// AllowLockServiceDown permits writes while the lock service is unreachable or times out. The
+// reason must not be empty. Use AllowLockServiceDown when the cluster's services are down because
+// of the nodes that need repair. If the lock service refuses the query or sends an invalid
+// response, writes are still refused.
+func AllowLockServiceDown(because string) GuardOption {
 	return func(g *lockCheckingController) {
-		g.allowUnaskedReason, g.err = because, cmp.Or(g.err, requireReason("AllowUnasked", because))
+		g.serviceDownReason, g.err = because, cmp.Or(g.err, requireReason("AllowLockServiceDown", because))
 	}
 }
 
@@ -146,7 +146,7 @@ func OnOverride(record func(ctx context.Context, o Override) error) GuardOption 
 //	reserved by somebody else               Conflict
 //	closed to reservations                  Conflict, unless it is reserved by us
 //	the BMC is not known                    NotFound, unless AllowUnlisted names it
-//	lookup unavailable, or takes over 10 s  Unavailable, unless AllowUnasked
+//	lookup unavailable, or takes over 10 s  Unavailable, unless AllowLockServiceDown
 //	Unauthenticated, Denied, Invalid, …     the lookup's error
 //
 // A refused write was not sent to the BMC. The functions of this package return a Conflict at once,
@@ -165,10 +165,10 @@ type lockCheckingController struct {
 	ctl   Controller
 	locks Locks
 
-	allowLockedReason, allowUnaskedReason, allowUnlistedReason string // "" refuses such a write
-	unlistedNames                                              []string
-	record                                                     func(context.Context, Override) error
-	err                                                        error // error in the options, returned by every call
+	allowLockedReason, serviceDownReason, allowUnlistedReason string // "" refuses such a write
+	unlistedNames                                             []string
+	record                                                    func(context.Context, Override) error
+	err                                                       error // error in the options, returned by every call
 }
 
 // State asks the BMC.
@@ -300,11 +300,11 @@ func (g *lockCheckingController) allowOrRefuseUnknownLock(
 		advice = "check the BMC's name, or permit this BMC with power.AllowUnlisted"
 		cause = lifecycle.WrapOption(cause, "power.AllowUnlisted")
 	case kind == lifecycle.Unavailable || kind == lifecycle.Timeout:
-		if g.allowUnaskedReason != "" {
-			return "the lock cannot be looked up: " + cause.Error(), g.allowUnaskedReason, nil
+		if g.serviceDownReason != "" {
+			return "the lock cannot be looked up: " + cause.Error(), g.serviceDownReason, nil
 		}
-		advice = "retry later, or use power.AllowUnasked if nobody else can be working on the node"
-		cause = lifecycle.WrapOption(cause, "power.AllowUnasked")
+		advice = "retry later, or use power.AllowLockServiceDown if nobody else can be working on the node"
+		cause = lifecycle.WrapOption(cause, "power.AllowLockServiceDown")
 	}
 	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable

@@ -48,7 +48,7 @@ func TestGuard(t *testing.T) {
 	locked := power.Lock{Locked: true, By: "alice", Reason: "firmware", Remedy: "cray unlock it"}
 	theirs := power.Lock{Locked: true, Reserved: true, Since: noon, Until: noon.Add(time.Hour)}
 	closed := power.Lock{Disabled: true}
-	by, without, unlisted := power.AllowLocked("policy"), power.AllowUnasked("HSM is down"),
+	by, without, unlisted := power.AllowLocked("policy"), power.AllowLockServiceDown("HSM is down"),
 		power.AllowUnlisted("site network", "x3000c0s7b0")
 	for _, tt := range []struct {
 		name    string
@@ -119,7 +119,7 @@ func TestGuard(t *testing.T) {
 		},
 		{
 			name: "not there", locks: failingLocks(lifecycle.Unavailable), kind: lifecycle.Unavailable,
-			message: []string{"AllowUnasked", "the books say nothing"},
+			message: []string{"AllowLockServiceDown", "the books say nothing"},
 		},
 		{name: "not there, allowed", locks: failingLocks(lifecycle.Unavailable), opts: []power.GuardOption{without},
 			against: "the lock cannot be looked up: the books say nothing", because: "HSM is down"},
@@ -162,7 +162,7 @@ func TestGuard(t *testing.T) {
 		},
 		{
 			name: "no reason for going without", locks: fixedLocks(power.Lock{}),
-			opts: []power.GuardOption{power.AllowUnasked("")}, kind: lifecycle.Invalid,
+			opts: []power.GuardOption{power.AllowLockServiceDown("")}, kind: lifecycle.Invalid,
 		},
 		{
 			name: "no reason for the unlisted", locks: fixedLocks(power.Lock{}),
@@ -267,14 +267,14 @@ func TestGuardHangs(t *testing.T) {
 		require.Equal(t, 10*time.Second, time.Since(start))
 
 		start = time.Now()
-		require.NoError(t, power.Guard(machine, hangs, power.AllowUnasked("it hangs")).Do(t.Context(), node,
+		require.NoError(t, power.Guard(machine, hangs, power.AllowLockServiceDown("it hangs")).Do(t.Context(), node,
 			power.ActionReset))
 		require.Equal(t, 10*time.Second, time.Since(start))
 		require.Len(t, machine.Calls(), 1)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		err = power.Guard(machine, hangs, power.AllowUnasked("it hangs")).Do(ctx, node, power.ActionCycle)
+		err = power.Guard(machine, hangs, power.AllowLockServiceDown("it hangs")).Do(ctx, node, power.ActionCycle)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, []power.Action{power.ActionReset}, machine.RecordedActions())
@@ -313,7 +313,7 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		err := power.TurnOn(t.Context(), power.Guard(machine, failingLocks(lifecycle.Unavailable)), node)
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "commands sent: 0")
-		require.ErrorContains(t, err, "AllowUnasked")
+		require.ErrorContains(t, err, "AllowLockServiceDown")
 		err = power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)).Do(t.Context(), node, power.ActionCycle)
 		require.ErrorIs(t, err, lifecycle.Unavailable, "not Unknown: nothing was sent")
 	})

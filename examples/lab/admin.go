@@ -99,7 +99,7 @@ func (l *Lab) addDisruptionBudget(b Budget) error {
 		return lifecycle.Invalid.Errorf(
 			"give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
 	}
-	l.cluster.Kubernetes().AddBudget(kube.Budget{
+	l.cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: b.Namespace, Name: b.Name}, Selector: &kube.Selector{MatchLabels: b.Labels},
 		MaxUnavailable: b.MaxUnavailable, MinAvailable: b.MinAvailable,
 	})

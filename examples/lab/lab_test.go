@@ -563,7 +563,7 @@ func TestFaultsRefused(t *testing.T) {
 		`{`: "want a body such as",
 		`{"op":"power.set","kind":"fail","often":1}`:               "often",
 		`{"op":"store.put","kind":"fail"}`:                         "store.put",
-		`{"op":"hostkeys.keep","kind":"fail"}`:                     "hostkeys.keep",
+		`{"op":"hostkeys.set","kind":"fail"}`:                      "hostkeys.set",
 		`{"op":"power.set","kind":"explode"}`:                      "explode",
 		`{"op":"power.set","host":"ncn-w009","kind":"fail"}`:       "ncn-w009",
 		`{"op":"power.set","name":"ncn.wipe-start","kind":"fail"}`: "name is only valid",

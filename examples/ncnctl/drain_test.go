@@ -69,7 +69,7 @@ func TestDrainOfRefusedPods(t *testing.T) {
 
 func TestPodsThatMustFinishKeepTheirNodeUp(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Workers: 2}, func(o operator) {
-		o.addWebPods(4, kube.Budget{MinAvailable: "1"})
+		o.addWebPods(4, kube.PodDisruptionBudget{MinAvailable: "1"})
 		const reboot = "reboot ncn-w001 --confirm ncn-w001 --drain-must-finish "
 		for _, flags := range []string{"app=web", "app=web --no-drain", "app=web --drain-must-finish other"} {
 			_, said := o.expectNoChange(exitRefused, reboot+flags)
@@ -82,7 +82,7 @@ func TestPodsThatMustFinishKeepTheirNodeUp(t *testing.T) {
 
 func TestDryRunPredictsABlockedDrain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Workers: 2}, func(o operator) {
-		o.addWebPods(4, kube.Budget{MaxUnavailable: "0"})
+		o.addWebPods(4, kube.PodDisruptionBudget{MaxUnavailable: "0"})
 		out, _ := o.expectNoChange(exitDeferred, "reboot --all --dry-run")
 		require.Contains(o.t, out, "ncn-w001 would be deferred because of")
 		out, _ = o.expectNoChange(exitFailed, "reboot ncn-w001 --dry-run")

@@ -43,7 +43,7 @@ var ordinaryChurn = []churn{
 	}},
 	{"blocking budget", 45, 4, false, func(o operator, node, id string) func() {
 		pod := o.addOwnedPod(node, id)
-		o.Kubernetes().AddBudget(kube.Budget{
+		o.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 			Meta: kube.Meta{Name: id}, MinAvailable: "1",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": id}},
 		})
@@ -194,7 +194,7 @@ func TestHalfYearOfNightsNeedsNoOperator(t *testing.T) {
 	for seed := range uint64(5) {
 		onPlainCluster(t, fakes.Layout{Masters: 3, Workers: 9}, func(o operator) {
 			o.Kubernetes().AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "storage", Name: "csi"})
-			o.addWebPods(6, kube.Budget{MaxUnavailable: "1"})
+			o.addWebPods(6, kube.PodDisruptionBudget{MaxUnavailable: "1"})
 			c := churningCluster{o, rand.New(rand.NewPCG(seed+1, 0)), map[string]activeChurn{}}
 			updates, delays := c.passHalfYear()
 			total += updates

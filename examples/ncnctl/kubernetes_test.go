@@ -68,7 +68,7 @@ func (o operator) expectNoChange(want int, command string) (out, said string) {
 	return out, said
 }
 
-func (o operator) addWebPods(replicas int, budget kube.Budget) {
+func (o operator) addWebPods(replicas int, budget kube.PodDisruptionBudget) {
 	o.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "Deployment", Namespace: "default", Name: "web", Replicas: replicas, On: []string{"ncn-w001"},
 	})
@@ -93,7 +93,7 @@ func TestPodWithoutAControllerIsEvictedWithinBudgets(t *testing.T) {
 		advice := regexp.MustCompile(`--drain-\S+`).FindString(said) + " default"
 		o.expectNoChange(exitRefused, maintain+"--drain-delete default=x")
 
-		o.addWebPods(1, kube.Budget{MaxUnavailable: "0"})
+		o.addWebPods(1, kube.PodDisruptionBudget{MaxUnavailable: "0"})
 		before := o.Kubernetes().Pods()
 		web := before[slices.IndexFunc(before, func(p kube.Pod) bool { return p.Labels["app"] == "web" })]
 		_, said = o.expect(exitFailed, maintain+advice)
@@ -134,7 +134,7 @@ func TestDryRunFailsIfNoNodeCouldStart(t *testing.T) {
 
 func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Workers: 1}, func(o operator) {
-		o.addWebPods(2, kube.Budget{MinAvailable: "1"})
+		o.addWebPods(2, kube.PodDisruptionBudget{MinAvailable: "1"})
 		out, _ := o.expectNoChange(exitRefused, "reboot ncn-w001 --dry-run")
 		require.Contains(o.t, out, "no pod can move")
 		_, said := o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001")

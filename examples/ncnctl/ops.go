@@ -59,7 +59,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	}
 
 	printWait := func(n ncn.NodePreview) {
-		printSanitizedLine(a.stderr, "%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitsFor)
+		printSanitizedLine(a.stderr, "%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitReason)
 	}
 	preview := func() (job.Preview, error) {
 		if c.DryRun {

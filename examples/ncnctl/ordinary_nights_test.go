@@ -27,7 +27,7 @@ func TestNightlyGoesOnBesideOneTroubledWorker(t *testing.T) {
 		"pod without a controller": func(o operator) {
 			o.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug"}, Node: "ncn-w001"})
 		},
-		"budget that allows nothing": func(o operator) { o.addWebPods(1, kube.Budget{MinAvailable: "1"}) },
+		"budget that allows nothing": func(o operator) { o.addWebPods(1, kube.PodDisruptionBudget{MinAvailable: "1"}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			onPlainCluster(t, ordinaryCluster, func(o operator) {
@@ -46,7 +46,7 @@ func TestNightlyGoesOnBesideOneTroubledWorker(t *testing.T) {
 func TestNightlyTriesABlockedDrainAgain(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.requestReboots("ncn-w001")
-		o.addWebPods(1, kube.Budget{MinAvailable: "1"})
+		o.addWebPods(1, kube.PodDisruptionBudget{MinAvailable: "1"})
 		o.passNight(nightly)
 		o.Kubernetes().RemoveBudget("default", "web")
 		o.passNight(nightly)

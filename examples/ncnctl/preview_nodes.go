@@ -113,7 +113,7 @@ func printNodePreview(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodePreview
 	if n.Armed && !spec.Op.Erases() {
 		printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
 	}
-	if n.MayEndWithTurn() {
+	if n.MayClearAfterWait() {
 		printFieldIfSet(w, "  Will be planned at its turn; currently blocked by", n.Refused)
 	} else if !n.Deferred { // see printDeferrals
 		printFieldIfSet(w, "  Would be refused", n.Refused)
@@ -184,7 +184,7 @@ func printWork(w io.Writer, spec ncn.Spec, n ncn.NodePreview) {
 	for _, path := range n.MissingBackupPaths {
 		printSanitizedLine(w, "  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}
-	printFieldIfSet(w, "  Waiting for its turn", n.WaitsFor)
+	printFieldIfSet(w, "  Waiting for its turn", n.WaitReason)
 	if n.Blocked != nil {
 		printFieldIfSet(w, "  Cannot start", n.Blocked.Error())
 	}
@@ -214,7 +214,7 @@ func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodePreview) {
 	}
 }
 
-func enforcesDisks(s *ncn.Site) bool { return s.Installer != nil && s.Installer.Asks() }
+func enforcesDisks(s *ncn.Site) bool { return s.Installer != nil && s.Installer.RequiresAdmission() }
 
 func warnOfUnreachableNode(w io.Writer, s *ncn.Site, n ncn.NodePreview) {
 	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {

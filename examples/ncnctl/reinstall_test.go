@@ -199,9 +199,9 @@ func TestAdviceRebuildsAFailedInstallationBeforeItContinues(t *testing.T) {
 // buildFlag is an installer that does not ask, like that of installer.commands.
 type buildFlag struct{ *fakes.Cluster }
 
-func (buildFlag) Check(context.Context, ncn.Order) error { return nil }
+func (buildFlag) Check(context.Context, ncn.InstallOrder) error { return nil }
 
-func (b buildFlag) Arm(ctx context.Context, o ncn.Order) error {
+func (b buildFlag) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	return b.SetBuildFlag(ctx, o.Node.Name, ncn.ImageRef{Path: "debian", Version: "12"})
 }
 
@@ -209,9 +209,9 @@ func (b buildFlag) Disarm(ctx context.Context, n lifecycle.Node) error {
 	return b.ClearBuildFlag(ctx, n.Name)
 }
 
-func (buildFlag) Asks() bool { return false }
+func (buildFlag) RequiresAdmission() bool { return false }
 
-func (buildFlag) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
+func (buildFlag) Admit(context.Context, ncn.InstallOrder) error { return errors.ErrUnsupported }
 
 func (b buildFlag) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
 	next, err := b.BuildFlag(ctx, n.Name)

@@ -31,7 +31,7 @@ func (o operator) detach(command string) string {
 
 func (o operator) blockEvictionsOfBSS() {
 	o.Kubernetes().RemoveBudget("services", "cray-bss")
-	o.Kubernetes().AddBudget(kube.Budget{
+	o.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "services", Name: "never"}, MaxUnavailable: "0",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app.kubernetes.io/name": "cray-bss"}},
 	})

@@ -51,9 +51,9 @@ const (
 // Locks lists the cases in which a command is sent to a BMC even though HSM has locked it, is
 // unreachable, or does not know it. Each case needs a reason, which is passed to [Site.OnOverride].
 type Locks struct {
-	AllowLocked   string    `json:"allowLocked,omitempty"`  // the reason for sending commands to locked BMCs
-	AllowUnasked  string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM is unreachable
-	AllowUnlisted *Unlisted `json:"allowUnlisted,omitempty"`
+	AllowLocked          string    `json:"allowLocked,omitempty"`  // the reason for sending commands to locked BMCs
+	AllowLockServiceDown string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM is unreachable
+	AllowUnlisted        *Unlisted `json:"allowUnlisted,omitempty"`
 }
 
 // Unlisted are BMCs that HSM does not know.
@@ -120,8 +120,8 @@ func (s *Site) withHSMLockGuard(ctl power.Controller, locks power.Locks) power.C
 	if l.AllowLocked != "" {
 		opts = append(opts, power.AllowLocked(l.AllowLocked))
 	}
-	if l.AllowUnasked != "" {
-		opts = append(opts, power.AllowUnasked(l.AllowUnasked))
+	if l.AllowLockServiceDown != "" {
+		opts = append(opts, power.AllowLockServiceDown(l.AllowLockServiceDown))
 	}
 	if u := l.AllowUnlisted; u != nil {
 		opts = append(opts, power.AllowUnlisted(u.Reason, u.BMCs...))

@@ -206,7 +206,7 @@ func TestNoNodeIsInstalledWithoutALogin(t *testing.T) {
 			require.Empty(t, findings, keys)
 			continue
 		}
-		order := ncn.Order{Node: lifecycle.Node{Name: "worker1", Role: lifecycle.Worker, Addr: "10.77.0.11"}}
+		order := ncn.InstallOrder{Node: lifecycle.Node{Name: "worker1", Role: lifecycle.Worker, Addr: "10.77.0.11"}}
 		for _, err := range []error{
 			err, s.NCN.Installer.Check(t.Context(), order), s.NCN.Installer.Arm(t.Context(), order),
 			s.ServeNetboot(t.Context()),
@@ -227,7 +227,7 @@ func TestNetbootIsServedUntilTheEnd(t *testing.T) {
 	s, err := loadInstallerSite(t, dir,
 		"installer: {join: self, netboot: {root: boot, image: debian/12, url: '"+url+"'}}")
 	require.NoError(t, err)
-	require.True(t, s.NCN.Installer.Asks())
+	require.True(t, s.NCN.Installer.RequiresAdmission())
 	responses := func() bool {
 		resp, err := http.Get(url + "/boot/ipxe")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK

@@ -49,7 +49,7 @@ func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 // Maintenance configures maintenance sessions. Their plug-ins are the site's actions.
 type Maintenance struct {
 	MaxConcurrent int    `json:"maxConcurrent,omitempty"` // nodes maintained at once. Default: 1
-	Folder        string `json:"directory,omitempty"`     // for downloads; without it there are none
+	Directory     string `json:"directory,omitempty"`     // for downloads; without it there are none
 	// hosts that downloads may come from; .example.com matches all its subdomains
 	From    []string       `json:"from,omitempty"`
 	Private []netip.Prefix `json:"private,omitempty"` // addresses of such hosts that are not public
@@ -60,9 +60,9 @@ type Maintenance struct {
 
 func (m Maintenance) toConfig(trust *tls.Config) maintenance.Config {
 	s := maintenance.Config{
-		MaxConcurrent: m.MaxConcurrent, DownloadDir: m.Folder, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
+		MaxConcurrent: m.MaxConcurrent, DownloadDir: m.Directory, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
 	}
-	if m.Folder != "" {
+	if m.Directory != "" {
 		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{
 			Egress: bootsrv.Egress{Hosts: m.From, Private: m.Private}, TLS: trust,
 		})

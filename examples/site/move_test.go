@@ -45,8 +45,8 @@ func (l localShell) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Co
 	return lifecycle.Result{}, nil
 }
 
-func (localShell) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (localShell) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (localShell) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (localShell) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	here, there := t.TempDir(), filepath.Join(t.TempDir(), "new place")

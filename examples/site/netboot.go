@@ -143,7 +143,7 @@ func (n *Netboot) newInstaller(journal journal.Journal, login SSH) (*netbootInst
 }
 
 // Check implements [ncn.Installer].
-func (in *netbootInstaller) Check(ctx context.Context, order ncn.Order) error {
+func (in *netbootInstaller) Check(ctx context.Context, order ncn.InstallOrder) error {
 	if in.fault != nil {
 		return in.fault
 	}
@@ -151,7 +151,7 @@ func (in *netbootInstaller) Check(ctx context.Context, order ncn.Order) error {
 }
 
 // Arm implements [ncn.Installer].
-func (in *netbootInstaller) Arm(ctx context.Context, order ncn.Order) error {
+func (in *netbootInstaller) Arm(ctx context.Context, order ncn.InstallOrder) error {
 	if in.fault != nil {
 		return in.fault
 	}

@@ -199,7 +199,7 @@ func (f *File) LocalPathFields() map[string]*string {
 	paths := map[string]*string{
 		"credentials.json": &f.Credentials, "kubeconfig": &f.Kubeconfig, "ssh_key": &f.SSH.Key,
 		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal,
-		"downloads": &f.Maintenance.Folder,
+		"downloads": &f.Maintenance.Directory,
 		"ca.pem":    &f.CA, "bmc_ca.pem": &f.BMCs.CA, "ssh_key-cert.pub": &f.SSH.Certificate,
 		"ssh_config": &f.SSH.Config,
 	}

@@ -278,7 +278,7 @@ func TestObjects(t *testing.T) {
 
 	var b policyv1.PodDisruptionBudget
 	encodeAndDecode(t, kubemodel.AnyObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets",
-		Budget: &kube.Budget{
+		Budget: &kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1,
 			Healthy: 3, Desired: 2,
 			Expected: 3, AlwaysEvictUnhealthy: true,

@@ -236,7 +236,7 @@ func toContainerStatus(p kube.Pod, c kube.Container) corev1.ContainerStatus {
 }
 
 // toPodDisruptionBudget converts a disruption budget.
-func toPodDisruptionBudget(b kube.Budget) *policyv1.PodDisruptionBudget {
+func toPodDisruptionBudget(b kube.PodDisruptionBudget) *policyv1.PodDisruptionBudget {
 	budget := &policyv1.PodDisruptionBudget{
 		TypeMeta:   metav1.TypeMeta{Kind: "PodDisruptionBudget", APIVersion: "policy/v1"},
 		ObjectMeta: toAPIObjectMeta(b.Meta, 0),

@@ -100,7 +100,7 @@ func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 	l.exec = sshrun.New(sshrun.Config{User: "root", Signers: []ssh.Signer{us}, KnownHosts: known, Timeout: time.Minute})
 	t.Cleanup(func() { require.NoError(t, l.exec.Close()) })
 	for _, m := range l.world.Machines() {
-		require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
+		require.NoError(t, l.exec.SetHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
 	}
 	return l
 }

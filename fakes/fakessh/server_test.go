@@ -230,7 +230,7 @@ func newClient(t *testing.T, l *sshFixture) *sshrun.Runner {
 	})
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
 	for _, m := range l.world.Machines() {
-		require.NoError(t, r.KeepHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
+		require.NoError(t, r.SetHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
 	}
 	return r
 }

@@ -39,7 +39,7 @@ type Admin interface {
 	AddWorkload(w Workload)
 
 	// AddBudget adds a PodDisruptionBudget. Its status is computed from the pods.
-	AddBudget(b kube.Budget)
+	AddBudget(b kube.PodDisruptionBudget)
 
 	// RemoveBudget removes a PodDisruptionBudget.
 	RemoveBudget(namespace, name string)

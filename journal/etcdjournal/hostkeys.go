@@ -9,10 +9,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// KeepHostKeys replaces the SSH host keys of a node for all controllers. With [Journal.HostKeys],
+// SetHostKeys replaces the SSH host keys of a node for all controllers. With [Journal.HostKeys],
 // it makes the journal a store for sshrun.Config.SharedKeys. The keys are in authorized_keys
 // format.
-func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
+func (j *Journal) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	err := lifecycle.CheckName(node.Name)
 	if err == nil {
 		_, _, err = j.commitTxn(ctx, clientv3.OpTxn(nil,
@@ -21,7 +21,7 @@ func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []
 	return lifecycle.Wrap(err, node.Name)
 }
 
-// HostKeys returns the keys that [Journal.KeepHostKeys] last stored for the node, if any.
+// HostKeys returns the keys that [Journal.SetHostKeys] last stored for the node, if any.
 func (j *Journal) HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error) {
 	resp, err := j.getWithRetry(ctx, j.keys.hostKeysKey(node.Name))
 	if err != nil || len(resp.Kvs) == 0 {

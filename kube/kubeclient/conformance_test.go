@@ -32,7 +32,7 @@ func runConformanceSuite(t *testing.T, world *fakes.Cluster, c kube.API, object 
 	kubetest.Run(t, kubetest.Harness{
 		API: c, Node: "ncn-w001", Object: object, Compact: k.CompactWatchHistory,
 		AddPod:    func(_ context.Context, p kube.Pod) error { k.AddPod(p); return nil },
-		AddBudget: func(_ context.Context, b kube.Budget) error { k.AddBudget(b); return nil },
+		AddBudget: func(_ context.Context, b kube.PodDisruptionBudget) error { k.AddBudget(b); return nil },
 	})
 }
 
@@ -147,7 +147,7 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c kube.API) {
 	t.Helper()
 	ctx, k := t.Context(), world.Kubernetes()
 	k.AddWorkload(newWorkload("web", 2, "ncn-w002", "ncn-w003"))
-	k.AddBudget(kube.Budget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
+	k.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
 	k.AllowBudgetOverride("default")
 	p, err := kube.PredictDrain(ctx, c, "ncn-w002")

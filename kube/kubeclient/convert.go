@@ -175,9 +175,9 @@ func convertContainers(p corev1.Pod) []kube.Container {
 	return out
 }
 
-func convertBudget(b policyv1.PodDisruptionBudget) kube.Budget {
+func convertBudget(b policyv1.PodDisruptionBudget) kube.PodDisruptionBudget {
 	always := b.Spec.UnhealthyPodEvictionPolicy
-	return kube.Budget{
+	return kube.PodDisruptionBudget{
 		Meta: convertMeta(b.ObjectMeta), Selector: convertSelector(b.Spec.Selector),
 		AlwaysEvictUnhealthy: always != nil && *always == policyv1.AlwaysAllow,
 		Allowed:              int(b.Status.DisruptionsAllowed), Healthy: int(b.Status.CurrentHealthy),

@@ -110,7 +110,7 @@ func (p *progressRecorder) recordProgress(now kube.Progress) {
 // A budget that never allows a disruption is named within one polling interval and at the deadline,
 // and the node is uncordoned.
 func TestDrainBlocked(t *testing.T) {
-	for name, budgets := range map[string][]kube.Budget{
+	for name, budgets := range map[string][]kube.PodDisruptionBudget{
 		"one budget": {{Meta: kube.Meta{Name: "keep"}, MinAvailable: "2"}},
 		"two budgets": {
 			{Meta: kube.Meta{Name: "keep"}, MinAvailable: "0"}, {Meta: kube.Meta{Name: "too"}, MinAvailable: "0"},

@@ -59,6 +59,6 @@ func TestKubernetesBeforeV1Policies(t *testing.T) {
 
 	budgets, err := c.Budgets(t.Context(), "")
 	require.NoError(t, err)
-	require.Equal(t, []kube.Budget{{Meta: kube.Meta{Name: "none"}}}, budgets,
+	require.Equal(t, []kube.PodDisruptionBudget{{Meta: kube.Meta{Name: "none"}}}, budgets,
 		"an empty selector of v1beta1 selects nothing")
 }

@@ -31,7 +31,7 @@ func (c *client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error
 }
 
 // Budgets returns the PodDisruptionBudgets in a namespace; "" means all namespaces.
-func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
+func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
 	all, err := c.listBudgets(ctx, namespace, "v1")
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return all, err
@@ -45,7 +45,7 @@ func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, 
 	return all, err
 }
 
-func (c *client) listBudgets(ctx context.Context, namespace, version string) ([]kube.Budget, error) {
+func (c *client) listBudgets(ctx context.Context, namespace, version string) ([]kube.PodDisruptionBudget, error) {
 	p, err := resourceRef{
 		group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets",
 	}.urlPath()
@@ -53,7 +53,7 @@ func (c *client) listBudgets(ctx context.Context, namespace, version string) ([]
 		return nil, invalidError("", "%w", err)
 	}
 	r := request{action: "list PodDisruptionBudgets", method: http.MethodGet, path: p, mayBeUnserved: true}
-	var all []kube.Budget
+	var all []kube.PodDisruptionBudget
 	_, err = listAllPages(ctx, c, r, true,
 		func() { all = nil }, func(b policyv1.PodDisruptionBudget) { all = append(all, convertBudget(b)) })
 	if err != nil {

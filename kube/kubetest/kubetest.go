@@ -33,7 +33,7 @@ type Harness struct {
 	// otherwise. The pod should terminate soon after its deletion.
 	AddPod func(ctx context.Context, p kube.Pod) error
 	// AddBudget creates a PodDisruptionBudget, and returns once its status has been computed.
-	AddBudget func(ctx context.Context, b kube.Budget) error
+	AddBudget func(ctx context.Context, b kube.PodDisruptionBudget) error
 	// Object selects an existing object. The zero query skips the check that reads objects.
 	Object kube.ObjectQuery
 	// Compact makes the server discard all resource versions up to now. Nil skips the check of
@@ -148,7 +148,7 @@ func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 func isReady(p kube.Pod) bool { ok, _ := p.Ready(); return ok }
 
 // createBudget adds a budget for the check's pods.
-func (s *suite) createBudget(name string, b kube.Budget) {
+func (s *suite) createBudget(name string, b kube.PodDisruptionBudget) {
 	s.Helper()
 	b.Meta = kube.Meta{Namespace: s.Namespace, Name: s.uniqueName(name)}
 	b.Selector = &kube.Selector{MatchLabels: map[string]string{"check": s.prefix}}
@@ -158,7 +158,7 @@ func (s *suite) createBudget(name string, b kube.Budget) {
 	s.waitUntil("budget "+b.Name+" exists", func() bool { _, ok := s.findBudget(b.Name); return ok })
 }
 
-func (s *suite) findBudget(name string) (kube.Budget, bool) {
+func (s *suite) findBudget(name string) (kube.PodDisruptionBudget, bool) {
 	s.Helper()
 	all, err := s.API.Budgets(s.Context(), s.Namespace)
 	if err != nil {
@@ -169,7 +169,7 @@ func (s *suite) findBudget(name string) (kube.Budget, bool) {
 			return b, true
 		}
 	}
-	return kube.Budget{}, false
+	return kube.PodDisruptionBudget{}, false
 }
 
 // ownPodsQuery is the query for the check's own pods.

@@ -174,7 +174,7 @@ func testEvictPod(s *suite) {
 
 func testEvictionIsIdempotent(s *suite) {
 	p := s.createPod("a")
-	s.createBudget("none", kube.Budget{MinAvailable: "0"})
+	s.createBudget("none", kube.PodDisruptionBudget{MinAvailable: "0"})
 	s.waitUntil("the budget has counted its pod", func() bool {
 		b, _ := s.findBudget(s.uniqueName("none"))
 		return b.Allowed == 1
@@ -190,7 +190,7 @@ func testEvictionIsIdempotent(s *suite) {
 
 func testBudgetBlocksEviction(s *suite) {
 	p := s.createPod("a")
-	s.createBudget("all", kube.Budget{MinAvailable: "1"})
+	s.createBudget("all", kube.PodDisruptionBudget{MinAvailable: "1"})
 	s.waitUntil("the budget has counted its pod", func() bool {
 		b, _ := s.findBudget(s.uniqueName("all"))
 		return b.Expected == 1 && b.Healthy == 1 && b.Desired == 1 && b.Allowed == 0 && b.MinAvailable == "1" &&
@@ -207,8 +207,8 @@ func testBudgetBlocksEviction(s *suite) {
 
 func testOverlappingBudgetsBlock(s *suite) {
 	p := s.createPod("a")
-	s.createBudget("one", kube.Budget{MinAvailable: "0"})
-	s.createBudget("two", kube.Budget{MinAvailable: "0"})
+	s.createBudget("one", kube.PodDisruptionBudget{MinAvailable: "0"})
+	s.createBudget("two", kube.PodDisruptionBudget{MinAvailable: "0"})
 	_ = s.assertEvictionBlocked(s.API.Evict(s.Context(), p.Ref(), nil))
 }
 
@@ -218,7 +218,7 @@ func testConcurrentEvictionsRespectBudget(s *suite) {
 	for i := range refs {
 		refs[i] = s.createPod(strconv.Itoa(i)).Ref()
 	}
-	s.createBudget("four", kube.Budget{MinAvailable: strconv.Itoa(keep)})
+	s.createBudget("four", kube.PodDisruptionBudget{MinAvailable: strconv.Itoa(keep)})
 	s.waitUntil("the budget allows two", func() bool {
 		b, _ := s.findBudget(s.uniqueName("four"))
 		return b.Allowed == pods-keep
@@ -249,7 +249,7 @@ func testFinishedPodIgnoresBudget(s *suite) {
 	if !p.IsFinished() {
 		s.Fatalf("AddPod: the pod's phase is %s", p.Phase)
 	}
-	s.createBudget("all", kube.Budget{MinAvailable: "1"})
+	s.createBudget("all", kube.PodDisruptionBudget{MinAvailable: "1"})
 	s.assertNoError("Evict", s.API.Evict(s.Context(), p.Ref(), nil))
 	s.waitUntil("the pod is gone", func() bool { return len(s.listPods(s.ownPodsQuery()).Pods) == 0 })
 }

@@ -25,7 +25,7 @@ func Example() {
 		Status: []string{"sh", "-ec", `cd "$0"; if [ -e "$NODE" ]; then echo armed; else echo disarmed; fi`, dir},
 	})
 
-	ctx, order := context.Background(), ncn.Order{Node: lifecycle.Node{Name: "worker1"}}
+	ctx, order := context.Background(), ncn.InstallOrder{Node: lifecycle.Node{Name: "worker1"}}
 	fmt.Println("arm:", installer.Arm(ctx, order))
 	status, err := installer.Status(ctx, order.Node)
 	fmt.Println("armed:", status.Next.Armed, err)

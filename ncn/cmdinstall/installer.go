@@ -47,7 +47,7 @@ func New(cfg Config) ncn.Installer {
 
 // Check refuses an order that the commands could not carry out: a program is missing, the status or
 // check command fails, or nothing shows that the order's image would be installed.
-func (i *installer) Check(ctx context.Context, order ncn.Order) error {
+func (i *installer) Check(ctx context.Context, order ncn.InstallOrder) error {
 	if err := checkSupported(order); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (i *installer) Check(ctx context.Context, order ncn.Order) error {
 	return nil
 }
 
-func checkSupported(order ncn.Order) error {
+func checkSupported(order ncn.InstallOrder) error {
 	switch {
 	case order.KeepsData:
 		return lifecycle.Precondition.Errorf("the site's commands cannot guarantee that the OSDs of %s survive; "+
@@ -94,7 +94,7 @@ func checkSupported(order ncn.Order) error {
 // statusTryLater is EX_TEMPFAIL of sysexits.h.
 const statusTryLater = 75
 
-func (i *installer) runCheck(ctx context.Context, order ncn.Order) (canSetImage bool, err error) {
+func (i *installer) runCheck(ctx context.Context, order ncn.InstallOrder) (canSetImage bool, err error) {
 	if len(i.check.words) == 0 {
 		return false, nil
 	}
@@ -111,7 +111,7 @@ func (i *installer) runCheck(ctx context.Context, order ncn.Order) (canSetImage 
 
 // Arm runs the arm command. The status command must then show the node as armed, and the order's
 // image if the order has one.
-func (i *installer) Arm(ctx context.Context, order ncn.Order) error {
+func (i *installer) Arm(ctx context.Context, order ncn.InstallOrder) error {
 	if err := checkSupported(order); err != nil {
 		return err
 	}
@@ -141,9 +141,9 @@ func (i *installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	return nil
 }
 
-func (*installer) Asks() bool { return false }
+func (*installer) RequiresAdmission() bool { return false }
 
-func (*installer) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
+func (*installer) Admit(context.Context, ncn.InstallOrder) error { return errors.ErrUnsupported }
 
 // change runs a command and returns the node's resulting boot settings.
 func (i *installer) change(
@@ -246,7 +246,7 @@ func nodeVariables(node lifecycle.Node) []string {
 	return []string{"NODE=" + node.Name, "NODE_ROLE=" + string(node.Role), "NODE_ADDR=" + node.Addr}
 }
 
-func orderVariables(order ncn.Order) []string {
+func orderVariables(order ncn.InstallOrder) []string {
 	image := cmp.Or(order.Image, &ncn.ImageRef{})
 	return append(nodeVariables(order.Node),
 		"ORDER_ID="+order.ID, "IMAGE_PATH="+image.Path, "IMAGE_VERSION="+image.Version, "NODE_UUID="+order.UUID,

@@ -26,8 +26,8 @@ func newConfig(status string) cmdinstall.Config {
 	return cmdinstall.Config{Arm: []string{"true"}, Disarm: []string{"true"}, Status: prints(status)}
 }
 
-func newOrder() ncn.Order {
-	return ncn.Order{ID: "o1", Node: lifecycle.Node{Name: "n1", Role: lifecycle.Worker, Addr: "10.0.0.1"}}
+func newOrder() ncn.InstallOrder {
+	return ncn.InstallOrder{ID: "o1", Node: lifecycle.Node{Name: "n1", Role: lifecycle.Worker, Addr: "10.0.0.1"}}
 }
 
 const rocky9 = `{"armed": true, "image": {"path": "rocky", "version": "9"}}`
@@ -65,25 +65,25 @@ func TestStatusThatFailsOrHangsIsUnavailable(t *testing.T) {
 
 func TestCheckRefusesWhatArmCouldNotDo(t *testing.T) {
 	type config = cmdinstall.Config
-	image := func(version, status string, check []string) func(*config, *ncn.Order) {
-		return func(c *config, o *ncn.Order) {
+	image := func(version, status string, check []string) func(*config, *ncn.InstallOrder) {
+		return func(c *config, o *ncn.InstallOrder) {
 			o.Image, c.Status, c.Check = &ncn.ImageRef{Path: "rocky", Version: version}, prints(status), check
 		}
 	}
 	for name, c := range map[string]struct {
-		change func(*config, *ncn.Order)
+		change func(*config, *ncn.InstallOrder)
 		want   lifecycle.Kind
 	}{
-		"all is well":       {func(*config, *ncn.Order) {}, ""},
-		"no disarm":         {func(c *config, _ *ncn.Order) { c.Disarm = nil }, lifecycle.Invalid},
-		"no status":         {func(c *config, _ *ncn.Order) { c.Status = nil }, lifecycle.Invalid},
-		"a missing program": {func(c *config, _ *ncn.Order) { c.Arm = []string{"/no/such"} }, lifecycle.Invalid},
-		"a bad timeout":     {func(c *config, _ *ncn.Order) { c.Timeout = -1 }, lifecycle.Invalid},
-		"a bad status":      {func(c *config, _ *ncn.Order) { c.Status = prints("?") }, lifecycle.Internal},
-		"check refuses":     {func(c *config, _ *ncn.Order) { c.Check = sh("exit 1") }, lifecycle.Precondition},
-		"check says later":  {func(c *config, _ *ncn.Order) { c.Check = sh("exit 75") }, lifecycle.Unavailable},
-		"OSDs":              {func(_ *config, o *ncn.Order) { o.KeepsData = true }, lifecycle.Precondition},
-		"a configuration":   {func(_ *config, o *ncn.Order) { o.Configuration = "x" }, lifecycle.Invalid},
+		"all is well":       {func(*config, *ncn.InstallOrder) {}, ""},
+		"no disarm":         {func(c *config, _ *ncn.InstallOrder) { c.Disarm = nil }, lifecycle.Invalid},
+		"no status":         {func(c *config, _ *ncn.InstallOrder) { c.Status = nil }, lifecycle.Invalid},
+		"a missing program": {func(c *config, _ *ncn.InstallOrder) { c.Arm = []string{"/no/such"} }, lifecycle.Invalid},
+		"a bad timeout":     {func(c *config, _ *ncn.InstallOrder) { c.Timeout = -1 }, lifecycle.Invalid},
+		"a bad status":      {func(c *config, _ *ncn.InstallOrder) { c.Status = prints("?") }, lifecycle.Internal},
+		"check refuses":     {func(c *config, _ *ncn.InstallOrder) { c.Check = sh("exit 1") }, lifecycle.Precondition},
+		"check says later":  {func(c *config, _ *ncn.InstallOrder) { c.Check = sh("exit 75") }, lifecycle.Unavailable},
+		"OSDs":              {func(_ *config, o *ncn.InstallOrder) { o.KeepsData = true }, lifecycle.Precondition},
+		"a configuration":   {func(_ *config, o *ncn.InstallOrder) { o.Configuration = "x" }, lifecycle.Invalid},
 
 		"the image is set":         {image("9", rocky9, nil), ""},
 		"arm can set the image":    {image("10", rocky9, prints("can-set-image\n")), ""},

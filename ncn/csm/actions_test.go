@@ -39,7 +39,7 @@ func runOnWorkers(t *testing.T, name string, workers int, test func(*testing.T, 
 			site := w.Site()
 			test(t, &workerFixture{Cluster: w, t: t, site: site, task: ncn.Task{
 				Op: ncn.OpRebuild, Node: node, Host: site.Host(worker),
-				Outline: ncn.Outline{Reachable: true, Serves: true, Erases: true, Boots: true},
+				Outline: ncn.Outline{Reachable: true, InService: true, Erases: true, Boots: true},
 			}})
 		})
 	})

@@ -43,7 +43,7 @@ func (i installer) Status(ctx context.Context, node lifecycle.Node) (ncn.Install
 	return status, err
 }
 
-func (i installer) Check(ctx context.Context, o ncn.Order) error {
+func (i installer) Check(ctx context.Context, o ncn.InstallOrder) error {
 	b, err := i.readNetworkBoot(ctx, machine{o.Host.Site(), o.Node})
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (i installer) Check(ctx context.Context, o ncn.Order) error {
 	return b.check(ctx)
 }
 
-func (i installer) Arm(ctx context.Context, o ncn.Order) error {
+func (i installer) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	if !o.KeepsData {
 		return bss.ArmDiskWipe(ctx, i.BSS, o.Node.XName)
 	}
@@ -82,9 +82,9 @@ func (i installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	})
 }
 
-func (installer) Asks() bool { return false }
+func (installer) RequiresAdmission() bool { return false }
 
-func (installer) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
+func (installer) Admit(context.Context, ncn.InstallOrder) error { return errors.ErrUnsupported }
 
 func (i installer) updateParams(ctx context.Context, node lifecycle.Node, edit func(*bss.Params) error) error {
 	return bss.Update(ctx, i.BSS, node.XName, func(e *bss.Entry) error {
@@ -100,7 +100,7 @@ func (i installer) updateParams(ctx context.Context, node lifecycle.Node, edit f
 
 // SetParameters follows set-bss-images-cfs-config.yaml in docs-csm. The node stays disabled in CFS
 // until it boots, so that the new configuration is not applied to the old system.
-func (i installer) SetParameters(ctx context.Context, o ncn.Order) error {
+func (i installer) SetParameters(ctx context.Context, o ncn.InstallOrder) error {
 	if err := i.checkConfiguration(ctx, o.Node, o.Configuration); err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (i installer) Traits(ctx context.Context, image ncn.ImageRef) (ncn.ImageTra
 }
 
 // checkFirstBoot implements [ncn.Platform].CheckFirstBoot.
-func (p *plugin) checkFirstBoot(ctx context.Context, o ncn.Order) error {
+func (p *plugin) checkFirstBoot(ctx context.Context, o ncn.InstallOrder) error {
 	switch o.Node.Role {
 	case lifecycle.Master:
 		return p.checkNotFirstMaster(ctx, o.Node)

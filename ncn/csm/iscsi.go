@@ -84,7 +84,7 @@ func needsISCSIRenewal(t ncn.Task) bool {
 // the worker. If the worker is already down, the check matters only for the logout that precedes a
 // reinstallation.
 func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) error {
-	if isDown := !t.Outline.Serves && !t.Outline.Reachable; isDown && !t.Outline.Erases {
+	if isDown := !t.Outline.InService && !t.Outline.Reachable; isDown && !t.Outline.Erases {
 		return nil
 	}
 	hasClients, err := mayHaveISCSIClients(ctx, t)

@@ -75,7 +75,7 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 	if node.Name == m001 && node.Role == lifecycle.Master {
 		l.RequiredPaths = []string{"etc/sysconfig/network/ifcfg-lan0"}
 		l.Paths = append(l.Paths, l.RequiredPaths...)
-		l.GoesLast = true
+		l.RebuildLast = true
 	}
 	return l
 }

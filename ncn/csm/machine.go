@@ -152,7 +152,7 @@ func (m machine) hasFeature(ctx context.Context, feature string) (bool, error) {
 // feature.
 func isInServiceWith(feature string) func(context.Context, ncn.Task) (bool, error) {
 	return func(ctx context.Context, t ncn.Task) (bool, error) {
-		if !t.Outline.Reachable || !t.Outline.Serves {
+		if !t.Outline.Reachable || !t.Outline.InService {
 			return false, nil
 		}
 		return machineOf(t).hasFeature(ctx, feature)

@@ -49,8 +49,8 @@ func (r *pullRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle
 	return lifecycle.Result{}, nil
 }
 
-func (*pullRunner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (*pullRunner) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (*pullRunner) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*pullRunner) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 func (r *pullRunner) nodes() []string { return slices.Sorted(maps.Keys(r.pulled)) }
 

@@ -190,7 +190,7 @@ func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) err
 	if err != nil {
 		return err
 	}
-	mayHaveLostRecords := m.Name == m001 && !t.Outline.Serves
+	mayHaveLostRecords := m.Name == m001 && !t.Outline.InService
 	if next < 5 || mayHaveLostRecords {
 		return nil
 	}

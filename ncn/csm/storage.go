@@ -22,7 +22,7 @@ const (
 
 // checkOrderKeepsOSDs refuses an order that endangers the OSDs in a way that the keep-osds action
 // cannot correct. next is the image that the node will boot.
-func checkOrderKeepsOSDs(o ncn.Order, next ncn.ImageRef) error {
+func checkOrderKeepsOSDs(o ncn.InstallOrder, next ncn.ImageRef) error {
 	if erase, isSet := o.GlobalData[wipeOSDsKey]; isSet && erase != "no" {
 		return lifecycle.Precondition.Errorf("the global data would set %s to %v: leave it out", wipeOSDsKey, erase)
 	}

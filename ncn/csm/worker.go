@@ -109,7 +109,7 @@ func (p *plugin) checkISCSICapacity(ctx context.Context, t ncn.Task) error {
 	if err != nil {
 		return err
 	}
-	if !isTarget || !t.Outline.Serves {
+	if !isTarget || !t.Outline.InService {
 		return nil
 	}
 	return p.checkEnoughServers(ctx, t, featureISCSITarget)

@@ -2,7 +2,7 @@
 //
 //	func TestConformance(t *testing.T) {
 //		installertest.Run(t, installertest.Harness{
-//			Installer: mine.New(…), Order: ncn.Order{Node: spare, Image: &image}, Other: neighbor,
+//			Installer: mine.New(…), Order: ncn.InstallOrder{Node: spare, Image: &image}, Other: neighbor,
 //		})
 //	}
 //

@@ -28,13 +28,14 @@ type Harness struct {
 	Installer ncn.Installer
 	// Order is an order that Check accepts. Run sets its ID. Leave Image out if a boot service sets
 	// the image.
-	Order ncn.Order
+	Order ncn.InstallOrder
 	// Other is a disarmed node, which Run only reads.
 	Other lifecycle.Node
 	// Unreachable is an installer whose service is unreachable.
 	Unreachable ncn.Installer
-	// Boot makes the armed node boot from the network. If Installer.Asks is true, it must also make
-	// the node ask for permission to begin. If Fail is set, Boot is called again after the failure.
+	// Boot makes the armed node boot from the network. If Installer.RequiresAdmission is true, it
+	// must also make the node ask for permission to begin. If Fail is set, Boot is called again
+	// after the failure.
 	Boot func(context.Context) error
 	// Fail makes the installation of that boot fail. Set Fail if the installer reports failures.
 	Fail func(context.Context) error
@@ -103,7 +104,7 @@ func (s *suite) statusAfter(ctx context.Context, name string, call func() error)
 	switch {
 	case after.Fetched != before.Fetched:
 		return after, fmt.Errorf("%s changes Fetched from %d to %d", name, before.Fetched, after.Fetched)
-	case after.Fetched < 0, after.Fetched == 0 && s.Installer.Asks():
+	case after.Fetched < 0, after.Fetched == 0 && s.Installer.RequiresAdmission():
 		return after, fmt.Errorf("the status has Fetched %d, want a positive number", after.Fetched)
 	}
 	return after, nil
@@ -124,7 +125,7 @@ func (s *suite) arm(ctx context.Context) (ncn.InstallStatus, error) {
 		want = "Armed, or only ResetsSystem for an order that keeps data"
 	case s.Order.Image != nil && status.Next.Image != *s.Order.Image:
 		want = "the image " + s.Order.Image.String()
-	case s.Installer.Asks() && !showsOrder:
+	case s.Installer.RequiresAdmission() && !showsOrder:
 		want = "the new order in the stage armed"
 	case status.Order == s.Order.ID && status.Stage == ncn.InstallFailed:
 		want = "no failure of the new order"
@@ -149,7 +150,7 @@ func (s *suite) testReads(ctx context.Context) error {
 	planned.Planning = true
 	bare.ID, bare.UUID, bare.Erase, bare.Keep = "", "", nil, nil
 	bare.Mirror = 0
-	orders := []ncn.Order{s.Order, planned, bare}
+	orders := []ncn.InstallOrder{s.Order, planned, bare}
 	errs := make([]error, len(orders))
 	var calls sync.WaitGroup
 	for i, order := range orders {
@@ -223,10 +224,11 @@ func (s *suite) testEarlyAdmit(ctx context.Context) error {
 	return nil
 }
 
-// testMirror detects an installer that asks for permission but ignores Order.Mirror, by ordering a
-// mirror with too few disks. Only a real installation can show that an accepted mirror is built.
+// testMirror detects an installer that asks for permission but ignores InstallOrder.Mirror, by
+// ordering a mirror with too few disks. Only a real installation can show that an accepted mirror
+// is built.
 func (s *suite) testMirror(ctx context.Context) error {
-	if !s.Installer.Asks() {
+	if !s.Installer.RequiresAdmission() {
 		return nil
 	}
 	order := s.Order
@@ -291,12 +293,12 @@ func (s *suite) armAndBoot(ctx context.Context) error {
 		if status.Stage == ncn.InstallFailed && mayBeOwn {
 			return false
 		}
-		return !s.Installer.Asks() || status.Stage == ncn.InstallAsking
+		return !s.Installer.RequiresAdmission() || status.Stage == ncn.InstallAsking
 	})
 }
 
 func (s *suite) testFailure(ctx context.Context) error {
-	if s.Installer.Asks() {
+	if s.Installer.RequiresAdmission() {
 		for range 2 {
 			if err := s.Installer.Admit(ctx, s.Order); err != nil {
 				return fmt.Errorf("the node has asked, but Admit has failed: %w", err)
@@ -304,7 +306,7 @@ func (s *suite) testFailure(ctx context.Context) error {
 		}
 	}
 	hasFailed := func(status ncn.InstallStatus) bool {
-		mayOmitID := status.Order == "" && !s.Installer.Asks()
+		mayOmitID := status.Order == "" && !s.Installer.RequiresAdmission()
 		isOwn := status.Order == s.Order.ID || mayOmitID
 		return isOwn && status.Stage == ncn.InstallFailed && status.Reason != ""
 	}

@@ -25,16 +25,16 @@ type buggy struct {
 	status ncn.InstallStatus
 }
 
-func (b *buggy) Asks() bool { return strings.HasPrefix(b.bug, "asks") }
+func (b *buggy) RequiresAdmission() bool { return strings.HasPrefix(b.bug, "asks") }
 
-func (b *buggy) Check(ctx context.Context, o ncn.Order) error {
+func (b *buggy) Check(ctx context.Context, o ncn.InstallOrder) error {
 	if b.bug == "Check arms" {
 		return b.Arm(ctx, o)
 	}
 	return b.outage
 }
 
-func (b *buggy) Arm(_ context.Context, o ncn.Order) error {
+func (b *buggy) Arm(_ context.Context, o ncn.InstallOrder) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	old := b.status
@@ -70,7 +70,7 @@ func (b *buggy) Disarm(context.Context, lifecycle.Node) error {
 	return b.outage
 }
 
-func (b *buggy) Admit(context.Context, ncn.Order) error {
+func (b *buggy) Admit(context.Context, ncn.InstallOrder) error {
 	if b.bug == "admits anything" || b.status.Stage == ncn.InstallAsking {
 		return nil
 	}
@@ -111,10 +111,10 @@ func firstFailedTest(t *testing.T, bug string) string {
 	b, r := &buggy{bug: bug, status: ncn.InstallStatus{Fetched: 1}}, &recorder{T: t}
 	installertest.Run(r, installertest.Harness{
 		Installer: b, Unreachable: &buggy{bug: bug, outage: lifecycle.Unavailable}, Other: lifecycle.Node{Name: "n2"},
-		Order: ncn.Order{Node: lifecycle.Node{Name: "n1"}, Image: &ncn.ImageRef{Path: "el", Version: "9"}},
+		Order: ncn.InstallOrder{Node: lifecycle.Node{Name: "n1"}, Image: &ncn.ImageRef{Path: "el", Version: "9"}},
 		Boot: func(context.Context) error {
 			b.status.Fetched++
-			if b.Asks() {
+			if b.RequiresAdmission() {
 				b.status.Stage = ncn.InstallAsking
 			}
 			return nil

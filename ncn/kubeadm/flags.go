@@ -18,7 +18,7 @@ import (
 // losesUnseenSettings reports whether the plan erases a master whose manifests cannot be compared,
 // because it is unreachable or out of service.
 func losesUnseenSettings(t ncn.Task) bool {
-	canCompare := t.Outline.Reachable && t.Outline.Serves
+	canCompare := t.Outline.Reachable && t.Outline.InService
 	return t.Node.Role == lifecycle.Master && t.Outline.Erases && !canCompare
 }
 

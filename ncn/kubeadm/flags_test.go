@@ -26,7 +26,7 @@ const (
 func newMasterLab(t *testing.T) *lab {
 	l := newLab(t, lifecycle.Master)
 	l.serve()
-	l.task.Outline.Serves = true
+	l.task.Outline.InService = true
 	require.NoError(t, os.CopyFS(l.dir+"/cluster/rendered", os.DirFS("testdata/rendered")))
 	for _, pod := range []string{"etcd", server, "kube-controller-manager", scheduler} {
 		text := l.read("cluster/rendered/" + pod + ".yaml")
@@ -106,7 +106,7 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 
 func TestPlanSaysWhenFlagsAreNotCompared(t *testing.T) {
 	for _, outline := range []ncn.Outline{
-		{Erases: true}, {Erases: true, Reachable: true}, {Reachable: true, Serves: true},
+		{Erases: true}, {Erases: true, Reachable: true}, {Reachable: true, InService: true},
 	} {
 		l := newMasterLab(t)
 		l.editManifest(server, "=NodeRestriction", "=other")

@@ -132,8 +132,8 @@ func (l *lab) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Comman
 	return lifecycle.Result{Stdout: stdout.Bytes()}, nil
 }
 
-func (*lab) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (*lab) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (*lab) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*lab) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 func (l *lab) plan() (lifecycle.Step, error) {
 	work := kubeadm.Join(l.cfg).Do

@@ -269,7 +269,7 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	case o.secret != secret:
 		return "", errWrongTicket
 	case o.stage == ncn.InstallAsking:
-		return "", bootsrv.ErrAskAgain
+		return "", bootsrv.ErrRetryLater
 	case !o.mayWrite():
 		return "", lifecycle.Denied.Errorf("the order is used up")
 	}

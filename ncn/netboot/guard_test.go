@@ -38,7 +38,7 @@ func withMachine(t *testing.T, devices string, test func(m *machine)) {
 	withOrder(t, newOrder("r1"), devices, test)
 }
 
-func withOrder(t *testing.T, o ncn.Order, devices string, test func(m *machine)) {
+func withOrder(t *testing.T, o ncn.InstallOrder, devices string, test func(m *machine)) {
 	m := &machine{site: newSite(t), top: t.TempDir()}
 	server := httptest.NewServer(m)
 	defer server.Close()

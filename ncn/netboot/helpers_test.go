@@ -95,21 +95,21 @@ func (s *site) otherController() *site {
 	return other
 }
 
-func newOrder(id string) ncn.Order {
-	return ncn.Order{
+func newOrder(id string) ncn.InstallOrder {
+	return ncn.InstallOrder{
 		ID: id, Node: lifecycle.Node{Name: "n1", Addr: nodeAddr + ":22"}, UUID: strings.ToUpper(board),
 		Erase: []ncn.Disk{{ID: "wwn-0x5000c5", Size: 2048}}, Keep: []ncn.Disk{{ID: "serial-DATA 1", Size: 64}},
 	}
 }
 
-func planOf(o ncn.Order, do func(context.Context) error) *lifecycle.Plan {
+func planOf(o ncn.InstallOrder, do func(context.Context) error) *lifecycle.Plan {
 	return &lifecycle.Plan{ID: o.ID, Kind: "test", Target: o.Node.Name, Steps: []lifecycle.Step{
 		{ID: "step", Summary: "step", Effect: lifecycle.Idempotent, Do: do},
 	}}
 }
 
 // inRun calls step inside the run of an order. The run ends afterwards.
-func (s *site) inRun(o ncn.Order, step func(ctx context.Context)) {
+func (s *site) inRun(o ncn.InstallOrder, step func(ctx context.Context)) {
 	s.t.Helper()
 	must(s.t, engine.Run(s.t.Context(), planOf(o, func(ctx context.Context) error {
 		step(ctx)
@@ -118,7 +118,7 @@ func (s *site) inRun(o ncn.Order, step func(ctx context.Context)) {
 }
 
 // inAbandonedRun is inRun with an owner that stops afterwards, and leaves the run open.
-func (s *site) inAbandonedRun(o ncn.Order, step func(ctx context.Context)) {
+func (s *site) inAbandonedRun(o ncn.InstallOrder, step func(ctx context.Context)) {
 	s.t.Helper()
 	ctx, stop := context.WithCancel(s.t.Context())
 	defer stop()
@@ -185,7 +185,7 @@ func (s *site) wantDiskBoot() {
 }
 
 // armAndAsk takes an order to the stage asking, and returns the installer's identity.
-func (s *site) armAndAsk(ctx context.Context, o ncn.Order) string {
+func (s *site) armAndAsk(ctx context.Context, o ncn.InstallOrder) string {
 	s.t.Helper()
 	must(s.t, s.Arm(ctx, o))
 	identity := s.boot()
@@ -194,7 +194,7 @@ func (s *site) armAndAsk(ctx context.Context, o ncn.Order) string {
 }
 
 // armAndBegin takes an order to the stage begun, and returns the installer's identity.
-func (s *site) armAndBegin(ctx context.Context, o ncn.Order) string {
+func (s *site) armAndBegin(ctx context.Context, o ncn.InstallOrder) string {
 	s.t.Helper()
 	identity := s.armAndAsk(ctx, o)
 	must(s.t, s.Admit(ctx, o))

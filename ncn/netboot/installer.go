@@ -201,12 +201,12 @@ func (i *Installer) Close(ctx context.Context) error {
 //
 // An order with a mirror is refused with [ncn.ErrCannotMirror] unless the install template uses
 // .attr._mirror and specifies the RAID level, as "raid1" or "--level=1", outside comments.
-func (i *Installer) Check(ctx context.Context, o ncn.Order) error {
+func (i *Installer) Check(ctx context.Context, o ncn.InstallOrder) error {
 	_, err := i.checkOrder(ctx, o)
 	return lifecycle.Wrap(err, o.Node.Name)
 }
 
-func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) {
+func (i *Installer) checkOrder(ctx context.Context, o ncn.InstallOrder) (terms, error) {
 	t := terms{
 		ID: o.ID, Node: o.Node.Name, Image: i.cfg.Image, UUID: o.UUID, Erase: o.Erase, Keep: o.Keep,
 		Mirror: o.Mirror, AuthorizedKeys: i.cfg.AuthorizedKeys,
@@ -234,7 +234,7 @@ func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) 
 }
 
 // checkRequest refuses an order that no installation can carry out.
-func checkRequest(o ncn.Order) error {
+func checkRequest(o ncn.InstallOrder) error {
 	switch {
 	case o.KeepsData:
 		return lifecycle.Precondition.Errorf("this installer cannot keep a node's OSDs: use the rebuild operation")
@@ -307,7 +307,7 @@ func (i *Installer) resolveAddrs(ctx context.Context, node lifecycle.Node) ([]ne
 
 // checkAddrs fails if the server would reject all of the node's addresses, or if another node has
 // one of them.
-func (i *Installer) checkAddrs(ctx context.Context, o ncn.Order, addrs []netip.Addr) error {
+func (i *Installer) checkAddrs(ctx context.Context, o ncn.InstallOrder, addrs []netip.Addr) error {
 	allow := i.cfg.Server.Allow
 	isAllowed := func(addr netip.Addr) bool {
 		return slices.ContainsFunc(allow, func(p netip.Prefix) bool { return p.Contains(addr) })
@@ -334,7 +334,7 @@ func (i *Installer) checkAddrs(ctx context.Context, o ncn.Order, addrs []netip.A
 // findAddrOwners returns the nodes that use one of addrs, in a live order or in the inventory. Host
 // names in the inventory are not resolved.
 func (i *Installer) findAddrOwners(
-	ctx context.Context, o ncn.Order, addrs []netip.Addr,
+	ctx context.Context, o ncn.InstallOrder, addrs []netip.Addr,
 ) (map[netip.Addr][]string, error) {
 	owners := map[netip.Addr][]string{}
 	if err := i.director.index.refresh(ctx); err != nil {
@@ -390,11 +390,11 @@ func (i *Installer) indexInventory(ctx context.Context, inventory lifecycle.Inve
 
 // Arm stores the order in the current run, which must have locked the node. An order that an
 // installer has used up is not renewed, unless the node was disarmed before anything was written.
-func (i *Installer) Arm(ctx context.Context, o ncn.Order) error {
+func (i *Installer) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	return lifecycle.Wrap(i.arm(ctx, o), o.Node.Name)
 }
 
-func (i *Installer) arm(ctx context.Context, o ncn.Order) error {
+func (i *Installer) arm(ctx context.Context, o ncn.InstallOrder) error {
 	current, err := i.readOwnOrder(ctx, o)
 	if err != nil {
 		return err
@@ -429,7 +429,7 @@ func (i *Installer) arm(ctx context.Context, o ncn.Order) error {
 }
 
 // readOwnOrder returns the order stored in the run that ctx belongs to.
-func (i *Installer) readOwnOrder(ctx context.Context, o ncn.Order) (*order, error) {
+func (i *Installer) readOwnOrder(ctx context.Context, o ncn.InstallOrder) (*order, error) {
 	if i.err != nil {
 		return nil, i.err
 	}
@@ -449,17 +449,17 @@ func explainMissingRun(err error, run string) error {
 		run)
 }
 
-// Asks returns true: the installer on the node asks for permission before it writes.
-func (*Installer) Asks() bool { return true }
+// RequiresAdmission returns true: the installer on the node asks for permission before it writes.
+func (*Installer) RequiresAdmission() bool { return true }
 
 // Admit allows an installer that has asked for permission to begin. The admission expires after two
 // minutes, or earlier if the job is canceled or the run changes owner or starts ending. Until then
 // the installer may begin, even if the owner has died. Calling Admit again renews the admission.
-func (i *Installer) Admit(ctx context.Context, o ncn.Order) error {
+func (i *Installer) Admit(ctx context.Context, o ncn.InstallOrder) error {
 	return lifecycle.Wrap(i.admit(ctx, o), o.Node.Name)
 }
 
-func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
+func (i *Installer) admit(ctx context.Context, o ncn.InstallOrder) error {
 	current, err := i.readOwnOrder(ctx, o)
 	if err != nil {
 		return err

@@ -77,7 +77,7 @@ func TestInstallationGoesThroughAnyController(t *testing.T) {
 }
 
 // scenario runs a test inside the run of an order.
-func scenario(t *testing.T, test func(ctx context.Context, t *testing.T, s *site, o ncn.Order)) {
+func scenario(t *testing.T, test func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s, o := newSite(t), newOrder("r1")
@@ -86,7 +86,7 @@ func scenario(t *testing.T, test func(ctx context.Context, t *testing.T, s *site
 }
 
 func TestWrongMachineUsesTheOrderUp(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		must(t, s.Arm(ctx, o))
 		identity := s.boot()
 		s.wantStatus(http.StatusForbidden, "/boot/begin", identity+"uuid "+board+"\ndisk /dev/sda 2048 0x99 OTHER\n")
@@ -101,7 +101,7 @@ func TestWrongMachineUsesTheOrderUp(t *testing.T) {
 }
 
 func TestRepeatedArmKeepsTheProgress(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		must(t, s.Arm(ctx, o))
 		wantKind(t, s.Admit(ctx, o), lifecycle.Precondition)
 		s.armAndBegin(ctx, o)
@@ -113,7 +113,7 @@ func TestRepeatedArmKeepsTheProgress(t *testing.T) {
 }
 
 func TestStrangersAndReplaysChangeNothing(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		must(t, s.Arm(ctx, o))
 		stale, identity := s.boot(), s.boot()
 		otherSecret := strings.Replace(identity, "secret 0", "secret X", 1)
@@ -165,7 +165,7 @@ func TestStrangersAndReplaysChangeNothing(t *testing.T) {
 }
 
 func TestFloodOfBootsStoresFewRequests(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		must(t, s.Arm(ctx, o))
 		var clients sync.WaitGroup
 		for range 60 {
@@ -181,7 +181,7 @@ func TestFloodOfBootsStoresFewRequests(t *testing.T) {
 }
 
 func TestFailureIsReportedAsOneShortLine(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		identity := s.armAndBegin(ctx, o)
 		s.wantStatus(http.StatusBadRequest, "/boot/failed", identity+"reason "+strings.Repeat("x", 70_000))
 		s.wantStatus(http.StatusOK, "/boot/failed", identity+"reason no mirror\x1b[2J"+strings.Repeat("x", 50_000))
@@ -220,7 +220,7 @@ func (s *site) racingController(e eventType, before func() error) *site {
 }
 
 func TestDisarmOvertakesBegin(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		identity := s.armAndAsk(ctx, o)
 		must(t, s.Admit(ctx, o))
 		slow := s.racingController(eventBegun, func() error { return s.Disarm(t.Context(), o.Node) })
@@ -243,7 +243,7 @@ func TestEndOfRunOvertakesBegin(t *testing.T) {
 }
 
 func TestOnlyOneOfTwoInstallersGetsTheDisks(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		must(t, s.Arm(ctx, o))
 		first := s.boot()
 		second := strings.Replace(first, "secret 0", "secret X", 1)
@@ -258,7 +258,7 @@ func TestOnlyOneOfTwoInstallersGetsTheDisks(t *testing.T) {
 
 func TestFailingJournalIsNoRefusal(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Unknown, lifecycle.Invalid} {
-		scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+		scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 			identity := s.armAndAsk(ctx, o)
 			must(t, s.Admit(ctx, o))
 			broken := s.racingController(eventBegun, func() error { return kind.Errorf("/srv/journal") })
@@ -272,7 +272,7 @@ func TestFailingJournalIsNoRefusal(t *testing.T) {
 }
 
 // resume continues an abandoned run with another step, and ends the run.
-func (s *site) resume(o ncn.Order, step func(context.Context)) error {
+func (s *site) resume(o ncn.InstallOrder, step func(context.Context)) error {
 	planner := func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 		return planOf(o, func(ctx context.Context) error {
 			step(ctx)
@@ -308,7 +308,7 @@ func TestAdmissionOfADeadOwnerLapses(t *testing.T) {
 }
 
 func TestPollingAdmitStaysValidAndStoresLittle(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		identity := s.armAndAsk(ctx, o)
 		for range 200 {
 			must(t, s.Admit(ctx, o))
@@ -398,7 +398,7 @@ func TestNewOrderReplacesAHangingInstallation(t *testing.T) {
 }
 
 func TestPublicHandlerCannotSendTheOwnersEvents(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, _ ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, _ ncn.InstallOrder) {
 		for _, e := range []eventType{eventArm, eventAdmit, eventDisarm, journal.ActionCancel} {
 			_, err := s.director.report(ctx, "r1", event{Type: e})
 			wantKind(t, err, lifecycle.Internal)
@@ -408,22 +408,22 @@ func TestPublicHandlerCannotSendTheOwnersEvents(t *testing.T) {
 
 func TestCheckRefusesOrders(t *testing.T) {
 	twins := lifecycle.StaticInventory{{Name: "n1", Addr: nodeAddr}, {Name: "n2", Addr: nodeAddr + ":2222"}}
-	for name, change := range map[string]func(*ncn.Order){
-		"keeps data":       func(o *ncn.Order) { o.KeepsData = true },
-		"global data":      func(o *ncn.Order) { o.GlobalData = map[string]any{"a": 1} },
-		"no disk":          func(o *ncn.Order) { o.Erase = nil },
-		"device name":      func(o *ncn.Order) { o.Erase[0].ID = "/dev/sda" },
-		"erased and kept":  func(o *ncn.Order) { o.Keep = o.Erase },
-		"unknown image":    func(o *ncn.Order) { o.Image = &ncn.ImageRef{Path: "suse", Version: "16"} },
-		"unknown version":  func(o *ncn.Order) { o.Image = &ncn.ImageRef{Path: "debian", Version: "13"} },
-		"hostile image":    func(o *ncn.Order) { o.Image = &ncn.ImageRef{Path: "debian", Version: "12\nerase x"} },
-		"not allowed":      func(o *ncn.Order) { o.Node.Addr = "10.78.0.11" },
-		"address of other": func(o *ncn.Order) { o.Host = (&ncn.Site{Inventory: twins}).Host("n1") },
+	for name, change := range map[string]func(*ncn.InstallOrder){
+		"keeps data":       func(o *ncn.InstallOrder) { o.KeepsData = true },
+		"global data":      func(o *ncn.InstallOrder) { o.GlobalData = map[string]any{"a": 1} },
+		"no disk":          func(o *ncn.InstallOrder) { o.Erase = nil },
+		"device name":      func(o *ncn.InstallOrder) { o.Erase[0].ID = "/dev/sda" },
+		"erased and kept":  func(o *ncn.InstallOrder) { o.Keep = o.Erase },
+		"unknown image":    func(o *ncn.InstallOrder) { o.Image = &ncn.ImageRef{Path: "suse", Version: "16"} },
+		"unknown version":  func(o *ncn.InstallOrder) { o.Image = &ncn.ImageRef{Path: "debian", Version: "13"} },
+		"hostile image":    func(o *ncn.InstallOrder) { o.Image = &ncn.ImageRef{Path: "debian", Version: "12\nerase x"} },
+		"not allowed":      func(o *ncn.InstallOrder) { o.Node.Addr = "10.78.0.11" },
+		"address of other": func(o *ncn.InstallOrder) { o.Host = (&ncn.Site{Inventory: twins}).Host("n1") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, func(c *Config) { c.Server.Allow = []netip.Prefix{netip.MustParsePrefix("10.77.0.0/24")} })
 			o := newOrder("r1")
-			must(t, s.Check(t.Context(), ncn.Order{Node: o.Node})) // as CheckBootable asks
+			must(t, s.Check(t.Context(), ncn.InstallOrder{Node: o.Node})) // as CheckBootable asks
 			change(&o)
 			if err := s.Check(t.Context(), o); err == nil || lifecycle.KindOf(err).Temporary() {
 				t.Errorf("got %v, want a refusal", err)
@@ -439,7 +439,7 @@ func TestCheckRefusesOrders(t *testing.T) {
 }
 
 func TestAddressOfAnArmedNodeIsRefused(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		must(t, s.Arm(ctx, o))
 		twin := newOrder("r2")
 		twin.Node.Name = "n2"
@@ -448,7 +448,7 @@ func TestAddressOfAnArmedNodeIsRefused(t *testing.T) {
 }
 
 func TestArmNeedsARunInTheSameJournal(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		wantKind(t, s.Arm(t.Context(), o), lifecycle.Invalid)
 		wantKind(t, newSite(t).Check(ctx, o), lifecycle.Precondition)
 		o.Node.Name = "n2"

@@ -133,7 +133,7 @@ func TestUnreadableDirIsTemporaryAndEmptyFileIsNot(t *testing.T) {
 }
 
 func TestFAIGetsExecutableHooks(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.Order) {
+	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		must(t, s.Arm(ctx, o))
 		archive := tar.NewReader(strings.NewReader(s.wantStatus(http.StatusOK, "/boot/fai/debian.tar", "")))
 		modes := map[string]int64{}

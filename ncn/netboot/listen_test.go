@@ -66,7 +66,7 @@ func TestPortOfAStrangerIsRefused(t *testing.T) {
 	stranger := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer stranger.Close()
 	s, o := newSite(t, listenAt(stranger.Listener.Addr().String())), newOrder("r1")
-	wantKind(t, s.Check(t.Context(), ncn.Order{Node: o.Node}), lifecycle.Precondition)
+	wantKind(t, s.Check(t.Context(), ncn.InstallOrder{Node: o.Node}), lifecycle.Precondition)
 	wantKind(t, s.Serve(t.Context()), lifecycle.Precondition)
 	s.inRun(o, func(ctx context.Context) { wantKind(t, s.Arm(ctx, o), lifecycle.Precondition) })
 	wantKind(t, newSite(t, listenAt("192.0.2.1:8080")).Check(t.Context(), o), lifecycle.Precondition)

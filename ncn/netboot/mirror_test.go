@@ -15,7 +15,7 @@ const mirrorDisks = plainDisks + `/dev/nvme0n1 disk /dev/nvme0n1 2048 - SECOND
 /dev/sdc disk /dev/sdc 2048 - FURTHER
 `
 
-func newMirrorOrder(mirror int) ncn.Order {
+func newMirrorOrder(mirror int) ncn.InstallOrder {
 	o := newOrder("r1")
 	o.Erase = append(o.Erase, ncn.Disk{ID: "serial-SECOND"}, ncn.Disk{ID: "serial-FURTHER"})
 	o.Mirror = mirror

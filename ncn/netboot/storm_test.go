@@ -67,7 +67,7 @@ func TestStorm(t *testing.T) {
 }
 
 type stormNode struct {
-	order    ncn.Order
+	order    ncn.InstallOrder
 	run      chan context.Context // yields the context of the run's step
 	identity string
 }

@@ -32,6 +32,6 @@
 // The Runner keeps one connection per node and runs up to [Config.MaxSessions] commands on it. If
 // the server allows fewer sessions than that, the Runner opens additional connections.
 //
-// See [Runner.Run] for the error kinds, and [Runner.KeepHostKeys] for reinstalled nodes. Package
+// See [Runner.Run] for the error kinds, and [Runner.SetHostKeys] for reinstalled nodes. Package
 // fakes/fakessh provides a server for tests.
 package sshrun

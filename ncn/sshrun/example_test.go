@@ -55,7 +55,7 @@ func ExampleRunner_Run() {
 	_, err = exec.Run(ctx, node, greet)
 	fmt.Println("before its key is known:", lifecycle.KindOf(err))
 
-	if err := exec.KeepHostKeys(ctx, node, []string{world.Machine("ncn-w001").PublicHostKey()}); err != nil {
+	if err := exec.SetHostKeys(ctx, node, []string{world.Machine("ncn-w001").PublicHostKey()}); err != nil {
 		log.Fatal(err)
 	}
 	result, err := exec.Run(ctx, node, greet)

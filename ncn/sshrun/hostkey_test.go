@@ -250,7 +250,7 @@ func TestPinsAndRotation(t *testing.T) {
 	require.ErrorIs(t, run(), lifecycle.Denied, "a connection that only a plan's key opened must not serve others")
 
 	require.NoError(t, run(newLine))
-	require.NoError(t, r.KeepHostKeys(t.Context(), s.asNode(), []string{newLine}))
+	require.NoError(t, r.SetHostKeys(t.Context(), s.asNode(), []string{newLine}))
 	n = dials()
 	require.NoError(t, run())
 	require.Equal(t, n+1, dials(), "keeping keys ends the use of older connections")

@@ -24,7 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// KeepHostKeys implements [lifecycle.Runner]. It rewrites [Config.KnownHosts] so that keys
+// SetHostKeys implements [lifecycle.Runner]. It rewrites [Config.KnownHosts] so that keys
 // are the only plain host keys for the node's name and address. If [Config.SharedKeys] is set, the
 // keys are stored there instead. Later commands use a new connection to the node.
 //
@@ -36,7 +36,7 @@ import (
 // Errors: [lifecycle.Invalid] for unreadable keys or an unreadable file; [lifecycle.Denied] for a
 // key that the file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends
 // while waiting for the lock. In all these cases the file is unchanged.
-func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
+func (r *Runner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	p, err := r.peerFromNode(node)
 	if err != nil {
 		return err
@@ -55,7 +55,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	case r.rewriteLock <- struct{}{}:
 		defer func() { <-r.rewriteLock }()
 	case <-ctx.Done():
-		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is unchanged",
+		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another SetHostKeys: %w; the file is unchanged",
 			context.Cause(ctx))
 	}
 

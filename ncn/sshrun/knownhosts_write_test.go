@@ -121,7 +121,7 @@ func TestKeepHostKeys(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("[10.1.1.4]:2222 "+a+"ncn-w002 "+a), 0o640))
 	require.NoError(t, os.Symlink(file, dir+"/link"))
 	r := newKnownHostsRunner(t, dir+"/link")
-	require.NoError(t, r.KeepHostKeys(t.Context(), node, []string{b, a}))
+	require.NoError(t, r.SetHostKeys(t.Context(), node, []string{b, a}))
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, "ncn-w002 "+a+"[ncn-w001]:2222,[10.1.1.4]:2222 "+b+"[ncn-w001]:2222,[10.1.1.4]:2222 "+a,
@@ -161,14 +161,14 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "known_hosts")
 			require.NoError(t, os.WriteFile(file, []byte(tt.before), 0o600))
-			err := newKnownHostsRunner(t, file).KeepHostKeys(t.Context(), tt.node, tt.keys)
+			err := newKnownHostsRunner(t, file).SetHostKeys(t.Context(), tt.node, tt.keys)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.Equal(t, tt.before, string(text))
 		})
 	}
-	require.ErrorIs(t, newKnownHostsRunner(t, "").KeepHostKeys(t.Context(), node, []string{a}), lifecycle.Invalid)
+	require.ErrorIs(t, newKnownHostsRunner(t, "").SetHostKeys(t.Context(), node, []string{a}), lifecycle.Invalid)
 }
 
 // Two Runners, like two processes, can store the keys of many nodes in one file concurrently.
@@ -179,7 +179,7 @@ func TestKeepHostKeysIsSerialized(t *testing.T) {
 	for i := range 20 {
 		wg.Go(func() {
 			node := lifecycle.Node{Name: "ncn-w0" + string(rune('a'+i))}
-			require.NoError(t, runners[i%2].KeepHostKeys(t.Context(), node,
+			require.NoError(t, runners[i%2].SetHostKeys(t.Context(), node,
 				[]string{authorizedKeyLine(keyFromSeed(t, node.Name))}))
 		})
 	}
@@ -201,7 +201,7 @@ func TestALockHeldElsewhereEndsWithTheContext(t *testing.T) {
 		begin := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err = newKnownHostsRunner(t, file).KeepHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"},
+		err = newKnownHostsRunner(t, file).SetHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"},
 			[]string{authorizedKeyLine(keyFromSeed(t, "a"))})
 		require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 		require.Equal(t, time.Second, time.Since(begin))

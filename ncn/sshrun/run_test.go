@@ -39,7 +39,7 @@ func (s *testServer) newRunner(t *testing.T, change ...func(*sshrun.Config)) *ss
 	}
 	r := sshrun.New(cfg)
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
-	require.NoError(t, r.KeepHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
+	require.NoError(t, r.SetHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
 	return r
 }
 
@@ -551,7 +551,7 @@ func runInSynctest(
 		r := sshrun.New(sshrun.Config{
 			Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: known, Dial: s.dialInMemory,
 		})
-		require.NoError(t, r.KeepHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
+		require.NoError(t, r.SetHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
 		test(t, s, r)
 		require.NoError(t, r.Close())
 		s.closeAllConns()

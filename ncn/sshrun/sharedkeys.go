@@ -14,8 +14,8 @@ import (
 // HostKeyStore stores host keys in authorized_keys format, so that several controllers can share
 // them. The journal of package etcdjournal implements HostKeyStore.
 type HostKeyStore interface {
-	// KeepHostKeys durably replaces the node's keys.
-	KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error
+	// SetHostKeys durably replaces the node's keys.
+	SetHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error
 	// HostKeys returns the keys most recently stored for the node, if any.
 	HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error)
 }
@@ -53,7 +53,7 @@ func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.Pub
 		}
 		lines = append(lines, formatAuthorizedKey(key))
 	}
-	err = r.cfg.SharedKeys.KeepHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()}, lines)
+	err = r.cfg.SharedKeys.SetHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()}, lines)
 	return lifecycle.Wrap(err, p.name)
 }
 

@@ -24,7 +24,7 @@ func (s *keyStore) HostKeys(_ context.Context, node lifecycle.Node) ([]string, e
 	return s.keys[node.Name], s.err
 }
 
-func (s *keyStore) KeepHostKeys(_ context.Context, node lifecycle.Node, keys []string) error {
+func (s *keyStore) SetHostKeys(_ context.Context, node lifecycle.Node, keys []string) error {
 	s.keys[node.Name] = keys
 	return nil
 }
@@ -53,9 +53,9 @@ func TestSharedKeys(t *testing.T) {
 
 	require.NoError(t, logIn(before))
 	require.ErrorIs(t, logIn(after), lifecycle.Denied)
-	require.ErrorIs(t, newController().KeepHostKeys(t.Context(), after.asNode(), []string{authorizedKeyLine(revoked)}),
+	require.ErrorIs(t, newController().SetHostKeys(t.Context(), after.asNode(), []string{authorizedKeyLine(revoked)}),
 		lifecycle.Denied)
-	require.NoError(t, newController().KeepHostKeys(t.Context(), after.asNode(),
+	require.NoError(t, newController().SetHostKeys(t.Context(), after.asNode(),
 		[]string{authorizedKeyLine(installed)}))
 	require.NoError(t, logIn(after))
 	require.ErrorIs(t, logIn(before), lifecycle.Denied, "the key in the file no longer counts")

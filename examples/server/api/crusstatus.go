@@ -33,7 +33,7 @@ type CrusStatus struct {
 
 // summarizeCRUSSession converts a job to a CRUS status. The job must have been read with
 // [job.WithSteps]. The messages name the nodes that failed, were skipped, or remain out of service.
-// With the order [crus.InSteps], the other messages use the wording of the original CRUS.
+// With the order [crus.OrderSteps], the other messages use the wording of the original CRUS.
 func summarizeCRUSSession(j job.Status) CrusStatus {
 	spec, _ := job.SpecOf[crus.Spec](j)
 	s := CrusStatus{
@@ -52,7 +52,7 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 	}
 	if slices.ContainsFunc(j.Hosts, hasHostStarted) {
 		s.State = crusUpdating
-		if spec.Order == crus.AsFree {
+		if spec.Order == crus.OrderAsFree {
 			s.addNodeSummaryMessages(j.Hosts)
 		} else {
 			s.addFailureMessages(j.Hosts[:len(j.Hosts)-len(upgraded)]) // initially deferred, so not in any step
@@ -72,7 +72,7 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 	s.State, s.Completed = crusReady, true
 	switch {
 	case j.State == lifecycle.StateDone:
-		if spec.Order != crus.AsFree {
+		if spec.Order != crus.OrderAsFree {
 			s.addMessage("No nodes in step %d: moving to CLEANUP", len(steps))
 		}
 		s.addMessage("Upgrade Session Completed")

@@ -97,7 +97,7 @@ func TestCRUSRequestNamesWrongFields(t *testing.T) {
 	s, err = parse([]byte(
 		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,"reboot_current":true,`, 1)))
 	require.NoError(t, err)
-	require.Equal(t, []any{crus.AsFree, 90, 5, true}, []any{s.Order, s.MaxDraining, s.MaxFailed, s.RebootCurrent})
+	require.Equal(t, []any{crus.OrderAsFree, 90, 5, true}, []any{s.Order, s.MaxDraining, s.MaxFailed, s.RebootCurrent})
 	for _, tt := range []struct{ from, to, field string }{
 		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"},
 		{`30`, `1.5`, "upgrade_step_size"},

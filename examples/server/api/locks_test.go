@@ -66,7 +66,7 @@ func rebootInParallel(t *testing.T, nodes string) {
 	rebootLast := sync.OnceFunc(func() {
 		p, _ := e.preview(t, forNodes(`{"op": "reboot", "hosts": ["`+hosts[last]+`"]}`))
 		assert.Empty(t, p.Refusal)
-		assert.NotEmpty(t, p.Details.Nodes[0].WaitsFor)
+		assert.NotEmpty(t, p.Details.Nodes[0].WaitReason)
 		e.await(t, 200, "POST /ncn/reboot", `{"dryRun": true, "hosts": ["`+hosts[last]+`"]}`)
 		reboot(hosts[last:])
 	})

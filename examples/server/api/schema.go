@@ -67,7 +67,7 @@ var enums = map[reflect.Type][]any{
 		ncn.LockSkipped, ncn.LockDrained,
 	},
 	reflect.TypeFor[ncn.Op]():     toValues(ncn.Ops()),
-	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
+	reflect.TypeFor[crus.Order](): {crus.OrderSteps, crus.OrderAsFree},
 }
 
 func toValues[T any](list []T) (values []any) {

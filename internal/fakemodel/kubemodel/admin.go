@@ -79,7 +79,7 @@ func (k *Cluster) runWithoutDelays(f func()) {
 }
 
 // AddBudget implements [memkube.Admin].
-func (d Admin) AddBudget(b kube.Budget) {
+func (d Admin) AddBudget(b kube.PodDisruptionBudget) {
 	d.withLockedCluster(func(k *Cluster) {
 		b.Namespace = cmp.Or(b.Namespace, "default")
 		if k.budgets.findItem(b.Namespace, b.Name) == nil {

@@ -34,7 +34,7 @@ func (k *Cluster) updateBudgetStatus(it *item) {
 // countBudgetPods returns a budget's numbers of expected, healthy and required pods. Percentages
 // are of the pods that the controllers want, and are rounded up. Pods without a controller are not
 // counted there.
-func (k *Cluster) countBudgetPods(b *kube.Budget) (expected, healthy, desired int) {
+func (k *Cluster) countBudgetPods(b *kube.PodDisruptionBudget) (expected, healthy, desired int) {
 	pods, wanted := 0, 0
 	var sets []*workload
 	for _, it := range k.pods.inNamespace(b.Namespace) {
@@ -101,7 +101,7 @@ func (k *Cluster) evictionRefusalReason(it *item) string {
 	if !p.Deleting.IsZero() || p.IsFinished() || p.Phase == kube.Pending {
 		return ""
 	}
-	var found *kube.Budget
+	var found *kube.PodDisruptionBudget
 	for _, b := range k.budgets.inNamespace(it.namespace) {
 		if !labelsel.Matches(b.rec.Budget.Selector, p.Labels) {
 			continue

@@ -191,8 +191,8 @@ func (f client) DryRun() kube.DryRunner { return client{f.s.DryRun()} }
 func (client) EvictionSemaphore() chan struct{} { return nil }
 
 // Budgets implements [kube.Pods].
-func (f client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
-	var budgets []kube.Budget
+func (f client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
+	var budgets []kube.PodDisruptionBudget
 	q := Query{Group: "policy", Resource: "poddisruptionbudgets", Namespace: namespace}
 	_, err := f.s.forEachObject(ctx, q, "", func(_ *Cluster, r *record) { budgets = append(budgets, *r.Budget) })
 	return budgets, err

@@ -120,7 +120,7 @@ func (k *Cluster) addKubeadmWorkloads(workers int) {
 	}, "registry.k8s.io/coredns/coredns:v1.12.1")
 	add(memkube.Workload{Kind: deployment, Namespace: "default", Name: "web", Replicas: min(3, workers)}, "nginx:1.29")
 	if workers > 1 {
-		budget := kube.Budget{
+		budget := kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}},
 		}
@@ -131,7 +131,7 @@ func (k *Cluster) addKubeadmWorkloads(workers int) {
 // addSampleWorkloads adds a few services. They are small enough to drain one node after the other.
 func (k *Cluster) addSampleWorkloads(n int) {
 	const services = "services"
-	budget := func(b kube.Budget, name string, labels map[string]string) {
+	budget := func(b kube.PodDisruptionBudget, name string, labels map[string]string) {
 		b.Meta, b.Selector = kube.Meta{Namespace: services, Name: name}, &kube.Selector{MatchLabels: labels}
 		k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
 	}
@@ -140,7 +140,7 @@ func (k *Cluster) addSampleWorkloads(n int) {
 		memkube.Workload{Kind: deployment, Namespace: services, Name: "cray-bss", Replicas: n, Labels: labels},
 	)
 	if n > 1 {
-		budget(kube.Budget{MinAvailable: "1"}, "cray-bss", labels)
+		budget(kube.PodDisruptionBudget{MinAvailable: "1"}, "cray-bss", labels)
 	}
 
 	labels = map[string]string{"app": "etcd", "etcd_cluster": "cray-bos-etcd"}
@@ -150,7 +150,7 @@ func (k *Cluster) addSampleWorkloads(n int) {
 			Containers: []kube.Container{{
 				Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}},
 	)
-	budget(kube.Budget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
+	budget(kube.PodDisruptionBudget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
 	if k.cfg.EtcdClusterObjects {
 		k.addObject(k.findTable("etcd.database.coreos.com", "etcdclusters"),
 			kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{

@@ -21,7 +21,7 @@ type AnyObject struct {
 	Group, Version, Resource string // "", "v1", "pods"
 	Node                     *kube.Node
 	Pod                      *kube.Pod
-	Budget                   *kube.Budget
+	Budget                   *kube.PodDisruptionBudget
 	Object                   *kube.Object
 }
 

@@ -275,7 +275,7 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 }
 
 // addBudget writes the budget in the form that the server has: Kubernetes 1.20 has only v1beta1.
-func (s *apiServer) addBudget(ctx context.Context, want kube.Budget) error {
+func (s *apiServer) addBudget(ctx context.Context, want kube.PodDisruptionBudget) error {
 	var err error
 	for _, version := range []string{"v1", "v1beta1"} {
 		body, _ := json.Marshal(map[string]any{
@@ -301,7 +301,7 @@ func (s *apiServer) addBudget(ctx context.Context, want kube.Budget) error {
 
 // waitForBudgetStatus waits until the disruption controller has processed the budget. Until then,
 // the API server refuses every eviction of the budget's pods.
-func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b kube.Budget) error {
+func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b kube.PodDisruptionBudget) error {
 	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, patience, true,
 		func(ctx context.Context) (bool, error) {
 			body, err := s.admin.RESTClient().Get().
@@ -327,7 +327,7 @@ func (s *apiServer) testDrain(t *testing.T) {
 			kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name, Labels: labels, Owners: []kube.Owner{owner}},
 				Node: "ncn-w001", Phase: kube.Running}))
 	}
-	require.NoError(t, s.addBudget(ctx, kube.Budget{
+	require.NoError(t, s.addBudget(ctx, kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
 		Selector: &kube.Selector{MatchLabels: labels},
 	}))

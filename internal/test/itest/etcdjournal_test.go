@@ -404,7 +404,7 @@ func testSharedHostKeys(t *testing.T, e *etcdNodes) {
 	j, other := openJournal(t, cfg), openJournal(t, cfg)
 	for _, want := range [][]string{nil, {"ssh-ed25519 AAAA", "ssh-rsa BBBB"}, {"ssh-ed25519 CCCC"}} {
 		if want != nil {
-			require.NoError(t, j.KeepHostKeys(t.Context(), node, want))
+			require.NoError(t, j.SetHostKeys(t.Context(), node, want))
 		}
 		keys, err := other.HostKeys(t.Context(), node)
 		require.NoError(t, err)

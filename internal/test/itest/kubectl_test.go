@@ -129,7 +129,7 @@ func newServiceCluster(t *testing.T) (*fakes.Cluster, kubectl) {
 		Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 2, On: on, StopTime: time.Millisecond,
 	})
 	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent"})
-	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "web"}, MaxUnavailable: "1",
+	k.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "web"}, MaxUnavailable: "1",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
 	config, _ := serveKube(t, fakekube.Config{Cluster: w})
 	return w, kubectl{t, config}
@@ -265,7 +265,7 @@ func TestKubectlDrains(t *testing.T) {
 // A budget that allows nothing: kubectl shows the server's words, and keeps trying.
 func TestKubectlIsBlocked(t *testing.T) {
 	w, k := newServiceCluster(t)
-	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
+	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
 	drain := k.newCommand("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data")
 	stderr, err := drain.StderrPipe()
@@ -306,7 +306,7 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 		}
 		k.AddWorkload(set)
 		if maybe(50) {
-			budget := kube.Budget{Meta: kube.Meta{Namespace: "services", Name: set.Name}, MaxUnavailable: "1",
+			budget := kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: set.Name}, MaxUnavailable: "1",
 				Selector: &kube.Selector{MatchLabels: map[string]string{"app": set.Name}}}
 			if set.Replicas > 1 && maybe(50) {
 				budget.MaxUnavailable, budget.MinAvailable = "", "50%"

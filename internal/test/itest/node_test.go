@@ -341,8 +341,8 @@ func (r withFakeS3) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Co
 	return r.node.Run(ctx, node, c)
 }
 
-func (withFakeS3) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (withFakeS3) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (withFakeS3) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (withFakeS3) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 // Node and Nodes make n a [lifecycle.Inventory].
 func (n *node) Node(ctx context.Context, name string) (lifecycle.Node, error) {

@@ -109,7 +109,7 @@ func rebootASAP(l *slurmLab) (verified time.Time) {
 func rebootBySession(l *slurmLab) (verified time.Time) {
 	c := slurmCase{l, crus.Session{
 		Spec: crus.Spec{
-			Partition: "batch", Order: crus.AsFree, UpgradeStepSize: benchNodes, WorkloadManagerType: "slurm",
+			Partition: "batch", Order: crus.OrderAsFree, UpgradeStepSize: benchNodes, WorkloadManagerType: "slurm",
 		},
 		WLM: slurm.New(slurm.Config{Runner: l}),
 	}}

@@ -32,7 +32,7 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 	t.Parallel()
 	l := startSlurm(t, []string{nodeA, nodeB}, conf...)
 	return &slurmCase{l, crus.Session{
-		Spec: crus.Spec{Partition: "batch", Order: crus.AsFree, UpgradeStepSize: 2, WorkloadManagerType: "slurm"},
+		Spec: crus.Spec{Partition: "batch", Order: crus.OrderAsFree, UpgradeStepSize: 2, WorkloadManagerType: "slurm"},
 		Boot: l, WLM: slurm.New(slurm.Config{Runner: l}), PollInterval: time.Second, SettleTime: time.Second,
 	}}
 }

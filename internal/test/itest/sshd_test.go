@@ -314,7 +314,7 @@ func TestSSHDKeepHostKeys(t *testing.T) {
 	announced.HostKeys = []string{formatPublicKey(s.host.PublicKey())}
 	_, err := r.Run(testContext(t), s.asNode(), announced)
 	require.NoError(t, err, "the plan's own pin comes before the file")
-	require.NoError(t, r.KeepHostKeys(testContext(t), s.asNode(), announced.HostKeys))
+	require.NoError(t, r.SetHostKeys(testContext(t), s.asNode(), announced.HostKeys))
 	requireHello(t, r, s)
 	requireHello(t, s.newRunner(t, use), s) // another program that reads the file
 

@@ -73,7 +73,7 @@ var knownBugs = []knownBug{
 		"I2", func(t *testing.T, w *fakes.Cluster) {
 			w.Misroute(node, "ncn-w002")
 			keeper := w.Exec()
-			require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node},
+			require.NoError(t, keeper.SetHostKeys(t.Context(), lifecycle.Node{Name: node},
 				[]string{w.Machine("ncn-w002").PublicHostKey()}))
 			runPlainRebuild(t, w)
 		}},
@@ -191,7 +191,7 @@ var knownBugs = []knownBug{
 	}},
 	{"delete-for-eviction", "cray-site-init drains by deleting every pod that a disruption budget covers", "I8",
 		func(t *testing.T, w *fakes.Cluster) {
-			w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{
+			w.Kubernetes().AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{
 				Namespace: "services", Name: "never",
 			}, MaxUnavailable: "0",
 				Selector: &kube.Selector{MatchLabels: addSingleReplicaPod(w).Labels}})

@@ -106,7 +106,7 @@ func InstallByHand(t *testing.T, w *fakes.Cluster, node string) {
 	w.RunDueTimers()
 	require.NoError(t, bss.DisarmDiskWipe(ctx, w.BSS(), m.XName()))
 	keeper := w.Exec()
-	require.NoError(t, keeper.KeepHostKeys(ctx, lifecycle.Node{Name: node}, []string{m.PublicHostKey()}))
+	require.NoError(t, keeper.SetHostKeys(ctx, lifecycle.Node{Name: node}, []string{m.PublicHostKey()}))
 }
 
 func RepairsOf(t *testing.T, site *ncn.Site, host string) []ncn.Problem {

@@ -91,7 +91,7 @@ func (f *countedSite) addPods(t *testing.T) {
 			app.On = append(app.On, f.workers[(i*app.Replicas+j)%len(f.workers)])
 		}
 		k.AddWorkload(app)
-		k.AddBudget(kube.Budget{
+		k.AddBudget(kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: app.Namespace, Name: app.Name}, MaxUnavailable: "30%",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": app.Name}},
 		})

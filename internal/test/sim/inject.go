@@ -287,7 +287,7 @@ func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
 	if err != nil {
 		return ""
 	}
-	_ = s.cluster.Exec().KeepHostKeys(context.Background(), node, []string{m.PublicHostKey(), other.PublicHostKey()})
+	_ = s.cluster.Exec().SetHostKeys(context.Background(), node, []string{m.PublicHostKey(), other.PublicHostKey()})
 	s.cluster.Misroute(m.Name(), other.Name())
 	if f.randomBelow(2) == 0 {
 		s.scheduleAfter(f.randomDuration(time.Second, time.Hour), func() { s.cluster.Misroute(m.Name(), m.Name()) })

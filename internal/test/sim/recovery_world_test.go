@@ -264,7 +264,7 @@ func (w *nodeModel) refusesLogin() bool {
 func (w *nodeModel) repairAccess() {
 	w.actManually("repair the access", false, func() {
 		w.lockedOutOf = 0
-		require.NoError(w.t, w.cluster.Exec().KeepHostKeys(w.ctx,
+		require.NoError(w.t, w.cluster.Exec().SetHostKeys(w.ctx,
 			lifecycle.Node{Name: w.node}, []string{w.machine.PublicHostKey()}))
 	})
 }

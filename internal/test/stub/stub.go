@@ -26,8 +26,8 @@ func (r Runner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) 
 	return lifecycle.Result{Stdout: []byte(out), HostKey: HostKey}, err
 }
 
-// KeepHostKeys stores nothing.
-func (Runner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+// SetHostKeys stores nothing.
+func (Runner) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
 
 // JumpHostBootIDs returns none.
 func (Runner) JumpHostBootIDs(context.Context) []string { return nil }

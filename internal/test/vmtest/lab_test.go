@@ -146,7 +146,7 @@ func (h *nodeFixture) newScene(t *testing.T) *lab {
 	l := newLab(t.Context(), t, &own, func(layout fakes.Layout) *fakes.Cluster { return fakes.NewCluster(t, layout) })
 	require.NoError(t, l.vm.turnOn("installed"))
 	fakeaccess.MachineOf(l.machine).ReportUp(h.installed.Boot, h.installed.CmdLine, false)
-	require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.node, []string{h.installed.Key}))
+	require.NoError(t, l.exec.SetHostKeys(t.Context(), l.node, []string{h.installed.Key}))
 	l.runShell(fmt.Sprintf("date --set=@%d", time.Now().Unix()))
 	l.waitUntil("every node is ready", func() bool {
 		out, err := l.site.UnavailableNodes(t.Context())
@@ -292,7 +292,7 @@ func (l *lab) waitUp() boot {
 	l.t.Helper()
 	select {
 	case b := <-l.ups:
-		require.NoError(l.t, l.exec.KeepHostKeys(l.ctx, l.node, []string{b.Key}))
+		require.NoError(l.t, l.exec.SetHostKeys(l.ctx, l.node, []string{b.Key}))
 		return b
 	case <-l.ctx.Done():
 		l.t.Fatal("the node does not come up")

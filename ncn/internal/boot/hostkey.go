@@ -158,7 +158,7 @@ func KeepHostKey(ctx context.Context, m machine.Machine, key string) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
-	return m.Exec.KeepHostKeys(ctx, m.Node, []string{key})
+	return m.Exec.SetHostKeys(ctx, m.Node, []string{key})
 }
 
 // InspectNewSystem identifies a node that has booted since LastFetch, and may present a new host

@@ -24,8 +24,8 @@ func (r *cannedRunner) Run(context.Context, lifecycle.Node, lifecycle.Command) (
 	return lifecycle.Result{Stdout: []byte(response)}, nil
 }
 
-func (*cannedRunner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (*cannedRunner) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (*cannedRunner) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*cannedRunner) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -140,8 +140,8 @@ func (w *world) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) 
 	return lifecycle.Result{Stdout: []byte(out)}, nil
 }
 
-func (*world) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (*world) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (*world) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*world) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 func (w *world) render(script string) (out string) {
 	encode := func(v any) string { text, _ := json.Marshal(v); return string(text) }

@@ -115,8 +115,8 @@ func (w *world) Run(_ context.Context, _ lifecycle.Node, c lifecycle.Command) (l
 	return lifecycle.Result{Stdout: []byte("boot current\n")}, w.calls.Next()
 }
 
-func (*world) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (*world) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (*world) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*world) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 // runRows asks in the world of each row. Each call then fails in turn, and the response must be
 // that error.

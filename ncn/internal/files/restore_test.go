@@ -89,8 +89,8 @@ func (r shellRunner) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comm
 	return lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes()}, err
 }
 
-func (shellRunner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (shellRunner) JumpHostBootIDs(context.Context) []string                     { return nil }
+func (shellRunner) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (shellRunner) JumpHostBootIDs(context.Context) []string                    { return nil }
 
 // toolbox is a shell and the programs that it finds.
 type toolbox struct {

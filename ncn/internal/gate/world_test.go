@@ -82,7 +82,7 @@ type world struct {
 	probeErr  map[string]error
 	nodes     map[string]*kube.Node
 	pods      []kube.Pod
-	budgets   []kube.Budget
+	budgets   []kube.PodDisruptionBudget
 	record    string // the lock table
 	recordErr error
 	heartbeat func() time.Time
@@ -276,7 +276,7 @@ func podOn(node string, edits ...func(*kube.Pod)) change {
 func budgetAllows(disruptions int) change {
 	return func(w *world) {
 		meta := kube.Meta{Namespace: "shop", Name: fmt.Sprint("budget-", len(w.budgets))}
-		w.budgets = append(w.budgets, kube.Budget{Meta: meta, Selector: &kube.Selector{}, Allowed: disruptions})
+		w.budgets = append(w.budgets, kube.PodDisruptionBudget{Meta: meta, Selector: &kube.Selector{}, Allowed: disruptions})
 	}
 }
 
@@ -355,7 +355,7 @@ func (k worldKube) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error
 	return respond(k.world, kube.PodList{Pods: slices.DeleteFunc(slices.Clone(k.pods), isOther)})
 }
 
-func (k worldKube) Budgets(context.Context, string) ([]kube.Budget, error) {
+func (k worldKube) Budgets(context.Context, string) ([]kube.PodDisruptionBudget, error) {
 	return respond(k.world, k.budgets)
 }
 

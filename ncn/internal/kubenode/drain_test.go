@@ -134,7 +134,7 @@ func TestBlockedDrainIsMarkedAndUndone(t *testing.T) {
 	labels := map[string]string{"app": "db"}
 	budget := func(owners ...kube.Owner) change {
 		return func(w *world) {
-			w.cluster.Kubernetes().AddBudget(kube.Budget{
+			w.cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 				Meta:     kube.Meta{Namespace: "shop", Name: "db", Owners: owners},
 				Selector: &kube.Selector{MatchLabels: labels}, MaxUnavailable: "0",
 			})

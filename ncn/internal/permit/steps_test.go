@@ -107,7 +107,7 @@ func TestAdoptStepsFollowThePlan(t *testing.T) {
 
 type keyRefuser struct{ lifecycle.Runner }
 
-func (keyRefuser) KeepHostKeys(context.Context, lifecycle.Node, []string) error {
+func (keyRefuser) SetHostKeys(context.Context, lifecycle.Node, []string) error {
 	return lifecycle.Invalid
 }
 

@@ -68,7 +68,7 @@ func TestValidateWaitsForATest(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				w.FailGossTest("ncn-w001", title)
-				w.HealGossTest("ncn-w001", title, 10*time.Minute+time.Second)
+				w.FixGossTest("ncn-w001", title, 10*time.Minute+time.Second)
 				start := time.Now()
 				var seen []string
 				report, err := validateWithReport(t.Context(), rig.RecordWaits(w.Site().Host("ncn-w001"), &seen))

@@ -28,7 +28,7 @@ func pinWrongHostKey(t *testing.T, w *fakes.Cluster, s *ncn.Site, name string) (
 	require.NoError(t, err)
 	pinKeyOf := func(owner string) {
 		keys := []string{w.Machine(owner).PublicHostKey()}
-		require.NoError(t, w.Exec().KeepHostKeys(t.Context(), node, keys))
+		require.NoError(t, w.Exec().SetHostKeys(t.Context(), node, keys))
 	}
 	pinKeyOf("ncn-m001")
 	return func() { pinKeyOf(name) }

@@ -56,7 +56,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker), lifecycle.Incomplete)
 	})
 	run("the first boot is refused", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		s.Platform.CheckFirstBoot = func(context.Context, ncn.Order) error { return lifecycle.Precondition }
+		s.Platform.CheckFirstBoot = func(context.Context, ncn.InstallOrder) error { return lifecycle.Precondition }
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker), lifecycle.Incomplete)
 		require.Equal(t, 1, w.Machine("worker2").Generation())
 	})

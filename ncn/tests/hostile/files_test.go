@@ -63,7 +63,7 @@ type orderRecorder struct {
 	values *[]string
 }
 
-func (r orderRecorder) Check(ctx context.Context, o ncn.Order) error {
+func (r orderRecorder) Check(ctx context.Context, o ncn.InstallOrder) error {
 	*r.values = append(*r.values, o.UUID)
 	if o.Image != nil {
 		*r.values = append(*r.values, o.Image.String())

@@ -229,7 +229,7 @@ func (in *incident) blockDrainAfterAnEviction() {
 	k.AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "tenant", Name: "db", Replicas: 2, On: []string{in.node}, Pinned: true,
 	})
-	k.AddBudget(kube.Budget{
+	k.AddBudget(kube.PodDisruptionBudget{
 		Meta:     kube.Meta{Namespace: "tenant", Name: "db"},
 		Selector: &kube.Selector{}, MaxUnavailable: "1",
 	})

@@ -27,7 +27,7 @@ func listDeferredHosts(s job.Status) (names []string) {
 }
 
 func blockDNS(cluster *fakes.Cluster, _ *ncn.Site) {
-	cluster.Kubernetes().AddBudget(kube.Budget{
+	cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta:           kube.Meta{Namespace: "kube-system", Name: "dns"},
 		Selector:       &kube.Selector{MatchLabels: map[string]string{"k8s-app": "kube-dns"}},
 		MaxUnavailable: "0",

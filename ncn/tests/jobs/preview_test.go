@@ -128,7 +128,7 @@ func TestAwaitPreviewWaitsForTheDisruptionOfARunningJob(t *testing.T) {
 		w.Wait(time.Minute)
 		var cause string
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-m003"}, Role: ncn.AnyRole}
-		p, err := w.Site.AwaitPreview(t.Context(), w.Jobs(), spec, func(n ncn.NodePreview) { cause = n.WaitsFor },
+		p, err := w.Site.AwaitPreview(t.Context(), w.Jobs(), spec, func(n ncn.NodePreview) { cause = n.WaitReason },
 			job.SkipSteps(), job.SkipSchedule())
 		require.NoError(t, <-first)
 		require.NoError(t, err)

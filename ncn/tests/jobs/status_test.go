@@ -27,7 +27,7 @@ func TestBlockerIsInTheStatus(t *testing.T) {
 		cluster.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"worker1"},
 		})
-		cluster.Kubernetes().AddBudget(kube.Budget{
+		cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
 		})
 		id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}})

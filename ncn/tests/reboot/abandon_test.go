@@ -83,7 +83,7 @@ func (c plainCluster) addSingleDatabase(node string) {
 	owners := []kube.Owner{{APIVersion: "postgresql.cnpg.io/v1", Kind: "Cluster", Name: "db", Controller: true}}
 	labels := map[string]string{"cnpg.io/cluster": "db"}
 	c.k.AddPod(kube.Pod{Node: node, Meta: kube.Meta{Name: "db-1", Labels: labels, Owners: owners}})
-	c.k.AddBudget(kube.Budget{
+	c.k.AddBudget(kube.PodDisruptionBudget{
 		Meta:     kube.Meta{Name: "db-primary", Owners: owners},
 		Selector: &kube.Selector{MatchLabels: labels}, MinAvailable: "1",
 	})
@@ -254,7 +254,7 @@ func TestBudgetThatBlocksTheSecondPodIsRetriedOnceADay(t *testing.T) {
 				Replicas: 1, On: threeWorkers[:1], Pinned: true,
 			})
 		}
-		c.k.AddBudget(kube.Budget{
+		c.k.AddBudget(kube.PodDisruptionBudget{
 			Meta:     kube.Meta{Namespace: "tenant", Name: "db"},
 			Selector: &kube.Selector{MatchLabels: labels}, MaxUnavailable: "1",
 		})

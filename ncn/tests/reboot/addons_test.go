@@ -81,7 +81,7 @@ func (c plainCluster) install(w addOnWorkload) {
 		c.runOperator(workload)
 	}
 
-	budget := kube.Budget{
+	budget := kube.PodDisruptionBudget{
 		Meta:     kube.Meta{Namespace: "addon", Name: w.Name},
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": w.Name}},
 	}

@@ -27,7 +27,7 @@ import (
 // node.
 func addBlockingBudget(k memkube.Admin, node string) {
 	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 1, On: []string{node}})
-	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "user", Name: "db-never"}, MaxUnavailable: "0",
+	k.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "user", Name: "db-never"}, MaxUnavailable: "0",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
 }
 

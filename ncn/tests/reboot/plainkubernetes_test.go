@@ -127,7 +127,7 @@ func TestNoAdviceToOverrideAnOperatorsBudget(t *testing.T) {
 			Kind: "Deployment", Namespace: "rook-ceph", Name: "osd", Replicas: 1, On: []string{"ncn-w002"},
 		})
 		const budget = "rook-ceph-osd-host-ncn-w002"
-		c.k.AddBudget(kube.Budget{
+		c.k.AddBudget(kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: "rook-ceph", Name: budget}, MaxUnavailable: "0",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "osd"}},
 		})
@@ -326,7 +326,7 @@ func TestOnlyNodeRebootsWithoutADrain(t *testing.T) {
 		require.NoError(t, details.Nodes[0].Err)
 
 		c.k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2})
-		c.k.AddBudget(kube.Budget{
+		c.k.AddBudget(kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: "shop", Name: "web"}, MinAvailable: "1",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}},
 		})

@@ -370,7 +370,7 @@ func TestTimerBesideOrdinaryTrouble(t *testing.T) {
 		}},
 		"migrating VM with a budget": {"", func(c *timedCluster) {
 			pod := c.addPodOf("VirtualMachineInstance")
-			c.k.AddBudget(kube.Budget{
+			c.k.AddBudget(kube.PodDisruptionBudget{
 				Meta:     kube.Meta{Namespace: "user", Name: "kubevirt-disruption-budget-x"},
 				Selector: &kube.Selector{MatchLabels: pod.Labels}, MinAvailable: "1",
 			})

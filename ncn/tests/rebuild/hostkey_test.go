@@ -67,9 +67,9 @@ func (s *hostKeyFixture) Run(ctx context.Context, n lifecycle.Node, c lifecycle.
 	return r, err
 }
 
-func (s *hostKeyFixture) KeepHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
+func (s *hostKeyFixture) SetHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
 	s.stored = append(s.stored, keys...)
-	return s.Exec().KeepHostKeys(ctx, n, keys)
+	return s.Exec().SetHostKeys(ctx, n, keys)
 }
 
 func (*hostKeyFixture) JumpHostBootIDs(context.Context) []string { return nil }
@@ -85,7 +85,7 @@ func (s *hostKeyFixture) forgeInspectLine(line string) {
 // mismatchKey makes the known key differ from the machine's.
 func (s *hostKeyFixture) mismatchKey() {
 	other := []string{s.Machine("ncn-m001").PublicHostKey()}
-	require.NoError(s.t, s.Exec().KeepHostKeys(s.t.Context(),
+	require.NoError(s.t, s.Exec().SetHostKeys(s.t.Context(),
 		lifecycle.Node{Name: s.host.Name}, other))
 }
 
@@ -237,7 +237,7 @@ func TestNewHostKey(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		s.OnCall(nil, func(c fakes.Call) error {
-			if c.Op != fakes.KeepHostKeys {
+			if c.Op != fakes.SetHostKeys {
 				return nil
 			}
 			cancel()
@@ -304,7 +304,7 @@ func TestStrictHostKeySources(t *testing.T) {
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
 		require.Empty(t, s.stored)
 
-		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.PublicHostKey()}))
+		require.NoError(t, s.SetHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.PublicHostKey()}))
 		err = ncn.Rebuild(t.Context(), s.host, ncn.Worker, ncn.WithID("new"))
 		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "the announcement is stale")
 	})

@@ -206,7 +206,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 				keys := []string{w.Machine("ncn-w001").PublicHostKey(), w.Machine("ncn-w002").PublicHostKey()}
 				n, err := w.Node(t.Context(), "ncn-w001")
 				require.NoError(t, err)
-				require.NoError(t, w.Exec().KeepHostKeys(t.Context(), n, keys))
+				require.NoError(t, w.Exec().SetHostKeys(t.Context(), n, keys))
 				w.Misroute("ncn-w001", "ncn-w002")
 			},
 			"another machine responds as ncn-w001: it is ",

@@ -186,7 +186,7 @@ func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
 		"the permit is spent": func(p *rig.NodeFixture) {
 			p.MustRunOps(ncn.Restore)
 			other := []string{p.Cluster.Machine("ncn-m001").PublicHostKey()}
-			require.NoError(p.T, p.Exec().KeepHostKeys(p.T.Context(), lifecycle.Node{Name: p.Name}, other))
+			require.NoError(p.T, p.Exec().SetHostKeys(p.T.Context(), lifecycle.Node{Name: p.Name}, other))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -270,7 +270,7 @@ func TestRebootStorageNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
 		w.OnCall(nil, func(c fakes.Call) error {
-			if c.Op == fakes.KeepHostKeys {
+			if c.Op == fakes.SetHostKeys {
 				m := w.Machine(c.Host)
 				m.SetServiceEnabled("ceph.target", false)
 				time.AfterFunc(5*time.Minute, func() { m.SetServiceEnabled("ceph.target", true) })

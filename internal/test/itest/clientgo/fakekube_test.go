@@ -270,14 +270,14 @@ func TestEvict(t *testing.T) {
 		&policyv1beta1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "services", Name: web[1]}})
 	require.True(t, apierrors.IsBadRequest(err), err)
 
-	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
+	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
 	err = policy.Evict(ctx, newEviction("db-0", nil))
 	require.True(t, apierrors.IsTooManyRequests(err), err)
 	require.True(t, apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause), err)
 	require.EqualError(t, err, "Cannot evict pod as it would violate the pod's disruption budget.")
 
-	w.Kubernetes().AddBudget(kube.Budget{
+	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "services", Name: "two"}, MinAvailable: "1", Selector: &kube.Selector{},
 	})
 	err = policy.Evict(ctx, newEviction("db-0", nil))
