@@ -85,7 +85,7 @@ type BootState string
 const (
 	BootNone    BootState = ""        // no reboot is requested; Start may be called
 	BootPartial BootState = "partial" // interrupted after the node was touched; Start continues
-	BootRunning BootState = "running" // the request is queued or under way
+	BootRunning BootState = "running" // the request is queued or in progress
 	BootDone    BootState = "done"    // the boot service has done its part without an error
 	BootSkipped BootState = "skipped" // the boot service left the node out, and has not touched it
 	BootFailed  BootState = "failed"  // the node may be off, or run any image
@@ -140,7 +140,7 @@ type Node struct {
 	Responding bool // the node has registered and is reachable
 	Down       bool // the node gets no jobs until it is resumed, even if it responds
 	Invalid    bool // the node has registered with less hardware than is configured
-	Rebooting  bool // the workload manager has a reboot of its own pending or under way
+	Rebooting  bool // the workload manager has a reboot of its own pending or in progress
 	PoweringUp bool // the node is powering up for a job, which a drain would requeue
 	Asleep     bool // the node is powering down or powered down to save power
 

@@ -31,7 +31,7 @@ func (c *Cluster) checkNodeChange(by lifecycle.Execution, old, changed kube.Node
 		m.checkMayTakeOut(by.Run, plan)
 	}
 	if untaints && (isVerifying || by.Step == stepid.Untaint) {
-		m.verification.isUnderWay, m.verification.givenUpAt = true, time.Time{}
+		m.verification.isInProgress, m.verification.givenUpAt = true, time.Time{}
 	}
 	keepsCordon := (cordons || untaints) && changed.Unschedulable && maps.Equal(old.Labels, changed.Labels)
 	if isVerifying && !keepsCordon {

@@ -61,10 +61,10 @@ type verification struct {
 	changedBy string                  // the last run; empty once the node may take pods
 	scripts   map[string]*pendingItem // by command
 
-	isUnderWay bool       // a run has lifted the taint, and none has restarted the machine since
-	givenUpAt  time.Time  // when a run has ended without the verification, and has reached the API throughout
-	verifier   executorID // the last owner that has made a call in the verification
-	openSince  time.Time  // the first of its calls at which the node took pods
+	isInProgress bool       // a run has lifted the taint, and none has restarted the machine since
+	givenUpAt    time.Time  // when a run has ended without the verification, and has reached the API throughout
+	verifier     executorID // the last owner that has made a call in the verification
+	openSince    time.Time  // the first of its calls at which the node took pods
 }
 
 type pendingItem struct {
@@ -123,7 +123,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	if isPowerOp || !slices.Contains(plan.op.CheckStages(), ncn.Shutdown) {
 		return // the caller of a power operation decides when the node takes pods
 	}
-	p.changedBy, p.isUnderWay = call.By.Run, p.isUnderWay && isAction
+	p.changedBy, p.isInProgress = call.By.Run, p.isInProgress && isAction
 	for _, e := range slices.Concat(plan.facts.Actions, plan.facts.Checks) {
 		isDue := e.Before == ncn.Return || e.Before == ncn.NextNode ||
 			e.Phase != "" && e.Phase != ncn.BeforeDisruption && !e.Complete && e.LeftOut == ""
@@ -177,7 +177,7 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 	case step == stepid.Uncordon, strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
 		maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return plan.spec.Waive[d.Name] != "" })
 		if m.up && len(p.listPending(ncn.Return)) == 0 {
-			p.changedBy, p.isUnderWay = "", false
+			p.changedBy, p.isInProgress = "", false
 			maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return d.Before != ncn.NextNode })
 		}
 	case slices.Contains(plan.verificationSteps, step) && call.Name != "configmaps":
@@ -229,7 +229,7 @@ func (m *Machine) checkTakesNoPodsUnverified() {
 	switch {
 	case !m.isOpenUnverified():
 		p.openSince = time.Time{}
-	case !p.isUnderWay || isGivenUp:
+	case !p.isInProgress || isGivenUp:
 		m.c.addViolation("I20", "%s takes pods, although run %s has changed it, and no verification is under way",
 			m.node.Name, p.changedBy)
 	}

@@ -75,9 +75,9 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 		}
 	}
 	all = append(all, adviseOptions(status)...)
-	isUnderWay := status.State == lifecycle.StateOpen && status.Paused == "" && status.Activity != ActivityInterrupted
+	isInProgress := status.State == lifecycle.StateOpen && status.Paused == "" && status.Activity != ActivityInterrupted
 	return slices.DeleteFunc(append(all, s.adviseHowToContinue(status)...), func(a Advice) bool {
-		return isUnderWay && a.Remedy == RemedyContinue
+		return isInProgress && a.Remedy == RemedyContinue
 	})
 }
 

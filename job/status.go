@@ -358,8 +358,8 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 // isNeedlessContinue reports whether the advice is to continue this job although it is already
 // making progress.
 func (s Status) isNeedlessContinue(a Advice) bool {
-	isUnderWay := s.Owner != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
-	return isUnderWay && a.Remedy == RemedyContinue && cmp.Or(a.Job, s.ID) == s.ID
+	isInProgress := s.Owner != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
+	return isInProgress && a.Remedy == RemedyContinue && cmp.Or(a.Job, s.ID) == s.ID
 }
 
 func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error) {

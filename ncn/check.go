@@ -191,9 +191,9 @@ func (c Check) runOnce(ctx context.Context, t Task) error {
 	return err
 }
 
-// askAsGate runs the check once, within its timeout. A failure is a Precondition error, unless the
+// runAsGate runs the check once, within its timeout. A failure is a Precondition error, unless the
 // check could not produce a result.
-func (c Check) askAsGate(ctx context.Context, t Task) error {
+func (c Check) runAsGate(ctx context.Context, t Task) error {
 	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
 	defer cancel()
 	err := guard.Call("the check", func() error { return c.runOnce(within, t) })

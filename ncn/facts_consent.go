@@ -96,14 +96,15 @@ func (m serviceMark) hasReturnedBy(later serviceMark) bool {
 }
 
 // hasServedBy is like hasReturnedBy, but also counts a node that has stayed in service. If the node
-// already seemed alive when the operator consented, the consent lasts for permit.SightLifetime.
+// already seemed alive when the operator consented, the consent lasts for
+// permit.ObservationLifetime.
 func (m serviceMark) hasServedBy(later serviceMark) bool {
 	const timeToNoticeDeath = 10 * time.Minute
 	switch {
 	case m.hasReturnedBy(later):
 		return true
 	case later.Ready == "True":
-		return later.ReadAt.Sub(m.ReadAt) > permit.SightLifetime
+		return later.ReadAt.Sub(m.ReadAt) > permit.ObservationLifetime
 	}
 	hasChanged := later.Boot != "" && !later.Since.Equal(m.Since)
 	return hasChanged && later.Since.Sub(m.ReadAt) > timeToNoticeDeath
@@ -210,6 +211,6 @@ func (e consentEvidence) hasJobErasedSince(serial int) bool {
 // submitted, or last received consent for the node.
 func (b consentBasis) wasRebuiltByOtherJob(job string, p permit.State) bool {
 	newest := p.Newest
-	wasFoundHalfBuilt := newest.Grant <= b.SerialAtConsent && newest.SeenBy == job
-	return newest.Serial > b.SerialAtConsent && newest.Job != job && !wasFoundHalfBuilt
+	wasFoundPartiallyRebuilt := newest.Grant <= b.SerialAtConsent && newest.SeenBy == job
+	return newest.Serial > b.SerialAtConsent && newest.Job != job && !wasFoundPartiallyRebuilt
 }

@@ -102,7 +102,7 @@ func (b batch) adviseRevival(ctx context.Context, n NodeState, unreachable Unrea
 	cycle := Spec{Op: OpPowerCycle, Hosts: []string{n.Node}, Role: n.Role, Force: "the node hangs"}
 	switch {
 	case unreachable.MayBeInstalled:
-		return adviseCheck(n.Node, "if its console shows a boot under way, wait, then continue")
+		return adviseCheck(n.Node, "if its console shows a boot in progress, wait, then continue")
 	case n.BMC == "":
 		return adviseCheck(n.Node, "restart it by hand first"+gain)
 	case n.Power == power.On && n.Role == Storage && errors.Is(b.findRefusal(ctx, cycle), ErrBootRisksOSDs):

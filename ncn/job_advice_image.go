@@ -58,7 +58,7 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 	switch {
 	case isUnbooted:
 		step = b.completeConsent(ctx, spec, p.Disks, reason)
-		step = withCondition(step, "only if its console shows no boot under way")
+		step = withCondition(step, "only if its console shows no boot in progress")
 	case isUnresponsive:
 		step.Reason += "; " + lossReason
 	}
@@ -190,7 +190,7 @@ func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember,
 
 // adviseOverview corrects the service's advice to continue a job, without contacting any node.
 func (b batch) adviseOverview(ctx context.Context, s job.Status) []job.Advice {
-	if isUnderWay := s.Owner != "" && s.Paused == ""; isUnderWay {
+	if isInProgress := s.Owner != "" && s.Paused == ""; isInProgress {
 		// Programs poll a running job constantly, so skip the reads below.
 		return s.Advice
 	}
@@ -246,7 +246,7 @@ func (b batch) withCancelOfBadImage(ctx context.Context, s job.Status) []job.Adv
 		node, p, err := b.site.readPermit(ctx, h.Name)
 		if err == nil && awaitsNewImage(p) && b.site.isOnButUnreachable(ctx, node) {
 			cancel := adviseCancel(s, h.Name+" has not come back")[0]
-			cancel = withCondition(cancel, "only if its console shows no boot under way")
+			cancel = withCondition(cancel, "only if its console shows no boot in progress")
 			return append([]job.Advice{cancel}, withContinueAsAlternative(s.Advice, nil)...)
 		}
 	}

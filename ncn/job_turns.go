@@ -103,7 +103,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		return "", nil
 	case lifecycle.KindOf(err).Temporary() && b.shouldRetryReservation(t):
 		return err.Error(), nil // the API server may run on the node that this host is waiting for
-	case err != nil && t.mayUncordonUnclaimed(ctx):
+	case err != nil && t.mayUncordonWithoutReservation(ctx):
 		return "", nil
 	case err != nil:
 		return "", err
@@ -223,7 +223,7 @@ func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive 
 		stages = append(stages, NextNode)
 	}
 	p.uptime = nil
-	return p.askChecks(ctx, stages...)
+	return p.runChecks(ctx, stages...)
 }
 
 // noteIfSkipped records in the lock table that an operator has skipped the node in its job, so that

@@ -345,7 +345,7 @@ func (o nodeObservation) listProblems() []Problem {
 	wasContacted := o.state.Errors["node"] != "" || o.state.Power == power.Off
 	isUnderCordonOfRebuild := o.isMissing || slices.Contains(o.files.Last.Runs, o.state.CordonedBy)
 	isNotReturned := o.permit.Stage != permit.Spent || isUnderCordonOfRebuild
-	isHalfBuilt := o.permit.MayHaveErased(o.id) && isNotReturned
+	isPartiallyRebuilt := o.permit.MayHaveErased(o.id) && isNotReturned
 	bootInstalls := isStorage || o.state.Armed
 
 	switch isWiped := o.state.System == SystemWiped; {
@@ -359,7 +359,7 @@ func (o nodeObservation) listProblems() []Problem {
 	case isWiped:
 		rebuild.Description = "its disks are erased, and it is not armed for an installation"
 		return []Problem{rebuild}
-	case !isReachable && isHalfBuilt && wasContacted:
+	case !isReachable && isPartiallyRebuilt && wasContacted:
 		rebuild.Description = "its disks may be erased, and it is unreachable"
 		if o.permit.Stage == permit.Erased && !o.permit.HasBooted {
 			rebuild.Description = "its disks are erased, and it is unreachable"

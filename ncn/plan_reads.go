@@ -329,7 +329,7 @@ func (p *planner) readForRestart(ctx context.Context) (err error) {
 		}
 	}
 	if op.isOneOf(OpReboot, OpPowerCycle, OpPowerOn) {
-		return p.checkBootSparesOSDs(ctx)
+		return p.checkBootPreservesOSDs(ctx)
 	}
 	return nil
 }
@@ -774,12 +774,12 @@ func (p *planner) readBootID(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkBootSparesOSDs skips a boot that installs the node, which checkDisksWereListed covers.
-func (p *planner) checkBootSparesOSDs(ctx context.Context) error {
+// checkBootPreservesOSDs skips a boot that installs the node, which checkDisksWereListed covers.
+func (p *planner) checkBootPreservesOSDs(ctx context.Context) error {
 	if p.facts.installsSystem(p.spec.Op) {
 		return nil
 	}
-	return p.target().checkBootSparesOSDs(ctx, p.spec.Force != "")
+	return p.target().checkBootPreservesOSDs(ctx, p.spec.Force != "")
 }
 
 // readUnrestoredVolumes stores the volumes that are only in the backup of a partially rebuilt node,

@@ -83,7 +83,7 @@ func (t target) awaitsLaterOperation(ctx context.Context, isCordoned bool) bool 
 	if !isInRebuild || !isCordoned {
 		return false
 	}
-	return lifecycle.KindOf(t.checkNotHalfBuilt(ctx)) == lifecycle.Precondition
+	return lifecycle.KindOf(t.checkNotPartiallyRebuilt(ctx)) == lifecycle.Precondition
 }
 
 // isRunOfDisruption reports whether a run belongs to the node's current disruption.

@@ -217,7 +217,7 @@ func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
 // restoreFiles restores the node's files, and adds the Restored phase.
 func (n nodeComponents) restoreFiles(r *runbook) {
 	restore := n.files.RestoreStep()
-	restore.Precondition = step.ChainChecks(restore.Precondition, r.checkRestoreSparesPods)
+	restore.Precondition = step.ChainChecks(restore.Precondition, r.checkRestorePreservesPods)
 	r.addSteps(restore)
 	r.phase(Restored, nil, nil)
 }

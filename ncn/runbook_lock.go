@@ -262,7 +262,7 @@ func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 		return err
 	}
 	if e.Rebuilds && p.spec.Op.servicesNode() {
-		return p.newTarget().checkNotHalfBuilt(ctx)
+		return p.newTarget().checkNotPartiallyRebuilt(ctx)
 	}
 	return nil
 }

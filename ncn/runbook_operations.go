@@ -75,7 +75,7 @@ func (n nodeComponents) planUnlock(r *runbook) {
 		isFit = step.ChainChecks(isFit, n.checkNodeHealthy)
 	}
 	r.addPlanningChecks(func(ctx context.Context) error {
-		err := p.newTarget().checkNotHalfBuilt(ctx)
+		err := p.newTarget().checkNotPartiallyRebuilt(ctx)
 		if err != nil && !errors.Is(err, errUnseen) {
 			return err
 		}

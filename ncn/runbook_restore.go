@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/volume"
 )
 
-// checkRestoreSparesPods keeps [Restore] from replacing files under a running application. A
+// checkRestorePreservesPods keeps [Restore] from replacing files under a running application. A
 // continued rebuild needs the check too, because somebody may have uncordoned the node meanwhile.
-func (p *procedure) checkRestoreSparesPods(ctx context.Context) error {
+func (p *procedure) checkRestorePreservesPods(ctx context.Context) error {
 	mayHavePods := !isNil(p.site.Kube) && p.facts.Node.Role != lifecycle.Storage
 	isDrainedByPlan := p.spec.Op != OpRestore && !p.facts.Finishes
 	if isDrainedByPlan || !mayHavePods || p.spec.consent().accepts(lossInUse) {

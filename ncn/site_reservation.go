@@ -94,10 +94,11 @@ func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) 
 	return !c.spec.Op.has(returnsToService)
 }
 
-// mayUncordonUnclaimed reports whether an uncordon may continue while the lock table is read-only,
-// for example because a ConfigMap webhook needs the cordoned node. A run updates its lock before
-// each change, so a node that the table shows as unchanged is safe to return to service.
-func (c *requester) mayUncordonUnclaimed(ctx context.Context) bool {
+// mayUncordonWithoutReservation reports whether an uncordon may continue while the lock table is
+// read-only, for example because a ConfigMap webhook needs the cordoned node. A run updates its
+// lock before each change, so a node that the table shows as unchanged is safe to return to
+// service.
+func (c *requester) mayUncordonWithoutReservation(ctx context.Context) bool {
 	if !c.spec.Op.isOneOf(OpUncordon, OpUnlock) || c.spec.Force != "" {
 		return false
 	}

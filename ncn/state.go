@@ -22,7 +22,7 @@ type System string
 
 // The values of System. The zero value means unknown.
 const (
-	SystemOK              System = "ok"               // no rebuild is under way
+	SystemOK              System = "ok"               // no rebuild is in progress
 	SystemWiped           System = "wiped"            // the disks are erased
 	SystemWipedInUse      System = "wiped-in-use"     // a wipe has started, but Ceph is running
 	SystemAwaitingRestore System = "awaiting-restore" // a new system is running without the node's files
@@ -51,10 +51,11 @@ func (s state) seemsAlive() bool {
 
 func (s state) isWiped() bool { return s.System == SystemWiped }
 
-// isHalfBuilt reports whether a rebuild is known to have erased the node, and to be unfinished.
-func (s state) isHalfBuilt() bool { return s.System != "" && s.System != SystemOK }
+// isPartiallyRebuilt reports whether a rebuild is known to have erased the node, and to be
+// unfinished.
+func (s state) isPartiallyRebuilt() bool { return s.System != "" && s.System != SystemOK }
 
-func (s state) isBroken() bool { return s.isUnreachable() || s.isHalfBuilt() }
+func (s state) isBroken() bool { return s.isUnreachable() || s.isPartiallyRebuilt() }
 
 // serves reports whether the node may be in service.
 func (s state) serves() bool {

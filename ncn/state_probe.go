@@ -90,7 +90,7 @@ func (pr prober) probe(ctx context.Context) (seen observation) {
 		seen.isListed = seen.isListed || err != nil
 	}
 
-	if now := seen.state(); pr.sources&fromCluster != 0 && now.isHalfBuilt() && !now.isWiped() {
+	if now := seen.state(); pr.sources&fromCluster != 0 && now.isPartiallyRebuilt() && !now.isWiped() {
 		seen.isInUse = pr.mayGetWork(ctx, seen.id)
 	}
 	return seen

@@ -90,7 +90,7 @@ func TestInterrupt(t *testing.T) {
 	said.waitForText(t, "stopping at the next safe point")
 	release()
 	require.Equal(t, exitFailed, <-code, said.String())
-	require.Contains(t, said.String(), "power-on: done", "the step under way is brought to its end")
+	require.Contains(t, said.String(), "power-on: done", "the step in progress is brought to its end")
 	require.NotContains(t, said.String(), "boot-script: wait until")
 	require.Contains(t, said.String(), "stopped, and can be continued")
 	require.Contains(t, out.String(), "rebuild, paused")

@@ -82,8 +82,8 @@ func describe(v disruption.Verdict) string {
 
 func TestDecide(t *testing.T) {
 	script := disruption.PendingItem{Name: "flash", MayRun: true}
-	tainted, halfBuilt, returned := failed("wa2"), failed("wa2"), failed("wa2")
-	tainted.NeedsTaint, halfBuilt.Rebuilds, returned.Stage = true, true, disruption.Returned
+	tainted, partiallyRebuilt, returned := failed("wa2"), failed("wa2"), failed("wa2")
+	tainted.NeedsTaint, partiallyRebuilt.Rebuilds, returned.Stage = true, true, disruption.Returned
 	for _, tt := range []struct {
 		name        string
 		reservation disruption.Reservation
@@ -121,8 +121,8 @@ func TestDecide(t *testing.T) {
 		{"an heir beside another script", reservation("ma1", 1), with(failed("ma1"), failed("sa1", script)), "granted"},
 		{"a worker's heir beside a script", reservation("wa1", 1), with(failed("wa1"), failed("wa2", script)), "granted"},
 		{"an heir beside a barred node", reservation("wa1", 1), with(failed("wa1"), tainted), "stuck wa2"},
-		{"an heir beside a partially rebuilt node", reservation("wa1", 1), with(failed("wa1"), halfBuilt), "stuck wa2"},
-		{"the heir of a partially rebuilt node", reservation("wa2", 1), with(failed("wa1"), halfBuilt), "granted"},
+		{"an heir beside a partially rebuilt node", reservation("wa1", 1), with(failed("wa1"), partiallyRebuilt), "stuck wa2"},
+		{"the heir of a partially rebuilt node", reservation("wa2", 1), with(failed("wa1"), partiallyRebuilt), "granted"},
 		{"the heir of a node in service", reservation("wa2", 1), with(failed("wa1"), returned), "stuck wa1"},
 		{"a skipped worker has no heir", reservation("wa1", 1), with(skipped("wa1"), failed("wa2")), "stuck wa2"},
 		{"two scripts", reservation("ma1", 1), with(failed("ma1", script), failed("mb1", script)), "granted"},

@@ -529,7 +529,7 @@ func TestCacheSharesLookupInFlight(t *testing.T) {
 		source.mu.Lock()
 		store["a"] = newCredential("u", "new")
 		source.mu.Unlock()
-		cache.Invalidate("a") // the response under way has the old one
+		cache.Invalidate("a") // the response in progress has the old one
 		close(source.hold)
 		wg.Wait()
 		cred, err := cache.Credential(t.Context(), "a")

@@ -15,7 +15,7 @@ import (
 // The states of a CRUS session.
 const (
 	crusCreated  = "CREATED"  // no step has begun
-	crusUpdating = "UPDATING" // steps are under way
+	crusUpdating = "UPDATING" // steps are in progress
 	crusDeleting = "DELETING" // the session was deleted, and is finishing its step
 	crusReady    = "READY"    // the session has ended
 )

@@ -35,8 +35,8 @@ type Guard struct {
 	Machine machine.Machine
 	// Installation is the installation that was running at planning time, or "".
 	Installation string
-	// IsHalfBuilt means that the plan finishes the rebuild of that installation.
-	IsHalfBuilt bool
+	// IsPartiallyRebuilt means that the plan finishes the rebuild of that installation.
+	IsPartiallyRebuilt bool
 	// CheckHasNotServed refuses a node that has returned to the cluster since planning. It may be
 	// nil.
 	CheckHasNotServed step.Check
@@ -147,7 +147,7 @@ func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bo
 	isOld := id.Installed == g.Installation
 	isFinishedByOther := id.Mark.Stage == files.Restored && !step.WasAttempted(ctx, stepid.Finish)
 	switch {
-	case g.IsHalfBuilt && isFinishedByOther:
+	case g.IsPartiallyRebuilt && isFinishedByOther:
 		return true
 	case g.hasSpentPermit() && id.Installed != g.newest.Newest.ID:
 		return true
@@ -218,7 +218,7 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	if step.Succeeded(ctx, stepid.BootScript) { // the fetch came from the run's own installer, which is waiting
 		return nil
 	}
-	hasBooted, err := g.Log.IsSightOutdated(ctx, p.LastFetch, p.Time)
+	hasBooted, err := g.Log.IsObservationOutdated(ctx, p.LastFetch, p.Time)
 	if err != nil {
 		return err
 	}

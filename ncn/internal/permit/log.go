@@ -103,11 +103,12 @@ func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) 
 	return last != lastFetch, nil
 }
 
-// IsSightOutdated is like HasBootedSince, for a permit or consent that was given at the time at. If
-// the installer does not track boots, the permit or consent is valid for SightLifetime.
-func (l Log) IsSightOutdated(ctx context.Context, lastFetch int64, at time.Time) (bool, error) {
+// IsObservationOutdated is like HasBootedSince, for a permit or consent that was given at the time
+// at. If the installer does not track boots, the permit or consent is valid for
+// ObservationLifetime.
+func (l Log) IsObservationOutdated(ctx context.Context, lastFetch int64, at time.Time) (bool, error) {
 	if lastFetch == boot.FetchUnknown {
-		return time.Since(at) > SightLifetime, nil
+		return time.Since(at) > ObservationLifetime, nil
 	}
 	return l.HasBootedSince(ctx, lastFetch)
 }
@@ -115,7 +116,7 @@ func (l Log) IsSightOutdated(ctx context.Context, lastFetch int64, at time.Time)
 // HasConsentExpired reports whether an unreachable node may have been in service, unnoticed, since
 // consent was given.
 func (l Log) HasConsentExpired(at time.Time) bool {
-	return l.MissesBoots && time.Since(at) > SightLifetime
+	return l.MissesBoots && time.Since(at) > ObservationLifetime
 }
 
 // readNewest returns the newest entry. Entries never change, so it returns known without reading it

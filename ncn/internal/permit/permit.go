@@ -108,12 +108,12 @@ func (p Permit) HasWiped() bool {
 	return p.FollowsWipe && p.Stage != Spent
 }
 
-// SightLifetime is how long a powered-off node is assumed to be as it was last seen. The limit is
-// needed because nothing records a boot from disk or the removal of a disk.
-const SightLifetime = 4 * time.Hour
+// ObservationLifetime is how long a powered-off node is assumed to be as it was last seen. The
+// limit is needed because nothing records a boot from disk or the removal of a disk.
+const ObservationLifetime = 4 * time.Hour
 
-// WasSeenRecently reports whether the installation has responded within SightLifetime.
-func (p Permit) WasSeenRecently() bool { return time.Since(p.LastSeen) < SightLifetime }
+// WasSeenRecently reports whether the installation has responded within ObservationLifetime.
+func (p Permit) WasSeenRecently() bool { return time.Since(p.LastSeen) < ObservationLifetime }
 
 // IsReplacedBy reports whether id is a complete installation other than the permit's. The record of
 // an unreachable node may be outdated, so in that case id must also be newer than the permit.

@@ -70,7 +70,7 @@ func longAgo() time.Time { return time.Now().Add(-4*time.Hour - time.Minute) }
 // Changes of the plan. They precede those of the log.
 
 func erasesNothing(s *scene)      { s.Grant = nil }
-func halfBuilt(s *scene)          { s.IsHalfBuilt = true }
+func partiallyRebuilt(s *scene)   { s.IsPartiallyRebuilt = true }
 func adopts(s *scene)             { s.Spends = "earlier" }
 func expectsNewKey(s *scene)      { s.NewKey = stub.HostKey }
 func plannedUnreachable(s *scene) { s.Installation, s.Grant.Unreachable = "", true }

@@ -69,5 +69,5 @@ func IsConfiguration(name string) bool { return configDir.MatchString(name) }
 // IsOfSystem reports whether each installation creates its own version of a path.
 func IsOfSystem(name string) bool { return systemPath.MatchString(name) || sharedDir.MatchString(name) }
 
-// IsOfControlPlane reports whether kubeadm creates the static pod with that name.
-func IsOfControlPlane(pod string) bool { return component.MatchString(pod) }
+// IsControlPlanePod reports whether kubeadm creates the static pod with that name.
+func IsControlPlanePod(pod string) bool { return component.MatchString(pod) }

@@ -151,7 +151,7 @@ func (q Query) listUnboundPods(ctx context.Context) (unboundPods, error) {
 // pods start from scratch on a new node.
 func isNodeAgent(p kube.Pod) bool {
 	if p.IsMirror() {
-		return staticpod.IsOfControlPlane(strings.TrimSuffix(p.Name, "-"+p.Node))
+		return staticpod.IsControlPlanePod(strings.TrimSuffix(p.Name, "-"+p.Node))
 	}
 	owner := p.ControlledBy()
 	return owner != nil && owner.Kind == "DaemonSet"

@@ -224,7 +224,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 				looks := 0
 				w.OnCall(nil, func(call fakes.Call) error {
 					if call.Name == "ncn.wipe-status" && rig.CountCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
-						if looks++; looks == 2 { // the erasing is under way
+						if looks++; looks == 2 { // the erasing is in progress
 							c.change(t, w)
 						}
 					}
