@@ -197,10 +197,15 @@ func (c Check) runAsGate(ctx context.Context, t Task) error {
 	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
 	defer cancel()
 	err := guard.Call("the check", func() error { return c.runOnce(within, t) })
-	switch kind := lifecycle.KindOf(err); {
-	case err == nil, ctx.Err() != nil:
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
 		return err
-	case kind.Temporary(), kind == lifecycle.Denied, kind == lifecycle.Invalid:
+	}
+
+	kind := lifecycle.KindOf(err)
+	if kind.Temporary() || kind == lifecycle.Denied || kind == lifecycle.Invalid {
 		return c.failure(kind.Errorf("the check %s returned no result: %w", c.Name, err))
 	}
 	return c.failure(lifecycle.Precondition.Errorf("the check %s fails: %w", c.Name, err))
@@ -226,7 +231,7 @@ func (c Check) wait(ctx context.Context, t Task) error {
 	t.InRun, t.waitingSince = true, time.Now()
 	var last error
 	err := lifecycle.Wait(ctx, "the check "+c.Name, t.site.pollInterval(), c.timeoutAt(t.site),
-		func(ctx context.Context) (isOver bool, why string, _ error) {
+		func(ctx context.Context) (isOver bool, reason string, _ error) {
 			failure := c.runOnce(ctx, t)
 			wasInterrupted := ctx.Err() != nil || errors.Is(failure, lifecycle.Canceled)
 			if failure == nil {

@@ -36,18 +36,18 @@ func (s *Site) validateArgs() ValidateArgs {
 // healthyNodePassesTests catches tests that already fail while the node is still intact. It skips a
 // broken or cordoned node, whose failing tests must not prevent its repair.
 func healthyNodePassesTests(ctx context.Context, t Task) error {
-	switch why, err := explainOutOfService(ctx, t); {
+	switch reason, err := explainOutOfService(ctx, t); {
 	case err != nil:
 		return err
-	case why != "":
-		lifecycle.SetStepMessage(ctx, "not run, because the node is out of service: "+why)
+	case reason != "":
+		lifecycle.SetStepMessage(ctx, "not run, because the node is out of service: "+reason)
 		return nil
 	}
 	return nodePassesTests(ctx, t)
 }
 
 // explainOutOfService returns why the node is out of service, or "" if it is in service.
-func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
+func explainOutOfService(ctx context.Context, t Task) (reason string, err error) {
 	if t.Broken {
 		return "it is unreachable, or its rebuild is unfinished", nil
 	}
@@ -158,7 +158,7 @@ func (v *validation) runUntilPassed(ctx context.Context) (err error) {
 }
 
 // runFailedSuites runs the suites that have not passed yet.
-func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, err error) {
+func (v *validation) runFailedSuites(ctx context.Context) (ok bool, reason string, err error) {
 	for i := range v.result.Suites {
 		s := &v.result.Suites[i]
 		if s.hasPassed() {
@@ -171,8 +171,8 @@ func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, 
 			return false, "", err
 		}
 	}
-	why = v.describeFailures()
-	return why == "", why, nil
+	reason = v.describeFailures()
+	return reason == "", reason, nil
 }
 
 // runSuite runs one suite. A returned error is final; temporary ones are stored in s.

@@ -119,7 +119,7 @@ func (s *Site) databasesAreClusterWide() bool { return !isNil(s.Platform.Boot) }
 // databasesCanLoseNode returns a check that the databases can tolerate losing the node. It ignores
 // faults caused by the node itself, so that the node can be repaired.
 func databasesCanLoseNode(
-	check func(context.Context, kube.API, ...database.Option) (ok bool, why string, err error),
+	check func(context.Context, kube.API, ...database.Option) (ok bool, reason string, err error),
 ) func(context.Context, Task) error {
 	return func(ctx context.Context, t Task) error {
 		node, err := t.readKubeNode(ctx)
@@ -132,7 +132,7 @@ func databasesCanLoseNode(
 			}
 			return check(ctx, t.site.Kube, opts...)
 		}
-		ok, why, err := runCheck(database.IgnoreFaultsOf(node.Name), database.TolerateLostMember())
+		ok, reason, err := runCheck(database.IgnoreFaultsOf(node.Name), database.TolerateLostMember())
 		switch {
 		case lifecycle.KindOf(err).Temporary():
 			return err
@@ -147,13 +147,13 @@ func databasesCanLoseNode(
 			return ok
 		}
 		if passes(database.TolerateLostMember()) && !passes() { // The second call rules out a fault that has just cleared.
-			err := lifecycle.Precondition.Errorf("%w: %s", errDatabaseNeedsNode, why)
+			err := lifecycle.Precondition.Errorf("%w: %s", errDatabaseNeedsNode, reason)
 			if t.InRun && t.mayOtherNodeReturn(ctx) {
 				return err
 			}
 			return Permanent(err)
 		}
-		return lifecycle.Precondition.Errorf("%s", why)
+		return lifecycle.Precondition.Errorf("%s", reason)
 	}
 }
 

@@ -20,8 +20,8 @@ func CheckLogin(ctx context.Context, h Host) error {
 		return lifecycle.Wrap(err, h.Name)
 	}
 	err = callWithTimeout(ctx, func(ctx context.Context) error { return h.site.checkLogin(ctx, node) })
-	if why := h.site.explainFailedLogin(ctx, node, err); why != "" {
-		err = lifecycle.Unavailable.Errorf("%w: %s", ErrNodeDown, why)
+	if reason := h.site.explainFailedLogin(ctx, node, err); reason != "" {
+		err = lifecycle.Unavailable.Errorf("%w: %s", ErrNodeDown, reason)
 	}
 	return lifecycle.Wrap(err, h.Name)
 }
@@ -43,7 +43,7 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 		return err
 	case id.Unprivileged:
 		return lifecycle.Denied.Errorf("%w", &lifecycle.OptionError{Options: []string{"Config.Sudo"}, Err: errNotRoot})
-	case m.HasXName(), isNil(s.Kube), node.Role == lifecycle.Storage:
+	case m.HasXName() || isNil(s.Kube) || node.Role == lifecycle.Storage:
 		return m.CheckXNameAndUUID(id)
 	}
 	known, err := s.Kube.Node(ctx, node.Name)

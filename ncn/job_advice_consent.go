@@ -19,11 +19,11 @@ import (
 // the planner, which holds the consent that is still valid, and the error with which the continued
 // job would refuse the node now.
 func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (*planner, error) {
-	at := slices.Index(hostsOf(b.members), host.Name)
-	if isNil(b.site.Journal) || at < 0 {
+	i := slices.Index(hostsOf(b.members), host.Name)
+	if isNil(b.site.Journal) || i < 0 {
 		return b.newPlanner(nil), nil
 	}
-	_, p, err := b.planMember(ctx, b.members[at], b.withoutUnbegunRun(ctx, runsOf(host)))
+	_, p, err := b.planMember(ctx, b.members[i], b.dropUnstartedRun(ctx, runsOf(host)))
 	return p, err
 }
 

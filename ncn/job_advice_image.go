@@ -86,16 +86,16 @@ func (b batch) specForRollback(
 	ctx context.Context, node lifecycle.Node, p permit.State,
 ) (_ Spec, reason string, ok bool) {
 	n, wanted := NodeState{Node: node.Name, Role: node.Role}, b.spec.ImageFor(node.Role)
-	isOfJob := func(id string, image machine.Image) bool {
+	belongsToJob := func(id string, image machine.Image) bool {
 		isWanted := wanted != nil && *wanted == ImageRef(image)
 		return b.job == "" || b.job == id || isWanted
 	}
 	if change := p.LastImageChange(machine.Identity{}); change != nil {
 		reason = "returns to the earlier image " + change.From.String()
-		return b.specForRepair(OpRollback, n), reason, isOfJob(change.Job, change.To)
+		return b.specForRepair(OpRollback, n), reason, belongsToJob(change.Job, change.To)
 	}
 
-	if p.Before != nil || p.After == nil || !p.MayHaveErased(machine.Identity{}) || !isOfJob(p.Job, *p.After) {
+	if p.Before != nil || p.After == nil || !p.MayHaveErased(machine.Identity{}) || !belongsToJob(p.Job, *p.After) {
 		return Spec{}, "", false
 	}
 	status, err := nodeInstaller{b.site, node}.probeStatus(ctx)
@@ -118,13 +118,13 @@ func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, 
 	node := spec.Hosts[0]
 	refusal, needsMore := errors.AsType[*ConsentError](b.findRefusal(ctx, spec))
 	if needsMore && !slices.Contains(refusal.Losses, riskToOSDs()) {
-		consent, open := spec.Consent[node], *refusal
-		if open.Disks != nil && len(erased) > 0 {
-			consent.Disks, open.Disks = erased, nil
+		consent, remaining := spec.Consent[node], *refusal
+		if remaining.Disks != nil && len(erased) > 0 {
+			consent.Disks, remaining.Disks = erased, nil
 		}
-		if options := listConsentOptions(&open, consent); len(options) > 0 {
+		if options := listConsentOptions(&remaining, consent); len(options) > 0 {
 			spec.setConsent(options[0])
-			reason += "; " + describeConsentOption(&open, options[0])
+			reason += "; " + describeConsentOption(&remaining, options[0])
 		}
 	}
 	return job.SubmitAdvice(spec, node, reason)
@@ -195,7 +195,7 @@ func (b batch) adviseOverview(ctx context.Context, s job.Status) []job.Advice {
 		return s.Advice
 	}
 	if reverted := b.listRevertedNodes(ctx, s); len(reverted) > 0 {
-		return withCancelAfterRollback(s, reverted)
+		return adviseCancelAfterRollback(s, reverted)
 	}
 	if s.State != lifecycle.StateOpen && b.hasNodeThatCannotContinue(ctx, s) {
 		return withoutContinue(s.Advice) // the job's detailed advice has the repair
@@ -227,11 +227,11 @@ func awaitsNewImage(p permit.State) bool {
 	return isNewImage && p.AwaitsInstallation() && p.HasBooted
 }
 
-// withCancelOfBadImage returns the advice on an open job. It recommends canceling if a node was
+// adviseOnOpenJobImage returns the advice on an open job. It recommends canceling if a node was
 // rolled back, or if the job was interrupted at a node that should have booted long ago.
-func (b batch) withCancelOfBadImage(ctx context.Context, s job.Status) []job.Advice {
+func (b batch) adviseOnOpenJobImage(ctx context.Context, s job.Status) []job.Advice {
 	if reverted := b.listRevertedNodes(ctx, s); len(reverted) > 0 {
-		return withCancelAfterRollback(s, reverted)
+		return adviseCancelAfterRollback(s, reverted)
 	}
 	if s.Activity != job.ActivityInterrupted || !b.mayChangeImages() {
 		return s.Advice
@@ -247,7 +247,7 @@ func (b batch) withCancelOfBadImage(ctx context.Context, s job.Status) []job.Adv
 		if err == nil && awaitsNewImage(p) && b.site.isOnButUnreachable(ctx, node) {
 			cancel := adviseCancel(s, h.Name+" has not come back")[0]
 			cancel = withCondition(cancel, "only if its console shows no boot in progress")
-			return append([]job.Advice{cancel}, withContinueAsAlternative(s.Advice, nil)...)
+			return append([]job.Advice{cancel}, demoteContinue(s.Advice, nil)...)
 		}
 	}
 	return s.Advice
@@ -258,20 +258,20 @@ func (s *Site) isOnButUnreachable(ctx context.Context, node lifecycle.Node) bool
 	return now.isUnreachable() && !now.isOff()
 }
 
-func withCancelAfterRollback(s job.Status, reverted []revertedNode) []job.Advice {
+func adviseCancelAfterRollback(s job.Status, reverted []revertedNode) []job.Advice {
 	if isCanceling := s.State == lifecycle.StateOpen && s.Canceled != ""; isCanceling {
 		return s.Advice
 	}
-	rest := withContinueAsAlternative(s.Advice, adviseSkips(s, reverted))
+	rest := demoteContinue(s.Advice, adviseSkips(s, reverted))
 	return append(adviseCancel(s, reverted[0].describe()), rest...)
 }
 
 // adviseCancel returns nothing for a job that is canceled already.
-func adviseCancel(s job.Status, why string) []job.Advice {
+func adviseCancel(s job.Status, reason string) []job.Advice {
 	if s.Canceled != "" {
 		return nil
 	}
-	return []job.Advice{{Remedy: job.RemedyCancel, Reason: why + ", so no further node should get the job's image"}}
+	return []job.Advice{{Remedy: job.RemedyCancel, Reason: reason + ", so no further node should get the job's image"}}
 }
 
 // adviseSkips returns a skip for each reverted node at which the continued job would halt.
@@ -285,16 +285,16 @@ func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
 	return all
 }
 
-// withContinueAsAlternative demotes the advice to continue to an alternative, so that an operator
+// demoteContinue demotes the advice to continue to an alternative, so that an operator
 // decides whether to trust a suspect image. That alternative starts with skips.
-func withContinueAsAlternative(list, skips []job.Advice) []job.Advice {
+func demoteContinue(list, skips []job.Advice) []job.Advice {
 	continuesJob := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
-	at := slices.IndexFunc(list, continuesJob)
-	if at < 0 {
+	i := slices.IndexFunc(list, continuesJob)
+	if i < 0 {
 		return list
 	}
-	resume := list[at]
+	resume := list[i]
 	resume.Reason, resume.Alternative = "installs the image on the remaining nodes", false
-	way := append(slices.Clone(skips), withCondition(resume, "only if the image is good, and the cause is corrected"))
-	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(way)...)
+	alternative := append(slices.Clone(skips), withCondition(resume, "only if the image is good, and the cause is corrected"))
+	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(alternative)...)
 }

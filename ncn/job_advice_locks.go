@@ -26,16 +26,22 @@ func (s *Site) isRetired(ctx context.Context, name string) bool {
 // listIdleLocks returns the maintenance locks that no job is working on or waiting for.
 func (s *Site) listIdleLocks(ctx context.Context) ([]MaintenanceLock, error) {
 	locks, err := s.MaintenanceLocks(ctx)
-	return slices.DeleteFunc(locks, func(e MaintenanceLock) bool { return !e.isIdle() }), err
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(locks, func(e MaintenanceLock) bool { return !e.isIdle() }), nil
 }
 
 // checkHasNoLock returns an error while a retired node has a maintenance lock.
 func (s *Site) checkHasNoLock(ctx context.Context, node string) error {
 	locks, err := s.listIdleLocks(ctx)
+	if err != nil {
+		return err
+	}
 	if slices.ContainsFunc(locks, func(e MaintenanceLock) bool { return e.Node == node }) {
 		return lifecycle.Precondition.Errorf("it has left the inventory; unlock it by force, then continue the job")
 	}
-	return err
+	return nil
 }
 
 func adviseUnlockOfRetiredNode(node string) job.Advice {
@@ -77,14 +83,14 @@ func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
 	}
 }
 
-// withRetiredNodesOfOpenJob returns the advice on an open job, adjusted if the job would wait
+// adviseOnRetiredNodesOfOpenJob returns the advice on an open job, adjusted if the job would wait
 // forever for a retired node.
-func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []job.Advice {
+func (b batch) adviseOnRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []job.Advice {
 	isRunning := func(name string) bool { return findHost(s.Hosts, name).State == job.HostRunning }
 	if s.Owner == "" && s.Canceled == "" && !hasRemedy(s.Advice, job.RemedyCancel) {
 		retired := b.listRetiredNodes(ctx, s)
-		if at := slices.IndexFunc(retired, isRunning); at >= 0 {
-			reason := retired[at] + " has left the inventory, so its run cannot finish"
+		if i := slices.IndexFunc(retired, isRunning); i >= 0 {
+			reason := retired[i] + " has left the inventory, so its run cannot finish"
 			return append(withoutContinue(s.Advice), job.Advice{Remedy: job.RemedyCancel, Reason: reason})
 		}
 	}
@@ -202,7 +208,7 @@ func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.A
 
 	other, showJob := facts.facts.newBatch(s, id, spec), job.Advice{Remedy: job.RemedyDetail, Host: node, Job: id}
 	switch {
-	case isOpen && hasRemedy(other.withCancelOfBadImage(ctx, status), job.RemedyCancel):
+	case isOpen && hasRemedy(other.adviseOnOpenJobImage(ctx, status), job.RemedyCancel):
 		return []job.Advice{showJob}
 	case isOpen:
 		return []job.Advice{resume}

@@ -20,14 +20,14 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 	if len(n.Problems) == 0 {
 		return nil
 	}
-	if id, isOfJob := journal.JobOfRun(n.LastRun, n.Node); isOfJob && n.LastRunState == lifecycle.StateOpen {
+	if id, belongsToJob := journal.JobOfRun(n.LastRun, n.Node); belongsToJob && n.LastRunState == lifecycle.StateOpen {
 		return []job.Advice{{Remedy: job.RemedyContinue, Host: n.Node, Job: id}}
 	}
 	if n.needsRepair(OpDisarm) {
 		all = append(all, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
 	}
-	if why := n.Errors["backups"]; why != "" { // only the store knows whether the node's files were restored
-		return append(all, adviseCheck(n.Node, "repair the backup store first: "+why))
+	if reason := n.Errors["backups"]; reason != "" { // only the store knows whether the node's files were restored
+		return append(all, adviseCheck(n.Node, "repair the backup store first: "+reason))
 	}
 
 	b := batch{site: s}
@@ -57,8 +57,8 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 func (s *Site) advisePendingAction(ctx context.Context, node string, p Problem) []job.Advice {
 	isGivenUp := s.hasJob(ctx, p.Job) && !s.canContinueOnHost(ctx, p.Job, node)
 	if p.Job == "" || isGivenUp {
-		why := "no job will finish the action " + p.Action + "; maintain the node with that action"
-		return []job.Advice{adviseCheck(node, why), adviseForcedUnlock(node)}
+		reason := "no job will finish the action " + p.Action + "; maintain the node with that action"
+		return []job.Advice{adviseCheck(node, reason), adviseForcedUnlock(node)}
 	}
 	return []job.Advice{{
 		Remedy: job.RemedyContinue, Host: node, Job: p.Job, Conditional: true,
@@ -77,7 +77,7 @@ func (s *Site) hasJob(ctx context.Context, id string) bool {
 // HeldBy returns the ID of the job that keeps the node out of service, or "". The job may have
 // ended, or be in another program's journal.
 func (n NodeState) HeldBy() (id string) {
-	if owner, isOfJob := journal.JobOfRun(strings.TrimPrefix(n.CordonedBy, "drain/"), n.Node); isOfJob {
+	if owner, belongsToJob := journal.JobOfRun(strings.TrimPrefix(n.CordonedBy, "drain/"), n.Node); belongsToJob {
 		id = owner
 	}
 	if n.Lock != nil && n.Lock.State != LockWaiting {
@@ -135,8 +135,8 @@ func (s *Site) isInstalledBy(ctx context.Context, id, host string) bool {
 	return p.Newest.Job == id || isUnrecorded
 }
 
-// withSuccessor returns the job's advice, with a node filled in for each handover.
-func (b batch) withSuccessor(ctx context.Context, s job.Status) []job.Advice {
+// fillInSuccessor returns the job's advice, with a node filled in for each handover.
+func (b batch) fillInSuccessor(ctx context.Context, s job.Status) []job.Advice {
 	all := slices.Clone(s.Advice)
 	for i, a := range all {
 		if a.Remedy == job.RemedyHandOver {

@@ -28,37 +28,64 @@ const errUpgradeWouldHalt = lifecycle.Sentinel("the upgrade would halt")
 func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause error) rollout.Blame {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
+
 	runs, err := b.site.loadRuns(ctx, runIDs...)
-	var failed journal.StepStatus
-	switch {
-	case err != nil, !m.isNode(), runs.hasChangedNode():
-		return rollout.BlameAttempt
-	case lifecycle.KindOf(cause) == lifecycle.Invalid && !b.spec.Op.servicesNode(): // such as a wrong consent
-		return rollout.BlameAttempt
-	case b.site.isClusterWide(cause):
-		return rollout.BlameCluster
-	case len(runs) > 0 && runs[len(runs)-1].Run == runIDs[len(runIDs)-1]:
-		if failed = runs[len(runs)-1].findObstacle(); failed.ID == "" {
-			return rollout.BlameAttempt
-		}
-	case lifecycle.StateOf(cause) != lifecycle.StateRefused:
+	if err != nil {
 		return rollout.BlameAttempt
 	}
-
-	switch isUnverified, err := b.site.isLeftOutOfService(ctx, m); {
-	case err != nil, failed.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage: // Kubernetes or Ceph has failed
+	if !m.isNode() || runs.hasChangedNode() {
+		return rollout.BlameAttempt
+	}
+	if lifecycle.KindOf(cause) == lifecycle.Invalid && !b.spec.Op.servicesNode() { // such as a wrong consent
+		return rollout.BlameAttempt
+	}
+	if b.site.isClusterWide(cause) {
 		return rollout.BlameCluster
-	case isUnverified:
+	}
+
+	// An attempt that was refused during planning has no run in the journal.
+	hasRun := len(runs) > 0 && runs[len(runs)-1].Run == runIDs[len(runIDs)-1]
+	var obstacle journal.StepStatus
+	if hasRun {
+		obstacle = runs[len(runs)-1].findObstacle()
+		if obstacle.ID == "" {
+			return rollout.BlameAttempt
+		}
+	} else if lifecycle.StateOf(cause) != lifecycle.StateRefused {
 		return rollout.BlameAttempt
-	case runs.hasBegunAnyAction() && b.checkNodeHealthy(ctx, m.Host, runs) != nil: // the action may be the cause
+	}
+	return b.blameUnchanged(ctx, m, runs, obstacle, cause)
+}
+
+// blameUnchanged is the rest of blame, for a node that the job's runs have not changed. obstacle is
+// the step that stopped the last run, or zero if the attempt was refused during planning.
+func (b batch) blameUnchanged(
+	ctx context.Context, m batchMember, runs history, obstacle journal.StepStatus, cause error,
+) rollout.Blame {
+	isUnverified, err := b.site.isStillUnverified(ctx, m)
+	if err != nil {
+		return rollout.BlameCluster // Kubernetes has failed
+	}
+	if obstacle.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage {
+		return rollout.BlameCluster // Ceph has failed
+	}
+	if isUnverified {
 		return rollout.BlameAttempt
+	}
+	if runs.hasBegunAnyAction() {
+		if err := b.checkNodeHealthy(ctx, m.Host, runs); err != nil {
+			return rollout.BlameAttempt // the action may be the cause
+		}
+	}
+
+	switch {
 	case needsUnreachableConsent(cause):
 		return b.site.blameUnreachable(ctx, m.Host)
-	case errors.Is(cause, kubenode.ErrDrainBlocked), lifecycle.KindOf(cause) == lifecycle.Precondition:
+	case errors.Is(cause, kubenode.ErrDrainBlocked) || lifecycle.KindOf(cause) == lifecycle.Precondition:
 		return rollout.BlameHost // nothing was evicted or waited for
 	case isDatabaseCheckError(cause):
 		return rollout.BlameHost // a database has only a few members, so the other nodes may well pass
-	case failed.ID != "":
+	case obstacle.ID != "":
 		return rollout.BlameUnknown
 	}
 	return b.site.blameUnreachable(ctx, m.Host)
@@ -67,12 +94,12 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 // findObstacle returns the step that kept the run from taking its node down. The result is zero if
 // the run's own work has failed, such as an action or a verification.
 func (r pastRun) findObstacle() journal.StepStatus {
-	at := slices.IndexFunc(r.Steps, func(s journal.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
+	i := slices.IndexFunc(r.Steps, func(s journal.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
 	isSettled := r.State == lifecycle.StateRefused || r.State == lifecycle.StateFailed
-	if at < 0 || !isSettled || r.facts.Idle || r.facts.UpToDate {
+	if i < 0 || !isSettled || r.facts.Idle || r.facts.UpToDate {
 		return journal.StepStatus{}
 	}
-	s := r.Steps[at]
+	s := r.Steps[i]
 	isWait := s.Effect == lifecycle.Read && !strings.HasPrefix(s.ID, stepid.ActionPrefix)
 	if isWait || s.ID == stepid.Drain || r.State == lifecycle.StateRefused {
 		return s
@@ -88,27 +115,27 @@ func (s *Site) isClusterWide(cause error) bool {
 	if errors.Is(cause, errUpgradeWouldHalt) {
 		return true
 	}
-	failure, isOfCheck := errors.AsType[*CheckError](cause)
-	if !isOfCheck {
+	failure, isCheckError := errors.AsType[*CheckError](cause)
+	if !isCheckError {
 		return false
 	}
 	return slices.ContainsFunc(s.allChecks(), func(c Check) bool { return c.Name == failure.Check && c.ClusterWide })
 }
 
 func isDatabaseCheckError(cause error) bool {
-	failure, isOfCheck := errors.AsType[*CheckError](cause)
-	return isOfCheck && slices.Contains([]string{checkEtcdPods, checkPostgres}, failure.Check)
+	failure, isCheckError := errors.AsType[*CheckError](cause)
+	return isCheckError && slices.Contains([]string{checkEtcdPods, checkPostgres}, failure.Check)
 }
 
-// isLeftOutOfService reports whether any run has left the node unverified, and no operator has
+// isStillUnverified reports whether any run has left the node unverified, and no operator has
 // skipped the node since.
-func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, error) {
+func (s *Site) isStillUnverified(ctx context.Context, m batchMember) (bool, error) {
 	table, err := disruption.Read(ctx, s.Kube)
-	if lock := table.Lock(m.Host); lock != nil {
-		return lock.Counts() && !isPoweredOffWorker(*lock), nil
-	}
 	if err != nil {
 		return false, err
+	}
+	if lock := table.Lock(m.Host); lock != nil {
+		return lock.Counts() && !isPoweredOffWorker(*lock), nil
 	}
 	if m.Role == lifecycle.Storage {
 		return false, nil
@@ -118,18 +145,26 @@ func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, err
 	if errors.Is(err, lifecycle.NotFound) {
 		return false, nil
 	}
-	return kubenode.IsLeftByRun(known), err
+	if err != nil {
+		return false, err
+	}
+	return kubenode.IsLeftByRun(known), nil
 }
 
 // blameUnreachable distinguishes a dead or new node from a login that fails on all nodes.
 func (s *Site) blameUnreachable(ctx context.Context, host string) rollout.Blame {
-	own, err := s.findNode(ctx, host)
-	switch {
-	case errors.Is(err, lifecycle.NotFound):
+	node, err := s.findNode(ctx, host)
+	if errors.Is(err, lifecycle.NotFound) {
 		return rollout.BlameHost
-	case err != nil, isNil(s.Exec), s.acceptsLogin(ctx, own):
+	}
+	if err != nil || isNil(s.Exec) {
 		return rollout.BlameUnknown
-	case s.anyNodeAcceptsLogin(ctx):
+	}
+
+	if s.acceptsLogin(ctx, node) {
+		return rollout.BlameUnknown
+	}
+	if s.anyNodeAcceptsLogin(ctx) {
 		return rollout.BlameHost
 	}
 	return rollout.BlameCluster
@@ -178,12 +213,17 @@ func (b batch) neededGroups() map[string][]string {
 	return needs
 }
 
-// isFirstToGo reports whether all nodes before this one in an upgrade are deferred.
-func (b batch) isFirstToGo(ctx context.Context, m batchMember) (bool, error) {
+// isFirstToUpgrade reports whether all nodes before this one in an upgrade are deferred.
+func (b batch) isFirstToUpgrade(ctx context.Context, m batchMember) (bool, error) {
 	first := b.members[slices.IndexFunc(b.members, batchMember.isNode)]
-	if m.Host == first.Host || m.Group != first.Group || m.Group == workerGroup || isNil(b.site.Journal) {
-		return m.Host == first.Host, nil
+	if m.Host == first.Host {
+		return true, nil
 	}
+	if m.Group != first.Group || m.Group == workerGroup || isNil(b.site.Journal) {
+		return false, nil
+	}
+
+	// Get returns the hosts even if it fails to read the job's owner, which does not matter here.
 	status, err := job.New(b.site.Journal).Get(ctx, b.job)
 	for _, h := range status.Hosts {
 		if h.State != job.HostDeferred && !rollout.IsJobPhase(h.Name) {
@@ -235,20 +275,22 @@ func (b batch) predictDeferrals(ctx context.Context, nodes []NodePreview) (_ []N
 // predictBlame returns what blame would return at the node's turn. The result is BlameAttempt if
 // nothing stops the node, or if its error refuses the whole request.
 func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.Blame) {
-	cause := n.Err
-	if cause == nil {
+	// A node can fail planning, or be planned and then meet an obstacle in the dry run. From here
+	// on, n.Err (of this copy) is whichever of the two applies.
+	planErr := n.Err
+	if planErr == nil {
 		n.Err = wrapRefusal(n.obstacle, n.Node)
 	}
 	if n.Err == nil || n.MayClearAfterWait() {
 		return rollout.BlameAttempt
 	}
-	if cause != nil {
+	if planErr != nil {
 		// An operator has to review the disks and the losses before the job is submitted.
 		hasUnknownDisks := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0
-		if hasUnknownDisks || errors.As(cause, new(*ConsentError)) {
+		if hasUnknownDisks || errors.As(planErr, new(*ConsentError)) {
 			return rollout.BlameAttempt
 		}
-		holdsBackOthers := n.Role != lifecycle.Worker || errors.As(cause, new(*CheckError))
+		holdsBackOthers := n.Role != lifecycle.Worker || errors.As(planErr, new(*CheckError))
 		if b.spec.Op == OpUpgrade && holdsBackOthers {
 			return rollout.BlameAttempt
 		}
@@ -260,7 +302,7 @@ func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.B
 	})
 
 	// A dry run runs a check once, whereas the real run retries it until it times out.
-	waitsForCheck := cause == nil && errors.As(n.obstacle, new(*CheckError)) && !isDatabaseCheckError(n.obstacle)
+	waitsForCheck := planErr == nil && errors.As(n.obstacle, new(*CheckError)) && !isDatabaseCheckError(n.obstacle)
 	if blame == rollout.BlameHost && waitsForCheck {
 		return rollout.BlameUnknown
 	}
@@ -268,9 +310,9 @@ func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.B
 }
 
 // listDeferred returns [job.Prediction].Deferred.
-func (f *PreviewDetails) listDeferred() map[string]error {
+func (d *PreviewDetails) listDeferred() map[string]error {
 	reasons := map[string]error{}
-	for _, n := range f.Nodes {
+	for _, n := range d.Nodes {
 		if n.Deferred {
 			reasons[n.Node] = n.Err
 		}

@@ -30,10 +30,10 @@ func extentsOf(losses []listedLoss) (all lossExtents) {
 
 // withExpectedLosses returns the spec with the losses of this preview. Losses that the spec already
 // lists take precedence, because the operator may have seen only the earlier preview.
-func (f *PreviewDetails) withExpectedLosses(spec Spec) Spec {
+func (d *PreviewDetails) withExpectedLosses(spec Spec) Spec {
 	all := map[string]lossExtents{}
 	maps.Copy(all, spec.ExpectedLosses)
-	for _, n := range f.Nodes {
+	for _, n := range d.Nodes {
 		if len(n.extents) > 0 {
 			all[n.Node] = maps.Clone(n.extents)
 			maps.Copy(all[n.Node], spec.ExpectedLosses[n.Node])
@@ -74,8 +74,8 @@ func (b batch) checkLossesAsExpected(m batchMember, now lossExtents) error {
 func (b batch) checkPreviewAsExpected(nodes []NodePreview) error {
 	hosts := hostsOf(b.members)
 	for _, n := range nodes {
-		if at := slices.Index(hosts, n.Node); at >= 0 {
-			if err := b.checkLossesAsExpected(b.members[at], n.extents); err != nil {
+		if i := slices.Index(hosts, n.Node); i >= 0 {
+			if err := b.checkLossesAsExpected(b.members[i], n.extents); err != nil {
 				return err
 			}
 		}

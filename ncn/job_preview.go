@@ -42,18 +42,18 @@ type Tolerance struct {
 // PreviewDetailsOf returns the details of a preview of [Kind], or nil. The preview's Spec pins its
 // disks and losses in [Spec.ExpectedDisks] and [Spec.ExpectedLosses], unless the caller set them.
 func PreviewDetailsOf(p job.Preview) *PreviewDetails {
-	f, _ := p.Details.(*PreviewDetails)
-	return f
+	details, _ := p.Details.(*PreviewDetails)
+	return details
 }
 
 // expectedDisks returns the value of [Spec.ExpectedDisks] that permits erasing exactly the disks of
 // this preview. It is nil for an operation that erases nothing.
-func (f *PreviewDetails) expectedDisks() map[string][]string {
-	if !f.Op.Erases() {
+func (d *PreviewDetails) expectedDisks() map[string][]string {
+	if !d.Op.Erases() {
 		return nil
 	}
 	disks := map[string][]string{}
-	for _, n := range f.Nodes {
+	for _, n := range d.Nodes {
 		disks[n.Node] = diskIDs(n.Erases, n.ErasesAtBoot)
 	}
 	return disks
@@ -61,12 +61,12 @@ func (f *PreviewDetails) expectedDisks() map[string][]string {
 
 // AcceptLosses returns the spec with consent to all losses in this preview. Call it only after an
 // operator has seen them. A loss that appears or grows later is still refused.
-func (f *PreviewDetails) AcceptLosses(spec Spec, reason string) Spec {
+func (d *PreviewDetails) AcceptLosses(spec Spec, reason string) Spec {
 	spec.Consent = maps.Clone(spec.Consent)
-	for _, n := range f.Nodes {
+	for _, n := range d.Nodes {
 		spec.addConsent(n.Node, acceptAll(n.Losses, reason))
 	}
-	return f.withExpectedLosses(spec)
+	return d.withExpectedLosses(spec)
 }
 
 // previewJob implements [job.Definition].Preview. It plans each node only once, and uses that plan
@@ -76,23 +76,25 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 	if err != nil {
 		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
 	}
-	f, err := s.buildDetails(ctx, b, report)
+	details, err := s.buildDetails(ctx, b, report)
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
 	}
 
 	if b.shouldDropIdleNodes(ctx) {
-		b.members, b.isIdle = b.withoutIdleNodes(f.Nodes)
+		b.members, b.isIdle = b.withoutIdleNodes(details.Nodes)
 	}
-	pinned := f.withExpectedLosses(*spec)
+	pinned := details.withExpectedLosses(*spec)
 	if len(pinned.ExpectedDisks) == 0 {
-		pinned.ExpectedDisks = f.expectedDisks()
+		pinned.ExpectedDisks = details.expectedDisks()
 	}
 	*spec = b.spec
 	prediction := job.Prediction{
-		Spec: pinned, Details: f, Judge: f.judge, Blocker: f.findBlocker(), Deferred: f.listDeferred(),
+		Spec: pinned, Details: details, Judge: details.judge,
+		Blocker: details.findBlocker(), Deferred: details.listDeferred(),
 	}
-	return b.exportFacts(), prediction, cmp.Or(f.checkAcceptedLosses(b.spec), b.checkPreviewAsExpected(f.Nodes))
+	err = cmp.Or(details.checkAcceptedLosses(b.spec), b.checkPreviewAsExpected(details.Nodes))
+	return b.exportFacts(), prediction, err
 }
 
 // previewUpdate implements [job.Definition].PreviewUpdate. It plans each unfinished node as the job
@@ -106,28 +108,28 @@ func (s *Site) previewUpdate(ctx context.Context, old job.Status, spec *Spec, fa
 		state := findHost(old.Hosts, m.Host).State
 		return state == job.HostDone || state == job.HostSkipped
 	})
-	f := &PreviewDetails{Op: spec.Op, Nodes: mapParallel(rest, func(m batchMember) NodePreview {
-		return b.previewNode(ctx, m, b.withoutUnbegunRun(ctx, runsOf(findHost(old.Hosts, m.Host)))...)
+	details := &PreviewDetails{Op: spec.Op, Nodes: mapParallel(rest, func(m batchMember) NodePreview {
+		return b.previewNode(ctx, m, b.dropUnstartedRun(ctx, runsOf(findHost(old.Hosts, m.Host)))...)
 	})}
-	prediction := job.Prediction{Spec: f.withExpectedLosses(*spec), Details: f}
+	prediction := job.Prediction{Spec: details.withExpectedLosses(*spec), Details: details}
 	*spec = b.spec
-	return prediction, b.checkPreviewAsExpected(f.Nodes)
+	return prediction, b.checkPreviewAsExpected(details.Nodes)
 }
 
 func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan) (_ *PreviewDetails, err error) {
 	spec, nodes := b.spec, b.nodes()
 	reporting := b // a copy, because the plans made for the advice must not be reported
 	reporting.reportPlan = report
-	f := &PreviewDetails{Op: spec.Op, Nodes: b.predictTurns(ctx, reporting.previewNodes(ctx))}
-	f.Nodes, f.halt = b.predictDeferrals(ctx, f.Nodes)
-	f.Advice = b.adviseRequest(ctx, f.Nodes)
+	details := &PreviewDetails{Op: spec.Op, Nodes: b.predictTurns(ctx, reporting.previewNodes(ctx))}
+	details.Nodes, details.halt = b.predictDeferrals(ctx, details.Nodes)
+	details.Advice = b.adviseRequest(ctx, details.Nodes)
 	for _, a := range b.selection.Actions {
 		if a.Phase.isOfJob() && !spec.Waive.hasWaiver(a.Name) {
-			f.Actions = append(f.Actions, a.Name)
+			details.Actions = append(details.Actions, a.Name)
 		}
 	}
 	if !spec.Op.takesOutAndReturnsNode() {
-		return f, b.previewDroppedItems(ctx, f.Nodes)
+		return details, b.previewDroppedItems(ctx, details.Nodes)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
@@ -136,19 +138,19 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 	for _, m := range nodes {
 		byRole[m.Role] = append(byRole[m.Role], m.Host)
 	}
-	if err := fillKubeVersions(ctx, s.Kube, f.Nodes); err != nil {
-		return f, err
+	if err := fillKubeVersions(ctx, s.Kube, details.Nodes); err != nil {
+		return details, err
 	}
 	if masters := byRole[lifecycle.Master]; masters != nil && s.requireTransports(viaEtcd, viaEtcdPeers) == nil {
-		f.Etcd, err = etcdFailureTolerance(ctx, s, masters)
+		details.Etcd, err = etcdFailureTolerance(ctx, s, masters)
 		if err != nil {
-			return f, err
+			return details, err
 		}
 	}
 	if hosts := byRole[lifecycle.Storage]; hosts != nil {
-		f.Ceph, err = s.cephFailureTolerance(ctx, hosts)
+		details.Ceph, err = s.cephFailureTolerance(ctx, hosts)
 	}
-	return f, err
+	return details, err
 }
 
 // fillKubeVersions sets the kubelet and API server versions of the nodes.
@@ -167,12 +169,12 @@ func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodePreview) er
 		kubelets[n.Name] = n.KubeletVersion
 	}
 	for i := range nodes {
-		f := &nodes[i]
-		f.Kubelet = kubelets[f.Node]
+		preview := &nodes[i]
+		preview.Kubelet = kubelets[preview.Node]
 		for _, pod := range servers.Pods {
-			if pod.Node == f.Node && len(pod.Containers) > 0 {
+			if pod.Node == preview.Node && len(pod.Containers) > 0 {
 				image := pod.Containers[0].Image
-				f.APIServer = image[strings.LastIndexByte(image, ':')+1:]
+				preview.APIServer = image[strings.LastIndexByte(image, ':')+1:]
 			}
 		}
 	}

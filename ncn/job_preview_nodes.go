@@ -112,7 +112,7 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		dryRunErr = b.reportPlan(m.Host, plan, wrapRefusal(err, m.Host)).Err()
 	}
 
-	f := NodePreview{
+	preview := NodePreview{
 		Node:           m.Host,
 		Role:           m.Role,
 		XName:          facts.Node.XName,
@@ -130,53 +130,53 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	}
 	bootsFromDisks := b.site.keepsRunningImage() && !facts.installsSystem(b.spec.Op)
 	if bootsFromDisks && b.spec.Op.has(restarts) { // the installer's default image does not matter
-		f.NextImage = f.RunningImage
+		preview.NextImage = preview.RunningImage
 	}
-	f.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
-	f.extents = extentsOf(facts.Losses)
+	preview.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
+	preview.extents = extentsOf(facts.Losses)
 	if facts.Unsaved != nil {
 		for _, l := range facts.Unsaved.Locations {
-			f.UnsavedPaths = append(f.UnsavedPaths, unsaved.Escape(l.Path))
+			preview.UnsavedPaths = append(preview.UnsavedPaths, unsaved.Escape(l.Path))
 		}
 	}
 
-	f.UnevictablePods = unevictable
+	preview.UnevictablePods = unevictable
 	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
-	if at := slices.IndexFunc(unevictable, needsAttention); at >= 0 {
-		f.DrainBlocked = facts.MayDefer
-		f.stuckDrain = fmt.Errorf("%w: %s: %s", kubenode.ErrDrainBlocked, unevictable[at].Pod, unevictable[at].Reason)
+	if i := slices.IndexFunc(unevictable, needsAttention); i >= 0 {
+		preview.DrainBlocked = facts.MayDefer
+		preview.stuckDrain = fmt.Errorf("%w: %s: %s", kubenode.ErrDrainBlocked, unevictable[i].Pod, unevictable[i].Reason)
 	}
-	if isPreview := b.reportPlan != nil; isPreview && f.DrainBlocked && dryRunErr == nil {
-		dryRunErr = lifecycle.Precondition.Errorf("%w", f.stuckDrain) // the real run would wait for the PDB first
+	if isPreview := b.reportPlan != nil; isPreview && preview.DrainBlocked && dryRunErr == nil {
+		dryRunErr = lifecycle.Precondition.Errorf("%w", preview.stuckDrain) // the real run would wait for the PDB first
 	}
 
-	f.PowerNotVerified = facts.Switch.Unverified
-	f.MissingBackupPaths = facts.MissingPaths
+	preview.PowerNotVerified = facts.Switch.Unverified
+	preview.MissingBackupPaths = facts.MissingPaths
 	for _, a := range facts.Actions {
 		if a.isPending() {
-			f.Actions = append(f.Actions, a.Name)
+			preview.Actions = append(preview.Actions, a.Name)
 		}
 	}
 	for _, c := range facts.allChecks() {
-		if !b.spec.waiversOf(m.Host).hasWaiver(c.Name) && !slices.Contains(f.Checks, c.Name) {
-			f.Checks = append(f.Checks, c.Name)
+		if !b.spec.waiversOf(m.Host).hasWaiver(c.Name) && !slices.Contains(preview.Checks, c.Name) {
+			preview.Checks = append(preview.Checks, c.Name)
 		}
 	}
 	if facts.OSDs != nil {
-		f.OSDs, f.ReducesRedundancy = facts.OSDs.All, facts.OSDs.ReducesRedundancy
+		preview.OSDs, preview.ReducesRedundancy = facts.OSDs.All, facts.OSDs.ReducesRedundancy
 	}
-	f.Unreachable = facts.rebuildsUnreachable()
-	f.Alive = f.Unreachable && facts.State.seemsAlive()
+	preview.Unreachable = facts.rebuildsUnreachable()
+	preview.Alive = preview.Unreachable && facts.State.seemsAlive()
 	if facts.Source != facts.Backup {
-		f.Backup = facts.Source
+		preview.Backup = facts.Source
 	}
 
 	isObstacle := errors.As(dryRunErr, new(*CheckError)) || errors.Is(dryRunErr, kubenode.ErrDrainBlocked)
 	if isObstacle && !b.site.isClusterWide(dryRunErr) {
-		f.obstacle = dryRunErr
+		preview.obstacle = dryRunErr
 	}
 	if err != nil {
-		f.Err, f.Refused = wrapRefusal(err, m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
+		preview.Err, preview.Refused = wrapRefusal(err, m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
 	}
-	return f
+	return preview
 }

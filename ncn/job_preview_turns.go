@@ -29,19 +29,19 @@ func (s *Site) AwaitPreview(
 		if err != nil {
 			return p, err
 		}
-		f := PreviewDetailsOf(p)
-		if f == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
+		details := PreviewDetailsOf(p)
+		if details == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
 			return p, nil
 		}
-		at := slices.IndexFunc(f.Nodes, NodePreview.MayClearAfterWait)
-		if at < 0 {
+		i := slices.IndexFunc(details.Nodes, NodePreview.MayClearAfterWait)
+		if i < 0 {
 			return p, nil
 		}
 		if !s.hasLiveOwner(ctx) {
 			return jobs.Preview(ctx, spec, opts...) // the disruption may just have ended
 		}
 
-		if n := f.Nodes[at]; onWait != nil && n.WaitReason != cause {
+		if n := details.Nodes[i]; onWait != nil && n.WaitReason != cause {
 			cause = n.WaitReason
 			onWait(n)
 		}

@@ -19,16 +19,16 @@ func (n NodePreview) MayClearAfterWait() bool {
 
 // judge implements [job.Prediction].Judge. A refusal that may clear before the node's turn counts
 // only if the request erases disks, because an operator has to see those disks first.
-func (f *PreviewDetails) judge(dryRun job.Status) error {
+func (d *PreviewDetails) judge(dryRun job.Status) error {
 	isEarly := map[string]bool{} // nodes that cannot be judged before their turn
-	for _, n := range f.Nodes {
+	for _, n := range d.Nodes {
 		switch {
 		case n.Deferred:
 		case n.Err == nil: // a master or storage node fails its gates while a peer is out of service
 			isEarly[n.Node] = n.WaitReason != "" && n.Role != lifecycle.Worker
 		case !n.MayClearAfterWait():
 			return n.Err
-		case f.Op.Erases():
+		case d.Op.Erases():
 			return fmt.Errorf("%w; try again once the disruption has ended or its node is unlocked (%s)",
 				n.Err, n.WaitReason)
 		default:
@@ -41,8 +41,8 @@ func (f *PreviewDetails) judge(dryRun job.Status) error {
 
 // findBlocker returns the reason why the job could not finish, or nil: a disruption that an
 // operator has to end first, a blocked drain that would not be deferred, or too many deferrals.
-func (f *PreviewDetails) findBlocker() error {
-	for _, n := range f.Nodes {
+func (d *PreviewDetails) findBlocker() error {
+	for _, n := range d.Nodes {
 		if n.Blocked != nil {
 			return lifecycle.Wrap(n.Blocked, n.Node)
 		}
@@ -50,13 +50,13 @@ func (f *PreviewDetails) findBlocker() error {
 			return lifecycle.Wrap(lifecycle.Timeout.Errorf("the job would time out: %w", n.stuckDrain), n.Node)
 		}
 	}
-	return f.halt
+	return d.halt
 }
 
 // checkAcceptedLosses predicts the error of recordAcceptedLosses: Submit refuses the whole request
 // if it accepts a loss that the node does not have.
-func (f *PreviewDetails) checkAcceptedLosses(spec Spec) error {
-	for _, n := range f.Nodes {
+func (d *PreviewDetails) checkAcceptedLosses(spec Spec) error {
+	for _, n := range d.Nodes {
 		for id := range spec.Consent[n.Node].Accept {
 			isListed := slices.ContainsFunc(n.Losses, func(l Loss) bool { return l.ID == id })
 			if n.Err != nil && !isListed && !n.UpToDate {

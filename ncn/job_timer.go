@@ -164,12 +164,12 @@ func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, ref
 		if b, err = resolveAdmittedBatch(ctx, site, spec); err == nil {
 			break
 		}
-		at := indexOfRejectedHost(spec.Hosts, err)
-		if at < 0 || len(spec.Hosts) == 1 || len(refusals) == maxRejectedHosts {
+		i := indexOfRejectedHost(spec.Hosts, err)
+		if i < 0 || len(spec.Hosts) == 1 || len(refusals) == maxRejectedHosts {
 			return b, nil, err
 		}
-		refusals[spec.Hosts[at]] = err
-		spec.Hosts = slices.Delete(slices.Clone(spec.Hosts), at, at+1)
+		refusals[spec.Hosts[i]] = err
+		spec.Hosts = slices.Delete(slices.Clone(spec.Hosts), i, i+1)
 	}
 
 	for _, host := range slices.Sorted(maps.Keys(refusals)) {
@@ -184,8 +184,8 @@ func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, ref
 func indexOfRejectedHost(hosts []string, err error) int {
 	refusal, isOurs := errors.AsType[*lifecycle.Error](err)
 	kind := lifecycle.KindOf(err)
-	isOfOneHost := kind == lifecycle.NotFound || kind == lifecycle.Precondition
-	if !isOurs || !isOfOneHost {
+	concernsOneHost := kind == lifecycle.NotFound || kind == lifecycle.Precondition
+	if !isOurs || !concernsOneHost {
 		return -1
 	}
 	return slices.Index(hosts, refusal.Host)
@@ -236,7 +236,7 @@ func (s *Site) findClusterFault(ctx context.Context, nodes []NodePreview) error 
 // by nodes that are unavailable for other reasons. There is no need to wait for those, because the
 // next call checks again.
 func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refusals map[string]error) error {
-	claimed, err := b.site.listClaimedNodes(ctx)
+	claimed, err := b.site.listNodesOfOpenJobs(ctx)
 	if err != nil {
 		return err
 	}
@@ -282,11 +282,11 @@ func (b batch) listLastingDisruptions(ctx context.Context) ([]lifecycle.Disrupti
 	return out, err
 }
 
-// listClaimedNodes returns a refusal for each node that an open job has yet to finish.
-func (s *Site) listClaimedNodes(ctx context.Context) (map[string]error, error) {
-	open, err := job.New(s.Journal).List(ctx, job.Filter{Open: true})
+// listNodesOfOpenJobs returns a refusal for each node that an open job has yet to finish.
+func (s *Site) listNodesOfOpenJobs(ctx context.Context) (map[string]error, error) {
+	openJobs, err := job.New(s.Journal).List(ctx, job.Filter{Open: true})
 	claimed := map[string]error{}
-	for _, other := range open {
+	for _, other := range openJobs {
 		for _, h := range other.Hosts {
 			isDue := h.State == job.HostWaiting && !other.Policy.NotBefore.After(s.currentTime())
 			if isDue || h.State == job.HostRunning || h.State == job.HostHeld {

@@ -117,7 +117,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 	if v.Stuck != nil && b.waitsForAbandonedLocks() {
 		return newDisruptionLimitError(v).Error(), nil
 	}
-	return v.Reason, t.checkMayWait(v)
+	return v.Reason, t.trackWait(v)
 }
 
 // shouldRetryReservation reports whether a host keeps waiting after a temporary error. A host that

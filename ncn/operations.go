@@ -282,7 +282,9 @@ func (s *Site) runRequest(ctx context.Context, jobs *job.Service, o options) err
 		return jobs.Run(ctx, o.spec, job.WithID(*o.id))
 	case op.Erases() && isNil(s.Journal):
 		return runWithoutRetry(ctx, jobs, o.spec, s.newRunID())
-	case op == OpValidate, len(o.report) > 0 && !op.Erases(): // an equal job has older results, and reports to others
+	case op == OpValidate: // an equal job would have older results
+		return runWithoutRetry(ctx, jobs, o.spec, s.newRunID())
+	case len(o.report) > 0 && !op.Erases(): // an equal job would report to another caller
 		return runWithoutRetry(ctx, jobs, o.spec, s.newRunID())
 	}
 	return jobs.Run(ctx, o.spec)

@@ -105,9 +105,9 @@ func (s *Site) checkEntries() error {
 
 	checks := s.allChecks()
 	for i, c := range checks {
-		entry, isOfSite := c.scope(), i >= len(checks)-len(s.Checks)
+		entry, isSiteDefined := c.scope(), i >= len(checks)-len(s.Checks)
 		hasOtherStep := func(other scope) bool {
-			return !isOfSite && checkStepID(c.Name, other.before) != checkStepID(c.Name, entry.before)
+			return !isSiteDefined && checkStepID(c.Name, other.before) != checkStepID(c.Name, entry.before)
 		}
 		if err := checkEntry("check", entry, c.validate(), hasOtherStep); err != nil {
 			return err
@@ -244,15 +244,15 @@ func selectEntries(what string, registered []scope, named []Use, op Op, roles []
 		}
 	}
 	for _, use := range named {
-		at := slices.IndexFunc(registered, func(s scope) bool { return s.name == use.Name })
-		if at < 0 {
+		index := slices.IndexFunc(registered, func(s scope) bool { return s.name == use.Name })
+		if index < 0 {
 			return nil, lifecycle.Invalid.Errorf("the site has no %s %.100q; it has: %s", what, use.Name,
 				cmp.Or(joinNames(registered), "none"))
 		}
-		entry := registered[at].selected()
+		entry := registered[index].selected()
 		entry.Use = use
 		entry.Named = true
-		if !registered[at].fitsOp(op) {
+		if !registered[index].fitsOp(op) {
 			return nil, lifecycle.Invalid.Errorf("%s is not for the operation %s; leave it out", entry, op)
 		}
 		if !slices.ContainsFunc(roles, entry.fitsRole) && entry.Phase != Upgraded {

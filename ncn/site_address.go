@@ -79,9 +79,9 @@ func (r addressCheckingRunner) checkAddress(ctx context.Context, node lifecycle.
 
 	const advice = "if the address is right, list the nodes in a static inventory"
 	owners := findNodesOfMachine(all, id)
-	if at := slices.IndexFunc(owners, func(name string) bool { return name != node.Name }); at >= 0 {
+	if i := slices.IndexFunc(owners, func(name string) bool { return name != node.Name }); i >= 0 {
 		return lifecycle.Precondition.Errorf("the machine at the address of %s, %s, matches the Node %s; "+
-			"a compromised kubelet may have forged its status; %s", node.Name, node.Addr, owners[at], advice)
+			"a compromised kubelet may have forged its status; %s", node.Name, node.Addr, owners[i], advice)
 	}
 	if len(owners) == 0 { // Right after a boot, the kubelet has not reported the new boot ID yet.
 		return lifecycle.Unavailable.Errorf("the machine at the address of %s, %s, has the hostname %q, "+

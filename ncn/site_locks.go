@@ -206,11 +206,15 @@ func newDisruptionLimitError(v disruption.Verdict) *DisruptionLimitError {
 // is an upper bound, since the plan may turn out to need less.
 func (s *Site) needOf(spec Spec, role lifecycle.Role) disruption.Need {
 	switch op := spec.Op; {
-	case isNil(s.Kube), op.has(needsNoLock):
+	case isNil(s.Kube) || op.has(needsNoLock):
 		return ""
-	case spec.Force != "" && op != OpUnlock, op == OpPrepareEtcd && role != lifecycle.Master:
+	case spec.Force != "" && op != OpUnlock:
 		return ""
-	case op.has(takesOut), op == OpPreRebuild && role == lifecycle.Master:
+	case op == OpPrepareEtcd && role != lifecycle.Master:
+		return ""
+	case op.has(takesOut):
+		return disruption.Capacity
+	case op == OpPreRebuild && role == lifecycle.Master:
 		return disruption.Capacity
 	}
 	return disruption.NodeOnly

@@ -68,13 +68,17 @@ func (c *requester) try(ctx context.Context, need disruption.Need, unavailable [
 	return c.hold.Try(ctx, req)
 }
 
-func (c *requester) newRequest(ctx context.Context, need disruption.Need) (_ disruption.Request, err error) {
+func (c *requester) newRequest(ctx context.Context, need disruption.Need) (disruption.Request, error) {
 	if !c.hasGroup {
-		c.subject.Zone, err = c.site.readGroup(ctx, c.node)
-		c.hasGroup = err == nil
+		zone, err := c.site.readGroup(ctx, c.node)
+		c.subject.Zone = zone
+		if err != nil {
+			return disruption.Request{}, err
+		}
+		c.hasGroup = true
 	}
 	limits := c.site.limitsOf(c.spec, c.subject.Zone)
-	return disruption.Request{Subject: c.subject, Need: need, Erases: c.spec.Op.Erases(), Limits: limits}, err
+	return disruption.Request{Subject: c.subject, Need: need, Erases: c.spec.Op.Erases(), Limits: limits}, nil
 }
 
 // mayBypassTable reports whether the work may begin although the lock table has failed with err.
@@ -121,13 +125,14 @@ func (c *requester) hasStalledFor(limit time.Duration) bool {
 	return time.Since(c.stalledSince) >= limit
 }
 
-// checkMayWait refuses to wait for locks that no controller is working on.
-func (c *requester) checkMayWait(v disruption.Verdict) error {
+// trackWait records how long the wait has been stalled on locks that no controller is working on.
+// It returns an error once waiting is pointless.
+func (c *requester) trackWait(v disruption.Verdict) error {
 	hasFailed := func(e disruption.Lock) bool { return e.End == disruption.Failed || e.End == disruption.Skipped }
 	switch {
 	case v.Stuck == nil:
 		c.stalledSince = time.Time{}
-	case slices.ContainsFunc(v.Stuck, hasFailed), c.hasStalled():
+	case slices.ContainsFunc(v.Stuck, hasFailed) || c.hasStalled():
 		return newDisruptionLimitError(v)
 	}
 	return nil

@@ -121,10 +121,10 @@ func TestReservationDoesNotWaitForAnAbandonedDisruption(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, stuck := newScene().newRequester(), disruption.Verdict{Stuck: []disruption.Lock{{End: end}}}
-			require.Equal(t, waits, c.checkMayWait(stuck) == nil, end)
+			require.Equal(t, waits, c.trackWait(stuck) == nil, end)
 			time.Sleep(time.Hour)
-			require.ErrorAs(t, c.checkMayWait(stuck), new(*DisruptionLimitError))
-			require.NoError(t, c.checkMayWait(disruption.Verdict{Reason: "an owner has taken over"}))
+			require.ErrorAs(t, c.trackWait(stuck), new(*DisruptionLimitError))
+			require.NoError(t, c.trackWait(disruption.Verdict{Reason: "an owner has taken over"}))
 		})
 	}
 }

@@ -83,7 +83,9 @@ func (c *timerCall) incompleteIfChanged(err error) error {
 	hasChanged := c.hasUnlocked ||
 		slices.ContainsFunc(c.result.Jobs, func(s job.Status) bool { return s.MayHaveChanged })
 	switch state, kind := lifecycle.StateOf(err), lifecycle.KindOf(err); {
-	case err == nil, !hasChanged:
+	case err == nil:
+		return nil
+	case !hasChanged:
 		return err
 	case state != "" && state != lifecycle.StateRefused:
 		if kind.Temporary() {
@@ -326,14 +328,14 @@ func (c *timerCall) lastJobErr() error {
 // finishInterruptedJob finishes the nodes that an interrupted job has begun. It defers the others,
 // which the new job plans again.
 func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) error {
-	at := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostRunning })
+	i := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostRunning })
 	switch {
 	case s.Owner != "":
 		return newOtherCallError(s)
 	case c.mayStartNow():
-	case at >= 0:
+	case i >= 0:
 		const reason = "is unfinished, and the window is closed; continue the job, or wait"
-		return &TimerBlockedError{Job: s.ID, Node: s.Hosts[at].Name, Reason: reason}
+		return &TimerBlockedError{Job: s.ID, Node: s.Hosts[i].Name, Reason: reason}
 	default:
 		return nil
 	}
@@ -342,15 +344,15 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 		return err
 	}
 	err := c.execute(ctx, s.ID)
-	at = slices.IndexFunc(c.result.Jobs, func(now job.Status) bool { return now.ID == s.ID })
-	if at < 0 || c.result.Jobs[at].State == lifecycle.StateOpen {
+	i = slices.IndexFunc(c.result.Jobs, func(now job.Status) bool { return now.ID == s.ID })
+	if i < 0 || c.result.Jobs[i].State == lifecycle.StateOpen {
 		return err
 	}
 
 	// A skipped node also fails the job, but that error is ignored here: the lock table decides
 	// whether such a node blocks the timer.
 	hasFailed := func(h job.HostStatus) bool { return h.State.IsFailure() }
-	ended := c.result.Jobs[at]
+	ended := c.result.Jobs[i]
 	endedBadly := ended.Canceled != "" || slices.ContainsFunc(ended.Hosts, hasFailed)
 	if s.Canceled == "" && endedBadly {
 		return err

@@ -168,7 +168,8 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	var f jobFacts
 	spec, err := job.SpecOf[Spec](c.last)
-	if isOurs := err == nil && decodeKeepingNumbers(c.last.Facts, &f) == nil && f.Timer != nil; !isOurs {
+	isTimerJob := err == nil && decodeKeepingNumbers(c.last.Facts, &f) == nil && f.Timer != nil
+	if !isTimerJob {
 		return nil
 	}
 	b := f.newBatch(c.Site, c.last.ID, spec)

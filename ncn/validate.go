@@ -179,8 +179,8 @@ func (e *ValidationError) Error() string {
 	}
 	advice := "; fix the cause"
 	for _, s := range e.Report.Suites {
-		if at := slices.IndexFunc(s.Tests, Test.Failed); at >= 0 {
-			advice += fmt.Sprintf(", or waive %q, or all tests", waiveTest+s.Tests[at].Title)
+		if index := slices.IndexFunc(s.Tests, Test.Failed); index >= 0 {
+			advice += fmt.Sprintf(", or waive %q, or all tests", waiveTest+s.Tests[index].Title)
 			break
 		}
 	}

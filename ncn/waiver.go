@@ -21,8 +21,8 @@ const (
 	Mandatory WaiverRule = "mandatory"
 )
 
-func (w WaiverRule) orDefault(isOfSite bool) WaiverRule {
-	if isOfSite {
+func (w WaiverRule) orDefault(isSiteDefined bool) WaiverRule {
+	if isSiteDefined {
 		return cmp.Or(w, Waivable)
 	}
 	return cmp.Or(w, Mandatory)
