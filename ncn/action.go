@@ -101,7 +101,7 @@ type Action struct {
 	Do Work
 	// Losses optionally reports what erasing the node would destroy that the action does not
 	// recreate. Each [Loss] needs consent. IDs must be stable and contain no spaces or "=". An
-	// error refuses the node.
+	// error blocks the node.
 	Losses func(ctx context.Context, t Task) ([]Loss, error)
 }
 
@@ -109,7 +109,7 @@ type Action struct {
 type Work interface {
 	// Plan reads what the steps need, and must change nothing. It may be called repeatedly,
 	// including for previews. The facts are stored in the journal, so they must not contain
-	// secrets. Return [NotNeeded] to skip the action; any other error refuses the node.
+	// secrets. Return [NotNeeded] to skip the action; any other error blocks the node.
 	Plan(ctx context.Context, t Task) (facts json.RawMessage, err error)
 	// Steps builds the steps without I/O, so that a resumed run gets the same ones. Once any step
 	// has started, the final steps run when the node's run ends, even after a failure. [BeforeJob]
@@ -142,13 +142,13 @@ type Task struct {
 	Metadata map[string]any
 	Dir      string
 
-	// ChangesFirst reports that a boot or another action will change the node first, so Plan cannot
+	// ChangesFirst is true if a boot or another action will change the node first, so Plan cannot
 	// rely on the node's current state.
 	ChangesFirst bool
-	// Broken reports that the node was unreachable at planning or is partially rebuilt. Do not
+	// Broken is true if the node was unreachable at planning or is partially rebuilt. Do not
 	// block its repair.
 	Broken bool
-	// InRun reports that a run is polling the check. Otherwise the check is called only once.
+	// InRun is true if a run is polling the check. Otherwise the check is called only once.
 	InRun bool
 
 	// Spec is the request for this node, and Outline summarizes its plan.
@@ -169,16 +169,16 @@ type Task struct {
 
 // Outline summarizes what a plan does to its node.
 type Outline struct {
-	// Reachable reports that the node responded at planning. Serves reports that it is in service:
+	// Reachable is true if the node responded at planning. InService is true if it is
 	// not off, wiped, dead or partially rebuilt.
 	Reachable, InService bool
-	// Erases reports that the plan erases or installs the node, Boots that it boots the node, and
-	// TurnsOff that it has the [Off] phase.
+	// Erases is true if the plan erases or installs the node, Boots if it boots the node, and
+	// TurnsOff if it has the [Off] phase.
 	Erases, Boots, TurnsOff bool
-	// UpToDate reports that the node only needs to be verified. Continues reports that the plan
+	// UpToDate is true if the node only needs to be verified. Continues is true if the plan
 	// follows a failed run of the same job.
 	UpToDate, Continues bool
-	// Restores reports that the plan restores a backup.
+	// Restores is true if the plan restores a backup.
 	Restores bool
 	// From is the node's current or last image, and To its next one. Each is zero if unknown.
 	From, To ImageRef
@@ -195,7 +195,8 @@ type Outline struct {
 // CheckIdentity returns Precondition if the responding machine is not the planned one (I2).
 func (t Task) CheckIdentity(ctx context.Context) error { return t.machine().CheckIdentity(ctx) }
 
-// CheckSameBoot is CheckIdentity, and also refuses a node that has rebooted since planning.
+// CheckSameBoot is CheckIdentity, but also returns an error if the node has rebooted since
+// planning.
 func (t Task) CheckSameBoot(ctx context.Context) error { return t.machine().CheckSameBoot(ctx) }
 
 // IsUnchanged reports whether the node has been neither rebooted nor wiped since planning. Errors
@@ -293,11 +294,11 @@ func (a Action) validate() error {
 	case isNil(a.Do):
 		return lifecycle.Invalid.Errorf("Do is not set")
 	case a.Phase == Join && slices.Contains(a.Roles, lifecycle.Storage):
-		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; leave that role out", Join)
+		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; omit that role", Join)
 	case a.Losses != nil && erasesNoNode:
-		return lifecycle.Invalid.Errorf("no node is erased in the run of the phase %s; leave Losses out", a.Phase)
+		return lifecycle.Invalid.Errorf("no node is erased in the run of the phase %s; omit Losses", a.Phase)
 	case a.Phase.isOfJob() && len(a.Roles) > 0:
-		return lifecycle.Invalid.Errorf("the phase %s has no node; leave the roles out", a.Phase)
+		return lifecycle.Invalid.Errorf("the phase %s has no node; omit the roles", a.Phase)
 	}
 	if script, ok := a.Do.(Script); ok {
 		return script.validate(a.Phase)

@@ -23,7 +23,7 @@ type CheckStage string
 
 // The stages, in order.
 const (
-	// Planning checks run once before the plan is made. A failure refuses the node without waiting.
+	// Planning checks run once before the plan is made. A failure blocks the node without waiting.
 	Planning CheckStage = "planning"
 	// Disruption checks run while the node is in service, before the [BeforeDisruption] actions.
 	Disruption CheckStage = "disruption"
@@ -32,7 +32,7 @@ const (
 	// Return checks run before the uncordon. A changed node that fails one stays cordoned.
 	Return CheckStage = "return"
 	// NextNode checks run after the uncordon, for things that cannot be healthy on a cordoned node.
-	// A failure always halts the job, and cordons the node again only if it is [Unfit].
+	// A failure always halts the job and cordons the node again only if it is [Unfit].
 	NextNode CheckStage = "next-node"
 )
 
@@ -166,7 +166,7 @@ func (c Check) validate() error {
 	case !hasScript && c.On != "":
 		return lifecycle.Invalid.Errorf("a function always runs on the controller; leave On out")
 	case c.Timeout < 0:
-		return lifecycle.Invalid.Errorf("the timeout is %v; give a positive one", c.Timeout)
+		return lifecycle.Invalid.Errorf("the timeout is %v; it must be positive", c.Timeout)
 	}
 	return nil
 }
@@ -211,8 +211,8 @@ func (c Check) runAsGate(ctx context.Context, t Task) error {
 	return c.failure(lifecycle.Precondition.Errorf("the check %s fails: %w", c.Name, err))
 }
 
-// checkScriptCanRun refuses, before the disruption, a script that could never pass. Other failures
-// are ignored, because the disruption may be meant to fix them.
+// checkScriptCanRun returns an error, before the disruption, if the script could never pass. Other
+// failures are ignored, because the disruption may be meant to fix them.
 func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return nil

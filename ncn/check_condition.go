@@ -23,7 +23,7 @@ type Condition struct {
 	// Name follows the rules of [Action.Name]. [RebootRequired] replaces the built-in condition.
 	Name string
 	// Script runs on the node for at most 2 minutes, and must change nothing. It exits with 0 if
-	// the node needs the work, and 1 if not. Any other result refuses the node.
+	// the node needs the work, and 1 if not. Any other result blocks the node.
 	Script string
 }
 
@@ -31,7 +31,7 @@ func (s *Site) checkConditions() error {
 	for i, c := range s.Conditions {
 		isDuplicate := slices.ContainsFunc(s.Conditions[:i], func(other Condition) bool { return other.Name == c.Name })
 		if !ownNamePattern.MatchString(c.Name) || isDuplicate || strings.TrimSpace(c.Script) == "" {
-			return lifecycle.Invalid.Errorf("the condition %.100q: give it a script, and a unique name with up "+
+			return lifecycle.Invalid.Errorf("the condition %.100q: specify a script and a unique name with up "+
 				"to 100 letters, digits, hyphens, underscores and dots", c.Name)
 		}
 	}
@@ -54,7 +54,8 @@ func (s *Site) conditionCommand(name, node string) (lifecycle.Command, error) {
 		strings.Join(names, ", "))
 }
 
-// checkHasCondition returns NotFound if the site is missing the spec's condition (I19).
+// checkHasCondition returns NotFound if the site is missing the spec's condition, because nothing
+// that a job has recorded may be silently dropped (I19).
 func (s *Site) checkHasCondition(spec Spec) error {
 	if spec.If == "" {
 		return nil

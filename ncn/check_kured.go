@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// kuredIsAbsent refuses a disruption while kured is installed, because kured could reboot another
+// kuredIsAbsent blocks a disruption while kured is installed, because kured could reboot another
 // node at the same time. A node that is down is exempt, so that it can be repaired.
 func kuredIsAbsent(ctx context.Context, t Task) error {
 	if t.Broken {

@@ -188,10 +188,10 @@ func staticPodsAreBack(ctx context.Context, t Task) error {
 	return t.checkResidentPods(ctx, t.work.CheckStaticPods)
 }
 
-// daemonSetsAreBack may let a node be uncordoned before its DaemonSet pods are stable, which is the
-// one exception to invariant I20. A DaemonSet may need a pod that is pinned to the node, as SPIRE's
-// agent needs its server, and that pod needs the uncordon. The same check follows the uncordon, and
-// cordons the node again if it fails.
+// daemonSetsAreBack may let a node be uncordoned before its DaemonSet pods are stable. This is the
+// one exception to the rule that all checks pass before the uncordon (I20). A DaemonSet may need a
+// pod that is pinned to the node, as SPIRE's agent needs its server, and that pod needs the
+// uncordon. The same check follows the uncordon, and cordons the node again if it fails.
 func daemonSetsAreBack(ctx context.Context, t Task) error {
 	err := t.checkResidentPods(ctx, t.work.CheckDaemonSets)
 	if !isUnfit(err) || !t.InRun || t.Before != Return {

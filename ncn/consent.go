@@ -68,7 +68,7 @@ func (c Consent) validate(op Op) error {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.Accept)) {
 		if reason := c.Accept[id]; !isReason(reason) || reason == reasonPlaceholder {
-			return lifecycle.Invalid.Errorf("accepting %.100q needs a reason of at most 500 bytes; give one", id)
+			return lifecycle.Invalid.Errorf("accepting %.100q needs a reason of at most 500 bytes; specify one", id)
 		}
 	}
 	return cmp.Or(checkDiskIDs(c.Disks), c.Waive.validate())

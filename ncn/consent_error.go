@@ -33,10 +33,10 @@ const expiredUnreachable = "unreachable"
 
 // UnreachableNode describes what is known about an unreachable node.
 type UnreachableNode struct {
-	// Alive reports that the node's SSH server responded or that it may be in service. Repair
+	// Alive is true if the node's SSH server responded or the node may be in service. Repair
 	// access to it instead of rebuilding it.
 	Alive bool `json:"alive"`
-	// MayBeInstalled reports that an installation was started but has not come up yet. Once it
+	// MayBeInstalled is true if an installation was started but has not come up yet. Once it
 	// does, no consent is needed.
 	MayBeInstalled bool `json:"mayBeInstalled"`
 }

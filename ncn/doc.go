@@ -28,14 +28,15 @@
 //   - Concurrent operations take turns, even across programs: see [Limits].
 //   - Nothing is erased unless the machine and its disks match the plan and the node can boot again
 //     ([CheckBootable]). Disks are not enforced with [Unreachable] or package cmdinstall.
-//   - An armed node erases itself at its next network boot. [Wipe] leaves a node armed.
+//   - [Wipe] leaves a node armed, which means that it erases itself at its next network boot.
 //   - Losing data requires an operator's consent: see [ConsentError].
 //
 // # Further reading
 //
 // In the repository, docs/embedding.md sets up a Site, docs/recovery.md explains what to do after a
-// failure, and docs/go-reference.md covers special cases. Package csm adds support for HPE's Cray
-// System Management.
+// failure, and docs/go-reference.md covers special cases. docs/fakes.md lists the safety invariants
+// that comments cite by number, such as I7. Package csm adds support for HPE's Cray System
+// Management.
 package ncn
 
 // The files form seven layers, which docs/architecture.md describes. From the top, they are the

@@ -30,7 +30,7 @@ func (e *SelfTargetError) Error() string {
 	return "this program runs on " + e.Node + " itself: run it on another node"
 }
 
-// erasedMeanwhileError refuses a node that a later job has erased, so this job can never continue.
+// erasedMeanwhileError means that a later job has erased the node, so this job can never continue.
 type erasedMeanwhileError struct{ job string }
 
 func (e *erasedMeanwhileError) Error() string {

@@ -30,7 +30,7 @@ func ExampleKind() {
 	fmt.Println(jobs.Run(ctx, spec))
 	// Output:
 	// <nil>
-	// refused, nothing was changed: the operation backup does not use unreachable; leave it out
+	// refused, nothing was changed: the operation backup does not use unreachable; omit it
 }
 
 // After a repair, any process can continue a failed job.

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
-// Installer makes a node install a new system at its next network boot. Packages csm, netboot and
+// Installer makes a node install a new OS at its next network boot. Packages csm, netboot and
 // cmdinstall provide implementations; test your own with package installertest.
 //
 // Implementations must be safe for concurrent use. The installation should write [StampFile], or
@@ -20,16 +20,16 @@ import (
 //
 // Installer may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Installer interface {
-	// Check returns an error if the order could not be carried out now, and changes nothing. It
+	// Check returns an error if the order could not be carried out now and changes nothing. It
 	// should catch anything that could make Arm fail, because the node is out of service by then.
 	Check(context.Context, InstallOrder) error
-	// Arm makes the node's next network boot carry out the order, and verifies the setting. Without
+	// Arm makes the node's next network boot carry out the order and verifies the setting. Without
 	// [Platform].Boot, it also sets the image. Arm is idempotent.
 	Arm(context.Context, InstallOrder) error
 	// Status reports what the node's next network boot would do and whether its installation has
 	// failed.
 	Status(context.Context, lifecycle.Node) (InstallStatus, error)
-	// Disarm undoes any Arm, whoever called it, and verifies the result. It is idempotent.
+	// Disarm undoes any Arm, whoever called it and verifies the result. It is idempotent.
 	Disarm(context.Context, lifecycle.Node) error
 
 	// RequiresAdmission reports whether this is an asking installer: one whose program on the node
@@ -38,7 +38,7 @@ type Installer interface {
 	// additional requirements.
 	RequiresAdmission() bool
 	// Admit allows the waiting program to write to the disks in InstallOrder.Erase. It is
-	// idempotent, and must refuse an order that has not reached InstallAsking. Installers that do
+	// idempotent, and must reject an order that has not reached InstallAsking. Installers that do
 	// not ask return [errors.ErrUnsupported].
 	Admit(context.Context, InstallOrder) error
 }
@@ -89,12 +89,12 @@ type InstallOrder struct {
 	// 0 for no mirror. Only asking installers get a nonzero value. Check must return
 	// [ErrCannotMirror] if the installer would not build it.
 	Mirror int
-	// KeepsData means that the node's OSDs must survive. Check must refuse the order if the
+	// KeepsData is true if the node's OSDs must survive. Check must reject the order if the
 	// installer cannot guarantee that.
 	KeepsData bool
-	// Unreachable reports that the node did not respond at planning.
+	// Unreachable is true if the node did not respond at planning.
 	Unreachable bool
-	// Planning reports that the run has not started, so Check should ignore transient faults.
+	// Planning is true if the run has not started, so Check should ignore transient faults.
 	Planning bool
 }
 
@@ -139,10 +139,10 @@ const (
 // BootSettings describes what a network boot does.
 type BootSettings struct {
 	Image ImageRef `json:"image,omitzero"` // zero if unknown
-	// Armed means that the boot installs Image, which may erase all disks unless the installer asks
+	// Armed is true if the boot installs Image, which may erase all disks unless the installer asks
 	// first.
 	Armed bool `json:"armed,omitempty"`
-	// ResetsSystem means that the boot replaces the system but keeps the data disks.
+	// ResetsSystem is true if the boot replaces the system but keeps the data disks.
 	ResetsSystem bool `json:"resetsSystem,omitempty"`
 	// System names the installation to start, if the disks can hold several.
 	System string `json:"system,omitempty"`
@@ -172,13 +172,13 @@ const (
 	HostKeyCA HostKeySource = boot.HostKeyCA // "ca"
 )
 
-// validate refuses an unknown source as Invalid. For the empty source, see [Site.HostKeys].
+// validate returns Invalid for an unknown source. For the empty source, see [Site.HostKeys].
 func (s HostKeySource) validate() error {
 	switch s {
 	case "", HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA:
 		return nil
 	}
-	return lifecycle.Invalid.Errorf("unknown host key source %q: want %s, %s or %s",
+	return lifecycle.Invalid.Errorf("unknown host key source %q: must be %s, %s or %s",
 		s, HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA)
 }
 

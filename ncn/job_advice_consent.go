@@ -13,7 +13,7 @@ import (
 )
 
 // This file turns a ConsentError into advice. Each disk and reason in the advice is a placeholder
-// that Spec.Check refuses, so that an operator cannot submit the advice without reading it.
+// that Spec.Check rejects, so that an operator cannot submit the advice without reading it.
 
 // planNextRun plans a node's next run, because the recorded refusal may be out of date. It returns
 // the planner, which holds the consent that is still valid, and the error with which the continued

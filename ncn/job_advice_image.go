@@ -12,16 +12,17 @@ import (
 )
 
 // This file builds the advice for a bad image: roll back the nodes that have it, and keep it off
-// the others. The evidence comes from the permits, which all programs share.
+// the others. The evidence comes from the reinstall permits in the backup store, which record each
+// node's old and new image and are shared by all programs.
 
-// rollbackPlan holds the steps that undo a job's change of a node's image. The zero value means
-// that no rollback is possible.
+// rollbackPlan holds the advice for returning a node to the image that it had before the job. The
+// zero value means that no rollback is possible.
 type rollbackPlan struct {
 	steps []job.Advice
-	// isUnbooted means that the node has begun to install a new image, and has been unreachable
-	// since.
+	// isUnbooted is true if the node started to install a new image and has been unreachable since.
 	isUnbooted bool
-	// losesNothing means that the node is reachable, or that its new system was never seen.
+	// losesNothing is true if the rollback cannot lose data, because the node is reachable or its
+	// new OS installation never came up.
 	losesNothing bool
 }
 
@@ -80,8 +81,8 @@ func (s *Site) readPermit(ctx context.Context, name string) (lifecycle.Node, per
 
 func (b batch) mayChangeImages() bool { return b.spec.Op.isOneOf(OpRebuild, OpUpgrade) }
 
-// specForRollback returns a request that undoes the job's change of the node's image. If the old
-// system did not record its image, the request uses the installer's default image.
+// specForRollback returns a request that undoes the job's change of the node's image. If the image
+// of the old OS installation is unknown, the request uses the installer's default image.
 func (b batch) specForRollback(
 	ctx context.Context, node lifecycle.Node, p permit.State,
 ) (_ Spec, reason string, ok bool) {
@@ -111,9 +112,10 @@ func (b batch) specForRollback(
 	return spec, "installs the installer's default image, because the earlier one is not recorded", true
 }
 
-// completeConsent returns the advice to submit spec, with any additional consent that its node
-// needs. erased lists the disks of the failed installation, so only the node's OSDs could be a new
-// loss.
+// completeConsent returns the advice to submit spec, adding any consent that its node still needs.
+// erased lists the disks that the failed installation has already erased, so erasing them again
+// loses nothing. The node's OSDs would be a new loss, so no consent is filled in if they are at
+// risk: the operator has to decide that separately.
 func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, reason string) job.Advice {
 	node := spec.Hosts[0]
 	refusal, needsMore := errors.AsType[*ConsentError](b.findRefusal(ctx, spec))
@@ -123,14 +125,15 @@ func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, 
 			consent.Disks, remaining.Disks = erased, nil
 		}
 		if options := listConsentOptions(&remaining, consent); len(options) > 0 {
-			spec.setConsent(options[0])
+			spec.setConsent(options[0]) // the options differ only in the backup, and the likeliest is first
 			reason += "; " + describeConsentOption(&remaining, options[0])
 		}
 	}
 	return job.SubmitAdvice(spec, node, reason)
 }
 
-// revertedNode is a node on which a later job has replaced this job's image, or has begun to.
+// revertedNode is a node on which a later job has replaced, or started to replace, this job's
+// image.
 type revertedNode struct {
 	name string
 	job  string // the later job
@@ -217,8 +220,8 @@ func (b batch) hasNodeThatCannotContinue(ctx context.Context, s job.Status) bool
 	})
 }
 
-// awaitsNewImage reports whether a node has begun to install a new image, and no run has seen that
-// installation.
+// awaitsNewImage reports whether a node has started to install a new image, but no run has reached
+// the new OS installation yet.
 func awaitsNewImage(p permit.State) bool {
 	if p.RollsBack || p.After == nil {
 		return false
@@ -245,7 +248,7 @@ func (b batch) adviseOnOpenJobImage(ctx context.Context, s job.Status) []job.Adv
 		}
 		node, p, err := b.site.readPermit(ctx, h.Name)
 		if err == nil && awaitsNewImage(p) && b.site.isOnButUnreachable(ctx, node) {
-			cancel := adviseCancel(s, h.Name+" has not come back")[0]
+			cancel := adviseCancel(s, h.Name+" has not recovered")[0]
 			cancel = withCondition(cancel, "only if its console shows no boot in progress")
 			return append([]job.Advice{cancel}, demoteContinue(s.Advice, nil)...)
 		}
@@ -266,7 +269,8 @@ func adviseCancelAfterRollback(s job.Status, reverted []revertedNode) []job.Advi
 	return append(adviseCancel(s, reverted[0].describe()), rest...)
 }
 
-// adviseCancel returns nothing for a job that is canceled already.
+// adviseCancel returns the advice to cancel a job with a suspect image, or nil if the job is
+// already canceled.
 func adviseCancel(s job.Status, reason string) []job.Advice {
 	if s.Canceled != "" {
 		return nil
@@ -285,8 +289,9 @@ func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
 	return all
 }
 
-// demoteContinue demotes the advice to continue to an alternative, so that an operator
-// decides whether to trust a suspect image. That alternative starts with skips.
+// demoteContinue turns the advice to continue into an alternative, so that an operator
+// decides whether to trust a suspect image. skips are inserted before it, as the first steps of
+// that alternative.
 func demoteContinue(list, skips []job.Advice) []job.Advice {
 	continuesJob := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
 	i := slices.IndexFunc(list, continuesJob)
@@ -295,6 +300,7 @@ func demoteContinue(list, skips []job.Advice) []job.Advice {
 	}
 	resume := list[i]
 	resume.Reason, resume.Alternative = "installs the image on the remaining nodes", false
-	alternative := append(slices.Clone(skips), withCondition(resume, "only if the image is good, and the cause is corrected"))
+	resume = withCondition(resume, "only if the image is good and the cause is corrected")
+	alternative := append(slices.Clone(skips), resume)
 	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(alternative)...)
 }

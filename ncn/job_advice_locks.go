@@ -79,7 +79,7 @@ func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
 	role := r.members[slices.Index(hostsOf(r.members), host.Name)].Role
 	namesImage := r.mayChangeImages() && r.spec.ImageFor(role) != nil
 	if namesImage || r.spec.Op == OpUpgrade { // the image may be why the node was retired
-		r.imageDoubt = host.Name + " has not come back"
+		r.imageDoubt = host.Name + " has not recovered"
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 
 // This file decides whether an error defers a node, fails it, or is a fault of the cluster.
 
-// errUpgradeWouldHalt refuses an upgrade as a whole.
+// errUpgradeWouldHalt blocks a whole upgrade, rather than one node.
 const errUpgradeWouldHalt = lifecycle.Sentinel("the upgrade would halt")
 
 // blame implements [rollout.Rollout.Blame]. A node counts as failed unless there is evidence that

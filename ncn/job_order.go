@@ -38,7 +38,7 @@ func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
 // orderUpgradeHosts returns the hosts of an upgrade in their order.
 func orderUpgradeHosts(site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMember, error) {
 	if isNil(site.Platform.Boot) && cmp.Or(spec.Image, spec.WorkerImage, spec.StorageImage) == nil {
-		return nil, lifecycle.Invalid.Errorf("the upgrade has no image: give one (image), or use the operation rebuild")
+		return nil, lifecycle.Invalid.Errorf("the upgrade has no image: specify one (image) or use the operation rebuild")
 	}
 	if err := spec.checkImagesCoverRoles(nodes); err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (s *Site) upgradeGroupOf(node lifecycle.Node) string {
 	return workerGroup
 }
 
-// checkImagesCoverRoles refuses an upgrade that has images for only some of its nodes, or an unused
+// checkImagesCoverRoles rejects an upgrade that has images for only some of its nodes, or an unused
 // image.
 func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	has := map[lifecycle.Role]bool{}
@@ -90,17 +90,17 @@ func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	switch {
 	case cmp.Or(s.Image, s.WorkerImage, s.StorageImage) == nil:
 	case usesImage && s.Image == nil:
-		return lifecycle.Invalid.Errorf("masters or workers would keep their image: give an image for them too (image)")
+		return lifecycle.Invalid.Errorf("masters or workers would keep their image: specify an image for them too (image)")
 	case has[lifecycle.Storage] && s.StorageImage == nil:
 		return lifecycle.Invalid.Errorf(
-			"storage nodes would keep their image: give an image for them too (storageImage)")
+			"storage nodes would keep their image: specify an image for them too (storageImage)")
 	case !usesImage && s.Image != nil:
-		return lifecycle.Invalid.Errorf("no node gets the image of masters and workers: leave it out (image)")
+		return lifecycle.Invalid.Errorf("no node gets the image of masters and workers: omit it (image)")
 	case !has[lifecycle.Worker] && s.WorkerImage != nil:
-		return lifecycle.Invalid.Errorf("no worker is upgraded, so their image is unused: leave it out (workerImage)")
+		return lifecycle.Invalid.Errorf("no worker is upgraded, so their image is unused: omit it (workerImage)")
 	case !has[lifecycle.Storage] && s.StorageImage != nil:
 		return lifecycle.Invalid.Errorf(
-			"no storage node is upgraded, so their image is unused: leave it out (storageImage)")
+			"no storage node is upgraded, so their image is unused: omit it (storageImage)")
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (b batch) groupByZone(ctx context.Context) error {
 			continue
 		}
 		if zones[m.Host] == "" {
-			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the policy has limits by zone, and the node has no "+
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the policy has limits by zone, but the node has no "+
 				"zone; give it the label %s", zoneLabel), m.Host)
 		}
 		b.members[i].Group = zones[m.Host]

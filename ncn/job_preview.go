@@ -33,7 +33,7 @@ type PreviewDetails struct {
 }
 
 // Tolerance is how many more masters or storage nodes can fail, at least: now, and at the worst
-// moment of a job. A negative number means lost quorum or unavailable data.
+// point in a job. A negative number means lost quorum or unavailable data.
 type Tolerance struct {
 	Now   int `json:"now"`
 	Worst int `json:"worst"`
@@ -69,7 +69,7 @@ func (d *PreviewDetails) AcceptLosses(spec Spec, reason string) Spec {
 	return d.withExpectedLosses(spec)
 }
 
-// previewJob implements [job.Definition].Preview. It plans each node only once, and uses that plan
+// previewJob implements [job.Definition].Preview. It plans each node only once and uses that plan
 // for the node's preview, for its steps, and for the decisions that resolveJob makes by planning.
 func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	b, err := resolveAdmittedBatch(ctx, s, *spec)

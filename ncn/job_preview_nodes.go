@@ -34,38 +34,38 @@ type NodePreview struct {
 	Losses []Loss `json:"losses,omitempty"`
 	// UnsavedPaths locates the unsaved files among Losses, escaped for [Site].DisposablePaths.
 	UnsavedPaths []string `json:"unsavedPaths,omitempty"`
-	// DisksNotEnforced means that the installer chooses the disks itself, so it may not honor
+	// DisksNotEnforced is true if the installer chooses the disks itself, so it may not honor
 	// ErasesAtBoot and KeptDisks.
 	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
-	// PowerNotVerified means that the BMC or outlet does not report the node's UUID, so a wrong
+	// PowerNotVerified is true if the BMC or outlet does not report the node's UUID, so a wrong
 	// Node.BMC would power off another machine.
 	PowerNotVerified bool `json:"powerNotVerified,omitempty"`
-	// ReducesRedundancy means that Ceph cannot move the OSDs' data first, so one copy is missing
+	// ReducesRedundancy is true if Ceph cannot move the OSDs' data first, so one copy is missing
 	// until the backfill ends.
 	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
-	// Armed means that the node is already armed, so a reboot erases all its disks.
+	// Armed is true if the node is already armed, so a reboot erases all its disks.
 	Armed bool `json:"armed,omitempty"`
-	// UpToDate means that the node already runs the upgrade's image, and is only validated.
+	// UpToDate is true if the node already runs the upgrade's image, and is only validated.
 	UpToDate bool `json:"upToDate,omitempty"`
-	// Idle means that the operation has nothing to do on this node.
+	// Idle is true if the operation has nothing to do on this node.
 	Idle bool `json:"idle,omitempty"`
 	// Actions names the site's actions that would run, and Checks all of the node's checks.
 	Actions []string `json:"actions,omitempty"`
 	Checks  []string `json:"checks,omitempty"`
-	// Drains means that the plan evicts pods. [PredictDrain] lists them.
+	// Drains is true if the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
 	// UnevictablePods would block the drain: their PodDisruptionBudgets need all their pods.
 	UnevictablePods []kube.PodPrediction `json:"unevictablePods,omitempty"`
-	// DrainBlocked means that no known Kubernetes operator would lift such a budget, so the job
+	// DrainBlocked is true if no known Kubernetes operator would lift such a budget, so the job
 	// would probably defer the node.
 	DrainBlocked bool `json:"drainBlocked,omitempty"`
-	// PodsCannotMove means that no other node accepts ordinary pods, so evicted pods would wait for
+	// PodsCannotMove is true if no other node accepts ordinary pods, so evicted pods would wait for
 	// this one. See [NoDrain].
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
-	// Unreachable means that the node's disks cannot be listed. Unless ErasesAtBoot names some, all
+	// Unreachable is true if the node's disks cannot be listed. Unless ErasesAtBoot names some, all
 	// of them may be erased.
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Alive means that an unreachable node seems to be running: see [UnreachableNode].
+	// Alive is true if an unreachable node seems to be running: see [UnreachableNode].
 	Alive bool `json:"alive,omitempty"`
 	// Backup is the existing backup to restore, or empty for a new one. See [FromBackup].
 	Backup string `json:"backup,omitempty"`
@@ -76,7 +76,7 @@ type NodePreview struct {
 	// Err is why the node would be refused. Refused is its cause, as text.
 	Err     error  `json:"-"`
 	Refused string `json:"refused,omitempty"`
-	// Deferred means that the job would continue without this node.
+	// Deferred is true if the job would continue without this node.
 	Deferred bool `json:"deferred,omitempty"`
 
 	// WaitReason names the disruptions that the node would wait for. Err may not apply after them.

@@ -54,7 +54,7 @@ func (f *timerFacts) listDeferred() map[string]error {
 	return reasons
 }
 
-// checkFitForTimer refuses a node that is out of service, unless this job took it out. The timer
+// checkFitForTimer blocks a node that is out of service, unless this job took it out. The timer
 // does not attempt repairs, because a failed one would block it for all nodes.
 func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	f := p.facts
@@ -120,7 +120,7 @@ func isPoweredOffWorker(e disruption.Lock) bool {
 	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.NeedsTaint
 }
 
-// resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
+// resolveTimerJob plans each node once and keeps those that may need the work. last is the timer's
 // last job, or zero. If there is no work, the batch is idle, and may have no nodes.
 func resolveTimerJob(
 	ctx context.Context, site *Site, spec Spec, last job.Status, broken []disruption.BrokenWorkload,
@@ -180,7 +180,7 @@ func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, ref
 	return b, refusals, nil
 }
 
-// indexOfRejectedHost returns the position of the one host that err refuses, or -1.
+// indexOfRejectedHost returns the position of the one host that err rejects, or -1.
 func indexOfRejectedHost(hosts []string, err error) int {
 	refusal, isOurs := errors.AsType[*lifecycle.Error](err)
 	kind := lifecycle.KindOf(err)
@@ -338,7 +338,7 @@ func (b *batch) keepWaitingNodes(needWork []NodePreview, last job.Status) {
 	}
 }
 
-// hasPendingAfterJob reports whether a job has begun its work, and has halted before the end of
+// hasPendingAfterJob reports whether a job has started its work but halted before the end of
 // AfterJob.
 func hasPendingAfterJob(s job.Status) bool {
 	hasBegun := func(h job.HostStatus) bool { return h.Attempts > 0 }

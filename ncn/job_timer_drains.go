@@ -58,7 +58,7 @@ func listBudgetNames(pod kube.PodRef, budgets []kube.BudgetStatus) (names []stri
 	return names
 }
 
-// checkDrainIsWorthRetrying refuses a node while a PodDisruptionBudget that blocked its recent
+// checkDrainIsWorthRetrying blocks a node while a PodDisruptionBudget that blocked its recent
 // drain is still blocking it.
 func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error {
 	earlier, wasBlocked := b.timer.BlockedDrains[p.facts.Node.Name]

@@ -134,7 +134,7 @@ func (b batch) waitsForAbandonedLocks() bool {
 	return b.countsDisruptions() || cyclesSeveralNodes
 }
 
-// lowerNeed reports whether a waiting node turns out to need no disruption, and lowers t.need if
+// lowerNeed reports whether a waiting node turns out to need no disruption and lowers t.need if
 // so. It plans each node at most once to find out.
 func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []string) bool {
 	mayBeIdle := b.spec.Op.isOneOf(OpUpgrade, OpMaintain) || b.spec.If != "" || len(runs) > 0
@@ -152,7 +152,7 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 	return t.need != disruption.Capacity
 }
 
-// checkHolderNotAlive refuses an unlock once the node's holder shows a sign of life. If the unlock
+// checkHolderNotAlive blocks an unlock once the node's holder shows a sign of life. If the unlock
 // waited for that run instead, it could drop pending items that nobody has seen.
 func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
@@ -323,7 +323,7 @@ func (ts *turns) mergeWithLockTable(
 }
 
 // expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.
-// Other jobs leave a drained node alone, because somebody may be working on it.
+// Other jobs skip a drained node, because somebody may be working on it.
 func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecycle.Disruption) bool {
 	if b.timer != nil {
 		return false

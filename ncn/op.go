@@ -107,21 +107,21 @@ func (o Op) KeepsGoing() bool { return o.has(harmless) || o.has(onlyReads) || o.
 // etcd member or cuts power. Interactive programs should ask for confirmation first.
 func (o Op) Disrupts() bool { return o.has(overwritesFiles) || o.has(takesOut) }
 
-// takesOutAndReturnsNode reports whether the operation takes a node out of service, and returns it.
+// takesOutAndReturnsNode reports whether the operation takes a node out of service and returns it.
 func (o Op) takesOutAndReturnsNode() bool { return o.has(takesOut | returnsToService) }
 
 // inheritsPending reports whether the operation takes over the pending actions and checks that
 // failed runs of other jobs left behind.
 func (o Op) inheritsPending() bool { return o.has(returnsToService) || o.Erases() }
 
-// Rebuilds reports whether the operation reinstalls nodes, and returns them to service.
+// Rebuilds reports whether the operation reinstalls nodes and returns them to service.
 func (o Op) Rebuilds() bool { return o.has(erasesDisks | returnsToService) }
 
 // servicesNode reports whether the operation takes a node out of service and returns it without
 // reinstalling it, as Reboot and Maintain do.
 func (o Op) servicesNode() bool { return o.takesOutAndReturnsNode() && !o.Erases() }
 
-// onlyCutsPower reports whether the operation turns a node off, and leaves it to the caller to
+// onlyCutsPower reports whether the operation turns a node off and leaves it to the caller to
 // return the node to service.
 func (o Op) onlyCutsPower() bool { return o.has(takesOut|restarts) && !o.has(returnsToService) }
 

@@ -42,8 +42,8 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // BMC, Reboot cuts the power when the shutdown takes more than 5 minutes. A node that is off is
 // turned on. Source: docs-csm, operations/node_management/Reboot_NCNs.md.
 //
-// An armed node erases itself at its next boot, so Reboot refuses it unless [Wipe] prepared that
-// boot. After a Wipe, Reboot installs the node and leaves it cordoned.
+// An armed node erases itself at its next boot, so Reboot returns an error unless [Wipe] prepared
+// that boot. After a Wipe, Reboot installs the node and leaves it cordoned.
 //
 // Errors: Invalid, NotFound, Precondition (for example, the node is armed or is set to boot another
 // image), Incomplete (another image was booted), Conflict, Timeout, Unavailable.
@@ -70,7 +70,7 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpPreRebuild, opts)
 }
 
-// Backup copies a node's irreplaceable files to [Site.Backups], and verifies the archive by reading
+// Backup copies a node's irreplaceable files to [Site.Backups] and verifies the archive by reading
 // it back. [Layout] lists the files, and [Spec.Paths] adds more. Extended attributes, ACLs and
 // sockets are not saved.
 //
@@ -91,7 +91,7 @@ func Drain(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Uncordon checks a node that this module left cordoned, for example after [Drain], and returns it
-// to service. It works like [Unlock], but refuses storage nodes, [Force], and a cordon set by an
+// to service. It works like [Unlock], but rejects storage nodes, [Force], and a cordon set by an
 // operator (Precondition).
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpUncordon, opts)
@@ -206,8 +206,8 @@ func PostUpgrade(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpPostUpgrade, opts)
 }
 
-// PowerOn turns a node on without waiting for it to boot. It refuses a node that would erase
-// itself. It also refuses a storage node whose OSDs are at risk, unless [Force] is given: see
+// PowerOn turns a node on without waiting for it to boot. It returns an error if the node would
+// erase itself. It also does so if a storage node's OSDs are at risk, unless [Force] is given: see
 // [ErrBootRisksOSDs].
 //
 // Errors: Precondition, Invalid, NotFound, Denied, Timeout, Unavailable.

@@ -15,9 +15,9 @@ import (
 // Platform adds the behavior specific to a distribution, such as the one in package csm. The zero
 // value is plain Kubernetes. All functions are called concurrently.
 type Platform struct {
-	// Actions and Checks run before the site's own, and must apply [Always]. Every run repeats
-	// them, even in a continued job, so their steps must be idempotent. They must not restart the
-	// node, or use BeforeJob or AfterJob.
+	// Actions and Checks run before the site's own, and must set Applies to [Always]. Every run
+	// repeats them, even in a continued job, so their steps must be idempotent. They must not
+	// restart the node, or use BeforeJob or AfterJob.
 	Actions []Action
 	Checks  []Check
 	// Tests optionally validates a node before its disruption, and before and after its uncordon.
@@ -27,10 +27,10 @@ type Platform struct {
 	// left the inventory. Default: root/.ssh for masters and workers, the Ceph files for storage
 	// nodes, and no disks.
 	Layout func(lifecycle.Node) Layout
-	// SuppliesStaticPods means that a new system creates its own static pods, so [Backup] does not
-	// save them.
+	// SuppliesStaticPods is true if a new OS installation creates its own static pods, so [Backup]
+	// does not save them.
 	SuppliesStaticPods bool
-	// DisposableRoot means that the root file system holds no data, so a rebuild erases it without
+	// DisposableRoot is true if the root file system holds no data, so a rebuild erases it without
 	// scanning for unsaved files, unless [Site].DisposablePaths is set.
 	DisposableRoot bool
 	// IdentityFile is the absolute path of a file that contains the node's XName and is recreated
@@ -40,16 +40,17 @@ type Platform struct {
 	// Boot is set if nodes always boot from the network. By default, they do so only to be
 	// installed.
 	Boot BootService
-	// CheckFirstBoot refuses an installation whose first boot would harm the cluster, for example
-	// by creating a new one. It is called before the node is erased and again before it boots.
+	// CheckFirstBoot returns an error if the first boot would harm the cluster, for example by
+	// bootstrapping a second cluster. It is called before the node is erased and again before it
+	// boots.
 	CheckFirstBoot func(context.Context, InstallOrder) error
 	// EtcdPeers returns each master's peer URL by node name. Set it if etcd runs on the masters
 	// outside Kubernetes, with members named after the nodes. By default, the [Join] action must
 	// add a rebuilt master to etcd.
 	EtcdPeers func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
 
-	// CheckSpec refuses, without I/O, a spec that the platform cannot apply. By default,
-	// configurations, GlobalData and Docs are refused.
+	// CheckSpec returns an error if the platform cannot apply the spec. It does no I/O. By default,
+	// configurations, GlobalData and Docs are rejected.
 	CheckSpec func(Spec) error
 	// Note returns extra state to carry over to a reinstalled master or worker, in [Outline.Note].
 	// It is stored in backups, so it must not contain secrets.
@@ -81,10 +82,10 @@ type CephLayout struct {
 	Registry string
 }
 
-// DiskLayout lists what belongs to a node's own installation. [Wipe] refuses a disk with any other
-// content.
+// DiskLayout lists what belongs to a node's own installation. [Wipe] returns an error if a disk has
+// any other content.
 type DiskLayout struct {
-	// SystemMounts are the running system's mount points, which only a boot can erase. Required.
+	// SystemMounts are the mount points that cannot be wiped while the OS is running. Required.
 	SystemMounts []string
 	// Mounts are the other mount points, in unmount order.
 	Mounts []string
@@ -118,21 +119,21 @@ type BootService interface {
 type NextBoot struct {
 	Node lifecycle.Node
 	Host Host
-	// Installs reports that the boot installs a system.
+	// Installs is true if the boot installs the OS.
 	Installs bool
-	// IsDown reports that the node is wiped or unreachable. Only a boot can recover it, so refuse
-	// only a wrong image.
+	// IsDown is true if the node is wiped or unreachable. Only a boot can recover such a node, so
+	// CheckBoot should return an error only for a wrong image.
 	IsDown bool
-	// Planning is as in [InstallOrder].
+	// Planning is true if the run has not started, so CheckBoot should ignore transient faults.
 	Planning bool
 }
 
 // ImageTraits describes how an image installs a storage node that is not armed.
 type ImageTraits struct {
-	// NeedsBlankDisks means that the image installs itself if the system disks have no partition
+	// NeedsBlankDisks is true if the image installs itself when the system disks have no partition
 	// tables. Other images need the tables and [InstallOrder].KeepsData.
 	NeedsBlankDisks bool `json:"needsBlankDisks,omitempty"`
-	// RisksOSDs means that the image may partition any disk if it finds no system: see
+	// RisksOSDs is true if the image may partition any disk when it finds no system: see
 	// [ErrBootRisksOSDs].
 	RisksOSDs bool `json:"risksOSDs,omitempty"`
 }
@@ -165,7 +166,7 @@ func (s *Site) readCmdline(node lifecycle.Node, cmdline string) machine.Booted {
 	}
 }
 
-// checkPlatformFitsSpec refuses a spec that the site or its platform cannot apply. It does no I/O.
+// checkPlatformFitsSpec rejects a spec that the site or its platform cannot apply. It does no I/O.
 func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 	if err := unsaved.CheckPatterns(s.DisposablePaths); err != nil && spec.Op.has(usesStore) {
 		return err
@@ -173,7 +174,7 @@ func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 	hasPlatformField := spec.Configuration+spec.StorageConfiguration+spec.Docs != "" || len(spec.GlobalData) > 0
 	switch {
 	case spec.Op == OpUpgrade && isNil(s.Installer):
-		return lifecycle.Invalid.Errorf("upgrade reinstalls nodes, and the site has no installer; " +
+		return lifecycle.Invalid.Errorf("cannot upgrade: the site has no installer to reinstall nodes; " +
 			"to upgrade nodes with a script, use maintain")
 	case s.ExternalEtcd && s.Platform.EtcdPeers != nil && spec.Op.has(takesOut):
 		return lifecycle.Invalid.Errorf("the masters of this platform run etcd; unset Site.ExternalEtcd")
@@ -181,7 +182,7 @@ func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 		return s.Platform.CheckSpec(spec)
 	case hasPlatformField:
 		return lifecycle.Invalid.Errorf(
-			"the site has no platform that applies a configuration, global data or docs; leave them out")
+			"the site has no platform that applies a configuration, global data or docs; omit them")
 	}
 	return nil
 }
@@ -210,7 +211,9 @@ func (s *Site) allScopes() []scope {
 }
 
 // mayReinstall reports whether a run could have erased the node, in which case the installer and
-// the backup store hold state about it.
+// the backup store hold state about it. That is always possible for a node with an XName. Any other
+// node needs an installer, and a platform without an IdentityFile, because that file identifies
+// nodes by their XName.
 func (s *Site) mayReinstall(node lifecycle.Node) bool {
 	if node.XName != "" {
 		return true

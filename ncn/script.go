@@ -39,9 +39,9 @@ func (s Script) validate(phase Phase) error {
 	hasNoRunningNode := phase == Off || phase.isOfJob()
 	switch {
 	case strings.TrimSpace(s.Run) == "":
-		return lifecycle.Invalid.Errorf("the script is empty; give one")
+		return lifecycle.Invalid.Errorf("the script is empty; specify one")
 	case s.Timeout < 0:
-		return lifecycle.Invalid.Errorf("the timeout is %v; give a positive one", s.Timeout)
+		return lifecycle.Invalid.Errorf("the timeout is %v; it must be positive", s.Timeout)
 	case s.On == "" && hasNoRunningNode:
 		return lifecycle.Invalid.Errorf(
 			"the phase %s has no running node; run the script on another node, or on the %s", phase, Controller)
@@ -49,7 +49,7 @@ func (s Script) validate(phase Phase) error {
 	return nil
 }
 
-// Plan verifies that the script's machine is reachable, and runs Check.
+// Plan verifies that the script's machine is reachable and runs Check.
 func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	work, err := s.bindToTask(t)
 	if err := cmp.Or(s.validate(t.Phase), err); err != nil {

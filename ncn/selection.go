@@ -39,7 +39,7 @@ func (s scope) validate() error {
 	}
 	for _, op := range s.ops {
 		if !s.hasPlaceIn(op) {
-			return lifecycle.Invalid.Errorf("the operation %.50q has no %s; leave it out", op, s.describePlace())
+			return lifecycle.Invalid.Errorf("the operation %.50q has no %s; omit it", op, s.describePlace())
 		}
 	}
 	for _, role := range s.roles {
@@ -125,7 +125,7 @@ func (s *Site) checkEntries() error {
 func (p Platform) checkEntries() error {
 	for _, entry := range slices.Concat(mapScopes(p.Actions), mapScopes(p.Checks)) {
 		if entry.applies != Always || entry.phase.isOfJob() {
-			return lifecycle.Invalid.Errorf("%.100q of the platform must apply always, and to a node; "+
+			return lifecycle.Invalid.Errorf("%.100q of the platform must set Applies to Always and run on a node; "+
 				"otherwise register it with the site", entry.name)
 		}
 	}
@@ -220,7 +220,7 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 			func(c Check) bool { return c.Name == use.Name },
 		) {
 			return selection{}, lifecycle.Invalid.Errorf(
-				"the check %s is built in, and needs no request; leave it out",
+				"the check %s is built in and needs no request; omit it",
 				use.Name,
 			)
 		}
@@ -253,10 +253,10 @@ func selectEntries(what string, registered []scope, named []Use, op Op, roles []
 		entry.Use = use
 		entry.Named = true
 		if !registered[index].fitsOp(op) {
-			return nil, lifecycle.Invalid.Errorf("%s is not for the operation %s; leave it out", entry, op)
+			return nil, lifecycle.Invalid.Errorf("%s is not for the operation %s; omit it", entry, op)
 		}
 		if !slices.ContainsFunc(roles, entry.fitsRole) && entry.Phase != Upgraded {
-			return nil, lifecycle.Invalid.Errorf("%s is only for the roles %v; leave it out", entry, entry.Roles)
+			return nil, lifecycle.Invalid.Errorf("%s is only for the roles %v; omit it", entry, entry.Roles)
 		}
 		switch i := indexByName(all, use.Name); {
 		case i < 0:
@@ -302,7 +302,8 @@ func (s *Site) findCheck(recorded selected) (Check, bool) {
 	return Check{}, false
 }
 
-// checkHasAll returns NotFound unless the site has each action and check that is not waived (I19).
+// checkHasAll returns NotFound unless the site has each action and check that is not waived,
+// because nothing that a job has recorded may be silently dropped (I19).
 func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	var missing, names []string
 	actions, checks, areWaivable := s.allActions(), s.allChecks(), true

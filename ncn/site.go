@@ -146,7 +146,7 @@ type Host struct {
 	site *Site
 }
 
-// Host returns the named node without doing I/O. Operations refuse an unknown name.
+// Host returns the named node without doing I/O. Operations reject an unknown name.
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 
 // Site returns the host's site. In a [Task] or an [InstallOrder], its Power, Kube, Etcd and Backups
@@ -179,7 +179,8 @@ func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 	return hosts, wrapRefusal(err, "")
 }
 
-// checkHostsNonEmptyUnique refuses an empty selection (I10).
+// checkHostsNonEmptyUnique rejects duplicates and an empty selection, which never means all nodes
+// (I10).
 func checkHostsNonEmptyUnique(names []string) error {
 	if len(names) == 0 {
 		return lifecycle.Invalid.Errorf("no node is named; name each node: an empty list never means all")
@@ -235,7 +236,7 @@ const (
 	viaTests     = "Platform.Tests"
 )
 
-// requireTransports returns Invalid if one of these fields of the site is nil, and names all
+// requireTransports returns Invalid if one of these fields of the site is nil and names all
 // missing ones.
 func (s *Site) requireTransports(fields ...string) error {
 	if s == nil {
@@ -292,7 +293,8 @@ func (s *Site) listDisruptions(ctx context.Context) ([]lifecycle.Disruption, err
 	return describeUnavailable(all, known), nil
 }
 
-// listUnavailableAmong is UnavailableNodes for some nodes.
+// listUnavailableAmong is UnavailableNodes for some nodes. It may return a partial result with an
+// error.
 func (s *Site) listUnavailableAmong(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
 	known, err := nodelist.Named(ctx, s.Kube, hosts)
 	if err != nil {
@@ -373,7 +375,7 @@ func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string
 		return nil, err
 	}
 	if strings.TrimSpace(selector) == "" {
-		return nil, lifecycle.Invalid.Errorf("the selector is empty, and never means all nodes; give a label")
+		return nil, lifecycle.Invalid.Errorf("the selector is empty, which never means all nodes; specify a label")
 	}
 	matches, err := s.Kube.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "nodes", Labels: selector})
 	if err != nil {

@@ -122,7 +122,7 @@ func (s *Site) readLastFetch(ctx context.Context, host string) (int64, error) {
 	return nodeInstaller{s, node}.LastFetch(ctx)
 }
 
-// mapParallel calls f for each item, at most 16 at a time, and returns the results in order.
+// mapParallel calls f for each item, at most 16 at a time and returns the results in order.
 func mapParallel[T, R any](items []T, f func(T) R) []R {
 	results := make([]R, len(items))
 	slots := make(chan struct{}, 16)

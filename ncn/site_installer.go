@@ -24,7 +24,7 @@ type nodeInstaller struct {
 // repeats all of the checks after the limit expires.
 func (i nodeInstaller) retryLimit() time.Duration { return 12 * i.site.pollInterval() }
 
-// retryRead retries an installer read after temporary errors, and returns the last error. Every
+// retryRead retries an installer read after temporary errors and returns the last error. Every
 // read that a plan or a step depends on must go through it.
 func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read func() error) error {
 	const what = "the installer"
@@ -85,13 +85,13 @@ func (i nodeInstaller) AnnouncedKeys(ctx context.Context) ([]string, error) {
 	return status.HostKeys, err
 }
 
-// isRefused reports whether the node's newest order has that ID, and is known to be refused.
+// isRefused reports whether the node's newest order has that ID and is known to be refused.
 func (i nodeInstaller) isRefused(ctx context.Context, order string) bool {
 	status, err := i.status(ctx)
 	return err == nil && status.Order == order && status.Stage == InstallRefused
 }
 
-// checkOSDsNotArmed refuses a storage node whose next boot would erase all its disks.
+// checkOSDsNotArmed returns an error if a storage node's next boot would erase all its disks.
 func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
 	if i.node.Role != lifecycle.Storage {
 		return nil
@@ -107,8 +107,8 @@ func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
 	return nil
 }
 
-// checkOrderNotFailed refuses a new system whose installation reported a failure. Such a system may
-// still boot, for example if only a post-install script failed.
+// checkOrderNotFailed returns an error if the installation reported a failure. Such an installation
+// may still boot, for example if only a post-install script failed.
 func (i nodeInstaller) checkOrderNotFailed(ctx context.Context, order string) error {
 	status, err := i.status(ctx)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// checkNotJournalMember refuses to take down a node that hosts a journal server. If a second member
-// failed in the meantime, the run could not record the steps that restore quorum.
+// checkNotJournalMember blocks the disruption of a node that hosts a journal server. If a second
+// member failed in the meantime, the run could not record the steps that restore quorum.
 func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
 	if isNil(s.Journal) || !op.has(takesOut) || op == OpDrain {
 		return nil

@@ -96,11 +96,11 @@ func (s Spec) Check() error {
 		s.checkImages(), s.Validate.validate(), s.Waive.validate(), s.checkPolicy())
 }
 
-// checkUsesFields refuses a Spec or a Consent with a field that the operation would ignore.
+// checkUsesFields rejects a Spec or a Consent with a field that the operation would ignore.
 func (o Op) checkUsesFields(request any) error {
 	for _, name := range listSetFields(request) {
 		if !o.UsesField(name) {
-			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", o, name)
+			return lifecycle.Invalid.Errorf("the operation %s does not use %s; omit it", o, name)
 		}
 	}
 	return nil
@@ -131,20 +131,20 @@ func (s Spec) checkValues() error {
 	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage}, s.Role):
 		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
 	case s.Role == "" && s.Op.Erases():
-		return lifecycle.Invalid.Errorf("the operation %s erases disks; give the role that you expect the nodes "+
+		return lifecycle.Invalid.Errorf("the operation %s erases disks; specify the role that you expect the nodes "+
 			"to have: master, worker, storage or any", s.Op)
 	case s.Op == OpSetBootParameters && s.Image == nil && len(s.GlobalData) == 0 && s.Configuration == "":
 		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":
-		return lifecycle.Invalid.Errorf("force is blank; give a reason")
+		return lifecycle.Invalid.Errorf("force is blank; specify a reason")
 	case s.Force != "" && s.Drain != nil:
 		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
 	case s.Force != "" && hasActionsOrChecks:
-		return lifecycle.Invalid.Errorf("force runs no actions and no checks; leave them out")
+		return lifecycle.Invalid.Errorf("force runs no actions and no checks; omit them")
 	case s.BootTimeout < 0:
-		return lifecycle.Invalid.Errorf("bootTimeout is %v; give a positive duration", s.BootTimeout)
+		return lifecycle.Invalid.Errorf("bootTimeout is %v; it must be positive", s.BootTimeout)
 	case s.Drain != nil && s.Drain.Timeout < 0:
-		return lifecycle.Invalid.Errorf("drain.timeout is %v; give a positive duration", s.Drain.Timeout)
+		return lifecycle.Invalid.Errorf("drain.timeout is %v; it must be positive", s.Drain.Timeout)
 	}
 	return cmp.Or(s.Drain.policyOrDefault().Check(), checkBackupPaths(s.Paths))
 }
@@ -168,7 +168,7 @@ func (s Spec) checkImages() error {
 			continue
 		}
 		if image.Path == "" || image.Version == "" {
-			return lifecycle.Invalid.Errorf("the image %.200q is missing its path or its version; give both", image)
+			return lifecycle.Invalid.Errorf("the image %.200q is missing its path or its version; specify both", image)
 		}
 		for _, part := range []string{image.Path, image.Version} {
 			if !machine.IsSafeValue(part) { // no node could report the image as installed
@@ -194,7 +194,7 @@ func (s Spec) checkPolicy() error {
 	return p.Check()
 }
 
-// checkNodeRole refuses a node whose role does not fit the spec.
+// checkNodeRole returns an error if the node's role does not fit the spec.
 func (s Spec) checkNodeRole(node lifecycle.Node) error {
 	switch {
 	case s.Role != "" && s.Role != AnyRole && node.Role != s.Role:
@@ -322,7 +322,7 @@ func mergeMaps(older, newer map[string]string) map[string]string {
 	return all
 }
 
-// The roles. Pass one as an [Option] to refuse a node that has a different role.
+// The roles. Pass one as an [Option] to reject a node that has a different role.
 const (
 	Master  = lifecycle.Master
 	Worker  = lifecycle.Worker

@@ -47,7 +47,7 @@ type TimerResult struct {
 }
 
 // Run finishes an interrupted call, unlocks failed nodes that now pass their checks, runs one new
-// job for the nodes that need the work, and prunes the journal. It starts no node outside the
+// job for the nodes that need the work and prunes the journal. It starts no node outside the
 // policy's windows. The options apply to the jobs.
 //
 // Run defers each node that is refused, is out of service, or hosts this program. Later calls retry
@@ -181,11 +181,11 @@ func (t Timer) check() error {
 	case !spec.Op.servicesNode():
 		return lifecycle.Invalid.Errorf("a timer cannot run the operation %.50q; use reboot or maintain", spec.Op)
 	case len(spec.Actions) == 0 && spec.If == "":
-		return lifecycle.Invalid.Errorf("the timer would drain every node at every call; give an action or a condition")
+		return lifecycle.Invalid.Errorf("the timer would drain every node at every call; specify an action or a condition")
 	case len(spec.Consent) > 0:
 		return lifecycle.Invalid.Errorf("a timer does not accept per-node consent; leave consent out")
 	case t.Retention < 0:
-		return lifecycle.Invalid.Errorf("the retention is %v; give a positive one", t.Retention)
+		return lifecycle.Invalid.Errorf("the retention is %v; it must be positive", t.Retention)
 	}
 	return t.Spec.Check()
 }
@@ -325,8 +325,8 @@ func (c *timerCall) lastJobErr() error {
 	return c.result.Jobs[len(c.result.Jobs)-1].Err()
 }
 
-// finishInterruptedJob finishes the nodes that an interrupted job has begun. It defers the others,
-// which the new job plans again.
+// finishInterruptedJob finishes the nodes that an interrupted job has started. It defers the
+// others, which the new job plans again.
 func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) error {
 	i := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostRunning })
 	switch {

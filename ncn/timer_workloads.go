@@ -58,7 +58,7 @@ func (c *timerCall) findBrokenWorkloads(
 	return broken, nil
 }
 
-// recordBrokenWorkloads sets c.broken, and stores it in the cluster, because a failing pod may
+// recordBrokenWorkloads sets c.broken and stores it in the cluster, because a failing pod may
 // move before the next call. Changes by other timers are kept.
 func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 	before, err := disruption.Read(ctx, c.Site.Kube)
@@ -118,7 +118,7 @@ func (c *timerCall) findFailureWithoutUpdate(
 	return "", nil
 }
 
-// isMissingUpdate reports whether a node still needs the timer's work, and has not been changed
+// isMissingUpdate reports whether a node still needs the timer's work and has not been changed
 // since the failed node first needed it. The second condition matters because a node may have the
 // update, and need the work for a newer one. It returns false when in doubt.
 func (c *timerCall) isMissingUpdate(ctx context.Context, e disruption.Lock, node string) bool {

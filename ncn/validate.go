@@ -25,7 +25,7 @@ type ValidateArgs struct {
 	Once bool `json:"once,omitempty"`
 }
 
-// validate refuses malformed arguments. The receiver may be nil.
+// validate rejects malformed arguments. The receiver may be nil.
 func (a *ValidateArgs) validate() error {
 	if a == nil {
 		return nil

@@ -156,10 +156,10 @@ func TestWipeRefusesTheLastNode(t *testing.T) {
 		opts       []ncn.Option
 	}{
 		{"ncn-s001", "no other storage node", []ncn.Option{ncn.Storage}},
-		{"ncn-s001", "give the role that you expect", nil},
+		{"ncn-s001", "specify the role that you expect", nil},
 		{"ncn-m001", "last member", []ncn.Option{ncn.Master}},
-		{"ncn-m001", "give the role that you expect", nil},
-		{"ncn-w001", "give the role that you expect", nil},
+		{"ncn-m001", "specify the role that you expect", nil},
+		{"ncn-w001", "specify the role that you expect", nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
