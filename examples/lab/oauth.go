@@ -38,17 +38,20 @@ func newTokenIssuer(url string, client credential) (*tokenIssuer, error) {
 	id := randomHex(8)
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: id}},
 		nil)
+	if err != nil {
+		return nil, err
+	}
 	public := jose.JSONWebKey{Key: key.Public(), KeyID: id, Algorithm: string(jose.ES256), Use: "sig"}
-	return &tokenIssuer{url, client, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}, signer}, err
+	return &tokenIssuer{url, client, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}, signer}, nil
 }
 
 // handleTokenRequest responds to a client-credentials grant (RFC 6749, section 4.4) with a JWT. A
 // request that names no scope gets all scopes.
 func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
-	refuse := func(code int, why string) {
+	reject := func(code int, reason string) {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
-		fmt.Fprintf(w, "{%q:%q}\n", "error", why)
+		fmt.Fprintf(w, "{%q:%q}\n", "error", reason)
 	}
 	id, secret, basic := r.BasicAuth()
 	if !basic {
@@ -60,13 +63,13 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 	}
 	switch {
 	case r.PostFormValue("grant_type") != "client_credentials":
-		refuse(http.StatusBadRequest, "unsupported_grant_type")
+		reject(http.StatusBadRequest, "unsupported_grant_type")
 		return
 	case id != i.client.Username || subtle.ConstantTimeCompare([]byte(secret), []byte(i.client.Password)) != 1:
-		refuse(http.StatusUnauthorized, "invalid_client")
+		reject(http.StatusUnauthorized, "invalid_client")
 		return
 	case slices.ContainsFunc(scopes, func(s string) bool { return s != "admin" && s != "read" }):
-		refuse(http.StatusBadRequest, "invalid_scope")
+		reject(http.StatusBadRequest, "invalid_scope")
 		return
 	}
 
@@ -76,7 +79,7 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 		Expiry: jwt.NewNumericDate(now.Add(tokenLifetime)),
 	}).Claims(map[string]any{"scope": scope}).Serialize()
 	if err != nil {
-		refuse(http.StatusInternalServerError, "server_error")
+		reject(http.StatusInternalServerError, "server_error")
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")

@@ -156,6 +156,8 @@ func buildSampleRPM() ([]byte, error) {
 	}
 	rpm.AddFile(rpmpack.RPMFile{Name: "/etc/mypackage.conf", Body: []byte("hello\n"), Mode: 0o644})
 	var packed bytes.Buffer
-	err = rpm.Write(&packed)
-	return packed.Bytes(), err
+	if err := rpm.Write(&packed); err != nil {
+		return nil, err
+	}
+	return packed.Bytes(), nil
 }

@@ -81,21 +81,21 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 			continue
 		}
 		if strings.HasPrefix(word, "-") {
-			at := slices.IndexFunc(flags, func(f *kong.Flag) bool {
+			i := slices.IndexFunc(flags, func(f *kong.Flag) bool {
 				isShortForm := f.Short != 0 && word == "-"+string(f.Short)
 				return word == "--"+f.Name || isShortForm
 			})
-			if at >= 0 && !flags[at].IsBool() {
-				value = flags[at]
+			if i >= 0 && !flags[i].IsBool() {
+				value = flags[i]
 			}
 			continue
 		}
-		at := slices.IndexFunc(node.Children, func(n *kong.Node) bool { return n.Name == word })
-		if at < 0 {
+		i := slices.IndexFunc(node.Children, func(n *kong.Node) bool { return n.Name == word })
+		if i < 0 {
 			args++
 			continue
 		}
-		node, args = node.Children[at], 0
+		node, args = node.Children[i], 0
 		flags = append(flags, node.Flags...)
 	}
 

@@ -58,9 +58,12 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	err := a.runRequest(ctx, c.jobFlags, func(jobs *job.Service) (jobReview, error) {
 		p, err := jobs.Preview(ctx, spec, c.previewOptions()...)
+		if err != nil {
+			return jobReview{}, err
+		}
 		selection, _ := p.Details.(crus.Selection)
 		describe := func(w io.Writer) { c.printUpgradePreview(w, selection) }
-		return jobReview{Preview: p, hosts: selection.Hosts(), describe: describe}, err
+		return jobReview{Preview: p, hosts: selection.Hosts(), describe: describe}, nil
 	})
 	return renameFieldErrorsToFlags(err)
 }

@@ -294,8 +294,8 @@ func checkNetbootFiles(ctx context.Context, s *site.Site) error {
 	if len(findings) == 0 {
 		return nil
 	}
-	if at := slices.IndexFunc(findings, func(f bootsrv.Finding) bool { return f.Severe }); at >= 0 {
-		return lifecycle.Invalid.Errorf("%s", findings[at])
+	if i := slices.IndexFunc(findings, func(f bootsrv.Finding) bool { return f.Severe }); i >= 0 {
+		return lifecycle.Invalid.Errorf("%s", findings[i])
 	}
 	return doctorWarning(findings[0].String())
 }

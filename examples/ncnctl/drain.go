@@ -32,11 +32,12 @@ type drainFlags struct {
 func (a *app) suggestNoDrain() string {
 	command := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {
-		switch arg := a.args[i]; {
+		arg := a.args[i]
+		switch {
 		case arg == "--confirm":
 			i++
 		case strings.HasPrefix(arg, "--confirm="):
-		case !strings.HasPrefix(arg, "--drain-"), strings.HasPrefix(arg, "--drain-must-finish"):
+		case !strings.HasPrefix(arg, "--drain-") || strings.HasPrefix(arg, "--drain-must-finish"):
 			command = append(command, arg)
 		case !strings.Contains(arg, "=") && arg != "--drain-keep-empty-dir":
 			i++ // the flag's value
@@ -175,15 +176,15 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 	}
 }
 
-func podPredictionRow(f kube.PodPrediction) []string {
-	what, why := string(f.Action), f.Reason
-	if f.Blocked {
-		what += ", waits"
+func podPredictionRow(prediction kube.PodPrediction) []string {
+	action, reason := string(prediction.Action), prediction.Reason
+	if prediction.Blocked {
+		action += ", waits"
 	}
-	if len(f.LocalData) > 0 && f.Action != kube.BehaviorRefuse {
-		why = joinNonEmpty("; ", why, "loses the data of "+strings.Join(f.LocalData, ", "))
+	if len(prediction.LocalData) > 0 && prediction.Action != kube.BehaviorRefuse {
+		reason = joinNonEmpty("; ", reason, "loses the data of "+strings.Join(prediction.LocalData, ", "))
 	}
-	return []string{f.Pod.String(), f.Owner, what, why}
+	return []string{prediction.Pod.String(), prediction.Owner, action, reason}
 }
 
 // printEvictionPolicy tells the user what a drain does to pods. args may be nil.

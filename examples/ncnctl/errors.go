@@ -54,11 +54,12 @@ func errorWithAdvice(what string, err error, next ...string) error {
 // resolve the error.
 func formatCause(err error, known string) string {
 	text, host := lifecycle.CauseText(err), hostOfError(err)
-	switch wanted, ok := errors.AsType[*lifecycle.OptionError](err); {
-	case ok && wanted.Err == nil:
-		text = "this needs " + advice.NameOptions(wanted.Options)
-	case ok:
-		text += "; " + advice.OptionHint(wanted.Options)
+	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok {
+		if optionErr.Err == nil {
+			text = "this needs " + advice.NameOptions(optionErr.Options)
+		} else {
+			text += "; " + advice.OptionHint(optionErr.Options)
+		}
 	}
 	if host != "" {
 		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
@@ -84,9 +85,11 @@ func exitCodeForError(err error) int {
 	switch {
 	case err == nil:
 		return exitOK
-	case state == lifecycle.StateUnknown, state == lifecycle.StateNeedsAttention:
+	case state == lifecycle.StateUnknown || state == lifecycle.StateNeedsAttention:
 		return exitNeedsAttention
-	case state == lifecycle.StateDeferred, state == "" && lifecycle.KindOf(err) == lifecycle.Deferred:
+	case state == lifecycle.StateDeferred:
+		return exitDeferred
+	case state == "" && lifecycle.KindOf(err) == lifecycle.Deferred: // deferred before a run started
 		return exitDeferred
 	case errors.As(err, new(*lifecycle.LockedError)):
 		return exitLocked
@@ -107,14 +110,15 @@ func exitCodeForError(err error) int {
 
 // describeErrorOutcome says in a few words how a command with this error ended.
 func describeErrorOutcome(err error) string {
-	switch code := exitCodeForError(err); {
-	case code == exitRefused, code == exitLocked:
+	switch exitCodeForError(err) {
+	case exitRefused, exitLocked:
 		return "refused, nothing was changed"
-	case code == exitDeferred:
+	case exitDeferred:
 		return "deferred"
-	case code == exitNeedsAttention:
+	case exitNeedsAttention:
 		return "an operator must check the node"
-	case lifecycle.KindOf(err) == lifecycle.Canceled:
+	}
+	if lifecycle.KindOf(err) == lifecycle.Canceled {
 		return "stopped"
 	}
 	return "failed"
@@ -125,6 +129,7 @@ func describeErrorOutcome(err error) string {
 func (a *app) suggestCommandForError(err error) string {
 	var locked *lifecycle.LockedError
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
+	needsDecision := needsConsent && !refusal.NeedsAccessRepair()
 	isAboutNodeState := errors.Is(err, lifecycle.Precondition) || errors.Is(err, lifecycle.Incomplete)
 	switch {
 	case errors.Is(err, ncn.ErrNewBackupStore):
@@ -137,7 +142,7 @@ func (a *app) suggestCommandForError(err error) string {
 		return a.formatCommandWithout(nil)
 	case errors.Is(err, ncn.ErrPodsCannotMove):
 		return a.suggestNoDrain()
-	case needsConsent && !refusal.NeedsAccessRepair(), errors.As(err, new(*ncn.CheckError)):
+	case needsDecision || errors.As(err, new(*ncn.CheckError)):
 		return a.formatCommandWithout(nil) + "   # once the cause is corrected"
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.formatNcnctlCommand("show", locked.Run)
@@ -167,6 +172,25 @@ func (a *app) formatNcnctlCommand(args ...string) string {
 // formatOriginalCommand returns the command line that the user typed, with further arguments.
 func (a *app) formatOriginalCommand(more ...string) string {
 	return shellJoin(append(append([]string{"ncnctl"}, a.args...), more...))
+}
+
+// formatCommandWithout returns the user's command line with the given flags and their values
+// removed, and more appended. It always drops --confirm, which applied to a different command.
+//
+// Every flag in valueFlags must take a value. A boolean flag would remove the next argument too.
+func (a *app) formatCommandWithout(valueFlags []string, more ...string) string {
+	words := []string{"ncnctl"}
+	for i := 0; i < len(a.args); i++ {
+		name, _, hasInlineValue := strings.Cut(a.args[i], "=")
+		if name != "--confirm" && !slices.Contains(valueFlags, name) {
+			words = append(words, a.args[i])
+			continue
+		}
+		if !hasInlineValue {
+			i++ // skip the flag's value
+		}
+	}
+	return shellJoin(append(words, more...))
 }
 
 // shellJoin joins words to one printable line that can be copied into a shell.

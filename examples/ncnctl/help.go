@@ -78,9 +78,9 @@ func groupFlags(command *kong.Node) []*kong.Flag {
 	take := func(names string) (taken []*kong.Flag) {
 		for name := range strings.FieldsSeq(names) {
 			hasName := func(f *kong.Flag) bool { return strings.TrimPrefix(f.Name, "drain-") == name }
-			if at := slices.IndexFunc(rest, hasName); at >= 0 {
-				taken = append(taken, rest[at])
-				rest = slices.Delete(rest, at, at+1)
+			if i := slices.IndexFunc(rest, hasName); i >= 0 {
+				taken = append(taken, rest[i])
+				rest = slices.Delete(rest, i, i+1)
 			}
 		}
 		return taken

@@ -64,11 +64,10 @@ func (c *initCmd) writeFiles(a *app) error {
 	if isSameFile(own, source) || isSameFile(own, rootKnownHosts) || isSameFile(own, a.Site) {
 		return lifecycle.Invalid.Errorf("%s must be a file of its own; give --site a file in another directory", own)
 	}
-	_, err := os.Lstat(own)
-	switch exists := err == nil; {
-	case exists && c.KnownHosts != "":
-		return lifecycle.Conflict.Errorf("%s exists, and may have newer keys: leave out --known-hosts to keep it", own)
-	case exists:
+	if _, err := os.Lstat(own); err == nil {
+		if c.KnownHosts != "" {
+			return lifecycle.Conflict.Errorf("%s exists, and may have newer keys: leave out --known-hosts to keep it", own)
+		}
 		a.printToStderr("%s exists, and is kept", own)
 		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
 	}

@@ -32,8 +32,8 @@ func (c *unlockCmd) Run(ctx context.Context, a *app) error {
 func dropsPending(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
 
 // printDroppedItems prints the pending items that a forced unlock would drop.
-func printDroppedItems(w io.Writer, f *ncn.PreviewDetails) {
-	for _, n := range f.Nodes {
+func printDroppedItems(w io.Writer, details *ncn.PreviewDetails) {
+	for _, n := range details.Nodes {
 		if n.Drops != nil {
 			printSanitizedLine(w, "%s: %s", n.Node, describeLock(*n.Drops))
 		} else {

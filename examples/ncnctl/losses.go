@@ -3,7 +3,6 @@ package main
 import (
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -55,16 +54,16 @@ func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error 
 
 // refusalWithAdvice returns the refusal of a preview with its losses and advice, or nil.
 func (a *app) refusalWithAdvice(p job.Preview) error {
-	f := ncn.PreviewDetailsOf(p)
-	if p.Err() == nil || f == nil {
+	details := ncn.PreviewDetailsOf(p)
+	if p.Err() == nil || details == nil {
 		return p.Err()
 	}
-	e := &commandError{err: p.Err(), nodes: f.Nodes}
-	e.help = advice.RenderRefusal(f.Advice, a.formatNcnctlCommand, func(consent ...string) string {
+	e := &commandError{err: p.Err(), nodes: details.Nodes}
+	e.help = advice.RenderRefusal(details.Advice, a.formatNcnctlCommand, func(consent ...string) string {
 		replaced := []string{"--unreachable", "--from", "--disk", "--accept", "--accept-shown", "--waive"}
 		return a.formatCommandWithout(replaced, consent...)
 	})
-	if countUnaccepted(f) > 1 {
+	if countUnaccepted(details) > 1 {
 		e.help.Hints = append(e.help.Hints,
 			"on a terminal, --accept-shown REASON accepts all listed losses in one confirmation")
 	}
@@ -76,8 +75,8 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	return e
 }
 
-func countUnaccepted(f *ncn.PreviewDetails) (count int) {
-	for _, n := range f.Nodes {
+func countUnaccepted(details *ncn.PreviewDetails) (count int) {
+	for _, n := range details.Nodes {
 		for _, loss := range n.Losses {
 			if isUnaccepted(loss) {
 				count++
@@ -85,19 +84,4 @@ func countUnaccepted(f *ncn.PreviewDetails) (count int) {
 		}
 	}
 	return count
-}
-
-// formatCommandWithout returns the user's command line with the given flags and their values
-// removed, and more appended. It always drops --confirm, which applied to a different command.
-func (a *app) formatCommandWithout(flags []string, more ...string) string {
-	words := []string{"ncnctl"}
-	for i := 0; i < len(a.args); i++ {
-		switch name, _, hasValue := strings.Cut(a.args[i], "="); {
-		case name != "--confirm" && !slices.Contains(flags, name):
-			words = append(words, a.args[i])
-		case !hasValue:
-			i++
-		}
-	}
-	return shellJoin(append(words, more...))
 }

@@ -107,12 +107,12 @@ func (a *app) printTable(rows [][]string) {
 // withoutEmptyColumns removes each named column that is empty in every row. It modifies rows.
 func withoutEmptyColumns(rows [][]string, names ...string) [][]string {
 	for _, name := range names {
-		at := slices.Index(rows[0], name)
-		if slices.ContainsFunc(rows[1:], func(row []string) bool { return row[at] != "" }) {
+		column := slices.Index(rows[0], name)
+		if slices.ContainsFunc(rows[1:], func(row []string) bool { return row[column] != "" }) {
 			continue
 		}
 		for i := range rows {
-			rows[i] = slices.Delete(rows[i], at, at+1)
+			rows[i] = slices.Delete(rows[i], column, column+1)
 		}
 	}
 	return rows

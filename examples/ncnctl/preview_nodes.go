@@ -20,9 +20,9 @@ const maxNodesInFull = 3
 // printPreviewDetails prints what a request does to each node, and which data is lost. Unless
 // inFull is set, similar nodes in a large job share one entry, and only the site's own checks are
 // listed.
-func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.PreviewDetails, inFull bool) {
+func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, details *ncn.PreviewDetails, inFull bool) {
 	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
-	nodes := f.Nodes
+	nodes := details.Nodes
 	if !inFull {
 		nodes = withOnlySiteChecks(s, nodes)
 	}
@@ -33,8 +33,8 @@ func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Preview
 			printGroupPreview(w, s, spec, group)
 		}
 	}
-	printFieldIfSet(w, "Actions, once for the job", strings.Join(f.Actions, ", "))
-	if slices.ContainsFunc(f.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
+	printFieldIfSet(w, "Actions, once for the job", strings.Join(details.Actions, ", "))
+	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
 	if spec.Op.Erases() {
@@ -48,8 +48,8 @@ func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Preview
 	}
 	printWaivers(w, "all nodes of the job", spec.Waive)
 	printWaiversOfNodes(w, spec)
-	printFaultTolerance(w, "etcd tolerates failures of masters", f.Etcd)
-	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
+	printFaultTolerance(w, "etcd tolerates failures of masters", details.Etcd)
+	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", details.Ceph)
 }
 
 func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodePreview) []ncn.NodePreview {
@@ -67,13 +67,13 @@ func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodePreview) []ncn.NodePreview 
 func groupNodes(nodes []ncn.NodePreview, keepApart bool) (groups [][]ncn.NodePreview) {
 	for _, n := range nodes {
 		isUnusual := n.Unreachable || n.Armed || n.Err != nil || n.Backup != "" || len(n.OSDs)+len(n.Losses) > 0
-		at := slices.IndexFunc(groups, func(group []ncn.NodePreview) bool {
+		i := slices.IndexFunc(groups, func(group []ncn.NodePreview) bool {
 			return reflect.DeepEqual(withoutIdentity(group[0]), withoutIdentity(n))
 		})
-		if at < 0 || isUnusual || keepApart {
+		if i < 0 || isUnusual || keepApart {
 			groups = append(groups, []ncn.NodePreview{n})
 		} else {
-			groups[at] = append(groups[at], n)
+			groups[i] = append(groups[i], n)
 		}
 	}
 	return groups
@@ -260,8 +260,8 @@ func printFaultTolerance(w io.Writer, what string, t *ncn.Tolerance) {
 }
 
 // warnOfUnevictablePods warns about pods whose PodDisruptionBudgets never allow an eviction.
-func warnOfUnevictablePods(w io.Writer, f *ncn.PreviewDetails, inFull bool) {
-	for _, n := range f.Nodes {
+func warnOfUnevictablePods(w io.Writer, details *ncn.PreviewDetails, inFull bool) {
+	for _, n := range details.Nodes {
 		for _, pod := range n.UnevictablePods {
 			switch {
 			case n.DrainBlocked && pod.NeedsAttention:

@@ -106,8 +106,8 @@ func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
 	if isJobEvent {
 		id = e.Job
 	}
-	if at := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == id }); at >= 0 {
-		return p.bars[at]
+	if i := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == id }); i >= 0 {
+		return p.bars[i]
 	}
 	b := &progressBar{name: cmp.Or(e.Node, "jobs"), run: id, runStart: e.Time}
 	if e.Type == lifecycle.EventJob {

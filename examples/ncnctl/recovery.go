@@ -180,11 +180,14 @@ func (f *nodesFlag) Decode(ctx *kong.DecodeContext) error {
 		return errors.New("name the node")
 	}
 	nodes, err := lifecycle.ExpandHosts(list)
-	if err == nil && len(nodes) == 0 {
+	if err != nil {
+		return err
+	}
+	if len(nodes) == 0 {
 		return errors.New("name the node")
 	}
 	*f = append(*f, nodes...)
-	return err
+	return nil
 }
 
 // backupsFlag is the value of --from, by node. A bare BACKUP has the key "" until the command's

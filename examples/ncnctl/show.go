@@ -15,7 +15,6 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -290,11 +289,15 @@ func formatStepProgress(h job.HostStatus) string {
 // describeHostProgress returns a running node's current step, or else the node's message. A failure
 // is shown immediately, even while the cleanup steps are still running.
 func describeHostProgress(h job.HostStatus) string {
-	switch at := slices.IndexFunc(h.Steps, func(s journal.StepStatus) bool { return s.Running }); {
-	case h.State == job.HostRunning && h.FailedStep != "":
-		return "FAILED, cleaning up: " + firstLine(h.Message)
-	case h.State == job.HostRunning && at >= 0:
-		return h.Steps[at].ID + ": " + h.Steps[at].Summary
+	if h.State == job.HostRunning {
+		if h.FailedStep != "" {
+			return "FAILED, cleaning up: " + firstLine(h.Message)
+		}
+		for _, step := range h.Steps {
+			if step.Running {
+				return step.ID + ": " + step.Summary
+			}
+		}
 	}
 	return strings.Replace(firstLine(h.Message), h.Name+": ", "", 1)
 }

@@ -60,8 +60,12 @@ func checkBackupStore(ctx context.Context, s *ncn.Site, writes bool) error {
 	} else {
 		_, err = s.Backups.List(ctx, "ncn-backups/doctor/")
 	}
-	if err == nil && s.BackupStoreID == "" {
+	if err != nil {
+		return err
+	}
+
+	if s.BackupStoreID == "" {
 		return doctorWarning("a new journal would accept any store; add this to the site file: " + formatStorePin(id))
 	}
-	return err
+	return nil
 }

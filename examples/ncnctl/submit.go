@@ -93,8 +93,8 @@ func (a *app) printJobPreview(w io.Writer, r jobReview) {
 	}
 	if len(hosts) > 1 {
 		count := strconv.Itoa(len(r.hosts))
-		isLeftOut := func(node string) bool { return !isInJob[node] }
-		if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isLeftOut); len(inJob) < len(r.hosts) {
+		isOmitted := func(node string) bool { return !isInJob[node] }
+		if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isOmitted); len(inJob) < len(r.hosts) {
 			count = fmt.Sprintf("%d of %d", len(inJob), len(r.hosts))
 		}
 		noun := "nodes"

@@ -72,7 +72,10 @@ func (c *unattendedCmd) newTimer(ctx context.Context, s *site.Site) (_ ncn.Timer
 			"a timer does not accept waivers for single nodes; give --waive CHECK=REASON")
 	}
 	spec.Hosts, err = c.resolveHosts(ctx, s)
-	return s.Timer(c.Name, spec), err
+	if err != nil {
+		return ncn.Timer{}, err
+	}
+	return s.Timer(c.Name, spec), nil
 }
 
 func (c *unattendedCmd) preview(ctx context.Context, a *app) error {
@@ -118,12 +121,12 @@ func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 	for _, s := range r.Jobs {
 		a.printJob(s)
 	}
-	switch {
-	case err != nil, len(r.Jobs) > 0:
-	case r.WindowClosed:
-		a.printToStderr("the window is closed; nothing was done")
-	default:
-		a.printToStderr("nothing to do")
+	if err == nil && len(r.Jobs) == 0 {
+		if r.WindowClosed {
+			a.printToStderr("the window is closed; nothing was done")
+		} else {
+			a.printToStderr("nothing to do")
+		}
 	}
 	if len(r.Waiting) == 0 {
 		return

@@ -48,14 +48,14 @@ type Kubeadm struct {
 
 // ParseImage reads PATH:VERSION, or PATH/VERSION as [ncn.ImageRef] prints it.
 func ParseImage(name string) (ncn.ImageRef, error) {
-	at := strings.LastIndexByte(name, ':')
-	if at < 0 {
-		at = strings.LastIndexByte(name, '/')
+	sep := strings.LastIndexByte(name, ':')
+	if sep < 0 {
+		sep = strings.LastIndexByte(name, '/')
 	}
-	if at < 1 || at == len(name)-1 {
+	if sep < 1 || sep == len(name)-1 {
 		return ncn.ImageRef{}, fmt.Errorf("%q is not an image: want PATH:VERSION or PATH/VERSION", name)
 	}
-	return ncn.ImageRef{Path: name[:at], Version: name[at+1:]}, nil
+	return ncn.ImageRef{Path: name[:sep], Version: name[sep+1:]}, nil
 }
 
 // resolvePrograms resolves relative program paths, such as ./arm, against dir. A bare name is

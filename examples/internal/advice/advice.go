@@ -95,7 +95,7 @@ func withComment(command, remark string) string {
 			return '['
 		case r == ')':
 			return ']'
-		case !unicode.IsPrint(r), strings.ContainsRune("$`|&<>", r):
+		case !unicode.IsPrint(r) || strings.ContainsRune("$`|&<>", r):
 			return '?'
 		}
 		return r

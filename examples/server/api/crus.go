@@ -117,12 +117,15 @@ func (s *Server) listCRUSSessions(c *apiCall, _ none) ([]CrusStatus, error) {
 	jobs, damage := s.Jobs.List(c.Context(), job.Filter{Kind: crus.Spec{}.JobKind()})
 	all := []CrusStatus{}
 	for _, j := range slices.Backward(jobs) {
-		switch status, err := s.crusSessionStatus(c, j.ID); {
-		case err == nil:
-			all = append(all, status)
-		case !errors.Is(err, lifecycle.NotFound): // NotFound means that it was deleted after the listing
-			damage = errors.Join(damage, err)
+		status, err := s.crusSessionStatus(c, j.ID)
+		if errors.Is(err, lifecycle.NotFound) {
+			continue // the session was deleted after the listing
 		}
+		if err != nil {
+			damage = errors.Join(damage, err)
+			continue
+		}
+		all = append(all, status)
 	}
 	return all, damage
 }

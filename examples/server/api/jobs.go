@@ -205,11 +205,14 @@ func isJobOfOperation(status job.Status, op ncn.Op) bool {
 func (s *Server) newListJobsHandler(op ncn.Op) handler {
 	return handle(func(c *apiCall, _ none) (JobList, error) {
 		all, err := s.listJobsOfKind(c, ncn.Spec{})
+		if err != nil {
+			return JobList{}, err
+		}
 		all = slices.DeleteFunc(all, func(j job.Status) bool { return !isJobOfOperation(j, op) })
 		for i := range all {
 			redactJob(c, &all[i])
 		}
-		return JobList{all}, err
+		return JobList{all}, nil
 	})
 }
 

@@ -72,16 +72,22 @@ type SessionDetail struct {
 
 func (s *Server) createMaintenanceSession(c *apiCall, in maintenance.Session) (SessionID, error) {
 	id, err := s.submitJob(c, in, job.JoinLate())
-	return SessionID{id}, err
+	if err != nil {
+		return SessionID{}, err
+	}
+	return SessionID{id}, nil
 }
 
 func (s *Server) listMaintenanceSessionIDs(c *apiCall, _ none) (SessionIDs, error) {
 	all, err := s.listJobsOfKind(c, maintenance.Session{})
+	if err != nil {
+		return SessionIDs{}, err
+	}
 	ids := []string{}
 	for _, status := range slices.Backward(all) {
 		ids = append(ids, status.ID)
 	}
-	return SessionIDs{ids}, err
+	return SessionIDs{ids}, nil
 }
 
 // maintenanceSessionFromPath returns the session that the path names.
@@ -96,17 +102,25 @@ func (s *Server) maintenanceSessionFromPath(c *apiCall) (job.Status, maintenance
 
 func (s *Server) getMaintenanceState(c *apiCall, _ none) (SessionState, error) {
 	status, _, err := s.maintenanceSessionFromPath(c)
-	return SessionState{maintenance.StateOf(status)}, err
+	if err != nil {
+		return SessionState{}, err
+	}
+	return SessionState{maintenance.StateOf(status)}, nil
 }
 
 func (s *Server) getMaintenanceDetail(c *apiCall, _ none) (SessionDetail, error) {
 	status, session, err := s.maintenanceSessionFromPath(c)
-	if err == nil {
-		status, err = s.Jobs.Get(c.Context(), status.ID, job.WithSteps)
+	if err != nil {
+		return SessionDetail{}, err
 	}
+	status, err = s.Jobs.Get(c.Context(), status.ID, job.WithSteps)
+	if err != nil {
+		return SessionDetail{}, err
+	}
+
 	redactJob(c, &status)
 	status.Spec = nil // already in the Session field
-	return SessionDetail{status.ID, maintenance.StateOf(status), redactSession(c, session), status}, err
+	return SessionDetail{status.ID, maintenance.StateOf(status), redactSession(c, session), status}, nil
 }
 
 // newOptionalBodyHandler returns a handler for requests whose body may be missing, which means {}.

@@ -123,8 +123,8 @@ func parseImage(id string) *ncn.ImageRef {
 	if id == "" {
 		return nil
 	}
-	at := max(0, strings.LastIndex(id, "/"))
-	return &ncn.ImageRef{Path: id[:at], Version: strings.TrimPrefix(id[at:], "/")}
+	slash := max(0, strings.LastIndex(id, "/"))
+	return &ncn.ImageRef{Path: id[:slash], Version: strings.TrimPrefix(id[slash:], "/")}
 }
 
 // findNewestDocsRPM returns the path of the most recently modified documentation package in dir, or

@@ -15,8 +15,10 @@ import (
 // metadata, and the specs of custom job kinds.
 func redactJob(c *apiCall, status *job.Status) {
 	isAdmin := c.Caller.hasScope(Admin)
-	switch session, err := job.SpecOf[maintenance.Session](*status); {
-	case err == nil:
+	session, err := job.SpecOf[maintenance.Session](*status)
+	isSession := err == nil
+	switch {
+	case isSession:
 		status.Spec, _ = json.Marshal(redactSession(c, session)) // the session was read from JSON
 	case !isAdmin && status.Kind != (crus.Spec{}).JobKind():
 		status.Spec, _ = redactSpec(status.Kind, status.Spec)
@@ -76,9 +78,9 @@ func restoreHiddenQueries(session, stored maintenance.Session) maintenance.Sessi
 	shown := slices.Clone(stored.Redacted().Download)
 	session.Download = slices.Clone(session.Download)
 	for i, url := range session.Download {
-		if at := slices.Index(shown, url); at >= 0 {
-			session.Download[i] = stored.Download[at]
-			shown[at] = session.Download[i] // so that a repeated URL matches the next download
+		if pos := slices.Index(shown, url); pos >= 0 {
+			session.Download[i] = stored.Download[pos]
+			shown[pos] = session.Download[i] // so that a repeated URL matches the next download
 		}
 	}
 	return session

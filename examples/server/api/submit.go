@@ -125,7 +125,7 @@ func (s *Server) withServerValues(spec ncn.Spec) (_ ncn.Spec, err error) {
 	switch {
 	case spec.Op == ncn.OpSetBootParameters:
 		spec.GlobalData = s.GlobalData
-	case spec.Op.Rebuilds(), spec.Op == ncn.OpPostRebuild:
+	case spec.Op.Rebuilds() || spec.Op == ncn.OpPostRebuild:
 		spec.Docs, err = findNewestDocsRPM(s.Docs)
 	}
 	return spec, err
@@ -154,9 +154,12 @@ func (s *Server) checkFields(spec, known ncn.Spec) error {
 	allowed, repeated, fields := splitFields(s.Allow), splitFields(known), splitFields(spec)
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		isOpen := slices.Contains(strings.Fields(openFields), name)
-		switch {
-		case isOpen, allowed[name] != nil, bytes.Equal(fields[name], repeated[name]):
-		case name == "docs", name == "globalData":
+		isUnchanged := bytes.Equal(fields[name], repeated[name])
+		if isOpen || allowed[name] != nil || isUnchanged {
+			continue
+		}
+		switch name {
+		case "docs", "globalData":
 			return lifecycle.Denied.Errorf("only the server's configuration sets %s; omit it, or use ncnctl", name)
 		default:
 			return lifecycle.Denied.Errorf("the server does not allow %s in a spec; omit it, use ncnctl, "+

@@ -151,6 +151,10 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 
 func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, err error) {
 	heads, err := c.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix})
+	if err != nil {
+		return nil, err
+	}
+
 	counts := map[string]map[lifecycle.State]int{}
 	for _, h := range heads {
 		kind := strings.TrimPrefix(h.Kind, journal.JobKindPrefix)
@@ -168,11 +172,15 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 			gauges = append(gauges, newGauge(jobsDesc, count, kind, string(state)))
 		}
 	}
-	return gauges, err
+	return gauges, nil
 }
 
 func (c *Collector) listLocks(ctx context.Context) (gauges []prometheus.Metric, err error) {
 	locks, err := c.site.MaintenanceLocks(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	waiting := 0
 	for _, lock := range locks {
 		if lock.State == ncn.LockWaiting {
@@ -187,7 +195,7 @@ func (c *Collector) listLocks(ctx context.Context) (gauges []prometheus.Metric, 
 			}
 		}
 	}
-	return append(gauges, newGauge(waitingDesc, waiting)), err
+	return append(gauges, newGauge(waitingDesc, waiting)), nil
 }
 
 // listWaitingNodes returns a gauge for each node that is waiting for a timer. It rereads only the
