@@ -76,7 +76,7 @@ func handleJSON[T any](example string, apply func(T) error) http.HandlerFunc {
 		dec.DisallowUnknownFields()
 		err := dec.Decode(&v)
 		if err != nil {
-			err = lifecycle.Invalid.Errorf("want a body such as %s: %w", example, err)
+			err = lifecycle.Invalid.Errorf("the body must look like %s: %w", example, err)
 		} else {
 			err = apply(v)
 		}

@@ -37,9 +37,9 @@ func (c *Config) setDefaultsAndValidate() error {
 	case c.Dir == "":
 		return invalid("Config.Dir is empty: name a directory for the lab's files")
 	case c.Speed < 0 || math.IsNaN(c.Speed) || math.IsInf(c.Speed, 0):
-		return invalid("invalid speed %v: want a factor relative to real machines, such as 100", c.Speed)
+		return invalid("invalid speed %v: must be a factor relative to real machines, such as 100", c.Speed)
 	case !slices.Contains([]fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17}, c.Release):
-		return invalid("unknown release %q: want 1.2, 1.4, 1.6 or 1.7", c.Release)
+		return invalid("unknown release %q: must be 1.2, 1.4, 1.6 or 1.7", c.Release)
 	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0:
 		return invalid("the number of nodes must not be negative")
 	case c.BSS != "" && c.SLS == "":
@@ -59,7 +59,7 @@ func (c *Config) divideBySpeed(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)/c.Speed), time.Millisecond)
 }
 
-// createFakeCluster creates the fake cluster, and returns the dump for SLS to serve. If no dump is
+// createFakeCluster creates the fake cluster and returns the dump for SLS to serve. If no dump is
 // configured, sls is nil and SLS serves the cluster's own nodes.
 func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	layout := fakes.Layout{

@@ -22,7 +22,7 @@ type Node struct {
 	Power      string `json:"power"`      // "on" or "off"
 	Up         bool   `json:"up"`         // the operating system is reachable
 	Finished   bool   `json:"finished"`   // cloud-init has finished
-	Armed      bool   `json:"armed"`      // its next boot from the network starts an installation
+	Armed      bool   `json:"armed"`      // its next network boot starts an installation
 }
 
 // Fault describes which future calls fail in the lab, and how. Package fakes defines the
@@ -39,7 +39,7 @@ type Fault struct {
 
 	Kind  FaultKind      `json:"kind"`
 	Error lifecycle.Kind `json:"error,omitempty"` // for Fail; empty means "unavailable"
-	// Duration is for Slow and Late. It is real time, and is not scaled by the lab's speed.
+	// Duration is for Slow and Late. It is real time, so it is not scaled by the lab's speed.
 	Duration lifecycle.Duration `json:"duration,omitzero"`
 }
 
@@ -53,7 +53,7 @@ const (
 	Hang   FaultKind = "hang"   // the call gets no response
 	Lose   FaultKind = "lose"   // the call takes effect, and the response is lost
 	Ignore FaultKind = "ignore" // the call succeeds without effect; not for reads
-	Late   FaultKind = "late"   // the call succeeds, and takes effect after Duration; not for "exec" or reads
+	Late   FaultKind = "late"   // the call succeeds but takes effect after Duration; not for "exec" or reads
 	// Stale makes a read return the state before the last write. It applies only to "bss.get",
 	// "kube.read" and "cfs.read".
 	Stale FaultKind = "stale"
@@ -196,7 +196,7 @@ func (l *Lab) validateFault(f Fault) error {
 
 	switch {
 	case !slices.Contains(networkOps, f.Op):
-		return invalid("unknown operation %q: want one of %q", f.Op, networkOps)
+		return invalid("unknown operation %q: must be one of %q", f.Op, networkOps)
 	case l.cfg.Kubeadm && slices.Contains(csmOps, f.Op):
 		return invalid("the operation %s is only for a lab with CSM", f.Op)
 	case f.Host != "" && !known:
@@ -206,7 +206,7 @@ func (l *Lab) validateFault(f Fault) error {
 	case f.Count < 0 || f.After < 0:
 		return invalid("count and after cannot be negative")
 	case !slices.Contains([]FaultKind{Fail, Slow, Hang, Lose, Ignore, Late, Stale, Crash}, f.Kind):
-		return invalid("unknown kind of fault %q: want fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
+		return invalid("unknown fault kind %q: must be fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
 	case timed != (f.Duration > 0):
 		return invalid("slow and late need a duration such as \"30s\", and other kinds take none")
 	case f.Error != "" && !isValidError:

@@ -31,14 +31,14 @@ func (l *Lab) replaceBoardOrDisks(r Replacement) error {
 	case r.Part == "disks":
 		return m.ReplaceDisks()
 	}
-	return lifecycle.Invalid.Errorf(`the part %q is unknown: want "board" or "disks"`, r.Part)
+	return lifecycle.Invalid.Errorf(`unknown part %q: must be "board" or "disks"`, r.Part)
 }
 
 func (l *Lab) makeImageUnbootable(b BrokenImage) error {
 	isInS3 := strings.HasPrefix(b.Image, "ncn-images/") || strings.HasPrefix(b.Image, "boot-images/")
 	switch {
 	case l.cfg.Kubeadm && !slices.Contains(kubeadmImages, b.Image):
-		return lifecycle.Invalid.Errorf("the image %q is unknown: want one of %q", b.Image, kubeadmImages)
+		return lifecycle.Invalid.Errorf("unknown image %q: must be one of %q", b.Image, kubeadmImages)
 	case !l.cfg.Kubeadm && !isInS3:
 		return lifecycle.Invalid.Errorf("the image %q is not a path under ncn-images or boot-images", b.Image)
 	}
@@ -63,7 +63,7 @@ func (l *Lab) breakInstaller(b brokenInstaller) error {
 	case m == nil:
 		return lifecycle.Invalid.Errorf("there is no node %q in the lab", b.Node)
 	case !slices.Contains(faults, b.Fault):
-		return lifecycle.Invalid.Errorf("the fault %q is unknown: want one of %q", b.Fault, faults)
+		return lifecycle.Invalid.Errorf("unknown fault %q: must be one of %q", b.Fault, faults)
 	}
 	m.BreakInstaller(b.Fault)
 	return nil

@@ -36,7 +36,8 @@ func (j *labJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSu
 	}), err
 }
 
-// unreadableRunViolations returns an I14 violation for each run whose records cannot be read.
+// unreadableRunViolations returns a violation for each run whose records cannot be read, because
+// every effect must have a durable record (I14).
 func (j *labJournal) unreadableRunViolations(ctx context.Context) []fakes.Violation {
 	heads, err := j.Find(ctx, journal.Query{})
 	if err != nil {

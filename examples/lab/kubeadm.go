@@ -180,7 +180,7 @@ func (l *Lab) queryBootServer(fromIP string, r *http.Request) (status int, body 
 	return response.StatusCode, body, err
 }
 
-// writeKubeadmFilesAndRenderSite writes the files that only this lab needs, and returns the
+// writeKubeadmFilesAndRenderSite writes the files that only this lab needs and returns the
 // site file that has an installer.
 func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
 	pace := fmt.Sprintf("\n# Only for the lab's fast machines.\nsettle: %v\npoll: %v\n",

@@ -201,8 +201,9 @@ func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 // the fake cluster observed, the runs in Dir/journal, and the backups in Dir/backups.
 //
 // An armed node is not a violation while the journal has a run for it that is open or needs manual
-// intervention. A run whose records cannot be read violates I14. Invariants that cannot be checked
-// from outside a program are omitted: see [fakes.Cluster.SetStoresForChecks].
+// intervention. A run whose records cannot be read violates the rule that every effect has a
+// durable record (I14). Invariants that cannot be checked from outside a program are omitted: see
+// [fakes.Cluster.SetStoresForChecks].
 func (l *Lab) Violations() []fakes.Violation {
 	return slices.Concat(l.journal.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(),
 		l.cluster.Check())

@@ -560,7 +560,7 @@ func TestUnknownClientsAreRefused(t *testing.T) {
 func TestFaultsRefused(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	for fault, says := range map[string]string{
-		`{`: "want a body such as",
+		`{`: "the body must look like",
 		`{"op":"power.set","kind":"fail","often":1}`:               "often",
 		`{"op":"store.put","kind":"fail"}`:                         "store.put",
 		`{"op":"hostkeys.set","kind":"fail"}`:                      "hostkeys.set",

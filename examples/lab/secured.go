@@ -133,7 +133,7 @@ func setKubernetesSecret(cluster *fakes.Cluster, namespace, name string, data ma
 
 const adminKubeconfig = "/etc/kubernetes/admin.conf"
 
-// writeMasterFilesAndRenderSite writes the files that a program finds on a master, and returns a
+// writeMasterFilesAndRenderSite writes the files that a program finds on a master and returns a
 // site file.
 func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	key, err := os.ReadFile(filepath.Join(l.dir, keyFile))

@@ -13,7 +13,7 @@ type actionFlag struct {
 	Action []string `placeholder:"NAME" help:"Action from the site file to run. May be repeated."`
 }
 
-// checkFlags has the flags that add, configure and skip the site's checks.
+// checkFlags holds the flags that add, configure and skip the site's checks.
 type checkFlags struct {
 	Check []string          `placeholder:"NAME" help:"Check from the site file that must pass. May be repeated."`
 	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter for all named actions and checks."`
@@ -25,7 +25,7 @@ func (f checkFlags) addToSpec(spec *ncn.Spec) error {
 	spec.Checks = usesOf(f.Check)
 	spec.Waive = waiversWithoutNode(f.Waive)
 	if len(f.Set) > 0 && len(spec.Actions)+len(spec.Checks) == 0 {
-		return lifecycle.Invalid.Errorf("--set has no action or check to apply to; give --action or --check")
+		return lifecycle.Invalid.Errorf("--set has no action or check to apply to; specify --action or --check")
 	}
 	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
 		for i := range uses {
@@ -42,10 +42,10 @@ func usesOf(names []string) (uses []ncn.Use) {
 	return uses
 }
 
-// restartFlags has the flags that only a reboot and a maintenance have.
+// restartFlags holds the flags that are specific to the reboot and maintain operations.
 type restartFlags struct {
-	If      *string `placeholder:"CONDITION" help:"Only nodes that need it: reboot-required, or a site condition."`
-	NoDrain bool    `help:"Cordon without evicting. The pods go down with the node."`
+	If      *string `placeholder:"CONDITION" help:"Filter by condition: reboot-required or one from the site file."`
+	NoDrain bool    `help:"Cordon the node, but do not evict its pods. They stop when the node does."`
 }
 
 // addToSpec sets the condition and --no-drain. Call it after spec.Drain is set from the flags.
@@ -79,7 +79,7 @@ type maintainCmd struct {
 // Help shows examples.
 func (*maintainCmd) Help() string {
 	return "The site file defines the actions; an action may reboot its node. A node that needs none of the " +
-		"actions is left alone.\n\n" + formatExamples(
+		"actions is skipped.\n\n" + formatExamples(
 		"maintain 'ncn-w[001-003]' --action patch --set version=2",
 		"maintain --all --role worker --action firmware --check fabric --canary 1",
 	) + stopHelp

@@ -82,7 +82,7 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// brokenPipeNotifier wraps stdout or stderr, and sends on pipeClosed when a write fails with EPIPE.
+// brokenPipeNotifier wraps stdout or stderr and sends on pipeClosed when a write fails with EPIPE.
 type brokenPipeNotifier struct {
 	io.Writer
 	pipeClosed chan<- struct{}

@@ -48,7 +48,7 @@ type bootInitCmd struct {
 	Installer string `enum:",fai,kickstart" default:"" placeholder:"KIND" help:"Write templates for fai or kickstart."`
 }
 
-// Run writes the example, and says how to serve it.
+// Run writes the example and prints how to serve it.
 func (c *bootInitCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
 		return errorWithAdvice("bootsrv init",
@@ -225,7 +225,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 	return group.Wait()
 }
 
-// listenAndAnnounceURL opens the port, and announces the server's URL.
+// listenAndAnnounceURL opens the port and announces the server's URL.
 func (c *bootServeCmd) listenAndAnnounceURL(ctx context.Context, a *app) (net.Listener, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", c.Listen)
 	if err != nil {

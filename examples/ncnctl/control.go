@@ -37,7 +37,7 @@ func (h hostArgs) prependHost(host string) []string {
 	return append([]string{host}, h.Hosts...)
 }
 
-// sendRequestPerHost sends one request for each host, and keeps going if one is refused.
+// sendRequestPerHost sends one request for each host, and continues if one is rejected.
 func (a *app) sendRequestPerHost(id string, lists []string, send func(host string) error) error {
 	hosts, err := lifecycle.ExpandHosts(lists...)
 	if err != nil {
@@ -159,9 +159,9 @@ func (c *continueCmd) finishCanceling(ctx context.Context, a *app, jobs *job.Ser
 	return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch"))
 }
 
-// prepare returns nil once the job may be continued, and changes nothing.
+// prepare returns nil once the job may be continued and changes nothing.
 func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s job.Status) error {
-	if s.State == lifecycle.StateDone { // Continue refuses the job
+	if s.State == lifecycle.StateDone { // Continue returns an error for this job
 		return nil
 	}
 	if err := jobs.CheckCanExecute(ctx, s.ID); err != nil {
@@ -310,7 +310,7 @@ func (*cancelCmd) Help() string {
 		formatExamples("cancel ID --reason 'wrong rack'")
 }
 
-// Run cancels the job, and ends it here unless another process runs it.
+// Run cancels the job and ends it here unless another process runs it.
 func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	id, _, err := c.locateJob(ctx, a, jobs)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Ncnctl takes the nodes of a cluster through maintenance. The program turns flags into a request,
+// Ncnctl takes cluster nodes through maintenance. The program turns flags into a request,
 // hands the request to a [job.Service], and prints the status. The library makes all decisions.
 //
 // Each of these commands creates a job and runs it to completion:
@@ -87,7 +87,7 @@
 // # Draining
 //
 // A drain respects PodDisruptionBudgets, except in the namespaces named by --delete. After
-// timeouts.drain, the drain fails and undoes its cordon. Pods without a controller are refused,
+// timeouts.drain, the drain fails and undoes its cordon. Pods without a controller block the drain,
 // except in the namespaces named by --unmanaged. A node is not drained while a pod that matches
 // --must-finish is running. An administrator's cordon is always kept. A job with several nodes
 // defers a node that it cannot drain. Other commands have these flags with the prefix "drain-".

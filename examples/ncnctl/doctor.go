@@ -76,7 +76,7 @@ func (*doctorCmd) Help() string {
 		"A node whose loss the cluster cannot tolerate, such as one of two masters, is not a failure."
 }
 
-// Run runs all checks, and evaluates the gates for each node.
+// Run runs all checks and evaluates the gates for each node.
 func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	upgrade := ncn.Spec{
 		Op: ncn.OpUpgrade, Hosts: []string{"any"}, Role: ncn.AnyRole,

@@ -35,12 +35,12 @@ var flagGroups = []struct{ title, flags string }{
 	{"Installation:", "image configuration storage-configuration docs global"},
 	{"HSM groups:", "starting-label upgrading-label failed-label"},
 	{"Limits:", "max-concurrent max-unavailable max-per-zone failure-budget max-draining max-failed"},
-	{"Order and pace:", "order canary wave soak zone-by-zone"},
+	{"Rollout:", "order canary wave soak zone-by-zone"},
 	{"Schedule:", "window not-before not-after"},
 	{"Draining:", "no-drain must-finish grace-period keep-empty-dir skip unmanaged delete"},
 	{"Actions and checks:", "action check set suite once"},
 	{"Backup and recovery:", "path unreachable from disk"},
-	{"Overriding a refusal:", "accept accept-shown waive force"},
+	{"Safety overrides:", "accept accept-shown waive force"},
 	{"Job:", "label duration"},
 	{"Content:", "base-url source source-private"},
 	{"Security:", "tls-cert tls-key proxy trust-headers password-hash"},
@@ -68,7 +68,7 @@ func printHelp(options kong.HelpOptions, ctx *kong.Context) error {
 	return kong.DefaultHelpPrinter(options, ctx)
 }
 
-// groupFlags gives a command's flags their groups, and returns the flags in the order of the help.
+// groupFlags assigns a command's flags to their groups and returns them in help order.
 func groupFlags(command *kong.Node) []*kong.Flag {
 	common, hasGroups := commonFlags[command.Path()]
 	if !hasGroups {

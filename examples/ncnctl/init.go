@@ -62,13 +62,13 @@ func (c *initCmd) writeFiles(a *app) error {
 	own := filepath.Join(filepath.Dir(a.Site), "known_hosts") // as the template names it
 	source := cmp.Or(c.KnownHosts, rootKnownHosts)
 	if isSameFile(own, source) || isSameFile(own, rootKnownHosts) || isSameFile(own, a.Site) {
-		return lifecycle.Invalid.Errorf("%s must be a file of its own; give --site a file in another directory", own)
+		return lifecycle.Invalid.Errorf("%s must be a separate file; set --site to a file in another directory", own)
 	}
 	if _, err := os.Lstat(own); err == nil {
 		if c.KnownHosts != "" {
-			return lifecycle.Conflict.Errorf("%s exists, and may have newer keys: leave out --known-hosts to keep it", own)
+			return lifecycle.Conflict.Errorf("%s exists and may have newer keys; omit --known-hosts to keep it", own)
 		}
-		a.printToStderr("%s exists, and is kept", own)
+		a.printToStderr("keeping the existing %s", own)
 		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
 	}
 
@@ -95,7 +95,7 @@ func (c *initCmd) readHostKeys(source string) ([]byte, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, lifecycle.Invalid.Errorf("%w; give --known-hosts a readable file with the nodes' host keys", err)
+		return nil, lifecycle.Invalid.Errorf("%w; set --known-hosts to a readable file with the nodes' host keys", err)
 	}
 	if len(keys) > 0 && !bytes.HasSuffix(keys, []byte("\n")) {
 		keys = append(keys, '\n')

@@ -42,7 +42,7 @@ func printDisposableSuggestions(w io.Writer, nodes []ncn.NodePreview) {
 
 func isUnaccepted(loss ncn.Loss) bool { return loss.Accepted == "" }
 
-// checkCanShowLosses refuses --accept-shown unless an operator reads the list before confirming.
+// checkCanShowLosses rejects --accept-shown unless a prompt will show the losses to an operator.
 func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error {
 	willPrompt := len(confirm.Confirm) == 0 && a.canAsk
 	if accept.AcceptShown == "" || willPrompt {

@@ -23,7 +23,7 @@ func (*moveCmd) Help() string {
 		formatExamples("move ncn-m002")
 }
 
-// Run moves the controller, and prints how to continue with the open jobs.
+// Run moves the controller and prints how to continue with the open jobs.
 func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	dir := cmp.Or(c.Dir, path.Join("/var/lib/ncnctl", s.File.Cluster))
 	if err := s.MoveStateToNode(ctx, c.Node, dir); errors.Is(err, lifecycle.Unknown) {

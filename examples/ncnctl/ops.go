@@ -21,7 +21,7 @@ type nodeJob struct {
 	consent recoveryFlags // set by the commands that have these flags
 }
 
-// submitSpec completes a spec with the selected nodes, and submits it.
+// submitSpec completes a spec with the selected nodes and submits it.
 func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	s, err := a.openSite()
 	if err != nil {
@@ -281,7 +281,7 @@ func (*stepCmd) Help() string {
 	) + stopHelp
 }
 
-// Run runs the step. The library refuses a flag that the step does not use.
+// Run runs the step. The library rejects a flag that the step does not use.
 func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	c.consent = recoveryFlags{From: c.From, acceptFlags: c.acceptFlags}
 	spec := ncn.Spec{

@@ -27,7 +27,7 @@ type policyFlags struct {
 	NotAfter       time.Time            `placeholder:"TIME" help:"Start no node after this time."`
 }
 
-// removeZoneFlagsOfUpgrade removes the flags that an upgrade refuses, because it has its own order.
+// removeZoneFlagsOfUpgrade removes the flags that an upgrade rejects, because it has its own order.
 func removeZoneFlagsOfUpgrade(parser *kong.Kong) error {
 	isForZones := func(f *kong.Flag) bool { return f.Name == "max-per-zone" || f.Name == "zone-by-zone" }
 	for _, command := range parser.Model.Children {

@@ -99,7 +99,7 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	p.drawBars()
 }
 
-// findOrAddBar returns the bar of the event's run, and adds one for a new run.
+// findOrAddBar returns the bar of the event's run and adds one for a new run.
 func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
 	isJobEvent := e.Run == "" || e.Type == lifecycle.EventHost || e.Type == lifecycle.EventHostEnd
 	id := e.Run
@@ -129,7 +129,7 @@ func (p *progressDisplay) printEvent(b *progressBar, line string, at time.Time) 
 	}
 }
 
-// applyEvent takes an event, and returns the line to print, or "" when nothing is new.
+// applyEvent records an event and returns the line to print, or "" when nothing is new.
 func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	b.total = e.Total
 	step := fmt.Sprintf("%d/%d %s", e.Index, e.Total, e.Step)
@@ -194,7 +194,7 @@ func (b *progressBar) waitLineIfDue(now time.Time) string {
 	return b.wait
 }
 
-// refreshPeriodically updates the elapsed times on the bars, and repeats the reasons for long
+// refreshPeriodically updates the elapsed times on the bars and repeats the reasons for long
 // waits.
 func (p *progressDisplay) refreshPeriodically() {
 	ticker := time.NewTicker(waitMinGap / 4)

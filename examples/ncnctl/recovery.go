@@ -67,7 +67,7 @@ func (f recoveryFlags) toConsent(
 	for node, choice := range f.From {
 		edit(node, func(c *ncn.Consent) {
 			if c.Backup != "" {
-				errs = append(errs, lifecycle.Invalid.Errorf("--from names %s twice; give each node one backup", node))
+				errs = append(errs, lifecycle.Invalid.Errorf("--from names %s twice; use one backup per node", node))
 			}
 			c.Backup = choice
 		})
@@ -112,7 +112,7 @@ func splitLossName(ctx context.Context, s *ncn.Site, hosts []string, name string
 		_, err = s.Hosts(ctx, named...)
 	}
 	if !hasColon || errors.Is(err, lifecycle.NotFound) {
-		return "", "", lifecycle.Invalid.Errorf("--accept %s does not begin with a node; give NODE:ID=REASON", name)
+		return "", "", lifecycle.Invalid.Errorf("--accept %s does not begin with a node; specify NODE:ID=REASON", name)
 	}
 	return node, id, err
 }
@@ -206,9 +206,9 @@ func (f *backupsFlag) Decode(ctx *kong.DecodeContext) error {
 	}
 	switch {
 	case choice == "", hasNode && node == "":
-		return errors.New("give NODE=BACKUP")
+		return errors.New("specify NODE=BACKUP")
 	case (*f)[node] != "":
-		return errors.New("give each node one backup")
+		return errors.New("specify one backup per node")
 	case *f == nil:
 		*f = backupsFlag{}
 	}
@@ -223,7 +223,7 @@ func assignBareBackup(choices map[string]string, hosts []string) error {
 		return nil
 	}
 	if len(hosts) != 1 || len(choices) != 1 {
-		return lifecycle.Invalid.Errorf("--from %s does not say which node gets the files; give NODE=BACKUP", choice)
+		return lifecycle.Invalid.Errorf("--from %s does not say which node gets the files; specify NODE=BACKUP", choice)
 	}
 	delete(choices, "")
 	choices[hosts[0]] = choice
@@ -262,7 +262,7 @@ func assignBareDisks(disks map[string][]string, hosts []string) error {
 		return nil
 	}
 	if len(hosts) != 1 || len(disks) != 1 {
-		return lifecycle.Invalid.Errorf("--disk %s does not say which node has the disk; give NODE=ID", ids[0])
+		return lifecycle.Invalid.Errorf("--disk %s does not say which node has the disk; specify NODE=ID", ids[0])
 	}
 	delete(disks, "")
 	disks[hosts[0]] = ids
@@ -279,7 +279,7 @@ type rollbackCmd struct {
 // Help shows examples.
 func (*rollbackCmd) Help() string {
 	return "A node gets the image that it ran before its last change of image. With several nodes, those that the " +
-		"newest change has not reached are left alone.\n\n" + formatExamples(
+		"newest change has not reached are skipped.\n\n" + formatExamples(
 		"rollback ncn-w001 --dry-run",
 		"rollback ncn-w001 --unreachable ncn-w001",
 	) + stopHelp

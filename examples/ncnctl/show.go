@@ -160,7 +160,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 		update(h.Name+" waiting for", firstLine(h.Blocker))
 	}
 	update("owner:", describeOwner(status))
-	update("no new node starts:", advice.WithLimitFlag(status.WaitReason))
+	update("not starting more nodes:", advice.WithLimitFlag(status.WaitReason))
 }
 
 // printJob prints a job with one row for each host.
@@ -175,7 +175,7 @@ func (a *app) printJob(s job.Status) {
 	if countHostsInState(s, job.HostWaiting) > 0 {
 		printFieldIfSet(a.stdout, "Halted", s.Halted)
 	}
-	printFieldIfSet(a.stdout, "No new node starts", advice.WithLimitFlag(s.WaitReason))
+	printFieldIfSet(a.stdout, "Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
 	fmt.Fprintln(a.stdout)
 	rows := [][]string{{"NODE", "STATE", "TRIES", "STEPS", "TIME", "MESSAGE"}}
 	for _, h := range s.Hosts {

@@ -49,7 +49,7 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// announceStop says how the jobs of this process stop, and closes terminate after a SIGTERM.
+// announceStop prints how the jobs of this process stop and closes terminate after a SIGTERM.
 func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
 	if a.executing.Load() && !isClosed(sigterm) {
 		a.printToStderr("stopping at the next safe point; a node that is erased, off or outside etcd is finished " +
@@ -75,7 +75,7 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // runOwnJob calls open, which submits or continues a job, and then run, which runs or watches the
-// job until a.stop is closed. A signal at any moment of the two calls pauses the job. runOwnJob
+// job until a.stop is closed. A signal at any point during the two calls pauses the job. runOwnJob
 // then waits until no process runs the job.
 func (a *app) runOwnJob(
 	ctx context.Context, jobs *job.Service, open func() (id string, err error), run func(id string) jobEnding,
@@ -161,7 +161,7 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 	}
 }
 
-// jobEnding prints how a command has left its job, and returns the command's error.
+// jobEnding prints how a command has left its job and returns the command's error.
 type jobEnding func() error
 
 // lastStopWait limits the wait for a job to stop after a second signal.
@@ -192,7 +192,8 @@ func (a *app) confirmStop(ctx context.Context, jobs *job.Service, id string, pau
 	return lifecycle.Canceled.Errorf("interrupted; the job is paused")
 }
 
-// unconfirmedStopError means that a job may continue, although the user has stopped its command.
+// unconfirmedStopError is returned if a job may still be running although the user has stopped its
+// command.
 type unconfirmedStopError struct{ error }
 
 func (e *unconfirmedStopError) Unwrap() error { return e.error }

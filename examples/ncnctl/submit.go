@@ -144,7 +144,7 @@ func isOwnedElsewhere(err error, id string) bool {
 	return errors.As(err, &locked) && locked.Run == id && lifecycle.StateOf(err) == ""
 }
 
-// reportJobResult prints the job's state after a run, and returns the command's error.
+// reportJobResult prints the job's state after a run and returns the command's error.
 func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string, runErr error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after Ctrl-C
 	defer cancel()

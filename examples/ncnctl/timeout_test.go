@@ -98,12 +98,12 @@ func TestShowNamesWhyNoHostStarts(t *testing.T) {
 		o.Kubernetes().Cordon("ncn-w002", "ops")
 		out, _ := o.expect(exitOK, "show "+id)
 		require.Contains(o.t, out,
-			"\nNo new node starts: 1 unavailable, and the limit is 1: ncn-w002 (cordoned by an administrator); "+
+			"\nNot starting more nodes: 1 unavailable, and the limit is 1: ncn-w002 (cordoned by an administrator); "+
 				"return those nodes to service, or replace the job by one with maxUnavailable 2 (--max-unavailable 2)\n")
 
 		o.Fail(fakes.Match{Op: fakes.KubeRead, Name: "nodes"}, lifecycle.Unavailable)
 		out, _ = o.expect(exitOK, "show "+id)
-		require.Contains(o.t, out, "\nNo new node starts: cannot determine which nodes are out of service: ")
+		require.Contains(o.t, out, "\nNot starting more nodes: cannot determine which nodes are out of service: ")
 	})
 }
 

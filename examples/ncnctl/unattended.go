@@ -69,7 +69,7 @@ func (c *unattendedCmd) newTimer(ctx context.Context, s *site.Site) (_ ncn.Timer
 	}
 	if len(spec.Waive) < len(c.Waive) {
 		return ncn.Timer{}, lifecycle.Invalid.Errorf(
-			"a timer does not accept waivers for single nodes; give --waive CHECK=REASON")
+			"a timer does not accept waivers for single nodes; specify --waive CHECK=REASON")
 	}
 	spec.Hosts, err = c.resolveHosts(ctx, s)
 	if err != nil {

@@ -49,7 +49,7 @@ func isHTTPURL(text string) bool {
 	return isHTTP && u.Host != ""
 }
 
-// validateCredentialSources validates the credential sources, and checks that every required
+// validateCredentialSources validates the credential sources and checks that every required
 // credential has one.
 func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(f.Secrets)) {
@@ -164,7 +164,7 @@ func (v vaultToken) Token(ctx context.Context, fresh bool) (lifecycle.Secret, er
 	return c.Password, err
 }
 
-// chainCredentialSources combines the sources, and returns nil if there are none. A single source
+// chainCredentialSources combines the sources and returns nil if there are none. A single source
 // is returned unwrapped, because its errors are shorter than a chain's.
 func chainCredentialSources(chain csm.Chain) lifecycle.Credentials {
 	switch len(chain) {

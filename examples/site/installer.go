@@ -38,7 +38,7 @@ type Join string
 const (
 	JoinByKubeadm Join = "kubeadm" // see package kubeadm
 	JoinByAction  Join = "action"  // an action of the phase join
-	JoinByItself  Join = "self"    // the new system joins without help
+	JoinByItself  Join = "self"    // the new OS installation joins by itself
 )
 
 // Kubeadm configures package kubeadm.

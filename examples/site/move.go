@@ -36,9 +36,9 @@ const MovedSiteFile = "site.yaml"
 // of [Netboot], credentials and keys. They arrive in the new directory dir, an absolute path, with
 // a site file that names them. Only the SSH user can read that directory.
 //
-// The local files are kept, but the local journal refuses all further work. See [journal.Dir.Move],
+// The local files are kept, but the local journal rejects all further work. See [journal.Dir.Move],
 // which also describes the errors. An interrupted move can be repeated. A journal in etcd is
-// refused as Invalid.
+// rejected as Invalid.
 func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	local, isDir := s.Journal.(*journal.Dir)
 	if !isDir {

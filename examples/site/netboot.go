@@ -31,7 +31,7 @@ type Netboot struct {
 	Nodes  string         `json:"nodes,omitempty"`  // directory of YAML files with attributes for templates
 	Allow  []netip.Prefix `json:"allow,omitempty"`  // clients that are served. Default: all
 
-	// AuthorizedKeys may log in to a new system as root. Default: the public key of ssh.key.
+	// AuthorizedKeys may log in to a reinstalled node as root. Default: the public key of ssh.key.
 	AuthorizedKeys []string `json:"authorizedKeys,omitempty"`
 	// OwnLogin says that the site's templates or image set up the login that [SSH] describes, which
 	// then need not be root's. AuthorizedKeys then has no default.

@@ -75,7 +75,7 @@ type Check struct {
 	Host    string             `json:"host,omitempty"`   // node that runs the script, or "controller". Default: the node itself
 	Timeout lifecycle.Duration `json:"timeout,omitzero"` // Default: 10m
 
-	ClusterWide bool `json:"clusterWide,omitempty"` // a failure before a disruption halts the job, and defers no node
+	ClusterWide bool `json:"clusterWide,omitempty"` // a failure before a disruption halts the job, deferring no node
 }
 
 // Condition determines whether a node needs a reboot or maintenance; see [ncn.Condition].

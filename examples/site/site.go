@@ -148,7 +148,7 @@ type Site struct {
 	tls        *tls.Config           // of HTTP
 }
 
-// Load reads a site file, and returns the site with its transports. Load makes no connection.
+// Load reads a site file and returns the site with its transports. It opens no connections.
 // The environment variable LIFECYCLE_NODE sets [ncn.Site.LocalNode].
 func Load(path string) (*Site, error) {
 	text, err := os.ReadFile(path)
@@ -355,7 +355,7 @@ func (f File) buildSite() (*Site, error) {
 	return s, nil
 }
 
-// configureCrayClients creates the clients that go through the gateway, and sets the platform.
+// configureCrayClients creates the clients that go through the gateway and sets the platform.
 func (s *Site) configureCrayClients() {
 	f, tokens := s.File, s.tokens
 	nodes := map[string]csm.Override{}

@@ -35,8 +35,8 @@ func Template(kind, cluster string) ([]byte, error) {
 	return bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1), nil
 }
 
-// WriteTemplateFile writes a [Template] to a new file, and creates its directory. An existing file
-// is a Conflict, and stays unchanged.
+// WriteTemplateFile writes a [Template] to a new file and creates its directory. An existing file
+// is not overwritten; the error is a Conflict.
 func WriteTemplateFile(path, kind, cluster string) error {
 	text, err := Template(kind, cluster)
 	if err != nil {

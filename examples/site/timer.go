@@ -41,7 +41,7 @@ type TimerCall struct {
 	Err             error
 }
 
-// ReportTimer writes the timer's metrics, and sends a notification if something has changed or a
+// ReportTimer writes the timer's metrics and sends a notification if something has changed or a
 // weekly reminder is due. It ignores a call outside the window or concurrent with another call,
 // because such a call has not examined the cluster.
 func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
@@ -137,7 +137,7 @@ func (s *Site) notifyOfChanges(ctx context.Context, c TimerCall, file string) {
 	}
 }
 
-// prepareStatePath returns the path of the state file, and creates its directory. The file is local
+// prepareStatePath returns the path of the state file and creates its directory. The file is local
 // even if the journal is in etcd, because etcd may be down.
 func (f *File) prepareStatePath(file string) (string, error) {
 	dir := f.Journal

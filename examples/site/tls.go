@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// setUpHTTPAndCAs makes the site's HTTP client, and returns the authorities for Redfish: those of
+// setUpHTTPAndCAs creates the site's HTTP client and returns the authorities for Redfish: those of
 // bmcs.ca, or else the same as the client's. nil stands for the system's authorities.
 func (s *Site) setUpHTTPAndCAs() (bmcRoots *x509.CertPool, err error) {
 	s.tls = &tls.Config{MinVersion: tls.VersionTLS12}

@@ -1,7 +1,7 @@
 // Command upgrade flashes the firmware of nodes: one canary, and then two at a time. The program
 // adds an action and a check of its own to a site. The library drains each node, waits for its
 // reboot, and returns the node to service only if the check passes. Nodes that have the version
-// already are left alone.
+// already are skipped.
 //
 // Run the same command again to continue the job after a crash or a failure. ncnctl can
 // show, pause and cancel the job, but cannot run it, because ncnctl does not have the action.

@@ -145,7 +145,7 @@ func (s *Server) crusSessionStatus(c *apiCall, id string) (CrusStatus, error) {
 	return summarizeCRUSSession(status), nil
 }
 
-// deleteCRUSSession deletes a session, and returns its status from just before the deletion.
+// deleteCRUSSession deletes a session and returns its status from just before the deletion.
 func (s *Server) deleteCRUSSession(c *apiCall, _ none) (CrusStatus, error) {
 	status, err := s.getCRUSSession(c, none{})
 	if err != nil {

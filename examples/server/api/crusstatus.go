@@ -14,7 +14,7 @@ import (
 
 // The states of a CRUS session.
 const (
-	crusCreated  = "CREATED"  // no step has begun
+	crusCreated  = "CREATED"  // no step has started
 	crusUpdating = "UPDATING" // steps are in progress
 	crusDeleting = "DELETING" // the session was deleted, and is finishing its step
 	crusReady    = "READY"    // the session has ended
@@ -160,7 +160,7 @@ func filterHosts(nodes []job.HostStatus, keep func(job.HostStatus) bool) []job.H
 	return slices.DeleteFunc(slices.Clone(nodes), func(h job.HostStatus) bool { return !keep(h) })
 }
 
-// describeFailures names the first few nodes with their failures, and counts the rest.
+// describeFailures names the first few nodes with their failures and counts the rest.
 func describeFailures(nodes []job.HostStatus) string {
 	var texts []string
 	for i, h := range nodes {

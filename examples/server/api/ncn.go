@@ -113,12 +113,12 @@ func (s *Server) newNodeOperationHandler(op ncn.Op) handler {
 
 func (s *Server) setBootParameters(c *apiCall, in BootParameters) (string, error) {
 	if in.Image == nil {
-		return "", lifecycle.Invalid.Errorf("the image is missing; give its path and version")
+		return "", lifecycle.Invalid.Errorf("the image is missing; specify its path and version")
 	}
 	return s.runOperationOnNode(c, ncn.Spec{Op: ncn.OpSetBootParameters, Image: (*ncn.ImageRef)(in.Image)})
 }
 
-// parseImage splits "PATH/VERSION", and returns nil for "".
+// parseImage splits "PATH/VERSION" and returns nil for "".
 func parseImage(id string) *ncn.ImageRef {
 	if id == "" {
 		return nil
@@ -166,7 +166,7 @@ func (s *Server) submitPostUpgradeJob(c *apiCall, _ none) (job.Status, error) {
 	case "storage":
 		role = lifecycle.Storage
 	default:
-		return job.Status{}, lifecycle.Invalid.Errorf("unknown type %q: want kubernetes or storage", kind)
+		return job.Status{}, lifecycle.Invalid.Errorf("unknown type %q: must be kubernetes or storage", kind)
 	}
 
 	nodes, err := s.Site.Inventory.Nodes(c.Context())

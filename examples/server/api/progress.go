@@ -63,12 +63,13 @@ func (s *Server) listJobSummaries(c *apiCall, _ none) (JobSummaries, error) {
 	query := c.URL.Query()
 	open, err := strconv.ParseBool(cmp.Or(query.Get("open"), "false"))
 	if err != nil {
-		return JobSummaries{}, lifecycle.Invalid.Errorf("open is %.40q; want true or false", query.Get("open"))
+		return JobSummaries{}, lifecycle.Invalid.Errorf("invalid open %.40q: must be true or false", query.Get("open"))
 	}
 	limit, err := strconv.Atoi(cmp.Or(query.Get("limit"), strconv.Itoa(defaultJobLimit)))
 	isValidLimit := err == nil && limit >= 1 && limit <= maxJobLimit
 	if !isValidLimit {
-		return JobSummaries{}, lifecycle.Invalid.Errorf("limit is %.40q; want 1 to %d", query.Get("limit"), maxJobLimit)
+		return JobSummaries{}, lifecycle.Invalid.Errorf("invalid limit %.40q: must be 1 to %d",
+			query.Get("limit"), maxJobLimit)
 	}
 
 	all, err := s.Jobs.List(c.Context(), job.Filter{Open: open, Limit: limit})

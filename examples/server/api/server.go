@@ -124,7 +124,7 @@ func newJSONDocumentHandler(describe func() object) http.Handler {
 	})
 }
 
-// setHeadersAndTrimSlash sets the default response headers, and removes a trailing slash from the
+// setHeadersAndTrimSlash sets the default response headers and removes a trailing slash from the
 // request's path.
 func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

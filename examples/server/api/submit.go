@@ -107,7 +107,7 @@ func (s *Server) admitSpec(requested job.Spec) (job.Spec, error) {
 		return nil, err
 	}
 	if spec.Op == ncn.OpSetBootParameters && spec.Image == nil && spec.Configuration == "" {
-		return nil, lifecycle.Invalid.Errorf("the operation %s has nothing to set; give an image or a configuration",
+		return nil, lifecycle.Invalid.Errorf("the operation %s has nothing to set; specify an image or a configuration",
 			spec.Op)
 	}
 	return own, nil
@@ -171,7 +171,7 @@ func (s *Server) checkFields(spec, known ncn.Spec) error {
 
 // splitFields returns the JSON encoding of a struct, split by key.
 func splitFields(v any) (fields map[string]json.RawMessage) {
-	text, _ := json.Marshal(v) // the values were read from JSON; Submit refuses others
+	text, _ := json.Marshal(v) // the values were read from JSON; Submit rejects others
 	_ = json.Unmarshal(text, &fields)
 	return fields
 }
@@ -193,7 +193,7 @@ func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 	perHost, err := time.ParseDuration(cmp.Or(c.URL.Query().Get("duration"), "1h"))
 	isValidDuration := err == nil && perHost > 0
 	if !isValidDuration {
-		return JobPreview{}, lifecycle.Invalid.Errorf("duration is %.40q; want a time such as 40m",
+		return JobPreview{}, lifecycle.Invalid.Errorf("invalid duration %.40q: must be a positive duration such as 40m",
 			c.URL.Query().Get("duration"))
 	}
 	requested, err := s.decodeSpec(in.Kind, in.Spec)

@@ -23,7 +23,7 @@ type nodeFlags struct {
 	Nodes []string     `arg:"" help:"Node names."`
 }
 
-// callLab sends a request to the control endpoint, and decodes the response if there is one.
+// callLab sends a request to the control endpoint and decodes the response if there is one.
 func (f *controlFlags) callLab(ctx context.Context, method, path string, body []byte, response any) error {
 	url, err := os.ReadFile(filepath.Join(f.Dir, "control-url"))
 	if err != nil {
@@ -62,7 +62,7 @@ func (f *nodeFlags) postNodes(ctx context.Context, path string) error {
 	return f.Lab.callLab(ctx, http.MethodPost, path, body, nil)
 }
 
-// checkInvariants prints a running lab's invariant violations, and returns an error if there are
+// checkInvariants prints a running lab's invariant violations and returns an error if there are
 // any.
 func (f *controlFlags) checkInvariants(ctx context.Context, out io.Writer) error {
 	var response struct {

@@ -12,7 +12,8 @@ const TOKEN_KEY = `token ${location.pathname}`;
 // All others are failures.
 const COLORS = {
   done: 'good', unchanged: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn', running: 'busy',
-  interrupted: 'warn', canceling: 'warn', paused: 'warn', held: 'warn', 'handed-over': 'warn', waiting: 'idle',
+  interrupted: 'warn', canceling: 'warn', paused: 'warn', held: 'warn', 'handed-over': 'warn', drained: 'warn',
+  waiting: 'idle',
 };
 const colorOf = (state) => COLORS[state] ?? 'bad';
 const hasFailed = (host) => colorOf(host.state) === 'bad';
