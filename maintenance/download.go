@@ -47,8 +47,8 @@ type download struct {
 }
 
 func parseDownload(text string) (d download, err error) {
-	invalid := func(why string) (download, error) { // never quote the URL: it may contain a password
-		return download{}, lifecycle.Invalid.Errorf("a download %s", why)
+	invalid := func(reason string) (download, error) { // never quote the URL: it may contain a password
+		return download{}, lifecycle.Invalid.Errorf("a download %s", reason)
 	}
 
 	const notAURL = "is not a URL of the form https://host/file"
@@ -288,8 +288,10 @@ func hashFile(path string) (string, error) {
 	}
 	defer f.Close()
 	sum := sha256.New()
-	_, err = io.Copy(sum, f)
-	return hex.EncodeToString(sum.Sum(nil)), err
+	if _, err := io.Copy(sum, f); err != nil {
+		return "", err
+	}
+	return hex.EncodeToString(sum.Sum(nil)), nil
 }
 
 // removeOrphanedDownloads removes the directories of sessions that no longer exist.

@@ -35,11 +35,11 @@ func phaseOfType(kind string) ncn.Phase {
 
 // findAction returns the site's action that a session names as a plug-in.
 func (c Config) findAction(plugin string) (ncn.Action, bool) {
-	at := slices.IndexFunc(c.Site.Actions, func(a ncn.Action) bool { return a.Name == plugin })
-	if at < 0 {
+	i := slices.IndexFunc(c.Site.Actions, func(a ncn.Action) bool { return a.Name == plugin })
+	if i < 0 {
 		return ncn.Action{}, false
 	}
-	return c.Site.Actions[at], true
+	return c.Site.Actions[i], true
 }
 
 // toSpec translates a session whose hosts are the given nodes.

@@ -67,7 +67,8 @@ func (i *installer) Check(ctx context.Context, order ncn.InstallOrder) error {
 		return err
 	}
 
-	switch shown := status.Next.Image; {
+	shown := status.Next.Image
+	switch {
 	case order.Image == nil || *order.Image == shown:
 		return nil
 	case shown == ncn.ImageRef{}:
@@ -202,7 +203,7 @@ func asUnavailable(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case errors.Is(err, lifecycle.Invalid), errors.Is(err, lifecycle.Conflict):
+	case errors.Is(err, lifecycle.Invalid) || errors.Is(err, lifecycle.Conflict):
 		return err
 	}
 	return lifecycle.Unavailable.Errorf("%s", err.Error())

@@ -158,7 +158,8 @@ func (p *plugin) checkCFSIdle(ctx context.Context, t ncn.Task) error {
 	if t.Broken || isWaived(t, waiveConfigured) {
 		return nil
 	}
-	switch c, err := p.readComponent(ctx, t.Node); {
+	c, err := p.readComponent(ctx, t.Node)
+	switch {
 	case lifecycle.KindOf(err).Temporary():
 		return err
 	case err != nil:
@@ -202,9 +203,13 @@ func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
 		},
 		func(ctx context.Context) (bool, string, error) {
 			c, err := p.readComponent(ctx, t.Node)
-			if err == nil && c.Desired != "" {
-				err = p.setDesired(ctx, t.Node, c.Desired, false)
+			if err != nil {
+				return false, "", err
 			}
+			if c.Desired == "" {
+				return true, "", nil
+			}
+			err = p.setDesired(ctx, t.Node, c.Desired, false)
 			return err == nil, "", err
 		})
 }
@@ -291,7 +296,10 @@ func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
 			// After an installation, only the new system's cfs-state-reporter may enable the
 			// component.
 			c, err := p.readComponent(ctx, t.Node)
-			return c.Desired == name && followsInstallation(t), err
+			if err != nil {
+				return false, err
+			}
+			return c.Desired == name && followsInstallation(t), nil
 		},
 		Do: func(ctx context.Context) error { return p.setDesired(ctx, t.Node, name, true) },
 	}}
@@ -311,9 +319,11 @@ func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 			Help:    "Check the CFS session log, and configure the node again.",
 		},
 		func(ctx context.Context) (bool, string, error) {
-			switch c, err := p.readComponent(ctx, t.Node); {
-			case err != nil:
+			c, err := p.readComponent(ctx, t.Node)
+			if err != nil {
 				return false, "", err
+			}
+			switch {
 			case c.Desired == "":
 				return true, "", nil
 			case !c.Enabled && t.Outline.UpToDate && !t.Outline.Continues: // prerequisites.sh disables all nodes

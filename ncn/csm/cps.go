@@ -32,14 +32,15 @@ func newCPSClient(cfg Config) *cpsClient {
 // Errors: NotFound if CPS is not installed; Internal for an entry with a pod but no node; Invalid,
 // Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *cpsClient) Projectors(ctx context.Context, nodes ...string) ([]Projector, error) {
-	host := ""
-	if len(nodes) == 1 {
-		host = nodes[0]
-	}
 	for _, node := range nodes {
 		if err := lifecycle.CheckName(node); err != nil {
 			return nil, lifecycle.Wrap(err, "")
 		}
+	}
+
+	host := "" // errors name a node only if the request is for exactly one
+	if len(nodes) == 1 {
+		host = nodes[0]
 	}
 	r := httpx.Request{Method: http.MethodGet, Path: "/deployment"}
 	if len(nodes) > 0 {

@@ -208,27 +208,27 @@ func (i rpmInstaller) isInstalled(ctx context.Context) (bool, error) {
 func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 	node := i.Name
 	for try := 1; ; try++ {
-		why, err := i.tryInstall(ctx)
+		reason, err := i.tryInstall(ctx)
 		kind := lifecycle.KindOf(err)
 		isConnectionLost := kind == lifecycle.Unknown || kind == lifecycle.Unavailable
 		switch {
 		case isConnectionLost && ctx.Err() == nil:
-			why = err.Error()
+			reason = err.Error()
 			if installed, err := i.isInstalled(ctx); err == nil && installed {
 				return nil
 			}
 		case err != nil:
 			return err
-		case why == "":
+		case reason == "":
 			return nil
 		}
 
 		lifecycle.NotifyWaiting(ctx,
-			fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.rpm.NEVRA, node, try, maxRPMTries), why)
+			fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.rpm.NEVRA, node, try, maxRPMTries), reason)
 		if try == maxRPMTries {
 			return lifecycle.Timeout.Errorf(
 				"rpm did not install %s in %d attempts, %v apart: %s; find the program that holds rpm's lock on "+
-					"the node, such as a configuration run or zypper", i.rpm.NEVRA, maxRPMTries, rpmRetryInterval, why)
+					"the node, such as a configuration run or zypper", i.rpm.NEVRA, maxRPMTries, rpmRetryInterval, reason)
 		}
 		if err := clock.Sleep(ctx, min(rpmRetryInterval, pollInterval(i.site))); err != nil {
 			return err
@@ -236,8 +236,8 @@ func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 	}
 }
 
-// tryInstall makes one attempt to install the package. If rpm fails, why holds the reason.
-func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
+// tryInstall makes one attempt to install the package. If rpm fails, reason explains why.
+func (i rpmInstaller) tryInstall(ctx context.Context) (reason string, err error) {
 	f := io.NopCloser(bytes.NewReader(i.data))
 	if i.data == nil {
 		if f, err = os.Open(i.path); err != nil {

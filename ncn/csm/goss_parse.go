@@ -53,11 +53,15 @@ func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
 	fail := func(format string, args ...any) ([]ncn.Test, error) {
 		return nil, lifecycle.Internal.Errorf("this is not the output of goss: "+format, args...)
 	}
-	switch {
-	case len(text) > maxOutputSize:
+	if len(text) > maxOutputSize {
 		return fail("it has more than %d bytes", maxOutputSize)
-	case json.Unmarshal(bytes.TrimSpace(text), &a) != nil: // the decoder's error could quote the secret
+	}
+	if err := json.Unmarshal(bytes.TrimSpace(text), &a); err != nil {
+		// The decoder's error is omitted because it could quote the secret.
 		return fail("no JSON, or JSON with another structure")
+	}
+
+	switch {
 	case a.Summary == nil || a.Summary.Count == nil || a.Summary.Failed == nil:
 		return fail("it has no summary")
 	case len(a.Results) > maxTests:

@@ -149,9 +149,9 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 			causes = out.explainPods(ctx, m.site.Kube, subject)
 		}
 		if len(causes) > 0 {
-			why := printable.SanitizeLine("other nodes are out of service: "+strings.Join(causes, ", "), maxMessage)
-			tests[i].Skipped, tests[i].Message = true, why
-			lifecycle.SetStepMessage(ctx, "the test "+test.Title+" is skipped: "+why)
+			reason := printable.SanitizeLine("other nodes are out of service: "+strings.Join(causes, ", "), maxMessage)
+			tests[i].Skipped, tests[i].Message = true, reason
+			lifecycle.SetStepMessage(ctx, "the test "+test.Title+" is skipped: "+reason)
 		}
 	}
 }
@@ -256,7 +256,7 @@ func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subj
 		return nil
 	}
 	workers := out.names(func(n outOfServiceNode) bool { return n.isWorker })
-	serves := map[string]bool{} // whether a pod is ready, by pod owner
+	hasReadyPod := map[string]bool{} // by pod owner
 	for _, pod := range list.Pods {
 		var owner kube.Owner
 		if len(pod.Owners) > 0 {
@@ -268,7 +268,7 @@ func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subj
 		isReady, _ := pod.Ready()
 		isReady = isReady && pod.Deleting.IsZero()
 		service := pod.Namespace + "/" + owner.Name
-		serves[service] = serves[service] || isReady
+		hasReadyPod[service] = hasReadyPod[service] || isReady
 		switch {
 		case isReady:
 		case out[pod.Node].state != 0:
@@ -279,7 +279,7 @@ func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subj
 			return nil
 		}
 	}
-	if slices.Contains(slices.Collect(maps.Values(serves)), false) {
+	if slices.Contains(slices.Collect(maps.Values(hasReadyPod)), false) {
 		return nil
 	}
 	slices.Sort(causes)

@@ -71,8 +71,8 @@ func (i *slsInventory) Node(ctx context.Context, name string) (lifecycle.Node, e
 	if err != nil {
 		return lifecycle.Node{}, lifecycle.Wrap(err, name)
 	}
-	if at, ok := k.byAlias[name]; ok {
-		return k.nodes[at], nil
+	if i, ok := k.byAlias[name]; ok {
+		return k.nodes[i], nil
 	}
 	if subRole, ok := k.otherSubRoles[name]; ok {
 		return lifecycle.Node{}, lifecycle.Wrap(lifecycle.NotFound.Errorf(
@@ -169,11 +169,11 @@ func (i *slsInventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 	fail := func(format string, args ...any) (lifecycle.Node, error) {
 		return lifecycle.Node{}, lifecycle.Invalid.Errorf("SLS entry %q: "+format, append([]any{h.Xname}, args...)...)
 	}
-	at := nodeXNamePattern.FindStringSubmatch(h.Xname)
+	match := nodeXNamePattern.FindStringSubmatch(h.Xname)
 	switch {
-	case at == nil:
+	case match == nil:
 		return fail("not the xname of a node: correct the entry")
-	case h.Parent != at[1]:
+	case h.Parent != match[1]:
 		return fail("its parent %q is not the BMC of its xname: correct the entry", h.Parent)
 	case h.firstAlias() == "":
 		return fail("it has no alias: give it the node's name")

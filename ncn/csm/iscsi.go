@@ -197,7 +197,7 @@ func (c *sessionChange) send(
 }
 
 // try sends the request to the clients that have not carried it out yet.
-func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error) {
+func (c *sessionChange) try(ctx context.Context) (ok bool, reason string, err error) {
 	view, err := c.readISCSI(ctx, machineOf(c.task))
 	if err != nil {
 		return false, "", err
@@ -208,13 +208,13 @@ func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error
 		request = queryStatus
 	}
 
-	open := slices.DeleteFunc(view.names(), func(name string) bool { return c.done[name] })
-	replies, err := c.send(ctx, open, request)
+	remaining := slices.DeleteFunc(view.names(), func(name string) bool { return c.done[name] })
+	replies, err := c.send(ctx, remaining, request)
 	if err != nil {
 		return false, "", err
 	}
 	var failed []string
-	for _, name := range open {
+	for _, name := range remaining {
 		switch reply := replies[name]; reply.state {
 		case clientDone:
 			c.done[name] = true
@@ -236,7 +236,7 @@ func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error
 
 // evaluateMissingLUNs reports whether the run may continue although missing LUNs keep clients from
 // logging in.
-func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView) (ok bool, why string, err error) {
+func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView) (ok bool, reason string, err error) {
 	labels, err := readLabels(ctx, c.task)
 	if err != nil {
 		return false, "", err
@@ -245,12 +245,12 @@ func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView)
 		lifecycle.SetStepMessage(ctx, "skipped: the worker serves no LUNs, and is missing the label iscsi=sbps")
 		return true, "", nil
 	}
-	why = fmt.Sprintf("the worker serves %d of %d LUNs; check sbps-marshal and targetcli ls", view.luns,
+	reason = fmt.Sprintf("the worker serves %d of %d LUNs; check sbps-marshal and targetcli ls", view.luns,
 		view.wantedLUNs)
 	if view.luns > 0 && !isWaived(c.task, waiveISCSITargets) {
-		why += "; if the other targets only keep old LUNs, waive " + waiveISCSITargets
+		reason += "; if the other targets only keep old LUNs, waive " + waiveISCSITargets
 	}
-	return false, why, nil
+	return false, reason, nil
 }
 
 // evaluate reports whether the run may continue, given the clients that failed or are unreachable.
@@ -258,7 +258,7 @@ func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView)
 // message.
 func (c *sessionChange) evaluate(
 	ctx context.Context, note string, failed, unreachable []string,
-) (ok bool, why string, err error) {
+) (ok bool, reason string, err error) {
 	t, left := c.task, slices.Concat(failed, unreachable)
 	isVerificationOnly := t.Outline.UpToDate && !t.Outline.Continues
 	isRealRebuild := t.Op.Rebuilds() && !isVerificationOnly

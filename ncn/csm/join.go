@@ -49,15 +49,15 @@ func (p *plugin) renewOnFirstMaster(ctx context.Context, t ncn.Task) error {
 	if err != nil {
 		return err
 	}
-	at := slices.IndexFunc(masters, func(m machine) bool { return m.Name == name })
+	i := slices.IndexFunc(masters, func(m machine) bool { return m.Name == name })
 	switch {
-	case at < 0:
+	case i < 0:
 		return lifecycle.Precondition.Errorf("the first master %.100q is not in the inventory; correct %s in the "+
 			"meta-data of Global", name, firstMasterKey)
 	case name == t.Node.Name:
 		return p.checkNotFirstMaster(ctx, t.Node)
 	}
-	return renewOrPromote(ctx, t, masters[at])
+	return renewOrPromote(ctx, t, masters[i])
 }
 
 // renewOrPromote renews the join command. If that fails, it falls back to HPE's fix, the promotion

@@ -188,7 +188,8 @@ func (l *hsmLocks) combineLocks(ctx context.Context, all []componentLock) (power
 	}
 
 	lock.Locked, lock.Reserved, lock.Disabled = len(locked) > 0, len(reserved) > 0, len(disabled) > 0
-	switch command := "`cray hsm locks %s create --component-ids %s`"; {
+	const command = "`cray hsm locks %s create --component-ids %s`"
+	switch {
 	case lock.Reserved:
 		lock.Remedy = fmt.Sprintf("`POST /apis/smd/hsm/v2/locks/reservations/remove` with {\"ComponentIDs\":[\"%s\"]}",
 			strings.Join(reserved, `","`))

@@ -145,7 +145,10 @@ func (m machine) features(ctx context.Context) ([]string, error) {
 
 func (m machine) hasFeature(ctx context.Context, feature string) (bool, error) {
 	features, err := m.features(ctx)
-	return slices.Contains(features, feature), err
+	if err != nil {
+		return false, err
+	}
+	return slices.Contains(features, feature), nil
 }
 
 // isInServiceWith returns a function that reports whether the task's node is in service and has the

@@ -37,7 +37,10 @@ func (p *plugin) checkNotFirstMaster(ctx context.Context, node lifecycle.Node) e
 
 func (p *plugin) isOtherMasterFirst(ctx context.Context, node lifecycle.Node) (bool, error) {
 	first, err := p.readFirstMaster(ctx)
-	return err == nil && first != "" && first != node.Name, err
+	if err != nil {
+		return false, err
+	}
+	return first != "" && first != node.Name, nil
 }
 
 // mayNeedPromotion reports whether the plan needs the promotion step. A rebuild always includes it,
@@ -124,16 +127,16 @@ func (p *plugin) readEtcdPeers(ctx context.Context, masters []lifecycle.Node) (m
 	records, _ := value.([]any)
 	peers := map[string]string{}
 	for _, n := range masters {
-		at := slices.IndexFunc(records, func(r any) bool {
+		i := slices.IndexFunc(records, func(r any) bool {
 			record, _ := r.(map[string]any)
 			aliases, _ := record["aliases"].([]any)
 			return slices.Contains(aliases, any(n.Name+".nmn"))
 		})
-		if at < 0 {
+		if i < 0 {
 			return nil, lifecycle.Precondition.Errorf(
 				"BSS has no address for %s.nmn: add it to host_records in the meta-data of Global", n.Name)
 		}
-		peers[n.Name] = fmt.Sprintf("https://%v:2380", records[at].(map[string]any)["ip"])
+		peers[n.Name] = fmt.Sprintf("https://%v:2380", records[i].(map[string]any)["ip"])
 	}
 	return peers, nil
 }

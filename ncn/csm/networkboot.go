@@ -112,13 +112,13 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 // probeImageURLs returns the HTTP status of each URL. It tries from up to three reachable nodes,
 // because a failure may be specific to one node.
 func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
-	var why error
+	var cause error
 	responded := 0
 	for from := range b.yieldProbers {
 		response, err := b.node.peer(from).query(ctx, scripts.Command("csm.http-status", withCount(urls)...))
 		statuses := strings.Fields(response)
 		if err != nil || len(statuses) != len(urls) {
-			why = cmp.Or(why, err, fmt.Errorf("%s returned %q", from.Name, statuses))
+			cause = cmp.Or(cause, err, fmt.Errorf("%s returned %q", from.Name, statuses))
 			continue
 		}
 		i := slices.IndexFunc(statuses, func(s string) bool { return s == "000" || s >= "500" })
@@ -126,7 +126,7 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 			return statuses, nil
 		}
 		url, _, _ := strings.Cut(urls[i], "?")
-		why = fmt.Errorf("HTTP status %s for %s", statuses[i], url)
+		cause = fmt.Errorf("HTTP status %s for %s", statuses[i], url)
 		if responded++; responded == 3 {
 			break
 		}
@@ -139,7 +139,7 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 		ctx.Err(),
 		lifecycle.Unavailable.Errorf(
 			"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes",
-			why.Error()),
+			cause.Error()),
 	)
 }
 
@@ -292,15 +292,15 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 			continue
 		}
 		ok, err := b.node.peer(n).has(ctx, file)
-		why := "is erased or does not have " + file
+		reason := "is erased or does not have " + file
 		if err != nil {
-			why = "is unreachable (" + err.Error() + ")"
+			reason = "is unreachable (" + err.Error() + ")"
 		}
 		if !ok {
 			return cmp.Or(
 				ctx.Err(),
 				lifecycle.Precondition.Errorf("a first boot copies files from %s, which %s: bring that node back first",
-					n.Name, why),
+					n.Name, reason),
 			)
 		}
 	}
@@ -329,14 +329,14 @@ func (b networkBoot) checkBootServicePodsReady(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		serves := map[string]bool{}
+		isAvailable := map[string]bool{}
 		for _, p := range list.Pods {
 			if ready, _ := p.Ready(); !p.IsFinished() {
-				serves[p.Labels[s.label]] = serves[p.Labels[s.label]] || ready || p.Node == b.node.Name
+				isAvailable[p.Labels[s.label]] = isAvailable[p.Labels[s.label]] || ready || p.Node == b.node.Name
 			}
 		}
 		for service := range strings.SplitSeq(s.values, ",") {
-			if ok, exists := serves[service]; exists && !ok {
+			if ok, exists := isAvailable[service]; exists && !ok {
 				return lifecycle.Unavailable.Errorf(
 					"a network boot needs %s, which has no ready pod: see kubectl get pods -n %s", service, s.namespace)
 			}

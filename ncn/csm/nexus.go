@@ -301,18 +301,18 @@ func (w nexusPull) notifyProgress(ctx context.Context, text string) {
 func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string, isMoving bool) ([]kube.Node, error) {
 	hints := nodelist.Hints(ctx)
 	var names []string
-	hasSpare := false
+	hasSchedulablePeer := false
 	for _, n := range hints {
 		if n.Name == w.Name || n.IsControlPlane() {
 			continue
 		}
 		isSchedulable := whyUnschedulable(n) == ""
-		hasSpare = hasSpare || isSchedulable
+		hasSchedulablePeer = hasSchedulablePeer || isSchedulable
 		if _, hasPulled := log.done.Load(newPullKey(n, images)); !hasPulled || !isSchedulable {
 			names = append(names, n.Name)
 		}
 	}
-	if isMoving || !hasSpare {
+	if isMoving || !hasSchedulablePeer {
 		return nodelist.All(ctx, w.site.Kube)
 	}
 	return nodelist.Reread(ctx, w.site.Kube, hints, names)
@@ -329,18 +329,18 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 		if n.Name == w.Name || n.IsControlPlane() {
 			continue
 		}
-		if why := whyUnschedulable(n); why != "" {
-			unschedulable = append(unschedulable, n.Name+" "+why)
+		if reason := whyUnschedulable(n); reason != "" {
+			unschedulable = append(unschedulable, n.Name+" "+reason)
 			continue
 		}
 		workers = append(workers, n)
 	}
 	if len(workers) == 0 {
-		alone, err := isOnlyWorker(ctx, w)
+		isOnly, err := isOnlyWorker(ctx, w)
 		if err != nil {
 			return nil, err
 		}
-		if alone {
+		if isOnly {
 			return nil, nil
 		}
 		return nil, lifecycle.Unavailable.Errorf(
@@ -357,17 +357,20 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 // for the node to return, and there is nothing to pull.
 func isOnlyWorker(ctx context.Context, w nexusPull) (bool, error) {
 	nodes, err := w.site.Inventory.Nodes(ctx)
-	others := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
+	if err != nil {
+		return false, err
+	}
+	hasOtherWorker := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
 		return n.Role == lifecycle.Worker && n.Name != w.Name
 	})
-	return err == nil && !others, err
+	return !hasOtherWorker, nil
 }
 
-func whyUnschedulable(n kube.Node) (why string) {
-	ready, why := n.Ready()
+func whyUnschedulable(n kube.Node) (reason string) {
+	ready, reason := n.Ready()
 	switch {
 	case !ready:
-		return "is not ready: " + strings.TrimSpace(why)
+		return "is not ready: " + strings.TrimSpace(reason)
 	case n.Unschedulable:
 		return "is cordoned"
 	case !n.Deleting.IsZero():

@@ -61,7 +61,7 @@ func (p *plugin) listProjectors(ctx context.Context, node string) ([]Projector, 
 	}), err
 }
 
-func areProjectorsRunning(list []Projector, node string) (ok bool, why string) {
+func areProjectorsRunning(list []Projector, node string) (ok bool, reason string) {
 	if len(list) == 0 {
 		return false, "there is no projector on " + node + " yet"
 	}
@@ -102,7 +102,7 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 			if errors.Is(err, lifecycle.NotFound) { // as may happen right after a boot
 				return false, "the service does not know " + node + " yet", nil
 			}
-			ok, why := areProjectorsRunning(list, node)
-			return ok, why, err
+			ok, reason := areProjectorsRunning(list, node)
+			return ok, reason, err
 		})
 }

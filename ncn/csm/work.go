@@ -99,7 +99,7 @@ func configurationTimeout(s *ncn.Site) time.Duration {
 const settleTimeout = 20 * time.Minute
 
 // condition reports whether something is true now and, if not, why.
-type condition func(context.Context) (ok bool, why string, err error)
+type condition func(context.Context) (ok bool, reason string, err error)
 
 // wait describes a wait for a condition.
 type wait struct {
@@ -111,11 +111,14 @@ type wait struct {
 // until waits for the condition. The run can be stopped or canceled while it is waiting.
 func (w wait) until(ctx context.Context, site *ncn.Site, holds condition) error {
 	err := lifecycle.Wait(ctx, w.what, pollInterval(site), w.timeout, func(ctx context.Context) (bool, string, error) {
-		ok, why, err := holds(ctx)
-		if err == nil && !ok {
-			err = lifecycle.SafePoint(ctx)
+		ok, reason, err := holds(ctx)
+		if err != nil {
+			return ok, reason, err
 		}
-		return ok, why, err
+		if ok {
+			return true, reason, nil
+		}
+		return false, reason, lifecycle.SafePoint(ctx)
 	})
 	if errors.Is(err, lifecycle.Timeout) {
 		return fmt.Errorf("%w; %s", err, w.advice)

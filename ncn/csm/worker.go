@@ -54,7 +54,7 @@ func (exclusion) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 	case node.Labels[label] == "true":
 		return nil, lifecycle.Precondition.Errorf("the node has the label %s=true; skip the node, or remove the label",
 			label)
-	case err == nil, errors.Is(err, lifecycle.NotFound):
+	case err == nil || errors.Is(err, lifecycle.NotFound):
 		return nil, ncn.NotNeeded
 	}
 	return nil, err
@@ -122,10 +122,10 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 	if err != nil {
 		return err
 	}
-	spare := t.Outline.MaxConcurrent - 1
+	headroom := t.Outline.MaxConcurrent - 1
 	// The node is cordoned by now, so two concurrent runs cannot each count on the other's node.
 	if t.Before == ncn.Shutdown {
-		spare = 0
+		headroom = 0
 	}
 
 	serving, busy := 0, 0
@@ -141,7 +141,7 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 		} else if serves {
 			serving++
 		}
-		if serving+min(busy, spare) >= minServers+spare {
+		if serving+min(busy, headroom) >= minServers+headroom {
 			return nil
 		}
 	}
@@ -150,11 +150,11 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 	if feature == featureISCSITarget {
 		what, advice = "an enabled iSCSI target with LUNs", "see systemctl status sbps-marshal and targetcli ls"
 	}
-	if spare > 0 {
+	if headroom > 0 {
 		advice += ", or run fewer nodes at once"
 	}
 	return lifecycle.Precondition.Errorf("compute nodes need %d other workers that serve %s, and have %d; %s",
-		minServers+spare, what, serving, advice)
+		minServers+headroom, what, serving, advice)
 }
 
 func (p *plugin) servesComputeNodes(ctx context.Context, worker machine, feature string) (bool, error) {

@@ -121,7 +121,7 @@ func (s *suite) arm(ctx context.Context) (ncn.InstallStatus, error) {
 	showsOrder := status.Order == s.Order.ID && status.Stage == ncn.InstallArmed
 	var want string
 	switch {
-	case !isArmed(status), status.Next.Armed == s.Order.KeepsData:
+	case !isArmed(status) || status.Next.Armed == s.Order.KeepsData:
 		want = "Armed, or only ResetsSystem for an order that keeps data"
 	case s.Order.Image != nil && status.Next.Image != *s.Order.Image:
 		want = "the image " + s.Order.Image.String()

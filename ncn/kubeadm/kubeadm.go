@@ -172,9 +172,12 @@ func (j join) readState(ctx context.Context) (state, error) {
 	}
 
 	node, err := j.task.Host.Site().Kube.Node(ctx, j.task.Node.Name)
-	s.hasNode = err == nil && node.BootID != ""
+	if err != nil {
+		return s, ignoreNotFound(err)
+	}
+	s.hasNode = node.BootID != ""
 	s.isRegistered = s.hasNode && node.BootID == a.last("boot")
-	return s, ignoreNotFound(err)
+	return s, nil
 }
 
 func (j join) isDone(ctx context.Context) (bool, error) {

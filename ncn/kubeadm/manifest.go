@@ -90,8 +90,8 @@ func (all controlPlane) addContainer(pod string, m manifest, c container) {
 	for _, v := range m.Spec.Volumes {
 		sources[v.Name] = v.HostPath.Path
 	}
-	for _, at := range c.Mounts {
-		all.add(pod+" mount "+path.Clean(at.Path), path.Join(sources[at.Name], at.SubPath))
+	for _, mount := range c.Mounts {
+		all.add(pod+" mount "+path.Clean(mount.Path), path.Join(sources[mount.Name], mount.SubPath))
 	}
 }
 

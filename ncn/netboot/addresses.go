@@ -21,7 +21,7 @@ type addressIndex struct {
 	journal orderReader
 	started atomic.Int64 // number of scans that have started
 
-	turn      chan struct{} // lock that guards scanning and startedAt
+	scanLock  chan struct{} // guards scanning and startedAt
 	startedAt time.Time     // when the last scan started
 
 	last atomic.Pointer[scanResult]
@@ -34,7 +34,7 @@ type scanResult struct {
 }
 
 func newAddressIndex(j orderReader) *addressIndex {
-	x := &addressIndex{journal: j, turn: make(chan struct{}, 1)}
+	x := &addressIndex{journal: j, scanLock: make(chan struct{}, 1)}
 	x.last.Store(&scanResult{})
 	return x
 }
@@ -89,8 +89,8 @@ func (x *addressIndex) refresh(ctx context.Context) error {
 // one scan, which starts at least interval after the previous one.
 func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval time.Duration) error {
 	select {
-	case x.turn <- struct{}{}:
-		defer func() { <-x.turn }()
+	case x.scanLock <- struct{}{}:
+		defer func() { <-x.scanLock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

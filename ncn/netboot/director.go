@@ -43,9 +43,9 @@ type director struct {
 	index  *addressIndex
 	// isCanceled reports whether the order's job was canceled.
 	isCanceled func(context.Context, *order) (bool, error)
-	// turns serialize each client's requests, so that a flood of them cannot store duplicate
+	// clientLocks serialize each client's requests, so that a flood of them cannot store duplicate
 	// events.
-	turns [256]chan struct{}
+	clientLocks [256]chan struct{}
 }
 
 func newDirector(j journal.Journal, files bootsrv.Config) *director {
@@ -56,8 +56,8 @@ func newDirector(j journal.Journal, files bootsrv.Config) *director {
 			return scheduler.IsRunCanceled(ctx, j, o.run, o.Node)
 		},
 	}
-	for i := range d.turns {
-		d.turns[i] = make(chan struct{}, 1)
+	for i := range d.clientLocks {
+		d.clientLocks[i] = make(chan struct{}, 1)
 	}
 	return d
 }
@@ -87,7 +87,7 @@ func (d *director) Respond(ctx context.Context, r bootsrv.BootRequest) (body []b
 		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: a node starts with GET /boot/ipxe")
 	}
 
-	release, err := d.takeTurn(ctx, r.From)
+	release, err := d.lockClient(ctx, r.From)
 	if err != nil {
 		return nil, "", err
 	}
@@ -100,11 +100,11 @@ func (d *director) Respond(ctx context.Context, r bootsrv.BootRequest) (body []b
 	return []byte(text), o.Node, err
 }
 
-func (d *director) takeTurn(ctx context.Context, from netip.Addr) (release func(), err error) {
-	turn := d.turns[crc32.ChecksumIEEE(from.AsSlice())%uint32(len(d.turns))]
+func (d *director) lockClient(ctx context.Context, from netip.Addr) (release func(), err error) {
+	lock := d.clientLocks[crc32.ChecksumIEEE(from.AsSlice())%uint32(len(d.clientLocks))]
 	select {
-	case turn <- struct{}{}:
-		return func() { <-turn }, nil
+	case lock <- struct{}{}:
+		return func() { <-lock }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -174,8 +174,8 @@ func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte
 		return []byte(bootFromDisk), "", nil
 	}
 
-	// Take the turn only now, because find may wait for a slow scan.
-	release, err := d.takeTurn(ctx, from)
+	// Take the lock only now, because find may wait for a slow scan.
+	release, err := d.lockClient(ctx, from)
 	if err != nil {
 		return nil, "", err
 	}

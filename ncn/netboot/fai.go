@@ -119,6 +119,8 @@ func packMembers(members []member) ([]byte, error) {
 			return nil, err
 		}
 	}
-	err := w.Close()
-	return b.Bytes(), err
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	return b.Bytes(), nil
 }

@@ -30,7 +30,9 @@ func (c Config) KeysToAuthorize(listed []string) ([]string, error) {
 		return nil, lifecycle.Invalid.Errorf(`the key has a certificate: list its authority as "cert-authority KEY"`)
 	case len(listed) == 0:
 		return []string{line}, nil
-	case listsKey(listed, key, false), hasCertificate && listsKey(listed, certificate.SignatureKey, true):
+	case listsKey(listed, key, false):
+		return listed, nil
+	case hasCertificate && listsKey(listed, certificate.SignatureKey, true):
 		return listed, nil
 	}
 	return nil, lifecycle.Invalid.Errorf("a new system would not accept the key: add %q", line)

@@ -60,8 +60,8 @@ func (f configFile) lookUp(aliases ...string) (hostSettings, error) {
 
 	common, alias := readHostSettings(file, "unknown.invalid"), aliases[len(aliases)-1]
 	isSpecial := func(alias string) bool { return !reflect.DeepEqual(readHostSettings(file, alias), common) }
-	if at := slices.IndexFunc(aliases, isSpecial); at >= 0 {
-		alias = aliases[at]
+	if i := slices.IndexFunc(aliases, isSpecial); i >= 0 {
+		alias = aliases[i]
 	}
 
 	s := readHostSettings(file, alias)

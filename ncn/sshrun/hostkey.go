@@ -170,16 +170,17 @@ func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 }
 
 func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
-	switch want := t.known.keysForPeer(t.peer); {
+	known := t.known.keysForPeer(t.peer)
+	switch {
 	case len(t.shared) > 0:
 		return t.checkSharedKey(key)
-	case want.containsKey(key):
+	case known.containsKey(key):
 		return nil
-	case len(want) > 0:
+	case len(known) > 0:
 		return t.newDeniedError(key,
 			"key mismatch: %s:%d has %s; another machine responds there, or the node was reinstalled "+
 				"and its new key was not saved; %s, then remove the old keys with `%s`",
-			t.file, want[0].line, ssh.FingerprintSHA256(want[0].key), adviseComparison(key), t.formatRemoveCommand())
+			t.file, known[0].line, ssh.FingerprintSHA256(known[0].key), adviseComparison(key), t.formatRemoveCommand())
 	}
 	remedy := "add a host certificate"
 	if t.file != "" {

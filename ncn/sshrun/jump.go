@@ -100,7 +100,8 @@ func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net
 
 	transport, err := j.openForwardChannel(ctx, network, address)
 	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
-	switch kind := lifecycle.KindOf(err); {
+	kind := lifecycle.KindOf(err)
+	switch {
 	case err == nil:
 		return transport, nil
 	case refused && refusal.Reason == ssh.Prohibited:

@@ -36,7 +36,10 @@ func readKnownHosts(path string) (knownHosts, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	return parseKnownHosts(text), err
+	if err != nil {
+		return nil, err
+	}
+	return parseKnownHosts(text), nil
 }
 
 // parseKnownHosts skips malformed lines, as OpenSSH does (hostfile.c).

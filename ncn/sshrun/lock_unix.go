@@ -21,7 +21,7 @@ func tryFlock(f *os.File) (bool, error) {
 		return false, err
 	case failed == nil:
 		return true, nil
-	case errors.Is(failed, syscall.EWOULDBLOCK), errors.Is(failed, syscall.EINTR):
+	case errors.Is(failed, syscall.EWOULDBLOCK) || errors.Is(failed, syscall.EINTR):
 		return false, nil
 	}
 	return false, os.NewSyscallError("flock", failed)
