@@ -91,7 +91,7 @@ func (t sessionRun) extractPluginFromArchives(name string) error {
 	return lifecycle.NotFound.Errorf("no archive with a pinned SHA-256 has an executable file of that name")
 }
 
-// extractExecutable finds the named executable anywhere in the archive, and writes it atomically to
+// extractExecutable finds the named executable anywhere in the archive and writes it atomically to
 // the directory into.
 func extractExecutable(archive, name, into string) error {
 	f, err := os.Open(archive)

@@ -29,7 +29,7 @@ import (
 // Source fetches the content of a URL. bootsrv.URLSource implements Source for a list of allowed
 // hosts.
 type Source interface {
-	// Copy writes the content to w, and fails if the content exceeds limit bytes.
+	// Copy writes the content to w and fails if the content exceeds limit bytes.
 	Copy(ctx context.Context, url string, w io.Writer, limit int64) error
 }
 
@@ -73,7 +73,7 @@ func parseDownload(text string) (d download, err error) {
 		sum, err := hex.DecodeString(pin)
 		isValid := ok && err == nil && len(sum) == sha256.Size
 		if !isValid {
-			return invalid("has an invalid pin: want #sha256= and 64 hexadecimal digits")
+			return invalid("has an invalid pin: it must be #sha256= followed by 64 hexadecimal digits")
 		}
 		d.sha256 = pin
 	}
@@ -189,7 +189,7 @@ func (t sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// fetchMissingDownloads fetches the files that this process does not have, and verifies them
+// fetchMissingDownloads fetches the files that this process does not have and verifies them
 // against the checksums that the download step recorded.
 func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	select {
@@ -251,7 +251,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 	return nil, nil
 }
 
-// fetchDownload atomically writes a file into the session's directory, and returns its SHA-256.
+// fetchDownload atomically writes a file into the session's directory and returns its SHA-256.
 func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, error) {
 	defer lifecycle.NotifyWaitEnded(ctx, "the download of "+d.name)
 	dir := t.sessionDir(t.ID)

@@ -26,8 +26,8 @@ type Config struct {
 	MaxConcurrent int
 	// Source fetches each session's downloads into a subdirectory of DownloadDir. The subdirectory
 	// is removed after the session is deleted or pruned. A process that takes over a session
-	// fetches the files again, and requires the checksums recorded in Site.Journal. Default:
-	// downloads are refused.
+	// fetches the files again and requires the checksums recorded in Site.Journal. Default:
+	// downloads are rejected.
 	Source      Source
 	DownloadDir string
 	// ArchivePlugins lets a session supply plug-ins that the site does not have. Such a plug-in is
@@ -47,8 +47,8 @@ type sessionFacts struct {
 
 // Kind returns the job kind whose spec is a [Session]. Its job IDs are UUIDs.
 //
-// An invalid session is refused as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound].
-// Once a host or an action has begun, [job.Service.Update] can change the hosts and the metadata,
+// An invalid session is rejected as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound].
+// Once a host or an action has started, [job.Service.Update] can change the hosts and the metadata,
 // but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
 //
 // A session is run and continued exactly like its [ncn.Spec]; see [ncn.Kind]. A [job.Preview]
@@ -116,8 +116,9 @@ func checkSessionUpdateAllowed(old job.Status, session Session) error {
 	}
 	hasBegun := slices.ContainsFunc(old.Hosts, func(h job.HostStatus) bool { return h.Attempts > 0 })
 	if hasBegun && !hasSameSteps(was, session) {
-		return lifecycle.Precondition.Errorf("session %s has begun, so its workflow, downloads and actions are fixed; "+
-			"change only hosts and metadata, or create another session", old.ID)
+		return lifecycle.Precondition.Errorf(
+			"session %s has started, so its workflow, downloads and actions are fixed; "+
+				"change only hosts and metadata, or create another session", old.ID)
 	}
 	return nil
 }

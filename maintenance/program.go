@@ -71,7 +71,7 @@ func (p program) isDone(ctx context.Context, t ncn.Task) (bool, error) {
 	var response struct{ Done *bool }
 	if err := json.Unmarshal(out, &response); err != nil || response.Done == nil {
 		return false, lifecycle.Internal.Errorf(
-			`%s was asked to check, and printed %q: want {"done": true} or {"done": false}`,
+			`the check of %s printed %q: it must print {"done": true} or {"done": false}`,
 			p.command[0], process.Tail(out))
 	}
 	return *response.Done, nil

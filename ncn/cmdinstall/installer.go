@@ -31,7 +31,7 @@ type installer struct {
 
 // New returns an installer that runs the configured commands. It does no I/O.
 //
-// The installer's Check refuses an incomplete configuration, and any order that the commands could
+// The installer's Check rejects an incomplete configuration, and any order that the commands could
 // not carry out. Its Status cannot detect boots. Status returns [lifecycle.Unavailable] if the
 // command fails or times out, [lifecycle.Internal] for unrecognized output, and [lifecycle.Invalid]
 // if the program cannot be run.
@@ -45,7 +45,7 @@ func New(cfg Config) ncn.Installer {
 	}
 }
 
-// Check refuses an order that the commands could not carry out: a program is missing, the status or
+// Check rejects an order that the commands could not carry out: a program is missing, the status or
 // check command fails, or nothing shows that the order's image would be installed.
 func (i *installer) Check(ctx context.Context, order ncn.InstallOrder) error {
 	if err := checkSupported(order); err != nil {
@@ -73,9 +73,9 @@ func (i *installer) Check(ctx context.Context, order ncn.InstallOrder) error {
 		return nil
 	case shown == ncn.ImageRef{}:
 		return lifecycle.Precondition.Errorf("the status command reports no image for %s, so %s could not be "+
-			"verified; leave the image out, or let the command report it", order.Node.Name, order.Image)
+			"verified; omit the image, or let the command report it", order.Node.Name, order.Image)
 	case !canSetImage:
-		return lifecycle.Precondition.Errorf("%s is set to install %s, and no check command has printed "+
+		return lifecycle.Precondition.Errorf("%s is set to install %s, but no check command has printed "+
 			"can-set-image; set %s in the provisioning system first", order.Node.Name, shown, order.Image)
 	}
 	return nil
@@ -87,7 +87,7 @@ func checkSupported(order ncn.InstallOrder) error {
 		return lifecycle.Precondition.Errorf("the site's commands cannot guarantee that the OSDs of %s survive; "+
 			"use another installer for this node", order.Node.Name)
 	case order.Configuration != "" || len(order.GlobalData) > 0:
-		return lifecycle.Invalid.Errorf("the site's commands apply no configuration or global data; leave them out")
+		return lifecycle.Invalid.Errorf("the site's commands apply no configuration or global data; omit them")
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (i *installer) Arm(ctx context.Context, order ncn.InstallOrder) error {
 	case !next.Armed:
 		return lifecycle.Internal.Errorf("%s is not armed after the arm command; correct that command", order.Node.Name)
 	case order.Image != nil && next.Image != *order.Image:
-		return lifecycle.Internal.Errorf("%s is armed for the image %q instead of %s; disarm it, and correct the "+
+		return lifecycle.Internal.Errorf("%s is armed for the image %q instead of %s; disarm it and correct the "+
 			"arm command", order.Node.Name, next.Image, order.Image)
 	}
 	return nil
@@ -219,9 +219,9 @@ type command struct {
 func (c command) checkRunnable() error {
 	switch {
 	case len(c.words) == 0:
-		return lifecycle.Invalid.Errorf("%s is empty; give a program and its arguments", c.name)
+		return lifecycle.Invalid.Errorf("%s is empty; specify a program and its arguments", c.name)
 	case c.timeout < 0:
-		return lifecycle.Invalid.Errorf("the timeout of the commands is %v; give a positive one", c.timeout)
+		return lifecycle.Invalid.Errorf("the timeout of the commands is %v; it must be positive", c.timeout)
 	}
 	if _, err := exec.LookPath(c.words[0]); err != nil {
 		return lifecycle.Invalid.Errorf("%s cannot be run: %w", c.name, err)

@@ -44,7 +44,7 @@ func (c *cfsClient) Component(ctx context.Context, xname string) (Component, err
 func (c *cfsClient) getComponent(ctx context.Context, xname string) (Component, error) {
 	if !nodeXNamePattern.MatchString(xname) { // xname becomes part of the URL path
 		return Component{}, lifecycle.Invalid.Errorf(
-			"%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
+			"%q is not the xname of a node: specify one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
 	if detected := c.detectedVersion.Load(); detected != 0 {
@@ -165,7 +165,7 @@ func (c *cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	return lifecycle.Wrap(err, "")
 }
 
-// SetDesired sets a node's desired configuration, and enables or disables its component (PATCH
+// SetDesired sets a node's desired configuration and enables or disables its component (PATCH
 // /components/XNAME). Booting the node also enables the component. Errors are the same as for
 // Component.
 func (c *cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {

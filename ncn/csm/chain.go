@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Chain is a [lifecycle.Credentials] that tries several sources in order, and returns the first
+// Chain is a [lifecycle.Credentials] that tries several sources in order and returns the first
 // credential it finds:
 //
 //	creds := csm.Chain{csm.NewCredentialsFile(path), csm.NewVault(…), csm.NewSCSD(cfg)}

@@ -16,9 +16,9 @@ import (
 )
 
 // Booting a node does not by itself change anything in CFS. The node's component keeps the old
-// system's status until cfs-state-reporter on the new system clears the state and enables the
+// OS's status until cfs-state-reporter on the reinstalled node clears the state and enables the
 // component. The run therefore disables the component before the boot: once it is enabled again,
-// its status describes the new system.
+// its status describes the new OS installation.
 
 // Configuration is the part of the configuration service (CFS) that a rebuild needs.
 //
@@ -71,7 +71,7 @@ func (p *plugin) readComponent(ctx context.Context, node lifecycle.Node) (Compon
 	return c, err
 }
 
-// setDesired updates the node's component if necessary, and reads it back to verify the change.
+// setDesired updates the node's component if necessary and reads it back to verify the change.
 func (p *plugin) setDesired(ctx context.Context, node lifecycle.Node, name string, enabled bool) error {
 	isSet := func() (bool, error) {
 		c, err := p.CFS.Component(ctx, node.XName)
@@ -132,7 +132,7 @@ func (p *plugin) checkConfigurationExists(ctx context.Context, t ncn.Task) error
 	return p.checkConfiguration(ctx, t.Node, t.Spec.Configuration)
 }
 
-// checkCFSNotFailed refuses a node whose configuration has failed, because it would probably fail
+// checkCFSNotFailed blocks a node whose configuration has failed, because it would probably fail
 // again after the boot (docs-csm, Reboot_NCNs.md and ncn-reboot-common.yaml). The check passes for
 // a repair or a different configuration, either of which may fix the failure.
 func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
@@ -258,7 +258,7 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 			if inspectErr != nil {
 				lifecycle.SetStepMessage(
 					ctx,
-					"the node is unreachable, and stays disabled until its next boot, or: "+enable,
+					"the node is unreachable and stays disabled until its next boot, or: "+enable,
 				)
 			}
 			if !isUnchanged {
@@ -293,7 +293,7 @@ func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
 		Summary: "configure " + t.Node.Name + " in CFS with " + name,
 		Help:    "Check the node with cray cfs components describe.",
 		Done: func(ctx context.Context) (bool, error) {
-			// After an installation, only the new system's cfs-state-reporter may enable the
+			// After an installation, only the reinstalled node's cfs-state-reporter may enable the
 			// component.
 			c, err := p.readComponent(ctx, t.Node)
 			if err != nil {

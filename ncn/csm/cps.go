@@ -63,7 +63,8 @@ type cpsWorkerEntry struct {
 	} `json:"cpspods"`
 }
 
-// filterProjectors omits workers without a pod, and nodes that were not requested.
+// filterProjectors returns the projectors on the requested nodes, or on all nodes if none are
+// given, sorted by node. Workers without a pod are omitted.
 func filterProjectors(response []cpsWorkerEntry, nodes []string) ([]Projector, error) {
 	var list []Projector
 	for _, w := range response {

@@ -71,7 +71,7 @@ func canCopyDocs(ctx context.Context, t ncn.Task) (bool, error) {
 	return false, err
 }
 
-// checkDocsPackageAvailable refuses to rebuild a master if the docs-csm scripts would be missing
+// checkDocsPackageAvailable blocks the rebuild of a master if the docs-csm scripts would be missing
 // for a promotion or a post-upgrade step.
 func (p *plugin) checkDocsPackageAvailable(ctx context.Context, t ncn.Task) error {
 	if t.Spec.Docs != "" {
@@ -84,7 +84,7 @@ func (p *plugin) checkDocsPackageAvailable(ctx context.Context, t ncn.Task) erro
 		return nil
 	case t.Op == ncn.OpUpgrade:
 		return cmp.Or(queryErr,
-			lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, and %s", docsMissing))
+			lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, but %s", docsMissing))
 	}
 
 	first, err := p.readFirstMaster(ctx)
@@ -102,7 +102,7 @@ func (p *plugin) checkDocsPackageAvailable(ctx context.Context, t ncn.Task) erro
 		}
 	}
 	return cmp.Or(err, ctx.Err(),
-		lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, and %s", docsMissing))
+		lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, but %s", docsMissing))
 }
 
 // installDocs installs the package named in the spec, or else a copy from another master.
@@ -136,7 +136,7 @@ func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 			}
 			if *now != i.rpm {
 				return lifecycle.Precondition.Errorf(
-					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back",
+					"%s was replaced after the plan was made and is now %s: make a new plan, or put %s back",
 					filepath.Base(i.path), now.NEVRA, i.rpm.NEVRA)
 			}
 			return nil

@@ -67,7 +67,7 @@ func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
 	case len(a.Results) > maxTests:
 		return fail("it has %d tests", len(a.Results))
 	case *a.Summary.Count != len(a.Results):
-		return fail("its summary counts %d tests, and it has %d", *a.Summary.Count, len(a.Results))
+		return fail("its summary counts %d tests, but it has %d", *a.Summary.Count, len(a.Results))
 	}
 	var tests []ncn.Test
 	failed := 0
@@ -82,7 +82,7 @@ func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
 		tests = append(tests, t)
 	}
 	if failed < *a.Summary.Failed {
-		return fail("its summary counts %d failed tests, and it has %d", *a.Summary.Failed, failed)
+		return fail("its summary counts %d failed tests, but it has %d", *a.Summary.Failed, failed)
 	}
 	return tests, nil
 }

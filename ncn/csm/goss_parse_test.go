@@ -95,9 +95,9 @@ func TestParseGossRefuses(t *testing.T) {
 		"no summary": {`{"results":[` + passed + `]}`, "no summary"},
 		"no counts":  {`{"results":[` + passed + `],"summary":{}}`, "no summary"},
 		"fewer than counted": {
-			`{"results":[` + passed + `],"summary":{"test-count":2,"failed-count":0}}`, "counts 2 tests, and it has 1",
+			`{"results":[` + passed + `],"summary":{"test-count":2,"failed-count":0}}`, "counts 2 tests, but it has 1",
 		},
-		"a failure that is missing": {gossOutputWithOneTest(passed, 1), "counts 1 failed tests, and it has 0"},
+		"a failure that is missing": {gossOutputWithOneTest(passed, 1), "counts 1 failed tests, but it has 0"},
 		"no word on success":        {gossOutputWithOneTest(`{"result":0}`, 0), "whether it was successful"},
 		"numbers that are none":     {gossOutputWithOneTest(`{"successful":true,"result":"0"}`, 0), "no JSON"},
 		"too large":                 {goss03 + strings.Repeat(" ", 8<<20), "more than"},

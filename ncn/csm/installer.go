@@ -99,7 +99,7 @@ func (i installer) updateParams(ctx context.Context, node lifecycle.Node, edit f
 }
 
 // SetParameters follows set-bss-images-cfs-config.yaml in docs-csm. The node stays disabled in CFS
-// until it boots, so that the new configuration is not applied to the old system.
+// until it boots, so that the new configuration is not applied to the old OS installation.
 func (i installer) SetParameters(ctx context.Context, o ncn.InstallOrder) error {
 	if err := i.checkConfiguration(ctx, o.Node, o.Configuration); err != nil {
 		return err
@@ -224,7 +224,8 @@ func parseImageURL(server string) ncn.ImageRef {
 	return ncn.ImageRef{Path: root}
 }
 
-// fencedBSS checks the run's lease before each write (I6).
+// fencedBSS checks the run's lease before each write, so that an owner that has lost the lease
+// cannot change the boot parameters (I6).
 type fencedBSS struct{ bss.API }
 
 func (f fencedBSS) Patch(ctx context.Context, p bss.Patch) error {

@@ -104,7 +104,7 @@ func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) e
 		return err
 	}
 	if unreachable := view.describeUnreachableClients(replies); len(unreachable) > 0 {
-		return lifecycle.Precondition.Errorf("iSCSI clients may depend on the worker, and do not respond to SSH from "+
+		return lifecycle.Precondition.Errorf("iSCSI clients may depend on the worker but do not respond to SSH from "+
 			"a master: %s; %s", joinReasons(unreachable), adviceForClients)
 	}
 
@@ -242,7 +242,7 @@ func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView)
 		return false, "", err
 	}
 	if view.luns == 0 && labels["iscsi"] != "sbps" {
-		lifecycle.SetStepMessage(ctx, "skipped: the worker serves no LUNs, and is missing the label iscsi=sbps")
+		lifecycle.SetStepMessage(ctx, "skipped: the worker serves no LUNs and is missing the label iscsi=sbps")
 		return true, "", nil
 	}
 	reason = fmt.Sprintf("the worker serves %d of %d LUNs; check sbps-marshal and targetcli ls", view.luns,
@@ -288,7 +288,7 @@ type iscsiView struct {
 func (v iscsiView) names() []string { return slices.Sorted(maps.Keys(v.clients)) }
 
 // describeUnreachableClients returns the clients that have sessions but did not respond. A node
-// that is down is not included: it has no sessions, and creates new ones when it boots.
+// that is down is not included: it has no sessions and creates new ones when it boots.
 func (v iscsiView) describeUnreachableClients(replies map[string]clientReply) (unreachable []string) {
 	for _, name := range v.names() {
 		if reply, wasQueried := replies[name]; wasQueried && reply.state == "" && v.clients[name] {
@@ -462,7 +462,7 @@ func sendToClients(
 	return replies, err
 }
 
-// relay sends a request from a master to the clients, and updates their replies.
+// relay sends a request from a master to the clients and updates their replies.
 func (m machine) relay(
 	ctx context.Context, worker string, clients []string, request clientRequest, replies map[string]clientReply,
 ) error {

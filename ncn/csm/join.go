@@ -91,7 +91,7 @@ func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
 	return nil
 }
 
-// checkCertificatesExist refuses a master that would be unable to fetch the control plane
+// checkCertificatesExist blocks a master that would be unable to fetch the control plane
 // certificates. CSM's scripts ignore a failed upload.
 func checkCertificatesExist(ctx context.Context, t ncn.Task, first machine) error {
 	if t.Node.Role != lifecycle.Master {

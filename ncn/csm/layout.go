@@ -6,7 +6,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// m001 is the only node with a link to the site network, and holds the installation's scripts and
+// m001 is the only node with a link to the site network and holds the installation's scripts and
 // credentials. It is not necessarily the cluster's first master.
 const m001 = "ncn-m001"
 

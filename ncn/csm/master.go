@@ -29,7 +29,7 @@ func (p *plugin) checkNotFirstMaster(ctx context.Context, node lifecycle.Node) e
 		return lifecycle.Precondition.Errorf(
 			"BSS does not name the first master: set %s in the meta-data of Global", firstMasterKey)
 	case first == node.Name:
-		return lifecycle.Precondition.Errorf("the node is the first master, and would create a new cluster at its " +
+		return lifecycle.Precondition.Errorf("the node is the first master and would create a new cluster at its " +
 			"boot; promote another master first (operation pre-rebuild)")
 	}
 	return nil
@@ -97,7 +97,7 @@ func promote(ctx context.Context, t ncn.Task, master machine) error {
 	return master.runScript(ctx, "csm.promote")
 }
 
-// checkPromotionCandidate refuses a master that is out of service or armed.
+// checkPromotionCandidate returns an error if the master is out of service or armed.
 func (p *plugin) checkPromotionCandidate(ctx context.Context, master machine) error {
 	e, err := p.BSS.Get(ctx, master.XName)
 	if err != nil {

@@ -40,7 +40,8 @@ func (p *plugin) readNetworkBoot(ctx context.Context, m machine) (networkBoot, e
 	return networkBoot{plugin: p, node: m, entry: entry, nodes: nodes}, nil
 }
 
-// check refuses a boot that cannot succeed (I16). None of its checks depends on the health of the
+// check returns an error if the network boot cannot succeed, because a node must not be erased
+// unless it can be reinstalled (I16). None of its checks depends on the health of the
 // node itself or of its BMC.
 //
 // It returns Precondition, or Unavailable if a service may recover on its own.
@@ -154,7 +155,7 @@ func (b networkBoot) otherNodes() []lifecycle.Node {
 	return slices.DeleteFunc(slices.Clone(b.nodes), func(n lifecycle.Node) bool { return n.Name == b.node.Name })
 }
 
-// checkImageExistsForRole looks up an image in IMS, and checks that it suits the node's role. CSM's
+// checkImageExistsForRole looks up an image in IMS and checks that it suits the node's role. CSM's
 // images have the role in their path or name. For any other image, the role is inferred from the
 // nodes that are set to boot it.
 func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) (err error) {
@@ -176,7 +177,7 @@ func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 	case strings.HasPrefix(image, "boot-images/") && name == image && !b.anyNodeRunsImage(ctx, image):
 		return lifecycle.Precondition.Errorf(
 			"no node runs the private image %s, so its existence cannot be verified: register it in IMS "+
-				"(ncn-ims-image-upload.sh), and give its ID",
+				"(ncn-ims-image-upload.sh) and specify its ID",
 			image,
 		)
 	case foreignImage.MatchString(name):
@@ -226,7 +227,7 @@ func (b networkBoot) anyNodeRunsImage(ctx context.Context, image string) bool {
 	})
 }
 
-// checkImageSupportsEncryption refuses to install a CSM 1.3 image on a master while secrets are
+// checkImageSupportsEncryption rejects a CSM 1.3 image for a master while secrets are
 // encrypted, because cloud-init would not finish (docs-csm 1.3,
 // operations/kubernetes/encryption/README.md). Images that are identified by ID are not checked,
 // because an ID does not reveal the release.
@@ -244,7 +245,7 @@ func (b networkBoot) checkImageSupportsEncryption(ctx context.Context) error {
 	return err
 }
 
-// checkOtherS3Balancer refuses a storage node unless another storage node can serve the S3 address
+// checkOtherS3Balancer blocks a storage node unless another storage node can serve the S3 address
 // while it is down.
 func (b networkBoot) checkOtherS3Balancer(ctx context.Context) error {
 	if b.node.Role != lifecycle.Storage {

@@ -258,7 +258,7 @@ func newPullKey(n kube.Node, images []string) pullKey {
 	return pullKey{n.Name, n.UID, n.BootID, strings.Join(images, " ")}
 }
 
-// pullOnAllNodes pulls on several nodes concurrently, and returns each node's errors. Progress is
+// pullOnAllNodes pulls on several nodes concurrently and returns each node's errors. Progress is
 // reported from the caller's goroutine, as observers require.
 func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, images []string) [][]error {
 	var (
@@ -414,7 +414,7 @@ func pullImage(ctx context.Context, node machine, image string) error {
 		Err: &pullError{image: image, reason: reason, err: err}}
 }
 
-// pullError describes a failed pull in a short message for the operator, and wraps the cause.
+// pullError describes a failed pull in a short message for the operator and wraps the cause.
 type pullError struct {
 	image, reason string
 	err           error

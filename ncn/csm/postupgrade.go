@@ -20,7 +20,7 @@ import (
 
 // The post-upgrade scripts are needed only when the release changes; HPE's rollouts within a
 // release end with the last node (docs-csm, upgrade/1.5.2/Upgrade_NCN_images.md). If an upgrade
-// cannot determine whether the release changed, it reports that. The PostUpgrade operation always
+// cannot determine whether the release changed, it says so. The PostUpgrade operation always
 // runs the scripts.
 
 // planPostUpgrade returns NotNeeded if the scripts need not run, and an error if the node's class
@@ -195,7 +195,7 @@ func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecy
 	return kinds, nil
 }
 
-// planKubernetesRelease plans the post-upgrade, and reports whether Cilium has replaced Weave
+// planKubernetesRelease plans the post-upgrade and reports whether Cilium has replaced Weave
 // (docs-csm, pull 5670).
 func (p *plugin) planKubernetesRelease(ctx context.Context, t ncn.Task) (usesCilium bool, err error) {
 	if err := p.planPostUpgrade(ctx, t); err != nil {

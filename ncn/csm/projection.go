@@ -74,7 +74,7 @@ func areProjectorsRunning(list []Projector, node string) (ok bool, reason string
 	return len(bad) == 0, joinReasons(bad)
 }
 
-// restoreProjection restores a worker's projector, and waits until it is running.
+// restoreProjection restores a worker's projector and waits until it is running.
 func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 	if !followsInstallation(t) || !noteOf(t).Projects {
 		return nil

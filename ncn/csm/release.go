@@ -66,7 +66,7 @@ func (p *plugin) releaseOfNewImage(ctx context.Context, t ncn.Task) (int, error)
 	return p.releaseOf(ctx, t.Outline.To)
 }
 
-// checkImageIsNotOlder refuses an image from an earlier release than the node's, because neither
+// checkImageIsNotOlder rejects an image from an earlier release than the node's, because neither
 // Kubernetes nor Ceph supports downgrades. A rollback is exempt, because it returns to an image
 // that the node has run before.
 func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
@@ -113,7 +113,7 @@ func (p *plugin) oldestReleaseOfPeers(ctx context.Context, m machine, enough int
 	return oldest, cmp.Or(err, ctx.Err())
 }
 
-// checkImageRole refuses a new image that was customized for the other role. Only the worker image
+// checkImageRole rejects a new image that was customized for the other role. Only the worker image
 // has the drivers that workers need (docs-csm 1.4 to 1.6, prepare_images.md).
 func (p *plugin) checkImageRole(ctx context.Context, t ncn.Task) error {
 	if t.Outline.To == t.Outline.From {
@@ -125,13 +125,13 @@ func (p *plugin) checkImageRole(ctx context.Context, t ncn.Task) error {
 	}
 	name, err := p.nameOf(ctx, t.Outline.To)
 	if strings.HasPrefix(name, string(other)+"-") {
-		return lifecycle.Precondition.Errorf("the image %.200s is for %ss; give the image for %ss "+
+		return lifecycle.Precondition.Errorf("the image %.200s is for %ss; specify the image for %ss "+
 			"(an upgrade takes both: image and workerImage)", name, other, role)
 	}
 	return err
 }
 
-// checkImageKeepsDVS refuses a CSM 1.7 image while any worker is projecting content with CPS and
+// checkImageKeepsDVS rejects a CSM 1.7 image while any worker is projecting content with CPS and
 // DVS, which that release removes (see its release notes). The check fails at the first worker,
 // because otherwise the job would reach the last DVS servers only hours later.
 func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
@@ -165,7 +165,7 @@ func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
 	return err
 }
 
-// checkPreparedForRelease refuses a node while CSM's release upgrade is unfinished, or has yet to
+// checkPreparedForRelease blocks a node while CSM's release upgrade is unfinished or has yet to
 // prepare the cluster.
 func (p *plugin) checkPreparedForRelease(ctx context.Context, t ncn.Task) error {
 	const marker = "touch /etc/cray/kubernetes/upgrade" // selects the interim Kubernetes of the upgrade to 1.7
@@ -180,7 +180,7 @@ func (p *plugin) checkPreparedForRelease(ctx context.Context, t ncn.Task) error 
 	return p.checkUpgradeScriptsHaveRun(ctx, t)
 }
 
-// checkUpgradeScriptsHaveRun refuses the first image of a newer release until CSM's scripts have
+// checkUpgradeScriptsHaveRun rejects the first image of a newer release until CSM's scripts have
 // prepared the cluster. The scripts record their progress since CSM 1.5. Since 1.6, the services
 // must also be upgraded before the nodes. The scripts run on ncn-m001, so their records are lost
 // when that node is wiped.
@@ -221,7 +221,7 @@ func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) err
 	if prepared != nil {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("the image is for CSM 1.%d, and the cluster is not prepared for that release; "+
+	return lifecycle.Precondition.Errorf("the image is for CSM 1.%d, but the cluster is not prepared for that release; "+
 		"run %s of docs-csm first", next, scripts)
 }
 
@@ -246,7 +246,7 @@ func (p *plugin) newestRunningRelease(ctx context.Context, m machine, enough int
 	return newest, ctx.Err()
 }
 
-// checkNoLegacyEtcdClusters refuses an image whose Kubernetes version cannot run the old etcd
+// checkNoLegacyEtcdClusters rejects an image whose Kubernetes version cannot run the old etcd
 // operator, while that operator still manages clusters.
 func (p *plugin) checkNoLegacyEtcdClusters(ctx context.Context, t ncn.Task) error {
 	next, err := p.releaseOfNewImage(ctx, t)

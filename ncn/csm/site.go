@@ -25,7 +25,7 @@ type Services struct {
 	// IMS describes the images in boot-images. Without IMS, those images cannot be installed.
 	IMS Images
 	// HSM lists the nodes that may be iSCSI clients. Without HSM, only the clients that a target
-	// lists are found, and a site with more than about 100 clients is refused.
+	// lists are found, and a site with more than about 100 clients fails the check.
 	HSM Hardware
 }
 
@@ -93,10 +93,10 @@ func NewServices(cfg Config) Services {
 //
 // Before the disruption:
 //
-//	iuf-label            refuses a Node with iuf-prevent-rollout or iuf-prevent-reboot
+//	iuf-label            blocks a Node with iuf-prevent-rollout or iuf-prevent-reboot
 //	first-master         promotes another master: reinstalling the first creates a new cluster
 //	join-command         renews the command to join Kubernetes
-//	keep-osds            sets wipe-ceph-osds=no, and removes Ceph's bootstrap from runcmd
+//	keep-osds            sets wipe-ceph-osds=no and removes Ceph's bootstrap from runcmd
 //	image-cleanup        removes unused images from a storage node
 //	nexus-images         makes sure that the other workers have Nexus's images
 //	worker-prechecks     runs prechecks_for_worker_reboots
@@ -130,7 +130,7 @@ func NewServices(cfg Config) Services {
 // After an upgrade that changes the release, and in [ncn.PostUpgrade]:
 //
 //	kubernetes-release   runs CSM's scripts for the network, CoreDNS and the control plane
-//	storage-release      deploys Ceph's monitoring, and lets new storage nodes load its images
+//	storage-release      deploys Ceph's monitoring and lets new storage nodes load its images
 //
 // # Tests
 //
@@ -252,7 +252,7 @@ func (p *plugin) checkSpec(spec ncn.Spec) error {
 		case !configurationName.MatchString(name):
 			return lifecycle.Invalid.Errorf("%.100q is not the name of a CFS configuration", name)
 		case p.CFS == nil:
-			return lifecycle.Invalid.Errorf("the site has no CFS; leave the configuration out")
+			return lifecycle.Invalid.Errorf("the site has no CFS; omit the configuration")
 		}
 	}
 	var global bss.Entry

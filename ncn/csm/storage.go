@@ -14,27 +14,27 @@ import (
 )
 
 // The initial cluster installation leaves these settings in BSS. With them, a storage node creates
-// a new Ceph cluster at its first boot, and erases the disks of the existing one.
+// a new Ceph cluster at its first boot and erases the disks of the existing one.
 const (
 	bootstrapCeph = "storage-ceph-cloudinit.sh" // in runcmd
 	wipeOSDsKey   = "wipe-ceph-osds"            // in Global
 )
 
-// checkOrderKeepsOSDs refuses an order that endangers the OSDs in a way that the keep-osds action
+// checkOrderKeepsOSDs rejects an order that endangers the OSDs in a way that the keep-osds action
 // cannot correct. next is the image that the node will boot.
 func checkOrderKeepsOSDs(o ncn.InstallOrder, next ncn.ImageRef) error {
 	if erase, isSet := o.GlobalData[wipeOSDsKey]; isSet && erase != "no" {
-		return lifecycle.Precondition.Errorf("the global data would set %s to %v: leave it out", wipeOSDsKey, erase)
+		return lifecycle.Precondition.Errorf("the global data would set %s to %v: omit it", wipeOSDsKey, erase)
 	}
 	// The image's generation determines how it is installed.
 	if !isOldImage(next) && !strings.HasPrefix(next.String(), newImages+"/") {
 		return lifecycle.Precondition.Errorf(
-			"the generation of the image %q is unknown: want an image in ncn-images or boot-images", next)
+			"the generation of the image %q is unknown: specify an image in ncn-images or boot-images", next)
 	}
 	return nil
 }
 
-// checkJoinsExistingCeph refuses a storage node whose first boot might destroy OSDs.
+// checkJoinsExistingCeph blocks a storage node whose first boot might destroy OSDs.
 func (p *plugin) checkJoinsExistingCeph(ctx context.Context, node lifecycle.Node) error {
 	if lifecycle.InDryRun(ctx) { // the keep-osds action has not run
 		return nil
@@ -179,7 +179,7 @@ func (m machine) runOnAnyMaster(ctx context.Context, cmd lifecycle.Command, then
 	return err
 }
 
-// checkMasterHasSpireScript refuses a storage node that would be unable to rejoin Spire.
+// checkMasterHasSpireScript blocks a storage node that would be unable to rejoin Spire.
 func checkMasterHasSpireScript(ctx context.Context, t ncn.Task) error {
 	hasMasters := false
 	master, err := machineOf(t).findMaster(ctx, func(features []string) bool {
@@ -196,7 +196,7 @@ func checkMasterHasSpireScript(ctx context.Context, t ncn.Task) error {
 		"which joins the node to Spire; install the package platform-utils")
 }
 
-// checkCephImagesNotLocal refuses an image for CSM 1.4 or later while Ceph's container images exist
+// checkCephImagesNotLocal rejects an image for CSM 1.4 or later while Ceph's container images exist
 // only in the storage nodes' local registries (docs-csm 1.4, Stage_0_Prerequisites.md).
 func checkCephImagesNotLocal(ctx context.Context, t ncn.Task) error {
 	if t.Outline.To.Path != newImages {

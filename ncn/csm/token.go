@@ -34,7 +34,7 @@ type keycloakTokens struct {
 
 // NewTokens returns a [lifecycle.TokenSource] backed by the site's Keycloak. It uses the
 // client_credentials grant (RFC 6749 section 4.4) at
-// {gateway}/keycloak/realms/shasta/protocol/openid-connect/token, and caches each token until 30 s
+// {gateway}/keycloak/realms/shasta/protocol/openid-connect/token and caches each token until 30 s
 // before it expires (expires_in).
 //
 // Concurrent calls share one request. A wrong client ID or secret returns Unauthenticated.

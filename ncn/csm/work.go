@@ -74,12 +74,14 @@ func precedesWipe(t ncn.Task) bool {
 	return t.Op.Rebuilds() && t.Outline.Erases && t.Outline.Reachable
 }
 
-// followsInstallation reports whether the task's node has a new system that is not set up yet.
+// followsInstallation reports whether the task's node has a new OS installation that is not set up
+// yet.
 func followsInstallation(t ncn.Task) bool { return !t.Outline.UpToDate }
 
 func isWaived(t ncn.Task, name string) bool { return t.Spec.Waive[name] != "" }
 
-// These functions apply the defaults of ncn.Site and ncn.Timeouts.
+// These functions apply the defaults of ncn.Site and ncn.Timeouts. They repeat the values
+// because package ncn does not export them; keep the two in sync.
 
 func pollInterval(s *ncn.Site) time.Duration { return cmp.Or(max(s.PollInterval, 0), 5*time.Second) }
 
@@ -144,7 +146,7 @@ func afterBoot(check func(context.Context) error) func(context.Context) error {
 	}
 }
 
-// joinReasons joins the first five reasons into one line, and counts the rest.
+// joinReasons joins the first five reasons into one line and counts the rest.
 func joinReasons(reasons []string) string {
 	const shown = 5
 	if n := len(reasons) - shown; n > 0 {

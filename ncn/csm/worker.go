@@ -36,8 +36,8 @@ func readLabels(ctx context.Context, t ncn.Task) (map[string]string, error) {
 	return labels, err
 }
 
-// exclusion refuses a node that the site has excluded with a label from CSM's upgrade framework
-// (IUF). It is an action without steps rather than a check, because a check would refuse the whole
+// exclusion blocks a node that the site has excluded with a label from CSM's upgrade framework
+// (IUF). It is an action without steps rather than a check, because a check would block the whole
 // upgrade even if the node were skipped.
 type exclusion struct{ work }
 
@@ -153,7 +153,7 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 	if headroom > 0 {
 		advice += ", or run fewer nodes at once"
 	}
-	return lifecycle.Precondition.Errorf("compute nodes need %d other workers that serve %s, and have %d; %s",
+	return lifecycle.Precondition.Errorf("compute nodes need %d other workers that serve %s, but have %d; %s",
 		minServers+headroom, what, serving, advice)
 }
 
@@ -199,8 +199,8 @@ func runWorkerPrechecks(t ncn.Task) []lifecycle.Step {
 	}}
 }
 
-// checkNoCustomArgoHooks refuses a site that has added steps to CSM's workflow, because only Argo
-// can run them.
+// checkNoCustomArgoHooks returns an error if the site has added steps to CSM's workflow, because
+// only Argo can run them.
 func checkNoCustomArgoHooks(ctx context.Context, t ncn.Task) error {
 	builtInHooks := []string{ // docs-csm 1.3 to 1.6, workflows/ncn/hooks
 		"check-dvs-services", "cos-prechecks-for-worker-reboots", "ensure-critical-pods-are-running",

@@ -6,6 +6,7 @@
 //		})
 //	}
 //
-// [Run] arms and disarms the order's node, so use a fake server or a spare node. It reboots and
-// erases the node only through the [Harness] functions.
+// [Run] arms and disarms the order's node, so use a fake server or a spare node. An armed node is
+// reinstalled at its next network boot. Run reboots and erases the node only through the [Harness]
+// functions.
 package installertest

@@ -268,7 +268,7 @@ func (s *suite) testBoot(ctx context.Context) error {
 	return s.testFailure(ctx)
 }
 
-// testNextOrder runs after testBoot, and checks that a new order does not inherit the previous
+// testNextOrder runs after testBoot and checks that a new order does not inherit the previous
 // order's failure.
 func (s *suite) testNextOrder(ctx context.Context) error {
 	if s.Boot == nil || s.Fail == nil {

@@ -36,14 +36,14 @@ func (c Config) validate() error {
 }
 
 // Join returns the "kubeadm-join" action for [ncn.Platform].Actions. It runs in the [ncn.Join]
-// phase. Also set the platform's Note to [Note], or the plan refuses any node that has addresses to
-// keep.
+// phase. Also set the platform's Note to [Note], or planning fails for any node that has addresses
+// to keep.
 //
 // # Settings that the node keeps
 //
 // The node registers under its inventory name, with the [ncn.UnverifiedTaint] taint. It keeps
 // --node-ip, --provider-id and --cloud-provider from kubeadm-flags.env, and its CRI socket if that
-// socket exists on the new system. A master keeps its API server's address and port. The step
+// socket exists on the reinstalled node. A master keeps its API server's address and port. The step
 // summary lists the flags that are not kept; put those in the image, or in a backed-up file such as
 // /etc/default/kubelet. kubeadm patches are not applied. An unreachable node gets the settings from
 // its last backup, or failing that, its Node's address as --node-ip.
@@ -59,7 +59,7 @@ func (c Config) validate() error {
 // retried on top of the files that it left. This package never runs `kubeadm reset`, and never
 // removes an etcd member or its data. If kubeadm's kubeconfig files or manifests were restored from
 // a backup, they are moved to /var/lib/lifecycle/kubeadm/replaced before the first attempt. A node
-// that has registered by other means is left alone.
+// that has registered by other means is left unchanged.
 func Join(cfg Config) ncn.Action {
 	cfg.IgnorePreflightErrors = slices.Clone(cfg.IgnorePreflightErrors)
 	return ncn.Action{
@@ -70,7 +70,7 @@ func Join(cfg Config) ncn.Action {
 
 type work struct{ cfg Config }
 
-// Plan returns the node's settings, or refuses a node that could not rejoin.
+// Plan returns the node's settings, or an error if the node could not rejoin.
 func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	site := t.Host.Site()
 	switch {
@@ -142,7 +142,7 @@ type join struct {
 
 // The stages that state.sh reports.
 const (
-	stageNew      = "new"      // no join has begun
+	stageNew      = "new"      // no join has started
 	stageForeign  = "foreign"  // the kubelet has credentials that join.sh did not create
 	stageRunning  = "running"  // join.sh or its kubeadm is running
 	stageBegun    = "begun"    // kubeadm has failed, or was interrupted
@@ -155,7 +155,7 @@ type state struct {
 	stage     string
 	hasSocket bool // the system has the old CRI socket
 	hasNode   bool // a kubelet has reported to the Node, which a rebuild creates in advance
-	// isRegistered means that the kubelet has reported to the Node since the node last booted.
+	// isRegistered is true if the kubelet has reported to the Node since the node last booted.
 	isRegistered bool
 }
 
@@ -181,7 +181,7 @@ func (j join) readState(ctx context.Context) (state, error) {
 }
 
 func (j join) isDone(ctx context.Context) (bool, error) {
-	if lifecycle.InDryRun(ctx) { // a dry run would see the old system's state
+	if lifecycle.InDryRun(ctx) { // a dry run would see the old OS's state
 		return false, nil
 	}
 	s, err := j.readState(ctx)

@@ -70,13 +70,14 @@ func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (res
 	}
 	var minor int
 	if _, err := fmt.Sscanf(probe.last("version"), "v1.%d", &minor); err != nil || minor < 31 {
-		return nil, lifecycle.Precondition.Errorf("its kubeadm is %.50q, and not 1.31 or later", probe.last("version"))
+		return nil, lifecycle.Precondition.Errorf("its kubeadm is %.50q, but must be 1.31 or later",
+			probe.last("version"))
 	}
 	return probe, nil
 }
 
-// checkEndpoints refuses to rebuild a master if the cluster's API endpoint points only at that
-// master, because the new system could not reach the API server to join.
+// checkEndpoints blocks the rebuild of a master if the cluster's API endpoint points only at that
+// master, because the reinstalled node could not reach the API server to join.
 func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe response) error {
 	if len(probe["controlPlaneEndpoint"]) == 0 {
 		return lifecycle.Precondition.Errorf("the ConfigMap kubeadm-config has no controlPlaneEndpoint, " +
@@ -104,7 +105,7 @@ func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe response)
 		host, addresses := probe[source][0], probe[source][1:]
 		hasOnlyOwnAddresses := len(addresses) > 0 && !slices.ContainsFunc(addresses, isOther)
 		if isOwn(host) || hasOnlyOwnAddresses {
-			return lifecycle.Precondition.Errorf("%s names %s, which is the node itself, and not an address that "+
+			return lifecycle.Precondition.Errorf("%s names %s, which is the node itself rather than an address that "+
 				"all masters share", source, host)
 		}
 	}

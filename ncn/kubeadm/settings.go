@@ -31,8 +31,9 @@ type note struct {
 }
 
 // Note returns the node's addresses for storing in its backups, so that a job can find them after
-// the old system is gone. Use it as the [ncn.Platform].Note of a site that uses [Join]. The result
-// is a JSON object with the single key "kubeadm"; a site's own function may add other keys.
+// the old OS installation is gone. Use it as the [ncn.Platform].Note of a site that uses [Join].
+// The result is a JSON object with the single key "kubeadm"; a site's own function may add other
+// keys.
 func Note(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	s, err := readSettings(ctx, t)
 	if err != nil {

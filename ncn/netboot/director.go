@@ -285,7 +285,7 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	return b.String(), nil
 }
 
-// judgeRequest returns the devices to erase, or an error with the reason for refusing the request.
+// judgeRequest returns the devices to erase, or an error with the reason for rejecting the request.
 func judgeRequest(t terms, m message) ([]string, error) {
 	if problems := m["problem"]; len(problems) > 0 {
 		return nil, fmt.Errorf("the installation cannot begin: %s", problems[0])
@@ -302,7 +302,7 @@ func judgeRequest(t terms, m message) ([]string, error) {
 	return devices, nil
 }
 
-// beginIfAdmitted records that the installation has begun if it is admitted, and returns the run's
+// beginIfAdmitted records that the installation has started if it is admitted and returns the run's
 // order. If the order has begun, the run's records are read after that event.
 func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*order, error) {
 	o, err := readOrder(ctx, d.reader, run)

@@ -66,7 +66,7 @@ func (d device) String() string {
 }
 
 // selectDevices returns the device path of each disk in t.Erase, in the same order, or an error
-// with the reason for refusing the request. It never substitutes one disk for another. A kept disk
+// with the reason for rejecting the request. It never substitutes one disk for another. A kept disk
 // may also be matched by serial number, because different udev versions report different WWNs for
 // the same disk.
 func selectDevices(t terms, uuid string, diskLines []string) ([]string, error) {

@@ -35,7 +35,7 @@ type Config struct {
 	// Image is installed on nodes whose running image is unknown. Its boot script is the template
 	// kickstarts/PATH.ipxe.tmpl. Required.
 	Image ncn.ImageRef
-	// AuthorizedKeys are the lines of root's authorized_keys file in the new system. Required
+	// AuthorizedKeys are the lines of root's authorized_keys file on the reinstalled node. Required
 	// unless OwnLogin is set. sshrun.Config.KeysToAuthorize returns lines that allow the controller
 	// to log in.
 	AuthorizedKeys []string
@@ -120,7 +120,7 @@ func checkImage(image ncn.ImageRef) error {
 // and secrets are stored only as hashes.
 //
 // An order ends with its run. The node is then served no more files, but an installation that has
-// already begun can still report its result.
+// already started can still report its result.
 type Installer struct {
 	cfg      Config
 	err      error // set if the configuration is invalid
@@ -196,10 +196,10 @@ func (i *Installer) Close(ctx context.Context) error {
 	return lifecycle.Wrap(errors.Join(i.listener.close(ctx), i.server.Close(ctx)), "")
 }
 
-// Check refuses an order if its templates fail [Lint] for the node, if another node has the same
+// Check rejects an order if its templates fail [Lint] for the node, if another node has the same
 // address, or if no boot server would serve it. An order without an ID does not need disks.
 //
-// An order with a mirror is refused with [ncn.ErrCannotMirror] unless the install template uses
+// An order with a mirror is rejected with [ncn.ErrCannotMirror] unless the install template uses
 // .attr._mirror and specifies the RAID level, as "raid1" or "--level=1", outside comments.
 func (i *Installer) Check(ctx context.Context, o ncn.InstallOrder) error {
 	_, err := i.checkOrder(ctx, o)
@@ -233,7 +233,7 @@ func (i *Installer) checkOrder(ctx context.Context, o ncn.InstallOrder) (terms, 
 	return t, checkTemplates(ctx, i.cfg.Server, t)
 }
 
-// checkRequest refuses an order that no installation can carry out.
+// checkRequest rejects an order that no installation can carry out.
 func checkRequest(o ncn.InstallOrder) error {
 	switch {
 	case o.KeepsData:
@@ -323,7 +323,7 @@ func (i *Installer) checkAddrs(ctx context.Context, o ncn.InstallOrder, addrs []
 	for _, addr := range addrs {
 		for _, owner := range owners[addr] {
 			if owner != o.Node.Name {
-				return lifecycle.Precondition.Errorf("%s has the address %s too, and the boot server identifies nodes "+
+				return lifecycle.Precondition.Errorf("%s has the address %s too, but the boot server identifies nodes "+
 					"by address: give each node its own", owner, addr)
 			}
 		}
@@ -514,7 +514,7 @@ func (i *Installer) readNodeOrder(ctx context.Context, node lifecycle.Node) (*or
 }
 
 // Disarm withdraws the node's order. It can be called outside a run. An installation that has
-// already begun cannot be stopped: it is served no more files, but can still report its result.
+// already started cannot be stopped: it is served no more files, but can still report its result.
 // Check the Stage after calling Disarm.
 func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	o, err := i.readNodeOrder(ctx, node)

@@ -15,8 +15,8 @@ import (
 )
 
 // Lint returns the problems in each image's boot script, and in every file on the server that the
-// script references directly or indirectly. All findings are severe, and make [Installer.Check]
-// refuse the order:
+// script references directly or indirectly. All findings are severe and make [Installer.Check]
+// reject the order:
 //
 //   - a file that is missing or empty, or a template that fails;
 //   - a kernel line without ${lifecycle}, or with a variable that is set to several values;
@@ -24,7 +24,7 @@ import (
 //   - a fixed device, such as /dev/sda.
 //
 // If no images are given, Lint checks each kickstarts/*.ipxe that uses ${lifecycle} or the image
-// version, and skips files whose names contain the version. Templates are rendered for each of
+// version and skips files whose names contain the version. Templates are rendered for each of
 // cfg.Nodes, or for a node without attributes if there are none. Lint catches mistakes; it cannot
 // guarantee that a template is harmless.
 //
@@ -142,7 +142,7 @@ func checkTemplates(ctx context.Context, cfg bootsrv.Config, t terms) error {
 	return lifecycle.Precondition.Errorf("the image %s cannot be installed: %s", t.Image, strings.Join(problems, "; "))
 }
 
-// checkMirrors refuses an order with a mirror unless each install template mentions RAID1 and
+// checkMirrors rejects an order with a mirror unless each install template mentions RAID1 and
 // renders differently without the mirror. Mentioning RAID1 is not enough, because it could be for a
 // data array.
 func checkMirrors(ctx context.Context, cfg bootsrv.Config, t terms, installs []string) error {
@@ -298,7 +298,7 @@ func (l *linter) pathsIn(text string, isIPXE bool) []string {
 	return paths
 }
 
-// load returns the text served at path, and reports a finding if the node could not fetch it.
+// load returns the text served at path and reports a finding if the node could not fetch it.
 func (l *linter) load(ctx context.Context, path string) string {
 	if text, ok := l.texts[path]; ok {
 		return text
@@ -332,7 +332,7 @@ func (l *linter) load(ctx context.Context, path string) string {
 	return text
 }
 
-// lintBootScript checks each kernel that a script boots, and returns how many there are.
+// lintBootScript checks each kernel that a script boots and returns how many there are.
 func (l *linter) lintBootScript(ctx context.Context, path string) (kernels int) {
 	script := l.texts[path]
 	if script != "" && !strings.HasPrefix(script, "#!ipxe") {

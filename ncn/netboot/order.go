@@ -189,8 +189,8 @@ func readEvents(ctx context.Context, j orderReader, run string) (*order, error) 
 }
 
 // readOrder returns a run's order. The records must be read before the events: if the records show
-// that the run has ended, and events read later show that the installation has not begun, no server
-// will ever hand out the devices.
+// that the run has ended, and events read later show that the installation has not started, no
+// server will ever hand out the devices.
 func readOrder(ctx context.Context, j orderReader, run string) (*order, error) {
 	records, err := j.Records(ctx, run)
 	if err != nil {
@@ -222,7 +222,7 @@ func readNewestOrder(ctx context.Context, j orderReader, node string) (*order, e
 	return &order{}, nil
 }
 
-// appendFunc stores an event, and returns the result of [readEvents] afterwards.
+// appendFunc stores an event and returns the result of [readEvents] afterwards.
 type appendFunc func(ctx context.Context, run string, e event) (*order, error)
 
 // newAppendFunc returns an appendFunc that can send only the listed events.

@@ -260,7 +260,7 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 	return c, nil
 }
 
-// performHandshake authenticates both sides, and starts the connection's keep-alives.
+// performHandshake authenticates both sides and starts the connection's keep-alives.
 func (r *Runner) performHandshake(
 	ctx context.Context, p peer, tr *hostKeyVerifier, transport net.Conn, id *identity,
 ) (*conn, error) {

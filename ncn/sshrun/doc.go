@@ -17,7 +17,7 @@
 //
 //   - The node's shell parses only the command's constant script. Arguments are passed on standard
 //     input, so a name such as "; rm -rf /" is never interpreted.
-//   - Unknown hosts are refused. A host is trusted through the known_hosts file (including hashed
+//   - Unknown hosts are rejected. A host is trusted through the known_hosts file (including hashed
 //     names, @cert-authority and @revoked), a host certificate authority, or the keys pinned in the
 //     command. The exception is a command with AcceptUnknownHost, which carries no input and does
 //     not make the host trusted.

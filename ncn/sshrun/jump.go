@@ -43,7 +43,7 @@ func (r *Runner) newJumpHost(route string) *jumpHost {
 	j.peer, err = j.peerFromNode(j.node)
 	j.peer.name = j.peer.host
 	if err == nil && address == "" {
-		err = errors.New("want [user@]host[:port]")
+		err = errors.New("must be [user@]host[:port]")
 	}
 	if err != nil {
 		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: %s", spec, lifecycle.CauseText(err))

@@ -36,7 +36,7 @@ func (s *outputWriter) Write(p []byte) (int, error) {
 	return s.w.Write(p)
 }
 
-// rejectFurtherWrites makes later Writes fail, and waits for a Write in progress.
+// rejectFurtherWrites makes later Writes fail and waits for a Write in progress.
 func (s *outputWriter) rejectFurtherWrites() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -46,7 +46,7 @@ func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
 	}
 
 	if _, err := netip.ParseAddr(p.host); err != nil && !hostNamePattern.MatchString(p.host) {
-		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: want host, host:port, or an IP address",
+		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: must be host, host:port, or an IP address",
 			node.Addr)
 	}
 	if n, err := strconv.ParseUint(p.port, 10, 16); err != nil || n == 0 {

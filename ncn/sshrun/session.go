@@ -88,7 +88,7 @@ func (s *session) releaseSlot() {
 
 // closeInBackground closes the channel without waiting. OpenSSH confirms the close only when the
 // command has ended, and a hung peer never does. Without a confirmation within gracePeriod, the
-// connection is retired: it accepts no new commands, and closes when its other commands have ended.
+// connection is retired: it accepts no new commands and closes when its other commands have ended.
 func (s *session) closeInBackground(finished <-chan struct{}) {
 	s.r.wg.Go(func() {
 		go func() { _ = s.ch.Close() }() // blocks while the transport blocks
@@ -224,7 +224,7 @@ func (s *session) sendStdin(cmd lifecycle.Command) *stdinReader {
 	return in
 }
 
-// stdinReader reads from the caller's Stdin, and records its error.
+// stdinReader reads from the caller's Stdin and records its error.
 type stdinReader struct {
 	r       io.Reader
 	stopped atomic.Bool
@@ -243,7 +243,7 @@ func (in *stdinReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// stopAndWait stops reading Stdin, and waits up to gracePeriod for a Read in progress.
+// stopAndWait stops reading Stdin and waits up to gracePeriod for a Read in progress.
 func (in *stdinReader) stopAndWait() error {
 	in.stopped.Store(true)
 	timer := time.NewTimer(gracePeriod)

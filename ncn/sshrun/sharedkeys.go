@@ -37,7 +37,7 @@ func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKe
 	if outage, ok := errors.AsType[*journal.OutageError](err); ok {
 		cause = outage
 	}
-	return nil, p.errorf(lifecycle.Internal, "the shared host keys cannot be read, and nothing was run: %w", cause)
+	return nil, p.errorf(lifecycle.Internal, "cannot read shared host keys (command not run): %w", cause)
 }
 
 // storeSharedHostKeys stores keys in Config.SharedKeys, unless known_hosts revokes one of them.
@@ -49,7 +49,7 @@ func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.Pub
 	var lines []string
 	for _, key := range keys {
 		if known.findRevocationLine(key) > 0 {
-			return p.errorf(lifecycle.Denied, "the key %s is revoked, and was not stored", ssh.FingerprintSHA256(key))
+			return p.errorf(lifecycle.Denied, "cannot store the key %s: it is revoked", ssh.FingerprintSHA256(key))
 		}
 		lines = append(lines, formatAuthorizedKey(key))
 	}
@@ -62,6 +62,6 @@ func (t *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {
 		return nil
 	}
 	return t.newDeniedError(key,
-		"key mismatch: the shared host keys have %s; another machine responds there, or the node was "+
-			"installed manually, in which case replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
+		"key mismatch: the shared host keys have %s; either another machine has this address, or the node was "+
+			"reinstalled manually and its shared key must be replaced", ssh.FingerprintSHA256(t.shared[0]))
 }

@@ -44,7 +44,7 @@ type Config struct {
 	Passphrase lifecycle.Secret
 	// Credentials provides a private key under the name Credential. The password is the key in PEM
 	// form; the user name is used if User is empty. The credential is read for each new connection.
-	// If the node refuses the key and Credentials is a cache, the cached key is invalidated and the
+	// If the node rejects the key and Credentials is a cache, the cached key is invalidated and the
 	// login is tried once more.
 	Credentials lifecycle.Credentials
 	// Credential is the name to look up in Credentials. Default: "ssh".
