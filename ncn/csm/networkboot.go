@@ -41,8 +41,8 @@ func (p *plugin) readNetworkBoot(ctx context.Context, m machine) (networkBoot, e
 }
 
 // check returns an error if the network boot cannot succeed, because a node must not be erased
-// unless it can be reinstalled (I16). None of its checks depends on the health of the
-// node itself or of its BMC.
+// unless it can be reinstalled (I16). None of its checks depends on the health of the node itself
+// or of its BMC.
 //
 // It returns Precondition, or Unavailable if a service may recover on its own.
 func (b networkBoot) check(ctx context.Context) error {

@@ -7,11 +7,11 @@
 // devices or a refusal. After a refusal, the guard reboots the node into its old OS installation.
 //
 // An order arms a node, so that its next network boot starts the installer, and allows one
-// installation. The first request uses it up, so a node cannot be reinstalled
-// in a loop. The server hands out the devices only after the run has repeated its safety checks.
-// That permission lasts two minutes, even if this program dies. If the guard fails after receiving
-// it, the node halts. When the installation is complete, the guard gives the new OS installation
-// the old one's place in the UEFI boot order and reports the new host keys.
+// installation. The first request uses it up, so a node cannot be reinstalled in a loop. The server
+// hands out the devices only after the run has repeated its safety checks. That permission lasts
+// two minutes, even if this program dies. If the guard fails after receiving it, the node halts.
+// When the installation is complete, the guard gives the new OS installation the old one's place in
+// the UEFI boot order and reports the new host keys.
 //
 // [Installer.Handler] lists the endpoints. [Templates] has templates to start from, and [Lint]
 // checks yours. Examples: ExampleNew and ExampleLint.
