@@ -97,10 +97,10 @@ func StepBegan(ctx context.Context, step string) bool {
 // The journal keeps both texts as the step's blocker, until [NotifyWaitEnded] or the end of the
 // step, so they must contain no secrets. A blocker is recorded once it has lasted for a second. A
 // text that keeps changing is recorded less and less often, and at least every 9 minutes.
-func NotifyWaiting(ctx context.Context, waitingFor, why string) {
+func NotifyWaiting(ctx context.Context, waitingFor, reason string) {
 	detail := waitingFor
-	if why != "" {
-		detail += ": " + why
+	if reason != "" {
+		detail += ": " + reason
 	}
 	if b, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
 		b.Set(waitingFor, detail)

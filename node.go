@@ -96,9 +96,9 @@ type Disruption struct {
 
 // String returns the host, the reason, and the name of the person or program.
 func (o Disruption) String() string {
-	why := cmp.Or(o.Reason, "out")
+	reason := cmp.Or(o.Reason, "out")
 	if o.By != "" {
-		why += " by " + o.By
+		reason += " by " + o.By
 	}
-	return fmt.Sprintf("%s (%s)", o.Host, why)
+	return fmt.Sprintf("%s (%s)", o.Host, reason)
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // Wait polls cond at the given interval until cond returns true or the timeout expires. what names
-// the awaited condition, and cond's why explains why the condition does not hold yet. Both texts go
-// to the run's observers and journal (see [NotifyWaiting]), and into the [Timeout] error.
+// the awaited condition, and cond's reason explains why the condition does not hold yet. Both texts
+// go to the run's observers and journal (see [NotifyWaiting]), and into the [Timeout] error.
 //
 // If cond fails with [Unavailable] or [Timeout], Wait keeps polling. Any other error ends the wait.
 //
@@ -19,7 +19,7 @@ import (
 // and in a Finally step, cond must call SafePoint itself.
 func Wait(
 	ctx context.Context, what string, every, timeout time.Duration,
-	cond func(context.Context) (ok bool, why string, err error),
+	cond func(context.Context) (ok bool, reason string, err error),
 ) error {
 	defer NotifyWaitEnded(ctx, what)
 	began := time.Now()
@@ -30,7 +30,7 @@ func Wait(
 
 	last := ""
 	for {
-		ok, why, err := cond(ctx)
+		ok, reason, err := cond(ctx)
 		if err == nil && ok {
 			return nil
 		}
@@ -38,14 +38,14 @@ func Wait(
 			if !KindOf(err).Temporary() {
 				return err
 			}
-			why = err.Error()
+			reason = err.Error()
 		}
 
-		// If the deadline cut the poll short, why describes the deadline instead of the blocker.
+		// If the deadline cut the poll short, reason describes the deadline instead of the blocker.
 		isCutShort := ctx.Err() != nil && last != ""
-		if why != "" && why != last && !isCutShort {
-			last = why
-			NotifyWaiting(ctx, what, why)
+		if reason != "" && reason != last && !isCutShort {
+			last = reason
+			NotifyWaiting(ctx, what, reason)
 		}
 		if err := runenv.CheckInterrupt(ctx); err != nil {
 			return err

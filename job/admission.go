@@ -82,7 +82,8 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, erro
 			w.runs = append(w.runs, head)
 			continue
 		}
-		switch s, err := scheduler.Load(ctx, j, head.Run); {
+		s, err := scheduler.Load(ctx, j, head.Run)
+		switch {
 		case err == nil && s.State == lifecycle.StateOpen:
 			w.jobs = append(w.jobs, s)
 		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
@@ -174,10 +175,11 @@ func toSet(names []string) map[string]bool {
 func checkClaimConflicts(ctx context.Context, c engine.Config, d claimSet) error {
 	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second,
 		func(ctx context.Context) (bool, string, error) {
-			open, err := readOpenJobsAndRuns(ctx, c.Journal)
-			if err == nil {
-				err = open.checkConflicts(ctx, d, c.Now())
+			work, err := readOpenJobsAndRuns(ctx, c.Journal)
+			if err != nil {
+				return false, "", err
 			}
+			err = work.checkConflicts(ctx, d, c.Now())
 			return err == nil, "", err
 		})
 }

@@ -122,10 +122,13 @@ func (l *jobLister) addJobOfRun(ctx context.Context, head journal.RunSummary) er
 	}
 	l.seen[id] = true
 	status, err := l.getWithOwner(ctx, id)
-	if err == nil && l.filter.matchesJob(status) {
+	if err != nil {
+		return err
+	}
+	if l.filter.matchesJob(status) {
 		l.jobs = append(l.jobs, status)
 	}
-	return err
+	return nil
 }
 
 func (s *Service) jobExists(ctx context.Context, id string) bool {

@@ -209,10 +209,10 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	open, err := readOpenJobsAndRuns(ctx, s.journal)
+	work, err := readOpenJobsAndRuns(ctx, s.journal)
 	req.spec = r.Job.Args
-	if err == nil && open.findEqualJob(req) == nil {
-		err = open.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now())
+	if err == nil && work.findEqualJob(req) == nil {
+		err = work.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now())
 	}
 	return r, err
 }

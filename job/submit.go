@@ -169,17 +169,25 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, err
 		return "", err
 	}
 	earlier, err := s.findEarlierJob(ctx, kind, req)
-	if err == nil && earlier == nil {
-		var id string
-		if id, earlier, err = s.submitNewJob(ctx, kind, req); earlier == nil {
-			return id, err
-		}
-	}
-	if err == nil && isContinuedByRetry(*earlier) {
-		err = s.reopenForRetry(ctx, earlier.Run)
-	}
 	if err != nil {
 		return "", err
+	}
+
+	if earlier == nil {
+		var id string
+		id, earlier, err = s.submitNewJob(ctx, kind, req)
+		if earlier == nil {
+			return id, err
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+
+	if isContinuedByRetry(*earlier) {
+		if err := s.reopenForRetry(ctx, earlier.Run); err != nil {
+			return "", err
+		}
 	}
 	return earlier.Run, nil
 }
@@ -226,11 +234,11 @@ func (s *Service) submitNewJob(
 }
 
 func (s *Service) createJob(ctx context.Context, r *scheduler.Rollout) (string, error) {
-	open, err := readOpenJobsAndRuns(ctx, s.journal)
+	work, err := readOpenJobsAndRuns(ctx, s.journal)
 	if err != nil {
 		return "", err
 	}
-	if err := open.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now()); err != nil {
+	if err := work.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now()); err != nil {
 		return "", err
 	}
 	defer s.wakeServeLoop()

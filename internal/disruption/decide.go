@@ -133,8 +133,8 @@ func (t *tally) judge(c Reservation) Verdict {
 	}
 
 	if broken := c.findBrokenRule(subjectsOf(idle)); broken != nil {
-		isHarmless := func(e Lock) bool { return !slices.Contains(broken.nodes, e.Subject) }
-		return Verdict{Reason: broken.String(), Stuck: slices.DeleteFunc(idle, isHarmless), Setting: broken.setting}
+		isUnrelated := func(e Lock) bool { return !slices.Contains(broken.nodes, e.Subject) }
+		return Verdict{Reason: broken.String(), Stuck: slices.DeleteFunc(idle, isUnrelated), Setting: broken.setting}
 	}
 	if broken := c.findBrokenRule(slices.Concat(t.owned, subjectsOf(idle))); broken != nil {
 		return Verdict{Reason: broken.String()}
@@ -199,7 +199,8 @@ func (c Reservation) findBrokenRule(out []Subject) *brokenRule {
 
 	isErasingRepair := c.Need == Repair && c.Erases
 	needsPeersInService := c.Need == Capacity || isErasingRepair
-	switch limits := c.Limits; {
+	limits := c.Limits
+	switch {
 	case len(ofRole) > 0 && needsPeersInService:
 		return &brokenRule{text: fmt.Sprintf("only one %s node may be out of service", c.Role), nodes: ofRole}
 	case c.Need != Capacity:

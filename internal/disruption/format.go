@@ -135,8 +135,8 @@ func keepUnknownInList(stored, known, updated []json.RawMessage) []any {
 	merged := make([]any, len(updated))
 	for i, item := range updated {
 		merged[i] = item
-		if at, existed := positions[identify(item)]; existed {
-			merged[i] = keepUnknown(stored[at], known[at], item)
+		if position, existed := positions[identify(item)]; existed {
+			merged[i] = keepUnknown(stored[position], known[position], item)
 		}
 	}
 	return merged

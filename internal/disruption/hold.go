@@ -37,7 +37,7 @@ type Run struct {
 type Hold struct {
 	api      kube.API
 	lastKeep atomic.Pointer[attempt] // nil before the first Keep
-	turn     chan struct{}           // a send locks the fields below, a receive unlocks them
+	mutex    chan struct{}           // a send locks the fields below, a receive unlocks them
 
 	reservation Reservation // as it should appear in the lock table
 	run         Run
@@ -51,12 +51,12 @@ type Hold struct {
 
 // NewHold returns a Hold with a new random owner ID. It does no I/O.
 func NewHold(api kube.API) *Hold {
-	return &Hold{api: api, turn: make(chan struct{}, 1), reservation: Reservation{Owner: rand.Text()[:16]}}
+	return &Hold{api: api, mutex: make(chan struct{}, 1), reservation: Reservation{Owner: rand.Text()[:16]}}
 }
 
 func (h *Hold) enter() (unlock func()) {
-	h.turn <- struct{}{}
-	return func() { <-h.turn }
+	h.mutex <- struct{}{}
+	return func() { <-h.mutex }
 }
 
 // Bind associates the Hold with a run. written is the lock written by an earlier owner of the run,
@@ -165,7 +165,8 @@ func (h *Hold) keep(ctx context.Context, e *Lock) error {
 	})
 
 	last := attempt{began: began}
-	switch earlier := h.lastKeep.Load(); {
+	earlier := h.lastKeep.Load()
+	switch {
 	case err == nil:
 		h.lock = e
 	case errors.Is(err, lifecycle.Conflict):
@@ -275,8 +276,11 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 func (h *Hold) IsRecorded(ctx context.Context) bool {
 	defer h.enter()()
 	r, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.api)
+	if err != nil {
+		return false
+	}
 	holder := r.Holder(h.reservation.Node)
-	return err == nil && holder != nil && holder.Owner == h.reservation.Owner && h.checkOwnsNode(r) == nil
+	return holder != nil && holder.Owner == h.reservation.Owner && h.checkOwnsNode(r) == nil
 }
 
 // IsFresh reports whether the last heartbeat is recent enough that no other owner can hold the

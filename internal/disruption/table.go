@@ -242,8 +242,8 @@ func (r *Table) removeReservation(owner string) {
 }
 
 func find[T any](list []T, matches func(T) bool) *T {
-	if at := slices.IndexFunc(list, matches); at >= 0 {
-		return &list[at]
+	if i := slices.IndexFunc(list, matches); i >= 0 {
+		return &list[i]
 	}
 	return nil
 }

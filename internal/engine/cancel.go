@@ -55,8 +55,8 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, reason st
 		}
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
-		open := &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: recorded}
-		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", open), status.Target)
+		stateErr := &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: recorded}
+		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", stateErr), status.Target)
 	}
 	return err
 }

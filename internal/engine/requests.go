@@ -60,11 +60,11 @@ func (d *executor) checkRequests(ctx context.Context, withoutEffect string) erro
 func commits(s lifecycle.Step) bool  { return s.Commits }
 func disrupts(s lifecycle.Step) bool { return s.Disrupts || s.Commits }
 
-// hasBegunAny reports whether any step that matches isOfClass, other than except, may have changed
-// the target.
-func (d *executor) hasBegunAny(steps []lifecycle.Step, except string, isOfClass func(lifecycle.Step) bool) bool {
+// hasBegunAny reports whether any step for which matches is true, other than except, may have
+// changed the target.
+func (d *executor) hasBegunAny(steps []lifecycle.Step, except string, matches func(lifecycle.Step) bool) bool {
 	return slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
-		return isOfClass(s) && s.ID != except && d.mayHaveActed(s.ID)
+		return matches(s) && s.ID != except && d.mayHaveActed(s.ID)
 	})
 }
 

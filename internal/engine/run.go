@@ -382,7 +382,9 @@ func (d *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lif
 		if s.Recover == nil || !isTemporary || isStopping {
 			return outcome, err
 		}
-		switch again, recoverErr := s.Recover(d.stepContext(ctx, s), err); {
+
+		again, recoverErr := s.Recover(d.stepContext(ctx, s), err)
+		switch {
 		case lifecycle.KindOf(recoverErr) == lifecycle.Canceled && !errors.As(recoverErr, new(stopError)):
 			return "", chainErrors(err, recoverErr) // the step failed on its own, before the cancellation
 		case recoverErr != nil:
@@ -659,14 +661,14 @@ func (d *executor) emitEvent(e lifecycle.Event) {
 // stepReached returns [journal.Status].Step.
 func (d *executor) stepReached(state lifecycle.State) int {
 	steps := slices.Concat(d.plan.Steps, d.plan.Finally)
-	at := slices.IndexFunc(steps, func(s lifecycle.Step) bool {
+	i := slices.IndexFunc(steps, func(s lifecycle.Step) bool {
 		outcome := d.results[s.ID].Outcome
 		return outcome == "" || outcome == lifecycle.OutcomeFailed
 	})
-	if at < 0 || state == lifecycle.StateDone {
+	if i < 0 || state == lifecycle.StateDone {
 		return len(steps)
 	}
-	return at + 1
+	return i + 1
 }
 
 // validatePlan returns an error for a plan that cannot be run.

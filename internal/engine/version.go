@@ -105,13 +105,18 @@ func (d *executor) followRecordedSteps(recorded []journal.StepRecord) {
 	isIntact := !d.hasBegunAny(steps, "", disrupts)
 	d.plan.Steps = nil
 	for i, s := range steps {
+		if d.hasSucceeded(s) || d.divergence != nil {
+			d.plan.Steps = append(d.plan.Steps, s)
+			continue
+		}
+
 		added := slices.IndexFunc(rest, func(s lifecycle.Step) bool { return isRecorded(recorded, s) })
-		switch {
-		case d.hasSucceeded(s), d.divergence != nil:
-		case added < 0, !matchesRecord(rest[added], recorded[i]), isIntact && !d.intents[s.ID],
-			added > 0 && lostOneShot != nil:
+		isNextInPlan := added >= 0 && matchesRecord(rest[added], recorded[i])
+		canEndSafely := isIntact && !d.intents[s.ID]
+		mayRepeatEffect := added > 0 && lostOneShot != nil
+		if !isNextInPlan || canEndSafely || mayRepeatEffect {
 			d.divergence = &divergence{len(d.plan.Steps), cause}
-		default:
+		} else {
 			d.plan.Steps = append(d.plan.Steps, rest[:added]...)
 			rest = rest[added+1:]
 		}
@@ -127,8 +132,8 @@ func (d *executor) followRecordedSteps(recorded []journal.StepRecord) {
 func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps []lifecycle.Step, lostOneShot error) {
 	for _, r := range recorded {
 		s := standInFor(r)
-		if at := slices.IndexFunc(d.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); at >= 0 {
-			s = d.plan.Steps[at]
+		if i := slices.IndexFunc(d.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); i >= 0 {
+			s = d.plan.Steps[i]
 		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
 			lostOneShot = lifecycle.Conflict.Errorf(
 				"this program is missing the step %s, or has it with other arguments, "+

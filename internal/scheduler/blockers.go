@@ -27,13 +27,13 @@ func (b BlockReason) needsOwner() bool {
 }
 
 // recordBlockReasons records the reasons that other processes cannot derive.
-func (d *coordinator) recordBlockReasons(why []BlockReason) {
-	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return !b.needsOwner() })
-	if len(why) == 0 {
+func (d *coordinator) recordBlockReasons(reasons []BlockReason) {
+	reasons = slices.DeleteFunc(slices.Clone(reasons), func(b BlockReason) bool { return !b.needsOwner() })
+	if len(reasons) == 0 {
 		d.blockers.End(waitForStart)
 		return
 	}
-	d.blockers.Set(waitForStart, formatBlockReasons(why))
+	d.blockers.Set(waitForStart, formatBlockReasons(reasons))
 }
 
 // RecordedBlockReasons is like [Rollout.BlockReasons], for a rollout that has an owner. It does no
@@ -42,11 +42,11 @@ func (s Status) RecordedBlockReasons(now time.Time) []BlockReason {
 	state := s.Hosts
 	state.Healthy = len(state.Hosts)    // the owner records a failing health gate itself
 	state.needs = map[string][]string{} // the owner also records each deferral
-	why := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsOwner)
+	reasons := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsOwner)
 	if state.Blocker != "" && state.Paused == "" && state.Halted == "" {
-		why = slices.Insert(why, 0, BlockReason{Detail: state.Blocker})
+		reasons = slices.Insert(reasons, 0, BlockReason{Detail: state.Blocker})
 	}
-	return why
+	return reasons
 }
 
 func (s *State) clearBlockers() {

@@ -13,13 +13,13 @@ import (
 
 // attachRun adds the status of a run that has ended to its result, if Conclude needs it.
 func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
-	if res.open || h.d.rollout.Conclude == nil {
+	if res.isOpen || h.d.rollout.Conclude == nil {
 		return res
 	}
 	var err error
 	res.run, err = journal.ReadStatus(ctx, h.journal, h.id)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) { // the next owner reads the run again
-		return hostResult{host: res.host, err: err, open: true}
+		return hostResult{host: res.host, err: err, isOpen: true}
 	}
 	return res
 }

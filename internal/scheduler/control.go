@@ -116,9 +116,14 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 		return err
 	}
 	i, known := s.Hosts.indexByHost()[host]
-	switch perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip; {
-	case action == ActionDelete, action == journal.ActionCancel && IsRetriable(s.State):
-	case s.State == lifecycle.StateDone, s.State != lifecycle.StateOpen && action != ActionSkip:
+	perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip
+	cancelsRetriableJob := action == journal.ActionCancel && IsRetriable(s.State)
+	needsReopening := s.State != lifecycle.StateOpen && action != ActionSkip
+
+	switch {
+	case action == ActionDelete || cancelsRetriableJob:
+		return nil
+	case s.State == lifecycle.StateDone || needsReopening:
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
 		return lifecycle.NotFound.Errorf("job %s has no node %q", c.Rollout, host)
@@ -129,7 +134,9 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 	case action == ActionSkip && rollout.IsJobPhase(host):
 		return lifecycle.Precondition.Errorf("job %s cannot skip this step; continue or cancel the job",
 			c.Rollout)
-	case action == ActionHold && !s.Hosts.Hosts[i].isWaiting(), action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
+	case action == ActionHold && !s.Hosts.Hosts[i].isWaiting():
+		return lifecycle.Precondition.Errorf("job %s has begun or ended this node already", c.Rollout)
+	case action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
 		return lifecycle.Precondition.Errorf("job %s has begun or ended this node already", c.Rollout)
 	}
 	return nil

@@ -370,14 +370,14 @@ func (r *decider) markGroupsAwaitingOthers(s *State) {
 	if r.after == nil {
 		return
 	}
-	open := make([]bool, len(r.after))
+	isGroupOpen := make([]bool, len(r.after))
 	for i := range s.Hosts {
 		if s.Hosts[i].Outcome == "" && !r.awaitsRepair[i] {
-			open[r.group[i]] = true
+			isGroupOpen[r.group[i]] = true
 		}
 	}
 	for g, others := range r.after {
-		r.waitsForGroup[g] = slices.ContainsFunc(others, func(other int) bool { return open[other] })
+		r.waitsForGroup[g] = slices.ContainsFunc(others, func(other int) bool { return isGroupOpen[other] })
 	}
 }
 
@@ -766,9 +766,9 @@ func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 }
 
 // formatBlockReasons joins the reasons for display, and returns "" for none.
-func formatBlockReasons(why []BlockReason) string {
-	parts := make([]string, len(why))
-	for i, b := range why {
+func formatBlockReasons(reasons []BlockReason) string {
+	parts := make([]string, len(reasons))
+	for i, b := range reasons {
 		parts[i] = b.String()
 	}
 	return strings.Join(parts, "; ")

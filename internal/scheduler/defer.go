@@ -205,7 +205,7 @@ func newTakenOutError(o lifecycle.Disruption) error {
 func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult {
 	blame := h.d.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
-	if res.err == nil || res.open || blame == nil || isCanceled || rollout.IsJobPhase(h.name) {
+	if res.err == nil || res.isOpen || blame == nil || isCanceled || rollout.IsJobPhase(h.name) {
 		return res
 	}
 	_ = guard.Call("Blame", func() error { // after a panic, the host counts as failed
@@ -213,7 +213,7 @@ func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult 
 		return nil
 	})
 	if ctx.Err() != nil {
-		return hostResult{host: res.host, open: true}
+		return hostResult{host: res.host, isOpen: true}
 	}
 	return res
 }
@@ -240,11 +240,11 @@ func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollou
 
 // haltBeforeResult halts the rollout, and reports whether the host's result may be recorded. The
 // halt is recorded first, so that a crash cannot lose it.
-func (d *coordinator) haltBeforeResult(ctx context.Context, why string) bool {
+func (d *coordinator) haltBeforeResult(ctx context.Context, reason string) bool {
 	if d.state.Halted != "" || d.state.Canceled != "" {
 		return true
 	}
-	d.recordHalt(ctx, why)
+	d.recordHalt(ctx, reason)
 	return d.state.Halted != ""
 }
 
@@ -254,8 +254,8 @@ func (s *State) resetDeferredHosts() {
 	var hasLaterChange, hasReset bool
 	for i := range slices.Backward(s.Hosts) {
 		h := &s.Hosts[i]
-		isLeftChanged := h.isUnfinished && h.Outcome != lifecycle.OutcomeSkipped
-		isChanged := h.Outcome == lifecycle.OutcomeDone || isLeftChanged
+		isPartlyChanged := h.isUnfinished && h.Outcome != lifecycle.OutcomeSkipped
+		isChanged := h.Outcome == lifecycle.OutcomeDone || isPartlyChanged
 		if isChanged && !rollout.IsJobPhase(h.Host) {
 			hasLaterChange = true
 		}

@@ -42,9 +42,9 @@ type hostRun struct {
 
 // hostResult is the result of a host's run. An open run is never a failure of its host.
 type hostResult struct {
-	host int
-	err  error
-	open bool // the run is open: it was stopped, or failed to continue when err is set
+	host   int
+	err    error
+	isOpen bool // the run is open: it was stopped, or failed to continue when err is set
 
 	blame rollout.Blame
 	run   journal.Status // for Rollout.Conclude
@@ -63,14 +63,14 @@ func (d *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	d.running[i] = h
 	d.announceHost(i)
 	go func() {
-		err, open := h.executeToEnd(ctx, resume)
+		err, isOpen := h.executeToEnd(ctx, resume)
 		d.unreserve(ctx, h.turn)
-		d.results <- h.attachRun(ctx, h.callBlameHook(ctx, hostResult{host: i, err: err, open: open}))
+		d.results <- h.attachRun(ctx, h.callBlameHook(ctx, hostResult{host: i, err: err, isOpen: isOpen}))
 	}()
 }
 
 // executeToEnd runs the host's plan to its end, unless the rollout is stopped.
-func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, open bool) {
+func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isOpen bool) {
 	h.blockers = h.d.newBlockers(ctx, h.name)
 	defer h.blockers.Close()
 	free := time.Now() // when the host was last free of other owners
@@ -94,13 +94,17 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, ope
 			return nil, false
 		case lifecycle.StateOf(err) != "" && lifecycle.StateOf(err) != lifecycle.StateOpen:
 			return err, false
-		case h.isStopping(ctx), errors.As(err, new(stoppedError)), h.isLockedError(err) && h.isWindingDown(ctx):
+		case h.isStopping(ctx) || errors.As(err, new(stoppedError)):
+			return nil, true
+		case h.isLockedError(err) && h.isWindingDown(ctx):
 			return nil, true
 		case h.isLockedError(err) && !isReleaseOverdue:
 			attempt-- // waiting for another run's lock does not count as an attempt
-		case h.isLockedError(err), errors.Is(err, engine.ErrWaitTimedOut):
+		case h.isLockedError(err) || errors.Is(err, engine.ErrWaitTimedOut):
 			return err, true
-		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen, attempt == maxHostAttempts:
+		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen:
+			return err, h.mayBeUnfinished(ctx)
+		case attempt == maxHostAttempts:
 			return err, h.mayBeUnfinished(ctx)
 		}
 		detail := "resuming the run: " + err.Error()

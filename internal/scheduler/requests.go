@@ -19,7 +19,7 @@ type requestReader struct {
 	d     *coordinator // only its immutable fields may be used
 	reads atomic.Int64 // number of reads that have begun
 
-	turn          chan struct{} // a send locks the fields below, a receive unlocks them
+	mutex         chan struct{} // a send locks the fields below, a receive unlocks them
 	lastRead      int64
 	lastErr       error
 	applied       int // number of requests applied so far
@@ -29,15 +29,15 @@ type requestReader struct {
 }
 
 func newRequestReader(d *coordinator) *requestReader {
-	return &requestReader{d: d, turn: make(chan struct{}, 1), held: map[string]error{}, skipped: map[string]error{}}
+	return &requestReader{d: d, mutex: make(chan struct{}, 1), held: map[string]error{}, skipped: map[string]error{}}
 }
 
 // read returns the requests for a host, from a journal read that began after the call.
 func (r *requestReader) read(ctx context.Context, host string) (engine.JobRequests, error) {
 	stale := r.reads.Load()
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.mutex <- struct{}{}:
+		defer func() { <-r.mutex }()
 	case <-ctx.Done():
 		return engine.JobRequests{}, errInterrupted(ctx)
 	}
@@ -53,8 +53,8 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 		}
 	}
 	requests := engine.JobRequests{Cancels: slices.Clip(r.cancels), Excluded: cmp.Or(r.held[host], r.skipped[host])}
-	if why := cmp.Or(r.stopped, r.d.checkWindDown()); why != nil && len(r.cancels) == 0 {
-		requests.Stopped = stoppedError{why}
+	if cause := cmp.Or(r.stopped, r.d.checkWindDown()); cause != nil && len(r.cancels) == 0 {
+		requests.Stopped = stoppedError{cause}
 	}
 	return requests, r.lastErr
 }
@@ -63,7 +63,8 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 // request exists, it raced with the host's start, and its sender was promised that the host stays
 // untouched.
 func (r *requestReader) apply(req journal.Request) {
-	switch action, host, _ := strings.Cut(req.Action, " "); {
+	action, host, _ := strings.Cut(req.Action, " ")
+	switch {
 	case req.Action == ActionStop:
 		r.stopped = lifecycle.Canceled.Errorf("paused %s", formatActorAndReason(req))
 	case req.Action == ActionResume:
@@ -92,15 +93,18 @@ func (h *hostRun) readRequests(ctx context.Context) (engine.JobRequests, error) 
 // checkMayStart returns an error if a request or Reserve forbids starting or reopening the run.
 func (h *hostRun) checkMayStart(ctx context.Context) error {
 	requests, err := h.readRequests(ctx)
+	if err != nil {
+		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateOpen, Err: err}
+	}
+
 	if len(requests.Cancels) > 0 {
 		requests.Excluded = engine.CancelError(requests.Cancels[0])
 	}
 	switch {
-	case err == nil && requests.Excluded != nil:
+	case requests.Excluded != nil:
 		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateCanceled, Err: requests.Excluded}
-	case err != nil || requests.Stopped != nil:
-		cause := cmp.Or(err, requests.Stopped)
-		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateOpen, Err: cause}
+	case requests.Stopped != nil:
+		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateOpen, Err: requests.Stopped}
 	}
 	return lifecycle.Wrap(h.turn.refusal, h.name)
 }
@@ -123,19 +127,19 @@ func (d *coordinator) checkWindDown() error {
 // windDownCause returns why the rollout is winding down, so that only disrupted hosts continue, or
 // nil. A rollout that is canceled or has no hosts left ends instead of winding down.
 func (d *coordinator) windDownCause() error {
-	why := cmp.Or(d.state.CheckNotStopped(), d.checkWindDown())
-	if why == nil || d.state.Canceled != "" ||
+	cause := cmp.Or(d.state.CheckNotStopped(), d.checkWindDown())
+	if cause == nil || d.state.Canceled != "" ||
 		!slices.ContainsFunc(d.state.Hosts, func(h HostState) bool { return h.Outcome == "" }) {
 		return nil
 	}
-	return why
+	return cause
 }
 
 // windDown waits for the next event, and stops the rollout once no host is running. Until then, a
 // further request can still cancel or resume the rollout.
-func (d *coordinator) windDown(ctx context.Context, why error) {
+func (d *coordinator) windDown(ctx context.Context, cause error) {
 	if len(d.running) == 0 {
-		d.stopRollout(why)
+		d.stopRollout(cause)
 		return
 	}
 	d.reportBlockReasons([]BlockReason{{
@@ -171,5 +175,9 @@ func IsRunCanceled(ctx context.Context, j journal.Journal, run, host string) (bo
 		return false, nil
 	}
 	records, err := j.Records(ctx, id)
-	return slices.ContainsFunc(requests[min(len(requests), countRequestsBeforeRetry(records)):], isCancelRequest), err
+	if err != nil {
+		return false, err
+	}
+	sinceRetry := requests[min(len(requests), countRequestsBeforeRetry(records)):]
+	return slices.ContainsFunc(sinceRetry, isCancelRequest), nil
 }

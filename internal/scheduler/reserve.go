@@ -43,7 +43,7 @@ func (d *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCu
 		next.Blocked = len(d.running) == 0
 		next.addBlockReason(BlockReason{Rule: "reserved", Detail: d.turn.host + " is waiting for its turn: " + blocker})
 		d.rules.haltIfBlockedTooLong(&d.state, d.Now(), next)
-	case time.Since(began) > d.pollInterval(), d.disruptions.read == readUnavailableHosts:
+	case time.Since(began) > d.pollInterval() || d.disruptions.read == readUnavailableHosts:
 		d.drainHostResults(ctx)
 		return false
 	}

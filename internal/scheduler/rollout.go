@@ -389,8 +389,8 @@ func (d *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	}
 	isComplete := state == lifecycle.StateDone || state == lifecycle.StateDeferred
 	if isComplete && d.stopCause == nil {
-		if why := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); why != "" {
-			d.recordHalt(ctx, why)
+		if reason := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); reason != "" {
+			d.recordHalt(ctx, reason)
 			state = lifecycle.StateFailed
 		}
 	}
@@ -425,9 +425,9 @@ func (d *coordinator) describeHostsLeftBehind(ctx context.Context) string {
 // [lifecycle.StateOpen] until all hosts have ended.
 func (d *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 	d.pollControlRequests(ctx)
-	if why := d.windDownCause(); why != nil && d.stopCause == nil {
+	if cause := d.windDownCause(); cause != nil && d.stopCause == nil {
 		d.giveUpTurn(ctx)
-		d.windDown(ctx, why)
+		d.windDown(ctx, cause)
 		return lifecycle.StateOpen
 	}
 	d.resumeOpenHosts(ctx)
@@ -523,7 +523,9 @@ func (d *coordinator) callConfirmHookOnce(ctx context.Context) bool {
 	if d.isConfirmed || d.rollout.Confirm == nil {
 		return true
 	}
-	switch err := guard.Call("Confirm", func() error { return d.rollout.Confirm(ctx) }); {
+
+	err := guard.Call("Confirm", func() error { return d.rollout.Confirm(ctx) })
+	switch {
 	case err == nil:
 		d.isConfirmed = true
 	case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
@@ -535,12 +537,12 @@ func (d *coordinator) callConfirmHookOnce(ctx context.Context) bool {
 }
 
 // recordHalt records that the rollout halted, so that no further host starts after a resume either.
-func (d *coordinator) recordHalt(ctx context.Context, why string) {
+func (d *coordinator) recordHalt(ctx context.Context, reason string) {
 	if d.appendRecordOrStop(ctx, journal.Record{
-		Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why,
+		Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: reason,
 	}) {
-		d.state.Halted = why
-		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + why})
+		d.state.Halted = reason
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + reason})
 	}
 }
 
@@ -613,9 +615,9 @@ func (d *coordinator) appendRecordOrStop(ctx context.Context, rec journal.Record
 }
 
 // stopRollout stops the rollout, which can be resumed.
-func (d *coordinator) stopRollout(why error) {
+func (d *coordinator) stopRollout(cause error) {
 	if d.stopCause == nil {
-		d.stopCause = why
+		d.stopCause = cause
 		close(d.stopHosts)
 	}
 }
@@ -736,7 +738,7 @@ func (d *coordinator) waitForRunningHosts(ctx context.Context) {
 func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 	delete(d.running, res.host)
 	h := &d.state.Hosts[res.host]
-	if res.open {
+	if res.isOpen {
 		if res.err != nil {
 			d.stopRollout(lifecycle.Wrap(res.err, h.Host))
 		}
@@ -802,8 +804,8 @@ func (d *coordinator) haltIfFatal(ctx context.Context, h *HostState, failure str
 
 // recordHostResult records the result of a host.
 func (d *coordinator) recordHostResult(ctx context.Context, rec journal.Record) {
-	isLeftOut := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
-	if isLeftOut && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(d.rollout.Required, rec.Step) {
+	isOmitted := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
+	if isOmitted && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(d.rollout.Required, rec.Step) {
 		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
 	}
 	i := d.index[rec.Step]
@@ -1007,9 +1009,9 @@ func (h *HostState) describeFailure() string {
 
 // reportBlockReasons reports to the observers why no host is being started, if the reasons have
 // changed. Reaching MaxConcurrent is not reported.
-func (d *coordinator) reportBlockReasons(why []BlockReason) {
-	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
-	text := formatBlockReasons(why)
+func (d *coordinator) reportBlockReasons(reasons []BlockReason) {
+	reasons = slices.DeleteFunc(slices.Clone(reasons), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
+	text := formatBlockReasons(reasons)
 	if text != "" && text != d.state.lastWait {
 		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})
 	}

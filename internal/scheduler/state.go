@@ -99,9 +99,10 @@ func statusFromRecords(records []journal.Record, requests []journal.Request) (St
 			continue
 		}
 		s.Hosts.applyControlRequest(req, index)
-		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next owner records the skip
+		// The skip is shown at once, although only the next owner records it.
+		if host, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[host].canSkip() {
 			skip := journal.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
-			s.Hosts.Hosts[at].markEnded(skip, req.Time)
+			s.Hosts.Hosts[host].markEnded(skip, req.Time)
 		}
 	}
 	return s, nil
