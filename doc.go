@@ -29,9 +29,9 @@
 //   - A [Node] is a machine of an [Inventory], with a [Role]. A [Runner] runs a [Command] on it.
 //   - A [Secret] never prints itself. [Credentials] looks secrets up by name.
 //   - A [Step] is one change or check. A [Plan] lists the steps for one target, usually a node.
-//   - A run is one execution of a plan, and ends in a [State]. Its owner is the process that
+//   - A run is one execution of a plan and ends in a [State]. Its owner is the process that
 //     executes it. A target has at most one owner.
-//   - A job has a run for each host, and reports each [Event] to an [Observer].
+//   - A job has a run for each host and reports each [Event] to an [Observer].
 //
 // # Guarantees
 //

@@ -26,11 +26,11 @@ func (d *Duration) UnmarshalJSON(data []byte) error {
 
 	var text string
 	if err := json.Unmarshal(data, &text); err != nil {
-		return Invalid.Errorf(`%.40s is not a duration: want a string with a unit, such as "30m"`, data)
+		return Invalid.Errorf(`%.40s is not a duration: use a string with a unit, such as "30m"`, data)
 	}
 	parsed, err := time.ParseDuration(text)
 	if err != nil {
-		return Invalid.Errorf(`%.40q is not a duration: want a number with a unit, such as "30m"`, text)
+		return Invalid.Errorf(`%.40q is not a duration: use a number with a unit, such as "30m"`, text)
 	}
 	*d = Duration(parsed)
 	return nil

@@ -15,7 +15,7 @@ type EventType string
 // The event types. A job's events enclose those of its hosts, and a host's events those of its run.
 //
 // Within each process, every job, host, run and step that begins also ends, and none ends without
-// having begun. A process that stops ends its steps and hosts with [OutcomeInterrupted], and its
+// having started. A process that stops ends its steps and hosts with [OutcomeInterrupted], and its
 // runs and jobs with [StateOpen]. The process that resumes them sends their begin events again.
 const (
 	EventRetry   EventType = "retry"    // this process starts running a job

@@ -47,7 +47,7 @@ func CheckLease(ctx context.Context) error {
 
 // SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for
 // hours before its effect, for example for batch jobs to finish, should call SafePoint periodically
-// and return its error. Once a step with [Step.Disrupts] has begun, SafePoint ignores a job stop
+// and return its error. Once a step with [Step.Disrupts] has started, SafePoint ignores a job stop
 // and [WithWindDown]. Inside the Do of such a step, only [BeginEffect] reports a stop.
 //
 // In a Finally step, SafePoint ignores the cancellation that ended the run, and reports only later
@@ -62,7 +62,7 @@ func SafePoint(ctx context.Context) error {
 
 // BeginEffect returns an error if the job was canceled or stopped before the step made its first
 // change. A [Step.Do] that reads or waits first should call BeginEffect right before each attempt
-// at a change, and return its error; the step then counts as not begun. Once an attempt has been
+// at a change, and return its error; the step then counts as not started. Once an attempt has been
 // made and not retracted with [RetractEffect], BeginEffect always returns nil.
 //
 // When an interrupted step is repeated, the previous owner's attempt counts as already made.
@@ -85,7 +85,7 @@ func RetractEffect(ctx context.Context) {
 
 // StepBegan reports whether the current run has ever recorded the intent of a step, so that the
 // step may have changed the target. A step whose precondition failed, or whose intent was
-// withdrawn, has not begun.
+// withdrawn, has not started.
 func StepBegan(ctx context.Context, step string) bool {
 	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
 	return ok && d.StepBegan(step)

@@ -45,7 +45,7 @@ func splitHostList(list string) (patterns []string) {
 
 func expandHostPattern(pattern string, limit int) ([]string, error) {
 	if pattern == "" || len(pattern) > 4096 {
-		return nil, fmt.Errorf("a name has %d characters: want 1 to 4096", len(pattern))
+		return nil, fmt.Errorf("a name has %d characters: must have 1 to 4096", len(pattern))
 	}
 	names := []string{""}
 	for rest := pattern; rest != ""; {
@@ -85,7 +85,7 @@ func expandNumberRanges(ranges string) (numbers []string, err error) {
 		first, lowErr := strconv.ParseUint(low, 10, 32)
 		last, highErr := strconv.ParseUint(high, 10, 32)
 		if lowErr != nil || highErr != nil || first > last {
-			return nil, fmt.Errorf("%.40q is not a range: want one such as 001-003", part)
+			return nil, fmt.Errorf("%.40q is not a range: use the form 001-003", part)
 		}
 		if uint64(len(numbers))+last-first >= maxExpandedHosts {
 			return nil, fmt.Errorf("there are more than %d names", maxExpandedHosts)

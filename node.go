@@ -30,7 +30,7 @@ type Node struct {
 	BMC   string // address of the BMC, "host" or "host:port", or a PDU's outlet; passed to the power controller
 	Addr  string // address for SSH, "host" or "host:port"; default: Name
 
-	// Transient means that the node disappears from the inventory when its Kubernetes Node is
+	// Transient is true if the node disappears from the inventory when its Kubernetes Node is
 	// deleted, as it does with kube.Inventory. Package ncn refuses to erase such a node. Because
 	// Addr may have been reported by the node's own kubelet, package ncn first verifies the
 	// identity of the machine at a worker's address.
@@ -80,7 +80,7 @@ func CheckName(name string) error {
 	if len(name) <= 253 && nodeNamePattern.MatchString(name) {
 		return nil
 	}
-	return Invalid.Errorf("%q is not a node name: want an RFC 1123 name such as ncn-w001",
+	return Invalid.Errorf("%q is not a node name: must be an RFC 1123 name such as ncn-w001",
 		name)
 }
 

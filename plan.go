@@ -53,14 +53,14 @@ type Step struct {
 	// of one step keep their order.
 	Guards string
 	// Disrupts marks a step after which the target must not be left as it is, such as a wipe or a
-	// power-off. The target is intact until such a step has begun. From then on, a job that is
+	// power-off. The target is intact until such a step has started. From then on, a job that is
 	// stopped or winds down finishes the run first. A cancel and [WithStop] still apply.
 	Disrupts bool
 	// Commits implies Disrupts, and also makes the run ignore cancellation from this step on. Every
 	// later wait therefore needs a timeout.
 	Commits bool
 	// Recover is called after the step has failed with a temporary error, and has no time limit.
-	// Recover may wait for the cause to pass, and reports whether to attempt the step again, as a
+	// Recover may wait for the cause to pass. It reports whether to attempt the step again, as a
 	// resumed run would. If Recover returns an error, the run stops and stays open, unless the
 	// error is a cancellation from [SafePoint]. Default: the step fails.
 	Recover func(ctx context.Context, cause error) (again bool, err error)
@@ -74,8 +74,8 @@ const DefaultStepTimeout = 10 * time.Minute
 const NotYet = Kind("not yet: checked later")
 
 // Plan describes the changes to one target: the request, the facts, and the steps made from both.
-// Planning reads the cluster and writes nothing. Once the run has begun, Facts are never read from
-// the cluster again.
+// Planning reads the cluster and writes nothing. Once the run has started, Facts are never read
+// from the cluster again.
 //
 // Plan is unstable: it supports custom job kinds, and may change or be removed in any minor release
 // before v1.
@@ -109,7 +109,7 @@ type Reservation interface {
 	// Enter may wait, and must then call [SafePoint]. An error ends the run before the step. After
 	// a change, a temporary error leaves the run open instead.
 	Enter(ctx context.Context) error
-	// Check is called by [CheckLease], and returns a [Conflict] if the reservation was lost. Steps
+	// Check is called by [CheckLease] and returns a [Conflict] if the reservation was lost. Steps
 	// may call Check concurrently.
 	Check(ctx context.Context) error
 	// Leave is called when the owner stops, even if the run stays open or ctx is done. isUnused
@@ -122,8 +122,8 @@ type Reservation interface {
 //
 // A different version of the program may produce different steps. The run then ends early, after
 // running its Finally steps, and the job restarts the host: see rollout.Rollout.Replan. The host
-// fails instead if the program is missing a Finally step, or a one-shot step that has begun. After
-// a step with [Step.Disrupts], newly added steps run at their position in the plan.
+// fails instead if the program is missing a Finally step, or a one-shot step that has started.
+// After a step with [Step.Disrupts], newly added steps run at their position in the plan.
 //
 // Planner is unstable: it supports custom job kinds, and may change or be removed in any minor
 // release before v1.
@@ -137,5 +137,5 @@ func CheckRunID(id string) error {
 	if runIDPattern.MatchString(id) && strings.Trim(id, ".") != "" {
 		return nil
 	}
-	return Invalid.Errorf("%q is not the ID of a run: use 1 to 200 of 0-9 A-Z a-z . _ -, and not only dots", id)
+	return Invalid.Errorf("%q is not the ID of a run: use 1 to 200 of 0-9 A-Z a-z . _ -, but not only dots", id)
 }

@@ -52,7 +52,7 @@ type StateError struct {
 	Run   string // the ID of the job; in the error of a single run, the ID of that run
 	State State
 	Err   error
-	// IsHostRun reports that Run is the ID of a single run, and not of a job.
+	// IsHostRun is true if Run is the ID of a single run rather than a job.
 	IsHostRun bool
 }
 

@@ -15,8 +15,8 @@ import (
 // If cond fails with [Unavailable] or [Timeout], Wait keeps polling. Any other error ends the wait.
 //
 // Each poll is a [SafePoint] in a [Read] step, and in the Done and Precondition of a step that has
-// not begun. A request then ends the step, even if the step ignores the error of Wait. In a change,
-// and in a Finally step, cond must call SafePoint itself.
+// not started. A request then ends the step, even if the step ignores the error of Wait. In a
+// change, and in a Finally step, cond must call SafePoint itself.
 func Wait(
 	ctx context.Context, what string, every, timeout time.Duration,
 	cond func(context.Context) (ok bool, reason string, err error),

@@ -23,7 +23,7 @@ type claimSet struct {
 	start  time.Time
 }
 
-// claimsOfNewJob returns the claims of a job that has not begun.
+// claimsOfNewJob returns the claims of a job that has not started.
 func claimsOfNewJob(r *scheduler.Rollout) claimSet {
 	if r.ReadOnly {
 		return claimSet{id: r.ID}
@@ -89,8 +89,8 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, erro
 		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
 			return w, cmp.Or(err, ctx.Err())
 		case err != nil && !errors.Is(err, lifecycle.NotFound):
-			w.readErr = lifecycle.Precondition.Errorf("job %s may have the same nodes, and cannot be read; "+
-				"stop its program, and move its record out of the journal: %w", head.Run, err)
+			w.readErr = lifecycle.Precondition.Errorf("cannot read job %s, which may have the same nodes; "+
+				"stop its program and move its record out of the journal: %w", head.Run, err)
 		}
 	}
 	return w, nil
@@ -189,9 +189,9 @@ const (
 	admissionTimeout = 2 * time.Minute
 )
 
-// checkSameJournal refuses a kind that uses a different journal from the service. The caller holds
-// the admission lock, so if acquiring that lock through the kind's journal conflicts, both are the
-// same journal, even if one is behind a wrapper.
+// checkSameJournal returns an error if k uses a different journal from the service. The caller
+// holds the admission lock, so if acquiring that lock through the kind's journal conflicts, both
+// are the same journal, even if one is behind a wrapper.
 func (s *Service) checkSameJournal(ctx context.Context, k Kind) error {
 	if k.journal == nil {
 		return nil
@@ -217,7 +217,7 @@ func errOtherJournal(k Kind) error {
 }
 
 // lockAdmission serializes admission across all processes, so that equal requests join the same job
-// and conflicting ones are refused immediately. Safety does not depend on this lock.
+// and conflicting ones are rejected immediately. Safety does not depend on this lock.
 func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) {
 	select {
 	case s.admitting <- struct{}{}:
@@ -240,7 +240,7 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 		return nil, err
 	}
 	return func() {
-		// The error is ignored because it would make an admitted job look refused. The lock is
+		// The error is ignored because it would make an admitted job look rejected. The lock is
 		// released anyway when the process exits.
 		_ = s.journal.Release(context.WithoutCancel(ctx), lease)
 		<-s.admitting

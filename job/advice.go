@@ -24,7 +24,7 @@ type Advice struct {
 	// Alternative. An alternative may lose data or undo a decision, so only an operator should
 	// choose it.
 	Alternative bool `json:"alternative,omitempty"`
-	// Conditional reports that Reason states a condition, which an operator has to meet or verify
+	// Conditional is true if Reason states a condition, which an operator has to meet or verify
 	// before this step. The step may fail or do harm otherwise.
 	Conditional bool `json:"conditional,omitempty"`
 	// Options are the settings of RemedySetOption: see [lifecycle.OptionError].
@@ -143,14 +143,14 @@ func (s *Service) adviseHowToContinue(status Status) []Advice {
 	case status.NeedsHandover:
 		return []Advice{{Remedy: RemedyHandOver}}
 	case status.State == lifecycle.StateOpen && status.Canceled != "":
-		return []Advice{{Remedy: RemedyContinue, Reason: "the job is canceling, and has to end first"}}
+		return []Advice{{Remedy: RemedyContinue, Reason: "the job is canceling and has to end first"}}
 	case status.State == lifecycle.StateOpen:
 		return []Advice{{Remedy: RemedyContinue}}
 	case status.isTooLateToContinue(s.runConfig().Now()):
 		return []Advice{{Remedy: RemedyCheck, Reason: "the job's deadline has passed; submit a new job for the rest"}}
 	case status.Canceled != "":
 		hasUnfinishedHost := slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return h.State.IsFailure() })
-		const reason = "undoes the cancel, and finishes all nodes of the job; only if the cancel is obsolete"
+		const reason = "undoes the cancel and finishes all nodes of the job; only if the cancel is obsolete"
 		return []Advice{{Remedy: RemedyContinue, Reason: reason, Conditional: true, Alternative: !hasUnfinishedHost}}
 	}
 	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected", Conditional: true}}

@@ -29,9 +29,10 @@ func (s *Service) Pause(ctx context.Context, id, reason string) error {
 
 // Stop is like [Service.Pause], but also stops the running hosts that are still intact, in
 // whichever process runs the job. Once Stop has returned, no further change to such a host begins.
-// Its run stays open, so the node may remain cordoned or armed. The current owner finishes each
-// host that is already erased, powered off or removed from etcd: see [lifecycle.Step.Disrupts].
-// After that, no process runs the job until it is unpaused or canceled.
+// Its run stays open, so the node may remain cordoned, or armed for a reinstall at its next boot.
+// The current owner finishes each host that is already erased, powered off or removed from etcd:
+// see [lifecycle.Step.Disrupts]. After that, no process runs the job until it is unpaused or
+// canceled.
 //
 // Errors: Conflict (the job is canceling), and those of Pause.
 func (s *Service) Stop(ctx context.Context, id, reason string) error {
@@ -49,7 +50,7 @@ func (s *Service) Unpause(ctx context.Context, id string) error {
 // Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may
 // claim the host in the meantime.
 //
-// Errors: Precondition (the host has begun; the job has ended), Invalid (the reason is empty),
+// Errors: Precondition (the host has started; the job has ended), Invalid (the reason is empty),
 // NotFound.
 func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Hold(ctx, host, reason), "")
@@ -124,14 +125,14 @@ func (s *Service) Cancel(ctx context.Context, id, reason string) error {
 }
 
 // DeferWaiting ends a job without canceling any work: running hosts are finished, and the hosts
-// that have not begun are deferred. [Service.Continue] retries them once the job has ended.
+// that have not started are deferred. [Service.Continue] retries them once the job has ended.
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) DeferWaiting(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).DeferWaiting(ctx, reason), "")
 }
 
-// Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
+// Delete cancels a job and hides the job once it has ended. Its records stay in the journal.
 func (s *Service) Delete(ctx context.Context, id, reason string) error {
 	if err := s.newRolloutControl(id).Delete(ctx, reason); err != nil {
 		return lifecycle.Wrap(err, "")
@@ -161,10 +162,10 @@ func (s *Service) reopenUnchanged(ctx context.Context, id string) error {
 
 // Update replaces the spec of a job that failed or was canceled, and reopens the job as
 // [Service.Continue] does. The new spec must have the same kind, and must keep the hosts that have
-// begun; see also [Definition].Update.
+// started; see also [Definition].Update.
 //
 // Errors: Conflict (the job is open; or as for Submit), Precondition (the job is done; a host
-// that has begun is missing), NotFound, and those of [Service.Submit].
+// that has started is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old scheduler.Status) (*scheduler.Rollout, error) {
 		return s.buildUpdatedRollout(ctx, old, spec, nil)
@@ -242,7 +243,7 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 
 // Continue unblocks a job of any kind after a crash, a pause, a failure or a cancellation. It
 // reopens the job if it has ended, ends a pause, and releases held hosts. An open job that is not
-// blocked stays unchanged. Continue records an operator's decision, and does not run the job. To
+// blocked stays unchanged. Continue records an operator's decision and does not run the job. To
 // retry automatically, a program should repeat its [Service.Run] call instead.
 //
 // Failed and deferred hosts start again, followed by the remaining hosts. The kind decides whether
@@ -303,8 +304,8 @@ func (s *Service) unblock(ctx context.Context, status Status, reopen func() erro
 	return nil
 }
 
-// checkNotEnding refuses to continue an open job that would end anyway. A halted job without an
-// owner is accepted, so that Continue and Execute still work after a crash or a stop.
+// checkNotEnding returns an error if an open job would end even if it were continued. A halted job
+// without an owner is accepted, so that Continue and Execute still work after a crash or a stop.
 func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	switch {
 	case status.State != lifecycle.StateOpen:
@@ -316,7 +317,7 @@ func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	}
 	err := s.checkNoOwner(ctx, status.ID)
 	if errors.As(err, new(*lifecycle.LockedError)) {
-		return lifecycle.Conflict.Errorf("job %s has halted, and is waiting for its running nodes; "+
+		return lifecycle.Conflict.Errorf("job %s has halted and is waiting for its running nodes; "+
 			"continue it once it has ended", status.ID)
 	}
 	return err

@@ -28,6 +28,6 @@
 // failed job, or returns the result of the finished one. Without an ID, a call after a success does
 // the work again.
 //
-// A job that changes hosts claims them: a competing request is refused as [lifecycle.Conflict], in
-// all processes that share the journal. [Service.Submit] describes the rules.
+// A job that changes hosts claims them: a competing request is rejected with [lifecycle.Conflict],
+// in all processes that share the journal. [Service.Submit] describes the rules.
 package job

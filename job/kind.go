@@ -24,12 +24,12 @@ type Spec interface {
 
 // Definition describes a kind of job with specs of the type S. F is the type of the facts that are
 // read from the cluster once, when a job is submitted; use struct{} for none. S and F must survive
-// a round trip through JSON. Numbers in fields of the type any come back as [json.Number].
+// a round trip through JSON. Numbers in fields of the type any are decoded as [json.Number].
 //
 // Definition is unstable: it supports custom job kinds, and may change or be removed in any minor
 // release before v1.
 type Definition[S Spec, F any] struct {
-	// Resolve checks a spec against the cluster, and returns the facts. Resolve may normalize the
+	// Resolve checks a spec against the cluster and returns the facts. Resolve may normalize the
 	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
 	Resolve func(ctx context.Context, spec *S) (F, error)
 	// Preview replaces Resolve in [Service.Preview], and also returns the kind's prediction. If
@@ -44,9 +44,9 @@ type Definition[S Spec, F any] struct {
 	// Claims returns the names that the job needs exclusively. A name that is not a host of the
 	// rollout stays claimed until the job ends. Default: the hosts.
 	Claims func(spec S, facts F) []string
-	// Update is Resolve for [Service.Update]: it refuses the new spec, or returns the job's new
-	// facts. Runs that have begun continue with their old steps and arguments. Default: refuse once
-	// a host has begun, and otherwise call Resolve.
+	// Update is Resolve for [Service.Update]: it rejects the new spec or returns the job's new
+	// facts. Runs that have started continue with their old steps and arguments. Default: reject
+	// the spec once a host has started, and otherwise call Resolve.
 	Update func(ctx context.Context, old Status, spec *S, facts F) (F, error)
 	// PreviewUpdate replaces Update in [Service.PreviewUpdate]. Only the Spec and the Details of
 	// its prediction are used. Optional.
@@ -74,7 +74,7 @@ type Definition[S Spec, F any] struct {
 	// Options returns the observer and the default actor for all jobs of the service, even for
 	// those of other kinds. If several kinds have Options, the first wins. Optional.
 	Options func() []lifecycle.Option
-	// Journal is the journal that the kind's plans read. A service with a different journal refuses
+	// Journal is the journal that the kind's plans read. A service with a different journal rejects
 	// to submit and to run the kind's jobs, as [lifecycle.Invalid]. Optional.
 	Journal journal.Journal
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
@@ -89,8 +89,8 @@ type Definition[S Spec, F any] struct {
 	// HarmlessPlans are the kinds of plans, such as a backup's, that do not count as a later change
 	// of a host. Default: none.
 	HarmlessPlans []string
-	// IsTooLateToJoin reports whether a run has begun an effect that must follow the request, such
-	// as a reboot. Default: false.
+	// IsTooLateToJoin reports whether a run has started an effect that must follow the request,
+	// such as a reboot. Default: false.
 	IsTooLateToJoin func(run journal.Status) bool
 }
 
@@ -201,7 +201,7 @@ func (d Definition[S, F]) readFacts(ctx context.Context, spec *S, req submitRequ
 		}
 		return d.Update(ctx, *old, spec, facts)
 	case old != nil && slices.ContainsFunc(old.Hosts, hasBegun):
-		return facts, lifecycle.Precondition.Errorf("job %s has begun, and cannot be changed; submit a new one", old.ID)
+		return facts, lifecycle.Precondition.Errorf("cannot change job %s: it has started; submit a new one", old.ID)
 	case req.previewer != nil && d.Preview != nil:
 		facts, req.previewer.prediction, err = d.Preview(ctx, spec, req.previewer.newPlanReporter(ctx))
 		return facts, err

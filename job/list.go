@@ -139,7 +139,7 @@ func (s *Service) jobExists(ctx context.Context, id string) bool {
 // Locate resolves a name that a user typed to a job. The name is the ID of a job, the ID of
 // one host's run, or a host name. For a host, Locate prefers the job that is running on
 // it, then an open job that includes it, then the newest job that includes it, even if that job has
-// not begun on the host. The host result is empty if name is the ID of a job. An unknown name is
+// not started on the host. The host result is empty if name is the ID of a job. An unknown name is
 // [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
 	id, host, err = s.findJobByIDOrHost(ctx, name)

@@ -77,7 +77,7 @@ func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule 
 // Preview plans each host of a spec once, and changes nothing. Check [Preview.Err], show the
 // preview to an operator, and submit its Spec. The job plans each host again when its turn comes.
 //
-// Errors: those with which [Service.Submit] would refuse the spec, and failures to read the
+// Errors: those with which [Service.Submit] would reject the spec, and failures to read the
 // cluster. On error, only the preview's Details is set, and only if it is complete.
 func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
 	v := &previewer{service: s, perHost: time.Hour}
@@ -96,7 +96,7 @@ func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption)
 // with the spec as the update would record it. The preview has no schedule, and its Err is nil,
 // because a job accepts a new spec even if a host would be refused again.
 //
-// Errors: those with which Update would refuse the spec, except for conflicts with other jobs.
+// Errors: those with which Update would reject the spec, except for conflicts with other jobs.
 func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Preview, error) {
 	v := &previewer{service: s, skipsSteps: true}
 	var r *scheduler.Rollout

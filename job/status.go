@@ -52,7 +52,7 @@ type Status struct {
 	// WaitReason explains why an open job is not starting more hosts, and is empty if the job is
 	// only waiting for running hosts. [Service.Get] sets the field only with a [Detail].
 	WaitReason string `json:"waitReason,omitempty"`
-	// NeedsHandover reports that the job can only continue in another process, because this process
+	// NeedsHandover is true if the job can only continue in another process, because this process
 	// must not work on the next host: see [rollout.Rollout.CheckCanExecute]. [Service.Get] sets the
 	// field only with a [Detail].
 	NeedsHandover bool `json:"needsHandover,omitempty"`
@@ -106,7 +106,7 @@ const (
 	HostHeld           HostState = "held"
 	HostRunning        HostState = "running" // started and not ended, even if no process runs the job
 	HostSkipped        HostState = "skipped"
-	HostDeferred       HostState = "deferred" // could not start now, and is unchanged; Message has the reason
+	HostDeferred       HostState = "deferred" // could not start now and is unchanged; Message has the reason
 	HostDone           HostState = "done"
 	HostRefused        HostState = "refused" // nothing was changed
 	HostFailed         HostState = "failed"
@@ -249,7 +249,7 @@ type Detail int
 const (
 	// WithOverview adds LastOwner, WaitReason, NeedsHandover and brief Advice, and is suitable for
 	// polling. For an open job without an owner, Get spends up to 5 seconds querying the cluster
-	// for hosts that are out of service. The advice contacts no host, and includes [RemedyContinue]
+	// for hosts that are out of service. The advice contacts no host and includes [RemedyContinue]
 	// for an open job only if the job is paused or interrupted. For an unfinished rebuild or
 	// upgrade that no process is working on, Get also reads the backup store, which can take up to
 	// a minute.
@@ -279,7 +279,7 @@ func (s *Service) loadJob(ctx context.Context, id string) (scheduler.Status, err
 	}
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if errors.Is(err, lifecycle.Invalid) {
-		return scheduler.Status{}, lifecycle.NotFound.Errorf("%s is a run, and not a job", id)
+		return scheduler.Status{}, lifecycle.NotFound.Errorf("%s is a run, not a job", id)
 	}
 	return j, err
 }

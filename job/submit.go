@@ -38,7 +38,7 @@ func WithID(id string) Option {
 func Confirmed() Option { return func(r *submitRequest) { r.isConfirmed = true } }
 
 // JoinLate lets a request without an ID join an equal open job at any point, even after a reboot
-// has begun. JoinLate is for protocols whose clients retry without request IDs.
+// has started. JoinLate is for protocols whose clients retry without request IDs.
 func JoinLate() Option { return func(r *submitRequest) { r.joinsLate = true } }
 
 type submitRequest struct {
@@ -69,7 +69,7 @@ func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
 
 func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(r.spec)) }
 
-// Submit records a job, and returns its ID. A process that calls [Service.Serve] or
+// Submit records a job and returns its ID. A process that calls [Service.Serve] or
 // [Service.Execute] then runs the job. For a retry, Submit returns the ID of the earlier job, and
 // reopens that job if it has failed.
 //
@@ -88,7 +88,7 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //	is done           returns its result    a new job
 //	was canceled      returns that error    a new job
 //
-// (1) A reboot that has begun under a live owner is a [lifecycle.Conflict]; see [JoinLate].
+// (1) A reboot that has started under a live owner is a [lifecycle.Conflict]; see [JoinLate].
 // (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
 //
 // Without an ID, a job that has been idle for over a day may be last month's request. A request
@@ -114,15 +114,15 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //
 // Every job claims its hosts, and any other names that its kind adds, such as groups of nodes.
 //
-//   - If an open job has one of the claims, the request is refused: [lifecycle.Conflict], with a
-//     [lifecycle.LockedError] that names the job. A host with an open run is refused in the same
+//   - If an open job has one of the claims, the request is rejected: [lifecycle.Conflict], with a
+//     [lifecycle.LockedError] that names the job. A host with an open run is rejected in the same
 //     way.
 //   - The claim on a host ends when the job has finished with the host, or holds it. A canceled job
-//     keeps only the hosts that it has begun.
-//   - The claims of a scheduled job begin at its start time. Submit refuses such a job only if a
+//     keeps only the hosts that it has started.
+//   - The claims of a scheduled job begin at its start time. Submit rejects such a job only if a
 //     competing job has the same start. If another job has one of the claims at the start time, the
 //     scheduled job halts.
-//   - A read-only job claims nothing, and is always admitted.
+//   - A read-only job claims nothing and is always admitted.
 //
 // These rules apply to [Service.Submit] and to controls that claim hosts again, across all
 // processes that share the journal. The owner checks the rules once more right before the first

@@ -59,7 +59,7 @@ func TestFieldErrors(t *testing.T) {
 		"host CA":            {"key: id", "key: id, hostKeys: ca", ""},
 		"unknown key source": {"key: id", "key: id, hostKeys: any", "ssh.hostKeys"},
 		"twice":              {"poll: 5s", "cluster: b", `"cluster" already set`},
-		"no duration":        {"5s", "often", `poll: "often" is not a duration: want a number with a unit`},
+		"no duration":        {"5s", "often", `poll: "often" is not a duration: use a number with a unit`},
 		"no URL":             {"https://api-gw.example", "api-gw.example", `gateway is "api-gw.example": want a URL`},
 		"directory and S3":   {"poll: 5s", "s3: {bucket: b}", "either backups"},
 		"bucket is missing":  {"backups: backups", "s3: {region: a}", "s3.bucket is missing"},

@@ -18,7 +18,7 @@ type Drain struct {
 	Subject
 	// HasSlot is false if the drain bypassed the limits because the node was down or degraded.
 	HasSlot bool `json:"hasSlot,omitempty"`
-	// WasCordoned means that the node was already cordoned, and the drain kept that cordon.
+	// WasCordoned is true if the node was already cordoned, and the drain kept that cordon.
 	WasCordoned bool `json:"wasCordoned,omitempty"`
 }
 
@@ -27,7 +27,7 @@ func (r Table) Drain(node string) *Drain {
 	return find(r.Drains, func(d Drain) bool { return d.Node == node })
 }
 
-// RemoveEndedDrains reads each drained Node, and removes the drains whose cordon is gone.
+// RemoveEndedDrains reads each drained Node and removes the drains whose cordon is gone.
 func (r *Table) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
 	var names []string
 	for _, d := range r.Drains {

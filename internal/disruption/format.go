@@ -155,7 +155,7 @@ func identify(item json.RawMessage) (id itemID) {
 	return id
 }
 
-// decodeAll decodes three JSON values, and reports whether all of them have the type T.
+// decodeAll decodes three JSON values and reports whether all of them have the type T.
 func decodeAll[T any](a, b, c json.RawMessage) (x, y, z T, ok bool) {
 	ok = json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && json.Unmarshal(c, &z) == nil
 	return x, y, z, ok

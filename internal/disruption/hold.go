@@ -341,7 +341,7 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 
 // takeOverReservation takes over the reservation of the job's previous owner, which the journal has
 // replaced with this one. A job in another journal can have the same ID, so a reservation stamped
-// by a different run is left alone: that run has already changed something.
+// by a different run is not changed: that run has already changed something.
 func (h *Hold) takeOverReservation(r *Table) {
 	if h.hasJoined || r.reservationOf(h.reservation.Owner) != nil {
 		return

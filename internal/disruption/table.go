@@ -1,5 +1,5 @@
 // Package disruption maintains a cluster's lock table: a single ConfigMap that all programs update
-// by compare-and-swap (I22).
+// by compare-and-swap, so that the limits on unavailable nodes hold across programs (I22).
 //
 // A [Lock] marks a node that a run has taken out of service, and never expires. A [Reservation]
 // belongs to an owner that is working on a node or waiting for its turn, and expires without
@@ -113,10 +113,10 @@ type PendingItem struct {
 	Platform  bool            `json:"platform,omitempty"`
 	Mandatory bool            `json:"mandatory,omitempty"`
 
-	// MayRun means that the action has started and its outcome is unknown.
+	// MayRun is true if the action has started and its outcome is unknown.
 	MayRun bool `json:"mayRun,omitempty"`
 	// Boot is the ID of the boot in which the action started, for an action whose effect lasts for
-	// only one boot. Succeeded means that the action has succeeded. A check's result counts only
+	// only one boot. Succeeded is true if the action has succeeded. A check's result counts only
 	// for the run that ran it.
 	Boot      string `json:"boot,omitempty"`
 	Succeeded bool   `json:"succeeded,omitempty"`
@@ -171,7 +171,7 @@ type Reservation struct {
 	Erases  bool   `json:"erases,omitempty"`
 	Limits  Limits `json:"limits,omitzero"`
 	Granted bool   `json:"granted,omitempty"`
-	// Degraded means that the cluster already reports the node as down, although the machine is
+	// Degraded is true if the cluster already reports the node as down, although the machine is
 	// reachable and may still be running containers.
 	Degraded bool `json:"degraded,omitempty"`
 

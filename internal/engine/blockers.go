@@ -71,7 +71,7 @@ func (b *Blockers) End(wait string) { b.update(func() { b.remove(wait) }) }
 // EndAll ends all waits.
 func (b *Blockers) EndAll() { b.update(func() { b.waits = nil }) }
 
-// Close stops the writer, and returns once no further record can be written. The blocker is cleared
+// Close stops the writer and returns once no further record can be written. The blocker is cleared
 // by the next result that the caller records.
 func (b *Blockers) Close() {
 	b.update(func() { b.hasWriter = true })
@@ -149,7 +149,7 @@ func (b *Blockers) writeChanges() {
 	}
 }
 
-// sleep waits for d, and returns false if b is closed first.
+// sleep waits for d and returns false if b is closed first.
 func (b *Blockers) sleep(d time.Duration) bool {
 	select {
 	case <-b.closed:

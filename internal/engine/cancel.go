@@ -19,7 +19,7 @@ import (
 //
 // If another run has locked the target, the error is a [lifecycle.Conflict] with a
 // [lifecycle.LockedError]. If the planner cannot restore the run's steps, the run stays
-// [lifecycle.StateOpen]. In both cases the request stays recorded, and ends the run at the next
+// [lifecycle.StateOpen]. In both cases the request stays recorded and ends the run at the next
 // [Resume].
 func Cancel(ctx context.Context, id string, planner lifecycle.Planner, reason string, opts ...lifecycle.Option) error {
 	c := NewConfig(opts...)
@@ -53,7 +53,7 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, reason st
 		case readErr == nil && now.State != lifecycle.StateOpen:
 			return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, now.State), now.Target)
 		}
-		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
+		recorded := fmt.Errorf("the cancellation is recorded and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
 		stateErr := &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: recorded}
 		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", stateErr), status.Target)

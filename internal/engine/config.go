@@ -1,4 +1,4 @@
-// Package engine runs one plan, and records its progress in a journal, so that an interrupted run
+// Package engine runs one plan and records its progress in a journal, so that an interrupted run
 // can be resumed. Programs reach the engine through package job.
 package engine
 

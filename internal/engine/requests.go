@@ -37,7 +37,7 @@ func (e notBegunError) Unwrap() error { return e.error }
 
 // checkRequests returns an error if a recorded request stops or ends the run here. withoutEffect
 // names a step, or is "": that step's intent is recorded but has had no effect yet, so it does not
-// count as begun.
+// count as started.
 func (d *executor) checkRequests(ctx context.Context, withoutEffect string) error {
 	if d.hasBegunAny(d.plan.Steps, withoutEffect, commits) {
 		return nil
@@ -124,7 +124,7 @@ func (d *executor) withInterruptibleWaits(
 	return cmp.Or(interruption, err)
 }
 
-// makeChange records the intent of a step, and calls Do. It reads the requests both before the
+// makeChange records the intent of a step and calls Do. It reads the requests both before the
 // intent and after the intent is durable, so that an intent stands only if no request preceded it.
 func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
 	isRepeated := d.intents[s.ID]

@@ -112,7 +112,7 @@ func resumeOrRetryRun(
 	return d.executePlan(ctx)
 }
 
-// checkTargetUnchangedSince refuses to retry a run when a later run has changed the target. The
+// checkTargetUnchangedSince returns an error if a later run has changed the target, because a
 // retry could undo the later run's changes.
 func checkTargetUnchangedSince(ctx context.Context, j journal.Journal, target string, last journal.Record) error {
 	heads, err := j.Find(ctx, journal.Query{Target: target})

@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Run executes a plan step by step, and skips the steps that are already done. For every other
+// Run executes a plan step by step and skips the steps that are already done. For every other
 // step, Run checks the precondition, records the intent, makes the change and records the result.
 // The Finally steps run however the run ends, unless nothing was changed. A panic in a step fails
 // the step. After a panic in an observer, only the Finally steps still run.
@@ -29,7 +29,7 @@ import (
 // A run locks its target until the run ends, unless all its steps only read; see
 // [lifecycle.Plan.Exclusive].
 //
-// Run returns nil if all steps are done, including the Finally steps. Once the run has begun, its
+// Run returns nil if all steps are done, including the Finally steps. Once the run has started, its
 // error carries a [lifecycle.StateError]. [lifecycle.StateOpen] means that the run was stopped or
 // interrupted, or lost its journal or its lease; continue it with [Resume].
 //
@@ -118,7 +118,7 @@ func (s stopError) Unwrap() error { return s.error }
 // out. Resuming the run at once would multiply that timeout.
 const ErrWaitTimedOut = lifecycle.Sentinel("the run has used up its time to wait")
 
-// markIfTimedOut adds ErrWaitTimedOut to the timeout of a wait, and keeps the error's text.
+// markIfTimedOut adds ErrWaitTimedOut to the timeout of a wait and keeps the error's text.
 func markIfTimedOut(err error) error {
 	isJournalError := errors.As(err, new(stopError))
 	if lifecycle.KindOf(err) != lifecycle.Timeout || isJournalError {
@@ -127,7 +127,7 @@ func markIfTimedOut(err error) error {
 	return fmt.Errorf("%w%.0w", err, ErrWaitTimedOut)
 }
 
-// executePlan executes the remaining steps, and releases the target.
+// executePlan executes the remaining steps and releases the target.
 func (d *executor) executePlan(ctx context.Context) error {
 	start := d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: d.plan.Kind})
@@ -333,7 +333,7 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		Step:    s.ID,
 		Outcome: lifecycle.OutcomeFailed,
 		Kind:    lifecycle.Canceled,
-		Message: "the step had begun, but had not taken effect when the run was canceled",
+		Message: "the step had started but had not taken effect when the run was canceled",
 	}
 	done := false
 	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: inspect the target", s.ID)
@@ -432,7 +432,7 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 		if err != nil {
 			if begun && s.Effect == lifecycle.OneShot {
 				return "", lifecycle.Unknown.Errorf(
-					"step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
+					"step %s had started, but checking whether it took effect failed: %w", s.ID, err)
 			}
 			return "", err
 		}
@@ -441,7 +441,7 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 		}
 	case begun && s.Effect == lifecycle.OneShot:
 		return "", lifecycle.Unknown.Errorf(
-			"step %s had begun, and no check can tell whether it took effect: inspect the target", s.ID)
+			"step %s had started, but no check can tell whether it took effect: inspect the target", s.ID)
 	}
 	if s.Precondition != nil {
 		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
@@ -483,7 +483,7 @@ func (d *executor) checkEffectAfterError(
 	done, checkErr := d.runCheckWithRetry(ctx, s, s.Done)
 	switch {
 	case checkErr != nil && s.Effect == lifecycle.OneShot:
-		return "", lifecycle.Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, checkErr)
+		return "", lifecycle.Unknown.Errorf("%w; checking whether it took effect failed: %w", err, checkErr)
 	case checkErr == nil && done:
 		return lifecycle.OutcomeDone, nil
 	case checkErr == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the outcome is now known
@@ -695,7 +695,7 @@ func validatePlan(p *lifecycle.Plan) error {
 			)
 		case s.Guards != "" && !isValidGuard(s):
 			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and only a later step",
+				lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and it must guard a later step",
 					s.ID, s.Guards),
 				p.Target,
 			)
@@ -703,7 +703,7 @@ func validatePlan(p *lifecycle.Plan) error {
 			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s has no Do: set it", s.ID), p.Target)
 		case s.Effect != lifecycle.Read && s.Effect != lifecycle.Idempotent && s.Effect != lifecycle.OneShot:
 			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("step %s has the effect %q: want read, idempotent or one-shot",
+				lifecycle.Invalid.Errorf("step %s has the effect %q: must be read, idempotent or one-shot",
 					s.ID, s.Effect),
 				p.Target,
 			)

@@ -91,7 +91,7 @@ func isRecorded(recorded []journal.StepRecord, s lifecycle.Step) bool {
 	return slices.ContainsFunc(recorded, func(r journal.StepRecord) bool { return r.ID == s.ID })
 }
 
-// followRecordedSteps makes the run keep its recorded steps, and sets the point at which it ends.
+// followRecordedSteps makes the run keep its recorded steps and sets the point at which it ends.
 // If the target is intact, the run finishes only the interrupted step. If the target is disrupted,
 // the run continues, including any added steps, until a step is missing or has moved, because an
 // installation must not stop halfway.

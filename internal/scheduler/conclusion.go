@@ -24,7 +24,7 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 	return res
 }
 
-// applyConclusion completes the result record of a host, and reports whether to write the record.
+// applyConclusion completes the result record of a host and reports whether to write the record.
 func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
 	if run.Run == "" {
 		return true

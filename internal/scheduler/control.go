@@ -59,19 +59,19 @@ func (c Control) Cancel(ctx context.Context, reason string) error {
 	return c.recordRequestInJournal(ctx, journal.ActionCancel, "", reason)
 }
 
-// DeferWaiting defers the hosts that have not begun, until the rollout is reopened.
+// DeferWaiting defers the hosts that have not started, until the rollout is reopened.
 func (c Control) DeferWaiting(ctx context.Context, reason string) error {
 	return c.recordRequestInJournal(ctx, ActionDefer, "", reason)
 }
 
-// Delete cancels the rollout, and hides it from [Load] once it has ended. Its records stay. A
+// Delete cancels the rollout and hides it from [Load] once it has ended. Its records stay. A
 // rollout that has ended can be deleted too.
 func (c Control) Delete(ctx context.Context, reason string) error {
 	return c.recordRequestInJournal(ctx, ActionDelete, "", reason)
 }
 
-// Hold keeps a host that has not begun from being started, until [Control.Unhold] or
-// [Control.Skip]. A host that has begun is [lifecycle.Precondition].
+// Hold keeps a host that has not started from being started, until [Control.Unhold] or
+// [Control.Skip]. A host that has started is [lifecycle.Precondition].
 func (c Control) Hold(ctx context.Context, host, reason string) error {
 	return c.recordRequestInJournal(ctx, ActionHold, host, reason)
 }
@@ -93,7 +93,7 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, reaso
 	case c.Journal == nil:
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the Control has no Journal: set it"), host)
 	case strings.TrimSpace(reason) == "":
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the reason is empty: give one, for the records"), host)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the reason is empty: specify one for the journal"), host)
 	}
 	if err := c.checkActionApplicable(ctx, action, host); err != nil {
 		return lifecycle.Wrap(err, host)
@@ -109,7 +109,7 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, reaso
 		journal.Request{Action: action, Actor: c.Actor, Reason: reason, Time: now().UTC()}), host)
 }
 
-// checkActionApplicable refuses a request that can have no effect.
+// checkActionApplicable returns an error if a request can have no effect.
 func (c Control) checkActionApplicable(ctx context.Context, action, host string) error {
 	s, err := Load(ctx, c.Journal, c.Rollout)
 	if err != nil {
@@ -135,9 +135,9 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 		return lifecycle.Precondition.Errorf("job %s cannot skip this step; continue or cancel the job",
 			c.Rollout)
 	case action == ActionHold && !s.Hosts.Hosts[i].isWaiting():
-		return lifecycle.Precondition.Errorf("job %s has begun or ended this node already", c.Rollout)
+		return lifecycle.Precondition.Errorf("cannot hold the node: job %s has already started or ended it", c.Rollout)
 	case action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
-		return lifecycle.Precondition.Errorf("job %s has begun or ended this node already", c.Rollout)
+		return lifecycle.Precondition.Errorf("cannot skip the node: job %s has already started or ended it", c.Rollout)
 	}
 	return nil
 }

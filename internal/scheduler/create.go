@@ -36,17 +36,18 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 // Reopening describes how to reopen a rollout. The zero value is an operator's request to continue
 // it unchanged.
 type Reopening struct {
-	// Replacement supplies new hosts, a new policy and a new job. Hosts that have begun must stay.
+	// Replacement supplies new hosts, a new policy and a new job. Hosts that have started must
+	// stay.
 	Replacement *Rollout
-	// IsRepeatedCall means that no operator has reviewed the failures: see [rollout.HostProgress].
+	// IsRepeatedCall is true if no operator has reviewed the failures: see [rollout.HostProgress].
 	IsRepeatedCall bool
 }
 
 // Reopen reopens an ended rollout whose status is old. Its failed hosts then start again (see
 // [Rollout.Replan]), and older requests to cancel are ignored.
 //
-// admit receives the status that the rollout would have, and can refuse before anything is written.
-// If the rollout has changed since old was read, the error is a [lifecycle.Conflict].
+// admit receives the status that the rollout would have, and can reject it before anything is
+// written. If the rollout has changed since old was read, the error is a [lifecycle.Conflict].
 func Reopen(
 	ctx context.Context, old Status, how Reopening, admit func(Status) error, opts ...lifecycle.Option,
 ) error {
@@ -113,7 +114,7 @@ func (r *Rollout) replacementPlanRecord(old Status) (*journal.PlanRecord, error)
 	index := state.indexByHost()
 	for _, h := range old.Hosts.Hosts {
 		if _, stays := index[h.Host]; !stays && h.Attempts > 0 {
-			return nil, lifecycle.Precondition.Errorf("%s has begun, and must stay in job %s", h.Host, old.Run)
+			return nil, lifecycle.Precondition.Errorf("%s has started, so it must stay in job %s", h.Host, old.Run)
 		}
 	}
 	if r.ReadOnly != old.ReadOnly {

@@ -22,7 +22,7 @@ type State struct {
 	Paused           string                 // by whom and why; empty when not paused
 	Stopped          bool                   // the pause also stops running hosts
 	Canceled         string                 // by whom and why; empty when not canceled
-	RestDeferred     string                 // by whom and why the hosts that have not begun are deferred
+	RestDeferred     string                 // by whom and why the hosts that have not started are deferred
 	Halted           string                 // why the rollout halted; empty when it has not
 	LastStarted      int                    // 1-based index of the host that was started last; 0 means none
 	Healthy          int                    // the last wave, from 0, that passed the health gate
@@ -47,7 +47,7 @@ type HostState struct {
 	Started  time.Time // zero for a host that was never started
 	Ended    time.Time
 	Attempts int // number of starts
-	// MayBeChanged means that an attempt has ended, and was neither refused nor skipped.
+	// MayBeChanged is true if an attempt has ended and was neither refused nor skipped.
 	MayBeChanged bool
 	Run          string                // ID of the host's last run, once the host was started
 	Outcome      lifecycle.Outcome     // empty until the host has ended
@@ -128,7 +128,7 @@ func (b BlockReason) String() string {
 }
 
 // Decide returns what a rollout does next, given its policy, its state and the time. Decide is a
-// pure function, and runs in time linear in the number of hosts. After carrying out Start, Defer or
+// pure function and runs in time linear in the number of hosts. After carrying out Start, Defer or
 // CheckHealth, update the state and call Decide again.
 //
 // If the clock was set back, the state may contain times after now. Decide treats them as now; set
@@ -490,7 +490,7 @@ func formatFailedHosts(s *State) string {
 	return ": " + names.String()
 }
 
-// decideHostsToStart chooses the hosts to start, and adds the reasons when there are none.
+// decideHostsToStart chooses the hosts to start and adds the reasons when there are none.
 func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	if now.Before(r.NotAfter) {
 		d.wakeNoLaterThan(r.NotAfter)
@@ -681,7 +681,7 @@ func (r *decider) currentSerialGroup(s *State, wave int) int {
 			continue
 		}
 		if r.group[i] == last {
-			return last // this group has begun, and is not finished
+			return last // this group has started but not finished
 		}
 		if first < 0 {
 			first = r.group[i]
@@ -765,7 +765,7 @@ func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	d.Done, d.State = true, lifecycle.StateFailed // nothing runs
 }
 
-// formatBlockReasons joins the reasons for display, and returns "" for none.
+// formatBlockReasons joins the reasons for display and returns "" for none.
 func formatBlockReasons(reasons []BlockReason) string {
 	parts := make([]string, len(reasons))
 	for i, b := range reasons {
@@ -774,7 +774,7 @@ func formatBlockReasons(reasons []BlockReason) string {
 	return strings.Join(parts, "; ")
 }
 
-// nameList keeps the first few of many names, and counts the rest.
+// nameList keeps the first few of many names and counts the rest.
 type nameList struct {
 	names []string
 	n     int

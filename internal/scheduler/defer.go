@@ -151,7 +151,7 @@ func (r *decider) neededGroups(s *State) map[string][]string {
 func (r *decider) checkNeededGroups(s *State, group string, deferredIn map[string]string) error {
 	for _, needed := range r.neededGroups(s)[group] {
 		if host := deferredIn[needed]; host != "" && needed != group {
-			return fmt.Errorf("%s has to go first, and is deferred", host)
+			return fmt.Errorf("%s has to go first but is deferred", host)
 		}
 	}
 	return nil
@@ -218,7 +218,7 @@ func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult 
 	return res
 }
 
-// applyBlame completes the result record of a failed attempt, and reports whether to write it.
+// applyBlame completes the result record of a failed attempt and reports whether to write it.
 func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
 	switch {
 	case blame == rollout.BlameCluster:
@@ -238,7 +238,7 @@ func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollou
 		d.unexplained.n, d.unexplained.String()))
 }
 
-// haltBeforeResult halts the rollout, and reports whether the host's result may be recorded. The
+// haltBeforeResult halts the rollout and reports whether the host's result may be recorded. The
 // halt is recorded first, so that a crash cannot lose it.
 func (d *coordinator) haltBeforeResult(ctx context.Context, reason string) bool {
 	if d.state.Halted != "" || d.state.Canceled != "" {

@@ -123,7 +123,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 	}
 }
 
-// planAndRun plans and runs the host. again means that err is a temporary error of the journal.
+// planAndRun plans and runs the host. again is true if err is a temporary error of the journal.
 func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	if err := h.checkMayStart(ctx); err != nil {
 		return false, err
@@ -183,7 +183,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 	}
 	if h.d.rollout.Planner == nil {
 		return false, lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("run %s was interrupted, and the rollout has no Planner: resume that run "+
+			lifecycle.Invalid.Errorf("run %s was interrupted, but the rollout has no Planner: resume that run "+
 				"by itself", h.id),
 			h.name,
 		)
@@ -269,8 +269,8 @@ type hostJournal struct {
 	rollout journal.Lease
 }
 
-// Append refuses to begin a run when the rollout has lost its lease, because no process would
-// finish that run.
+// Append rejects the first record of a run if the rollout has lost its lease, because no process
+// would finish that run.
 func (j *hostJournal) Append(ctx context.Context, lease journal.Lease, rec journal.Record) error {
 	if rec.Type == journal.RecordPlan {
 		if err := j.CheckLease(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {

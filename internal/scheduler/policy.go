@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// parseWindows checks a policy, and returns its windows.
+// parseWindows checks a policy and returns its windows.
 func parseWindows(p rollout.Policy) (windows timewindow.Set, err error) {
 	if err := p.Check(); err != nil {
 		return nil, err

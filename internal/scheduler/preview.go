@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Preview computes the schedule of [Rollout.Run] with the same decisions, and changes nothing.
+// Preview computes the schedule of [Rollout.Run] with the same decisions and changes nothing.
 // durations returns the expected time of each host, and out lists hosts that stay out of service
 // throughout, unless IsOutAfterRun says otherwise. Health is assumed to pass. A zero start means
 // now. Hosts that cannot be started because of out are in the schedule's NotStarted.
@@ -21,7 +21,7 @@ func (r *Rollout) Preview(
 ) (rollout.Schedule, error) {
 	if durations == nil {
 		return rollout.Schedule{}, lifecycle.Invalid.Errorf(
-			"durations is nil: give a function that returns how long each host takes",
+			"durations is nil: pass a function that returns how long each host takes",
 		)
 	}
 	a, err := r.buildPlanArgs()
@@ -135,7 +135,7 @@ func (p *simulation) recordPeakUnavailability() {
 	}
 }
 
-// advanceClock moves the clock to the next event, and reports whether there is one.
+// advanceClock moves the clock to the next event and reports whether there is one.
 func (p *simulation) advanceClock(until time.Time) bool {
 	next := until
 	if len(p.ends) > 0 {

@@ -17,7 +17,7 @@ import (
 // one read, so that at most one journal read is in flight.
 type requestReader struct {
 	d     *coordinator // only its immutable fields may be used
-	reads atomic.Int64 // number of reads that have begun
+	reads atomic.Int64 // number of reads that have started
 
 	mutex         chan struct{} // a send locks the fields below, a receive unlocks them
 	lastRead      int64
@@ -59,7 +59,7 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 	return requests, r.lastErr
 }
 
-// apply records the next request. [Control] refuses to hold or skip a running host, so if such a
+// apply records the next request. [Control] rejects a hold or skip of a running host, so if such a
 // request exists, it raced with the host's start, and its sender was promised that the host stays
 // untouched.
 func (r *requestReader) apply(req journal.Request) {
@@ -135,7 +135,7 @@ func (d *coordinator) windDownCause() error {
 	return cause
 }
 
-// windDown waits for the next event, and stops the rollout once no host is running. Until then, a
+// windDown waits for the next event and stops the rollout once no host is running. Until then, a
 // further request can still cancel or resume the rollout.
 func (d *coordinator) windDown(ctx context.Context, cause error) {
 	if len(d.running) == 0 {
@@ -148,7 +148,7 @@ func (d *coordinator) windDown(ctx context.Context, cause error) {
 	d.waitForEvent(ctx, time.Time{})
 }
 
-// resumeOpenHosts launches the hosts that have begun but are not running in this process.
+// resumeOpenHosts launches the hosts that have started but are not running in this process.
 func (d *coordinator) resumeOpenHosts(ctx context.Context) {
 	d.open = slices.DeleteFunc(d.open, func(i int) bool {
 		// A canceled run has only its Finally steps left, which must not wait for another owner.

@@ -46,8 +46,8 @@ type Rollout struct {
 }
 
 // Run starts the rollout, or resumes it when the journal knows its ID: hosts that have ended stay
-// as they are, and hosts that had begun continue. Run returns when every host has ended, or when
-// the rollout was halted, canceled or stopped. Without a journal the rollout leaves no record, and
+// as they are, and hosts that had started continue. Run returns when every host has ended, or when
+// the rollout was halted, canceled or stopped. Without a journal the rollout leaves no record and
 // takes no requests.
 //
 // The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or
@@ -59,9 +59,9 @@ type Rollout struct {
 //   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it
 //     again to resume.
 //
-// A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of
-// hosts, [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a
-// [lifecycle.LockedError] while another owner holds it.
+// A rollout that cannot run is rejected with one of these kinds: [lifecycle.Invalid] for a wrong
+// policy or list of hosts, [lifecycle.Precondition] for a rollout that has ended,
+// [lifecycle.Conflict] with a [lifecycle.LockedError] while another owner holds it.
 //
 // Observers receive the events of the rollout, its hosts and their runs, one at a time.
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
@@ -106,7 +106,7 @@ type planArgs struct {
 	Job    Job            `json:"job,omitzero"`
 }
 
-// buildPlanArgs checks the rollout, and sorts its hosts into the order of their start.
+// buildPlanArgs checks the rollout and sorts its hosts into the order of their start.
 func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if len(a.Hosts) == 0 {
@@ -195,7 +195,7 @@ type coordinator struct {
 	rules           *decider
 	state           State
 	index           map[string]int
-	open            []int // hosts that have begun but are not running in this process
+	open            []int // hosts that have started but are not running in this process
 	handledRequests int   // number of requests that were handled
 	isConfirmed     bool  // Confirm has passed
 	oldRequests     int   // number of requests before the last retry, which no longer cancel the rollout
@@ -239,7 +239,7 @@ func (d *coordinator) createRollout(ctx context.Context) error {
 	}
 	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
-			err = lifecycle.Conflict.Errorf("another process has begun rollout %s: run this one again to resume it",
+			err = lifecycle.Conflict.Errorf("another process has started rollout %s: run this one again to resume it",
 				d.rollout.ID)
 		}
 		return errors.Join(err, d.releaseLease(ctx))
@@ -377,7 +377,7 @@ func (d *coordinator) executeRollout(ctx context.Context) error {
 	}
 }
 
-// runHosts runs the hosts to their ends, and returns the rollout's final state unless it was
+// runHosts runs the hosts to their ends and returns the rollout's final state unless it was
 // stopped.
 func (d *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	d.blockers = d.newBlockers(ctx, "")
@@ -486,7 +486,7 @@ func (d *coordinator) callAdmitHook(ctx context.Context) {
 	}
 }
 
-// applyDecision carries out a decision, and reports whether to decide again immediately.
+// applyDecision carries out a decision and reports whether to decide again immediately.
 func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 	d.state.updateDeadlineTimers(next, d.Now())
 	if next.Halt != "" {
@@ -775,7 +775,7 @@ func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 	}
 }
 
-// restartHost gives a running host its next attempt. The host keeps its slot, and has not failed.
+// restartHost gives a running host its next attempt. The host keeps its slot and has not failed.
 func (d *coordinator) restartHost(ctx context.Context, i int) {
 	d.announceInterruption(i)
 	if d.stopCause == nil && !d.startHost(ctx, i) {
@@ -1081,7 +1081,7 @@ func (d *coordinator) applyControlRequest(ctx context.Context, req journal.Reque
 		isTooLate := known && req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning()
 		if !known || isTooLate {
 			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
-				Detail: fmt.Sprintf("request %q %s is ignored: the action or node is unknown, or the node has begun",
+				Detail: fmt.Sprintf("request %q %s is ignored: the action or node is unknown, or the node has started",
 					req.Action, formatActorAndReason(req))})
 		}
 	case action == ActionUnhold:

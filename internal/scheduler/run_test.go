@@ -674,7 +674,7 @@ func TestRolloutWithoutPlanner(t *testing.T) {
 		err := r.Run(t.Context(), engine.WithJournal(j))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Invalid)
-		require.ErrorContains(t, err, "run r1-w001 was interrupted, and the rollout has no Planner")
+		require.ErrorContains(t, err, "run r1-w001 was interrupted, but the rollout has no Planner")
 	})
 }
 

@@ -220,7 +220,7 @@ func NeedsAttention(state lifecycle.State, err error) bool {
 		errors.Is(err, lifecycle.ErrNeedsAttention)
 }
 
-// resetFailedHosts resets the hosts that failed or were left out, so that they start again.
+// resetFailedHosts resets the hosts that failed or were not run, so that they start again.
 func (s *State) resetFailedHosts() {
 	s.Halted = ""
 	for i := range s.Hosts {
@@ -259,7 +259,7 @@ func findHostToSkip(req journal.Request, index map[string]int) (int, bool) {
 	return i, isSkip && known
 }
 
-// consumeRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such
+// consumeRecordedSkip pairs a request with a recorded skip and reports whether there was one. Such
 // a request must not skip a required host again after a retry.
 func (s *State) consumeRecordedSkip(req journal.Request, index map[string]int) bool {
 	i, ok := findHostToSkip(req, index)
@@ -310,8 +310,8 @@ func (s *State) updateDeadlineTimers(d Decision, now time.Time) {
 	since(&s.GateSince, d.CheckHealth)
 }
 
-// applyControlRequest applies a request to the state, and reports whether the state changed. Hosts
-// that have begun cannot be held, and can be skipped only after a failure.
+// applyControlRequest applies a request to the state and reports whether the state changed. Hosts
+// that have started cannot be held, and can be skipped only after a failure.
 func (s *State) applyControlRequest(req journal.Request, index map[string]int) bool {
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := index[host]

@@ -68,7 +68,7 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 		}
 		n, err := strconv.ParseUint(number, 10, 31)
 		if err != nil || *field != 0 {
-			return IntOrPercent{}, lifecycle.Invalid.Errorf("%q is not a number of nodes: want 3, 25%% or 3,25%%",
+			return IntOrPercent{}, lifecycle.Invalid.Errorf("%q is not a number of nodes: use 3, 25%% or 3,25%%",
 				text)
 		}
 		*field = int(n)
@@ -78,7 +78,7 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 
 func (a IntOrPercent) validate(what string) error {
 	if a.Count < 0 || a.Percent < 0 || a.Percent > 100 {
-		return lifecycle.Invalid.Errorf("%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
+		return lifecycle.Invalid.Errorf("%s is %s: the count must be 0 or more, and the percentage 0 to 100", what,
 			fmt.Sprintf("%d hosts and %d percent", a.Count, a.Percent))
 	}
 	return nil

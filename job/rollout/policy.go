@@ -46,7 +46,7 @@ type Policy struct {
 	Windows []Window `json:"windows,omitempty"`
 	// NotBefore is the earliest start of the first host. Default: immediately.
 	NotBefore time.Time `json:"notBefore,omitzero"`
-	// NotAfter is the time at which the hosts that have not begun are deferred. A host that has
+	// NotAfter is the time at which the hosts that have not started are deferred. A host that has
 	// failed can still be continued. Default: never.
 	NotAfter time.Time `json:"notAfter,omitzero"`
 	// DisruptionDeadline limits how long [Rollout.Unavailable] or [Rollout.Reserve] can block every
@@ -79,7 +79,7 @@ type Budget struct {
 }
 
 // Window is a time of day in which hosts may be started, on some days of the week. The window opens
-// at Start on each of the Days, and closes at End, which is on the next day if End is not after
+// at Start on each of the Days and closes at End, which is on the next day if End is not after
 // Start. Both are local times at Location. A time that is skipped by a daylight saving change means
 // the moment of the change; a time that occurs twice means its first occurrence.
 type Window struct {

@@ -41,7 +41,7 @@ type Rollout struct {
 	// both from the journal.
 	Policy Policy
 	Hosts  []string
-	// Plan returns the plan for one host, and is limited by PlanTimeout. The plan's Target must be
+	// Plan returns the plan for one host and is limited by PlanTimeout. The plan's Target must be
 	// the host's name in Hosts, or the host fails with [lifecycle.Invalid]; this keeps a host that
 	// is listed under two names from running twice. The plan's ID is replaced by the ID of the
 	// host's run.
@@ -135,14 +135,14 @@ type Rollout struct {
 // Blame classifies why an attempt did not succeed, which determines how the rollout continues.
 //
 // A host may be deferred only if the rollout has left it unchanged. A deferred host uses no failure
-// budget, and the next host replaces it as a canary. The rollout continues, and ends with
+// budget, and the next host replaces it as a canary. The rollout continues and ends with
 // [lifecycle.StateDeferred]. After a retry, the host is tried again.
 type Blame int
 
 // The results of [Rollout.Blame].
 const (
-	BlameAttempt Blame = iota // the host failed, and counts against the failure budget
-	BlameHost                 // the host cannot be started now, and is deferred
+	BlameAttempt Blame = iota // the host failed and counts against the failure budget
+	BlameHost                 // the host cannot be started now and is deferred
 	BlameUnknown              // like BlameHost, but three such hosts without a success in between halt the rollout
 	BlameCluster              // no host can be started now: the rollout halts regardless of its budget
 )
@@ -184,7 +184,7 @@ type Conclusion struct {
 	Skipped  bool   // the run is done, but did not touch the host; ignored for a failed run
 	Deferred string // why the host is deferred although its run is done
 	Halt     string // why the rollout halts, regardless of its budget
-	// Permanent means that no retry can fix the run's failure, so its error is not temporary.
+	// Permanent is true if no retry can fix the run's failure. Its error is then not temporary.
 	Permanent bool
 }
 
