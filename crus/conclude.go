@@ -14,7 +14,7 @@ import (
 // concludeNode implements [rollout.Rollout.Conclude]. It derives a node's result from the journal
 // records of its run.
 func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.Conclusion {
-	if left := stepResultOf[turn](run, stepDrain).Left; left != nil {
+	if left := stepResultOf[turn](run, stepDrain).Exclusion; left != nil {
 		if left.Condition != Current {
 			return rollout.Conclusion{Deferred: left.reasonAndRemedy()}
 		}

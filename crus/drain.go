@@ -30,14 +30,15 @@ func (n *nodeRun) recordFirstState(ctx context.Context) error {
 // drainAndAwaitTurn waits until the node is idle and allowed to boot, or until it turns out that
 // the node must be skipped or deferred.
 func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
-	if left, ok := n.leftBySelection(ctx); ok {
-		saveStepResult(ctx, turn{Left: &left})
+	if e, ok := n.excludedBySelection(ctx); ok {
+		saveStepResult(ctx, turn{Exclusion: &e})
 		return nil
 	}
-	switch later, err := n.findLaterReboot(ctx); {
-	case err != nil:
+	later, err := n.findLaterReboot(ctx)
+	if err != nil {
 		return err
-	case later != "":
+	}
+	if later != "" {
 		return deferUnlessTouched(ctx, Exception{Node: n.name, Condition: superseded, Excluded: true, Detail: later})
 	}
 
@@ -75,12 +76,12 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 			return "no response: " + state.describe(), nil
 		}
 
-		why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom)
+		waitReason, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom)
 		if err != nil {
-			return why, err
+			return waitReason, err
 		}
-		if why != "" {
-			return why, nil
+		if waitReason != "" {
+			return waitReason, nil
 		}
 		busyFrom = waited
 		return n.tryTakeTurn(ctx, state), nil
@@ -121,7 +122,7 @@ func deferUnlessTouched(ctx context.Context, e Exception) error {
 	if lifecycle.StepBegan(ctx, stepReboot) {
 		return permanentErrorf(lifecycle.Precondition, "failed before, and is now %s", e.reasonAndRemedy())
 	}
-	saveStepResult(ctx, turn{Left: &e})
+	saveStepResult(ctx, turn{Exclusion: &e})
 	return nil
 }
 
@@ -159,7 +160,7 @@ func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string)
 
 // ensureDrainedAndIdle keeps the node drained. It returns why the node must not be rebooted yet, or
 // "" if it is ready.
-func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited time.Duration) (why string, err error) {
+func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited time.Duration) (waitReason string, err error) {
 	if !state.Drained {
 		n.drainedSince = time.Time{}
 	} else if n.drainedSince.IsZero() {
@@ -186,7 +187,7 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		if err = n.drainInWLM(ctx, reason); err == nil {
 			n.drainedSince = time.Now()
 		}
-		return "draining", permanentIfRefused(err)
+		return "draining", permanentIfRejected(err)
 	case !state.Idle:
 		return "not idle: " + state.describeWithJobs(isHung), nil
 	case time.Since(n.drainedSince) < n.SettleTime:

@@ -46,7 +46,7 @@ type firstState struct {
 // turn is the result of the drain step. It holds what is needed to identify and verify the node's
 // reboot, or the reason why the node is not rebooted.
 type turn struct {
-	Left *Exception `json:"left,omitempty"`
+	Exclusion *Exception `json:"left,omitempty"`
 
 	Request   string    `json:"request,omitempty"` // the request ID for Boot
 	Time      time.Time `json:"time,omitzero"`
@@ -103,7 +103,7 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 			Temporary: id != stepResume && id != stepCleanUp, Commits: id == stepReboot, Help: help[id],
 		}
 		if id != stepDrain && id != stepCleanUp {
-			s.Done = n.isLeftAlone
+			s.Done = n.isExcluded
 		}
 		if id == stepReboot {
 			s.Precondition = n.awaitStartSlot
@@ -130,18 +130,18 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 	}
 }
 
-// leftBySelection reports whether the selection skipped or deferred the node, and why. This applies
-// only to the node's first run: a later run of a deferred node uses its current state.
-func (n *nodeRun) leftBySelection(ctx context.Context) (e Exception, isLeft bool) {
-	e, isLeft = n.left[n.name]
+// excludedBySelection reports whether the selection skipped or deferred the node, and why. This
+// applies only to the node's first run: a later run of a deferred node uses its current state.
+func (n *nodeRun) excludedBySelection(ctx context.Context) (e Exception, excluded bool) {
+	e, excluded = n.excluded[n.name]
 	execution, _ := lifecycle.ExecutionFrom(ctx)
-	return e, isLeft && execution.Run == rollout.RunID(n.ID, n.name)
+	return e, excluded && execution.Run == rollout.RunID(n.ID, n.name)
 }
 
-// isLeftAlone reports whether the node is skipped or deferred, and so is not rebooted.
-func (n *nodeRun) isLeftAlone(ctx context.Context) (bool, error) {
-	_, isLeft := n.leftBySelection(ctx)
-	if !isLeft && loadStepResult[turn](ctx, stepDrain).Left == nil {
+// isExcluded reports whether the node is skipped or deferred, and so is not rebooted.
+func (n *nodeRun) isExcluded(ctx context.Context) (bool, error) {
+	_, excluded := n.excludedBySelection(ctx)
+	if !excluded && loadStepResult[turn](ctx, stepDrain).Exclusion == nil {
 		return false, nil
 	}
 	lifecycle.SetStepMessage(ctx, "not needed: the node is left alone")
@@ -170,8 +170,8 @@ func permanentErrorf(kind lifecycle.Kind, format string, args ...any) error {
 	return permanentError{kind.Errorf(format, args...)}
 }
 
-// permanentIfRefused marks err as permanent if it means that a service rejected a change.
-func permanentIfRefused(err error) error {
+// permanentIfRejected marks err as permanent if it means that a service rejected a change.
+func permanentIfRejected(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -183,7 +183,7 @@ func permanentIfRefused(err error) error {
 
 // waitCondition returns the reason to keep waiting, or "" to end the wait. waited excludes service
 // outages.
-type waitCondition func(ctx context.Context, waited time.Duration) (why string, err error)
+type waitCondition func(ctx context.Context, waited time.Duration) (waitReason string, err error)
 
 // pollUntil calls cond once per polling interval until it ends the wait. All nodes poll at the same
 // instants, so that their calls can be batched. Errors other than a [permanentError] are not the
@@ -198,23 +198,23 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 			return err
 		}
 
-		why, err := cond(ctx, waited)
+		waitReason, err := cond(ctx, waited)
 		if f, ok := errors.AsType[permanentError](err); ok {
 			return f.error
 		}
 		switch {
-		case err == nil && why == "":
+		case err == nil && waitReason == "":
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil && outage >= outageTimeout:
 			return lifecycle.Unavailable.Errorf("no response for %v while waiting for %s: %w", outageTimeout, what, err)
 		case err != nil:
-			why = err.Error()
+			waitReason = err.Error()
 		}
-		if why != reported {
-			reported = why
-			lifecycle.NotifyWaiting(ctx, what, why)
+		if waitReason != reported {
+			reported = waitReason
+			lifecycle.NotifyWaiting(ctx, what, waitReason)
 		}
 
 		now, interval := time.Now(), n.pollInterval()

@@ -87,9 +87,9 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 		}
 		isInherited = false
 
-		why, err := n.requestRebootIfIdle(ctx, status, waited)
-		mayBeRequested = mayBeRequested || why == ""
-		return why, err
+		waitReason, err := n.requestRebootIfIdle(ctx, status, waited)
+		mayBeRequested = mayBeRequested || waitReason == ""
+		return waitReason, err
 	})
 }
 
@@ -100,7 +100,7 @@ func needsRebootRequest(status BootStatus) bool {
 // requestRebootIfIdle calls Boot.Start if the node is drained and idle.
 func (n *nodeRun) requestRebootIfIdle(
 	ctx context.Context, status BootStatus, waited time.Duration,
-) (why string, err error) {
+) (waitReason string, err error) {
 	if status.State == BootNone {
 		defer n.freeStartSlot()
 		if err := n.takeStartSlot(ctx); err != nil {
@@ -108,23 +108,23 @@ func (n *nodeRun) requestRebootIfIdle(
 		}
 	}
 
-	why, err = n.prepareReboot(ctx, status.State, waited)
+	waitReason, err = n.prepareReboot(ctx, status.State, waited)
 	if err != nil {
-		return why, err
+		return waitReason, err
 	}
-	if why != "" {
-		return why, nil
+	if waitReason != "" {
+		return waitReason, nil
 	}
 
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return "", permanentError{err}
 	}
-	return "", permanentIfRefused(n.startReboot(ctx))
+	return "", permanentIfRejected(n.startReboot(ctx))
 }
 
 // prepareReboot keeps the node drained. It returns why the reboot must wait, or "" if it can
 // start.
-func (n *nodeRun) prepareReboot(ctx context.Context, boot BootState, waited time.Duration) (why string, err error) {
+func (n *nodeRun) prepareReboot(ctx context.Context, boot BootState, waited time.Duration) (waitReason string, err error) {
 	state, err := n.readWLMState(ctx)
 	if err != nil {
 		return "", err

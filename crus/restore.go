@@ -18,16 +18,17 @@ func (n *nodeRun) reconcileUntilStable(
 ) error {
 	var since time.Time
 	return n.pollUntil(ctx, what, func(ctx context.Context, waited time.Duration) (string, error) {
-		why, err := fix(ctx)
+		waitReason, err := fix(ctx)
 		switch {
-		case err == nil && why != "" && waited >= n.ReadyTimeout:
-			return "", permanentErrorf(lifecycle.Timeout, "waited %v for %s; last seen: %s", n.ReadyTimeout, what, why)
 		case err != nil:
 			since = time.Time{}
-			return why, err
-		case why != "":
+			return waitReason, err
+		case waitReason != "" && waited >= n.ReadyTimeout:
+			return "", permanentErrorf(lifecycle.Timeout, "waited %v for %s; last seen: %s",
+				n.ReadyTimeout, what, waitReason)
+		case waitReason != "":
 			since = time.Time{}
-			return why, nil
+			return waitReason, nil
 		case since.IsZero():
 			since = time.Now()
 		}
@@ -58,11 +59,11 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 			switch {
 			case state.Invalid: // Slurm refuses to resume such a node
 				return "", invalidRegistrationError(state, n.reasonToKeep(ctx))
-			case n.hasOurDrain(ctx, state), isRepaired:
+			case n.hasOurDrain(ctx, state) || isRepaired:
 				return "resuming", n.resumeIfBootIsConfirmed(ctx)
 			case !state.Drained && staysOut:
 				return "draining as before", n.drainInWLM(ctx, recorded)
-			case state.AcceptsJobs(), isAsleepInService:
+			case state.AcceptsJobs() || isAsleepInService:
 				saveStepResult(ctx, finalState{})
 				return "", nil
 			case !state.Drained || state.Booted.IsZero():
@@ -93,10 +94,10 @@ func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
 // restoreStateAndGroups cleans up after any outcome. A node that was not touched returns to its
 // earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
-	if left, ok := n.leftBySelection(ctx); ok {
+	if left, ok := n.excludedBySelection(ctx); ok {
 		return n.addToFailedGroupUnlessCurrent(ctx, left)
 	}
-	if left := loadStepResult[turn](ctx, stepDrain).Left; left != nil {
+	if left := loadStepResult[turn](ctx, stepDrain).Exclusion; left != nil {
 		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupUnlessCurrent(ctx, *left))
 	}
 

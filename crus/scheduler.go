@@ -59,8 +59,8 @@ func (s Spec) peaks(nodes int) (unavailable, empty int) {
 // after a restart, every run reports its phase again before any node's drain has settled.
 type scheduler struct {
 	Session
-	index map[string]int
-	left  int // how many hosts, at the front of the list, the selection skipped or deferred
+	index       map[string]int
+	numExcluded int // how many hosts, at the front of the list, the selection skipped or deferred
 
 	isUnhealthy []bool // by node, as of the selection
 
@@ -79,7 +79,7 @@ type scheduler struct {
 func newScheduler(s Session, selection Selection) *scheduler {
 	nodes := selection.Hosts()
 	sc := &scheduler{
-		Session: s, index: make(map[string]int, len(nodes)), left: len(nodes) - len(selection.Nodes),
+		Session: s, index: make(map[string]int, len(nodes)), numExcluded: len(nodes) - len(selection.Nodes),
 		states: make([]Node, len(nodes)), phase: make([]phase, len(nodes)), since: make([]time.Time, len(nodes)),
 		isUnhealthy: make([]bool, len(nodes)),
 	}
@@ -101,7 +101,7 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	}
 
 	for i, h := range s.Hosts {
-		s.Hosts[i].NotYet = h.Held && !sc.isLeftAlone(i, h)
+		s.Hosts[i].NotYet = h.Held && !sc.isExcluded(i, h)
 	}
 	if len(waiting) == 0 {
 		return
@@ -135,20 +135,20 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	admit(busy, sc.roomToDrainLocked(), draining)
 }
 
-// isLeftAlone reports whether this attempt skips or defers node i, which then needs no admission.
-func (sc *scheduler) isLeftAlone(i int, h rollout.HostProgress) bool {
+// isExcluded reports whether this attempt skips or defers node i, which then needs no admission.
+func (sc *scheduler) isExcluded(i int, h rollout.HostProgress) bool {
 	isInFirstRun := h.Attempts == 1 && h.Started
 	isFirstAttempt := h.Attempts == 0 || isInFirstRun
-	return i < sc.left && isFirstAttempt
+	return i < sc.numExcluded && isFirstAttempt
 }
 
 // stepOf returns the step that node i belongs to in the OrderSteps order. Nodes that the selection
 // skipped or deferred form a separate step, -1.
 func (sc *scheduler) stepOf(i int) int {
-	if i < sc.left {
+	if i < sc.numExcluded {
 		return -1
 	}
-	return (i - sc.left) / sc.UpgradeStepSize
+	return (i - sc.numExcluded) / sc.UpgradeStepSize
 }
 
 // admitStep admits the nodes of the steps that have started, or of the next step once those have
@@ -254,13 +254,14 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 	failed := 0
 	var notStarted []int
 	for i := range s.Hosts {
-		switch h := &s.Hosts[i]; {
+		h := &s.Hosts[i]
+		switch {
 		case h.Outcome != "":
 			sc.setPhaseLocked(i, inactive)
 			if h.Outcome == lifecycle.OutcomeFailed {
 				failed++
 			}
-		case sc.isLeftAlone(i, *h):
+		case sc.isExcluded(i, *h):
 		case !h.Started:
 			sc.setPhaseLocked(i, inactive)
 			if !h.Held {

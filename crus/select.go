@@ -132,7 +132,7 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 		}
 		switch {
 		case e.Excluded:
-		case state.isOutOfService(), e.Condition == Unhealthy:
+		case state.isOutOfService() || e.Condition == Unhealthy:
 			last = append(last, state.Name)
 		default:
 			selection.Nodes = append(selection.Nodes, state.Name)

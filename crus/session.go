@@ -300,7 +300,7 @@ type sessionExecutor struct {
 	scheduler *scheduler
 	batcher   *batcher
 	starts    slots.Pool           // see BootTraits.Slots
-	left      map[string]Exception // the nodes that the selection skipped or deferred
+	excluded  map[string]Exception // the nodes that the selection skipped or deferred
 	requestID string               // for Boot; unique per owner, so that a retried node is rebooted again
 	firstBoot atomic.Int64         // duration of the first boot that this owner has seen
 
@@ -328,7 +328,7 @@ func (s Session) newExecutor(selection Selection) *sessionExecutor {
 	s.SettleTime = cmp.Or(s.SettleTime, defaultSettle)
 
 	d := &sessionExecutor{
-		Session: s, scheduler: newScheduler(s, selection), left: map[string]Exception{},
+		Session: s, scheduler: newScheduler(s, selection), excluded: map[string]Exception{},
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
 	}
 	d.batcher = newBatcher(d.linger)
@@ -337,7 +337,7 @@ func (s Session) newExecutor(selection Selection) *sessionExecutor {
 	}
 	for _, e := range selection.Exceptions {
 		if e.Excluded {
-			d.left[e.Node] = e
+			d.excluded[e.Node] = e
 		}
 	}
 	return d

@@ -67,11 +67,11 @@ type Nodes interface {
 type Pods interface {
 	// Pods returns the current pods that match the query, and the resource version of the list.
 	Pods(ctx context.Context, q PodQuery) (PodList, error)
-	// WatchPods calls on for each change after version, in order and from a single goroutine. It
-	// returns an error if ctx ends or on fails, and a [GoneError] if the version has expired. It
-	// returns nil if the server closes the watch, in which case the caller should list the pods
-	// again.
-	WatchPods(ctx context.Context, q PodQuery, version string, on func(PodChange) error) error
+	// WatchPods calls handler for each change after version, in order and from a single goroutine.
+	// It returns an error if ctx ends or handler fails, and a [GoneError] if the version has
+	// expired. It returns nil if the server closes the watch, in which case the caller should list
+	// the pods again.
+	WatchPods(ctx context.Context, q PodQuery, version string, handler func(PodChange) error) error
 	// Evict requests the eviction of the pod with the given UID (pods/eviction). A nil grace means
 	// the pod's own grace period. Success means that the eviction was accepted, not that the pod
 	// has terminated. If a PodDisruptionBudget blocks the eviction, the error is a [BlockedError].
@@ -189,13 +189,13 @@ type Condition struct {
 }
 
 // Ready reports whether the node is ready according to its kubelet, and if not, why.
-func (n Node) Ready() (ok bool, why string) { return isReadyConditionTrue(n.Conditions) }
+func (n Node) Ready() (ok bool, reason string) { return isReadyConditionTrue(n.Conditions) }
 
-func isReadyConditionTrue(conditions []Condition) (ok bool, why string) {
+func isReadyConditionTrue(conditions []Condition) (ok bool, reason string) {
 	for _, c := range conditions {
 		if c.Type == "Ready" {
-			why = fmt.Sprintf("Ready is %s: %s %s", c.Status, c.Reason, c.Message) // a kubelet may write any text
-			return c.Status == "True", printable.SanitizeLine(why, 1000)
+			reason = fmt.Sprintf("Ready is %s: %s %s", c.Status, c.Reason, c.Message) // a kubelet may write any text
+			return c.Status == "True", printable.SanitizeLine(reason, 1000)
 		}
 	}
 	return false, "the Ready condition is missing"
@@ -252,7 +252,7 @@ type Container struct {
 func (p Pod) Ref() PodRef { return PodRef{Namespace: p.Namespace, Name: p.Name, UID: p.UID} }
 
 // Ready reports whether the pod is ready, and if not, why.
-func (p Pod) Ready() (ok bool, why string) { return isReadyConditionTrue(p.Conditions) }
+func (p Pod) Ready() (ok bool, reason string) { return isReadyConditionTrue(p.Conditions) }
 
 // IsFinished reports whether the pod is in a terminal phase: Succeeded or Failed.
 func (p Pod) IsFinished() bool { return p.Phase == Succeeded || p.Phase == Failed }

@@ -86,25 +86,25 @@ func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 	return b, stuck
 }
 
-func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) (string, []BudgetStatus) {
+func (d *drainer) explainBlockedEviction(t *podEviction, blocked *BlockedError) (string, []BudgetStatus) {
 	known, ok := d.budgets[t.pod.Namespace]
 	if !ok {
-		return "the eviction was refused: " + refusal.Message, nil
+		return "the eviction was refused: " + blocked.Message, nil
 	}
 	list := toBudgetStatuses(budgetsForPod(known.list, t.pod))
 	switch {
 	case known.err != nil:
-		return fmt.Sprintf("the eviction was refused: %s (cannot read PodDisruptionBudgets: %v)", refusal.Message,
+		return fmt.Sprintf("the eviction was refused: %s (cannot read PodDisruptionBudgets: %v)", blocked.Message,
 			known.err), list
 	case len(list) > 1:
 		return describeOverlappingBudgets(list), list
 	case len(list) == 1:
 		return list[0].describeWithAdvice(), list
 	}
-	return "the eviction was refused: " + refusal.Message, nil
+	return "the eviction was refused: " + blocked.Message, nil
 }
 
-func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool) {
+func (d *drainer) explainTerminatingPod(t *podEviction) (reason string, stuck bool) {
 	grace := d.gracePeriodOf(t)
 	overdue := time.Since(t.since) > grace+extraGrace
 	switch {
@@ -226,15 +226,15 @@ func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	ready, why := n.Ready()
+	ready, reason := n.Ready()
 	if !found {
-		ready, why = false, "the Node was deleted"
+		ready, reason = false, "the Node was deleted"
 	}
 	d.notReady = ""
 	if ready {
 		return
 	}
-	d.notReady = why
+	d.notReady = reason
 
 	d.powerOffErr = verifyPoweredOff(ctx, d.options)
 	if d.powerOffErr != nil {

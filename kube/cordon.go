@@ -134,10 +134,11 @@ func parseCordonMark(text string) cordonMark {
 		return cordonMark{text, foreignEpoch}
 	}
 	epoch, err := strconv.ParseInt(text[i+1:], 10, 64)
-	if m := (cordonMark{text[:i], epoch}); err == nil && epoch >= 0 && m.String() == text {
-		return m
+	mark := cordonMark{text[:i], epoch}
+	if err != nil || epoch < 0 || mark.String() != text {
+		return cordonMark{text, foreignEpoch}
 	}
-	return cordonMark{text, foreignEpoch}
+	return mark
 }
 
 // CordonedBy returns the owner that [Cordon] recorded, or "" when the node is not cordoned, or was

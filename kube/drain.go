@@ -144,7 +144,7 @@ func (d *drainer) run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
 
-	version, err := d.checkPodsAndCordon(ctx)
+	version, err := d.classifyPodsAndCordon(ctx)
 	if err != nil {
 		return err
 	}
@@ -164,9 +164,9 @@ func (d *drainer) run(ctx context.Context) error {
 	return err
 }
 
-// checkPodsAndCordon classifies the node's pods, and cordons the node unless the policy refuses a
-// pod. It returns the resource version of the pod list.
-func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err error) {
+// classifyPodsAndCordon classifies the node's pods, and cordons the node unless the policy refuses
+// a pod. It returns the resource version of the pod list.
+func (d *drainer) classifyPodsAndCordon(ctx context.Context) (version string, err error) {
 	if len(d.policy.MustFinish) > 0 {
 		n, err := retryRead(ctx, d.options, func(ctx context.Context) (Node, error) { return d.api.Node(ctx, d.node) })
 		if err != nil {

@@ -10,54 +10,54 @@ import (
 )
 
 // CheckMayReplaceNode returns nil if RBAC and admission control would allow [RemoveNode],
-// [RecreateNode] and [Uncordon] for m. It sends server-side dry runs, and changes nothing. If m has
-// no UID, no deletion is checked. Until the node is cordoned, the check skips the uncordon and the
-// pods that a drain evicts. If an admission webhook does not support dry runs, only RBAC is
-// verified. Options: [WithOwner], [WithTimeout], [WithPollInterval].
+// [RecreateNode] and [Uncordon] for snapshot. It sends server-side dry runs, and changes nothing.
+// If snapshot has no UID, no deletion is checked. Until the node is cordoned, the check skips the
+// uncordon and the pods that a drain evicts. If an admission webhook does not support dry runs,
+// only RBAC is verified. Options: [WithOwner], [WithTimeout], [WithPollInterval].
 //
 // Errors: Denied, Timeout if the server or a webhook was unreachable, and any error from the API.
-func CheckMayReplaceNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+func CheckMayReplaceNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
+	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	return lifecycle.Wrap(retryChange(ctx, o, func() error { return dryRunReplacement(ctx, api, m, o) }), m.Node)
+	return lifecycle.Wrap(retryChange(ctx, o, func() error { return dryRunReplacement(ctx, api, snapshot, o) }), snapshot.Node)
 }
 
-func dryRunReplacement(ctx context.Context, api API, m NodeSnapshot, o options) error {
+func dryRunReplacement(ctx context.Context, api API, snapshot NodeSnapshot, o options) error {
 	err := sendDryRun(ctx, "creating the Node", func(ctx context.Context) error {
-		return api.DryRun().CreateNode(ctx, m.newCordonedNode(o))
+		return api.DryRun().CreateNode(ctx, snapshot.newCordonedNode(o))
 	})
 	if err != nil {
 		return err
 	}
 
-	n, _, err := lookupNode(ctx, api, m.Node)
+	n, _, err := lookupNode(ctx, api, snapshot.Node)
 	if err != nil {
 		return err
 	}
 	if n.Unschedulable {
 		err := sendDryRun(ctx, "patching the Node", func(ctx context.Context) error {
-			_, err := api.DryRun().PatchNode(ctx, m.Node, NodePatch{Unschedulable: &m.Cordoned})
+			_, err := api.DryRun().PatchNode(ctx, snapshot.Node, NodePatch{Unschedulable: &snapshot.Cordoned})
 			return err
 		})
 		if err != nil {
 			return err
 		}
 	}
-	if m.UID == "" {
+	if snapshot.UID == "" {
 		return nil
 	}
 
 	err = sendDryRun(ctx, "deleting the Node", func(ctx context.Context) error {
-		return api.DryRun().DeleteNode(ctx, m.Node, m.UID)
+		return api.DryRun().DeleteNode(ctx, snapshot.Node, snapshot.UID)
 	})
 	if err != nil {
 		return err
 	}
-	return dryRunPodDeletions(ctx, api, m.Node, n.Unschedulable)
+	return dryRunPodDeletions(ctx, api, snapshot.Node, n.Unschedulable)
 }
 
 func dryRunPodDeletions(ctx context.Context, api API, node string, isCordoned bool) error {

@@ -59,8 +59,8 @@ const maxFalseGone = 3
 
 // trackPod records the current state of a pod. A new pod is classified first.
 func (d *drainer) trackPod(p Pod) {
-	if why := d.policy.mustFinishReason(p); why != "" && p.Node == d.node {
-		b := Blocker{Pod: p.Ref(), Owner: controllerName(p), Reason: why, Since: time.Now()}
+	if reason := d.policy.mustFinishReason(p); reason != "" && p.Node == d.node {
+		b := Blocker{Pod: p.Ref(), Owner: controllerName(p), Reason: reason, Since: time.Now()}
 		d.unfinished = append(d.unfinished, b)
 		return
 	}
@@ -72,7 +72,7 @@ func (d *drainer) trackPod(p Pod) {
 		return
 	}
 
-	behavior, why := d.policy.classifyPod(p)
+	behavior, reason := d.policy.classifyPod(p)
 	if wouldReturnAfterEviction(p, d.cordonedNode) {
 		behavior = BehaviorSkip
 	}
@@ -83,7 +83,7 @@ func (d *drainer) trackPod(p Pod) {
 
 	t := &podEviction{pod: p, since: time.Now()}
 	if behavior == BehaviorRefuse {
-		t.state, t.lastErr = stateRefused, errors.New(why)
+		t.state, t.lastErr = stateRefused, errors.New(reason)
 	}
 	t.applyPodChange(p)
 	d.pods[p.UID] = t

@@ -25,8 +25,8 @@ const (
 // kubectl's filters, with two exceptions: pods in a skipped namespace and pods that are already
 // being deleted are refused only if they must finish first.
 func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
-	if why := p.mustFinishReason(pod); why != "" {
-		return BehaviorRefuse, why
+	if reason := p.mustFinishReason(pod); reason != "" {
+		return BehaviorRefuse, reason
 	}
 	rule := p.ruleForNamespace(pod.Namespace)
 	switch {
@@ -41,24 +41,24 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	case pod.IsFinished():
 		return BehaviorEvict, "it has finished"
 	}
-	if why := p.evictionRefusalReason(pod); why != "" {
-		return BehaviorRefuse, why
+	if reason := p.evictionRefusalReason(pod); reason != "" {
+		return BehaviorRefuse, reason
 	}
 	return BehaviorEvict, ""
 }
 
 // evictionRefusalReason returns why a running pod must not be evicted, and what to do next, or "".
 func (p Policy) evictionRefusalReason(pod Pod) string {
-	var why []string
+	var reasons []string
 	if len(pod.EmptyDirs) > 0 && !p.EmptyDir {
-		why = append(why, fmt.Sprintf("the data in its emptyDir volumes (%s) would be lost: set emptyDir in the "+
+		reasons = append(reasons, fmt.Sprintf("the data in its emptyDir volumes (%s) would be lost: set emptyDir in the "+
 			"drain policy to allow that", strings.Join(pod.EmptyDirs, ", ")))
 	}
 	if pod.ControlledBy() == nil && !p.ruleForNamespace(pod.Namespace).Unmanaged {
-		why = append(why, fmt.Sprintf("it has no controller to recreate it: delete it manually, or allow "+
+		reasons = append(reasons, fmt.Sprintf("it has no controller to recreate it: delete it manually, or allow "+
 			"unmanaged pods in namespace %s", pod.Namespace))
 	}
-	return strings.Join(why, "; and ")
+	return strings.Join(reasons, "; and ")
 }
 
 // wouldReturnAfterEviction reports whether the pod would be recreated on the node after every

@@ -21,8 +21,8 @@ const hostPathsAnnotation = "lifecycle.ncnkit.io/evicted-host-paths"
 func EvictedHostPaths(annotations map[string]string) map[string]string {
 	pods := map[string]string{}
 	for line := range strings.SplitSeq(annotations[hostPathsAnnotation], "\n") {
-		if pod, name, _ := strings.Cut(line, " "); strings.HasPrefix(name, "/") {
-			pods[name] = pod
+		if pod, path, _ := strings.Cut(line, " "); strings.HasPrefix(path, "/") {
+			pods[path] = pod
 		}
 	}
 	return pods
@@ -57,9 +57,9 @@ func newHostPathsPatch(n Node, pods []Pod) *NodePatch {
 	recorded := EvictedHostPaths(n.Annotations)
 	before := len(recorded)
 	for _, p := range pods {
-		for _, name := range p.HostPaths {
-			if recorded[name] == "" {
-				recorded[name] = p.Namespace + "/" + p.Name
+		for _, path := range p.HostPaths {
+			if recorded[path] == "" {
+				recorded[path] = p.Namespace + "/" + p.Name
 			}
 		}
 	}
@@ -68,8 +68,8 @@ func newHostPathsPatch(n Node, pods []Pod) *NodePatch {
 	}
 
 	var lines []string
-	for _, name := range sortedKeys(recorded) {
-		lines = append(lines, recorded[name]+" "+name)
+	for _, path := range sortedKeys(recorded) {
+		lines = append(lines, recorded[path]+" "+path)
 	}
 	return &NodePatch{Annotations: map[string]*string{hostPathsAnnotation: ptrTo(strings.Join(lines, "\n"))}}
 }

@@ -26,8 +26,8 @@ func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) erro
 		if !found {
 			return false, reasonNotRegistered, nil
 		}
-		ok, why := n.Ready()
-		return ok, why, nil
+		ok, reason := n.Ready()
+		return ok, reason, nil
 	})
 	return lifecycle.Wrap(err, node)
 }

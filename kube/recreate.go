@@ -12,17 +12,18 @@ import (
 )
 
 // RecreateNode creates a cordoned replacement for the Node that [RemoveNode] deleted. The new Node
-// has the labels, annotations, taints and provider ID of m, except those that [AwaitAndRestoreNode]
-// omits. Any kubelet that registers under that name adopts the cordoned Node, and so receives no
-// ordinary pods. The cordon belongs to the caller, unless m records someone else's cordon.
+// has the labels, annotations, taints and provider ID of snapshot, except those that
+// [AwaitAndRestoreNode] omits. Any kubelet that registers under that name adopts the cordoned Node,
+// and so receives no ordinary pods. The cordon belongs to the caller, unless snapshot records
+// someone else's cordon.
 //
 // An existing Node is left unchanged. If it is being deleted, RecreateNode waits until it is gone.
 // Options: [WithOwner], [WithPowerOffCheck], [WithRecreateDelay], [WithTimeout],
 // [WithPollInterval].
 //
-// The new Node gets the capacity of m, because a kubelet admits its static pods only once, against
-// the Node that it finds at startup (kubernetes#142234). Extended resources, such as GPUs, are left
-// for the new system to report. The control plane assigns a new pod CIDR.
+// The new Node gets the capacity of snapshot, because a kubelet admits its static pods only once,
+// against the Node that it finds at startup (kubernetes#142234). Extended resources, such as GPUs,
+// are left for the new system to report. The control plane assigns a new pod CIDR.
 //
 // A kubelet that adopts a Node sets only its well-known labels, such as kubernetes.io/arch. It
 // ignores its other --node-labels, --register-with-taints and --provider-id (kubernetes,
@@ -35,8 +36,8 @@ import (
 //
 // Errors: Precondition if the machine is not confirmed to be off, Timeout if the server was
 // unreachable or a finalizer was not removed in time, and any error from the API.
-func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+func RecreateNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
+	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -44,7 +45,7 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 	defer cancel()
 
 	err := retryChange(ctx, o, func() error {
-		n, found, err := lookupNode(ctx, api, m.Node)
+		n, found, err := lookupNode(ctx, api, snapshot.Node)
 		if err != nil {
 			return err
 		}
@@ -53,7 +54,7 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 				n.Finalizers)
 		}
 		if !found {
-			if err := createAfterDelay(ctx, api, m.newCordonedNode(o), o.recreateDelay); err != nil {
+			if err := createAfterDelay(ctx, api, snapshot.newCordonedNode(o), o.recreateDelay); err != nil {
 				return err
 			}
 		}
@@ -62,9 +63,9 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 		if isAdopted || o.isOff == nil {
 			return nil
 		}
-		return deleteOrphanedPods(ctx, api, m.Node, o)
+		return deleteOrphanedPods(ctx, api, snapshot.Node, o)
 	})
-	return lifecycle.Wrap(err, m.Node)
+	return lifecycle.Wrap(err, snapshot.Node)
 }
 
 // createAfterDelay gives controllers time to clean up after the old Node. k3s and RKE2 keep a
@@ -77,8 +78,8 @@ func createAfterDelay(ctx context.Context, api Nodes, n Node, delay time.Duratio
 }
 
 // standardCapacity returns the resources that the kubelet itself measures, and therefore corrects.
-func (m NodeSnapshot) standardCapacity() map[string]string {
-	capacity := maps.Clone(m.Capacity)
+func (s NodeSnapshot) standardCapacity() map[string]string {
+	capacity := maps.Clone(s.Capacity)
 	maps.DeleteFunc(capacity, func(name, _ string) bool {
 		return !slices.Contains([]string{"cpu", "memory", "ephemeral-storage", "pods"}, name) &&
 			!strings.HasPrefix(name, "hugepages-")
@@ -86,15 +87,15 @@ func (m NodeSnapshot) standardCapacity() map[string]string {
 	return capacity
 }
 
-func (m NodeSnapshot) newCordonedNode(o options) Node {
+func (s NodeSnapshot) newCordonedNode(o options) Node {
 	n := Node{
-		Meta: Meta{Name: m.Node, Labels: m.Labels, Annotations: map[string]string{}}, Unschedulable: true,
-		Taints: m.missingTaints(Node{}), ProviderID: m.ProviderID, Capacity: m.standardCapacity(),
+		Meta: Meta{Name: s.Node, Labels: s.Labels, Annotations: map[string]string{}}, Unschedulable: true,
+		Taints: s.missingTaints(Node{}), ProviderID: s.ProviderID, Capacity: s.standardCapacity(),
 	}
-	maps.Copy(n.Annotations, m.restorableAnnotations())
+	maps.Copy(n.Annotations, s.restorableAnnotations())
 	mark := cordonMark{o.owner, o.epoch}.String()
-	if m.Cordoned {
-		mark = m.CordonedBy
+	if s.Cordoned {
+		mark = s.CordonedBy
 	}
 	if mark != "" {
 		n.Annotations[cordonAnnotation] = mark

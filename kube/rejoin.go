@@ -11,29 +11,29 @@ import (
 )
 
 // HasRejoined reports whether the node has registered again, is ready, and has everything that
-// [AwaitAndRestoreNode] restores from m. If not, why gives the reason. If m has a UID, the new Node
-// must have a different one.
-func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why string, err error) {
-	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+// [AwaitAndRestoreNode] restores from snapshot. If not, why gives the reason. If snapshot has a
+// UID, the new Node must have a different one.
+func HasRejoined(ctx context.Context, api Nodes, snapshot NodeSnapshot) (ok bool, reason string, err error) {
+	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
 		return false, "", err
 	}
-	n, why, err := findRejoinedNode(ctx, api, m)
+	n, reason, err := findRejoinedNode(ctx, api, snapshot)
 	if err != nil {
-		return false, "", lifecycle.Wrap(err, m.Node)
+		return false, "", lifecycle.Wrap(err, snapshot.Node)
 	}
-	if why != "" {
-		return false, why, nil
+	if reason != "" {
+		return false, reason, nil
 	}
 
-	if _, missing := m.buildRestorePatch(n); len(missing) > 0 {
+	if _, missing := snapshot.buildRestorePatch(n); len(missing) > 0 {
 		return false, "the new Node is still missing: " + strings.Join(missing, ", "), nil
 	}
-	ok, why = n.Ready()
-	return ok, why, nil
+	ok, reason = n.Ready()
+	return ok, reason, nil
 }
 
-// AwaitAndRestoreNode waits until the node has registered again, restores the snapshot m, and waits
-// until the node is ready. Options: [WithTimeout], [WithPollInterval].
+// AwaitAndRestoreNode waits until the node has registered again, restores the snapshot snapshot,
+// and waits until the node is ready. Options: [WithTimeout], [WithPollInterval].
 //
 // Missing labels and taints, and another owner's cordon, are restored as soon as the node
 // registers, so that no pod starts on a node that should not run it. Missing annotations, including
@@ -43,68 +43,68 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 // The following are not restored: transient taints (see [Taint.IsTransient]), annotations in which
 // network plugins, volume plugins and kubeadm record their own state, and the [EvictedHostPaths].
 //
-// If m has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
+// If snapshot has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
 //
 // Errors: Timeout with the last observed state, and any error from the API.
-func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+func AwaitAndRestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
+	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
-	err := lifecycle.Wait(ctx, m.Node+" to rejoin", o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
-		_, why, err := findRejoinedNode(ctx, api, m)
+	err := lifecycle.Wait(ctx, snapshot.Node+" to rejoin", o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
+		_, reason, err := findRejoinedNode(ctx, api, snapshot)
 		if err != nil {
 			return false, "", err
 		}
-		if why != "" {
-			return false, why, nil
+		if reason != "" {
+			return false, reason, nil
 		}
 
-		n, err := restoreNodeMetadata(ctx, api, m, o)
+		n, err := restoreNodeMetadata(ctx, api, snapshot, o)
 		if lifecycle.KindOf(err) == lifecycle.NotFound {
 			return false, reasonNotRegistered, nil
 		}
 		if err != nil {
 			return false, "", err
 		}
-		ok, why := n.Ready()
-		if _, missing := m.buildRestorePatch(n); len(missing) > 0 { // the node has just become ready
+		ok, reason := n.Ready()
+		if _, missing := snapshot.buildRestorePatch(n); len(missing) > 0 { // the node has just become ready
 			return false, "the new Node is still missing: " + strings.Join(missing, ", "), nil
 		}
-		return ok, why, nil
+		return ok, reason, nil
 	})
-	return lifecycle.Wrap(err, m.Node)
+	return lifecycle.Wrap(err, snapshot.Node)
 }
 
 // RestoreNode is like [AwaitAndRestoreNode], but restores only what it can now and does not wait.
 //
 // Errors: NotFound (the node has not registered again), and any error from the API.
-func RestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+func RestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
+	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
 		return err
 	}
-	_, why, err := findRejoinedNode(ctx, api, m)
+	_, reason, err := findRejoinedNode(ctx, api, snapshot)
 	if err != nil {
-		return lifecycle.Wrap(err, m.Node)
+		return lifecycle.Wrap(err, snapshot.Node)
 	}
-	if why != "" {
-		return lifecycle.Wrap(lifecycle.NotFound.Errorf("%s", why), m.Node)
+	if reason != "" {
+		return lifecycle.Wrap(lifecycle.NotFound.Errorf("%s", reason), snapshot.Node)
 	}
 
-	_, err = restoreNodeMetadata(ctx, api, m, newOptions(ctx, opts, defaultTimeout))
-	return lifecycle.Wrap(err, m.Node)
+	_, err = restoreNodeMetadata(ctx, api, snapshot, newOptions(ctx, opts, defaultTimeout))
+	return lifecycle.Wrap(err, snapshot.Node)
 }
 
 // restoreNodeMetadata patches the new Node. It retries for at most callTimeout, so that the caller
 // can report the problem.
-func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o options) (Node, error) {
+func restoreNodeMetadata(ctx context.Context, api Nodes, snapshot NodeSnapshot, o options) (Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return patchNodeWithRetry(ctx, api, m.Node, o, func(n Node) (*NodePatch, error) {
-		if n.UID == m.UID {
+	return patchNodeWithRetry(ctx, api, snapshot.Node, o, func(n Node) (*NodePatch, error) {
+		if n.UID == snapshot.UID {
 			return nil, lifecycle.Unavailable.Errorf(reasonOldNodeExists)
 		}
-		p, missing := m.buildRestorePatch(n)
+		p, missing := snapshot.buildRestorePatch(n)
 		if len(missing) == 0 {
 			return nil, nil
 		}
@@ -115,21 +115,21 @@ func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o optio
 const reasonOldNodeExists = "the old Node still exists; remove it (kube.RemoveNode) so that the node can register again"
 
 // findRejoinedNode returns the newly registered Node, or the reason why there is none.
-func findRejoinedNode(ctx context.Context, api Nodes, m NodeSnapshot) (n Node, why string, err error) {
-	n, found, err := lookupNode(ctx, api, m.Node)
+func findRejoinedNode(ctx context.Context, api Nodes, snapshot NodeSnapshot) (n Node, reason string, err error) {
+	n, found, err := lookupNode(ctx, api, snapshot.Node)
 	switch {
 	case err != nil:
 		return n, "", err
 	case !found:
 		return n, reasonNotRegistered, nil
-	case n.UID == m.UID:
+	case n.UID == snapshot.UID:
 		return n, reasonOldNodeExists, nil
 	}
 	return n, "", nil
 }
 
 // buildRestorePatch returns a patch that restores what n is missing, and the names of those items.
-func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
+func (s NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	p := &NodePatch{}
 	var names []string
 	addMissing := func(kind string, had, has map[string]string, patch *map[string]*string) {
@@ -145,25 +145,25 @@ func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 		}
 	}
 
-	addMissing("label", m.Labels, n.Labels, &p.Labels)
+	addMissing("label", s.Labels, n.Labels, &p.Labels)
 	if ready, _ := n.Ready(); ready { // by then, the node's agents have written their annotations
-		addMissing("annotation", m.restorableAnnotations(), n.Annotations, &p.Annotations)
+		addMissing("annotation", s.restorableAnnotations(), n.Annotations, &p.Annotations)
 	}
-	if taints := m.missingTaints(n); len(taints) > 0 {
+	if taints := s.missingTaints(n); len(taints) > 0 {
 		p.Taints = ptrTo(slices.Concat(n.Taints, taints))
 		for _, t := range taints {
 			names = append(names, fmt.Sprintf("taint %s:%s", t.Key, t.Effect))
 		}
 	}
 
-	if m.Cordoned && !n.Unschedulable {
+	if s.Cordoned && !n.Unschedulable {
 		p.Unschedulable = ptrTo(true)
 		names = append(names, "cordon")
-		if m.CordonedBy != "" {
+		if s.CordonedBy != "" {
 			if p.Annotations == nil {
 				p.Annotations = map[string]*string{}
 			}
-			p.Annotations[cordonAnnotation] = ptrTo(m.CordonedBy)
+			p.Annotations[cordonAnnotation] = ptrTo(s.CordonedBy)
 		}
 	}
 	return p, names
@@ -171,13 +171,13 @@ func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 
 // restorableAnnotations returns the annotations to restore. It omits those in which node agents,
 // such as network and volume plugins, recorded the state of the old installation.
-func (m NodeSnapshot) restorableAnnotations() map[string]string {
+func (s NodeSnapshot) restorableAnnotations() map[string]string {
 	agentPrefixes := []string{
 		"node.alpha.kubernetes.io/", "volumes.kubernetes.io/", "csi.volume.kubernetes.io/",
 		"kubeadm.alpha.kubernetes.io/",
 		"flannel.alpha.coreos.com/", "projectcalico.org/", "network.cilium.io/", "io.cilium.network.", "k8s.ovn.org/",
 	}
-	restorable := maps.Clone(m.Annotations)
+	restorable := maps.Clone(s.Annotations)
 	maps.DeleteFunc(restorable, func(key, _ string) bool {
 		isAgentState := slices.ContainsFunc(agentPrefixes, func(p string) bool { return strings.HasPrefix(key, p) })
 		return isAgentState && !isNetworkSetting(key)
@@ -186,9 +186,9 @@ func (m NodeSnapshot) restorableAnnotations() map[string]string {
 	return restorable
 }
 
-func (m NodeSnapshot) missingTaints(n Node) []Taint {
+func (s NodeSnapshot) missingTaints(n Node) []Taint {
 	var list []Taint
-	for _, t := range m.Taints {
+	for _, t := range s.Taints {
 		has := slices.ContainsFunc(n.Taints, func(x Taint) bool { return x.Key == t.Key && x.Effect == t.Effect })
 		if !has && !t.IsTransient() {
 			list = append(list, t)

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// RemoveNode deletes the Node object from which m was taken. If that Node is already gone, or has
-// registered again with a different UID, RemoveNode does nothing and returns nil. Options:
+// RemoveNode deletes the Node object from which snapshot was taken. If that Node is already gone,
+// or has registered again with a different UID, RemoveNode does nothing and returns nil. Options:
 // [WithPowerOffCheck], [WithTimeout], [WithPollInterval].
 //
 // A Node with finalizers can still exist when the call returns. [RecreateNode] waits for them.
@@ -22,39 +22,39 @@ import (
 // Precondition while StatefulSet pods are bound to the node, unless the machine is confirmed to be
 // off.
 //
-// Errors: Invalid for an empty m, Timeout if the server was unreachable or the power check was
-// unavailable, and any error from the API.
-func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+// Errors: Invalid for an empty snapshot, Timeout if the server was unreachable or the power check
+// was unavailable, and any error from the API.
+func RemoveNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
+	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
 		return err
 	}
-	if m.UID == "" {
+	if snapshot.UID == "" {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
-			"the node snapshot has no UID: pass the result of kube.SnapshotNode"), m.Node)
+			"the node snapshot has no UID: pass the result of kube.SnapshotNode"), snapshot.Node)
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 
 	err := retryChange(ctx, o, func() error {
-		n, found, err := lookupNode(ctx, api, m.Node)
+		n, found, err := lookupNode(ctx, api, snapshot.Node)
 		if err != nil {
 			return err
 		}
-		if !found || n.UID != m.UID {
+		if !found || n.UID != snapshot.UID {
 			return nil
 		}
 
-		if _, err := listRemovablePods(ctx, api, m.Node, o); err != nil {
+		if _, err := listRemovablePods(ctx, api, snapshot.Node, o); err != nil {
 			return err
 		}
-		err = writeWithTimeout(ctx, func(ctx context.Context) error { return api.DeleteNode(ctx, m.Node, m.UID) })
+		err = writeWithTimeout(ctx, func(ctx context.Context) error { return api.DeleteNode(ctx, snapshot.Node, snapshot.UID) })
 		if lifecycle.KindOf(err) == lifecycle.NotFound {
 			return nil
 		}
 		return err
 	})
-	return lifecycle.Wrap(err, m.Node)
+	return lifecycle.Wrap(err, snapshot.Node)
 }
 
 // writeWithTimeout is callWithTimeout for a request without a result.
@@ -114,16 +114,16 @@ func checkNoStatefulSetPods(ctx context.Context, bound []Pod, o options) error {
 		return nil
 	}
 
-	why := verifyPoweredOff(ctx, o)
-	if why == nil {
+	err := verifyPoweredOff(ctx, o)
+	if err == nil {
 		return nil
 	}
 	kind := lifecycle.Precondition
-	if lifecycle.KindOf(why).Temporary() {
+	if lifecycle.KindOf(err).Temporary() {
 		kind = lifecycle.Unavailable
 	}
 	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or power off "+
-		"the machine and verify that it is off (WithPowerOffCheck)", strings.Join(pods, ", "), why)
+		"the machine and verify that it is off (WithPowerOffCheck)", strings.Join(pods, ", "), err)
 }
 
 // verifyPoweredOff returns nil if the machine is confirmed to be off, and otherwise the reason.

@@ -46,36 +46,36 @@ func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (
 }
 
 func newNodeSnapshot(n Node, o options) NodeSnapshot {
-	m := NodeSnapshot{
+	snapshot := NodeSnapshot{
 		Node: n.Name, UID: n.UID, BootID: n.BootID, ProviderID: n.ProviderID, Capacity: maps.Clone(n.Capacity),
 		Labels: maps.Clone(n.Labels), Annotations: maps.Clone(n.Annotations), Taints: slices.Clone(n.Taints),
 	}
-	delete(m.Annotations, cordonAnnotation)
+	delete(snapshot.Annotations, cordonAnnotation)
 
 	mark, marked := cordonMarkOf(n)
 	isOwnCordon := marked && o.ownsCordon(mark)
 	if n.Unschedulable && !isOwnCordon {
-		m.Cordoned = true
+		snapshot.Cordoned = true
 		if marked {
-			m.CordonedBy = mark.String()
+			snapshot.CordonedBy = mark.String()
 		}
 	}
-	return m
+	return snapshot
 }
 
 // SameLabelsAndTaints reports whether [AwaitAndRestoreNode] would restore the same labels and
 // taints from both snapshots.
-func (m NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
+func (s NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
 	durable := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), Taint.IsTransient) }
-	return maps.Equal(m.Labels, other.Labels) && slices.Equal(durable(m.Taints), durable(other.Taints))
+	return maps.Equal(s.Labels, other.Labels) && slices.Equal(durable(s.Taints), durable(other.Taints))
 }
 
 // NetworkSettings returns a copy of the annotations that administrators use to configure Calico and
 // flannel for the node. A new Node needs them before those plugins start (Calico,
 // libcalico-go/lib/backend/k8s/resources; flannel, pkg/subnet/kube/annotations.go).
-func (m NodeSnapshot) NetworkSettings() map[string]string {
+func (s NodeSnapshot) NetworkSettings() map[string]string {
 	settings := map[string]string{}
-	for key, value := range m.Annotations {
+	for key, value := range s.Annotations {
 		if isNetworkSetting(key) {
 			settings[key] = value
 		}

@@ -22,10 +22,10 @@ func cordonedOrUnreadyDisruption(n Node) (o lifecycle.Disruption, isDisrupted bo
 	if n.Unschedulable {
 		o.By, o.Reason = cordonOwnerName(n), "cordoned"
 	}
-	if ok, why := n.Ready(); !ok && o.Reason == "" {
-		o.Reason = why
+	if ok, reason := n.Ready(); !ok && o.Reason == "" {
+		o.Reason = reason
 	} else if !ok {
-		o.Reason += "; " + why
+		o.Reason += "; " + reason
 	}
 	return o, o.Reason != ""
 }

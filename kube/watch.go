@@ -171,11 +171,11 @@ func (d *drainer) confirmCordon(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 
-	why := "the node was uncordoned"
+	reason := "the node was uncordoned"
 	if n.UID != d.cordonedNode.UID {
-		why = "the Node was deleted and registered again"
+		reason = "the Node was deleted and registered again"
 	}
-	return false, lifecycle.Precondition.Errorf("%s during the drain: find out why, and drain the node again", why)
+	return false, lifecycle.Precondition.Errorf("%s during the drain: find out why, and drain the node again", reason)
 }
 
 // reconcilePodList updates the tracked pods from a fresh list. Pods missing from the list are gone,

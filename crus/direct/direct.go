@@ -222,8 +222,8 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	}
 
 	opts := []lifecycle.Option{engine.WithJournal(c.cfg.Journal)}
-	hasBegun := isOpen && slices.ContainsFunc(status.Steps, stepMayHaveRebooted)
-	if c.cfg.Command != nil && !hasBegun {
+	hasStarted := isOpen && slices.ContainsFunc(status.Steps, stepMayHaveRebooted)
+	if c.cfg.Command != nil && !hasStarted {
 		release, err := c.commands.Take(ctx, pollInterval, lifecycle.SafePoint) // before any intent or timeout
 		if err != nil {
 			return err

@@ -34,10 +34,12 @@ func (c *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) 
 
 	_, err = c.runScontrolOrSqueue(ctx, showCommand, "update", "NodeName="+probeNode, "State=UNDRAIN")
 	isExitError := errors.As(err, new(*lifecycle.ExitError))
-	switch kind := lifecycle.KindOf(err); {
+	kind := lifecycle.KindOf(err)
+	passedUserCheck := isExitError && kind == lifecycle.NotFound
+	switch {
 	case isExitError && kind == lifecycle.Denied:
 		return s, nil
-	case isExitError && kind == lifecycle.NotFound, err == nil:
+	case err == nil || passedUserCheck:
 		s.MayChangeNodes = true
 		return s, nil
 	}

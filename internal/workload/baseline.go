@@ -103,11 +103,12 @@ func (b *Baseline) Inherit(earlier Baseline) {
 		}
 	}
 	for _, old := range earlier.Workloads {
-		switch at := slices.IndexFunc(b.Workloads, func(w Workload) bool { return w.UID == old.UID }); {
-		case at < 0:
+		i := slices.IndexFunc(b.Workloads, func(w Workload) bool { return w.UID == old.UID })
+		switch {
+		case i < 0:
 			b.Workloads = append(b.Workloads, old)
-		case b.Workloads[at].Ready < old.Ready:
-			b.Workloads[at] = old
+		case b.Workloads[i].Ready < old.Ready:
+			b.Workloads[i] = old
 		}
 	}
 }
@@ -150,8 +151,8 @@ func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string
 	}
 	for _, pod := range pods {
 		wasBroken := b.IsComplete && !slices.Contains(b.StaticPods, nameOf(pod))
-		if why := census.whyNotWorking(pod); why != "" && pod.IsMirror() && !wasBroken {
-			faults = append(faults, "the static pod "+nameOf(pod)+" "+why)
+		if reason := census.whyNotWorking(pod); reason != "" && pod.IsMirror() && !wasBroken {
+			faults = append(faults, "the static pod "+nameOf(pod)+" "+reason)
 		}
 	}
 	if len(faults) > 0 {

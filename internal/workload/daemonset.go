@@ -32,8 +32,8 @@ func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 		return err
 	}
 	for _, pod := range pods {
-		if w, why := ownerOf(pod), c.whyNotWorking(pod); w.IsDaemonSet() && why != "" {
-			if err := c.checkWorksNowhere(ctx, w, pod.Name+" "+why); err != nil {
+		if w, reason := ownerOf(pod), c.whyNotWorking(pod); w.IsDaemonSet() && reason != "" {
+			if err := c.checkWorksNowhere(ctx, w, pod.Name+" "+reason); err != nil {
 				return err
 			}
 		}

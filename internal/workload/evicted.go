@@ -71,11 +71,11 @@ func (b Baseline) ListUnrecovered(ctx context.Context, api kube.API, node string
 	census.workloads = b.evictable()
 	var unrecovered []Workload
 	for _, w := range census.workloads {
-		why, err := census.explainMissingPods(ctx, w)
+		reason, err := census.explainMissingPods(ctx, w)
 		if err != nil {
 			return nil, err
 		}
-		if why != "" {
+		if reason != "" {
 			unrecovered = append(unrecovered, w)
 		}
 	}

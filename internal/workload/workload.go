@@ -114,12 +114,12 @@ func Check(ctx context.Context, api kube.API, node string, before []Workload, s 
 	census.workloads, census.isAfterDisruption = before, true
 	var problems []string
 	for _, w := range before {
-		why, err := census.explainMissingPods(ctx, w)
+		reason, err := census.explainMissingPods(ctx, w)
 		if err != nil {
 			return lifecycle.Wrap(err, node)
 		}
-		if why != "" {
-			problems = append(problems, w.String()+" "+why)
+		if reason != "" {
+			problems = append(problems, w.String()+" "+reason)
 		}
 	}
 	if len(problems) == 0 {
@@ -164,7 +164,10 @@ func (c podCensus) listPods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, e
 // listLivePods returns the matching pods that are neither finished nor terminating.
 func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, error) {
 	pods, err := c.listPods(ctx, q)
-	return slices.DeleteFunc(slices.Clone(pods), isTerminating), err
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Clone(pods), isTerminating), nil
 }
 
 func isTerminating(p kube.Pod) bool { return !p.Deleting.IsZero() }
@@ -176,6 +179,10 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 		q = kube.PodQuery{Node: c.node}
 	}
 	pods, err := c.listLivePods(ctx, q)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	for _, pod := range pods {
 		switch {
 		case !w.includes(pod):
@@ -185,7 +192,7 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 			unready = append(unready, pod)
 		}
 	}
-	return ready, unready, err
+	return ready, unready, nil
 }
 
 func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
@@ -236,6 +243,10 @@ type workloadCount struct {
 
 func (c podCensus) countWorkload(ctx context.Context, w Workload) (workloadCount, error) {
 	ready, unready, err := c.splitPods(ctx, w)
+	if err != nil {
+		return workloadCount{}, err
+	}
+
 	w.Ready = len(ready)
 	if !w.isBuiltIn() {
 		w.Labels = findLabelsWithValue(slices.Concat(ready, unready), w.Name)
@@ -246,7 +257,7 @@ func (c podCensus) countWorkload(ctx context.Context, w Workload) (workloadCount
 		w.On = append(w.On, pod.Node)
 		readyOn[pod.Node]++
 	}
-	return workloadCount{w, readyOn}, err
+	return workloadCount{w, readyOn}, nil
 }
 
 func (c workloadCount) forNode(node string) Workload {
@@ -331,18 +342,18 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 		}
 	}
 
-	why := fmt.Sprintf("has %d of %d pods ready", len(ready), wanted)
+	reason := fmt.Sprintf("has %d of %d pods ready", len(ready), wanted)
 	switch {
 	case len(unready) == 0:
-		return why + ", and has created no replacement", nil
+		return reason + ", and has created no replacement", nil
 	case unready[0].Node == "":
-		return why + ", and " + unready[0].Name + " is not scheduled", nil
+		return reason + ", and " + unready[0].Name + " is not scheduled", nil
 	}
 	fault := unready[0].Name + " on " + unready[0].Node + " " + c.whyNotWorking(unready[0])
 	if isReady(unready[0]) {
 		return "is not stable yet: " + fault, nil
 	}
-	return why + ", and " + fault, nil
+	return reason + ", and " + fault, nil
 }
 
 // readDesiredPods returns the number of pods that the workload should have now. existing is the
@@ -353,7 +364,10 @@ func (c podCensus) readDesiredPods(ctx context.Context, w Workload, existing int
 	}
 	if !w.isBuiltIn() { // a Kubernetes operator replaces an evicted pod only after it has terminated
 		onNode, err := c.listPods(ctx, kube.PodQuery{Node: c.node})
-		return existing + countPods(onNode, func(p kube.Pod) bool { return w.owns(p) && isTerminating(p) }), err
+		if err != nil {
+			return 0, err
+		}
+		return existing + countPods(onNode, func(p kube.Pod) bool { return w.owns(p) && isTerminating(p) }), nil
 	}
 
 	call, cancel := context.WithTimeout(ctx, callTimeout)

@@ -13,7 +13,6 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -213,9 +212,4 @@ func (cfg Config) loadBaseConfig() (*rest.Config, error) {
 		return nil, err
 	}
 	return clientcmd.NewNonInteractiveClientConfig(*file, cfg.Context, &clientcmd.ConfigOverrides{}, nil).ClientConfig()
-}
-
-// invalidError returns the error for a call that cannot be sent.
-func invalidError(host, format string, args ...any) error {
-	return lifecycle.Wrap(lifecycle.Invalid.Errorf(format, args...), host)
 }

@@ -34,9 +34,9 @@ var (
 // classifyError converts a server response or a connection failure into an error with a kind. ctx
 // is the caller's context, and limited adds the per-call timeout.
 func (r request) classifyError(ctx, limited context.Context, t *requestTrace, err error) error {
-	var refusal *apierrors.StatusError
-	if errors.As(err, &refusal) {
-		return r.statusError(t.redactStatus(refusal.ErrStatus))
+	var statusErr *apierrors.StatusError
+	if errors.As(err, &statusErr) {
+		return r.statusError(t.redactStatus(statusErr.ErrStatus))
 	}
 
 	text, sent := t.redactCredentials(err.Error()), t.wasSent()

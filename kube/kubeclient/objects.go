@@ -45,8 +45,8 @@ func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	if err != nil {
 		return invalidError("", "%w", err)
 	}
-	if q.Name == "" || convertObject(manifest).Name != q.Name {
-		return invalidError("", "the query and the manifest need the same name: set both")
+	if err := checkManifestName(q, convertObject(manifest)); err != nil {
+		return err
 	}
 	return c.doRequest(ctx, request{
 		action: "create " + q.Resource + " " + q.Namespace + "/" + q.Name,
@@ -62,10 +62,11 @@ func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	if err != nil {
 		return invalidError("", "%w", err)
 	}
-	switch object := convertObject(manifest); {
-	case q.Name == "" || object.Name != q.Name:
-		return invalidError("", "the query and the manifest need the same name: set both")
-	case object.Version == "" || object.Version == "0": // the server would overwrite any version
+	object := convertObject(manifest)
+	if err := checkManifestName(q, object); err != nil {
+		return err
+	}
+	if object.Version == "" || object.Version == "0" { // the server would overwrite any version
 		return invalidError("", "the manifest has no resourceVersion: read the object and pass its version")
 	}
 	return c.doRequest(ctx, request{
@@ -90,6 +91,15 @@ func (c *client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid strin
 		action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodDelete, path: p, body: c.newDeleteOptions(uid, nil),
 	}, nil)
+}
+
+// checkManifestName returns an error unless the query and the manifest name the same object.
+func checkManifestName(q kube.ObjectQuery, manifest kube.Object) error {
+	if q.Name == "" || manifest.Name != q.Name {
+		return invalidError("", "the query names %q and the manifest names %q: set both to the same name",
+			q.Name, manifest.Name)
+	}
+	return nil
 }
 
 // convertObject returns an object with its metadata, which is empty if it cannot be read.

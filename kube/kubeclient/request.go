@@ -46,6 +46,11 @@ var (
 	errNotAPIServer = errors.New("the response is not from an API server: check the address and any proxies")
 )
 
+// invalidError returns the error for a call that cannot be sent.
+func invalidError(host, format string, args ...any) error {
+	return lifecycle.Wrap(lifecycle.Invalid.Errorf(format, args...), host)
+}
+
 // doRequest sends the request and decodes the response. If into is nil, it only checks that the
 // response is an API object.
 func (c *client) doRequest(ctx context.Context, r request, into any) error {
@@ -63,10 +68,12 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 		if err == nil {
 			err = decodeResponse(raw, into)
 		}
-		switch {
-		case err == nil:
+		if err == nil {
 			return nil
-		case r.isWrite(), attempt == readRetries, !waitForRetryAfter(limited, err):
+		}
+
+		mayRetry := !r.isWrite() && attempt < readRetries
+		if !mayRetry || !waitForRetryAfter(limited, err) {
 			return r.classifyError(ctx, limited, t, err)
 		}
 	}
@@ -75,15 +82,15 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 // waitForRetryAfter sleeps for the server's Retry-After delay and reports whether to retry. It
 // returns false if the server sent no delay, or if ctx would end first.
 func waitForRetryAfter(ctx context.Context, err error) bool {
-	var refusal *apierrors.StatusError
-	if !errors.As(err, &refusal) {
+	var statusErr *apierrors.StatusError
+	if !errors.As(err, &statusErr) {
 		return false
 	}
-	if code := refusal.ErrStatus.Code; code != http.StatusTooManyRequests && code < 500 {
+	if code := statusErr.ErrStatus.Code; code != http.StatusTooManyRequests && code < 500 {
 		return false
 	}
 
-	after := retryAfter(refusal.ErrStatus)
+	after := retryAfter(statusErr.ErrStatus)
 	deadline, hasDeadline := ctx.Deadline()
 	exceedsDeadline := hasDeadline && time.Until(deadline) <= after
 	if after <= 0 || exceedsDeadline {
@@ -178,8 +185,8 @@ func (t resourceRef) urlPath() (string, error) {
 		{"group", t.group}, {"version", t.version}, {"namespace", t.namespace}, {"resource", t.resource},
 		{"name", t.name},
 	} {
-		if why := rest.IsValidPathSegmentName(part.value); len(why) > 0 {
-			return "", fmt.Errorf("%q is not a valid %s: %s", part.value, part.what, why[0])
+		if problems := rest.IsValidPathSegmentName(part.value); len(problems) > 0 {
+			return "", fmt.Errorf("%q is not a valid %s: %s", part.value, part.what, problems[0])
 		}
 	}
 

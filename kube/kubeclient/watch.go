@@ -26,12 +26,12 @@ const watchIdleTimeout = 2 * time.Minute
 
 var errIdle = errors.New("the watch received no events")
 
-// WatchPods calls on for each change after version, in order and in the caller's goroutine. It
-// returns an error if ctx ends or on fails, a [kube.GoneError] if the version has expired, and
+// WatchPods calls handler for each change after version, in order and in the caller's goroutine. It
+// returns an error if ctx ends or handler fails, a [kube.GoneError] if the version has expired, and
 // Unavailable if the connection breaks. It returns nil if the server closes the watch, which
 // happens within five minutes, or sends nothing for two minutes. The caller should
 // then list the pods again.
-func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string, handler func(kube.PodChange) error) error {
 	r, err := newPodListRequest("watch pods", q)
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 		if listening {
 			idleTimer.Reset(watchIdleTimeout)
 		}
-	}, on)
+	}, handler)
 
 	var fromHandler handlerError
 	if errors.As(err, &fromHandler) {
@@ -86,7 +86,7 @@ type handlerError struct{ error }
 // readWatchEvents reads events until there are no more, and calls listen before and after each
 // read.
 func readWatchEvents(
-	ctx context.Context, events *json.Decoder, listen func(bool), on func(kube.PodChange) error,
+	ctx context.Context, events *json.Decoder, listen func(bool), handler func(kube.PodChange) error,
 ) error {
 	for ctx.Err() == nil {
 		var e struct {
@@ -110,7 +110,7 @@ func readWatchEvents(
 		if !ok {
 			continue
 		}
-		if err := on(change); err != nil {
+		if err := handler(change); err != nil {
 			return handlerError{err}
 		}
 	}

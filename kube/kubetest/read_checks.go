@@ -26,8 +26,8 @@ func testListNodes(s *suite) {
 	if n.UID == "" || n.Version == "" || n.UID != all[i].UID {
 		s.Errorf("Node: UID %q, version %q; Nodes returned UID %q", n.UID, n.Version, all[i].UID)
 	}
-	if ok, why := n.Ready(); !ok || n.Unschedulable {
-		s.Errorf("the suite needs a node that is ready (%s) and not cordoned (%v)", why, n.Unschedulable)
+	if ok, reason := n.Ready(); !ok || n.Unschedulable {
+		s.Errorf("the suite needs a node that is ready (%s) and not cordoned (%v)", reason, n.Unschedulable)
 	}
 }
 
