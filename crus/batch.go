@@ -31,7 +31,7 @@ func newBatcher(linger func() time.Duration) *batcher {
 	return &batcher{linger: linger, open: map[string]*batch{}}
 }
 
-// joinBatchAndWait adds a node to the open batch for key, and returns the finished batch and the
+// joinBatchAndWait adds a node to the open batch for key and returns the finished batch and the
 // node's index in it. The first node waits for others to join and then calls f for all of them.
 // Because the call starts after every node has joined, no node gets a stale response.
 func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {

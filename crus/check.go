@@ -11,7 +11,7 @@ import (
 // shortestBoot is the minimum time that a server is assumed to need for a reboot.
 const shortestBoot = 5 * time.Minute
 
-// Check verifies that the transports of s can upgrade nodes, and returns warnings about the
+// Check verifies that the transports of s can upgrade nodes and returns warnings about the
 // workload manager's settings. It changes nothing and ignores the Spec. Every new session runs the
 // same check.
 //

@@ -120,7 +120,7 @@ func (n *nodeRun) findLaterReboot(ctx context.Context) (session string, _ error)
 // fails if an earlier attempt began its reboot.
 func deferUnlessTouched(ctx context.Context, e Exception) error {
 	if lifecycle.StepBegan(ctx, stepReboot) {
-		return permanentErrorf(lifecycle.Precondition, "failed before, and is now %s", e.reasonAndRemedy())
+		return permanentErrorf(lifecycle.Precondition, "failed before and is now %s", e.reasonAndRemedy())
 	}
 	saveStepResult(ctx, turn{Exclusion: &e})
 	return nil
@@ -160,7 +160,9 @@ func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string)
 
 // ensureDrainedAndIdle keeps the node drained. It returns why the node must not be rebooted yet, or
 // "" if it is ready.
-func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited time.Duration) (waitReason string, err error) {
+func (n *nodeRun) ensureDrainedAndIdle(
+	ctx context.Context, state Node, waited time.Duration,
+) (waitReason string, err error) {
 	if !state.Drained {
 		n.drainedSince = time.Time{}
 	} else if n.drainedSince.IsZero() {
@@ -175,7 +177,7 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		return "", permanentErrorf(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
 	case !isDrainedAndIdle && waited >= n.DrainTimeout:
-		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s",
+		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, so not rebooted: %s",
 			n.DrainTimeout, state.describeWithJobs(true))
 	case state.PoweringUp && !state.Drained:
 		return "the node is powering up for a job", nil

@@ -50,7 +50,7 @@ func (n Node) describeWithJobs(isHung bool) string {
 	return n.describe() + "; job " + n.CompletingJobs + " is still COMPLETING: " + hungJobAdvice
 }
 
-// trackCompletingJobs records the node's completing jobs, and reports whether the same jobs have
+// trackCompletingJobs records the node's completing jobs and reports whether the same jobs have
 // been completing for too long.
 func (n *nodeRun) trackCompletingJobs(state Node) (isHung bool) {
 	if state.CompletingJobs != n.completingJobs {

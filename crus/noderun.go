@@ -22,7 +22,7 @@ const (
 	stepReboot  = "reboot"  // its intent means that the reboot may have been requested
 	stepBoot    = "boot"    // its result is a verifiedBoot
 	stepVerify  = "verify"  // image and health
-	stepResume  = "resume"  // its result is a finalState, and means that the node is upgraded
+	stepResume  = "resume"  // its result is a finalState and means that the node is upgraded
 	stepCleanUp = "cleanup" // after any outcome; its result is a finalState, unless the node is upgraded
 )
 
@@ -38,7 +38,7 @@ const (
 type firstState struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"` // why someone else is keeping the node out of service
-	// IsOnlyDown means that the node was down but not drained, so it may return to service by
+	// IsOnlyDown is true if the node was down but not drained, so it may return to service by
 	// itself.
 	IsOnlyDown bool `json:"isOnlyDown,omitempty"`
 }
@@ -91,7 +91,7 @@ type nodeRun struct {
 func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 	n := &nodeRun{sessionExecutor: d, name: name}
 	help := map[string]string{
-		stepBoot:    "check the node's console, and its slurmd",
+		stepBoot:    "check the node's console and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
 	}
 
@@ -144,7 +144,7 @@ func (n *nodeRun) isExcluded(ctx context.Context) (bool, error) {
 	if !excluded && loadStepResult[turn](ctx, stepDrain).Exclusion == nil {
 		return false, nil
 	}
-	lifecycle.SetStepMessage(ctx, "not needed: the node is left alone")
+	lifecycle.SetStepMessage(ctx, "not needed: the node is skipped or deferred")
 	return true, nil
 }
 

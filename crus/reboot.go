@@ -124,7 +124,9 @@ func (n *nodeRun) requestRebootIfIdle(
 
 // prepareReboot keeps the node drained. It returns why the reboot must wait, or "" if it can
 // start.
-func (n *nodeRun) prepareReboot(ctx context.Context, boot BootState, waited time.Duration) (waitReason string, err error) {
+func (n *nodeRun) prepareReboot(
+	ctx context.Context, boot BootState, waited time.Duration,
+) (waitReason string, err error) {
 	state, err := n.readWLMState(ctx)
 	if err != nil {
 		return "", err
@@ -280,7 +282,7 @@ func jobStartedError() error {
 // before the deletion.
 const withdrawalSettles = 15
 
-// cancelReboot cancels the reboot, and reports whether it may already have affected the node.
+// cancelReboot cancels the reboot and reports whether it may already have affected the node.
 func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) {
 	id := loadStepResult[turn](ctx, stepDrain).Request
 	var settle time.Duration

@@ -333,7 +333,7 @@ func (sc *scheduler) pauseNode(node string) {
 	}
 }
 
-// mayKeepDrained updates the phase of a node that is waiting for its turn, and reports whether the
+// mayKeepDrained updates the phase of a node that is waiting for its turn and reports whether the
 // node may be drained. If not, the node must stay in service until it is admitted again.
 func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	sc.mu.Lock()

@@ -64,7 +64,7 @@ func (e Exception) Summary() string {
 	case e.Condition == Dead:
 		return "deferred, dead"
 	case e.Condition == Current:
-		return "left alone, already runs the image"
+		return "skipped, already runs the image"
 	case e.Condition == Asleep && e.Excluded:
 		return "deferred, asleep"
 	case e.Condition == Asleep:
@@ -186,7 +186,7 @@ func (s Selection) nothingToUpgradeError() error {
 }
 
 // classify returns the node's Exception, whose Condition is empty for an ordinary node. response
-// comes from probeNode, and is zero if the node was not probed.
+// comes from probeNode and is zero if the node was not probed.
 func (s Session) classify(state Node, response probeResult) Exception {
 	e := Exception{Node: state.Name}
 	if state.isOutOfService() || state.Asleep {
@@ -231,7 +231,7 @@ type probeResult struct {
 	fault     error // the error from Session.Health
 }
 
-// probeNodes probes the nodes that could be skipped, and returns a zero result for all others. The
+// probeNodes probes the nodes that could be skipped and returns a zero result for all others. The
 // error reports the nodes whose image could not be read.
 func (s Session) probeNodes(ctx context.Context, states []Node) ([]probeResult, error) {
 	probed, errs := make([]probeResult, len(states)), make([]error, len(states))
@@ -306,7 +306,7 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 	problems := FieldErrors{}
 	s.validateFields(problems)
 	if s.Image != nil && s.UpgradeTemplateID == "" {
-		problems.addProblem("upgrade_template_id", "want the name of the image that the nodes must run")
+		problems.addProblem("upgrade_template_id", "must name the image that the nodes should run")
 	}
 	if len(problems) > 0 {
 		return nil, problems.errOrNil()

@@ -364,7 +364,7 @@ func (s Session) buildRollout(selection Selection) *rollout.Rollout {
 	}
 }
 
-// abbreviateList joins the first few items of a list, and counts the rest.
+// abbreviateList joins the first few items of a list and counts the rest.
 func abbreviateList(list []string) string {
 	if len(list) <= 4 {
 		return strings.Join(list, ", ")

@@ -31,8 +31,9 @@ type Spec struct {
 	// If it is not set, the OrderAsFree order also halts when the first node cannot be rebooted or
 	// the first two nodes fail.
 	MaxFailed int `json:"max_failed,omitempty"`
-	// RebootCurrent also reboots nodes that already run the image. A Spec with only the six CRUS
-	// API fields always does this, because a template can change while keeping its name.
+	// RebootCurrent also reboots nodes that already run the image. It is implied if the Spec
+	// selects its nodes with StartingLabel and sets neither Order nor MaxFailed, as a CRUS API
+	// request does, because a template can change while keeping its name.
 	RebootCurrent bool `json:"reboot_current,omitempty"`
 	// ExpectedNodes are the Nodes of a confirmed [Selection]. A session that would boot any other
 	// node is rejected as [lifecycle.Conflict]. nil allows all nodes, and an empty list allows
@@ -49,7 +50,7 @@ const (
 	// starts the next step. A single long job keeps the other nodes in its step idle.
 	OrderSteps Order = "steps"
 	// OrderAsFree first upgrades a single node, draining at most three busy nodes to get one. It
-	// then drains the nodes that are running jobs, and reboots each as soon as its jobs have ended.
+	// then drains the nodes that are running jobs and reboots each as soon as its jobs have ended.
 	// Idle nodes stay in service until they can boot. Once twice UpgradeStepSize nodes are drained
 	// and idle, any other node whose jobs end returns to service until there is room.
 	OrderAsFree Order = "as-free"
@@ -60,7 +61,8 @@ func (Spec) JobKind() string { return "crus" }
 
 func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
 
-// isOriginalRequest reports whether the spec has only the six fields of the CRUS API.
+// isOriginalRequest reports whether the spec looks like a CRUS API request: it uses groups and sets
+// neither Order nor MaxFailed. Other extensions, such as ExpectedNodes, do not count.
 func (s Spec) isOriginalRequest() bool { return s.usesGroups() && s.Order == "" && s.MaxFailed == 0 }
 
 // FieldErrors lists the problems with a [Spec], keyed by JSON field name. It is wrapped in a
@@ -108,12 +110,12 @@ func (s Spec) validateFields(problems FieldErrors) {
 		switch {
 		case !s.usesGroups():
 			if l.label != "" {
-				problems.addProblem(l.field, "want no group together with nodes or partition")
+				problems.addProblem(l.field, "must be empty if nodes or partition is set")
 			}
 		case !groupLabel.MatchString(l.label):
-			problems.addProblem(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ : . -")
+			problems.addProblem(l.field, "must be a group label of 1 to 120 characters from a-z 0-9 _ : . -")
 		case fields[l.label] != "":
-			problems.addProblem(l.field, "want a different group from "+fields[l.label])
+			problems.addProblem(l.field, "must differ from "+fields[l.label])
 		}
 		fields[l.label] = l.field
 	}
@@ -122,14 +124,15 @@ func (s Spec) validateFields(problems FieldErrors) {
 		isBroken       bool
 		field, problem string
 	}{
-		{s.Nodes != "" && s.Partition != "", "partition", "want nodes or partition, not both"},
-		{s.UpgradeStepSize < 1, "upgrade_step_size", "want at least 1"},
-		{s.UpgradeTemplateID == "" && s.usesGroups(), "upgrade_template_id", "want the name of a boot template"},
-		{s.WorkloadManagerType != "slurm", "workload_manager_type", "want slurm"},
-		{s.Order != "" && s.Order != OrderSteps && s.Order != OrderAsFree, "order", "want steps or as-free"},
-		{s.MaxDraining < 0, "max_draining", "want at least 1"},
-		{s.MaxDraining > 0 && s.Order != OrderAsFree, "max_draining", "want the order as-free: a step drains all its nodes"},
-		{s.MaxFailed < 0, "max_failed", "want at least 1"},
+		{s.Nodes != "" && s.Partition != "", "partition", "must be empty if nodes is set"},
+		{s.UpgradeStepSize < 1, "upgrade_step_size", "must be at least 1"},
+		{s.UpgradeTemplateID == "" && s.usesGroups(), "upgrade_template_id", "must name a boot template"},
+		{s.WorkloadManagerType != "slurm", "workload_manager_type", "must be slurm"},
+		{s.Order != "" && s.Order != OrderSteps && s.Order != OrderAsFree, "order", "must be steps or as-free"},
+		{s.MaxDraining < 0, "max_draining", "must not be negative"},
+		{s.MaxDraining > 0 && s.Order != OrderAsFree, "max_draining",
+			"requires the as-free order: a step drains all its nodes"},
+		{s.MaxFailed < 0, "max_failed", "must not be negative"},
 	} {
 		if rule.isBroken {
 			problems.addProblem(rule.field, rule.problem)

@@ -27,7 +27,7 @@ type Groups interface {
 //
 // Boot may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Boot interface {
-	// CheckCanBoot returns nil if the template can boot all of these nodes, and changes nothing. An
+	// CheckCanBoot returns nil if the template can boot all of these nodes. It changes nothing. An
 	// unknown template is NotFound, and an unusable one is Invalid. If the template's only problem
 	// is that it does not select some of the nodes, the Invalid error wraps an [UncoveredError].
 	CheckCanBoot(ctx context.Context, template string, nodes []string) error
@@ -59,15 +59,15 @@ func (e *UncoveredError) Error() string {
 
 // BootTraits describes a [Boot].
 type BootTraits struct {
-	// PowersOn means that the service can boot a node that is powered off. Otherwise, sleeping
+	// PowersOn is true if the service can boot a node that is powered off. Otherwise, sleeping
 	// nodes are deferred.
 	PowersOn bool
-	// Queues means that the service may still start a request shortly after Cancel. The session
+	// Queues is true if the service may still start a request shortly after Cancel. The session
 	// then watches a failed node for 15 times Session.SettleTime.
 	Queues bool
-	// UsesWLM means that the workload manager reboots the nodes, so [Check] examines its settings.
+	// UsesWLM is true if the workload manager reboots the nodes, so [Check] examines its settings.
 	UsesWLM bool
-	// IgnoresTemplate means that the service does not select an image. A session that names a
+	// IgnoresTemplate is true if the service does not select an image. A session that names a
 	// template then requires Session.Image; otherwise nodes would count as upgraded while still
 	// running their old image.
 	IgnoresTemplate bool
@@ -87,7 +87,7 @@ const (
 	BootPartial BootState = "partial" // interrupted after the node was touched; Start continues
 	BootRunning BootState = "running" // the request is queued or in progress
 	BootDone    BootState = "done"    // the boot service has done its part without an error
-	BootSkipped BootState = "skipped" // the boot service left the node out, and has not touched it
+	BootSkipped BootState = "skipped" // the boot service left the node out and has not touched it
 	BootFailed  BootState = "failed"  // the node may be off, or run any image
 )
 

@@ -237,7 +237,7 @@ type Pod struct {
 	// Restarts is the sum of the restart counts of all containers, including init containers and
 	// sidecars. A reboot of the node counts as a restart.
 	Restarts int
-	// ToleratesCordon reports whether the scheduler may bind the pod to a cordoned node (it
+	// ToleratesCordon is true if the scheduler may bind the pod to a cordoned node (it
 	// tolerates node.kubernetes.io/unschedulable).
 	ToleratesCordon bool
 }
@@ -294,7 +294,7 @@ type PodChange struct {
 type PodDisruptionBudget struct {
 	Meta
 	Selector *Selector // nil selects no pods
-	// AlwaysEvictUnhealthy reports that unready pods can be evicted regardless of the budget
+	// AlwaysEvictUnhealthy is true if unready pods can be evicted regardless of the budget
 	// (unhealthyPodEvictionPolicy is AlwaysAllow).
 	AlwaysEvictUnhealthy bool
 	Allowed              int // disruptionsAllowed
@@ -332,7 +332,7 @@ type ObjectQuery struct {
 	Labels         string
 }
 
-// BlockedError reports that the API server refused an eviction because of a PodDisruptionBudget.
+// BlockedError reports that the API server rejected an eviction because of a PodDisruptionBudget.
 // The server responds with 429 and the cause DisruptionBudget, or with 500 if more than one budget
 // covers the pod. The error's kind is Precondition.
 type BlockedError struct {
@@ -341,7 +341,7 @@ type BlockedError struct {
 	RetryAfter lifecycle.Duration `json:"retryAfter"` // Retry-After, if the server sent it
 }
 
-// Unwrap returns Precondition, the kind of the refusal.
+// Unwrap returns [lifecycle.Precondition].
 func (e *BlockedError) Unwrap() error { return lifecycle.Precondition }
 
 // ErrorType implements [lifecycle.DurableError].

@@ -60,7 +60,7 @@ func (d *drainer) remainingPodsError(ctx context.Context) error {
 	return kind.Errorf("stopped before the drain finished (%w): %w", ctx.Err(), e)
 }
 
-// describeBlocker describes what a pod is waiting for, and reports whether the pod blocks the
+// describeBlocker describes what a pod is waiting for and reports whether the pod blocks the
 // drain.
 func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 	b = Blocker{Pod: t.pod.Ref(), Owner: controllerName(t.pod), Since: t.since}
@@ -133,7 +133,7 @@ func (d *drainer) gracePeriodOf(t *podEviction) time.Duration {
 	return t.pod.GracePeriod
 }
 
-// recheckBlockersAndReport polls the state that is not watched, and reports progress. It runs once
+// recheckBlockersAndReport polls the state that is not watched and reports progress. It runs once
 // per polling interval.
 func (d *drainer) recheckBlockersAndReport(ctx context.Context) {
 	if ctx.Err() != nil {
@@ -155,7 +155,7 @@ func (d *drainer) readBudgets(ctx context.Context, namespace string) ([]PodDisru
 	return callWithTimeout(ctx, func(ctx context.Context) ([]PodDisruptionBudget, error) { return d.api.Budgets(ctx, namespace) })
 }
 
-// retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods, and schedules as
+// retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods and schedules as
 // many evictions as the budgets allow now.
 func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
 	blocked := map[string][]*podEviction{}

@@ -18,7 +18,7 @@ type BudgetStatus struct {
 	Healthy   int    `json:"healthy"`  // healthy pods
 	Desired   int    `json:"desired"`  // minimum number of healthy pods
 	Expected  int    `json:"expected"` // pods that the budget covers
-	// NeverAllows reports that the budget allows no disruptions even when all its pods are healthy.
+	// NeverAllows is true if the budget allows no disruptions even when all its pods are healthy.
 	// A drain still waits, because Kubernetes operators such as Longhorn and CloudNativePG relax
 	// their budgets when they see the cordon.
 	NeverAllows bool `json:"neverAllows,omitempty"`

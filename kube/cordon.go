@@ -41,7 +41,7 @@ func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 	return lifecycle.Wrap(err, node)
 }
 
-// cordonNode returns the updated node, and reports whether this call cordoned it or may have.
+// cordonNode returns the updated node and reports whether this call cordoned it or may have.
 func cordonNode(ctx context.Context, api Nodes, node string, o options) (updated Node, cordoned bool, err error) {
 	updated, err = patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
 		m, marked := cordonMarkOf(n)
@@ -106,7 +106,7 @@ type cordonMark struct {
 }
 
 // foreignEpoch is the epoch of an annotation that [Cordon] did not write. The owner is then the
-// whole text, and matches no run.
+// whole text and matches no run.
 const foreignEpoch = -1
 
 func (m cordonMark) String() string {

@@ -15,7 +15,7 @@ import (
 // node if this call cordoned it; to keep it cordoned, call [Cordon] first.
 //
 // Drain sends up to 100 evictions concurrently, each identifying its pod by UID. A pod counts as
-// gone only when a watch or a fresh pod list confirms it. A refused eviction is retried as soon as
+// gone only when a watch or a fresh pod list confirms it. A rejected eviction is retried as soon as
 // its PodDisruptionBudget allows, and at least every 5 polling intervals. Drain keeps waiting while
 // the API server is unreachable. If the Node is deleted during the drain, Drain continues until the
 // pods are gone.
@@ -58,9 +58,9 @@ import (
 //
 //	response                            action
 //	accepted                            wait; retry if a fresh list shows no termination
-//	refused by a PodDisruptionBudget    retry when the budget allows it, and after 1 to 5
+//	blocked by a PodDisruptionBudget    retry when the budget allows it, and after 1 to 5
 //	                                    polling intervals; with the rule delete, delete the pod
-//	refused by an admission webhook     retry after 1 to 5 polling intervals; never delete the pod
+//	rejected by an admission webhook    retry after 1 to 5 polling intervals; never delete the pod
 //	no such pod, or a different UID     count the pod as gone once a watch or fresh list agrees
 //	server unavailable or too slow      retry after 1 to 5 polling intervals
 //	response lost (Unknown)             check a fresh list; retry if it shows no effect
@@ -164,7 +164,7 @@ func (d *drainer) run(ctx context.Context) error {
 	return err
 }
 
-// classifyPodsAndCordon classifies the node's pods, and cordons the node unless the policy refuses
+// classifyPodsAndCordon classifies the node's pods and cordons the node unless the policy refuses
 // a pod. It returns the resource version of the pod list.
 func (d *drainer) classifyPodsAndCordon(ctx context.Context) (version string, err error) {
 	if len(d.policy.MustFinish) > 0 {

@@ -10,10 +10,10 @@ import (
 )
 
 // CheckMayReplaceNode returns nil if RBAC and admission control would allow [RemoveNode],
-// [RecreateNode] and [Uncordon] for snapshot. It sends server-side dry runs, and changes nothing.
-// If snapshot has no UID, no deletion is checked. Until the node is cordoned, the check skips the
-// uncordon and the pods that a drain evicts. If an admission webhook does not support dry runs,
-// only RBAC is verified. Options: [WithOwner], [WithTimeout], [WithPollInterval].
+// [RecreateNode] and [Uncordon] for the snapshot. It sends server-side dry runs and changes
+// nothing. If the snapshot has no UID, no deletion is checked. Until the node is cordoned, the
+// check skips the uncordon and the pods that a drain evicts. If an admission webhook does not
+// support dry runs, only RBAC is verified. Options: [WithOwner], [WithTimeout], [WithPollInterval].
 //
 // Errors: Denied, Timeout if the server or a webhook was unreachable, and any error from the API.
 func CheckMayReplaceNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
@@ -23,7 +23,8 @@ func CheckMayReplaceNode(ctx context.Context, api API, snapshot NodeSnapshot, op
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	return lifecycle.Wrap(retryChange(ctx, o, func() error { return dryRunReplacement(ctx, api, snapshot, o) }), snapshot.Node)
+	err := retryChange(ctx, o, func() error { return dryRunReplacement(ctx, api, snapshot, o) })
+	return lifecycle.Wrap(err, snapshot.Node)
 }
 
 func dryRunReplacement(ctx context.Context, api API, snapshot NodeSnapshot, o options) error {

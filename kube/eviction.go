@@ -18,7 +18,7 @@ type podEviction struct {
 	nextAttempt    time.Time // earliest time of the next attempt
 	tries          int
 	since          time.Time // when the pod was first seen, was refused, or began to terminate
-	lastErr        error     // the last refusal or failure
+	lastErr        error     // the last rejection or failure
 	requested      bool      // the server has accepted the eviction, or may have
 	terminating    bool
 	falseGoneCount int // number of responses that wrongly reported the pod as gone

@@ -51,8 +51,8 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 func (p Policy) evictionRefusalReason(pod Pod) string {
 	var reasons []string
 	if len(pod.EmptyDirs) > 0 && !p.EmptyDir {
-		reasons = append(reasons, fmt.Sprintf("the data in its emptyDir volumes (%s) would be lost: set emptyDir in the "+
-			"drain policy to allow that", strings.Join(pod.EmptyDirs, ", ")))
+		reasons = append(reasons, fmt.Sprintf("the data in its emptyDir volumes (%s) would be lost: "+
+			"set emptyDir in the drain policy to allow that", strings.Join(pod.EmptyDirs, ", ")))
 	}
 	if pod.ControlledBy() == nil && !p.ruleForNamespace(pod.Namespace).Unmanaged {
 		reasons = append(reasons, fmt.Sprintf("it has no controller to recreate it: delete it manually, or allow "+

@@ -24,7 +24,7 @@ type hold struct {
 // hasCustomOwner reports whether a custom resource owns the pod. The budgets of such pods do not
 // predict whether the drain will succeed. Longhorn removes its budget only after the other pods
 // have left (instance_manager_controller.go), and CloudNativePG may wait for the node's replicas to
-// leave. KubeVirt and Strimzi move a pod only after a refused eviction.
+// leave. KubeVirt and Strimzi move a pod only after a rejected eviction.
 func hasCustomOwner(pod Pod) bool {
 	return slices.ContainsFunc(pod.Owners, func(o Owner) bool {
 		return !slices.Contains([]string{"v1", "apps/v1", "batch/v1"}, o.APIVersion)
@@ -119,7 +119,7 @@ func (d *drainer) isHeld(t *podEviction) bool {
 		}
 		b := h.budgets[0]
 		if b.toStatus().NeverAllows {
-			// The eviction will be refused, but a webhook such as Strimzi's Drain Cleaner sees the
+			// The eviction will be rejected, but a webhook such as Strimzi's Drain Cleaner sees the
 			// attempt and notifies its Kubernetes operator.
 			mayEndHold = mayEndHold || holder == t
 		} else if !ready && b.Namespace == t.pod.Namespace && b.Selector.Matches(t.pod.Labels) {

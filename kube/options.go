@@ -124,7 +124,7 @@ func WithPowerOffCheck(off func(context.Context) (bool, error)) Option {
 
 // SkipStrandedPods makes [Drain], [PredictDrain] and [AttachedVolumes] ignore stranded pods, like
 // kubectl drain --skip-wait-for-delete-timeout. A pod is stranded when its deletion was accepted,
-// its grace period is over, and its kubelet has stopped reporting (Ready is Unknown, or the Node is
+// its grace period is over and its kubelet has stopped reporting (Ready is Unknown, or the Node is
 // gone). The pod's object is kept, because its containers may still run. Default: wait.
 func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true } }
 
@@ -132,11 +132,11 @@ func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true
 // delays all evictions until every pod's PodDisruptionBudget has allowed a disruption at least
 // once. Pods owned by custom resources and pods on an unready node do not delay the drain. The only
 // evictions sent early are those that might unblock a budget: evictions of its unready pods, and
-// evictions whose refusal prompts a Kubernetes operator to move the pod.
+// evictions whose rejection prompts a Kubernetes operator to move the pod.
 //
 // Drain gives up after 2 minutes if a budget never allows a disruption and no Kubernetes operator
 // manages it, or if the policy refuses a newly created pod. The error is a Precondition with a
-// [*StuckError]. By default, Drain evicts every pod that it can, and waits for the rest until the
+// [*StuckError]. By default, Drain evicts every pod that it can and waits for the rest until the
 // timeout.
 func HoldWhileBlocked() Option { return func(o *options) { o.holdWhileBlocked = true } }
 
@@ -151,7 +151,7 @@ func validateAPIAndNodeName(api any, node string) error {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)"), node)
 	}
 	if lifecycle.CheckName(node) != nil {
-		return lifecycle.Invalid.Errorf("%q is not a valid node name: want a DNS name such as ncn-w001", node)
+		return lifecycle.Invalid.Errorf("%q is not a valid node name: must be a DNS name such as ncn-w001", node)
 	}
 	return nil
 }

@@ -39,11 +39,11 @@ type Action string
 
 // The actions of a [Rule].
 const (
-	// Wait evicts the pods, and waits while an eviction is blocked.
+	// Wait evicts the pods and waits while an eviction is blocked.
 	Wait Action = ""
 	// Skip leaves the pods where they are.
 	Skip Action = "skip"
-	// Delete evicts the pods, and deletes those that a PodDisruptionBudget blocks.
+	// Delete evicts the pods and deletes those that a PodDisruptionBudget blocks.
 	Delete Action = "delete"
 )
 
@@ -104,7 +104,7 @@ func (p Policy) gracePeriodOverride() *time.Duration {
 // Reason, an invalid or empty selector, or a grace period below one second.
 func (p Policy) Check() error {
 	if p.GracePeriod != nil && time.Duration(*p.GracePeriod) < time.Second {
-		return lifecycle.Invalid.Errorf("gracePeriod is %v: want 1s or more (a grace period of 0 frees a pod's name "+
+		return lifecycle.Invalid.Errorf("gracePeriod is %v: must be 1s or more (a grace period of 0 frees a pod's name "+
 			"while its containers still run)", *p.GracePeriod)
 	}
 	for _, text := range p.MustFinish {
@@ -131,7 +131,7 @@ func (r Rule) validate(whose string) error {
 	case r.Action == Skip && r.Unmanaged:
 		return fmt.Errorf("%s both skips pods and evicts them: choose one: %w", whose, lifecycle.Invalid)
 	case r.Action != Wait && r.Action != Skip && r.Action != Delete:
-		return fmt.Errorf("%s has the action %q: want none, skip or delete: %w", whose, r.Action, lifecycle.Invalid)
+		return fmt.Errorf("%s has the action %q: must be none, skip or delete: %w", whose, r.Action, lifecycle.Invalid)
 	}
 	return nil
 }

@@ -23,15 +23,15 @@ type PodPrediction struct {
 	Owner  string        `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
 	Action DrainBehavior `json:"action"`
 	Reason string        `json:"reason,omitempty"`
-	// Blocked reports that the budgets do not allow evicting this pod together with the node's
+	// Blocked is true if the budgets do not allow evicting this pod together with the node's
 	// other pods.
 	Blocked     bool           `json:"blocked,omitempty"`
 	Budgets     []BudgetStatus `json:"budgets,omitempty"`     // the budgets that cover the pod
 	LocalData   []string       `json:"localData,omitempty"`   // emptyDir volumes, whose data would be lost
 	WouldReturn bool           `json:"wouldReturn,omitempty"` // the pod tolerates the cordon and would be recreated
-	// MustFinish reports that the pod is refused because of [Policy].MustFinish.
+	// MustFinish is true if the pod is refused because of [Policy].MustFinish.
 	MustFinish bool `json:"mustFinish,omitempty"`
-	// NeedsAttention reports that the pod's budget never allows a disruption and is not managed by
+	// NeedsAttention is true if the pod's budget never allows a disruption and is not managed by
 	// a known Kubernetes operator. [HoldWhileBlocked] gives up on such a pod.
 	NeedsAttention bool `json:"needsAttention,omitempty"`
 }

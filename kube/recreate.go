@@ -12,18 +12,18 @@ import (
 )
 
 // RecreateNode creates a cordoned replacement for the Node that [RemoveNode] deleted. The new Node
-// has the labels, annotations, taints and provider ID of snapshot, except those that
+// has the labels, annotations, taints and provider ID of the snapshot, except those that
 // [AwaitAndRestoreNode] omits. Any kubelet that registers under that name adopts the cordoned Node,
-// and so receives no ordinary pods. The cordon belongs to the caller, unless snapshot records
+// and so receives no ordinary pods. The cordon belongs to the caller, unless the snapshot records
 // someone else's cordon.
 //
 // An existing Node is left unchanged. If it is being deleted, RecreateNode waits until it is gone.
 // Options: [WithOwner], [WithPowerOffCheck], [WithRecreateDelay], [WithTimeout],
 // [WithPollInterval].
 //
-// The new Node gets the capacity of snapshot, because a kubelet admits its static pods only once,
-// against the Node that it finds at startup (kubernetes#142234). Extended resources, such as GPUs,
-// are left for the new system to report. The control plane assigns a new pod CIDR.
+// The new Node gets the capacity of the snapshot, because a kubelet admits its static pods only
+// once, against the Node that it finds at startup (kubernetes#142234). Extended resources, such as
+// GPUs, are left for the new OS installation to report. The control plane assigns a new pod CIDR.
 //
 // A kubelet that adopts a Node sets only its well-known labels, such as kubernetes.io/arch. It
 // ignores its other --node-labels, --register-with-taints and --provider-id (kubernetes,

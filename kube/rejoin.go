@@ -11,7 +11,7 @@ import (
 )
 
 // HasRejoined reports whether the node has registered again, is ready, and has everything that
-// [AwaitAndRestoreNode] restores from snapshot. If not, why gives the reason. If snapshot has a
+// [AwaitAndRestoreNode] restores from the snapshot. If not, reason says why. If the snapshot has a
 // UID, the new Node must have a different one.
 func HasRejoined(ctx context.Context, api Nodes, snapshot NodeSnapshot) (ok bool, reason string, err error) {
 	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
@@ -32,8 +32,8 @@ func HasRejoined(ctx context.Context, api Nodes, snapshot NodeSnapshot) (ok bool
 	return ok, reason, nil
 }
 
-// AwaitAndRestoreNode waits until the node has registered again, restores the snapshot snapshot,
-// and waits until the node is ready. Options: [WithTimeout], [WithPollInterval].
+// AwaitAndRestoreNode waits until the node has registered again, restores the snapshot, and waits
+// until the node is ready. Options: [WithTimeout], [WithPollInterval].
 //
 // Missing labels and taints, and another owner's cordon, are restored as soon as the node
 // registers, so that no pod starts on a node that should not run it. Missing annotations, including
@@ -43,7 +43,8 @@ func HasRejoined(ctx context.Context, api Nodes, snapshot NodeSnapshot) (ok bool
 // The following are not restored: transient taints (see [Taint.IsTransient]), annotations in which
 // network plugins, volume plugins and kubeadm record their own state, and the [EvictedHostPaths].
 //
-// If snapshot has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
+// If the snapshot has no UID, no Node was removed, and AwaitAndRestoreNode accepts any
+// registration.
 //
 // Errors: Timeout with the last observed state, and any error from the API.
 func AwaitAndRestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
@@ -51,7 +52,8 @@ func AwaitAndRestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, op
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
-	err := lifecycle.Wait(ctx, snapshot.Node+" to rejoin", o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
+	what := snapshot.Node + " to rejoin"
+	err := lifecycle.Wait(ctx, what, o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
 		_, reason, err := findRejoinedNode(ctx, api, snapshot)
 		if err != nil {
 			return false, "", err

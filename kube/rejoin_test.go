@@ -195,7 +195,7 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 		"bound elsewhere": {newTestPod("shop/a-0", "StatefulSet/a", moveToOtherNode), nil, ""},
 		"finished":        {newTestPod("shop/a-0", "StatefulSet/a", markSucceeded), nil, ""},
 		"it runs": {
-			newTestPod("shop/a-0", "StatefulSet/a"), nil, "duplicates of shop/a-0 (StatefulSet/a) would be started",
+			newTestPod("shop/a-0", "StatefulSet/a"), nil, "pods shop/a-0 (StatefulSet/a) may still be running",
 		},
 		"it ends": {
 			newTestPod("shop/a-0", "StatefulSet/a", markDeleting), nil, "the machine is not confirmed to be off",

@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// RemoveNode deletes the Node object from which snapshot was taken. If that Node is already gone,
-// or has registered again with a different UID, RemoveNode does nothing and returns nil. Options:
-// [WithPowerOffCheck], [WithTimeout], [WithPollInterval].
+// RemoveNode deletes the Node object from which the snapshot was taken. If that Node is already
+// gone, or has registered again with a different UID, RemoveNode does nothing and returns nil.
+// Options: [WithPowerOffCheck], [WithTimeout], [WithPollInterval].
 //
 // A Node with finalizers can still exist when the call returns. [RecreateNode] waits for them.
 //
@@ -48,7 +48,9 @@ func RemoveNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Opt
 		if _, err := listRemovablePods(ctx, api, snapshot.Node, o); err != nil {
 			return err
 		}
-		err = writeWithTimeout(ctx, func(ctx context.Context) error { return api.DeleteNode(ctx, snapshot.Node, snapshot.UID) })
+		err = writeWithTimeout(ctx, func(ctx context.Context) error {
+			return api.DeleteNode(ctx, snapshot.Node, snapshot.UID)
+		})
 		if lifecycle.KindOf(err) == lifecycle.NotFound {
 			return nil
 		}
@@ -122,8 +124,9 @@ func checkNoStatefulSetPods(ctx context.Context, bound []Pod, o options) error {
 	if lifecycle.KindOf(err).Temporary() {
 		kind = lifecycle.Unavailable
 	}
-	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or power off "+
-		"the machine and verify that it is off (WithPowerOffCheck)", strings.Join(pods, ", "), err)
+	return kind.Errorf("cannot delete Node: StatefulSet pods %s may still be running (%w); drain the node first, "+
+		"or power off the machine and verify that it is off (WithPowerOffCheck)",
+		strings.Join(pods, ", "), err)
 }
 
 // verifyPoweredOff returns nil if the machine is confirmed to be off, and otherwise the reason.

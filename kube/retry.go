@@ -126,7 +126,7 @@ type decodedObject[T any] struct {
 	body T
 }
 
-// readObjects reads objects once, and decodes their JSON.
+// readObjects reads objects once and decodes their JSON.
 func readObjects[T any](ctx context.Context, api Objects, q ObjectQuery) ([]decodedObject[T], error) {
 	objects, err := callWithTimeout(ctx, func(ctx context.Context) ([]Object, error) { return api.Objects(ctx, q) })
 	if err != nil {

@@ -33,7 +33,7 @@ func ParseSelector(text string) (*Selector, error) {
 		m := requirementPattern.FindStringSubmatch(rest)
 		negatesComparison := m != nil && m[1] != "" && m[3]+m[5] != "" // such as "!a=b"
 		if m == nil || negatesComparison {
-			return nil, lifecycle.Invalid.Errorf("invalid label selector %.200q: want one such as app=backup", text)
+			return nil, lifecycle.Invalid.Errorf("invalid label selector %.200q: specify one such as app=backup", text)
 		}
 
 		negation, key, operator, values, comma := m[1], m[2], m[3]+m[5], m[4]+m[6], m[7]

@@ -123,7 +123,7 @@ func (d *drainer) listPods(ctx context.Context) (PodList, error) {
 	return d.api.Pods(ctx, PodQuery{Node: d.node})
 }
 
-// relistIfDue lists the pods if a list is due, and reports whether the node is empty.
+// relistIfDue lists the pods if a list is due and reports whether the node is empty.
 func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	now := time.Now()
 	isDue := d.listWanted || d.watch == nil || !d.hasPendingWork() || now.Sub(d.listedAt) >= relistInterval

@@ -65,7 +65,7 @@ var _ crus.Boot = (*client)(nil)
 // verifies the image. Cancel deletes pending sessions that include any of the nodes, and disables
 // the components that BOS is working on. It cannot undo a power command that BOS has already sent.
 //
-// Errors: NotFound for an unknown template; Invalid for a template that BOS refuses to boot;
+// Errors: NotFound for an unknown template; Invalid for a template that BOS rejects;
 // Unknown if the response to Start was lost; Unauthenticated, Denied, Unavailable, Canceled and
 // Timeout.
 func New(cfg Config) crus.Boot {

@@ -159,7 +159,7 @@ func (c *booter) checkConfig(template string) error {
 	case c.cfg.Power != nil && !hasBMCAndWLM:
 		return lifecycle.Invalid.Errorf("Power needs BMC and WLM: set them")
 	case !slices.Contains([]power.Device{power.DeviceNone, power.PXE, power.Disk}, c.bootDevice()):
-		return lifecycle.Invalid.Errorf("BootDevice is %q: want none, pxe or disk", c.cfg.BootDevice)
+		return lifecycle.Invalid.Errorf("BootDevice is %q: must be none, pxe or disk", c.cfg.BootDevice)
 	case c.cfg.BootDevice != "" && c.cfg.Power == nil:
 		return lifecycle.Invalid.Errorf("BootDevice needs a BMC: set Power")
 	case c.cfg.BootDevice == power.Disk && c.cfg.BSS != nil:
@@ -268,6 +268,8 @@ func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.
 	return all, nil
 }
 
+// bootStatusFromRecords derives a node's boot status from its reboot run. If BSS returns an error,
+// the status is returned with it, because the caller still uses the status after NotFound.
 func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
 	run := journal.StatusOf(records)
 	last := run.Steps[len(run.Steps)-1]

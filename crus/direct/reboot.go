@@ -122,7 +122,7 @@ func (c *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
 	return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: c.bootDevice(), EFI: !c.cfg.LegacyBoot})
 }
 
-// runSiteRebootCommand runs the site's command, and fails if the command replaces the session's
+// runSiteRebootCommand runs the site's command and fails if the command replaces the session's
 // drain reason. The session would mistake the new reason for an administrator's drain, and leave
 // every node out of service without reporting an error.
 func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
@@ -181,8 +181,8 @@ func (c *booter) readWLMState(ctx context.Context, node string) ([]crus.Node, er
 	}
 }
 
-// setBootImageInBSS sets the node's image in BSS. It refuses management nodes, because their boot
-// parameters control what happens to their disks.
+// setBootImageInBSS sets the node's image in BSS. It returns an error for management nodes, because
+// their boot parameters control what happens to their disks.
 func (c *booter) setBootImageInBSS(ctx context.Context, xname string, image Image) error {
 	update := func() error {
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {

@@ -11,7 +11,7 @@
 //
 // A node's boot time is its BootTime, not its SlurmdStartTime, which also changes when only the
 // daemon restarts. Slurm computes BootTime from the node's uptime, so it varies by a second or two
-// between registrations, and is briefly unknown after the node is resumed.
+// between registrations and is briefly unknown after the node is resumed.
 //
 // A node with a suspended job is reported as IDLE, so the client checks every idle node with
 // squeue. The same call lists the jobs on COMPLETING nodes.

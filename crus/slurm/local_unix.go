@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// isolateProcessGroup shields the command from the terminal's Ctrl-C, and makes canceling it kill
+// isolateProcessGroup shields the command from the terminal's Ctrl-C and makes canceling it kill
 // its children too.
 func isolateProcessGroup(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

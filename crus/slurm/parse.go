@@ -20,7 +20,7 @@ var (
 	reasonField     = regexp.MustCompile(` Reason=(.*?) \[[^\[\]]*@(\d{4}-[\dT:-]+)\]`)
 )
 
-// parseNodeLine parses one node, and reports false for a line that does not describe a node.
+// parseNodeLine parses one node. It returns false for a line that does not describe a node.
 func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	field := func(r *regexp.Regexp) string {
 		if found := r.FindStringSubmatch(line); found != nil {

@@ -14,7 +14,7 @@ import (
 const probeNode = "lifecycle-permission-probe"
 
 // Settings implements [crus.WLM]. To test the user's permissions, it tries to update a node that
-// does not exist. slurmctld checks the user before the node name, and logs the attempt.
+// does not exist. slurmctld checks the user before the node name and logs the attempt.
 func (c *wlm) Settings(ctx context.Context) (crus.WLMSettings, error) {
 	settings, err := c.readSettings(ctx)
 	return settings, lifecycle.Wrap(err, "")

@@ -49,7 +49,7 @@ type Runner interface {
 	Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error)
 }
 
-// Config configures where scontrol runs. The zero Config runs scontrol on this machine, and uses
+// Config configures where scontrol runs. The zero Config runs scontrol on this machine and uses
 // node names unchanged.
 type Config struct {
 	Runner Runner         // default: this machine
@@ -252,7 +252,7 @@ func (c *wlm) slurmNames(ctx context.Context, xnames []string) (names []string, 
 	return names, nil
 }
 
-// chunkNodeLists joins names into lists of at most maxListBytes, and skips empty names. It never
+// chunkNodeLists joins names into lists of at most maxListBytes and skips empty names. It never
 // returns an empty list, which scontrol would interpret as all nodes.
 func chunkNodeLists(names []string) []string {
 	var all []string

@@ -25,11 +25,11 @@ type Baseline struct {
 	Workloads []Workload `json:"workloads,omitempty"`
 	// StaticPods lists the ready static pods, as NAMESPACE/NAME.
 	StaticPods []string `json:"staticPods,omitempty"`
-	// IsComplete means that the node was in service when the baseline was read, so any pod that is
+	// IsComplete is true if the node was in service when the baseline was read, so any pod that is
 	// not listed was already broken. Otherwise, the static pods and DaemonSets that the node has
 	// after the disruption are checked too.
 	IsComplete bool `json:"workIsComplete,omitempty"`
-	// PodsCannotMove means that every other node has a taint that keeps ordinary pods away.
+	// PodsCannotMove is true if every other node has a taint that keeps ordinary pods away.
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
 }
 

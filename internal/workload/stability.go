@@ -15,7 +15,7 @@ import (
 // restart. Readiness alone is not enough, because a crash-looping pod without a readiness probe is
 // ready between crashes.
 //
-// A Stability lives in memory, and is safe for concurrent use.
+// A Stability lives in memory and is safe for concurrent use.
 type Stability struct {
 	// MinReady is how long a pod must stay ready. With 0, every ready pod is stable.
 	MinReady time.Duration
@@ -52,7 +52,7 @@ func (s *Stability) CatchUp(ctx context.Context, api kube.API, node string) erro
 	return nil
 }
 
-// trustTimestamps backdates the observations, and returns the time until all pods can be stable.
+// trustTimestamps backdates the observations and returns the time until all pods can be stable.
 func (s *Stability) trustTimestamps() (remaining time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -74,7 +74,7 @@ func (w Workload) includes(pod kube.Pod) bool {
 }
 
 // deploymentOf returns the name of the pod's Deployment, or "". A Deployment names its ReplicaSets
-// NAME-HASH, and gives their pods the hash as a label (Kubernetes, "Deployments").
+// NAME-HASH and gives their pods the hash as a label (Kubernetes, "Deployments").
 func deploymentOf(pod kube.Pod) string {
 	owner := pod.ControlledBy()
 	if owner == nil || owner.Kind != "ReplicaSet" {
@@ -172,7 +172,7 @@ func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Po
 
 func isTerminating(p kube.Pod) bool { return !p.Deleting.IsZero() }
 
-// splitPods returns the workload's pods that are ready and stable, and its other pods.
+// splitPods returns the workload's pods that are ready and stable and its other pods.
 func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []kube.Pod, err error) {
 	q := kube.PodQuery{Namespace: w.Namespace, Labels: sharedSelector(w, c.workloads)}
 	if w.IsDaemonSet() {
@@ -321,7 +321,8 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	inOtherRevisions := countPods(pods, func(p kube.Pod) bool { return !w.owns(p) })
 	size, err := c.readDesiredPods(ctx, w, len(pods)-inOtherRevisions)
 	if err != nil {
-		return "", fmt.Errorf("%s has %d of %d pods ready, and cannot be read: %w", w, len(ready), w.Ready, err)
+		return "", fmt.Errorf("%s has %d of %d pods ready, but its desired size cannot be read: %w",
+			w, len(ready), w.Ready, err)
 	}
 	wanted := min(w.Ready, size+inOtherRevisions)
 

@@ -137,7 +137,8 @@ func (c *client) restClient() (rest.Interface, error) {
 	isNilPointer := ok && r == nil
 	if core == nil || isNilPointer {
 		return nil, errors.New(
-			"the clientset has no REST client (client-go's fake has none): use fakes/fakekube and a real one")
+			"the clientset has no REST client (client-go's fake has none): " +
+				"in tests, connect a real clientset to fakes/fakekube")
 	}
 	c.rest = core
 	return core, nil

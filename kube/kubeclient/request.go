@@ -148,7 +148,7 @@ func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadClos
 		}
 		req.Body(raw).SetHeader("Content-Type", format)
 	}
-	req.MaxRetries(0) // client-go would sleep silently after a refusal; see waitForRetryAfter
+	req.MaxRetries(0) // client-go would sleep silently after a Retry-After response; see waitForRetryAfter
 	return req.Stream(ctx)
 }
 

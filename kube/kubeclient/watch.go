@@ -31,7 +31,9 @@ var errIdle = errors.New("the watch received no events")
 // Unavailable if the connection breaks. It returns nil if the server closes the watch, which
 // happens within five minutes, or sends nothing for two minutes. The caller should
 // then list the pods again.
-func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string, handler func(kube.PodChange) error) error {
+func (c *client) WatchPods(
+	ctx context.Context, q kube.PodQuery, version string, handler func(kube.PodChange) error,
+) error {
 	r, err := newPodListRequest("watch pods", q)
 	if err != nil {
 		return err
@@ -83,7 +85,7 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 // errors.
 type handlerError struct{ error }
 
-// readWatchEvents reads events until there are no more, and calls listen before and after each
+// readWatchEvents reads events until there are no more and calls listen before and after each
 // read.
 func readWatchEvents(
 	ctx context.Context, events *json.Decoder, listen func(bool), handler func(kube.PodChange) error,

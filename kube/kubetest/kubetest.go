@@ -32,7 +32,7 @@ type Harness struct {
 	// AddPod creates a pod, which is running and ready unless its phase and conditions say
 	// otherwise. The pod should terminate soon after its deletion.
 	AddPod func(ctx context.Context, p kube.Pod) error
-	// AddBudget creates a PodDisruptionBudget, and returns once its status has been computed.
+	// AddBudget creates a PodDisruptionBudget and returns once its status has been computed.
 	AddBudget func(ctx context.Context, b kube.PodDisruptionBudget) error
 	// Object selects an existing object. The zero query skips the check that reads objects.
 	Object kube.ObjectQuery
@@ -114,7 +114,7 @@ type suite struct {
 // uniqueName returns a name that only this check uses.
 func (s *suite) uniqueName(n string) string { return s.prefix + "-" + n }
 
-// createPod adds a pod with the check's label, and returns it as read back from the API.
+// createPod adds a pod with the check's label and returns it as read back from the API.
 func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 	s.Helper()
 	p := kube.Pod{
