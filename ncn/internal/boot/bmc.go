@@ -46,7 +46,10 @@ func (b BMC) powerOptions(ctx context.Context) []power.Option {
 // HasPowerState reports whether the BMC reports the given power state.
 func (b BMC) HasPowerState(ctx context.Context, want power.State) (bool, error) {
 	got, err := b.Power.State(ctx, b.Address())
-	return err == nil && got == want, err
+	if err != nil {
+		return false, err
+	}
+	return got == want, nil
 }
 
 // IsOff verifies that the node is off, so that none of its pods can be running regardless of what
@@ -78,7 +81,7 @@ func (b BMC) CheckLogin(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf(unusableBMC, err)
 	}
-	if isOff && b.Machine.BootID != "" && b.Machine.CheckIdentity(ctx) == nil {
+	if isOff && b.Machine.WasReachable() && b.Machine.CheckIdentity(ctx) == nil {
 		return lifecycle.Precondition.Errorf(
 			"the BMC at %s reports that the machine is off, but the node responds; correct the BMC's address",
 			b.Machine.Node.BMC)
@@ -143,7 +146,7 @@ func (b BMC) CheckOff(ctx context.Context) error {
 func (b BMC) VerifyBelongsToNode(
 	ctx context.Context, inventory lifecycle.Inventory, known string,
 ) (isSameBoard bool, err error) {
-	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
+	node := b.Machine.Node
 	all, err := b.listPeers(ctx, inventory)
 	if err != nil {
 		return false, err
@@ -168,18 +171,21 @@ func (b BMC) VerifyBelongsToNode(
 	}
 
 	unverified := func(why string) error {
-		return refuse("the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
-			"and turn it off (operation power-off, with force)", node.BMC, why)
+		return lifecycle.Precondition.Errorf(
+			"the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
+				"and turn it off (operation power-off, with force)", node.BMC, why)
 	}
 	if uuid == "" {
 		return false, unverified("the BMC reports no UUID")
 	}
 	for _, other := range all {
-		switch id, err := b.Machine.Peer(other).Inspect(ctx); {
-		case err != nil:
+		id, err := b.Machine.Peer(other).Inspect(ctx)
+		if err != nil {
 			return false, cmp.Or(ctx.Err(), unverified("its UUID is unknown, and "+other.Name+" is unreachable"))
-		case power.SameUUID(uuid, id.UUID):
-			return false, refuse("the BMC at %s belongs to %s; correct the BMC's address", node.BMC, other.Name)
+		}
+		if power.SameUUID(uuid, id.UUID) {
+			return false, lifecycle.Precondition.Errorf("the BMC at %s belongs to %s; correct the BMC's address",
+				node.BMC, other.Name)
 		}
 	}
 	return false, nil

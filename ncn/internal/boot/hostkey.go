@@ -53,7 +53,7 @@ func CheckHostKeySource(
 	if err != nil {
 		return err
 	}
-	if len(keys) > 0 && id.Boot != "" {
+	if len(keys) > 0 && id.HasResponded() {
 		cmd := m.InspectCommand()
 		cmd.HostKeys = keys
 		_, err = m.ReadIdentityWithCommand(ctx, cmd)

@@ -64,8 +64,11 @@ func (b BMC) isSetToBootFromNetwork(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	kept, err := b.Power.BootOverride(ctx, b.Address())
+	if err != nil {
+		return false, err
+	}
 	want := power.Boot{Device: power.PXE, EFI: !b.LegacyBoot, Persistent: kept.Persistent}
-	return err == nil && kept.Matches(want), err
+	return kept.Matches(want), nil
 }
 
 // restoreOverride writes back an override that was read earlier, even if ctx is done. If the BMC

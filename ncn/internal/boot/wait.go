@@ -133,7 +133,9 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 			}
 			// The run has already waited, and reports the failure itself. Still try to store the
 			// key, because a repair needs it even if cloud-init never finishes.
-			if id, why, err := r.inspectNewBoot(ctx); err == nil && why == "" && r.checkMachineIdentity(id) == nil {
+			id, why, err := r.inspectNewBoot(ctx)
+			isOnNewBoot := err == nil && why == ""
+			if isOnNewBoot && r.checkMachineIdentity(id) == nil {
 				_ = r.storeHostKey(ctx, id)
 			}
 			return nil

@@ -85,11 +85,14 @@ type wiredNodes struct {
 func readWiredNodes(ctx context.Context, inventory lifecycle.Inventory) (wiredNodes, error) {
 	return jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (wiredNodes, error) {
 		all, err := nodelist.InventoryAtStart(ctx, inventory)
+		if err != nil {
+			return wiredNodes{}, err
+		}
 		byBMC := map[string][]lifecycle.Node{}
 		for _, n := range all {
 			byBMC[n.BMC] = append(byBMC[n.BMC], n)
 		}
-		return wiredNodes{all, byBMC}, err
+		return wiredNodes{all, byBMC}, nil
 	})
 }
 
@@ -132,10 +135,11 @@ func (b BMC) checkNotShared(ctx context.Context, peers []lifecycle.Node, uuid st
 func (b BMC) detectOutlet(ctx context.Context) (Wiring, error) {
 	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
 	defer cancel()
-	switch _, err := b.Power.BootOverride(ctx, b.Address()); {
-	case lifecycle.KindOf(err) == lifecycle.Invalid:
+	_, err := b.Power.BootOverride(ctx, b.Address())
+	if lifecycle.KindOf(err) == lifecycle.Invalid {
 		return Outlet, nil
-	case err != nil:
+	}
+	if err != nil {
 		return Unverified, fmt.Errorf(unusableBMC, err)
 	}
 	return Unverified, nil

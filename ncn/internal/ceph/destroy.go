@@ -22,7 +22,7 @@ type OSDDestroyer struct {
 
 // CheckNoUnplannedOSDs returns an error if the disks hold an OSD that is not in the plan.
 func (d OSDDestroyer) CheckNoUnplannedOSDs(ctx context.Context) error {
-	if d.Host.Machine.BootID == "" {
+	if !d.Host.Machine.WasReachable() {
 		return d.Host.Machine.CheckUnreachable(ctx)
 	}
 	if err := step.ChainChecks(d.Host.Machine.CheckSameBoot, d.Wiper.CheckDisksUnchanged)(ctx); err != nil {
@@ -174,7 +174,10 @@ func (d OSDDestroyer) RemoveOSDFilesStep() lifecycle.Step {
 		// New OSDs can only exist already if this plan finishes an earlier one.
 		Done: func(ctx context.Context) (bool, error) {
 			status, err := d.Host.Client.HostStatus(ctx, d.Host.Machine.Node.Name)
-			return err == nil && status.OSDs > 0 && !lifecycle.InDryRun(ctx), err
+			if err != nil {
+				return false, err
+			}
+			return status.OSDs > 0 && !lifecycle.InDryRun(ctx), nil
 		},
 		Precondition: d.Host.Machine.CheckIdentity,
 		Do: func(ctx context.Context) error {

@@ -84,7 +84,10 @@ func (h Host) waitForStatus(ctx context.Context, what string, ok func(status Hos
 func (h Host) newStatusCheck(ok func(status HostStatus) bool) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
-		return err == nil && ok(status), err
+		if err != nil {
+			return false, err
+		}
+		return ok(status), nil
 	}
 }
 

@@ -43,13 +43,13 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 	}
 
 	var all []int
-	if h.Machine.BootID != "" {
+	if h.Machine.WasReachable() {
 		if all, err = h.osdsOnDisks(ctx, disks, c.fsid); err != nil {
 			return nil, err
 		}
 	}
 	wereErased := h.LacksFiles && len(all) == 0
-	areLost := h.Machine.BootID == "" || wereErased
+	areLost := !h.Machine.WasReachable() || wereErased
 	for _, osd := range c.osdsOfHost(node) {
 		// Include an OSD that is marked out, because its disk may already be erased or replaced.
 		if areLost || osd.Weight == 0 {
@@ -65,7 +65,8 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 		return osds, err
 	}
 
-	switch cannotMove := c.checkOthersCanHoldData(node); {
+	cannotMove := c.checkOthersCanHoldData(node)
+	switch {
 	case cannotMove != nil && areLost:
 		osds.ReducesRedundancy = true
 		return osds, h.checkDataSurvives(ctx, c)
@@ -91,12 +92,15 @@ func (h Host) osdsOnDisks(ctx context.Context, disks []disk.Disk, fsid string) (
 // readLVMTags returns the tags of the node's logical volumes, keyed by device name.
 func (h Host) readLVMTags(ctx context.Context) (map[string]string, error) {
 	out, err := h.Machine.Run(ctx, machine.ScriptCommand("ncn.osds"))
+	if err != nil {
+		return nil, err
+	}
 	tags := map[string]string{}
 	for line := range strings.Lines(string(out.Stdout)) {
 		name, list, _ := strings.Cut(strings.TrimSpace(line), " ")
 		tags[name] = list
 	}
-	return tags, err
+	return tags, nil
 }
 
 var osdTag = regexp.MustCompile(`(?:^|,)ceph\.osd_id=([0-9]+)(?:,|$)`)
@@ -196,9 +200,9 @@ func parseCephOSDs(response string) (c cephOSDs, err error) {
 }
 
 func (c cephOSDs) osdsOfHost(node string) []cephNode {
-	at := slices.IndexFunc(c.tree.Nodes, func(n cephNode) bool { return n.Type == "host" && n.Name == node })
+	i := slices.IndexFunc(c.tree.Nodes, func(n cephNode) bool { return n.Type == "host" && n.Name == node })
 	return slices.DeleteFunc(slices.Clone(c.tree.Nodes), func(n cephNode) bool {
-		return at < 0 || !slices.Contains(c.tree.Nodes[at].Children, n.ID)
+		return i < 0 || !slices.Contains(c.tree.Nodes[i].Children, n.ID)
 	})
 }
 
@@ -210,7 +214,8 @@ func (c cephOSDs) listOSDsMarkedIn(node string, osds []int) (in []int, err error
 			continue
 		}
 		for _, osd := range c.osdsOfHost(host.Name) {
-			switch here, planned := host.Name == node, slices.Contains(osds, osd.ID); {
+			here, planned := host.Name == node, slices.Contains(osds, osd.ID)
+			switch {
 			case here && !planned:
 				return nil, lifecycle.Precondition.Errorf("Ceph lists osd.%d on the node, but none of its disks has "+
 					"that OSD; purge the OSD if its disk is gone", osd.ID)

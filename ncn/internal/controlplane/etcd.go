@@ -106,8 +106,8 @@ func findMember(members []etcd.Member, name, peer string) (etcd.Member, error) {
 	if peer != "" {
 		return etcd.FindMember(members, name, peer)
 	}
-	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
-		return members[at], nil
+	if i := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); i >= 0 {
+		return members[i], nil
 	}
 	return etcd.Member{}, lifecycle.NotFound.Errorf("no etcd member has the name %s", name)
 }

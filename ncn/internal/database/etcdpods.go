@@ -90,7 +90,10 @@ func listEtcdMembers(ctx context.Context, api kube.API, node string) (etcdPodsBy
 	if node == "" {
 		return jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (etcdPodsByCluster, error) {
 			pods, err := listPossibleEtcdPods(ctx, api)
-			return groupEtcdPods(pods), err
+			if err != nil {
+				return nil, err
+			}
+			return groupEtcdPods(pods), nil
 		})
 	}
 
@@ -106,7 +109,10 @@ func listEtcdMembers(ctx context.Context, api kube.API, node string) (etcdPodsBy
 			namespace,
 			func(ctx context.Context) (etcdPodsByCluster, error) {
 				list, err := api.Pods(ctx, kube.PodQuery{Namespace: namespace})
-				return groupEtcdPods(list.Pods), err
+				if err != nil {
+					return nil, err
+				}
+				return groupEtcdPods(list.Pods), nil
 			},
 		)
 		if err != nil {
@@ -175,7 +181,8 @@ func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults
 		count++
 	}
 	for _, p := range pods {
-		switch ok, why := isPodHealthy(p); {
+		ok, why := isPodHealthy(p)
+		switch {
 		case ok || exempt.matchesNode(p.Node):
 			count++
 		case p.Node == "" && mayMissOne:

@@ -43,7 +43,8 @@ func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members [
 			lost = append(lost, exemptNode{unschedulable: true})
 			continue
 		}
-		switch n, err := api.Node(ctx, p.Node); {
+		n, err := api.Node(ctx, p.Node)
+		switch {
 		case errors.Is(err, lifecycle.NotFound): // its pods are about to be replaced
 			return exemptNode{}, nil
 		case err != nil:
@@ -69,10 +70,10 @@ func readExemptNode(ctx context.Context, api kube.Nodes, name string) (exemptNod
 		return exemptNode{}, nil
 	}
 	n, err := api.Node(ctx, name)
-	if errors.Is(err, lifecycle.NotFound) {
-		err = nil
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return exemptNode{}, err
 	}
-	return exemptNode{name, !isSchedulable(n)}, err
+	return exemptNode{name, !isSchedulable(n)}, nil
 }
 
 func (e exemptNode) matchesNode(node string) bool { return node != "" && node == e.name }

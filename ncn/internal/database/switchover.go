@@ -85,7 +85,7 @@ func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, strin
 			if why, err = s.requestSwitchover(ctx, c, nodes); err != nil {
 				return false, "", err
 			}
-		} else if _, begun := s.requests[c.String()]; begun {
+		} else if _, wasRequested := s.requests[c.String()]; wasRequested {
 			_, why = c.findLeader()
 			why = cmp.Or(whyLeaderRecordStale(c.record, time.Now()), why)
 		}

@@ -35,8 +35,8 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 		if err != nil {
 			return Selection{}, err
 		}
-		if at := slices.IndexFunc(named, func(name string) bool { return containsID(d.listIDs(), name) }); at >= 0 {
-			id.ID = named[at] // keep the given ID, because an installer may see a different WWN
+		if i := slices.IndexFunc(named, func(name string) bool { return containsID(d.listIDs(), name) }); i >= 0 {
+			id.ID = named[i] // keep the given ID, because an installer may see a different WWN
 		}
 		if len(findDisks(disks, id.ID)) > 1 {
 			return Selection{}, newRefusal("%s and another device have the same ID, %s: they are two paths to one "+
@@ -203,8 +203,8 @@ func listSystemDisks(disks []*Device) (system []*Device) {
 func findBootDisk(disks []*Device) *Device {
 	rootFirst := appendNew(filterDisks(disks, (*Device).holdsRoot), disks...)
 	for _, target := range bootMounts {
-		if at := slices.IndexFunc(rootFirst, func(d *Device) bool { return d.holdsMount(target) }); at >= 0 {
-			return rootFirst[at]
+		if i := slices.IndexFunc(rootFirst, func(d *Device) bool { return d.holdsMount(target) }); i >= 0 {
+			return rootFirst[i]
 		}
 	}
 	return rootFirst[0]

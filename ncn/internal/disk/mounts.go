@@ -170,12 +170,12 @@ func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 				if !mount.inFstab && !d.isLocal() {
 					continue
 				}
-				at := slices.IndexFunc(mounts, func(m Mount) bool { return m.Target == mount.Target })
-				if at < 0 {
-					at = len(mounts)
+				i := slices.IndexFunc(mounts, func(m Mount) bool { return m.Target == mount.Target })
+				if i < 0 {
+					i = len(mounts)
 					mounts = append(mounts, mount)
 				}
-				mounts[at].Disks = append(mounts[at].Disks, d.listIDs()...)
+				mounts[i].Disks = append(mounts[i].Disks, d.listIDs()...)
 			}
 		})
 	}
@@ -237,8 +237,8 @@ func MountsNotIn(mounts, others []Mount) []Mount {
 func MergeMounts(recorded, present []Mount) []Mount {
 	all := slices.Clone(recorded)
 	for _, m := range MountsNotIn(present, recorded) {
-		if at := slices.Index(Targets(all), m.Target); at >= 0 {
-			all[at] = m
+		if i := slices.Index(Targets(all), m.Target); i >= 0 {
+			all[i] = m
 		} else {
 			all = append(all, m)
 		}

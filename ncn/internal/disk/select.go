@@ -82,7 +82,10 @@ func ListBlockDevices(ctx context.Context, m machine.Machine) (devices []Device,
 		return nil, "", err
 	}
 	devices, err = parseDisks(out.Stdout)
-	return devices, fmt.Sprintf("%x", sha256.Sum256(out.Stdout)), err
+	if err != nil {
+		return nil, "", err
+	}
+	return devices, fmt.Sprintf("%x", sha256.Sum256(out.Stdout)), nil
 }
 
 // maxListedValues allows for about 40,000 block devices. A Device needs a hundred times the memory

@@ -43,7 +43,7 @@ func NewSurvey(devices []Device) (s Survey) {
 	disks := physicalDisks(devices)
 	layers, system := listLayers(disks), listSystemDisks(disks)
 	for _, l := range layers {
-		if !slices.ContainsFunc(layers, l.isSpareOf) {
+		if !slices.ContainsFunc(layers, l.isUnmountedTwinOf) {
 			s.Data = append(s.Data, l.listContent()...)
 		}
 		if l.isRoot() && s.Redundancy == "" {
@@ -149,14 +149,15 @@ func (l *layer) listSubvolumes(mounts []Mount) (data []Content) {
 func (d *Device) describeUnmounted() string {
 	isRaw := slices.Contains([]string{"", "gpt", "dos", "gpt dos", "PMBR"}, d.Signature)
 	isWholeDisk := d.Type == "disk" || d.Type == "mpath"
-	switch mounts := d.listMounts(); {
+	mounts := d.listMounts()
+	switch {
 	case len(mounts) > 0:
 		return "file system at " + mounts[0].Target
 	case d.isLVMMember() && !d.hasKnownVolumes:
 		return "LVM member whose volumes lvs does not list"
-	case d.isLVMMember(), d.carriesDevices(), d.isIdleArray(), d.volume.isInternal():
+	case d.isLVMMember() || d.carriesDevices() || d.isIdleArray() || d.volume.isInternal():
 		return ""
-	case d.Signature == "swap", d.Mountpoint == swapMount, d.isBootPartition():
+	case d.Signature == "swap" || d.Mountpoint == swapMount || d.isBootPartition():
 		return ""
 	case isRaw && isWholeDisk:
 		return ""
@@ -196,9 +197,9 @@ func (d *Device) isBootPartition() bool {
 	return mayBeExtended && d.Size <= maxExtended
 }
 
-// isSpareOf reports whether the layer is the unmounted twin of the EFI partition on a mirror. Not
-// every installer gives that twin the type of an EFI partition.
-func (l *layer) isSpareOf(efi *layer) bool {
+// isUnmountedTwinOf reports whether the layer is the unmounted twin of the EFI partition on a
+// mirror. Not every installer gives that twin the type of an EFI partition.
+func (l *layer) isUnmountedTwinOf(efi *layer) bool {
 	isTwin := strings.HasPrefix(l.Signature, "vfat") && l.Signature == efi.Signature && l.Size == efi.Size
 	return isTwin && efi.isMountedAt(bootMounts) && len(l.mountPoints()) == 0 &&
 		l.disks[0] != efi.disks[0] && l.disks[0].holdsRoot()

@@ -382,10 +382,11 @@ func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error)
 	}
 
 	status := parseWipeStatus(out.Stdout)
-	switch {
-	case status.state == "refused", status.xname == m.Node.XName && status.uuid == m.UUID:
-		return status, nil // the right machine, or one that has refused this wipe
-	case status.xname == "" || status.uuid == "":
+	isPlannedMachine := status.xname == m.Node.XName && status.uuid == m.UUID
+	if isPlannedMachine || status.state == "refused" {
+		return status, nil
+	}
+	if status.xname == "" || status.uuid == "" {
 		return wipeStatus{}, lifecycle.Unavailable.Errorf("the machine does not report its xname and UUID")
 	}
 	return wipeStatus{}, lifecycle.Conflict.Errorf(

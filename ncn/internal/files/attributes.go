@@ -58,8 +58,8 @@ func parseAttributes(listing string) (all []attribute) {
 			all = append(all, attribute{file, name})
 		} else if root, ok := strings.CutPrefix(line, "unlisted "); ok {
 			all = append(all, attribute{file: root})
-		} else if at := strings.IndexByte(line, '"'); at >= 0 {
-			quoted, _ := strconv.QuotedPrefix(line[at:]) // no consent covers a name that cannot be read
+		} else if i := strings.IndexByte(line, '"'); i >= 0 {
+			quoted, _ := strconv.QuotedPrefix(line[i:]) // no consent covers a name that cannot be read
 			file, _ = strconv.Unquote(quoted)
 			file = path.Clean(file)
 		}
@@ -82,8 +82,8 @@ func (f Backup) checkLosesNoAttributes(listing string) error {
 			continue
 		}
 		root := a.file
-		if at := slices.IndexFunc(roots, func(root string) bool { return isBeneath(a.file, root) }); at >= 0 {
-			root = roots[at]
+		if i := slices.IndexFunc(roots, func(root string) bool { return isBeneath(a.file, root) }); i >= 0 {
+			root = roots[i]
 		}
 		if loss := AttributesLoss + ":/" + root; !slices.Contains(losses, loss) {
 			losses = append(losses, loss)

@@ -103,7 +103,7 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if f.Machine.BootID == "" {
+	if !f.Machine.WasReachable() {
 		return nil
 	}
 
@@ -200,7 +200,7 @@ func isEncryptedAndUnread(m backup.Manifest) bool { return m.Sealed != nil && le
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	summary := "copy " + strings.Join(f.backupPaths(), ", ") + " to " + f.Prefix + ", and read it back"
 	check := f.Machine.CheckSameBoot
-	if f.Machine.BootID == "" {
+	if !f.Machine.WasReachable() {
 		summary = "record the labels and the image of " + f.Machine.Node.Name + " in " + f.Prefix
 		check = f.Machine.CheckUnreachable
 	}
@@ -220,7 +220,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 		Done: f.IsComplete, Precondition: step.ChainChecks(check, step.ChainChecks(before...), f.checkOlderSource),
 		Do: func(ctx context.Context) error {
 			paths := f.backupPaths()
-			if f.Machine.BootID == "" {
+			if !f.Machine.WasReachable() {
 				paths = nil
 			}
 			if err := f.createAndVerify(ctx, paths); err != nil {

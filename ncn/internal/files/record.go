@@ -162,7 +162,7 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	stage := id.Mark.Stage
 	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
 	switch {
-	case id.Boot == "":
+	case !id.HasResponded():
 	case f.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
 	case stage == Restoring && !namesBackup(id.Mark.Source):
 		s.Ambiguity = "the node reports an interrupted restore, but not from one of its own backups"
@@ -189,7 +189,7 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 // isRebuildUnknownToStore reports whether the node is awaiting its restore while the store has been
 // replaced by an empty or outdated one.
 func (f Backup) isRebuildUnknownToStore(ctx context.Context, id machine.Identity, s State) bool {
-	if f.ReadRebuild == nil || id.Boot == "" || id.Installed == s.Last.Installation {
+	if f.ReadRebuild == nil || !id.HasResponded() || id.Installed == s.Last.Installation {
 		return false
 	}
 	installation, source := f.ReadRebuild(ctx)
@@ -202,13 +202,13 @@ func (f Backup) isRebuildUnknownToStore(ctx context.Context, id machine.Identity
 // not been restored since.
 func AwaitsRestore(id machine.Identity, backedUp string) bool {
 	isRestored := id.Mark.Stage == Returning || id.Mark.Stage == Restored
-	return backedUp != "" && id.Boot != "" && id.Installed != backedUp && !isRestored
+	return backedUp != "" && id.HasResponded() && id.Installed != backedUp && !isRestored
 }
 
 // recoverRecordFromPermit sets s.Last to the record in the node's permit if that is newer than
 // every backup, and reports whether it did.
 func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity, s *State) (bool, error) {
-	isRecorded := id.Boot != "" && id.Wiped == "" && id.Installed == s.Last.Installation
+	isRecorded := id.HasResponded() && id.Wiped == "" && id.Installed == s.Last.Installation
 	if f.ReadExtract == nil || isRecorded {
 		return false, nil
 	}
@@ -257,7 +257,7 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 		return s, nil
 	}
 
-	comparesFiles := !s.OnNode && f.Machine.BootID != ""
+	comparesFiles := !s.OnNode && f.Machine.WasReachable()
 	m, err := backup.LoadManifest(ctx, f.Store, s.Source, f.Options...)
 	needsEntries := comparesFiles && isEncryptedAndUnread(m)
 	archiveMayBeMissing := !slices.Contains(s.BackupPrefixes(), s.Source) // List omits such a backup

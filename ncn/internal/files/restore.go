@@ -150,7 +150,7 @@ func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
 // HasUnsavedCephFiles reports whether a storage node that was reinstalled but never restored still
 // has the Ceph daemons' files. No backup holds their latest state, and a wipe would remove them.
 func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Identity) (bool, error) {
-	isUnrestored := id.Boot != "" && id.Wiped == "" && !s.OnNode && s.Stage == ""
+	isUnrestored := id.HasResponded() && id.Wiped == "" && !s.OnNode && s.Stage == ""
 	if f.Machine.Node.Role != lifecycle.Storage || !isUnrestored {
 		return false, nil
 	}
@@ -217,7 +217,10 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	now, err := f.statEntries(ctx, m, manifestPaths(m))
-	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
+	if err != nil {
+		return false, err
+	}
+	return firstPathDifferingFromManifest(m, now) == "", nil
 }
 
 // restoreArchive restores the source backup, except for the paths in keep. It calls before after
@@ -329,7 +332,10 @@ func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
 				return false, nil
 			}
 			id, err := f.Machine.ReadVerifiedIdentity(ctx)
-			return err == nil && id.Mark.Stage != Returning, err
+			if err != nil {
+				return false, err
+			}
+			return id.Mark.Stage != Returning, nil
 		},
 		Do: func(ctx context.Context) error {
 			id, err := f.Machine.ReadVerifiedIdentity(ctx)

@@ -210,12 +210,12 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 // writeEntry writes one entry in a form that every tar supports: busybox ignores the names in pax
 // headers.
 func (u *unpackPlan) writeEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
-	at, moved := u.at[path.Clean(h.Name)]
+	name, moved := u.at[path.Clean(h.Name)]
 	if !moved {
 		return nil
 	}
 	to := &tar.Header{
-		Typeflag: h.Typeflag, Name: at, Linkname: h.Linkname, Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid,
+		Typeflag: h.Typeflag, Name: name, Linkname: h.Linkname, Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid,
 		ModTime: h.ModTime,
 		Format:  tar.FormatGNU,
 	}

@@ -53,6 +53,10 @@ type Mark struct {
 	Image string
 }
 
+// HasResponded reports whether the identity was read from a machine. An unreachable node has the
+// zero Identity.
+func (id Identity) HasResponded() bool { return id.Boot != "" }
+
 // InstalledAt returns the time of the installation, by the node's clock.
 func (id Identity) InstalledAt() time.Time {
 	seconds, _ := strconv.ParseFloat(cmp.Or(id.Born, id.Installed), 64)
@@ -63,10 +67,13 @@ func (id Identity) InstalledAt() time.Time {
 // node's address.
 func (m Machine) CheckReachable(ctx context.Context) error {
 	id, err := m.Inspect(ctx)
-	if err == nil && id.XName == "" && m.HasXName() { // its first boot has failed
+	if err != nil {
+		return err
+	}
+	if id.XName == "" && m.HasXName() { // its first boot has failed
 		return m.CheckXNameAndUUID(id)
 	}
-	return err
+	return nil
 }
 
 // CheckUnreachable returns an error if the node is reachable. It protects the node's files in a

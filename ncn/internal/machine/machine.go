@@ -31,6 +31,9 @@ type Machine struct {
 	Timeouts         step.Timeouts
 }
 
+// WasReachable reports whether the node responded during planning, so that its boot ID is known.
+func (m Machine) WasReachable() bool { return m.BootID != "" }
+
 // PollInterval returns the polling interval of most waits.
 func (m Machine) PollInterval() time.Duration { return cmp.Or(m.SitePollInterval, step.DefaultPoll) }
 

@@ -184,17 +184,17 @@ func (s *search) listManifests(ctx context.Context) (all []string, isConfigured 
 	s.fetch(ctx, kubeletConfig, manifestDir)
 	dropIns := slices.DeleteFunc(slices.Clone(s.read(ctx, s.kubeletFlags["config-dir"]).children),
 		func(name string) bool { return path.Ext(name) != ".conf" })
-	at := ""
+	configured := ""
 	for _, config := range append([]string{cmp.Or(s.kubeletFlags["config"], kubeletConfig)}, dropIns...) {
 		walk(s.read(ctx, config).data, func(key, value string) {
 			if key == "staticPodPath" && value != "" {
-				at = resolve(config, value)
+				configured = resolve(config, value)
 			}
 		})
 	}
-	at = cmp.Or(s.kubeletFlags["pod-manifest-path"], at)
+	configured = cmp.Or(s.kubeletFlags["pod-manifest-path"], configured)
 
-	dir := path.Clean(cmp.Or(at, manifestDir))
+	dir := path.Clean(cmp.Or(configured, manifestDir))
 	if s.read(ctx, dir).isFile {
 		all = append(all, dir)
 	}
@@ -204,7 +204,7 @@ func (s *search) listManifests(ctx context.Context) (all []string, isConfigured 
 		}
 	}
 	all = append(all, s.read(ctx, dir).children...)
-	return slices.DeleteFunc(all, func(name string) bool { return path.Base(name)[0] == '.' }), at != ""
+	return slices.DeleteFunc(all, func(name string) bool { return path.Base(name)[0] == '.' }), configured != ""
 }
 
 // isComponent reports whether a manifest is a kubeadm control plane component. That includes a copy
@@ -332,7 +332,8 @@ func (s *search) listConfiguration(ctx context.Context, source string, isReadOnl
 		return nil
 	}
 	mayBeConfig := isReadOnly || looksLikeConfig(source)
-	switch e := s.read(ctx, source); {
+	e := s.read(ctx, source)
+	switch {
 	case e.isFile && mayBeConfig:
 		return []string{source}
 	case configDir.MatchString(source):
@@ -402,9 +403,10 @@ func (s *search) keepDir(ctx context.Context, name string) {
 	if s.found.Files[name] != "" || s.isSupplied(name) || standardDir.MatchString(name) || s.Covers(name) {
 		return
 	}
-	switch e := s.read(ctx, name); {
+	e := s.read(ctx, name)
+	switch {
 	case !e.isDir:
-	case e.realPath == name, e.realPath == "/usr"+name: // /lib is a link on most systems
+	case e.realPath == name || e.realPath == "/usr"+name: // /lib is a link on most systems
 		s.found.Files[name] = Dir
 	case !s.found.Restores(name): // an empty directory must not take the place of the link
 		s.found.Files[name] = Link

@@ -64,9 +64,9 @@ func (p pod) isReadOnly(volume string) bool {
 func (c container) hostPath(name string) (onHost string, isMounted bool) {
 	onHost, longest := name, 0
 	for _, m := range c.Mounts {
-		if at := path.Clean(m.Path); m.source != "" && isUnder(name, at) && len(at) > longest {
-			onHost = path.Join(m.source, strings.TrimPrefix(name, at))
-			longest = len(at)
+		if target := path.Clean(m.Path); m.source != "" && isUnder(name, target) && len(target) > longest {
+			onHost = path.Join(m.source, strings.TrimPrefix(name, target))
+			longest = len(target)
 		}
 	}
 	return onHost, longest > 0

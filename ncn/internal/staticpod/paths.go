@@ -66,8 +66,10 @@ func looksLikeConfig(name string) bool {
 // IsConfiguration reports whether [Find] saves all files of a path that a static pod mounts.
 func IsConfiguration(name string) bool { return configDir.MatchString(name) }
 
-// IsOfSystem reports whether each installation creates its own version of a path.
-func IsOfSystem(name string) bool { return systemPath.MatchString(name) || sharedDir.MatchString(name) }
+// IsCreatedByInstallation reports whether each installation creates its own version of a path.
+func IsCreatedByInstallation(name string) bool {
+	return systemPath.MatchString(name) || sharedDir.MatchString(name)
+}
 
 // IsControlPlanePod reports whether kubeadm creates the static pod with that name.
 func IsControlPlanePod(pod string) bool { return component.MatchString(pod) }

@@ -55,10 +55,10 @@ func (r Report) Rescope(scope Scope) Report {
 
 // add inserts a location, unless the report already has its path.
 func (r *Report) add(l Location) {
-	at, exists := slices.BinarySearchFunc(r.Locations, l, func(a, b Location) int {
+	i, exists := slices.BinarySearchFunc(r.Locations, l, func(a, b Location) int {
 		return strings.Compare(a.Path, b.Path)
 	})
 	if !exists {
-		r.Locations = slices.Insert(r.Locations, at, l)
+		r.Locations = slices.Insert(r.Locations, i, l)
 	}
 }

@@ -48,21 +48,23 @@ func addDirectories(volumes, dirs []Volume) []Volume {
 // listStoreDirectories returns the data directories of Rook and Longhorn, given the CSI drivers in
 // use. Rook's other directories are found through its pods.
 func (q Query) listStoreDirectories(ctx context.Context, drivers []string) (dirs []Volume, err error) {
-	isReachable := q.Machine.BootID != ""
-	if isReachable && slices.ContainsFunc(drivers, isRookDriver) {
+	if q.Machine.WasReachable() && slices.ContainsFunc(drivers, isRookDriver) {
 		dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
 	}
 	if !slices.Contains(drivers, "driver.longhorn.io") {
 		return dirs, nil
 	}
 	disks, err := q.listLonghornDisks(ctx)
-	if isReachable {
+	if err != nil {
+		return nil, err
+	}
+	if q.Machine.WasReachable() {
 		disks = append(disks, longhornDir)
 	}
-	for _, at := range disks {
-		dirs = append(dirs, newStoreDirectory(path.Join("/", at, "replicas"), "Longhorn"))
+	for _, diskPath := range disks {
+		dirs = append(dirs, newStoreDirectory(path.Join("/", diskPath, "replicas"), "Longhorn"))
 	}
-	return dirs, err
+	return dirs, nil
 }
 
 func isRookDriver(name string) bool {
@@ -102,19 +104,26 @@ func (q Query) listPodDirectories(ctx context.Context, annotations map[string]st
 	pods = append(pods, listEvictedPods(annotations)...)
 	for _, p := range slices.DeleteFunc(pods, isNodeAgent) {
 		for _, name := range p.HostPaths {
-			switch {
-			case isWithin(name, rookDir):
+			if isWithin(name, rookDir) {
 				dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
-			case holdsNoData(name), p.IsMirror() && staticpod.IsConfiguration(name):
-			default:
-				dir := newDirectory(name, "the pod "+p.Namespace+"/"+p.Name)
-				dir.isInUse = p.Node != "" && !p.IsFinished()
-				dir.isPinned = p.IsMirror()
-				dirs = append(dirs, dir)
+				continue
 			}
+			if holdsNoData(name) || isStaticPodConfiguration(p, name) {
+				continue
+			}
+			dir := newDirectory(name, "the pod "+p.Namespace+"/"+p.Name)
+			dir.isInUse = p.Node != "" && !p.IsFinished()
+			dir.isPinned = p.IsMirror()
+			dirs = append(dirs, dir)
 		}
 	}
 	return dirs, nil
+}
+
+// isStaticPodConfiguration reports whether the backup saves a hostPath along with the static pod
+// that mounts it.
+func isStaticPodConfiguration(p kube.Pod, hostPath string) bool {
+	return p.IsMirror() && staticpod.IsConfiguration(hostPath)
 }
 
 // listPods returns the node's pods, and all unscheduled pods that have a hostPath. After a drain, a
@@ -125,7 +134,10 @@ func (q Query) listPods(ctx context.Context) ([]kube.Pod, error) {
 		return nil, err
 	}
 	unbound, err := jobscope.ReadOnceInPreview(ctx, q.listUnboundPods)
-	return slices.Concat(bound.Pods, []kube.Pod(unbound)), err
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(bound.Pods, []kube.Pod(unbound)), nil
 }
 
 // listEvictedPods returns a placeholder pod, without a node, for each hostPath that a drain
@@ -139,12 +151,16 @@ func listEvictedPods(annotations map[string]string) (pods []kube.Pod) {
 	return pods
 }
 
-// unboundPods are unscheduled pods that have a hostPath.
+// unboundPods are unscheduled pods that have a hostPath. They need their own type because a preview
+// caches reads by result type.
 type unboundPods []kube.Pod
 
 func (q Query) listUnboundPods(ctx context.Context) (unboundPods, error) {
 	pending, err := q.API.Pods(ctx, kube.PodQuery{Phase: kube.Pending})
-	return slices.DeleteFunc(pending.Pods, func(p kube.Pod) bool { return p.Node != "" || len(p.HostPaths) == 0 }), err
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(pending.Pods, func(p kube.Pod) bool { return p.Node != "" || len(p.HostPaths) == 0 }), nil
 }
 
 // isNodeAgent reports whether a pod is a DaemonSet pod or part of kubeadm's control plane. Such
@@ -165,11 +181,11 @@ func holdsNoData(name string) bool {
 		"/var/lib/kubelet", longhornDir, "/etc/kubernetes", "/etc/ssl", "/etc/pki", "/etc/ceph",
 		"/etc/iscsi", "/etc/selinux", "/etc/containers", "/etc/docker",
 	}
-	switch {
-	case findInnermost(trees, name) != "", name == "/var/lib/etcd", name == "/var/lib/spire":
+	if findInnermost(trees, name) != "" || name == "/var/lib/etcd" || name == "/var/lib/spire" {
 		return true
-	case isWithin(name, "/etc"):
-		return staticpod.IsOfSystem(name)
+	}
+	if isWithin(name, "/etc") {
+		return staticpod.IsCreatedByInstallation(name)
 	}
 	return isSystemPath(name)
 }

@@ -72,17 +72,17 @@ func (v Volume) IsRestored(f Fate) bool {
 func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 	if v.state == stateUnknown {
 		v.mounts = f.recordedMountPoints()
-		v.nested = slices.DeleteFunc(slices.Clone(v.mounts), func(at string) bool { return !isWithin(at, v.path) })
+		v.nested = slices.DeleteFunc(slices.Clone(v.mounts), func(target string) bool { return !isWithin(target, v.path) })
 	}
 	for _, name := range append([]string{v.path}, v.nested...) {
-		at := findInnermost(v.mounts, name)
-		if f.keeps(name, at) {
+		target := findInnermost(v.mounts, name)
+		if f.keeps(name, target) {
 			continue
 		}
 
 		loss = "loses its data at " + name
-		if at != "" && !f.ErasesAll {
-			loss += ", because the new system does not get the mount " + at
+		if target != "" && !f.ErasesAll {
+			loss += ", because the new system does not get the mount " + target
 		}
 		switch {
 		case v.state == stateUnknown && !v.isPinned && v.owner == "":
@@ -90,7 +90,7 @@ func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 		case v.state == stateUnknown:
 			return loss, "to keep the data, repair the node, or choose a backup that has it"
 		case v.mount.isRemote():
-			return "does not find its data, because the network file system at " + at + " is not mounted again",
+			return "does not find its data, because the network file system at " + target + " is not mounted again",
 				"check that the image or an action mounts it"
 		case f.isSkippedByRestore(name):
 			return loss, remedyMove

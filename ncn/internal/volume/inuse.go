@@ -7,7 +7,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
 
 // CheckUnused returns a Precondition error if a pod on the node uses a volume that overlaps one of
@@ -57,9 +56,10 @@ func findMounted(p kube.Pod, volumes []Volume, overlaps func(dir string) bool) s
 		}
 	}
 	for _, dir := range p.HostPaths {
-		switch {
-		case holdsNoData(dir), p.IsMirror() && staticpod.IsConfiguration(dir):
-		case overlaps(dir), slices.ContainsFunc(volumes, func(v Volume) bool { return v.Name == dir }):
+		if holdsNoData(dir) || isStaticPodConfiguration(p, dir) {
+			continue
+		}
+		if overlaps(dir) || slices.ContainsFunc(volumes, func(v Volume) bool { return v.Name == dir }) {
 			return dir
 		}
 	}

@@ -103,8 +103,8 @@ func parseLocations(listing string, expected int) (found []location) {
 			if word != stateDevice {
 				l.mount = mounts[findInnermost(targets, rest)]
 			}
-			l.nested = slices.DeleteFunc(slices.Clone(targets), func(at string) bool {
-				return at == rest || !isWithin(at, rest) || mounts[at].isVolatile() || mounts[at].isRemote()
+			l.nested = slices.DeleteFunc(slices.Clone(targets), func(target string) bool {
+				return target == rest || !isWithin(target, rest) || mounts[target].isVolatile() || mounts[target].isRemote()
 			})
 			found = append(found, l)
 			links = nil

@@ -81,7 +81,7 @@ func Find(ctx context.Context, q Query) ([]Volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.Machine.BootID != "" {
+	if q.Machine.WasReachable() {
 		if err := locate(ctx, q.Machine, volumes); err != nil {
 			return nil, err
 		}
@@ -148,7 +148,7 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 		if pv.mayBeOn(n) && !pv.isDiscarded() {
 			v := newVolume(pv.meta, pv.persistentVolume, n)
 			if v.driver != "" {
-				v.finalizers = slices.DeleteFunc(slices.Clone(object.Finalizers), isHarmlessFinalizer)
+				v.finalizers = slices.DeleteFunc(slices.Clone(object.Finalizers), isBuiltInFinalizer)
 			}
 			volumes = append(volumes, v)
 		}
@@ -178,9 +178,9 @@ func (q Query) readNodeMeta(ctx context.Context) (kube.Meta, error) {
 	return n.Meta, nil
 }
 
-// isHarmlessFinalizer reports whether a Node finalizer belongs to the Kubernetes garbage collector
+// isBuiltInFinalizer reports whether a Node finalizer belongs to the Kubernetes garbage collector
 // or to k3s.
-func isHarmlessFinalizer(name string) bool {
+func isBuiltInFinalizer(name string) bool {
 	return name == "orphan" || name == "foregroundDeletion" || name == "wrangler.cattle.io/node"
 }
 
