@@ -26,7 +26,7 @@ type BMC struct {
 	NetworkFirst bool         // a network boot needs no override
 	Earlier      power.Boot   // the override found during planning; zero if there was none
 
-	// IsLeftByFailedRun means that an earlier run may have left an override for Device.
+	// IsLeftByFailedRun is true if an earlier run may have left an override for Device.
 	IsLeftByFailedRun bool
 }
 
@@ -69,13 +69,13 @@ func (b BMC) IsOff(ctx context.Context) (bool, error) {
 	return b.HasPowerState(ctx, power.Off)
 }
 
-// CheckNotLocked refuses a BMC that is locked.
+// CheckNotLocked returns an error if the BMC is locked.
 func (b BMC) CheckNotLocked(ctx context.Context) error {
 	return b.Power.CheckWritePermitted(ctx, b.Address())
 }
 
-// CheckLogin refuses a BMC that cannot be queried, or that reports the node as off although it was
-// reachable during planning and still is.
+// CheckLogin returns an error if the BMC cannot be queried, or if it reports the node as off
+// although it was reachable during planning and still is.
 func (b BMC) CheckLogin(ctx context.Context) error {
 	isOff, err := b.HasPowerState(ctx, power.Off)
 	if err != nil {
@@ -89,8 +89,8 @@ func (b BMC) CheckLogin(ctx context.Context) error {
 	return nil
 }
 
-// CheckUsable refuses a BMC that rejects the login, does not support a boot override that the node
-// needs, or reports a running machine as off.
+// CheckUsable returns an error if the BMC rejects the login, does not support a boot override that
+// the node needs, or reports a running machine as off.
 func (b BMC) CheckUsable(ctx context.Context, isRunning bool) error {
 	state, err := b.Power.State(ctx, b.Address())
 	if err != nil {
@@ -127,20 +127,20 @@ func isDenied(err error) bool {
 	return kind == lifecycle.Denied || kind == lifecycle.Unauthenticated
 }
 
-// CheckOff refuses to arm a node that is on, because only the boot that this run triggers may erase
-// the node.
+// CheckOff returns an error if the node is on. A running node must not be armed (set to reinstall
+// at its next boot), because only the boot that this run triggers may erase it.
 func (b BMC) CheckOff(ctx context.Context) error {
 	off, err := b.IsOff(ctx)
 	if err != nil {
 		return err
 	}
 	if !off {
-		return lifecycle.Precondition.Errorf("the node is on again, and was not armed; make a new plan")
+		return lifecycle.Precondition.Errorf("the node is on again, so it was not armed; make a new plan")
 	}
 	return nil
 }
 
-// VerifyBelongsToNode checks that the BMC belongs to an unreachable node (I2), and reports whether
+// VerifyBelongsToNode checks that the BMC belongs to an unreachable node (I2) and reports whether
 // the board's DMI UUID still equals known. An unknown board is accepted as a replacement if the
 // machine is off, or if all other nodes respond with different UUIDs.
 func (b BMC) VerifyBelongsToNode(
@@ -191,7 +191,7 @@ func (b BMC) VerifyBelongsToNode(
 	return false, nil
 }
 
-// IdentifyUnreachableNodeStep checks that the node is still unreachable, and repeats
+// IdentifyUnreachableNodeStep checks that the node is still unreachable and repeats
 // VerifyBelongsToNode.
 func (b BMC) IdentifyUnreachableNodeStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
 	return lifecycle.Step{

@@ -33,14 +33,14 @@ type HostKeyChange struct {
 
 const verifyKeyAdvice = "compare the key with the node's console, and add it to the known hosts if it matches"
 
-// CheckHostKeySource refuses a source that does not vouch for the node's current host key, because
-// it would not vouch for the new one either. id is the node's current identity.
+// CheckHostKeySource returns an error if the source does not vouch for the node's current host key,
+// because it would not vouch for the new one either. id is the node's current identity.
 func CheckHostKeySource(
 	ctx context.Context, source string, installer Installer, m machine.Machine, id machine.Identity,
 ) error {
 	refuse := func(problem, advice string) error {
 		return lifecycle.Precondition.Errorf(
-			"%s, so the key of a new installation would be refused; %s, or use the host key source %s", problem, advice,
+			"%s, so the key of a new installation would be rejected; %s, or use the host key source %s", problem, advice,
 			HostKeyFirstBoot)
 	}
 	if source == HostKeyCA && !id.Certified {
@@ -115,7 +115,7 @@ func (r *Restart) inspectWithNewKey(ctx context.Context, cmd lifecycle.Command) 
 	return id, err
 }
 
-// checkMachineIdentity refuses any machine other than the planned one.
+// checkMachineIdentity returns an error unless id belongs to the planned machine.
 func (r *Restart) checkMachineIdentity(id machine.Identity) error {
 	if err := r.Machine.CheckXNameAndUUID(id); err != nil {
 		return err
@@ -125,7 +125,7 @@ func (r *Restart) checkMachineIdentity(id machine.Identity) error {
 	}
 	if want := r.expectedUUID(); want != "" && id.UUID != want {
 		return lifecycle.Precondition.Errorf(
-			"the machine with the new host key %s has the DMI UUID %q, and the node had %s; if the board was "+
+			"the machine with the new host key %s has the DMI UUID %q, but the node had %s; if the board was "+
 				"replaced, %s",
 			SSHKeyFingerprint(id.HostKey), id.UUID, want, verifyKeyAdvice)
 	}
@@ -134,7 +134,7 @@ func (r *Restart) checkMachineIdentity(id machine.Identity) error {
 
 func (r *Restart) expectedUUID() string { return cmp.Or(r.seen.uuid, r.HostKey.UUID) }
 
-// storeHostKey stores the key of the connection that reported id, and records both fingerprints.
+// storeHostKey stores the key of the connection that reported id and records both fingerprints.
 func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 	remark := fmt.Sprintf("host key %s, was %s", cmp.Or(SSHKeyFingerprint(id.HostKey), "unknown"),
 		cmp.Or(r.HostKey.Old, "unknown"))

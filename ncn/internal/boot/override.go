@@ -91,7 +91,7 @@ func (b BMC) restoreOverride(ctx context.Context, earlier power.Boot) error {
 }
 
 // TestBootOverrideStep sets a boot override as a test, and then undoes it. Pass the next step's
-// checks as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or
+// checks as before, so that a plan that fails them writes nothing to the BMC. id is "bmc-check" or
 // "bmc-recheck".
 func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
 	return lifecycle.Step{

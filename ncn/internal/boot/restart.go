@@ -29,7 +29,7 @@ type Installer interface {
 	AnnouncedKeys(context.Context) ([]string, error)
 }
 
-// Restart turns a node off and on, and waits for it to boot. To wait for a boot that installs
+// Restart turns a node off and on and waits for it to boot. To wait for a boot that installs
 // nothing, only Machine and Timeout need to be set.
 type Restart struct {
 	Machine    machine.Machine
@@ -42,7 +42,7 @@ type Restart struct {
 	// request and is still running.
 	MayCutPower step.Check
 
-	// IsUnverified means that the BMC is not known to control this node. After cutting the power at
+	// IsUnverified is true if the BMC is not known to control this node. After cutting the power at
 	// the end of a shutdown, the run then verifies that the other nodes in Inventory are still up,
 	// except those that a run has taken out of service.
 	IsUnverified bool
@@ -58,7 +58,7 @@ type Restart struct {
 	Image     machine.Image  // expected image; empty means any
 	FromDisk  bool           // the node must boot from its disks again
 	Installs  bool           // the wiped system must not start again
-	MustErase bool           // no wipe marked the old system, so the boot parameters must show it was erased
+	MustErase bool           // no wipe marked the old installation, so the boot parameters must show it was erased
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
 	// These fields apply to an installation that is not preceded by a wipe.
@@ -85,7 +85,7 @@ type preShutdownState struct {
 	fetched    *int64 // result of Installer.LastFetch before the power-on
 }
 
-// ShutdownStep asks the system to shut down, and cuts the power after 5 minutes.
+// ShutdownStep asks the system to shut down and cuts the power after 5 minutes.
 func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s := r.CutPowerStep(before...)
 	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes" +
@@ -142,7 +142,7 @@ func (r *Restart) shutDownByCommand(ctx context.Context) error {
 		err = r.endBoot(ctx, "ncn.poweroff", id.Boot)
 	}
 	if err != nil {
-		return fmt.Errorf("neither the BMC nor a command can shut the node down, and its power is not cut: %w", err)
+		return fmt.Errorf("neither the BMC nor a command can shut the node down, and its power was not cut: %w", err)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err := step.ChainChecks(r.MayCutPower, step.CheckInterrupted)(ctx); err != nil {
-		return fmt.Errorf("the node has not shut down, and its power is not cut: %w", err)
+		return fmt.Errorf("the node has not shut down, but its power was not cut: %w", err)
 	}
 	return nil
 }

@@ -131,7 +131,7 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 				stepid.HostKey) {
 				return r.waitForNewBoot(ctx, timeout, r.storeHostKey)
 			}
-			// The run has already waited, and reports the failure itself. Still try to store the
+			// The run has already waited and reports the failure itself. Still try to store the
 			// key, because a repair needs it even if cloud-init never finishes.
 			id, why, err := r.inspectNewBoot(ctx)
 			isOnNewBoot := err == nil && why == ""
@@ -150,7 +150,7 @@ func (r *Restart) mayHaveInstalled(ctx context.Context) bool {
 	return step.Succeeded(ctx, stepid.PowerOn)
 }
 
-// waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its
+// waitForNewBoot waits until the planned machine has finished a new boot and calls use with its
 // identity.
 func (r *Restart) waitForNewBoot(
 	ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error,
@@ -215,7 +215,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	return id, "", nil
 }
 
-// checkBootedPlannedSystem refuses a system other than the planned one.
+// checkBootedPlannedSystem returns an error unless the node has booted the planned installation.
 func (r *Restart) checkBootedPlannedSystem(ctx context.Context, id machine.Identity) error {
 	if id.Wiped != "" && r.Installs {
 		advice := ", perhaps because it was disarmed: rebuild it again"

@@ -116,8 +116,8 @@ func (b BMC) readUUID(ctx context.Context) (string, error) {
 	return uuid, err
 }
 
-// checkNotShared refuses a BMC address that another node also has. The exception is a chassis
-// controller that addresses its machines by name, which shows in their different UUIDs.
+// checkNotShared returns an error if another node has the same BMC address. The exception is a
+// chassis controller that addresses its machines by name, which shows in their different UUIDs.
 func (b BMC) checkNotShared(ctx context.Context, peers []lifecycle.Node, uuid string) error {
 	for _, peer := range peers {
 		if peer.BMC != b.Machine.Node.BMC {

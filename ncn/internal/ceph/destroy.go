@@ -12,7 +12,7 @@ import (
 )
 
 // OSDDestroyer provides the steps of a rebuild that destroys the OSDs in Host.Destroyed. The OSDs
-// are erased by the node's armed boot.
+// are erased by the node's next boot, which is armed (set to reinstall the node).
 type OSDDestroyer struct {
 	Host  Host
 	Wiper disk.Wiper
@@ -35,7 +35,7 @@ func (d OSDDestroyer) CheckNoUnplannedOSDs(ctx context.Context) error {
 	}
 	isUnplanned := func(osd int) bool { return !slices.Contains(d.Host.Destroyed.All, osd) }
 	if slices.ContainsFunc(osds, isUnplanned) {
-		return lifecycle.Precondition.Errorf("the disks have the OSDs %v, and had %v when the plan was made; "+
+		return lifecycle.Precondition.Errorf("the disks have the OSDs %v, but had %v when the plan was made; "+
 			"make a new plan", osds, d.Host.Destroyed.All)
 	}
 	return nil

@@ -17,9 +17,9 @@ type Host struct {
 	Machine machine.Machine
 	// Destroyed are the OSDs that the plan destroys, or nil.
 	Destroyed *OSDs
-	// Reinstalls means that the plan boots a new system before it returns the node to Ceph.
+	// Reinstalls is true if the plan boots a new installation before it returns the node to Ceph.
 	Reinstalls bool
-	// LacksFiles means that the node was missing its files at planning time, so Ceph could not
+	// LacksFiles is true if the node was missing its files at planning time, so Ceph could not
 	// start on it.
 	LacksFiles bool
 	// Services and Registry are copied from ncn.CephLayout.
@@ -109,8 +109,8 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 			Help:    "Run ceph orch ps and ceph health detail, then the post-rebuild operation.",
 			Done: func(ctx context.Context) (bool, error) {
 				if h.Reinstalls && !step.WasBegunWithoutResult(ctx) {
-					// The new system has no daemons yet, but a node with neither a monitor nor OSDs
-					// would pass the status check.
+					// The new installation has no daemons yet, but a node with neither a monitor
+					// nor OSDs would pass the status check.
 					return false, nil
 				}
 				return h.newStatusCheck(h.areDaemonsRunning)(ctx)

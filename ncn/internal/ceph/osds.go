@@ -23,7 +23,7 @@ type OSDs struct {
 	FSID string `json:"fsid"` // ID of the Ceph cluster
 	All  []int  `json:"all"`
 	In   []int  `json:"in,omitempty"` // the OSDs that are marked in
-	// ReducesRedundancy means that Ceph cannot move the data first. The OSDs are down, and their
+	// ReducesRedundancy is true if Ceph cannot move the data first. The OSDs are down, and their
 	// data is one copy short until Ceph has backfilled the new OSDs.
 	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
 }

@@ -39,7 +39,7 @@ type Member struct {
 type Etcd struct {
 	Cluster etcd.Cluster
 	// Peers returns the masters' peer URLs, by name. If it is nil, members are identified by name
-	// only, and a new system is expected to add its own member, as kubeadm does.
+	// only, and a new installation is expected to add its own member, as kubeadm does.
 	Peers     func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
 	Inventory lifecycle.Inventory
 	Machine   machine.Machine
@@ -253,7 +253,8 @@ func (c cancelableCluster) Remove(ctx context.Context, id uint64) error {
 	return step.TryDisruption(ctx, func() error { return c.Cluster.Remove(ctx, id) })
 }
 
-// CheckMemberRemoved refuses to erase a voting etcd member.
+// CheckMemberRemoved returns an error if the node is still a voting etcd member, which must not be
+// erased.
 func (e Etcd) CheckMemberRemoved(ctx context.Context) error {
 	members, err := e.Cluster.Members(ctx)
 	if err != nil {
@@ -379,7 +380,7 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 }
 
 // rejoinEtcd adds the node back to the cluster and restarts etcd. The node must still be running
-// its old system.
+// its old installation.
 func (e Etcd) rejoinEtcd(ctx context.Context) error {
 	if err := e.Machine.CheckSameBoot(ctx); err != nil {
 		return err

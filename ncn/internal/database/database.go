@@ -63,7 +63,7 @@ func waitUntil(ctx context.Context, o options, what, hint string, cond condition
 	return err
 }
 
-// joinReasons joins the first five reasons into one line, and counts the rest.
+// joinReasons joins the first five reasons into one line and counts the rest.
 func joinReasons(reasons []string) string {
 	const shown = 5
 	if n := len(reasons) - shown; n > 0 {

@@ -173,7 +173,7 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	return groups
 }
 
-// countHealthyEtcdPods counts a cluster's healthy or exempt members, and describes the others.
+// countHealthyEtcdPods counts a cluster's healthy or exempt members and describes the others.
 func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
 	isOnExemptNode := func(p kube.Pod) bool { return exempt.matchesNode(p.Node) }
 	mayMissOne := exempt.unschedulable && !slices.ContainsFunc(pods, isOnExemptNode)

@@ -190,7 +190,7 @@ func TestPostgres(t *testing.T) {
 		},
 		"negative position": {publishes(1, map[string]any{"xlog_location": -1}), "a position is negative"},
 		"old timeline": {
-			publishes(1, map[string]any{"timeline": 6}), "cray-sls-postgres-1 is on timeline 6, and the leader on 7",
+			publishes(1, map[string]any{"timeline": 6}), "cray-sls-postgres-1 is on timeline 6, but the leader is on 7",
 		},
 		"unknown timeline": {publishes(1, map[string]any{"timeline": nil}), "cray-sls-postgres-1 is on timeline 0"},
 		"no timelines": {func(s *workerSite) {

@@ -70,7 +70,7 @@ type switchover struct {
 	requests map[string]int // number of requests sent, for each cluster whose leader was on the node
 }
 
-// requestAndCheckSwitchovers requests the missing switchovers, and reports whether all are
+// requestAndCheckSwitchovers requests the missing switchovers and reports whether all are
 // complete.
 func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, string, error) {
 	clusters, nodes, err := listPostgresAndNodes(ctx, s.api, s.node)
@@ -96,7 +96,7 @@ func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, strin
 	return len(pending) == 0, joinReasons(pending), nil
 }
 
-// requestSwitchover requests a switchover unless one is pending, and returns the reason to wait.
+// requestSwitchover requests a switchover unless one is pending and returns the reason to wait.
 func (s switchover) requestSwitchover(ctx context.Context, c pgCluster, nodes map[string]kube.Node) (string, error) {
 	sent := s.requests[c.String()]
 	s.requests[c.String()] = sent

@@ -4,7 +4,7 @@ package disk
 type Contents struct {
 	Mounts []Mount `json:"mounts,omitempty"` // mounts on non-system disks
 	Survey Survey  `json:"survey,omitzero"`
-	// WasRead means that Mounts and Survey are complete, and may replace those in the last backup.
+	// WasRead is true if Mounts and Survey are complete, and may replace those in the last backup.
 	WasRead bool `json:"wasRead,omitempty"`
 }
 
@@ -15,7 +15,7 @@ func NewContents(devices []Device, pending []Mount) Contents {
 }
 
 // KeptMounts returns the mounts that are not on the erased disks, split into data, which the new
-// system mounts, and the old system's state.
+// system mounts, and the old installation's state.
 func (c Contents) KeptMounts(erased []string) (data, state []Mount) {
 	for _, m := range c.Mounts {
 		switch {

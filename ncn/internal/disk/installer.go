@@ -9,7 +9,7 @@ import (
 
 // This file selects the disks for an installer that erases them itself.
 
-// ChoiceError means that an operator must name the disks to erase.
+// ChoiceError is returned if an operator must name the disks to erase.
 type ChoiceError struct {
 	Reason     string
 	Candidates []string // IDs
@@ -89,7 +89,7 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 		found := findDisks(disks, id)
 		if len(found) != 1 {
 			return nil, &ChoiceError{
-				Reason:     fmt.Sprintf("%d disks have the ID %s, want exactly one", len(found), id),
+				Reason:     fmt.Sprintf("%d disks have the ID %s, but it must match exactly one", len(found), id),
 				Candidates: idsOf(disks),
 			}
 		}

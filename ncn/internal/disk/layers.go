@@ -113,7 +113,7 @@ func (l *layer) redundantLevel() string {
 	return ""
 }
 
-// describeRedundancy describes the redundant arrays at or beneath the layer, and reports whether
+// describeRedundancy describes the redundant arrays at or beneath the layer and reports whether
 // every disk holds a full copy of the layer.
 func (l *layer) describeRedundancy() (description string, isMirror bool) {
 	var arrays []string

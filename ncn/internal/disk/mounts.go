@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Mount is a mounted file system. A new system must remount the file systems on kept disks.
+// Mount is a mounted file system. A new installation must remount the file systems on kept disks.
 // Otherwise local volumes would start out empty, on a disk that the next rebuild erases.
 type Mount struct {
 	Target  string   `json:"target"`
@@ -56,7 +56,7 @@ func (m Mount) HasStateAndData() bool {
 	return !m.HasOnlyState() && slices.ContainsFunc(stateDirs, func(dir string) bool { return isWithin(dir, m.Target) })
 }
 
-// IsData reports whether the mount holds only data, so that a new system can reuse it.
+// IsData reports whether the mount holds only data, so that a new installation can reuse it.
 func (m Mount) IsData() bool { return !m.HasOnlyState() && !m.HasStateAndData() }
 
 // isTransient reports whether the mount belongs to a pod or to removable media.
@@ -250,8 +250,8 @@ func MergeMounts(recorded, present []Mount) []Mount {
 // system that cannot be mounted.
 const MountLoss = "mount"
 
-// MountSteps returns the step that mounts the file systems on a new system, or nil if there are
-// none. The step skips a file system that fails to mount if its mount point is in dispensable.
+// MountSteps returns the step that mounts the file systems on a new installation, or nil if there
+// are none. The step skips a file system that fails to mount if its mount point is in dispensable.
 func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifecycle.Step {
 	if len(mounts) == 0 {
 		return nil

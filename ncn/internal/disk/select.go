@@ -1,4 +1,7 @@
-// Package disk selects the disks that a wipe erases (I3), and erases them once (I5).
+// Package disk selects and erases the disks of a wipe. The plan lists them by stable ID, and they
+// are compared again before the wipe (I3). A second wipe on the same boot does nothing (I5).
+//
+// A node is armed if it is set to reinstall itself at its next boot, which also erases disks.
 package disk
 
 import (
@@ -402,7 +405,7 @@ func (s *Selection) addWipeTarget(own Layout, d *Device, disk Disk) error {
 	return nil
 }
 
-// addResourcesToRelease checks one device on a disk, and adds the mounts, volume groups, arrays and
+// addResourcesToRelease checks one device on a disk and adds the mounts, volume groups, arrays and
 // LUKS containers that the wipe must release.
 func (s *Selection) addResourcesToRelease(own Layout, disk Disk, d *Device) error {
 	if d.Mountpoint != "" && !slices.Contains(own.Mounts, d.Mountpoint) {

@@ -61,7 +61,7 @@ func NewSurvey(devices []Device) (s Survey) {
 	return s
 }
 
-// sortAndNumber sorts the data, and numbers duplicate names to make them unique. Duplicates lose
+// sortAndNumber sorts the data and numbers duplicate names to make them unique. Duplicates lose
 // their Path, because a backup captures only one of two file systems at the same mount point.
 func sortAndNumber(data []Content) {
 	slices.SortStableFunc(data, func(a, b Content) int {
@@ -99,7 +99,7 @@ func (l *layer) listContent() []Content {
 		return []Content{l.newMountedContent("file system", whole[data])}
 	case mixed >= 0 && !slices.ContainsFunc(l.disks, (*Device).holdsRoot):
 		c := l.newMountedContent("file system", mounts[mixed])
-		c.Path = "" // restoring all of /var would break the new system
+		c.Path = "" // restoring all of /var would break the new installation
 		return []Content{c}
 	case len(whole) > 0, slices.ContainsFunc(mounts, func(m Mount) bool { return m.isSubvolume && !m.IsData() }):
 		return l.listSubvolumes(mounts)

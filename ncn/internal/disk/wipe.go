@@ -54,7 +54,7 @@ func (w Wiper) CheckDisksUnchanged(ctx context.Context) error {
 	return err
 }
 
-// recheckDisksAndDigest lists and selects the disks again, and returns the digest of the listing,
+// recheckDisksAndDigest lists and selects the disks again and returns the digest of the listing,
 // or an error if the selection differs from the plan. It updates the device names in w.Selection.
 func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err error) {
 	devices, digest, err := ListBlockDevices(ctx, w.Machine)
@@ -113,7 +113,7 @@ func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 		Selection{WipeTargets: now.WipeTargets, System: now.System})
 }
 
-// wipeDisks starts the wipe on the node, and waits until it has ended.
+// wipeDisks starts the wipe on the node and waits until it has ended.
 func (w Wiper) wipeDisks(ctx context.Context) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
@@ -175,7 +175,7 @@ func (w Wiper) wrapAsUnknownOutcome(err error) error {
 	if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
 		return err
 	}
-	return lifecycle.Unknown.Errorf("the wipe was started, and its result is unknown: %w", err)
+	return lifecycle.Unknown.Errorf("the wipe was started, but its result is unknown: %w", err)
 }
 
 // buildScriptInput returns the standard input of wipe-start.sh.
@@ -212,13 +212,13 @@ func (w Wiper) buildScriptInput(digest string, targets []Disk) string {
 	for _, d := range targets {
 		line("disk", d.Name)
 	}
-	// The digest must come last. The node refuses input without it, so truncated input erases
+	// The digest must come last. The node rejects input without it, so truncated input erases
 	// nothing.
 	line("digest", digest)
 	return b.String()
 }
 
-// waitForCompletion waits until the wipe has ended, and returns its error.
+// waitForCompletion waits until the wipe has ended and returns its error.
 func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 	wasDead, poll := false, w.statusPoller(token)
 	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.SitePollInterval, time.Second),
@@ -231,7 +231,7 @@ func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 			case status.state == "done":
 				return true, "", nil
 			case status.state == "refused":
-				return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s",
+				return false, "", lifecycle.Precondition.Errorf("the node refused and erased nothing: %s",
 					status.detail)
 			case status.state == "failed":
 				return false, "", lifecycle.Internal.Errorf("the wipe stopped: %s; %s; see %s on the node",
@@ -274,7 +274,7 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 // waitForReliableStatus returns the status of the wipe. It retries until the node responds, because
 // a wipe can keep running after the connection drops.
 //
-// If the step had already begun, its start command may still be in transit, so the wipe counts as
+// If the step had already started, its start command may still be in transit, so the wipe counts as
 // absent only after two consecutive polls. Between those polls, a new owner fences the node against
 // commands from earlier owners, which could otherwise arrive after the run has ended.
 func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (status wipeStatus, err error) {
@@ -390,7 +390,7 @@ func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error)
 		return wipeStatus{}, lifecycle.Unavailable.Errorf("the machine does not report its xname and UUID")
 	}
 	return wipeStatus{}, lifecycle.Conflict.Errorf(
-		"another machine responds as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+
+		"another machine responds as %s: it is %s with UUID %s, but the plan is for %s with UUID %s; "+
 			"use the console to find the right one, and check /run/lifecycle/wipe/%s there before doing "+
 			"anything else to it",
 		m.Node.Name, status.xname, status.uuid, m.Node.XName, m.UUID, token)

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// This file finds the extended attributes of a node's files, which backups do not preserve (I24).
-// They include ACLs and file capabilities; see xattr(7).
+// This file finds the extended attributes of a node's files, which backups do not preserve. Such a
+// loss requires explicit consent (I24). They include ACLs and file capabilities; see xattr(7).
 
 // AttributesLoss is the kind of loss that an operator accepts to add a path to
 // Backup.MayLoseAttributes.

@@ -1,4 +1,6 @@
-// Package files backs up the irreplaceable files of a node, and restores them (I4, I18).
+// Package files backs up the irreplaceable files of a node and restores them. Nothing is erased
+// before its backup has been read back (I4), and the newest files of a reachable node are always on
+// the node or in a backup (I18).
 package files
 
 import (
@@ -22,7 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// Backup creates a plan's backup, and restores the node's files.
+// Backup creates a plan's backup and restores the node's files.
 type Backup struct {
 	Machine machine.Machine // BootID is empty if the node is unreachable
 	Store   backup.Store
@@ -35,9 +37,9 @@ type Backup struct {
 	Record          Record      // record of the new backup
 	// Source names the files that the plan restores: Prefix, another backup, None or Current.
 	Source string
-	// HasExplicitSource means that the caller chose Source.
+	// HasExplicitSource is true if the caller chose Source.
 	HasExplicitSource bool
-	// Installs means that the restore is for an installation that is missing its files.
+	// Installs is true if the restore is for an installation that is missing its files.
 	Installs bool
 	// Kept are the mount points of kept disks, relative to /. Their files are not restored, because
 	// they are at least as new as those in any backup.
@@ -48,9 +50,10 @@ type Backup struct {
 	MayLoseAttributes []string
 	// Disposable are the patterns that the scan for unsaved files skips.
 	Disposable []string
-	// RefusesKeys means that the encryption keys for Secrets must not be written to the store.
+	// RefusesKeys is true if the encryption keys for Secrets must not be written to the store.
 	RefusesKeys bool
-	// ReadExtract returns the record in the node's newest permit, or the zero value. It may be nil.
+	// ReadExtract returns the record in the node's newest reinstall permit, or the zero value. It
+	// may be nil.
 	ReadExtract func(context.Context) (Extract, error)
 	// ReadRebuild returns, from the lock table, the installation that an unfinished rebuild is
 	// replacing and the backup that holds its files. Both are empty if unknown. It may be nil.
@@ -315,7 +318,7 @@ func (f Backup) IsRecordOnly(ctx context.Context, prefix string) bool {
 	return err == nil && m.Partial && m.IsEmpty()
 }
 
-// streamTarFromNode writes a tar archive of the node's files, and returns the paths that do not
+// streamTarFromNode writes a tar archive of the node's files and returns the paths that do not
 // exist on the node.
 func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
 	if paths == nil {

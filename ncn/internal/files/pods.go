@@ -34,7 +34,7 @@ func recordOf(m backup.Manifest) (r Record) {
 	return r
 }
 
-// withoutNewDefaults returns m without the old image's files that the new system has its own
+// withoutNewDefaults returns m without the old image's files that the new installation has its own
 // version of. It also drops a pod directory that already exists, unless that contains restored
 // files, which its mode may protect.
 func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (backup.Manifest, error) {

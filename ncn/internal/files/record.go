@@ -29,7 +29,7 @@ const (
 
 // The stages that mark-files.sh records on an installation.
 const (
-	Restoring = "restoring" // a restore has begun
+	Restoring = "restoring" // a restore has started
 	Returning = "returning" // the installation has its files, but is not back in service
 	Restored  = "restored"
 )
@@ -69,8 +69,9 @@ type Record struct {
 	Mirror int        `json:"mirror,omitempty"` // the number of disks in the mirror that it requested
 }
 
-// Extract is the copy of a record that is stored in a permit. Backups can disappear, for example
-// through a bucket's expiration rule, and an older record must then not be mistaken for the newest.
+// Extract is the copy of a record that is stored in a reinstall permit. Backups can disappear, for
+// example through a bucket's expiration rule, and an older record must then not be mistaken for the
+// newest.
 type Extract struct {
 	Prefix string `json:"prefix"` // the backup that holds the record
 	Record
@@ -98,7 +99,7 @@ func (f Backup) ReadRecord(ctx context.Context, source string) (Record, error) {
 	return recordOf(m), err
 }
 
-// State describes where a node's files are (I18).
+// State describes where a node's files are, so that a plan never loses the newest ones (I18).
 type State struct {
 	Backups []backup.Summary // newest first
 	Last    Record           // from the newest readable backup
@@ -205,8 +206,8 @@ func AwaitsRestore(id machine.Identity, backedUp string) bool {
 	return backedUp != "" && id.HasResponded() && id.Installed != backedUp && !isRestored
 }
 
-// recoverRecordFromPermit sets s.Last to the record in the node's permit if that is newer than
-// every backup, and reports whether it did.
+// recoverRecordFromPermit sets s.Last to the record in the node's reinstall permit if that is newer
+// than every backup, and reports whether it did.
 func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity, s *State) (bool, error) {
 	isRecorded := id.HasResponded() && id.Wiped == "" && id.Installed == s.Last.Installation
 	if f.ReadExtract == nil || isRecorded {

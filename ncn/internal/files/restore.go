@@ -256,7 +256,8 @@ func (f Backup) restoreArchive(
 		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeRestoreChanges(m, had))
 		err = f.unpackOnNode(ctx, tar, m)
 		if errors.Is(err, lifecycle.Unknown) {
-			// The script may have finished although its result was lost, so check the files (I9).
+			// The script may have finished although its result was lost, so check the files instead
+			// of running it again (I9).
 			now, statErr := f.statEntries(ctx, m, manifestPaths(m))
 			if statErr == nil && firstPathDifferingFromManifest(m, now) == "" {
 				return nil

@@ -45,7 +45,7 @@ func withProgress(ctx context.Context, r io.Reader) io.Reader {
 	return io.TeeReader(r, progressWriter{ctx, io.Discard})
 }
 
-// examineFiles runs a script that reads files on the node, and returns its output.
+// examineFiles runs a script that reads files on the node and returns its output.
 func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifecycle.Command) (string, error) {
 	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 		cmd.Stdout = progressWriter{ctx, cmd.Stdout}
@@ -95,8 +95,9 @@ type verifiedBackup struct {
 	objects  []backup.Object // as listed before the archive was read
 }
 
-// ReadBack verifies the backup at prefix (I4), and returns its manifest with all entries. A run
-// reads the archive only once, unless the run is resumed or the backup changes in the store.
+// ReadBack verifies the backup at prefix and returns its manifest with all entries. Nothing may be
+// erased before this has succeeded (I4). A run reads the archive only once, unless the run is
+// resumed or the backup changes in the store.
 func (f Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest, err error) {
 	objects, err := f.Store.List(ctx, prefix+"/")
 	if err != nil {

@@ -48,13 +48,13 @@ type Mark struct {
 	Stage  string
 	Source string // where the files came from
 	// Image is the image that was installed, if known. The kernel command line is not reliable for
-	// this, because a boot that keeps the disks starts the old system with the new image's
+	// this, because a boot that keeps the disks starts the old installation with the new image's
 	// parameters.
 	Image string
 }
 
-// HasResponded reports whether the identity was read from a machine. An unreachable node has the
-// zero Identity.
+// HasResponded reports whether the identity was read from a machine. It is false for an unreachable
+// node.
 func (id Identity) HasResponded() bool { return id.Boot != "" }
 
 // InstalledAt returns the time of the installation, by the node's clock.
@@ -208,9 +208,10 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	return id, cmdline, nil
 }
 
-// CheckXNameAndUUID refuses any machine other than the planned one. The runner has already checked
-// the host key. This function compares the xname and the DMI UUID, which are independent of the key
-// and of each other (I2). Without an xname or an identity file, only the UUID is compared.
+// CheckXNameAndUUID returns an error unless id belongs to the planned machine. The runner has
+// already checked the host key. This function compares the xname and the DMI UUID, which are
+// independent of the key and of each other (I2). Without an xname or an identity file, only the
+// UUID is compared.
 func (m Machine) CheckXNameAndUUID(id Identity) error {
 	isIncomplete := id.XName == "" || id.UUID == ""
 	switch {
@@ -220,12 +221,12 @@ func (m Machine) CheckXNameAndUUID(id Identity) error {
 			m.IdentityFile)
 	case m.HasXName() && id.XName != m.Node.XName:
 		return lifecycle.Precondition.Errorf(
-			"the machine that responds as %s says that it is %s, and the inventory has %s; look for a swapped cable "+
+			"the machine that responds as %s says that it is %s, but the inventory has %s; look for a swapped cable "+
 				"or a reused address",
 			m.Node.Name, id.XName, m.Node.XName)
 	case m.UUID != "" && id.UUID != m.UUID:
 		return lifecycle.Precondition.Errorf(
-			"the machine's DMI UUID is %s, and the plan has %s; if the board was replaced, make a new plan",
+			"the machine's DMI UUID is %s, but the plan has %s; if the board was replaced, make a new plan",
 			id.UUID, m.UUID)
 	}
 	return nil

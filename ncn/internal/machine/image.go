@@ -25,5 +25,5 @@ type Booted struct {
 	FromNetwork bool
 	Image       Image
 	System      string // the installation's location on the node's disks
-	Installs    bool   // the boot was armed
+	Installs    bool   // the boot was armed, that is, set to reinstall the node
 }

@@ -1,4 +1,4 @@
-// Package machine runs scripts on a node, and checks that the right machine responds (I2).
+// Package machine runs scripts on a node and checks that the right machine responds (I2).
 package machine
 
 import (
@@ -44,7 +44,7 @@ func (m Machine) Peer(node lifecycle.Node) Machine {
 	return m
 }
 
-// Run runs a command, and adds advice to its error.
+// Run runs a command and adds advice to its error.
 func (m Machine) Run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	out, err := m.Exec.Run(ctx, m.Node, cmd)
 	return out, m.addAdviceToError(err)
@@ -69,7 +69,7 @@ func (m Machine) RunWithLeaseCheck(ctx context.Context, cmd lifecycle.Command) (
 	return m.Run(ctx, cmd)
 }
 
-// RunScript runs a script with RunWithLeaseCheck, and discards its output.
+// RunScript runs a script with RunWithLeaseCheck and discards its output.
 func (m Machine) RunScript(ctx context.Context, script string, args ...string) error {
 	_, err := m.RunWithLeaseCheck(ctx, ScriptCommand(script, args...))
 	return err

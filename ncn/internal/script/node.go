@@ -84,7 +84,7 @@ func (c OnNode) IsDone(ctx context.Context) (bool, error) {
 	return passed, err
 }
 
-// Do runs the script, and verifies its result.
+// Do runs the script and verifies its result.
 func (c OnNode) Do(ctx context.Context) error {
 	before, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
 	if err != nil {
@@ -120,7 +120,7 @@ func (c OnNode) Do(ctx context.Context) error {
 // journal, so the limit is enforced here too, rather than trusting the node.
 const maxOutputTail = 4096
 
-// waitForScriptExit waits until the script is no longer running on the node, and returns the last
+// waitForScriptExit waits until the script is no longer running on the node and returns the last
 // attempt. With mayRestart, errors are retried, because a restarting node may reject logins and
 // kill commands.
 func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {

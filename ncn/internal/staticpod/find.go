@@ -1,6 +1,6 @@
 // Package staticpod finds the files that a node's static pods need and that neither kubeadm nor the
-// image provides on a new system: the site's own manifests, the configuration that they mount, and
-// the files named in control plane flags.
+// image provides on a new installation: the site's own manifests, the configuration that they
+// mount, and the files named in control plane flags.
 package staticpod
 
 import (
@@ -25,7 +25,7 @@ type Class string
 // The classes of files that are saved.
 const (
 	Own     Class = "own"     // the site created or changed the file
-	Default Class = "default" // the file came with the old system, so the new system's version wins
+	Default Class = "default" // the file came with the old installation, so the new installation's version wins
 )
 
 // Dir is a directory that must exist for a pod to start. A backup saves its mode and owner, but
@@ -49,7 +49,7 @@ func (c Class) IsSaved() bool { return c == Own || c == Default }
 // KeysRemedy tells the operator how to get files of class Keys into a backup.
 const KeysRemedy = "encrypt the backups, or set Site.AllowUnencryptedKeys (archive.allowUnencryptedKeys)"
 
-// DescribeLoss explains why a file will be missing on a new system, and how to avoid that.
+// DescribeLoss explains why a file will be missing on a new installation, and how to avoid that.
 func (c Class) DescribeLoss(name string) (loss, remedy string) {
 	switch c {
 	case Keys:
@@ -137,7 +137,7 @@ type search struct {
 	pkiDirs      []string
 }
 
-// Find reads the node's static pod manifests, and returns the files that they need.
+// Find reads the node's static pod manifests and returns the files that they need.
 func Find(ctx context.Context, q Query) (Set, error) {
 	s := &search{
 		Query: q, pkiDirs: []string{defaultPKI},

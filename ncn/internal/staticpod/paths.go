@@ -52,7 +52,7 @@ func isUnder(name, dir string) bool {
 	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }
 
-// isSupplied reports whether kubeadm or the new system creates the file.
+// isSupplied reports whether kubeadm or the new installation creates the file.
 func (s *search) isSupplied(name string) bool {
 	isCertificate := func(dir string) bool { return certificate.MatchString(strings.TrimPrefix(name, dir+"/")) }
 	return systemPath.MatchString(name) || kubeconfig.MatchString(name) || name == s.Machine.IdentityFile ||

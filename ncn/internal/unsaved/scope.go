@@ -1,4 +1,5 @@
-// Package unsaved scans a node for the files that a rebuild would erase without a backup (I24).
+// Package unsaved scans a node for the files that a rebuild would erase without a backup, so that
+// the plan can name the loss (I24).
 //
 // The scan recognizes no application or storage system. It reports every file that is not known to
 // be safe, so unrecognized data requires the operator's consent instead of being lost.

@@ -14,7 +14,7 @@ type Fate struct {
 	ErasesAll bool                   // no disk is kept
 	Erased    []string               // IDs of disks
 	Mounts    []disk.Mount           // all mounts on non-system disks, from disk.FindMountsOffRoot
-	Returning []disk.Mount           // the mounts that the new system gets
+	Returning []disk.Mount           // the mounts that the new installation gets
 	Data      []disk.Content         // from the node's newest survey
 	IsSaved   func(path string) bool // whether the files at a path are restored
 }
@@ -160,7 +160,7 @@ func (v Volume) isContent(c disk.Content) bool {
 	return v.path == "/dev/"+c.Name || v.path == "/dev/disk/by-uuid/"+c.Identity || c.IsOn([]string{id})
 }
 
-// keeps reports whether the new system will have a file that is on the given mount.
+// keeps reports whether the new installation will have a file that is on the given mount.
 func (f Fate) keeps(name, mountPoint string) bool {
 	if slices.Contains(disk.Targets(f.Returning), mountPoint) {
 		return true

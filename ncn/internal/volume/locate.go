@@ -46,7 +46,7 @@ func (m mount) isRemote() bool {
 	}, m.fsType)
 }
 
-// locate queries the node, and sets the location of each volume that has a path.
+// locate queries the node and sets the location of each volume that has a path.
 func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 	var paths []string
 	for _, v := range volumes {

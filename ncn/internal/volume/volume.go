@@ -1,5 +1,6 @@
 // Package volume finds the data that Kubernetes keeps on one node: PersistentVolumes, and the
-// directories of pods and storage systems (I24).
+// directories of pods and storage systems. A plan may lose such data only with explicit consent
+// (I24).
 package volume
 
 import (
@@ -49,7 +50,7 @@ type Query struct {
 	Machine machine.Machine   // BootID is empty if the node is unreachable
 	Labels  map[string]string // the Node's last known labels
 	Devices []disk.Device     // from disk.ListDevicesWithMounts; nil if they were not listed
-	// WasExamined means that an unreachable node has not been in service since a plan listed its
+	// WasExamined is true if an unreachable node has not been in service since a plan listed its
 	// volumes.
 	WasExamined bool
 	// RecordedAnnotations are the Node's annotations in the last backup. They are used if the Node
@@ -92,9 +93,9 @@ func Find(ctx context.Context, q Query) ([]Volume, error) {
 	return slices.DeleteFunc(volumes, func(v Volume) bool { return !q.mayHaveData(v) }), nil
 }
 
-// FindUnrestored returns the bound volumes and the old system's file systems that are missing or
-// empty on a new system, although the backup covered their paths. Their state is reset to unknown,
-// as for an unreachable node.
+// FindUnrestored returns the bound volumes and the old installation's file systems that are missing
+// or empty on a new installation, although the backup covered their paths. Their state is reset to
+// unknown, as for an unreachable node.
 func FindUnrestored(
 	ctx context.Context, q Query, data []disk.Content, wasCovered func(path string) bool,
 ) (missing []Volume, err error) {
