@@ -72,7 +72,9 @@ func (v Volume) IsRestored(f Fate) bool {
 func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 	if v.state == stateUnknown {
 		v.mounts = f.recordedMountPoints()
-		v.nested = slices.DeleteFunc(slices.Clone(v.mounts), func(target string) bool { return !isWithin(target, v.path) })
+		v.nested = slices.DeleteFunc(slices.Clone(v.mounts), func(target string) bool {
+			return !isWithin(target, v.path)
+		})
 	}
 	for _, name := range append([]string{v.path}, v.nested...) {
 		target := findInnermost(v.mounts, name)

@@ -104,7 +104,8 @@ func parseLocations(listing string, expected int) (found []location) {
 				l.mount = mounts[findInnermost(targets, rest)]
 			}
 			l.nested = slices.DeleteFunc(slices.Clone(targets), func(target string) bool {
-				return target == rest || !isWithin(target, rest) || mounts[target].isVolatile() || mounts[target].isRemote()
+				isNested := target != rest && isWithin(target, rest)
+				return !isNested || mounts[target].isVolatile() || mounts[target].isRemote()
 			})
 			found = append(found, l)
 			links = nil
