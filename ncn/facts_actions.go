@@ -73,8 +73,8 @@ type platformFacts struct {
 
 // describeNotNeeded returns plannedAction.LeftOut for an error that wraps NotNeeded.
 func describeNotNeeded(err error) string {
-	if why := strings.TrimPrefix(err.Error(), NotNeeded.Error()+": "); why != NotNeeded.Error() {
-		return notNeededReason + ": " + why
+	if reason := strings.TrimPrefix(err.Error(), NotNeeded.Error()+": "); reason != NotNeeded.Error() {
+		return notNeededReason + ": " + reason
 	}
 	return notNeededReason
 }

@@ -169,7 +169,7 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 // isStillUnreachable reports whether an unreachable node is as it was when the job got its consent.
 func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 	hasResponded := slices.ContainsFunc(now.earlier, func(run pastRun) bool {
-		return run.facts.Boot != "" && !slices.Contains(b.RunsBeforeConsent, run.Run)
+		return run.facts.wasReachable() && !slices.Contains(b.RunsBeforeConsent, run.Run)
 	})
 	hasComeAlive := now.facts.State.seemsAlive() && !b.WasAlive
 	if hasResponded || now.mayHaveRun || hasComeAlive {
@@ -182,14 +182,14 @@ func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 func (a acceptance) holds(id string, now consentEvidence) bool {
 	f := now.facts
 	// The rest of a rebuild still needs the consent, for example to purge the destroyed OSDs.
-	awaitsRestore := f.Boot != "" && !now.hasFiles
+	awaitsRestore := f.wasReachable() && !now.hasFiles
 	isUnfinished := f.Finishes || awaitsRestore
 	isUsed := now.op.Erases() && now.permit.Newest.Grant > a.Serial && !isUnfinished
-	hasRecovered := a.WasUnreachable && f.Boot != "" && !f.Finishes
+	hasRecovered := a.WasUnreachable && f.wasReachable() && !f.Finishes
 	hasServed := a.WasUnreachable && f.rebuildsUnreachable() && !a.Service.ReadAt.IsZero() &&
 		a.Service.hasServedBy(f.Service)
-	at := indexOfLoss(f.Losses, id)
-	hasGrown := at >= 0 && slices.ContainsFunc(f.Losses[at].Parts, func(part string) bool {
+	i := indexOfLoss(f.Losses, id)
+	hasGrown := i >= 0 && slices.ContainsFunc(f.Losses[i].Parts, func(part string) bool {
 		return !slices.Contains(a.Parts, part)
 	})
 	return !a.WasIdle && !isUsed && !hasRecovered && !hasServed && !hasGrown

@@ -219,11 +219,11 @@ func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) 
 		return "", nil
 	}
 	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
-	at := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
+	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
 		return opOfKind(h.Kind).isOneOf(OpRebuild, OpReboot) && h.State != lifecycle.StateRefused
 	})
-	if at < 0 || heads[at].State == lifecycle.StateDone {
+	if i < 0 || heads[i].State == lifecycle.StateDone {
 		return "", err
 	}
-	return heads[at].Run, err
+	return heads[i].Run, err
 }

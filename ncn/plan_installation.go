@@ -63,9 +63,9 @@ func (p *planner) checkUpgradeHasImage() error {
 func (p *planner) checkInstallerFitsNode() error {
 	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
 	asks := s.installerAsks()
-	lacksEtcdPeers := p.spec.Op == OpPrepareEtcd && f.Node.Role == lifecycle.Master && s.Platform.EtcdPeers == nil
+	isMissingEtcdPeers := p.spec.Op == OpPrepareEtcd && f.Node.Role == lifecycle.Master && s.Platform.EtcdPeers == nil
 	switch {
-	case lacksEtcdPeers && s.bootMethodOf(OpRebuild, f.Node).InstallerErases:
+	case isMissingEtcdPeers && s.bootMethodOf(OpRebuild, f.Node).InstallerErases:
 		return refuse("at this site, only the installer erases nodes, and etcd cannot be prepared separately; " +
 			"use the operation rebuild, which replaces the etcd member")
 	case !p.spec.Op.Erases() || f.NotNeeded:

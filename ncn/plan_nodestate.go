@@ -161,8 +161,8 @@ func (v clusterView) describe(o *nodeObservation) {
 	if v.tableErr != nil {
 		state.Errors["locks"] = v.tableErr.Error()
 	}
-	if at := slices.IndexFunc(v.locks, func(e MaintenanceLock) bool { return e.Node == state.Node }); at >= 0 {
-		lock := v.locks[at]
+	if i := slices.IndexFunc(v.locks, func(e MaintenanceLock) bool { return e.Node == state.Node }); i >= 0 {
+		lock := v.locks[i]
 		state.Lock = &lock
 		o.isAbandoned = lock.isIdle() || disruption.SeemsDead(lock.Heartbeat)
 	}
@@ -174,7 +174,9 @@ func (v clusterView) describe(o *nodeObservation) {
 		}
 		o.isInRebuild = e.Rebuilds
 	}
-	switch known, isKnown := v.nodes[state.Node]; {
+
+	known, isKnown := v.nodes[state.Node]
+	switch {
 	case v.nodes == nil || state.Role == lifecycle.Storage:
 	case v.nodesErr != nil:
 		state.Errors["kubernetes"] = v.nodesErr.Error()
@@ -266,8 +268,8 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 	})
 	o.adopt(pr.probe(ctx))
 
-	lacksPower := o.state.Power == "" && o.state.Errors["power"] == ""
-	query("power", lacksPower && !isNil(s.Power) && node.BMC != "", func(ctx context.Context) (err error) {
+	isPowerUnknown := o.state.Power == "" && o.state.Errors["power"] == ""
+	query("power", isPowerUnknown && !isNil(s.Power) && node.BMC != "", func(ctx context.Context) (err error) {
 		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
 		return err
 	})
@@ -348,7 +350,8 @@ func (o nodeObservation) listProblems() []Problem {
 	isPartiallyRebuilt := o.permit.MayHaveErased(o.id) && isNotReturned
 	bootInstalls := isStorage || o.state.Armed
 
-	switch isWiped := o.state.System == SystemWiped; {
+	isWiped := o.state.System == SystemWiped
+	switch {
 	case isWiped && bootInstalls:
 		return []Problem{
 			{

@@ -91,7 +91,7 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 		return p.readForWipe(ctx)
 	case op.Erases():
 		return p.readForRebuild(ctx)
-	case op.has(restarts), op.servicesNode():
+	case op.has(restarts) || op.servicesNode():
 		return p.readForRestart(ctx)
 	case op == OpBackup:
 		return p.readForBackup(ctx)
@@ -116,7 +116,7 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 		}
 		return f.Kube.CheckMayUncordon()
 	case op == OpUnlock && p.spec.Force != "":
-	case op.has(returnsToService), op.has(takesOut):
+	case op.has(returnsToService) || op.has(takesOut):
 		f.Kube, err = p.target().readKube(ctx)
 	}
 	return err
@@ -305,7 +305,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 func (p *planner) readForRestart(ctx context.Context) (err error) {
 	f, op := &p.facts, p.spec.Op
 	switch {
-	case !op.servicesNode(), f.Node.Role == lifecycle.Storage:
+	case !op.servicesNode() || f.Node.Role == lifecycle.Storage:
 	case op != OpReboot || f.drainsForReboot():
 		f.Kube, err = p.target().readKube(ctx)
 		if err != nil {

@@ -25,7 +25,7 @@ func (t target) readEarlierPodFiles(ctx context.Context) (staticpod.Set, error) 
 	switch {
 	case last.Installation == t.id.Installed:
 		return last.StaticPods, nil
-	case !t.files.OnNode, restored == NoFiles:
+	case !t.files.OnNode || restored == NoFiles:
 		return staticpod.Set{}, nil
 	case slices.Contains(t.files.BackupPrefixes(), restored):
 		return t.newBackup().ReadStaticPods(ctx, restored)

@@ -13,11 +13,11 @@ import (
 // findRevertTime returns the time of the backup that an unreachable node's volumes revert to, or
 // zero if they lose no writes.
 func (e evidence) findRevertTime() time.Time {
-	at := slices.Index(e.files.BackupPrefixes(), e.facts.Source)
-	if !e.facts.rebuildsUnreachable() || at < 0 || e.hasNewestVolumeData(e.files.Backups[at]) {
+	i := slices.Index(e.files.BackupPrefixes(), e.facts.Source)
+	if !e.facts.rebuildsUnreachable() || i < 0 || e.hasNewestVolumeData(e.files.Backups[i]) {
 		return time.Time{}
 	}
-	return e.files.Backups[at].Time
+	return e.files.Backups[i].Time
 }
 
 // hasNewestVolumeData reports whether an unfinished rebuild took the backup after its drain, or has

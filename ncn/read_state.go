@@ -36,7 +36,9 @@ func (s Spec) skipsGates() bool { return s.Force != "" || s.Op == OpPowerOn }
 // a response.
 func (t target) checkReachability(spec Spec, demand nodeDemand, seen observation) error {
 	switch {
-	case spec.skipsGates(), demand == mayBeDead && !seen.isForeign:
+	case spec.skipsGates():
+		return nil
+	case demand == mayBeDead && !seen.isForeign:
 		return nil
 	case demand != mayBeDown || !seen.hasNoReply():
 		return seen.nodeErr

@@ -79,13 +79,16 @@ func (o orderSteps) mayHaveBegun(ctx context.Context) bool {
 func (o orderSteps) hasReached(stages ...InstallStage) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		stage, err := o.stage(ctx)
-		return err == nil && slices.Contains(stages, stage), err
+		if err != nil {
+			return false, err
+		}
+		return slices.Contains(stages, stage), nil
 	}
 }
 
 // waitFor polls until isDone returns true. Canceling the run ends the wait.
 func (o orderSteps) waitFor(
-	ctx context.Context, what, why string, timeout time.Duration, isDone func(context.Context) (bool, error),
+	ctx context.Context, what, reason string, timeout time.Duration, isDone func(context.Context) (bool, error),
 ) error {
 	return lifecycle.Wait(ctx, what, o.machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
@@ -96,7 +99,7 @@ func (o orderSteps) waitFor(
 			if done {
 				return true, "", nil
 			}
-			return false, why, step.CheckInterrupted(ctx)
+			return false, reason, step.CheckInterrupted(ctx)
 		})
 }
 
@@ -135,24 +138,27 @@ func (o orderSteps) hasFetched(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	last, err := o.LastFetch(ctx)
-	return err == nil && last != o.lastFetch, err
+	if err != nil {
+		return false, err
+	}
+	return last != o.lastFetch, nil
 }
 
 // waitForFetchStep waits until the node has fetched the boot script of the installer.
 func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
-	s, why := restart.WaitBootScriptFetchStep(), "not fetched since the node was restarted"
+	s, reason := restart.WaitBootScriptFetchStep(), "not fetched since the node was restarted"
 	if o.running.NoBMC {
 		s.Summary = "wait until " + o.node.Name + " has fetched its boot script"
 	}
 	if o.running.NoBMC && o.order.Unreachable {
 		s.Summary = "wait until an operator has restarted " + o.node.Name + ", and it has fetched its boot script"
-		why = "the node has no BMC, and has not been restarted by hand"
+		reason = "the node has no BMC, and has not been restarted by hand"
 	}
 
 	s.Timeout += time.Minute
 	s.Done = o.hasFetched
 	s.Do = func(ctx context.Context) error {
-		return o.waitFor(ctx, o.node.Name+" to fetch its boot script", why, o.bootTimeout,
+		return o.waitFor(ctx, o.node.Name+" to fetch its boot script", reason, o.bootTimeout,
 			func(ctx context.Context) (bool, error) {
 				fetched, err := o.hasFetched(ctx)
 				if err != nil {

@@ -16,24 +16,27 @@ import (
 // This file contains the parts of the procedure that all roles and operations share, in the order
 // in which they run.
 
+// wasReachable reports whether the node responded at planning time.
+func (n nodeComponents) wasReachable() bool { return n.machine.BootID != "" }
+
 // prepareDisruption adds the checks and actions that precede every disruption, while the node is
 // still in service.
 func prepareDisruption(r *runbook) {
-	r.checkBefore(Disruption)
-	r.phase(BeforeDisruption, nil, nil)
+	r.addChecksBefore(Disruption)
+	r.addPhase(BeforeDisruption, nil, nil)
 	r.changes = nil
 }
 
-// omitDisruption replaces prepareDisruption and waitUntilSafeToStop for a node that is already out
+// omitDisruption replaces prepareDisruption and addSafeToStopWait for a node that is already out
 // of service.
 func omitDisruption(r *runbook) {
 	r.omitStages(Planning, Disruption, Shutdown)
 	r.omitPhases(BeforeDisruption, Drained)
 }
 
-// precheckEviction returns the planning check for a drain. The check also records unevictable pods
-// for the preview.
-func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
+// newEvictionPrecheck returns the planning check for a drain. The check also records unevictable
+// pods for the preview.
+func (r *runbook) newEvictionPrecheck(disruption gate.Disruption) step.Check {
 	disruption.Cluster.OnPrediction = func(p *kube.Prediction) {
 		for _, pod := range p.BlockedPods() {
 			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
@@ -48,35 +51,36 @@ func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
 // Drained phase. The checks in before run ahead of the drain.
 func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
 	r.addDrain(n.drain.CordonAndEvictStep(before...))
-	n.waitUntilSafeToStop(r, n.drain.Disruption)
-	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckSafeToDisrupt)
+	n.addSafeToStopWait(r, n.drain.Disruption)
+	n.addDrainedPhase(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckSafeToDisrupt)
 }
 
-// waitUntilSafeToStop waits until a drained node can safely go down. The checks in before run ahead
+// addSafeToStopWait waits until a drained node can safely go down. The checks in before run ahead
 // of the wait.
-func (n nodeComponents) waitUntilSafeToStop(r *runbook, disruption gate.Disruption, before ...step.Check) {
-	r.checkBefore(Shutdown)
+func (n nodeComponents) addSafeToStopWait(r *runbook, disruption gate.Disruption, before ...step.Check) {
+	r.addChecksBefore(Shutdown)
 	r.addSteps(disruption.WaitSafeToDisruptStep(before...))
 }
 
-// phaseDrained adds the actions that run while the node is out of service. Any of them may restart
-// the node, so the gate is rechecked before each action, and the node must be up again after it.
-func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
+// addDrainedPhase adds the actions that run while the node is out of service. Any of them may
+// restart the node, so the gate is rechecked before each action, and the node must be up again
+// after it.
+func (n nodeComponents) addDrainedPhase(r *runbook, mayGoDown ...step.Check) {
 	if r.requiresTaint() && n.machine.Node.Role != lifecycle.Storage {
-		r.addHarmlessSteps(r.newService().TaintStep())
+		r.addNonModifyingSteps(r.newService().TaintStep())
 	}
-	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
-	r.phase(Drained, gate, func(action string) []lifecycle.Step {
-		if n.machine.BootID == "" { // the node was unreachable at planning time
+	recheck := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
+	r.addPhase(Drained, recheck, func(action string) []lifecycle.Step {
+		if !n.wasReachable() {
 			return nil
 		}
 		return []lifecycle.Step{n.disruption.WaitStablyUpStep("up-after-" + action)}
 	})
 }
 
-// phaseOff adds the actions that run while the node is off.
-func (n nodeComponents) phaseOff(r *runbook) {
-	r.phase(Off, step.ChainChecks(step.SkipRestInDryRun, n.checkStillOff), nil)
+// addOffPhase adds the actions that run while the node is off.
+func (n nodeComponents) addOffPhase(r *runbook) {
+	r.addPhase(Off, step.ChainChecks(step.SkipRestInDryRun, n.checkStillOff), nil)
 }
 
 func (n nodeComponents) checkStillOff(ctx context.Context) error {
@@ -90,9 +94,9 @@ func (n nodeComponents) checkStillOff(ctx context.Context) error {
 	return nil
 }
 
-// awaitBoot waits for the boot that the run has started. The minimum uptime is counted from then
+// addBootWait waits for the boot that the run has started. The minimum uptime is counted from then
 // on.
-func (n nodeComponents) awaitBoot(r *runbook) {
+func (n nodeComponents) addBootWait(r *runbook) {
 	steps := n.restart.WaitForBootSteps()
 	last := len(steps) - 1
 	steps[last] = r.uptime.StartAfter(steps[last], n.disruption)
@@ -104,7 +108,7 @@ func (n nodeComponents) awaitBoot(r *runbook) {
 func (n nodeComponents) verify(r *runbook) {
 	beginVerification(r)
 	r.addVerifications(n.disruption.WaitBackInServiceStep(r.uptime))
-	r.checkBefore(Return)
+	r.addChecksBefore(Return)
 }
 
 // returnToService uncordons a master or worker, adds the steps in then, and waits until the next
@@ -116,7 +120,7 @@ func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
 	for _, s := range then {
 		r.addGuardedStep(s)
 	}
-	r.checkBefore(NextNode)
+	r.addChecksBefore(NextNode)
 }
 
 func (r *runbook) newService() kubenode.Service {
@@ -135,8 +139,8 @@ func (r *runbook) newService() kubenode.Service {
 // when it accepts pods again.
 func (r *runbook) requiresTaint() bool {
 	p := r.procedure
-	leavesSystemAlone := p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle, OpPrepareEtcd) && !p.facts.hasPendingAction()
-	return r.isDisruption && !leavesSystemAlone
+	keepsSystemUnchanged := p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle, OpPrepareEtcd) && !p.facts.hasPendingAction()
+	return r.isDisruption && !keepsSystemUnchanged
 }
 
 // beginVerification removes the taint from a node that is up again, unless the runbook already has
@@ -146,7 +150,7 @@ func beginVerification(r *runbook) {
 	inheritsTaint := f.isUnverified() && f.Lock.NeedsTaint
 	needsTaint := r.requiresTaint() || inheritsTaint
 	if r.verifyFrom == 0 && needsTaint && f.Node.Role != lifecycle.Storage {
-		r.addHarmlessSteps(r.newService().UntaintStep())
+		r.addNonModifyingSteps(r.newService().UntaintStep())
 		r.verifyFrom = len(r.steps)
 	}
 }
@@ -159,10 +163,10 @@ func (r *runbook) watchCordonDuringVerification() {
 	}
 }
 
-// phaseBooted adds the actions that run once the node is up again.
-func phaseBooted(r *runbook) {
+// addBootedPhase adds the actions that run once the node is up again.
+func addBootedPhase(r *runbook) {
 	beginVerification(r)
-	r.phase(Booted, nil, nil)
+	r.addPhase(Booted, nil, nil)
 }
 
 // beginFinishing adds the first steps of a plan that completes a rebuild whose new system is
@@ -172,7 +176,7 @@ func (n nodeComponents) beginFinishing(r *runbook) {
 	r.isDisruption = true
 	r.omitPhases(Off)
 	r.addSteps(n.machine.VerifyIdentityStep())
-	n.clearLeftOverride(r)
+	n.clearStaleOverride(r)
 }
 
 // identifyByBMCStep is the first step for an unreachable node.
@@ -188,27 +192,27 @@ func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	return arm
 }
 
-// awaitNetworkBoot waits for the boot that follows a power-on. If that boot installs a new system,
-// the permit is marked as spent.
-func (n nodeComponents) awaitNetworkBoot(r *runbook) {
+// addNetworkBootWait waits for the boot that follows a power-on. If that boot installs a new
+// system, the permit is marked as spent.
+func (n nodeComponents) addNetworkBootWait(r *runbook) {
 	installs := r.isUnderPermit
 	r.isUnderPermit = false
-	n.awaitBootScriptFetch(r)
+	n.addBootScriptFetchWait(r)
 	if installs {
-		n.awaitInstalledSystem(r)
+		n.addInstallationWait(r)
 	} else {
-		n.awaitBoot(r)
+		n.addBootWait(r)
 	}
 }
 
-func (n nodeComponents) awaitInstalledSystem(r *runbook) {
-	n.awaitBoot(r)
-	r.addHarmlessSteps(r.guard.SpendStep())
+func (n nodeComponents) addInstallationWait(r *runbook) {
+	n.addBootWait(r)
+	r.addNonModifyingSteps(r.guard.SpendStep())
 }
 
-// awaitBootScriptFetch waits for the node to fetch its boot script. It adds nothing if the
+// addBootScriptFetchWait waits for the node to fetch its boot script. It adds nothing if the
 // installer does not track boots.
-func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
+func (n nodeComponents) addBootScriptFetchWait(r *runbook) {
 	if n.restart.LastFetch != boot.FetchUnknown {
 		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
@@ -219,7 +223,7 @@ func (n nodeComponents) restoreFiles(r *runbook) {
 	restore := n.files.RestoreStep()
 	restore.Precondition = step.ChainChecks(restore.Precondition, r.checkRestorePreservesPods)
 	r.addSteps(restore)
-	r.phase(Restored, nil, nil)
+	r.addPhase(Restored, nil, nil)
 }
 
 // restoreJoinAndReturn puts a newly installed master or worker into service.
@@ -235,22 +239,22 @@ func (n nodeComponents) joinKubernetes(r *runbook) {
 	mounts, _ := r.facts.keptMounts()
 	r.addSteps(r.verifyMirrorSteps(n.machine)...)
 	r.addSteps(disk.MountSteps(n.machine, mounts, r.spec.consent().acceptedSubjects(lossMount))...)
-	r.phase(Join, nil, nil)
+	r.addPhase(Join, nil, nil)
 	beginVerification(r)
 	r.addSteps(n.rejoin)
 }
 
 // verifyRebuiltNode adds the last steps of the rebuild of a master or worker.
 func (n nodeComponents) verifyRebuiltNode(r *runbook) {
-	phaseBooted(r)
+	addBootedPhase(r)
 	n.verify(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
-// clearLeftOverride restores the boot override if an earlier run of the job failed before doing so.
-// It is for plans that do not boot the node.
-func (n nodeComponents) clearLeftOverride(r *runbook) {
+// clearStaleOverride restores the boot override if an earlier run of the job failed before doing
+// so. It is for plans that do not boot the node.
+func (n nodeComponents) clearStaleOverride(r *runbook) {
 	if n.bmc.IsLeftByFailedRun {
-		r.addHarmlessSteps(n.bmc.ClearBootOverrideStep())
+		r.addNonModifyingSteps(n.bmc.ClearBootOverrideStep())
 	}
 }

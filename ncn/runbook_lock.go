@@ -56,6 +56,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 		}
 	}
 
+	startsDisruption := s.inherited == nil && r.isDisruption
 	switch {
 	case r.isUnfitAfterUncordon(ctx):
 		e.Stage, e.NeedsTaint, e.Unfit = disruption.Changed, true, true
@@ -63,7 +64,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 		e.Stage, e.Unfit, e.Unfinished = disruption.Returned, false, ""
 	case hasUnrecoveredWorkloads(ctx): // treated like a failed check after a reboot
 		e.Stage, e.Unfinished = disruption.Returned, ""
-	case hasChanged, s.inherited == nil && r.isDisruption:
+	case hasChanged || startsDisruption:
 		e.Unfinished = r.describeUnfinishedWork(ctx, next)
 	}
 	e.Unfinished = cmp.Or(e.Unfinished, r.describeOpenFinalSteps(ctx))
@@ -377,12 +378,14 @@ func (s *reservation) write(ctx context.Context, change func(context.Context) er
 	return lifecycle.Wait(ctx, "the lock table", s.requester.site.pollInterval(), step.SettleTimeout,
 		func(ctx context.Context) (bool, string, error) {
 			err := step.ChainChecks(s.bind, lifecycle.CheckLease, change)(ctx)
-			switch kind := lifecycle.KindOf(err); {
-			case errors.Is(err, disruption.ErrBusy), kind.Temporary():
+			kind := lifecycle.KindOf(err)
+			isUnbound := err != nil && !s.isBound
+			switch {
+			case errors.Is(err, disruption.ErrBusy) || kind.Temporary():
 				return false, err.Error(), step.CheckInterrupted(ctx)
 			case errors.Is(err, disruption.ErrNewerFormat):
 				return true, "", err
-			case kind == lifecycle.Precondition, err != nil && !s.isBound:
+			case kind == lifecycle.Precondition || isUnbound:
 				lifecycle.SetStepWarning(ctx, err.Error())
 				return true, "", ctx.Err()
 			}

@@ -35,7 +35,7 @@ func (n nodeComponents) planRestore(r *runbook) {
 }
 
 func (n nodeComponents) planSetBootParameters(r *runbook) {
-	r.checkBefore(Planning)
+	r.addChecksBefore(Planning)
 	r.addSteps(n.install.setParametersSteps()...)
 }
 
@@ -44,7 +44,7 @@ func (n nodeComponents) planDisarm(r *runbook) {
 }
 
 func (n nodeComponents) planValidate(r *runbook) {
-	r.checkBefore(Return)
+	r.addChecksBefore(Return)
 }
 
 // planPostRebuild is for masters and workers. Their actions and checks run in post-rebuild-kube
@@ -52,12 +52,12 @@ func (n nodeComponents) planValidate(r *runbook) {
 func (n nodeComponents) planPostRebuild(r *runbook) {
 	r.leaveReturnToLaterOperation()
 	r.addSteps(n.install.disarmStep(stepid.Disarm))
-	r.platformPhase(Booted)
+	r.addPlatformPhase(Booted)
 }
 
 func (n nodeComponents) planDrain(r *runbook) {
-	r.addPlanningChecks(r.precheckEviction(n.drain.Disruption), n.drain.Disruption.PrecheckCapacity)
-	r.checkBefore(Disruption)
+	r.addPlanningChecks(r.newEvictionPrecheck(n.drain.Disruption), n.drain.Disruption.PrecheckCapacity)
+	r.addChecksBefore(Disruption)
 	r.addDrain(n.drain.CordonAndEvictStep())
 }
 
@@ -88,7 +88,7 @@ func (n nodeComponents) planUnlock(r *runbook) {
 	})
 
 	beginVerification(r)
-	r.checkBefore(Return)
+	r.addChecksBefore(Return)
 	n.returnToService(r)
 }
 
@@ -111,7 +111,7 @@ func (n nodeComponents) checkNodeHealthy(ctx context.Context) error {
 }
 
 func planPostUpgrade(r *runbook) {
-	r.phase(Upgraded, nil, nil)
+	r.addPhase(Upgraded, nil, nil)
 	if len(r.steps) == 0 {
 		r.addSteps(noOpStep("idle", "no "+string(Upgraded)+" action is needed"))
 	}

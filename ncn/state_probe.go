@@ -145,9 +145,9 @@ func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsh
 		return false, nil
 	}
 	isReady, _ := n.Ready()
-	isOfOldSystem := !kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, recorded)
+	belongsToOldSystem := !kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, recorded)
 	wasReturned := kubenode.WasRecreated(n.Annotations) && !n.Unschedulable
-	counts := isOfOldSystem || wasReturned
+	counts := belongsToOldSystem || wasReturned
 	return isReady && counts, err
 }
 
@@ -179,7 +179,8 @@ func (s observation) state() state {
 }
 
 func (s observation) reach() Reachability {
-	switch isOff := s.powerErr == nil && s.power == power.Off; {
+	isOff := s.powerErr == nil && s.power == power.Off
+	switch {
 	case s.id.Boot != "":
 		return NodeReachable
 	case s.nodeErr == nil:
@@ -199,18 +200,20 @@ func (s observation) reach() Reachability {
 }
 
 func (s observation) system() System {
-	switch stage := s.id.Mark.Stage; {
+	stage := s.id.Mark.Stage
+	isMissingFiles := s.files != nil && !s.files.OnNode
+	switch {
 	case s.id.Boot == "":
 		return ""
 	case s.id.Wiped != "" && s.id.Ceph != "":
 		return SystemWipedInUse
 	case s.id.Wiped != "":
 		return SystemWiped
-	case stage == files.Restoring, s.files != nil && !s.files.OnNode:
+	case stage == files.Restoring || isMissingFiles:
 		return SystemAwaitingRestore
 	case stage == files.Returning:
 		return SystemRestored
-	case stage == files.Restored, s.files != nil:
+	case stage == files.Restored || s.files != nil:
 		return SystemOK
 	}
 	return ""

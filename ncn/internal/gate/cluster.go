@@ -111,7 +111,10 @@ func (c Cluster) WaitUntilUnblocked(
 // listSameRolePeers returns the other nodes of the node's role.
 func (c Cluster) listSameRolePeers(ctx context.Context, node lifecycle.Node) ([]lifecycle.Node, error) {
 	all, err := nodelist.OfRole(ctx, c.Inventory, c.Kube, node.Role)
-	return selectPeers(all, node), err
+	if err != nil {
+		return nil, err
+	}
+	return selectPeers(all, node), nil
 }
 
 // selectPeers returns the other nodes of the node's role.
@@ -130,7 +133,10 @@ func (c Cluster) readKubeNodes(
 		names = append(names, m.Name)
 	}
 	list, err := nodelist.Named(ctx, c.Kube, names)
-	return indexByName(list), err
+	if err != nil {
+		return nil, err
+	}
+	return indexByName(list), nil
 }
 
 func indexByName(list []kube.Node) map[string]kube.Node {

@@ -33,7 +33,10 @@ func (c Cluster) readControlPlane(
 		}
 	}
 	nodes, err := c.readKubeNodes(ctx, masters, others)
-	return controlPlane{nodes: nodes, pods: pods.Pods}, err
+	if err != nil {
+		return controlPlane{}, err
+	}
+	return controlPlane{nodes: nodes, pods: pods.Pods}, nil
 }
 
 func (p controlPlane) hasComponent(node, component string) bool {
@@ -67,8 +70,8 @@ func haveSameRoles(a, b kube.Node) bool {
 // its static pods must be ready, and the node must run every component that other nodes with the
 // same roles run.
 func (p controlPlane) whyUnhealthy(node string) string {
-	if ready, why := p.nodes[node].Ready(); !ready {
-		return why
+	if ready, reason := p.nodes[node].Ready(); !ready {
+		return reason
 	}
 	hasPods := slices.ContainsFunc(p.pods, func(pod kube.Pod) bool { return pod.Node == node })
 	if !hasPods && !p.nodes[node].IsControlPlane() { // Kubespray may run etcd.service on a worker
@@ -96,8 +99,11 @@ func (c Cluster) areMembersUnnamed(ctx context.Context, master lifecycle.Node, m
 		return c.ExternalEtcd, nil
 	}
 	peers, err := c.listSameRolePeers(ctx, master)
+	if err != nil {
+		return false, err
+	}
 	isMember := func(n lifecycle.Node) bool { return findEtcdMember(members, n.Name).Name != "" }
-	return !slices.ContainsFunc(append(peers, master), isMember), err
+	return !slices.ContainsFunc(append(peers, master), isMember), nil
 }
 
 // canLoseMasterOfUnnamedEtcd continues canLoseMaster once the other masters are known to be in
@@ -120,8 +126,8 @@ func (c Cluster) canLoseMasterOfUnnamedEtcd(
 
 	isReady, _ := plane.nodes[node.Name].Ready()
 	for _, peer := range peers {
-		if why := plane.whyUnhealthy(peer.Name); why != "" && isReady {
-			return newBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
+		if reason := plane.whyUnhealthy(peer.Name); reason != "" && isReady {
+			return newBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, reason)
 		}
 	}
 
@@ -206,8 +212,8 @@ func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.
 	if err != nil {
 		return err
 	}
-	if why := plane.whyUnhealthy(master.Name); why != "" {
-		return newTemporaryBlocker("the control plane on %s is not healthy: %s", master.Name, why)
+	if reason := plane.whyUnhealthy(master.Name); reason != "" {
+		return newTemporaryBlocker("the control plane on %s is not healthy: %s", master.Name, reason)
 	}
 	return nil
 }
@@ -224,8 +230,8 @@ func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Nod
 	}
 
 	for _, peer := range peers {
-		if why := plane.whyUnhealthy(peer.Name); why != "" {
-			return newTemporaryBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
+		if reason := plane.whyUnhealthy(peer.Name); reason != "" {
+			return newTemporaryBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, reason)
 		}
 	}
 	return nil

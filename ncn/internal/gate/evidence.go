@@ -15,7 +15,7 @@ import (
 )
 
 // probeNode inspects a node, and returns the reason why it does not count as up, or "".
-func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine, why string) {
+func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine, reason string) {
 	m, err := c.Inspect(ctx, node)
 	switch {
 	case errors.Is(err, lifecycle.Unavailable):
@@ -33,11 +33,12 @@ func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine,
 // whyOutOfService returns the reason why a master or worker is out of service, or "". A Node stays
 // Ready for 40 to 50 s after a shutdown (node-monitor-grace-period), so the machine is probed too.
 func (c Cluster) whyOutOfService(ctx context.Context, node lifecycle.Node, n kube.Node) string {
-	switch ready, why := n.Ready(); {
+	ready, reason := n.Ready()
+	switch {
 	case n.Name == "":
 		return "not in Kubernetes"
 	case !ready:
-		return why
+		return reason
 	case kube.CordonedBy(n) != "":
 		return "cordoned by " + kube.CordonedBy(n)
 	case n.Unschedulable:
@@ -45,11 +46,11 @@ func (c Cluster) whyOutOfService(ctx context.Context, node lifecycle.Node, n kub
 	case c.Inspect == nil:
 		return ""
 	}
-	m, why := c.probeNode(ctx, node)
-	if why == "" && m.BootID != n.BootID {
+	m, reason := c.probeNode(ctx, node)
+	if reason == "" && m.BootID != n.BootID {
 		return staleKubelet
 	}
-	return why
+	return reason
 }
 
 const staleKubelet = "the kubelet has not reported since the boot"
@@ -114,21 +115,21 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 
 	var members []etcd.Member
 	for i, name := range names {
-		why := plane.whyUnhealthy(name)
-		at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name })
-		if at >= 0 && why == "" {
-			machine, err := c.Inspect(ctx, masters[at])
+		reason := plane.whyUnhealthy(name)
+		index := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name })
+		if index >= 0 && reason == "" {
+			machine, err := c.Inspect(ctx, masters[index])
 			isUnreachable := err != nil
 			switch {
 			case isUnreachable || machine.EtcdStopped:
-				why = "the node is unreachable, or etcd.service does not run"
+				reason = "the node is unreachable, or etcd.service does not run"
 			case len(names) > 1 && !machine.EtcdRuns && !plane.showsEtcdOn(name):
-				why = "the node shows no sign of etcd; " + adviceIfElsewhere
+				reason = "the node shows no sign of etcd; " + adviceIfElsewhere
 			}
 		}
 		members = append(
 			members,
-			etcd.Member{ID: uint64(i + 1), Name: name, Peer: name, Healthy: why == "", Reason: why},
+			etcd.Member{ID: uint64(i + 1), Name: name, Peer: name, Healthy: reason == "", Reason: reason},
 		)
 	}
 	return members, nil
@@ -137,8 +138,8 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 // findEtcdMember returns the started member with that name. If there is none, it returns an
 // unhealthy member without a name.
 func findEtcdMember(members []etcd.Member, name string) etcd.Member {
-	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
-		return members[at]
+	if i := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); i >= 0 {
+		return members[i]
 	}
 	return etcd.Member{Reason: "no started member has its name"}
 }

@@ -26,11 +26,12 @@ const (
 )
 
 func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Uptime) error {
-	switch m, why := c.probeNode(ctx, node); {
-	case why != "" && m.BootID == "":
-		return &Blocker{Reason: why, Temporary: true, Cause: ErrUnreachable}
-	case why != "":
-		return newTemporaryBlocker("%s", why)
+	m, reason := c.probeNode(ctx, node)
+	switch {
+	case reason != "" && m.BootID == "":
+		return &Blocker{Reason: reason, Temporary: true, Cause: ErrUnreachable}
+	case reason != "":
+		return newTemporaryBlocker("%s", reason)
 	case !up.isCheckedBoot(m.BootID):
 		return &Blocker{Reason: ErrRestarted.Error(), Cause: ErrRestarted}
 	default:
@@ -139,10 +140,10 @@ type bootWatch struct {
 
 // observeBoot probes the node, and restarts the count if the node is down or has rebooted.
 func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.Node) (Machine, error) {
-	m, why := c.probeNode(ctx, node)
-	if why != "" {
+	m, reason := c.probeNode(ctx, node)
+	if reason != "" {
 		*b = bootWatch{}
-		return m, newTemporaryBlocker("%s", why)
+		return m, newTemporaryBlocker("%s", reason)
 	}
 	if m.BootID != b.id {
 		*b = bootWatch{id: m.BootID, since: time.Now()}
@@ -166,15 +167,19 @@ func (c Cluster) checkNodeHealthy(ctx context.Context, node lifecycle.Node, m Ma
 
 func (c Cluster) checkKubeNodeReady(ctx context.Context, node lifecycle.Node, m Machine) error {
 	n, err := c.Kube.Node(ctx, node.Name)
-	switch ready, why := n.Ready(); {
-	case errors.Is(err, lifecycle.NotFound):
+	if errors.Is(err, lifecycle.NotFound) {
 		return newTemporaryBlocker("not in Kubernetes")
-	case err != nil:
+	}
+	if err != nil {
 		return err
+	}
+
+	ready, reason := n.Ready()
+	switch {
 	case n.BootID != m.BootID:
 		return newTemporaryBlocker(staleKubelet)
 	case !ready:
-		return newTemporaryBlocker("%s", why)
+		return newTemporaryBlocker("%s", reason)
 	case node.Role == lifecycle.Master:
 		if err := c.checkEtcdMemberHealthy(ctx, node); err != nil {
 			return err

@@ -169,12 +169,12 @@ func (c Cluster) canLoseWorker(
 
 	var reasons []string
 	for _, peer := range peers {
-		why := c.whyCannotTakePods(ctx, peer, nodes[peer.Name])
-		if why == "" {
+		reason := c.whyCannotTakePods(ctx, peer, nodes[peer.Name])
+		if reason == "" {
 			jobscope.SharedValue[lastSpare](ctx).name.Store(peer.Name)
 			return nil
 		}
-		reasons = append(reasons, peer.Name+": "+why)
+		reasons = append(reasons, peer.Name+": "+reason)
 	}
 	if c.isWiped(ctx, node) {
 		return nil
@@ -184,8 +184,8 @@ func (c Cluster) canLoseWorker(
 
 // whyCannotTakePods returns the reason why a worker cannot take evicted pods now, or "".
 func (c Cluster) whyCannotTakePods(ctx context.Context, peer lifecycle.Node, n kube.Node) string {
-	if why := c.whyOutOfService(ctx, peer, n); why != "" {
-		return why
+	if reason := c.whyOutOfService(ctx, peer, n); reason != "" {
+		return reason
 	}
 	for _, t := range n.Taints {
 		if t.Effect != "PreferNoSchedule" && !KeepsPodsAwayForGood(t) {
@@ -240,19 +240,19 @@ func (c Cluster) canLoseMaster(
 	}
 
 	for _, peer := range peers {
-		var why string
+		var reason string
 		if ready, _ := nodes[node.Name].Ready(); ready {
 			known := nodes[peer.Name]
 			known.Unschedulable = known.Unschedulable && !c.WasCordoned
-			why = c.whyOutOfService(ctx, peer, known)
+			reason = c.whyOutOfService(ctx, peer, known)
 		} else {
 			// Ignore the peer's Node, so that two masters whose kubelets are down do not block each
 			// other's repair.
-			_, why = c.probeNode(ctx, peer)
+			_, reason = c.probeNode(ctx, peer)
 		}
-		if why != "" {
+		if reason != "" {
 			return newBlocker("the master %s is not in service (%s), and etcd needs the others; bring it back first",
-				peer.Name, why)
+				peer.Name, reason)
 		}
 		if m := findEtcdMember(members, peer.Name); m.Name == "" && c.Etcd != nil && !areUnnamed {
 			return newBlocker(
@@ -266,8 +266,8 @@ func (c Cluster) canLoseMaster(
 	if len(members) == 1 && own.Name != "" && !c.KeepsControlPlane {
 		return nil // a single master has no quorum to keep; the control plane pauses
 	}
-	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == "" }); own.Name == "" && at >= 0 {
-		own = members[at] // all peers have started, so this member was added for the node
+	if i := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == "" }); own.Name == "" && i >= 0 {
+		own = members[i] // all peers have started, so this member was added for the node
 	}
 	if err := etcd.CheckCanLeave(members, own); err != nil {
 		if c.Etcd == nil && len(members) == 2 {
@@ -294,9 +294,9 @@ func (c Cluster) canLoseStorageNode(ctx context.Context, node lifecycle.Node, pe
 			status.Summary)
 	}
 	for _, peer := range peers {
-		if _, why := c.probeNode(ctx, peer); why != "" && status.Up {
+		if _, reason := c.probeNode(ctx, peer); reason != "" && status.Up {
 			return newTemporaryBlocker("the storage node %s is not in service (%s); bring it back first",
-				peer.Name, why)
+				peer.Name, reason)
 		}
 	}
 	return nil

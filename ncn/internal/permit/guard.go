@@ -18,10 +18,11 @@ import (
 type Facts struct {
 	Store  string `json:"store"`            // ID of the backup store
 	Serial int    `json:"serial,omitempty"` // serial of the node's newest entry
-	// Spends identifies the run whose permit led to a new installation that planning was the first
-	// to see. NewKey is the host key of that installation, if the runner does not trust it yet.
-	Spends string `json:"spends,omitempty"`
-	NewKey string `json:"newKey,omitempty"`
+	// AdoptedRun identifies the run whose permit led to a new installation that planning was the
+	// first to see. NewKey is the host key of that installation, if the runner does not trust it
+	// yet.
+	AdoptedRun string `json:"spends,omitempty"`
+	NewKey     string `json:"newKey,omitempty"`
 	// Grant is the permit that the run stores. It is nil if the plan erases nothing.
 	Grant *Permit `json:"grant,omitempty"`
 }
@@ -65,8 +66,8 @@ func (g *Guard) CheckStore(ctx context.Context) error {
 	return err
 }
 
-// checkLog reads the newest entry, and refuses one that the run does not expect.
-func (g *Guard) checkLog(ctx context.Context) (err error) {
+// refreshNewest reads the newest entry, and refuses one that the run does not expect.
+func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 	if !g.hasCheckedStore {
 		if err := g.CheckStore(ctx); err != nil {
 			return err
@@ -78,16 +79,18 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 	}
 
 	p := g.newest
-	isAdopted := g.Spends != "" && p.Run == g.Spends && p.Stage == Spent
+	isAdopted := g.AdoptedRun != "" && p.Run == g.AdoptedRun && p.Stage == Spent
 	isAsPlanned := p.Serial == g.Serial || isAdopted
 	switch {
 	case g.hasSpentPermit() && !step.MayHaveBooted(ctx):
 		return overtakenBy(errLaterInstallation)
 	case g.holdsPermit() && !step.MayHaveActed(ctx, stepid.Permit): // the journal was restored from a snapshot
 		return overtakenBy(errLaterPermit)
-	case g.holdsPermit(), isAsPlanned && !step.Succeeded(ctx, stepid.Permit):
+	case g.holdsPermit():
 		return nil
-	case isAsPlanned, p.Serial < g.Serial, p.Stage == Damaged:
+	case isAsPlanned && !step.Succeeded(ctx, stepid.Permit):
+		return nil
+	case isAsPlanned || p.Serial < g.Serial || p.Stage == Damaged:
 		if err := g.CheckStore(ctx); err != nil {
 			return err
 		}
@@ -99,9 +102,9 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 
 func (g *Guard) holdsPermit() bool { return g.Grant != nil && g.newest.Run == g.Grant.Run }
 
-// checkNodeAfterResume inspects the node once when a run is resumed, because months may have
+// inspectNodeAfterResume inspects the node once when a run is resumed, because months may have
 // passed, and operators can install and repair nodes without a permit.
-func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
+func (g *Guard) inspectNodeAfterResume(ctx context.Context) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || g.hasSeenNode {
 		return nil
 	}
@@ -110,13 +113,14 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	isReachable := loginErr == nil
 	hasTurnedOn := step.MayHaveBooted(ctx)
 	hasOtherKey := errors.Is(loginErr, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""
-	shouldRespond := g.shouldRespond(ctx)
+	hasUnexpectedKey := hasOtherKey && !hasTurnedOn
+	isUnexpectedlyDown := g.shouldRespond(ctx) && !isReachable
 	switch {
 	case isReachable && g.isLaterInstallation(ctx, id):
 		return overtakenBy(errLaterInstallation)
-	case !isReachable && shouldRespond && lifecycle.KindOf(loginErr).Temporary() && g.isInGracePeriod():
+	case isUnexpectedlyDown && lifecycle.KindOf(loginErr).Temporary() && g.isInGracePeriod():
 		return loginErr // the engine retries temporary errors
-	case !isReachable && shouldRespond, !hasTurnedOn && hasOtherKey:
+	case isUnexpectedlyDown || hasUnexpectedKey:
 		return lifecycle.Precondition.Errorf("%w; continue the job to check the node again", loginErr)
 	case !hasTurnedOn && isReachable && g.Grant != nil && g.Grant.Unreachable:
 		return machine.ErrReachableAgain()
@@ -170,7 +174,7 @@ func (g *Guard) checkNotOvertaken(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	return step.ChainChecks(g.checkLog, g.checkNodeAfterResume)(ctx)
+	return step.ChainChecks(g.refreshNewest, g.inspectNodeAfterResume)(ctx)
 }
 
 // checkPermit refuses unless the run's permit still matches the installation on the node's disks.
@@ -246,7 +250,7 @@ func (g *Guard) UnderPermit(s lifecycle.Step) lifecycle.Step {
 	if done := s.Done; done != nil {
 		s.Done = func(ctx context.Context) (bool, error) {
 			if !lifecycle.InDryRun(ctx) {
-				if err := g.checkLog(ctx); err != nil {
+				if err := g.refreshNewest(ctx); err != nil {
 					return false, err
 				}
 			}
@@ -263,7 +267,7 @@ func (g *Guard) IsOvertaken(ctx context.Context) bool {
 	if lifecycle.InDryRun(ctx) {
 		return false
 	}
-	for _, check := range []step.Check{g.checkLog, g.checkNodeAfterResume} {
+	for _, check := range []step.Check{g.refreshNewest, g.inspectNodeAfterResume} {
 		if err := check(ctx); errors.Is(err, errLaterPermit) || errors.Is(err, errLaterInstallation) {
 			return true
 		}
@@ -271,16 +275,16 @@ func (g *Guard) IsOvertaken(ctx context.Context) bool {
 	return false
 }
 
-// IsSuperseded reports whether another run is known to hold an unspent permit, which makes that run
-// responsible for the node being armed.
-func (g *Guard) IsSuperseded(ctx context.Context) bool {
+// OtherRunHoldsPermit reports whether another run is known to hold an unspent permit, which makes
+// that run responsible for the node being armed.
+func (g *Guard) OtherRunHoldsPermit(ctx context.Context) bool {
 	if lifecycle.InDryRun(ctx) {
 		return false
 	}
 	// A hanging store must not keep the node armed.
 	ctx, cancel := context.WithTimeout(ctx, machine.ProbeTimeout)
 	defer cancel()
-	return errors.Is(g.checkLog(ctx), errLaterPermit) && !g.holdsPermit() && g.newest.AwaitsInstallation()
+	return errors.Is(g.refreshNewest(ctx), errLaterPermit) && !g.holdsPermit() && g.newest.AwaitsInstallation()
 }
 
 // Current returns the run's permit as it was last read, or as it was planned.

@@ -208,7 +208,7 @@ func TestOnlyThePlannedInstallationCountsAsSeen(t *testing.T) {
 
 func TestCurrentIsNeverThePermitOfAnotherRun(t *testing.T) {
 	s, ctx := newScene(t)
-	require.NoError(t, s.checkLog(ctx))
+	require.NoError(t, s.refreshNewest(ctx))
 	require.Equal(t, *s.Grant, s.Current())
 }
 
@@ -221,7 +221,7 @@ func TestGuardNoticesAnEmptiedLog(t *testing.T) {
 	require.ErrorIs(t, s.checkPermit(ctx), retried)
 }
 
-func TestIsSuperseded(t *testing.T) {
+func TestOtherRunHoldsPermit(t *testing.T) {
 	for name, tt := range map[string]struct {
 		changes with
 		want    bool
@@ -236,6 +236,6 @@ func TestIsSuperseded(t *testing.T) {
 		"dry run":                     {with{logged(4, "later", Armed), dryRun}, false},
 	} {
 		s, ctx := newScene(t, tt.changes...)
-		require.Equal(t, tt.want, s.IsSuperseded(ctx), name)
+		require.Equal(t, tt.want, s.OtherRunHoldsPermit(ctx), name)
 	}
 }

@@ -103,20 +103,20 @@ func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) 
 	return last != lastFetch, nil
 }
 
-// IsObservationOutdated is like HasBootedSince, for a permit or consent that was given at the time
-// at. If the installer does not track boots, the permit or consent is valid for
+// IsObservationOutdated is like HasBootedSince, for a permit or consent that was given at
+// givenAt. If the installer does not track boots, the permit or consent is valid for
 // ObservationLifetime.
-func (l Log) IsObservationOutdated(ctx context.Context, lastFetch int64, at time.Time) (bool, error) {
+func (l Log) IsObservationOutdated(ctx context.Context, lastFetch int64, givenAt time.Time) (bool, error) {
 	if lastFetch == boot.FetchUnknown {
-		return time.Since(at) > ObservationLifetime, nil
+		return time.Since(givenAt) > ObservationLifetime, nil
 	}
 	return l.HasBootedSince(ctx, lastFetch)
 }
 
 // HasConsentExpired reports whether an unreachable node may have been in service, unnoticed, since
 // consent was given.
-func (l Log) HasConsentExpired(at time.Time) bool {
-	return l.MissesBoots && time.Since(at) > ObservationLifetime
+func (l Log) HasConsentExpired(givenAt time.Time) bool {
+	return l.MissesBoots && time.Since(givenAt) > ObservationLifetime
 }
 
 // readNewest returns the newest entry. Entries never change, so it returns known without reading it

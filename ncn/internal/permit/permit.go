@@ -167,7 +167,7 @@ func (s State) HasNothingToLose() bool {
 // permit. id is the node's response, or the zero value if it did not respond.
 func (s State) MayHaveErased(id machine.Identity) bool {
 	switch {
-	case s.Stage == Spent, s.Stage == Erased:
+	case s.Stage == Spent || s.Stage == Erased:
 		return true
 	case id.Boot != "" && id.Installed == s.Installation:
 		return id.Wiped != ""

@@ -71,7 +71,7 @@ func longAgo() time.Time { return time.Now().Add(-4*time.Hour - time.Minute) }
 
 func erasesNothing(s *scene)      { s.Grant = nil }
 func partiallyRebuilt(s *scene)   { s.IsPartiallyRebuilt = true }
-func adopts(s *scene)             { s.Spends = "earlier" }
+func adopts(s *scene)             { s.AdoptedRun = "earlier" }
 func expectsNewKey(s *scene)      { s.NewKey = stub.HostKey }
 func plannedUnreachable(s *scene) { s.Installation, s.Grant.Unreachable = "", true }
 func consented(s *scene)          { s.Grant.AcceptedBy = "alice" }

@@ -17,7 +17,7 @@ func (g *Guard) GrantStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Permit, Effect: lifecycle.Idempotent, Help: storeHelp,
 		Summary:      "record the authorization to replace this installation of " + g.Machine.Node.Name,
-		Done:         g.newestIs(g.holdsPermit),
+		Done:         g.doneAfterRefresh(g.holdsPermit),
 		Precondition: step.ChainChecks(g.CheckStore, g.checkConsentHolds),
 		Do: func(ctx context.Context) error {
 			p := *g.Grant
@@ -36,7 +36,7 @@ func (g *Guard) RecordStep(stage Stage) lifecycle.Step {
 	}
 	return lifecycle.Step{
 		ID: "record-" + string(stage), Effect: lifecycle.Idempotent, Summary: summary, Help: storeHelp,
-		Done: g.newestIs(func() bool { return g.holdsPermit() && g.newest.Stage != Granted }),
+		Done: g.doneAfterRefresh(func() bool { return g.holdsPermit() && g.newest.Stage != Granted }),
 		Do: func(ctx context.Context) error {
 			p := g.newest
 			p.Stage = stage
@@ -51,7 +51,7 @@ func (g *Guard) RecordIntactStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "final-record-intact", Effect: lifecycle.Idempotent, Help: storeHelp,
 		Summary: "if the power-on was denied, record that the installation of " + g.Machine.Node.Name + " is intact",
-		Done:    g.newestIs(func() bool { return !g.holdsPermit() || g.newest.Stage != Armed }),
+		Done:    g.doneAfterRefresh(func() bool { return !g.holdsPermit() || g.newest.Stage != Armed }),
 		Do: func(ctx context.Context) error {
 			p := g.newest
 			p.Stage = Granted
@@ -78,7 +78,7 @@ func (g *Guard) SpendStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "spend-permit", Effect: lifecycle.Idempotent, Help: storeHelp,
 		Summary: "record the new installation of " + g.Machine.Node.Name,
-		Done:    g.newestIs(func() bool { return g.newest.Stage == Spent }),
+		Done:    g.doneAfterRefresh(func() bool { return g.newest.Stage == Spent }),
 		Do: func(ctx context.Context) error {
 			id, err := g.Machine.ReadVerifiedIdentity(ctx)
 			if err != nil {
@@ -95,31 +95,33 @@ func (g *Guard) SpendStep() lifecycle.Step {
 
 // AdoptSteps returns the steps that record an installation that came up after its run had ended.
 func (g *Guard) AdoptSteps() []lifecycle.Step {
-	if g.Spends == "" {
+	if g.AdoptedRun == "" {
 		return nil
 	}
 	spend := g.SpendStep()
 	spend.ID = "spend-earlier-permit"
-	spend.Done = g.newestIs(func() bool { return g.newest.Serial > g.Serial })
+	spend.Done = g.doneAfterRefresh(func() bool { return g.newest.Serial > g.Serial })
 	if g.NewKey == "" {
 		return []lifecycle.Step{spend}
 	}
 	return []lifecycle.Step{{
 		ID: "earlier-host-key", Effect: lifecycle.Idempotent,
-		Summary: "store the host key " + boot.SSHKeyFingerprint(g.NewKey) + " of the system that run " + g.Spends +
+		Summary: "store the host key " + boot.SSHKeyFingerprint(g.NewKey) + " of the system that run " + g.AdoptedRun +
 			" has installed",
 		Help: "Compare the host key with the node's console.",
 		Do:   func(ctx context.Context) error { return boot.KeepHostKey(ctx, g.Machine, g.NewKey) },
 	}, spend}
 }
 
-// newestIs returns a Done function that reads the log, and then calls holds.
-func (g *Guard) newestIs(holds func() bool) func(context.Context) (bool, error) {
+// doneAfterRefresh returns a Done function that reads the log, and then calls holds.
+func (g *Guard) doneAfterRefresh(holds func() bool) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		if lifecycle.InDryRun(ctx) {
 			return false, nil
 		}
-		err := g.checkLog(ctx)
-		return err == nil && holds(), err
+		if err := g.refreshNewest(ctx); err != nil {
+			return false, err
+		}
+		return holds(), nil
 	}
 }
