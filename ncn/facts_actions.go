@@ -25,7 +25,7 @@ type ownFacts struct {
 	Changes []string `json:"changes,omitempty"`
 	// LaterBoots counts the node's boots since the job's first run, including this plan's.
 	LaterBoots int `json:"laterBoots,omitempty"`
-	// NotNeeded means that the plan leaves the node alone: see [Spec.If] and [Rollback].
+	// NotNeeded is true if the plan skips the node: see [Spec.If] and [Rollback].
 	NotNeeded bool `json:"notNeeded,omitempty"`
 
 	workload.Baseline
@@ -41,8 +41,8 @@ type plannedAction struct {
 	Steps []journal.StepRecord `json:"steps,omitempty"`
 	Final []journal.StepRecord `json:"final,omitempty"`
 
-	// Complete means that the job's earlier runs completed all steps. Done lists the steps that
-	// are not repeated. HasPendingFinal means that those runs started a step, but did not complete
+	// Complete is true if the job's earlier runs completed all steps. Done lists the steps that
+	// are not repeated. HasPendingFinal is true if those runs started a step, but did not complete
 	// the final steps.
 	Complete        bool     `json:"complete,omitempty"`
 	Done            []string `json:"done,omitempty"`

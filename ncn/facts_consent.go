@@ -17,13 +17,13 @@ type consentBasis struct {
 	unreachableBasis
 
 	SerialAtChoice int `json:"serialAtChoice,omitempty"` // of the node's newest permit, for Backup
-	// ChoseForUnreachableNode means that the node did not respond when its backup was chosen.
+	// ChoseForUnreachableNode is true if the node did not respond when its backup was chosen.
 	ChoseForUnreachableNode bool `json:"choseForUnreachableNode,omitempty"`
 
 	// Accepted has the accepted losses by ID. An acceptance without an entry is being given now.
 	Accepted map[string]acceptance `json:"accepted,omitempty"`
 
-	// HasLaterConsent means that Unreachable, Disks or LossOSDs was given after its disks were
+	// HasLaterConsent is true if Unreachable, Disks or LossOSDs was given after its disks were
 	// confirmed. That consent covers disks that Spec.ExpectedDisks does not list.
 	HasLaterConsent bool `json:"hasLaterConsent,omitempty"`
 }
@@ -53,7 +53,7 @@ type acceptance struct {
 	Parts          []string    `json:"parts,omitempty"`  // see listedLoss
 	WasUnreachable bool        `json:"wasUnreachable,omitempty"`
 	Service        serviceMark `json:"service,omitzero"` // of an unreachable node
-	// WasIdle means that the node needed nothing, and so had no list of losses.
+	// WasIdle is true if the node needed nothing, and so had no list of losses.
 	WasIdle bool `json:"wasIdle,omitempty"`
 }
 
@@ -118,7 +118,7 @@ type consentEvidence struct {
 	identity machine.Identity
 	earlier  history
 	hasFiles bool // the node responds, and has its files
-	// mayHaveRun means that an unreachable node has booted or been in service since the consent, or
+	// mayHaveRun is true if an unreachable node has booted or been in service since the consent, or
 	// may have.
 	mayHaveRun bool
 }
@@ -127,7 +127,7 @@ type consentEvidence struct {
 type consentVerdict struct {
 	holds   Consent
 	expired []string // see ConsentError.Expired
-	// An unused choice of files is never dropped silently. It is refused if another job has
+	// An unused choice of files is never dropped silently. It is rejected if another job has
 	// erased the node since, or if it was made for an unreachable node that has since recovered.
 	isChoiceOvertaken, isChoiceForUnreachableNode bool
 }

@@ -14,17 +14,17 @@ import (
 type disruptionFacts struct {
 	Lock         *disruption.Lock `json:"lock,omitempty"` // the lock that the run inherits
 	LockTableUID string           `json:"lockTableUID,omitempty"`
-	// LockTableUnread means that the plan is a repair, and was made without the lock table.
+	// LockTableUnread is true if the plan is a repair that was made without the lock table.
 	LockTableUnread bool `json:"lockTableUnread,omitempty"`
-	// HasUnknownPending means that a run has left the node out of service, and the lock table
+	// HasUnknownPending is true if a run has left the node out of service, and the lock table
 	// could not be read.
 	HasUnknownPending bool `json:"hasUnknownPending,omitempty"`
 	// LaterChecks are pending after a power operation, which does not run them itself.
 	LaterChecks []selected `json:"laterChecks,omitempty"`
-	// AwaitsLaterOperation means that the node is between two operations of a rebuild, so that a
+	// AwaitsLaterOperation is true if the node is between two operations of a rebuild, so that a
 	// reboot or a maintenance does not end its disruption.
 	AwaitsLaterOperation bool `json:"awaitsLaterOperation,omitempty"`
-	// RestartedByHand means that a Booted action ran in an earlier boot, and that the node has been
+	// RestartedByHand is true if a Booted action ran in an earlier boot and the node has been
 	// restarted outside a run since.
 	RestartedByHand bool `json:"restartedByHand,omitempty"`
 }
@@ -74,7 +74,8 @@ func (f planFacts) covers(d disruption.PendingItem) bool {
 	return slices.ContainsFunc(f.allChecks(), isPending)
 }
 
-// newPendingItemError refuses a plan that is missing the node's pending actions and checks.
+// newPendingItemError returns the error for a plan that is missing the node's pending actions and
+// checks.
 func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
 	pending := selectedOf(d)
 	problem := "has not succeeded since"
@@ -86,8 +87,8 @@ func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
 		e.Job, pending, problem))
 }
 
-// newLostLockError refuses a node whose lock is lost. owner is the owner of the node's cordon, or
-// "".
+// newLostLockError returns the error for a node whose lock is lost. owner is the owner of the
+// node's cordon, or "".
 func newLostLockError(node, owner string) error {
 	if id, ok := journal.JobOfRun(owner, node); ok {
 		owner = "job " + id

@@ -195,7 +195,7 @@ func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(co
 	return f(ctx)
 }
 
-// checkNoActiveRun refuses nodes whose open run is being executed.
+// checkNoActiveRun returns an error if any of the nodes has an open run that is being executed.
 func (s *Site) checkNoActiveRun(ctx context.Context, nodes []string) error {
 	for _, node := range nodes {
 		run, err := s.findOpenRun(ctx, node)

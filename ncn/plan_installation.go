@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// checkHasWayToJoin refuses to erase a master or worker if nothing would join its new system to
-// Kubernetes.
+// checkHasWayToJoin returns an error if nothing would join a master or worker to Kubernetes after
+// it is reinstalled.
 func (p *planner) checkHasWayToJoin() error {
 	f := p.facts
 	if !p.spec.Op.Erases() || !p.outline().Erases || f.Node.Role == lifecycle.Storage || f.hasJoinAction() {
@@ -42,8 +42,8 @@ func (p *planner) checkHasWayToJoin() error {
 	return lifecycle.Invalid.Errorf("no action joins the new system of this %s to Kubernetes; %s", f.Node.Role, advice)
 }
 
-// checkUpgradeHasImage refuses to erase an intact node in an upgrade that names no image, unless
-// the node's boot parameters have a new one.
+// checkUpgradeHasImage returns an error if an upgrade that names no image would erase an intact
+// node, unless the node's boot parameters have a new one.
 func (p *planner) checkUpgradeHasImage() error {
 	f, o, id := p.facts, p.outline(), p.inspected
 	if f.JobOp != OpUpgrade || p.spec.Image != nil || !o.Erases || f.State.isBroken() || p.earlier.hasChangedNode() {
@@ -58,8 +58,8 @@ func (p *planner) checkUpgradeHasImage() error {
 		"give an image, or use the operation rebuild")
 }
 
-// checkInstallerFitsNode refuses a node that the site cannot erase in the way that the spec
-// requires. It does no I/O.
+// checkInstallerFitsNode returns an error if the site cannot erase the node in the way that the
+// spec requires. It does no I/O.
 func (p *planner) checkInstallerFitsNode() error {
 	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
 	asks := s.installerAsks()

@@ -56,9 +56,9 @@ type Problem struct {
 	Description string `json:"description"`      // such as "its rebuild is not finished"
 	Repair      Op     `json:"repair"`           // the operation that fixes the problem
 	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
-	// Unreachable reports that the repair needs [Unreachable].
+	// Unreachable is true if the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Force reports that the repair needs [Force]. Inspect the node first.
+	// Force is true if the repair needs [Force]. Inspect the node first.
 	Force bool `json:"force,omitempty"`
 	// If Job is set, continue that job to repair the node. It has either left Action unfinished
 	// (Repair must then include or waive it), or timed out before the node came up.
@@ -67,7 +67,7 @@ type Problem struct {
 }
 
 // NodeStates returns the states of the named nodes, or of all nodes if none is named. It changes
-// nothing, and waits at most 30 s for each source.
+// nothing and waits at most 30 s for each source.
 //
 // Errors: Invalid, NotFound, and the inventory's errors. Other errors are in [NodeState.Errors].
 func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {

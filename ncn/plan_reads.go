@@ -122,7 +122,7 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 	return err
 }
 
-// readForRebuild determines whether the node still has to be installed, and continues accordingly.
+// readForRebuild determines whether the node still has to be installed and continues accordingly.
 func (p *planner) readForRebuild(ctx context.Context) (err error) {
 	f := &p.facts
 	if f.State.isUnreachable() {
@@ -474,7 +474,7 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	return p.readVolumesAwaitingRestore(ctx)
 }
 
-// readForBootParameters refuses a new image that a wiped storage node could not install.
+// readForBootParameters rejects a new image that a wiped storage node could not install.
 func (p *planner) readForBootParameters(ctx context.Context) error {
 	if p.facts.Node.Role != lifecycle.Storage || p.site.Exec == nil || p.spec.Image == nil {
 		return nil
@@ -521,7 +521,7 @@ func (p *planner) readPermitIfNeeded(ctx context.Context) error {
 	return p.readPermit(ctx)
 }
 
-// readPermit stores the node's newest permit, and trusts the new host key that it vouches for.
+// readPermit stores the node's newest permit and trusts the new host key that it vouches for.
 func (p *planner) readPermit(ctx context.Context) (err error) {
 	f := &p.facts
 	p.permit, f.Permits, err = p.target().readPermit(ctx, p.store)
@@ -540,7 +540,7 @@ func (p *planner) trustNewKey(key string) {
 }
 
 // tryReadPermit is readPermit for a plan that must work without the backup store. It keeps the
-// permit only if isRelevant returns true, and reports whether it did.
+// permit only if isRelevant returns true and reports whether it did.
 func (p *planner) tryReadPermit(ctx context.Context, isRelevant func() bool) bool {
 	if p.site.Backups == nil || p.facts.Permits != nil {
 		return false
@@ -552,7 +552,8 @@ func (p *planner) tryReadPermit(ctx context.Context, isRelevant func() bool) boo
 	return false
 }
 
-// readState stores the node's state, and refuses a state that the operation does not accept.
+// readState stores the node's state. It returns an error if the operation does not accept that
+// state.
 func (p *planner) readState(ctx context.Context) error {
 	demand, queried := planProbe(p.spec, p.facts)
 	if demand == notAsked {
@@ -811,8 +812,8 @@ func (p *planner) readSavedPaths(ctx context.Context) (err error) {
 	return err
 }
 
-// readConsentToErase returns the consent that still holds. It refuses a node that the job must not
-// erase again.
+// readConsentToErase returns the consent that still holds. It returns an error if the job must not
+// erase the node again.
 func (p *planner) readConsentToErase(ctx context.Context) (Consent, error) {
 	if err := p.evidence().checkNotRebuiltByOtherJob(); err != nil {
 		return Consent{}, err
@@ -861,7 +862,7 @@ func (p *planner) readConsent(ctx context.Context) (err error) {
 	return nil
 }
 
-// settleConsent stores the node's losses and the consent that still holds, and refuses the node
+// settleConsent stores the node's losses and the consent that still holds. It returns an error
 // unless that consent is complete. readErr is the error that ended the reads early, or nil.
 func (p *planner) settleConsent(readErr error) error {
 	e := p.evidence()

@@ -110,9 +110,9 @@ func (t target) endsCordon(n kube.Node) bool {
 }
 
 // findUnknownPending looks for a node that a run has left out of service, and whose pending actions
-// and checks are recorded nowhere, for example because someone deleted the lock table. It refuses
-// such a node, unless the plan is a repair that could not read the lock table. The result is then
-// true, and the repair stops before the node returns to service.
+// and checks are recorded nowhere, for example because someone deleted the lock table. It returns
+// an error for such a node, unless the plan is a repair that could not read the lock table. The
+// result is then true, and the repair stops before the node returns to service.
 func (t target) findUnknownPending(ctx context.Context, spec Spec, isTableUnread bool) (bool, error) {
 	takesNodeOut := t.op.has(takesOut) && t.op != OpDrain
 	writesLock := t.op.has(returnsToService) || takesNodeOut
@@ -155,7 +155,8 @@ func (t target) retryRead(ctx context.Context, what string, read func(context.Co
 // knowsPending reports whether there are runs, and the last one knew its node's pending items.
 func (h history) knowsPending() bool { return len(h) > 0 && !h[len(h)-1].facts.HasUnknownPending }
 
-// checkNotLeftArmed refuses to end a rebuild's disruption while the next boot would erase the node.
+// checkNotLeftArmed keeps a rebuild's disruption from ending while the next boot would erase the
+// node.
 func (t target) checkNotLeftArmed(ctx context.Context) error {
 	if t.lock == nil || !t.lock.Rebuilds || t.site.Installer == nil {
 		return nil
@@ -170,8 +171,9 @@ func (t target) checkNotLeftArmed(ctx context.Context) error {
 	return nil
 }
 
-// checkBackupNotLost refuses a reinstalled node that was never restored, if the store has no record
-// of its earlier installation. There is then no way to know which files and volumes are missing.
+// checkBackupNotLost returns an error if a reinstalled node was never restored and the store has no
+// record of its earlier installation. There is then no way to know which files and volumes are
+// missing.
 func (t target) checkBackupNotLost(ctx context.Context) error {
 	lock := t.lock
 	if lock == nil || lock.OldInstallation == "" || isNil(t.site.Exec) || isNil(t.site.Backups) {

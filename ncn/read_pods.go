@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// This file adds the files of a node's static pods to its backup, and lists those that a new
-// system would be missing (I24).
+// This file adds the files of a node's static pods to its backup and lists those that a new
+// installation would be missing (I24).
 
 // readEarlierPodFiles returns the static pods in this installation's last backup, or else in the
 // backup that it was restored from.
@@ -42,7 +42,7 @@ func (t target) findPodFiles(ctx context.Context, paths []string, earlier static
 	return staticpod.Find(ctx, q)
 }
 
-// readRestoredPodFiles returns the static pods and files that the new system gets back.
+// readRestoredPodFiles returns the static pods and files that the new installation gets back.
 func (t target) readRestoredPodFiles(ctx context.Context, plan recoveryFacts) (staticpod.Set, error) {
 	switch {
 	case !t.site.keepsPodFiles(t.node):
@@ -55,7 +55,8 @@ func (t target) readRestoredPodFiles(ctx context.Context, plan recoveryFacts) (s
 	return t.newBackup().ReadStaticPods(ctx, plan.Source)
 }
 
-// checkPodFilesUnchanged refuses a node whose static pods need other files than the record lists.
+// checkPodFilesUnchanged returns an error if the node's static pods need files other than those in
+// the record.
 func (t target) checkPodFilesUnchanged(ctx context.Context, record files.Record) error {
 	if !t.site.keepsPodFiles(t.node) || t.rebuildsUnreachable() || step.MayHaveActed(ctx, stepid.Wipe) {
 		return nil

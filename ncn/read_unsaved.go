@@ -23,8 +23,8 @@ import (
 // unknownData is the subject of the loss for an incomplete or missing scan.
 const unknownData = "unknown"
 
-// listRestoredPaths returns the site's backup paths that the new system gets back. An older backup
-// is missing the paths that were configured later.
+// listRestoredPaths returns the site's backup paths that the new installation gets back. An older
+// backup is missing the paths that were configured later.
 func (t target) listRestoredPaths(ctx context.Context, plan recoveryFacts) ([]string, error) {
 	if plan.Source == plan.Backup || len(plan.Record.Paths) == 0 {
 		return plan.Record.Paths, nil
@@ -103,7 +103,7 @@ func (t target) recordedScan(ctx context.Context, isRebuildUnfinished bool) unsa
 		return unsaved.Report{Complete: true}
 	}
 
-	// The locations may be intact, or the new system may have filled them again. The skipped
+	// The locations may be intact, or the new installation may have filled them again. The skipped
 	// volumes and partitions have their own rules for that.
 	report.Scope = unsaved.Scope{}
 	return report

@@ -123,8 +123,8 @@ func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecyc
 	}
 }
 
-// checkNotFetched refuses a node that has rebooted by itself, because it bypassed the final check
-// of its files.
+// checkNotFetched returns an error if the node has rebooted by itself, because it bypassed the
+// final check of its files.
 func (o orderSteps) checkNotFetched(ctx context.Context) error {
 	fetched, err := o.hasFetched(ctx)
 	if fetched {
@@ -179,7 +179,7 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 	return s
 }
 
-// checkNotBootedFromDisk refuses a node that is up on a new boot.
+// checkNotBootedFromDisk returns an error if the node is up on a new boot.
 func (o orderSteps) checkNotBootedFromDisk(ctx context.Context) error {
 	id, loginErr := o.machine.ReadVerifiedIdentity(ctx)
 	isUpOnNewBoot := loginErr == nil && id.Boot != o.machine.BootID
@@ -237,8 +237,8 @@ func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecy
 	return s
 }
 
-// admitStep allows the installer to write, and waits until it has received the permission.
-// unmounted lists the mount points of preserved disks that the new system will not mount.
+// admitStep allows the installer to write and waits until it has received the permission.
+// unmounted lists the mount points of preserved disks that the new installation will not mount.
 func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycle.Step {
 	hasBegun := o.hasReached(InstallBegun, InstallDone)
 	summary := "let the installer erase " + describeDisks(o.order.Erase)
@@ -311,7 +311,7 @@ func (o orderSteps) isOldSystemUp(ctx context.Context) bool {
 	return err == nil && id.Installed != "" && id.Installed == o.replaces
 }
 
-// waitForOldSystemStep returns a final step that waits for the old system to boot. A waiting
+// waitForOldSystemStep returns a final step that waits for the old installation to boot. A waiting
 // installer only receives its refusal while some process serves its requests, so the run must not
 // end before the node is up again. If the node hangs on its way to the installer, the step
 // power-cycles it through its BMC.

@@ -24,6 +24,9 @@ func (n nodeComponents) wasReachable() bool { return n.machine.BootID != "" }
 func prepareDisruption(r *runbook) {
 	r.addChecksBefore(Disruption)
 	r.addPhase(BeforeDisruption, nil, nil)
+
+	// The steps so far run while the node is in service, so they do not count as changes after
+	// which it must be verified.
 	r.changes = nil
 }
 
@@ -34,8 +37,8 @@ func omitDisruption(r *runbook) {
 	r.omitPhases(BeforeDisruption, Drained)
 }
 
-// newEvictionPrecheck returns the planning check for a drain. The check also records unevictable
-// pods for the preview.
+// newEvictionPrecheck returns the planning check for a drain. Running the check appends to
+// r.unevictable, which the preview shows.
 func (r *runbook) newEvictionPrecheck(disruption gate.Disruption) step.Check {
 	disruption.Cluster.OnPrediction = func(p *kube.Prediction) {
 		for _, pod := range p.BlockedPods() {
@@ -55,8 +58,8 @@ func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
 	n.addDrainedPhase(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckSafeToDisrupt)
 }
 
-// addSafeToStopWait waits until a drained node can safely go down. The checks in before run ahead
-// of the wait.
+// addSafeToStopWait adds a step that waits until a drained node can safely go down. The checks in
+// before run ahead of the wait.
 func (n nodeComponents) addSafeToStopWait(r *runbook, disruption gate.Disruption, before ...step.Check) {
 	r.addChecksBefore(Shutdown)
 	r.addSteps(disruption.WaitSafeToDisruptStep(before...))
@@ -94,8 +97,8 @@ func (n nodeComponents) checkStillOff(ctx context.Context) error {
 	return nil
 }
 
-// addBootWait waits for the boot that the run has started. The minimum uptime is counted from then
-// on.
+// addBootWait adds the wait for the boot that the run has started. The minimum uptime is counted
+// from then on.
 func (n nodeComponents) addBootWait(r *runbook) {
 	steps := n.restart.WaitForBootSteps()
 	last := len(steps) - 1
@@ -135,7 +138,7 @@ func (r *runbook) newService() kubenode.Service {
 }
 
 // requiresTaint reports whether the plan's changes must keep pods off the node until it is
-// verified. A plain power operation needs no taint: its caller has drained the node, and decides
+// verified. A plain power operation needs no taint: its caller has drained the node and decides
 // when it accepts pods again.
 func (r *runbook) requiresTaint() bool {
 	p := r.procedure
@@ -169,7 +172,7 @@ func addBootedPhase(r *runbook) {
 	r.addPhase(Booted, nil, nil)
 }
 
-// beginFinishing adds the first steps of a plan that completes a rebuild whose new system is
+// beginFinishing adds the first steps of a plan that completes a rebuild whose new OS is
 // already installed.
 func (n nodeComponents) beginFinishing(r *runbook) {
 	omitDisruption(r)
@@ -192,8 +195,9 @@ func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	return arm
 }
 
-// addNetworkBootWait waits for the boot that follows a power-on. If that boot installs a new
-// system, the permit is marked as spent.
+// addNetworkBootWait adds the wait for the boot that follows a power-on. If that boot installs a
+// new OS, it also adds the step that marks the permit as spent. This ends the scope that
+// grantPermit has opened: steps added from here on do not require the permit.
 func (n nodeComponents) addNetworkBootWait(r *runbook) {
 	installs := r.isUnderPermit
 	r.isUnderPermit = false
@@ -210,15 +214,15 @@ func (n nodeComponents) addInstallationWait(r *runbook) {
 	r.addNonModifyingSteps(r.guard.SpendStep())
 }
 
-// addBootScriptFetchWait waits for the node to fetch its boot script. It adds nothing if the
-// installer does not track boots.
+// addBootScriptFetchWait adds the wait for the node to fetch its boot script. It adds nothing if
+// the installer does not track boots.
 func (n nodeComponents) addBootScriptFetchWait(r *runbook) {
 	if n.restart.LastFetch != boot.FetchUnknown {
 		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
 }
 
-// restoreFiles restores the node's files, and adds the Restored phase.
+// restoreFiles restores the node's files and adds the Restored phase.
 func (n nodeComponents) restoreFiles(r *runbook) {
 	restore := n.files.RestoreStep()
 	restore.Precondition = step.ChainChecks(restore.Precondition, r.checkRestorePreservesPods)

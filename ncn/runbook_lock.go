@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// This file computes a node's maintenance lock from the progress of its run, and contains the steps
+// This file computes a node's maintenance lock from the progress of its run and contains the steps
 // that release the lock.
 
 // writesLock reports whether the run creates a lock, or completes the pending items of an existing
@@ -170,7 +170,7 @@ func (s *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, 
 	return d
 }
 
-// mayStillRun reports whether a step of an action has begun without being seen to end. A script
+// mayStillRun reports whether a step of an action has started without being seen to end. A script
 // keeps running on the node when the run stops waiting for it.
 func mayStillRun(ctx context.Context, id string) bool {
 	last := journal.LastRecord(ctx, id)
@@ -223,7 +223,7 @@ func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) strin
 	return ""
 }
 
-// describeOpenFinalSteps names an action that has begun but whose final steps have not all
+// describeOpenFinalSteps names an action that has started but whose final steps have not all
 // succeeded, or returns "".
 func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
 	hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
@@ -237,7 +237,7 @@ func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
 	return ""
 }
 
-// checkNothingIsPending is the final check before a node returns to service (I20).
+// checkNothingIsPending keeps a node from returning to service while it has pending items (I20).
 func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 	if r.reservation == nil || lifecycle.InDryRun(ctx) {
 		return nil

@@ -61,7 +61,8 @@ func (n nodeComponents) planDrain(r *runbook) {
 	r.addDrain(n.drain.CordonAndEvictStep())
 }
 
-// planUnlock verifies a node and returns it to service. An unhealthy node is refused immediately.
+// planUnlock verifies a node and returns it to service. An unhealthy node causes an error
+// immediately.
 func (n nodeComponents) planUnlock(r *runbook) {
 	p := r.procedure
 	if n.kube.CordonedByRun == "" && p.facts.Lock == nil {

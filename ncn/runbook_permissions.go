@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
-// checkKubePermissions refuses to erase a node if the account does not have the RBAC permissions to
-// return it to service. It tries the requests that a run would otherwise first send after the
+// checkKubePermissions returns an error if the account does not have the RBAC permissions to return
+// an erased node to service. It tries the requests that a run would otherwise first send after the
 // erase. TestMissingPermissionIsFoundBeforeTheErase fails if one is missing here.
 func (p *procedure) checkKubePermissions(ctx context.Context) error {
 	if isNil(p.site.Kube) {

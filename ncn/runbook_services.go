@@ -51,7 +51,7 @@ func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
 		step.WasAttempted(ctx, stepid.ArmSystem)
 }
 
-// awaitServices waits until all services respond again, and reports whether they do. Canceling the
+// awaitServices waits until all services respond again and reports whether they do. Canceling the
 // run ends the wait; in a Finally step, that takes a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outageTimeout()

@@ -25,7 +25,7 @@ const (
 	SystemOK              System = "ok"               // no rebuild is in progress
 	SystemWiped           System = "wiped"            // the disks are erased
 	SystemWipedInUse      System = "wiped-in-use"     // a wipe has started, but Ceph is running
-	SystemAwaitingRestore System = "awaiting-restore" // a new system is running without the node's files
+	SystemAwaitingRestore System = "awaiting-restore" // a new installation is running without the node's files
 	SystemRestored        System = "restored"         // the files are restored, but the node is not in service
 )
 

@@ -21,20 +21,20 @@ type Cluster struct {
 	Kube      kube.API
 	// Etcd may be nil, in which case each master is assumed to run one member, as with kubeadm.
 	Etcd etcd.Cluster
-	// ExternalEtcd means that no master runs an etcd member. NamesMembers means that each master
+	// ExternalEtcd is true if no master runs an etcd member. NamesMembers is true if each master
 	// runs a member with the master's name, as in CSM.
 	ExternalEtcd, NamesMembers bool
-	// Inspect queries a node for its state, and returns an Unavailable error if the node is
+	// Inspect queries a node for its state and returns an Unavailable error if the node is
 	// unreachable. It may be nil when calling CanTolerateLoss for a worker, which then relies on
 	// Kubernetes alone.
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)
 	// Ceph queries another storage node for the Ceph status of a host.
 	Ceph func(ctx context.Context, host string) (ceph.HostStatus, error)
-	// WasCordoned means that the node was already cordoned before its run. Another cordoned master
+	// WasCordoned is true if the node was already cordoned before its run. Another cordoned master
 	// then does not block it, so that two cordoned masters can be repaired.
 	WasCordoned bool
-	// KeepsControlPlane refuses to take down the only master. It is set for runs that do not wait
-	// for the master to return.
+	// KeepsControlPlane blocks the disruption of the only master. It is set for runs that do not
+	// wait for the master to return.
 	KeepsControlPlane bool
 	// Drain specifies which pods may stay on a node.
 	Drain []kube.Option
@@ -54,7 +54,7 @@ type Cluster struct {
 type Machine struct {
 	BootID      string
 	Hostname    string
-	Stopping    bool // a shutdown has begun, or is scheduled
+	Stopping    bool // a shutdown has started, or is scheduled
 	Wiped       bool // the running system has lost its disks
 	RunsCeph    bool
 	EtcdRuns    bool // an etcd systemd unit is running
@@ -64,7 +64,7 @@ type Machine struct {
 // Blocker is the reason why a gate is closed. Its kind is Precondition.
 type Blocker struct {
 	Reason string
-	// Temporary means that the blocker usually clears without an operator, so a run waits for it.
+	// Temporary is true if the blocker usually clears without an operator, so a run waits for it.
 	Temporary bool
 	// Cause is an optional sentinel for errors.Is, such as [ErrUnreachable].
 	Cause error

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// This file evaluates the control plane pods, and handles masters that cannot be matched to an etcd
+// This file evaluates the control plane pods and handles masters that cannot be matched to an etcd
 // member by name.
 
 // controlPlane is the state of the control plane as Kubernetes reports it.
@@ -218,8 +218,8 @@ func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.
 	return nil
 }
 
-// checkOtherControlPlanes refuses to take down a working control plane while another master's is
-// broken.
+// checkOtherControlPlanes blocks the disruption of a working control plane while another master's
+// is broken.
 func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	plane, err := c.readControlPlane(ctx, peers, node.Name)
 	if err != nil {

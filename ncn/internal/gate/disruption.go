@@ -24,7 +24,8 @@ type Disruption struct {
 	drains      bool
 }
 
-// NewDisruption returns the Disruption for a plan without a drain. It refuses a node that has pods.
+// NewDisruption returns the Disruption for a plan without a drain. Its gate blocks a node that has
+// pods.
 func NewDisruption(c Cluster, node lifecycle.Node, backTimeout time.Duration) Disruption {
 	c.KeepsControlPlane = true
 	return Disruption{Cluster: c, Node: node, BackTimeout: backTimeout}

@@ -144,7 +144,7 @@ func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 	return etcd.Member{Reason: "no started member has its name"}
 }
 
-// checkMachineMatchesKubeNode refuses a master or worker whose machine is not the one behind its
+// checkMachineMatchesKubeNode blocks a master or worker whose machine is not the one behind its
 // Node, because draining that Node would leave the machine's pods running. An unreachable or wiped
 // machine passes, since it runs no pods.
 func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle.Node) error {
@@ -157,7 +157,7 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 		return ctx.Err()
 	}
 	if m.EtcdRuns && node.Role == lifecycle.Worker {
-		return newBlocker("etcd runs on the node; give it the role master in the inventory")
+		return newBlocker("etcd runs on the node; set its role to master in the inventory")
 	}
 
 	own, err := c.Kube.Node(ctx, node.Name)
@@ -183,7 +183,7 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	return c.checkKubeMatchesInventory(ctx, all)
 }
 
-// checkBootIDNotCopied refuses a worker whose kubelet reports the same boot ID as another Node,
+// checkBootIDNotCopied blocks a worker whose kubelet reports the same boot ID as another Node,
 // unless the machine's hostname is the worker's name. A static inventory may have been copied from
 // Kubernetes, including a forged address.
 func (c Cluster) checkBootIDNotCopied(ctx context.Context, node lifecycle.Node, m Machine) error {

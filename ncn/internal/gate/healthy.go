@@ -95,7 +95,7 @@ func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
 	return newTemporaryBlocker("the kubelet has sent no new heartbeat")
 }
 
-// WaitNodeStablyUp waits until the node responds, and has been up for MinUptime without rebooting.
+// WaitNodeStablyUp waits until the node responds and has been up for MinUptime without rebooting.
 func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.WaitUntilUnblocked(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
@@ -138,7 +138,7 @@ type bootWatch struct {
 	since time.Time
 }
 
-// observeBoot probes the node, and restarts the count if the node is down or has rebooted.
+// observeBoot probes the node and restarts the count if the node is down or has rebooted.
 func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.Node) (Machine, error) {
 	m, reason := c.probeNode(ctx, node)
 	if reason != "" {

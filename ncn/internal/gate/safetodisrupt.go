@@ -158,7 +158,7 @@ func (c Cluster) canLoseWorker(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
 ) error {
 	if nodes[node.Name].IsControlPlane() {
-		return newBlocker("Kubernetes lists the node in its control plane; give it the role master in the inventory")
+		return newBlocker("Kubernetes lists the node in its control plane; set its role to master in the inventory")
 	}
 	peers = slices.DeleteFunc(peers, func(peer lifecycle.Node) bool {
 		return hasUntoleratedTaint(nodes[peer.Name], nodes[node.Name])
@@ -412,7 +412,7 @@ func joinFirstFive(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// CheckEvictable returns a [Blocker] if a drain would refuse one of the node's pods, or if a
+// CheckEvictable returns a [Blocker] if a drain could not evict one of the node's pods, or if a
 // PodDisruptionBudget currently allows no eviction.
 func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error {
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)

@@ -11,7 +11,7 @@ import (
 )
 
 // Uptime tracks how long a run has seen its node up on the boot that the run started, so that the
-// run does not wait for Cluster.MinUptime twice. It is kept in memory, and uses only this process's
+// run does not wait for Cluster.MinUptime twice. It is kept in memory and uses only this process's
 // monotonic clock. If nothing was recorded, counting starts when the wait does.
 type Uptime struct {
 	mu   sync.Mutex

@@ -28,12 +28,12 @@ type Drain struct {
 	WaitForDatabases step.Check
 	// WaivesPostgres lets the drain continue even if a Postgres leader cannot be moved.
 	WaivesPostgres bool
-	// GoesDown means that the node is powered off afterwards. Postgres leaders are then moved away
+	// GoesDown is true if the node is powered off afterwards. Postgres leaders are then moved away
 	// first, and pods that no kubelet can terminate go down with the node.
 	GoesDown bool
-	// RemovesNode means that the Node object is deleted afterwards, and its cordon with it.
+	// RemovesNode is true if the Node object is deleted afterwards, and its cordon with it.
 	RemovesNode bool
-	// MayDefer means that the job can continue without the node. A blocked drain then evicts
+	// MayDefer is true if the job can continue without the node. A blocked drain then evicts
 	// nothing.
 	MayDefer bool
 }
@@ -122,7 +122,7 @@ func markBlocked(err error) error {
 	return fmt.Errorf("%w%.0w", err, ErrDrainBlocked)
 }
 
-// waitForDatabases does nothing once the node's own drain has begun, because the drain itself may
+// waitForDatabases does nothing once the node's own drain has started, because the drain itself may
 // make the checks fail.
 func (d Drain) waitForDatabases(ctx context.Context) error {
 	n, err := d.Node.API.Node(ctx, d.Disruption.Node.Name)
@@ -162,8 +162,8 @@ func (d Drain) owner(ctx context.Context) string {
 	return drainPrefix + step.RunID(ctx)
 }
 
-// checkNoForeignCordon refuses if somebody else has cordoned the node since planning, because that
-// cordon would be lost with the Node object.
+// checkNoForeignCordon returns an error if somebody else has cordoned the node since planning,
+// because that cordon would be lost with the Node object.
 func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	if !d.RemovesNode {
 		return nil
@@ -203,7 +203,7 @@ func (d Drain) predictionSatisfies(ctx context.Context, test func(*kube.Predicti
 	return true, d.checkNoForeignCordon(ctx)
 }
 
-// CheckCordoned refuses a node that somebody has uncordoned since its drain.
+// CheckCordoned returns an error if somebody has uncordoned the node since its drain.
 func (d Drain) CheckCordoned(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return nil

@@ -28,7 +28,7 @@ type Node struct {
 	Machine       machine.Machine   // its Exec may be nil
 	Snapshot      kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
 	CordonedByRun string            // the owner of an earlier cordon that ends with this plan, or ""
-	// MayRemove refuses to delete a Node that differs from Snapshot. It may be nil.
+	// MayRemove prevents the deletion of a Node that differs from Snapshot. It may be nil.
 	MayRemove step.Check
 	// IsOff verifies that the node is off. It is nil if that cannot be verified.
 	IsOff func(context.Context) (bool, error)
@@ -91,7 +91,7 @@ func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
 	return s
 }
 
-// ReplaceNodeObjectAfter deletes the old Node and its pods, and creates a cordoned Node for the
+// ReplaceNodeObjectAfter deletes the old Node and its pods and creates a cordoned Node for the
 // next kubelet (I20). mayDelete guards only the deletion: a missing Node is always created.
 func (n Node) ReplaceNodeObjectAfter(mayDelete step.Check) lifecycle.Step {
 	return lifecycle.Step{
@@ -123,8 +123,8 @@ func (n Node) readIfPresent(ctx context.Context) (kube.Node, error) {
 
 func (n Node) isPlanned(now kube.Node) bool { return now.UID != "" && now.UID == n.Snapshot.UID }
 
-// CheckMayReplace refuses a client that could not delete the Node and its pods, create the new
-// Node, or uncordon it.
+// CheckMayReplace returns an error if the client could not delete the Node and its pods, create the
+// new Node, or uncordon it.
 func (n Node) CheckMayReplace(ctx context.Context) error {
 	return kube.CheckMayReplaceNode(ctx, n.API, n.successorOf(kube.Node{}), n.kubeOptions()...)
 }
@@ -207,7 +207,7 @@ func (n Node) TryRecreateStep() lifecycle.Step {
 	}
 }
 
-// RejoinAndRestoreLabelsStep waits for the node to rejoin, and restores its Snapshot. If cordons is
+// RejoinAndRestoreLabelsStep waits for the node to rejoin and restores its Snapshot. If cordons is
 // true, it also cordons the Node, which an operator may have deleted or uncordoned.
 func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	node := n.Machine.Node.Name

@@ -67,7 +67,7 @@ type Service struct {
 
 func (s Service) name() string { return s.Node.Machine.Node.Name }
 
-// change calls apply with the current Node, and retries after temporary errors. Canceling the run
+// change calls apply with the current Node and retries after temporary errors. Canceling the run
 // ends the wait.
 func (s Service) change(
 	ctx context.Context,

@@ -18,7 +18,7 @@ import (
 type Facts struct {
 	Store  string `json:"store"`            // ID of the backup store
 	Serial int    `json:"serial,omitempty"` // serial of the node's newest entry
-	// AdoptedRun identifies the run whose permit led to a new installation that planning was the
+	// AdoptedRun is the ID of the run whose permit led to a new installation that planning was the
 	// first to see. NewKey is the host key of that installation, if the runner does not trust it
 	// yet.
 	AdoptedRun string `json:"spends,omitempty"`
@@ -36,10 +36,10 @@ type Guard struct {
 	Machine machine.Machine
 	// Installation is the installation that was running at planning time, or "".
 	Installation string
-	// IsPartiallyRebuilt means that the plan finishes the rebuild of that installation.
+	// IsPartiallyRebuilt is true if the plan finishes the rebuild of that installation.
 	IsPartiallyRebuilt bool
-	// CheckHasNotServed refuses a node that has returned to the cluster since planning. It may be
-	// nil.
+	// CheckHasNotServed returns an error if the node has returned to the cluster since planning. It
+	// may be nil.
 	CheckHasNotServed step.Check
 
 	newest                       Permit
@@ -55,18 +55,20 @@ var (
 )
 
 func overtakenBy(cause error) error {
-	return lifecycle.Precondition.Errorf("the node is left alone, because %w has overtaken this run; "+
+	return lifecycle.Precondition.Errorf("cannot change the node: %w has overtaken this run; "+
 		"continue the job to check the node again", cause)
 }
 
-// CheckStore refuses a backup store other than the one that the plan was made with.
+// CheckStore returns an error unless the backup store is the one that the plan was made with. After
+// a success, refreshNewest skips this check.
 func (g *Guard) CheckStore(ctx context.Context) error {
 	_, err := CheckStore(ctx, g.Log.Store, g.Store)
 	g.hasCheckedStore = err == nil
 	return err
 }
 
-// refreshNewest reads the newest entry, and refuses one that the run does not expect.
+// refreshNewest reads the newest entry into g.newest. It returns an error if the run does not
+// expect that entry.
 func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 	if !g.hasCheckedStore {
 		if err := g.CheckStore(ctx); err != nil {
@@ -177,7 +179,8 @@ func (g *Guard) checkNotOvertaken(ctx context.Context) error {
 	return step.ChainChecks(g.refreshNewest, g.inspectNodeAfterResume)(ctx)
 }
 
-// checkPermit refuses unless the run's permit still matches the installation on the node's disks.
+// checkPermit returns an error unless the run's permit still matches the installation on the node's
+// disks.
 func (g *Guard) checkPermit(ctx context.Context) error {
 	if err := g.checkNotOvertaken(ctx); err != nil {
 		return err
@@ -191,8 +194,8 @@ func (g *Guard) checkPermit(ctx context.Context) error {
 	return g.checkNodeUnchanged(ctx, g.newest)
 }
 
-// checkConsentHolds refuses to store the permit for an unreachable node that may have changed since
-// planning. A node that responded at planning time is inspected directly instead.
+// checkConsentHolds keeps the permit from being stored if an unreachable node may have changed
+// since planning. A node that responded at planning time is inspected directly instead.
 func (g *Guard) checkConsentHolds(ctx context.Context) error {
 	if !g.Grant.Unreachable || lifecycle.InDryRun(ctx) {
 		return nil
@@ -200,8 +203,8 @@ func (g *Guard) checkConsentHolds(ctx context.Context) error {
 	return g.checkNodeUnchanged(ctx, *g.Grant)
 }
 
-// checkNodeUnchanged refuses a node that may have received a new installation or new files since p.
-// A broken node may keep fetching its boot script until the run has powered it off.
+// checkNodeUnchanged returns an error if the node may have received a new installation or new files
+// since p. A broken node may keep fetching its boot script until the run has powered it off.
 func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	const advice = "; continue the job to check the node again"
 	if g.wasUnobserved && p.AcceptedBy == "" {
@@ -233,7 +236,8 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	return nil
 }
 
-// BeforeChange wraps a step so that it refuses to change anything once the run has been overtaken.
+// BeforeChange wraps a step so that it fails without changing anything once the run has been
+// overtaken.
 func (g *Guard) BeforeChange(s lifecycle.Step) lifecycle.Step {
 	if s.Effect != lifecycle.Read {
 		s.Precondition = step.ChainChecks(g.checkNotOvertaken, s.Precondition)
@@ -276,7 +280,8 @@ func (g *Guard) IsOvertaken(ctx context.Context) bool {
 }
 
 // OtherRunHoldsPermit reports whether another run is known to hold an unspent permit, which makes
-// that run responsible for the node being armed.
+// that run responsible for the node being armed. Unlike IsOvertaken, it ignores a later
+// installation and does not contact the node.
 func (g *Guard) OtherRunHoldsPermit(ctx context.Context) bool {
 	if lifecycle.InDryRun(ctx) {
 		return false

@@ -31,7 +31,7 @@ type Log struct {
 	// LastFetch queries the installer for the node's last network boot. It may be nil if the log is
 	// only read.
 	LastFetch func(context.Context) (int64, error)
-	// MissesBoots means that the node boots from its disks, which LastFetch does not show.
+	// MissesBoots is true if the node boots from its disks, which LastFetch does not show.
 	MissesBoots bool
 	// IsRefused reports whether the installer confirms that a run's order has written nothing, and
 	// never will. It may be nil.
@@ -67,8 +67,9 @@ func listNewestSerials(ctx context.Context, store backup.Store, prefix string) (
 	return serials, err
 }
 
-// Read returns the newest permit, and queries the installer to find out whether the node has booted
-// under it.
+// Read returns the newest permit and queries the installer to find out whether the node has booted
+// under it. If the installer cannot be queried, Read returns the permit with HasBooted set,
+// together with the error.
 func (l Log) Read(ctx context.Context) (State, error) {
 	p, err := l.readNewest(ctx, Permit{})
 	if err != nil {

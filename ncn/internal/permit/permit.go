@@ -1,9 +1,11 @@
-// Package permit keeps the permission to erase one installation of one node (I21).
+// Package permit manages reinstall permits. A reinstall permit allows one run to erase one OS
+// installation of one node. A run may wipe a node, or arm it (configure it to erase and reinstall
+// itself at its next boot), only under the newest permit (I21).
 //
 // The permits of a node form a log in the backup store, where every controller sees them. Each
-// entry repeats what later runs need, so they read only the newest one. The store refuses to
-// replace an object, so two runs cannot append the same entry. On an S3 server without conditional
-// writes, two simultaneous runs can, and the loser notices at its next step.
+// entry repeats what later runs need, so they read only the newest one. The store never replaces an
+// object, so two runs cannot append the same entry. On an S3 server without conditional writes, two
+// simultaneous runs can, and the loser notices at its next step.
 package permit
 
 import (
@@ -42,7 +44,7 @@ type Permit struct {
 	Job    string    `json:"job,omitempty"`
 	// ArmedBy is the earlier Run that armed the node, if this Run only boots it.
 	ArmedBy string `json:"armedBy,omitempty"`
-	// FollowsWipe means that [Permit.HasWiped] was true for the previous permit.
+	// FollowsWipe is true if [Permit.HasWiped] was true for the previous permit.
 	FollowsWipe bool `json:"followsWipe,omitempty"`
 
 	Installation string   `json:"installation"`
@@ -52,7 +54,7 @@ type Permit struct {
 	// Record describes what the new installation is missing, even if its backups are lost.
 	Record files.Extract `json:"record,omitzero"`
 
-	// Unreachable means that the node did not respond. Unless the installation was already erased,
+	// Unreachable is true if the node did not respond. Unless the installation was already erased,
 	// AcceptedBy is who accepted the loss of the changes made since Backup.
 	Unreachable bool   `json:"unreachable,omitempty"`
 	AcceptedBy  string `json:"acceptedBy,omitempty"`
@@ -151,7 +153,7 @@ func (p Permit) ConfirmsImage(id machine.Identity, image *machine.Image) bool {
 // State is a node's newest permit, together with evidence of whether it was used.
 type State struct {
 	Permit
-	// HasBooted means that the node has, or may have, booted from the network since the entry was
+	// HasBooted is true if the node has, or may have, booted from the network since the entry was
 	// written. It may then have an installation that nobody has seen. Booting an installer that was
 	// refused does not count.
 	HasBooted bool

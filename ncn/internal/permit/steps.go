@@ -113,7 +113,7 @@ func (g *Guard) AdoptSteps() []lifecycle.Step {
 	}, spend}
 }
 
-// doneAfterRefresh returns a Done function that reads the log, and then calls holds.
+// doneAfterRefresh returns a Done function that refreshes g.newest and then calls holds.
 func (g *Guard) doneAfterRefresh(holds func() bool) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		if lifecycle.InDryRun(ctx) {

@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// CheckStore returns the ID of a store. It refuses a store that has no ID, or whose ID differs from
-// any of the wanted IDs. Empty wanted IDs are ignored.
+// CheckStore returns the ID of a store. It returns an error if the store has no ID, or if its ID
+// differs from any of the wanted IDs. Empty wanted IDs are ignored.
 func CheckStore(ctx context.Context, store backup.Store, wanted ...string) (string, error) {
 	id, err := backup.StoreID(ctx, store)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
@@ -21,10 +21,10 @@ func CheckStore(ctx context.Context, store backup.Store, wanted ...string) (stri
 		case want == "" || want == id:
 		case id == "":
 			return "", lifecycle.Precondition.Errorf(
-				"the backup store is empty, and should be the store %s; mount that store, or correct its address", want)
+				"the backup store is empty but should be the store %s; mount that store, or correct its address", want)
 		default:
 			return "", lifecycle.Precondition.Errorf(
-				"the backup store has the ID %s, and should be the store %s; correct its address", id, want)
+				"the backup store has the ID %s but should be the store %s; correct its address", id, want)
 		}
 	}
 	if id == "" {

@@ -26,7 +26,7 @@ const (
 // Check is a precondition. It does not modify the cluster.
 type Check = func(context.Context) error
 
-// ChainChecks returns a check that runs the checks in order, and stops at the first error. It skips
+// ChainChecks returns a check that runs the checks in order and stops at the first error. It skips
 // nil checks.
 func ChainChecks(checks ...Check) Check {
 	return func(ctx context.Context) error {
@@ -75,7 +75,7 @@ func Succeeded(ctx context.Context, step string) bool {
 	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeUnchanged
 }
 
-// MayHaveActed reports whether a step of this run has begun its effect, or has succeeded.
+// MayHaveActed reports whether a step of this run has started its effect, or has succeeded.
 func MayHaveActed(ctx context.Context, step string) bool {
 	return lifecycle.StepBegan(ctx, step) || Succeeded(ctx, step)
 }
@@ -88,7 +88,7 @@ func AnyFailed(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// HasFailedPermanently reports whether any of the steps has timed out, or has refused the node's
+// HasFailedPermanently reports whether any of the steps has timed out or has rejected the node's
 // state. After other failures, such as a service outage, a boot may still be in progress.
 func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
@@ -108,7 +108,7 @@ func CheckInterrupted(ctx context.Context) error {
 
 // TryDisruption sends one command to a BMC or to etcd, unless the run has been canceled or stopped
 // and the node can still be left undisturbed. The contracts of both guarantee that some error kinds
-// mean the command had no effect; the step then counts as not begun.
+// mean the command had no effect; the step then counts as not started.
 func TryDisruption(ctx context.Context, send func() error) error {
 	if err := lifecycle.BeginEffect(ctx); err != nil {
 		return err
@@ -131,12 +131,12 @@ func AsTemporary(err error) error {
 	return lifecycle.Unavailable.Errorf("%w", err)
 }
 
-// MayHaveTakenDown reports whether this run has begun to power off or reboot the node.
+// MayHaveTakenDown reports whether this run has started to power off or reboot the node.
 func MayHaveTakenDown(ctx context.Context) bool {
 	return MayHaveActed(ctx, stepid.PowerOff) || MayHaveActed(ctx, stepid.Reboot)
 }
 
-// MayHaveBooted reports whether this run has begun the node's next boot, or is waiting for an
+// MayHaveBooted reports whether this run has started the node's next boot, or is waiting for an
 // operator to start it.
 func MayHaveBooted(ctx context.Context) bool {
 	return MayHaveActed(ctx, stepid.PowerOn) || MayHaveActed(ctx, stepid.Reboot) || MayHaveActed(ctx, stepid.BootScript)
