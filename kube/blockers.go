@@ -152,7 +152,10 @@ type budgetList struct {
 }
 
 func (d *drainer) readBudgets(ctx context.Context, namespace string) ([]PodDisruptionBudget, error) {
-	return callWithTimeout(ctx, func(ctx context.Context) ([]PodDisruptionBudget, error) { return d.api.Budgets(ctx, namespace) })
+	return callWithTimeout(
+		ctx,
+		func(ctx context.Context) ([]PodDisruptionBudget, error) { return d.api.Budgets(ctx, namespace) },
+	)
 }
 
 // retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods and schedules as

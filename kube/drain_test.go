@@ -265,7 +265,10 @@ func TestBudgetThatAllowsOneAtATime(t *testing.T) {
 func TestTwoBudgetsOverOnePod(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
-		c.budgets = []kube.PodDisruptionBudget{newTestBudget("one", "web", 5, 9, 4, 9), newTestBudget("two", "web", 5, 9, 4, 9)}
+		c.budgets = []kube.PodDisruptionBudget{
+			newTestBudget("one", "web", 5, 9, 4, 9),
+			newTestBudget("two", "web", 5, 9, 4, 9),
+		}
 		s := assertStuckError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
 		require.Len(t, s.Blockers, 2)
 		require.Equal(t, "PodDisruptionBudgets shop/one and shop/two cover the same pod, so the API server refuses "+

@@ -104,8 +104,11 @@ func (p Policy) gracePeriodOverride() *time.Duration {
 // Reason, an invalid or empty selector, or a grace period below one second.
 func (p Policy) Check() error {
 	if p.GracePeriod != nil && time.Duration(*p.GracePeriod) < time.Second {
-		return lifecycle.Invalid.Errorf("gracePeriod is %v: must be 1s or more (a grace period of 0 frees a pod's name "+
-			"while its containers still run)", *p.GracePeriod)
+		return lifecycle.Invalid.Errorf(
+			"gracePeriod is %v: must be 1s or more (a grace period of 0 frees a pod's name "+
+				"while its containers still run)",
+			*p.GracePeriod,
+		)
 	}
 	for _, text := range p.MustFinish {
 		if _, err := ParseSelector(text); err != nil {

@@ -162,7 +162,12 @@ func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods [
 	return nil
 }
 
-func (f *PodPrediction) markIfBudgetBlocked(pod Pod, covering []PodDisruptionBudget, evictions map[string]int, policy Policy) {
+func (f *PodPrediction) markIfBudgetBlocked(
+	pod Pod,
+	covering []PodDisruptionBudget,
+	evictions map[string]int,
+	policy Policy,
+) {
 	f.Budgets = toBudgetStatuses(covering)
 	if f.Action != BehaviorEvict {
 		return
@@ -183,5 +188,6 @@ func (f *PodPrediction) markIfBudgetBlocked(pod Pod, covering []PodDisruptionBud
 		f.Action, f.Blocked = BehaviorDelete, false
 		f.Reason += "; the drain policy deletes the pod anyway: " + rule.Reason
 	}
-	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(covering, PodDisruptionBudget.blocksPermanently)
+	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) &&
+		slices.ContainsFunc(covering, PodDisruptionBudget.blocksPermanently)
 }

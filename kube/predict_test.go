@@ -21,7 +21,10 @@ func TestPredict(t *testing.T) {
 		newTestPod("shop/db-2", "StatefulSet/db", moveToOtherNode),
 		newTestPod("agents/agent", "DaemonSet/agent"), local, newTestPod("shop/lone", ""),
 	)
-	c.budgets = []kube.PodDisruptionBudget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("other", "x", 0, 1, 1, 1)}
+	c.budgets = []kube.PodDisruptionBudget{
+		newTestBudget("db", "db", 1, 3, 2, 3),
+		newTestBudget("other", "x", 0, 1, 1, 1),
+	}
 	require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("r-9")))
 	c.calls = nil
 	got, err := kube.PredictDrain(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))

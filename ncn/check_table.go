@@ -146,7 +146,8 @@ func databasesCanLoseNode(
 			ok, _, _ := runCheck(opts...) // On error, report the original reason.
 			return ok
 		}
-		if passes(database.TolerateLostMember()) && !passes() { // The second call rules out a fault that has just cleared.
+		if passes(database.TolerateLostMember()) &&
+			!passes() { // The second call rules out a fault that has just cleared.
 			err := lifecycle.Precondition.Errorf("%w: %s", errDatabaseNeedsNode, reason)
 			if t.InRun && t.mayOtherNodeReturn(ctx) {
 				return err

@@ -38,7 +38,9 @@ func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
 // orderUpgradeHosts returns the hosts of an upgrade in their order.
 func orderUpgradeHosts(site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMember, error) {
 	if isNil(site.Platform.Boot) && cmp.Or(spec.Image, spec.WorkerImage, spec.StorageImage) == nil {
-		return nil, lifecycle.Invalid.Errorf("the upgrade has no image: specify one (image) or use the operation rebuild")
+		return nil, lifecycle.Invalid.Errorf(
+			"the upgrade has no image: specify one (image) or use the operation rebuild",
+		)
 	}
 	if err := spec.checkImagesCoverRoles(nodes); err != nil {
 		return nil, err
@@ -90,7 +92,9 @@ func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	switch {
 	case cmp.Or(s.Image, s.WorkerImage, s.StorageImage) == nil:
 	case usesImage && s.Image == nil:
-		return lifecycle.Invalid.Errorf("masters or workers would keep their image: specify an image for them too (image)")
+		return lifecycle.Invalid.Errorf(
+			"masters or workers would keep their image: specify an image for them too (image)",
+		)
 	case has[lifecycle.Storage] && s.StorageImage == nil:
 		return lifecycle.Invalid.Errorf(
 			"storage nodes would keep their image: specify an image for them too (storageImage)")

@@ -181,7 +181,9 @@ func (t Timer) check() error {
 	case !spec.Op.servicesNode():
 		return lifecycle.Invalid.Errorf("a timer cannot run the operation %.50q; use reboot or maintain", spec.Op)
 	case len(spec.Actions) == 0 && spec.If == "":
-		return lifecycle.Invalid.Errorf("the timer would drain every node at every call; specify an action or a condition")
+		return lifecycle.Invalid.Errorf(
+			"the timer would drain every node at every call; specify an action or a condition",
+		)
 	case len(spec.Consent) > 0:
 		return lifecycle.Invalid.Errorf("a timer does not accept per-node consent; leave consent out")
 	case t.Retention < 0:

@@ -178,7 +178,11 @@ func (*bootServeCmd) Help() string {
 	return "--root has the directories kickstarts/, clientpkgs/, ignition/ and install/. Without nodes, only files that " +
 		"are the same for all nodes are served.\n\n" +
 		"Nodes are described in YAML files, which are read again when they change:\n\n    " +
-		strings.ReplaceAll(strings.TrimSpace(string(nodes)), "\n", "\n    ") +
+		strings.ReplaceAll(
+			strings.TrimSpace(string(nodes)),
+			"\n",
+			"\n    ",
+		) +
 		"\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
 }
 

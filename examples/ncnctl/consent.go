@@ -19,7 +19,9 @@ func (c *continueCmd) confirmDecisions(
 	ctx context.Context, a *app, jobs *job.Service, s job.Status,
 ) (job.Spec, error) {
 	if len(c.Hosts) > 0 {
-		return nil, lifecycle.Invalid.Errorf("naming nodes after the job only releases them; leave out the recovery flags")
+		return nil, lifecycle.Invalid.Errorf(
+			"naming nodes after the job only releases them; leave out the recovery flags",
+		)
 	}
 	nodes := jobNodeNames(s)
 	answers, err := c.Recovery.toConsent(ctx, a.site.NCN, nodes, c.Waive)

@@ -29,7 +29,12 @@ func TestNodeThatCameUpLateIsLeftToItsJob(t *testing.T) {
 	for _, host := range []string{"ncn-w002", "ncn-s002"} {
 		asOperator(t, fakes.CSM16, func(o operator) {
 			o.writeKeptFile(host, "mine")
-			spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole, Hosts: []string{host}, BootTimeout: lifecycle.Duration(100 * time.Second)}
+			spec := ncn.Spec{
+				Op:          ncn.OpRebuild,
+				Role:        ncn.AnyRole,
+				Hosts:       []string{host},
+				BootTimeout: lifecycle.Duration(100 * time.Second),
+			}
 			require.Error(o.t, job.New(o.site.Journal, ncn.Kind(o.site)).Run(o.t.Context(), spec, job.WithID("j")))
 			time.Sleep(24 * time.Hour)
 			o.RunDueTimers()

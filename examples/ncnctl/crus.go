@@ -110,7 +110,10 @@ func (c *crusCmd) printUpgradePreview(w io.Writer, selection crus.Selection) {
 func (c *crusCmd) printOrderAndLimits(w io.Writer, selection crus.Selection) {
 	halts := strconv.Itoa(cmp.Or(c.MaxFailed, c.MaxBooting))
 	if crus.Order(c.Order) == crus.OrderAsFree {
-		printSanitizedLine(w, "One node goes first. When it has recovered, each node is rebooted once its jobs have ended.")
+		printSanitizedLine(
+			w,
+			"One node goes first. When it has recovered, each node is rebooted once its jobs have ended.",
+		)
 		if c.MaxFailed == 0 {
 			halts += ", or 2 until one has recovered"
 		}

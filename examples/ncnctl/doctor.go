@@ -168,7 +168,8 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	var affected []string
 	for _, g := range gates {
-		isOnlyIndispensable := g.Name == gateSafeToDisrupt && g.Status == "no" && !errors.As(g.err, new(*ncn.CheckError))
+		isOnlyIndispensable := g.Name == gateSafeToDisrupt && g.Status == "no" &&
+			!errors.As(g.err, new(*ncn.CheckError))
 		if g.Status != "yes" && !isOnlyIndispensable && !slices.Contains(affected, g.Node) {
 			affected = append(affected, g.Node)
 		}

@@ -94,7 +94,15 @@ func listFailureScenes() []failureScene {
 			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,
 			"is unreachable", "off, system unknown, not ready$", "power on ncn-w001  ", "--unreachable",
 		},
-		{"dead storage", forceOff("ncn-s002", time.Hour), "rebuild ncn-s002", "is unreachable", "off", forcedOn, "osds="},
+		{
+			"dead storage",
+			forceOff("ncn-s002", time.Hour),
+			"rebuild ncn-s002",
+			"is unreachable",
+			"off",
+			forcedOn,
+			"osds=",
+		},
 		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "is unreachable", "off", forcedOn, "osds="},
 		{"refused power-on", forceOff("ncn-s002", time.Hour), "power on ncn-s002", "OSDs", "off", forcedOn, "^$"},
 		{

@@ -60,7 +60,10 @@ type Maintenance struct {
 
 func (m Maintenance) toConfig(trust *tls.Config) maintenance.Config {
 	s := maintenance.Config{
-		MaxConcurrent: m.MaxConcurrent, DownloadDir: m.Directory, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
+		MaxConcurrent:  m.MaxConcurrent,
+		DownloadDir:    m.Directory,
+		Workflows:      m.Workflows,
+		ArchivePlugins: m.ArchivePlugins,
 	}
 	if m.Directory != "" {
 		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{

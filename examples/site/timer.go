@@ -229,7 +229,12 @@ func identifyCauses(causes []journal.Cause) string {
 
 // newNotification puts the most urgent part first, because a long message is cut.
 func (c TimerCall) newNotification(done []string) notification {
-	n := notification{Job: c.lastJob().ID, Operation: c.Operation, State: lifecycle.StateDone, NeedsAttention: c.Err != nil}
+	n := notification{
+		Job:            c.lastJob().ID,
+		Operation:      c.Operation,
+		State:          lifecycle.StateDone,
+		NeedsAttention: c.Err != nil,
+	}
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
 		n.Job = blocked.Job
 	}

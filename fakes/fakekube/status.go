@@ -77,7 +77,10 @@ func evictionBlockedError(b *kube.BlockedError) *apierrors.StatusError {
 			Reason: metav1.StatusReasonInternalError, Message: b.Message,
 		}}
 	}
-	status := apierrors.NewTooManyRequests(budgetViolationMessage, int(math.Ceil(time.Duration(b.RetryAfter).Seconds())))
+	status := apierrors.NewTooManyRequests(
+		budgetViolationMessage,
+		int(math.Ceil(time.Duration(b.RetryAfter).Seconds())),
+	)
 	status.ErrStatus.Details.Causes = append(status.ErrStatus.Details.Causes, metav1.StatusCause{
 		Type: "DisruptionBudget", Message: strings.TrimPrefix(b.Message, budgetViolationMessage+" "),
 	})

@@ -35,7 +35,11 @@ func CheckMayUpdate(ctx context.Context, api kube.API) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	stale := kube.Meta{Labels: invalidLabels(), UID: "none", Version: "1"}
-	return checkAuthorized("update the lock table", write(ctx, api, kube.Object{Meta: stale}, Table{}), lifecycle.NotFound)
+	return checkAuthorized(
+		"update the lock table",
+		write(ctx, api, kube.Object{Meta: stale}, Table{}),
+		lifecycle.NotFound,
+	)
 }
 
 // CheckMayCreateNodes returns an error unless the client can create Node objects, which a rebuild

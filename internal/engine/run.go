@@ -695,8 +695,11 @@ func validatePlan(p *lifecycle.Plan) error {
 			)
 		case s.Guards != "" && !isValidGuard(s):
 			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("step %s guards %q: only a read step can guard, and it must guard a later step",
-					s.ID, s.Guards),
+				lifecycle.Invalid.Errorf(
+					"step %s guards %q: only a read step can guard, and it must guard a later step",
+					s.ID,
+					s.Guards,
+				),
 				p.Target,
 			)
 		case s.Do == nil:

@@ -482,7 +482,11 @@ func TestWait(t *testing.T) {
 			}
 		}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "timed out after 1m0s waiting for the node to respond; last seen: unavailable here")
+		require.ErrorContains(
+			t,
+			err,
+			"timed out after 1m0s waiting for the node to respond; last seen: unavailable here",
+		)
 		require.Equal(t, []string{
 			"b: the node to respond: it is booting", "b: the node to respond: unavailable here",
 		}, waited)

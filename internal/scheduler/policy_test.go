@@ -249,7 +249,9 @@ func TestDecideIsPure(t *testing.T) {
 func TestDecideAfterClockWentBack(t *testing.T) {
 	now := mustParseTime("2026-11-20T12:00:00Z")
 	future := now.AddDate(0, 1, 0)
-	p := rollout.Policy{Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Minute)}}
+	p := rollout.Policy{
+		Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Minute)},
+	}
 	d := scheduler.Decide(p, scheduler.State{LastStarted: 1, Hosts: []scheduler.HostState{
 		{Host: "a", Started: future, Ended: future, Outcome: lifecycle.OutcomeDone}, {Host: "b"},
 	}}, now)

@@ -232,7 +232,9 @@ func TestErrorDetails(t *testing.T) {
 		var blocked *kube.BlockedError
 		require.ErrorAs(t, err, &blocked)
 		require.Equal(t, &kube.BlockedError{
-			Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", RetryAfter: lifecycle.Duration(time.Minute),
+			Pod:        webPodRef,
+			Message:    "needs 8 healthy pods and has 8 currently",
+			RetryAfter: lifecycle.Duration(time.Minute),
 		}, blocked)
 		require.Zero(t, time.Since(began), "client-go would sleep for Retry-After")
 	})

@@ -114,7 +114,12 @@ func (p *plugin) checkPromotionCandidate(ctx context.Context, master machine) er
 	builtIn.Checks = nil // the site's own checks may be waiting for this very rebuild
 	builtIn.Platform.Tests = nil
 	const reason = "the first master needs only its control plane"
-	return ncn.CheckHealthy(ctx, builtIn.Host(master.Name), ncn.Waive("daemonsets", reason), ncn.Waive("static-pods", reason))
+	return ncn.CheckHealthy(
+		ctx,
+		builtIn.Host(master.Name),
+		ncn.Waive("daemonsets", reason),
+		ncn.Waive("static-pods", reason),
+	)
 }
 
 // readEtcdPeers implements [ncn.Platform].EtcdPeers. A booting master expects exactly these

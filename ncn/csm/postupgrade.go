@@ -274,6 +274,9 @@ func (p *plugin) finishStorageRelease(t ncn.Task) []lifecycle.Step {
 func addImagePreload(e *bss.Entry) error {
 	const loadImages = "/srv/cray/scripts/common/pre-load-images.sh"
 	commands := firstBootCommandsWithout(*e, bootstrapCeph, "cray-node-exporter-1.2.2", loadImages)
-	index := slices.IndexFunc(commands, func(c any) bool { return strings.Contains(fmt.Sprint(c), "update_ca_certs.py") })
+	index := slices.IndexFunc(
+		commands,
+		func(c any) bool { return strings.Contains(fmt.Sprint(c), "update_ca_certs.py") },
+	)
 	return bss.SetUserData(e, "runcmd", slices.Insert(commands, index+1, any(loadImages)))
 }

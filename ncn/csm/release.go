@@ -89,8 +89,12 @@ func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
 		}
 	}
 	if next < now {
-		return lifecycle.Precondition.Errorf("the image %s is from an older release than CSM 1.%d, which is installed; "+
-			"give a newer image, or undo an upgrade with rollback", t.Outline.To, now)
+		return lifecycle.Precondition.Errorf(
+			"the image %s is from an older release than CSM 1.%d, which is installed; "+
+				"give a newer image, or undo an upgrade with rollback",
+			t.Outline.To,
+			now,
+		)
 	}
 	return nil
 }
@@ -221,8 +225,12 @@ func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) err
 	if prepared != nil {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("the image is for CSM 1.%d, but the cluster is not prepared for that release; "+
-		"run %s of docs-csm first", next, scripts)
+	return lifecycle.Precondition.Errorf(
+		"the image is for CSM 1.%d, but the cluster is not prepared for that release; "+
+			"run %s of docs-csm first",
+		next,
+		scripts,
+	)
 }
 
 // newestRunningRelease returns the newest release that any node is running. It stops early at a

@@ -101,8 +101,13 @@ func parseAPIServer(t ncn.Task, text string) (netip.AddrPort, error) {
 	}
 	address, err := netip.ParseAddrPort(text)
 	if err != nil {
-		return address, lifecycle.Precondition.Errorf("the API server of %s advertises %.100q, which is not an address "+
-			"with a port; correct the annotation %s in its manifest", t.Node.Name, text, advertiseKey)
+		return address, lifecycle.Precondition.Errorf(
+			"the API server of %s advertises %.100q, which is not an address "+
+				"with a port; correct the annotation %s in its manifest",
+			t.Node.Name,
+			text,
+			advertiseKey,
+		)
 	}
 	return address, nil
 }

@@ -136,7 +136,11 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 		case ctx.Err() != nil:
 			return nil, p.contextError(ctx, "opening a session")
 		case opening.Err() != nil:
-			return nil, fmt.Errorf("%w: the SSH server did not open a session within %v", errConnUnusable, r.cfg.Timeout)
+			return nil, fmt.Errorf(
+				"%w: the SSH server did not open a session within %v",
+				errConnUnusable,
+				r.cfg.Timeout,
+			)
 		default:
 			return nil, fmt.Errorf("%w: %w", errConnUnusable, c.closeCause())
 		}

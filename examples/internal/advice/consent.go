@@ -17,7 +17,10 @@ import (
 func UpdatedSpec(s job.Status, answers map[string]ncn.Consent, waive ncn.Waivers) (ncn.Spec, error) {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {
-		return spec, lifecycle.Invalid.Errorf("job %s does not accept consent or waivers; continue it without them", s.ID)
+		return spec, lifecycle.Invalid.Errorf(
+			"job %s does not accept consent or waivers; continue it without them",
+			s.ID,
+		)
 	}
 	if spec.Waive == nil && len(waive) > 0 {
 		spec.Waive = ncn.Waivers{}

@@ -265,8 +265,10 @@ func TestKubectlDrains(t *testing.T) {
 // A budget that allows nothing: kubectl shows the server's words, and keeps trying.
 func TestKubectlIsBlocked(t *testing.T) {
 	w, k := newServiceCluster(t)
-	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
-		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
+	w.Kubernetes().AddBudget(
+		kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
+			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}},
+	)
 	drain := k.newCommand("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data")
 	stderr, err := drain.StderrPipe()
 	require.NoError(t, err)
@@ -306,8 +308,11 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 		}
 		k.AddWorkload(set)
 		if maybe(50) {
-			budget := kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: set.Name}, MaxUnavailable: "1",
-				Selector: &kube.Selector{MatchLabels: map[string]string{"app": set.Name}}}
+			budget := kube.PodDisruptionBudget{
+				Meta:           kube.Meta{Namespace: "services", Name: set.Name},
+				MaxUnavailable: "1",
+				Selector:       &kube.Selector{MatchLabels: map[string]string{"app": set.Name}},
+			}
 			if set.Replicas > 1 && maybe(50) {
 				budget.MaxUnavailable, budget.MinAvailable = "", "50%"
 			}

@@ -40,8 +40,11 @@ func CheckHostKeySource(
 ) error {
 	refuse := func(problem, advice string) error {
 		return lifecycle.Precondition.Errorf(
-			"%s, so the key of a new installation would be rejected; %s, or use the host key source %s", problem, advice,
-			HostKeyFirstBoot)
+			"%s, so the key of a new installation would be rejected; %s, or use the host key source %s",
+			problem,
+			advice,
+			HostKeyFirstBoot,
+		)
 	}
 	if source == HostKeyCA && !id.Certified {
 		return refuse("the node has shown no host certificate of a trusted CA", "have its key signed at the first boot")

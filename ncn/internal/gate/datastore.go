@@ -231,7 +231,11 @@ func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Nod
 
 	for _, peer := range peers {
 		if reason := plane.whyUnhealthy(peer.Name); reason != "" {
-			return newTemporaryBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, reason)
+			return newTemporaryBlocker(
+				"the control plane on %s is not healthy (%s); repair it first",
+				peer.Name,
+				reason,
+			)
 		}
 	}
 	return nil

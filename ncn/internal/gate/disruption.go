@@ -152,7 +152,12 @@ func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.Cluster.CheckSafeToDisrupt)
+			return o.waitForGate(
+				ctx,
+				o.Node.Name+" to be ready to go down",
+				detachTimeout,
+				o.Cluster.CheckSafeToDisrupt,
+			)
 		},
 	}
 }

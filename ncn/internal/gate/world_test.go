@@ -276,7 +276,10 @@ func podOn(node string, edits ...func(*kube.Pod)) change {
 func budgetAllows(disruptions int) change {
 	return func(w *world) {
 		meta := kube.Meta{Namespace: "shop", Name: fmt.Sprint("budget-", len(w.budgets))}
-		w.budgets = append(w.budgets, kube.PodDisruptionBudget{Meta: meta, Selector: &kube.Selector{}, Allowed: disruptions})
+		w.budgets = append(
+			w.budgets,
+			kube.PodDisruptionBudget{Meta: meta, Selector: &kube.Selector{}, Allowed: disruptions},
+		)
 	}
 }
 

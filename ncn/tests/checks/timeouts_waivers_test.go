@@ -74,7 +74,10 @@ func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 func TestSiteLimitsTheWaitForABoot(t *testing.T) {
 	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site) {
 		s.Timeouts.Boot = time.Minute // the firmware takes 90 s
-		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-w001"), ncn.Spec{BootTimeout: lifecycle.Duration(time.Hour)}))
+		require.NoError(
+			t,
+			ncn.Reboot(t.Context(), s.Host("ncn-w001"), ncn.Spec{BootTimeout: lifecycle.Duration(time.Hour)}),
+		)
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), lifecycle.Timeout)
 	})
 }

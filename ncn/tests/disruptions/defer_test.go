@@ -61,7 +61,10 @@ func addStuckPods(w *rig.Fixture, nodes ...string) *ncn.DrainArgs {
 		pod.Finalizers = []string{"example.org/forever"}
 		w.Kubernetes().AddPod(pod)
 	}
-	return &ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Unmanaged: true}}, Timeout: lifecycle.Duration(2 * time.Minute)}
+	return &ncn.DrainArgs{
+		Policy:  kube.Policy{Default: kube.Rule{Unmanaged: true}},
+		Timeout: lifecycle.Duration(2 * time.Minute),
+	}
 }
 
 // loginRefuser refuses the login on some nodes.
@@ -88,7 +91,11 @@ func TestTroubledCanaryIsDeferredAndReplaced(t *testing.T) {
 	} {
 		playFiveWorkers(t, name, func(t *testing.T, w *rig.Fixture, spec ncn.Spec) {
 			spec.Hosts = spec.Hosts[:3]
-			spec.Policy = rollout.Policy{MaxConcurrent: 3, Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(time.Hour)}}
+			spec.Policy = rollout.Policy{
+				MaxConcurrent: 3,
+				Canary:        1,
+				Waves:         rollout.Waves{Soak: lifecycle.Duration(time.Hour)},
+			}
 			trouble(w, &spec)
 			boot, tookPods := w.Machine("worker1").BootID(), w.TakesPods("worker1")
 			require.Equal(t, "deferred done done", runToStates(w, spec, lifecycle.StateDeferred))

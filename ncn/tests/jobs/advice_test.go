@@ -80,7 +80,11 @@ func TestAdviceToUncordonAFailedNodeHasACondition(t *testing.T) {
 			fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("no link") }
 			site.Checks = []ncn.Check{{Name: "fabric", Before: ncn.Return, Run: fail}}
 			jobs := job.New(site.Journal, ncn.Kind(site))
-			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, BootTimeout: lifecycle.Duration(bootTimeout)}
+			spec := ncn.Spec{
+				Op:          ncn.OpReboot,
+				Hosts:       []string{"ncn-w001"},
+				BootTimeout: lifecycle.Duration(bootTimeout),
+			}
 			require.Error(t, jobs.Run(t.Context(), spec, job.WithID("j")))
 
 			status, err := jobs.Get(t.Context(), "j", job.WithSteps)

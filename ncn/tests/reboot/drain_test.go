@@ -78,8 +78,16 @@ func TestDrainBlocked(t *testing.T) {
 				told = time.Since(began)
 			}
 		}
-		err := ncn.Drain(t.Context(), site.Host("ncn-w001"),
-			ncn.Spec{Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Timeout: lifecycle.Duration(2 * time.Minute)}})
+		err := ncn.Drain(
+			t.Context(),
+			site.Host("ncn-w001"),
+			ncn.Spec{
+				Drain: &ncn.DrainArgs{
+					Policy:  kube.Policy{EmptyDir: true},
+					Timeout: lifecycle.Duration(2 * time.Minute),
+				},
+			},
+		)
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)

@@ -432,7 +432,9 @@ func TestScriptWithNothingToDoSucceedsBesideACordonedNode(t *testing.T) {
 func TestSoakWithoutWavesIsNotIgnored(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
 		require.NoError(t, c.jobs.Run(t.Context(), ncn.Spec{
-			Op: ncn.OpReboot, Hosts: workersUpTo(2), Policy: rollout.Policy{Waves: rollout.Waves{Soak: lifecycle.Duration(2 * time.Hour)}},
+			Op:     ncn.OpReboot,
+			Hosts:  workersUpTo(2),
+			Policy: rollout.Policy{Waves: rollout.Waves{Soak: lifecycle.Duration(2 * time.Hour)}},
 		}))
 		hosts := c.lastJob().Hosts
 		require.GreaterOrEqual(t, hosts[1].Started.Sub(hosts[0].Ended), 2*time.Hour)
@@ -480,7 +482,12 @@ func TestOneOfTwoServersWithAnExternalDatabaseMayGoDown(t *testing.T) {
 		require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), server))
 
 		c.k.Cordon("ncn-m002", "ops")
-		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), server), lifecycle.Precondition, "the other server is out")
+		require.ErrorIs(
+			t,
+			ncn.CheckSafeToDisrupt(t.Context(), server),
+			lifecycle.Precondition,
+			"the other server is out",
+		)
 		c.k.Uncordon("ncn-m002")
 
 		c.k.ChangeNode("ncn-m001", func(n *kube.Node) { n.Labels["node-role.kubernetes.io/etcd"] = "true" })

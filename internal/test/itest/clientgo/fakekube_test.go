@@ -270,8 +270,10 @@ func TestEvict(t *testing.T) {
 		&policyv1beta1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "services", Name: web[1]}})
 	require.True(t, apierrors.IsBadRequest(err), err)
 
-	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
-		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
+	w.Kubernetes().AddBudget(
+		kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
+			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}},
+	)
 	err = policy.Evict(ctx, newEviction("db-0", nil))
 	require.True(t, apierrors.IsTooManyRequests(err), err)
 	require.True(t, apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause), err)
