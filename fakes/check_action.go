@@ -211,8 +211,8 @@ func (c *Cluster) checkNothingDroppedWhenDone(r runRecords) {
 	}
 	entries, _ := c.loadJobHooks(r.Run)
 	for _, e := range entries {
-		isOfJob := e.Phase == ncn.BeforeJob || e.Phase == ncn.AfterJob
-		if isOfJob && !hasJobSettled(c.loadNodeRuns(string(e.Phase)), r.Run, e) {
+		runsOncePerJob := e.Phase == ncn.BeforeJob || e.Phase == ncn.AfterJob
+		if runsOncePerJob && !hasJobSettled(c.loadNodeRuns(string(e.Phase)), r.Run, e) {
 			c.addViolation("I19", "job %s is done without %s, which it has recorded", r.Run, e.Name)
 		}
 	}

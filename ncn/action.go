@@ -64,7 +64,7 @@ func allPhases() []Phase {
 	return []Phase{BeforeJob, BeforeDisruption, Drained, Off, Restored, Join, Booted, Upgraded, AfterJob}
 }
 
-func (p Phase) isOfJob() bool { return p == BeforeJob || p == AfterJob }
+func (p Phase) runsOncePerJob() bool { return p == BeforeJob || p == AfterJob }
 
 func (p Phase) compare(other Phase) int {
 	return slices.Index(allPhases(), p) - slices.Index(allPhases(), other)
@@ -285,7 +285,7 @@ func (a Action) scope() scope {
 }
 
 func (a Action) validate() error {
-	erasesNoNode := a.Phase.isOfJob() || a.Phase == Upgraded
+	erasesNoNode := a.Phase.runsOncePerJob() || a.Phase == Upgraded
 	switch {
 	case !slices.Contains(allPhases(), a.Phase):
 		return lifecycle.Invalid.Errorf("unknown phase %.50q; use one of %v", a.Phase, allPhases())
@@ -297,7 +297,7 @@ func (a Action) validate() error {
 		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; omit that role", Join)
 	case a.Losses != nil && erasesNoNode:
 		return lifecycle.Invalid.Errorf("no node is erased in the run of the phase %s; omit Losses", a.Phase)
-	case a.Phase.isOfJob() && len(a.Roles) > 0:
+	case a.Phase.runsOncePerJob() && len(a.Roles) > 0:
 		return lifecycle.Invalid.Errorf("the phase %s has no node; omit the roles", a.Phase)
 	}
 	if script, ok := a.Do.(Script); ok {

@@ -243,7 +243,7 @@ func nodeIsHealthy(ctx context.Context, t Task) error {
 	if t.uptime == nil {
 		return gates.CheckHealthy(ctx, t.Node)
 	}
-	err := blameNode(gates.IsStillBack(ctx, t.Node, t.uptime))
+	err := blameNode(gates.CheckStillHealthy(ctx, t.Node, t.uptime))
 	if errors.Is(err, gate.ErrRestarted) {
 		return Permanent(err)
 	}

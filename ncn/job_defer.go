@@ -148,7 +148,7 @@ func (s *Site) isStillUnverified(ctx context.Context, m batchMember) (bool, erro
 	if err != nil {
 		return false, err
 	}
-	return kubenode.IsLeftByRun(known), nil
+	return kubenode.HasCordonOrTaintOfRun(known), nil
 }
 
 // blameUnreachable distinguishes a dead or new node from a login that fails on all nodes.

@@ -124,7 +124,7 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 	details.Nodes, details.halt = b.predictDeferrals(ctx, details.Nodes)
 	details.Advice = b.adviseRequest(ctx, details.Nodes)
 	for _, a := range b.selection.Actions {
-		if a.Phase.isOfJob() && !spec.Waive.hasWaiver(a.Name) {
+		if a.Phase.runsOncePerJob() && !spec.Waive.hasWaiver(a.Name) {
 			details.Actions = append(details.Actions, a.Name)
 		}
 	}

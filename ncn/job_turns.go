@@ -108,7 +108,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 	case err != nil:
 		return "", err
 	case v.Holder != nil && b.spec.Op == OpUnlock:
-		return v.Reason, t.checkHolderNotAlive(*v.Holder)
+		return v.Reason, t.watchHolder(*v.Holder)
 	}
 
 	if v.Stuck != nil && t.autoUnlockErr != nil {
@@ -152,9 +152,9 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 	return t.need != disruption.Capacity
 }
 
-// checkHolderNotAlive blocks an unlock once the node's holder shows a sign of life. If the unlock
+// watchHolder blocks an unlock once the node's holder shows a sign of life. If the unlock
 // waited for that run instead, it could drop pending items that nobody has seen.
-func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
+func (t *turn) watchHolder(holder disruption.Reservation) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
 	if holder.Owner == t.firstHolder.Owner && holder.Beat == t.firstHolder.Beat {
 		return nil

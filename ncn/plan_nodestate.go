@@ -190,7 +190,7 @@ func (v clusterView) describe(o *nodeObservation) {
 		o.isMissing = known.BootID == ""
 		o.hasCordonOfRun = kubenode.HasCordonOfRun(known)
 		o.isDrained = kubenode.HasRequestedCordon(known)
-		o.isUnrecorded = kubenode.IsLeftByRun(known) && state.Lock == nil && v.tableErr == nil
+		o.isUnrecorded = kubenode.HasCordonOrTaintOfRun(known) && state.Lock == nil && v.tableErr == nil
 	}
 }
 

@@ -661,7 +661,7 @@ func (p *planner) newBackupPlanner() backupPlanner {
 func (p *planner) setBackupPlan(plan backupPlan) {
 	f := &p.facts
 	f.Backup, f.Newest, f.Record = plan.prefix, plan.newest, plan.record
-	f.Source, f.SourceIsChosen, f.LacksFiles = plan.source, plan.isChosen, plan.lacksFiles
+	f.Source, f.SourceIsChosen, f.NeedsRestore = plan.source, plan.isChosen, plan.needsRestore
 	p.files = plan.files
 	if plan.question != nil {
 		p.open.Backup = plan.question

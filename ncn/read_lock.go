@@ -136,7 +136,7 @@ func (t target) findUnknownPending(ctx context.Context, spec Spec, isTableUnread
 	owner := kube.CordonedBy(n)
 	isKnownToJob := t.isRunOfDisruption(owner) && t.earlier.knowsPending()
 	switch {
-	case !kubenode.IsLeftByRun(n) || isKnownToJob:
+	case !kubenode.HasCordonOrTaintOfRun(n) || isKnownToJob:
 		return false, nil
 	case !isTableUnread:
 		return false, newLostLockError(t.node.Name, owner)

@@ -37,7 +37,7 @@ func TestReaderListsLosses(t *testing.T) {
 	olderBackup := func(paths ...string) func(*scene) {
 		return func(s *scene) { s.facts.Source, s.savedPaths = "older", paths }
 	}
-	unrestored := func(s *scene) { s.facts.LacksFiles = true }
+	unrestored := func(s *scene) { s.facts.NeedsRestore = true }
 	raid := func(mirror, planned int) func(*scene) {
 		return func(s *scene) {
 			s.facts.Contents.Survey, s.facts.Mirror = disk.Survey{Redundancy: "raid", Mirror: mirror}, planned
@@ -159,7 +159,7 @@ func localVolume(state string) func(*scene) {
 
 func volumeIsOnlyInBackup(s *scene) {
 	localVolume("absent")(s)
-	lacksFiles(s)
+	needsRestore(s)
 	s.files.Source, s.files.Last.Paths = backup.Prefix("w1", longAgo(), "run"), []string{"data"}
 	s.files.Backups = []backup.Summary{{Prefix: s.files.Source}}
 }

@@ -258,7 +258,7 @@ func (n nodeComponents) verifyRebuiltNode(r *runbook) {
 // clearStaleOverride restores the boot override if an earlier run of the job failed before doing
 // so. It is for plans that do not boot the node.
 func (n nodeComponents) clearStaleOverride(r *runbook) {
-	if n.bmc.IsLeftByFailedRun {
+	if n.bmc.IsFromFailedRun {
 		r.addNonModifyingSteps(n.bmc.ClearBootOverrideStep())
 	}
 }

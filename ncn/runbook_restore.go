@@ -43,7 +43,7 @@ func (p *procedure) checkPathsUnused(ctx context.Context, paths []string) error 
 	// A new installation must get its files even if the API server is down, or its DaemonSet pods
 	// have started. Planning has already required consent for any files that were changed there.
 	isReady, _ := node.Ready()
-	if f.LacksFiles && !isReady {
+	if f.NeedsRestore && !isReady {
 		return ctx.Err()
 	}
 	if err != nil {
@@ -51,6 +51,6 @@ func (p *procedure) checkPathsUnused(ctx context.Context, paths []string) error 
 	}
 
 	q := volume.Query{API: p.site.Kube, Machine: f.newMachine(p.site), Labels: node.Labels}
-	q.IgnoresAgents = f.LacksFiles && node.Unschedulable
-	return volume.CheckUnused(ctx, q, paths, !node.Unschedulable && !f.LacksFiles)
+	q.IgnoresAgents = f.NeedsRestore && node.Unschedulable
+	return volume.CheckUnused(ctx, q, paths, !node.Unschedulable && !f.NeedsRestore)
 }

@@ -36,7 +36,7 @@ type Script struct {
 }
 
 func (s Script) validate(phase Phase) error {
-	hasNoRunningNode := phase == Off || phase.isOfJob()
+	hasNoRunningNode := phase == Off || phase.runsOncePerJob()
 	switch {
 	case strings.TrimSpace(s.Run) == "":
 		return lifecycle.Invalid.Errorf("the script is empty; specify one")

@@ -124,7 +124,7 @@ func (s *Site) checkEntries() error {
 // checkEntries applies the additional rules for a platform's actions and checks.
 func (p Platform) checkEntries() error {
 	for _, entry := range slices.Concat(mapScopes(p.Actions), mapScopes(p.Checks)) {
-		if entry.applies != Always || entry.phase.isOfJob() {
+		if entry.applies != Always || entry.phase.runsOncePerJob() {
 			return lifecycle.Invalid.Errorf("%.100q of the platform must set Applies to Always and run on a node; "+
 				"otherwise register it with the site", entry.name)
 		}

@@ -140,9 +140,9 @@ type failureWatch struct {
 	hasSeenCleared bool
 }
 
-// checkNotFailed returns an error if the installer reports that the order has failed. An
+// poll returns an error if the installer reports that the order has failed. An
 // unreachable installer is ignored, because it may depend on the node that is booting.
-func (w *failureWatch) checkNotFailed(ctx context.Context) error {
+func (w *failureWatch) poll(ctx context.Context) error {
 	if time.Now().Before(w.nextRead) {
 		return nil
 	}

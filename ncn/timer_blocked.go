@@ -146,7 +146,7 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 	defer cancel()
 	nodes, err := c.Site.Kube.Nodes(ctx)
 	for _, n := range nodes {
-		if !kubenode.IsLeftByRun(n) || before.Lock(n.Name) != nil {
+		if !kubenode.HasCordonOrTaintOfRun(n) || before.Lock(n.Name) != nil {
 			continue
 		}
 		switch now, err := disruption.Read(ctx, c.Site.Kube); {
@@ -227,7 +227,7 @@ func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	node, err := c.Site.Kube.Node(ctx, name)
-	return err == nil && node.Unschedulable && !node.IsControlPlane() && !kubenode.IsLeftByRun(node)
+	return err == nil && node.Unschedulable && !node.IsControlPlane() && !kubenode.HasCordonOrTaintOfRun(node)
 }
 
 // checkSoakIsOver keeps a new job from cutting the last job's soak short.

@@ -47,9 +47,9 @@ type Effects interface {
 // InterruptKey is the context key for the func() error that [CheckInterrupt] calls.
 type InterruptKey struct{}
 
-// BesideStep replaces the value under [InterruptKey] in a goroutine that runs concurrently with its
-// step.
-type BesideStep struct{}
+// ConcurrentWithStep replaces the value under [InterruptKey] in a goroutine that runs concurrently
+// with its step.
+type ConcurrentWithStep struct{}
 
 // ReservationKey is the context key for the node on whose behalf a call accesses the lock table.
 // Simulations need it to replay deterministically, because outside a step nothing else

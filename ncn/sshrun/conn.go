@@ -120,8 +120,9 @@ func (c *conn) hasKnownHostKey() bool {
 	return c.known
 }
 
-// recheckHostKey reports whether t trusts the connection's host key.
-func (c *conn) recheckHostKey(t *hostKeyVerifier) bool {
+// adoptHostKey reports whether t trusts the connection's host key. Unless the command overrides the
+// trusted keys, it also marks the key as known.
+func (c *conn) adoptHostKey(t *hostKeyVerifier) bool {
 	if t.verifyHostKey(c.key) != nil {
 		return false
 	}
@@ -169,7 +170,7 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 	if c != nil {
 		// acceptUnknown needs a new connection, because an existing one would not reveal the host's
 		// current key.
-		if !override.acceptUnknown && c.recheckHostKey(tr) && c.tryAddRef() {
+		if !override.acceptUnknown && c.adoptHostKey(tr) && c.tryAddRef() {
 			return c, false, nil
 		}
 		r.retireConn(t, c)

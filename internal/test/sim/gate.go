@@ -115,7 +115,7 @@ func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
 	g.caller, _ = ctx.Value(callerNameKey{}).(string)
 	g.claim, _ = ctx.Value(runenv.ReservationKey{}).(string)
-	if ctx.Value(runenv.InterruptKey{}) == (runenv.BesideStep{}) { // the step may read the same Node
+	if ctx.Value(runenv.InterruptKey{}) == (runenv.ConcurrentWithStep{}) { // the step may read the same Node
 		g.caller += " in the background"
 	}
 	s.mu.Lock()

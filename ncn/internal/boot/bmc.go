@@ -26,8 +26,8 @@ type BMC struct {
 	NetworkFirst bool         // a network boot needs no override
 	Earlier      power.Boot   // the override found during planning; zero if there was none
 
-	// IsLeftByFailedRun is true if an earlier run may have left an override for Device.
-	IsLeftByFailedRun bool
+	// IsFromFailedRun is true if an earlier run may have left an override for Device.
+	IsFromFailedRun bool
 }
 
 // Address returns the BMC of the machine's node.

@@ -201,7 +201,7 @@ func (b BMC) mayHaveLeftOverride(ctx context.Context) bool {
 	began := func(id string) bool { return lifecycle.StepBegan(ctx, id) }
 	isUnfinished := func(id string) bool { return began(id) && !step.Succeeded(ctx, id) }
 	isTestUnfinished := isUnfinished(stepid.BMCCheck) || isUnfinished(stepid.BMCRecheck)
-	hasSelectedDevice := b.IsLeftByFailedRun || began(stepid.BootDevice) || began(stepid.PowerOn)
+	hasSelectedDevice := b.IsFromFailedRun || began(stepid.BootDevice) || began(stepid.PowerOn)
 	mayHaveWritten := isTestUnfinished || hasSelectedDevice
 	return b.needsOverride(b.Device) && mayHaveWritten
 }
@@ -220,7 +220,7 @@ func (b BMC) needsRestore(ctx context.Context, kept power.Boot) bool {
 
 // hasBooted reports whether the firmware has read the run's override.
 func (b BMC) hasBooted(ctx context.Context) bool {
-	if b.IsLeftByFailedRun || step.Succeeded(ctx, stepid.BootScript) || step.Succeeded(ctx, stepid.Boot) {
+	if b.IsFromFailedRun || step.Succeeded(ctx, stepid.BootScript) || step.Succeeded(ctx, stepid.Boot) {
 		return true
 	}
 	if !lifecycle.StepBegan(ctx, stepid.PowerOn) {

@@ -19,9 +19,9 @@ type Host struct {
 	Destroyed *OSDs
 	// Reinstalls is true if the plan boots a new installation before it returns the node to Ceph.
 	Reinstalls bool
-	// LacksFiles is true if the node was missing its files at planning time, so Ceph could not
+	// NeedsRestore is true if the node was missing its files at planning time, so Ceph could not
 	// start on it.
-	LacksFiles bool
+	NeedsRestore bool
 	// Services and Registry are copied from ncn.CephLayout.
 	Services []string
 	Registry string
@@ -196,7 +196,7 @@ func (h Host) RestartUnlessWipedStep() lifecycle.Step {
 
 func (h Host) startCephUnlessErased(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
-	isKnownIntact := err == nil && !h.mayBeErased(ctx) && id.Wiped == "" && !h.LacksFiles
+	isKnownIntact := err == nil && !h.mayBeErased(ctx) && id.Wiped == "" && !h.NeedsRestore
 	if !isKnownIntact {
 		advice := "continue the job, or rebuild the node"
 		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, stepid.OSDsPurge) {

@@ -101,7 +101,7 @@ func TestCephRestartsOnlyOnAnIntactNode(t *testing.T) {
 		{"unreachable", all(stopped, unreachable), refused, unset},
 		{"wiped by the run", all(stopped, after("wipe"), keepsOSDs), refused, unset},
 		{"wiped by its own report", all(stopped, reports("wiped run")), refused, unset},
-		{"without its files", all(stopped, lacksFiles), refused, unset},
+		{"without its files", all(stopped, needsRestore), refused, unset},
 		{"perhaps booted armed", all(stopped, failed("power-on")), refused, unset},
 		{"booted with its disks", all(stopped, after("power-on"), keepsOSDs), passes, restart},
 	})

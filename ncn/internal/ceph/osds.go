@@ -48,7 +48,7 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 			return nil, err
 		}
 	}
-	wereErased := h.LacksFiles && len(all) == 0
+	wereErased := h.NeedsRestore && len(all) == 0
 	areLost := !h.Machine.WasReachable() || wereErased
 	for _, osd := range c.osdsOfHost(node) {
 		// Include an OSD that is marked out, because its disk may already be erased or replaced.

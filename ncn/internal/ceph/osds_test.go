@@ -71,7 +71,7 @@ func TestCephMustBeAbleToSpareTheOSDs(t *testing.T) {
 		{"all OSDs are on no disk", erasedDisk, refused, ""},
 		{"the OSD is listed elsewhere", func(w *world) { w.hosts[0].Name = "s9" }, refused, ""},
 		{"a foreign volume", all(markedOut(0), output("osds", "")), refused, ""},
-		{"an OSD that is still on its disk is not lost", all(cannotMove, lacksFiles), refused, ""},
+		{"an OSD that is still on its disk is not lost", all(cannotMove, needsRestore), refused, ""},
 		{"a lost OSD is needed", all(cannotMove, unreachableAtPlanning, group("down", 1, 2)), refused, ""},
 		{"an unreadable tree", output("ceph-osds", "ours\n[] []"), refused, ""},
 		{"no list of pools", output("ceph-osds", "ours\n{}"), refused, ""},
@@ -90,7 +90,7 @@ func TestWhichOSDsAreDestroyed(t *testing.T) {
 		"an OSD that is out":            {all(osdOn(0), markedOut(4)), OSDs{All: []int{0, 4}, In: own}},
 		"a dead node":                   {dead, OSDs{All: own, In: own}},
 		"a dead node without a spare":   {all(dead, markedOut(3)), lost},
-		"an erased OSD without a spare": {all(lacksFiles, erasedDisk, osdIs(0, "down"), markedOut(3)), lost},
+		"an erased OSD without a spare": {all(needsRestore, erasedDisk, osdIs(0, "down"), markedOut(3)), lost},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, tt.change)

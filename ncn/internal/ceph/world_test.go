@@ -212,7 +212,7 @@ func markedOut(id int) change           { return func(w *world) { w.osds[id].Wei
 
 func unreachable(w *world)           { w.unreachable = "s0" }
 func unreachableAtPlanning(w *world) { w.Host.Machine.BootID = "" }
-func lacksFiles(w *world)            { w.Host.LacksFiles = true }
+func needsRestore(w *world)          { w.Host.NeedsRestore = true }
 func keepsOSDs(w *world)             { w.Host.Destroyed = nil }
 func reducesRedundancy(w *world)     { w.Host.Destroyed.ReducesRedundancy = true }
 func erasedDisk(w *world) {

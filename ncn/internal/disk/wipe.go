@@ -50,13 +50,13 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 // CheckDisksUnchanged returns an error if the disks that would be selected now differ from the
 // plan.
 func (w Wiper) CheckDisksUnchanged(ctx context.Context) error {
-	_, err := w.recheckDisksAndDigest(ctx)
+	_, err := w.refreshDisksAndDigest(ctx)
 	return err
 }
 
-// recheckDisksAndDigest lists and selects the disks again and returns the digest of the listing,
+// refreshDisksAndDigest lists and selects the disks again and returns the digest of the listing,
 // or an error if the selection differs from the plan. It updates the device names in w.Selection.
-func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err error) {
+func (w Wiper) refreshDisksAndDigest(ctx context.Context) (digest string, err error) {
 	devices, digest, err := ListBlockDevices(ctx, w.Machine)
 	if err != nil {
 		return "", err
@@ -118,7 +118,7 @@ func (w Wiper) wipeDisks(ctx context.Context) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
-	digest, err := w.recheckDisksAndDigest(ctx)
+	digest, err := w.refreshDisksAndDigest(ctx)
 	if err != nil {
 		return err
 	}

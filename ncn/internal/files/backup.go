@@ -293,12 +293,12 @@ func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	if !s.OnNode || restored == Current {
 		return true
 	}
-	return f.LacksRequiredPaths(ctx, restored) || f.LacksRequiredPaths(ctx, s.Source)
+	return f.IsMissingRequiredPaths(ctx, restored) || f.IsMissingRequiredPaths(ctx, s.Source)
 }
 
-// LacksRequiredPaths reports whether a source is known to be missing a path that the node's role
-// requires.
-func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
+// IsMissingRequiredPaths reports whether a source is known to be missing a path that the node's
+// role requires.
+func (f Backup) IsMissingRequiredPaths(ctx context.Context, source string) bool {
 	if source == "" || source == None {
 		return source == None
 	}

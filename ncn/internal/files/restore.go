@@ -155,7 +155,7 @@ func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Ide
 		return false, nil
 	}
 	for _, prefix := range s.BackupPrefixes() {
-		if !f.LacksRequiredPaths(ctx, prefix) && !f.IsRecordOnly(ctx, prefix) {
+		if !f.IsMissingRequiredPaths(ctx, prefix) && !f.IsRecordOnly(ctx, prefix) {
 			if has, err := f.hasCephKeyringsOf(ctx, prefix); !isMissingOrDamaged(err) {
 				return has, err
 			}

@@ -14,9 +14,9 @@ import (
 
 // CheckHealthy returns a [Blocker] unless the node is currently healthy: the machine responds,
 // Kubernetes reports it Ready on its current boot, and etcd or Ceph is healthy with it. Cordons are
-// ignored. After an action on the node, call WaitBackInService and IsStillBack instead.
+// ignored. After an action on the node, call WaitBackInService and CheckStillHealthy instead.
 func (c Cluster) CheckHealthy(ctx context.Context, node lifecycle.Node) error {
-	return c.isBackOnBoot(ctx, node, new(Uptime))
+	return c.checkHealthyOnBoot(ctx, node, new(Uptime))
 }
 
 // Values of [Blocker.Cause].
@@ -25,7 +25,7 @@ const (
 	ErrRestarted   = lifecycle.Sentinel("the node has restarted during its checks; continue the job to repeat them")
 )
 
-func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Uptime) error {
+func (c Cluster) checkHealthyOnBoot(ctx context.Context, node lifecycle.Node, up *Uptime) error {
 	m, reason := c.probeNode(ctx, node)
 	switch {
 	case reason != "" && m.BootID == "":
@@ -39,11 +39,11 @@ func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Upti
 	}
 }
 
-// IsStillBack is like CheckHealthy, but also requires a kubelet heartbeat that is newer than the
-// call, and the same boot that WaitBackInService saw. It does not compare the clocks of different
-// machines.
-func (c Cluster) IsStillBack(ctx context.Context, node lifecycle.Node, up *Uptime) error {
-	if err := c.isBackOnBoot(ctx, node, up); err != nil {
+// CheckStillHealthy is like CheckHealthy, but also requires a kubelet heartbeat that is newer than
+// the call, and the same boot that WaitBackInService saw. It does not compare the clocks of
+// different machines.
+func (c Cluster) CheckStillHealthy(ctx context.Context, node lifecycle.Node, up *Uptime) error {
+	if err := c.checkHealthyOnBoot(ctx, node, up); err != nil {
 		return err
 	}
 	if node.Role == lifecycle.Storage {
@@ -53,10 +53,11 @@ func (c Cluster) IsStillBack(ctx context.Context, node lifecycle.Node, up *Uptim
 	if err := c.awaitHeartbeat(ctx, node.Name); err != nil {
 		return err
 	}
-	return c.isBackOnBoot(ctx, node, up)
+	return c.checkHealthyOnBoot(ctx, node, up)
 }
 
-// CheckMayReadHeartbeat returns an error unless the client can read the Lease for IsStillBack.
+// CheckMayReadHeartbeat returns an error unless the client can read the Lease for
+// CheckStillHealthy.
 func (c Cluster) CheckMayReadHeartbeat(ctx context.Context, node string) error {
 	if _, err := kubelease.LastHeartbeat(ctx, c.Kube, node); err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return err

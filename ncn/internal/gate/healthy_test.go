@@ -87,7 +87,7 @@ func TestIsStillBackNeedsNewEvidence(t *testing.T) {
 		}
 	}
 	ask := func(c gate.Cluster, ctx context.Context, node lifecycle.Node) error {
-		return c.IsStillBack(ctx, node, new(gate.Uptime))
+		return c.CheckStillHealthy(ctx, node, new(gate.Uptime))
 	}
 	runRows(t, ask, "w1", nil, []row{
 		{"healthy", nil, open},
@@ -113,13 +113,13 @@ func TestChecksCountForTheBootOfTheLastWait(t *testing.T) {
 		ctx := w.context(t)
 		require.NoError(t, w.gates.WaitBackInService(ctx, node, up, time.Hour))
 		rebooted("s1")(w)
-		require.ErrorIs(t, w.gates.IsStillBack(ctx, node, up), gate.ErrRestarted)
+		require.ErrorIs(t, w.gates.CheckStillHealthy(ctx, node, up), gate.ErrRestarted)
 
 		require.NoError(t, w.gates.WaitBackInService(ctx, node, up, time.Hour))
-		require.NoError(t, w.gates.IsStillBack(ctx, node, up))
+		require.NoError(t, w.gates.CheckStillHealthy(ctx, node, up))
 		unreachable("s1")(w)
 		w.machines["s1"] = new(gate.Machine)
-		require.ErrorIs(t, w.gates.IsStillBack(ctx, node, up), gate.ErrUnreachable)
+		require.ErrorIs(t, w.gates.CheckStillHealthy(ctx, node, up), gate.ErrUnreachable)
 	})
 }
 

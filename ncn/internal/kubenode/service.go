@@ -41,8 +41,10 @@ func HasRequestedCordon(n kube.Node) bool { return RunOfRequest(kube.CordonedBy(
 // HasCordonOfRun reports whether a run has cordoned the node for its own work.
 func HasCordonOfRun(n kube.Node) bool { return kube.CordonedInRun(n) && !HasRequestedCordon(n) }
 
-// IsLeftByRun reports whether the node has the cordon or the taint of a disruption.
-func IsLeftByRun(n kube.Node) bool { return HasCordonOfRun(n) || workload.HasUnverifiedTaint(n) }
+// HasCordonOrTaintOfRun reports whether the node has the cordon or the taint of a disruption.
+func HasCordonOrTaintOfRun(n kube.Node) bool {
+	return HasCordonOfRun(n) || workload.HasUnverifiedTaint(n)
+}
 
 // DescribeDisruption reports whether a node is cordoned, not ready or unverified, and why.
 func DescribeDisruption(n kube.Node) (_ lifecycle.Disruption, isOut bool) {
@@ -199,7 +201,7 @@ func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 		steps[i].Do = func(ctx context.Context) error {
 			var watcher sync.WaitGroup
 			defer watcher.Wait()
-			watch, stop := context.WithCancel(context.WithValue(ctx, runenv.InterruptKey{}, runenv.BesideStep{}))
+			watch, stop := context.WithCancel(context.WithValue(ctx, runenv.InterruptKey{}, runenv.ConcurrentWithStep{}))
 			defer stop()
 			if time.Since(polledAt) >= interval {
 				poll(watch)
@@ -312,7 +314,7 @@ func (s Service) Undo(ctx context.Context) error {
 // cordon, like the one that a drain leaves.
 func (s Service) HandOverToOperator(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
-		if !IsLeftByRun(now) {
+		if !HasCordonOrTaintOfRun(now) {
 			return nil
 		}
 		opts := s.Node.kubeOptions(kube.WithOwner(unlockPrefix + step.RunID(ctx)))

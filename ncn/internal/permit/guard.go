@@ -59,9 +59,9 @@ func overtakenBy(cause error) error {
 		"continue the job to check the node again", cause)
 }
 
-// CheckStore returns an error unless the backup store is the one that the plan was made with. After
-// a success, refreshNewest skips this check.
-func (g *Guard) CheckStore(ctx context.Context) error {
+// ConfirmStore returns an error unless the backup store is the one that the plan was made with.
+// After a success, refreshNewest skips this check.
+func (g *Guard) ConfirmStore(ctx context.Context) error {
 	_, err := CheckStore(ctx, g.Log.Store, g.Store)
 	g.hasCheckedStore = err == nil
 	return err
@@ -71,7 +71,7 @@ func (g *Guard) CheckStore(ctx context.Context) error {
 // expect that entry.
 func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 	if !g.hasCheckedStore {
-		if err := g.CheckStore(ctx); err != nil {
+		if err := g.ConfirmStore(ctx); err != nil {
 			return err
 		}
 	}
@@ -93,7 +93,7 @@ func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 	case isAsPlanned && !step.Succeeded(ctx, stepid.Permit):
 		return nil
 	case isAsPlanned || p.Serial < g.Serial || p.Stage == Damaged:
-		if err := g.CheckStore(ctx); err != nil {
+		if err := g.ConfirmStore(ctx); err != nil {
 			return err
 		}
 		return lifecycle.Precondition.Errorf(

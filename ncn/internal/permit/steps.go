@@ -18,7 +18,7 @@ func (g *Guard) GrantStep() lifecycle.Step {
 		ID: stepid.Permit, Effect: lifecycle.Idempotent, Help: storeHelp,
 		Summary:      "record the authorization to replace this installation of " + g.Machine.Node.Name,
 		Done:         g.doneAfterRefresh(g.holdsPermit),
-		Precondition: step.ChainChecks(g.CheckStore, g.checkConsentHolds),
+		Precondition: step.ChainChecks(g.ConfirmStore, g.checkConsentHolds),
 		Do: func(ctx context.Context) error {
 			p := *g.Grant
 			p.Time = time.Now().UTC()
