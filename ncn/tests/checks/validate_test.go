@@ -123,7 +123,7 @@ func TestValidateGivesUp(t *testing.T) {
 						"exit-status: Expected 1 to equal 0")
 				var v *ncn.ValidationError
 				require.ErrorAs(t, err, &v)
-				require.Equal(t, c.took, v.RetriedFor)
+				require.Equal(t, c.took, time.Duration(v.RetriedFor))
 				require.Same(t, report, v.Report)
 				require.Same(t, report, told)
 				require.False(t, report.Passed())
