@@ -201,7 +201,8 @@ func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 		steps[i].Do = func(ctx context.Context) error {
 			var watcher sync.WaitGroup
 			defer watcher.Wait()
-			watch, stop := context.WithCancel(context.WithValue(ctx, runenv.InterruptKey{}, runenv.ConcurrentWithStep{}))
+			concurrent := context.WithValue(ctx, runenv.InterruptKey{}, runenv.ConcurrentWithStep{})
+			watch, stop := context.WithCancel(concurrent)
 			defer stop()
 			if time.Since(polledAt) >= interval {
 				poll(watch)
