@@ -12,7 +12,7 @@ await withPage(ORIGIN, async (page) => {
   const open = async (operation) => {
     await page.click('.brand');
     await page.locator('.jobs tr', { hasText: operation }).getByRole('link').click();
-    await see('h1', operation);
+    await see('#view h1', operation);
   };
   const logIn = async (token) => {
     await page.fill('#token', token);
