@@ -30,7 +30,8 @@ func (c *Cluster) checkNodeChange(by lifecycle.Execution, old, changed kube.Node
 	if cordons && by.Step == stepid.Drain {
 		m.checkMayTakeOut(by.Run, plan)
 	}
-	if untaints && (isVerifying || by.Step == stepid.Untaint) {
+	isUntaintExpected := isVerifying || by.Step == stepid.Untaint
+	if untaints && isUntaintExpected {
 		m.verification.isInProgress, m.verification.givenUpAt = true, time.Time{}
 	}
 	keepsCordon := (cordons || untaints) && changed.Unschedulable && maps.Equal(old.Labels, changed.Labels)

@@ -67,7 +67,10 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 	run := runs[at]
 	manifest := m.c.readBackupObject(permit.Backup + "/manifest.json")
 	isKnown := func(mark string) bool {
-		return !permit.Unreachable || mark != "" && bytes.Contains(manifest, []byte(mark))
+		if !permit.Unreachable {
+			return true
+		}
+		return mark != "" && bytes.Contains(manifest, []byte(mark))
 	}
 	assets := m.listVolumeAssets(erased)
 	for _, disk := range erased {

@@ -88,11 +88,12 @@ func (e siteHook) command() string {
 	return "check." + e.Name
 }
 
-// listPending returns the commands that must still succeed before the given moment.
+// listPending returns the commands that must still succeed before the given stage.
 func (p *verification) listPending(before ncn.CheckStage) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
 		d := p.scripts[command]
-		return d.hasSucceeded || d.Before == ncn.NextNode && before == ncn.Return
+		isDueLater := d.Before == ncn.NextNode && before == ncn.Return
+		return d.hasSucceeded || isDueLater
 	})
 }
 
@@ -115,7 +116,9 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 		p.scripts = map[string]*pendingItem{}
 	}
 	for command, d := range p.scripts {
-		if d.Phase == "" || command == call.Name || d.Phase == ncn.Booted && !isAction {
+		isCheck := d.Phase == ""
+		isUndoneByCall := d.Phase == ncn.Booted && !isAction
+		if isCheck || command == call.Name || isUndoneByCall {
 			d.hasSucceeded = false
 		}
 	}
@@ -136,7 +139,8 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 
 // completingPending returns a command that also notes its success. Unknown is a lost connection.
 func (c *Cluster) completingPending(name string, f CommandFunc) CommandFunc {
-	if f == nil || !strings.HasPrefix(name, "action.") && !strings.HasPrefix(name, "check.") {
+	isActionOrCheck := strings.HasPrefix(name, "action.") || strings.HasPrefix(name, "check.")
+	if f == nil || !isActionOrCheck {
 		return f
 	}
 	return func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error {

@@ -91,7 +91,10 @@ func (a *app) renderAdvice(s job.Status) advice.Text {
 // findJobHoldingCordon returns the unfinished job that has left a node cordoned, or "".
 func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host string) string {
 	states, err := a.site.NCN.NodeStates(ctx, host)
-	if err != nil || len(states) != 1 { // a job's host is not always a node
+	if err != nil {
+		return ""
+	}
+	if len(states) != 1 { // a job's host is not always a node
 		return ""
 	}
 	id := states[0].HeldBy()

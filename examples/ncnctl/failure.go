@@ -73,7 +73,10 @@ func (a *app) readStateOfFailedNode(ctx context.Context, f *commandError) (_ ncn
 		return ncn.NodeState{}, false
 	}
 	states, err := a.site.NCN.NodeStates(ctx, host)
-	if err != nil || len(states) != 1 { // a job's host is not always a management node
+	if err != nil {
+		return ncn.NodeState{}, false
+	}
+	if len(states) != 1 { // a job's host is not always a management node
 		return ncn.NodeState{}, false
 	}
 	return states[0], true
