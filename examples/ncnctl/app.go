@@ -13,8 +13,6 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"golang.org/x/term"
-
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
@@ -30,11 +28,10 @@ type app struct {
 	args          []string   // as they were typed
 	site          *site.Site // nil until a command needs it
 	canAsk        bool       // stdin is a terminal
-	stdout        io.Writer
+	stdout        *console
 	stderr        *console
 	lines         *bufio.Reader // of stdin
-	color         bool          // on stdout
-	isInteractive bool          // stderr is a terminal that supports progress bars
+	isInteractive bool          // stderr is a terminal that can move its cursor
 	env           func(string) string
 
 	pipeClosed chan struct{}   // receives when the reader of stdout or stderr has gone
@@ -53,19 +50,13 @@ func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Wri
 		globalFlags:   g,
 		args:          args,
 		canAsk:        isTerminal(stdin),
-		stdout:        brokenPipeNotifier{stdout, pipeClosed},
-		stderr:        &console{w: brokenPipeNotifier{stderr, pipeClosed}},
+		stdout:        newConsole(brokenPipeNotifier{stdout, pipeClosed}, stdout, env),
+		stderr:        newConsole(brokenPipeNotifier{stderr, pipeClosed}, stderr, env),
 		pipeClosed:    pipeClosed,
 		lines:         bufio.NewReader(stdin),
-		color:         isTerminal(stdout) && allowsColor(env),
 		isInteractive: isTerminal(stderr) && env("TERM") != "dumb",
 		env:           env,
 	}
-}
-
-// allowsColor reports whether the environment allows colors (https://no-color.org).
-func allowsColor(env func(string) string) bool {
-	return env("NO_COLOR") == "" && env("TERM") != "dumb"
 }
 
 func osUser() string {
@@ -74,12 +65,6 @@ func osUser() string {
 		return ""
 	}
 	return u.Username
-}
-
-// isTerminal reports whether a stream is a terminal.
-func isTerminal(stream any) bool {
-	f, ok := stream.(*os.File)
-	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // brokenPipeNotifier wraps stdout or stderr and sends on pipeClosed when a write fails with EPIPE.
@@ -99,11 +84,6 @@ func (o brokenPipeNotifier) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// printToStderr writes a line for the user to standard error.
-func (a *app) printToStderr(format string, args ...any) {
-	fmt.Fprintf(a.stderr, format+"\n", args...)
-}
-
 // openSite loads the site file, once.
 func (a *app) openSite() (*site.Site, error) {
 	if a.site != nil {
@@ -120,13 +100,13 @@ func (a *app) openSite() (*site.Site, error) {
 	}
 
 	s.NCN.Actor = a.Actor
-	s.OnNotifyError = func(err error) { a.printToStderr("%s", sanitizeLine(err.Error())) }
+	s.OnNotifyError = func(err error) { a.stderr.printf("%s", sanitizeLine(err.Error())) }
 	var reported sync.Map // CSM locks every node, and a rebuild sends seven BMC commands
 	s.OnOverride = func(o power.Override) {
 		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC,
 			sanitizeLine(o.Refusal), o.Reason)
 		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
-			a.printToStderr("%s", line)
+			a.stderr.printf("%s", line)
 		}
 	}
 	a.site = s

@@ -177,24 +177,3 @@ func TestTextFormatting(t *testing.T) {
 	require.Equal(t, "ncnctl jobs", a.formatNcnctlCommand("jobs"))
 	require.Equal(t, "a\uFFFD[31mred b", sanitizeLine("a\x1b[31mred\nb"))
 }
-
-func TestColors(t *testing.T) {
-	env := func(key, value string) func(string) string {
-		return func(k string) string {
-			if k == key {
-				return value
-			}
-			return ""
-		}
-	}
-	require.True(t, allowsColor(noEnv))
-	require.False(t, allowsColor(env("NO_COLOR", "1")))
-	require.False(t, allowsColor(env("TERM", "dumb")))
-
-	var plain, painted bytes.Buffer
-	rows := func() [][]string { return [][]string{{"STATE", "X"}, {"done", "y"}} }
-	writeTable(&plain, rows(), (&app{}).colorizeState)
-	writeTable(&painted, rows(), (&app{color: true}).colorizeState)
-	require.Equal(t, "STATE  X\ndone   y\n", plain.String())
-	require.Equal(t, "STATE  X\n\x1b[32mdone\x1b[0m   y\n", painted.String())
-}

@@ -78,14 +78,14 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 	if len(entries) == 0 {
-		a.printToStderr("%s has no such backup", sanitizeLine(c.Host))
+		a.stderr.printf("%s has no such backup", sanitizeLine(c.Host))
 	}
 	hasFiles := slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty })
 	if c.Verify && damage == nil && !hasFiles {
 		damage = lifecycle.NotFound.Errorf("there is no backup with files of %s to verify", c.Host)
 	}
 
-	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.printTable(rows) })
+	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.stdout.printTable(rows) })
 	if err != nil {
 		return err
 	}
@@ -146,9 +146,9 @@ func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *site.Site) err
 	for _, e := range written {
 		rows = append(rows, []string{e.Mode.String(), strconv.FormatInt(e.Size, 10), e.Path})
 	}
-	printSanitizedLine(a.stderr, "%s unpacked into %s; the node was not touched", prefix, c.Unpack)
+	a.stderr.printf("%s unpacked into %s; the node was not touched", prefix, c.Unpack)
 	data := map[string]any{"node": c.Host, "backup": prefix, "dir": c.Unpack, "entries": written}
-	return a.printInOutputFormat(data, func() { a.printTable(rows) })
+	return a.printInOutputFormat(data, func() { a.stdout.printTable(rows) })
 }
 
 // nodeBackupOptions returns the options for reading a node's backups. Backups are needed most when

@@ -248,7 +248,7 @@ func (c *bootServeCmd) listenAndAnnounceURL(ctx context.Context, a *app) (net.Li
 
 	fmt.Fprintf(a.stdout, "Serving %s at %s\nPress Ctrl-C to stop.\n", c.Root, url)
 	if tcp, ok := listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
-		a.printToStderr("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
+		a.stderr.printf("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
 	}
 	if c.ReadyFile != "" {
 		if err := renameio.WriteFile(c.ReadyFile, []byte(url+"\n"), 0o600); err != nil {
@@ -335,7 +335,7 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 		size := strconv.FormatInt(s.Bytes, 10)
 		rows = append(rows, []string{s.Path, strconv.Itoa(s.Status), size, cmp.Or(s.Source, "-"), s.Note})
 	}
-	writeTable(a.stdout, rows, nil)
+	a.stdout.printColumns(rows)
 
 	cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n})
 	if err != nil {

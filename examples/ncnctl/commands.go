@@ -115,7 +115,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		err = joined.Unwrap()[0]
 	}
 	if err != nil && errors.Is(timed.Err(), context.DeadlineExceeded) {
-		a.printToStderr("--timeout %v has expired", grammar.Timeout)
+		a.stderr.printf("--timeout %v has expired", grammar.Timeout)
 	}
 	return a.printFailure(ctx, err)
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -58,26 +57,26 @@ func (c *continueCmd) confirmDecisions(
 
 // printConsent prints everything that a node will lose, including losses that the job accepted
 // earlier.
-func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
+func printConsent(w *console, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	if c.Unreachable {
-		printSanitizedLine(w, "%s is erased if it is unreachable, and loses all changes since its last backup.",
+		w.printf("%s is erased if it is unreachable, and loses all changes since its last backup.",
 			n.Node)
 	}
 	switch c.Backup {
 	case "":
 	case ncn.CurrentFiles:
-		printSanitizedLine(w, "%s keeps its current files, and gets none from its earlier backups.", n.Node)
+		w.printf("%s keeps its current files, and gets none from its earlier backups.", n.Node)
 	case ncn.NoFiles:
-		printSanitizedLine(w, "%s gets none of its files back.", n.Node)
+		w.printf("%s gets none of its files back.", n.Node)
 	default:
-		printSanitizedLine(w, "%s gets the files of %s, and loses later changes.", n.Node, c.Backup)
+		w.printf("%s gets the files of %s, and loses later changes.", n.Node, c.Backup)
 	}
 	if c.Disks != nil {
-		printSanitizedLine(w, "%s loses all data on %s.", n.Node, strings.Join(c.Disks, ", "))
+		w.printf("%s loses all data on %s.", n.Node, strings.Join(c.Disks, ", "))
 	}
 	affectsDisks := c.Unreachable || c.Disks != nil
 	if enforcesDisks(s) && affectsDisks && len(n.ErasesAtBoot) > 0 {
-		printSanitizedLine(w, "%s", n.Node)
+		w.printf("%s", n.Node)
 		printDisksAtBoot(w, s, n)
 	}
 
@@ -94,7 +93,7 @@ func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 }
 
 // printUpdatedWaivers prints which nodes each waiver in the job's new spec applies to.
-func printUpdatedWaivers(w io.Writer, s job.Status, p job.Preview) {
+func printUpdatedWaivers(w *console, s job.Status, p job.Preview) {
 	old, _ := job.SpecOf[ncn.Spec](s) // the preview was made from it
 	recorded, _ := job.SpecOf[ncn.Spec](p.Job)
 	printWaivers(w, "all nodes of the job", recorded.Waive)
@@ -110,24 +109,24 @@ func printUpdatedWaivers(w io.Writer, s job.Status, p job.Preview) {
 		maps.DeleteFunc(limited, func(name, reason string) bool { return c.Waive[name] == reason })
 	}
 	printWaivers(w, "the failed steps that run once for the job", limited)
-	printSanitizedLine(w, "  For other nodes, give --waive NODE:CHECK=REASON. A waiver applies to all nodes only if "+
+	w.printf("  For other nodes, give --waive NODE:CHECK=REASON. A waiver applies to all nodes only if " +
 		"none has started, or if the site file is missing its check or action.")
 	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {
 		if spec.Consent[node].Unreachable && old.Consent[node].Unreachable {
-			printSanitizedLine(w, "  --unreachable %s is kept, but not renewed. To renew it, give each --waive a NODE.",
+			w.printf("  --unreachable %s is kept, but not renewed. To renew it, give each --waive a NODE.",
 				node)
 		}
 	}
 }
 
-func printWaiversOfNodes(w io.Writer, spec ncn.Spec) {
+func printWaiversOfNodes(w *console, spec ncn.Spec) {
 	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {
 		printWaivers(w, node, spec.Consent[node].Waive)
 	}
 }
 
-func printWaivers(w io.Writer, nodes string, waive ncn.Waivers) {
+func printWaivers(w *console, nodes string, waive ncn.Waivers) {
 	for _, check := range slices.Sorted(maps.Keys(waive)) {
-		printSanitizedLine(w, "Waived for %s: %s (%s)", nodes, check, waive[check])
+		w.printf("Waived for %s: %s (%s)", nodes, check, waive[check])
 	}
 }

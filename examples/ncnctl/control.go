@@ -49,7 +49,7 @@ func (a *app) sendRequestPerHost(id string, lists []string, send func(host strin
 			refusals = append(refusals, lifecycle.Wrap(err, host))
 			continue
 		}
-		a.printToStderr("%s %s: requested", a.name, sanitizeLine(host))
+		a.stderr.printf("%s %s: requested", a.name, sanitizeLine(host))
 	}
 	if len(refusals) == 0 {
 		return nil
@@ -104,7 +104,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		return c.finishCanceling(ctx, a, jobs, id)
 	}
 	if len(before.Advice) > 0 && before.Advice[0].Remedy == job.RemedyCancel {
-		printSanitizedLine(a.stderr, "WARNING: %s.", before.Advice[0].Reason)
+		a.stderr.printf("WARNING: %s.", before.Advice[0].Reason)
 	}
 
 	var updated job.Spec
@@ -135,7 +135,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 			}
 			return id, errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 		}
-		printFieldIfSet(a.stderr, "The pause has ended; it was requested", before.Paused)
+		a.stderr.printField("The pause has ended; it was requested", before.Paused)
 		return id, nil
 	}
 	return a.runOwnJob(ctx, jobs, unblock, func(string) jobEnding {
@@ -184,8 +184,8 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 
 // printReopening says which job is reopened, and which nodes it may still erase.
 func (a *app) printReopening(ctx context.Context, s job.Status, consent map[string]ncn.Consent) {
-	printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
-	printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", s.ID,
+	a.stderr.printField("Cluster", a.site.File.Cluster)
+	a.stderr.printf("Reopen job %s (%s; %s), which ended %s at %s", s.ID,
 		s.Operation, joinFirstNames(jobNodeNames(s)), s.State, formatTime(s.Updated))
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {
@@ -197,13 +197,13 @@ func (a *app) printReopening(ctx context.Context, s job.Status, consent map[stri
 
 	nodes := a.site.NCN.NodesToErase(ctx, s, consent)
 	if len(nodes) == 0 {
-		printSanitizedLine(a.stderr, "The job only finishes its remaining steps, and erases no node.")
+		a.stderr.printf("The job only finishes its remaining steps, and erases no node.")
 		return
 	}
-	printFieldIfSet(a.stderr, "Not done, and may be erased", strings.Join(nodes, ", "))
-	printFieldIfSet(a.stderr, "Image", s.Image)
+	a.stderr.printField("Not done, and may be erased", strings.Join(nodes, ", "))
+	a.stderr.printField("Image", s.Image)
 	if in := a.site.File.Installer; in != nil && in.Commands != nil {
-		printSanitizedLine(a.stderr, "WARNING: disks are not enforced. The site's installer may erase any disk.")
+		a.stderr.printf("WARNING: disks are not enforced. The site's installer may erase any disk.")
 	}
 }
 
@@ -216,7 +216,8 @@ func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before 
 	}
 	watch := a.formatNcnctlCommand("show", id, "--watch")
 	if before.State != lifecycle.StateOpen || before.Paused != "" || countHostsInState(before, job.HostHeld) > 0 {
-		a.printToStderr("another process is running the job, and will continue it\nnext: %s", watch)
+		a.stderr.printf("another process is running the job, and will continue it")
+		a.stderr.printf("next: %s", watch)
 		return nil
 	}
 	locked, _ := errors.AsType[*lifecycle.LockedError](runErr)
@@ -259,8 +260,8 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	a.printToStderr("job %s will not start more nodes; running nodes continue\nnext: %s", id,
-		a.formatNcnctlCommand("continue", id))
+	a.stderr.printf("job %s will not start more nodes; running nodes continue", id)
+	a.stderr.printf("next: %s", a.formatNcnctlCommand("continue", id))
 	return nil
 }
 
@@ -322,8 +323,8 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 
 	err = a.executeWithProgress(ctx, jobs, id)
 	if isOwnedElsewhere(err, id) {
-		a.printToStderr("another process is running job %s, and will end it at its next safe point", id)
-		a.printToStderr("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
+		a.stderr.printf("another process is running job %s, and will end it at its next safe point", id)
+		a.stderr.printf("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
 		return nil
 	}
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -62,7 +61,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			return jobReview{}, err
 		}
 		selection, _ := p.Details.(crus.Selection)
-		describe := func(w io.Writer) { c.printUpgradePreview(w, selection) }
+		describe := func(w *console) { c.printUpgradePreview(w, selection) }
 		return jobReview{Preview: p, hosts: selection.Hosts(), describe: describe}, nil
 	})
 	return renameFieldErrorsToFlags(err)
@@ -92,44 +91,41 @@ func renameFieldErrorsToFlags(err error) error {
 	return lifecycle.Invalid.Errorf("%w", flags)
 }
 
-func (c *crusCmd) printUpgradePreview(w io.Writer, selection crus.Selection) {
+func (c *crusCmd) printUpgradePreview(w *console, selection crus.Selection) {
 	nodes := selection.Nodes
 	if len(nodes) == 0 {
-		printSanitizedLine(w, "No node is rebooted.")
+		w.printf("No node is rebooted.")
 	} else {
-		printSanitizedLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
+		w.printf("Reboot %d compute nodes into %s, at most %d at a time: %s",
 			len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, joinFirstNames(nodes))
 		c.printOrderAndLimits(w, selection)
 	}
 	printExceptions(w, selection.Exceptions)
 	for _, warning := range selection.Warnings {
-		printSanitizedLine(w, "WARNING: %s", warning)
+		w.printf("WARNING: %s", warning)
 	}
 }
 
-func (c *crusCmd) printOrderAndLimits(w io.Writer, selection crus.Selection) {
+func (c *crusCmd) printOrderAndLimits(w *console, selection crus.Selection) {
 	halts := strconv.Itoa(cmp.Or(c.MaxFailed, c.MaxBooting))
 	if crus.Order(c.Order) == crus.OrderAsFree {
-		printSanitizedLine(
-			w,
-			"One node goes first. When it has recovered, each node is rebooted once its jobs have ended.",
-		)
+		w.printf("One node goes first. When it has recovered, each node is rebooted once its jobs have ended.")
 		if c.MaxFailed == 0 {
 			halts += ", or 2 until one has recovered"
 		}
 	} else {
-		printSanitizedLine(w, "Each step is drained, and rebooted when all its jobs have ended.")
+		w.printf("Each step is drained, and rebooted when all its jobs have ended.")
 	}
-	printSanitizedLine(w, "Up to %d nodes take no new jobs at a time; up to %d of them are kept empty.",
+	w.printf("Up to %d nodes take no new jobs at a time; up to %d of them are kept empty.",
 		selection.MaxUnavailable, selection.MaxEmpty)
-	printSanitizedLine(w, "Failed nodes at which the upgrade halts: %s", halts)
+	w.printf("Failed nodes at which the upgrade halts: %s", halts)
 	if c.DryRun {
-		printSanitizedLine(w, "The schedule leaves out the time that nodes are drained and wait for their jobs.")
+		w.printf("The schedule leaves out the time that nodes are drained and wait for their jobs.")
 	}
 }
 
 // printExceptions prints each group of unusual nodes, and the reason of each node that has one.
-func printExceptions(w io.Writer, exceptions []crus.Exception) {
+func printExceptions(w *console, exceptions []crus.Exception) {
 	groups := map[string][]crus.Exception{}
 	for _, e := range exceptions {
 		groups[e.Summary()] = append(groups[e.Summary()], e)
@@ -139,9 +135,9 @@ func printExceptions(w io.Writer, exceptions []crus.Exception) {
 		for _, e := range groups[summary] {
 			names = append(names, e.Node)
 		}
-		printSanitizedLine(w, "%d of the nodes: %s: %s", len(names), summary, joinFirstNames(names))
+		w.printf("%d of the nodes: %s: %s", len(names), summary, joinFirstNames(names))
 		for _, e := range groups[summary] {
-			printFieldIfSet(w, "  "+e.Node, e.Detail)
+			w.printField("  "+e.Node, e.Detail)
 		}
 	}
 }

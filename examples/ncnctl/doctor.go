@@ -130,7 +130,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		rows = append(rows, []string{c.Name, c.Node, c.Status, field, c.Reason})
 	}
 	err := a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
-		a.printTable(rows)
+		a.stdout.printTable(rows)
 		a.printGateResults(gates, len(nodes))
 	})
 	if err != nil {
@@ -362,9 +362,9 @@ func (a *app) printGateResults(gates []doctorCheck, nodes int) {
 		rows[0] = head
 		rows = append(rows, row)
 	}
-	fmt.Fprintln(a.stdout)
-	a.printTable(rows)
+	a.stdout.printBlankLine()
+	a.stdout.printTable(rows)
 	for _, g := range gates {
-		printFieldIfSet(a.stdout, g.Node+", "+g.Name, g.Reason)
+		a.stdout.printField(g.Node+", "+g.Name, g.Reason)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -131,7 +130,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
 	err = a.printInOutputFormat(data, func() {
 		for _, n := range details.Nodes {
-			printFieldIfSet(a.stdout, "Checks for "+n.Node, strings.Join(n.Checks, ", "))
+			a.stdout.printField("Checks for "+n.Node, strings.Join(n.Checks, ", "))
 		}
 		for _, p := range predictions {
 			a.printDrainPrediction(p)
@@ -152,7 +151,7 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 	if p.Cordoned {
 		cordon = "cordoned by " + p.CordonedBy
 	}
-	printSanitizedLine(a.stdout, "%s is %s", p.Node, cordon)
+	a.stdout.printf("%s is %s", p.Node, cordon)
 	pods := [][]string{{"POD", "OWNER", "ACTION", "REASON"}}
 	budgets := [][]string{{"PDB", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
 	for _, f := range p.Pods {
@@ -167,8 +166,8 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 	}
 	for _, rows := range [][][]string{pods, budgets} {
 		if len(rows) > 1 {
-			a.printTable(rows)
-			fmt.Fprintln(a.stdout)
+			a.stdout.printTable(rows)
+			a.stdout.printBlankLine()
 		}
 	}
 	if p.IsNodeDrained() {
@@ -188,12 +187,12 @@ func podPredictionRow(prediction kube.PodPrediction) []string {
 }
 
 // printEvictionPolicy tells the user what a drain does to pods. args may be nil.
-func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
+func printEvictionPolicy(w *console, args *ncn.DrainArgs) {
 	if args != nil && len(args.MustFinish) > 0 {
-		printSanitizedLine(w, "Must finish first: the pods that match %s", strings.Join(args.MustFinish, " or "))
+		w.printf("Must finish first: the pods that match %s", strings.Join(args.MustFinish, " or "))
 	}
 	if args != nil && args.Default.Action == kube.Skip {
-		printSanitizedLine(w, "WARNING: nothing is evicted. The pods go down with their node, "+
+		w.printf("WARNING: nothing is evicted. The pods go down with their node, " +
 			"regardless of PodDisruptionBudgets.")
 		return
 	}
@@ -201,20 +200,20 @@ func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
 	if args != nil && !args.EmptyDir {
 		data = "a pod with data in emptyDir volumes is refused"
 	}
-	printSanitizedLine(w, "Evicted: all pods except DaemonSet pods; %s", data)
+	w.printf("Evicted: all pods except DaemonSet pods; %s", data)
 	if args == nil {
 		return
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(args.Namespaces)) {
 		rule := args.Namespaces[namespace]
 		if rule.Unmanaged {
-			printSanitizedLine(w, "Evicted, and not started again: the pods without a controller in %s", namespace)
+			w.printf("Evicted, and not started again: the pods without a controller in %s", namespace)
 		}
 		switch rule.Action {
 		case kube.Skip:
-			printSanitizedLine(w, "Not evicted: the pods in namespace %s", namespace)
+			w.printf("Not evicted: the pods in namespace %s", namespace)
 		case kube.Delete:
-			printSanitizedLine(w, "Deleted despite PodDisruptionBudgets: the pods in namespace %s: %s",
+			w.printf("Deleted despite PodDisruptionBudgets: the pods in namespace %s: %s",
 				namespace, rule.Reason)
 		}
 	}

@@ -56,14 +56,14 @@ func (a *app) printSchedule(s rollout.Schedule) {
 	for _, h := range s.Hosts {
 		rows = append(rows, []string{h.Host, h.Group, strconv.Itoa(h.Wave), formatTime(h.Start), formatTime(h.End)})
 	}
-	fmt.Fprintln(a.stdout)
-	a.printTable(withoutEmptyColumns(rows, "GROUP"))
+	a.stdout.printBlankLine()
+	a.stdout.printTable(rows)
 	if len(s.NotStarted) > 0 {
-		printSanitizedLine(a.stdout, "Not started: %s: %s",
+		a.stdout.printf("Not started: %s: %s",
 			joinFirstNames(s.NotStarted), advice.WithLimitFlag(s.Reason))
 		return
 	}
-	printSanitizedLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",
+	a.stdout.printf("Takes %v; at most %d unavailable, first at %s",
 		s.End.Sub(s.Start).Round(time.Second), len(s.Peak.Hosts), formatTime(s.Peak.Time))
 }
 
@@ -81,12 +81,12 @@ func (a *app) printDryRunVerdicts(status job.Status) {
 			}
 		}
 	}
-	fmt.Fprintln(a.stdout)
+	a.stdout.printBlankLine()
 	if len(rows) == 1 {
 		fmt.Fprintln(a.stdout, "No step would be refused now. -o json lists all steps.")
 		return
 	}
-	a.printTable(rows)
+	a.stdout.printTable(rows)
 }
 
 func wouldBeRefused(step journal.StepStatus) bool {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"slices"
 	"strings"
 
@@ -22,8 +21,8 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 	f := &commandError{err: err}
 	errors.As(err, &f)
 	cause, furtherCauses := f.listCauses()
-	printSanitizedLine(a.stderr, "ncnctl: %s", cause)
-	printSanitizedLine(a.stderr, "%s: %s", cmp.Or(f.what, a.name), cmp.Or(f.result, describeErrorOutcome(f.err)))
+	a.stderr.printf("ncnctl: %s", cause)
+	a.stderr.printf("%s: %s", cmp.Or(f.what, a.name), cmp.Or(f.result, describeErrorOutcome(f.err)))
 
 	help := f.help.WithNext(a.suggestCommandForError(f.err))
 	help.Hints = slices.Concat(furtherCauses, help.Hints, hintAtLimitFlag(f.err))
@@ -31,7 +30,7 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 		f.state = n.Node + ": " + describeNodeState(n)
 		help = withoutProblemsOf(n, help)
 	}
-	printFieldIfSet(a.stderr, "state", f.state)
+	a.stderr.printField("state", f.state)
 	for _, n := range f.nodes {
 		printLosses(a.stderr, "", n.Node, n.Losses)
 	}
@@ -39,9 +38,9 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 	return cmp.Or(f.code, exitCodeForError(f.err))
 }
 
-func printAdvice(w io.Writer, help advice.Text) {
+func printAdvice(w *console, help advice.Text) {
 	for _, line := range help.Lines() {
-		printSanitizedLine(w, "%s", line)
+		w.printf("%s", line)
 	}
 }
 

@@ -40,7 +40,7 @@ func (c *initCmd) Run(a *app) error {
 	if err := c.writeFiles(a); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("init", "--help"))
 	}
-	a.printToStderr("wrote %s; read its comments", a.Site)
+	a.stderr.printf("wrote %s; read its comments", a.Site)
 	var next []string
 	if c.Kind == "netboot" {
 		root := filepath.Join(filepath.Dir(a.Site), "boot")
@@ -68,7 +68,7 @@ func (c *initCmd) writeFiles(a *app) error {
 		if c.KnownHosts != "" {
 			return lifecycle.Conflict.Errorf("%s exists and may have newer keys; omit --known-hosts to keep it", own)
 		}
-		a.printToStderr("keeping the existing %s", own)
+		a.stderr.printf("keeping the existing %s", own)
 		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
 	}
 
@@ -82,7 +82,7 @@ func (c *initCmd) writeFiles(a *app) error {
 	if err := renameio.WriteFile(own, keys, 0o600); err != nil {
 		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(a.Site)))
 	}
-	a.printToStderr("wrote %s with the %d lines of %s; doctor names each node whose key is missing",
+	a.stderr.printf("wrote %s with the %d lines of %s; doctor names each node whose key is missing",
 		own, bytes.Count(keys, []byte("\n")), source)
 	return nil
 }

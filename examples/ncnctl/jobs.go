@@ -33,7 +33,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...),
 	}, func() {
 		if len(list) == 0 {
-			a.printToStderr("no jobs")
+			a.stderr.printf("no jobs")
 			return
 		}
 		rows := [][]string{{"JOB", "KIND", "STATE", "NODES", "PROGRESS", "STARTED", "ACTOR", "OWNER", "LABELS"}}
@@ -48,7 +48,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 				j.Owner, strings.Join(labels, " "),
 			})
 		}
-		a.printTable(rows)
+		a.stdout.printTable(rows)
 	})
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (*serveCmd) Help() string {
 func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
-	a.printToStderr("running the jobs of %s; Ctrl-C stops this server", sanitizeLine(s.File.Cluster))
+	a.stderr.printf("running the jobs of %s; Ctrl-C stops this server", sanitizeLine(s.File.Cluster))
 	ctx, end := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.ServeNetboot(ctx) })

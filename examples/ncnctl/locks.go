@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/ncnkit/lifecycle/ncn"
@@ -32,16 +31,16 @@ func (c *unlockCmd) Run(ctx context.Context, a *app) error {
 func dropsPending(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
 
 // printDroppedItems prints the pending items that a forced unlock would drop.
-func printDroppedItems(w io.Writer, details *ncn.PreviewDetails) {
+func printDroppedItems(w *console, details *ncn.PreviewDetails) {
 	for _, n := range details.Nodes {
 		if n.Drops != nil {
-			printSanitizedLine(w, "%s: %s", n.Node, describeLock(*n.Drops))
+			w.printf("%s: %s", n.Node, describeLock(*n.Drops))
 		} else {
-			printSanitizedLine(w, "%s has no maintenance lock.", n.Node)
+			w.printf("%s has no maintenance lock.", n.Node)
 		}
 	}
-	printSanitizedLine(w, "WARNING: --force drops all pending actions and checks. Other nodes may then go down.")
-	printSanitizedLine(w, "A cordoned node stays cordoned until you uncordon it.")
+	w.printf("WARNING: --force drops all pending actions and checks. Other nodes may then go down.")
+	w.printf("A cordoned node stays cordoned until you uncordon it.")
 }
 
 func describeLock(e ncn.MaintenanceLock) string {
@@ -75,6 +74,6 @@ func (a *app) printLocks(locks []ncn.MaintenanceLock) {
 			e.Node, string(e.State), e.Job, string(e.Op), e.Actor, formatTime(e.Since), heartbeat, describePending(e),
 		})
 	}
-	fmt.Fprintln(a.stdout)
-	a.printTable(withoutEmptyColumns(rows, "USER", "HEARTBEAT"))
+	a.stdout.printBlankLine()
+	a.stdout.printTable(rows)
 }

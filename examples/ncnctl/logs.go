@@ -104,14 +104,14 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 
 func (a *app) printStepAttempts(entries []logEntry) {
 	if len(entries) == 0 {
-		a.printToStderr("no step has started")
+		a.stderr.printf("no step has started")
 	}
 	for _, e := range entries {
 		outcome := e.Outcome
 		if !e.Ended.IsZero() {
 			outcome += ", " + formatDuration(e.Ended.Sub(e.Started))
 		}
-		printSanitizedLine(a.stdout, "%s %s %s: %s: %s", formatTime(e.Started), e.Host, e.Step, outcome, e.Summary)
+		a.stdout.printf("%s %s %s: %s: %s", formatTime(e.Started), e.Host, e.Step, outcome, e.Summary)
 		for line := range strings.Lines(e.Message) {
 			fmt.Fprintln(a.stdout, "  | "+sanitizeLine(strings.TrimSuffix(line, "\n")))
 		}

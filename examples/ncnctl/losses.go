@@ -1,7 +1,6 @@
 package main
 
 import (
-	"io"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -11,18 +10,18 @@ import (
 )
 
 // printLosses prints a node's losses, one per line.
-func printLosses(w io.Writer, indent, node string, losses []ncn.Loss) {
+func printLosses(w *console, indent, node string, losses []ncn.Loss) {
 	if len(losses) > 0 {
-		printSanitizedLine(w, indent+"Losses of %s:", node)
+		w.printf(indent+"Losses of %s:", node)
 	}
 	for _, loss := range losses {
-		printSanitizedLine(w, indent+"  %s", loss)
+		w.printf(indent+"  %s", loss)
 	}
 }
 
 // printDisposableSuggestions prints site file entries for the unsaved files of all nodes. They are
 // commented out, so that pasting them gives up no data until an operator has chosen each one.
-func printDisposableSuggestions(w io.Writer, nodes []ncn.NodePreview) {
+func printDisposableSuggestions(w *console, nodes []ncn.NodePreview) {
 	var paths []string
 	for _, n := range nodes {
 		paths = append(paths, n.UnsavedPaths...)
@@ -32,11 +31,11 @@ func printDisposableSuggestions(w io.Writer, nodes []ncn.NodePreview) {
 	}
 	slices.Sort(paths)
 
-	printSanitizedLine(w, "# To erase a path on every node without asking, add it to the site file.")
-	printSanitizedLine(w, "# Check each one first: it may hold an NFS export or a database's replicas.")
-	printSanitizedLine(w, "# disposable:")
+	w.printf("# To erase a path on every node without asking, add it to the site file.")
+	w.printf("# Check each one first: it may hold an NFS export or a database's replicas.")
+	w.printf("# disposable:")
 	for _, p := range slices.Compact(paths) {
-		printSanitizedLine(w, "#   - %q", p)
+		w.printf("#   - %q", p)
 	}
 }
 

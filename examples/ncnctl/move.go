@@ -32,22 +32,22 @@ func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return err
 	}
 	err := a.printInOutputFormat(map[string]string{"node": c.Node, "dir": dir}, func() {
-		printSanitizedLine(a.stdout, "moved to %s:%s", c.Node, dir)
+		a.stdout.printf("moved to %s:%s", c.Node, dir)
 	})
 	switch in := s.File.Installer; {
 	case in == nil:
 	case in.Netboot != nil:
-		a.printToStderr("hint: before a rebuild, point installer.netboot.url in the moved %s, and DHCP, at %s",
+		a.stderr.printf("hint: before a rebuild, point installer.netboot.url in the moved %s, and DHCP, at %s",
 			site.MovedSiteFile, c.Node)
 	default:
-		a.printToStderr("hint: before a rebuild, install the programs of installer.commands on %s", c.Node)
+		a.stderr.printf("hint: before a rebuild, install the programs of installer.commands on %s", c.Node)
 	}
 	open, _ := s.Jobs().List(ctx, job.Filter{Open: true}) // advice is optional
 	for _, j := range open {
-		a.printToStderr("next: %s", formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID))
+		a.stderr.printf("next: %s", formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID))
 	}
 	if len(open) == 0 {
-		a.printToStderr("next: %s", formatSSHNcnctlCommand(c.Node, dir, "jobs"))
+		a.stderr.printf("next: %s", formatSSHNcnctlCommand(c.Node, dir, "jobs"))
 	}
 	return err
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -36,7 +35,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 
 	open, err := jobs.List(ctx, job.Filter{Open: true})
 	if err != nil {
-		printSanitizedLine(a.stderr, "some jobs could not be read: %s", formatCause(err, ""))
+		a.stderr.printf("some jobs could not be read: %s", formatCause(err, ""))
 	}
 	jobOf := map[string]string{}
 	for _, j := range open {
@@ -60,16 +59,13 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 			string(n.Reachability), nameSystem(n), jobOf[n.Node], describeNodeProblems(n),
 		})
 	}
-	if s.File.Gateway == "" {
-		rows = withoutEmptyColumns(rows, "XNAME", "POWER", "IMAGE")
-	}
 
 	locks, err := c.listLocks(ctx, s.NCN, states)
 	if err != nil {
-		printSanitizedLine(a.stderr, "the locks could not be read: %s", formatCause(err, ""))
+		a.stderr.printf("the locks could not be read: %s", formatCause(err, ""))
 	}
 	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views, "locks": locks}, func() {
-		a.printTable(rows)
+		a.stdout.printTable(rows)
 		a.printLocks(locks)
 	})
 }
@@ -112,21 +108,21 @@ func describeNodeProblems(n ncn.NodeState) string {
 }
 
 func (a *app) printNode(n ncn.NodeState) {
-	printSanitizedLine(a.stdout, "Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
-	printFieldIfSet(a.stdout, "State", describeReachAndSystem(n))
-	printFieldIfSet(a.stdout, "Power", string(n.Power))
-	printFieldIfSet(a.stdout, "Runs", n.RunningImage)
-	printFieldIfSet(a.stdout, "Boots next", n.NextImage)
-	printFieldIfSet(a.stdout, "Kubernetes", n.Kubernetes)
-	printFieldIfSet(a.stdout, "Cordoned by", n.CordonedBy)
+	a.stdout.printf("Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
+	a.stdout.printField("State", describeReachAndSystem(n))
+	a.stdout.printField("Power", string(n.Power))
+	a.stdout.printField("Runs", n.RunningImage)
+	a.stdout.printField("Boots next", n.NextImage)
+	a.stdout.printField("Kubernetes", n.Kubernetes)
+	a.stdout.printField("Cordoned by", n.CordonedBy)
 	if n.Lock != nil {
-		printFieldIfSet(a.stdout, "Lock", describeLock(*n.Lock))
+		a.stdout.printField("Lock", describeLock(*n.Lock))
 	}
 	for _, p := range n.Problems {
-		printFieldIfSet(a.stdout, "Problem", p.Description)
+		a.stdout.printField("Problem", p.Description)
 	}
 	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
-		printSanitizedLine(a.stdout, "No response: %s: %s", source, n.Errors[source])
+		a.stdout.printf("No response: %s: %s", source, n.Errors[source])
 	}
-	fmt.Fprintln(a.stdout)
+	a.stdout.printBlankLine()
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"io"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -59,7 +58,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	}
 
 	printWait := func(n ncn.NodePreview) {
-		printSanitizedLine(a.stderr, "%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitReason)
+		a.stderr.printf("%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitReason)
 	}
 	preview := func() (job.Preview, error) {
 		if c.DryRun {
@@ -81,7 +80,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 
 	r := newNodeReview(ctx, s, p, c.DryRun)
 	if dropsPending(spec) {
-		r.describe = func(w io.Writer) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
+		r.describe = func(w *console) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
 	}
 	return r, nil
 }
@@ -90,7 +89,7 @@ func newNodeReview(ctx context.Context, s *ncn.Site, p job.Preview, isDryRun boo
 	spec, _ := p.Spec.(ncn.Spec)
 	details := ncn.PreviewDetailsOf(p)
 	r := jobReview{Preview: p}
-	r.describe = func(w io.Writer) {
+	r.describe = func(w *console) {
 		printPreviewDetails(w, s, spec, details, isDryRun)
 		warnOfUnevictablePods(w, details, isDryRun)
 		if isDryRun {
@@ -273,9 +272,7 @@ func (*stepCmd) Help() string {
 	for _, name := range stepSubcommandNames() {
 		rows = append(rows, []string{"    " + name, ncn.Op(name).Summary()})
 	}
-	var list strings.Builder
-	writeTable(&list, rows, nil)
-	return "Steps:\n\n" + list.String() + "\n" + formatExamples(
+	return "Steps:\n\n" + strings.Join(alignColumns(rows, 0), "\n") + "\n\n" + formatExamples(
 		"step backup --all",
 		"step boot-parameters ncn-w001 --image boot-images:IMAGE_ID",
 	) + stopHelp

@@ -1,15 +1,12 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
 	"sigs.k8s.io/yaml"
 )
@@ -26,51 +23,6 @@ func sanitizeLine(s string) string {
 		}
 		return r
 	}, s)
-}
-
-// writeTable prints rows with aligned columns. The first row is the header.
-func writeTable(w io.Writer, rows [][]string, paint func(row, col int, cell string) string) {
-	var widths []int
-	for _, row := range rows {
-		for i, cell := range row {
-			if i == len(widths) {
-				widths = append(widths, 0)
-			}
-			row[i] = sanitizeLine(cell)
-			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
-		}
-	}
-	for r, row := range rows {
-		var b strings.Builder
-		for i, cell := range row {
-			pad := ""
-			if i < len(row)-1 {
-				pad = strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+2)
-			}
-			if paint != nil {
-				cell = paint(r, i, cell)
-			}
-			b.WriteString(cell + pad)
-		}
-		fmt.Fprintln(w, strings.TrimRight(b.String(), " "))
-	}
-}
-
-// colorizeState colors the cells that have a state, unless the user wants no colors.
-func (a *app) colorizeState(row, _ int, cell string) string {
-	code := ""
-	switch cell {
-	case "done", "unchanged", "good":
-		code = "32"
-	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "deferred", "begun", "warning":
-		code = "33"
-	case "failed", "refused", "unknown", "needs-attention", "damaged", "unusable":
-		code = "31"
-	}
-	if !a.color || row == 0 || code == "" {
-		return cell
-	}
-	return "\x1b[" + code + "m" + cell + "\x1b[0m"
 }
 
 // printInOutputFormat writes a command's result: data as JSON or YAML, or else it calls text to
@@ -92,42 +44,6 @@ func (a *app) printInOutputFormat(data any, text func()) error {
 	}
 	text()
 	return nil
-}
-
-// printTable writes a table to standard output, with "-" in empty cells.
-func (a *app) printTable(rows [][]string) {
-	for _, row := range rows {
-		for i := range row {
-			row[i] = cmp.Or(row[i], "-")
-		}
-	}
-	writeTable(a.stdout, rows, a.colorizeState)
-}
-
-// withoutEmptyColumns removes each named column that is empty in every row. It modifies rows.
-func withoutEmptyColumns(rows [][]string, names ...string) [][]string {
-	for _, name := range names {
-		column := slices.Index(rows[0], name)
-		if slices.ContainsFunc(rows[1:], func(row []string) bool { return row[column] != "" }) {
-			continue
-		}
-		for i := range rows {
-			rows[i] = slices.Delete(rows[i], column, column+1)
-		}
-	}
-	return rows
-}
-
-// printSanitizedLine writes one line through sanitizeLine.
-func printSanitizedLine(w io.Writer, format string, args ...any) {
-	fmt.Fprintln(w, sanitizeLine(fmt.Sprintf(format, args...)))
-}
-
-// printFieldIfSet writes "name: value", unless the value is empty.
-func printFieldIfSet(w io.Writer, name, value string) {
-	if value != "" {
-		printSanitizedLine(w, "%s: %s", name, value)
-	}
 }
 
 // joinNonEmpty joins the parts that are not empty.

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"maps"
 	"reflect"
 	"slices"
@@ -20,8 +19,8 @@ const maxNodesInFull = 3
 // printPreviewDetails prints what a request does to each node, and which data is lost. Unless
 // inFull is set, similar nodes in a large job share one entry, and only the site's own checks are
 // listed.
-func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, details *ncn.PreviewDetails, inFull bool) {
-	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
+func printPreviewDetails(w *console, s *ncn.Site, spec ncn.Spec, details *ncn.PreviewDetails, inFull bool) {
+	w.printf("%s: %s", spec.Op, spec.Op.Summary())
 	nodes := details.Nodes
 	if !inFull {
 		nodes = withOnlySiteChecks(s, nodes)
@@ -33,18 +32,17 @@ func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, details *ncn.P
 			printGroupPreview(w, s, spec, group)
 		}
 	}
-	printFieldIfSet(w, "Actions, once for the job", strings.Join(details.Actions, ", "))
+	w.printField("Actions, once for the job", strings.Join(details.Actions, ", "))
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
 	if spec.Op.Erases() {
-		printSanitizedLine(w, "Settings that are not in the backup, including those in /etc, are lost.")
+		w.printf("Settings that are not in the backup, including those in /etc, are lost.")
 	}
 	if spec.Force != "" && spec.Op == ncn.OpPowerOn {
-		printSanitizedLine(w, "WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
+		w.printf("WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
 	} else if spec.Force != "" {
-		printSanitizedLine(w,
-			"WARNING: --force skips the safety checks. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+		w.printf("WARNING: --force skips the safety checks. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
 	}
 	printWaivers(w, "all nodes of the job", spec.Waive)
 	printWaiversOfNodes(w, spec)
@@ -93,55 +91,55 @@ func withoutIdentity(n ncn.NodePreview) ncn.NodePreview {
 	return n
 }
 
-func printNodePreview(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodePreview) {
-	printSanitizedLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
+func printNodePreview(w *console, s *ncn.Site, spec ncn.Spec, n ncn.NodePreview) {
+	w.printf("%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
 	if isMissedByRollback(spec, n) {
-		printSanitizedLine(w, "  Was not reached by the change that is rolled back, and is left alone.")
+		w.printf("  Was not reached by the change that is rolled back, and is left alone.")
 		return
 	}
-	printFieldIfSet(w, "  Runs", n.RunningImage)
-	printFieldIfSet(w, "  Boots", n.NextImage)
+	w.printField("  Runs", n.RunningImage)
+	w.printField("  Boots", n.NextImage)
 	printWork(w, spec, n)
 	printDisks(w, "Erased at once, with all data", n.Erases)
 	printDisksAtBoot(w, s, n)
 	if len(n.OSDs) > 0 {
-		printSanitizedLine(w, "  Destroyed: the OSDs %v", n.OSDs)
+		w.printf("  Destroyed: the OSDs %v", n.OSDs)
 	}
 	printLosses(w, "  ", n.Node, n.Losses)
-	printFieldIfSet(w, "  Gets the files of", n.Backup)
+	w.printField("  Gets the files of", n.Backup)
 	warnOfUnreachableNode(w, s, n)
 	if n.Armed && !spec.Op.Erases() {
-		printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
+		w.printf("  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
 	}
 	if n.MayClearAfterWait() {
-		printFieldIfSet(w, "  Will be planned at its turn; currently blocked by", n.Refused)
+		w.printField("  Will be planned at its turn; currently blocked by", n.Refused)
 	} else if !n.Deferred { // see printDeferrals
-		printFieldIfSet(w, "  Would be refused", n.Refused)
+		w.printField("  Would be refused", n.Refused)
 	}
 }
 
 // printGroupPreview prints one entry for a group of similar nodes. It omits the disk IDs, which
 // --dry-run lists.
-func printGroupPreview(w io.Writer, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview) {
+func printGroupPreview(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview) {
 	var names []string
 	for _, n := range group {
 		names = append(names, n.Node)
 	}
 	n := group[0]
 	n.Node = "each node"
-	printSanitizedLine(w, "%s (%s)", strings.Join(names, ", "), joinNonEmpty(", ", string(n.Role), n.Kubelet))
+	w.printf("%s (%s)", strings.Join(names, ", "), joinNonEmpty(", ", string(n.Role), n.Kubelet))
 	if isMissedByRollback(spec, n) {
-		printSanitizedLine(w, "  Were not reached by the change that is rolled back, and are left alone.")
+		w.printf("  Were not reached by the change that is rolled back, and are left alone.")
 		return
 	}
-	printFieldIfSet(w, "  Image", joinNonEmpty(" -> ", slices.Compact([]string{n.RunningImage, n.NextImage})...))
+	w.printField("  Image", joinNonEmpty(" -> ", slices.Compact([]string{n.RunningImage, n.NextImage})...))
 	printWork(w, spec, n)
 	if erased := slices.Concat(n.Erases, n.ErasesAtBoot); len(erased) > 0 {
-		printSanitizedLine(w, "  Erased on each, with all data: %s", summarizeDisks(erased, n.KeptDisks))
+		w.printf("  Erased on each, with all data: %s", summarizeDisks(erased, n.KeptDisks))
 		if len(n.KeptDisks) > 0 && !n.DisksNotEnforced {
-			printSanitizedLine(w, "  Kept on each: all other disks")
+			w.printf("  Kept on each: all other disks")
 		}
-		printSanitizedLine(w, "  To list the IDs of the disks, use --dry-run.")
+		w.printf("  To list the IDs of the disks, use --dry-run.")
 	}
 	warnOfUnenforcedDisks(w, n)
 	warnOfUnreachableNode(w, s, n)
@@ -165,41 +163,41 @@ func isMissedByRollback(spec ncn.Spec, n ncn.NodePreview) bool {
 }
 
 // printWork prints what happens to a node apart from its disks.
-func printWork(w io.Writer, spec ncn.Spec, n ncn.NodePreview) {
+func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 	if n.UpToDate {
-		printSanitizedLine(w, "  Already runs that image, and is only validated.")
+		w.printf("  Already runs that image, and is only validated.")
 	}
 	if n.Idle {
-		printSanitizedLine(w, "  Needs nothing, and is left alone.")
+		w.printf("  Needs nothing, and is left alone.")
 	}
 	isDrained := spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
 	if n.PodsCannotMove && isDrained {
-		printSanitizedLine(w, "  WARNING: no pod can move, unless it tolerates another node's taints. "+
+		w.printf("  WARNING: no pod can move, unless it tolerates another node's taints. "+
 			"Evicted pods wait for %s; --no-drain leaves them in place.", n.Node)
 	}
 	if n.PowerNotVerified {
-		printSanitizedLine(w, "  WARNING: the power switch of %s is not verified. "+
+		w.printf("  WARNING: the power switch of %s is not verified. "+
 			"A wrong BMC address turns another machine off.", n.Node)
 	}
 	for _, path := range n.MissingBackupPaths {
-		printSanitizedLine(w, "  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
+		w.printf("  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}
-	printFieldIfSet(w, "  Waiting for its turn", n.WaitReason)
+	w.printField("  Waiting for its turn", n.WaitReason)
 	if n.Blocked != nil {
-		printFieldIfSet(w, "  Cannot start", n.Blocked.Error())
+		w.printField("  Cannot start", n.Blocked.Error())
 	}
-	printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
-	printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
+	w.printField("  Actions", strings.Join(n.Actions, ", "))
+	w.printField("  Checks", strings.Join(n.Checks, ", "))
 }
 
-func warnOfUnenforcedDisks(w io.Writer, n ncn.NodePreview) {
+func warnOfUnenforcedDisks(w *console, n ncn.NodePreview) {
 	if n.DisksNotEnforced {
-		printSanitizedLine(w, "  WARNING: disks are not enforced. The site's installer may erase any disk of %s.",
+		w.printf("  WARNING: disks are not enforced. The site's installer may erase any disk of %s.",
 			n.Node)
 	}
 }
 
-func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodePreview) {
+func printDisksAtBoot(w *console, s *ncn.Site, n ncn.NodePreview) {
 	switch {
 	case n.DisksNotEnforced:
 		printDisks(w, "Expected to be erased by the installer", n.ErasesAtBoot)
@@ -216,28 +214,28 @@ func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodePreview) {
 
 func enforcesDisks(s *ncn.Site) bool { return s.Installer != nil && s.Installer.RequiresAdmission() }
 
-func warnOfUnreachableNode(w io.Writer, s *ncn.Site, n ncn.NodePreview) {
+func warnOfUnreachableNode(w *console, s *ncn.Site, n ncn.NodePreview) {
 	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {
 	case n.Unreachable && enforcesDisks(s):
-		printSanitizedLine(w, "  WARNING: %s is unreachable. The installer erases only the disks of --disk, "+
+		w.printf("  WARNING: %s is unreachable. The installer erases only the disks of --disk, "+
 			"or else those of an unfinished rebuild.", n.Node)
 	case n.Unreachable && n.DisksNotEnforced:
-		printSanitizedLine(w, "  WARNING: %s is unreachable. Its boot may erase all its disks unseen.", n.Node)
+		w.printf("  WARNING: %s is unreachable. Its boot may erase all its disks unseen.", n.Node)
 	case n.Unreachable && keepsOSDs:
-		printSanitizedLine(w, "  WARNING: %s is unreachable. Its boot replaces its system unseen.", n.Node)
+		w.printf("  WARNING: %s is unreachable. Its boot replaces its system unseen.", n.Node)
 	case n.Unreachable:
-		printSanitizedLine(w, "  WARNING: %s is unreachable. Its boot erases all its disks unseen.", n.Node)
+		w.printf("  WARNING: %s is unreachable. Its boot erases all its disks unseen.", n.Node)
 	}
 	if n.ReducesRedundancy {
-		printSanitizedLine(w, "  WARNING: Ceph cannot move the data of %s first. Redundancy is reduced until the "+
+		w.printf("  WARNING: Ceph cannot move the data of %s first. Redundancy is reduced until the "+
 			"backfill of its new OSDs ends.", n.Node)
 	}
 	if n.Alive {
-		printSanitizedLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)
+		w.printf("  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)
 	}
 }
 
-func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
+func printDisks(w *console, heading string, disks []ncn.Disk) {
 	if len(disks) == 0 {
 		return
 	}
@@ -250,24 +248,24 @@ func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
 		}
 		rows = append(rows, row)
 	}
-	writeTable(w, rows, nil)
+	w.printColumns(rows)
 }
 
-func printFaultTolerance(w io.Writer, what string, t *ncn.Tolerance) {
+func printFaultTolerance(w *console, what string, t *ncn.Tolerance) {
 	if t != nil {
-		printSanitizedLine(w, "%s: %d now, %d at the worst moment", what, t.Now, t.Worst)
+		w.printf("%s: %d now, %d at the worst moment", what, t.Now, t.Worst)
 	}
 }
 
 // warnOfUnevictablePods warns about pods whose PodDisruptionBudgets never allow an eviction.
-func warnOfUnevictablePods(w io.Writer, details *ncn.PreviewDetails, inFull bool) {
+func warnOfUnevictablePods(w *console, details *ncn.PreviewDetails, inFull bool) {
 	for _, n := range details.Nodes {
 		for _, pod := range n.UnevictablePods {
 			switch {
 			case n.DrainBlocked && pod.NeedsAttention:
-				printSanitizedLine(w, "WARNING: %s would be deferred because of %s: %s", n.Node, pod.Pod, pod.Reason)
+				w.printf("WARNING: %s would be deferred because of %s: %s", n.Node, pod.Pod, pod.Reason)
 			case inFull:
-				printSanitizedLine(w, "WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
+				w.printf("WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
 			}
 		}
 	}

@@ -71,7 +71,7 @@ func (a *app) startProgressDisplay(ctx context.Context, jobs *job.Service) *prog
 func (p *progressDisplay) close() {
 	close(p.quit)
 	p.wg.Wait()
-	p.app.stderr.makeLiveLinesPermanent()
+	p.app.stderr.setLiveLines(nil)
 	p.app.executing.Store(false)
 }
 
@@ -84,7 +84,7 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
 		b.failedStep = e.Step
 		// A failure is printed even with --quiet or progress bars.
-		p.app.printToStderr("%s %s", e.Time.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
+		p.app.stderr.printf("%s %s", e.Time.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
 	} else {
 		p.printEvent(b, line, e.Time)
 	}
@@ -93,7 +93,7 @@ func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	if e.Type == lifecycle.EventEnd || e.Type == lifecycle.EventJobEnd {
 		p.bars = slices.DeleteFunc(p.bars, func(other *progressBar) bool { return other == b })
 		if p.app.isInteractive && !p.app.Quiet {
-			p.app.printToStderr("%s", sanitizeLine(b.formatLine(e.Time)))
+			p.app.stderr.printf("%s", sanitizeLine(b.formatLine(e.Time)))
 		}
 	}
 	p.drawBars()
@@ -125,7 +125,7 @@ func (p *progressDisplay) printEvent(b *progressBar, line string, at time.Time) 
 		shouldPrint = isLongWait
 	}
 	if line != "" && shouldPrint {
-		p.app.printToStderr("%s %s", at.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
+		p.app.stderr.printf("%s %s", at.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
 	}
 }
 
@@ -220,7 +220,7 @@ func (p *progressDisplay) drawBars() {
 	}
 	var lines []string
 	for _, b := range p.bars {
-		lines = append(lines, b.formatLine(time.Now()))
+		lines = append(lines, wrap(sanitizeLine(b.formatLine(time.Now())), p.app.stderr.width(), 2)...)
 	}
 	p.app.stderr.setLiveLines(lines)
 }

@@ -37,7 +37,7 @@ func TestProgressBars(t *testing.T) {
 		Type: lifecycle.EventWait, Index: 7, Step: "power-off",
 		Detail: "the BMC\x1b[2J" + strings.Repeat(" is busy", 20),
 	})
-	a.printToStderr("a word")
+	a.stderr.printf("a word")
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventEnd, State: lifecycle.StateDone})
 	ofJob(lifecycle.Event{
 		Type: lifecycle.EventHostEnd, Node: "ncn-w002", Run: "j-ncn-w002", Index: 2, Outcome: lifecycle.OutcomeDone,
@@ -45,7 +45,7 @@ func TestProgressBars(t *testing.T) {
 	ofJob(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: paused"})
 	p.close()
 	require.False(t, a.executing.Load())
-	a.printToStderr("the end")
+	a.stderr.printf("the end")
 
 	text := out.String()
 	require.Contains(t, text, "\x1b[3F\x1b[Ja word\n", "the three bars are erased first")

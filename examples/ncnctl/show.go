@@ -135,7 +135,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		select {
 		case <-a.stop:
 			if a.pauseOwnJob.Load() != nil {
-				a.printToStderr("waiting until the process that runs the job is at a safe point, and has " +
+				a.stderr.printf("waiting until the process that runs the job is at a safe point, and has " +
 					"finished the nodes that are erased, off or outside etcd; Ctrl-C again ends only this wait")
 			}
 			return fail(lifecycle.Canceled.Errorf(watchStopped, id))
@@ -150,7 +150,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) {
 	update := func(name, text string) {
 		if text != shown[name] && text != "" && !a.Quiet {
-			printSanitizedLine(a.stderr, "%s %s %s", time.Now().Format(time.TimeOnly), name, text)
+			a.stderr.printf("%s %s %s", time.Now().Format(time.TimeOnly), name, text)
 		}
 		shown[name] = text
 	}
@@ -165,18 +165,18 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 
 // printJob prints a job with one row for each host.
 func (a *app) printJob(s job.Status) {
-	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, s.Operation, s.Activity, formatHostStateCounts(s))
-	printSanitizedLine(a.stdout, "%s", a.formatClusterAndImage(s))
-	printSanitizedLine(a.stdout, "Started %s by %s, last record %s",
+	a.stdout.printf("Job %s: %s, %s; %s", s.ID, s.Operation, s.Activity, formatHostStateCounts(s))
+	a.stdout.printf("%s", a.formatClusterAndImage(s))
+	a.stdout.printf("Started %s by %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
-	printFieldIfSet(a.stdout, "Owner", describeOwner(s))
-	printFieldIfSet(a.stdout, "Paused", s.Paused)
-	printFieldIfSet(a.stdout, "Canceled", s.Canceled)
+	a.stdout.printField("Owner", describeOwner(s))
+	a.stdout.printField("Paused", s.Paused)
+	a.stdout.printField("Canceled", s.Canceled)
 	if countHostsInState(s, job.HostWaiting) > 0 {
-		printFieldIfSet(a.stdout, "Halted", s.Halted)
+		a.stdout.printField("Halted", s.Halted)
 	}
-	printFieldIfSet(a.stdout, "Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
-	fmt.Fprintln(a.stdout)
+	a.stdout.printField("Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
+	a.stdout.printBlankLine()
 	rows := [][]string{{"NODE", "STATE", "TRIES", "STEPS", "TIME", "MESSAGE"}}
 	for _, h := range s.Hosts {
 		elapsed := ""
@@ -188,10 +188,10 @@ func (a *app) printJob(s job.Status) {
 			describeHostProgress(h),
 		})
 	}
-	a.printTable(rows)
+	a.stdout.printTable(rows)
 	for _, h := range s.Hosts {
 		if h.Blocker != "" {
-			printSanitizedLine(a.stdout, "%s is waiting for %s", h.Name, firstLine(h.Blocker))
+			a.stdout.printf("%s is waiting for %s", h.Name, firstLine(h.Blocker))
 		}
 		printLosses(a.stdout, "", h.Name, advice.Losses(h))
 	}
@@ -230,8 +230,8 @@ func (a *app) printSteps(s job.Status, host string) {
 			}
 			rows = append(rows, []string{strconv.Itoa(i + 1), step.ID, label, what})
 		}
-		fmt.Fprintln(a.stdout)
-		a.printTable(rows)
+		a.stdout.printBlankLine()
+		a.stdout.printTable(rows)
 	}
 }
 

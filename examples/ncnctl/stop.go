@@ -52,14 +52,14 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 // announceStop prints how the jobs of this process stop and closes terminate after a SIGTERM.
 func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
 	if a.executing.Load() && !isClosed(sigterm) {
-		a.printToStderr("stopping at the next safe point; a node that is erased, off or outside etcd is finished " +
+		a.stderr.printf("stopping at the next safe point; a node that is erased, off or outside etcd is finished " +
 			"first, unless you cancel the job; Ctrl-C again exits immediately")
 	}
 	select {
 	case <-sigterm:
 		close(terminate)
 		if a.executing.Load() {
-			a.printToStderr("stopping at the next safe point; Ctrl-C again interrupts the running step")
+			a.stderr.printf("stopping at the next safe point; Ctrl-C again interrupts the running step")
 		}
 	case <-ctx.Done():
 	}
@@ -127,7 +127,7 @@ func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
 		err = cmp.Or(err, getErr)
 	}
 	if err != nil {
-		printSanitizedLine(a.stderr, "some jobs could not be read: %s", formatCause(err, ""))
+		a.stderr.printf("some jobs could not be read: %s", formatCause(err, ""))
 	}
 }
 
@@ -157,7 +157,7 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 			state = "UNFINISHED after " + strings.Join(disruptions, ", ")
 			armed = "; the node may be armed: see ncnctl nodes"
 		}
-		printSanitizedLine(a.stderr, "%s is %s; last change: %s%s", h.Name, state, last, armed)
+		a.stderr.printf("%s is %s; last change: %s%s", h.Name, state, last, armed)
 	}
 }
 

@@ -28,12 +28,12 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return err
 	}
 	err = a.printInOutputFormat(map[string]string{"backupStoreID": id}, func() {
-		printSanitizedLine(a.stdout, "%s", formatStorePin(id))
+		a.stdout.printf("%s", formatStorePin(id))
 	})
 	if s.NCN.BackupStoreID == "" {
-		a.printToStderr("the backup store has the ID %s; add the printed line to the site file of each controller", id)
+		a.stderr.printf("the backup store has the ID %s; add the printed line to the site file of each controller", id)
 	}
-	a.printToStderr("next: %s", a.formatNcnctlCommand("doctor"))
+	a.stderr.printf("next: %s", a.formatNcnctlCommand("doctor"))
 	return err
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"time"
@@ -37,8 +36,8 @@ func (f jobFlags) previewOptions() []job.PreviewOption {
 // jobReview is what the user sees of a request before the request becomes a job.
 type jobReview struct {
 	job.Preview
-	hosts    []string        // the nodes to confirm; if empty, there is no prompt
-	describe func(io.Writer) // prints the consequences
+	hosts    []string       // the nodes to confirm; if empty, there is no prompt
+	describe func(*console) // prints the consequences
 }
 
 // runRequest takes a request through preview, confirmation, submission and execution.
@@ -75,8 +74,8 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	})
 }
 
-func (a *app) printJobPreview(w io.Writer, r jobReview) {
-	printFieldIfSet(w, "Cluster", a.site.File.Cluster)
+func (a *app) printJobPreview(w *console, r jobReview) {
+	w.printField("Cluster", a.site.File.Cluster)
 	r.describe(w)
 	spec, isForNodes := r.Spec.(ncn.Spec)
 	if !isForNodes { // describe has printed the order and the limits
@@ -101,32 +100,32 @@ func (a *app) printJobPreview(w io.Writer, r jobReview) {
 		if len(r.hosts) == 1 { // and its post-upgrade
 			noun = "node"
 		}
-		printSanitizedLine(w, "%s %s; order: %s", count, noun, joinFirstNames(hosts))
+		w.printf("%s %s; order: %s", count, noun, joinFirstNames(hosts))
 	}
 
 	p := r.Job.Policy
 	isScheduled := len(p.Windows) > 0 || !p.NotBefore.IsZero() || !p.NotAfter.IsZero()
 	if len(hosts) > 1 || isScheduled {
-		printFieldIfSet(w, "Policy", describePolicy(p, len(hosts), spec.Op.KeepsGoing()))
+		w.printField("Policy", describePolicy(p, len(hosts), spec.Op.KeepsGoing()))
 	}
-	printFieldIfSet(w, "Zones or cabinets", describeZoneLimits(spec.Policy))
+	w.printField("Zones or cabinets", describeZoneLimits(spec.Policy))
 	printDeferrals(w, r.Job)
 }
 
 // printDeferrals prints the hosts that a dry run would defer. A confirmation covers them too.
-func printDeferrals(w io.Writer, dryRun job.Status) {
+func printDeferrals(w *console, dryRun job.Status) {
 	deferred := advice.DeferredHosts(dryRun)
 	for _, h := range deferred {
-		printSanitizedLine(w, "Would be deferred: %s: %s", h.Name, describeHostProgress(h))
+		w.printf("Would be deferred: %s: %s", h.Name, describeHostProgress(h))
 	}
 	if len(deferred) > 0 {
-		printSanitizedLine(w, "  Such a node stays in the job, and starts if the cause is resolved by its turn.")
+		w.printf("  Such a node stays in the job, and starts if the cause is resolved by its turn.")
 	}
 }
 
 // printDetachedJobID prints the ID of a job that is left to a server.
 func (a *app) printDetachedJobID(id string) error {
-	a.printToStderr("the job runs in ncnctl serve or in the server; to follow it: %s",
+	a.stderr.printf("the job runs in ncnctl serve or in the server; to follow it: %s",
 		a.formatNcnctlCommand("show", id, "--watch"))
 	return a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
 }

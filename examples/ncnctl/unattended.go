@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -91,7 +90,7 @@ func (c *unattendedCmd) preview(ctx context.Context, a *app) error {
 	case err != nil:
 		return a.timerErrorWithAdvice(ctx, ncn.TimerResult{}, err)
 	case len(p.Job.Hosts) == 0:
-		return a.printInOutputFormat(p, func() { a.printToStderr("nothing to do") })
+		return a.printInOutputFormat(p, func() { a.stderr.printf("nothing to do") })
 	}
 	return a.printDryRun(newNodeReview(ctx, a.site.NCN, p, true))
 }
@@ -123,9 +122,9 @@ func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 	}
 	if err == nil && len(r.Jobs) == 0 {
 		if r.WindowClosed {
-			a.printToStderr("the window is closed; nothing was done")
+			a.stderr.printf("the window is closed; nothing was done")
 		} else {
-			a.printToStderr("nothing to do")
+			a.stderr.printf("nothing to do")
 		}
 	}
 	if len(r.Waiting) == 0 {
@@ -135,8 +134,8 @@ func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 	for _, w := range r.Waiting {
 		rows = append(rows, []string{w.Node, site.FormatWait(w), formatTime(w.Since), string(w.State), w.Reason})
 	}
-	fmt.Fprintln(a.stdout)
-	a.printTable(rows)
+	a.stdout.printBlankLine()
+	a.stdout.printTable(rows)
 }
 
 func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err error) error {

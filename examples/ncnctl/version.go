@@ -37,7 +37,7 @@ func (*versionCmd) Run(a *app) error {
 		}
 	}
 	return a.printInOutputFormat(v, func() {
-		printSanitizedLine(a.stdout, "ncnctl %s, lifecycle %s, %s %s %s", v.Version, v.Lifecycle, v.Go,
+		a.stdout.printf("ncnctl %s, lifecycle %s, %s %s %s", v.Version, v.Lifecycle, v.Go,
 			v.Platform, v.Revision)
 	})
 }
