@@ -26,9 +26,9 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	}
 
 	if stuck := (*kube.StuckError)(nil); errors.As(errors.Join(runErr, f.err), &stuck) {
-		f.help.Details = append(f.help.Details, a.formatNcnctlCommand("drain", stuck.Node, "--dry-run"))
+		f.help.Details = append(f.help.Details, a.suggest("drain", stuck.Node, "--dry-run"))
 	}
-	f.help = f.help.WithNext(a.formatNcnctlCommand("show", s.ID))
+	f.help = f.help.WithNext(a.suggest("show", s.ID))
 	f.blameOneHost(s)
 
 	allRefused := countHostsInState(s, job.HostRefused) == len(listFailedHosts(s))

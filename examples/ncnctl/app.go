@@ -91,10 +91,12 @@ func (a *app) openSite() (*site.Site, error) {
 	}
 	s, err := site.Load(a.Site)
 	if err != nil {
-		help := advice.Next(a.formatOriginalCommand() + "   # once the file is corrected")
+		help := advice.NextWithRemark(a.formatOriginalCommand(), "after correcting the file")
 		if _, statErr := os.Stat(a.Site); statErr != nil {
 			help = advice.Next("ncnctl init --help")
-			help.Alternatives = [][]string{{"ncnctl --site FILE …   # for a fake cluster, see docs/lab.md"}}
+			help.Alternatives = [][]advice.Command{
+				{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/lab.md"}},
+			}
 		}
 		return nil, &commandError{what: "read the site file", err: err, help: help}
 	}
@@ -130,7 +132,7 @@ func (a *app) openJobService() (*job.Service, error) {
 	}
 	if moved, ok := errors.AsType[*journal.MovedError](err); ok { // its jobs would show a stale state
 		node, dir, _ := strings.Cut(moved.To, ":")
-		return nil, errorWithAdvice("", err, formatSSHNcnctlCommand(node, dir, "jobs"))
+		return nil, errorWithAdvice(err, formatSSHNcnctlCommand(node, dir, "jobs"))
 	}
 	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithWindDown(a.stop), lifecycle.WithStop(a.terminate)), nil
 }

@@ -89,7 +89,7 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	return errorWithAdvice("", damage, a.formatNcnctlCommand("step", "backup", c.Host))
+	return errorWithAdvice(damage, a.formatNcnctlCommand("step", "backup", c.Host))
 }
 
 func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEntry, error) {
@@ -139,7 +139,7 @@ func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *site.Site) err
 	}
 	written, err := backup.Extract(ctx, s.NCN.Backups, prefix, c.Unpack, nodeBackupOptions(ctx, s, c.Host)...)
 	if err != nil {
-		return errorWithAdvice("", err, "ncnctl backups --help")
+		return errorWithAdvice(err, "ncnctl backups --help")
 	}
 
 	rows := [][]string{{"MODE", "BYTES", "PATH"}}

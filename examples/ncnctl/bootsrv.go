@@ -51,15 +51,14 @@ type bootInitCmd struct {
 // Run writes the example and prints how to serve it.
 func (c *bootInitCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
-		return errorWithAdvice("bootsrv init",
-			lifecycle.Invalid.Errorf("%s already exists: name a new directory", c.Dir))
+		return errorWithAdvice(lifecycle.Invalid.Errorf("%s already exists: name a new directory", c.Dir))
 	}
 	if c.Installer != "" {
-		return errorWithAdvice("bootsrv init", c.writeInstallTemplates(a))
+		return errorWithAdvice(c.writeInstallTemplates(a))
 	}
 	files, _ := fs.Sub(bootExample, "bootsrv_example") // the name is valid
 	if err := os.CopyFS(c.Dir, files); err != nil {
-		return errorWithAdvice("bootsrv init", err)
+		return errorWithAdvice(err)
 	}
 	root, nodes := filepath.Join(c.Dir, "root"), filepath.Join(c.Dir, "nodes")
 	serve := shellJoin([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
@@ -188,7 +187,7 @@ func (*bootServeCmd) Help() string {
 
 // Run serves until the program is interrupted, and then waits for in-flight requests to finish.
 func (c *bootServeCmd) Run(ctx context.Context, a *app) error {
-	return errorWithAdvice("bootsrv serve", c.serve(ctx, a), "ncnctl bootsrv serve --help")
+	return errorWithAdvice(c.serve(ctx, a), "ncnctl bootsrv serve --help")
 }
 
 func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
@@ -276,7 +275,7 @@ func (c *bootLintCmd) Run(ctx context.Context, a *app) error {
 	default:
 		err = c.explainNode(ctx, a, cfg)
 	}
-	return errorWithAdvice("bootsrv lint", err)
+	return errorWithAdvice(err)
 }
 
 func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error {
@@ -350,12 +349,11 @@ type bootHashCmd struct{}
 func (*bootHashCmd) Run(a *app) error {
 	line, err := a.lines.ReadString('\n')
 	if line == "" {
-		return errorWithAdvice("bootsrv hash",
-			lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
+		return errorWithAdvice(lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
 	}
 	hash, err := passhash.Hash(lifecycle.NewSecret(strings.TrimRight(line, "\r\n")))
 	if err != nil {
-		return errorWithAdvice("bootsrv hash", err)
+		return errorWithAdvice(err)
 	}
 	fmt.Fprintln(a.stdout, hash.Reveal())
 	return nil

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 )
 
 // confirmFlag is embedded by the commands that prompt for confirmation.
@@ -27,12 +28,12 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 	if len(answers) == 0 {
 		if !a.canAsk {
 			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal for a prompt")
-			return errorWithAdvice("", err, a.formatOriginalCommand("--confirm", wanted))
+			return errorWithAdvice(err, a.formatOriginalCommand("--confirm", wanted))
 		}
 		fmt.Fprintf(a.stderr, "Type %s to continue: ", prompt)
 		typed, err := a.readLine(ctx)
 		if err != nil {
-			return errorWithAdvice("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err),
+			return errorWithAdvice(lifecycle.Precondition.Errorf("the command was not confirmed: %w", err),
 				a.formatOriginalCommand())
 		}
 		answers = []string{typed}
@@ -44,7 +45,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 	}
 	err := lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
 		strings.Join(answers, ","), joinFirstNames(hosts), total)
-	return errorWithAdvice("", err, a.formatCommandWithout(nil)+"   # check the nodes first")
+	return &commandError{err: err, help: advice.NextWithRemark(a.formatCommandWithout(nil), "after checking the nodes")}
 }
 
 func sameNames(a, b []string) bool {

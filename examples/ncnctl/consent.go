@@ -33,7 +33,7 @@ func (c *continueCmd) confirmDecisions(
 
 	spec, err := advice.UpdatedSpec(s, answers, waiversWithoutNode(c.Waive))
 	if err != nil {
-		return nil, errorWithAdvice("", err, a.formatNcnctlCommand("continue", s.ID))
+		return nil, errorWithAdvice(err, a.formatNcnctlCommand("continue", s.ID))
 	}
 	p, err := jobs.PreviewUpdate(ctx, s.ID, spec)
 	if err == nil && c.Recovery.AcceptShown != "" {
@@ -41,7 +41,7 @@ func (c *continueCmd) confirmDecisions(
 		p, err = jobs.PreviewUpdate(ctx, s.ID, spec) // an acceptance can change the plan
 	}
 	if err != nil {
-		return nil, errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
+		return nil, errorWithAdvice(err, a.formatNcnctlCommand("show", s.ID))
 	}
 
 	a.printReopening(ctx, s, spec.Consent)

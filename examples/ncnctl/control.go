@@ -20,7 +20,7 @@ type jobArg struct {
 // locateJob returns the job's ID, and the host if the argument names a host or a host's run.
 func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, host string, err error) {
 	id, host, err = jobs.Locate(ctx, j.Job)
-	return id, host, errorWithAdvice("", err, a.formatNcnctlCommand("jobs"))
+	return id, host, errorWithAdvice(err, a.formatNcnctlCommand("jobs"))
 }
 
 // hostArgs is the argument of the commands that can be limited to some hosts of a job.
@@ -120,7 +120,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	unblock := func() (string, error) {
 		if updated != nil {
 			err := jobs.ContinueWith(ctx, id, updated)
-			return id, errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+			return id, errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 		}
 		if len(c.Hosts) > 0 {
 			unhold := func(h string) error { return jobs.Unhold(ctx, id, h) }
@@ -129,11 +129,11 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		if err := jobs.Continue(ctx, id); err != nil {
 			if before.State == lifecycle.StateDone && host != "" {
 				if holder := a.findJobHoldingCordon(ctx, jobs, host); holder != "" {
-					return id, errorWithAdvice("", err,
-						a.formatNcnctlCommand("continue", holder)+"   # that job has left "+host+" cordoned")
+					next, remark := a.formatNcnctlCommand("continue", holder), "that job has left "+host+" cordoned"
+					return id, &commandError{err: err, help: advice.NextWithRemark(next, remark)}
 				}
 			}
-			return id, errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+			return id, errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 		}
 		a.stderr.printField("The pause has ended; it was requested", before.Paused)
 		return id, nil
@@ -156,7 +156,7 @@ func (c *continueCmd) finishCanceling(ctx context.Context, a *app, jobs *job.Ser
 		}
 	}
 	err := lifecycle.Conflict.Errorf("job %s is still canceling; continue it once it has ended", id)
-	return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch"))
+	return errorWithAdvice(err, a.formatNcnctlCommand("show", id, "--watch"))
 }
 
 // prepare returns nil once the job may be continued and changes nothing.
@@ -165,7 +165,7 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 		return nil
 	}
 	if err := jobs.CheckCanExecute(ctx, s.ID); err != nil {
-		return errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
+		return errorWithAdvice(err, a.formatNcnctlCommand("show", s.ID))
 	}
 	if s.State == lifecycle.StateOpen {
 		if !s.Stopped {
@@ -258,7 +258,7 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		})
 	}
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
-		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+		return errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 	}
 	a.stderr.printf("job %s will not start more nodes; running nodes continue", id)
 	a.stderr.printf("next: %s", a.formatNcnctlCommand("continue", id))
@@ -318,7 +318,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		return err
 	}
 	if err := jobs.Cancel(ctx, id, c.Reason); err != nil {
-		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+		return errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 	}
 
 	err = a.executeWithProgress(ctx, jobs, id)
@@ -335,7 +335,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	switch {
 	case status.State == lifecycle.StateDone:
 		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)
-		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+		return errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 	case status.State == lifecycle.StateOpen || status.Canceled == "" || anyHostNeedsAttention(status):
 		return a.reportJobResult(ctx, jobs, id, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -139,11 +140,11 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 	if failures > 0 {
 		err = fmt.Errorf("%d of %d checks failed; the table names the site file keys to check", failures, len(checks))
-		next := []string{a.formatOriginalCommand() + "   # once the cause is corrected"}
+		help := advice.NextWithRemark(a.formatOriginalCommand(), afterFixingCause)
 		if slices.ContainsFunc(checks, func(c doctorCheck) bool { return errors.Is(c.err, ncn.ErrNewBackupStore) }) {
-			next = slices.Insert(next, 0, a.suggestInitStore())
+			help.Next = slices.Insert(help.Next, 0, a.suggestInitStore())
 		}
-		return errorWithAdvice("", err, next...)
+		return &commandError{err: err, help: help}
 	}
 
 	var unhealthy, next []string
@@ -160,7 +161,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	err = fmt.Errorf("%d of %d nodes are unhealthy: %s", len(unhealthy), len(nodes), joinFirstNames(unhealthy))
 	const maxAdvised = 3
-	return errorWithAdvice("", err, next[:min(len(next), maxAdvised)]...)
+	return errorWithAdvice(err, next[:min(len(next), maxAdvised)]...)
 }
 
 // missingPrerequisitesError returns an error if a node is missing a prerequisite, or if that is
@@ -179,7 +180,7 @@ func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	}
 	err := fmt.Errorf("%d of %d nodes are missing a prerequisite: %s", len(affected), nodes,
 		joinFirstNames(affected))
-	return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
+	return &commandError{err: err, help: advice.NextWithRemark(a.formatOriginalCommand(), afterFixingCause)}
 }
 
 // checkSwitchPasswordExists looks up the switch password that a worker test needs. A missing

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -28,7 +29,7 @@ type drainFlags struct {
 
 // suggestNoDrain returns the user's command with --no-drain in place of the drain flags that
 // conflict with it. It drops --confirm, because the new command must be confirmed again.
-func (a *app) suggestNoDrain() string {
+func (a *app) suggestNoDrain() advice.Command {
 	command := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {
 		arg := a.args[i]
@@ -42,7 +43,7 @@ func (a *app) suggestNoDrain() string {
 			i++ // the flag's value
 		}
 	}
-	return shellJoin(append(command, "--no-drain")) + "   # all pods are down meanwhile"
+	return advice.Command{Line: shellJoin(append(command, "--no-drain")), Remark: "all pods are down meanwhile"}
 }
 
 // toDrainArgs converts the flags to [ncn.DrainArgs]. It returns nil if none was given.
@@ -141,7 +142,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		return err
 	}
 	if refusal != nil {
-		return errorWithAdvice("", refusal, "ncnctl drain --help")
+		return errorWithAdvice(refusal, "ncnctl drain --help")
 	}
 	return a.dryRunError(preview)
 }

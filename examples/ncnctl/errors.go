@@ -40,14 +40,17 @@ func (f *commandError) Error() string { return f.err.Error() }
 
 func (f *commandError) Unwrap() error { return f.err }
 
-// errorWithAdvice annotates err with what failed and the commands to run next. It returns nil if
+// errorWithAdvice annotates err with the commands to run next. It returns nil if
 // err is nil.
-func errorWithAdvice(what string, err error, next ...string) error {
+func errorWithAdvice(err error, next ...string) error {
 	if err == nil {
 		return nil
 	}
-	return &commandError{what: what, err: err, help: advice.Next(next...)}
+	return &commandError{err: err, help: advice.Next(next...)}
 }
+
+// afterFixingCause is the remark for a command that would fail again if it were repeated at once.
+const afterFixingCause = "once the cause is corrected"
 
 // formatCause returns an error's text as one line, without the state of its run. The line starts
 // with the error's node unless that equals known, and ends with the flag or site file key that may
@@ -126,7 +129,7 @@ func describeErrorOutcome(err error) string {
 
 // suggestCommandForError returns the most useful next command for an error that has no advice of
 // its own.
-func (a *app) suggestCommandForError(err error) string {
+func (a *app) suggestCommandForError(err error) advice.Command {
 	var locked *lifecycle.LockedError
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
 	needsDecision := needsConsent && !refusal.NeedsAccessRepair()
@@ -135,29 +138,34 @@ func (a *app) suggestCommandForError(err error) string {
 	case errors.Is(err, ncn.ErrNewBackupStore):
 		return a.suggestInitStore()
 	case errors.As(err, new(*ncn.SelfTargetError)):
-		return a.formatNcnctlCommand("move", "NODE")
+		return a.suggest("move", "NODE")
 	case errors.As(err, new(*ncn.DisruptionLimitError)):
-		return a.formatNcnctlCommand("nodes")
+		return a.suggest("nodes")
 	case errors.Is(err, ncn.ErrLossChanged):
-		return a.formatCommandWithout(nil)
+		return advice.Command{Line: a.formatCommandWithout(nil)}
 	case errors.Is(err, ncn.ErrPodsCannotMove):
 		return a.suggestNoDrain()
 	case needsDecision || errors.As(err, new(*ncn.CheckError)):
-		return a.formatCommandWithout(nil) + "   # once the cause is corrected"
+		return advice.Command{Line: a.formatCommandWithout(nil), Remark: afterFixingCause}
 	case errors.As(err, &locked) && locked.Run != "":
-		return a.formatNcnctlCommand("show", locked.Run)
+		return a.suggest("show", locked.Run)
 	case isAboutNodeState && hostOfError(err) != "":
-		return a.formatNcnctlCommand("show", hostOfError(err))
+		return a.suggest("show", hostOfError(err))
 	}
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid:
-		return fmt.Sprintf("ncnctl %s --help", a.name)
+		return advice.Command{Line: fmt.Sprintf("ncnctl %s --help", a.name)}
 	case lifecycle.NotFound, lifecycle.Conflict, lifecycle.Deferred:
-		return a.formatNcnctlCommand("nodes")
+		return a.suggest("nodes")
 	case lifecycle.Canceled:
-		return a.formatOriginalCommand()
+		return advice.Command{Line: a.formatOriginalCommand()}
 	}
-	return a.formatNcnctlCommand("doctor")
+	return a.suggest("doctor")
+}
+
+// suggest is like formatNcnctlCommand, but returns a command for an [advice.Text].
+func (a *app) suggest(args ...string) advice.Command {
+	return advice.Command{Line: a.formatNcnctlCommand(args...)}
 }
 
 // formatNcnctlCommand returns an ncnctl command line with the given arguments, for the same site.

@@ -38,7 +38,7 @@ func (*initCmd) Help() string {
 // Run writes the site file.
 func (c *initCmd) Run(a *app) error {
 	if err := c.writeFiles(a); err != nil {
-		return errorWithAdvice("", err, a.formatNcnctlCommand("init", "--help"))
+		return errorWithAdvice(err, a.formatNcnctlCommand("init", "--help"))
 	}
 	a.stderr.printf("wrote %s; read its comments", a.Site)
 	var next []string

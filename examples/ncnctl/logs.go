@@ -68,7 +68,7 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	isFiltered := c.Step != "" || c.Node != ""
 	if len(entries) == 0 && isFiltered {
 		err := lifecycle.NotFound.Errorf("job %s has no record of %s", id, joinNonEmpty(" on ", c.Step, host))
-		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+		return errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 	}
 	return a.printInOutputFormat(map[string]any{"id": id, "steps": entries}, func() { a.printStepAttempts(entries) })
 }

@@ -48,7 +48,7 @@ func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error 
 		return nil
 	}
 	err := lifecycle.Invalid.Errorf("--accept-shown needs a terminal, and no --confirm; name each loss with --accept")
-	return errorWithAdvice("", err, a.formatCommandWithout([]string{"--accept-shown"}))
+	return errorWithAdvice(err, a.formatCommandWithout([]string{"--accept-shown"}))
 }
 
 // refusalWithAdvice returns the refusal of a preview with its losses and advice, or nil.
@@ -67,7 +67,7 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 			"on a terminal, --accept-shown REASON accepts all listed losses in one confirmation")
 	}
 	if len(p.Schedule.NotStarted) > 0 {
-		e.help = e.help.WithNext(a.formatNcnctlCommand("nodes"))
+		e.help = e.help.WithNext(a.suggest("nodes"))
 		e.help.Hints = append(e.help.Hints,
 			"return the nodes that are out of service, or count them in --max-unavailable")
 	}

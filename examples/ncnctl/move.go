@@ -27,7 +27,7 @@ func (*moveCmd) Help() string {
 func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	dir := cmp.Or(c.Dir, path.Join("/var/lib/ncnctl", s.File.Cluster))
 	if err := s.MoveStateToNode(ctx, c.Node, dir); errors.Is(err, lifecycle.Unknown) {
-		return errorWithAdvice("", err, a.formatOriginalCommand())
+		return errorWithAdvice(err, a.formatOriginalCommand())
 	} else if err != nil {
 		return err
 	}

@@ -194,7 +194,7 @@ func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 	err := c.submitRollingSpec(ctx, a, spec)
 	cannotInstall := a.site != nil && a.site.NCN.Installer == nil
 	if cannotInstall && lifecycle.KindOf(err) == lifecycle.Invalid {
-		return errorWithAdvice("", err, "ncnctl maintain --help")
+		return errorWithAdvice(err, "ncnctl maintain --help")
 	}
 	return err
 }

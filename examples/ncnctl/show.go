@@ -78,7 +78,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
 	help := a.renderAdvice(status)
 	if status.Owner != "" && status.Paused == "" {
-		help.Next = slices.Insert(help.Next, 0, a.formatNcnctlCommand("show", status.ID, "--watch"))
+		help.Next = slices.Insert(help.Next, 0, a.suggest("show", status.ID, "--watch"))
 	}
 	if node != nil && !isInChargeOfHost(status, node.Node) {
 		repairs := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, *node)})
@@ -91,9 +91,9 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	}
 	help.Hints = slices.DeleteFunc(help.Hints, func(h string) bool { return strings.Contains(status.WaitReason, h) })
 	if len(help.Details)+len(help.Alternatives) > 0 {
-		help = help.WithNext(a.formatNcnctlCommand("nodes"))
+		help = help.WithNext(a.suggest("nodes"))
 	}
-	help.Next = append([]string{}, help.Next...) // encode as [] rather than null
+	help.Next = append([]advice.Command{}, help.Next...) // encode as [] rather than null
 	return help
 }
 
@@ -109,7 +109,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 	ticker := time.NewTicker(cmp.Or(jobs.PollInterval, rollout.DefaultPollInterval))
 	defer ticker.Stop()
 	fail := func(err error) jobEnding {
-		return func() error { return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch")) }
+		return func() error { return errorWithAdvice(err, a.formatNcnctlCommand("show", id, "--watch")) }
 	}
 	report := func(err error) jobEnding {
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -45,8 +46,10 @@ func errNoStore() error {
 func formatStorePin(id string) string { return "backupStoreID: " + id }
 
 // suggestInitStore returns the command to suggest for [ncn.ErrNewBackupStore].
-func (a *app) suggestInitStore() string {
-	return a.formatNcnctlCommand("init-store") + "   # only for a new site; otherwise mount the site's store"
+func (a *app) suggestInitStore() advice.Command {
+	return advice.Command{
+		Line: a.formatNcnctlCommand("init-store"), Remark: "only for a new site; otherwise mount the site's store",
+	}
 }
 
 // checkBackupStore is the doctor's check. It writes only to the site's own store.

@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -55,9 +54,9 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 				remark = join("; ", remark, describeOmissions(spec))
 			}
 		}
-		command := ""
+		var command Command
 		if args != nil {
-			command = withComment(format(args...), remark)
+			command = Command{Line: format(args...), Remark: remark}
 		}
 		t.add(a, command)
 	}
@@ -73,34 +72,12 @@ func RenderRefusal(list []job.Advice, format, repeat func(args ...string) string
 		case err != nil:
 			t.Hints = append(t.Hints, join(": ", a.Host, a.Reason))
 		case len(spec.Consent) > 0:
-			t.add(a, withComment(repeat(ConsentFlags(spec)...), a.Reason))
+			t.add(a, Command{Line: repeat(ConsentFlags(spec)...), Remark: a.Reason})
 		default:
-			t.add(a, withComment(format(Arguments(spec)...), a.Reason))
+			t.add(a, Command{Line: format(Arguments(spec)...), Remark: a.Reason})
 		}
 	}
 	return t
-}
-
-// withComment appends a remark to a command as a shell comment. The remark may contain file names
-// from a node, so it is sanitized: a newline would end the comment, and by default an interactive
-// zsh expands the text after a "#".
-func withComment(command, remark string) string {
-	defuse := func(r rune) rune {
-		switch {
-		case unicode.IsSpace(r):
-			return ' '
-		case r == ';':
-			return ','
-		case r == '(': // a glob qualifier can run a command
-			return '['
-		case r == ')':
-			return ']'
-		case !unicode.IsPrint(r) || strings.ContainsRune("$`|&<>", r):
-			return '?'
-		}
-		return r
-	}
-	return join("   # ", command, strings.Map(defuse, remark))
 }
 
 func join(separator string, parts ...string) string {

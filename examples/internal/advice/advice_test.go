@@ -17,6 +17,6 @@ func TestCommentAddsNoCommand(t *testing.T) {
 	next := advice.Render(status, false, func(args ...string) string { return advice.ShellJoin(args) }).Next
 
 	require.Len(t, next, 1)
-	require.True(t, strings.HasPrefix(next[0], "continue j "))
-	require.False(t, strings.ContainsAny(next[0], "\n$`;("), next[0])
+	require.True(t, strings.HasPrefix(next[0].String(), "continue j "))
+	require.False(t, strings.ContainsAny(next[0].String(), "\n$`;("), next[0].String())
 }

@@ -7,22 +7,32 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// Text is advice expressed as hints and ncnctl commands. A command may end with a shell comment.
+// Text is advice expressed as hints and ncnctl commands.
 type Text struct {
-	Hints   []string `json:"hints,omitempty"`   // things to check
-	Details []string `json:"details,omitempty"` // commands that only show more information
-	Next    []string `json:"next"`              // the recommended commands, in order
+	Hints   []string  `json:"hints,omitempty"`   // things to check
+	Details []Command `json:"details,omitempty"` // commands that only show more information
+	Next    []Command `json:"next"`              // the recommended commands, in order
 	// Alternatives are command sequences that can be run instead of Next.
-	Alternatives [][]string `json:"alternatives,omitempty"`
+	Alternatives [][]Command `json:"alternatives,omitempty"`
 }
 
-// Next returns advice to run these commands in order.
-func Next(commands ...string) Text { return Text{Next: commands} }
+// Next returns advice to run these command lines in order.
+func Next(lines ...string) (t Text) {
+	for _, line := range lines {
+		t.Next = append(t.Next, Command{Line: line})
+	}
+	return t
+}
 
-// add appends the command for a to the matching list. command is "" if a has no command.
-func (t *Text) add(a job.Advice, command string) {
+// NextWithRemark returns advice to run one command line; see [Command].Remark.
+func NextWithRemark(line, remark string) Text {
+	return Text{Next: []Command{{Line: line, Remark: remark}}}
+}
+
+// add appends the command for a to the matching list. command is zero if a has no command.
+func (t *Text) add(a job.Advice, command Command) {
 	if a.Alternative {
-		t.Alternatives = append(t.Alternatives, []string{})
+		t.Alternatives = append(t.Alternatives, []Command{})
 	}
 	commands := &t.Next
 	switch {
@@ -31,20 +41,20 @@ func (t *Text) add(a job.Advice, command string) {
 	case len(t.Alternatives) > 0:
 		commands = &t.Alternatives[len(t.Alternatives)-1]
 	}
-	if command != "" && !slices.Contains(*commands, command) {
+	if command.Line != "" && !slices.Contains(*commands, command) {
 		*commands = append(*commands, command)
 	}
 }
 
 // WithNext ensures that the advice has a next command. If it has none, the first detail is
 // promoted, or else fallback is used.
-func (t Text) WithNext(fallback string) Text {
+func (t Text) WithNext(fallback Command) Text {
 	switch {
 	case len(t.Next) > 0:
 	case len(t.Details) > 0:
 		t.Next, t.Details = t.Details[:1:1], t.Details[1:]
 	default:
-		t.Next = []string{fallback}
+		t.Next = []Command{fallback}
 	}
 	return t
 }
@@ -58,10 +68,10 @@ func (t Text) Lines() (lines []string) {
 		}
 	}
 	add("hint", "hint", t.Hints)
-	add("details", "details", t.Details)
-	add("next", "  then", t.Next)
+	add("details", "details", Strings(t.Details...))
+	add("next", "  then", Strings(t.Next...))
 	for _, commands := range t.Alternatives {
-		add("or", "  then", commands)
+		add("or", "  then", Strings(commands...))
 	}
 	return lines
 }

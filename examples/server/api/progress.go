@@ -111,8 +111,8 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 		return "ncnctl " + advice.ShellJoin(args)
 	})
 	p.Hints = help.Hints
-	p.Next = slices.Concat(help.Details, help.Next)
-	p.Alternatives = slices.Concat(slices.Concat(help.Alternatives...), s.listContinueRoutes(j))
+	p.Next = advice.Strings(slices.Concat(help.Details, help.Next)...)
+	p.Alternatives = slices.Concat(advice.Strings(slices.Concat(help.Alternatives...)...), s.listContinueRoutes(j))
 	p.Losses = listLosses(j)
 	if len(p.Losses) > 0 && j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone {
 		p.Alternatives = append(p.Alternatives,
