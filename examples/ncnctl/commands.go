@@ -19,7 +19,8 @@ type globalFlags struct {
 	Site    string        `help:"Site file of the cluster. Default: site.yaml." placeholder:"FILE" default:"site.yaml"`
 	Output  string        `help:"Output format: table, json or yaml." short:"o" enum:"table,json,yaml" default:"table"`
 	Actor   string        `help:"Your name in the journal. Default: your login." placeholder:"NAME"`
-	Quiet   bool          `help:"Print no progress, only failures and waits of more than 30s." short:"q"`
+	Quiet   bool          `help:"Print only failures and long waits." short:"q" xor:"verbosity"`
+	Verbose bool          `help:"Show every step, instead of a summary." short:"v" xor:"verbosity"`
 	Timeout time.Duration `help:"Interrupt the command after this time. Its job is not paused." placeholder:"TIME"`
 }
 
