@@ -82,6 +82,7 @@ type Definition[S Spec, F any] struct {
 	IgnoresOpenRuns func(spec S) bool
 
 	// The remaining fields are for requests without an ID: see "Retries" in [Service.Submit].
+	// [Service.Locate] also uses HarmlessPlans.
 
 	// Erases reports whether a second job of the spec would destroy the work of the first. Default:
 	// false.
