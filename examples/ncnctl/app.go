@@ -45,6 +45,11 @@ type app struct {
 
 func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
 	g.Actor = cmp.Or(g.Actor, osUser(), "unknown user")
+	if file := env(siteVariable); file != "" && g.Site == "" {
+		// Suggested commands repeat the file as --site, because the variable may have been set for
+		// this command only, and they would then act on another cluster.
+		g.Site, args = file, append([]string{"--site", file}, args...)
+	}
 	pipeClosed := make(chan struct{}, 1)
 	return &app{
 		globalFlags:   g,
@@ -89,10 +94,14 @@ func (a *app) openSite() (*site.Site, error) {
 	if a.site != nil {
 		return a.site, nil
 	}
-	s, err := site.Load(a.Site)
+	var s *site.Site
+	path, err := a.findSiteFile()
+	if err == nil {
+		s, err = site.Load(path)
+	}
 	if err != nil {
 		help := advice.NextWithRemark(a.formatOriginalCommand(), "after correcting the file")
-		if _, statErr := os.Stat(a.Site); statErr != nil {
+		if _, statErr := os.Stat(path); statErr != nil {
 			help = advice.Next("ncnctl init --help")
 			help.Alternatives = [][]advice.Command{
 				{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/lab.md"}},

@@ -173,7 +173,7 @@ func TestTextFormatting(t *testing.T) {
 	a := &app{globalFlags: globalFlags{Site: "my site.yaml"}}
 	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --reason 'it'\''s late'`,
 		a.formatNcnctlCommand("cancel", "r-1", "--reason", "it's late"))
-	a.Site = defaultSite
+	a.Site = ""
 	require.Equal(t, "ncnctl jobs", a.formatNcnctlCommand("jobs"))
 	require.Equal(t, "a\uFFFD[31mred b", sanitizeLine("a\x1b[31mred\nb"))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -12,11 +13,9 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-const defaultSite = "site.yaml"
-
 // globalFlags has the flags that every command takes.
 type globalFlags struct {
-	Site    string        `help:"Site file of the cluster. Default: site.yaml." placeholder:"FILE" default:"site.yaml"`
+	Site    string        `help:"${siteHelp}" placeholder:"FILE"`
 	Output  string        `help:"Output format: table, json or yaml." short:"o" enum:"table,json,yaml" default:"table"`
 	Actor   string        `help:"Your name in the journal. Default: your login." placeholder:"NAME"`
 	Quiet   bool          `help:"Print only failures and long waits." short:"q" xor:"verbosity"`
@@ -56,11 +55,17 @@ type commands struct {
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
 	Unlock   unlockCmd   `cmd:"" group:"Single steps:" help:"Check repaired nodes, and return them to service."`
-	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off."`
+	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off, or show whether they are on."`
 	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or restore."`
 
 	Bootsrv bootsrvCmd `cmd:"" group:"Boot server:" help:"Serve kickstart files, Ignition configs and packages."`
 
+	// Names that users of other tools try. Unlike kong's aliases, hidden commands do not widen the
+	// list of commands or change a command's path.
+	Status statusCmd   `cmd:"" group:"Other:" hidden:"" help:"The same as show, or as nodes without an argument."`
+	Resume continueCmd `cmd:"" group:"Other:" hidden:"" help:"The same as continue."`
+
+	Help       helpCmd       `cmd:"" group:"Other:" help:"Show the help of a command."`
 	Version    versionCmd    `cmd:"" group:"Other:" help:"Print the version."`
 	Completion completionCmd `cmd:"" group:"Other:" help:"Print a shell's completion script."`
 	Complete   completeCmd   `cmd:"" group:"Other:" hidden:""`
@@ -84,13 +89,18 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		args = append([]string{"version"}, args[1:]...)
 	}
 	parsed, err := parser.Parse(args)
+	if err == nil {
+		err = checkNoEmptySelection(parsed)
+	}
 	switch {
 	case exited: // the help was printed
 		return exitOK
 	case err != nil:
-		cause, next := explainUsageError(err)
+		cause, next := explainUsageError(err, parsed)
 		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", sanitizeLine(cause), next)
 		return exitUsage
+	case parsed.Selected().Path() == "help":
+		return run(ctx, append(grammar.Help.Command, "--help"), stdin, stdout, stderr, env)
 	}
 
 	timed := ctx
@@ -129,17 +139,40 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true, NoExpandSubcommands: true}),
 		kong.Help(printHelp),
 		kong.PostBuild(removeZoneFlagsOfUpgrade),
-		kong.Vars{"steps": strings.Join(stepSubcommandNames(), ",")},
+		kong.NamedMapper("role", kong.MapperFunc(decodeRole)),
+		kong.Vars{
+			"steps":    strings.Join(stepSubcommandNames(), ","),
+			"roles":    ",master,control-plane,worker,storage",
+			"roleHelp": "master (or control-plane), worker or storage.",
+			"siteHelp": "Site file. Default: $NCNCTL_SITE, ./site.yaml or /etc/ncnctl/site.yaml, in this order.",
+		},
 	)...)
 }
 
+// checkNoEmptySelection rejects the empty value of an unset shell variable where it would select
+// another site or more nodes, or name nothing.
+func checkNoEmptySelection(parsed *kong.Context) error {
+	for _, element := range parsed.Path {
+		value := element.Positional
+		if f := element.Flag; f != nil && slices.Contains([]string{"site", "role", "node"}, f.Name) {
+			value = f.Value
+		}
+		if value != nil && value.Target.Kind() == reflect.String && value.Target.String() == "" {
+			return fmt.Errorf("%s must not be empty", value.ShortSummary())
+		}
+	}
+	return nil
+}
+
 // explainUsageError improves on the parser's suggestions, which are based only on spelling.
-func explainUsageError(err error) (cause, next string) {
+func explainUsageError(err error, parsed *kong.Context) (cause, next string) {
 	cause, _, _ = strings.Cut(err.Error(), ", did you mean")
-	next = helpCommandForError(err)
+	next = helpCommandForError(err, parsed)
 	switch word := strings.TrimPrefix(cause, "unexpected argument "); {
 	case cause == "unknown flag --yes", cause == "unknown flag -y":
 		return cause + "; to skip the confirmation prompt, pass --confirm with the names of the nodes", next
+	case next == "ncnctl --help" && word == "cordon":
+		return `there is no command "cordon"; "drain" cordons nodes and evicts their pods`, "ncnctl drain --help"
 	case next == "ncnctl --help" && slices.Contains(stepSubcommandNames(), word):
 		return fmt.Sprintf("%s, did you mean %q?", cause, "step "+word), "ncnctl step --help"
 	}
@@ -147,10 +180,12 @@ func explainUsageError(err error) (cause, next string) {
 }
 
 // helpCommandForError returns the --help command line for the command that failed to parse.
-func helpCommandForError(err error) string {
-	var parse *kong.ParseError
-	if errors.As(err, &parse) && parse.Context != nil && parse.Context.Selected() != nil {
-		return "ncnctl " + parse.Context.Selected().Path() + " --help"
+func helpCommandForError(err error, parsed *kong.Context) string {
+	if parseErr, ok := errors.AsType[*kong.ParseError](err); ok {
+		parsed = parseErr.Context
+	}
+	if parsed != nil && parsed.Selected() != nil {
+		return "ncnctl " + parsed.Selected().Path() + " --help"
 	}
 	return "ncnctl --help"
 }

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"io"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -102,4 +103,77 @@ func TestProgramKnowsNoStepID(t *testing.T) {
 			return true
 		})
 	}
+}
+
+func TestHelpCommandPrintsTheHelpOfItsArguments(t *testing.T) {
+	for _, command := range []string{"", "reboot", "bootsrv serve"} {
+		var out strings.Builder
+		require.Equal(t, exitOK, run(t.Context(), strings.Fields("help "+command), nil, &out, &out, noEnv))
+		require.Equal(t, readHelp(t, command), out.String())
+	}
+	require.Equal(t, exitUsage, run(t.Context(), []string{"help", "nothing"}, nil, io.Discard, io.Discard, noEnv))
+}
+
+func TestCommandsThatUsersOfOtherToolsTry(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		id := o.detach("reboot ncn-w001 --confirm ncn-w001")
+		_, randomPart, _ := strings.Cut(id, "-")
+		for command, equivalent := range map[string]string{
+			"status":                     "nodes",
+			"status ncn-w001":            "show ncn-w001",
+			"show " + id[:12]:            "show " + id,
+			"show " + randomPart:         "show " + id,
+			"power status":               "nodes",
+			"power status ncn-w002":      "nodes ncn-w002",
+			"power status --role worker": "nodes --role worker",
+			"nodes --role control-plane": "nodes --role master",
+
+			"step backup --all --role control-plane --dry-run": "step backup --all --role master --dry-run",
+		} {
+			want, _ := o.expect(exitOK, equivalent)
+			got, _ := o.expect(exitOK, command)
+			require.NotEmpty(o.t, got, command)
+			require.Equal(o.t, want, got, command)
+		}
+		o.expect(exitUsage, "power off")
+		o.expect(exitUsage, "status --watch")
+
+		o.expect(exitOK, "resume "+randomPart)
+		out, _ := o.expect(exitOK, "jobs --open -o json")
+		require.NotContains(o.t, out, id)
+
+		_, said := o.expect(exitUsage, "cordon ncn-w001")
+		require.Contains(o.t, said, "ncnctl drain")
+		require.NotContains(o.t, said, "uncordon")
+	})
+}
+
+// An unset shell variable must not select another site, or more nodes.
+func TestEmptyArgumentIsAUsageError(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		for _, command := range []string{
+			"continue", "show", "status", "logs", "cancel --reason test", "move", "nodes --site", "jobs --node",
+			"step backup --all --role",
+		} {
+			code, _, _ := o.run(append(strings.Fields(command), "")...)
+			require.Equal(o.t, exitUsage, code, command)
+		}
+	})
+}
+
+func TestNodeNameSelectsTheFailedRebuildAfterABackup(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		id := o.detach("rebuild ncn-w001 --confirm ncn-w001")
+		o.failAt("ncn-w001", "power-on")
+		o.expect(exitFailed, "continue "+id)
+		o.OnCall(nil, nil)
+		o.run("step", "backup", "--all")
+
+		for _, command := range []string{"show", "logs"} {
+			out, _ := o.expect(exitOK, command+" ncn-w001 -o json")
+			require.Contains(o.t, out, `"id": "`+id+`"`)
+		}
+		o.expect(exitOK, "continue ncn-w001 --confirm ncn-w001")
+		o.expect(exitOK, "show --watch "+id)
+	})
 }

@@ -73,7 +73,13 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 	var value *kong.Flag // the flag whose value is the next word
 	args := 0
 	for _, word := range before {
+		if file, ok := strings.CutPrefix(word, "--site="); ok {
+			a.Site = file
+		}
 		if value != nil {
+			if word == "=" { // bash splits --flag=value into three words
+				continue
+			}
 			if value.Name == "site" {
 				a.Site = word
 			}
@@ -122,6 +128,9 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 		if !child.Hidden {
 			words = append(words, child.Name)
 		}
+	}
+	if node.Name == "help" && args == 0 {
+		return a.listCompletions(ctx, node.Parent, nil, last)
 	}
 	n := len(node.Positional)
 	lastArgRepeats := n > 0 && node.Positional[n-1].IsCumulative()

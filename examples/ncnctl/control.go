@@ -14,7 +14,7 @@ import (
 
 // jobArg is the argument of every command about one job.
 type jobArg struct {
-	Job string `arg:"" help:"Job ID, or a node name to select its open job or else its newest."`
+	Job string `arg:"" help:"Job ID, a prefix of 8 or more characters, or a node name to select its current job."`
 }
 
 // locateJob returns the job's ID, and the host if the argument names a host or a host's run.
@@ -79,7 +79,7 @@ func (*continueCmd) Help() string {
 		"The job then runs here, unless another process runs it. A job is refused if the site file is missing one of " +
 		"its actions or checks. All flags but --confirm and --detach are for a job that has ended. " +
 		"They replace its earlier --unreachable and --from NODE=current, and need a confirmation. " +
-		"So does reopening a job that erases nodes, or that you selected by node name.\n\n" +
+		"So does reopening a job that erases nodes, or that you did not select by its full ID.\n\n" +
 		"--waive CHECK=REASON applies only to the nodes that have failed, or else were tried and deferred. " +
 		"For other nodes, put a node or a range " +
 		"before CHECK. --accept-shown applies to refused nodes, and to those that have not started.\n\n" +
@@ -175,7 +175,7 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 	}
 	spec, err := job.SpecOf[ncn.Spec](s)
 	erases := err == nil && spec.Op.Erases()
-	if s.ID == c.Job && !erases { // a node's newest job may be weeks old
+	if s.ID == c.Job && !erases { // a node name or a prefix may select a job that is weeks old
 		return nil
 	}
 	a.printReopening(ctx, s, nil)

@@ -11,7 +11,7 @@
 //	ncnctl crus --partition NAME …         upgrade compute nodes a few at a time
 //	ncnctl drain|uncordon NODE…
 //	ncnctl unlock NODE…            verify nodes that a job left out of service, and unlock them
-//	ncnctl power on|off|cycle NODE…
+//	ncnctl power on|off|cycle|status NODE…
 //	ncnctl step NAME NODE…          one part of a rebuild, such as backup, restore or disarm
 //
 // NODE may be a range such as ncn-w[001-003]. --all selects all nodes, or all of one --role, and -l
@@ -21,12 +21,13 @@
 // those that always apply. --set gives parameters to all the named ones.
 //
 // These commands work for jobs of every kind, including those that other programs created in the
-// same journal. JOB is a job ID, or a node name, which selects that node's open job or else its
-// newest:
+// same journal. JOB is a job ID or a node name. A generated ID can be shortened to its random part,
+// or to a unique prefix of at least 8 characters. A node name selects the node's open job, else a
+// failed job that has left it disrupted, else its newest job:
 //
 //	ncnctl jobs                     list the jobs, newest first
 //	ncnctl show JOB [--watch]       show the state, and what to do next
-//	ncnctl logs JOB [STEP]          show the times, outcomes and output of the steps
+//	ncnctl logs JOB [STEP] [-f]     show the times, outcomes and output of the steps
 //	ncnctl continue JOB [NODE…]     continue after a stop, a crash, a pause or a failure
 //	ncnctl pause JOB [NODE…]        start no more nodes, or hold only these
 //	ncnctl skip JOB [NODE…]         leave nodes out
@@ -42,13 +43,20 @@
 //	ncnctl nodes                    list role, power, image and state of the nodes
 //	ncnctl backups NODE             list, verify or unpack backups
 //	ncnctl bootsrv …                serve booting nodes
+//	ncnctl help [COMMAND]
 //	ncnctl version
 //	ncnctl completion bash|zsh|fish
+//
+// "resume" is another name for continue, and "status" for show or, without an argument, for nodes.
 //
 // The pause, skip and cancel commands require --reason TEXT. The doctor command fails if any check
 // fails, including the checks of a dry run, or if a node is unhealthy or could not return.
 //
-// The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes
+// The site file describes the cluster; see docs/site-file.md. It is the file that --site or else
+// NCNCTL_SITE names. The default is ./site.yaml if that exists, and otherwise
+// /etc/ncnctl/site.yaml.
+//
+// Data goes
 // to standard output as a table, as JSON (-o json) or as YAML (-o yaml). Progress, prompts and
 // errors go to standard error. An error gives one cause, the state of its node, and one "next:"
 // command. Each "or:" line is an alternative to that command.

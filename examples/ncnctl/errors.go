@@ -171,7 +171,7 @@ func (a *app) suggest(args ...string) advice.Command {
 // formatNcnctlCommand returns an ncnctl command line with the given arguments, for the same site.
 func (a *app) formatNcnctlCommand(args ...string) string {
 	list := []string{"ncnctl"}
-	if a.Site != "" && a.Site != defaultSite {
+	if a.Site != "" {
 		list = append(list, "--site", a.Site)
 	}
 	return shellJoin(append(list, args...))

@@ -4,8 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
@@ -16,7 +19,7 @@ import (
 type hostSelector struct {
 	Hosts []string `arg:"" optional:"" name:"node" sep:"none" help:"Nodes, or ranges such as ncn-w[001-003]."`
 	All   bool     `help:"Select all nodes, or all of one --role."`
-	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
+	Role  string   `type:"role" enum:"${roles}" default:"" placeholder:"ROLE" help:"${roleHelp}"`
 
 	Selector *string `short:"l" placeholder:"LABELS" help:"Select nodes by Kubernetes labels, such as pool=gpu,!spare."`
 }
@@ -66,6 +69,19 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 		return nil, lifecycle.NotFound.Errorf("the selection matches no node in the inventory")
 	}
 	return hosts, nil
+}
+
+// decodeRole reads the value of --role, which may be the name that Kubernetes uses for masters.
+func decodeRole(ctx *kong.DecodeContext, target reflect.Value) error {
+	var role string
+	if err := ctx.Scan.PopValueInto("role", &role); err != nil {
+		return err
+	}
+	if role == "control-plane" {
+		role = string(lifecycle.Master)
+	}
+	target.SetString(role)
+	return nil
 }
 
 // imageFlag is the value of a flag that names an image as PATH:VERSION.

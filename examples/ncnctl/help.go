@@ -7,6 +7,11 @@ import (
 	"github.com/alecthomas/kong"
 )
 
+// helpCmd has no Run method, because [run] parses its arguments again with --help.
+type helpCmd struct {
+	Command []string `arg:"" optional:"" sep:"none" help:"Command, such as reboot or bootsrv serve."`
+}
+
 const commonJobFlags = "all role selector dry-run confirm detach"
 
 // commonFlags lists the flags that a command's help shows first, in this order. Its other flags
@@ -20,6 +25,7 @@ var commonFlags = map[string]string{
 	"unattended":    "if action all role selector dry-run max-unavailable window name",
 	"crus":          "nodes partition image max-booting reboot-current dry-run confirm detach",
 	"continue":      "confirm detach",
+	"resume":        "confirm detach",
 	"drain":         commonJobFlags,
 	"uncordon":      commonJobFlags,
 	"unlock":        commonJobFlags,

@@ -26,7 +26,8 @@ type initCmd struct {
 
 // Help shows examples.
 func (*initCmd) Help() string {
-	return "Writes the file that --site names. The default kind is csm; netboot is Kubernetes with an installer. " +
+	return "Writes the file that --site or NCNCTL_SITE names, or else ./site.yaml. " +
+		"The default kind is csm; netboot is Kubernetes with an installer. " +
 		"For csm, a known_hosts file next to it gets a copy of root's host keys, " +
 		"because CSM's scripts empty root's file. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
@@ -37,31 +38,32 @@ func (*initCmd) Help() string {
 
 // Run writes the site file.
 func (c *initCmd) Run(a *app) error {
-	if err := c.writeFiles(a); err != nil {
+	file := cmp.Or(a.Site, localSite)
+	if err := c.writeFiles(a, file); err != nil {
 		return errorWithAdvice(err, a.formatNcnctlCommand("init", "--help"))
 	}
-	a.stderr.printf("wrote %s; read its comments", a.Site)
+	a.stderr.printf("wrote %s; read its comments", file)
 	var next []string
 	if c.Kind == "netboot" {
-		root := filepath.Join(filepath.Dir(a.Site), "boot")
+		root := filepath.Join(filepath.Dir(file), "boot")
 		next = []string{"ncnctl bootsrv init --installer fai " + root, a.formatNcnctlCommand("init-store")}
 	}
 	printAdvice(a.stderr, advice.Next(append(next, a.formatNcnctlCommand("doctor"))...))
 	return nil
 }
 
-func (c *initCmd) writeFiles(a *app) error {
+func (c *initCmd) writeFiles(a *app, file string) error {
 	cluster := cmp.Or(c.Cluster, c.Kind)
 	if c.Kind != "csm" {
 		if c.KnownHosts != "" {
 			return lifecycle.Invalid.Errorf("--known-hosts is only for csm; set ssh.knownHosts in the site file")
 		}
-		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
+		return site.WriteTemplateFile(file, c.Kind, cluster)
 	}
 
-	own := filepath.Join(filepath.Dir(a.Site), "known_hosts") // as the template names it
+	own := filepath.Join(filepath.Dir(file), "known_hosts") // as the template names it
 	source := cmp.Or(c.KnownHosts, rootKnownHosts)
-	if isSameFile(own, source) || isSameFile(own, rootKnownHosts) || isSameFile(own, a.Site) {
+	if isSameFile(own, source) || isSameFile(own, rootKnownHosts) || isSameFile(own, file) {
 		return lifecycle.Invalid.Errorf("%s must be a separate file; set --site to a file in another directory", own)
 	}
 	if _, err := os.Lstat(own); err == nil {
@@ -69,18 +71,18 @@ func (c *initCmd) writeFiles(a *app) error {
 			return lifecycle.Conflict.Errorf("%s exists and may have newer keys; omit --known-hosts to keep it", own)
 		}
 		a.stderr.printf("keeping the existing %s", own)
-		return site.WriteTemplateFile(a.Site, c.Kind, cluster)
+		return site.WriteTemplateFile(file, c.Kind, cluster)
 	}
 
 	keys, err := c.readHostKeys(source)
 	if err != nil {
 		return err
 	}
-	if err := site.WriteTemplateFile(a.Site, c.Kind, cluster); err != nil {
+	if err := site.WriteTemplateFile(file, c.Kind, cluster); err != nil {
 		return err
 	}
 	if err := renameio.WriteFile(own, keys, 0o600); err != nil {
-		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(a.Site)))
+		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(file)))
 	}
 	a.stderr.printf("wrote %s with the %d lines of %s; doctor names each node whose key is missing",
 		own, bytes.Count(keys, []byte("\n")), source)

@@ -39,6 +39,7 @@ const hurry = "GORACE=atexit_sleep_ms=0"
 const patience = 2 * time.Minute
 
 func TestMain(m *testing.M) {
+	systemSite = "/nonexistent/ncnctl/site.yaml"
 	testscript.Main(m, map[string]func(){"ncnctl": main, "exits": runExpectingExitCode})
 }
 

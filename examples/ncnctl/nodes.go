@@ -13,7 +13,7 @@ import (
 
 type nodesCmd struct {
 	Hosts []string `arg:"" optional:"" name:"node" sep:"none" help:"Nodes, or ranges. Default: all."`
-	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
+	Role  string   `type:"role" enum:"${roles}" default:"" placeholder:"ROLE" help:"${roleHelp}"`
 }
 
 // nodeView is a node's state and the open job that includes the node.

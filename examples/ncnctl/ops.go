@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -228,7 +229,7 @@ func (c *uncordonCmd) Run(ctx context.Context, a *app) error {
 }
 
 type powerCmd struct {
-	Switch string `arg:"" enum:"on,off,cycle" help:"on, off or cycle."`
+	Switch string `arg:"" enum:"on,off,cycle,status" help:"on, off, cycle or status."`
 	nodeJob
 	actionFlag
 	acceptFlags
@@ -237,16 +238,35 @@ type powerCmd struct {
 
 // Help shows examples.
 func (*powerCmd) Help() string {
-	return "Drain a node before turning it off. ncnctl nodes shows which nodes are on.\n\n" + formatExamples(
-		"power off ncn-w001",
-		"power cycle ncn-w001 --force 'the kernel hangs'",
-	) + stopHelp
+	return "Drain a node before turning it off. status changes nothing, and lists all nodes by default.\n\n" +
+		formatExamples(
+			"power status",
+			"power off ncn-w001",
+			"power cycle ncn-w001 --force 'the kernel hangs'",
+		) + stopHelp
 }
 
 var powerOps = map[string]ncn.Op{"on": ncn.OpPowerOn, "off": ncn.OpPowerOff, "cycle": ncn.OpPowerCycle}
 
-// Run switches the nodes.
-func (c *powerCmd) Run(ctx context.Context, a *app) error {
+// Validate requires a selection of nodes, except for status. Package kong calls it.
+func (c *powerCmd) Validate() error {
+	if c.Switch == "status" && len(c.Hosts) == 0 && c.Selector == nil {
+		c.All = true
+	}
+	return c.hostSelector.Validate()
+}
+
+// Run switches the nodes, or lists them.
+func (c *powerCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+	if c.Switch == "status" {
+		hosts, err := c.resolveHosts(ctx, s)
+		if err != nil {
+			return err
+		}
+		list := nodesCmd{Hosts: hosts, Role: c.Role}
+		return list.Run(ctx, a, s, jobs)
+	}
+
 	c.consent.acceptFlags = c.acceptFlags
 	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Switch], Force: c.Force, Actions: usesOf(c.Action)})
 }

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+)
+
+func envWithSite(file string) func(string) string {
+	return func(name string) string { return map[string]string{siteVariable: file}[name] }
+}
+
+// useSystemSite replaces /etc/ncnctl/site.yaml, and changes to an empty directory.
+func useSystemSite(t *testing.T, file string) {
+	before := systemSite
+	t.Cleanup(func() { systemSite = before })
+	systemSite = file
+	t.Chdir(t.TempDir())
+}
+
+func TestSiteFileLookup(t *testing.T) {
+	good := startLab(t, lab.Config{Masters: 1, Workers: 1, Storage: 1}).SiteFile()
+	expect := func(want int, variable string, args ...string) string {
+		t.Helper()
+		var out strings.Builder
+		require.Equal(t, want, run(t.Context(), args, nil, &out, &out, envWithSite(variable)), "%s", &out)
+		return out.String()
+	}
+
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	said := expect(exitRefused, "", "jobs")
+	require.Contains(t, said, localSite)
+	require.Contains(t, said, systemSite)
+	require.Contains(t, expect(exitOK, good, "complete", "--", "show", "ncn-w"), "ncn-w001")
+
+	useSystemSite(t, good)
+	expect(exitOK, "", "jobs")
+	require.Contains(t, expect(exitOK, "", "complete", "--", "show", "ncn-w"), "ncn-w001")
+	require.Empty(t, expect(exitOK, good, "complete", "--", "--site=missing.yaml", "show", "ncn-w"))
+	expect(exitRefused, "missing.yaml", "jobs")
+	expect(exitRefused, good, "jobs", "--site", "missing.yaml")
+
+	require.NoError(t, os.Symlink("missing.yaml", localSite))
+	expect(exitRefused, "", "jobs")
+	expect(exitOK, good, "jobs")
+	expect(exitOK, "missing.yaml", "jobs", "--site", good)
+}
+
+func TestInitWritesTheSystemSiteOnlyIfItIsNamed(t *testing.T) {
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	args := []string{"init", "kubernetes"}
+	require.Equal(t, exitOK, run(t.Context(), args, nil, io.Discard, io.Discard, noEnv))
+	require.FileExists(t, localSite)
+	require.NoFileExists(t, systemSite)
+
+	require.Equal(t, exitOK, run(t.Context(), args, nil, io.Discard, io.Discard, envWithSite(systemSite)))
+	require.FileExists(t, systemSite)
+}
+
+func TestSuggestedCommandsNameTheSelectedSite(t *testing.T) {
+	a := newApp(globalFlags{}, []string{"nodes"}, nil, io.Discard, io.Discard, envWithSite("prod.yaml"))
+	require.Equal(t, "ncnctl --site prod.yaml jobs", a.formatNcnctlCommand("jobs"))
+	require.Equal(t, "ncnctl --site prod.yaml nodes", a.formatOriginalCommand())
+
+	a = newApp(globalFlags{Site: localSite}, nil, nil, io.Discard, io.Discard, envWithSite("prod.yaml"))
+	require.Equal(t, "ncnctl --site site.yaml jobs", a.formatNcnctlCommand("jobs"))
+}
