@@ -3,9 +3,7 @@ package crus
 import (
 	"context"
 	"errors"
-	"time"
 
-	jobscheduler "github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
@@ -18,16 +16,12 @@ func (s Session) preview(ctx context.Context, spec *Spec, _ job.ReportPlan) (Sel
 		return selection, job.Prediction{}, err
 	}
 	s.ExpectedNodes = append([]string{}, selection.Nodes...) // nil would allow all nodes
-	estimate := func(perHost time.Duration) (rollout.Schedule, error) {
-		schedule, err := s.scheduleBoots(selection, perHost)
-		schedule.Deferred = selection.listDeferred()
-		return schedule, err
-	}
+	schedule := s.scheduleBoots(selection)
 	deferred := map[string]error{}
-	for node, reason := range selection.listDeferred() {
+	for node, reason := range schedule.Deferred {
 		deferred[node] = errors.New(reason)
 	}
-	return selection, job.Prediction{Spec: s.Spec, Details: selection, Schedule: estimate, Deferred: deferred}, nil
+	return selection, job.Prediction{Spec: s.Spec, Details: selection, Schedule: schedule, Deferred: deferred}, nil
 }
 
 // listDeferred returns the reason for each node that is deferred because it is dead or asleep.
@@ -41,19 +35,15 @@ func (s Selection) listDeferred() map[string]string {
 	return reasons
 }
 
-// scheduleBoots estimates the schedule for a cluster that runs no jobs. The peak, however, is the
-// worst case for a busy cluster.
-func (s Session) scheduleBoots(selection Selection, perHost time.Duration) (rollout.Schedule, error) {
-	if len(selection.Nodes) == 0 {
-		return rollout.Schedule{}, nil
+// scheduleBoots returns the order of the boots on a cluster that runs no jobs.
+func (s Session) scheduleBoots(selection Selection) *rollout.Schedule {
+	schedule := &rollout.Schedule{Deferred: selection.listDeferred()}
+	wave := 1
+	for _, node := range selection.Nodes {
+		schedule.Hosts = append(schedule.Hosts, rollout.Slot{Host: node, Wave: wave})
+		if s.Order == OrderAsFree { // the first node is a canary
+			wave = 2
+		}
 	}
-	var boots jobscheduler.Rollout
-	boots.Hosts = selection.Nodes
-	boots.Policy.MaxConcurrent = s.UpgradeStepSize
-	if s.Order == OrderAsFree {
-		boots.Policy.Canary = 1
-	}
-	schedule, err := boots.Preview(func(string) time.Duration { return perHost }, time.Now().UTC())
-	schedule.Peak.Hosts = selection.Nodes[len(selection.Nodes)-selection.MaxUnavailable:]
-	return schedule, err
+	return schedule
 }

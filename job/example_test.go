@@ -62,32 +62,25 @@ func ExampleService_Preview() {
 	site := fakes.New(fakes.Layout{Workers: 5}).Site()
 	spec := ncn.Spec{
 		Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004", "ncn-w005"},
-		Policy: rollout.Policy{
-			MaxConcurrent: 2, Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(30 * time.Minute)},
-			Windows:   []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:00"}},
-			NotBefore: time.Date(2122, 11, 20, 18, 0, 0, 0, time.UTC),
-		},
+		Policy: rollout.Policy{MaxConcurrent: 2, Canary: 1},
 	}
 	jobs := job.New(site.Journal, ncn.Kind(site))
-	preview, err := jobs.Preview(context.Background(), spec, job.PerHost(2*time.Hour))
+	preview, err := jobs.Preview(context.Background(), spec)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	fmt.Println("refusal:", preview.Err())
-	schedule := preview.Schedule
-	for _, s := range schedule.Hosts {
-		fmt.Println(s.Host, "wave", s.Wave, s.Start.Format("Mon 15:04"), "to", s.End.Format("Mon 15:04"))
+	for _, s := range preview.Schedule.Hosts {
+		fmt.Println(s.Host, "wave", s.Wave)
 	}
-	fmt.Println("ends", schedule.End.Format("Mon 15:04"), "with at most", len(schedule.Peak.Hosts), "hosts out")
 	// Output:
 	// refusal: <nil>
-	// ncn-w001 wave 1 Fri 21:00 to Fri 23:00
-	// ncn-w002 wave 2 Fri 23:30 to Sat 01:30
-	// ncn-w003 wave 2 Fri 23:30 to Sat 01:30
-	// ncn-w004 wave 2 Sat 21:00 to Sat 23:00
-	// ncn-w005 wave 2 Sat 21:00 to Sat 23:00
-	// ends Sat 23:00 with at most 2 hosts out
+	// ncn-w001 wave 1
+	// ncn-w002 wave 2
+	// ncn-w003 wave 2
+	// ncn-w004 wave 2
+	// ncn-w005 wave 2
 }
 
 // Serve runs the jobs of a journal, no matter which process submitted them.

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
@@ -54,7 +53,7 @@ type Prediction struct {
 	// Blocker is a reason why a host would not start that the schedule does not account for.
 	Blocker error
 	// Schedule is for a kind that paces its hosts itself. Default: the schedule of the policy.
-	Schedule func(perHost time.Duration) (rollout.Schedule, error)
+	Schedule *rollout.Schedule
 }
 
 // ReportPlan adds a host's plan, or its refusal, to a preview, and returns the host's dry run. It
@@ -63,9 +62,6 @@ type ReportPlan func(host string, plan *lifecycle.Plan, refusal error) HostStatu
 
 // PreviewOption configures [Service.Preview].
 type PreviewOption func(*previewer)
-
-// PerHost sets the time that each host takes in the schedule. Default: 1 hour.
-func PerHost(d time.Duration) PreviewOption { return func(v *previewer) { v.perHost = d } }
 
 // SkipSteps plans the hosts, but neither checks nor lists their steps.
 func SkipSteps() PreviewOption { return func(v *previewer) { v.skipsSteps = true } }
@@ -80,7 +76,7 @@ func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule 
 // Errors: those with which [Service.Submit] would reject the spec, and failures to read the
 // cluster. On error, only the preview's Details is set, and only if it is complete.
 func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
-	v := &previewer{service: s, perHost: time.Hour}
+	v := &previewer{service: s}
 	for _, o := range opts {
 		o(v)
 	}
@@ -118,7 +114,6 @@ func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Prev
 // previewer builds one preview.
 type previewer struct {
 	service       *Service
-	perHost       time.Duration
 	skipsSteps    bool
 	skipsSchedule bool
 
@@ -139,7 +134,7 @@ func (v *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error
 		p.Spec = v.prediction.Spec
 	}
 	err = guard.Call("the preview", func() (err error) {
-		p.Schedule, err = v.estimateSchedule(ctx, r)
+		p.Schedule, err = v.simulateSchedule(ctx, r)
 		if v.skipsSchedule {
 			p.markDeferredHosts(r.PreviewTakenHosts(ctx))
 		}
@@ -217,24 +212,20 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	return r, err
 }
 
-// estimateSchedule simulates the job, with the same decisions that a real job would make.
-func (v *previewer) estimateSchedule(ctx context.Context, r *scheduler.Rollout) (_ rollout.Schedule, err error) {
+// simulateSchedule simulates the job, with the same decisions that a real job would make.
+func (v *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout) (_ rollout.Schedule, err error) {
 	var out []lifecycle.Disruption
 	switch {
 	case v.skipsSchedule:
 		return rollout.Schedule{}, nil
 	case v.prediction.Schedule != nil:
-		return v.prediction.Schedule(v.perHost)
+		return *v.prediction.Schedule, nil
 	case r.Unavailable != nil:
 		if out, err = r.Unavailable(ctx); err != nil {
 			return rollout.Schedule{}, err
 		}
 	}
-	start := time.Now()
-	if r.Policy.NotBefore.After(start) {
-		start = r.Policy.NotBefore
-	}
-	return r.Preview(func(string) time.Duration { return v.perHost }, start.UTC(), out...)
+	return r.Preview(out...)
 }
 
 // maxPlanners is the number of hosts that a preview plans at once.

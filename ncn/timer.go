@@ -420,7 +420,7 @@ func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 
 // preview implements [job.Definition].Preview.
 func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
-	spec.Policy.NotAfter = time.Time{} // the schedule only guesses how long a node takes
+	spec.Policy.NotAfter = time.Time{} // the preview describes a call within the window
 	b, details, err := resolveTimerJob(ctx, c.Site, *spec, c.last, c.broken, report)
 	if err == nil && b.isIdle {
 		err = errNothingToDo

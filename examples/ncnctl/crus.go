@@ -119,9 +119,6 @@ func (c *crusCmd) printOrderAndLimits(w *console, selection crus.Selection) {
 	w.printf("Up to %d nodes take no new jobs at a time; up to %d of them are kept empty.",
 		selection.MaxUnavailable, selection.MaxEmpty)
 	w.printf("Failed nodes at which the upgrade halts: %s", halts)
-	if c.DryRun {
-		w.printf("The schedule leaves out the time that nodes are drained and wait for their jobs.")
-	}
 }
 
 // printExceptions prints each group of unusual nodes, and the reason of each node that has one.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -52,19 +51,16 @@ func (a *app) dryRunError(p job.Preview) error {
 }
 
 func (a *app) printSchedule(s rollout.Schedule) {
-	rows := [][]string{{"NODE", "GROUP", "WAVE", "STARTS", "ENDS"}}
+	rows := [][]string{{"NODE", "GROUP", "WAVE"}}
 	for _, h := range s.Hosts {
-		rows = append(rows, []string{h.Host, h.Group, strconv.Itoa(h.Wave), formatTime(h.Start), formatTime(h.End)})
+		rows = append(rows, []string{h.Host, h.Group, strconv.Itoa(h.Wave)})
 	}
 	a.stdout.printBlankLine()
 	a.stdout.printTable(rows)
 	if len(s.NotStarted) > 0 {
 		a.stdout.printf("Not started: %s: %s",
 			joinFirstNames(s.NotStarted), advice.WithLimitFlag(s.Reason))
-		return
 	}
-	a.stdout.printf("Takes %v; at most %d unavailable, first at %s",
-		s.End.Sub(s.Start).Round(time.Second), len(s.Peak.Hosts), formatTime(s.Peak.Time))
 }
 
 // printDryRunVerdicts prints every step if the job has a single node. For several nodes, it prints

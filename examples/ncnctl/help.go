@@ -47,7 +47,7 @@ var flagGroups = []struct{ title, flags string }{
 	{"Actions and checks:", "action check set suite once"},
 	{"Backup and recovery:", "path unreachable from disk"},
 	{"Safety overrides:", "accept accept-shown waive force"},
-	{"Job:", "label duration"},
+	{"Job:", "label"},
 	{"Content:", "base-url source source-private"},
 	{"Security:", "tls-cert tls-key proxy trust-headers password-hash"},
 	{"Operation:", "concurrent audit ready-file"},

@@ -181,7 +181,7 @@ func (*upgradeCmd) Help() string {
 		formatExamples(
 			"upgrade --all --image boot-images:ID --storage-image boot-images:ID",
 			"upgrade --all --role worker --image debian/13",
-			"upgrade --all --image debian/13 --dry-run --duration 40m",
+			"upgrade --all --image debian/13 --dry-run",
 		) + stopHelp
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -18,17 +17,16 @@ import (
 // jobFlags has the flags of every command that makes a job.
 type jobFlags struct {
 	confirmFlag
-	DryRun   bool              `xor:"detach" help:"Show what would happen, and change nothing."`
-	Duration time.Duration     `default:"1h" help:"Estimated time per node, for the --dry-run schedule."`
-	Detach   bool              `xor:"detach" help:"Print the job's ID and return. The job runs in ncnctl serve."`
-	Label    map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
+	DryRun bool              `xor:"detach" help:"Show what would happen, and change nothing."`
+	Detach bool              `xor:"detach" help:"Print the job's ID and return. The job runs in ncnctl serve."`
+	Label  map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
 }
 
 // previewOptions returns the options for the preview. Only a dry run evaluates the steps and the
 // schedule; a real run leaves them to the job.
 func (f jobFlags) previewOptions() []job.PreviewOption {
 	if f.DryRun {
-		return []job.PreviewOption{job.PerHost(f.Duration)}
+		return nil
 	}
 	return []job.PreviewOption{job.SkipSteps(), job.SkipSchedule()}
 }

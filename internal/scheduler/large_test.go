@@ -176,10 +176,10 @@ func TestRolloutLarge(t *testing.T) {
 			}}
 		}
 		previewTook = realTime()
-		schedule, err := rollout().Preview(takes, time.Now())
+		timeline, err := rollout().Timeline(takes, time.Now())
 		previewTook = realTime() - previewTook
 		require.NoError(t, err)
-		preview = schedule.End.Sub(schedule.Start)
+		preview = time.Until(timeline.End)
 
 		j, start := journal.NewMemory(), time.Now()
 		killed := 0

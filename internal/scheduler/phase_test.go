@@ -107,20 +107,24 @@ func TestJobPhasesOnlyShiftThePreview(t *testing.T) {
 			MaxPerGroup: rng.IntN(3),
 			Serial:      withProbability(rng, 20),
 		}
-		preview := func(hosts []string, start time.Time) rollout.Schedule {
+		preview := func(hosts []string, start time.Time) scheduler.Timeline {
 			r := newTestFleet().newRollout(policy, hosts)
 			r.Group = func(host string) string { return host[:3] }
-			schedule, err := r.Preview(takes, start)
+			timeline, err := r.Timeline(takes, start)
 			require.NoError(t, err, "seed %d", seed)
-			return schedule
+			return timeline
 		}
 		plain := preview(hosts, start.Add(takes(rollout.BeforeJob)))
-		slots := preview(withJobPhases(hosts), start).Hosts
+		phased := preview(withJobPhases(hosts), start)
+		slots := phased.Hosts
 		require.Len(t, slots, len(hosts)+2, "seed %d", seed)
 		first, last := slots[0], slots[len(slots)-1]
 		require.Equal(t, rollout.BeforeJob, first.Host, "seed %d", seed)
 		require.Equal(t, plain.Hosts, slots[1:len(slots)-1], "seed %d", seed)
-		require.Equal(t, plain.End, last.Start, "seed %d", seed)
+		require.Equal(t, plain.End, phased.Starts[last.Host], "seed %d", seed)
+		for _, host := range hosts {
+			require.Equal(t, plain.Starts[host], phased.Starts[host], "seed %d", seed)
+		}
 	}
 }
 

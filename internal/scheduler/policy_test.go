@@ -3,6 +3,7 @@ package scheduler_test
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -146,7 +147,7 @@ func TestWindowInOtherZonesAndYears(t *testing.T) {
 	}
 }
 
-// The rollout follows the schedule of Preview.
+// The rollout follows the simulation on which Preview is based.
 func TestPreviewMatchesRun(t *testing.T) {
 	minutes := func(host string) time.Duration {
 		return time.Duration(20+(int(host[3]-'0')*7+int(host[2]-'0')*3)%25) * time.Minute
@@ -171,24 +172,23 @@ func TestPreviewMatchesRun(t *testing.T) {
 				r := f.newRollout(p, hostNames(60))
 				r.Group = func(host string) string { return host[2:3] }
 				f.out = []lifecycle.Disruption{{Host: "w050", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
-				schedule, err := r.Preview(minutes, time.Now(), f.out...)
+				start := time.Now()
+				timeline, err := r.Timeline(minutes, start, f.out...)
+				require.NoError(t, err)
+				schedule, err := r.Preview(f.out...)
 				require.NoError(t, err)
 				require.Empty(t, schedule.NotStarted)
 				require.NoError(t, f.startRollout(t, r)())
-				for _, s := range schedule.Hosts {
+				for host, at := range timeline.Starts {
 					if p.MaxPerGroup > 0 {
 						break // when two end at once, who is seen first decides which group continues
 					}
-					require.Equal(t, s.Start.Format(time.DateTime), f.started[s.Host].Format(time.DateTime), s.Host)
+					require.Equal(t, at.Format(time.DateTime), f.started[host].Format(time.DateTime), host)
 				}
 				require.Len(t, schedule.Hosts, 60)
-				require.InEpsilon(t, time.Since(schedule.Start), schedule.End.Sub(schedule.Start), 0.02)
-				waves, hosts := 0, 0
-				for _, w := range schedule.Waves {
-					waves, hosts = waves+1, hosts+w.Hosts
-					require.Equal(t, waves, w.Wave)
-				}
-				require.Equal(t, 60, hosts)
+				require.InEpsilon(t, time.Since(start), timeline.End.Sub(start), 0.02)
+				require.ElementsMatch(t, timeline.Hosts, schedule.Hosts)
+				require.True(t, slices.IsSortedFunc(schedule.Hosts, func(a, b rollout.Slot) int { return a.Wave - b.Wave }))
 			})
 		})
 	}
@@ -197,30 +197,53 @@ func TestPreviewMatchesRun(t *testing.T) {
 func TestPreviewOfImpossibleRollout(t *testing.T) {
 	r := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 4}},
 		hostNames(6))
-	hour := func(string) time.Duration { return time.Hour }
-	start := mustParseTime("2026-11-20T12:00:00Z")
-	schedule, err := r.Preview(hour, start, lifecycle.Disruption{Host: "w002", By: "ops", Reason: "cordoned"},
+	schedule, err := r.Preview(lifecycle.Disruption{Host: "w002", By: "ops", Reason: "cordoned"},
 		lifecycle.Disruption{Host: "far"})
 	require.NoError(t, err)
 	require.Empty(t, schedule.NotStarted)
 	require.Equal(t, map[string]string{"w002": "cordoned by ops"}, schedule.Deferred)
-	require.Empty(t, cmp.Diff(rollout.Moment{Time: start, Hosts: []string{"w001", "w002", "w003", "far"}},
-		schedule.Peak))
 
-	_, err = r.Preview(nil, start)
-	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = (&scheduler.Rollout{}).Preview(hour, start)
+	_, err = (&scheduler.Rollout{}).Preview()
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// A zero start time means now.
-func TestPreviewWithoutStart(t *testing.T) {
+func TestPreviewDefersOnlyHostsThatCannotStartInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		schedule, err := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 1}, hostNames(3)).Preview(
-			func(string) time.Duration { return time.Hour }, time.Time{})
-		require.NoError(t, err)
-		require.Equal(t, time.Now(), schedule.Start)
-		require.Len(t, schedule.Hosts, 3)
+		window := func(start, end string) []rollout.Window {
+			return []rollout.Window{{Location: "UTC", Start: start, End: end}}
+		}
+		soak := rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(90 * time.Minute)}
+		for name, c := range map[string]struct {
+			policy   rollout.Policy
+			deferred int
+		}{
+			"no delay":     {rollout.Policy{}, 0},
+			"short window": {rollout.Policy{Windows: window("01:00", "01:05")}, 0},
+			"late window":  {rollout.Policy{Windows: window("03:00", "04:00")}, 6},
+			"long soak":    {rollout.Policy{Waves: soak}, 2},
+		} {
+			c.policy.NotAfter = time.Now().Add(2 * time.Hour) // synctest starts at midnight UTC
+			schedule, err := newTestFleet().newRollout(c.policy, hostNames(6)).Preview()
+			require.NoError(t, err, name)
+			require.Len(t, schedule.Deferred, c.deferred, name)
+			require.Len(t, schedule.Hosts, 6-c.deferred, name)
+		}
+	})
+}
+
+func TestPreviewOfBlockedRolloutNamesOnlyTheBlocker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		far := lifecycle.Disruption{Host: "far"}
+		state := scheduler.State{Hosts: []scheduler.HostState{{Host: "a"}}, OtherDisruptions: []lifecycle.Disruption{far}}
+		blocker := scheduler.Decide(rollout.Policy{}, state, time.Now()).Reasons[0].String()
+		for _, policy := range []rollout.Policy{
+			{}, {NotBefore: time.Now().Add(72 * time.Hour)}, {NotAfter: time.Now().Add(time.Hour)},
+			{Windows: []rollout.Window{{Location: "UTC", Start: "01:00", End: "02:00"}}},
+		} {
+			schedule, err := newTestFleet().newRollout(policy, hostNames(2)).Preview(far)
+			require.NoError(t, err)
+			require.Equal(t, rollout.Schedule{NotStarted: hostNames(2), Reason: blocker}, schedule)
+		}
 	})
 }
 

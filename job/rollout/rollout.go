@@ -118,7 +118,7 @@ type Rollout struct {
 	// own timeout. Default: no health check.
 	Health func(ctx context.Context) error
 	// Admit is called before every decision, and at least once per PollInterval. Admit may set
-	// NotYet on waiting hosts, so that later hosts start first. A schedule is estimated
+	// NotYet on waiting hosts, so that later hosts start first. A [Schedule] is computed
 	// without Admit. Default: hosts start in their order.
 	Admit func(ctx context.Context, p Progress)
 	// Conclude interprets the run of a host that has ended, before the result is recorded in p.

@@ -17,7 +17,6 @@ import (
 func (s *Server) jobsContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
-	perHost := parameter{"duration", "Assumed time per node, for the schedule. Default: 1h.", stringSchema()}
 	return contract{
 		Title: "Jobs", Description: "Jobs of all kinds, and the state of the cluster.",
 		Codes: map[lifecycle.Kind]int{
@@ -42,7 +41,7 @@ func (s *Server) jobsContract() contract {
 			{"submitJob", "POST", "/jobs", adminScopes, accepted,
 				"Submit a job", s.newSpecHandler(handle(s.submitSpec).withIdempotencyKey())},
 			{"previewJob", "POST", "/jobs/preview", adminScopes, ok, "Preview a job without changing anything",
-				s.newSpecHandler(handle(s.previewSpec)).withParameters(perHost)},
+				s.newSpecHandler(handle(s.previewSpec))},
 			{"updateJob", "PUT", "/jobs/{id}", adminScopes, ok,
 				"Reopen a failed, deferred or canceled job with a changed spec", s.newSpecHandler(handle(s.updateJob))},
 			{"deleteJob", "DELETE", "/jobs/{id}", adminScopes, ok,

@@ -177,15 +177,6 @@ func TestErrorsDoNotNameTheDirOfTheDocs(t *testing.T) {
 	}
 }
 
-func TestReplyThatCannotBeEncodedIsAnError(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
-		reply := e.expect(t, 500, "POST /jobs/preview", // the schedule ends in the year 10000
-			forNodes(`{"op": "reboot", "hosts": ["ncn-w001"], "policy": {"notBefore": "9999-12-31T23:59:59Z"}}`))
-		require.NotEmpty(t, decode[api.ResponseError](t, reply).Message)
-	})
-}
-
 func TestNextNamesNoRouteThatWouldBeDenied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})

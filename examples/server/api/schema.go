@@ -161,7 +161,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 var optionalFields = map[string][]string{
 	"CrusSession":        {"starting_label", "upgrading_label", "failed_label", "upgrade_template_id"},
 	"MaintenanceSession": {"metadata", "download", "actions"},
-	"RolloutSchedule":    {"hosts", "waves"},
+	"RolloutSchedule":    {"hosts"},
 	"RolloutMoment":      {"hosts"},
 }
 

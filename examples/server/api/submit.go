@@ -2,14 +2,12 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"maps"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -190,12 +188,6 @@ func (s *Server) submitSpec(c *apiCall, in SpecRequest) (job.Status, error) {
 }
 
 func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
-	perHost, err := time.ParseDuration(cmp.Or(c.URL.Query().Get("duration"), "1h"))
-	isValidDuration := err == nil && perHost > 0
-	if !isValidDuration {
-		return JobPreview{}, lifecycle.Invalid.Errorf("invalid duration %.40q: must be a positive duration such as 40m",
-			c.URL.Query().Get("duration"))
-	}
 	requested, err := s.decodeSpec(in.Kind, in.Spec)
 	if err != nil {
 		return JobPreview{}, err
@@ -205,7 +197,7 @@ func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 		return JobPreview{}, err
 	}
 
-	preview, err := s.Jobs.Preview(c.Context(), spec, job.PerHost(perHost))
+	preview, err := s.Jobs.Preview(c.Context(), spec)
 	if err != nil {
 		return JobPreview{}, maskAuthErrorAsInternal(err)
 	}

@@ -48,7 +48,7 @@ func (e embeddedServer) submit(t *testing.T, request string) string {
 }
 
 func (e embeddedServer) preview(t *testing.T, request string) (p api.JobPreview, pinned string) {
-	p = decode[api.JobPreview](t, e.expect(t, 200, "POST /jobs/preview?duration=30m", request))
+	p = decode[api.JobPreview](t, e.expect(t, 200, "POST /jobs/preview", request))
 	text, err := json.Marshal(p.Request)
 	require.NoError(t, err)
 	return p, string(text)
@@ -75,7 +75,7 @@ func TestUpgradeIsPreviewedSubmittedAndContinued(t *testing.T) {
 		require.Empty(t, p.Refusal)
 		require.NotEmpty(t, p.Details.Nodes[0].Erases)
 		require.NotEmpty(t, p.Job.Hosts[0].Steps)
-		require.Equal(t, 30*time.Minute, p.Schedule.Hosts[0].End.Sub(p.Schedule.Hosts[0].Start))
+		require.Len(t, p.Schedule.Hosts, 2)
 		require.Empty(t, e.world.Calls())
 		require.Empty(t, getJSON[api.JobSummaries](t, e, "/jobs").Jobs)
 
