@@ -6,7 +6,7 @@
 # Confirmations ask for this name.
 cluster: $CLUSTER
 
-# Records of all jobs, and the files that a new system gets back.
+# Records of all jobs, and the files that a new system gets back. Backups are not encrypted: see encrypt.
 journal: journal
 backups: backups
 #archive: {paths: {worker: [/etc/site]}}
@@ -40,6 +40,11 @@ installer:
 # The file also has the passwords of BMCs.
 #etcd: ["https://192.0.2.11:2379"]
 #credentials: credentials.json
+
+# Rebuilding a master saves an etcd snapshot in backups. It contains all Kubernetes Secrets, and backups
+# are not encrypted by default. To encrypt them, run age-keygen and put your public key here. The private
+# key is the password of the credential "age"; keep a copy outside the cluster.
+#encrypt: {recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}
 
 # The limits of waits; these are the defaults.
 #timeouts: {boot: 30m, install: 1h, drain: 15m}
