@@ -51,21 +51,24 @@ type Encrypt struct {
 func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	needsStore := f.Gateway != "" || f.Installer != nil || f.Retain != nil || f.Encrypt != nil
 	switch hasStore := f.Backups != "" || f.S3 != nil; {
-	case f.Backups != "" && f.S3 != nil, !hasStore && needsStore:
-		wrong.add("give either backups, a directory, or s3, a bucket")
+	case f.Backups != "" && f.S3 != nil:
+		wrong.add("s3 conflicts with backups: set either backups or s3")
+	case !hasStore && needsStore:
+		wrong.add("backups is missing: set either backups: DIRECTORY or s3: {bucket: NAME}")
 	case !hasStore && f.BackupStoreID != "":
 		wrong.add("backupStoreID is used only with backups or s3: remove it")
 	case f.S3 != nil && f.S3.Bucket == "":
-		wrong.add("s3.bucket is missing: want the bucket's name")
+		wrong.add("s3.bucket is missing: name the bucket, as in bucket: config-data")
 	case f.S3 != nil && f.S3.RoleARN != "" && f.Gateway == "":
-		wrong.add("gateway is missing: s3.roleARN needs its tokens")
+		wrong.add("s3.roleARN needs the API gateway's tokens: set gateway, or remove s3.roleARN")
 	case f.S3 != nil && f.S3.RoleARN == "" && f.S3.STS != "":
 		wrong.add("s3.sts is used only with s3.roleARN: remove it")
 	}
 
 	for role, paths := range f.Archive.Paths {
-		validateRoleName(wrong, "archive.paths", role)
-		validateLiteralPaths(wrong, "archive.paths", paths)
+		key := joinPath("archive.paths", string(role))
+		validateRoleName(wrong, key, role)
+		validateLiteralPaths(wrong, key, paths)
 	}
 	validateLiteralPaths(wrong, "archive.require", f.Archive.Require)
 	validateLiteralPaths(wrong, "archive.linksTo", f.Archive.LinksTo)
@@ -77,23 +80,37 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 		}
 	}
 	if e := f.Encrypt; e != nil {
-		if err := agecrypt.CheckRecipients(e.Recipients); err != nil {
-			wrong.add("encrypt.recipients: %v", err)
+		e.validate(wrong)
+	}
+}
+
+func (e *Encrypt) validate(wrong *fieldErrors) {
+	if len(e.Recipients) == 0 {
+		wrong.add("encrypt.recipients is missing: list public keys from age-keygen, such as [age1...]")
+		return
+	}
+	for i, key := range e.Recipients {
+		if agecrypt.CheckRecipients([]string{key}) != nil {
+			wrong.add("encrypt.recipients[%d] is not a public key: use one from age-keygen, such as age1...", i)
+			return
 		}
+	}
+	if err := agecrypt.CheckRecipients(e.Recipients); err != nil {
+		wrong.add("encrypt.recipients: %v", err)
 	}
 }
 
 func validateLiteralPaths(wrong *fieldErrors, key string, paths []string) {
-	for _, p := range paths {
+	for i, p := range paths {
 		if strings.ContainsAny(p, "*?[") {
-			wrong.add("%s has the glob pattern %q: want a file or directory", key, p)
+			wrong.add("%s[%d] is a glob pattern: name a file or directory, such as /etc/site", key, i)
 		}
 	}
 }
 
 func validateRoleName(wrong *fieldErrors, key string, role lifecycle.Role) {
 	if role != lifecycle.Master && role != lifecycle.Worker && role != lifecycle.Storage {
-		wrong.add("%s names the role %q: want master, worker or storage", key, role)
+		wrong.add("%s is not a role: use master, worker or storage", key)
 	}
 }
 

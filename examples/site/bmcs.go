@@ -64,18 +64,18 @@ type Unlisted struct {
 
 func (b BMCs) validate(wrong *fieldErrors) {
 	if b.Firmware != "" && b.Firmware != UEFI && b.Firmware != Legacy {
-		wrong.add("bmcs.firmware is %q: want %s or %s", b.Firmware, UEFI, Legacy)
+		wrong.add("bmcs.firmware must be %s or %s", UEFI, Legacy)
 	}
 	hasRedfish := false
-	for _, p := range b.Protocols {
+	for i, p := range b.Protocols {
 		if p != IPMI && p != Redfish {
-			wrong.add("bmcs.protocols names %q: want %s or %s", p, IPMI, Redfish)
+			wrong.add("bmcs.protocols[%d] must be %s or %s", i, IPMI, Redfish)
 		}
 		hasRedfish = hasRedfish || p == Redfish
 	}
 	hasRedfishSettings := b.CA != "" || len(b.Pins)+len(b.Systems) > 0 || b.Auth != ""
 	if hasRedfishSettings && !hasRedfish {
-		wrong.add("bmcs.ca, pins, systems and auth are for Redfish: add %s to bmcs.protocols", Redfish)
+		wrong.add("bmcs has settings for Redfish (ca, pins, systems or auth): add %s to bmcs.protocols", Redfish)
 	}
 }
 

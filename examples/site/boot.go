@@ -74,7 +74,7 @@ func (f *File) validateHSMNodeSettings(wrong *fieldErrors) {
 	}
 	for _, role := range slices.Sorted(maps.Keys(f.HSMNodes)) {
 		if parts := strings.Split(role, "/"); len(parts) > 2 || slices.Contains(parts, "") {
-			wrong.add("hsmNodes names %q: want a role such as Compute, or Application/UAN", role)
+			wrong.add("hsmNodes.%s is not an HSM role: use one such as Compute or Application/UAN", role)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	c := f.Compute
 	if !c.bootsWithoutBOS() && f.Gateway == "" && f.Slurm+c.Image+c.Health != "" {
 		wrong.add(
-			"compute.reboot is missing: want a script that reboots $NODE, or compute.power, or a gateway with BOS")
+			"compute.reboot is missing: give a script such as scontrol reboot $NODE, or set compute.power or gateway")
 	}
 	canSetImages := f.Gateway != "" && c.bootsWithoutBOS()
 	if len(c.Images) > 0 && !canSetImages {
@@ -60,7 +60,7 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	switch {
 	case c.BootDevice == "":
 	case !slices.Contains([]power.Device{power.PXE, power.Disk, power.DeviceNone}, c.BootDevice):
-		wrong.add("compute.bootDevice is %q: want pxe, disk or none", c.BootDevice)
+		wrong.add("compute.bootDevice must be pxe, disk or none")
 	case !c.Power:
 		wrong.add("compute.bootDevice needs the BMCs: set compute.power")
 	case c.BootDevice == power.Disk && len(c.Images) > 0:
@@ -69,10 +69,10 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	if c.HealthGrace != 0 && c.Image+c.Health == "" {
 		wrong.add("compute.healthGrace needs a check: set compute.health")
 	}
-	times := []lifecycle.Duration{c.DrainTimeout, c.BootTimeout, c.ReadyTimeout, c.HealthGrace, c.Settle}
-	if slices.ContainsFunc(times, func(d lifecycle.Duration) bool { return d < 0 }) {
-		wrong.add("compute has a negative time: want one such as 30m")
-	}
+	wrong.addNegative("compute", map[string]lifecycle.Duration{
+		"drainTimeout": c.DrainTimeout, "bootTimeout": c.BootTimeout, "readyTimeout": c.ReadyTimeout,
+		"healthGrace": c.HealthGrace, "settle": c.Settle,
+	})
 }
 
 // configureComputeUpgrades creates the clients for compute node upgrades, if the file configures

@@ -34,11 +34,11 @@ func TestComputeNodesWithoutCrayServices(t *testing.T) {
 
 	for text, field := range map[string]string{
 		"compute: {reboot: x, bootDevice: pxe}\n":             "compute.bootDevice needs",
-		"compute: {reboot: x, bootDevice: usb}\n":             "compute.bootDevice is",
+		"compute: {reboot: x, bootDevice: usb}\n":             "compute.bootDevice must",
 		"compute: {reboot: x}\nbmcs: {firmware: bios}\n":      "bmcs.firmware",
 		"compute: {power: true}\n":                            "compute.power",
 		"compute: {reboot: x, images: {a: {kernel: k}}}\n":    "compute.images",
-		"compute: {reboot: x}\nhealth: nhc\n":                 `unknown field "health"`,
+		"compute: {reboot: x}\nhealth: nhc\n":                 `"compute.health"?`,
 		"compute: {reboot: x}\nchecks: [{name: a, run: b}]\n": "use the keys of compute",
 		"slurm: head\ncompute: {reboot: x}\n":                 "ssh.key",
 	} {

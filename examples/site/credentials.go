@@ -55,7 +55,7 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(f.Secrets)) {
 		switch s := f.Secrets[name]; {
 		case s.Namespace == "" || s.Name == "":
-			wrong.add("secrets.%s needs the namespace and the name of a Secret", name)
+			wrong.add("secrets.%s needs a namespace and a name, such as {namespace: default, name: login}", name)
 		case s.Username != "" && s.UsernameKey != "":
 			wrong.add("secrets.%s: set username or usernameKey, not both", name)
 		}
@@ -64,16 +64,18 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	switch v := f.Vault; {
 	case v == nil:
 	case !isHTTPURL(v.URL):
-		wrong.add("vault.url is missing or malformed: want a URL such as http://cray-vault.vault:8200")
+		wrong.add("vault.url must be a URL, such as http://cray-vault.vault:8200")
 	case vaultTokenPattern.MatchString(v.Token): // errors about the file would quote it
-		wrong.add("vault.token seems to be a token: want the path of a file that has the token")
+		wrong.add("vault.token seems to be a token: give the path of a file that contains it, such as vault-token")
 	case v.Role != "" && v.Token != "":
 		wrong.add("vault needs either role, for a service account, or token, a file")
-	case v.JWT+v.Mount != "" && v.Role == "":
-		wrong.add("vault.jwt and vault.mount are used only with vault.role: remove them")
+	case v.JWT != "" && v.Role == "":
+		wrong.add("vault.jwt is used only with vault.role: remove it")
+	case v.Mount != "" && v.Role == "":
+		wrong.add("vault.mount is used only with vault.role: remove it")
 	}
 	if f.SCSD && f.Gateway == "" {
-		wrong.add("gateway is missing: scsd needs the base URL of the API gateway")
+		wrong.add("scsd needs the API gateway: set gateway to a URL such as https://api-gw.example")
 	}
 	if f.Credentials != "" {
 		return
@@ -88,7 +90,7 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 		{"s3", "s3", f.S3 != nil && f.S3.RoleARN == ""},
 		{"age", "encrypt", f.Encrypt != nil},
 		{"vault", "vault without role and token", f.Vault != nil && f.Vault.Role+f.Vault.Token == ""},
-		{f.SSH.Credential, "ssh.credential", f.SSH.Credential != ""},
+		{f.SSH.Credential, "ssh.credential", f.SSH.Credential != "" && !isPEM(f.SSH.Credential)},
 		{etcdv3.ClientCredential, "etcd", hasSecureEtcd},
 		{etcdv3.CACredential, "etcd", hasSecureEtcd},
 	} {

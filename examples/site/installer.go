@@ -53,7 +53,7 @@ func ParseImage(name string) (ncn.ImageRef, error) {
 		sep = strings.LastIndexByte(name, '/')
 	}
 	if sep < 1 || sep == len(name)-1 {
-		return ncn.ImageRef{}, fmt.Errorf("%q is not an image: want PATH:VERSION or PATH/VERSION", name)
+		return ncn.ImageRef{}, fmt.Errorf("%q is not an image: use PATH:VERSION or PATH/VERSION", name)
 	}
 	return ncn.ImageRef{Path: name[:sep], Version: name[sep+1:]}, nil
 }
@@ -86,14 +86,14 @@ func (f *File) validateInstaller(wrong *fieldErrors) {
 	}
 	switch {
 	case (in.Netboot == nil) == (in.Commands == nil):
-		wrong.add("installer needs either netboot or commands")
+		wrong.add("installer needs either netboot or commands: see docs/reinstall.md")
 	case in.Netboot != nil:
 		in.Netboot.validate(wrong)
 		in.Netboot.validateLogin(f.SSH, wrong)
 	case len(in.Commands.Arm) == 0 || len(in.Commands.Status) == 0 || len(in.Commands.Disarm) == 0:
 		wrong.add("installer.commands needs arm, status and disarm: give each as [PROGRAM, ARGUMENT, ...]")
 	case in.Commands.Timeout < 0:
-		wrong.add("installer.commands.timeout is %v: want a time such as 2m", in.Commands.Timeout)
+		wrong.add("installer.commands.timeout is negative: use a duration such as 2m")
 	}
 	f.validateJoin(wrong)
 }
@@ -111,8 +111,8 @@ func (f *File) validateJoin(wrong *fieldErrors) {
 				JoinByAction, ncn.Always)
 		}
 	default:
-		wrong.add("installer.join is %q: want %s, %s (the new system joins by itself) or %s (of the phase join)",
-			in.Join, JoinByKubeadm, JoinByItself, JoinByAction)
+		wrong.add("installer.join must be %s, %s (the new system joins by itself) or %s (of the phase join)",
+			JoinByKubeadm, JoinByItself, JoinByAction)
 	}
 }
 

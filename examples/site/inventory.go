@@ -22,24 +22,24 @@ func (f *File) validateInventorySettings(wrong *fieldErrors) {
 	case f.isComputeOnly(): // nodes has only BMCs, by the names in Slurm
 		return
 	case f.Inventory == "" && f.Gateway == "": // without BSS, nothing would notice an armed CSM node
-		wrong.add("gateway is missing: want its base URL, or inventory: %s for a cluster without Cray services",
+		wrong.add("gateway is missing: give its base URL, or set inventory: %s for a cluster without Cray services",
 			FromKubernetes)
 	case f.Inventory != "" && f.Gateway != "":
 		wrong.add("inventory is set, but the gateway lists the nodes: remove inventory")
 	case f.Inventory != "" && f.Inventory != FromKubernetes && f.Inventory != FromFile:
-		wrong.add("inventory is %q: want %s or %s", f.Inventory, FromKubernetes, FromFile)
+		wrong.add("inventory must be %s or %s", FromKubernetes, FromFile)
 	case f.Inventory == FromFile && len(f.Nodes) == 0:
-		wrong.add("nodes is missing: want all nodes, with their roles")
+		wrong.add("nodes is missing: list all nodes with their roles, as in nodes: {n1: {role: worker}}")
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
 		switch n := f.Nodes[name]; {
 		case lifecycle.CheckName(name) != nil:
-			wrong.add("nodes names %q: want a DNS name in lower case", name)
+			wrong.add("nodes.%s is not a valid node name: use a lowercase DNS name, such as worker1", name)
 		case n.Role != "" && f.Gateway != "":
 			wrong.add("nodes.%s.role is set, but the gateway lists the roles: remove role", name)
 		case n.Role == "" && f.Inventory != FromFile:
 		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker:
-			wrong.add("nodes.%s.role is %q: want master or worker", name, n.Role)
+			wrong.add("nodes.%s.role must be master or worker", name)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func (f *File) validateDatastore(wrong *fieldErrors) {
 	switch {
 	case f.Datastore == "":
 	case f.Datastore != DatastoreOnControlPlane && f.Datastore != DatastoreExternal:
-		wrong.add("datastore is %q: want %s or %s", f.Datastore, DatastoreOnControlPlane, DatastoreExternal)
+		wrong.add("datastore must be %s or %s", DatastoreOnControlPlane, DatastoreExternal)
 	case f.Gateway != "" || !f.HasKubernetes():
 		wrong.add("datastore is only for Kubernetes without a gateway: remove datastore")
 	}

@@ -32,10 +32,10 @@ func (f *File) journalEtcdConfig(secrets lifecycle.Credentials) etcdjournal.Conf
 func (f *File) validateJournalSettings(wrong *fieldErrors) {
 	switch {
 	case f.JournalEtcd == nil && f.Journal == "":
-		wrong.add("journal is missing: want a directory")
+		wrong.add("journal is missing: give a directory for the records of jobs, as in journal: journal")
 	case f.JournalEtcd == nil:
 	case f.Journal != "":
-		wrong.add("set journal or journalEtcd, not both")
+		wrong.add("journalEtcd conflicts with journal: set either journal or journalEtcd")
 	default:
 		if err := f.journalEtcdConfig(nil).Check(); err != nil {
 			wrong.add("journalEtcd: %v", err)

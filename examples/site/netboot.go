@@ -40,20 +40,21 @@ type Netboot struct {
 
 func (n *Netboot) validate(wrong *fieldErrors) {
 	if u, err := url.Parse(n.URL); err != nil || u.Hostname() == "" || n.URL != "http://"+u.Host {
-		wrong.add("installer.netboot.url is missing or malformed: want http://HOST:PORT, as nodes reach this machine")
+		wrong.add("installer.netboot.url must be the URL at which nodes reach this machine, " +
+			"such as http://192.0.2.1:8080")
 	}
 	if _, _, err := net.SplitHostPort(n.Listen); err != nil && n.Listen != "" {
-		wrong.add("installer.netboot.listen is %q: want an address such as :8080", n.Listen)
+		wrong.add("installer.netboot.listen must be an address with a port, such as :8080")
 	}
 	if n.Root == "" {
-		wrong.add("installer.netboot.root is missing: want a directory from ncnctl bootsrv init --installer")
+		wrong.add("installer.netboot.root is missing: give the directory created by ncnctl bootsrv init --installer")
 	}
 	if _, err := ParseImage(n.Image); err != nil {
-		wrong.add("installer.netboot.image: %v", err)
+		wrong.add("installer.netboot.image must be PATH/VERSION, such as debian/12")
 	}
 	for i, line := range n.AuthorizedKeys {
 		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line)); err != nil || strings.ContainsAny(line, "\r\n") {
-			wrong.add("installer.netboot.authorizedKeys[%d] is not a public key: want one line of authorized_keys", i)
+			wrong.add("installer.netboot.authorizedKeys[%d] is not a public key: use one such as ssh-ed25519 AAAA...", i)
 		}
 	}
 }
@@ -64,13 +65,15 @@ func (n *Netboot) validateLogin(login SSH, wrong *fieldErrors) {
 	const orOwn = "or set up the login in your templates and set installer.netboot.ownLogin"
 	switch {
 	case n.OwnLogin:
-	case login.User != "" && login.User != "root", login.Sudo:
-		wrong.add("a new system has only the user root, and may not have sudo: remove ssh.user and ssh.sudo, %s", orOwn)
+	case login.User != "" && login.User != "root":
+		wrong.add("ssh.user is not root, the only user of a reinstalled node: remove ssh.user and ssh.sudo, %s", orOwn)
+	case login.Sudo:
+		wrong.add("ssh.sudo is set, but a reinstalled node may not have sudo: remove ssh.sudo, %s", orOwn)
 	case login.User == "" && login.Config+login.Credential != "":
-		wrong.add("ssh.config or ssh.credential may name a user missing on a new system: set ssh.user to root, %s",
-			orOwn)
+		wrong.add("ssh.user is missing, so ssh.config or ssh.credential may select a user that a reinstalled "+
+			"node lacks: set ssh.user to root, %s", orOwn)
 	case login.Port != 0 && login.Port != 22:
-		wrong.add("a new system has SSH on port 22: remove ssh.port, %s", orOwn)
+		wrong.add("ssh.port is not 22, the port of a reinstalled node: remove ssh.port, %s", orOwn)
 	case len(n.AuthorizedKeys) == 0 && login.Key == "":
 		wrong.add("installer.netboot.authorizedKeys is missing: without ssh.key, list the public key of the login")
 	}

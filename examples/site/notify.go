@@ -37,9 +37,10 @@ func (n *Notify) validate(wrong *fieldErrors) {
 	if n == nil {
 		return
 	}
-	if n.Run == "" || n.Timeout < 0 {
-		wrong.add("notify needs run, and no negative timeout: want a script")
+	if n.Run == "" {
+		wrong.add("notify.run is missing: give a script, as in run: logger $MESSAGE")
 	}
+	wrong.addNegative("notify", map[string]lifecycle.Duration{"timeout": n.Timeout})
 }
 
 // notify runs the site's command and reports whether it succeeded. A failure does not affect any

@@ -1,8 +1,12 @@
 package site
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -126,31 +130,92 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 const maxTimeout = 8760 * time.Hour
 
 func (f *File) validateProcedure(wrong *fieldErrors) {
-	t := f.Timeouts.toNCNTimeouts()
-	times := []time.Duration{
-		t.Boot, t.Install, t.Drain, t.Capacity, t.Services, t.MinReady, t.Configuration, t.Validation, t.Outage,
+	t := f.Timeouts
+	timeouts := map[string]lifecycle.Duration{
+		"boot": t.Boot, "install": t.Install, "drain": t.Drain, "capacity": t.Capacity, "services": t.Services,
+		"minReady": t.MinReady, "configuration": t.Configuration, "validation": t.Validation, "outage": t.Outage,
 	}
-	if slices.Min(times) < 0 {
-		wrong.add("timeouts has a negative time: want one such as 30m")
-	}
-	if slices.Max(times) > maxTimeout {
-		wrong.add("timeouts has a time above a year: want at most 8760h")
-	}
-
-	hasManagementSettings := len(f.Actions)+len(f.Checks)+len(f.Conditions) > 0 || f.Timeouts != Timeouts{}
-	if f.isComputeOnly() && hasManagementSettings {
-		wrong.add("timeouts, actions, checks and conditions are only for management nodes: use the keys of compute")
-	}
-	for _, a := range f.Actions {
-		hasScriptKeys := a.Run != "" || a.Check != "" || a.Host != "" || a.Timeout != 0
-		if len(a.Program) > 0 && hasScriptKeys {
-			wrong.add("the action %q has a program: leave run, check, host and timeout out", a.Name)
+	wrong.addNegative("timeouts", timeouts)
+	for _, key := range slices.Sorted(maps.Keys(timeouts)) {
+		if time.Duration(timeouts[key]) > maxTimeout {
+			wrong.add("timeouts.%s is longer than a year: use at most 8760h", key)
 		}
 	}
-	own := &ncn.Site{
-		Actions: f.ncnActions(), Checks: f.ncnChecks(), Conditions: f.ncnConditions(), DisposablePaths: f.Disposable,
+
+	isSet := map[string]bool{
+		"timeouts": t != Timeouts{}, "actions": len(f.Actions) > 0, "checks": len(f.Checks) > 0,
+		"conditions": len(f.Conditions) > 0,
 	}
-	if err := own.Check(); err != nil {
-		wrong.add("%s", lifecycle.CauseText(err))
+	for _, key := range slices.Sorted(maps.Keys(isSet)) {
+		if isSet[key] && f.isComputeOnly() {
+			wrong.add("%s is only for management nodes: use the keys of compute", key)
+		}
+	}
+
+	before := len(*wrong)
+	for i, a := range f.Actions {
+		a.validate(wrong, fmt.Sprintf("actions[%d]", i))
+	}
+	for i, c := range f.Checks {
+		c.validate(wrong, fmt.Sprintf("checks[%d]", i))
+	}
+	if len(*wrong) == before { // otherwise, ncn would report the same mistake again
+		f.validateEntries(wrong)
+	}
+}
+
+// validate covers the mistakes that package ncn would describe by the names of its Go fields.
+func (a Action) validate(wrong *fieldErrors, path string) {
+	hasScriptKeys := a.Run != "" || a.Check != "" || a.Host != "" || a.Timeout != 0
+	if len(a.Program) > 0 && hasScriptKeys {
+		wrong.add("%s.program replaces the script: leave run, check, host and timeout out", path)
+	}
+	validateApplies(wrong, path, a.Applies)
+	validateWaiver(wrong, path, a.Waiver)
+}
+
+// validate is like [Action.validate].
+func (c Check) validate(wrong *fieldErrors, path string) {
+	if strings.TrimSpace(c.Run) == "" {
+		wrong.add("%s.run is missing: give a script, as in run: mountpoint /data", path)
+	}
+	validateApplies(wrong, path, cmp.Or(c.Applies, ncn.Always))
+	validateWaiver(wrong, path, c.Waiver)
+}
+
+func validateApplies(wrong *fieldErrors, path string, applies ncn.Applies) {
+	if applies != ncn.Always && applies != ncn.OnRequest {
+		wrong.add("%s.applies must be %s or %s", path, ncn.Always, ncn.OnRequest)
+	}
+}
+
+func validateWaiver(wrong *fieldErrors, path string, rule ncn.WaiverRule) {
+	if rule != "" && rule != ncn.Waivable && rule != ncn.Mandatory {
+		wrong.add("%s.waiver must be %s or %s", path, ncn.Waivable, ncn.Mandatory)
+	}
+}
+
+// validateEntries reports the first list item that [ncn.Site.Check] rejects. It adds the items one
+// at a time, because the error does not say which one is wrong.
+func (f *File) validateEntries(wrong *fieldErrors) {
+	var own ncn.Site
+	checks, actions, conditions := f.ncnChecks(), f.ncnActions(), f.ncnConditions()
+	for _, list := range []struct {
+		key      string
+		length   int
+		useFirst func(n int)
+	}{
+		{"checks", len(checks), func(n int) { own.Checks = checks[:n] }},
+		{"actions", len(actions), func(n int) { own.Actions = actions[:n] }},
+		{"conditions", len(conditions), func(n int) { own.Conditions = conditions[:n] }},
+		{"disposable", len(f.Disposable), func(n int) { own.DisposablePaths = f.Disposable[:n] }},
+	} {
+		for i := range list.length {
+			list.useFirst(i + 1)
+			if err := own.Check(); err != nil {
+				wrong.add("%s[%d]: %s", list.key, i, lifecycle.CauseText(err))
+				return
+			}
+		}
 	}
 }

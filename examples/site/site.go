@@ -7,21 +7,15 @@
 package site
 
 import (
-	"bytes"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
-
-	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup/s3store"
@@ -150,6 +144,8 @@ type Site struct {
 
 // Load reads a site file and returns the site with its transports. It opens no connections.
 // The environment variable LIFECYCLE_NODE sets [ncn.Site.LocalNode].
+//
+// The error is Invalid. For mistakes in the file, it gives the line and the key of each.
 func Load(path string) (*Site, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -167,10 +163,11 @@ func Load(path string) (*Site, error) {
 
 func parseSite(text []byte, dir string) (*Site, error) {
 	var f File
-	if err := f.decodeYAML(text); err != nil {
+	lines, err := f.decodeYAML(text)
+	if err != nil {
 		return nil, err
 	}
-	if err := f.validate(); err != nil {
+	if err := lines.locate(f.validate()); err != nil {
 		return nil, err
 	}
 
@@ -190,7 +187,12 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	if err := f.Installer.resolvePrograms(dir); err != nil {
 		return nil, err
 	}
-	return f.buildSite()
+
+	s, err := f.buildSite()
+	if err != nil {
+		return nil, lines.locate(fieldErrors{err.Error()})
+	}
+	return s, nil
 }
 
 // LocalPathFields returns the fields that name local files and directories, keyed by the file name
@@ -212,61 +214,23 @@ func (f *File) LocalPathFields() map[string]*string {
 	return paths
 }
 
-// decodeYAML reads the file field by field, so that every error names its field.
-func (f *File) decodeYAML(text []byte) error {
-	var fields map[string]any
-	if err := yaml.UnmarshalStrict(text, &fields); err != nil {
-		return err
-	}
-	var wrong fieldErrors
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		one, err := json.Marshal(map[string]any{name: fields[name]})
-		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		dec := json.NewDecoder(bytes.NewReader(one))
-		dec.DisallowUnknownFields()
-		err = dec.Decode(f)
-		var value *json.UnmarshalTypeError
-		if errors.As(err, &value) && value.Field != "" {
-			wrong.add("%s is a %s: want a %s", value.Field, value.Value, value.Type)
-		} else if err != nil {
-			wrong.add("%s: %s", name, strings.TrimPrefix(err.Error(), "json: "))
-		}
-	}
-	return wrong.asError()
-}
-
-// fieldErrors lists what is wrong with the fields.
-type fieldErrors []string
-
-func (f *fieldErrors) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
-
-func (f fieldErrors) asError() error {
-	if len(f) == 0 {
-		return nil
-	}
-	return errors.New(strings.Join(f, "; "))
-}
-
-func (f *File) validate() error {
+func (f *File) validate() fieldErrors {
 	var wrong fieldErrors
 	if f.Cluster == "" {
-		wrong.add("cluster is missing: want the cluster's name")
+		wrong.add("cluster is missing: name the cluster, as in cluster: lab")
 	}
 	f.validateJournalSettings(&wrong)
 	if !f.HasKubernetes() && !f.isComputeOnly() {
-		wrong.add("kubeconfig is missing: want a file, or inCluster: true")
+		wrong.add("kubeconfig is missing: give a file such as ~/.kube/config, or set inCluster: true")
 	}
 	if f.InCluster && f.Kubeconfig+f.KubeContext != "" {
 		wrong.add("inCluster uses the pod's service account: remove kubeconfig and kubeContext")
 	}
 	if f.Gateway != "" && !isHTTPURL(f.Gateway) {
-		withoutLogin := f.Gateway[strings.LastIndexByte(f.Gateway, '@')+1:]
-		wrong.add("gateway is %q: want a URL such as https://api-gw.example", withoutLogin)
+		wrong.add("gateway must be a URL, such as https://api-gw.example")
 	}
 	if f.Gateway == "" && f.BMCs.Locks != nil {
-		wrong.add("gateway is missing: bmcs.locks needs the base URL of the API gateway")
+		wrong.add("bmcs.locks needs the API gateway: set gateway to a URL such as https://api-gw.example")
 	}
 
 	f.validateCredentialSources(&wrong)
@@ -281,22 +245,24 @@ func (f *File) validate() error {
 	f.validateDatastore(&wrong)
 	f.Notify.validate(&wrong)
 
-	if l := f.Limits; l.MaxUnavailable < 0 || l.MaxPerZone < 0 || l.Wait < 0 {
-		wrong.add("limits has a negative value: want a positive one, or none for the default")
+	if f.Limits.MaxUnavailable < 0 {
+		wrong.add("limits.maxUnavailable is negative: use a number of nodes, such as 2")
+	}
+	if f.Limits.MaxPerZone < 0 {
+		wrong.add("limits.maxPerZone is negative: use a number of nodes, such as 2")
 	}
 	if f.isComputeOnly() && f.Limits != (DisruptionLimits{}) {
 		wrong.add("limits is for management nodes: remove it")
 	}
-	if f.Keep < 0 {
-		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
-	}
-	return wrong.asError()
+	wrong.addNegative("", map[string]lifecycle.Duration{"keep": f.Keep, "limits.wait": f.Limits.Wait})
+	return wrong
 }
 
 // HasKubernetes reports whether the file names a Kubernetes cluster.
 func (f *File) HasKubernetes() bool { return f.Kubeconfig != "" || f.InCluster }
 
-// buildSite creates the clients that the file configures. The others stay nil.
+// buildSite creates the clients that the file configures. The others stay nil. An error
+// begins with the path of its key, as in [fieldErrors].
 func (f File) buildSite() (*Site, error) {
 	s := &Site{File: f}
 	bmcRoots, err := s.setUpHTTPAndCAs()

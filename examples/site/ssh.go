@@ -33,14 +33,21 @@ func (f *File) validateSSHSettings(wrong *fieldErrors) {
 	if err := keys.Check(); err != nil {
 		wrong.add("ssh.hostKeys: %v", err)
 	}
+	if isPEM(f.SSH.Key) {
+		wrong.add("ssh.key contains a key: give the path of its file, such as ~/.ssh/id_ed25519")
+	}
+	if isPEM(f.SSH.Credential) {
+		wrong.add("ssh.credential contains a key: give the name of a credential, such as ssh")
+	}
 	if f.isComputeOnly() && f.Slurm == "" {
 		return
 	}
 	if f.SSH.Key+f.SSH.Credential+f.SSH.Config == "" && !f.SSH.Agent {
-		wrong.add("ssh.key is missing: want a private key file, or ssh.agent, ssh.credential or ssh.config")
+		wrong.add("ssh.key is missing: give a file such as ~/.ssh/id_ed25519, " +
+			"or set ssh.agent, ssh.credential or ssh.config")
 	}
 	if f.SSH.KnownHosts == "" {
-		wrong.add("ssh.knownHosts is missing: want a known_hosts file")
+		wrong.add("ssh.knownHosts is missing: give a file such as ~/.ssh/known_hosts")
 	}
 	if f.SSH.Agent && f.SSH.Key+f.SSH.Credential+f.SSH.Config+os.Getenv("SSH_AUTH_SOCK") == "" {
 		wrong.add("ssh.agent is set, but SSH_AUTH_SOCK is not: start ssh-agent, or set ssh.key")

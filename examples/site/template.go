@@ -26,7 +26,7 @@ var clusterName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 func Template(kind, cluster string) ([]byte, error) {
 	text, err := templates.ReadFile("templates/" + kind + ".yaml")
 	if err != nil {
-		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: want csm, kubernetes, netboot or slurm", kind)
+		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: use csm, kubernetes, netboot or slurm", kind)
 	}
 	if !clusterName.MatchString(cluster) {
 		return nil, lifecycle.Invalid.Errorf("%q is not a valid cluster name: use letters, digits, '.', '_' and '-'",

@@ -3,9 +3,11 @@ package site
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
+	"strings"
 )
 
 // setUpHTTPAndCAs creates the site's HTTP client and returns the authorities for Redfish: those of
@@ -34,13 +36,20 @@ func (s *Site) setUpHTTPAndCAs() (bmcRoots *x509.CertPool, err error) {
 	return bmcRoots, nil
 }
 
+// isPEM reports whether a key or certificate was pasted in place of a name. Errors about the name
+// would quote it.
+func isPEM(name string) bool { return strings.Contains(name, "-----BEGIN ") }
+
 func addCertificates(pool *x509.CertPool, path string) error {
+	if isPEM(path) {
+		return errors.New("give the path of a PEM file, such as ca.pem, instead of its content")
+	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return err
+		return fmt.Errorf("cannot read the PEM file: %w", err)
 	}
 	if !pool.AppendCertsFromPEM(text) {
-		return fmt.Errorf("%s has no certificate: want a PEM file", path)
+		return fmt.Errorf("%s has no certificate: use a PEM file with a BEGIN CERTIFICATE block", path)
 	}
 	return nil
 }

@@ -61,14 +61,14 @@ func (c Config) Check() error {
 	switch {
 	case len(c.Endpoints) == 0 ||
 		slices.ContainsFunc(c.Endpoints, isNotHTTP) && slices.ContainsFunc(c.Endpoints, isNotHTTPS):
-		return lifecycle.Invalid.Errorf(
-			"the endpoints are %q: want URLs with one scheme, such as https://etcd-1.example:2379", c.Endpoints)
+		return lifecycle.Invalid.Errorf( // a URL may contain a password, so none is quoted
+			"the endpoints must be URLs with the same scheme, such as https://etcd-1.example:2379")
 	case c.Prefix != "" && !strings.HasSuffix(c.Prefix, "/"):
-		return lifecycle.Invalid.Errorf("the prefix is %q: want one that ends in /", c.Prefix)
+		return lifecycle.Invalid.Errorf("the prefix %q must end in /", c.Prefix)
 	case c.Lease < 0 || c.Lease%time.Second != 0:
-		return lifecycle.Invalid.Errorf("the lease is %v: want whole seconds, such as 15s", c.Lease)
+		return lifecycle.Invalid.Errorf("the lease is %v: use whole seconds, such as 15s", c.Lease)
 	case c.Timeout < 0:
-		return lifecycle.Invalid.Errorf("the timeout is %v: want a time such as 15s", c.Timeout)
+		return lifecycle.Invalid.Errorf("the timeout is %v: use a duration such as 15s", c.Timeout)
 	}
 	return nil
 }
