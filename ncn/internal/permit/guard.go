@@ -50,7 +50,7 @@ type Guard struct {
 }
 
 var (
-	errLaterPermit       = errors.New("a later permit")
+	errLaterPermit       = errors.New("a later reinstallation attempt")
 	errLaterInstallation = errors.New("a later installation")
 )
 
@@ -97,7 +97,8 @@ func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 			return err
 		}
 		return lifecycle.Precondition.Errorf(
-			"the backup store has lost or damaged the node's newest permit; check the store, then continue the job")
+			"the backup store has lost or damaged the node's latest reinstallation record; " +
+				"check the store, then continue the job")
 	}
 	return overtakenBy(fmt.Errorf("%w (run %s)", errLaterPermit, p.Run))
 }
