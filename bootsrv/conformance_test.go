@@ -193,6 +193,8 @@ func downloadCases() []endpointCase {
 		"/tar/arm64/done":                armtar,
 		"/tgz/aarch64/done":              armtar,
 		"/tar.gz/aarm64/done":            armtar,
+		"/tar.gz/X86_64/done":            x86tar, // as the document once spells it
+		"/DEB/ARM64/kit":                 armdeb,
 		"/kit?pkg=deb":                   x86deb,
 		"/kit?arch=arm64":                armrpm,
 		"/kit?pkg=deb&arch=aarch64":      armdeb,

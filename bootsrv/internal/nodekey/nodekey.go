@@ -131,10 +131,10 @@ func IsValidSerial(s string) bool {
 	return true
 }
 
-// NormalizeArch returns an architecture's name in rpm, for the names of rpm and Debian. "" stays
-// "".
+// NormalizeArch returns an architecture's name in rpm, for the names of rpm and Debian in any
+// case. "" stays "".
 func NormalizeArch(s string) (string, bool) {
-	switch s {
+	switch s = strings.ToLower(s); s {
 	case "", "x86_64", "aarch64":
 		return s, true
 	case "amd64":

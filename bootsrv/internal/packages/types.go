@@ -22,7 +22,7 @@ const DefaultArch = "x86_64"
 // ParseType returns the package type that the client asked for, or else the one of the file name's
 // ending. Default: rpm.
 func ParseType(asked, name string) (string, error) {
-	switch asked {
+	switch asked = strings.ToLower(asked); asked {
 	case RPM, Deb:
 		return asked, nil
 	case Tar, "tgz", "tar.gz":
