@@ -29,6 +29,29 @@ func TestEveryLifecycleRouteHasAllPrefixes(t *testing.T) {
 	}
 }
 
+func TestWrongMethodOnAKnownPath(t *testing.T) {
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 1})
+	for _, c := range []struct {
+		method, path string
+		code         int
+		allow        string
+	}{
+		{"POST", "/etcd/ncn-m002/prepare", 405, "PUT"},
+		{"GET", "/api/v1/ncn/ncn-w001/wipe", 405, "POST"},
+		{"PATCH", "/jobs/1", 405, "GET, HEAD, PUT, DELETE"},
+		{"PUT", "/apis/crus/session", 405, "GET, HEAD, POST"},
+		{"DELETE", "/v1/maintenance/", 405, "GET, HEAD, POST"},
+		{"POST", "/healthz", 405, "GET, HEAD"},
+		{"POST", "/", 405, "GET, HEAD"},
+		{"POST", "/etcd/ncn-m002/unknown", 404, ""},
+	} {
+		response := e.sendRequest(api.Admin, c.method, "/lifecycle"+c.path, "")
+		require.Equal(t, c.code, response.Code, c.path)
+		require.Equal(t, c.allow, response.Header().Get("Allow"), c.path)
+		requireProblem(t, reply{body: response.Body.String()})
+	}
+}
+
 func TestPrefixesShareJobsLimitsAndRecords(t *testing.T) {
 	e := newEmbeddedServer(t, fakes.Layout{Workers: 3})
 	var log strings.Builder

@@ -111,10 +111,30 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("GET /{$}", newEmbeddedFileHandler("index.html", "text/html"))
 	mux.HandleFunc("GET /page.css", newEmbeddedFileHandler("page.css", "text/css"))
 	mux.HandleFunc("GET /page.js", newEmbeddedFileHandler("page.js", "text/javascript"))
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		writeJSON(w, http.StatusNotFound, ResponseError{Message: "there is no such route: see /openapi.json"})
-	})
+	mux.HandleFunc("/", newFallbackHandler(mux))
 	return setHeadersAndTrimSlash(mux)
+}
+
+// newFallbackHandler returns the handler for the pattern "/". It responds with 405 if mux serves
+// the path with another method, and with 404 otherwise. [http.ServeMux] would do the same without
+// that pattern, but not in JSON.
+func newFallbackHandler(mux *http.ServeMux) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var methods []string
+		for _, method := range []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"} {
+			if _, pattern := mux.Handler(&http.Request{Method: method, URL: r.URL}); pattern != "/" {
+				methods = append(methods, method)
+			}
+		}
+		if len(methods) == 0 {
+			writeJSON(w, http.StatusNotFound, ResponseError{Message: "there is no such route: see /openapi.json"})
+			return
+		}
+
+		allowed := strings.Join(methods, ", ")
+		w.Header().Set("Allow", allowed)
+		writeJSON(w, http.StatusMethodNotAllowed, ResponseError{Message: "method not allowed: use " + allowed})
+	}
 }
 
 func newJSONDocumentHandler(describe func() object) http.Handler {
