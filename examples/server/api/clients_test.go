@@ -231,6 +231,10 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		require.NoError(t, err)
 	}
 	return e, scenes{
+		"wipe is refused": func() {
+			submit(ncn.Spec{Op: ncn.OpWipe, Hosts: []string{"ncn-w002"}, Role: ncn.Worker})
+			runToEnd()
+		},
 		"master boots": func() {
 			hosts, err := lifecycle.ExpandHosts("ncn-s[001-003]", "ncn-m[001-003]", "ncn-w[001-005]")
 			require.NoError(t, err)

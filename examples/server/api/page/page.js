@@ -1,7 +1,8 @@
-// The read-only page. All of its state is in the URL fragment: #job=ID&host=NAME&state=failed&page=2.
+// The read-only page. All of its state is in the URL fragment: #job=ID&host=NAME&steps=all&state=failed&page=2.
 // Text from nodes is untrusted, so it only ever becomes text nodes or attribute values.
 
 const ROWS_PER_PAGE = 25;
+const NEWEST_JOBS = 50;
 const MAX_SUMMARY = 80; // characters
 const JOB_INTERVAL = 2000; // milliseconds
 const LIST_INTERVAL = 5000;
@@ -13,11 +14,19 @@ const TOKEN_KEY = `token ${location.pathname}`;
 const COLORS = {
   done: 'good', unchanged: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn', running: 'busy',
   interrupted: 'warn', canceling: 'warn', paused: 'warn', held: 'warn', 'handed-over': 'warn', drained: 'warn',
-  waiting: 'idle',
+  waiting: 'idle', 'not started': 'idle',
 };
 const colorOf = (state) => COLORS[state] ?? 'bad';
 const hasFailed = (host) => colorOf(host.state) === 'bad';
 const byId = (id) => document.getElementById(id);
+
+// labelState returns the state of a host or step for display, as in ncnctl. Nothing runs in an interrupted
+// job, and nothing waits in a job that has ended.
+function labelState(job, state) {
+  if (state === 'running' && job.activity === 'interrupted') return 'interrupted';
+  if (state === 'waiting' && job.state !== 'open') return 'not started';
+  return state;
+}
 
 // Requests
 
@@ -32,13 +41,13 @@ async function get(path) {
   throw Object.assign(new Error(body.message ?? `The server returned ${reply.status}.`), { status: reply.status });
 }
 
-const endedRuns = new Map(); // keyed by run and end time, because a run can be reopened
+const endedRuns = new Map(); // keyed by run, attempt and end time, because a run can be reopened
 
 const NO_RUN = { steps: [] };
 
 // getRun returns no steps for a host without a run. An unreadable run affects only its own row.
 async function getRun(host) {
-  const key = `${host.run} ${host.ended}`;
+  const key = `${host.run} ${host.attempts} ${host.ended}`;
   if (!host.run || endedRuns.has(key)) return endedRuns.get(key) ?? NO_RUN;
   try {
     const run = await get(`runs/${encodeURIComponent(host.run)}`);
@@ -47,6 +56,7 @@ async function getRun(host) {
   } catch (error) {
     if (error.status === 500) host.message = error.message;
     else if (error.status !== 404) throw error;
+    else if (host.state !== 'running') endedRuns.set(key, NO_RUN); // an attempt that is refused at planning has no run
     return NO_RUN;
   }
 }
@@ -107,7 +117,9 @@ function formatDuration(milliseconds) {
   return minutes ? `${minutes} min ${seconds % 60} s` : `${seconds} s`;
 }
 
-const formatTime = (time) => new Date(time).toLocaleString([], { dateStyle: 'medium', timeStyle: 'medium' });
+// Times are in UTC, as in ncnctl.
+const formatClock = (time) => `${new Date(time).toISOString().slice(11, 19)} UTC`;
+const formatTime = (time) => `${new Date(time).toISOString().slice(0, 10)} ${formatClock(time)}`;
 const formatNumber = (number) => number.toLocaleString('en');
 const sum = (numbers) => numbers.reduce((a, b) => a + b, 0);
 
@@ -119,7 +131,13 @@ function durationOf(item, now) {
   return item.started && formatDuration(end - start);
 }
 
-// sortCounts returns pairs of a state and its number of hosts.
+function countStates(states) {
+  const counts = {};
+  for (const state of states) counts[state] = (counts[state] ?? 0) + 1;
+  return counts;
+}
+
+// sortCounts returns pairs of a state and its count.
 function sortCounts(counts) {
   const rank = (state) => Object.keys(COLORS).indexOf(state in COLORS ? state : 'canceled');
   return Object.entries(counts).sort(([a], [b]) => rank(a) - rank(b));
@@ -134,16 +152,28 @@ function progressBar(counts) {
   }));
 }
 
+function stateFilter({ job, state }, counts) {
+  const link = (name, label) =>
+    el('a', linkTo({ job, state: name }), name === state && { 'aria-current': 'true' }, label);
+  const choices = sortCounts(state ? { [state]: 0, ...counts } : counts); // the chosen state stays visible
+  return [link(undefined, 'all'), choices.map(([name, count]) => link(name, `${formatNumber(count)} ${name}`))];
+}
+
 // The list of jobs
 
-async function viewJobs() {
-  const [open, newest] = await Promise.all([get('jobs?open=true&limit=1000'), get('jobs')]);
+async function viewJobs(place) {
+  const [open, newest] = await Promise.all([get('jobs?open=true&limit=1000'), get(`jobs?limit=${NEWEST_JOBS}`)]);
   const jobs = [...open.jobs, ...newest.jobs.filter((job) => !open.jobs.some((other) => other.id === job.id))];
+  const selected = jobs.filter((job) => !place.state || job.activity === place.state);
   return [
     el('h1', 'Jobs', newest.cluster && ` on ${newest.cluster}`),
     notice('bad', 'Unreadable jobs', open.damage ?? newest.damage),
-    jobs.length === 0 ? el('p.faint', 'There are no jobs.') : el('table.jobs',
-      headings('Job', 'Operation', 'State', 'Nodes', 'Progress', 'Started', 'User'), el('tbody', jobs.map(jobRow))),
+    newest.jobs.length === NEWEST_JOBS && el('p.faint', `Only open jobs and the newest ${NEWEST_JOBS} are listed.`),
+    jobs.length === 0 ? el('p.faint', 'There are no jobs.') : [
+      el('nav', stateFilter(place, countStates(jobs.map((job) => job.activity)))),
+      el('table.jobs', headings('Job', 'Operation', 'State', 'Nodes', 'Progress', 'Started', 'User'),
+        el('tbody', selected.map(jobRow))),
+    ],
   ];
 }
 
@@ -151,13 +181,14 @@ const hasNoOwner = (job) => job.state === 'open' && !job.owner;
 
 function jobRow(job) {
   const others = job.nodes - 1;
-  const counts = sortCounts(job.counts).map(([state, count]) => `${formatNumber(count)} ${state}`);
+  const counts = Object.fromEntries(Object.entries(job.counts).map(([state, n]) => [labelState(job, state), n]));
+  const legend = sortCounts(counts).map(([state, count]) => `${formatNumber(count)} ${state}`);
   return el('tr',
-    el('td', el('a', linkTo({ job: job.id }), job.id)),
+    el('td.line', el('a', linkTo({ job: job.id }), job.id)),
     el('td', job.operation),
     el('td', badge(job.activity), hasNoOwner(job) && el('div.detail', 'no owner')),
     el('td', job.firstHost, others > 0 && ` and ${formatNumber(others)} more`),
-    el('td', progressBar(job.counts), el('span.detail', counts.join(', '))),
+    el('td.line', progressBar(counts), el('span.detail', legend.join(', '))),
     el('td.detail', formatTime(job.began)),
     el('td.detail', job.actor));
 }
@@ -167,12 +198,13 @@ function jobRow(job) {
 async function viewJob(place) {
   const progress = await get(`jobs/${encodeURIComponent(place.job)}`);
   const { job } = progress;
-  const counts = {};
-  for (const host of job.hosts) counts[host.state] = (counts[host.state] ?? 0) + 1;
+  for (const host of job.hosts) host.state = labelState(job, host.state);
+  const counts = countStates(job.hosts.map((host) => host.state));
   const selected = job.hosts.filter((host) => !place.state || host.state === place.state);
   const page = choosePage(selected, place);
   const hosts = selected.slice((page - 1) * ROWS_PER_PAGE, page * ROWS_PER_PAGE);
   const runs = await Promise.all(hosts.map(getRun));
+  for (const step of runs.flatMap((run) => run.steps)) step.label = labelState(job, step.label);
   const now = Date.parse(job.state === 'open' ? progress.now : job.updated);
   const isLarge = job.hosts.length > ROWS_PER_PAGE;
   return [
@@ -186,7 +218,8 @@ async function viewJob(place) {
 // choosePage returns the page of the first running or failed node, unless the user chose a page or a node.
 function choosePage(hosts, place) {
   if (place.page > 0) return Math.max(1, Math.min(Math.floor(place.page), Math.ceil(hosts.length / ROWS_PER_PAGE)));
-  const tests = [(host) => host.name === place.host, (host) => host.state === 'running', hasFailed];
+  const isInProgress = (host) => ['running', 'interrupted'].includes(host.state);
+  const tests = [(host) => host.name === place.host, isInProgress, hasFailed];
   const index = tests.map((test) => hosts.findIndex(test)).find((i) => i >= 0) ?? 0;
   return Math.floor(index / ROWS_PER_PAGE) + 1;
 }
@@ -206,7 +239,7 @@ function jobSummary({ cluster, job, operation, timeLeft }, counts, now) {
       failed > 0 && figure(formatNumber(failed), 'failed'),
       counts.deferred > 0 && figure(formatNumber(counts.deferred), 'deferred'),
       figure(formatDuration(now - Date.parse(job.began)), 'elapsed'),
-      job.state === 'open' && estimate),
+      job.state === 'open' && job.activity !== 'interrupted' && estimate),
     progressBar(counts));
 }
 
@@ -257,11 +290,8 @@ function hostMap(job) {
 
 function hostNavigation({ job, state }, counts, page, total) {
   const pages = Math.max(1, Math.ceil(total / ROWS_PER_PAGE));
-  const filter = (name, label) =>
-    el('a', linkTo({ job, state: name }), name === state && { 'aria-current': 'true' }, label);
   return el('nav',
-    filter(undefined, 'all'),
-    sortCounts(counts).map(([name, count]) => filter(name, `${formatNumber(count)} ${name}`)),
+    stateFilter({ job, state }, counts),
     el('span.pages',
       page > 1 && el('a', linkTo({ job, state, page: page - 1 }), 'previous'),
       el('span.faint', `page ${page} of ${pages}`),
@@ -273,18 +303,18 @@ function hostTable(place, hosts, runs, now) {
   const times = [...hosts, ...steps.flat()].filter((item) => item.started).flatMap((item) => periodOf(item, now));
   const axis = { start: Math.min(...times), end: Math.max(...times), now };
   const scale = times.length > 0 && el('div.axis',
-    el('span', new Date(axis.start).toLocaleTimeString()), el('span', new Date(axis.end).toLocaleTimeString()));
+    el('span', formatClock(axis.start)), el('span', formatClock(axis.end)));
   return el('table.hosts', headings('Node', 'State', 'Time', scale, 'Step'), hosts.map((host, i) => {
     const isOpen = host.name === place.host;
-    const toggle = linkTo({ ...place, host: !isOpen && host.name });
+    const toggle = linkTo({ ...place, host: !isOpen && host.name, steps: undefined });
     return el('tbody', { 'data-host': host.name },
       el('tr',
         el('td.short', el('a', toggle, { 'aria-expanded': isOpen }, host.name)),
         el('td.short', badge(host.state)),
         el('td.short.detail', durationOf(host, now)),
         el('td.wide', timeline(host, steps[i], axis)),
-        el('td.detail', describeHost(host, runs[i]))),
-      isOpen && el('tr', el('td', { colspan: 5 }, stepTable(host, steps[i], now))));
+        el('td.line.detail', describeHost(host, runs[i]))),
+      isOpen && el('tr', el('td.line', { colspan: 5 }, stepTable(place, host, runs[i], now))));
   }));
 }
 
@@ -320,15 +350,33 @@ function describeHost(host, { steps, step: reached }) {
   ];
 }
 
-function stepTable(host, steps, now) {
+// stepTable folds the uneventful steps around the one that an unfinished run has reached. A step that
+// has a warning or output, or that must not be repeated, is never folded.
+function stepTable(place, host, { steps, step: reached }, now) {
   if (steps.length === 0) return el('pre.faint', host.message ?? 'No step has started.');
-  return el('table.steps', steps.map((step, i) => el('tr', { 'data-step': step.id },
-    el('td.short.detail', `${i + 1}`),
+  const rows = steps.map((step, i) => stepRow(step, i + 1, now));
+  if (place.steps === 'all' || host.state === 'done') return el('table.steps', rows);
+
+  const isUneventful = (step) => colorOf(step.label) === 'good' && !step.output && step.effect !== 'one-shot';
+  const finished = rows.filter((_, i) => i + 1 < reached && isUneventful(steps[i]));
+  const pending = rows.filter((_, i) => i + 1 > reached && !steps[i].label);
+  const fold = ({ length }, adjective) => el('tr.folded', el('td.line', { colspan: 5 },
+    el('a', linkTo({ ...place, steps: 'all' }), `Show ${length} ${adjective} step${length > 1 ? 's' : ''}`)));
+  return el('table.steps', rows.map((row) => {
+    if (finished.includes(row)) return row === finished[0] && fold(finished, 'finished');
+    if (pending.includes(row)) return row === pending[0] && fold(pending, 'remaining');
+    return row;
+  }));
+}
+
+function stepRow(step, number, now) {
+  return el('tr', { 'data-step': step.id },
+    el('td.short.detail', `${number}`),
     el('td.short', step.id),
     el('td.short', step.label && badge(step.label)),
     el('td.short.detail', durationOf(step, now)),
-    el('td', el('span.detail', step.summary), describeWait(step), step.output && el('pre', step.output),
-      step.outcome === 'failed' && step.help && el('p', el('b', 'Hint: '), step.help)))));
+    el('td.line', el('span.detail', step.summary), describeWait(step), step.output && el('pre', step.output),
+      step.outcome === 'failed' && step.help && el('p', el('b', 'Hint: '), step.help)));
 }
 
 // The lock table
@@ -345,10 +393,11 @@ function lockRow({ node, state, heartbeat, job, op, actor, since, actions, check
   return el('tr',
     el('td.short', node),
     el('td.short', badge(state), heartbeat && el('div.detail', `heartbeat ${formatTime(heartbeat)}`)),
-    el('td.short', el('a', linkTo({ job, host: node }), job), el('div.detail', op)),
+    el('td.line.short', el('a', linkTo({ job, host: node }), job), el('div.detail', op)),
     el('td.detail', actor),
     el('td.short.detail', formatTime(since)),
-    el('td.detail', actions && el('div', `actions: ${actions.join(', ')}`), checks && `checks: ${checks.join(', ')}`));
+    el('td.line.detail',
+      actions && el('div', `actions: ${actions.join(', ')}`), checks && `checks: ${checks.join(', ')}`));
 }
 
 // The fault tolerance
@@ -401,8 +450,8 @@ function navigate() {
   following.abort();
   following = new AbortController();
   document.title = place.job ? `${place.job} - lifecycle` : 'lifecycle';
-  const [view, interval] = place.job ? [() => viewJob(place), JOB_INTERVAL] : [viewJobs, LIST_INTERVAL];
-  follow(byId('view'), view, interval, following.signal, showProblem);
+  const [view, interval] = place.job ? [viewJob, JOB_INTERVAL] : [viewJobs, LIST_INTERVAL];
+  follow(byId('view'), () => view(place), interval, following.signal, showProblem);
   byId('locks').hidden = Boolean(place.job);
   if (!place.job) follow(byId('locks'), viewLocks, LIST_INTERVAL, following.signal);
   follow(byId('tolerance'), viewTolerance, LIST_INTERVAL, following.signal);

@@ -6,7 +6,9 @@ import { chromium } from 'playwright-core';
 export async function withPage(origin, test) {
   const browser = await chromium.launch({ executablePath: process.env.CHROMIUM });
   try {
-    const page = await browser.newPage({ viewport: { width: 1200, height: 560 }, locale: 'en-GB', timezoneId: 'UTC' });
+    const page = await browser.newPage({
+      viewport: { width: 1200, height: 560 }, locale: 'en-GB', timezoneId: 'Asia/Tokyo', // the page must show UTC
+    });
     page.setDefaultTimeout(180_000);
     const faults = [];
     page.on('pageerror', (error) => faults.push(error.stack));

@@ -9,6 +9,15 @@ await withPage(ORIGIN, async (page) => {
   const see = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
   const row = (host) => `[data-host="${host}"]`;
   const shoot = (name) => SCREENSHOTS && page.screenshot({ path: `${SCREENSHOTS}/${name}.png`, fullPage: true });
+  const checkLayout = async (name) => {
+    const original = page.viewportSize();
+    for (const width of [1280, 390]) {
+      await page.setViewportSize({ ...original, width });
+      await shoot(`${name}-${width}`);
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width, `${name} scrolls sideways`);
+    }
+    await page.setViewportSize(original);
+  };
   const open = async (operation) => {
     await page.click('.brand');
     await page.locator('.jobs tr', { hasText: operation }).getByRole('link').click();
@@ -20,6 +29,7 @@ await withPage(ORIGIN, async (page) => {
   };
 
   // The page shows nothing without the scope read.
+  await play('wipe is refused');
   await play('master boots');
   await page.goto(`${ORIGIN}${BASE_PATH}/`);
   await logIn('profile');
@@ -35,7 +45,24 @@ await withPage(ORIGIN, async (page) => {
   await see('.figures', /4 of 11 done.*about .* left/);
   await see('#tolerance', /etcd cannot tolerate the loss of a master.*Ceph can tolerate the loss of 1/);
   assert.ok(await page.locator(`${row('ncn-m002')} .timeline rect`).count() > 20, 'a bar for each step');
+  await see('#view p', /2026-03-03 08:..:.. UTC/);
+  await see('.axis', /^08:..:.. UTC/);
+  await see(`${row('ncn-w005')} .badge`, 'waiting');
   await shoot('running');
+
+  // Nothing is shown as running in a job whose process has died.
+  await page.route(/\/jobs\b/, async (route) => {
+    const text = await (await route.fetch()).text();
+    await route.fulfill({ body: text.replace('"activity":"running"', '"activity":"interrupted"') });
+  });
+  await page.click('.brand');
+  await see('.jobs .detail', '1 interrupted');
+  await open('upgrade');
+  await page.click(`${row('ncn-m003')} a`);
+  await see('[data-step="boot-script"]', 'interrupted');
+  assert.equal(await page.locator('#view .badge', { hasText: 'running' }).count(), 0);
+  await page.unrouteAll({ behavior: 'wait' });
+  await see('h1 .badge', 'running');
   await page.evaluate(() => getSelection().selectAllChildren(document.querySelector('h1 small')));
 
   // The upgrade fails.
@@ -43,6 +70,7 @@ await withPage(ORIGIN, async (page) => {
   await see('h1 .badge', 'failed');
   const id = await page.innerText('h1 small');
   assert.equal(await page.evaluate(() => getSelection().toString()), id, 'an update keeps the selection');
+  await page.evaluate(() => getSelection().empty());
   assert.deepEqual(await page.locator('.next code').allTextContents(),
     ['ncnctl show ncn-w003', `ncnctl continue ${id}   # once the cause is corrected`,
       `POST /lifecycle/jobs/${id}/continue   # the same over HTTP`]);
@@ -51,7 +79,15 @@ await withPage(ORIGIN, async (page) => {
   await see('#tolerance', 'etcd can tolerate the loss of 1 master');
   await page.click('.notice.bad a');
   await see(`${row('ncn-w003')} [data-step="wipe"]`, /failed.*Hint/);
-  await shoot('failed');
+  await see(`${row('ncn-w005')} .badge`, 'not started');
+  await checkLayout('failed');
+
+  // The finished steps before the failed one are folded.
+  const listSteps = () => page.locator('[data-step]').evaluateAll((rows) => rows.map((tr) => tr.dataset.step));
+  assert.ok((await listSteps()).indexOf('wipe') < 4, `${await listSteps()}`);
+  await page.click('.folded a');
+  await see('[data-step="drain"]', 'done');
+  assert.ok((await listSteps()).indexOf('wipe') > 15, `${await listSteps()}`);
 
   // HTML in the wait and in the output of a plug-in.
   await play('plug-in waits');
@@ -87,7 +123,24 @@ await withPage(ORIGIN, async (page) => {
   await see('.steps', 'done');
   await page.click('.brand');
   await see('.jobs', '998 done');
-  await shoot('jobs');
+
+  // A node that was refused at planning has no run, and the page does not keep asking for one.
+  let misses = 0;
+  page.on('response', (response) => { misses += response.status() === 404; });
+  await open('wipe');
+  await see('.hosts .badge', 'refused');
+  for (let i = 0; i < 2; i++) await page.waitForResponse(/\/jobs\/[^/]+$/);
+  assert.equal(misses, 1);
+
+  // The list can be filtered by state.
+  await page.click('.brand');
+  await see('.jobs tr', /upgrade.*failed.*not started.*2026-03-03 08:..:.. UTC/);
+  await checkLayout('jobs');
+  await page.locator('nav a', { hasText: 'failed' }).click();
+  await see('nav [aria-current]', 'failed');
+  assert.deepEqual(new Set(await page.locator('.jobs .badge').allInnerTexts()), new Set(['failed']));
+  await page.click('nav >> text=all');
+  await see('.jobs', '998 done');
 
   // Old content is marked while the server is unreachable.
   await page.context().setOffline(true);
