@@ -22,8 +22,9 @@ type backupsCmd struct {
 
 // Help shows examples.
 func (*backupsCmd) Help() string {
-	return "The FILES column marks a backup that is missing some of the node's files (partial), and a record without " +
-		"files (none). Retention counts neither.\n\n" +
+	return "A restore uses the backup that is marked as the default. A partial backup is missing some of the node's " +
+		"files, and an empty one is only a record. Retention counts neither. " +
+		"-o wide shows the full names, which --from takes.\n\n" +
 		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }
 
@@ -40,14 +41,18 @@ type backupEntry struct {
 	Reason  string    `json:"reason,omitempty"`
 }
 
-func (e backupEntry) describeFiles() string {
-	switch {
-	case e.Empty:
-		return "none"
-	case e.Partial:
-		return "partial"
+// formatStatus returns a text such as "good, default", or "" if there is nothing to say.
+func (e backupEntry) formatStatus() string {
+	words := []string{e.Verdict}
+	if e.Empty {
+		words = append(words, "empty")
+	} else if e.Partial {
+		words = append(words, "partial")
 	}
-	return ""
+	if e.Default {
+		words = append(words, "default")
+	}
+	return joinNonEmpty(", ", words...)
 }
 
 // Run lists the backups, newest first. With --verify, an unusable backup is an error.
@@ -66,13 +71,8 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	rows := [][]string{{"TIME", "SIZE", "BACKUP", "FILES", "VERDICT", "REASON", "DEFAULT"}}
 	var damage error
 	for _, e := range entries {
-		isDefault := map[bool]string{true: "yes"}[e.Default]
-		rows = append(rows, []string{
-			formatTime(e.Time), formatBytes(e.Bytes), e.Prefix, e.describeFiles(), e.Verdict, e.Reason, isDefault,
-		})
 		if e.Reason != "" && damage == nil {
 			damage = lifecycle.Internal.Errorf("backup %s cannot be used: %s", e.Prefix, e.Reason)
 		}
@@ -85,11 +85,34 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		damage = lifecycle.NotFound.Errorf("there is no backup with files of %s to verify", c.Host)
 	}
 
-	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.stdout.printTable(rows) })
+	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.printBackups(entries) })
 	if err != nil {
 		return err
 	}
 	return errorWithAdvice(damage, a.formatNcnctlCommand("step", "backup", c.Host))
+}
+
+func (a *app) printBackups(entries []backupEntry) {
+	if len(entries) == 0 {
+		return
+	}
+	rows := [][]string{{"AGE", "TIME", "SIZE", "RUN", "BACKUP", "STATUS"}}
+	for _, e := range entries {
+		rows = append(rows, []string{
+			formatAge(e.Time), formatTime(e.Time), formatBytes(e.Bytes), e.Run, e.Prefix, e.formatStatus(),
+		})
+	}
+	a.printListing(rows, "TIME", "BACKUP")
+
+	for _, e := range entries {
+		if e.Reason != "" {
+			a.stdout.printBlankLine()
+			a.stdout.printField(e.Prefix, e.Reason)
+		}
+	}
+	if !a.isWide() {
+		a.stderr.printf("Use -o wide to see the full names of the backups.")
+	}
 }
 
 func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEntry, error) {

@@ -62,9 +62,11 @@ func (c *bootInitCmd) Run(a *app) error {
 	}
 	root, nodes := filepath.Join(c.Dir, "root"), filepath.Join(c.Dir, "nodes")
 	serve := shellJoin([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
-	fmt.Fprintln(a.stdout, "Serve it: ", serve)
-	fmt.Fprintln(a.stdout, "Try it:    curl http://127.0.0.1:8080/kickstart/node.ks")
-	fmt.Fprintf(a.stdout, "Then write your nodes into %s/nodes.yaml, and serve them with --listen :80\n", nodes)
+	a.stdout.printParagraph("Wrote an example to %s. To serve it, run:", c.Dir)
+	a.stdout.printCommand(serve)
+	a.stdout.printParagraph("To try it, run:")
+	a.stdout.printCommand("curl http://127.0.0.1:8080/kickstart/node.ks")
+	a.stdout.printParagraph("Then add your nodes to %s/nodes.yaml, and serve them with --listen :80.", nodes)
 	return nil
 }
 
@@ -76,9 +78,10 @@ func (c *bootInitCmd) writeInstallTemplates(a *app) error {
 	if err := os.CopyFS(c.Dir, files); err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stdout, "Add the files listed at the top of %s/kickstarts/*.ipxe.tmpl.\n", c.Dir)
-	fmt.Fprintln(a.stdout, "Name the directory in the site file as installer.netboot.root: see docs/reinstall.md.")
-	fmt.Fprintln(a.stdout, "Check it: ", a.formatNcnctlCommand("doctor"))
+	a.stdout.printParagraph("Add the files listed at the top of %s/kickstarts/*.ipxe.tmpl.", c.Dir)
+	a.stdout.printParagraph("Set installer.netboot.root in the site file to this directory (see docs/reinstall.md).")
+	a.stdout.printParagraph("To check the result, run:")
+	a.stdout.printCommand(a.formatNcnctlCommand("doctor"))
 	return nil
 }
 
@@ -294,12 +297,16 @@ func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error
 		if f.Severe {
 			severe++
 		}
-		fmt.Fprintln(a.stdout, sanitizeLine(f.String()))
+		a.stdout.printf("%s", f)
 	}
 	if severe > 0 {
 		return lifecycle.Invalid.Errorf("%d of %d findings keep nodes from booting", severe, len(findings))
 	}
-	fmt.Fprintf(a.stdout, "Findings: %d. None keeps a node from booting.\n", len(findings))
+	if len(findings) == 0 {
+		a.stdout.printf("No problems found.")
+	} else {
+		a.stdout.printf("None of these warnings keeps a node from booting.")
+	}
 	return nil
 }
 
@@ -322,19 +329,20 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	}
 
 	n := e.Node
-	fmt.Fprintf(a.stdout, "Node %s, UID %s, addresses %v, architecture %s\n",
-		sanitizeLine(n.Name), cmp.Or(sanitizeLine(n.UID), "-"), n.Addrs,
-		cmp.Or(n.Arch, "unknown"))
+	a.stdout.printf("Node %s, UID %s, addresses %v, architecture %s",
+		n.Name, cmp.Or(n.UID, "-"), n.Addrs, cmp.Or(n.Arch, "unknown"))
 	for _, name := range slices.Sorted(maps.Keys(n.Attributes)) {
-		fmt.Fprintf(a.stdout, "  %s = %s\n", sanitizeLine(name),
-			sanitizeLine(n.Attributes[name]))
+		a.stdout.printf("  %s = %s", name, n.Attributes[name])
 	}
-	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM", "NOTE"}}
+	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM"}}
 	for _, s := range e.Served {
 		size := strconv.FormatInt(s.Bytes, 10)
-		rows = append(rows, []string{s.Path, strconv.Itoa(s.Status), size, cmp.Or(s.Source, "-"), s.Note})
+		rows = append(rows, []string{s.Path, strconv.Itoa(s.Status), size, s.Source})
 	}
-	a.stdout.printColumns(rows)
+	a.printListing(rows, "BYTES")
+	for _, s := range e.Served {
+		a.stdout.printField(s.Path, s.Note)
+	}
 
 	cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n})
 	if err != nil {

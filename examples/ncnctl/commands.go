@@ -16,7 +16,7 @@ import (
 // globalFlags has the flags that every command takes.
 type globalFlags struct {
 	Site    string        `help:"${siteHelp}" placeholder:"FILE"`
-	Output  string        `help:"Output format: table, json or yaml." short:"o" enum:"table,json,yaml" default:"table"`
+	Output  string        `help:"Format: table, wide, json or yaml." short:"o" enum:"table,wide,json,yaml" default:"table"`
 	Actor   string        `help:"Your name in the journal. Default: your login." placeholder:"NAME"`
 	Quiet   bool          `help:"Print only failures and long waits." short:"q" xor:"verbosity"`
 	Verbose bool          `help:"Show every step, instead of a summary." short:"v" xor:"verbosity"`

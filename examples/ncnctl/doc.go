@@ -57,7 +57,7 @@
 // /etc/ncnctl/site.yaml.
 //
 // Data goes
-// to standard output as a table, as JSON (-o json) or as YAML (-o yaml). Progress, prompts and
+// to standard output as a table (-o wide adds columns), as JSON (-o json) or as YAML (-o yaml). Progress, prompts and
 // errors go to standard error. An error gives one cause, the state of its node, and one "next:"
 // command. Each "or:" line is an alternative to that command.
 // The environment variable NO_COLOR turns colors off.

@@ -70,6 +70,12 @@ type doctorCheck struct {
 	err    error // returned by run
 }
 
+// hasFailed reports whether a check has found a fault that the site file may fix. It is false for
+// gates.
+func (c doctorCheck) hasFailed() bool {
+	return c.Field != "" && !slices.Contains([]string{"good", "down", "absent", "warning"}, c.Status)
+}
+
 // Help says what the exit code means.
 func (*doctorCmd) Help() string {
 	return "The exit code is 1 if a check fails, or a node is unhealthy or could not return. The checks are those " +
@@ -121,25 +127,22 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	})
 
 	failures := 0
-	rows := [][]string{{"CHECK", "NODE", "STATUS", "SITE FILE", "REASON"}}
 	for _, c := range checks {
-		field := ""
-		if !slices.Contains([]string{"good", "down", "absent", "warning"}, c.Status) {
-			field = c.Field
+		if c.hasFailed() {
 			failures++
 		}
-		rows = append(rows, []string{c.Name, c.Node, c.Status, field, c.Reason})
 	}
 	err := a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
-		a.stdout.printTable(rows)
-		a.printGateResults(gates, len(nodes))
+		a.printCheckTable(checks)
+		a.printGateTable(gates)
+		a.printCheckReasons(slices.Concat(gates, checks)) // failed checks come last, so that they stay on the screen
 	})
 	if err != nil {
 		return err
 	}
 
 	if failures > 0 {
-		err = fmt.Errorf("%d of %d checks failed; the table names the site file keys to check", failures, len(checks))
+		err = fmt.Errorf("%d of %d checks failed", failures, len(checks))
 		help := advice.NextWithRemark(a.formatOriginalCommand(), afterFixingCause)
 		if slices.ContainsFunc(checks, func(c doctorCheck) bool { return errors.Is(c.err, ncn.ErrNewBackupStore) }) {
 			help.Next = slices.Insert(help.Next, 0, a.suggestInitStore())
@@ -349,13 +352,48 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 	return gates
 }
 
-// printGateResults prints a row for each node, and the reasons below the table.
-func (a *app) printGateResults(gates []doctorCheck, nodes int) {
+// printCheckTable prints one row for all nodes that have the same result, or with -o wide, one row
+// for each node.
+func (a *app) printCheckTable(checks []doctorCheck) {
+	checks = slices.Concat(groupInOrder(checks, func(c doctorCheck) string { return c.Name })...)
+	groups := groupChecksByResult(checks)
+	if a.isWide() {
+		groups = slices.Collect(slices.Chunk(checks, 1))
+	}
+
+	rows := [][]string{{"CHECK", "NODES", "STATUS", "ERROR"}}
+	for _, same := range groups {
+		c := same[0]
+		nodes, kind := c.Node, ""
+		if len(same) > 1 {
+			nodes = fmt.Sprintf("%d nodes", len(same))
+		}
+		if c.hasFailed() {
+			kind = c.Status
+		}
+		rows = append(rows, []string{c.Name, nodes, c.labelStatus(), kind})
+	}
+	a.printListing(rows)
+}
+
+func groupChecksByResult(checks []doctorCheck) [][]doctorCheck {
+	return groupInOrder(checks, func(c doctorCheck) [2]string { return [2]string{c.Name, c.Status} })
+}
+
+func (c doctorCheck) labelStatus() string {
+	if c.hasFailed() {
+		return "FAILED"
+	}
+	return c.Status
+}
+
+// printGateTable prints a row for each node, and a column for each gate.
+func (a *app) printGateTable(gates []doctorCheck) {
 	if len(gates) == 0 {
 		return
 	}
 	rows := [][]string{{"NODE"}}
-	for nodeGates := range slices.Chunk(gates, len(gates)/nodes) {
+	for _, nodeGates := range groupInOrder(gates, func(g doctorCheck) string { return g.Node }) {
 		head, row := []string{"NODE"}, []string{nodeGates[0].Node}
 		for _, g := range nodeGates {
 			head, row = append(head, strings.ToUpper(g.Name)), append(row, g.Status)
@@ -364,8 +402,45 @@ func (a *app) printGateResults(gates []doctorCheck, nodes int) {
 		rows = append(rows, row)
 	}
 	a.stdout.printBlankLine()
-	a.stdout.printTable(rows)
-	for _, g := range gates {
-		a.stdout.printField(g.Node+", "+g.Name, g.Reason)
+	a.printListing(rows)
+}
+
+// printCheckReasons prints each distinct reason once, below the checks and nodes that it explains.
+func (a *app) printCheckReasons(checks []doctorCheck) {
+	for _, sameReason := range groupInOrder(checks, func(c doctorCheck) string { return c.Reason }) {
+		if sameReason[0].Reason == "" {
+			continue
+		}
+		a.stdout.printBlankLine()
+		var keys []string
+		for _, same := range groupChecksByResult(sameReason) {
+			c := same[0]
+			var nodes []string
+			for _, c := range same {
+				nodes = append(nodes, c.Node)
+			}
+			a.stdout.printf("%s", joinNonEmpty(" for ", c.Name+": "+c.labelStatus(), strings.Join(nodes, ", ")))
+			if c.hasFailed() && !slices.Contains(keys, c.Field) {
+				keys = append(keys, c.Field)
+			}
+		}
+		printReasonWithCommands(a.stdout, sameReason[0].Reason)
+		a.stdout.printField("  Site file keys to check", strings.Join(keys, "; "))
+	}
+}
+
+// printReasonWithCommands prints an indented reason. On a terminal, each command in backquotes gets
+// its own line, because wrapping would break it.
+func printReasonWithCommands(w *console, reason string) {
+	parts := strings.Split(reason, "`")
+	if w.width() == 0 || len(parts)%2 == 0 {
+		parts = []string{reason}
+	}
+	for i, part := range parts {
+		if isCommand := i%2 == 1; isCommand {
+			w.printCommand("  " + part)
+		} else if text := strings.TrimLeft(part, " ,;"); text != "" {
+			w.printParagraph("  %s", strings.TrimSpace(text))
+		}
 	}
 }

@@ -183,9 +183,9 @@ func TestShowAndNodesNameTheStateOfANodeThatIsOff(t *testing.T) {
 	asOperator(t, fakes.CSM12, func(o operator) {
 		forceOff("ncn-s002", time.Hour)(o)
 		out, _ := o.expect(exitOK, "nodes")
-		require.Regexp(o.t, `\nncn-s001 .* reachable +ok .*\nncn-s002 .* off +unknown `, out)
+		require.Regexp(o.t, `\nncn-s001 .* reachable\nncn-s002 .* off\b`, out)
 		out, _ = o.expect(exitOK, "show ncn-s002")
-		require.Contains(o.t, out, "\nState: off, system unknown\n")
+		require.Contains(o.t, out, "\nStatus: off")
 		require.Contains(o.t, out, "\nnext: ncnctl power on ncn-s002 ")
 		o.follow(out)
 	})

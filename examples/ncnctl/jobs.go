@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -36,24 +37,46 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 			a.stderr.printf("no jobs")
 			return
 		}
-		rows := [][]string{{"JOB", "KIND", "STATE", "NODES", "PROGRESS", "STARTED", "ACTOR", "OWNER", "LABELS"}}
-		for _, j := range list {
-			var labels []string
-			for _, key := range slices.Sorted(maps.Keys(j.Labels)) {
-				labels = append(labels, key+"="+j.Labels[key])
-			}
-			rows = append(rows, []string{
-				j.ID, j.Operation, j.Activity, joinFirstNames(jobHostNames(j)),
-				formatHostStateCounts(j), formatTime(j.Began), j.Actor,
-				j.Owner, strings.Join(labels, " "),
-			})
-		}
-		a.stdout.printTable(rows)
+		a.printJobTable(list)
 	})
 	if err != nil {
 		return err
 	}
 	return listErr
+}
+
+func (a *app) printJobTable(list []job.Status) {
+	rows := [][]string{{"JOB", "KIND", "STATE", "AGE", "STARTED", "ACTOR", "OWNER", "LABELS", "PROGRESS", "NODES"}}
+	for _, j := range list {
+		var labels []string
+		for _, key := range slices.Sorted(maps.Keys(j.Labels)) {
+			labels = append(labels, key+"="+j.Labels[key])
+		}
+		nodes := summarizeJobNodes(j)
+		if a.isWide() {
+			nodes = strings.Join(jobHostNames(j), ",")
+		}
+		rows = append(rows, []string{
+			j.ID, j.Operation, j.Activity, formatAge(j.Began), formatTime(j.Began), j.Actor, j.Owner,
+			strings.Join(labels, ","), formatHostStateCounts(j), nodes,
+		})
+	}
+	a.printListing(rows, "STARTED", "ACTOR", "OWNER", "LABELS", "PROGRESS")
+}
+
+// summarizeJobNodes returns a text such as "worker1 +2 (1 done, 2 waiting)". It omits the counts if
+// they would only repeat the state of the job.
+func summarizeJobNodes(j job.Status) string {
+	var text string
+	if names := jobNodeNames(j); len(names) == 1 {
+		text = names[0]
+	} else if len(names) > 1 {
+		text = fmt.Sprintf("%s +%d", names[0], len(names)-1)
+	}
+	if slices.ContainsFunc(j.Hosts, func(h job.HostStatus) bool { return labelHostState(j, h.State) != j.Activity }) {
+		return joinNonEmpty(" ", text, "("+formatHostStateCounts(j)+")")
+	}
+	return text
 }
 
 func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {

@@ -64,16 +64,17 @@ func (a *app) printLocks(locks []ncn.MaintenanceLock) {
 	if len(locks) == 0 {
 		return
 	}
-	rows := [][]string{{"LOCKED", "STATE", "JOB", "OPERATION", "USER", "SINCE", "HEARTBEAT", "PENDING"}}
+	rows := [][]string{{"LOCKED", "STATE", "JOB", "AGE", "OPERATION", "USER", "SINCE", "HEARTBEAT", "PENDING"}}
 	for _, e := range locks {
 		heartbeat := ""
 		if !e.Heartbeat.IsZero() {
 			heartbeat = formatTime(e.Heartbeat)
 		}
 		rows = append(rows, []string{
-			e.Node, string(e.State), e.Job, string(e.Op), e.Actor, formatTime(e.Since), heartbeat, describePending(e),
+			e.Node, string(e.State), e.Job, formatAge(e.Since), string(e.Op), e.Actor, formatTime(e.Since), heartbeat,
+			describePending(e),
 		})
 	}
 	a.stdout.printBlankLine()
-	a.stdout.printTable(rows)
+	a.printListing(rows, "OPERATION", "USER", "SINCE", "HEARTBEAT")
 }

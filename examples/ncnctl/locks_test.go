@@ -77,8 +77,8 @@ func TestLockOfARemovedNodeIsListedAndUnlocked(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		id := o.failToFlash("ncn-w001")
 		o.site.Inventory = inventoryWithout{o.site.Inventory, "ncn-w001"}
-		_, listed, _ := o.run("nodes")
-		require.Regexp(o.t, `\nncn-w001 +failed +`+id+` +maintain +ada +\S+.* actions: flash`, listed)
+		_, listed, _ := o.run("nodes", "-o", "wide")
+		require.Regexp(o.t, `\nncn-w001 +failed +`+id+` +\S+ +maintain +ada +\S+.* actions: flash`, listed)
 		o.requireCode(exitOK, "unlock ncn-w001 --force scrapped")
 		require.Empty(o.t, o.locks())
 	})
@@ -136,7 +136,7 @@ func TestDoctorChecksThePermissionsForLocks(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.KubeCreateObject, fakes.KubeUpdateObject, fakes.KubeCreateNode} {
 		asOperator(t, fakes.CSM16, func(o operator) {
 			o.Fail(fakes.Match{Op: op}, lifecycle.Denied)
-			require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "locks - denied")
+			require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "locks - FAILED denied")
 		})
 	}
 }
@@ -149,6 +149,6 @@ func TestDoctorCreatesNothingAndFindsADamagedRecord(t *testing.T) {
 		}
 		require.NoError(o.t, o.site.Kube.CreateObject(o.t.Context(), record, []byte(`{"apiVersion": "v1",
 			"kind": "ConfigMap", "metadata": {"name": "lifecycle-maintenance-locks"}, "data": {"locks.json": "{"}}`)))
-		require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "locks - precondition")
+		require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "locks - FAILED precondition")
 	})
 }

@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 type nodesCmd struct {
@@ -22,7 +25,7 @@ type nodeView struct {
 	Job string `json:"job,omitempty"`
 }
 
-// Run lists the nodes. If a data source is unreachable, its column stays empty and a note names it.
+// Run lists the nodes. If a data source is unreachable, a note below the table names it.
 func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	hosts, err := lifecycle.ExpandHosts(c.Hosts...)
 	if err != nil {
@@ -48,16 +51,10 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	}
 
 	views := []nodeView{}
-	rows := [][]string{{"NODE", "ROLE", "XNAME", "POWER", "IMAGE", "KUBERNETES", "REACH", "SYSTEM", "JOB", "NOTE"}}
 	for _, n := range states {
-		if c.Role != "" && string(n.Role) != c.Role {
-			continue
+		if c.Role == "" || string(n.Role) == c.Role {
+			views = append(views, nodeView{n, jobOf[n.Node]})
 		}
-		views = append(views, nodeView{n, jobOf[n.Node]})
-		rows = append(rows, []string{
-			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, summarizeKubernetes(n),
-			string(n.Reachability), nameSystem(n), jobOf[n.Node], describeNodeProblems(n),
-		})
 	}
 
 	locks, err := c.listLocks(ctx, s.NCN, states)
@@ -65,7 +62,8 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 		a.stderr.printf("the locks could not be read: %s", formatCause(err, ""))
 	}
 	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views, "locks": locks}, func() {
-		a.stdout.printTable(rows)
+		a.printNodeTable(views)
+		a.printNodeNotes(views)
 		a.printLocks(locks)
 	})
 }
@@ -92,27 +90,141 @@ func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.Node
 	return selected, nil
 }
 
-// describeNodeProblems returns what is unusual about a node. "show NODE" has the details.
-func describeNodeProblems(n ncn.NodeState) string {
-	var notes []string
-	if n.NextImage != "" && n.NextImage != n.RunningImage {
-		notes = append(notes, "boots "+n.NextImage+" next")
+func (a *app) printNodeTable(nodes []nodeView) {
+	var images []string
+	for _, n := range nodes {
+		images = append(images, n.RunningImage)
 	}
-	for _, p := range n.Problems {
-		notes = append(notes, p.Description)
+	if !a.isWide() {
+		images = shortenImages(images)
 	}
-	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
-		notes = append(notes, "no response: "+source)
+
+	rows := [][]string{{"NODE", "ROLE", "XNAME", "POWER", "IMAGE", "KUBERNETES", "REACH", "SYSTEM", "JOB", "STATUS"}}
+	for i, n := range nodes {
+		rows = append(rows, []string{
+			n.Node, string(n.Role), n.XName, string(n.Power), images[i], summarizeKubernetes(n.NodeState),
+			string(n.Reachability), string(n.System), n.Job, formatNodeStatus(n.NodeState),
+		})
 	}
-	return joinNonEmpty("; ", notes...)
+	a.printListing(rows, "XNAME", "POWER", "KUBERNETES", "REACH", "SYSTEM")
+}
+
+// shortenImages returns a short name for each image. If two different images would get the same
+// name, it returns the full names instead.
+func shortenImages(images []string) (short []string) {
+	imageOf := map[string]string{}
+	for _, image := range images {
+		name := shortenImage(image)
+		if other, isTaken := imageOf[name]; isTaken && other != image {
+			return images
+		}
+		imageOf[name] = image
+		short = append(short, name)
+	}
+	return short
+}
+
+// shortenImage returns the last two elements of an image's path, such as "k8s/0.1.109", or both
+// ends of a long ID such as a UUID.
+func shortenImage(image string) string {
+	const longestVersion = 20
+	elements := strings.Split(image, "/")
+	if id := []rune(elements[len(elements)-1]); len(id) > longestVersion {
+		return string(id[:6]) + ".." + string(id[len(id)-4:])
+	}
+	return strings.Join(elements[max(0, len(elements)-2):], "/")
+}
+
+// formatNodeStatus lists what is unusual about a node, such as "off, cordoned, armed". A node
+// counts as healthy only if every source has responded.
+func formatNodeStatus(n ncn.NodeState) string {
+	var unusual []string
+	add := func(applies bool, word string) {
+		if applies && word != "" {
+			unusual = append(unusual, word)
+		}
+	}
+	isReachable := n.Reachability == ncn.NodeReachable
+	isAlive := n.Reachability == ncn.NodeAlive
+	isOff := n.Reachability == ncn.NodeOff || n.Reachability == ncn.NodeReportedOff
+	add(isAlive, "no-ssh") // "alive" would read as healthy
+	add(!isReachable && !isAlive, string(n.Reachability))
+	add(n.Power == power.Off && !isOff, string(ncn.NodeReportedOff))
+	add(n.System != ncn.SystemOK, string(n.System))
+	add(n.Armed, "armed")
+	add(n.Kubernetes != "ready", summarizeKubernetes(n))
+	add(n.Lock != nil && n.Lock.State != ncn.LockWaiting, "locked")
+
+	switch {
+	case len(unusual) > 0:
+		return strings.Join(unusual, ", ")
+	case len(n.Problems) > 0:
+		return "needs-attention"
+	case len(n.Errors) > 0:
+		return "unknown"
+	}
+	return cmp.Or(n.Kubernetes, string(n.Reachability), "unknown")
+}
+
+// printNodeNotes prints the problems of the nodes. A note that applies to several nodes appears
+// once. "show NODE" has the details.
+func (a *app) printNodeNotes(nodes []nodeView) {
+	type note struct{ node, text string }
+	var notes []note
+	for _, n := range nodes {
+		for _, p := range n.Problems {
+			notes = append(notes, note{n.Node, p.Description})
+		}
+		if text := describeNextBoot(n.NodeState); text != "" {
+			notes = append(notes, note{n.Node, "its next boot " + text})
+		}
+		for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
+			notes = append(notes, note{n.Node, "cannot query " + nameSource(source)})
+		}
+	}
+
+	if len(notes) > 0 {
+		a.stdout.printBlankLine()
+	}
+	for _, same := range groupInOrder(notes, func(n note) string { return n.text }) {
+		var names []string
+		for _, n := range same {
+			names = append(names, n.node)
+		}
+		a.stdout.printField(strings.Join(names, ", "), same[0].text)
+	}
+}
+
+// describeNextBoot says how the next boot changes the node's image, or returns "". Only an armed
+// node is known to install one.
+func describeNextBoot(n ncn.NodeState) string {
+	switch {
+	case n.NextImage == "":
+		return ""
+	case n.Armed:
+		return "installs " + n.NextImage
+	case n.RunningImage != "" && n.RunningImage != n.NextImage:
+		return "is configured for " + n.NextImage
+	}
+	return ""
+}
+
+// nameSource returns the name of a key of [ncn.NodeState.Errors] for use in a sentence.
+func nameSource(source string) string {
+	names := map[string]string{
+		"power": "the BMC", "node": "the node over SSH", "kubernetes": "Kubernetes", "locks": "the lock table",
+		"backups": "the backup store",
+	}
+	return cmp.Or(names[source], "the "+source)
 }
 
 func (a *app) printNode(n ncn.NodeState) {
 	a.stdout.printf("Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
-	a.stdout.printField("State", describeReachAndSystem(n))
+	a.stdout.printField("Status", formatNodeStatus(n))
+	a.stdout.printField("Reachability", reachTexts[n.Reachability])
 	a.stdout.printField("Power", string(n.Power))
-	a.stdout.printField("Runs", n.RunningImage)
-	a.stdout.printField("Boots next", n.NextImage)
+	a.stdout.printField("Image", n.RunningImage)
+	a.stdout.printField("Next boot", describeNextBoot(n))
 	a.stdout.printField("Kubernetes", n.Kubernetes)
 	a.stdout.printField("Cordoned by", n.CordonedBy)
 	if n.Lock != nil {
@@ -122,7 +234,7 @@ func (a *app) printNode(n ncn.NodeState) {
 		a.stdout.printField("Problem", p.Description)
 	}
 	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
-		a.stdout.printf("No response: %s: %s", source, n.Errors[source])
+		a.stdout.printField("Cannot query "+nameSource(source), n.Errors[source])
 	}
 	a.stdout.printBlankLine()
 }

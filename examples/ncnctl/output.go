@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode"
 
+	"k8s.io/apimachinery/pkg/util/duration"
 	"sigs.k8s.io/yaml"
 )
 
@@ -46,6 +47,40 @@ func (a *app) printInOutputFormat(data any, text func()) error {
 	return nil
 }
 
+func (a *app) isWide() bool { return a.Output == "wide" }
+
+// printListing prints a table to standard output. The columns whose headers are in wideOnly appear
+// only with -o wide, which also keeps each row on one line.
+func (a *app) printListing(rows [][]string, wideOnly ...string) {
+	if a.isWide() {
+		a.stdout.printTableOfWidth(rows, 0)
+		return
+	}
+	narrow := make([][]string, len(rows))
+	for i, row := range rows {
+		for column, cell := range row {
+			if !slices.Contains(wideOnly, rows[0][column]) {
+				narrow[i] = append(narrow[i], cell)
+			}
+		}
+	}
+	a.stdout.printTable(narrow)
+}
+
+// groupInOrder returns the items that have the same key as one group, in order of first appearance.
+func groupInOrder[T any, K comparable](items []T, key func(T) K) (groups [][]T) {
+	index := map[K]int{}
+	for _, item := range items {
+		k := key(item)
+		if _, isKnown := index[k]; !isKnown {
+			index[k] = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[index[k]] = append(groups[index[k]], item)
+	}
+	return groups
+}
+
 // joinNonEmpty joins the parts that are not empty.
 func joinNonEmpty(sep string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(p string) bool { return p == "" }), sep)
@@ -70,6 +105,14 @@ func formatTime(t time.Time) string {
 		return "-"
 	}
 	return t.UTC().Format("2006-01-02 15:04:05Z")
+}
+
+// formatAge returns the time since t in kubectl's style, such as "45m" or "3d".
+func formatAge(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return duration.HumanDuration(max(time.Since(t), 0)) // t may come from a clock that is ahead
 }
 
 func formatDuration(d time.Duration) string {

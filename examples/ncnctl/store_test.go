@@ -25,7 +25,7 @@ func TestNewSiteInitializesAndPinsItsStore(t *testing.T) {
 	pin := regexp.MustCompile(`(?m)^backupStoreID: \S+$`).FindString(requireExit(t, l, exitOK, "init-store"))
 	require.NotEmpty(t, pin)
 	require.Contains(t, requireExit(t, l, exitOK, "init-store"), pin, "the ID stays")
-	require.Regexp(t, `backups +- +warning .*`+pin, requireExit(t, l, exitOK, "doctor"))
+	require.Regexp(t, `backups: warning\s+.*`+pin, requireExit(t, l, exitOK, "doctor"))
 	editSiteFile(t, l, "\ncluster:", "\n"+pin+"\ncluster:")
 	require.Regexp(t, `backups +- +good`, requireExit(t, l, exitOK, "doctor"))
 }
@@ -69,7 +69,7 @@ func TestBackupsMarksThoseThatLackFiles(t *testing.T) {
 		o.requireCode(exitOK, "step backup ncn-w002") // of a node that was not restored
 		code, out, _ := o.run("backups", "ncn-w002", "--verify")
 		require.Equal(o.t, exitOK, code)
-		require.Regexp(o.t, `\n.* partial .*\n.* none .*\n.* - +good .*yes\n$`, out)
+		require.Regexp(o.t, `\n.* partial\n.* empty\n.*  good, default\n$`, out)
 
 		all, err := backup.List(o.t.Context(), o.Backups(), "ncn-w002")
 		require.NoError(o.t, err)

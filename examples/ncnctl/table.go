@@ -13,7 +13,10 @@ const columnGap = "  "
 
 // printTable prints a table whose first row is the header. Columns that are empty in every row are
 // left out, and other empty cells show "-". On a terminal, the last column wraps.
-func (c *console) printTable(rows [][]string) {
+func (c *console) printTable(rows [][]string) { c.printTableOfWidth(rows, c.width()) }
+
+// printTableOfWidth is like printTable, but wraps at the given width, or not at all if it is 0.
+func (c *console) printTableOfWidth(rows [][]string, width int) {
 	rows = withoutEmptyColumns(rows)
 	for i, row := range rows {
 		for j, cell := range row {
@@ -23,7 +26,7 @@ func (c *console) printTable(rows [][]string) {
 			}
 		}
 	}
-	c.printLines(alignColumns(rows, c.width()))
+	c.printLines(alignColumns(rows, width))
 }
 
 // printColumns prints aligned rows without a header. Nothing is wrapped or left out.
@@ -93,11 +96,11 @@ func widthOfColumns(rows [][]string, n int) (total int) {
 // colorOfState returns the color for a cell that holds the state of a job, node, check or backup.
 func colorOfState(cell string) (color text.Color, isState bool) {
 	switch cell {
-	case "done", "unchanged", "good":
+	case "done", "unchanged", "good", "ready":
 		return text.FgGreen, true
 	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "deferred", "begun", "warning":
 		return text.FgYellow, true
-	case "failed", "refused", "unknown", "needs-attention", "damaged", "unusable":
+	case "failed", "FAILED", "refused", "unknown", "needs-attention", "damaged", "unusable":
 		return text.FgRed, true
 	}
 	return text.Reset, false

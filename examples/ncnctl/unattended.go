@@ -130,12 +130,12 @@ func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 	if len(r.Waiting) == 0 {
 		return
 	}
-	rows := [][]string{{"WAITING", "DURATION", "SINCE", "STATE", "REASON"}}
+	rows := [][]string{{"WAITING", "AGE", "SINCE", "STATE", "REASON"}}
 	for _, w := range r.Waiting {
-		rows = append(rows, []string{w.Node, site.FormatWait(w), formatTime(w.Since), string(w.State), w.Reason})
+		rows = append(rows, []string{w.Node, formatAge(w.Since), formatTime(w.Since), string(w.State), w.Reason})
 	}
 	a.stdout.printBlankLine()
-	a.stdout.printTable(rows)
+	a.printListing(rows, "SINCE")
 }
 
 func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err error) error {

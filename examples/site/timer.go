@@ -62,8 +62,8 @@ func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
 	}
 }
 
-// FormatWait returns how long a node has waited, such as "3d4h" or "0h20m".
-func FormatWait(w ncn.WaitingNode) string {
+// formatWait returns how long a node has waited, such as "3d4h" or "0h20m".
+func formatWait(w ncn.WaitingNode) string {
 	wait := max(time.Since(w.Since), 0).Round(time.Minute)
 	hours := int(wait.Hours())
 	if hours >= 24 {
@@ -251,7 +251,7 @@ func (c TimerCall) newNotification(done []string) notification {
 	}
 	byAge := func(a, b ncn.WaitingNode) int { return a.Since.Compare(b.Since) }
 	for _, w := range slices.SortedStableFunc(slices.Values(c.Result.Waiting), byAge) {
-		parts = append(parts, fmt.Sprintf("%s has waited %s (%.300s)", w.Node, FormatWait(w),
+		parts = append(parts, fmt.Sprintf("%s has waited %s (%.300s)", w.Node, formatWait(w),
 			cmp.Or(w.Reason, string(w.State))))
 	}
 	if len(parts) == 0 {

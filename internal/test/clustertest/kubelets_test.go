@@ -51,7 +51,7 @@ func (c *cluster) rebootAllWithATolerantPod(t *testing.T) {
 	}
 	setLabel(new(""))
 	defer setLabel(nil)
-	require.Regexp(t, `n1 +master +ready .*\nn2 +worker +ready`, c.runNcnctl(t, "nodes"))
+	require.Regexp(t, `n1 +master +ready\nn2 +worker +ready`, c.runNcnctl(t, "nodes"))
 	c.runNcnctl(t, "doctor")
 
 	c.deployApp(t, "operator", "deployments", "testdata/operator.yaml", 1)

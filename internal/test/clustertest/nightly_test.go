@@ -44,10 +44,10 @@ func (c *cluster) rebootNightly(t *testing.T) {
 	require.Len(t, c.listReadyPods(t, slow), 2, "the job has ended before the pod was back")
 	listReboots := c.trackReboots(t)
 
-	pods, jobs := c.listReadyPods(t, kube.PodQuery{}), c.runNcnctl(t, "jobs")
+	pods, jobs := c.listReadyPods(t, kube.PodQuery{}), c.runNcnctl(t, "jobs -o json")
 	c.runNcnctl(t, "unattended reboot -l kubernetes.io/os=linux")
 	require.Equal(t, pods, c.listReadyPods(t, kube.PodQuery{}))
-	require.Equal(t, jobs, c.runNcnctl(t, "jobs"))
+	require.Equal(t, jobs, c.runNcnctl(t, "jobs -o json"))
 
 	c.deferCordonedGuest(t, command, c.guests[1])
 	require.Empty(t, listReboots())

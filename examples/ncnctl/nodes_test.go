@@ -1,0 +1,82 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+func TestOnlyAHealthyNodeIsReady(t *testing.T) {
+	for want, change := range map[string]func(*ncn.NodeState){
+		"ready":           func(*ncn.NodeState) {},
+		"reachable":       func(n *ncn.NodeState) { n.Kubernetes = "" },
+		"armed":           func(n *ncn.NodeState) { n.Armed = true },
+		"no-ssh":          func(n *ncn.NodeState) { n.Reachability = ncn.NodeAlive },
+		"reported-off":    func(n *ncn.NodeState) { n.Power = power.Off },
+		"locked":          func(n *ncn.NodeState) { n.Lock = &ncn.MaintenanceLock{State: ncn.LockFailed} },
+		"unknown":         func(n *ncn.NodeState) { n.Errors = map[string]string{"installer": "timed out"} },
+		"needs-attention": func(n *ncn.NodeState) { n.Problems = []ncn.Problem{{Repair: ncn.OpDisarm}} },
+		"wiped, cordoned": func(n *ncn.NodeState) { n.System, n.Kubernetes = ncn.SystemWiped, "cordoned" },
+	} {
+		n := ncn.NodeState{Reachability: ncn.NodeReachable, Power: power.On, Kubernetes: "ready"}
+		change(&n)
+		require.Equal(t, want, formatNodeStatus(n))
+	}
+}
+
+func TestShortImagesStayDistinct(t *testing.T) {
+	const uuid = "boot-images/c0ffee00-0000-4000-8000-000000000002"
+	require.Equal(t, []string{"k8s/0.1.109", "debian/12", "", "c0ffee..0002", "c0ffee..0002"},
+		shortenImages([]string{"ncn-images/k8s/0.1.109", "debian/12", "", uuid, uuid}))
+	similar := []string{uuid, strings.Replace(uuid, "4000", "4001", 1)}
+	require.Equal(t, similar, shortenImages(similar))
+}
+
+func TestListingsFitTheTerminal(t *testing.T) {
+	const id = "20260102t150405-9f3c01ab"
+	since := time.Now().Add(-5*time.Hour - 30*time.Minute)
+	nodes := []nodeView{{Job: id, NodeState: ncn.NodeState{
+		Node: "ncn-s001", Role: lifecycle.Storage, XName: "x3000c0s2b0n0", Armed: true,
+		RunningImage: "boot-images/c0ffee00-0000-4000-8000-000000000002", Reachability: ncn.NodeReportedOff,
+		System: ncn.SystemAwaitingRestore, Kubernetes: "cordoned",
+	}}}
+	status := job.Status{ID: id, Operation: "maintain", Activity: "needs-attention", Began: since}
+	for range 100 {
+		status.Hosts = append(status.Hosts, job.HostStatus{Name: "x1000c0s0b0n0", State: job.HostWaiting},
+			job.HostStatus{Name: "x1000c0s0b0n1", State: job.HostFailed})
+	}
+
+	var shown strings.Builder
+	a := &app{stdout: newTerminal(&shown, 80, 24)}
+	a.printNodeTable(nodes)
+	a.printJobTable([]job.Status{status})
+	a.printLocks([]ncn.MaintenanceLock{{
+		Node: "ncn-s001", State: ncn.LockInterrupted, Job: id, Op: ncn.OpRebuild, Since: since, Heartbeat: since,
+		Actions: []string{"flash-firmware"}, Checks: []string{"validate", "gpu-burn-in"},
+	}})
+	for line := range strings.SplitSeq(shown.String(), "\n") {
+		require.LessOrEqual(t, len(line), 80, line)
+	}
+	require.Contains(t, shown.String(), "armed")
+	require.Contains(t, shown.String(), "failed")
+}
+
+func TestDoctorPrintsASharedReasonOnceAndKeepsItsCommandWhole(t *testing.T) {
+	const command = "ssh-keyscan -t ed25519 -p 22 worker1.example.org >>/home/operator/.ssh/known_hosts"
+	var checks []doctorCheck
+	for _, node := range []string{"worker1", "worker2"} {
+		checks = append(checks,
+			doctorCheck{Name: "ssh", Node: node, Field: "ssh", Status: "denied", Reason: "run `" + command + "`"})
+	}
+	var shown strings.Builder
+	(&app{stdout: newTerminal(&shown, 80, 24)}).printCheckReasons(checks)
+	require.Equal(t, 1, strings.Count(shown.String(), " "+command+"\n"))
+	require.Contains(t, shown.String(), "worker1, worker2")
+}
