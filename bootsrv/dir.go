@@ -29,8 +29,9 @@ const tempFilePrefix = ".keep-"
 // are files with several hard links, because another link may be outside the directory; see
 // HardLinks.
 //
-// Errors: NotFound as above; Invalid for an empty path; Unavailable when the file system fails or
-// denies access, so that booting nodes retry; Canceled or Timeout when the context ended.
+// Errors: NotFound as above, which wraps [syscall.EMLINK] if hard links are the cause; Invalid for
+// an empty path; Unavailable when the file system fails or denies access, so that booting nodes
+// retry; Canceled or Timeout when the context ended.
 type Dir struct {
 	path      string
 	HardLinks bool // serve files with several hard links too
@@ -121,8 +122,8 @@ func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error 
 		}
 	}
 	if links > 1 {
-		return lifecycle.NotFound.Errorf("%s has other hard links, which may be outside the directory: copy the "+
-			"file, or set bootsrv.Dir.HardLinks", name)
+		return lifecycle.NotFound.Errorf("%s has %w, and its other hard links may be outside the directory: "+
+			"copy the file, or set bootsrv.Dir.HardLinks", name, syscall.EMLINK)
 	}
 	return nil
 }

@@ -2,11 +2,13 @@ package bootsrv
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/netip"
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -176,7 +178,7 @@ func openFileOrTemplate(
 		return open, false, err
 	}
 	open, err2 := openFile(ctx, name+render.Suffix)
-	if lifecycle.KindOf(err2) == lifecycle.NotFound {
+	if lifecycle.KindOf(err2) == lifecycle.NotFound && !errors.Is(err2, syscall.EMLINK) {
 		err2 = err // the error with the requested name
 	}
 	return open, true, err2

@@ -3,11 +3,13 @@ package netboot
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
@@ -135,9 +137,17 @@ func checkTemplates(ctx context.Context, cfg bootsrv.Config, t terms) error {
 	if len(l.findings) == 0 {
 		return checkMirrors(ctx, cfg, t, l.installs)
 	}
+
 	var problems []string
+	files := map[string][]string{} // by problem, so that each is stated once
 	for _, f := range l.findings {
-		problems = append(problems, f.File+": "+f.Text)
+		if files[f.Text] == nil {
+			problems = append(problems, f.Text)
+		}
+		files[f.Text] = append(files[f.Text], f.File)
+	}
+	for i, text := range problems {
+		problems[i] = strings.Join(files[text], ", ") + ": " + text
 	}
 	return lifecycle.Precondition.Errorf("the image %s cannot be installed: %s", t.Image, strings.Join(problems, "; "))
 }
@@ -319,8 +329,10 @@ func (l *linter) load(ctx context.Context, path string) string {
 
 	text, err := renderText(ctx, l.cfg, l.node, name)
 	switch {
+	case errors.Is(err, syscall.EMLINK):
+		l.report(path, "has several hard links, so it is not served: replace the file with a copy")
 	case lifecycle.KindOf(err) == lifecycle.NotFound:
-		l.report(path, "is missing, or has several hard links: copy the file into the boot directory")
+		l.report(path, "missing from the boot directory")
 	case lifecycle.KindOf(err) == lifecycle.Precondition:
 		l.report(path, "%s", strings.TrimPrefix(err.Error(), l.node.Name+": "))
 	case err != nil:

@@ -3,8 +3,11 @@ package netboot
 import (
 	"archive/tar"
 	"context"
+	"fmt"
 	"io/fs"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -144,4 +147,26 @@ func TestFAIGetsExecutableHooks(t *testing.T) {
 			t.Errorf("got the files %v", modes)
 		}
 	})
+}
+
+func TestLintTellsAMissingFileFromAHardLink(t *testing.T) {
+	templates, err := Templates("fai")
+	must(t, err)
+	dir := t.TempDir()
+	must(t, os.CopyFS(dir, templates))
+	file := filepath.Join(dir, "kickstarts", "debian.fai.tmpl")
+	lint := func() string {
+		findings, err := Lint(t.Context(), bootsrv.Config{Content: bootsrv.NewDir(dir)})
+		must(t, err)
+		return fmt.Sprint(findings)
+	}
+
+	must(t, os.Link(file, filepath.Join(t.TempDir(), "link")))
+	if got := lint(); !strings.Contains(got, "hard links") || strings.Contains(got, "missing from") {
+		t.Errorf("findings for a hard link: %s", got)
+	}
+	must(t, os.Remove(file))
+	if got := lint(); !strings.Contains(got, "missing from") || strings.Contains(got, "hard links") {
+		t.Errorf("findings for a missing file: %s", got)
+	}
 }
