@@ -141,7 +141,7 @@ upgrade=(upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images
 
 say "ncnctl upgrade --all --dry-run: the plan for $nodes nodes (excerpt for $victim)"
 logged ncnctl "${upgrade[@]}" --dry-run |
-  awk -v node="$victim" '/^$/ { rest = 1 } /^[^ ]/ { other = /^ncn-/ && $1 != node } !rest && !other' | show
+  awk -v node="$victim" '/^[^ ]/ { other = /^ncn-/ && $1 != node } !other' | show
 
 say "ncnctl upgrade --all: two workers at once (with the main steps of $victim)"
 start_ncnctl "${upgrade[@]}" --confirm "lab:$nodes"

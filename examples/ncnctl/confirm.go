@@ -17,15 +17,16 @@ type confirmFlag struct {
 }
 
 // askConfirmation returns an error unless the user confirms with all node names or with
-// CLUSTER:COUNT.
-func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []string) error {
+// CLUSTER:COUNT. request completes "About to", and names the operation, the nodes and the cluster.
+func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, request string, hosts []string) error {
 	total := fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
-	prompt, wanted := "the cluster's name and the number of nodes, as CLUSTER:COUNT,", total
+	prompt, wanted := "the cluster's name and the node count (CLUSTER:COUNT)", total
 	if len(hosts) == 1 {
 		prompt, wanted = "the node's name", hosts[0]
 	}
 	answers := flag.Confirm
 	if len(answers) == 0 {
+		a.stderr.printParagraph("About to %s.", request) // last, because a long preview scrolls away
 		if !a.canAsk {
 			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal for a prompt")
 			return errorWithAdvice(err, a.formatOriginalCommand("--confirm", wanted))

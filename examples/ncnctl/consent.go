@@ -49,7 +49,7 @@ func (c *continueCmd) confirmDecisions(
 		printConsent(a.stderr, a.site.NCN, n, spec.Consent[n.Node])
 	}
 	printUpdatedWaivers(a.stderr, s, p)
-	if err := a.askConfirmation(ctx, c.confirmFlag, nodes); err != nil {
+	if err := a.askConfirmation(ctx, c.confirmFlag, a.describeReopening(s), nodes); err != nil {
 		return nil, err
 	}
 	return p.Spec, nil
@@ -59,20 +59,20 @@ func (c *continueCmd) confirmDecisions(
 // earlier.
 func printConsent(w *console, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	if c.Unreachable {
-		w.printf("%s is erased if it is unreachable, and loses all changes since its last backup.",
+		w.printf("%s will be erased even if unreachable, and lose all changes since its last backup.",
 			n.Node)
 	}
 	switch c.Backup {
 	case "":
 	case ncn.CurrentFiles:
-		w.printf("%s keeps its current files, and gets none from its earlier backups.", n.Node)
+		w.printf("%s will keep its current files; earlier backups will not be restored.", n.Node)
 	case ncn.NoFiles:
-		w.printf("%s gets none of its files back.", n.Node)
+		w.printf("No files will be restored to %s.", n.Node)
 	default:
-		w.printf("%s gets the files of %s, and loses later changes.", n.Node, c.Backup)
+		w.printf("%s will be restored from backup %s; later changes will be lost.", n.Node, c.Backup)
 	}
 	if c.Disks != nil {
-		w.printf("%s loses all data on %s.", n.Node, strings.Join(c.Disks, ", "))
+		w.printf("%s will lose all data on %s.", n.Node, strings.Join(c.Disks, ", "))
 	}
 	affectsDisks := c.Unreachable || c.Disks != nil
 	if enforcesDisks(s) && affectsDisks && len(n.ErasesAtBoot) > 0 {

@@ -139,7 +139,7 @@ func TestContinueTakesConsentAfterAConfirmation(t *testing.T) {
 
 		code, _, said := o.run(strings.Fields(command)...)
 		require.Equal(o.t, exitRefused, code, "a job's ID does not spare the question")
-		require.Contains(o.t, said, "ncn-w001 is erased")
+		require.Contains(o.t, said, "ncn-w001 will be erased")
 		o.requireCode(exitRefused, command+" --unreachable ncn-w002")
 		require.Equal(o.t, 1, o.Machine("ncn-w001").Generation())
 
@@ -200,7 +200,7 @@ func TestRollbackShowsTheNodesThatItLeaves(t *testing.T) {
 		o.requireCode(exitOK, "rebuild ncn-w001 --image ncn-images/k8s:0.1.110")
 		code, out, _ := o.run("rollback", "ncn-w001", "ncn-w002", "--dry-run")
 		require.Equal(o.t, exitOK, code)
-		require.Regexp(o.t, `(?m)^ncn-w002 .*\n.* left alone.\n\S`, out)
-		require.Equal(o.t, 1, strings.Count(out, "left alone"))
+		require.Regexp(o.t, `(?m)^ncn-w002 .*\n  Skipped: .*\n\S`, out)
+		require.Equal(o.t, 1, strings.Count(out, "Skipped: "))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -179,14 +180,18 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 		return nil
 	}
 	a.printReopening(ctx, s, nil)
-	return a.askConfirmation(ctx, c.confirmFlag, jobNodeNames(s))
+	return a.askConfirmation(ctx, c.confirmFlag, a.describeReopening(s), jobNodeNames(s))
+}
+
+// describeReopening returns a text such as "continue the rebuild of worker2 in cluster lab".
+func (a *app) describeReopening(s job.Status) string {
+	return fmt.Sprintf("continue the %s of %s", s.Operation, a.describeTargets(jobNodeNames(s)))
 }
 
 // printReopening says which job is reopened, and which nodes it may still erase.
 func (a *app) printReopening(ctx context.Context, s job.Status, consent map[string]ncn.Consent) {
-	a.stderr.printField("Cluster", a.site.File.Cluster)
-	a.stderr.printf("Reopen job %s (%s; %s), which ended %s at %s", s.ID,
-		s.Operation, joinFirstNames(jobNodeNames(s)), s.State, formatTime(s.Updated))
+	a.stderr.printf("Job %s (%s of %s) ended at %s in state %s.", s.ID,
+		s.Operation, joinFirstNames(jobNodeNames(s)), formatTime(s.Updated), s.State)
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {
 		return
@@ -197,10 +202,10 @@ func (a *app) printReopening(ctx context.Context, s job.Status, consent map[stri
 
 	nodes := a.site.NCN.NodesToErase(ctx, s, consent)
 	if len(nodes) == 0 {
-		a.stderr.printf("The job only finishes its remaining steps, and erases no node.")
+		a.stderr.printf("Continuing runs only the remaining steps, and erases no nodes.")
 		return
 	}
-	a.stderr.printField("Not done, and may be erased", strings.Join(nodes, ", "))
+	a.stderr.printField("Unfinished nodes that may be erased", strings.Join(nodes, ", "))
 	a.stderr.printField("Image", s.Image)
 	if in := a.site.File.Installer; in != nil && in.Commands != nil {
 		a.stderr.printf("WARNING: disks are not enforced. The site's installer may erase any disk.")

@@ -26,10 +26,10 @@ func (o operator) refuseNode(name string, before ncn.CheckStage) {
 func TestCordonedNodeIsDeferredAndContinued(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.Kubernetes().Cordon("ncn-w001", "alice")
-		const nodes, line = " ncn-w001 ncn-w002 --max-unavailable 2", `Would be deferred: ncn-w001: .*cordoned by`
+		const nodes, line = " ncn-w001 ncn-w002 --max-unavailable 2", `(?s)Would be deferred: ncn-w001\b.*cordoned by`
 		for _, op := range []string{"rebuild", "drain"} {
-			out, _ := o.expect(exitDeferred, op+nodes+" --dry-run")
-			require.Regexp(o.t, line, out)
+			out, said := o.expect(exitDeferred, op+nodes+" --dry-run")
+			require.Regexp(o.t, line, out+said)
 		}
 		require.Empty(o.t, o.Calls())
 
@@ -95,7 +95,7 @@ func TestNotAfterDefersTheRest(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		end := time.Now().Add(10 * time.Minute).Format(time.RFC3339)
 		out, said := o.expect(exitDeferred, "reboot ncn-w001 ncn-w002 --soak 1h --confirm lab:2 --not-after "+end)
-		require.Contains(o.t, said, "no start after ")
+		require.Contains(o.t, said, "no node starts after ")
 		require.Contains(o.t, out, "1 done, 1 deferred")
 		require.NotContains(o.t, said, ": ncnctl continue", "the job starts no node any more")
 		require.Contains(o.t, said, "submit a new job")

@@ -16,9 +16,10 @@
 //
 // NODE may be a range such as ncn-w[001-003]. --all selects all nodes, or all of one --role, and -l
 // selects by labels; an empty selection is an error. --if leaves out the nodes that need nothing.
-// --dry-run shows what would happen. --detach only records the job, for "ncnctl serve" or
-// examples/server to run. --action and --check name actions and checks of the site file, besides
-// those that always apply. --set gives parameters to all the named ones.
+// --dry-run summarizes what would happen, and with --verbose also lists the steps and checks.
+// --detach only records the job, for "ncnctl serve" or examples/server to run. --action and --check
+// name actions and checks of the site file, besides those that always apply. --set gives parameters
+// to all the named ones.
 //
 // These commands work for jobs of every kind, including those that other programs created in the
 // same journal. JOB is a job ID or a node name. A generated ID can be shortened to its random part,

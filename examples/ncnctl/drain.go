@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -127,94 +126,154 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		}
 	}
 
+	verdict := errorWithAdvice(refusal, "ncnctl drain --help")
+	if verdict == nil {
+		verdict = a.dryRunError(preview)
+	}
+
 	details := ncn.PreviewDetailsOf(preview)
-	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
-	err = a.printInOutputFormat(data, func() {
-		for _, n := range details.Nodes {
-			a.stdout.printField("Checks for "+n.Node, strings.Join(n.Checks, ", "))
+	describe := func(w *console) {
+		nodes := details.Nodes
+		if !a.Verbose {
+			nodes = withOnlySiteChecks(s.NCN, nodes)
 		}
 		for _, p := range predictions {
-			a.printDrainPrediction(p)
+			a.printDrainPrediction(w, p, verdict)
+			if i := slices.IndexFunc(nodes, func(n ncn.NodePreview) bool { return n.Node == p.Node }); i >= 0 {
+				w.printField("  Checks", strings.Join(nodes[i].Checks, ", "))
+			}
 		}
-		printDeferrals(a.stdout, preview.Job)
-	})
-	if err != nil {
+	}
+	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
+	review := jobReview{Preview: preview, hosts: hosts, describe: describe}
+	if err := a.printInOutputFormat(data, func() { a.printDryRunSummary(review, verdict) }); err != nil {
 		return err
 	}
-	if refusal != nil {
-		return errorWithAdvice(refusal, "ncnctl drain --help")
-	}
-	return a.dryRunError(preview)
+	return verdict
 }
 
-func (a *app) printDrainPrediction(p *kube.Prediction) {
+// printDrainPrediction lists the pods that a drain would remove or be blocked by. The pods that
+// stay are only counted, unless --verbose is set. verdict is the error that follows, or nil.
+func (a *app) printDrainPrediction(w *console, p *kube.Prediction, verdict error) {
 	cordon := "not cordoned"
 	if p.Cordoned {
 		cordon = "cordoned by " + p.CordonedBy
 	}
-	a.stdout.printf("%s is %s", p.Node, cordon)
-	pods := [][]string{{"POD", "OWNER", "ACTION", "REASON"}}
-	budgets := [][]string{{"PDB", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
-	for _, f := range p.Pods {
-		pods = append(pods, podPredictionRow(f))
-		for _, b := range f.Budgets {
-			name, allowed := f.Pod.Namespace+"/"+b.Name, strconv.Itoa(b.Allowed)
-			if !slices.ContainsFunc(budgets, func(row []string) bool { return row[0] == name }) {
-				budgets = append(budgets,
+	w.printf("%s is %s", p.Node, cordon)
+
+	byHeading := map[string][]kube.PodPrediction{}
+	for _, pod := range p.Pods {
+		heading := headingOfPod(pod)
+		byHeading[heading] = append(byHeading[heading], pod)
+	}
+	for _, heading := range []string{podsEvicted, podsDeleted, podsTerminating, podsStaying, podsWaiting, podsRefused} {
+		pods := byHeading[heading]
+		switch {
+		case len(pods) == 0:
+		case heading == podsStaying && !a.Verbose:
+			w.printf("  %s: %d", heading, len(pods))
+		default:
+			w.printf("  %s:", heading)
+			for _, pod := range pods {
+				w.printf("    %s", joinNonEmpty(": ", pod.Pod.String(), describePodFate(p.Node, pod, verdict)))
+			}
+		}
+	}
+	if a.Verbose {
+		printBudgets(w, p.Pods)
+	}
+	if p.IsNodeDrained() {
+		w.printf("  Nothing is left to evict.")
+	}
+}
+
+// The headings under which a dry run lists pods.
+const (
+	podsEvicted     = "Pods to evict"
+	podsDeleted     = "Pods to evict, or to delete if a PodDisruptionBudget blocks that"
+	podsTerminating = "Pods that are already terminating"
+	podsStaying     = "Pods that stay (DaemonSet, static or skipped)"
+	podsWaiting     = "Pods whose eviction has to wait"
+	podsRefused     = "Pods that block the drain"
+)
+
+func headingOfPod(pod kube.PodPrediction) string {
+	switch {
+	case pod.Action == kube.BehaviorRefuse:
+		return podsRefused
+	case pod.Action == kube.BehaviorSkip:
+		return podsStaying
+	case pod.Action == kube.BehaviorWait:
+		return podsTerminating
+	case pod.Action == kube.BehaviorDelete:
+		return podsDeleted
+	case pod.Blocked:
+		return podsWaiting
+	}
+	return podsEvicted
+}
+
+// describePodFate returns the reason for a pod's treatment, unless verdict has it, and its losses.
+func describePodFate(node string, pod kube.PodPrediction, verdict error) string {
+	var parts []string
+	isReported := mentions(verdict, node, pod.Pod.String()) && mentions(verdict, node, pod.Reason)
+	if !isReported {
+		parts = append(parts, pod.Reason)
+	}
+	isRemoved := pod.Action != kube.BehaviorRefuse && pod.Action != kube.BehaviorSkip
+	if isRemoved && pod.Owner == "" {
+		parts = append(parts, "will not be recreated")
+	}
+	if isRemoved && len(pod.LocalData) > 0 {
+		parts = append(parts, "loses emptyDir data ("+strings.Join(pod.LocalData, ", ")+")")
+	}
+	return joinNonEmpty("; ", parts...)
+}
+
+func printBudgets(w *console, pods []kube.PodPrediction) {
+	rows := [][]string{{"  PDB", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
+	for _, pod := range pods {
+		for _, b := range pod.Budgets {
+			name, allowed := "  "+pod.Pod.Namespace+"/"+b.Name, strconv.Itoa(b.Allowed)
+			if !slices.ContainsFunc(rows, func(row []string) bool { return row[0] == name }) {
+				rows = append(rows,
 					[]string{name, allowed, strconv.Itoa(b.Healthy), strconv.Itoa(b.Desired), strconv.Itoa(b.Expected)})
 			}
 		}
 	}
-	for _, rows := range [][][]string{pods, budgets} {
-		if len(rows) > 1 {
-			a.stdout.printTable(rows)
-			a.stdout.printBlankLine()
-		}
+	if len(rows) > 1 {
+		w.printColumns(rows)
 	}
-	if p.IsNodeDrained() {
-		fmt.Fprintln(a.stdout, "Nothing is left to evict.")
-	}
-}
-
-func podPredictionRow(prediction kube.PodPrediction) []string {
-	action, reason := string(prediction.Action), prediction.Reason
-	if prediction.Blocked {
-		action += ", waits"
-	}
-	if len(prediction.LocalData) > 0 && prediction.Action != kube.BehaviorRefuse {
-		reason = joinNonEmpty("; ", reason, "loses the data of "+strings.Join(prediction.LocalData, ", "))
-	}
-	return []string{prediction.Pod.String(), prediction.Owner, action, reason}
 }
 
 // printEvictionPolicy tells the user what a drain does to pods. args may be nil.
 func printEvictionPolicy(w *console, args *ncn.DrainArgs) {
 	if args != nil && len(args.MustFinish) > 0 {
-		w.printf("Must finish first: the pods that match %s", strings.Join(args.MustFinish, " or "))
+		w.printf("Pods that match %s must finish first.", strings.Join(args.MustFinish, " or "))
 	}
 	if args != nil && args.Default.Action == kube.Skip {
-		w.printf("WARNING: nothing is evicted. The pods go down with their node, " +
+		w.printf("WARNING: no pods will be evicted. They go down with their node, " +
 			"regardless of PodDisruptionBudgets.")
 		return
 	}
-	data := "the data of their emptyDir volumes is lost"
+	data := "Data in emptyDir volumes is lost."
 	if args != nil && !args.EmptyDir {
-		data = "a pod with data in emptyDir volumes is refused"
+		data = "Pods with emptyDir data block the drain."
 	}
-	w.printf("Evicted: all pods except DaemonSet pods; %s", data)
+	w.printf("Pods will be evicted, except DaemonSet pods. %s", data)
 	if args == nil {
 		return
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(args.Namespaces)) {
 		rule := args.Namespaces[namespace]
 		if rule.Unmanaged {
-			w.printf("Evicted, and not started again: the pods without a controller in %s", namespace)
+			w.printf("Pods without a controller in namespace %s will be evicted and not recreated.", namespace)
 		}
 		switch rule.Action {
 		case kube.Skip:
-			w.printf("Not evicted: the pods in namespace %s", namespace)
+			w.printf("Pods in namespace %s will not be evicted.", namespace)
 		case kube.Delete:
-			w.printf("Deleted despite PodDisruptionBudgets: the pods in namespace %s: %s",
+			w.printf("Pods in namespace %s will be deleted despite PodDisruptionBudgets (%s).",
 				namespace, rule.Reason)
 		}
 	}

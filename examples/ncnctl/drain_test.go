@@ -48,7 +48,7 @@ func TestDrainOfRefusedPods(t *testing.T) {
 
 	code, out, said := drain("--dry-run")
 	require.Equal(t, exitRefused, code)
-	require.Regexp(t, `default/bare +- +refuse +it has no controller`, out)
+	require.Regexp(t, `block the drain:\n +default/bare\n`, out)
 	require.Contains(t, said, "default/bare: it has no controller")
 	require.Contains(t, said, "nothing was changed")
 	code, _, said = drain("--confirm", "ncn-w001")
@@ -63,7 +63,7 @@ func TestDrainOfRefusedPods(t *testing.T) {
 	require.Contains(t, response.Predictions[0].RefusedPods()[0].Reason, "cache")
 	code, out, _ = drain("--dry-run", "--unmanaged", "default")
 	require.Equal(t, exitOK, code)
-	require.Regexp(t, `default/bare +- +evict +loses the data of cache`, out)
+	require.Regexp(t, `default/bare: will not be recreated; loses emptyDir data \(cache\)`, out)
 	require.Empty(t, l.Cluster().Calls(), "nothing was changed")
 }
 

@@ -2,38 +2,47 @@ package main
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// printDryRun prints the consequences of a request, its schedule, and the verdict on each step.
-// printDryRun returns an error if the request would be refused, or would defer a host.
+// printDryRun prints the consequences of a request. It returns an error if the request would be
+// refused, or would defer a host.
 func (a *app) printDryRun(r jobReview) error {
 	data := struct {
 		Cluster string `json:"cluster"`
 		job.Preview
 	}{a.site.File.Cluster, r.Preview}
-	err := a.printInOutputFormat(data, func() {
-		a.printJobPreview(a.stdout, r)
-		if len(r.Schedule.Hosts) > 1 || len(r.Schedule.NotStarted) > 0 {
-			a.printSchedule(r.Schedule)
-		}
-		if len(r.Schedule.NotStarted) == 0 || r.Job.Err() != nil {
-			a.printDryRunVerdicts(r.Job)
-		}
-	})
-	if err != nil {
+	verdict := a.dryRunError(r.Preview)
+	if err := a.printInOutputFormat(data, func() { a.printDryRunSummary(r, verdict) }); err != nil {
 		return err
 	}
-	return a.dryRunError(r.Preview)
+	return verdict
+}
+
+// printDryRunSummary prints a dry run as text. verdict is the error with which the command ends.
+func (a *app) printDryRunSummary(r jobReview, verdict error) {
+	w := a.stdout
+	w.printf("Dry run: %s", a.describeRequest(r))
+	w.printBlankLine()
+	printJobPreview(w, r, verdict)
+	if a.Verbose {
+		printDryRunSteps(w, r.Job)
+	}
+
+	w.printBlankLine()
+	switch {
+	case verdict != nil:
+		w.printParagraph("Nothing was changed. A real run would not complete: see the error below.")
+	case a.Verbose:
+		w.printParagraph("Nothing was changed. No blockers were found.")
+	default:
+		w.printParagraph("Nothing was changed. No blockers were found. Use --verbose for details.")
+	}
 }
 
 func (a *app) dryRunError(p job.Preview) error {
@@ -50,41 +59,21 @@ func (a *app) dryRunError(p job.Preview) error {
 	return &commandError{err: deferral, result: "would end deferred", host: advice.DeferredHosts(p.Job)[0].Name}
 }
 
-func (a *app) printSchedule(s rollout.Schedule) {
-	rows := [][]string{{"NODE", "GROUP", "WAVE"}}
-	for _, h := range s.Hosts {
-		rows = append(rows, []string{h.Host, h.Group, strconv.Itoa(h.Wave)})
-	}
-	a.stdout.printBlankLine()
-	a.stdout.printTable(rows)
-	if len(s.NotStarted) > 0 {
-		a.stdout.printf("Not started: %s: %s",
-			joinFirstNames(s.NotStarted), advice.WithLimitFlag(s.Reason))
-	}
-}
-
-// printDryRunVerdicts prints every step if the job has a single node. For several nodes, it prints
-// only the refusals and deferrals.
-func (a *app) printDryRunVerdicts(status job.Status) {
-	rows := [][]string{{"NODE", "STEP", "VERDICT", "MESSAGE"}}
+func printDryRunSteps(w *console, status job.Status) {
 	for _, h := range status.Hosts {
-		if len(h.Steps) == 0 && h.Message != "" {
-			rows = append(rows, []string{h.Name, "", string(h.State), h.Message})
+		if len(h.Steps) == 0 {
+			continue
 		}
+		rows := [][]string{{"STEP", "VERDICT", "DESCRIPTION"}}
 		for _, step := range h.Steps {
-			if len(status.Hosts) == 1 || wouldBeRefused(step) {
-				rows = append(rows, []string{h.Name, step.ID, string(step.Outcome), cmp.Or(step.Message, step.Summary)})
+			description := cmp.Or(step.Message, step.Summary)
+			if step.Outcome == lifecycle.OutcomeRefused {
+				description = step.Summary // causes are listed with the blockers
 			}
+			rows = append(rows, []string{step.ID, string(step.Outcome), description})
 		}
+		w.printBlankLine()
+		w.printf("Steps for %s:", h.Name)
+		w.printTable(rows)
 	}
-	a.stdout.printBlankLine()
-	if len(rows) == 1 {
-		fmt.Fprintln(a.stdout, "No step would be refused now. -o json lists all steps.")
-		return
-	}
-	a.stdout.printTable(rows)
-}
-
-func wouldBeRefused(step journal.StepStatus) bool {
-	return step.Outcome == lifecycle.OutcomeRefused
 }

@@ -125,7 +125,7 @@ func TestDryRunFailsIfNoNodeCouldStart(t *testing.T) {
 		o.Kubernetes().Cordon("ncn-w003", "ops")
 		const maintain = "maintain --all --role master --action p "
 		out, said := o.expect(exitRefused, maintain+"--dry-run")
-		require.NotContains(o.t, out, "No step would be refused")
+		require.NotContains(o.t, out, "No blockers")
 		require.Contains(o.t, said, "--max-unavailable")
 		o.expect(exitOK, maintain+"--dry-run --max-unavailable 2")
 		o.expect(exitOK, maintain+"--confirm lab:3 --max-unavailable 2")
@@ -136,7 +136,7 @@ func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Workers: 1}, func(o operator) {
 		o.addWebPods(2, kube.PodDisruptionBudget{MinAvailable: "1"})
 		out, _ := o.expectNoChange(exitRefused, "reboot ncn-w001 --dry-run")
-		require.Contains(o.t, out, "no pod can move")
+		require.Contains(o.t, out, "no other node can run the evicted pods")
 		_, said := o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001")
 		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --no-drain --drain-skip x")
 		next := nextLine.FindStringSubmatch(said)[1]

@@ -39,7 +39,7 @@ func printDroppedItems(w *console, details *ncn.PreviewDetails) {
 			w.printf("%s has no maintenance lock.", n.Node)
 		}
 	}
-	w.printf("WARNING: --force drops all pending actions and checks. Other nodes may then go down.")
+	w.printf("WARNING: --force drops all pending actions and checks, and lets jobs take other nodes down.")
 	w.printf("A cordoned node stays cordoned until you uncordon it.")
 }
 

@@ -79,19 +79,19 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 		return jobReview{}, err
 	}
 
-	r := newNodeReview(ctx, s, p, c.DryRun)
+	r := a.newNodeReview(p, c.DryRun)
 	if dropsPending(spec) {
 		r.describe = func(w *console) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
 	}
 	return r, nil
 }
 
-func newNodeReview(ctx context.Context, s *ncn.Site, p job.Preview, isDryRun bool) jobReview {
+func (a *app) newNodeReview(p job.Preview, isDryRun bool) jobReview {
 	spec, _ := p.Spec.(ncn.Spec)
 	details := ncn.PreviewDetailsOf(p)
 	r := jobReview{Preview: p}
 	r.describe = func(w *console) {
-		printPreviewDetails(w, s, spec, details, isDryRun)
+		a.printPreviewDetails(w, spec, details, isDryRun)
 		warnOfUnevictablePods(w, details, isDryRun)
 		if isDryRun {
 			printDisposableSuggestions(w, details.Nodes)

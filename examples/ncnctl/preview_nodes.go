@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"maps"
@@ -16,28 +17,36 @@ import (
 // maxNodesInFull is the largest number of nodes for which a confirmation prompt lists each disk.
 const maxNodesInFull = 3
 
-// printPreviewDetails prints what a request does to each node, and which data is lost. Unless
-// inFull is set, similar nodes in a large job share one entry, and only the site's own checks are
-// listed.
-func printPreviewDetails(w *console, s *ncn.Site, spec ncn.Spec, details *ncn.PreviewDetails, inFull bool) {
-	w.printf("%s: %s", spec.Op, spec.Op.Summary())
-	nodes := details.Nodes
-	if !inFull {
+// printPreviewDetails prints what a request does to each node, and which data is lost. Similar
+// nodes share one entry, and only the site's own checks are listed, unless --verbose is set.
+func (a *app) printPreviewDetails(w *console, spec ncn.Spec, details *ncn.PreviewDetails, isDryRun bool) {
+	s, nodes := a.site.NCN, details.Nodes
+	if !a.Verbose {
 		nodes = withOnlySiteChecks(s, nodes)
 	}
-	for _, group := range groupNodes(nodes, inFull || len(nodes) <= maxNodesInFull) {
-		if len(group) == 1 {
-			printNodePreview(w, s, spec, group[0])
-		} else {
-			printGroupPreview(w, s, spec, group)
+	listsDisks := isDryRun || len(nodes) <= maxNodesInFull
+	keepApart := func(n ncn.NodePreview) bool {
+		if a.Verbose || isUnusual(n) {
+			return true
 		}
+		return listsDisks && len(n.Erases)+len(n.ErasesAtBoot)+len(n.KeptDisks) > 0
 	}
-	w.printField("Actions, once for the job", strings.Join(details.Actions, ", "))
+	for _, group := range groupNodes(nodes, keepApart) {
+		var entry bytes.Buffer
+		printEntry(&console{w: &entry, size: w.size}, s, spec, group)
+		if entry.Len() == 0 && len(nodes) == 1 && !isDryRun && !spec.Op.Erases() {
+			continue // the prompt names the node
+		}
+		w.printf("%s", formatEntryHeading(group))
+		fmt.Fprint(w, entry.String())
+	}
+
+	w.printField("Actions that run once for the job", strings.Join(details.Actions, ", "))
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
 	if spec.Op.Erases() {
-		w.printf("Settings that are not in the backup, including those in /etc, are lost.")
+		w.printf("Settings that are not in the backup, including those in /etc, will be lost.")
 	}
 	if spec.Force != "" && spec.Op == ncn.OpPowerOn {
 		w.printf("WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
@@ -46,8 +55,8 @@ func printPreviewDetails(w *console, s *ncn.Site, spec ncn.Spec, details *ncn.Pr
 	}
 	printWaivers(w, "all nodes of the job", spec.Waive)
 	printWaiversOfNodes(w, spec)
-	printFaultTolerance(w, "etcd tolerates failures of masters", details.Etcd)
-	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", details.Ceph)
+	printFaultTolerance(w, "Master failures that etcd can tolerate", details.Etcd)
+	printFaultTolerance(w, "Storage node failures that Ceph can tolerate", details.Ceph)
 }
 
 func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodePreview) []ncn.NodePreview {
@@ -61,14 +70,13 @@ func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodePreview) []ncn.NodePreview 
 }
 
 // groupNodes returns the nodes in groups whose previews differ only in the names of nodes and
-// disks. A node that needs the reader's attention has a group of its own.
-func groupNodes(nodes []ncn.NodePreview, keepApart bool) (groups [][]ncn.NodePreview) {
+// disks, or in their blockers.
+func groupNodes(nodes []ncn.NodePreview, keepApart func(ncn.NodePreview) bool) (groups [][]ncn.NodePreview) {
 	for _, n := range nodes {
-		isUnusual := n.Unreachable || n.Armed || n.Err != nil || n.Backup != "" || len(n.OSDs)+len(n.Losses) > 0
 		i := slices.IndexFunc(groups, func(group []ncn.NodePreview) bool {
-			return reflect.DeepEqual(withoutIdentity(group[0]), withoutIdentity(n))
+			return !keepApart(group[0]) && reflect.DeepEqual(withoutIdentity(group[0]), withoutIdentity(n))
 		})
-		if i < 0 || isUnusual || keepApart {
+		if i < 0 || keepApart(n) {
 			groups = append(groups, []ncn.NodePreview{n})
 		} else {
 			groups[i] = append(groups[i], n)
@@ -77,8 +85,15 @@ func groupNodes(nodes []ncn.NodePreview, keepApart bool) (groups [][]ncn.NodePre
 	return groups
 }
 
+// isUnusual reports whether a node needs the reader's attention.
+func isUnusual(n ncn.NodePreview) bool {
+	return n.Unreachable || n.Armed || n.Backup != "" || len(n.OSDs)+len(n.Losses) > 0
+}
+
 func withoutIdentity(n ncn.NodePreview) ncn.NodePreview {
 	n.Node, n.XName = "", ""
+	n.Idle = isLeftAlone(n)
+	n.Err, n.Refused, n.Blocked = nil, "", nil
 	n.UnevictablePods = nil // with Longhorn, each node has its own
 	for _, disks := range []*[]ncn.Disk{&n.Erases, &n.ErasesAtBoot, &n.KeptDisks} {
 		var alike []ncn.Disk
@@ -91,58 +106,72 @@ func withoutIdentity(n ncn.NodePreview) ncn.NodePreview {
 	return n
 }
 
-func printNodePreview(w *console, s *ncn.Site, spec ncn.Spec, n ncn.NodePreview) {
-	w.printf("%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
-	if isMissedByRollback(spec, n) {
-		w.printf("  Was not reached by the change that is rolled back, and is left alone.")
-		return
-	}
-	w.printField("  Runs", n.RunningImage)
-	w.printField("  Boots", n.NextImage)
-	printWork(w, spec, n)
-	printDisks(w, "Erased at once, with all data", n.Erases)
-	printDisksAtBoot(w, s, n)
-	if len(n.OSDs) > 0 {
-		w.printf("  Destroyed: the OSDs %v", n.OSDs)
-	}
-	printLosses(w, "  ", n.Node, n.Losses)
-	w.printField("  Gets the files of", n.Backup)
-	warnOfUnreachableNode(w, s, n)
-	if n.Armed && !spec.Op.Erases() {
-		w.printf("  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
-	}
-	if n.MayClearAfterWait() {
-		w.printField("  Will be planned at its turn; currently blocked by", n.Refused)
-	} else if !n.Deferred { // see printDeferrals
-		w.printField("  Would be refused", n.Refused)
-	}
-}
-
-// printGroupPreview prints one entry for a group of similar nodes. It omits the disk IDs, which
-// --dry-run lists.
-func printGroupPreview(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview) {
+func formatEntryHeading(group []ncn.NodePreview) string {
 	var names []string
 	for _, n := range group {
 		names = append(names, n.Node)
 	}
 	n := group[0]
-	n.Node = "each node"
-	w.printf("%s (%s)", strings.Join(names, ", "), joinNonEmpty(", ", string(n.Role), n.Kubelet))
-	if isMissedByRollback(spec, n) {
-		w.printf("  Were not reached by the change that is rolled back, and are left alone.")
+	if len(group) > 1 {
+		n.XName = ""
+	}
+	return fmt.Sprintf("%s (%s)", strings.Join(names, ", "), joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
+}
+
+// printEntry prints what happens to one node, or to each node of a group.
+func printEntry(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview) {
+	n := group[0]
+	if len(group) > 1 {
+		n.Node = "each node"
+	}
+	if isLeftAlone(n) && spec.Op == ncn.OpRollback {
+		w.printf("  Skipped: not affected by the change that is being rolled back.")
 		return
 	}
-	w.printField("  Image", joinNonEmpty(" -> ", slices.Compact([]string{n.RunningImage, n.NextImage})...))
+
+	printImage(w, spec, n)
 	printWork(w, spec, n)
+	if len(group) > 1 {
+		printDiskSummary(w, n)
+	} else {
+		printDisks(w, "Disks to erase while the node is running", n.Erases)
+		printDisksAtBoot(w, s, n)
+	}
+	if len(n.OSDs) > 0 {
+		w.printf("  OSDs to destroy: %s", strings.Trim(fmt.Sprint(n.OSDs), "[]"))
+	}
+	printLosses(w, "  ", n.Node, n.Losses)
+	w.printField("  Backup to restore", n.Backup)
+	warnOfUnreachableNode(w, s, n)
+	if n.Armed && !spec.Op.Erases() {
+		w.printf("  WARNING: %s is armed: its next boot will erase its disks, unless you disarm it.", n.Node)
+	}
+}
+
+// printImage prints the image that a node is installed with, or will boot instead of its own.
+func printImage(w *console, spec ncn.Spec, n ncn.NodePreview) {
+	switch {
+	case n.RunningImage == "":
+		w.printField("  New image", n.NextImage)
+	case n.NextImage != "" && n.NextImage != n.RunningImage:
+		w.printf("  Image: %s -> %s", n.RunningImage, n.NextImage)
+	case spec.Op.Erases():
+		w.printField("  Image", n.RunningImage)
+	}
+}
+
+// printDiskSummary prints the disks of a group of similar nodes. It omits the disk IDs, which
+// --dry-run lists.
+func printDiskSummary(w *console, n ncn.NodePreview) {
 	if erased := slices.Concat(n.Erases, n.ErasesAtBoot); len(erased) > 0 {
-		w.printf("  Erased on each, with all data: %s", summarizeDisks(erased, n.KeptDisks))
+		w.printf("  Disks to erase on each node: %s", summarizeDisks(erased, n.KeptDisks))
 		if len(n.KeptDisks) > 0 && !n.DisksNotEnforced {
-			w.printf("  Kept on each: all other disks")
+			w.printf("  All other disks are kept. To list the disk IDs, use --dry-run.")
+		} else {
+			w.printf("  To list the disk IDs, use --dry-run.")
 		}
-		w.printf("  To list the IDs of the disks, use --dry-run.")
 	}
 	warnOfUnenforcedDisks(w, n)
-	warnOfUnreachableNode(w, s, n)
 }
 
 // summarizeDisks returns a text such as "2 of 6 disks (480.1 GB, 480.1 GB)".
@@ -158,34 +187,29 @@ func summarizeDisks(erased, kept []ncn.Disk) string {
 	return fmt.Sprintf("%d of %d disks (%s)", len(sizes), len(sizes)+len(kept), strings.Join(parts, ", "))
 }
 
-func isMissedByRollback(spec ncn.Spec, n ncn.NodePreview) bool {
-	return n.Idle && spec.Op == ncn.OpRollback && n.Err == nil
-}
+func isLeftAlone(n ncn.NodePreview) bool { return n.Idle && n.Err == nil }
 
 // printWork prints what happens to a node apart from its disks.
 func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 	if n.UpToDate {
-		w.printf("  Already runs that image, and is only validated.")
+		w.printf("  Already up to date; will only be validated.")
 	}
-	if n.Idle {
-		w.printf("  Needs nothing, and is left alone.")
+	if isLeftAlone(n) {
+		w.printf("  Skipped: nothing to do.")
 	}
 	isDrained := spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
 	if n.PodsCannotMove && isDrained {
-		w.printf("  WARNING: no pod can move, unless it tolerates another node's taints. "+
-			"Evicted pods wait for %s; --no-drain leaves them in place.", n.Node)
+		w.printf("  WARNING: no other node can run the evicted pods, unless they tolerate its taints. "+
+			"They stay pending until %s returns; --no-drain leaves them in place.", n.Node)
 	}
 	if n.PowerNotVerified {
 		w.printf("  WARNING: the power switch of %s is not verified. "+
-			"A wrong BMC address turns another machine off.", n.Node)
+			"A wrong BMC address would power off another machine.", n.Node)
 	}
 	for _, path := range n.MissingBackupPaths {
 		w.printf("  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}
-	w.printField("  Waiting for its turn", n.WaitReason)
-	if n.Blocked != nil {
-		w.printField("  Cannot start", n.Blocked.Error())
-	}
+	w.printField("  Has to wait", n.WaitReason)
 	w.printField("  Actions", strings.Join(n.Actions, ", "))
 	w.printField("  Checks", strings.Join(n.Checks, ", "))
 }
@@ -200,15 +224,15 @@ func warnOfUnenforcedDisks(w *console, n ncn.NodePreview) {
 func printDisksAtBoot(w *console, s *ncn.Site, n ncn.NodePreview) {
 	switch {
 	case n.DisksNotEnforced:
-		printDisks(w, "Expected to be erased by the installer", n.ErasesAtBoot)
-		printDisks(w, "Expected to be kept", n.KeptDisks)
+		printDisks(w, "Disks that the installer is expected to erase", n.ErasesAtBoot)
+		printDisks(w, "Disks that it is expected to keep", n.KeptDisks)
 		warnOfUnenforcedDisks(w, n)
 	case enforcesDisks(s):
-		printDisks(w, "Erased by the installer, with all data", n.ErasesAtBoot)
-		printDisks(w, "Kept", n.KeptDisks)
+		printDisks(w, "Disks to erase during the installation", n.ErasesAtBoot)
+		printDisks(w, "Disks to keep", n.KeptDisks)
 	default:
-		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
-		printDisks(w, "Kept", n.KeptDisks)
+		printDisks(w, "Disks to erase at the next boot", n.ErasesAtBoot)
+		printDisks(w, "Disks to keep", n.KeptDisks)
 	}
 }
 
@@ -217,14 +241,14 @@ func enforcesDisks(s *ncn.Site) bool { return s.Installer != nil && s.Installer.
 func warnOfUnreachableNode(w *console, s *ncn.Site, n ncn.NodePreview) {
 	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {
 	case n.Unreachable && enforcesDisks(s):
-		w.printf("  WARNING: %s is unreachable. The installer erases only the disks of --disk, "+
-			"or else those of an unfinished rebuild.", n.Node)
+		w.printf("  WARNING: %s is unreachable. The installer will erase only the disks named with --disk, "+
+			"or else those chosen by an unfinished rebuild.", n.Node)
 	case n.Unreachable && n.DisksNotEnforced:
-		w.printf("  WARNING: %s is unreachable. Its boot may erase all its disks unseen.", n.Node)
+		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. All of them may be erased.", n.Node)
 	case n.Unreachable && keepsOSDs:
-		w.printf("  WARNING: %s is unreachable. Its boot replaces its system unseen.", n.Node)
+		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. Its system disks will be erased.", n.Node)
 	case n.Unreachable:
-		w.printf("  WARNING: %s is unreachable. Its boot erases all its disks unseen.", n.Node)
+		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. All of them will be erased.", n.Node)
 	}
 	if n.ReducesRedundancy {
 		w.printf("  WARNING: Ceph cannot move the data of %s first. Redundancy is reduced until the "+
@@ -244,7 +268,7 @@ func printDisks(w *console, heading string, disks []ncn.Disk) {
 	for _, d := range disks {
 		row := []string{"    " + d.ID}
 		if d.Name != "" { // an unreachable node shows no disks
-			row = append(row, formatBytes(d.Size), d.Model, "now "+d.Name)
+			row = append(row, formatBytes(d.Size), d.Model, d.Name)
 		}
 		rows = append(rows, row)
 	}
@@ -253,18 +277,18 @@ func printDisks(w *console, heading string, disks []ncn.Disk) {
 
 func printFaultTolerance(w *console, what string, t *ncn.Tolerance) {
 	if t != nil {
-		w.printf("%s: %d now, %d at the worst moment", what, t.Now, t.Worst)
+		w.printf("%s: %d now, %d during this job", what, t.Now, t.Worst)
 	}
 }
 
 // warnOfUnevictablePods warns about pods whose PodDisruptionBudgets never allow an eviction.
-func warnOfUnevictablePods(w *console, details *ncn.PreviewDetails, inFull bool) {
+func warnOfUnevictablePods(w *console, details *ncn.PreviewDetails, isDryRun bool) {
 	for _, n := range details.Nodes {
 		for _, pod := range n.UnevictablePods {
 			switch {
 			case n.DrainBlocked && pod.NeedsAttention:
 				w.printf("WARNING: %s would be deferred because of %s: %s", n.Node, pod.Pod, pod.Reason)
-			case inFull:
+			case isDryRun:
 				w.printf("WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
 			}
 		}

@@ -73,7 +73,7 @@ func TestOneCommandRebuildsANodeWithoutCSM(t *testing.T) {
 		onKubeadmSite(t, hasBMCs, func(o operator) {
 			for _, node := range []string{"worker1", "master2"} {
 				system, data := o.diskIDs(node)
-				shown := `(?s)Erased by the installer[^\n]*\n +` + system + `[^\n]*\n +Kept:\n +` + data
+				shown := `(?s)Disks to erase during the installation[^\n]*\n +` + system + `[^\n]*\n +Disks to keep:\n +` + data
 				command := "rebuild " + node
 				if node == "master2" && !hasBMCs {
 					o.expectNoChange(exitRefused, command+" --confirm "+node)
@@ -124,8 +124,8 @@ func TestDiskFlagNamesTheDisksOfOneNode(t *testing.T) {
 		_, otherData := o.diskIDs("worker2")
 		next := o.requireCode(exitRefused, "rebuild worker1 worker2 --disk worker1="+system+" --disk worker1="+data)
 		_, said := o.expect(exitOK, giveReasons(o.nextWith("--accept worker1:data:", next))+" --confirm lab:2")
-		require.NotRegexp(o.t, `Kept:\n +`+data, said)
-		require.Regexp(o.t, `Kept:\n +`+otherData, said)
+		require.NotRegexp(o.t, `Disks to keep:\n +`+data, said)
+		require.Regexp(o.t, `Disks to keep:\n +`+otherData, said)
 		require.Empty(o.t, o.Machine("worker1").BlockDevice("/dev/sdb").Children)
 		require.NotEmpty(o.t, o.Machine("worker2").BlockDevice("/dev/sdb").Children)
 	})
@@ -151,7 +151,7 @@ func TestAdviceAsksForTheDisksOfADeadNode(t *testing.T) {
 
 			command = strings.Replace(command, "worker1=ID", system, 1)
 			_, said := o.expect(exitOK, command+" --confirm worker1")
-			require.Regexp(o.t, `Erased by the installer.*\n +`+system, said)
+			require.Regexp(o.t, `Disks to erase during the installation.*\n +`+system, said)
 			require.NotRegexp(o.t, csmWords, said)
 			require.Equal(o.t, 2, o.Machine("worker1").Generation())
 			require.NotEmpty(o.t, o.Machine("worker1").BlockDevice("/dev/sdb").Children)
@@ -230,7 +230,7 @@ func TestPlanSaysThatDisksAreNotEnforced(t *testing.T) {
 		_, said := o.expect(exitOK, command+" --confirm worker1")
 		for _, text := range []string{plan, said} {
 			require.Contains(o.t, text, "disks are not enforced")
-			require.NotContains(o.t, text, "Kept:")
+			require.NotContains(o.t, text, "Disks to keep:")
 		}
 		require.Equal(o.t, 2, o.Machine("worker1").Generation())
 	})

@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // jobFlags has the flags of every command that makes a job.
@@ -53,8 +49,8 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	case r.Err() != nil:
 		return a.refusalWithAdvice(r.Preview)
 	case len(r.hosts) > 0:
-		a.printJobPreview(a.stderr, r)
-		if err := a.askConfirmation(ctx, flags.confirmFlag, r.hosts); err != nil {
+		printJobPreview(a.stderr, r, nil)
+		if err := a.askConfirmation(ctx, flags.confirmFlag, a.describeRequest(r), r.hosts); err != nil {
 			return err
 		}
 	}
@@ -70,55 +66,6 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 		}
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
 	})
-}
-
-func (a *app) printJobPreview(w *console, r jobReview) {
-	w.printField("Cluster", a.site.File.Cluster)
-	r.describe(w)
-	spec, isForNodes := r.Spec.(ncn.Spec)
-	if !isForNodes { // describe has printed the order and the limits
-		return
-	}
-
-	var hosts []string
-	isInJob := map[string]bool{}
-	for _, h := range r.Job.Hosts {
-		if !rollout.IsJobPhase(h.Name) {
-			hosts = append(hosts, h.Name)
-			isInJob[h.Name] = true
-		}
-	}
-	if len(hosts) > 1 {
-		count := strconv.Itoa(len(r.hosts))
-		isOmitted := func(node string) bool { return !isInJob[node] }
-		if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isOmitted); len(inJob) < len(r.hosts) {
-			count = fmt.Sprintf("%d of %d", len(inJob), len(r.hosts))
-		}
-		noun := "nodes"
-		if len(r.hosts) == 1 { // and its post-upgrade
-			noun = "node"
-		}
-		w.printf("%s %s; order: %s", count, noun, joinFirstNames(hosts))
-	}
-
-	p := r.Job.Policy
-	isScheduled := len(p.Windows) > 0 || !p.NotBefore.IsZero() || !p.NotAfter.IsZero()
-	if len(hosts) > 1 || isScheduled {
-		w.printField("Policy", describePolicy(p, len(hosts), spec.Op.KeepsGoing()))
-	}
-	w.printField("Zones or cabinets", describeZoneLimits(spec.Policy))
-	printDeferrals(w, r.Job)
-}
-
-// printDeferrals prints the hosts that a dry run would defer. A confirmation covers them too.
-func printDeferrals(w *console, dryRun job.Status) {
-	deferred := advice.DeferredHosts(dryRun)
-	for _, h := range deferred {
-		w.printf("Would be deferred: %s: %s", h.Name, describeHostProgress(h))
-	}
-	if len(deferred) > 0 {
-		w.printf("  Such a node stays in the job, and starts if the cause is resolved by its turn.")
-	}
 }
 
 // printDetachedJobID prints the ID of a job that is left to a server.

@@ -92,7 +92,7 @@ func (c *unattendedCmd) preview(ctx context.Context, a *app) error {
 	case len(p.Job.Hosts) == 0:
 		return a.printInOutputFormat(p, func() { a.stderr.printf("nothing to do") })
 	}
-	return a.printDryRun(newNodeReview(ctx, a.site.NCN, p, true))
+	return a.printDryRun(a.newNodeReview(p, true))
 }
 
 func (c *unattendedCmd) call(ctx context.Context, a *app) (ncn.TimerResult, error) {

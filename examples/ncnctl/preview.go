@@ -1,0 +1,104 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// describeRequest returns a text such as "rebuild worker2 in cluster lab".
+func (a *app) describeRequest(r jobReview) string {
+	verb := "upgrade" // compute nodes
+	if spec, ok := r.Spec.(ncn.Spec); ok {
+		verb = verbOfOperation(spec.Op)
+	}
+	return verb + " " + a.describeTargets(r.hosts)
+}
+
+func verbOfOperation(op ncn.Op) string {
+	command := advice.Subcommand(op)
+	switch {
+	case op == ncn.OpRollback:
+		return "roll back"
+	case command[0] == "step":
+		return fmt.Sprintf("run the %s step on", op)
+	}
+	return strings.Join(command, " ")
+}
+
+// describeTargets returns a text such as "worker2 in cluster lab" or "6 nodes in cluster lab".
+func (a *app) describeTargets(nodes []string) string {
+	if len(nodes) == 1 {
+		return fmt.Sprintf("%s in cluster %s", nodes[0], a.site.File.Cluster)
+	}
+	return fmt.Sprintf("%d nodes in cluster %s", len(nodes), a.site.File.Cluster)
+}
+
+// printJobPreview prints what a dry run and a confirmation prompt have in common. verdict is the
+// error that follows, or nil.
+func printJobPreview(w *console, r jobReview, verdict error) {
+	r.describe(w)
+	if spec, isForNodes := r.Spec.(ncn.Spec); isForNodes {
+		printRollout(w, r, spec)
+	} else { // describe has printed the limits
+		printOrder(w, r.Schedule.Hosts)
+	}
+	printBlockers(w, r, verdict)
+}
+
+func printRollout(w *console, r jobReview, spec ncn.Spec) {
+	var hosts []string
+	isInJob := map[string]bool{}
+	for _, h := range r.Job.Hosts {
+		if !rollout.IsJobPhase(h.Name) {
+			hosts = append(hosts, h.Name)
+			isInJob[h.Name] = true
+		}
+	}
+	isOmitted := func(node string) bool { return !isInJob[node] }
+	if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isOmitted); len(inJob) < len(r.hosts) && len(hosts) > 0 {
+		w.printf("The job includes %d of %d nodes.", len(inJob), len(r.hosts))
+	}
+
+	if len(r.Schedule.Hosts) > 0 {
+		printOrder(w, r.Schedule.Hosts)
+	} else if len(hosts) > 1 { // a prompt has no schedule
+		w.printField("Order", joinFirstNames(hosts))
+	}
+
+	p := r.Job.Policy
+	isScheduled := len(p.Windows) > 0 || !p.NotBefore.IsZero() || !p.NotAfter.IsZero()
+	if len(hosts) > 1 || isScheduled {
+		w.printField("Policy", describePolicy(p, len(hosts), spec.Op.KeepsGoing()))
+	}
+	w.printField("Zones or cabinets", describeZoneLimits(spec.Policy))
+}
+
+// printOrder prints the nodes in the order in which they start, with a line for each wave.
+func printOrder(w *console, slots []rollout.Slot) {
+	slots = slices.DeleteFunc(slices.Clone(slots), func(s rollout.Slot) bool { return rollout.IsJobPhase(s.Host) })
+	if len(slots) < 2 {
+		return
+	}
+	var waves []int
+	nodes := map[int][]string{}
+	for _, s := range slots {
+		if nodes[s.Wave] == nil {
+			waves = append(waves, s.Wave)
+		}
+		nodes[s.Wave] = append(nodes[s.Wave], s.Host)
+	}
+
+	if len(waves) == 1 {
+		w.printField("Order", strings.Join(nodes[waves[0]], ", "))
+		return
+	}
+	w.printf("Order:")
+	for i, wave := range waves {
+		w.printf("  Wave %d: %s", i+1, strings.Join(nodes[wave], ", "))
+	}
+}
