@@ -138,7 +138,7 @@ func TestAdviceNamesTheJobThatHasPendingAnAction(t *testing.T) {
 	}
 }
 
-func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
+func TestContinueOfANodeSelectsItsFailedRebootAfterPowerOn(t *testing.T) {
 	for _, hasPendingAction := range []bool{true, false} {
 		asOperator(t, fakes.CSM16, func(o operator) {
 			if hasPendingAction {
@@ -153,17 +153,26 @@ func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
 			code, _ := o.runCommand("power on ncn-w002")
 			require.Equal(o.t, exitOK, code)
 
-			changes := len(o.Calls())
-			code, next := o.runCommand("continue ncn-w002")
-			require.Equal(o.t, exitRefused, code)
-			require.Equal(o.t, []string{"continue " + failed}, next)
-			require.Len(o.t, o.Calls(), changes)
-
-			o.expect(exitOK, next[0])
-			_, next = o.runCommand("continue ncn-w002")
-			require.Regexp(o.t, "^show ", next[0])
+			o.expectNoChange(exitRefused, "continue ncn-w002") // not confirmed
+			o.expect(exitOK, "continue ncn-w002 --confirm ncn-w002")
+			o.expect(exitOK, "show --watch "+failed)
+			o.expectNoChange(exitRefused, "continue ncn-w002 --confirm ncn-w002")
 		})
 	}
+}
+
+// A failed action on a drained node does not disrupt it, so only the cluster shows the cordon.
+func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.failAction("maintain ncn-w002", ncn.Drained, lifecycle.Internal)
+		failed := o.newestJob().ID
+		o.expect(exitOK, "step backup ncn-w002")
+
+		changes := len(o.Calls())
+		_, said := o.expect(exitRefused, "continue ncn-w002")
+		require.Contains(o.t, said, "ncnctl continue "+failed)
+		require.Len(o.t, o.Calls(), changes)
+	})
 }
 
 func TestAdviceWarnsThatContinueRepeatsAnActionWithAnUnknownOutcome(t *testing.T) {
