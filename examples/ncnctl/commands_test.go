@@ -123,9 +123,6 @@ func TestCommandsThatUsersOfOtherToolsTry(t *testing.T) {
 			"status ncn-w001":            "show ncn-w001",
 			"show " + id[:12]:            "show " + id,
 			"show " + randomPart:         "show " + id,
-			"power status":               "nodes",
-			"power status ncn-w002":      "nodes ncn-w002",
-			"power status --role worker": "nodes --role worker",
 			"nodes --role control-plane": "nodes --role master",
 
 			"step backup --all --role control-plane --dry-run": "step backup --all --role master --dry-run",
@@ -134,6 +131,11 @@ func TestCommandsThatUsersOfOtherToolsTry(t *testing.T) {
 			got, _ := o.expect(exitOK, command)
 			require.NotEmpty(o.t, got, command)
 			require.Equal(o.t, want, got, command)
+		}
+		for _, command := range []string{"power status", "power status ncn-w002", "power status --role worker"} {
+			out, _ := o.expectNoChange(exitOK, command)
+			require.Regexp(o.t, `(?m)^ncn-w002 +on$`, out)
+			require.Equal(o.t, command == "power status", strings.Contains(out, "ncn-m001"))
 		}
 		o.expect(exitUsage, "power off")
 		o.expect(exitUsage, "status --watch")

@@ -42,7 +42,8 @@ type logEntry struct {
 
 // Run prints every attempt at the steps, node by node.
 func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
-	if c.Follow && a.Output != "table" {
+	isText := a.Output == "table" || a.isWide()
+	if c.Follow && !isText {
 		err := lifecycle.Invalid.Errorf("--follow prints only text; leave out -o %s", a.Output)
 		return &commandError{err: err, code: exitUsage, help: advice.Next("ncnctl logs --help")}
 	}

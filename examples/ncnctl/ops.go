@@ -257,14 +257,9 @@ func (c *powerCmd) Validate() error {
 }
 
 // Run switches the nodes, or lists them.
-func (c *powerCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *powerCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if c.Switch == "status" {
-		hosts, err := c.resolveHosts(ctx, s)
-		if err != nil {
-			return err
-		}
-		list := nodesCmd{Hosts: hosts, Role: c.Role}
-		return list.Run(ctx, a, s, jobs)
+		return c.printStatus(ctx, a, s)
 	}
 
 	c.consent.acceptFlags = c.acceptFlags
