@@ -153,7 +153,7 @@ func (s *Service) adviseHowToContinue(status Status) []Advice {
 		const reason = "undoes the cancel and finishes all nodes of the job; only if the cancel is obsolete"
 		return []Advice{{Remedy: RemedyContinue, Reason: reason, Conditional: true, Alternative: !hasUnfinishedHost}}
 	}
-	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected", Conditional: true}}
+	return []Advice{{Remedy: RemedyContinue, Reason: "after fixing the cause", Conditional: true}}
 }
 
 // isTooLateToContinue reports whether a continued job would only defer its hosts again.

@@ -215,7 +215,7 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 			Pod:   kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"},
 			Owner: "StatefulSet/db", Since: began,
 			Reason: "PodDisruptionBudget shop/db allows no disruptions: it requires 2 of 2 pods to be healthy; " +
-				"wait for its owner to relax it, or ask them to",
+				"ask its owner to relax it",
 			Budgets: []kube.BudgetStatus{
 				{Namespace: "shop", Name: "db", Healthy: 2, Desired: 2, Expected: 2, NeverAllows: true},
 			},

@@ -92,7 +92,7 @@ func (b batch) specForRollback(
 		return b.job == "" || b.job == id || isWanted
 	}
 	if change := p.LastImageChange(machine.Identity{}); change != nil {
-		reason = "returns to the earlier image " + change.From.String()
+		reason = "rolls back to " + change.From.String()
 		return b.specForRepair(OpRollback, n), reason, belongsToJob(change.Job, change.To)
 	}
 
@@ -300,7 +300,7 @@ func demoteContinue(list, skips []job.Advice) []job.Advice {
 	}
 	resume := list[i]
 	resume.Reason, resume.Alternative = "installs the image on the remaining nodes", false
-	resume = withCondition(resume, "only if the image is good and the cause is corrected")
+	resume = withCondition(resume, "only if the image is good")
 	alternative := append(slices.Clone(skips), resume)
 	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(alternative)...)
 }

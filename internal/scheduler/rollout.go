@@ -1013,7 +1013,7 @@ func (d *coordinator) reportBlockReasons(reasons []BlockReason) {
 	reasons = slices.DeleteFunc(slices.Clone(reasons), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(reasons)
 	if text != "" && text != d.state.lastWait {
-		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "not starting more nodes: " + text})
 	}
 	d.state.lastWait = text
 }

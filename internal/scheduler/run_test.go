@@ -160,7 +160,7 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 		require.ErrorContains(t, err,
 			"nothing could be started for 1h0m0s: cannot determine which nodes are out of service: connection refused")
 		require.True(t,
-			f.hasEventText("no new start: cannot determine which nodes are out of service: connection refused"))
+			f.hasEventText("not starting more nodes: cannot determine which nodes are out of service: connection refused"))
 		require.Zero(t, f.countStartedHosts())
 		require.Equal(t, time.Hour, time.Since(began))
 	})
@@ -185,7 +185,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 2, f.countStartedHosts())
 		require.Empty(t, f.runningHosts(), "what runs continues to its end")
-		require.True(t, f.hasEventText("no new start: paused by ops: a storm"))
+		require.True(t, f.hasEventText("not starting more nodes: paused by ops: a storm"))
 
 		require.NoError(t, ask.Hold(ctx, "w003", "its DIMM is replaced"))
 		require.NoError(t, ask.Skip(ctx, "w004", "it is gone"))
@@ -338,7 +338,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		time.Sleep(90 * time.Minute)
 		require.Equal(t, 1, f.countStartedHosts())
 		require.True(t,
-			f.hasEventText("no new start: the health gate before wave 2 of 4 has not passed: 2 pods are pending"))
+			f.hasEventText("not starting more nodes: the health gate before wave 2 of 4 has not passed: 2 pods are pending"))
 		sick.Store(false)
 		require.NoError(t, ended())
 		var got []time.Duration
@@ -379,7 +379,7 @@ func TestRolloutGroups(t *testing.T) {
 			ended := f.startRollout(t, r)
 			time.Sleep(time.Minute)
 			require.Equal(t, []string{"w001", "w002"}, f.runningHosts())
-			require.True(t, f.hasEventText("no new start: the group's limit of 1 is reached: w003, w004"))
+			require.True(t, f.hasEventText("not starting more nodes: the group's limit of 1 is reached: w003, w004"))
 			require.NoError(t, ended())
 			require.Equal(t, 2*time.Hour, time.Since(began))
 		})
@@ -411,7 +411,7 @@ func TestRolloutWindow(t *testing.T) {
 		p := rollout.Policy{Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}}
 		ended := f.startRollout(t, f.newRollout(p, hostNames(8)), engine.WithJournal(journal.NewMemory()))
 		require.NoError(t, ended())
-		require.True(t, f.hasEventText("no new start: the windows are closed until 2000-03-25T22:00:00+01:00"))
+		require.True(t, f.hasEventText("not starting more nodes: the windows are closed until 2000-03-25T22:00:00+01:00"))
 		var got []string
 		for _, h := range hostNames(8) {
 			got = append(got, f.started[h].In(zurich).Format("02 15:04"))

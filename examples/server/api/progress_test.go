@@ -110,7 +110,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		require.ErrorAs(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.Err(), new(*lifecycle.ExitError))
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
 		assert.Equal(t, []string{
-			"ncnctl show ncn-w001", "ncnctl continue " + id + "   # once the cause is corrected",
+			"ncnctl show ncn-w001", "ncnctl continue " + id + "   # after fixing the cause",
 		}, getJSON[api.JobProgress](t, e, "/jobs/"+id).Next)
 		assert.Equal(t, []string{"POST /lifecycle/jobs/" + id + "/continue   # the same over HTTP"},
 			getJSON[api.JobProgress](t, e, "/jobs/"+id).Alternatives)

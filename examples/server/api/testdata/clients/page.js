@@ -72,7 +72,7 @@ await withPage(ORIGIN, async (page) => {
   assert.equal(await page.evaluate(() => getSelection().toString()), id, 'an update keeps the selection');
   await page.evaluate(() => getSelection().empty());
   assert.deepEqual(await page.locator('.next code').allTextContents(),
-    ['ncnctl show ncn-w003', `ncnctl continue ${id}   # once the cause is corrected`,
+    ['ncnctl show ncn-w003', `ncnctl continue ${id}   # after fixing the cause`,
       `POST /lifecycle/jobs/${id}/continue   # the same over HTTP`]);
   assert.deepEqual(await page.locator('.next b').allTextContents(), ['Next', 'Then', 'Or']);
   assert.equal(await page.locator('.notice', { hasText: 'wipe: ' }).count(), 1, 'the cause is shown once');
