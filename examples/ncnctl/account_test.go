@@ -33,23 +33,15 @@ func getAsPage[T any](o operator, path string) (reply T) {
 
 func TestTerminalAndPageGiveOneAccountOfAFailedNode(t *testing.T) {
 	asOperator(t, fakes.CSM12, func(o operator) {
-		var bar progressBar
-		o.site.Observer = func(e lifecycle.Event) {
-			if e.Step != "" || e.Type == lifecycle.EventEnd {
-				bar.applyEvent(e)
-			}
-		}
 		o.failAt("ncn-w001", "restore")
 		_, _, said := o.run("rebuild", "ncn-w001", "--image", "ncn-images/k8s:0.1.110", "--confirm", "ncn-w001")
-		_, shown, _ := o.run("show", "ncn-w001")
+		_, shown, _ := o.run("show", "ncn-w001", "--verbose")
 		page := getAsPage[api.JobProgress](o, "/jobs/"+o.newestJob().ID)
 		run := getAsPage[api.RunProgress](o, "/runs/"+page.Job.Hosts[0].Run)
 
 		require.Equal(o.t, "restore", run.Steps[run.Step-1].ID)
-		count := fmt.Sprintf(" %d/%d ", run.Step, len(run.Steps))
-		require.Contains(o.t, said, count+"restore: failed")
-		require.Regexp(o.t, `ncn-w001 +failed +1 +`+count[1:], shown)
-		require.Equal(o.t, count, fmt.Sprintf(" %d/%d ", bar.index, bar.total))
+		require.Contains(o.t, said, "ncn-w001: Restore failed")
+		require.Regexp(o.t, fmt.Sprintf(`\n%d +restore +failed `, run.Step), shown)
 
 		require.Contains(o.t, page.Job.Image, "0.1.110")
 		require.Contains(o.t, shown, "Cluster: "+page.Cluster+"; image: "+page.Job.Image+"\n")

@@ -4,24 +4,24 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // jobErrorWithAdvice returns the command's error, with advice and an exit code, for a job in state
 // s. runErr is the result of running the job, if this process ran it.
 func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
-	f := &commandError{what: "job " + s.ID, err: s.Err(), result: s.Activity}
-	f.help = a.renderAdvice(s)
+	f := &commandError{err: s.Err(), help: a.renderAdvice(s)}
 	if s.State == lifecycle.StateOpen {
 		f.err, f.result = runErr, describeOpenJob(s, runErr)
 	}
-	if f.err == nil { // a successful drain, for example, still leaves the node out of service
-		printAdvice(a.stderr, f.help)
+	if f.err == nil {
 		return nil
 	}
 
@@ -34,17 +34,13 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	allRefused := countHostsInState(s, job.HostRefused) == len(listFailedHosts(s))
 	switch {
 	case s.State == lifecycle.StateOpen && hasRemedy(s, job.RemedyOtherProgram):
-		f.code, f.result = exitFailed, "only another program can continue it"
+		f.code, f.result = exitFailed, "Only another program can continue job "+s.ID+"."
 	case anyHostNeedsAttention(s):
-		f.code, f.result = exitNeedsAttention, "an operator must check the node"
+		f.code, f.result = exitNeedsAttention, needsAttention
 	case exitCodeForError(f.err) == exitDeferred:
-		f.result += "; " + formatHostStateCounts(s)
 	case countHostsInState(s, job.HostDone) > 0:
-		f.code, f.result = exitPartial, f.result+"; "+formatHostStateCounts(s)
-	case s.State != lifecycle.StateOpen && allRefused && exitCodeForError(f.err) != exitFailed:
-		f.result = "" // every attempted node was refused, and the error already says so
-	case s.State == lifecycle.StateDeferred: // the job was canceled later, or tolerated a failure
-		f.code, f.result = exitFailed, f.result+"; "+formatHostStateCounts(s)
+		f.code = exitPartial
+	case s.State != lifecycle.StateOpen && allRefused: // the error has the exit code of the refusal
 	default:
 		f.code = exitFailed
 	}
@@ -60,14 +56,45 @@ func (f *commandError) blameOneHost(s job.Status) {
 		f.host = deferred[0].Name
 		f.cause = f.host + ": " + describeHostProgress(deferred[0])
 	}
-	for _, h := range s.Hosts {
-		if h.Name == f.host && s.Kind == (crus.Spec{}).JobKind() {
-			f.state = h.Name + ": not rebooted"
-			if crus.HasBegunReboot(h) {
-				f.state = h.Name + ": its reboot has started, but its upgrade is not finished"
-			}
-		}
+	i := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == f.host })
+	if i < 0 {
+		return
 	}
+
+	h := s.Hosts[i]
+	switch {
+	case s.Kind == (crus.Spec{}).JobKind() && crus.HasBegunReboot(h):
+		f.state = "The reboot of " + h.Name + " has started, but its upgrade is not finished."
+	case s.Kind == (crus.Spec{}).JobKind():
+		f.state = h.Name + " was not rebooted."
+	case !endedBeforeDisruption(h):
+	case ncn.Op(s.Operation) == ncn.OpReboot:
+		f.spared = "rebooted"
+	case ncn.Op(s.Operation).Erases():
+		f.spared = "erased"
+	}
+}
+
+// endedBeforeDisruption reports whether the host's only run has steps that erase or stop the node,
+// and has begun none of them.
+func endedBeforeDisruption(h job.HostStatus) bool {
+	isPlanned := false
+	for _, step := range h.Steps {
+		hasBegun := step.Begun || step.Running || step.Outcome != ""
+		if step.Disrupts && hasBegun {
+			return false
+		}
+		isPlanned = isPlanned || step.Disrupts
+	}
+	return isPlanned && len(h.EarlierRuns) == 0
+}
+
+// blamedHost returns the node whose cause printFailure prints for err, or "".
+func blamedHost(err error) string {
+	if f, ok := errors.AsType[*commandError](err); ok {
+		return f.host
+	}
+	return ""
 }
 
 func anyHostNeedsAttention(s job.Status) bool {
@@ -85,7 +112,13 @@ func hasRemedy(s job.Status, remedy job.Remedy) bool {
 // renderAdvice returns a job's advice as hints and commands for this site.
 func (a *app) renderAdvice(s job.Status) advice.Text {
 	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil
-	return advice.Render(s, movesJournal, a.formatNcnctlCommand)
+	help := advice.Render(s, movesJournal, a.formatNcnctlCommand)
+	if failed := listFailedHosts(s); len(failed) == 1 { // a hint need not say which step it is for
+		for i, hint := range help.Hints {
+			help.Hints[i] = strings.TrimPrefix(hint, failed[0].FailedStep+": ")
+		}
+	}
+	return help
 }
 
 // findJobHoldingCordon returns the unfinished job that has left a node cordoned, or "".

@@ -107,7 +107,7 @@ func (a *app) openSite() (*site.Site, error) {
 				{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/lab.md"}},
 			}
 		}
-		return nil, &commandError{what: "read the site file", err: err, help: help}
+		return nil, &commandError{err: err, help: help}
 	}
 
 	s.NCN.Actor = a.Actor

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 )
 
 // globalFlags has the flags that every command takes.
@@ -79,7 +81,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	exited := false
 	parser, err := newParser(&grammar, kong.Writers(stdout, stderr), kong.Exit(func(int) { exited = true }))
 	if err != nil {
-		fmt.Fprintf(stderr, "ncnctl: %v\n", err)
+		fmt.Fprintf(stderr, "Error: %v\n", err)
 		return exitFailed
 	}
 	if len(args) == 0 {
@@ -97,7 +99,10 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		return exitOK
 	case err != nil:
 		cause, next := explainUsageError(err, parsed)
-		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", sanitizeLine(cause), next)
+		out := newConsole(stderr, stderr, env)
+		printCause(out, []string{cause})
+		out.printBlankLine()
+		printAdvice(out, advice.Next(next))
 		return exitUsage
 	case parsed.Selected().Path() == "help":
 		return run(ctx, append(grammar.Help.Command, "--help"), stdin, stdout, stderr, env)

@@ -34,6 +34,7 @@ type console struct {
 
 	mu        sync.Mutex
 	liveLines []string
+	isUsed    bool
 }
 
 // newConsole returns a console that writes to w, and takes its size and colors from stream.
@@ -147,8 +148,16 @@ func (c *console) Write(p []byte) (int, error) {
 	defer c.mu.Unlock()
 	c.eraseLiveLines()
 	n, err := c.w.Write(p)
+	c.isUsed = true
 	c.drawLiveLines()
 	return n, err
+}
+
+// hasWritten reports whether the console has any permanent output.
+func (c *console) hasWritten() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.isUsed
 }
 
 // setLiveLines replaces the live lines, which must be sanitized. Lines that do not fit the screen

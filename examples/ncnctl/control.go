@@ -57,7 +57,7 @@ func (a *app) sendRequestPerHost(id string, lists []string, send func(host strin
 	}
 	f := &commandError{err: errors.Join(refusals...), help: advice.Next(a.formatNcnctlCommand("show", id))}
 	if len(refusals) < len(hosts) {
-		f.code, f.result = exitPartial, "partly done"
+		f.code, f.result = exitPartial, "The requests for the other nodes were recorded."
 	}
 	return f
 }
@@ -221,8 +221,8 @@ func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before 
 	}
 	watch := a.formatNcnctlCommand("show", id, "--watch")
 	if before.State != lifecycle.StateOpen || before.Paused != "" || countHostsInState(before, job.HostHeld) > 0 {
-		a.stderr.printf("another process is running the job, and will continue it")
-		a.stderr.printf("next: %s", watch)
+		a.stderr.printParagraph("Another process is running the job, and will continue it. To follow it, run:")
+		a.stderr.printCommand(watch)
 		return nil
 	}
 	locked, _ := errors.AsType[*lifecycle.LockedError](runErr)
@@ -265,8 +265,8 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 	}
-	a.stderr.printf("job %s will not start more nodes; running nodes continue", id)
-	a.stderr.printf("next: %s", a.formatNcnctlCommand("continue", id))
+	a.stderr.printParagraph("Job %s will not start more nodes; running nodes continue. To end the pause, run:", id)
+	a.stderr.printCommand(a.formatNcnctlCommand("continue", id))
 	return nil
 }
 
@@ -328,8 +328,9 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 
 	err = a.executeWithProgress(ctx, jobs, id)
 	if isOwnedElsewhere(err, id) {
-		a.stderr.printf("another process is running job %s, and will end it at its next safe point", id)
-		a.stderr.printf("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
+		a.stderr.printParagraph("Another process is running job %s, and will end it at its next safe point. "+
+			"To follow it, run:", id)
+		a.stderr.printCommand(a.formatNcnctlCommand("show", id, "--watch"))
 		return nil
 	}
 
@@ -344,5 +345,5 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	case status.State == lifecycle.StateOpen || status.Canceled == "" || anyHostNeedsAttention(status):
 		return a.reportJobResult(ctx, jobs, id, err)
 	}
-	return a.printInOutputFormat(status, func() { a.printJob(status) })
+	return a.printInOutputFormat(status, func() { a.printJobResult(status, "") })
 }

@@ -49,14 +49,14 @@ func (a *app) dryRunError(p job.Preview) error {
 	if spec, ok := p.Spec.(ncn.Spec); ok && spec.Op.KeepsGoing() && p.Err() != nil {
 		wouldSucceed := func(h job.HostStatus) bool { return h.Err() == nil }
 		if slices.ContainsFunc(p.Job.Hosts, wouldSucceed) {
-			return &commandError{err: p.Err(), code: exitPartial, result: "would fail on some nodes"}
+			return &commandError{err: p.Err(), code: exitPartial, result: "The job would fail on some nodes."}
 		}
 	}
 	deferral := advice.CheckNoneDeferred(p)
 	if p.Err() != nil || deferral == nil {
 		return a.refusalWithAdvice(p)
 	}
-	return &commandError{err: deferral, result: "would end deferred", host: advice.DeferredHosts(p.Job)[0].Name}
+	return &commandError{err: deferral, result: "The job would end deferred.", host: advice.DeferredHosts(p.Job)[0].Name}
 }
 
 func printDryRunSteps(w *console, status job.Status) {

@@ -25,13 +25,13 @@ const (
 
 // commandError is an error with what the user needs to continue.
 type commandError struct {
-	what   string // that failed; default: the name of the command
 	err    error
 	cause  string            // default: the text of err
-	result string            // how it ended; default: from err
+	result string            // a sentence about how the command ended; default: from err
 	nodes  []ncn.NodePreview // whose losses are listed
 	host   string            // whose state is printed; default: from err
-	state  string            // set for a host that is not a management node
+	state  string            // a sentence about a host that is not a management node
+	spared string            // what the job has verifiably not done to the host: "rebooted" or "erased"
 	help   advice.Text       // default for its next command: from err
 	code   int               // default: from err
 }
@@ -50,7 +50,7 @@ func errorWithAdvice(err error, next ...string) error {
 }
 
 // afterFixingCause is the remark for a command that would fail again if it were repeated at once.
-const afterFixingCause = "once the cause is corrected"
+const afterFixingCause = "after fixing the cause"
 
 // formatCause returns an error's text as one line, without the state of its run. The line starts
 // with the error's node unless that equals known, and ends with the flag or site file key that may
@@ -111,20 +111,19 @@ func exitCodeForError(err error) int {
 	return exitFailed
 }
 
-// describeErrorOutcome says in a few words how a command with this error ended.
-func describeErrorOutcome(err error) string {
-	switch exitCodeForError(err) {
+const needsAttention = "Manual intervention is needed."
+
+// describeExitCode returns a sentence about how a command ended, or "" if its error says enough.
+func describeExitCode(code int) string {
+	switch code {
 	case exitRefused, exitLocked:
-		return "refused, nothing was changed"
+		return "Nothing was changed."
 	case exitDeferred:
-		return "deferred"
+		return "The work was deferred."
 	case exitNeedsAttention:
-		return "an operator must check the node"
+		return needsAttention
 	}
-	if lifecycle.KindOf(err) == lifecycle.Canceled {
-		return "stopped"
-	}
-	return "failed"
+	return ""
 }
 
 // suggestCommandForError returns the most useful next command for an error that has no advice of

@@ -4,62 +4,166 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/jedib0t/go-pretty/v6/text"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// printFailure prints the error of any command: one cause, the result, the node's state, and the
-// advice with one next command. printFailure returns the exit code.
+// printFailure prints the error of any command: the cause, the state of its node, and what to run
+// next. It returns the exit code.
 func (a *app) printFailure(ctx context.Context, err error) int {
 	if err == nil {
 		return exitOK
 	}
 	f := &commandError{err: err}
 	errors.As(err, &f)
-	cause, furtherCauses := f.listCauses()
-	a.stderr.printf("ncnctl: %s", cause)
-	a.stderr.printf("%s: %s", cmp.Or(f.what, a.name), cmp.Or(f.result, describeErrorOutcome(f.err)))
+	code, out := cmp.Or(f.code, exitCodeForError(f.err)), a.stderr
+
+	if out.hasWritten() || a.stdout.hasWritten() {
+		out.printBlankLine()
+	}
+	printCause(out, f.listCauses())
+	for _, n := range f.nodes {
+		printLosses(out, "", n.Node, n.Losses)
+	}
+	out.printBlankLine()
 
 	help := f.help.WithNext(a.suggestCommandForError(f.err))
-	help.Hints = slices.Concat(furtherCauses, help.Hints, hintAtLimitFlag(f.err))
+	help.Hints = slices.Concat(help.Hints, hintAtLimitFlag(f.err))
 	if n, ok := a.readStateOfFailedNode(ctx, f); ok {
-		f.state = n.Node + ": " + describeNodeState(n)
+		f.state = describeNodeAfterFailure(n, f.spared)
 		help = withoutProblemsOf(n, help)
 	}
-	a.stderr.printField("state", f.state)
-	for _, n := range f.nodes {
-		printLosses(a.stderr, "", n.Node, n.Losses)
+	if outcome := joinNonEmpty(" ", cmp.Or(f.result, describeExitCode(code)), f.state); outcome != "" {
+		out.printParagraph("%s", outcome)
 	}
-	printAdvice(a.stderr, help)
-	return cmp.Or(f.code, exitCodeForError(f.err))
+	printAdvice(out, help)
+	return code
 }
 
-func printAdvice(w *console, help advice.Text) {
-	for _, line := range help.Lines() {
-		w.printf("%s", line)
+// printCause prints the first line of a cause after "Error:", and indents the others.
+func printCause(out *console, cause []string) {
+	const label = "Error:"
+	lines := wrap(label+" "+sanitizeLine(cause[0]), out.width(), 2)
+	lines[0] = strings.Replace(lines[0], label, out.paint(text.FgRed, label), 1)
+	out.printLines(lines)
+	for _, detail := range cause[1:] {
+		out.printParagraph("  %s", detail)
 	}
 }
 
-// listCauses splits a refusal that has several causes into the first cause and the rest.
-func (f *commandError) listCauses() (first string, further []string) {
+// printAdvice prints hints and commands in the layout that docs/recovery.md describes.
+func printAdvice(out *console, help advice.Text) {
+	for _, hint := range help.Hints {
+		out.printf("Hint: %s", hint)
+	}
+	for _, c := range help.Details {
+		out.printLines([]string{"Details: " + sanitizeLine(c.Line)})
+	}
+	printCommands(out, help.Next, false)
+	for _, commands := range help.Alternatives {
+		printCommands(out, commands, true)
+	}
+}
+
+// printCommands prints commands that are run in order, below a heading that has the remark of the
+// first one. Later remarks are shell comments, so that the commands can be pasted as a block.
+func printCommands(out *console, commands []advice.Command, isAlternative bool) {
+	const commentPrefix = "  # "
+	for i, c := range commands {
+		switch {
+		case i == 0:
+			out.printParagraph("%s:", formatCommandHeading(c.Remark, isAlternative))
+		case c.Remark != "":
+			for _, line := range wrap(c.Comment(), max(0, out.width()-len(commentPrefix)), 0) {
+				out.printLines([]string{commentPrefix + line})
+			}
+		}
+		out.printCommand(c.Line)
+	}
+}
+
+// formatCommandHeading returns a text such as "After fixing the cause, run". The heading of an
+// alternative always starts with "Or".
+func formatCommandHeading(remark string, isAlternative bool) string {
+	isCondition := simpleCondition.MatchString(remark)
+	switch {
+	case isAlternative && isCondition:
+		return "Or, " + remark + ", run"
+	case isAlternative && remark != "":
+		return "Or (" + remark + ")"
+	case isAlternative:
+		return "Or run"
+	case isCondition:
+		return capitalize(remark) + ", run"
+	case remark != "":
+		return "Next (" + remark + ")"
+	}
+	return "Next, run"
+}
+
+var simpleCondition = regexp.MustCompile(`^(after|once|if) [^,;:]{1,60}$`)
+
+// listCauses returns the headline of an error, followed by its details and further causes.
+func (f *commandError) listCauses() []string {
+	if lines := describeStuckDrain(f.err); lines != nil && f.cause == "" {
+		return lines
+	}
 	text := advice.WithLimitFlag(cmp.Or(f.cause, formatCause(f.err, "")))
 	for _, hint := range f.help.Hints { // the advice of a job also names the setting
 		text = strings.TrimSuffix(text, "; "+hint)
 	}
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](f.err)
 	if !needsConsent {
-		return text, nil
+		return []string{text}
 	}
 	all := strings.Split(text, ". Also, ")
 	hasListOfLosses := slices.ContainsFunc(refusal.Losses, isUnaccepted) && len(f.nodes) > 0
 	if hasListOfLosses && len(all) > 1 { // the last cause is the losses, which are listed separately
 		all = all[:len(all)-1]
 	}
-	return all[0], all[1:]
+	for i := 1; i < len(all); i++ {
+		all[i] = "Also, " + all[i]
+	}
+	return all
+}
+
+// describeHostFailure is like listCauses, for a host in a job's status.
+func describeHostFailure(h job.HostStatus) []string {
+	if lines := describeStuckDrain(h.Err()); lines != nil {
+		return lines
+	}
+	return []string{withoutNodeName(firstLine(h.Message), h.Name)}
+}
+
+// describeStuckDrain names the pods that have made a drain time out, and the reason for each. It
+// returns nil for any other error.
+func describeStuckDrain(err error) []string {
+	stuck, isStuck := errors.AsType[*kube.StuckError](err)
+	if !isStuck || len(stuck.Blockers) == 0 || lifecycle.KindOf(err) != lifecycle.Timeout {
+		return nil
+	}
+	if !strings.HasSuffix(lifecycle.CauseText(err), stuck.Error()) { // the cleanup has failed too
+		return nil
+	}
+	if len(stuck.Blockers) == 1 {
+		b := stuck.Blockers[0]
+		return []string{fmt.Sprintf("cannot evict pod %s from %s", b.Pod, stuck.Node), b.Reason}
+	}
+	lines := []string{fmt.Sprintf("cannot evict %d pods from %s", len(stuck.Blockers), stuck.Node)}
+	for _, b := range stuck.Blockers {
+		lines = append(lines, b.Pod.String()+": "+b.Reason)
+	}
+	return lines
 }
 
 // readStateOfFailedNode returns the state of the node that an error is about. It queries nothing
@@ -89,10 +193,36 @@ func withoutProblemsOf(n ncn.NodeState, help advice.Text) advice.Text {
 	return help
 }
 
+// describeNodeAfterFailure returns sentences about a node's current state. spared is what the job
+// has not done to the node, such as "rebooted", or "".
+func describeNodeAfterFailure(n ncn.NodeState, spared string) string {
+	switch {
+	case isInService(n) && spared != "":
+		return n.Node + " was not " + spared + " and is back in service."
+	case isInService(n):
+		return n.Node + " is in service."
+	case spared != "":
+		return n.Node + " was not " + spared + ". Its state: " + describeNodeState(n) + "."
+	}
+	return "State of " + n.Node + ": " + describeNodeState(n) + "."
+}
+
+// isInService reports whether every source confirms that a Kubernetes node is healthy.
+func isInService(n ncn.NodeState) bool {
+	isIntact := n.System == "" || n.System == ncn.SystemOK
+	hasFindings := len(n.Problems)+len(n.Errors) > 0 || n.Armed || n.Lock != nil
+	return n.Reachability == ncn.NodeReachable && n.Kubernetes == "ready" && isIntact && !hasFindings
+}
+
 // describeNodeState returns a text such as "reachable, system awaiting-restore, cordoned", and the
 // problems.
 func describeNodeState(n ncn.NodeState) string {
-	parts := []string{joinNonEmpty(", ", describeReachAndSystem(n), summarizeKubernetes(n))}
+	system := ""
+	if n.System != "" && n.System != ncn.SystemOK {
+		system = "system " + string(n.System)
+	}
+	reach := cmp.Or(reachTexts[n.Reachability], string(n.Reachability))
+	parts := []string{cmp.Or(joinNonEmpty(", ", reach, system, summarizeKubernetes(n)), "unknown")}
 	for _, p := range n.Problems {
 		if p.Repair != ncn.OpPowerOn && p.Repair != ncn.OpUncordon { // "off" and "cordoned" say the same
 			parts = append(parts, p.Description)

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"path"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 )
@@ -34,21 +36,21 @@ func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	err := a.printInOutputFormat(map[string]string{"node": c.Node, "dir": dir}, func() {
 		a.stdout.printf("moved to %s:%s", c.Node, dir)
 	})
+
+	var help advice.Text
 	switch in := s.File.Installer; {
 	case in == nil:
 	case in.Netboot != nil:
-		a.stderr.printf("hint: before a rebuild, point installer.netboot.url in the moved %s, and DHCP, at %s",
-			site.MovedSiteFile, c.Node)
+		const hint = "before a rebuild, point installer.netboot.url in the moved %s, and DHCP, at %s"
+		help.Hints = []string{fmt.Sprintf(hint, site.MovedSiteFile, c.Node)}
 	default:
-		a.stderr.printf("hint: before a rebuild, install the programs of installer.commands on %s", c.Node)
+		help.Hints = []string{"before a rebuild, install the programs of installer.commands on " + c.Node}
 	}
 	open, _ := s.Jobs().List(ctx, job.Filter{Open: true}) // advice is optional
 	for _, j := range open {
-		a.stderr.printf("next: %s", formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID))
+		help.Next = append(help.Next, advice.Command{Line: formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID)})
 	}
-	if len(open) == 0 {
-		a.stderr.printf("next: %s", formatSSHNcnctlCommand(c.Node, dir, "jobs"))
-	}
+	printAdvice(a.stderr, help.WithNext(advice.Command{Line: formatSSHNcnctlCommand(c.Node, dir, "jobs")}))
 	return err
 }
 

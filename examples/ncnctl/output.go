@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf8"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 	"sigs.k8s.io/yaml"
@@ -115,11 +116,22 @@ func formatAge(t time.Time) string {
 	return duration.HumanDuration(max(time.Since(t), 0)) // t may come from a clock that is ahead
 }
 
+// formatDuration returns a text such as "<1s", "42s", "15m" or "1h2m5s".
 func formatDuration(d time.Duration) string {
-	if d < time.Minute {
-		return fmt.Sprintf("%.1fs", d.Seconds())
+	if d < time.Second {
+		return "<1s"
 	}
-	return d.Round(time.Second).String()
+	text := d.Round(time.Second).String()
+	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(text)
+}
+
+// capitalize starts a sentence. Do not use it on text that may begin with a name.
+func capitalize(s string) string {
+	if s == "" {
+		return ""
+	}
+	first, size := utf8.DecodeRuneInString(s)
+	return string(unicode.ToUpper(first)) + s[size:]
 }
 
 // formatBytes returns a size in powers of ten, like the sizes that are printed on disks.

@@ -3,201 +3,123 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/journal"
 )
 
-// An unchanged wait reason is repeated every waitRepeat. A new reason is printed at most once per
-// waitMinGap, because it changes many times a second while several nodes are pulling images.
-const (
-	waitMinGap = time.Second
-	waitRepeat = 30 * time.Second
-)
+const refreshInterval = 250 * time.Millisecond
 
-// progressDisplay shows the events of the jobs that run in this process. On a terminal, it draws
-// one bar for each job and each running host. Elsewhere, it prints one line for each event.
-// A progressDisplay is safe for concurrent use.
+// progressDisplay shows the events of jobs. It keeps track of the running jobs and nodes, and
+// leaves the layout to a progressView. A progressDisplay is safe for concurrent use.
 type progressDisplay struct {
 	app        *app
+	view       progressView
 	countEnded func(id string) int // returns how many hosts of a job have ended already
+	heading    string              // printed when the job begins; default: its ID and operation
 	quit       chan struct{}
 	wg         sync.WaitGroup
 
 	mu   sync.Mutex
-	bars []*progressBar
+	jobs []*jobProgress
 }
 
-// progressBar shows the progress of a node's run in steps, or of a job in nodes.
-type progressBar struct {
-	name, run    string
-	isJob        bool
-	index, total int
-	text         string
-	failedStep   string // the first one; the run's final steps follow
-	runStart     time.Time
-	stepStart    time.Time
+// progressView is a layout for progress: a checklist on a terminal, or else a log.
+type progressView interface {
+	// message prints a line that is not about a running node.
+	message(at time.Time, text string)
+	// stepChanged is called when the node's last step has begun or ended.
+	stepChanged(n *nodeProgress)
+	phaseEnded(j *jobProgress, n *nodeProgress, p phase)
+	nodeEnded(j *jobProgress, n *nodeProgress, end lifecycle.Event)
+	// refresh shows what is going on now. It is called after every event, and periodically.
+	refresh(jobs []*jobProgress, now time.Time)
+}
 
-	wait      string // the line about what the step waits for
-	lastWait  string // the last such line that was printed
+// jobProgress is a running job.
+type jobProgress struct {
+	id           string
+	ended, total int // hosts
+	wait         notice
+	nodes        []*nodeProgress // that are running
+	failures     []*nodeProgress // that have failed, even if their cleanup is still running
+}
+
+func (j *jobProgress) hasOneNode() bool { return j.total <= 1 }
+
+// nodeProgress is a job's work on one node.
+type nodeProgress struct {
+	name, run   string
+	start       time.Time
+	steps       []stepProgress
+	shownPhases int
+	wait        notice
+	cause       notice // of the first failure
+}
+
+// notice is a text that deserves attention if it lasts, such as the reason for a wait.
+type notice struct {
+	text  string
+	since time.Time
+
+	printed   string // the last text that a log has printed
 	printedAt time.Time
 }
 
-// startProgressDisplay makes Ctrl-C wait for a safe point until close is called.
+// set changes the text. A notice that only changes its wording keeps its age.
+func (n *notice) set(text string, at time.Time) {
+	if n.text == "" || text == "" {
+		*n = notice{since: at}
+	}
+	n.text = text
+}
+
+// hasLasted reports whether the notice has a text, and is at least d old.
+func (n *notice) hasLasted(d time.Duration, now time.Time) bool {
+	return n.text != "" && now.Sub(n.since) >= d
+}
+
+// startProgressDisplay returns the display for the jobs that run in this process. It makes Ctrl-C
+// wait for a safe point until close is called.
 func (a *app) startProgressDisplay(ctx context.Context, jobs *job.Service) *progressDisplay {
-	p := &progressDisplay{app: a, quit: make(chan struct{})}
-	p.countEnded = func(id string) (n int) {
+	p := a.startDisplay()
+	p.countEnded = func(id string) int {
 		status, _ := jobs.Get(ctx, id) // after an error, the count begins at 0
-		for _, h := range status.Hosts {
-			if h.State == job.HostDone || h.State == job.HostSkipped || h.State == job.HostDeferred {
-				n++
-			}
-		}
-		return n
+		return countHostsInState(status, job.HostDone) + countHostsInState(status, job.HostSkipped)
 	}
 	a.executing.Store(true)
+	return p
+}
+
+func (a *app) startDisplay() *progressDisplay {
+	p := &progressDisplay{app: a, view: a.newProgressView(), quit: make(chan struct{})}
+	p.countEnded = func(string) int { return 0 }
 	p.wg.Go(p.refreshPeriodically)
 	return p
 }
 
-// close ends the drawing. The last bars stay on the screen.
+func (a *app) newProgressView() progressView {
+	isServer := a.name == "serve"
+	if a.isInteractive && !a.Quiet && !a.Verbose && !isServer {
+		return &checklistView{out: a.stderr}
+	}
+	return &logView{out: a.stderr, isQuiet: a.Quiet, isVerbose: a.Verbose, printsCauses: isServer}
+}
+
+// close ends the display, and removes its live lines.
 func (p *progressDisplay) close() {
 	close(p.quit)
 	p.wg.Wait()
-	p.app.stderr.setLiveLines(nil)
+	p.view.refresh(nil, time.Now())
 	p.app.executing.Store(false)
 }
 
-// handleEvent is a [lifecycle.Observer].
-func (p *progressDisplay) handleEvent(e lifecycle.Event) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	b := p.findOrAddBar(e)
-	line := b.applyEvent(e)
-	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
-		b.failedStep = e.Step
-		// A failure is printed even with --quiet or progress bars.
-		p.app.stderr.printf("%s %s", e.Time.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
-	} else {
-		p.printEvent(b, line, e.Time)
-	}
-	// The screen cannot hold a bar for every node, so a finished bar is printed above the live
-	// ones.
-	if e.Type == lifecycle.EventEnd || e.Type == lifecycle.EventJobEnd {
-		p.bars = slices.DeleteFunc(p.bars, func(other *progressBar) bool { return other == b })
-		if p.app.isInteractive && !p.app.Quiet {
-			p.app.stderr.printf("%s", sanitizeLine(b.formatLine(e.Time)))
-		}
-	}
-	p.drawBars()
-}
-
-// findOrAddBar returns the bar of the event's run and adds one for a new run.
-func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
-	isJobEvent := e.Run == "" || e.Type == lifecycle.EventHost || e.Type == lifecycle.EventHostEnd
-	id := e.Run
-	if isJobEvent {
-		id = e.Job
-	}
-	if i := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == id }); i >= 0 {
-		return p.bars[i]
-	}
-	b := &progressBar{name: cmp.Or(e.Node, "jobs"), run: id, runStart: e.Time}
-	if e.Type == lifecycle.EventJob {
-		b.name, b.isJob, b.index = "job "+e.Job, true, p.countEnded(e.Job)
-	}
-	p.bars = append(p.bars, b)
-	return b
-}
-
-// printEvent prints a line, unless bars are drawn. With --quiet, only long waits are printed.
-func (p *progressDisplay) printEvent(b *progressBar, line string, at time.Time) {
-	isLongWait := line == b.wait && at.Sub(b.stepStart) >= waitRepeat
-	shouldPrint := !p.app.isInteractive
-	if p.app.Quiet {
-		shouldPrint = isLongWait
-	}
-	if line != "" && shouldPrint {
-		p.app.stderr.printf("%s %s", at.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
-	}
-}
-
-// applyEvent records an event and returns the line to print, or "" when nothing is new.
-func (b *progressBar) applyEvent(e lifecycle.Event) string {
-	b.total = e.Total
-	step := fmt.Sprintf("%d/%d %s", e.Index, e.Total, e.Step)
-	switch {
-	case e.Type == lifecycle.EventPlan, e.Type == lifecycle.EventJob:
-		b.text = "started"
-	case e.Type == lifecycle.EventEnd, e.Type == lifecycle.EventJobEnd:
-		if !b.isJob {
-			b.index = e.Index
-		}
-		b.text = string(e.State)
-		return b.text + ", " + formatDuration(e.Time.Sub(b.runStart))
-	case e.Type == lifecycle.EventWait && b.isJob:
-		b.text = joinNonEmpty(": ", e.Node, advice.WithLimitFlag(e.Detail))
-	case e.Type == lifecycle.EventWait && e.Step == "":
-		b.text = e.Detail
-	case e.Outcome == lifecycle.OutcomeInterrupted:
-		return "" // the run's end event reports this, and the node does not count as progress
-	case e.Type == lifecycle.EventHost:
-		b.text = e.Node + " started"
-		return "" // the node's own run reports this
-	case e.Type == lifecycle.EventHostEnd:
-		b.index++
-		b.text = e.Node + ": " + string(e.Outcome)
-		return joinNonEmpty(": ", fmt.Sprintf("%d/%d %s", b.index, e.Total, b.text), e.Detail)
-	case e.Type == lifecycle.EventStep:
-		if b.failedStep == "" { // cleanup steps after a failure do not count as progress
-			b.index = e.Index
-		}
-		b.stepStart, b.wait, b.printedAt = e.Time, "", time.Time{}
-		b.text = e.Step + ": " + e.Summary
-		return step + ": " + e.Summary
-	case e.Type == lifecycle.EventWait:
-		b.text, b.wait = e.Step+": waiting for "+e.Detail, step+": waiting for "+e.Detail
-		return b.waitLineIfDue(e.Time)
-	default:
-		outcome := journal.StepStatus{Outcome: e.Outcome, Warning: e.Warning}.Label()
-		if e.Outcome == lifecycle.OutcomeUnchanged {
-			outcome = "already in place"
-		}
-		b.text, b.wait = e.Step+": "+outcome, ""
-		line := joinNonEmpty(": ", step, outcome, e.Detail)
-		if b.stepStart.IsZero() { // another process started the step
-			return line
-		}
-		return line + ", " + formatDuration(e.Time.Sub(b.stepStart))
-	}
-	return b.text
-}
-
-// waitLineIfDue returns the step's "waiting for" line, or "" if one was printed too recently.
-func (b *progressBar) waitLineIfDue(now time.Time) string {
-	gap := waitMinGap
-	if b.wait == b.lastWait {
-		gap = waitRepeat
-	}
-	printedRecently := !b.printedAt.IsZero() && now.Sub(b.printedAt) < gap
-	if b.wait == "" || printedRecently {
-		return ""
-	}
-	b.lastWait, b.printedAt = b.wait, now
-	return b.wait
-}
-
-// refreshPeriodically updates the elapsed times on the bars and repeats the reasons for long
-// waits.
 func (p *progressDisplay) refreshPeriodically() {
-	ticker := time.NewTicker(waitMinGap / 4)
+	ticker := time.NewTicker(refreshInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -205,37 +127,176 @@ func (p *progressDisplay) refreshPeriodically() {
 			return
 		case now := <-ticker.C:
 			p.mu.Lock()
-			for _, b := range p.bars {
-				p.printEvent(b, b.waitLineIfDue(now), now)
-			}
-			p.drawBars()
+			p.view.refresh(p.jobs, now)
 			p.mu.Unlock()
 		}
 	}
 }
 
-func (p *progressDisplay) drawBars() {
-	if !p.app.isInteractive || p.app.Quiet {
-		return
+// handleEvent is a [lifecycle.Observer].
+func (p *progressDisplay) handleEvent(e lifecycle.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if e.Run == "" && e.Type != lifecycle.EventHost && e.Type != lifecycle.EventHostEnd {
+		p.applyJobEvent(e)
+	} else {
+		p.applyNodeEvent(e)
 	}
-	var lines []string
-	for _, b := range p.bars {
-		lines = append(lines, wrap(sanitizeLine(b.formatLine(time.Now())), p.app.stderr.width(), 2)...)
-	}
-	p.app.stderr.setLiveLines(lines)
+	p.view.refresh(p.jobs, time.Now())
 }
 
-func (b *progressBar) formatLine(now time.Time) string {
-	const cells = 14
-	full := min(cells, cells*b.index/max(1, b.total))
-	name := b.name
-	if b.isJob {
-		name = "job" // the ID would leave no room for the text
+func (p *progressDisplay) applyJobEvent(e lifecycle.Event) {
+	j := p.findJob(e.Job)
+	switch {
+	case e.Type == lifecycle.EventJob:
+		p.jobs = append(p.jobs, &jobProgress{id: e.Job, ended: p.countEnded(e.Job), total: e.Total})
+		p.view.message(e.Time, cmp.Or(p.heading, "Running job "+e.Job+" ("+e.Operation+")"))
+	case e.Type == lifecycle.EventJobEnd:
+		p.jobs = slices.DeleteFunc(p.jobs, func(other *jobProgress) bool { return other == j })
+		if p.heading == "" { // otherwise the command reports the result
+			p.view.message(e.Time, "Job "+e.Job+": "+describeEndState(e.State))
+		}
+	case e.Type == lifecycle.EventWait && j != nil:
+		j.wait.set(joinNonEmpty(": ", e.Node, advice.WithLimitFlag(e.Detail)), e.Time)
+	case e.Type == lifecycle.EventWait: // a server cannot start the job
+		p.view.message(e.Time, joinNonEmpty(": ", e.Job, e.Detail))
 	}
-	text := b.text
-	if b.failedStep != "" {
-		text = b.failedStep + " FAILED; " + text
+}
+
+func describeEndState(state lifecycle.State) string {
+	if state == lifecycle.StateOpen {
+		return "stopped"
 	}
-	return fmt.Sprintf("%-10s [%s%s] %2d/%-2d %5s  %s", name, strings.Repeat("#", full),
-		strings.Repeat(".", cells-full), b.index, b.total, now.Sub(b.runStart).Round(time.Second), text)
+	return string(state)
+}
+
+func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
+	j, n := p.findOrAddNode(e)
+	switch e.Type {
+	case lifecycle.EventHost:
+		j.total = e.Total // a job can gain hosts
+		j.wait.set("", e.Time)
+	case lifecycle.EventStep:
+		if n.isAtStep(e.Step) { // the run tries the step again
+			n.steps, n.cause = n.steps[:len(n.steps)-1], notice{}
+			j.failures = slices.DeleteFunc(j.failures, func(other *nodeProgress) bool { return other == n })
+		}
+		n.beginStep(e)
+		p.showEndedPhases(j, n, false)
+		p.view.stepChanged(n)
+	case lifecycle.EventWait:
+		if e.Step != "" { // any other wait has a complete message
+			e.Detail = "waiting for " + e.Detail
+		}
+		n.wait.set(e.Detail, e.Time)
+	case lifecycle.EventResult:
+		n.endStep(e)
+		p.view.stepChanged(n)
+		if e.Outcome == lifecycle.OutcomeFailed {
+			j.noteFailure(n, e.Step+": "+e.Detail, e.Time)
+		}
+	case lifecycle.EventHostEnd:
+		p.showEndedPhases(j, n, true)
+		p.endNode(j, n, e)
+	}
+}
+
+func (p *progressDisplay) endNode(j *jobProgress, n *nodeProgress, e lifecycle.Event) {
+	j.nodes = slices.DeleteFunc(j.nodes, func(other *nodeProgress) bool { return other == n })
+	switch e.Outcome {
+	case lifecycle.OutcomeFailed:
+		j.noteFailure(n, e.Detail, e.Time)
+	case lifecycle.OutcomeDone, lifecycle.OutcomeSkipped:
+		j.ended++
+	}
+	p.view.nodeEnded(j, n, e)
+}
+
+// showEndedPhases passes the phases that have ended since the last call to the view.
+func (p *progressDisplay) showEndedPhases(j *jobProgress, n *nodeProgress, hasNodeEnded bool) {
+	ended := groupIntoPhases(n.steps)
+	if !hasNodeEnded {
+		ended = ended[:len(ended)-1]
+	}
+	for ; n.shownPhases < len(ended); n.shownPhases++ {
+		p.view.phaseEnded(j, n, ended[n.shownPhases])
+	}
+}
+
+func (p *progressDisplay) findJob(id string) *jobProgress {
+	if i := slices.IndexFunc(p.jobs, func(j *jobProgress) bool { return j.id == id }); i >= 0 {
+		return p.jobs[i]
+	}
+	return nil
+}
+
+func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeProgress) {
+	j := p.findJob(e.Job)
+	if j == nil {
+		j = &jobProgress{id: e.Job}
+		p.jobs = append(p.jobs, j)
+	}
+	// A run's target differs from the host's name in a post-upgrade, so either identifies the node.
+	isSame := func(n *nodeProgress) bool {
+		isSameRun := n.run != "" && n.run == e.Run
+		return isSameRun || n.name == e.Node
+	}
+	if i := slices.IndexFunc(j.nodes, isSame); i >= 0 {
+		return j, j.nodes[i]
+	}
+	n := &nodeProgress{name: e.Node, run: e.Run, start: e.Time}
+	j.nodes = append(j.nodes, n)
+	return j, n
+}
+
+func (j *jobProgress) noteFailure(n *nodeProgress, cause string, at time.Time) {
+	if n.cause.text == "" {
+		n.cause.set(withoutNodeName(cause, n.name), at)
+		j.failures = append(j.failures, n)
+	}
+}
+
+func (n *nodeProgress) beginStep(e lifecycle.Event) {
+	n.steps = append(n.steps, stepProgress{id: e.Step, summary: e.Summary, start: e.Time})
+	n.wait.set("", e.Time)
+}
+
+func (n *nodeProgress) endStep(e lifecycle.Event) {
+	if !n.isAtStep(e.Step) { // another process has begun the step
+		n.beginStep(e)
+	}
+	step := &n.steps[len(n.steps)-1]
+	step.end, step.outcome, step.errorKind = e.Time, e.Outcome, e.ErrorKind
+	step.message, step.isWarning = e.Detail, e.Warning
+	n.wait.set("", e.Time)
+}
+
+func (n *nodeProgress) isAtStep(id string) bool {
+	return len(n.steps) > 0 && n.steps[len(n.steps)-1].id == id
+}
+
+// currentPhase returns the node's last phase. Before the first step, the node is being planned.
+func (n *nodeProgress) currentPhase() phase {
+	phases := groupIntoPhases(n.steps)
+	if len(phases) == 0 {
+		return phase{title: "Planning", steps: []stepProgress{{start: n.start}}}
+	}
+	return phases[len(phases)-1]
+}
+
+// describeEnd returns a text such as "done in 4m2s" or "Drain timed out after 15m". It has no cause
+// of a failure or a deferral, which the job's report gives.
+func (n *nodeProgress) describeEnd(end lifecycle.Event) string {
+	switch end.Outcome {
+	case lifecycle.OutcomeDone:
+		return "done in " + formatDuration(time.Duration(end.Duration))
+	case lifecycle.OutcomeFailed:
+		for _, p := range groupIntoPhases(n.steps) {
+			if p.outcome() == lifecycle.OutcomeFailed {
+				return p.title + " " + p.describeEnd()
+			}
+		}
+		return cmp.Or(string(end.State), "failed")
+	}
+	return string(end.Outcome)
 }

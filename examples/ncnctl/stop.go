@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // watchSignals handles signals and closed pipes. The first of them pauses the command's own job,
@@ -52,14 +54,14 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 // announceStop prints how the jobs of this process stop and closes terminate after a SIGTERM.
 func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
 	if a.executing.Load() && !isClosed(sigterm) {
-		a.stderr.printf("stopping at the next safe point; a node that is erased, off or outside etcd is finished " +
-			"first, unless you cancel the job; Ctrl-C again exits immediately")
+		a.stderr.printParagraph("Stopping at the next safe point. A node that is erased, off or outside etcd is " +
+			"finished first, unless you cancel the job. Press Ctrl-C again to exit immediately.")
 	}
 	select {
 	case <-sigterm:
 		close(terminate)
 		if a.executing.Load() {
-			a.stderr.printf("stopping at the next safe point; Ctrl-C again interrupts the running step")
+			a.stderr.printParagraph("Stopping at the next safe point. Press Ctrl-C again to interrupt the running step.")
 		}
 	case <-ctx.Done():
 	}
@@ -110,7 +112,7 @@ func (a *app) runOwnJob(
 	// Fail even though the job is done, so that a calling script does not continue with its next
 	// node.
 	return &commandError{
-		what: "job " + id, err: lifecycle.Canceled.Errorf("interrupted"), result: "completed anyway", code: exitFailed,
+		err: lifecycle.Canceled.Errorf("interrupted"), result: "Job " + id + " completed anyway.", code: exitFailed,
 		help: advice.Next(a.formatNcnctlCommand("show", id)),
 	}
 }
@@ -155,10 +157,20 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 		state := "neither erased nor turned off by this run"
 		if len(disruptions) > 0 {
 			state = "UNFINISHED after " + strings.Join(disruptions, ", ")
+		}
+		if len(disruptions) > 0 && mayArmNode(h) {
 			armed = "; the node may be armed: see ncnctl nodes"
 		}
 		a.stderr.printf("%s is %s; last change: %s%s", h.Name, state, last, armed)
 	}
+}
+
+// mayArmNode reports whether a run can leave its node armed. Every such plan has a step that arms
+// or disarms the node, or erases it; a plain reboot has none.
+func mayArmNode(h job.HostStatus) bool {
+	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool {
+		return slices.Contains([]string{"arm", "arm-system", "disarm", "final-disarm", "wipe"}, s.ID)
+	})
 }
 
 // jobEnding prints how a command has left its job and returns the command's error.
@@ -202,9 +214,9 @@ func (e *unconfirmedStopError) Unwrap() error { return e.error }
 func describeOpenJob(s job.Status, err error) string {
 	switch {
 	case errors.As(err, new(*unconfirmedStopError)):
-		return "NOT known to be stopped: another process may continue with it"
+		return "Job " + s.ID + " is NOT known to be stopped: another process may continue it."
 	case s.Stopped && s.Canceled == "", s.NeedsHandover:
-		return "stopped, and can be continued"
+		return "Job " + s.ID + " is stopped, and can be continued."
 	}
-	return "left open, and not stopped: a server continues with it, or ncnctl continue"
+	return "Job " + s.ID + " is still open and not paused, so a server may continue it."
 }

@@ -70,8 +70,8 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 
 // printDetachedJobID prints the ID of a job that is left to a server.
 func (a *app) printDetachedJobID(id string) error {
-	a.stderr.printf("the job runs in ncnctl serve or in the server; to follow it: %s",
-		a.formatNcnctlCommand("show", id, "--watch"))
+	a.stderr.printParagraph("The job runs in ncnctl serve or in the server. To follow it, run:")
+	a.stderr.printCommand(a.formatNcnctlCommand("show", id, "--watch"))
 	return a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
 }
 
@@ -80,6 +80,9 @@ func (a *app) printDetachedJobID(id string) error {
 func (a *app) executeWithProgress(ctx context.Context, jobs *job.Service, id string) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
+	if status, err := jobs.Get(ctx, id); err == nil { // Execute reports the error
+		p.heading = a.formatHeading(status)
+	}
 	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Execute(ctx, id)
 }
 
@@ -95,14 +98,20 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	status, err := jobs.Get(ctx, id, job.WithSteps)
 	if err != nil {
 		err = errors.Join(runErr, err)
-		return &commandError{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,
+		return &commandError{err: err, result: "The state of job " + id + " is unknown.", code: exitFailed,
 			help: advice.Next(a.formatNcnctlCommand("show", id))}
 	}
-	if err := a.printInOutputFormat(status, func() { a.printJob(status) }); err != nil && runErr == nil {
-		return err
+
+	failure := a.jobErrorWithAdvice(status, runErr)
+	printErr := a.printInOutputFormat(status, func() { a.printJobResult(status, blamedHost(failure)) })
+	if printErr != nil && runErr == nil {
+		return printErr
 	}
 	if a.isSignaled.Load() {
 		a.printStatesOfRunningHosts(status)
 	}
-	return a.jobErrorWithAdvice(status, runErr)
+	if failure == nil { // a successful drain, for example, still leaves the node out of service
+		printAdvice(a.stderr, a.renderAdvice(status))
+	}
+	return failure
 }

@@ -45,9 +45,10 @@ func (c *unattendedCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if !a.isSignaled.Load() {
 		s.ReportTimer(ctx, site.TimerCall{Name: c.Name, Operation: c.Op, Result: result, Err: err})
 	}
-	printErr := a.printInOutputFormat(result, func() { a.printTimerResult(result, err) })
-	if err := a.timerErrorWithAdvice(ctx, result, err); err != nil {
-		return err
+	failure := a.timerErrorWithAdvice(ctx, result, err)
+	printErr := a.printInOutputFormat(result, func() { a.printTimerResult(result, failure) })
+	if failure != nil {
+		return failure
 	}
 	return printErr
 }
@@ -117,8 +118,12 @@ func (c *unattendedCmd) call(ctx context.Context, a *app) (ncn.TimerResult, erro
 }
 
 func (a *app) printTimerResult(r ncn.TimerResult, err error) {
-	for _, s := range r.Jobs {
-		a.printJob(s)
+	for i, s := range r.Jobs {
+		blamed := ""
+		if i == len(r.Jobs)-1 { // the error is about the last job
+			blamed = blamedHost(err)
+		}
+		a.printJobResult(s, blamed)
 	}
 	if err == nil && len(r.Jobs) == 0 {
 		if r.WindowClosed {
@@ -145,7 +150,7 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 		help := a.renderAdvice(job.Status{Advice: blocked.Advice})
 		return &commandError{
 			err:    err,
-			result: "manual intervention is needed",
+			result: needsAttention,
 			code:   exitNeedsAttention,
 			help:   help,
 			host:   blocked.Node,
@@ -158,7 +163,7 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 	last := r.Jobs[len(r.Jobs)-1]
 	if lifecycle.StateOf(err) == lifecycle.StateDeferred {
 		f := &commandError{
-			what: "job " + last.ID, err: err, result: formatHostStateCounts(last) + "; the next call tries again",
+			err: err, result: "The next call tries again.",
 			code: exitDeferred, help: advice.Next(a.formatNcnctlCommand("show", last.ID)),
 		}
 		f.blameOneHost(last)

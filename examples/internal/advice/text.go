@@ -59,22 +59,8 @@ func (t Text) WithNext(fallback Command) Text {
 	return t
 }
 
-// Lines returns the layout that docs/recovery.md describes. At most one line begins with "next:".
-func (t Text) Lines() (lines []string) {
-	add := func(label, laterLabel string, texts []string) {
-		for _, text := range texts {
-			lines = append(lines, label+": "+text)
-			label = laterLabel
-		}
-	}
-	add("hint", "hint", t.Hints)
-	add("details", "details", Strings(t.Details...))
-	add("next", "  then", Strings(t.Next...))
-	for _, commands := range t.Alternatives {
-		add("or", "  then", Strings(commands...))
-	}
-	return lines
-}
+// IsEmpty reports whether there is no advice.
+func (t Text) IsEmpty() bool { return len(t.Hints)+len(t.Details)+len(t.Next)+len(t.Alternatives) == 0 }
 
 var higherLimit = regexp.MustCompile(`with maxUnavailable (\d+)`)
 

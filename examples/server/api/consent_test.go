@@ -33,7 +33,7 @@ func TestContinueTakesConsentForOneNode(t *testing.T) {
 		help := advice.Render(getJSON[job.Status](t, e, path+"/detail"), false, func(args ...string) string {
 			return strings.Join(args, " ")
 		})
-		require.Contains(t, strings.Join(help.Lines(), "\n"), "or: continue "+id+" --unreachable ncn-w002")
+		require.Contains(t, fmt.Sprint(help.Alternatives), "[continue "+id+" --unreachable ncn-w002")
 
 		const consent = `{"consent": {"ncn-w002": {"unreachable": true}}}`
 		e.expect(t, http.StatusBadRequest, "POST "+path+"/continue", `{"consent": {"ncn-w001": {"unreachable": true}}}`)

@@ -1,0 +1,178 @@
+package main
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// quickPhase is the time within which a minor phase is not worth a line.
+const quickPhase = 5 * time.Second
+
+const cleanupTitle = "Cleanup"
+
+// phaseTitles has the steps that begin a phase. Any other step belongs to the phase before it, so a
+// new step needs no entry.
+var phaseTitles = map[string]string{
+	"identify":        "Preflight checks",
+	"wait-capacity":   "Preflight checks",
+	"record":          "Preflight checks",
+	"drain":           "Drain",
+	"osds-drain":      "Drain OSDs",
+	"ceph-noout":      "Stop Ceph",
+	"backup":          "Backup",
+	"etcd-leave":      "Leave etcd",
+	"wipe":            "Wipe",
+	"power-off":       "Power off",
+	"power-on":        "Power on",
+	"reboot":          "Reboot",
+	"install-request": "Install",
+	"boot":            "Boot",
+	"restore":         "Restore",
+	"kubeadm-join":    "Rejoin cluster",
+	"api-server":      "Rejoin cluster",
+	"rejoin":          "Rejoin cluster",
+	"ceph-return":     "Rejoin cluster",
+	"configured":      "Configure",
+	"wait-healthy":    "Health checks",
+	"verify":          "Health checks",
+	"uncordon":        "Return to service",
+	"resume":          "Return to service",
+}
+
+// stepProgress is a step that has begun. Its outcome is empty until it ends.
+type stepProgress struct {
+	id, summary string
+	start, end  time.Time
+
+	outcome   lifecycle.Outcome
+	errorKind lifecycle.Kind
+	message   string
+	isWarning bool
+}
+
+// phase is a sequence of steps that is shown as one line, such as "Drain".
+type phase struct {
+	title string
+	steps []stepProgress
+	// isMinor marks the cleanup, and a step outside any known phase.
+	isMinor bool
+}
+
+// groupIntoPhases folds the steps of a run, in the order in which they ran, into phases.
+func groupIntoPhases(steps []stepProgress) (phases []phase) {
+	current, hasFailed := "", false
+	for _, step := range steps {
+		title, isMinor := cmp.Or(phaseTitles[step.id], current), false
+		action, isAction := strings.CutPrefix(step.id, "action-")
+		switch {
+		case hasFailed, isCleanupStep(step.id):
+			title, isMinor = cleanupTitle, true
+		case isAction:
+			name, _, _ := strings.Cut(action, "/")
+			title, current = "Action "+name, ""
+		case title != "":
+			current = title
+		case strings.HasPrefix(step.id, "check-"):
+			title = "Checks"
+		default:
+			title, isMinor = step.id, true
+		}
+
+		if len(phases) == 0 || phases[len(phases)-1].title != title {
+			phases = append(phases, phase{title: title, isMinor: isMinor})
+		}
+		last := &phases[len(phases)-1]
+		last.steps = append(last.steps, step)
+		hasFailed = hasFailed || step.outcome == lifecycle.OutcomeFailed
+	}
+	return phases
+}
+
+func isCleanupStep(id string) bool {
+	return strings.HasPrefix(id, "final-") || strings.HasSuffix(id, "cleanup") || id == "cfs-enable" || id == "unlock"
+}
+
+// duration returns how long the phase has taken. now is the end of a step that is still running.
+func (p phase) duration(now time.Time) time.Duration {
+	end := p.steps[len(p.steps)-1].end
+	if end.IsZero() {
+		end = now
+	}
+	return max(0, end.Sub(p.steps[0].start))
+}
+
+// outcome returns failed, interrupted or done for a phase that has ended.
+func (p phase) outcome() lifecycle.Outcome {
+	if _, hasFailed := p.failedStep(); hasFailed {
+		return lifecycle.OutcomeFailed
+	}
+	if last := p.steps[len(p.steps)-1].outcome; last == "" || last == lifecycle.OutcomeInterrupted {
+		return lifecycle.OutcomeInterrupted
+	}
+	return lifecycle.OutcomeDone
+}
+
+func (p phase) failedStep() (_ stepProgress, ok bool) {
+	i := slices.IndexFunc(p.steps, func(s stepProgress) bool { return s.outcome == lifecycle.OutcomeFailed })
+	if i < 0 {
+		return stepProgress{}, false
+	}
+	return p.steps[i], true
+}
+
+// isWorthShowing reports whether a phase that has ended deserves a line.
+func (p phase) isWorthShowing() bool {
+	return !p.isMinor || p.outcome() != lifecycle.OutcomeDone || p.duration(time.Time{}) >= quickPhase
+}
+
+// describeEnd returns a text such as "2s" or "timed out after 15m". The cause of a failure is left
+// to the error report.
+func (p phase) describeEnd() string {
+	step, hasFailed := p.failedStep()
+	switch {
+	case p.outcome() == lifecycle.OutcomeInterrupted:
+		return "interrupted"
+	case !hasFailed:
+		return formatDuration(p.duration(time.Time{}))
+	}
+
+	text := "failed"
+	switch step.errorKind {
+	case lifecycle.Timeout:
+		text = "timed out"
+	case lifecycle.Canceled:
+		text = "canceled"
+	}
+	text += " after " + formatDuration(max(0, step.end.Sub(step.start)))
+	if phaseTitles[step.id] != p.title && len(p.steps) > 1 {
+		text += " (step " + step.id + ")"
+	}
+	return text
+}
+
+// listBegunSteps returns the steps of a host's status that have begun. The journal has one time for
+// each step, so a step starts when the one before it has ended.
+func listBegunSteps(h job.HostStatus) (steps []stepProgress) {
+	previous := h.Started
+	for _, s := range h.Steps {
+		step := stepProgress{id: s.ID, summary: s.Summary, start: previous}
+		if s.Running { // the later steps may have results from an earlier attempt
+			return append(steps, step)
+		}
+		if s.Outcome == "" && !s.Begun {
+			continue
+		}
+		step.end, step.outcome = s.Time, cmp.Or(s.Outcome, lifecycle.OutcomeInterrupted)
+		step.message, step.isWarning = s.Message, s.Warning
+		if s.ID == h.FailedStep {
+			step.errorKind = h.ErrorKind
+		}
+		steps, previous = append(steps, step), s.Time
+	}
+	return steps
+}

@@ -1,0 +1,189 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// activityOfOperation has the operations whose heading reads well with a verb.
+var activityOfOperation = map[string]string{
+	"rebuild": "Rebuilding", "reboot": "Rebooting", "upgrade": "Upgrading", "rollback": "Rolling back",
+	"maintain": "Maintaining", "backup": "Backing up", "restore": "Restoring", "wipe": "Wiping",
+	"drain": "Draining", "uncordon": "Uncordoning", "unlock": "Unlocking", "disarm": "Disarming",
+	"validate": "Validating", "power-on": "Powering on", "power-off": "Powering off",
+	"power-cycle": "Power cycling", "crus": "Upgrading",
+}
+
+// formatHeading returns a text such as "Rebooting worker1 in cluster lab (job ID)".
+func (a *app) formatHeading(s job.Status) string {
+	nodes := jobNodeNames(s)
+	subject := strconv.Itoa(len(nodes)) + " nodes"
+	if len(nodes) == 1 {
+		subject = nodes[0]
+	}
+	activity := cmp.Or(activityOfOperation[s.Operation], "Running "+s.Operation+" on")
+	if s.Canceled != "" {
+		activity = "Canceling the " + s.Operation + " of"
+	}
+	return fmt.Sprintf("%s %s in cluster %s (job %s)", activity, subject, a.site.File.Cluster, s.ID)
+}
+
+// printJobResult prints how a command has left a job. The error report that follows gives the cause
+// for the node named blamed, so it is left out here.
+func (a *app) printJobResult(s job.Status, blamed string) {
+	out := a.stdout
+	if len(s.Hosts) == 1 {
+		h := s.Hosts[0]
+		if h.Name != blamed {
+			out.printf("%s", formatJobSummary(s))
+			out.printField("  "+h.Name, describeHostProgress(h))
+		}
+		printLosses(out, "", h.Name, advice.Losses(h))
+		return
+	}
+
+	hosts := s.Hosts
+	if out.width() > 0 && !a.Quiet { // leave out the rows that would only repeat the progress above
+		out.printBlankLine()
+		hosts = slices.DeleteFunc(slices.Clone(hosts), func(h job.HostStatus) bool {
+			isSimplyDone := h.State == job.HostDone && h.Message == ""
+			return isSimplyDone || h.Name == blamed
+		})
+	}
+	out.printf("%s", formatJobSummary(s))
+	printWhyJobStopped(out, s)
+	if len(hosts) > 0 {
+		printHostTable(out, s, hosts, blamed)
+	}
+	for _, h := range s.Hosts {
+		printLosses(out, "", h.Name, advice.Losses(h))
+	}
+}
+
+// formatJobSummary returns a text such as "Job ID: upgrade failed (2 done, 1 failed)".
+func formatJobSummary(s job.Status) string {
+	text := fmt.Sprintf("Job %s: %s %s", s.ID, s.Operation, s.Activity)
+	if len(s.Hosts) > 1 {
+		text += " (" + formatHostStateCounts(s) + ")"
+	}
+	return text
+}
+
+func printWhyJobStopped(out *console, s job.Status) {
+	if s.State == lifecycle.StateOpen {
+		out.printField("Paused", s.Paused)
+	}
+	out.printField("Canceled", s.Canceled)
+	if countHostsInState(s, job.HostWaiting) > 0 {
+		out.printField("Halted", s.Halted)
+	}
+	out.printField("Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
+}
+
+// printHostTable prints a row for each of the hosts. The message of the host named detailed is
+// printed further down.
+func printHostTable(out *console, s job.Status, hosts []job.HostStatus, detailed string) {
+	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "MESSAGE"}}
+	wasRetried := slices.ContainsFunc(hosts, func(h job.HostStatus) bool { return h.Attempts > 1 })
+	for _, h := range hosts {
+		var tries, elapsed, message string
+		if wasRetried {
+			tries = strconv.Itoa(h.Attempts)
+		}
+		if !h.Started.IsZero() && !h.Ended.IsZero() {
+			elapsed = formatDuration(durationOfHost(h))
+		}
+		if h.Name != detailed {
+			message = describeHostProgress(h)
+		}
+		rows = append(rows, []string{h.Name, labelHostState(s, h.State), tries, elapsed, message})
+	}
+	out.printTable(rows)
+}
+
+func durationOfHost(h job.HostStatus) time.Duration {
+	if h.Started.IsZero() || h.Ended.IsZero() {
+		return 0
+	}
+	return h.Ended.Sub(h.Started)
+}
+
+// labelHostState returns the label for a node's state, which depends on the state of its job.
+func labelHostState(s job.Status, state job.HostState) string {
+	switch {
+	case state == job.HostRunning && s.Activity == job.ActivityInterrupted:
+		return s.Activity
+	case state == job.HostWaiting && s.State != lifecycle.StateOpen:
+		return "not started"
+	}
+	return string(state)
+}
+
+func jobHostNames(s job.Status) (names []string) {
+	for _, h := range s.Hosts {
+		names = append(names, h.Name)
+	}
+	return names
+}
+
+// jobNodeNames is like jobHostNames, but omits post-upgrades and the phases that run once per job.
+func jobNodeNames(s job.Status) []string {
+	return slices.DeleteFunc(jobHostNames(s), func(host string) bool {
+		return rollout.IsJobPhase(host) || host == ncn.PostStorage || host == ncn.PostKubernetes
+	})
+}
+
+func countHostsInState(s job.Status, state job.HostState) (n int) {
+	for _, h := range s.Hosts {
+		if h.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+// formatHostStateCounts returns a text such as "2 done, 1 waiting".
+func formatHostStateCounts(s job.Status) string {
+	var states []job.HostState
+	var parts []string
+	for _, h := range s.Hosts {
+		if !slices.Contains(states, h.State) {
+			states = append(states, h.State)
+			parts = append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", labelHostState(s, h.State)))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// describeHostProgress returns a running node's current step, or else the node's message. A failure
+// is shown immediately, even while the cleanup steps are still running.
+func describeHostProgress(h job.HostStatus) string {
+	message := withoutNodeName(firstLine(h.Message), h.Name)
+	if h.State != job.HostRunning {
+		return message
+	}
+	if h.FailedStep != "" {
+		return "FAILED, cleaning up: " + message
+	}
+	for _, step := range h.Steps {
+		if step.Running {
+			return step.ID + ": " + step.Summary
+		}
+	}
+	return message
+}
+
+// withoutNodeName removes "NODE: " from a message, for a place that names the node already.
+func withoutNodeName(message, node string) string {
+	return strings.Replace(message, node+": ", "", 1)
+}
