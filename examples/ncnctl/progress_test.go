@@ -1,0 +1,184 @@
+package main
+
+import (
+	"io"
+	"maps"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// replay shows the events of a job on worker1, and calls test with a function that sends one.
+func replay(t *testing.T, setUp func(*app, *screen), test func(t *testing.T, s *screen, send func(lifecycle.Event))) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(screen)
+		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, s, noEnv)
+		setUp(a, s)
+		display := a.startDisplay()
+		defer display.close()
+		display.heading = "Rebooting worker1"
+		display.handleEvent(lifecycle.Event{Type: lifecycle.EventJob, Job: "j", Total: 1, Time: time.Now()})
+		test(t, s, func(e lifecycle.Event) {
+			e.Job, e.Run, e.Node, e.Time = "j", "j-worker1", "worker1", time.Now()
+			display.handleEvent(e)
+		})
+	})
+}
+
+func inPipe(*app, *screen)          {}
+func inQuietPipe(a *app, _ *screen) { a.Quiet = true }
+func onScreen(a *app, s *screen)    { s.attach(a) }
+func inServer(a *app, _ *screen)    { a.name = "serve" }
+
+func TestLogLimitsLinesAboutAWait(t *testing.T) {
+	replay(t, inPipe, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+		send(lifecycle.Event{Type: lifecycle.EventStep, Step: "nexus-images"})
+		for i := range 1000 {
+			send(lifecycle.Event{Type: lifecycle.EventWait, Step: "nexus-images", Detail: strings.Repeat("i", i%2+1)})
+			time.Sleep(60 * time.Millisecond)
+		}
+		send(lifecycle.Event{Type: lifecycle.EventWait, Step: "nexus-images", Detail: "the last image"})
+		time.Sleep(logRepeatAfter - time.Second)
+		require.LessOrEqual(t, strings.Count(s.String(), "waiting for"), 7)
+		require.Equal(t, 1, strings.Count(s.String(), "the last image"))
+
+		time.Sleep(time.Minute)
+		require.Equal(t, 2, strings.Count(s.String(), "the last image"), "a long wait is never silent")
+
+		send(lifecycle.Event{Type: lifecycle.EventResult, Step: "nexus-images", Outcome: lifecycle.OutcomeDone})
+		time.Sleep(time.Hour)
+		require.Equal(t, 2, strings.Count(s.String(), "the last image"))
+		require.NotContains(t, s.String(), "\x1b")
+	})
+}
+
+func TestQuietReportsOnlyLongWaits(t *testing.T) {
+	replay(t, inQuietPipe, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+		send(lifecycle.Event{Type: lifecycle.EventStep, Step: "drain"})
+		send(lifecycle.Event{Type: lifecycle.EventWait, Step: "drain", Detail: "a pod"})
+		time.Sleep(logLongWaitAfter - time.Second)
+		require.Empty(t, s.String())
+
+		time.Sleep(time.Minute)
+		send(lifecycle.Event{Type: lifecycle.EventResult, Step: "drain", Outcome: lifecycle.OutcomeDone})
+		send(lifecycle.Event{Type: lifecycle.EventHostEnd, Outcome: lifecycle.OutcomeDone})
+		require.Regexp(t, `^\S+ worker1: Drain: waiting for a pod\n$`, s.String())
+	})
+}
+
+func TestFailureIsShownDuringALongCleanup(t *testing.T) {
+	for _, setUp := range []func(*app, *screen){inPipe, inQuietPipe, onScreen} {
+		replay(t, setUp, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+			send(lifecycle.Event{
+				Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power",
+			})
+			send(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
+			time.Sleep(time.Hour)
+			require.Equal(t, 1, strings.Count(s.text(), "flash: no power"))
+		})
+	}
+}
+
+func TestServerLogsTheCauseOfAFailure(t *testing.T) {
+	replay(t, inServer, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+		send(lifecycle.Event{Type: lifecycle.EventHostEnd, Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
+		time.Sleep(time.Hour)
+		require.Equal(t, 1, strings.Count(s.String(), "no power"))
+	})
+}
+
+func TestWarningsAreShownAndSanitized(t *testing.T) {
+	for _, setUp := range []func(*app, *screen){inPipe, onScreen} {
+		replay(t, setUp, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+			send(lifecycle.Event{
+				Type: lifecycle.EventResult, Step: "bmc-cleanup", Outcome: lifecycle.OutcomeDone, Warning: true,
+				Detail: "the override\x1b[2J remains",
+			})
+			require.Contains(t, s.text(), "the override\uFFFD[2J remains")
+		})
+	}
+}
+
+func TestTwoRebootsMakeAShortLog(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		const command = "reboot worker1 worker2 --confirm lab:2"
+		_, said := o.expect(exitOK, command)
+		require.Less(o.t, strings.Count(said, "\n"), 40)
+		require.NotContains(o.t, said, "untaint")
+
+		_, said = o.expect(exitOK, command+" --verbose")
+		require.Contains(o.t, said, "untaint")
+	})
+}
+
+// A renamed step would otherwise slip into the phase before it.
+func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
+	var known []byte
+	for _, file := range []string{"../../ncn/testdata/plans.txt", "../../crus/noderun.go"} {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		known = append(known, text...)
+	}
+	for id := range maps.Keys(phaseTitles) {
+		require.True(t, regexp.MustCompile(`\t`+id+` |= "`+id+`"`).Match(known), id)
+	}
+}
+
+func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
+	var steps []stepProgress
+	for id := range strings.FieldsSeq("drain taint action-bios/copy action-bios/flash check-own networking unlock") {
+		steps = append(steps, stepProgress{id: id})
+	}
+	var titles []string
+	for _, p := range groupIntoPhases(steps) {
+		titles = append(titles, p.title)
+	}
+	require.Equal(t, []string{"Drain", "Action bios", "Checks", "networking", "Cleanup"}, titles)
+}
+
+// A job can get more hosts between two polls of a watch.
+func TestWatchReportsEachNodeOnce(t *testing.T) {
+	first, second := job.HostStatus{Name: "a", State: job.HostDone}, job.HostStatus{Name: "b", State: job.HostDone}
+	var ended []string
+	var before job.Status
+	for _, hosts := range [][]job.HostStatus{{first}, {second, first}, {second, first}} {
+		now := job.Status{ID: "j", Hosts: hosts}
+		for _, e := range listEventsBetween(before, now) {
+			if e.Type == lifecycle.EventHostEnd {
+				ended = append(ended, e.Node)
+			}
+		}
+		before = now
+	}
+	require.Equal(t, []string{"a", "b"}, ended)
+}
+
+func TestTableShowsAFailureWhileTheNodeCleansUp(t *testing.T) {
+	h := job.HostStatus{
+		Name: "worker1", State: job.HostRunning, FailedStep: "flash", Message: "flash: no power",
+	}
+	require.Contains(t, describeHostProgress(h), h.Message)
+}
+
+func TestOnlyAStoppedRebuildMayLeaveItsNodeArmed(t *testing.T) {
+	for command, mayBeArmed := range map[string]bool{"reboot": false, "rebuild": true} {
+		atTerminal(t, func(o operator) {
+			o.expect(exitFailed, command+" worker1 --confirm worker1 --timeout 90s")
+			status, err := job.New(o.site.Journal).Get(o.t.Context(), o.newestJob().ID, job.WithSteps)
+			require.NoError(o.t, err)
+
+			var said strings.Builder
+			newApp(globalFlags{}, nil, nil, io.Discard, &said, noEnv).printStatesOfRunningHosts(status)
+			require.Contains(o.t, said.String(), "UNFINISHED")
+			require.Equal(o.t, mayBeArmed, strings.Contains(said.String(), "armed"))
+		})
+	}
+}

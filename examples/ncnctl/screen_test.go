@@ -1,0 +1,219 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// screen is a terminal of 80 columns. It obeys the only control sequence that ncnctl moves the
+// cursor with: CPL followed by ED, from ECMA-48.
+type screen struct{ syncBuffer }
+
+var eraseRows = regexp.MustCompile(`^\x1b\[(\d+)F\x1b\[J`)
+
+// rows returns what the terminal shows, including the rows that have scrolled away.
+func (s *screen) rows() (rows []string) {
+	for line := range strings.Lines(s.String()) {
+		for m := eraseRows.FindStringSubmatch(line); m != nil; m = eraseRows.FindStringSubmatch(line) {
+			n, _ := strconv.Atoi(m[1])
+			rows, line = rows[:len(rows)-n], line[len(m[0]):]
+		}
+		if line == "" {
+			break
+		}
+		runes := []rune(strings.TrimSuffix(line, "\n"))
+		for ; len(runes) > defaultWidth; runes = runes[defaultWidth:] {
+			rows = append(rows, string(runes[:defaultWidth]))
+		}
+		rows = append(rows, string(runes))
+	}
+	return rows
+}
+
+// text returns the screen's words, separated by single spaces.
+func (s *screen) text() string { return strings.Join(strings.Fields(strings.Join(s.rows(), " ")), " ") }
+
+// attach makes both outputs of a command go to the screen.
+func (s *screen) attach(a *app) {
+	size := func() (int, int) { return defaultWidth, defaultHeight }
+	a.stdout, a.stderr = &console{w: s, size: size}, &console{w: s, size: size}
+	a.isInteractive, a.canAsk = true, true
+}
+
+// echo is a keyboard whose input appears on the screen when the program reads it.
+type echo struct {
+	typed  io.Reader
+	screen *screen
+}
+
+func (e echo) Read(p []byte) (int, error) { return io.TeeReader(e.typed, e.screen).Read(p) }
+
+// atTerminal runs a test against a kubeadm cluster whose jobs get predictable IDs.
+func atTerminal(t *testing.T, test func(operator)) {
+	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
+		s := cluster.Site()
+		s.NewID = func() string { return time.Now().UTC().Format("20060102t150405") + "-1a2b3c4d" }
+		test(operator{cluster, t, s})
+	})
+}
+
+// start types a command and the answer to its prompt. The channel receives the exit code.
+func (o operator) start(command, answer string) (*screen, <-chan int) {
+	s, exited := new(screen), make(chan int, 1)
+	fmt.Fprintln(s, "$ ncnctl "+command)
+	withSite := func(a *app) {
+		own := *o.site
+		own.Actor = "alice"
+		a.Actor, a.site = own.Actor, &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
+	}
+	keyboard := echo{strings.NewReader(answer + "\n"), s}
+	go func() {
+		exited <- run(o.t.Context(), strings.Fields(command), keyboard, s, s, noEnv, s.attach, withSite)
+	}()
+	return s, exited
+}
+
+func (o operator) watchScreen(wantCode int, command, answer string) *screen {
+	o.t.Helper()
+	s, exited := o.start(command, answer)
+	require.Equal(o.t, wantCode, <-exited, strings.Join(s.rows(), "\n"))
+	return s
+}
+
+// requireGolden compares a screen with testdata/screens/NAME.txt. Every screen must fit 24 rows.
+func requireGolden(t *testing.T, name string, s *screen) {
+	t.Helper()
+	got, file := strings.Join(s.rows(), "\n")+"\n", filepath.Join("testdata", "screens", name+".txt")
+	if *update {
+		require.NoError(t, os.WriteFile(file, []byte(got), 0o600))
+	}
+	want, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Equal(t, string(want), got, "to accept the change, run this test with -update")
+	require.LessOrEqual(t, len(s.rows()), defaultHeight)
+}
+
+// blockDNSEvictions returns a node that runs a pod which cannot be evicted.
+func (o operator) blockDNSEvictions() (node string) {
+	o.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+		Meta: kube.Meta{Namespace: "kube-system", Name: "dns"}, MinAvailable: "2",
+		Selector: &kube.Selector{MatchLabels: map[string]string{"k8s-app": "kube-dns"}},
+	})
+	return "worker1"
+}
+
+func (o operator) breakBMC(node string) {
+	o.OnCall(func(c fakes.Call) error {
+		if c.By.Target == node && c.Op == fakes.PowerSet {
+			return lifecycle.Denied.Errorf("injected")
+		}
+		return nil
+	}, nil)
+}
+
+func TestScreenOfAReboot(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		requireGolden(o.t, "reboot", o.watchScreen(exitOK, "reboot worker1", "worker1"))
+	})
+}
+
+func TestScreenOfABlockedDrain(t *testing.T) {
+	const cause = "PodDisruptionBudget kube-system/dns"
+	atTerminal(t, func(o operator) {
+		node := o.blockDNSEvictions()
+		s, exited := o.start("reboot "+node, node)
+		time.Sleep(2*time.Minute + refreshInterval/2)
+		requireGolden(o.t, "drain-waiting", s)
+		require.Equal(o.t, 1, strings.Count(s.text(), cause))
+
+		require.Equal(o.t, exitFailed, <-exited)
+		requireGolden(o.t, "drain-timed-out", s)
+		require.Equal(o.t, 1, strings.Count(s.text(), cause))
+
+		s = o.watchScreen(exitOK, "show "+node, "")
+		requireGolden(o.t, "show", s)
+		require.Equal(o.t, 1, strings.Count(s.text(), cause))
+	})
+}
+
+func TestScreenOfARebuild(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		requireGolden(o.t, "rebuild-dry-run", o.watchScreen(exitOK, "rebuild worker2 --image debian/13 --dry-run", ""))
+
+		s, exited := o.start("rebuild worker2 --image debian/13", "worker2")
+		require.Equal(o.t, exitOK, <-exited)
+		prompt, _, _ := strings.Cut(s.String(), "Rebuilding")
+		s = new(screen)
+		fmt.Fprint(s, prompt)
+		requireGolden(o.t, "rebuild-prompt", s)
+	})
+}
+
+func TestScreenOfAFailedUpgrade(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		o.watchScreen(exitOK, "rebuild worker1", "worker1") // records the image to roll back to
+		o.BreakBootImage("debian/14")
+		s := o.watchScreen(exitFailed, "upgrade worker1 --image debian/14", "worker1")
+		_, afterPrompt, _ := strings.Cut(s.String(), "Upgrading")
+		s = new(screen)
+		fmt.Fprint(s, "Upgrading"+afterPrompt)
+		requireGolden(o.t, "upgrade-failed", s)
+
+		time.Sleep(time.Hour)
+		requireGolden(o.t, "nodes", o.watchScreen(exitOK, "nodes", ""))
+		requireGolden(o.t, "jobs", o.watchScreen(exitOK, "jobs", ""))
+	})
+}
+
+func TestScreenOfSeveralNodes(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		o.breakBMC("worker2")
+		s := o.watchScreen(exitPartial, "reboot --all --role worker", "lab:3")
+		requireGolden(o.t, "reboot-several", s)
+		require.Equal(o.t, 1, strings.Count(s.text(), "injected"))
+	})
+}
+
+// A watch shows the same rows as the command that runs the job.
+func TestWatchUsesTheSameDisplay(t *testing.T) {
+	listRows := func(s *screen) (rows []string) {
+		for _, row := range s.rows() {
+			if strings.ContainsAny(row, "✓✗•") {
+				rows = append(rows, row)
+			}
+		}
+		return rows
+	}
+	for _, nodes := range []string{"worker1", "worker1 worker2"} {
+		atTerminal(t, func(o operator) {
+			o.breakBMC("worker2")
+			running, exited := o.start("reboot "+nodes, strings.ReplaceAll(nodes, " ", ","))
+			time.Sleep(time.Second)
+			watching, watchExited := o.start("show worker1 --watch", "")
+			require.Equal(o.t, <-exited, <-watchExited)
+			require.NotEmpty(o.t, listRows(running))
+			require.Equal(o.t, listRows(running), listRows(watching))
+		})
+	}
+}
