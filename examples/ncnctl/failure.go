@@ -240,12 +240,6 @@ var reachTexts = map[ncn.Reachability]string{
 	ncn.NodeReportedOff: "reported-off (only its BMC says so)",
 }
 
-func describeReachAndSystem(n ncn.NodeState) string {
-	return joinNonEmpty(", ", cmp.Or(reachTexts[n.Reachability], string(n.Reachability)), "system "+nameSystem(n))
-}
-
-func nameSystem(n ncn.NodeState) string { return cmp.Or(string(n.System), "unknown") }
-
 // summarizeKubernetes leaves out the kubelet's long explanation. "show NODE" has it.
 func summarizeKubernetes(n ncn.NodeState) string {
 	before, _, isNotReady := strings.Cut(n.Kubernetes, "Ready is ")
