@@ -4,12 +4,10 @@ import (
 	"bufio"
 	"cmp"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/user"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -112,12 +110,10 @@ func (a *app) openSite() (*site.Site, error) {
 
 	s.NCN.Actor = a.Actor
 	s.OnNotifyError = func(err error) { a.stderr.printf("%s", sanitizeLine(err.Error())) }
-	var reported sync.Map // CSM locks every node, and a rebuild sends seven BMC commands
-	s.OnOverride = func(o power.Override) {
-		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC,
-			sanitizeLine(o.Refusal), o.Reason)
-		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
-			a.stderr.printf("%s", line)
+	s.OnOverride = func(o power.Override, isInJournal bool) {
+		if !isInJournal {
+			a.stderr.printf("Not recorded in the journal: %s: %s; bmcs.locks permits %q anyway: %s", o.BMC, o.Refusal,
+				o.Write, o.Reason)
 		}
 	}
 	a.site = s

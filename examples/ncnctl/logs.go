@@ -100,7 +100,11 @@ func (c *logsCmd) readEntries(
 			if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused has no run
 				return status, nil, err
 			}
-			entries = append(entries, listStepAttempts(h, records)...)
+			requests, err := j.Signals(ctx, run)
+			if err != nil && !errors.Is(err, lifecycle.NotFound) {
+				return status, nil, err
+			}
+			entries = append(entries, addLockOverrides(listStepAttempts(h, records), requests)...)
 		}
 	}
 	return status, slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step }), nil
@@ -201,4 +205,19 @@ func (a *app) printStepAttempt(e logEntry) {
 			fmt.Fprintln(a.stdout, margin+part)
 		}
 	}
+}
+
+// addLockOverrides adds each command to a locked BMC to the message of the step that has sent it.
+func addLockOverrides(entries []logEntry, requests []journal.Request) []logEntry {
+	for _, r := range requests {
+		if r.Action != site.ActionLockOverride || len(entries) == 0 {
+			continue
+		}
+		i := len(entries) - 1
+		for i > 0 && entries[i].Started.After(r.Time) {
+			i--
+		}
+		entries[i].Message = joinNonEmpty("\n", entries[i].Message, r.Reason)
+	}
+	return entries
 }

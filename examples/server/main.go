@@ -79,7 +79,7 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	}
 
 	logs := slog.New(slog.NewJSONHandler(os.Stderr, nil))
-	loaded.OnOverride = func(o power.Override) {
+	loaded.OnOverride = func(o power.Override, _ bool) {
 		logs.Info("bmcs.locks allowed a command despite an HSM lock", "bmc", o.BMC.String(), "command", o.Write,
 			"objection", o.Refusal, "reason", o.Reason)
 	}

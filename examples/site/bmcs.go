@@ -3,9 +3,11 @@ package site
 import (
 	"context"
 	"crypto/x509"
+	"fmt"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/redfish"
@@ -49,7 +51,7 @@ const (
 )
 
 // Locks lists the cases in which a command is sent to a BMC even though HSM has locked it, is
-// unreachable, or does not know it. Each case needs a reason, which is passed to [Site.OnOverride].
+// unreachable, or does not know it. Each case needs a reason, which is recorded in the journal.
 type Locks struct {
 	AllowLocked          string    `json:"allowLocked,omitempty"`  // the reason for sending commands to locked BMCs
 	AllowLockServiceDown string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM is unreachable
@@ -111,11 +113,12 @@ func (s *Site) withHSMLockGuard(ctl power.Controller, locks power.Locks) power.C
 	if l == nil {
 		return ctl
 	}
-	opts := []power.GuardOption{power.OnOverride(func(_ context.Context, o power.Override) error {
+	opts := []power.GuardOption{power.OnOverride(func(ctx context.Context, o power.Override) error {
+		isInJournal := s.recordOverride(ctx, o)
 		if s.OnOverride != nil {
-			s.OnOverride(o)
+			s.OnOverride(o, isInJournal)
 		}
-		return nil
+		return nil // a node must not stay off because the journal is down
 	})}
 	if l.AllowLocked != "" {
 		opts = append(opts, power.AllowLocked(l.AllowLocked))
@@ -127,4 +130,22 @@ func (s *Site) withHSMLockGuard(ctl power.Controller, locks power.Locks) power.C
 		opts = append(opts, power.AllowUnlisted(u.Reason, u.BMCs...))
 	}
 	return power.Guard(ctl, locks, opts...)
+}
+
+// ActionLockOverride is the action of the [journal.Request] that records, in a node's run, a BMC
+// command that was sent under one of the exceptions in [Locks].
+const ActionLockOverride = "bmc-lock-override"
+
+// recordOverride adds an override to the current run, and reports whether it has succeeded. A
+// step's message would not do, because a later message or a failure replaces it.
+func (s *Site) recordOverride(ctx context.Context, o power.Override) bool {
+	run, isInRun := lifecycle.ExecutionFrom(ctx)
+	if !isInRun {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	reason := fmt.Sprintf("%s: %s; bmcs.locks permits %q anyway: %s", o.BMC, o.Refusal, o.Write, o.Reason)
+	request := journal.Request{Action: ActionLockOverride, Actor: run.Actor, Reason: reason, Time: time.Now().UTC()}
+	return s.Journal.Signal(ctx, run.Run, request) == nil
 }

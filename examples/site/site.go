@@ -129,8 +129,9 @@ type Site struct {
 	HTTP    *http.Client   // trusts File.CA
 
 	// OnOverride, if not nil, is called for each command that is sent to a BMC under one of the
-	// exceptions in [Locks]. Set it before the first BMC command.
-	OnOverride func(o power.Override)
+	// exceptions in [Locks]. isInJournal is false if the command could not be recorded there: see
+	// [ActionLockOverride]. Set it before the first BMC command.
+	OnOverride func(o power.Override, isInJournal bool)
 	// OnNotifyError is called when the command of [Notify] fails, or when [Site.ReportTimer] cannot
 	// write a file. Default: the standard logger.
 	OnNotifyError func(error)
