@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -115,6 +118,61 @@ func (b batch) mayWaitForOtherDisruptions(s job.Status) bool {
 	isActive := s.State != lifecycle.StateDone && s.Canceled == "" && s.Paused == ""
 	return b.waitsForAbandonedLocks() && isActive && hasHostIn(s, job.HostWaiting) &&
 		!slices.ContainsFunc(s.Hosts, isBusyOrFailed)
+}
+
+// adviseHigherLimit returns an alternative for a job that is waiting at its limit of unavailable
+// nodes. A job's policy cannot change, so a new job has to take over the nodes that have not
+// started.
+func (b batch) adviseHigherLimit(s job.Status) []job.Advice {
+	limit, isAtLimit := scheduler.SuggestedLimit(s.WaitReason)
+	if !isAtLimit || !b.mayWaitForOtherDisruptions(s) {
+		return nil
+	}
+	needsOtherDecision := hasRemedy(s.Advice, job.RemedyCancel) || hasHostIn(s, job.HostHeld)
+	if needsOtherDecision || b.timer != nil {
+		return nil
+	}
+
+	spec := b.specForUnstartedNodes(s)
+	spec.Policy.MaxUnavailable = rollout.IntOrPercent{Count: limit}
+	if spec.Check() != nil {
+		return nil
+	}
+	return []job.Advice{
+		asAlternative(job.Advice{Remedy: job.RemedyCancel, Reason: "to replace the job by one with a higher limit"}),
+		asConditional(job.SubmitAdvice(spec, "", fmt.Sprintf("only if the cluster can spare %d nodes", limit))),
+	}
+}
+
+// specForUnstartedNodes returns the job's spec for its waiting and deferred nodes. It has no
+// consent, because consent applies to the state in which an operator has seen a node.
+func (b batch) specForUnstartedNodes(s job.Status) Spec {
+	spec := b.spec
+	spec.Hosts, spec.Consent, spec.ExpectedLosses = nil, nil, nil
+	hasRole := map[lifecycle.Role]bool{}
+	for _, m := range b.nodes() {
+		if state := findHost(s.Hosts, m.Host).State; state == job.HostWaiting || state == job.HostDeferred {
+			spec.Hosts, hasRole[m.Role] = append(spec.Hosts, m.Host), true
+		}
+	}
+	spec.ExpectedDisks = maps.Clone(spec.ExpectedDisks)
+	maps.DeleteFunc(spec.ExpectedDisks, func(node string, _ []string) bool { return !slices.Contains(spec.Hosts, node) })
+	if spec.Op != OpUpgrade {
+		return spec
+	}
+
+	// An upgrade rejects an image that none of its nodes gets.
+	if !hasRole[lifecycle.Storage] {
+		spec.StorageImage, spec.StorageConfiguration = nil, ""
+	}
+	if !hasRole[lifecycle.Worker] {
+		spec.WorkerImage = nil
+	}
+	workersUseImage := hasRole[lifecycle.Worker] && spec.WorkerImage == nil
+	if !hasRole[lifecycle.Master] && !workersUseImage {
+		spec.Image = nil
+	}
+	return spec
 }
 
 // adviseOtherDisruptions returns advice on ending the disruptions that made an ended job wait in

@@ -178,6 +178,9 @@ func explainUsageError(err error, parsed *kong.Context) (cause, next string) {
 		return cause + "; to skip the confirmation prompt, pass --confirm with the names of the nodes", next
 	case next == "ncnctl --help" && word == "cordon":
 		return `there is no command "cordon"; "drain" cordons nodes and evicts their pods`, "ncnctl drain --help"
+	case next == "ncnctl continue --help" && strings.HasPrefix(cause, "unknown flag --max-"):
+		return cause + "; a job's limits cannot be changed: cancel the job, and start a new one with that flag. " +
+			"For a job that is waiting at its limit, show prints both commands", "ncnctl show JOB"
 	case next == "ncnctl --help" && slices.Contains(stepSubcommandNames(), word):
 		return fmt.Sprintf("%s, did you mean %q?", cause, "step "+word), "ncnctl step --help"
 	}

@@ -690,6 +690,16 @@ func (r *decider) currentSerialGroup(s *State, wave int) int {
 	return first
 }
 
+const higherLimitAdvice = "; return those nodes to service, or replace the job by one with maxUnavailable "
+
+// SuggestedLimit returns the MaxUnavailable that would end a wait, if its reason suggests one. The
+// reason is parsed because the journal records only its text.
+func SuggestedLimit(waitReason string) (limit int, ok bool) {
+	_, number, _ := strings.Cut(waitReason, higherLimitAdvice)
+	_, err := fmt.Sscanf(number, "%d", &limit)
+	return limit, err == nil
+}
+
 // unavailableBlockReason names the unavailable hosts, beginning with those that others took out of
 // service.
 func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason {
@@ -705,8 +715,7 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 	detail := fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
 		cmp.Or(names.String(), "the running nodes of this job"))
 	if names.n >= r.maxUnavailable { // finishing the running hosts would not free a slot
-		detail += fmt.Sprintf("; return those nodes to service, or replace the job by one with maxUnavailable %d",
-			names.n+1)
+		detail += fmt.Sprintf("%s%d", higherLimitAdvice, names.n+1)
 	}
 	return BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable, Detail: detail}
 }

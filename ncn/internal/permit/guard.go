@@ -77,7 +77,7 @@ func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 	}
 	g.newest, err = g.Log.readNewest(ctx, g.newest)
 	if err != nil {
-		return fmt.Errorf("the backup store cannot be read: %w", err)
+		return fmt.Errorf("%w: %w", ErrStoreUnreadable, err)
 	}
 
 	p := g.newest
