@@ -146,7 +146,11 @@ func checkStepID(name string, stage CheckStage) string {
 }
 
 func (c Check) failure(err error) error {
-	return &CheckError{Check: c.Name, Waivable: c.Waiver == Waivable, Err: err}
+	failure := &CheckError{Check: c.Name, Waivable: c.Waiver == Waivable, Err: err}
+	if failure.Waivable {
+		return withWaiverOption(failure, c.Name)
+	}
+	return failure
 }
 
 func (c Check) scope() scope {

@@ -39,7 +39,13 @@ type UnreachableNode struct {
 	// MayBeInstalled is true if an installation was started but has not come up yet. Once it
 	// does, no consent is needed.
 	MayBeInstalled bool `json:"mayBeInstalled"`
+	// ReportedOff is true if the node's BMC reports it as off, although the cluster does not
+	// confirm that, as in the first minute after a crash. Alive is then true as well.
+	ReportedOff bool `json:"reportedOff,omitempty"`
 }
+
+// seemsInService reports whether the node's old system seems to be running.
+func (u UnreachableNode) seemsInService() bool { return u.Alive && !u.MayBeInstalled }
 
 // Choice is a decision between candidates that only an operator can make.
 type Choice struct {
@@ -60,7 +66,17 @@ func (e *ConsentError) withKind() error {
 	if kind.Temporary() {
 		kind = lifecycle.Precondition
 	}
-	return kind.Errorf("%w", e)
+	err := kind.Errorf("%w", e)
+	if e.mayOfferRebuildOfLiveNode() {
+		return lifecycle.WrapOption(err, "Consent.Unreachable")
+	}
+	return err
+}
+
+// mayOfferRebuildOfLiveNode reports whether only the message offers a rebuild. For all other
+// decisions, the advice has a complete request.
+func (e *ConsentError) mayOfferRebuildOfLiveNode() bool {
+	return e.Unreachable != nil && e.Unreachable.seemsInService() && !e.NeedsAccessRepair()
 }
 
 // needsUnreachableConsent reports whether err asks for consent to rebuild an unreachable node.
@@ -113,18 +129,20 @@ func (e *ConsentError) describeUnreachable() string {
 	switch {
 	case e.Unreachable.MayBeInstalled:
 		advice = "the node may have a new installation: wait until it is up"
+	case e.Unreachable.ReportedOff:
+		advice = "its BMC reports it as off, but the cluster does not confirm that yet: power it on"
 	case e.Unreachable.Alive:
 		advice = "the node seems to be alive: repair the access to it"
 	}
 	if slices.Contains(e.Expired, expiredUnreachable) {
 		advice = "the job's consent was for an earlier state of the node, and a retry does not renew it; " + advice
 	}
-	return fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes",
+	return fmt.Sprintf("%v; %s, or rebuild it from its last backup, which loses later changes",
 		e.Err, advice)
 }
 
 func (e *ConsentError) describeDisks() string {
-	text := e.Disks.Reason + "; name the disks to erase (option disks)"
+	text := e.Disks.Reason + "; name the disks to erase"
 	if len(e.Disks.Candidates) == 0 {
 		return text + ", as wwn-WWN or serial-SERIAL"
 	}
@@ -139,7 +157,7 @@ func (e *ConsentError) describeBackups() string {
 	if len(shown) == 0 {
 		return e.Backup.Reason + ", and a storage node needs one; put a copy into the backup store"
 	}
-	return e.Backup.Reason + "; choose the files for the node (backup): " + strings.Join(shown, ", ")
+	return e.Backup.Reason + "; choose the files for the node: " + strings.Join(shown, ", ")
 }
 
 func (e *ConsentError) describeLosses() string {
@@ -151,7 +169,7 @@ func (e *ConsentError) describeLosses() string {
 		}
 		all = append(all, text)
 	}
-	return "the node has losses; avoid each, or accept it by its ID (option accept): " + strings.Join(all, "; ")
+	return "the node has losses; avoid each, or accept it by its ID: " + strings.Join(all, "; ")
 }
 
 // ErrBootRisksOSDs means that a storage node's disks cannot be listed and booting it could destroy
@@ -161,11 +179,10 @@ func (e *ConsentError) describeLosses() string {
 var ErrBootRisksOSDs error = lifecycle.Sentinel(
 	"the node's disks cannot be listed, and its image may install onto OSDs if a system disk is missing")
 
-const osdRiskRemedy = "check both system disks on its console, turn it off, and run the operation power-on " +
-	"(option force)"
+const osdRiskRemedy = "check both system disks on its console, turn it off, and power it on by force"
 
 func errBootRisksOSDs() error {
-	return lifecycle.Precondition.Errorf("%w; %s", ErrBootRisksOSDs, osdRiskRemedy)
+	return lifecycle.WrapOption(lifecycle.Precondition.Errorf("%w; %s", ErrBootRisksOSDs, osdRiskRemedy), "Spec.Force")
 }
 
 func riskToOSDs() Loss {

@@ -93,10 +93,11 @@ func newLostLockError(node, owner string) error {
 	if id, ok := journal.JobOfRun(owner, node); ok {
 		owner = "job " + id
 	}
-	return lifecycle.Precondition.Errorf(
+	refusal := lifecycle.Precondition.Errorf(
 		"%s has left the node out of service, and the lock table is missing its pending work; "+
-			"continue that job, or look at the node and unlock it by force (operation unlock)",
+			"continue that job, or look at the node and unlock it by force",
 		cmp.Or(owner, "a job"))
+	return lifecycle.WrapOption(refusal, "OpUnlock")
 }
 
 // setCheckParams sets the parameters of each check with that name, unless it already has some.

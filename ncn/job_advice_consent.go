@@ -42,11 +42,9 @@ func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, hol
 
 	var all []job.Advice
 	unreachable := refusal.Unreachable
-	switch seemsAlive := unreachable != nil && unreachable.Alive && !unreachable.MayBeInstalled; {
-	case seemsAlive && n.Power == power.Off: // the cluster has not noticed yet
+	switch {
+	case unreachable != nil && unreachable.seemsInService():
 		return []job.Advice{b.adviseRevival(ctx, n, *unreachable)}
-	case seemsAlive:
-		return []job.Advice{adviseCheck(n.Node, "the node seems to be alive; repair the access to it")}
 	case unreachable != nil:
 		all = append(all, b.adviseRevival(ctx, n, *unreachable))
 	case slices.Contains(refusal.Losses, riskToOSDs()):
@@ -103,13 +101,15 @@ func (b batch) adviseRevival(ctx context.Context, n NodeState, unreachable Unrea
 	switch {
 	case unreachable.MayBeInstalled:
 		return adviseCheck(n.Node, "if its console shows a boot in progress, wait, then continue")
+	case unreachable.Alive && n.Power != power.Off: // after a crash, the cluster lags behind the BMC
+		return adviseCheck(n.Node, "the node seems to be alive; repair the access to it")
 	case n.BMC == "":
 		return adviseCheck(n.Node, "restart it by hand first"+gain)
 	case n.Power == power.On && n.Role == Storage && errors.Is(b.findRefusal(ctx, cycle), ErrBootRisksOSDs):
 		return b.adviseForcedPowerOn(ctx, n.Node)
 	case n.Power == power.On: // an outlet still reports On after the node has halted
 		return adviseCheck(n.Node, "its power is on; if its console shows that it has halted or hangs, "+
-			"restart it first (operation power-cycle, with force)"+gain)
+			"first run a power cycle with force"+gain)
 	}
 	return b.advisePowerOn(ctx, n, "try this first"+gain)
 }

@@ -89,22 +89,21 @@ func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	workersUseImage := has[lifecycle.Worker] && s.WorkerImage == nil
 	usesImage := has[lifecycle.Master] || workersUseImage
 
+	refuse := func(option, reason string) error {
+		return lifecycle.WrapOption(lifecycle.Invalid.Errorf("%s", reason), option)
+	}
 	switch {
 	case cmp.Or(s.Image, s.WorkerImage, s.StorageImage) == nil:
 	case usesImage && s.Image == nil:
-		return lifecycle.Invalid.Errorf(
-			"masters or workers would keep their image: specify an image for them too (image)",
-		)
+		return refuse("Spec.Image", "masters or workers would keep their image: specify an image for them too")
 	case has[lifecycle.Storage] && s.StorageImage == nil:
-		return lifecycle.Invalid.Errorf(
-			"storage nodes would keep their image: specify an image for them too (storageImage)")
+		return refuse("Spec.StorageImage", "storage nodes would keep their image: specify a storage image too")
 	case !usesImage && s.Image != nil:
-		return lifecycle.Invalid.Errorf("no node gets the image of masters and workers: omit it (image)")
+		return refuse("Spec.Image", "no node gets the image of masters and workers: omit it")
 	case !has[lifecycle.Worker] && s.WorkerImage != nil:
-		return lifecycle.Invalid.Errorf("no worker is upgraded, so their image is unused: omit it (workerImage)")
+		return refuse("Spec.WorkerImage", "no worker is upgraded: omit the worker image")
 	case !has[lifecycle.Storage] && s.StorageImage != nil:
-		return lifecycle.Invalid.Errorf(
-			"no storage node is upgraded, so their image is unused: omit it (storageImage)")
+		return refuse("Spec.StorageImage", "no storage node is upgraded: omit the storage image")
 	}
 	return nil
 }

@@ -52,8 +52,6 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodePreview) (all []jo
 
 func (b batch) adviseLosslessOption(ctx context.Context, refusal *ConsentError) []job.Advice {
 	switch unreachable := refusal.Unreachable; {
-	case unreachable != nil && unreachable.Alive && !unreachable.MayBeInstalled:
-		return []job.Advice{adviseCheck(refusal.Node, "the node seems to be alive; repair the access to it")}
 	case unreachable != nil:
 		return []job.Advice{b.adviseRevival(ctx, b.readPowerState(ctx, refusal.Node), *unreachable)}
 	case slices.Contains(refusal.Losses, riskToOSDs()):

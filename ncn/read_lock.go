@@ -194,12 +194,13 @@ func (t target) checkBackupNotLost(ctx context.Context) error {
 	if state.Last.Source != "" || state.Last.Installation != "" {
 		return nil
 	}
-	next := "keep the node's files (operation restore, backup: " + CurrentFiles + ")"
+	next, option := "keep the node's files by restoring from \""+CurrentFiles+"\"", "CurrentFiles"
 	if t.node.Role == lifecycle.Storage { // Its files can be kept only while Ceph is running.
-		next = "copy the files by hand and unlock the node by force (operation unlock)"
+		next, option = "copy the files by hand and unlock the node by force", "OpUnlock"
 	}
-	return lifecycle.Precondition.Errorf(
+	refusal := lifecycle.Precondition.Errorf(
 		"the node was never restored, and its backup is missing from the store; put the backup back, or %s", next)
+	return lifecycle.WrapOption(refusal, option)
 }
 
 // precheckBackupNotLost is checkBackupNotLost for planning. It skips an unreachable node, which may

@@ -56,14 +56,15 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 			return status.Stage, lifecycle.Precondition.Errorf(refusal, reason, "correct that")
 		}
 		// The planned disks may have been replaced.
-		advice := "correct that, or name other disks (option disks)"
-		if o.order.UUID != "" && o.hasNoBMC {
-			advice += ", or accept a replaced board (accept: " + lossBoard + ")"
+		nameDisks := func(more string) error {
+			err := lifecycle.Precondition.Errorf(refusal, reason, "correct that, or name other disks"+more)
+			return lifecycle.WrapOption(err, "Consent.Disks")
 		}
-		return status.Stage, lifecycle.WrapOption(
-			lifecycle.Precondition.Errorf(refusal, reason, advice),
-			"Consent.Disks",
-		)
+		if o.order.UUID != "" && o.hasNoBMC {
+			err := nameDisks(", or accept a replaced board (loss ID: " + lossBoard + ")")
+			return status.Stage, lifecycle.WrapOption(err, "Consent.Accept["+lossBoard+"]")
+		}
+		return status.Stage, nameDisks("")
 	case status.Stage == InstallFailed:
 		return status.Stage, installFailedError(status)
 	}

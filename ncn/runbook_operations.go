@@ -106,7 +106,8 @@ func noDisruptionStep(f planFacts) lifecycle.Step {
 
 func (n nodeComponents) checkNodeHealthy(ctx context.Context) error {
 	if err := n.disruption.Cluster.CheckHealthy(ctx, n.machine.Node); err != nil {
-		return fmt.Errorf("the node is not healthy: %w; repair it, or unlock it by force (operation unlock)", err)
+		refusal := fmt.Errorf("the node is not healthy: %w; repair it, or unlock it by force", err)
+		return lifecycle.WrapOption(refusal, "OpUnlock")
 	}
 	return nil
 }

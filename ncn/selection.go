@@ -169,7 +169,7 @@ func (s selected) nameWaiver(err error) error {
 	if err == nil || s.Mandatory || errors.Is(err, lifecycle.Canceled) {
 		return err
 	}
-	return withWaiverName(err, s.Name)
+	return withWaiverOption(withWaiverName(err, s.Name), s.Name)
 }
 
 func (s selected) place() string { return string(s.Phase) + string(s.Before) }
@@ -320,7 +320,7 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	}
 	alternative := "add them to this site; a job that has changed no node can also be canceled"
 	if areWaivable {
-		alternative = "without them once it is canceled (waiver: " + strings.Join(slices.Compact(names), ", ") + ")"
+		alternative = "cancel it, and then continue it with a waiver for " + strings.Join(slices.Compact(names), ", ")
 	}
 	return lifecycle.NotFound.Errorf(
 		"this program is missing %s; continue the job with the program that submitted it, "+

@@ -101,8 +101,9 @@ func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
 		return err
 	}
 	if status.Next.Armed {
-		return lifecycle.Precondition.Errorf(
-			"its next boot would destroy its OSDs, because it is armed: disarm it (operation disarm)")
+		refusal := lifecycle.Precondition.Errorf(
+			"its next boot would destroy its OSDs, because it is armed: disarm it")
+		return lifecycle.WrapOption(refusal, "OpDisarm")
 	}
 	return nil
 }
@@ -163,8 +164,8 @@ func (w *failureWatch) poll(ctx context.Context) error {
 
 // installFailedError reports a failed installation on a node that is unreachable.
 func installFailedError(status InstallStatus) error {
-	err := lifecycle.Precondition.Errorf("%w: %s; check the node's console, then rebuild the node from its backup "+
-		"(option unreachable)", errInstallFailed, status.describeFailure())
+	err := lifecycle.Precondition.Errorf("%w: %s; check the node's console, then rebuild the node from its backup",
+		errInstallFailed, status.describeFailure())
 	return lifecycle.WrapOption(err, "Consent.Unreachable")
 }
 

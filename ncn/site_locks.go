@@ -180,15 +180,14 @@ func (e *DisruptionLimitError) Error() string {
 	}
 	switch {
 	case first.State == LockInterrupted:
-		return e.Reason + "; no process runs that job: continue or cancel it, or, if it is lost, unlock its node " +
-			"(operation unlock)"
+		return e.Reason + "; no process runs that job: continue or cancel it, or, if it is lost, unlock its node"
 	case first.State == LockDrained && e.Setting != "":
 		return fmt.Sprintf("%s; uncordon %s, or raise the limit with %s in the job's policy or the site's limits",
 			e.Reason, first.Node, e.Setting)
 	case first.State == LockDrained:
 		return fmt.Sprintf("%s; uncordon %s first", e.Reason, first.Node)
 	}
-	return e.Reason + "; no job is working on that disruption: finish it, or unlock its node (operation unlock)"
+	return e.Reason + "; no job is working on that disruption: finish it, or unlock its node"
 }
 
 // Unwrap returns Precondition.

@@ -69,7 +69,13 @@ func (s *Site) checkNothingMandatoryIsWaived(w Waivers) error {
 	return nil
 }
 
-func withWaiverName(err error, name string) error { return fmt.Errorf("%w (waiver: %s)", err, name) }
+func withWaiverName(err error, name string) error {
+	return fmt.Errorf("%w (%s can be waived)", err, name)
+}
+
+func withWaiverOption(err error, name string) error {
+	return lifecycle.WrapOption(err, "Spec.Waive["+name+"]")
+}
 
 func (w Waivers) validate() error {
 	for _, name := range slices.Sorted(maps.Keys(w)) {

@@ -202,7 +202,7 @@ func TestDoctorAndDryRunAgreeOnAFailingTest(t *testing.T) {
 		} {
 			said := o.requireExit(code, command)
 			require.Contains(o.t, said, "site-test", command)
-			require.Contains(o.t, said, "(waiver: validate-before)", command)
+			require.Contains(o.t, said, "--waive validate-before=REASON", command)
 			o.requireExit(exitOK, command+" --waive validate-before=ticket-7")
 		}
 		require.Empty(o.t, o.Calls())

@@ -59,7 +59,7 @@ func formatCause(err error, known string) string {
 	text, host := lifecycle.CauseText(err), hostOfError(err)
 	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok {
 		if optionErr.Err == nil {
-			text = "this needs " + advice.NameOptions(optionErr.Options)
+			text = "this operation needs " + advice.NameSiteKeys(optionErr.Options)
 		} else {
 			text += "; " + advice.OptionHint(optionErr.Options)
 		}
@@ -169,6 +169,9 @@ func (a *app) suggest(args ...string) advice.Command {
 
 // formatNcnctlCommand returns an ncnctl command line with the given arguments, for the same site.
 func (a *app) formatNcnctlCommand(args ...string) string {
+	if len(args) > 1 && args[1] == "" { // the ID is unknown, so let the operator find the job
+		args = []string{"jobs"}
+	}
 	list := []string{"ncnctl"}
 	if a.Site != "" {
 		list = append(list, "--site", a.Site)

@@ -128,7 +128,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 		"bmcs.locks.allowLocked": func(t *testing.T, l *lab.Lab) {
 			editSiteFile(t, l, "allowLocked:", "allowUnasked:")
 		},
-		"is ca in the site file": func(t *testing.T, l *lab.Lab) {
+		"see ca in the site file": func(t *testing.T, l *lab.Lab) {
 			editSiteFile(t, l, "\nca: ", "\n#ca: ")
 		},
 	}

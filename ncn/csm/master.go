@@ -29,8 +29,9 @@ func (p *plugin) checkNotFirstMaster(ctx context.Context, node lifecycle.Node) e
 		return lifecycle.Precondition.Errorf(
 			"BSS does not name the first master: set %s in the meta-data of Global", firstMasterKey)
 	case first == node.Name:
-		return lifecycle.Precondition.Errorf("the node is the first master and would create a new cluster at its " +
-			"boot; promote another master first (operation pre-rebuild)")
+		refusal := lifecycle.Precondition.Errorf("the node is the first master and would create a new cluster at its " +
+			"boot; promote another master first, with pre-rebuild")
+		return lifecycle.WrapOption(refusal, "OpPreRebuild")
 	}
 	return nil
 }
@@ -184,8 +185,8 @@ func restartAPIServer(t ncn.Task) []lifecycle.Step {
 			if err := m.runScript(ctx, "csm.api-restart"); err != nil {
 				return err
 			}
-			return m.waitFor(ctx, secrets, "its API server cannot read secrets: restore /"+encryptionDir+
-				" (operation restore) or copy it from another master, then run the operation post-rebuild-kube")
+			return m.waitFor(ctx, secrets, "its API server cannot read secrets: run the operation restore for /"+encryptionDir+
+				" or copy it from another master, then run the operation post-rebuild-kube")
 		},
 	}}
 }

@@ -58,7 +58,7 @@ func (b networkBoot) check(ctx context.Context) error {
 	return nil
 }
 
-const setAnotherImage = "give another image, or set one (operation boot-parameters)"
+const setAnotherImage = "give another image, or set one in the boot parameters"
 
 // checkImage returns Precondition for an image that does not exist, or is for another role.
 //
@@ -263,7 +263,7 @@ func (b networkBoot) checkOtherS3Balancer(ctx context.Context) error {
 		ctx.Err(),
 		lifecycle.Precondition.Errorf(
 			"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one "+
-				"(operation post-rebuild)",
+				"with post-rebuild",
 		),
 	)
 }

@@ -177,7 +177,7 @@ func waitForISCSITarget(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 	m := machineOf(t)
-	const advice = "see targetcli ls (waiver: " + waiveISCSITargets + ")"
+	const advice = "see targetcli ls (" + waiveISCSITargets + " can be waived)"
 	return wait{m.Name + " to serve its LUNs", advice, servicesTimeout(m.site)}.step(m.site,
 		lifecycle.Step{
 			Summary: "wait for " + m.Name + " to serve its LUNs",

@@ -248,8 +248,7 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 		if lifecycle.KindOf(err) == lifecycle.Invalid {
 			return nil, p.errorf(lifecycle.Invalid, "%w", err)
 		}
-		return nil, p.errorf(lifecycle.Unavailable, "%w; nothing was run: is the node up, and does sshd listen there?",
-			err)
+		return nil, p.errorf(lifecycle.Unavailable, "%w (nothing was run)", err)
 	}
 	c, err := r.performHandshake(dialing, p, tr, transport, id)
 	if err != nil {
@@ -339,7 +338,7 @@ func (r *Runner) classifyHandshakeError(
 	case hostAccepted && len(id.signers) > 1 && tooManyTries:
 		return p.errorf(lifecycle.Unauthenticated,
 			"%s ended the login as %s before all of our %d keys were tried, nothing was run: %w; "+
-				"select the right agent key (Config.KeyFile: FILE.pub)",
+				"select the right agent key by its .pub file",
 			p.dialAddress(), id.user, len(id.signers), lifecycle.WrapOption(err, "Config.KeyFile"))
 	case hostAccepted && loginRejected:
 		return p.errorf(lifecycle.Unauthenticated,
@@ -349,7 +348,7 @@ func (r *Runner) classifyHandshakeError(
 		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.dialAddress(),
 			r.cfg.Timeout)
 	default:
-		return p.errorf(lifecycle.Unavailable, "%s: %w; nothing was run: is the node up?", p.dialAddress(), err)
+		return p.errorf(lifecycle.Unavailable, "%s: %w (nothing was run)", p.dialAddress(), err)
 	}
 }
 

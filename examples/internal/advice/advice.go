@@ -5,12 +5,15 @@ package advice
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -19,34 +22,32 @@ import (
 func Render(s job.Status, movesJournal bool, format func(args ...string) string) (t Text) {
 	for _, a := range s.Advice {
 		var args []string
-		remark := a.Reason
+		remark, id := a.Reason, cmp.Or(a.Job, s.ID)
 		switch a.Remedy {
 		case job.RemedyCheck, job.RemedyOtherProgram:
 			t.Hints = append(t.Hints, join(": ", a.Host, a.Reason))
 		case job.RemedySetOption:
 			t.Hints = append(t.Hints, OptionHint(a.Options))
 		case job.RemedyDetail:
-			args = []string{"show", cmp.Or(a.Job, a.Host)}
+			args = []string{"show", cmp.Or(a.Job, a.Host, id)}
 		case job.RemedyReadRun:
 			args = []string{"logs", a.Run}
 		case job.RemedyContinue:
-			if id := cmp.Or(a.Job, s.ID); id != "" {
-				args = []string{"continue", id}
-			}
+			args = []string{"continue", id}
 		case job.RemedySkip:
-			args, remark = []string{"skip", s.ID, a.Host, "--reason", a.Reason}, ""
+			args, remark = []string{"skip", id, a.Host, "--reason", a.Reason}, ""
 		case job.RemedyCancel:
-			args = []string{"cancel", s.ID, "--reason", "TEXT"}
+			args = []string{"cancel", id, "--reason", "TEXT"}
 		case job.RemedyHandOver:
 			args = []string{"move", cmp.Or(a.Host, "NODE")}
 			if !movesJournal {
-				args, remark = []string{"continue", s.ID}, "on another node"
+				args, remark = []string{"continue", id}, "on another node"
 			}
 		case job.RemedyUpdate:
 			old, oldErr := job.SpecOf[ncn.Spec](s)
 			spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
 			if oldErr == nil && err == nil {
-				args = append([]string{"continue", s.ID}, listAddedFlags(old.WithConsent(nil), spec)...)
+				args = append([]string{"continue", id}, listAddedFlags(old.WithConsent(nil), spec)...)
 			}
 		case job.RemedySubmit:
 			if spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec}); err == nil {
@@ -55,11 +56,13 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 			}
 		}
 		var command Command
-		if args != nil {
+		lacksJob := len(args) > 1 && args[1] == "" // as in a dry run, or in the advice on a node
+		if args != nil && !lacksJob {
 			command = Command{Line: format(args...), Remark: remark}
 		}
 		t.add(a, command)
 	}
+	t.Alternatives = slices.DeleteFunc(t.Alternatives, func(commands []Command) bool { return len(commands) == 0 })
 	return t
 }
 
@@ -130,14 +133,40 @@ func Arguments(spec ncn.Spec) []string {
 			add("--set", key+"="+formatValue(params[key]))
 		}
 	}
-	return append(args, ConsentFlags(spec)...)
+	policy, _ := policyFlags(spec.Policy)
+	return slices.Concat(args, policy, ConsentFlags(spec))
+}
+
+// policyFlags returns the flags for a policy, and the settings that they leave out.
+func policyFlags(p rollout.Policy) (args []string, rest rollout.Policy) {
+	add := func(flag string, value any) {
+		if !reflect.ValueOf(value).IsZero() {
+			args = append(args, flag, fmt.Sprint(value))
+		}
+	}
+	add("--max-concurrent", p.MaxConcurrent)
+	add("--max-unavailable", p.MaxUnavailable)
+	add("--max-per-zone", p.MaxPerGroup)
+	add("--canary", p.Canary)
+	add("--wave", p.Waves.Size)
+	add("--soak", time.Duration(p.Waves.Soak))
+	add("--failure-budget", p.Budget.Total)
+	if p.Serial {
+		args = append(args, "--zone-by-zone")
+	}
+
+	rest = p
+	rest.MaxConcurrent, rest.MaxPerGroup, rest.Canary, rest.Serial = 0, 0, 0, false
+	rest.MaxUnavailable, rest.Budget.Total, rest.Waves = rollout.IntOrPercent{}, rollout.IntOrPercent{}, rollout.Waves{}
+	return args, rest
 }
 
 // describeOmissions names the settings of a spec for which [Arguments] has no flags.
 func describeOmissions(spec ncn.Spec) string {
 	var names []string
+	_, policy := policyFlags(spec.Policy)
 	for name, isSet := range map[string]bool{
-		"drain flags": spec.Drain != nil, "policy": !reflect.ValueOf(spec.Policy).IsZero(), "docs": spec.Docs != "",
+		"drain flags": spec.Drain != nil, "schedule": !reflect.ValueOf(policy).IsZero(), "docs": spec.Docs != "",
 		"paths": len(spec.Paths) > 0, "global data": len(spec.GlobalData) > 0, "validation": spec.Validate != nil,
 		"boot timeout": spec.BootTimeout != 0,
 	} {

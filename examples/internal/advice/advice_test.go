@@ -1,6 +1,7 @@
 package advice_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // The reason may name a file of a compromised node.
@@ -19,4 +21,27 @@ func TestCommentAddsNoCommand(t *testing.T) {
 	require.Len(t, next, 1)
 	require.True(t, strings.HasPrefix(next[0].String(), "continue j "))
 	require.False(t, strings.ContainsAny(next[0].String(), "\n$`;("), next[0].String())
+}
+
+func TestNoCommandHasAnEmptyJobID(t *testing.T) {
+	update := job.SubmitAdvice(ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"n1"}}, "n1", "")
+	for _, remedy := range []job.Remedy{
+		job.RemedyContinue, job.RemedySkip, job.RemedyCancel, job.RemedyUpdate, job.RemedyHandOver, job.RemedyDetail,
+		job.RemedyReadRun,
+	} {
+		for _, isAlternative := range []bool{false, true} {
+			a := job.Advice{Remedy: remedy, Kind: update.Kind, Spec: update.Spec, Alternative: isAlternative}
+			status := job.Status{Kind: a.Kind, Spec: a.Spec, Advice: []job.Advice{a}}
+			text := advice.Render(status, false, func(args ...string) string { return advice.ShellJoin(args) })
+			require.Empty(t, slices.Concat(text.Details, text.Next), remedy)
+			require.Empty(t, text.Alternatives, remedy)
+		}
+	}
+}
+
+// A loss ID may name a file of a compromised node.
+func TestOptionHintQuotesTheLossID(t *testing.T) {
+	hint := advice.OptionHint([]string{"Site.Backups", "Consent.Accept[writes:/a=$(id)]"})
+	require.Contains(t, hint, `--accept 'NODE:writes:/a\=$(id)=REASON'`)
+	require.Contains(t, hint, "backups in the site file")
 }

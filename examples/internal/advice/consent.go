@@ -37,7 +37,7 @@ func listAddedFlags(old, spec ncn.Spec) (args []string) {
 	addReasons := func(flag, prefix string, was, now map[string]string) {
 		for _, name := range slices.Sorted(maps.Keys(now)) {
 			if now[name] != was[name] {
-				args = append(args, flag, prefix+strings.ReplaceAll(name, "=", `\=`)+"="+now[name])
+				args = append(args, flag, formatReasonFlag(prefix, name, now[name]))
 			}
 		}
 	}
@@ -59,6 +59,11 @@ func listAddedFlags(old, spec ncn.Spec) (args []string) {
 	}
 	addReasons("--waive", "", old.Waive, spec.Waive)
 	return args
+}
+
+// formatReasonFlag returns the value of --accept or --waive.
+func formatReasonFlag(prefix, name, reason string) string {
+	return prefix + strings.ReplaceAll(name, "=", `\=`) + "=" + reason
 }
 
 // Losses returns all losses of a node that the job refused for lack of consent, or nil.

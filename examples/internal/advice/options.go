@@ -6,15 +6,18 @@ import (
 	"strings"
 )
 
-// optionNames maps each setting that the library's errors name to its flag or site file key; see
+// The next three tables translate the settings that the library's errors name; see
 // [lifecycle.OptionError].
-var optionNames = map[string]string{
+
+// siteKeys maps a setting to its key in the site file.
+var siteKeys = map[string]string{
 	"Site.Installer":             "installer (with CSM: gateway)",
 	"Site.Platform.Boot":         "gateway",
 	"Site.Platform.EtcdPeers":    "gateway",
 	"Site.Platform.Tests":        "gateway",
 	"Services.IMS":               "gateway",
 	"Site.Power":                 "nodes.NAME.bmc",
+	"Node.BMC":                   "nodes.NAME.bmc",
 	"Site.Backups":               "backups",
 	"Site.Etcd":                  "etcd",
 	"Site.ExternalEtcd":          "datastore: external",
@@ -26,28 +29,64 @@ var optionNames = map[string]string{
 	"Config.Sudo":                "ssh.sudo",
 	"Config.KeyFile":             "ssh.key",
 	"tls.Config.RootCAs":         "ca",
-	"Consent.Accept":             "--accept NODE:ID=REASON",
-	"Consent.Disks":              "--disk NODE=ID",
-	"Consent.Unreachable":        "--unreachable NODE",
-	"NoDrain":                    "--no-drain",
-	"Rule.Unmanaged":             "--drain-unmanaged NAMESPACE (drain: --unmanaged)",
 }
 
-// NameOptions translates the library's settings into ncnctl's names for them, such as "backups in
-// the site file".
-func NameOptions(options []string) string {
+// optionHints maps each other setting to a hint that names its flag or command.
+var optionHints = map[string]string{
+	"Consent.Disks":       "to name the disks to erase, use --disk NODE=ID",
+	"Consent.Unreachable": "to rebuild an unreachable node from its last backup, use --unreachable NODE",
+	"CurrentFiles":        "to keep the node's files, run ncnctl step restore NODE --from current",
+	"NoDrain":             "to leave the pods on the node, use --no-drain",
+	"Rule.Unmanaged":      "to delete unmanaged pods, use --drain-unmanaged NAMESPACE (drain: --unmanaged)",
+	"Spec.Force":          "to force a power command, use --force REASON",
+	"Spec.Image":          "--image sets the image of masters and workers",
+	"Spec.StorageImage":   "--storage-image sets the image of storage nodes",
+	"Spec.WorkerImage":    "--worker-image sets the image of workers",
+	"OpBackup":            "to make a backup, run ncnctl step backup NODE",
+	"OpSetBootParameters": "to set the image, run ncnctl step boot-parameters NODE --image IMAGE",
+	"OpDisarm":            "to disarm the node, run ncnctl step disarm NODE",
+	"OpPowerOff":          "to turn the node off, run ncnctl power off NODE --force REASON",
+	"OpPreRebuild":        "to promote another master, run ncnctl step pre-rebuild NODE",
+	"OpPrepareEtcd":       "to prepare etcd, run ncnctl step etcd-prepare NODE",
+	"OpUnlock":            "to unlock the node, run ncnctl unlock NODE --force REASON",
+}
+
+// keyedHints maps a setting that has a key, such as "Spec.Waive[postgres]", to the start of its
+// hint and to the prefix of the flag's value.
+var keyedHints = map[string]struct{ start, prefix string }{
+	"Spec.Waive":     {"to waive it, use --waive ", ""},
+	"Consent.Accept": {"to accept the loss, use --accept ", "NODE:"},
+}
+
+// NameSiteKeys returns the site file's keys for the library's settings, such as "backups in the
+// site file".
+func NameSiteKeys(options []string) string {
 	var names []string
 	for _, option := range options {
-		if name := cmp.Or(optionNames[option], option); !slices.Contains(names, name) {
+		if name := cmp.Or(siteKeys[option], option); !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
-	text := strings.Join(names, " and ")
-	if strings.HasPrefix(text, "--") {
-		return text
-	}
-	return text + " in the site file"
+	return strings.Join(names, " and ") + " in the site file"
 }
 
-// OptionHint returns a hint that names the flags or site file keys for the given settings.
-func OptionHint(options []string) string { return "the setting is " + NameOptions(options) }
+// OptionHint returns a hint that names the flags, commands or site file keys for the given
+// settings.
+func OptionHint(options []string) string {
+	var inSiteFile, hints []string
+	for _, option := range options {
+		name, key, _ := strings.Cut(strings.TrimSuffix(option, "]"), "[")
+		switch keyed, isKeyed := keyedHints[name]; {
+		case isKeyed: // a loss ID may contain a file name from the node
+			hints = append(hints, keyed.start+ShellJoin([]string{formatReasonFlag(keyed.prefix, key, "REASON")}))
+		case optionHints[option] != "":
+			hints = append(hints, optionHints[option])
+		default:
+			inSiteFile = append(inSiteFile, option)
+		}
+	}
+	if len(inSiteFile) > 0 {
+		hints = slices.Insert(hints, 0, "see "+NameSiteKeys(inSiteFile))
+	}
+	return strings.Join(hints, "; ")
+}

@@ -106,7 +106,7 @@ func (o operator) repair(node string) {
 		spec = withPendingActions(spec, n.Lock.Actions)
 	}
 	id, err := o.submit(spec)
-	if err != nil && strings.Contains(err.Error(), "(waiver: tune)") && spec.Op == ncn.OpRebuild {
+	if err != nil && strings.Contains(err.Error(), "(tune can be waived)") && spec.Op == ncn.OpRebuild {
 		id, err = o.submit(withPendingActions(spec, []string{"tune"})) // it is due again after the boot
 	}
 	if err != nil {

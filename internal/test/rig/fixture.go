@@ -171,7 +171,7 @@ func RequireFailedCheck(t *testing.T, err error, name string) *ncn.CheckError {
 	var failed *ncn.CheckError
 	require.ErrorAs(t, err, &failed)
 	require.Equal(t, name, failed.Check, "%v", err)
-	require.Equal(t, failed.Waivable, strings.Contains(err.Error(), "(waiver: "+name+")"), "%v", err)
+	require.Equal(t, failed.Waivable, strings.Contains(err.Error(), "("+name+" can be waived)"), "%v", err)
 	return failed
 }
 

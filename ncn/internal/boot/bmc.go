@@ -171,9 +171,10 @@ func (b BMC) VerifyBelongsToNode(
 	}
 
 	unverified := func(why string) error {
-		return lifecycle.Precondition.Errorf(
+		refusal := lifecycle.Precondition.Errorf(
 			"the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
-				"and turn it off (operation power-off, with force)", node.BMC, why)
+				"and turn it off by force", node.BMC, why)
+		return lifecycle.WrapOption(refusal, "OpPowerOff")
 	}
 	if uuid == "" {
 		return false, unverified("the BMC reports no UUID")

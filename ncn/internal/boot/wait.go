@@ -220,7 +220,7 @@ func (r *Restart) checkBootedPlannedSystem(ctx context.Context, id machine.Ident
 	if id.Wiped != "" && r.Installs {
 		advice := ", perhaps because it was disarmed: rebuild it again"
 		if r.Machine.Node.Role == lifecycle.Storage {
-			advice = ": reboot it again (operation reboot)"
+			advice = ": reboot it again"
 		}
 		return lifecycle.Precondition.Errorf(
 			"the node booted its old system instead of a new installation%s", advice)

@@ -40,7 +40,7 @@ const HealthWaiver = "ceph-health"
 func (s HostStatus) DescribeUnhealthy() string {
 	text := "Ceph is not healthy (" + s.Summary + "); see ceph health detail"
 	if s.OnlyWarns {
-		text += " (waiver: " + HealthWaiver + ")"
+		text += " (" + HealthWaiver + " can be waived)"
 	}
 	return text
 }

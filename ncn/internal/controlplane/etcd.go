@@ -265,7 +265,8 @@ func (e Etcd) CheckMemberRemoved(ctx context.Context) error {
 	case errors.Is(err, lifecycle.NotFound):
 		return nil
 	case err == nil && m.Name != "":
-		return lifecycle.Precondition.Errorf("the node is a member of etcd; prepare it first (operation etcd-prepare)")
+		refusal := lifecycle.Precondition.Errorf("the node is a member of etcd; run etcd-prepare on it first")
+		return lifecycle.WrapOption(refusal, "OpPrepareEtcd")
 	}
 	return err
 }

@@ -273,7 +273,8 @@ func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifec
 					case slices.Contains(dispensable, mount.Target) && errors.As(err, new(*lifecycle.ExitError)):
 						missing = append(missing, mount)
 					case err != nil:
-						return fmt.Errorf("%s is not mounted: %w (accept: %s:%[1]s)", mount.Target, err, MountLoss)
+						refusal := fmt.Errorf("%s is not mounted: %w (loss ID: %s:%[1]s)", mount.Target, err, MountLoss)
+						return lifecycle.WrapOption(refusal, "Consent.Accept["+MountLoss+":"+mount.Target+"]")
 					}
 				}
 				if len(missing) > 0 {

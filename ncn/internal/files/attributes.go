@@ -94,7 +94,11 @@ func (f Backup) checkLosesNoAttributes(listing string) error {
 	if len(found) == 0 {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("%s; backups do not preserve ACLs, capabilities or extended attributes: "+
-		"move such files to a kept disk, or accept losing all attributes beneath a path (accept: %s)",
+	refusal := lifecycle.Precondition.Errorf("%s; backups do not preserve ACLs, capabilities or extended attributes: "+
+		"move such files to a kept disk, or accept losing all attributes beneath a path (loss ID: %s)",
 		strings.Join(found, ", "), strings.Join(losses, ", "))
+	for _, loss := range losses {
+		refusal = lifecycle.WrapOption(refusal, "Consent.Accept["+loss+"]")
+	}
+	return refusal
 }

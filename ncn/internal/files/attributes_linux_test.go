@@ -68,7 +68,7 @@ func TestAttributesAreNotErasedUnasked(t *testing.T) {
 			err := b.CheckReadableAndCurrent(t.Context())
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, tr.pathOf(tt.file)+" "+tt.want)
-			require.ErrorContains(t, err, "(accept: attributes:"+tr.dir+")")
+			require.ErrorContains(t, err, "(loss ID: attributes:"+tr.dir+")")
 
 			accepted, kept, unrestored := b, b, b
 			accepted.MayLoseAttributes = []string{tr.dir}

@@ -143,7 +143,8 @@ func (d Drain) movePostgresLeaders(ctx context.Context) error {
 	case !errors.Is(err, lifecycle.Timeout) && !errors.Is(err, lifecycle.Precondition):
 		return err
 	case !d.WaivesPostgres:
-		return fmt.Errorf("%w (waiver: postgres)", err)
+		refusal := fmt.Errorf("%w (postgres can be waived)", err)
+		return lifecycle.WrapOption(refusal, "Spec.Waive[postgres]")
 	}
 	lifecycle.SetStepMessage(ctx, "waived: "+err.Error())
 	return nil

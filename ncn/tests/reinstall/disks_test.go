@@ -48,7 +48,7 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 		disks := ncn.EraseDisks(rig.WWNOf(n.System))
 		err := n.RebuildDeadNode(disks)
 		require.ErrorIs(n, err, lifecycle.Incomplete)
-		require.ErrorContains(n, err, "(accept: board)", "the only way to continue")
+		require.ErrorContains(n, err, "(loss ID: board)", "the only way to continue")
 		require.Equal(n, 1, n.Machine.Generation())
 
 		time.Sleep(time.Hour)
