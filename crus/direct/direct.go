@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
@@ -258,18 +259,20 @@ func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.
 	all := make([]crus.BootStatus, len(nodes))
 	for i, node := range nodes {
 		records, err := c.cfg.Journal.Records(ctx, runID(id, node))
+		if errors.Is(err, lifecycle.NotFound) { // the reboot was never started
+			continue
+		}
 		if err == nil {
 			all[i], err = c.bootStatusFromRecords(ctx, records)
 		}
-		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		if err != nil {
 			return nil, lifecycle.Wrap(err, node)
 		}
 	}
 	return all, nil
 }
 
-// bootStatusFromRecords derives a node's boot status from its reboot run. If BSS returns an error,
-// the status is returned with it, because the caller still uses the status after NotFound.
+// bootStatusFromRecords derives a node's boot status from its reboot run.
 func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
 	run := journal.StatusOf(records)
 	last := run.Steps[len(run.Steps)-1]
@@ -288,20 +291,41 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 
 	var args rebootArgs
 	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil {
-		return crus.BootStatus{State: crus.BootDone}, err
+		return crus.BootStatus{}, err
 	}
-	if !args.HasHistory || c.cfg.BSS == nil {
+	isConfirmed, err := c.isBootConfirmed(ctx, args, run.Began)
+	if err != nil {
+		return crus.BootStatus{}, err
+	}
+	if isConfirmed {
 		return crus.BootStatus{State: crus.BootDone}, nil
 	}
 
-	fetched, err := c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
-	if fetched == args.LastFetch {
-		if signals, _ := c.cfg.Journal.Signals(ctx, run.Run); len(signals) > 0 {
-			return crus.BootStatus{State: crus.BootFailed, Message: "canceled before the boot script was fetched"}, err
-		}
-		return crus.BootStatus{State: crus.BootRunning, Message: "waiting for the node to fetch its boot script"}, err
+	if signals, _ := c.cfg.Journal.Signals(ctx, run.Run); len(signals) > 0 {
+		return crus.BootStatus{State: crus.BootFailed, Message: "canceled before the boot script was fetched"}, nil
 	}
-	return crus.BootStatus{State: crus.BootDone}, err
+	return crus.BootStatus{State: crus.BootRunning, Message: "waiting for the node to fetch its boot script"}, nil
+}
+
+// isBootConfirmed reports whether the node has fetched its boot script since its reboot began. It
+// also returns true if no BSS records fetches.
+func (c *booter) isBootConfirmed(ctx context.Context, args rebootArgs, began time.Time) (bool, error) {
+	if c.cfg.BSS == nil {
+		return true, nil
+	}
+	fetched, err := c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
+	isMissing := errors.Is(err, lifecycle.NotFound)
+	switch {
+	case isMissing && !args.HasHistory:
+		return true, nil
+	case isMissing: // BSS served the history before the reboot, so this is an outage
+		return false, lifecycle.Unavailable.Errorf("cannot read the fetch history of BSS: %w", err)
+	case err != nil:
+		return false, err
+	case !args.HasHistory: // the outage was before the reboot, so there is no earlier fetch to compare
+		return fetched >= began.Unix(), nil
+	}
+	return fetched != 0 && fetched != args.LastFetch, nil
 }
 
 func stepMayHaveRebooted(s journal.StepStatus) bool {

@@ -392,3 +392,45 @@ func TestImageThatNothingSelectsOrChecksIsRefused(t *testing.T) {
 		})
 	}
 }
+
+// flakyHistoryBSS returns NotFound for the fetch history while isDown is set, as a gateway does
+// that has lost its route.
+type flakyHistoryBSS struct {
+	bss.API
+	lastFetch int64
+	isDown    bool
+}
+
+func (b *flakyHistoryBSS) LastFetchTime(context.Context, string, string) (int64, error) {
+	if b.isDown {
+		return 0, lifecycle.NotFound
+	}
+	return b.lastFetch, nil
+}
+
+// A node that boots from its disk fetches no boot script, and so keeps its old image.
+func TestFetchHistoryOutageDoesNotConfirmABoot(t *testing.T) {
+	for name, isDownAtStart := range map[string]bool{"before the reboot": true, "after the reboot": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, _ := newTestCluster(t, 1)
+				nodes := w.Compute().Nodes()
+				require.NoError(t, w.Slurm().Drain(t.Context(), nodes, "test"))
+				cfg := newTestConfig(w)
+				history := &flakyHistoryBSS{API: cfg.BSS, lastFetch: time.Now().Unix() - 3600, isDown: isDownAtStart}
+				cfg.BSS = history
+				b := direct.New(cfg)
+				require.NoError(t, b.Start(t.Context(), "r1", "cos", nodes))
+				isDone := func() bool {
+					got, _ := b.Status(t.Context(), "r1", nodes)
+					return len(got) == 1 && got[0].State == crus.BootDone
+				}
+
+				history.isDown = !isDownAtStart
+				require.False(t, isDone())
+				history.isDown, history.lastFetch = false, time.Now().Unix()
+				require.True(t, isDone())
+			})
+		})
+	}
+}
