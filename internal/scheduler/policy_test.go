@@ -188,7 +188,8 @@ func TestPreviewMatchesRun(t *testing.T) {
 				require.Len(t, schedule.Hosts, 60)
 				require.InEpsilon(t, time.Since(start), timeline.End.Sub(start), 0.02)
 				require.ElementsMatch(t, timeline.Hosts, schedule.Hosts)
-				require.True(t, slices.IsSortedFunc(schedule.Hosts, func(a, b rollout.Slot) int { return a.Wave - b.Wave }))
+				byWave := func(a, b rollout.Slot) int { return a.Wave - b.Wave }
+				require.True(t, slices.IsSortedFunc(schedule.Hosts, byWave))
 			})
 		})
 	}
@@ -234,7 +235,8 @@ func TestPreviewDefersOnlyHostsThatCannotStartInTime(t *testing.T) {
 func TestPreviewOfBlockedRolloutNamesOnlyTheBlocker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		far := lifecycle.Disruption{Host: "far"}
-		state := scheduler.State{Hosts: []scheduler.HostState{{Host: "a"}}, OtherDisruptions: []lifecycle.Disruption{far}}
+		state := scheduler.State{Hosts: []scheduler.HostState{{Host: "a"}}}
+		state.OtherDisruptions = []lifecycle.Disruption{far}
 		blocker := scheduler.Decide(rollout.Policy{}, state, time.Now()).Reasons[0].String()
 		for _, policy := range []rollout.Policy{
 			{}, {NotBefore: time.Now().Add(72 * time.Hour)}, {NotAfter: time.Now().Add(time.Hour)},
