@@ -70,7 +70,7 @@ func hasVerifiedNode(s rollout.Progress) bool {
 func stepResultOf[T any](run journal.Status, step string) (v T) {
 	for _, s := range run.Steps {
 		if s.ID == step && s.Outcome == lifecycle.OutcomeDone {
-			_ = json.Unmarshal([]byte(s.Message), &v)
+			_ = json.Unmarshal(s.Data, &v)
 		}
 	}
 	return v

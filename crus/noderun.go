@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -150,14 +151,14 @@ func (n *nodeRun) isExcluded(ctx context.Context) (bool, error) {
 
 // saveStepResult stores v as the result of the current step.
 func saveStepResult(ctx context.Context, v any) {
-	text, _ := json.Marshal(v) // cannot fail for strings, times and booleans
-	lifecycle.SetStepMessage(ctx, string(text))
+	data, _ := json.Marshal(v) // cannot fail for strings, times and booleans
+	engine.SetStepData(ctx, data)
 }
 
 // loadStepResult returns the value that a step has saved, or the zero value if the step has not
 // succeeded.
 func loadStepResult[T any](ctx context.Context, step string) (v T) {
-	_ = json.Unmarshal([]byte(journal.LastRecord(ctx, step).Message), &v)
+	_ = json.Unmarshal(journal.LastRecord(ctx, step).Data, &v)
 	return v
 }
 

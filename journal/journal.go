@@ -150,6 +150,9 @@ type Record struct {
 	Message string          `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
 	// in the result of a step: Message is from [lifecycle.SetStepWarning]
 	Warning bool `json:"warning,omitempty"`
+	// in the result of a step that succeeded: state that the step keeps for later steps. Unlike
+	// Message, Data is not for display.
+	Data json.RawMessage `json:"data,omitempty"`
 	// in the records of a failure: see [Record.Err]
 	Causes []Cause `json:"causes,omitempty"`
 	// in a rollout's retry records: the job was reopened by a repeated request rather than by an

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -49,6 +50,8 @@ type StepStatus struct {
 	// Warning marks a step that has succeeded, but whose Message is from
 	// [lifecycle.SetStepWarning].
 	Warning bool `json:"warning,omitempty"`
+	// Data is the [Record].Data of the step's result.
+	Data json.RawMessage `json:"-"`
 }
 
 // Label returns the step's state for display: "running", "warning", "begun" if the run has ended
@@ -112,7 +115,7 @@ func StatusOf(records []Record) Status {
 				step := &s.Steps[i]
 				step.Time, step.Outcome, step.Message = r.Time, r.Outcome, r.Message
 				step.Begun = r.Type == RecordIntent
-				step.Warning = r.Warning
+				step.Warning, step.Data = r.Warning, r.Data
 			}
 		case RecordEnding: // only the Finally steps follow
 			next = steps

@@ -94,6 +94,7 @@ type executor struct {
 	currentStep        int                       // 1-based position of the current step
 	journalUnreachable atomic.Bool               // CheckLease could not reach the journal during this step
 	stepMessage        atomic.Value              // the last stepMessage of the current step
+	stepData           atomic.Value              // the last json.RawMessage from [SetStepData] in the current step
 }
 
 func newExecutor(c Config, p *lifecycle.Plan) *executor {
@@ -264,6 +265,7 @@ func (d *executor) announceResult(s lifecycle.Step, rec journal.Record) {
 func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step) error {
 	d.journalUnreachable.Store(false)
 	d.stepMessage.Store(stepMessage{})
+	d.stepData.Store(json.RawMessage(nil))
 	var outcome lifecycle.Outcome
 	err := guard.Call("the step", func() (err error) {
 		blockers := d.newBlockers(ctx)
@@ -294,6 +296,8 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 	if err != nil {
 		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), err.Error()
 		rec.Causes = journal.CausesOf(err)
+	} else {
+		rec.Data = d.stepData.Load().(json.RawMessage)
 	}
 	if writeErr := d.recordResult(ctx, s, rec); writeErr != nil {
 		return writeErr

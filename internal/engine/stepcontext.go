@@ -2,8 +2,10 @@ package engine
 
 import (
 	"context"
+	"encoding/json"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -39,6 +41,14 @@ func (d *executor) NotifyWaiting(step, detail string) {
 
 func (d *executor) SetStepMessage(text string, isWarning bool) {
 	d.stepMessage.Store(stepMessage{text, isWarning})
+}
+
+// SetStepData sets the [journal.Record].Data of the current step's result. The last call wins.
+// Outside a run, SetStepData does nothing.
+func SetStepData(ctx context.Context, data json.RawMessage) {
+	if d, ok := ctx.Value(runenv.ExecutorKey{}).(*executor); ok {
+		d.stepData.Store(data)
+	}
 }
 
 type stepMessage struct {
