@@ -17,9 +17,10 @@ import (
 
 // crusCmd has the flags of the original CRUS command line, plus flags for sites without HSM.
 type crusCmd struct {
-	Nodes         string `xor:"nodes" required:"" placeholder:"LIST" help:"Nodes to upgrade, such as cn[001-128]."`
-	Partition     string `xor:"nodes" required:"" placeholder:"NAME" help:"Slurm partition to upgrade."`
-	StartingLabel string `xor:"nodes" required:"" placeholder:"GROUP" help:"HSM group to upgrade."`
+	Hosts []string `arg:"" optional:"" name:"node" sep:"none" help:"Nodes, or ranges such as cn[001-128]."`
+
+	Partition     string `placeholder:"NAME" help:"Slurm partition to upgrade."`
+	StartingLabel string `placeholder:"GROUP" help:"HSM group to upgrade."`
 
 	UpgradingLabel string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that boot."`
 	FailedLabel    string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that fail."`
@@ -27,7 +28,7 @@ type crusCmd struct {
 	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"Image, or BOS template, to boot."`
 	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Nodes that boot at a time."`
 	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for jobs at a time. Default: grows with time."`
-	MaxFailed   int    `placeholder:"N" help:"Halt at this many failed nodes. Default: --max-booting; at first 2."`
+	MaxFailed   int    `placeholder:"N" help:"Halt at this many failed nodes. Default: --max-booting."`
 	Order       string `enum:"as-free,steps" default:"as-free" help:"Boot each node when it is free, or in steps."`
 
 	RebootCurrent bool `help:"Also reboot the nodes that already run the image."`
@@ -36,11 +37,24 @@ type crusCmd struct {
 
 // Help shows examples.
 func (*crusCmd) Help() string {
-	return "Select the nodes with one of --nodes, --partition and --starting-label.\n\n" + formatExamples(
+	return "Name the nodes, or select them with --partition or --starting-label.\n\n" + formatExamples(
+		"crus 'cn[001-128]' --max-booting 30",
 		"crus --partition batch --max-booting 30",
 		"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") +
 		stopHelp + "\n\nA stopped job leaves its nodes drained. To return them to service: ncnctl cancel" +
 		"\n\nThe site file needs the key compute, or a gateway and the key slurm. See docs/slurm.md."
+}
+
+// Validate requires exactly one way of selecting nodes. Package kong calls it.
+func (c *crusCmd) Validate() error {
+	selections := []string{strings.Join(c.Hosts, ","), c.Partition, c.StartingLabel}
+	switch len(slices.DeleteFunc(selections, func(s string) bool { return s == "" })) {
+	case 0:
+		return errors.New("name the nodes, or give --partition or --starting-label")
+	case 1:
+		return nil
+	}
+	return errors.New("give only one of node names, --partition and --starting-label")
 }
 
 // Run upgrades compute nodes.
@@ -49,7 +63,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return lifecycle.Invalid.Errorf("the site file has no compute nodes: set compute.reboot, or slurm for BOS")
 	}
 	spec := crus.Spec{
-		Nodes: c.Nodes, Partition: c.Partition,
+		Nodes: strings.Join(c.Hosts, ","), Partition: c.Partition,
 		StartingLabel: c.StartingLabel, UpgradingLabel: c.UpgradingLabel, FailedLabel: c.FailedLabel,
 		UpgradeTemplateID: c.Image, UpgradeStepSize: c.MaxBooting, WorkloadManagerType: "slurm",
 		Order: crus.Order(c.Order), MaxDraining: c.MaxDraining, MaxFailed: c.MaxFailed,
@@ -83,10 +97,12 @@ func renameFieldErrorsToFlags(err error) error {
 	if !ok {
 		return err
 	}
-	renamed := map[string]string{"upgrade_step_size": "max-booting", "upgrade_template_id": "image"}
+	renamed := map[string]string{
+		"nodes": "nodes", "upgrade_step_size": "--max-booting", "upgrade_template_id": "--image",
+	}
 	flags := crus.FieldErrors{}
 	for field, problems := range fields {
-		flags["--"+cmp.Or(renamed[field], strings.ReplaceAll(field, "_", "-"))] = problems
+		flags[cmp.Or(renamed[field], "--"+strings.ReplaceAll(field, "_", "-"))] = problems
 	}
 	return lifecycle.Invalid.Errorf("%w", flags)
 }
@@ -94,10 +110,10 @@ func renameFieldErrorsToFlags(err error) error {
 func (c *crusCmd) printUpgradePreview(w *console, selection crus.Selection) {
 	nodes := selection.Nodes
 	if len(nodes) == 0 {
-		w.printf("No node is rebooted.")
+		w.printf("No nodes will be rebooted.")
 	} else {
-		w.printf("Reboot %d compute nodes into %s, at most %d at a time: %s",
-			len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, joinFirstNames(nodes))
+		w.printf("Reboot %s into %s, at most %d at a time: %s",
+			formatComputeNodes(len(nodes)), cmp.Or(c.Image, "the configured image"), c.MaxBooting, joinFirstNames(nodes))
 		c.printOrderAndLimits(w, selection)
 	}
 	printExceptions(w, selection.Exceptions)
@@ -107,18 +123,35 @@ func (c *crusCmd) printUpgradePreview(w *console, selection crus.Selection) {
 }
 
 func (c *crusCmd) printOrderAndLimits(w *console, selection crus.Selection) {
-	halts := strconv.Itoa(cmp.Or(c.MaxFailed, c.MaxBooting))
-	if crus.Order(c.Order) == crus.OrderAsFree {
-		w.printf("One node goes first. When it has recovered, each node is rebooted once its jobs have ended.")
-		if c.MaxFailed == 0 {
-			halts += ", or 2 until one has recovered"
-		}
-	} else {
-		w.printf("Each step is drained, and rebooted when all its jobs have ended.")
+	hasCanary := crus.Order(c.Order) == crus.OrderAsFree && len(selection.Nodes) > 1
+	switch {
+	case len(selection.Nodes) == 1:
+		w.printf("The node is drained, and reboots when its jobs have ended.")
+		return
+	case hasCanary:
+		w.printf("One node is upgraded first. The others then reboot as their jobs end.")
+	default:
+		w.printf("Nodes are drained in batches. A batch reboots when all its jobs have ended.")
 	}
-	w.printf("Up to %d nodes take no new jobs at a time; up to %d of them are kept empty.",
+	w.printf("Up to %d of the nodes are drained at a time, and up to %d of those sit idle.",
 		selection.MaxUnavailable, selection.MaxEmpty)
-	w.printf("Failed nodes at which the upgrade halts: %s", halts)
+
+	maxFailed := cmp.Or(c.MaxFailed, c.MaxBooting)
+	switch {
+	case maxFailed == 1:
+		w.printf("The upgrade halts at the first failure.")
+	case hasCanary && c.MaxFailed == 0 && maxFailed > 2:
+		w.printf("The upgrade halts after %d failed nodes, or if the first two both fail.", maxFailed)
+	default:
+		w.printf("The upgrade halts after %d failed nodes.", maxFailed)
+	}
+}
+
+func formatComputeNodes(count int) string {
+	if count == 1 {
+		return "1 compute node"
+	}
+	return strconv.Itoa(count) + " compute nodes"
 }
 
 // printExceptions prints each group of unusual nodes, and the reason of each node that has one.

@@ -23,7 +23,7 @@ var commonFlags = map[string]string{
 	"reboot":        "if " + commonJobFlags + " max-concurrent max-unavailable window",
 	"maintain":      "action set if " + commonJobFlags + " max-concurrent canary",
 	"unattended":    "if action all role selector dry-run max-unavailable window name",
-	"crus":          "nodes partition image max-booting reboot-current dry-run confirm detach",
+	"crus":          "partition image max-booting reboot-current dry-run confirm detach",
 	"continue":      "confirm detach",
 	"resume":        "confirm detach",
 	"drain":         commonJobFlags,
