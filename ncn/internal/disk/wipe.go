@@ -42,7 +42,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 
 	return lifecycle.Step{
 		ID: stepid.Wipe, Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary, Disrupts: true,
-		Help: "Correct the cause that the error names, and make a new plan.",
+		Help: "Fix the cause that the error names, and continue the job.",
 		Done: w.isWiped, Precondition: before, Do: w.wipeDisks,
 	}
 }
