@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -18,7 +19,13 @@ func (a *app) printDryRun(r jobReview) error {
 		job.Preview
 	}{a.site.File.Cluster, r.Preview}
 	verdict := a.dryRunError(r.Preview)
-	if err := a.printInOutputFormat(data, func() { a.printDryRunSummary(r, verdict) }); err != nil {
+	err := a.printInOutputFormat(data, func() {
+		a.printDryRunSummary(r, verdict)
+		if refusal, ok := errors.AsType[*commandError](verdict); ok {
+			refusal.hasShownLosses = true
+		}
+	})
+	if err != nil {
 		return err
 	}
 	return verdict
@@ -34,13 +41,13 @@ func (a *app) printDryRunSummary(r jobReview, verdict error) {
 		printDryRunSteps(w, r.Job)
 	}
 
+	if verdict != nil { // the error follows
+		return
+	}
 	w.printBlankLine()
-	switch {
-	case verdict != nil:
-		w.printParagraph("Nothing was changed. A real run would not complete: see the error below.")
-	case a.Verbose:
+	if a.Verbose {
 		w.printParagraph("Nothing was changed. No blockers were found.")
-	default:
+	} else {
 		w.printParagraph("Nothing was changed. No blockers were found. Use --verbose for details.")
 	}
 }

@@ -34,6 +34,8 @@ type commandError struct {
 	spared string            // what the job has verifiably not done to the host: "rebooted" or "erased"
 	help   advice.Text       // default for its next command: from err
 	code   int               // default: from err
+
+	hasShownLosses bool // a dry run has listed the losses of nodes already
 }
 
 func (f *commandError) Error() string { return f.err.Error() }

@@ -32,8 +32,10 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 		out.printBlankLine()
 	}
 	printCause(out, f.listCauses())
-	for _, n := range f.nodes {
-		printLosses(out, "", n.Node, n.Losses)
+	if !f.hasShownLosses {
+		for _, n := range f.nodes {
+			printLosses(out, "", n.Node, n.Losses)
+		}
 	}
 	out.printBlankLine()
 
