@@ -189,7 +189,7 @@ func TestScreenOfAFailedUpgrade(t *testing.T) {
 func TestScreenOfSeveralNodes(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		o.breakBMC("worker2")
-		s := o.watchScreen(exitPartial, "reboot --all --role worker", "lab:3")
+		s := o.watchScreen(exitPartial, "reboot --all --role worker --confirm lab:3", "")
 		requireGolden(o.t, "reboot-several", s)
 		require.Equal(o.t, 1, strings.Count(s.text(), "injected"))
 	})
