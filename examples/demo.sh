@@ -46,45 +46,25 @@ await() {
   done
 }
 
-# follow reads ncnctl's progress. It prints each node that is done, and the main steps of $victim.
-# On a terminal, it also draws a bar for each running node.
+# follow reads the log of ncnctl --verbose. It prints each node that is done, and the main steps of $victim.
 follow() {
-  local step='^[0-9:]{8} ([^ ]+) ([0-9]+)/([0-9]+) ([^:]+): (.*)' ended='^[0-9:]{8} ([^ ]+) done, (.*)'
-  local main_steps=' backup drain etcd-leave wipe power-off remove etcd-join power-on restore check-validate '
-  local cells='####################....................'
-  local line node text bar bars=() kept drawn=0 live='' previous=''
-  if [ -t 1 ] && [ "${TERM-}" != dumb ]; then live=1; fi
+  local main_steps='backup|drain|etcd-leave|wipe|power-off|remove|etcd-join|power-on|restore|check-validate'
+  local step="^[0-9:]{8} $victim: ($main_steps): (.*)" ended='^[0-9:]{8} ([^ :]+): (done in .*)'
+  local line text previous=''
   while IFS= read -r line; do
     echo "$line" >>"$log"
-    text='' bar=''
     if [[ $line =~ $step ]]; then
-      local m=("${BASH_REMATCH[@]}")
-      node=${m[1]}
-      printf -v bar '%-15s [%s] %2d/%d %s' "$node" "${cells:20 - 20 * m[2] / m[3]:20}" "${m[2]}" "${m[3]}" "${m[4]}"
-      if [ "$node" = "$victim" ] && [ "${m[4]}" != "$previous" ]; then
-        previous=${m[4]}
-        [[ $main_steps != *" $previous "* ]] || printf -v text '%-15s %2d/%d %s: %s' "${m[@]:1}"
-      fi
+      [ "${BASH_REMATCH[1]}" != "$previous" ] || continue # the step's second line is its result
+      previous=${BASH_REMATCH[1]}
+      printf -v text '%-15s %s: %s' "$victim" "$previous" "${BASH_REMATCH[2]}"
     elif [[ $line =~ $ended ]]; then
-      node=${BASH_REMATCH[1]}
-      printf -v text '%-15s done in %s' "$node" "${BASH_REMATCH[2]}"
+      printf -v text '%-15s %s' "${BASH_REMATCH[1]}" "${BASH_REMATCH[2]}"
     else
       continue
     fi
     [ "${#text}" -le 110 ] || text="${text:0:107}..."
-    [ "$drawn" -eq 0 ] || printf '\033[%dF\033[J' "$drawn"
-    [ -z "$text" ] || echo "$text" | show
-    [ -n "$live" ] || continue
-    kept=()
-    for line in ${bars[@]+"${bars[@]}"}; do
-      if [ "${line%% *}" = "$node" ]; then line=$bar bar=''; fi
-      [ -z "$line" ] || kept+=("$line")
-    done
-    bars=(${kept[@]+"${kept[@]}"} ${bar:+"$bar"})
-    drawn=${#bars[@]}
-    [ "$drawn" -eq 0 ] || printf '%s\n' "${bars[@]}"
+    echo "$text" | show
   done
-  [ "$drawn" -eq 0 ] || printf '\033[%dF\033[J' "$drawn"
 }
 
 ncnctl() { "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@"; }
@@ -93,7 +73,7 @@ ncnctl() { "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@"; }
 start_ncnctl() {
   follow <"$dir/progress" &
   follower=$!
-  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@" >"$dir/progress" 2>&1 &
+  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" --verbose "$@" >"$dir/progress" 2>&1 &
   run=$!
 }
 wait_ncnctl() {

@@ -343,7 +343,7 @@ func (s *shell) newCommand(ctx context.Context, command string) *exec.Cmd {
 	return cmd
 }
 
-var confirmationHint = regexp.MustCompile(`next: .*( --confirm \S+)\n`)
+var confirmationHint = regexp.MustCompile(`\nNext, run:\n.*( --confirm \S+)\n`)
 
 // run runs a command to its end. A command that asks for confirmation is repeated with the
 // response.

@@ -57,11 +57,18 @@
 // NCNCTL_SITE names. The default is ./site.yaml if that exists, and otherwise
 // /etc/ncnctl/site.yaml.
 //
-// Data goes
-// to standard output as a table (-o wide adds columns), as JSON (-o json) or as YAML (-o yaml). Progress, prompts and
-// errors go to standard error. An error gives one cause, the state of its node, and one "next:"
-// command. Each "or:" line is an alternative to that command.
-// The environment variable NO_COLOR turns colors off.
+// # Output
+//
+// Data goes to standard output as a table (-o wide adds columns), as JSON (-o json) or as YAML (-o
+// yaml). Progress, prompts and errors go to standard error. The environment variable NO_COLOR turns
+// colors off.
+//
+// On a terminal, progress is a checklist of phases, or of nodes if the job has several. In a pipe,
+// it is a log of the phases that take a second or more, and of the waits that last 10 seconds.
+// --verbose logs every step and wait, and --quiet only warnings, failures and long waits.
+//
+// An error gives the cause, the state of its node, and the recommended commands. A heading that
+// starts with "Or" introduces an alternative to them. See docs/recovery.md.
 //
 // # Confirmation
 //

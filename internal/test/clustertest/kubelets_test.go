@@ -92,7 +92,7 @@ func (c *cluster) runScriptThatReboots(t *testing.T) {
 		return strings.Contains(readFile(t, c.guests[1].machine.log), "patched by root")
 	})
 	c.runNcnctl(t, "continue "+id)
-	require.Contains(t, c.runNcnctl(t, "show "+id), "maintain, done; 2 done")
+	require.Contains(t, c.runNcnctl(t, "show "+id), "maintain done (2 done)")
 	logs := c.runNcnctl(t, "logs "+id)
 	for _, g := range c.guests[:2] {
 		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")

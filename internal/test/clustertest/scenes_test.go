@@ -69,8 +69,10 @@ func (c *cluster) runNcnctl(t *testing.T, args string) string {
 	return c.waitForSuccess(t, c.startNcnctl(t, args))
 }
 
+// startNcnctl makes ncnctl log every step. Scenes look for these lines, and each one counts as
+// progress.
 func (c *cluster) startNcnctl(t *testing.T, args string) *process {
-	return c.startProcess(t, *ncnctl, strings.Fields(args)...)
+	return c.startProcess(t, *ncnctl, append(strings.Fields(args), "--verbose")...)
 }
 
 func (c *cluster) waitForSuccess(t *testing.T, p *process) string {

@@ -59,7 +59,8 @@ func TestNcnctlRebootsAllNodes(t *testing.T) {
 	l.runJob(nodeA, pastTheDrain)
 	l.runJob(nodeB, pastTheDrain)
 	require.NoError(t, l.submitJob(t.Context(), forOneSecond, "-w", nodeA)) // runs after the reboot
-	require.Contains(t, l.requireSuccess(upgradeBatch+"--dry-run"), "at most 3 unavailable", "not only the 2 that boot")
+	preview := l.requireSuccess(upgradeBatch + "--dry-run")
+	require.Contains(t, preview, "Up to 3 of the nodes are drained", "not only the 2 that boot")
 	l.requireSuccess(upgradeBatch + "--confirm hpc:3")
 	l.waitUntil("all three jobs", func() bool { return l.countFinishedJobs() == 3 })
 	for _, node := range nodes {
@@ -120,13 +121,15 @@ func TestNcnctlOnAMachineThatIsNotHealthy(t *testing.T) {
 
 	preview, err := l.runProgram(upgradeBatch + "--image v2 --dry-run")
 	require.ErrorContains(t, err, "exit status 7", "%s", preview)
-	for _, line := range []string{`dead: cn1, cn2`, `cn1: .*mainboard`, `already: cn3`, `cn4: .*Kill task failed`} {
+	for _, line := range []string{
+		`dead: cn1, cn2`, `cn1: .*mainboard`, `already runs the image: cn3`, `cn4: .*Kill task failed`,
+	} {
 		require.Regexp(t, line, preview)
 	}
 	table, err := l.runProgram(upgradeBatch + "--image v2 --confirm hpc:6")
 	require.Error(t, err, "%s", table)
 	for _, row := range []string{
-		`cn1 +deferred .*mainboard`, `cn2 +deferred .*mainboard`, `cn3 +skipped .*image`,
+		`cn1 +deferred`, `Error: cn1: .*mainboard`, `cn2 +deferred .*mainboard`, `cn3 +skipped .*image`,
 		`cn4 +done .*out of service: Kill task failed`, `cn5 +done`, `cn6 +done`,
 	} {
 		require.Regexp(t, row, table)
@@ -142,6 +145,6 @@ func TestBootLongerThanResumeTimeout(t *testing.T) {
 	l := startSlurm(t, []string{nodeA}, "ResumeTimeout=2")
 	l.installNcnctl()
 	l.whileOff = func(node string) { l.waitForNodeText(node, "reboot timed out") }
-	require.NotContains(t, l.requireSuccess(upgradeBatch+"--confirm hpc:1"), "killed")
+	require.NotContains(t, l.requireSuccess(upgradeBatch+"--confirm hpc:1 --verbose"), "killed")
 	l.waitForNodeText(nodeA, "State=IDLE ")
 }
