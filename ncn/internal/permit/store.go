@@ -37,8 +37,8 @@ func CheckStore(ctx context.Context, store backup.Store, wanted ...string) (stri
 var ErrNewStore error = lifecycle.Sentinel(
 	"the backup store has no ID; mount the store, or initialize it if the site is new and has none")
 
-// ErrStoreUnreadable marks a failure to read the backup store. The guard reads it before many steps,
-// so the failure says nothing about the step's own work.
+// ErrStoreUnreadable marks a failure to read the backup store. The guard reads it before many
+// steps, so the failure says nothing about the step's own work.
 const ErrStoreUnreadable = lifecycle.Sentinel("the backup store cannot be read")
 
 // ErrStoreEmpty means that a store that had an ID has none, for example because it is not mounted.
