@@ -44,6 +44,9 @@ var phaseTitles = map[string]string{
 	"resume":          "Return to service",
 }
 
+// cleanupSteps has the cleanup steps that cannot be recognized by their names.
+var cleanupSteps = []string{"cfs-enable", "unlock"}
+
 // stepProgress is a step that has begun. Its outcome is empty until it ends.
 type stepProgress struct {
 	id, summary string
@@ -94,7 +97,7 @@ func groupIntoPhases(steps []stepProgress) (phases []phase) {
 }
 
 func isCleanupStep(id string) bool {
-	return strings.HasPrefix(id, "final-") || strings.HasSuffix(id, "cleanup") || id == "cfs-enable" || id == "unlock"
+	return strings.HasPrefix(id, "final-") || strings.HasSuffix(id, "cleanup") || slices.Contains(cleanupSteps, id)
 }
 
 // duration returns how long the phase has taken. now is the end of a step that is still running.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -127,7 +128,7 @@ func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
 		require.NoError(t, err)
 		known = append(known, text...)
 	}
-	for id := range maps.Keys(phaseTitles) {
+	for _, id := range slices.AppendSeq(slices.Clone(cleanupSteps), maps.Keys(phaseTitles)) {
 		require.True(t, regexp.MustCompile(`\t`+id+` |= "`+id+`"`).Match(known), id)
 	}
 }
