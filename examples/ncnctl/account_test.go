@@ -55,13 +55,14 @@ func TestTerminalAndPageGiveOneAccountOfAFailedNode(t *testing.T) {
 
 func TestTerminalAndPageGiveOneAccountOfARunningNode(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
-		var shown, listed string
+		var shown, phases, listed string
 		var page api.JobProgress
 		var run api.RunProgress
 		o.site.Actions = []ncn.Action{{
 			Name: "look", Phase: ncn.Drained, Applies: ncn.Always,
 			Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
-				_, shown, _ = o.run("show", task.Job)
+				_, shown, _ = o.run("show", task.Job, "--verbose")
+				_, phases, _ = o.run("show", task.Job)
 				_, listed, _ = o.run("jobs")
 				page = getAsPage[api.JobProgress](o, "/jobs/"+task.Job)
 				run = getAsPage[api.RunProgress](o, "/runs/"+page.Job.Hosts[0].Run)
@@ -72,10 +73,11 @@ func TestTerminalAndPageGiveOneAccountOfARunningNode(t *testing.T) {
 		require.NoError(o.t, jobs.Run(o.t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}))
 
 		require.Equal(o.t, "running", page.Job.Activity)
-		require.Contains(o.t, shown, "reboot, running;")
+		require.Contains(o.t, shown, "reboot running\n")
 		require.Regexp(o.t, ` reboot +running `, listed)
 		require.Equal(o.t, "running", run.Steps[run.Step-1].Label)
-		require.Regexp(o.t, fmt.Sprintf(` %d/%d .* action-look: `, run.Step, len(run.Steps)), shown)
+		require.Regexp(o.t, `\n  • .*look.*\n`, phases)
+		require.Regexp(o.t, fmt.Sprintf(`\n%d +%s +- `, len(run.Steps), run.Steps[len(run.Steps)-1].ID), shown)
 		require.Regexp(o.t, fmt.Sprintf(`\n%d +action-look +running `, run.Step), shown)
 	})
 }
@@ -88,7 +90,7 @@ func TestConfirmationOfNineNodesFitsOnAScreen(t *testing.T) {
 		images := fmt.Sprintf(" --image %s:%s --storage-image %s:%s", k8s.Path, k8s.Version, ceph.Path, ceph.Version)
 		asOperator(t, release, func(o operator) {
 			_, _, said := o.run(strings.Fields(upgradeOfNineNodes + images)...)
-			question, _, found := strings.Cut(said, "ncnctl: the command was not confirmed")
+			question, _, found := strings.Cut(said, "\nError: the command was not confirmed")
 			require.True(o.t, found)
 			rows := 1 // the prompt
 			for line := range strings.Lines(question) {
@@ -129,7 +131,7 @@ func TestSettingThatAFailureNamesIsShownAsItsKey(t *testing.T) {
 		require.Contains(o.t, shown, sentence, "no text is rewritten")
 		page := getAsPage[api.JobProgress](o, "/jobs/"+o.newestJob().ID)
 		require.Contains(o.t, page.Hints[0], "bmcs.networkFirst")
-		require.Contains(o.t, shown, "hint: "+page.Hints[0])
+		require.Contains(o.t, parseAdvice(shown).hints, page.Hints[0])
 	})
 }
 
@@ -139,9 +141,8 @@ func TestFinalStepWarnsOnlyIfTheNodeStaysCordoned(t *testing.T) {
 		o.requireCode(exitOK, "drain ncn-w002")
 		for host, label := range map[string]string{"ncn-w001": "done", "ncn-w002": "warning"} {
 			o.failAt(host, "backup")
-			_, shown, _ := o.run("rebuild", host, "--confirm", host, "--quiet")
-			require.Contains(o.t, shown, "failed")
-			_, shown, _ = o.run("show", host)
+			o.expect(exitFailed, "rebuild "+host+" --confirm "+host+" --quiet")
+			_, shown, _ := o.run("show", host, "--verbose")
 			require.Regexp(o.t, `unlock +`+label, shown)
 		}
 	})

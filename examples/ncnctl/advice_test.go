@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -51,7 +50,7 @@ func TestExitCodeOfAJob(t *testing.T) {
 			require.Empty(t, said.String())
 			continue
 		}
-		require.Contains(t, said.String(), "next: ncnctl show j", c)
+		require.Equal(t, []string{"show j"}, parseFailure(t, said.String()).next, c)
 	}
 }
 
@@ -70,9 +69,8 @@ func TestAdviceToRebuildKeepsActionsAndChecks(t *testing.T) {
 		o.OnCall(nil, nil)
 		time.Sleep(time.Minute)
 
-		again := regexp.MustCompile(`or: ncnctl (rebuild [^#\n]*)`).FindStringSubmatch(shown)
-		require.NotNil(o.t, again, shown)
-		require.True(o.t, trial.typeCommand(strings.ReplaceAll(again[1], "'", "")+" --confirm ncn-w001"))
+		again := o.findLine(slices.Concat(parseAdvice(shown).alternatives...), "rebuild ncn-w001")
+		require.True(o.t, trial.typeCommand(strings.ReplaceAll(again, "'", "")+" --confirm ncn-w001"))
 		spec, err := job.SpecOf[ncn.Spec](trial.listJobs()[0])
 		require.NoError(o.t, err)
 		spec.ExpectedDisks = nil // the confirmation adds them
@@ -90,10 +88,10 @@ func TestNoAdviceToContinueTheJobOfAnotherProgram(t *testing.T) {
 		require.Error(o.t, trial.runJob("ncn-w001", ncn.Spec{Op: ncn.OpReboot}))
 		o.site.Actions = nil
 		_, out, _ := o.run("show", "ncn-w001")
-		require.Regexp(o.t, `(?m)^hint: .*is missing the action flash`, out)
-		next := nextLine.FindAllStringSubmatch(out, -1)
-		require.Len(o.t, next, 1)
-		require.Regexp(o.t, "^logs ", next[0][1])
+		help := parseAdvice(out)
+		require.Contains(o.t, help.hintText(), "is missing the action flash")
+		require.Len(o.t, help.commands(), 1)
+		require.Regexp(o.t, "^logs ", help.commands()[0])
 	})
 }
 
@@ -123,13 +121,8 @@ func TestAdviceNamesTheJobThatHasPendingAnAction(t *testing.T) {
 				require.Equal(o.t, want, next)
 
 				out, _ := o.expect(exitOK, "show ncn-w001")
-				next = nil
-				for _, m := range nextLine.FindAllStringSubmatch(out, -1) {
-					if !strings.HasPrefix(m[1], "logs ") {
-						next = append(next, m[1])
-					}
-				}
-				require.Equal(o.t, want, next)
+				require.Equal(o.t, want, parseAdvice(out).next)
+				require.Empty(o.t, parseAdvice(out).alternatives)
 
 				o.expect(exitOK, want[0])
 				require.NoError(o.t, ncn.CheckHealthy(o.t.Context(), o.Site().Host("ncn-w001")))
@@ -176,11 +169,11 @@ func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
 }
 
 func TestAdviceWarnsThatContinueRepeatsAnActionWithAnUnknownOutcome(t *testing.T) {
-	const warning = `(?m)^hint: ncn-w001: action-fw: .*Inspect the node first: .*runs the action again`
+	const warning = `Inspect the node first: .*runs the action again`
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Unknown.Errorf("the connection broke"))
 		out, _ := o.expect(exitOK, "show ncn-w001")
-		require.Regexp(o.t, warning, out)
+		require.Regexp(o.t, `(?m)^ncn-w001: action-fw: .*`+warning, parseAdvice(out).hintText())
 		require.NotContains(o.t, out, "then continue the job")
 	})
 	asOperator(t, fakes.CSM16, func(o operator) {

@@ -84,17 +84,17 @@ func TestInterrupt(t *testing.T) {
 		}
 		return nil
 	}, nil)
-	code := ncnctl(&out, &said, "rebuild", "ncn-w001", "ncn-w002", "--confirm", "ncn-w001,ncn-w002")
+	code := ncnctl(&out, &said, "rebuild", "ncn-w001", "ncn-w002", "--confirm", "ncn-w001,ncn-w002", "--verbose")
 	require.Eventually(t, isHeld.Load, patience, time.Millisecond, "the node was not turned on")
 	signalSelf(t, syscall.SIGTERM)
-	said.waitForText(t, "stopping at the next safe point")
+	said.waitForText(t, "Stopping at the next safe point")
 	release()
 	require.Equal(t, exitFailed, <-code, said.String())
 	require.Contains(t, said.String(), "power-on: done", "the step in progress is brought to its end")
-	require.NotContains(t, said.String(), "boot-script: wait until")
+	require.NotContains(t, said.String(), "ncn-w001: boot-script: ")
 	require.Contains(t, said.String(), "stopped, and can be continued")
-	require.Contains(t, out.String(), "rebuild, paused")
-	require.Regexp(t, `next: ncnctl --site \S+ continue \S+\n`, said.String())
+	require.Contains(t, out.String(), "rebuild paused")
+	require.Regexp(t, `^--site \S+ continue \S+$`, parseFailure(t, said.String()).nextText())
 	require.Regexp(t, `ncn-w001 +running .* boot-script: .*\nncn-w002 +waiting `, out.String())
 
 	require.NoError(t, l.InjectFault(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
@@ -117,7 +117,7 @@ func TestInterrupt(t *testing.T) {
 	require.Regexp(t, `ncn-w001 +running .* restore: `, out2.String(), "the step was interrupted")
 	require.Contains(t, said2.String(),
 		"ncn-w001 is UNFINISHED after wipe, power-off, power-on; last change: restore (interrupted)")
-	require.Regexp(t, `next: ncnctl --site \S+ continue \S+\n`, said2.String())
+	require.Regexp(t, `^--site \S+ continue \S+$`, parseFailure(t, said2.String()).nextText())
 
 	var out3, said3 syncBuffer
 	require.Equal(t, exitOK, <-ncnctl(&out3, &said3, "continue", "ncn-w002"), said3.String())
@@ -165,8 +165,8 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	a.name = "rebuild"
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
 	require.Equal(t, exitRefused, a.printFailure(t.Context(), lifecycle.Wrap(refusal, "ncn-w001")))
-	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody responds\uFFFD[2J\n"+
-		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
+	require.Equal(t, "Error: ncn-w001: wipe: a disk is mounted; nobody responds\uFFFD[2J\n"+
+		"\nNothing was changed.\nNext, run:\n  ncnctl show ncn-w001\n", said.String())
 }
 
 func TestTextFormatting(t *testing.T) {

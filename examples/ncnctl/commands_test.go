@@ -58,7 +58,7 @@ func TestExamplesInTheHelpParse(t *testing.T) {
 	require.Greater(t, found, 20)
 }
 
-// Any operation may be the repair that "next:" names.
+// Any operation may be the repair that an error recommends.
 func TestEveryOperationHasACommand(t *testing.T) {
 	for _, op := range ncn.Ops() {
 		parseArgs(t, append(advice.Subcommand(op), "ncn-w001")...)

@@ -25,7 +25,7 @@ func (o operator) kill(host string) {
 	time.Sleep(time.Hour)
 }
 
-// requireCode runs a command, answers its question, and returns its next: lines.
+// requireCode runs a command, answers its question, and returns the advised commands.
 func (o operator) requireCode(want int, command string) []string {
 	o.t.Helper()
 	code, next := o.runCommand(command)

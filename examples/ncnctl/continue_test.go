@@ -42,13 +42,13 @@ func TestNodeThatCameUpLateIsLeftToItsJob(t *testing.T) {
 			changes := len(o.Calls())
 			out, _ := o.expect(exitOK, "show "+host)
 			require.NotContains(o.t, out, "may be erased")
-			require.NotRegexp(o.t, `: ncnctl (rebuild|step)|--unreachable`, out)
-			require.Contains(o.t, out, "next: ncnctl continue j ")
+			require.NotRegexp(o.t, `ncnctl (rebuild|step)|--unreachable`, out)
+			require.Equal(o.t, []string{"continue j"}, parseAdvice(out).next)
 			states, err := o.site.NodeStates(o.t.Context(), host)
 			require.NoError(o.t, err)
 			require.Equal(o.t, "j", states[0].Problems[0].Job)
 			_, _, said := o.run("doctor")
-			require.Contains(o.t, said, "next: ncnctl show "+host)
+			require.Contains(o.t, parseAdvice(said).next, "show "+host)
 			require.Len(o.t, o.Calls(), changes)
 
 			o.requireCode(exitOK, "continue j")
@@ -65,11 +65,11 @@ func TestLinesThatAddConsentAskAgain(t *testing.T) {
 		o.kill("ncn-w002")
 		for command, want := range map[string]string{
 			"rebuild ncn-w002 --confirm ncn-w002":                        "--unreachable ncn-w002 --from",
-			"rebuild ncn-w002 --confirm=ncn-w002 --unreachable ncn-w002": "--from ncn-w002=none   # loses",
-			"rebuild ncn-s002 --confirm ncn-s002 --unreachable ncn-s002": "ncn-s002:osds=REASON   # .*destroys",
+			"rebuild ncn-w002 --confirm=ncn-w002 --unreachable ncn-w002": "--from ncn-w002=none # .*loses",
+			"rebuild ncn-s002 --confirm ncn-s002 --unreachable ncn-s002": "ncn-s002:osds=REASON # .*destroys",
 		} {
 			_, said := o.expect(exitRefused, command)
-			require.Regexp(o.t, want, said)
+			require.Regexp(o.t, want, parseAdvice(said).alternativeText())
 			require.NotContains(o.t, said, "--confirm")
 		}
 	})
@@ -99,8 +99,8 @@ func TestNoRepairIsAdvisedWithoutTheBackupStore(t *testing.T) {
 		o.site.BackupStoreID = "another"
 		for _, host := range []string{"ncn-w001", "ncn-w002"} {
 			out, _ := o.expect(exitOK, "show "+host)
-			require.NotRegexp(o.t, `: ncnctl (uncordon|step|rebuild)`, out)
-			require.Regexp(o.t, `hint: .*should be the store`, out)
+			require.NotRegexp(o.t, `(?m)^(uncordon|step|rebuild)`, strings.Join(parseAdvice(out).commands(), "\n"))
+			require.Contains(o.t, parseAdvice(out).hintText(), "should be the store")
 		}
 	})
 }
@@ -116,7 +116,7 @@ func TestContinueOnlyEndsAJobThatIsCanceling(t *testing.T) {
 		require.Contains(o.t, said, "still canceling")
 		code, _, said := o.run("continue", id)
 		require.NotEqual(o.t, exitOK, code)
-		require.Contains(o.t, said, "or: ncnctl continue "+id)
+		require.Contains(o.t, parseAdvice(said).alternatives, []string{"continue " + id})
 		require.Equal(o.t, "canceled", o.newestJob().Activity)
 		o.requireCode(exitOK, "continue "+id)
 	})

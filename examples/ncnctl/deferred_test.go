@@ -35,10 +35,13 @@ func TestCordonedNodeIsDeferredAndContinued(t *testing.T) {
 
 		out, said := o.expect(exitDeferred, "rebuild"+nodes+" --confirm lab:2 --quiet")
 		require.Regexp(o.t, line, said)
-		require.Regexp(o.t, `(?m)^ncn-w001 +deferred .*cordoned by`, out)
-		require.Contains(o.t, said, ": deferred; 1 deferred, 1 done\nstate: ncn-w001: ")
-		require.Contains(o.t, said, "\nnext: ncnctl continue ")
-		require.NotContains(o.t, said, "nothing was changed")
+		require.Regexp(o.t, `(?m)^ncn-w001 +deferred\b`, out)
+		require.Contains(o.t, out, "rebuild deferred (1 deferred, 1 done)")
+		failure := parseFailure(o.t, said)
+		require.Regexp(o.t, `^ncn-w001: .*cordoned by`, failure.cause)
+		require.Regexp(o.t, `deferred\. .*ncn-w001.*cordoned`, failure.outcome)
+		require.Regexp(o.t, `^continue `, failure.nextText())
+		require.NotContains(o.t, said, nothingChanged)
 		o.expect(exitDeferred, "show ncn-w001 --watch")
 		out, _ = o.expect(exitOK, "jobs")
 		require.Regexp(o.t, `rebuild +deferred `, out)
@@ -57,12 +60,12 @@ func TestDeferredNodeIsWaivedSkippedOrCanceled(t *testing.T) {
 		"waive": func(o operator) {
 			out, said := o.expect(exitOK, "continue ncn-w001 --confirm lab:2 --waive idle=asked")
 			require.Regexp(o.t, `Waived for \S+: idle`, said)
-			require.Contains(o.t, out, "done; 2 done")
+			require.Contains(o.t, out, "done (2 done)")
 		},
 		"skip": func(o operator) {
 			o.expect(exitOK, "skip ncn-w001 --reason busy")
 			out, _ := o.expect(exitOK, "continue ncn-w001 --confirm lab:2")
-			require.Contains(o.t, out, "done; 1 skipped, 1 done")
+			require.Contains(o.t, out, "done (1 skipped, 1 done)")
 		},
 		"cancel": func(o operator) {
 			o.expect(exitOK, "cancel ncn-w001 --reason busy")
@@ -87,7 +90,7 @@ func TestToleratedFailureBesideADeferredNodeExitsAsFailed(t *testing.T) {
 		o.failAt("ncn-w002", "backup")
 		out, said := o.expect(exitFailed, "rebuild ncn-w001 ncn-w002 --failure-budget 1 --confirm lab:2")
 		require.Contains(o.t, out, "1 deferred, 1 failed")
-		require.NotContains(o.t, said, "rebuild: refused")
+		require.NotContains(o.t, said, nothingChanged)
 	})
 }
 
@@ -97,7 +100,7 @@ func TestNotAfterDefersTheRest(t *testing.T) {
 		out, said := o.expect(exitDeferred, "reboot ncn-w001 ncn-w002 --soak 1h --confirm lab:2 --not-after "+end)
 		require.Contains(o.t, said, "no node starts after ")
 		require.Contains(o.t, out, "1 done, 1 deferred")
-		require.NotContains(o.t, said, ": ncnctl continue", "the job starts no node any more")
+		require.NotContains(o.t, said, "ncnctl continue", "the job starts no node any more")
 		require.Contains(o.t, said, "submit a new job")
 	})
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -14,10 +13,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
-
-// failureLayout captures the cause, the state, the recommended way, and the alternatives.
-var failureLayout = regexp.MustCompile(`(?m)^ncnctl: (.*)\n.*\n(?:state: (.*)\n)?(?:Losses of .*\n(?:  .*\n)+)*` +
-	`(?:hint: .*\n)*(?:details: .*\n)*(next: .*\n(?:  then: .*\n)*)((?:or: .*\n(?:  then: .*\n)*)*)\z`)
 
 // failureScene is a command that fails. The wanted texts are regular expressions.
 type failureScene struct {
@@ -57,7 +52,7 @@ func failFirmware(o operator) func() {
 
 func listFailureScenes() []failureScene {
 	const one, two = " ncn-w001 --confirm lab:1", " ncn-w001 ncn-w002 --confirm lab:2"
-	const healthy, cordoned = "^ncn-w001: reachable, system ok, ready$", "reachable, system ok, cordoned$"
+	const healthy, cordoned = `ncn-w001 (is|was not rebooted and is back) in service\.$`, `: reachable, cordoned\.$`
 	const forcedOn = "power on ncn-s002 --force "
 	return []failureScene{
 		{
@@ -74,7 +69,7 @@ func listFailureScenes() []failureScene {
 			"restore: ",
 			"reachable, system awaiting-restore",
 			"continue ",
-			"step restore .*\n  then: .*post-rebuild-kube",
+			"step restore .*\nstep post-rebuild-kube",
 		},
 		{"check", failCheck(ncn.Return), "reboot" + two, "logged in", cordoned, "continue ", "uncordon"},
 		{"refusing check", failCheck(ncn.Planning), "reboot" + one, "logged in", healthy, "reboot ", "^$"},
@@ -82,7 +77,7 @@ func listFailureScenes() []failureScene {
 		{"action", failFirmware, "show ncn-w001 --watch", "bad checksum", cordoned, "continue ", "^$"},
 		{
 			"another job's node", failFirmware, "reboot ncn-w002 --confirm lab:1",
-			"limit of unavailable", "^ncn-w002: .*ready$", "continue .*\n  then: ncnctl continue ", "^$",
+			"limit of unavailable", `ncn-w002 .*in service\.$`, "continue .*\ncontinue ", "^$",
 		},
 		{
 			"drain", func(o operator) func() {
@@ -92,7 +87,7 @@ func listFailureScenes() []failureScene {
 		},
 		{
 			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,
-			"is unreachable", "off, system unknown, not ready$", "power on ncn-w001  ", "--unreachable",
+			"is unreachable", `off, system unknown, not ready\.$`, "power on ncn-w001(\n|$)", "--unreachable",
 		},
 		{
 			"dead storage",
@@ -109,7 +104,7 @@ func listFailureScenes() []failureScene {
 			"storage under maintenance", func(o operator) func() {
 				o.requireCode(exitOK, "power off ncn-s002")
 				return nil
-			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "^ncn-s001: reachable", forcedOn, "^$",
+			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "ncn-s001: reachable", forcedOn, "^$",
 		},
 		{
 			"choice of files", func(o operator) func() {
@@ -117,7 +112,7 @@ func listFailureScenes() []failureScene {
 				o.failJobAt("ncn-w001", "restore", "rebuild ncn-w001")
 				o.writeKeptFile("ncn-w001", "mine")
 				return nil
-			}, "continue" + one, "choose the files", "awaiting-restore", "continue .*=current\n$", "--from",
+			}, "continue" + one, "choose the files", "awaiting-restore", "continue .*=current$", "--from",
 		},
 		{
 			"canceled", func(o operator) func() {
@@ -128,12 +123,13 @@ func listFailureScenes() []failureScene {
 	}
 }
 
-// follow types the commands of a way, and gives each node the time to boot.
-func (o operator) follow(way string) {
-	require.NotRegexp(o.t, `--unreachable|--accept|--confirm|=none|unlock .*--force`, way)
-	for _, m := range nextLine.FindAllStringSubmatch(way, -1) {
+// follow types the commands, and gives each node the time to boot.
+func (o operator) follow(commands []string) {
+	require.NotEmpty(o.t, commands)
+	for _, command := range commands {
+		require.NotRegexp(o.t, `--unreachable|--accept|--confirm|=none|unlock .*--force`, command)
 		time.Sleep(time.Hour)
-		o.requireCode(exitOK, m[1])
+		o.requireCode(exitOK, command)
 	}
 	require.Empty(o.t, o.Check())
 }
@@ -144,16 +140,16 @@ func TestFailureHasOneCauseAStateAndANextCommandThatWorks(t *testing.T) {
 			asOperator(t, fakes.CSM12, func(o operator) {
 				correct := c.arrange(o)
 				_, _, said := o.run(strings.Fields(c.command + " --quiet")...)
-				parts := failureLayout.FindStringSubmatch(said)
-				require.NotNil(o.t, parts)
-				require.NotContains(o.t, parts[1], "Also")
-				for i, want := range []string{c.cause, c.state, "^next: ncnctl " + c.next, c.or} {
-					require.Regexp(o.t, want, parts[i+1])
-				}
+				failure := parseFailure(o.t, said)
+				require.NotContains(o.t, firstLine(failure.cause), "Also")
+				require.Regexp(o.t, c.cause, failure.cause)
+				require.Regexp(o.t, c.state, failure.outcome)
+				require.Regexp(o.t, "^"+c.next, failure.nextText())
+				require.Regexp(o.t, c.or, failure.alternativeText())
 				if correct != nil {
 					correct()
 				}
-				o.follow(parts[3])
+				o.follow(failure.next)
 			})
 		})
 	}
@@ -171,11 +167,10 @@ func TestFailedComputeNodeHasTheSameLayout(t *testing.T) {
 		compute.SetBootFault(node, memcompute.NeverBoots)
 		_, said := o.expect(exitPartial, "crus --starting-label old --upgrading-label busy --failed-label bad "+
 			"--image cos --max-booting 1 --confirm lab:2 --quiet")
-		parts := failureLayout.FindStringSubmatch(said)
-		require.NotNil(o.t, parts)
-		require.Contains(o.t, parts[2], node+": its reboot has started")
+		failure := parseFailure(o.t, said)
+		require.Contains(o.t, failure.outcome, "The reboot of "+node+" has started")
 		compute.SetBootFault(node, "")
-		o.follow(parts[3])
+		o.follow(failure.next)
 	})
 }
 
@@ -186,8 +181,8 @@ func TestShowAndNodesNameTheStateOfANodeThatIsOff(t *testing.T) {
 		require.Regexp(o.t, `\nncn-s001 .* reachable\nncn-s002 .* off\b`, out)
 		out, _ = o.expect(exitOK, "show ncn-s002")
 		require.Contains(o.t, out, "\nStatus: off")
-		require.Contains(o.t, out, "\nnext: ncnctl power on ncn-s002 ")
-		o.follow(out)
+		require.Regexp(o.t, "^power on ncn-s002 ", parseAdvice(out).nextText())
+		o.follow(parseAdvice(out).commands())
 	})
 }
 
@@ -201,8 +196,8 @@ func TestPowerOnIsNotAdvisedWhereItWouldNotHelp(t *testing.T) {
 			_, said := o.expect(exitRefused, "rebuild "+node)
 			require.NotContains(o.t, said, "ncnctl power on")
 			require.Contains(o.t, said, "its power is on")
-			require.Equal(o.t, node == "ncn-w001", strings.Contains(said, "power-cycle"))
-			require.NotRegexp(o.t, "next: .*--unreachable", said)
+			require.Equal(o.t, node == "ncn-w001", strings.Contains(said, "power cycle"))
+			require.NotContains(o.t, parseFailure(o.t, said).nextText(), "--unreachable")
 		})
 	}
 }

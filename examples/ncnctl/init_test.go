@@ -166,12 +166,6 @@ func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	requireExit(t, l, exitOK, "rebuild", "ncn-m001", "--dry-run")
 }
 
-func TestLockExceptionIsReportedOncePerBMC(t *testing.T) {
-	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 2})
-	output := requireExit(t, l, exitOK, "power", "cycle", "ncn-w001", "--force", "test", "--confirm", "ncn-w001")
-	require.Equal(t, 1, strings.Count(output, "CSM keeps all management nodes locked"), output)
-}
-
 func TestUnreadableJournalIsNotReportedAsEmpty(t *testing.T) {
 	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 1})
 	editSiteFile(t, l, "\njournal: journal", "\njournalEtcd: {endpoints: ['https://127.0.0.1:1']}") // no credentials

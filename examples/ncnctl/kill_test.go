@@ -194,7 +194,7 @@ func (r *killFixture) killAndResume(at killPoint) {
 
 	require.Equal(r, lifecycle.StateOpen, r.jobState())
 	before := r.runStatus()
-	require.Regexp(r, victim+` +done `, r.runNcnctl("continue", victim), "continue says what it did")
+	require.Regexp(r, `(?m)^Job \S+: rebuild done$`, r.runNcnctl("continue", victim), "continue says what it did")
 	if before.State == lifecycle.StateOpen {
 		require.Greater(r, r.runStatus().Epoch, before.Epoch)
 	}
@@ -212,14 +212,14 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	run := func(hangUp func(*exec.Cmd, *os.File) error, held string, args ...string) int {
 		t.Helper()
 		_, release := r.holdCalls(func(c fakes.Call) bool { return c.Name == held })
-		cmd, _ := r.newCommand(args...)
+		cmd, _ := r.newCommand(append(args, "--verbose")...) // each step writes to the pipe
 		reader, writer, err := os.Pipe()
 		require.NoError(t, err)
 		defer reader.Close()
 		cmd.Stdout, cmd.Stderr = writer, writer
 		require.NoError(t, cmd.Start())
 		require.NoError(t, writer.Close())
-		readUntil(t, reader, victim+" started")
+		readUntil(t, reader, " "+victim+": ")
 		require.NoError(t, hangUp(cmd, reader))
 		release()
 		_, _ = io.Copy(io.Discard, reader)
@@ -230,7 +230,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	closeTerminal := func(cmd *exec.Cmd, _ *os.File) error { return cmd.Process.Signal(syscall.SIGHUP) }
 	closeTerminalUntilNoticed := func(cmd *exec.Cmd, reader *os.File) error {
 		err := closeTerminal(cmd, reader)
-		readUntil(t, reader, "stopping at the next safe point")
+		readUntil(t, reader, "Stopping at the next safe point")
 		return err
 	}
 	checkStopped := func() {

@@ -65,7 +65,7 @@ func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
 				code, out, said := runOn(l, "rebuild", "ncn-w002", last)
 				require.NotEqual(t, exitOK, code)
 				require.NotContains(t, out+said, "--unreachable")
-				require.Regexp(t, `next: ncnctl .*doctor`, out+said)
+				require.Regexp(t, `^--site \S+ doctor`, parseAdvice(out+said).nextText())
 			}
 			require.Empty(t, l.Cluster().Calls())
 

@@ -2,13 +2,9 @@ package main
 
 import (
 	"context"
-	"os"
-	"os/signal"
 	"regexp"
 	"slices"
-	"syscall"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -22,10 +18,7 @@ import (
 // onPlainCluster has a site without Cray services, and with an action p. The clock starts at 00:00
 // UTC on a Saturday.
 func onPlainCluster(t *testing.T, l fakes.Layout, test func(operator)) {
-	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(signals)
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, l)
 		test(operator{w, t, &ncn.Site{
 			Inventory: kube.Inventory{API: w.Kube()}, Exec: w.Exec(), Kube: w.Kube(), Journal: w.Journal(),
@@ -139,10 +132,10 @@ func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
 		require.Contains(o.t, out, "no other node can run the evicted pods")
 		_, said := o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001")
 		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --no-drain --drain-skip x")
-		next := nextLine.FindStringSubmatch(said)[1]
+		next := parseFailure(o.t, said).next[0]
 		_, said = o.expectNoChange(exitRefused,
 			"reboot --drain-keep-empty-dir ncn-w001 --drain-grace-period 5 --drain-skip=x --confirm ncn-w001")
-		require.Equal(o.t, next, nextLine.FindStringSubmatch(said)[1])
+		require.Equal(o.t, next, parseFailure(o.t, said).next[0])
 		o.expectNoChange(exitRefused, next)
 		o.requireCode(exitOK, next)
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
@@ -153,7 +146,7 @@ func TestUpgradeWithoutCSMNamesMaintain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 1}, func(o operator) {
 		_, said := o.expectNoChange(exitRefused, "upgrade --all --dry-run")
 		require.Regexp(o.t, `installer.*maintain`, said)
-		require.Equal(o.t, "maintain --help", nextLine.FindStringSubmatch(said)[1])
+		require.Equal(o.t, "maintain --help", parseFailure(o.t, said).nextText())
 	})
 }
 

@@ -64,8 +64,9 @@ func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
 
 		_, said := o.expectNoChange(exitRefused, command+" --confirm lab:2")
 		require.Regexp(o.t, lossesOfBoth, said)
-		require.NotRegexp(o.t, "next: .*--accept", said)
-		advised := nextLine.FindAllStringSubmatch(said, -1)[1][1] + " --confirm lab:2"
+		failure := parseFailure(o.t, said)
+		require.NotContains(o.t, failure.nextText(), "--accept")
+		advised := failure.alternatives[0][0] + " --confirm lab:2"
 		o.expectNoChange(exitRefused, advised)
 		_, said = o.expect(exitOK, giveReasons(advised))
 		require.Regexp(o.t, lossesOfBoth, said)

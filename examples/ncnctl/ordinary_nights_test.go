@@ -54,14 +54,14 @@ func TestNightlyTriesABlockedDrainAgain(t *testing.T) {
 	})
 }
 
-// A script that reads "nothing was changed" must be able to believe it.
+// A script that reads "Nothing was changed" must be able to believe it.
 func TestNightlyOnANodeAdmitsItsReboots(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.site.LocalNode = "ncn-m001"
 		o.requestReboots("ncn-m001", "ncn-w005")
 		code, _, said := o.run(strings.Fields(nightly + " --quiet")...)
 		require.Contains(o.t, o.listRebooted(), "ncn-w005")
-		require.NotContains(o.t, said, "nothing was changed")
+		require.NotContains(o.t, said, nothingChanged)
 		require.NotEqual(o.t, exitRefused, code)
 	})
 }

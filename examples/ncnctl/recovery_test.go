@@ -31,17 +31,24 @@ type operator struct {
 	site *ncn.Site
 }
 
-func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
+// inBubble is like [synctest.Test], for a test that runs commands.
+func inBubble(t *testing.T, test func(*testing.T)) {
 	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 4})
+	synctest.Test(t, test)
+}
+
+func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
+	onCluster(t, fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 4}, test)
+}
+
+func onCluster(t *testing.T, layout fakes.Layout, test func(operator)) {
+	inBubble(t, func(t *testing.T) {
+		cluster := fakes.New(layout)
 		test(operator{cluster, t, cluster.Site()})
 	})
 }
-
-var nextLine = regexp.MustCompile(`(?m)^(?:details|next|  then|or): ncnctl (.*?)(   #.*)?$`)
 
 // run runs a command line, and returns its exit code, stdout and stderr.
 func (o operator) run(args ...string) (code int, out, said string) {
@@ -69,9 +76,7 @@ func (o operator) runOnTerminal(keyboard io.Reader, args ...string) (code int, o
 func (o operator) runCommand(command string) (code int, next []string) {
 	args := append(strings.Fields(regexp.MustCompile(`'.*'`).ReplaceAllString(command, "text")), "--quiet")
 	code, _, said := o.run(args...)
-	for _, m := range nextLine.FindAllStringSubmatch(said, -1) {
-		next = append(next, m[1])
-	}
+	next = parseAdvice(said).commands()
 	if len(next) == 1 && strings.Contains(next[0], "--confirm") && !strings.Contains(command, "--confirm") {
 		return o.runCommand(next[0])
 	}
@@ -110,9 +115,9 @@ func (o operator) requireInService(host, text string) {
 
 var allSteps = flag.Bool("all-steps", false, "fail every step of a rebuild, and not every eighth")
 
-// Each step of a rebuild fails in turn. After the fault, the operator types only the first next:
-// line that changes something. If that line turns the node on, the operator waits for the boot, and
-// types the next line that gives nothing up.
+// Each step of a rebuild fails in turn. After the fault, the operator types only the first advised
+// command that changes something. If that command turns the node on, the operator waits for the
+// boot, and types the next command that gives nothing up.
 func TestAdviceBringsTheNodeBack(t *testing.T) {
 	const image = "boot-images:11111111-1111-4111-8111-111111111111"
 	for _, c := range []struct {

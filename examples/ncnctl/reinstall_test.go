@@ -7,14 +7,10 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -30,10 +26,7 @@ const csmWords = `(?i)xname|\bBSS\b|\bCFS\b|\bwipe|erases all|Site\.[A-Z]|\(opti
 
 // onKubeadmSite has a site with the installer netboot. The clock starts an hour after the nodes.
 func onKubeadmSite(t *testing.T, hasBMCs bool, test func(operator)) {
-	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(signals)
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, NoBMC: !hasBMCs, Masters: 3, Workers: 3})
 		time.Sleep(time.Hour)
 		test(operator{w, t, w.Site()})
@@ -185,13 +178,12 @@ func TestAdviceRebuildsAFailedInstallationBeforeItContinues(t *testing.T) {
 	onKubeadmSite(t, true, func(o operator) {
 		o.Machine("worker1").BreakInstaller(fakes.InstallerFails)
 		_, said := o.expect(exitFailed, "rebuild worker1 --confirm worker1 --quiet")
-		then := regexp.MustCompile(`then: ncnctl (continue \S+)`).FindStringSubmatch(said)
-		require.NotNil(o.t, then, said)
-		require.Contains(o.t, said, "\nnext: ncnctl rebuild worker1 --unreachable worker1")
+		failure := parseFailure(o.t, said)
+		require.Regexp(o.t, `^rebuild worker1 --unreachable worker1.*\ncontinue \S+$`, failure.nextText())
 
 		o.expect(exitOK, "rebuild worker1 --unreachable worker1 --confirm worker1 --quiet")
 		installed := o.Machine("worker1").Generation()
-		o.requireCode(exitOK, then[1])
+		o.requireCode(exitOK, failure.next[1])
 		require.Equal(o.t, installed, o.Machine("worker1").Generation())
 	})
 }

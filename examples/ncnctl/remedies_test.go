@@ -1,7 +1,7 @@
 package main
 
 import (
-	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -67,11 +67,12 @@ func TestJobAtItsLimitNamesTheCommandsThatReplaceIt(t *testing.T) {
 		require.Contains(o.t, said, "cancel")
 
 		out, _ := o.expect(exitOK, "show "+id)
-		commands := regexp.MustCompile(`ncnctl ((?:cancel|reboot) [^#\n]*)`).FindAllStringSubmatch(out, -1)
-		require.Len(o.t, commands, 2, out)
-		require.Contains(o.t, commands[1][1], "--canary 1")
-		o.expect(exitOK, commands[0][1])
-		o.expect(exitOK, commands[1][1]+" --confirm lab:2")
+		commands := parseAdvice(out).commands()
+		cancel, reboot := o.findLine(commands, "cancel "+id), o.findLine(commands, "reboot worker1")
+		require.Less(o.t, slices.Index(commands, cancel), slices.Index(commands, reboot))
+		require.Contains(o.t, reboot, "--canary 1")
+		o.expect(exitOK, cancel)
+		o.expect(exitOK, reboot+" --confirm lab:2")
 	})
 }
 
@@ -87,4 +88,5 @@ func TestCommandToALockedBMCIsOnlyInTheJournal(t *testing.T) {
 
 	_, out, _ = runOn(l, "logs", "ncn-w001")
 	require.Contains(t, out, "bmcs.locks")
+	require.Contains(t, out, "CSM keeps all management nodes locked", "the site file's reason")
 }

@@ -4,14 +4,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -67,14 +64,9 @@ func (e echo) Read(p []byte) (int, error) { return io.TeeReader(e.typed, e.scree
 
 // atTerminal runs a test against a kubeadm cluster whose jobs get predictable IDs.
 func atTerminal(t *testing.T, test func(operator)) {
-	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(signals)
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
-		s := cluster.Site()
-		s.NewID = func() string { return time.Now().UTC().Format("20060102t150405") + "-1a2b3c4d" }
-		test(operator{cluster, t, s})
+	onCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3}, func(o operator) {
+		o.site.NewID = func() string { return time.Now().UTC().Format("20060102t150405") + "-1a2b3c4d" }
+		test(o)
 	})
 }
 

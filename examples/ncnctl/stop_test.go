@@ -58,7 +58,7 @@ func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
 		require.Fail(t, "no node was cordoned", said.String())
 	}
 	sendInterrupt(t)
-	said.waitForText(t, "stopping at the next safe point")
+	said.waitForText(t, "Stopping at the next safe point")
 	release()
 	require.Equal(t, exitFailed, <-code, said.String())
 	require.Contains(t, said.String(), "stopped, and can be continued")
@@ -338,7 +338,7 @@ func TestCtrlCFinishesAnErasedMaster(t *testing.T) {
 			c.start(o, "rebuild "+strings.ReplaceAll(hosts, ",", " ")+" --confirm "+hosts)
 			require.Equal(o.t, code, <-c.code, &c.said)
 			require.Equal(o.t, job.HostDone, o.newestJob().Hosts[0].State, &c.said)
-			require.NotContains(o.t, c.said.String(), ": ncnctl rebuild")
+			require.NotContains(o.t, c.said.String(), "  ncnctl rebuild")
 			require.Equal(o.t, 2, o.Machine("ncn-m002").Generation())
 			require.Equal(o.t, 1, o.Machine("ncn-m003").Generation())
 			require.Empty(o.t, o.Check())

@@ -18,9 +18,10 @@ import (
 func TestNewSiteInitializesAndPinsItsStore(t *testing.T) {
 	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 2})
 	require.NoError(t, os.RemoveAll(filepath.Join(filepath.Dir(l.SiteFile()), "backups")))
-	const initStore = `next: ncnctl --site \S+ init-store `
-	require.Regexp(t, initStore, requireExit(t, l, exitFailed, "doctor"))
-	require.Regexp(t, initStore, requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001"))
+	const initStore = `^--site \S+ init-store(\n|$)`
+	require.Regexp(t, initStore, parseAdvice(requireExit(t, l, exitFailed, "doctor")).nextText())
+	refusal := requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
+	require.Regexp(t, initStore, parseAdvice(refusal).nextText())
 
 	pin := regexp.MustCompile(`(?m)^backupStoreID: \S+$`).FindString(requireExit(t, l, exitOK, "init-store"))
 	require.NotEmpty(t, pin)

@@ -28,7 +28,7 @@ func runWithConfirmHook(t *testing.T, l *lab.Lab, meanwhile func(), args ...stri
 	var once sync.Once
 	stderr := writerFunc(func(text string) {
 		_, _ = all.Write([]byte(text))
-		if strings.HasPrefix(text, "Cluster: ") {
+		if strings.Contains(text, "Disks to erase") {
 			once.Do(meanwhile)
 		}
 	})
@@ -81,5 +81,5 @@ func TestContinueJobOfAnOperation(t *testing.T) {
 	require.Equal(t, exitLocked, code, said)
 	code, out, said := runOn(l, "continue", "ncn-w001")
 	require.Equal(t, exitOK, code, said)
-	require.Regexp(t, `reboot, done; 1 done`, out)
+	require.Regexp(t, `(?m)^Job \S+: reboot done$`, out)
 }

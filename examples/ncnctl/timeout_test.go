@@ -43,17 +43,17 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 		o.blockEvictionsOfBSS()
 		began := time.Now()
 		o.site.Timeouts.Drain = 5 * time.Minute
-		out, said := o.expect(exitFailed, "drain ncn-w001 --confirm ncn-w001")
+		_, said := o.expect(exitFailed, "drain ncn-w001 --confirm ncn-w001")
 		require.Equal(o.t, 5*time.Minute, time.Since(began))
-		require.Regexp(o.t, `(?m)^ncn-w001 +failed `, out)
-		const pod = `services/cray-bss-\S+ \(ReplicaSet/\S+\)`
-		require.Regexp(o.t, `drain: waiting for pods to leave ncn-w001: 2 of 3 pods evicted, .*`+pod+
-			`, since [0-9:]+ \S+: PodDisruptionBudget services/never allows no`, said)
-		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: timed out waiting for pods to leave the node: .*`+pod+
-			`.*: PodDisruptionBudget services/never allows no `, said)
-		require.Contains(o.t, said, "\ndetails: ncnctl drain ncn-w001 --dry-run\n")
-		require.NotContains(o.t, said, "nothing was changed")
-		out, _ = o.expect(exitFailed, "drain ncn-w001 --dry-run")
+		require.Equal(o.t, "failed", o.newestJob().Activity)
+		const pod, budget = `services/cray-bss-\S+`, `PodDisruptionBudget services/never allows no `
+		require.Regexp(o.t, `ncn-w001: Drain: waiting for .*`+pod+`.*`+budget, said)
+		require.Contains(o.t, said, "ncn-w001: Drain timed out after 5m")
+		failure := parseFailure(o.t, said)
+		require.Regexp(o.t, `^cannot evict pod `+pod+` from ncn-w001\n  `+budget, failure.cause)
+		require.Contains(o.t, failure.details, "drain ncn-w001 --dry-run")
+		require.NotContains(o.t, said, nothingChanged)
+		out, _ := o.expect(exitFailed, "drain ncn-w001 --dry-run")
 		require.Regexp(o.t, `(?m)^ncn-w001 is not cordoned$`, out)
 	})
 }
@@ -63,8 +63,8 @@ func TestRebuildKeepsTheDisksAfterABlockedDrain(t *testing.T) {
 		o.blockEvictionsOfBSS()
 		o.site.Timeouts.Drain = 5 * time.Minute
 		_, said := o.expect(exitFailed, "rebuild ncn-w001 --confirm ncn-w001")
-		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: .*services/cray-bss-`, said)
-		out, _ := o.expect(exitOK, "show ncn-w001")
+		require.Regexp(o.t, `^cannot evict pod services/cray-bss-\S+ from ncn-w001`, parseFailure(o.t, said).cause)
+		out, _ := o.expect(exitOK, "show ncn-w001 --verbose")
 		require.Regexp(o.t, `(?m)^\d+ +wipe +- `, out)
 		require.NotRegexp(o.t, `(?m)^Problem`, out)
 		require.Equal(o.t, 1, o.Machine("ncn-w001").Generation())
@@ -82,12 +82,12 @@ func TestJobContinuesAfterTheTimeoutOfACommand(t *testing.T) {
 		require.Equal(o.t, 3*time.Second, time.Since(began))
 		require.Empty(o.t, o.UnfiredFaults())
 		require.Regexp(o.t, `(?m)^--timeout 3s has expired$`, said)
-		require.Regexp(o.t, `(?m)^next: ncnctl continue `, said)
-		require.Contains(o.t, said, "not stopped: a server continues with it")
+		require.Regexp(o.t, `^continue `, parseFailure(o.t, said).nextText())
+		require.Contains(o.t, said, "not paused, so a server may continue it")
 		listed, _ := o.expect(exitOK, "jobs")
 		require.NotContains(o.t, listed, "paused")
 		out, _ := o.expect(exitOK, "continue ncn-w003")
-		require.Regexp(o.t, `(?m)^ncn-w003 +done `, out)
+		require.Regexp(o.t, `(?m)^Job \S+: power-cycle done$`, out)
 	})
 }
 
