@@ -65,7 +65,8 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	}
 }
 
-// The program compares no step ID, so that the library can change its plans.
+// The program compares no step ID, so that the library can change its plans. The IDs that
+// only affect the display are in phases.go; see TestEveryPhaseBeginsAtARealStep.
 func TestProgramKnowsNoStepID(t *testing.T) {
 	site := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4}).Site()
 	isStep := map[string]bool{}

@@ -87,7 +87,7 @@ func listFailureScenes() []failureScene {
 		},
 		{
 			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,
-			"is unreachable", `off, system unknown, not ready\.$`, "power on ncn-w001(\n|$)", "--unreachable",
+			"is unreachable", `off, not ready\.$`, "power on ncn-w001(\n|$)", "--unreachable",
 		},
 		{
 			"dead storage",

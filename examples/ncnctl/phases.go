@@ -45,7 +45,10 @@ var phaseTitles = map[string]string{
 }
 
 // cleanupSteps has the cleanup steps that cannot be recognized by their names.
-var cleanupSteps = []string{"cfs-enable", "unlock"}
+var cleanupSteps = []string{"cfs-enable", unlockStep}
+
+// unlockStep ends with a warning if it leaves the node out of service.
+const unlockStep = "unlock"
 
 // stepProgress is a step that has begun. Its outcome is empty until it ends.
 type stepProgress struct {

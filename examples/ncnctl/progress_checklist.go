@@ -23,7 +23,7 @@ func (v *checklistView) message(_ time.Time, text string) { v.out.printf("%s", t
 func (v *checklistView) stepChanged(n *nodeProgress) {
 	step := n.steps[len(n.steps)-1]
 	// After a failure, the error report says that the node is still out of service.
-	isReportedLater := step.id == "unlock" && n.cause.text != ""
+	isReportedLater := step.id == unlockStep && n.cause.text != ""
 	if step.isWarning && !isReportedLater {
 		v.out.printLines(v.formatWarning(n.name, step))
 	}

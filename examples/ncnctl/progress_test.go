@@ -129,7 +129,7 @@ func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
 		known = append(known, text...)
 	}
 	for _, id := range slices.AppendSeq(slices.Clone(cleanupSteps), maps.Keys(phaseTitles)) {
-		require.True(t, regexp.MustCompile(`\t`+id+` |= "`+id+`"`).Match(known), id)
+		require.True(t, regexp.MustCompile(`\t(finally )?`+id+` |= "`+id+`"`).Match(known), id)
 	}
 }
 
