@@ -301,7 +301,8 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 		return crus.BootStatus{State: crus.BootDone}, nil
 	}
 
-	if signals, _ := c.cfg.Journal.Signals(ctx, run.Run); len(signals) > 0 {
+	requests, _ := c.cfg.Journal.Signals(ctx, run.Run) // after an error, the next poll reads them again
+	if slices.ContainsFunc(requests, func(r journal.Request) bool { return r.Action == journal.ActionCancel }) {
 		return crus.BootStatus{State: crus.BootFailed, Message: "canceled before the boot script was fetched"}, nil
 	}
 	return crus.BootStatus{State: crus.BootRunning, Message: "waiting for the node to fetch its boot script"}, nil

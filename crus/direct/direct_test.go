@@ -434,3 +434,25 @@ func TestFetchHistoryOutageDoesNotConfirmABoot(t *testing.T) {
 		})
 	}
 }
+
+// A site records other things among a run's requests, such as a command to a locked BMC.
+func TestOnlyACancellationEndsTheWaitForTheBootScript(t *testing.T) {
+	for action, want := range map[string]crus.BootState{
+		"bmc-lock-override": crus.BootRunning, journal.ActionCancel: crus.BootFailed,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, _ := newTestCluster(t, 1)
+			nodes := w.Compute().Nodes()
+			require.NoError(t, w.Slurm().Drain(t.Context(), nodes, "test"))
+			cfg := newTestConfig(w)
+			cfg.BSS = &flakyHistoryBSS{API: cfg.BSS, lastFetch: time.Now().Unix() - 3600}
+			b := direct.New(cfg)
+			require.NoError(t, b.Start(t.Context(), "r1", "cos", nodes))
+
+			require.NoError(t, cfg.Journal.Signal(t.Context(), "r1-"+nodes[0], journal.Request{Action: action}))
+			got, err := b.Status(t.Context(), "r1", nodes)
+			require.NoError(t, err)
+			require.Equal(t, want, got[0].State, action)
+		})
+	}
+}
