@@ -76,6 +76,20 @@ func TestJobAtItsLimitNamesTheCommandsThatReplaceIt(t *testing.T) {
 	})
 }
 
+func TestReplacementOfAJobCannotRunWithoutItsDrainRules(t *testing.T) {
+	onKubeadmSite(t, true, func(o operator) {
+		id := o.detach("reboot worker1 worker3 --drain-must-finish app=batch --confirm lab:2")
+		o.Kubernetes().Cordon("worker2", "ops")
+		out, _ := o.expect(exitOK, "show "+id)
+		commands := regexp.MustCompile(`ncnctl ((?:cancel|reboot) [^#\n]*)`).FindAllStringSubmatch(out, -1)
+		require.Len(o.t, commands, 2, out)
+		o.expect(exitOK, commands[0][1])
+
+		code, _, _ := o.run(strings.Fields(commands[1][1] + " --confirm lab:2")...)
+		require.Contains(o.t, []int{exitUsage, exitRefused}, code)
+	})
+}
+
 func TestNoSuggestedCommandHasAnEmptyJobID(t *testing.T) {
 	require.Equal(t, "ncnctl jobs", new(app).formatNcnctlCommand("continue", ""))
 }

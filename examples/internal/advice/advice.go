@@ -52,7 +52,14 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		case job.RemedySubmit:
 			if spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec}); err == nil {
 				args = Arguments(spec)
-				remark = join("; ", remark, describeOmissions(spec))
+				omissions := describeOmissions(spec)
+				remark = join("; ", remark, omissions)
+				// A job that replaces this one must not run outside its windows, or evict pods that
+				// it protects. The placeholder makes the command fail until it is completed.
+				if replacesJob := a.Host == "" && s.ID != ""; replacesJob && args != nil && omissions != "" {
+					args = append(args, "FLAGS")
+					remark += " in place of FLAGS"
+				}
 			}
 		}
 		var command Command
