@@ -43,9 +43,7 @@ type app struct {
 
 func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
 	g.Actor = cmp.Or(g.Actor, osUser(), "unknown user")
-	if file := env(siteVariable); file != "" && g.Site == "" {
-		// Suggested commands repeat the file as --site, because the variable may have been set for
-		// this command only, and they would then act on another cluster.
+	if file := implicitSite(env); file != "" && g.Site == "" {
 		g.Site, args = file, append([]string{"--site", file}, args...)
 	}
 	pipeClosed := make(chan struct{}, 1)

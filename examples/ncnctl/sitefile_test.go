@@ -71,3 +71,19 @@ func TestSuggestedCommandsNameTheSelectedSite(t *testing.T) {
 	a = newApp(globalFlags{Site: localSite}, nil, nil, io.Discard, io.Discard, envWithSite("prod.yaml"))
 	require.Equal(t, "ncnctl --site site.yaml jobs", a.formatNcnctlCommand("jobs"))
 }
+
+// In another directory, a command without --site would select the system's site instead.
+func TestSuggestedCommandsNameALocalSiteThatHidesTheSystemSite(t *testing.T) {
+	local := startLab(t, lab.Config{Masters: 1, Workers: 1, Storage: 1}).SiteFile()
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	t.Chdir(filepath.Dir(local))
+	suggest := func() string {
+		var said strings.Builder
+		run(t.Context(), []string{"show", "no-such-job"}, nil, io.Discard, &said, noEnv)
+		return said.String()
+	}
+	require.Contains(t, suggest(), "ncnctl jobs")
+
+	require.NoError(t, os.WriteFile(systemSite, nil, 0o600))
+	require.Contains(t, suggest(), "ncnctl --site "+local+" jobs")
+}
