@@ -65,7 +65,7 @@ func (f *commandError) blameOneHost(s job.Status) {
 	switch {
 	case s.Kind == (crus.Spec{}).JobKind() && crus.HasBegunReboot(h):
 		f.state = "The reboot of " + h.Name + " has started, but its upgrade is not finished."
-	case s.Kind == (crus.Spec{}).JobKind():
+	case s.Kind == (crus.Spec{}).JobKind() && h.Attempts <= 1:
 		f.state = h.Name + " was not rebooted."
 	case !endedBeforeDisruption(h):
 	case ncn.Op(s.Operation) == ncn.OpReboot:
@@ -75,8 +75,8 @@ func (f *commandError) blameOneHost(s job.Status) {
 	}
 }
 
-// endedBeforeDisruption reports whether the host's only run has steps that erase or stop the node,
-// and has begun none of them.
+// endedBeforeDisruption reports whether the host's only attempt has steps that erase or stop the
+// node, and has begun none of them. After a retry, the steps no longer show what was begun.
 func endedBeforeDisruption(h job.HostStatus) bool {
 	isPlanned := false
 	for _, step := range h.Steps {
@@ -86,7 +86,7 @@ func endedBeforeDisruption(h job.HostStatus) bool {
 		}
 		isPlanned = isPlanned || step.Disrupts
 	}
-	return isPlanned && len(h.EarlierRuns) == 0
+	return isPlanned && len(h.EarlierRuns) == 0 && h.Attempts <= 1
 }
 
 // blamedHost returns the node whose cause printFailure prints for err, or "".

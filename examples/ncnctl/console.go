@@ -168,8 +168,8 @@ func (c *console) setLiveLines(lines []string) {
 	for fitting > 0 && c.countRows(lines[:fitting]) > height-2 {
 		fitting = min(fitting-1, height)
 	}
-	if omitted := len(lines) - fitting; omitted > 0 {
-		lines = append(lines[:fitting:fitting], fmt.Sprintf("  … and %d more lines", omitted))
+	if fitting < len(lines) {
+		lines = append(lines[:fitting:fitting], "  …")
 	}
 
 	c.mu.Lock()

@@ -42,6 +42,8 @@ func (v *checklistView) nodeEnded(j *jobProgress, n *nodeProgress, end lifecycle
 }
 
 func (v *checklistView) refresh(jobs []*jobProgress, now time.Time) {
+	// An event waits for this function, so format no more nodes than the screen can show.
+	_, height := v.out.screenSize()
 	var lines []string
 	for _, j := range jobs {
 		if !j.hasOneNode() {
@@ -50,10 +52,10 @@ func (v *checklistView) refresh(jobs []*jobProgress, now time.Time) {
 		if j.wait.hasLasted(waitFlicker, now) {
 			lines = append(lines, v.formatText("  ", j.wait.text)...)
 		}
-		for _, n := range j.nodes {
+		for _, n := range j.nodes[:min(len(j.nodes), height)] {
 			lines = append(lines, v.formatRunningNode(j, n, now)...)
 		}
-		for _, n := range j.failures {
+		for _, n := range j.failures[:min(len(j.failures), height)] {
 			lines = append(lines, v.formatText("  ", n.name+" failed: "+n.cause.text)...)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // replay shows the events of a job on worker1, and calls test with a function that sends one.
@@ -181,5 +182,23 @@ func TestOnlyAStoppedRebuildMayLeaveItsNodeArmed(t *testing.T) {
 			require.Contains(o.t, said.String(), "UNFINISHED")
 			require.Equal(o.t, mayBeArmed, strings.Contains(said.String(), "armed"))
 		})
+	}
+}
+
+func TestRetriedNodeIsNotSaidToBeUntouched(t *testing.T) {
+	h := job.HostStatus{Attempts: 1, Steps: []journal.StepStatus{{ID: "wipe", Disrupts: true}}}
+	require.True(t, endedBeforeDisruption(h))
+	h.Attempts = 2 // a retry clears the result of the step that failed
+	require.False(t, endedBeforeDisruption(h))
+}
+
+func BenchmarkChecklistOfManyNodes(b *testing.B) {
+	j := &jobProgress{total: 5000}
+	for range j.total {
+		j.nodes = append(j.nodes, &nodeProgress{name: "cn", steps: []stepProgress{{id: "drain"}}})
+	}
+	view := checklistView{out: &console{w: io.Discard}}
+	for b.Loop() {
+		view.refresh([]*jobProgress{j}, time.Now())
 	}
 }
