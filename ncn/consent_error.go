@@ -67,15 +67,15 @@ func (e *ConsentError) withKind() error {
 		kind = lifecycle.Precondition
 	}
 	err := kind.Errorf("%w", e)
-	if e.mayOfferRebuildOfLiveNode() {
+	if e.needsUnreachableHint() {
 		return lifecycle.WrapOption(err, "Consent.Unreachable")
 	}
 	return err
 }
 
-// mayOfferRebuildOfLiveNode reports whether only the message offers a rebuild. For all other
+// needsUnreachableHint reports whether only the message offers a rebuild. For all other
 // decisions, the advice has a complete request.
-func (e *ConsentError) mayOfferRebuildOfLiveNode() bool {
+func (e *ConsentError) needsUnreachableHint() bool {
 	return e.Unreachable != nil && e.Unreachable.seemsInService() && !e.NeedsAccessRepair()
 }
 

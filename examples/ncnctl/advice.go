@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -29,7 +30,7 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 		f.help.Details = append(f.help.Details, a.suggest("drain", stuck.Node, "--dry-run"))
 	}
 	f.help = f.help.WithNext(a.suggest("show", s.ID))
-	f.blameOneHost(s)
+	f.selectReportedHost(s)
 
 	allRefused := countHostsInState(s, job.HostRefused) == len(listFailedHosts(s))
 	switch {
@@ -47,9 +48,9 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	return f
 }
 
-// blameOneHost selects the node that a job's error reports on. The job's table shows the causes for
+// selectReportedHost selects the node that a job's error reports on. The job's table shows the causes for
 // the other nodes.
-func (f *commandError) blameOneHost(s job.Status) {
+func (f *commandError) selectReportedHost(s job.Status) {
 	f.host = hostOfError(f.err)
 	deferred := advice.DeferredHosts(s)
 	if lifecycle.StateOf(f.err) == lifecycle.StateDeferred && len(deferred) > 0 {
@@ -89,8 +90,8 @@ func endedBeforeDisruption(h job.HostStatus) bool {
 	return isPlanned && len(h.EarlierRuns) == 0 && h.Attempts <= 1
 }
 
-// blamedHost returns the node whose cause printFailure prints for err, or "".
-func blamedHost(err error) string {
+// reportedHostOf returns the node whose cause printFailure prints for err, or "".
+func reportedHostOf(err error) string {
 	if f, ok := errors.AsType[*commandError](err); ok {
 		return f.host
 	}
@@ -123,14 +124,11 @@ func (a *app) renderAdvice(s job.Status) advice.Text {
 
 // findJobHoldingCordon returns the unfinished job that has left a node cordoned, or "".
 func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host string) string {
-	states, err := a.site.NCN.NodeStates(ctx, host)
-	if err != nil {
+	node, ok := a.readNodeState(ctx, host)
+	if !ok {
 		return ""
 	}
-	if len(states) != 1 { // a job's host is not always a node
-		return ""
-	}
-	id := states[0].HeldBy()
+	id := node.HeldBy()
 	status, err := jobs.Get(ctx, id)
 	if err != nil {
 		return ""
@@ -140,3 +138,55 @@ func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host 
 	}
 	return id
 }
+
+// printAdvice prints hints and commands in the layout that docs/recovery.md describes.
+func printAdvice(out *console, help advice.Text) {
+	for _, hint := range help.Hints {
+		out.printf("Hint: %s", hint)
+	}
+	for _, c := range help.Details {
+		out.printLines([]string{"Details: " + sanitizeLine(c.Line)})
+	}
+	printCommands(out, help.Next, false)
+	for _, commands := range help.Alternatives {
+		printCommands(out, commands, true)
+	}
+}
+
+// printCommands prints commands that are run in order, below a heading that has the remark of the
+// first one. Later remarks are shell comments, so that the commands can be pasted as a block.
+func printCommands(out *console, commands []advice.Command, isAlternative bool) {
+	const commentPrefix = "  # "
+	for i, c := range commands {
+		switch {
+		case i == 0:
+			out.printParagraph("%s:", formatCommandHeading(c.Remark, isAlternative))
+		case c.Remark != "":
+			for _, line := range wrap(c.Comment(), max(0, out.width()-len(commentPrefix)), 0) {
+				out.printLines([]string{commentPrefix + line})
+			}
+		}
+		out.printCommand(c.Line)
+	}
+}
+
+// formatCommandHeading returns a text such as "After fixing the cause, run". The heading of an
+// alternative always starts with "Or".
+func formatCommandHeading(remark string, isAlternative bool) string {
+	isCondition := simpleCondition.MatchString(remark)
+	switch {
+	case isAlternative && isCondition:
+		return "Or, " + remark + ", run"
+	case isAlternative && remark != "":
+		return "Or (" + remark + ")"
+	case isAlternative:
+		return "Or run"
+	case isCondition:
+		return capitalize(remark) + ", run"
+	case remark != "":
+		return "Next (" + remark + ")"
+	}
+	return "Next, run"
+}
+
+var simpleCondition = regexp.MustCompile(`^(after|once|if) [^,;:]{1,60}$`)

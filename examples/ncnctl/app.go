@@ -107,7 +107,7 @@ func (a *app) openSite() (*site.Site, error) {
 	}
 
 	s.NCN.Actor = a.Actor
-	s.OnNotifyError = func(err error) { a.stderr.printf("%s", sanitizeLine(err.Error())) }
+	s.OnNotifyError = func(err error) { a.stderr.printf("%s", err.Error()) }
 	s.OnOverride = func(o power.Override, isInJournal bool) {
 		if !isInJournal {
 			a.stderr.printf("Not recorded in the journal: %s: %s; bmcs.locks permits %q anyway: %s", o.BMC, o.Refusal,

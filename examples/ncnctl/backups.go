@@ -78,7 +78,7 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 	if len(entries) == 0 {
-		a.stderr.printf("%s has no such backup", sanitizeLine(c.Host))
+		a.stderr.printf("%s has no such backup", c.Host)
 	}
 	hasFiles := slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty })
 	if c.Verify && damage == nil && !hasFiles {

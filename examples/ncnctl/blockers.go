@@ -101,8 +101,3 @@ func mentions(err error, node, text string) bool {
 	}
 	return strings.Contains(withoutNodePrefix(err.Error(), node), withoutNodePrefix(text, node))
 }
-
-// withoutNodePrefix removes "node: " from a message, so that it compares equal across nodes.
-func withoutNodePrefix(message, node string) string {
-	return strings.TrimPrefix(strings.ReplaceAll(message, ": "+node+": ", ": "), node+": ")
-}

@@ -50,7 +50,7 @@ func (a *app) sendRequestPerHost(id string, lists []string, send func(host strin
 			refusals = append(refusals, lifecycle.Wrap(err, host))
 			continue
 		}
-		a.stderr.printf("%s %s: requested", a.name, sanitizeLine(host))
+		a.stderr.printf("%s %s: requested", a.name, host)
 	}
 	if len(refusals) == 0 {
 		return nil

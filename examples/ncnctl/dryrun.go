@@ -19,13 +19,10 @@ func (a *app) printDryRun(r jobReview) error {
 		job.Preview
 	}{a.site.File.Cluster, r.Preview}
 	verdict := a.dryRunError(r.Preview)
-	err := a.printInOutputFormat(data, func() {
-		a.printDryRunSummary(r, verdict)
-		if refusal, ok := errors.AsType[*commandError](verdict); ok {
-			refusal.hasShownLosses = true
-		}
-	})
-	if err != nil {
+	if refusal, ok := errors.AsType[*commandError](verdict); ok {
+		refusal.hasShownLosses = a.Output != "json" && a.Output != "yaml"
+	}
+	if err := a.printInOutputFormat(data, func() { a.printDryRunSummary(r, verdict) }); err != nil {
 		return err
 	}
 	return verdict

@@ -67,7 +67,7 @@ func formatCause(err error, known string) string {
 		}
 	}
 	if host != "" {
-		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
+		text = withoutNodePrefix(text, host)
 	}
 	if host != "" && host != known && !strings.HasPrefix(text, host+" ") {
 		text = host + ": " + text
@@ -208,8 +208,8 @@ func (a *app) formatCommandWithout(valueFlags []string, more ...string) string {
 // shellJoin joins words to one printable line that can be copied into a shell.
 func shellJoin(list []string) string { return sanitizeLine(advice.ShellJoin(list)) }
 
-// hintAtLimitFlag names the flag that lets a node start while another one is drained.
-func hintAtLimitFlag(err error) []string {
+// limitFlagHints names the flag that lets a node start while another one is drained.
+func limitFlagHints(err error) []string {
 	refusal, isRefused := errors.AsType[*ncn.DisruptionLimitError](err)
 	isDrained := func(e ncn.MaintenanceLock) bool { return e.State == ncn.LockDrained }
 	if !isRefused || !slices.ContainsFunc(refusal.Locks, isDrained) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,7 +12,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
-	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -40,7 +38,7 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 	out.printBlankLine()
 
 	help := f.help.WithNext(a.suggestCommandForError(f.err))
-	help.Hints = slices.Concat(help.Hints, hintAtLimitFlag(f.err))
+	help.Hints = slices.Concat(help.Hints, limitFlagHints(f.err))
 	if n, ok := a.readStateOfFailedNode(ctx, f); ok {
 		f.state = describeNodeAfterFailure(n, f.spared)
 		help = withoutProblemsOf(n, help)
@@ -62,58 +60,6 @@ func printCause(out *console, cause []string) {
 		out.printParagraph("  %s", detail)
 	}
 }
-
-// printAdvice prints hints and commands in the layout that docs/recovery.md describes.
-func printAdvice(out *console, help advice.Text) {
-	for _, hint := range help.Hints {
-		out.printf("Hint: %s", hint)
-	}
-	for _, c := range help.Details {
-		out.printLines([]string{"Details: " + sanitizeLine(c.Line)})
-	}
-	printCommands(out, help.Next, false)
-	for _, commands := range help.Alternatives {
-		printCommands(out, commands, true)
-	}
-}
-
-// printCommands prints commands that are run in order, below a heading that has the remark of the
-// first one. Later remarks are shell comments, so that the commands can be pasted as a block.
-func printCommands(out *console, commands []advice.Command, isAlternative bool) {
-	const commentPrefix = "  # "
-	for i, c := range commands {
-		switch {
-		case i == 0:
-			out.printParagraph("%s:", formatCommandHeading(c.Remark, isAlternative))
-		case c.Remark != "":
-			for _, line := range wrap(c.Comment(), max(0, out.width()-len(commentPrefix)), 0) {
-				out.printLines([]string{commentPrefix + line})
-			}
-		}
-		out.printCommand(c.Line)
-	}
-}
-
-// formatCommandHeading returns a text such as "After fixing the cause, run". The heading of an
-// alternative always starts with "Or".
-func formatCommandHeading(remark string, isAlternative bool) string {
-	isCondition := simpleCondition.MatchString(remark)
-	switch {
-	case isAlternative && isCondition:
-		return "Or, " + remark + ", run"
-	case isAlternative && remark != "":
-		return "Or (" + remark + ")"
-	case isAlternative:
-		return "Or run"
-	case isCondition:
-		return capitalize(remark) + ", run"
-	case remark != "":
-		return "Next (" + remark + ")"
-	}
-	return "Next, run"
-}
-
-var simpleCondition = regexp.MustCompile(`^(after|once|if) [^,;:]{1,60}$`)
 
 // listCauses returns the headline of an error, followed by its details and further causes.
 func (f *commandError) listCauses() []string {
@@ -137,14 +83,6 @@ func (f *commandError) listCauses() []string {
 		all[i] = "Also, " + all[i]
 	}
 	return all
-}
-
-// describeHostFailure is like listCauses, for a host in a job's status.
-func describeHostFailure(h job.HostStatus) []string {
-	if lines := describeStuckDrain(h.Err()); lines != nil {
-		return lines
-	}
-	return []string{withoutNodeName(firstLine(h.Message), h.Name)}
 }
 
 // describeStuckDrain names the pods that have made a drain time out, and the reason for each. It
@@ -177,11 +115,16 @@ func (a *app) readStateOfFailedNode(ctx context.Context, f *commandError) (_ ncn
 	if host == "" || a.site == nil || a.isSignaled.Load() || isWrongRequest || kind == lifecycle.Unauthenticated {
 		return ncn.NodeState{}, false
 	}
+	return a.readNodeState(ctx, host)
+}
+
+// readNodeState returns the state of a job's host, if that is a management node and can be read.
+func (a *app) readNodeState(ctx context.Context, host string) (_ ncn.NodeState, ok bool) {
 	states, err := a.site.NCN.NodeStates(ctx, host)
 	if err != nil {
 		return ncn.NodeState{}, false
 	}
-	if len(states) != 1 { // a job's host is not always a management node
+	if len(states) != 1 {
 		return ncn.NodeState{}, false
 	}
 	return states[0], true

@@ -106,7 +106,7 @@ func (*serveCmd) Help() string {
 func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
-	a.stderr.printf("running the jobs of %s; Ctrl-C stops this server", sanitizeLine(s.File.Cluster))
+	a.stderr.printf("running the jobs of %s; Ctrl-C stops this server", s.File.Cluster)
 	ctx, end := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.ServeNetboot(ctx) })

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -264,6 +265,25 @@ func (c *powerCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 	c.consent.acceptFlags = c.acceptFlags
 	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Switch], Force: c.Force, Actions: usesOf(c.Action)})
+}
+
+// printStatus lists the power states of the selected nodes.
+func (c *powerCmd) printStatus(ctx context.Context, a *app, s *site.Site) error {
+	hosts, err := c.resolveHosts(ctx, s)
+	if err != nil {
+		return err
+	}
+	states, err := s.NCN.NodeStates(ctx, hosts...)
+	if err != nil {
+		return err
+	}
+
+	rows := [][]string{{"NODE", "POWER", "ERROR"}}
+	for _, n := range states {
+		rows = append(rows, []string{n.Node, cmp.Or(string(n.Power), "unknown"), n.Errors["power"]})
+	}
+	data := map[string]any{"cluster": s.File.Cluster, "nodes": states}
+	return a.printInOutputFormat(data, func() { a.stdout.printTable(rows) })
 }
 
 type stepCmd struct {

@@ -84,21 +84,21 @@ func printOrder(w *console, slots []rollout.Slot) {
 	if len(slots) < 2 {
 		return
 	}
-	var waves []int
-	nodes := map[int][]string{}
-	for _, s := range slots {
-		if nodes[s.Wave] == nil {
-			waves = append(waves, s.Wave)
+	waves := groupInOrder(slots, func(s rollout.Slot) int { return s.Wave })
+	joinHosts := func(wave []rollout.Slot) string {
+		var hosts []string
+		for _, s := range wave {
+			hosts = append(hosts, s.Host)
 		}
-		nodes[s.Wave] = append(nodes[s.Wave], s.Host)
+		return strings.Join(hosts, ", ")
 	}
 
 	if len(waves) == 1 {
-		w.printField("Order", strings.Join(nodes[waves[0]], ", "))
+		w.printField("Order", joinHosts(waves[0]))
 		return
 	}
 	w.printf("Order:")
 	for i, wave := range waves {
-		w.printf("  Wave %d: %s", i+1, strings.Join(nodes[wave], ", "))
+		w.printf("  Wave %d: %s", i+1, joinHosts(wave))
 	}
 }

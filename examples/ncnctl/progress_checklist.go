@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// waitFlicker is the time that a wait must last to appear on the screen.
-const waitFlicker = time.Second
+// minVisibleWait is the time that a wait must last to appear on the screen.
+const minVisibleWait = time.Second
 
 // checklistView shows progress on a terminal. A job with one node gets a row for each phase, and a
 // larger job gets a row for each node. Running rows, waits and causes are live lines, so they are
@@ -49,7 +49,7 @@ func (v *checklistView) refresh(jobs []*jobProgress, now time.Time) {
 		if !j.hasOneNode() {
 			lines = append(lines, fmt.Sprintf("  %d of %d done", j.ended, j.total))
 		}
-		if j.wait.hasLasted(waitFlicker, now) {
+		if j.wait.hasLasted(minVisibleWait, now) {
 			lines = append(lines, v.formatText("  ", j.wait.text)...)
 		}
 		for _, n := range j.nodes[:min(len(j.nodes), height)] {
@@ -69,7 +69,7 @@ func (v *checklistView) formatRunningNode(j *jobProgress, n *nodeProgress, now t
 	if j.hasOneNode() {
 		lines, detail = v.formatRow("", p.title, elapsed), p.steps[len(p.steps)-1].summary
 	}
-	if n.wait.hasLasted(waitFlicker, now) {
+	if n.wait.hasLasted(minVisibleWait, now) {
 		detail = n.wait.text
 	}
 	return append(lines, v.formatDetail(detail)...)

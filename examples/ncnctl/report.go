@@ -26,25 +26,20 @@ var activityOfOperation = map[string]string{
 
 // formatHeading returns a text such as "Rebooting worker1 in cluster lab (job ID)".
 func (a *app) formatHeading(s job.Status) string {
-	nodes := jobNodeNames(s)
-	subject := strconv.Itoa(len(nodes)) + " nodes"
-	if len(nodes) == 1 {
-		subject = nodes[0]
-	}
 	activity := cmp.Or(activityOfOperation[s.Operation], "Running "+s.Operation+" on")
 	if s.Canceled != "" {
 		activity = "Canceling the " + s.Operation + " of"
 	}
-	return fmt.Sprintf("%s %s in cluster %s (job %s)", activity, subject, a.site.File.Cluster, s.ID)
+	return fmt.Sprintf("%s %s (job %s)", activity, a.describeTargets(jobNodeNames(s)), s.ID)
 }
 
 // printJobResult prints how a command has left a job. The error report that follows gives the cause
-// for the node named blamed, so it is left out here.
-func (a *app) printJobResult(s job.Status, blamed string) {
+// for the node named reported, so it is left out here.
+func (a *app) printJobResult(s job.Status, reported string) {
 	out := a.stdout
 	if len(s.Hosts) == 1 {
 		h := s.Hosts[0]
-		if h.Name != blamed {
+		if h.Name != reported {
 			out.printf("%s", formatJobSummary(s))
 			out.printField("  "+h.Name, describeHostProgress(h))
 		}
@@ -57,13 +52,13 @@ func (a *app) printJobResult(s job.Status, blamed string) {
 		out.printBlankLine()
 		hosts = slices.DeleteFunc(slices.Clone(hosts), func(h job.HostStatus) bool {
 			isSimplyDone := h.State == job.HostDone && h.Message == ""
-			return isSimplyDone || h.Name == blamed
+			return isSimplyDone || h.Name == reported
 		})
 	}
 	out.printf("%s", formatJobSummary(s))
 	printWhyJobStopped(out, s)
 	if len(hosts) > 0 {
-		printHostTable(out, s, hosts, blamed)
+		printHostTable(out, s, hosts, reported)
 	}
 	for _, h := range s.Hosts {
 		printLosses(out, "", h.Name, advice.Losses(h))
@@ -90,9 +85,9 @@ func printWhyJobStopped(out *console, s job.Status) {
 	out.printField("Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
 }
 
-// printHostTable prints a row for each of the hosts. The message of the host named detailed is
+// printHostTable prints a row for each of the hosts. The message of the host named reported is
 // printed further down.
-func printHostTable(out *console, s job.Status, hosts []job.HostStatus, detailed string) {
+func printHostTable(out *console, s job.Status, hosts []job.HostStatus, reported string) {
 	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "MESSAGE"}}
 	wasRetried := slices.ContainsFunc(hosts, func(h job.HostStatus) bool { return h.Attempts > 1 })
 	for _, h := range hosts {
@@ -103,7 +98,7 @@ func printHostTable(out *console, s job.Status, hosts []job.HostStatus, detailed
 		if !h.Started.IsZero() && !h.Ended.IsZero() {
 			elapsed = formatDuration(durationOfHost(h))
 		}
-		if h.Name != detailed {
+		if h.Name != reported {
 			message = describeHostProgress(h)
 		}
 		rows = append(rows, []string{h.Name, labelHostState(s, h.State), tries, elapsed, message})
@@ -168,7 +163,7 @@ func formatHostStateCounts(s job.Status) string {
 // describeHostProgress returns a running node's current step, or else the node's message. A failure
 // is shown immediately, even while the cleanup steps are still running.
 func describeHostProgress(h job.HostStatus) string {
-	message := withoutNodeName(firstLine(h.Message), h.Name)
+	message := withoutNodePrefix(firstLine(h.Message), h.Name)
 	if h.State != job.HostRunning {
 		return message
 	}
@@ -181,9 +176,4 @@ func describeHostProgress(h job.HostStatus) string {
 		}
 	}
 	return message
-}
-
-// withoutNodeName removes "NODE: " from a message, for a place that names the node already.
-func withoutNodeName(message, node string) string {
-	return strings.Replace(message, node+": ", "", 1)
 }

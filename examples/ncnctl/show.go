@@ -11,7 +11,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
-	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -28,7 +27,7 @@ func (*showCmd) Help() string {
 }
 
 // Run shows a job, or a node and its job.
-func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err == nil && c.Watch {
 		return a.watchJob(ctx, jobs, id)()
@@ -42,9 +41,9 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	if errors.Is(err, lifecycle.NotFound) && !c.Watch { // a node may have had no job yet
 		host = c.Job
 	}
-	if host != "" { // a job's host is not always a node
-		if states, _ := s.NCN.NodeStates(ctx, host); len(states) == 1 {
-			view.Node = &states[0]
+	if host != "" {
+		if node, ok := a.readNodeState(ctx, host); ok {
+			view.Node = &node
 		}
 	}
 	if err != nil && view.Node == nil {
@@ -142,10 +141,12 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 		printPhases(out, s, h)
 	}
 
-	message := withoutNodeName(firstLine(h.Message), h.Name)
-	switch {
+	message := withoutNodePrefix(firstLine(h.Message), h.Name)
+	switch stuck := describeStuckDrain(h.Err()); {
+	case stuck != nil:
+		printCause(out, stuck)
 	case h.State.IsFailure() || h.FailedStep != "":
-		printCause(out, describeHostFailure(h))
+		printCause(out, []string{message})
 	case message != "":
 		out.printParagraph("  %s", message)
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -28,24 +27,5 @@ func (c *statusCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Ser
 		return new(nodesCmd).Run(ctx, a, s, jobs)
 	}
 	show := showCmd{jobArg: jobArg{c.Job}, Watch: c.Watch}
-	return show.Run(ctx, a, s, jobs)
-}
-
-// printStatus lists the power states of the selected nodes.
-func (c *powerCmd) printStatus(ctx context.Context, a *app, s *site.Site) error {
-	hosts, err := c.resolveHosts(ctx, s)
-	if err != nil {
-		return err
-	}
-	states, err := s.NCN.NodeStates(ctx, hosts...)
-	if err != nil {
-		return err
-	}
-
-	rows := [][]string{{"NODE", "POWER", "ERROR"}}
-	for _, n := range states {
-		rows = append(rows, []string{n.Node, cmp.Or(string(n.Power), "unknown"), n.Errors["power"]})
-	}
-	data := map[string]any{"cluster": s.File.Cluster, "nodes": states}
-	return a.printInOutputFormat(data, func() { a.stdout.printTable(rows) })
+	return show.Run(ctx, a, jobs)
 }

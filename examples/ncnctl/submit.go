@@ -103,7 +103,7 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	}
 
 	failure := a.jobErrorWithAdvice(status, runErr)
-	printErr := a.printInOutputFormat(status, func() { a.printJobResult(status, blamedHost(failure)) })
+	printErr := a.printInOutputFormat(status, func() { a.printJobResult(status, reportedHostOf(failure)) })
 	if printErr != nil && runErr == nil {
 		return printErr
 	}

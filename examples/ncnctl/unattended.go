@@ -119,11 +119,11 @@ func (c *unattendedCmd) call(ctx context.Context, a *app) (ncn.TimerResult, erro
 
 func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 	for i, s := range r.Jobs {
-		blamed := ""
+		reported := ""
 		if i == len(r.Jobs)-1 { // the error is about the last job
-			blamed = blamedHost(err)
+			reported = reportedHostOf(err)
 		}
-		a.printJobResult(s, blamed)
+		a.printJobResult(s, reported)
 	}
 	if err == nil && len(r.Jobs) == 0 {
 		if r.WindowClosed {
@@ -166,7 +166,7 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 			err: err, result: "The next call tries again.",
 			code: exitDeferred, help: advice.Next(a.formatNcnctlCommand("show", last.ID)),
 		}
-		f.blameOneHost(last)
+		f.selectReportedHost(last)
 		return f
 	}
 	if detailed, getErr := a.site.Jobs().Get(ctx, last.ID, job.WithSteps); getErr == nil {

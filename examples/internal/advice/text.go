@@ -62,6 +62,7 @@ func (t Text) WithNext(fallback Command) Text {
 // IsEmpty reports whether there is no advice.
 func (t Text) IsEmpty() bool { return len(t.Hints)+len(t.Details)+len(t.Next)+len(t.Alternatives) == 0 }
 
+// higherLimit matches the scheduler's wait reason; scheduler.SuggestedLimit parses the same text.
 var higherLimit = regexp.MustCompile(`with maxUnavailable (\d+)`)
 
 // WithLimitFlag adds the --max-unavailable flag to a wait reason that suggests a higher limit.
