@@ -169,7 +169,7 @@ func (e *ConsentError) describeLosses() string {
 		}
 		all = append(all, text)
 	}
-	return "the node has losses; avoid each, or accept it by its ID: " + strings.Join(all, "; ")
+	return "data or redundancy would be lost; avoid each loss, or accept it by its ID: " + strings.Join(all, "; ")
 }
 
 // ErrBootRisksOSDs means that a storage node's disks cannot be listed and booting it could destroy

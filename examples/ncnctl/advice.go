@@ -63,6 +63,7 @@ func (f *commandError) selectReportedHost(s job.Status) {
 	}
 
 	h := s.Hosts[i]
+	f.nodes = []ncn.NodePreview{{Node: h.Name, Losses: advice.Losses(h)}}
 	switch {
 	case s.Kind == (crus.Spec{}).JobKind() && crus.HasBegunReboot(h):
 		f.state = "The reboot of " + h.Name + " has started, but its upgrade is not finished."

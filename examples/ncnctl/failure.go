@@ -76,8 +76,9 @@ func (f *commandError) listCauses() []string {
 	}
 	all := strings.Split(text, ". Also, ")
 	hasListOfLosses := slices.ContainsFunc(refusal.Losses, isUnaccepted) && len(f.nodes) > 0
-	if hasListOfLosses && len(all) > 1 { // the last cause is the losses, which are listed separately
-		all = all[:len(all)-1]
+	if hasListOfLosses && len(refusal.Expired) == 0 { // the last cause ends with the losses, which follow as a list
+		last := &all[len(all)-1]
+		*last, _, _ = strings.Cut(*last, ": "+refusal.Losses[0].String())
 	}
 	for i := 1; i < len(all); i++ {
 		all[i] = "Also, " + all[i]

@@ -21,12 +21,7 @@ type checklistView struct{ out *console }
 func (v *checklistView) message(_ time.Time, text string) { v.out.printf("%s", text) }
 
 func (v *checklistView) stepChanged(n *nodeProgress) {
-	step := n.steps[len(n.steps)-1]
-	// After a failure, the error report says that the node is still out of service.
-	isReportedLater := step.id == unlockStep && n.cause.text != ""
-	if step.isWarning && !isReportedLater {
-		v.out.printLines(v.formatWarning(n.name, step))
-	}
+	v.printWarning(n.name, n.steps[len(n.steps)-1], n.cause.text != "")
 }
 
 func (v *checklistView) phaseEnded(j *jobProgress, _ *nodeProgress, p phase) {
@@ -90,8 +85,13 @@ func (v *checklistView) formatRow(outcome lifecycle.Outcome, title, result strin
 	return v.formatMarked(mark, color, fmt.Sprintf("%-*s  %s", titleWidth, title, result))
 }
 
-func (v *checklistView) formatWarning(node string, step stepProgress) []string {
-	return v.formatMarked("!", text.FgYellow, node+": "+step.id+": "+step.message)
+// printWarning prints a step's warning, if it has one.
+func (v *checklistView) printWarning(node string, step stepProgress, hasNodeFailed bool) {
+	// The report of a failure says that the node is out of service, and how to return it.
+	isReportedLater := step.id == unlockStep && hasNodeFailed
+	if step.isWarning && !isReportedLater {
+		v.out.printLines(v.formatMarked("!", text.FgYellow, node+": "+step.id+": "+step.message))
+	}
 }
 
 func (v *checklistView) formatMarked(mark string, color text.Color, line string) []string {

@@ -42,8 +42,8 @@ func (a *app) printJobResult(s job.Status, reported string) {
 		if h.Name != reported {
 			out.printf("%s", formatJobSummary(s))
 			out.printField("  "+h.Name, describeHostProgress(h))
+			printLosses(out, "", h.Name, advice.Losses(h))
 		}
-		printLosses(out, "", h.Name, advice.Losses(h))
 		return
 	}
 
@@ -61,7 +61,9 @@ func (a *app) printJobResult(s job.Status, reported string) {
 		printHostTable(out, s, hosts, reported)
 	}
 	for _, h := range s.Hosts {
-		printLosses(out, "", h.Name, advice.Losses(h))
+		if h.Name != reported {
+			printLosses(out, "", h.Name, advice.Losses(h))
+		}
 	}
 }
 

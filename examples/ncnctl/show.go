@@ -165,9 +165,7 @@ func printPhases(out *console, s job.Status, h job.HostStatus) {
 			out.printLines(checklist.formatRow(p.outcome(), p.title, p.describeEnd()))
 		}
 		for _, step := range p.steps {
-			if step.isWarning {
-				out.printLines(checklist.formatWarning(h.Name, step))
-			}
+			checklist.printWarning(h.Name, step, h.FailedStep != "")
 		}
 	}
 }
