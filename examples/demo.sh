@@ -156,7 +156,7 @@ writes of boot parameters|"method":"PATCH","path":"/apis/bss/
 images pulled on workers|"command":"csm.pull-image","exit":{"status":0
 nodes cordoned|"what":"patch nodes".*"unschedulable":true
 eviction requests|"what":"create pods/eviction"
-nodes removed from Kubernetes|"what":"delete nodes"
+Node deletions, including dry runs|"what":"delete nodes"
 requests to CFS|"path":"/apis/cfs/
 installations of an operating system|"what":"installed"
 EOF
