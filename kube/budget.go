@@ -98,7 +98,7 @@ func describeOverlappingBudgets(budgets []BudgetStatus) string {
 // the budget, because Rook, for example, uses one to protect the other nodes while Ceph recovers.
 func (b BudgetStatus) describeWithAdvice() string {
 	if b.NeverAllows {
-		return b.String() + "; ask its owner to relax it"
+		return b.String() + " (ask its owner to relax it)"
 	}
 	return b.String()
 }

@@ -214,8 +214,8 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 		want := []kube.Blocker{{
 			Pod:   kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"},
 			Owner: "StatefulSet/db", Since: began,
-			Reason: "PodDisruptionBudget shop/db allows no disruptions: it requires 2 of 2 pods to be healthy; " +
-				"ask its owner to relax it",
+			Reason: "PodDisruptionBudget shop/db allows no disruptions: it requires 2 of 2 pods to be healthy " +
+				"(ask its owner to relax it)",
 			Budgets: []kube.BudgetStatus{
 				{Namespace: "shop", Name: "db", Healthy: 2, Desired: 2, Expected: 2, NeverAllows: true},
 			},

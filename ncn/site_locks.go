@@ -187,7 +187,7 @@ func (e *DisruptionLimitError) Error() string {
 	case first.State == LockDrained:
 		return fmt.Sprintf("%s; uncordon %s first", e.Reason, first.Node)
 	}
-	return e.Reason + "; no job is working on that disruption: finish it, or unlock its node"
+	return e.Reason + "; no job is working on that node: finish its job, or unlock it"
 }
 
 // Unwrap returns Precondition.

@@ -116,9 +116,12 @@ func (a *app) renderAdvice(s job.Status) advice.Text {
 	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil
 	help := advice.Render(s, movesJournal, a.formatNcnctlCommand)
 	if failed := listFailedHosts(s); len(failed) == 1 { // a hint need not say which step it is for
-		for i, hint := range help.Hints {
-			help.Hints[i] = strings.TrimPrefix(hint, failed[0].FailedStep+": ")
+		for i := range help.Hints {
+			for _, step := range failed[0].Steps {
+				help.Hints[i] = strings.TrimPrefix(help.Hints[i], step.ID+": ")
+			}
 		}
+		help.Hints = slices.Compact(help.Hints)
 	}
 	return help
 }

@@ -72,7 +72,8 @@ func formatCause(err error, known string) string {
 	if host != "" && host != known && !strings.HasPrefix(text, host+" ") {
 		text = host + ": " + text
 	}
-	return strings.ReplaceAll(strings.TrimSpace(text), "\n", "; ")
+	// go-multierror formats several errors as a list with bullets.
+	return strings.NewReplacer(":\n\t* ", ": ", "\n\t* ", "; ", "\n", "; ").Replace(strings.TrimSpace(text))
 }
 
 // hostOfError returns the host that an error is about, or "".

@@ -148,7 +148,7 @@ func describeNodeAfterFailure(n ncn.NodeState, spared string) string {
 	case isInService(n):
 		return n.Node + " is in service."
 	case spared != "":
-		return n.Node + " was not " + spared + ". Its state: " + describeNodeState(n) + "."
+		return n.Node + " was not " + spared + ". Current state: " + describeNodeState(n) + "."
 	}
 	return "State of " + n.Node + ": " + describeNodeState(n) + "."
 }

@@ -69,11 +69,11 @@ func (a *app) printJobResult(s job.Status, reported string) {
 
 // formatJobSummary returns a text such as "Job ID: upgrade failed (2 done, 1 failed)".
 func formatJobSummary(s job.Status) string {
-	text := fmt.Sprintf("Job %s: %s %s", s.ID, s.Operation, s.Activity)
-	if len(s.Hosts) > 1 {
-		text += " (" + formatHostStateCounts(s) + ")"
+	nodes := formatHostStateCounts(s)
+	if len(s.Hosts) == 1 {
+		nodes = s.Hosts[0].Name
 	}
-	return text
+	return fmt.Sprintf("Job %s: %s %s (%s)", s.ID, s.Operation, s.Activity, nodes)
 }
 
 func printWhyJobStopped(out *console, s job.Status) {

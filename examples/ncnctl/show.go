@@ -193,7 +193,7 @@ func describeOwner(s job.Status) string {
 	if s.State != lifecycle.StateOpen || s.Owner != "" {
 		return s.Owner
 	}
-	return joinNonEmpty("; the last was ", "none", s.LastOwner)
+	return joinNonEmpty("; last owner: ", "none", s.LastOwner)
 }
 
 func (a *app) formatClusterAndImage(s job.Status) string {

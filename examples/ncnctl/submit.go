@@ -70,7 +70,7 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 
 // printDetachedJobID prints the ID of a job that is left to a server.
 func (a *app) printDetachedJobID(id string) error {
-	a.stderr.printParagraph("The job runs in ncnctl serve or in the server. To follow it, run:")
+	a.stderr.printParagraph("The job is queued for ncnctl serve or the REST server. To follow it, run:")
 	a.stderr.printCommand(a.formatNcnctlCommand("show", id, "--watch"))
 	return a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
 }

@@ -81,5 +81,5 @@ func TestContinueJobOfAnOperation(t *testing.T) {
 	require.Equal(t, exitLocked, code, said)
 	code, out, said := runOn(l, "continue", "ncn-w001")
 	require.Equal(t, exitOK, code, said)
-	require.Regexp(t, `(?m)^Job \S+: reboot done$`, out)
+	require.Regexp(t, `(?m)^Job \S+: reboot done \(\S+\)$`, out)
 }

@@ -87,7 +87,7 @@ func TestJobContinuesAfterTheTimeoutOfACommand(t *testing.T) {
 		listed, _ := o.expect(exitOK, "jobs")
 		require.NotContains(o.t, listed, "paused")
 		out, _ := o.expect(exitOK, "continue ncn-w003")
-		require.Regexp(o.t, `(?m)^Job \S+: power-cycle done$`, out)
+		require.Regexp(o.t, `(?m)^Job \S+: power-cycle done \(\S+\)$`, out)
 	})
 }
 

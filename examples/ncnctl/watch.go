@@ -25,7 +25,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 	report := func(err error) jobEnding {
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
 	}
-	const watchStopped = "only the watch was stopped, not job %s"
+	const watchStopped = "stopped watching; job %s is not affected"
 
 	var shown job.Status
 	for {
@@ -89,7 +89,7 @@ func listEventsBetween(before, now job.Status) (events []lifecycle.Event) {
 func describeJobWait(s job.Status) string {
 	var reasons []string
 	if s.State == lifecycle.StateOpen && s.Owner == "" {
-		reasons = append(reasons, joinNonEmpty("; the last was ", "no process is running the job", s.LastOwner))
+		reasons = append(reasons, joinNonEmpty("; last owner: ", "no process is running the job", s.LastOwner))
 	}
 	if s.WaitReason != "" {
 		reasons = append(reasons, "not starting more nodes: "+s.WaitReason)
