@@ -156,7 +156,10 @@ func (b batch) specForUnstartedNodes(s job.Status) Spec {
 		}
 	}
 	spec.ExpectedDisks = maps.Clone(spec.ExpectedDisks)
-	maps.DeleteFunc(spec.ExpectedDisks, func(node string, _ []string) bool { return !slices.Contains(spec.Hosts, node) })
+	maps.DeleteFunc(
+		spec.ExpectedDisks,
+		func(node string, _ []string) bool { return !slices.Contains(spec.Hosts, node) },
+	)
 	if spec.Op != OpUpgrade {
 		return spec
 	}

@@ -27,7 +27,11 @@ func (p *procedure) checkRestorePreservesPods(ctx context.Context) error {
 		return nil
 	}
 	if err := p.checkPathsUnused(ctx, paths); err != nil {
-		refusal := fmt.Errorf("the restore could overwrite data in use: %w, or restore anyway (loss ID: %s)", err, lossInUse)
+		refusal := fmt.Errorf(
+			"the restore could overwrite data in use: %w, or restore anyway (loss ID: %s)",
+			err,
+			lossInUse,
+		)
 		return lifecycle.WrapOption(refusal, "Consent.Accept["+lossInUse+"]")
 	}
 	return nil

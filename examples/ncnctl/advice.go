@@ -48,8 +48,8 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	return f
 }
 
-// selectReportedHost selects the node that a job's error reports on. The job's table shows the causes for
-// the other nodes.
+// selectReportedHost selects the node that a job's error reports on. The job's table shows the
+// causes for the other nodes.
 func (f *commandError) selectReportedHost(s job.Status) {
 	f.host = hostOfError(f.err)
 	deferred := advice.DeferredHosts(s)

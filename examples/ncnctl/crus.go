@@ -112,8 +112,15 @@ func (c *crusCmd) printUpgradePreview(w *console, selection crus.Selection) {
 	if len(nodes) == 0 {
 		w.printf("No nodes will be rebooted.")
 	} else {
-		w.printf("Reboot %s into %s, at most %d at a time: %s",
-			formatComputeNodes(len(nodes)), cmp.Or(c.Image, "the configured image"), c.MaxBooting, joinFirstNames(nodes))
+		w.printf(
+			"Reboot %s into %s, at most %d at a time: %s",
+			formatComputeNodes(
+				len(nodes),
+			),
+			cmp.Or(c.Image, "the configured image"),
+			c.MaxBooting,
+			joinFirstNames(nodes),
+		)
 		c.printOrderAndLimits(w, selection)
 	}
 	printExceptions(w, selection.Exceptions)

@@ -60,7 +60,11 @@ func (a *app) dryRunError(p job.Preview) error {
 	if p.Err() != nil || deferral == nil {
 		return a.refusalWithAdvice(p)
 	}
-	return &commandError{err: deferral, result: "The job would end deferred.", host: advice.DeferredHosts(p.Job)[0].Name}
+	return &commandError{
+		err:    deferral,
+		result: "The job would end deferred.",
+		host:   advice.DeferredHosts(p.Job)[0].Name,
+	}
 }
 
 func printDryRunSteps(w *console, status job.Status) {

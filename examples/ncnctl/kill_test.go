@@ -194,7 +194,12 @@ func (r *killFixture) killAndResume(at killPoint) {
 
 	require.Equal(r, lifecycle.StateOpen, r.jobState())
 	before := r.runStatus()
-	require.Regexp(r, `(?m)^Job \S+: rebuild done \(\S+\)$`, r.runNcnctl("continue", victim), "continue says what it did")
+	require.Regexp(
+		r,
+		`(?m)^Job \S+: rebuild done \(\S+\)$`,
+		r.runNcnctl("continue", victim),
+		"continue says what it did",
+	)
 	if before.State == lifecycle.StateOpen {
 		require.Greater(r, r.runStatus().Epoch, before.Epoch)
 	}

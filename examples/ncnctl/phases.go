@@ -50,6 +50,9 @@ var cleanupSteps = []string{"cfs-enable", unlockStep}
 // unlockStep ends with a warning if it leaves the node out of service.
 const unlockStep = "unlock"
 
+// armingSteps are the steps of which a plan has at least one if it can leave its node armed.
+var armingSteps = []string{"arm", "arm-system", "disarm", "final-disarm", "wipe"}
+
 // stepProgress is a step that has begun. Its outcome is empty until it ends.
 type stepProgress struct {
 	id, summary string

@@ -246,7 +246,10 @@ func warnOfUnreachableNode(w *console, s *ncn.Site, n ncn.NodePreview) {
 	case n.Unreachable && n.DisksNotEnforced:
 		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. All of them may be erased.", n.Node)
 	case n.Unreachable && keepsOSDs:
-		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. Its system disks will be erased.", n.Node)
+		w.printf(
+			"  WARNING: %s is unreachable, so its disks cannot be listed. Its system disks will be erased.",
+			n.Node,
+		)
 	case n.Unreachable:
 		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. All of them will be erased.", n.Node)
 	}

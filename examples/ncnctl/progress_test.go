@@ -129,7 +129,7 @@ func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
 		require.NoError(t, err)
 		known = append(known, text...)
 	}
-	for _, id := range slices.AppendSeq(slices.Clone(cleanupSteps), maps.Keys(phaseTitles)) {
+	for _, id := range slices.AppendSeq(slices.Concat(cleanupSteps, armingSteps), maps.Keys(phaseTitles)) {
 		require.True(t, regexp.MustCompile(`\t(finally )?`+id+` |= "`+id+`"`).Match(known), id)
 	}
 }

@@ -18,8 +18,8 @@ const (
 var systemSite = "/etc/ncnctl/site.yaml"
 
 // implicitSite returns the site file of a command without --site, if suggested commands must name
-// it, or else "". They could otherwise act on another cluster: NCNCTL_SITE may have been set for one
-// command only, and in another directory, the system's site file replaces a local one.
+// it, or else "". They could otherwise act on another cluster: NCNCTL_SITE may have been set for
+// one command only, and in another directory, the system's site file replaces a local one.
 func implicitSite(env func(string) string) string {
 	if file := env(siteVariable); file != "" {
 		return file

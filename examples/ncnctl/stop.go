@@ -61,7 +61,9 @@ func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, termina
 	case <-sigterm:
 		close(terminate)
 		if a.executing.Load() {
-			a.stderr.printParagraph("Stopping at the next safe point. Press Ctrl-C again to interrupt the running step.")
+			a.stderr.printParagraph(
+				"Stopping at the next safe point. Press Ctrl-C again to interrupt the running step.",
+			)
 		}
 	case <-ctx.Done():
 	}
@@ -165,12 +167,9 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 	}
 }
 
-// mayArmNode reports whether a run can leave its node armed. Every such plan has a step that arms
-// or disarms the node, or erases it; a plain reboot has none.
+// mayArmNode reports whether a run can leave its node armed. A plain reboot cannot.
 func mayArmNode(h job.HostStatus) bool {
-	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool {
-		return slices.Contains([]string{"arm", "arm-system", "disarm", "final-disarm", "wipe"}, s.ID)
-	})
+	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool { return slices.Contains(armingSteps, s.ID) })
 }
 
 // jobEnding prints how a command has left its job and returns the command's error.

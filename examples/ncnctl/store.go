@@ -32,7 +32,10 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		a.stdout.printf("%s", formatStorePin(id))
 	})
 	if s.NCN.BackupStoreID == "" {
-		a.stderr.printParagraph("The backup store has the ID %s. Add the printed line to the site file of each controller.", id)
+		a.stderr.printParagraph(
+			"The backup store has the ID %s. Add the printed line to the site file of each controller.",
+			id,
+		)
 	}
 	printAdvice(a.stderr, advice.Next(a.formatNcnctlCommand("doctor")))
 	return err

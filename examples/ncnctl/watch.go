@@ -104,7 +104,9 @@ func listHostEvents(before, now job.HostStatus, isOnlyHost bool) (events []lifec
 	hasEndedBefore := !isRunning && isSameAttempt && before.State == now.State
 	switch {
 	case isPending && wasRunning:
-		return []lifecycle.Event{{Type: lifecycle.EventHostEnd, Time: time.Now(), Outcome: lifecycle.OutcomeInterrupted}}
+		return []lifecycle.Event{
+			{Type: lifecycle.EventHostEnd, Time: time.Now(), Outcome: lifecycle.OutcomeInterrupted},
+		}
 	case isPending, hasEndedBefore:
 		return nil
 	case !wasRunning || !isSameAttempt:

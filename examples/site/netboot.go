@@ -54,7 +54,10 @@ func (n *Netboot) validate(wrong *fieldErrors) {
 	}
 	for i, line := range n.AuthorizedKeys {
 		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line)); err != nil || strings.ContainsAny(line, "\r\n") {
-			wrong.add("installer.netboot.authorizedKeys[%d] is not a public key: use one such as ssh-ed25519 AAAA...", i)
+			wrong.add(
+				"installer.netboot.authorizedKeys[%d] is not a public key: use one such as ssh-ed25519 AAAA...",
+				i,
+			)
 		}
 	}
 }

@@ -159,8 +159,12 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err,
 			"nothing could be started for 1h0m0s: cannot determine which nodes are out of service: connection refused")
-		require.True(t,
-			f.hasEventText("not starting more nodes: cannot determine which nodes are out of service: connection refused"))
+		require.True(
+			t,
+			f.hasEventText(
+				"not starting more nodes: cannot determine which nodes are out of service: connection refused",
+			),
+		)
 		require.Zero(t, f.countStartedHosts())
 		require.Equal(t, time.Hour, time.Since(began))
 	})
@@ -337,8 +341,12 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		ended := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))
 		time.Sleep(90 * time.Minute)
 		require.Equal(t, 1, f.countStartedHosts())
-		require.True(t,
-			f.hasEventText("not starting more nodes: the health gate before wave 2 of 4 has not passed: 2 pods are pending"))
+		require.True(
+			t,
+			f.hasEventText(
+				"not starting more nodes: the health gate before wave 2 of 4 has not passed: 2 pods are pending",
+			),
+		)
 		sick.Store(false)
 		require.NoError(t, ended())
 		var got []time.Duration
@@ -411,7 +419,10 @@ func TestRolloutWindow(t *testing.T) {
 		p := rollout.Policy{Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}}
 		ended := f.startRollout(t, f.newRollout(p, hostNames(8)), engine.WithJournal(journal.NewMemory()))
 		require.NoError(t, ended())
-		require.True(t, f.hasEventText("not starting more nodes: the windows are closed until 2000-03-25T22:00:00+01:00"))
+		require.True(
+			t,
+			f.hasEventText("not starting more nodes: the windows are closed until 2000-03-25T22:00:00+01:00"),
+		)
 		var got []string
 		for _, h := range hostNames(8) {
 			got = append(got, f.started[h].In(zurich).Format("02 15:04"))

@@ -185,8 +185,12 @@ func restartAPIServer(t ncn.Task) []lifecycle.Step {
 			if err := m.runScript(ctx, "csm.api-restart"); err != nil {
 				return err
 			}
-			return m.waitFor(ctx, secrets, "its API server cannot read secrets: run the operation restore for /"+encryptionDir+
-				" or copy it from another master, then run the operation post-rebuild-kube")
+			return m.waitFor(
+				ctx,
+				secrets,
+				"its API server cannot read secrets: run the operation restore for /"+encryptionDir+
+					" or copy it from another master, then run the operation post-rebuild-kube",
+			)
 		},
 	}}
 }

@@ -125,9 +125,12 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 
 	unsaved = slices.DeleteFunc(unsaved, f.isVolatile)
 	if len(unsaved) > 0 {
-		refusal := lifecycle.Precondition.Errorf("/%s has changed since the backup; continue the job for a new backup, "+
-			"or, if the path changes constantly, accept losing its latest changes (loss ID: %s:/%[1]s)",
-			unsaved[0], WritesLoss)
+		refusal := lifecycle.Precondition.Errorf(
+			"/%s has changed since the backup; continue the job for a new backup, "+
+				"or, if the path changes constantly, accept losing its latest changes (loss ID: %s:/%[1]s)",
+			unsaved[0],
+			WritesLoss,
+		)
 		return lifecycle.WrapOption(refusal, "Consent.Accept["+WritesLoss+":/"+unsaved[0]+"]")
 	}
 	if step.Succeeded(ctx, stepid.Wipe) {
