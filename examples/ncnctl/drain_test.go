@@ -2,6 +2,8 @@ package main
 
 import (
 	"encoding/json"
+	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -83,10 +85,17 @@ func TestPodsThatMustFinishKeepTheirNodeUp(t *testing.T) {
 func TestDryRunPredictsABlockedDrain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Workers: 2}, func(o operator) {
 		o.addWebPods(4, kube.PodDisruptionBudget{MaxUnavailable: "0"})
-		out, _ := o.expectNoChange(exitDeferred, "reboot --all --dry-run")
-		require.Contains(o.t, out, "ncn-w001 would be deferred because of")
-		out, _ = o.expectNoChange(exitFailed, "reboot ncn-w001 --dry-run")
-		require.Contains(o.t, out, "the drain of ncn-w001 would wait for")
+		requireEachPodOnce := func(output string, want int) {
+			pods := regexp.MustCompile(`\S+/web-[^\s:]+`).FindAllString(output, -1)
+			require.Len(o.t, pods, want, output)
+			require.Len(o.t, slices.Compact(slices.Sorted(slices.Values(pods))), want, output)
+		}
+		out, said := o.expectNoChange(exitDeferred, "reboot --all --dry-run")
+		requireEachPodOnce(out+said, 4)
+		out, said = o.expectNoChange(exitFailed, "reboot ncn-w001 --dry-run")
+		requireEachPodOnce(out+said, 2)
+		_, said = o.expectNoChange(exitRefused, "reboot ncn-w001") // there is no terminal for the prompt
+		requireEachPodOnce(said, 2)
 	})
 }
 

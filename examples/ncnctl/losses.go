@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -65,6 +66,10 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	if countUnaccepted(details) > 1 {
 		e.help.Hints = append(e.help.Hints,
 			"on a terminal, --accept-shown REASON accepts all listed losses in one confirmation")
+	}
+	hasUnevictablePods := func(n ncn.NodePreview) bool { return len(n.UnevictablePods) > 0 }
+	if errors.Is(p.Err(), lifecycle.Timeout) && slices.ContainsFunc(details.Nodes, hasUnevictablePods) {
+		e.help = e.help.WithNext(advice.Command{Line: a.formatOriginalCommand(), Remark: afterFixingCause})
 	}
 	if len(p.Schedule.NotStarted) > 0 {
 		e.help = e.help.WithNext(a.suggest("nodes"))

@@ -93,7 +93,7 @@ func (a *app) newNodeReview(p job.Preview, isDryRun bool) jobReview {
 	r := jobReview{Preview: p}
 	r.describe = func(w *console) {
 		a.printPreviewDetails(w, spec, details, isDryRun)
-		warnOfUnevictablePods(w, details, isDryRun)
+		warnOfUnevictablePods(w, p, isDryRun)
 		if isDryRun {
 			printDisposableSuggestions(w, details.Nodes)
 		}

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -284,15 +286,22 @@ func printFaultTolerance(w *console, what string, t *ncn.Tolerance) {
 	}
 }
 
-// warnOfUnevictablePods warns about pods whose PodDisruptionBudgets never allow an eviction.
-func warnOfUnevictablePods(w *console, details *ncn.PreviewDetails, isDryRun bool) {
-	for _, n := range details.Nodes {
+// warnOfUnevictablePods warns about pods whose PodDisruptionBudgets never allow an eviction, unless
+// a deferral or the error names them anyway.
+func warnOfUnevictablePods(w *console, p job.Preview, isDryRun bool) {
+	reported := []string{fmt.Sprint(p.Err())}
+	for _, h := range advice.DeferredHosts(p.Job) {
+		reported = append(reported, h.Message)
+	}
+	for _, n := range ncn.PreviewDetailsOf(p).Nodes {
 		for _, pod := range n.UnevictablePods {
+			namesPod := func(text string) bool { return strings.Contains(text, pod.Pod.String()+":") }
 			switch {
-			case n.DrainBlocked && pod.NeedsAttention:
-				w.printf("WARNING: %s would be deferred because of %s: %s", n.Node, pod.Pod, pod.Reason)
+			case slices.ContainsFunc(reported, namesPod):
 			case isDryRun:
 				w.printf("WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
+			case pod.NeedsAttention: // an operator such as Longhorn relaxes the other budgets
+				w.printf("WARNING: %s cannot be evicted now, and would block the drain of %s.", pod.Pod, n.Node)
 			}
 		}
 	}
