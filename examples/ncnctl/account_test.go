@@ -73,7 +73,7 @@ func TestTerminalAndPageGiveOneAccountOfARunningNode(t *testing.T) {
 		require.NoError(o.t, jobs.Run(o.t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}))
 
 		require.Equal(o.t, "running", page.Job.Activity)
-		require.Contains(o.t, shown, "reboot running\n")
+		require.Contains(o.t, shown, "reboot running (")
 		require.Regexp(o.t, ` reboot +running `, listed)
 		require.Equal(o.t, "running", run.Steps[run.Step-1].Label)
 		require.Regexp(o.t, `\n  • .*look.*\n`, phases)

@@ -188,7 +188,7 @@ func restartAPIServer(t ncn.Task) []lifecycle.Step {
 			return m.waitFor(
 				ctx,
 				secrets,
-				"its API server cannot read secrets: run the operation restore for /"+encryptionDir+
+				"its API server cannot read secrets: run the restore operation for /"+encryptionDir+
 					" or copy it from another master, then run the operation post-rebuild-kube",
 			)
 		},

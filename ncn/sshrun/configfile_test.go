@@ -86,7 +86,7 @@ func TestAgentWithTooManyKeysNamesTheRemedy(t *testing.T) {
 	cfg := sshrun.Config{AgentSocket: serveAgent(t, append(seeds, "us")...), KnownHosts: knownHostsOf(t, s)}
 	err := runOnce(t, cfg, s.asNode())
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
-	require.ErrorContains(t, err, "FILE.pub")
+	require.ErrorContains(t, err, ".pub file")
 
 	cfg.KeyFile = writeFile(t, t.TempDir(), "id.pub", authorizedKeyLine(keyFromSeed(t, "us")))
 	require.NoError(t, runOnce(t, cfg, s.asNode()))

@@ -52,7 +52,7 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 		for _, operation := range []rig.Operation{ncn.Backup, ncn.Drain, ncn.PrepareEtcd, ncn.Wipe, ncn.Reboot} {
 			require.NoError(t, operation(t.Context(), s.Host(node), ncn.Master))
 		}
-		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "operation restore")
+		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "restore operation")
 		require.NoError(t, ncn.Restore(t.Context(), s.Host(node)))
 		require.True(t, fakeaccess.MachineOf(w.Machine(node)).CanDecryptSecrets())
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))

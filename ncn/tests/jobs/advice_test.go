@@ -74,7 +74,7 @@ func TestNoAdviceToUncordonANodeThatIsPendingAnAction(t *testing.T) {
 }
 
 func TestAdviceToUncordonAFailedNodeHasACondition(t *testing.T) {
-	for want, bootTimeout := range map[string]time.Duration{"is up again": time.Second, "cause is corrected": 0} {
+	for want, bootTimeout := range map[string]time.Duration{"is up again": time.Second, "after fixing the cause": 0} {
 		synctest.Test(t, func(t *testing.T) {
 			site := fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
 			fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("no link") }

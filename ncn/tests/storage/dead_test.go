@@ -71,7 +71,7 @@ func TestRebuildOnBlankDisksAsksToGiveUpTheOSDs(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *rig.NodeFixture) {
 		p.ReplaceDisks()
 		before := rig.ListOSDs(p.Cluster)
-		require.ErrorContains(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "accept: osds")
+		require.ErrorContains(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "loss ID: osds")
 		require.Equal(t, before, rig.ListOSDs(p.Cluster))
 		require.NoError(t, rebuildWithoutOSDs(p))
 		p.RequireInService("mine")

@@ -124,7 +124,7 @@ func TestStorageRefusals(t *testing.T) {
 		"an armed node": {func(t *testing.T, w *fakes.Cluster) {
 			w.AllowArmed("ncn-s001")
 			require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
-		}, "operation disarm"},
+		}, "disarm it"},
 		"an image of an unknown generation": {func(t *testing.T, w *fakes.Cluster) {
 			w.AddBootImage("other-images/ceph/1", "")
 			edit("ncn-s001", func(e *bss.Entry) error {
@@ -189,7 +189,7 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 			e.Params = p.String()
 			return err
 		}))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "operation disarm")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "disarm it")
 		require.NoError(t, ncn.Disarm(t.Context(), h))
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
