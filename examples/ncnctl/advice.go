@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"regexp"
 	"slices"
@@ -124,23 +123,6 @@ func (a *app) renderAdvice(s job.Status) advice.Text {
 		help.Hints = slices.Compact(help.Hints)
 	}
 	return help
-}
-
-// findJobHoldingCordon returns the unfinished job that has left a node cordoned, or "".
-func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host string) string {
-	node, ok := a.readNodeState(ctx, host)
-	if !ok {
-		return ""
-	}
-	id := node.HeldBy()
-	status, err := jobs.Get(ctx, id)
-	if err != nil {
-		return ""
-	}
-	if status.State == lifecycle.StateDone {
-		return ""
-	}
-	return id
 }
 
 // printAdvice prints hints and commands in the layout that docs/recovery.md describes.

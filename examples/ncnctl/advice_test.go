@@ -155,16 +155,28 @@ func TestContinueOfANodeSelectsItsFailedRebootAfterPowerOn(t *testing.T) {
 }
 
 // A failed action on a drained node does not disrupt it, so only the cluster shows the cordon.
-func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
-		o.failAction("maintain ncn-w002", ncn.Drained, lifecycle.Internal)
-		failed := o.newestJob().ID
-		o.expect(exitOK, "step backup ncn-w002")
+func TestNodeNameSelectsTheJobThatHoldsItsLock(t *testing.T) {
+	for _, later := range []string{"step backup ncn-w002", "uncordon ncn-w002"} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			failed := o.failAction("maintain ncn-w002", ncn.Drained, lifecycle.Internal)
+			o.runCommand(later)
+			require.NotEqual(o.t, failed, o.newestJob().ID)
 
-		changes := len(o.Calls())
-		_, said := o.expect(exitRefused, "continue ncn-w002")
-		require.Contains(o.t, said, "ncnctl continue "+failed)
-		require.Len(o.t, o.Calls(), changes)
+			out, _ := o.expect(exitOK, "show ncn-w002")
+			require.Contains(o.t, out, "Job "+failed)
+			out, _ = o.expect(exitOK, "continue ncn-w002 --confirm ncn-w002")
+			require.Contains(o.t, out, "Job "+failed)
+		})
+	}
+}
+
+func TestCauseKeepsEveryLineOfAnActionsOutput(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Internal.Errorf("its output:\nfirst\nsecond"))
+		out, _ := o.expect(exitOK, "show ncn-w001")
+		require.Contains(o.t, out, "its output:\n  | first\n  | second")
+		_, said := o.expect(exitFailed, "show ncn-w001 --watch")
+		require.Contains(o.t, said, "its output:\n  | first\n  | second")
 	})
 }
 

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -21,7 +23,39 @@ type jobArg struct {
 // locateJob returns the job's ID, and the host if the argument names a host or a host's run.
 func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, host string, err error) {
 	id, host, err = jobs.Locate(ctx, j.Job)
-	return id, host, errorWithAdvice(err, a.formatNcnctlCommand("jobs"))
+	if err != nil {
+		return "", "", errorWithAdvice(err, a.formatNcnctlCommand("jobs"))
+	}
+	if host == j.Job {
+		id = cmp.Or(a.findJobWithLock(ctx, jobs, host, id), id)
+	}
+	return id, host, nil
+}
+
+// findJobWithLock returns the unfinished job that has the node's maintenance lock, or "" if there
+// is none, if that is unknown, or if the located job is open. The journal alone does not show that
+// a node is still out of service after a failed action.
+func (a *app) findJobWithLock(ctx context.Context, jobs *job.Service, node, located string) string {
+	if status, _ := jobs.Get(ctx, located); status.State == lifecycle.StateOpen || a.site.NCN.Kube == nil {
+		return ""
+	}
+	const timeout = 5 * time.Second // show and logs must work while the API server is down
+	brief, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	locks, _ := a.site.NCN.MaintenanceLocks(brief)
+	i := slices.IndexFunc(locks, func(l ncn.MaintenanceLock) bool { return l.Node == node })
+	if i < 0 {
+		return ""
+	}
+
+	holder, err := jobs.Get(ctx, locks[i].Job) // the job may be in another journal
+	if err != nil {
+		return ""
+	}
+	if holder.State == lifecycle.StateDone {
+		return ""
+	}
+	return holder.ID
 }
 
 // hostArgs is the argument of the commands that can be limited to some hosts of a job.
@@ -128,15 +162,11 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 			return id, a.sendRequestPerHost(id, c.prependHost(host), unhold)
 		}
 		if err := jobs.Continue(ctx, id); err != nil {
-			if before.State == lifecycle.StateDone && host != "" {
-				if holder := a.findJobHoldingCordon(ctx, jobs, host); holder != "" {
-					next, remark := a.formatNcnctlCommand("continue", holder), "that job has left "+host+" cordoned"
-					return id, &commandError{err: err, help: advice.NextWithRemark(next, remark)}
-				}
-			}
 			return id, errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 		}
-		a.stderr.printField("The pause has ended; it was requested", before.Paused)
+		if before.Paused != "" {
+			a.stderr.printf("Ended the pause that was requested %s", before.Paused)
+		}
 		return id, nil
 	}
 	return a.runOwnJob(ctx, jobs, unblock, func(string) jobEnding {

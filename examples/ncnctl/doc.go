@@ -24,7 +24,7 @@
 // These commands work for jobs of every kind, including those that other programs created in the
 // same journal. JOB is a job ID or a node name. A generated ID can be shortened to its random part,
 // or to a unique prefix of at least 8 characters. A node name selects the node's open job, else a
-// failed job that has left it disrupted, else its newest job:
+// failed job that has left it out of service, else its newest job:
 //
 //	ncnctl jobs                     list the jobs, newest first
 //	ncnctl show JOB [--watch]       show the state, and what to do next

@@ -54,10 +54,15 @@ func errorWithAdvice(err error, next ...string) error {
 // afterFixingCause is the remark for a command that would fail again if it were repeated at once.
 const afterFixingCause = "after fixing the cause"
 
-// formatCause returns an error's text as one line, without the state of its run. The line starts
-// with the error's node unless that equals known, and ends with the flag or site file key that may
-// resolve the error.
+// formatCause is like formatFullCause, but returns one line.
 func formatCause(err error, known string) string {
+	return strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(formatFullCause(err, known))
+}
+
+// formatFullCause returns an error's text, without the state of its run. The text starts with the
+// error's node unless that equals known, and ends with the flag or site file key that may resolve
+// the error. Further lines have the output of a command, or one of several errors each.
+func formatFullCause(err error, known string) string {
 	text, host := lifecycle.CauseText(err), hostOfError(err)
 	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok {
 		if optionErr.Err == nil {
@@ -72,8 +77,7 @@ func formatCause(err error, known string) string {
 	if host != "" && host != known && !strings.HasPrefix(text, host+" ") {
 		text = host + ": " + text
 	}
-	// go-multierror formats several errors as a list with bullets.
-	return strings.NewReplacer(":\n\t* ", ": ", "\n\t* ", "; ", "\n", "; ").Replace(strings.TrimSpace(text))
+	return strings.ReplaceAll(strings.TrimSpace(text), "\n\t* ", "\n") // go-multierror's bullets
 }
 
 // hostOfError returns the host that an error is about, or "".

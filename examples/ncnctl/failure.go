@@ -66,13 +66,13 @@ func (f *commandError) listCauses() []string {
 	if lines := describeStuckDrain(f.err); lines != nil && f.cause == "" {
 		return lines
 	}
-	text := advice.WithLimitFlag(cmp.Or(f.cause, formatCause(f.err, "")))
+	text := advice.WithLimitFlag(cmp.Or(f.cause, formatFullCause(f.err, "")))
 	for _, hint := range f.help.Hints { // the advice of a job also names the setting
 		text = strings.TrimSuffix(text, "; "+hint)
 	}
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](f.err)
 	if !needsConsent {
-		return []string{text}
+		return splitCause(text)
 	}
 	all := strings.Split(text, ". Also, ")
 	hasListOfLosses := slices.ContainsFunc(refusal.Losses, isUnaccepted) && len(f.nodes) > 0
@@ -84,6 +84,12 @@ func (f *commandError) listCauses() []string {
 		all[i] = "Also, " + all[i]
 	}
 	return all
+}
+
+// splitCause returns the lines of an error's text. The later ones may be a node's output, so they
+// are marked, and cannot pass for a suggested command.
+func splitCause(text string) []string {
+	return strings.Split(strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n| "), "\n")
 }
 
 // describeStuckDrain names the pods that have made a drain time out, and the reason for each. It

@@ -146,7 +146,7 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 	case stuck != nil:
 		printCause(out, stuck)
 	case h.State.IsFailure() || h.FailedStep != "":
-		printCause(out, []string{message})
+		printCause(out, splitCause(withoutNodePrefix(h.Message, h.Name)))
 	case message != "":
 		out.printParagraph("  %s", message)
 	}
