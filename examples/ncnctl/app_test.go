@@ -95,7 +95,7 @@ func TestInterrupt(t *testing.T) {
 	require.Contains(t, said.String(), "stopped, and can be continued")
 	require.Contains(t, out.String(), "rebuild paused")
 	require.Regexp(t, `^--site \S+ continue \S+$`, parseFailure(t, said.String()).nextText())
-	require.Regexp(t, `ncn-w001 +running .* boot-script: .*\nncn-w002 +waiting `, out.String())
+	require.Regexp(t, `ncn-w001 +stopped +boot-script: .*\nncn-w002 +waiting `, out.String())
 
 	require.NoError(t, l.InjectFault(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
 	var out2, said2 syncBuffer
@@ -114,7 +114,7 @@ func TestInterrupt(t *testing.T) {
 			sendInterrupt(t)
 		}
 	}
-	require.Regexp(t, `ncn-w001 +running .* restore: `, out2.String(), "the step was interrupted")
+	require.Regexp(t, `ncn-w001 +stopped +restore: `, out2.String(), "the step was interrupted")
 	require.Contains(t, said2.String(),
 		"ncn-w001 is UNFINISHED after wipe, power-off, power-on; last change: restore (interrupted)")
 	require.Regexp(t, `^--site \S+ continue \S+$`, parseFailure(t, said2.String()).nextText())
@@ -165,7 +165,7 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	a.name = "rebuild"
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
 	require.Equal(t, exitRefused, a.printFailure(t.Context(), lifecycle.Wrap(refusal, "ncn-w001")))
-	require.Equal(t, "Error: ncn-w001: wipe: a disk is mounted; nobody responds\uFFFD[2J\n"+
+	require.Equal(t, "Error: ncn-w001: wipe: a disk is mounted\n  | nobody responds\uFFFD[2J\n"+
 		"\nNothing was changed.\nNext, run:\n  ncnctl show ncn-w001\n", said.String())
 }
 

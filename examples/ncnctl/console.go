@@ -161,11 +161,12 @@ func (c *console) hasWritten() bool {
 }
 
 // setLiveLines replaces the live lines, which must be sanitized. Lines that do not fit the screen
-// are left out, because the cursor cannot return to a line that has scrolled away.
+// are left out, because the cursor cannot return to a line that has scrolled away. The top row
+// stays free too: tmux copies the screen to its history whenever that row is erased.
 func (c *console) setLiveLines(lines []string) {
 	_, height := c.screenSize()
 	fitting := len(lines)
-	for fitting > 0 && c.countRows(lines[:fitting]) > height-2 {
+	for fitting > 0 && c.countRows(lines[:fitting]) > height-3 {
 		fitting = min(fitting-1, height)
 	}
 	if fitting < len(lines) {

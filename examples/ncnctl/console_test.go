@@ -68,7 +68,7 @@ func TestLiveLinesAreErasedCompletely(t *testing.T) {
 	require.Contains(t, shown.String(), "\x1b[2F\x1b[Ja\n", "the terminal has broken the long line")
 
 	c.setLiveLines(slices.Repeat([]string{"node"}, 100))
-	require.Less(t, c.countRows(c.liveLines), 5, "rows that scroll away could not be erased")
+	require.Less(t, c.countRows(c.liveLines), 4, "the cursor needs a row, and the top row stays free")
 }
 
 func FuzzWrapKeepsEveryWord(f *testing.F) {

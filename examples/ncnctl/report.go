@@ -41,6 +41,7 @@ func (a *app) printJobResult(s job.Status, reported string) {
 		h := s.Hosts[0]
 		if h.Name != reported {
 			out.printf("%s", formatJobSummary(s))
+			printWhyJobStopped(out, s)
 			out.printField("  "+h.Name, describeHostProgress(h))
 			printLosses(out, "", h.Name, advice.Losses(h))
 		}
@@ -84,7 +85,9 @@ func printWhyJobStopped(out *console, s job.Status) {
 	if countHostsInState(s, job.HostWaiting) > 0 {
 		out.printField("Halted", s.Halted)
 	}
-	out.printField("Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
+	if s.WaitReason != "paused "+s.Paused {
+		out.printField("Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
+	}
 }
 
 // printHostTable prints a row for each of the hosts. The message of the host named reported is
@@ -120,6 +123,8 @@ func labelHostState(s job.Status, state job.HostState) string {
 	switch {
 	case state == job.HostRunning && s.Activity == job.ActivityInterrupted:
 		return s.Activity
+	case state == job.HostRunning && s.Stopped && s.Owner == "":
+		return "stopped"
 	case state == job.HostWaiting && s.State != lifecycle.StateOpen:
 		return "not started"
 	}

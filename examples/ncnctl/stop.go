@@ -138,33 +138,40 @@ func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
 // printStatesOfRunningHosts prints the state in which an interrupted command leaves each node. It
 // uses only the journal, because querying a node that is down would keep the operator waiting.
 func (a *app) printStatesOfRunningHosts(s job.Status) {
-	for _, h := range s.Hosts {
-		if h.State != job.HostRunning {
+	running := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return h.State != job.HostRunning })
+	for _, group := range groupInOrder(running, describeInterruptedHost) {
+		verb := "is"
+		if len(group) > 1 {
+			verb = "are"
+		}
+		names := strings.Join(jobHostNames(job.Status{Hosts: group}), ", ")
+		a.stderr.printf("%s %s %s", names, verb, describeInterruptedHost(group[0]))
+	}
+}
+
+func describeInterruptedHost(h job.HostStatus) string {
+	var disruptions []string
+	last := "none"
+	for _, step := range h.Steps {
+		if !step.Begun && step.Outcome == "" {
 			continue
 		}
-		var disruptions []string
-		last, armed := "none", ""
-		for _, step := range h.Steps {
-			if !step.Begun && step.Outcome == "" {
-				continue
-			}
-			if step.Effect != lifecycle.Read {
-				last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
-			}
-			if step.Disrupts {
-				disruptions = append(disruptions, step.ID)
-			}
+		if step.Effect != lifecycle.Read {
+			last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
 		}
-
-		state := "neither erased nor turned off by this run"
-		if len(disruptions) > 0 {
-			state = "UNFINISHED after " + strings.Join(disruptions, ", ")
+		if step.Disrupts {
+			disruptions = append(disruptions, step.ID)
 		}
-		if len(disruptions) > 0 && mayArmNode(h) {
-			armed = "; the node may be armed: see ncnctl nodes"
-		}
-		a.stderr.printf("%s is %s; last change: %s%s", h.Name, state, last, armed)
 	}
+
+	if len(disruptions) == 0 {
+		return "neither erased nor turned off by this run; last change: " + last
+	}
+	text := "UNFINISHED after " + strings.Join(disruptions, ", ") + "; last change: " + last
+	if mayArmNode(h) {
+		text += "; the node may be armed: see ncnctl nodes"
+	}
+	return text
 }
 
 // mayArmNode reports whether a run can leave its node armed. A plain reboot cannot.

@@ -40,6 +40,10 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		for _, e := range listEventsBetween(shown, status) {
 			display.handleEvent(e)
 		}
+		if status.Activity == job.ActivityInterrupted && shown.Activity != status.Activity {
+			a.stderr.printParagraph("The job was interrupted. Unless a server takes it over, run:")
+			a.stderr.printCommand(a.formatNcnctlCommand("continue", id))
+		}
 		shown = status
 
 		if status.State != lifecycle.StateOpen {

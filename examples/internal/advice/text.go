@@ -65,7 +65,7 @@ func (t Text) IsEmpty() bool { return len(t.Hints)+len(t.Details)+len(t.Next)+le
 // higherLimit matches the scheduler's wait reason; scheduler.SuggestedLimit parses the same text.
 var higherLimit = regexp.MustCompile(`with maxUnavailable (\d+)`)
 
-// WithLimitFlag adds the --max-unavailable flag to a wait reason that suggests a higher limit.
+// WithLimitFlag names the --max-unavailable flag in a wait reason that suggests a higher limit.
 func WithLimitFlag(reason string) string {
-	return higherLimit.ReplaceAllString(reason, "$0 (--max-unavailable $1)")
+	return higherLimit.ReplaceAllString(reason, "with --max-unavailable $1")
 }
