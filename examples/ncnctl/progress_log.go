@@ -106,10 +106,10 @@ func (v *logView) printNotice(n *notice, now time.Time, subject string) {
 // isDue reports whether a log should print the notice now. delay is the time before its first line,
 // and the least time before a changed text.
 func (n *notice) isDue(delay time.Duration, now time.Time) bool {
-	switch {
-	case n.printed == "":
+	switch n.printed {
+	case "":
 		return n.hasLasted(delay, now)
-	case n.printed == n.text:
+	case n.text:
 		return now.Sub(n.printedAt) >= logRepeatAfter
 	}
 	return now.Sub(n.printedAt) >= max(delay, time.Second)

@@ -138,7 +138,8 @@ func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
 // printStatesOfRunningHosts prints the state in which an interrupted command leaves each node. It
 // uses only the journal, because querying a node that is down would keep the operator waiting.
 func (a *app) printStatesOfRunningHosts(s job.Status) {
-	running := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return h.State != job.HostRunning })
+	isNotRunning := func(h job.HostStatus) bool { return h.State != job.HostRunning }
+	running := slices.DeleteFunc(slices.Clone(s.Hosts), isNotRunning)
 	for _, group := range groupInOrder(running, describeInterruptedHost) {
 		verb := "is"
 		if len(group) > 1 {
