@@ -162,7 +162,6 @@ var optionalFields = map[string][]string{
 	"CrusSession":        {"starting_label", "upgrading_label", "failed_label", "upgrade_template_id"},
 	"MaintenanceSession": {"metadata", "download", "actions"},
 	"RolloutSchedule":    {"hosts"},
-	"RolloutMoment":      {"hosts"},
 }
 
 func stringSchema(values ...any) object {
