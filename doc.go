@@ -8,7 +8,7 @@
 //
 // Example_reboot is a complete program; see also ExampleError and ExampleStep. Each package's
 // examples are on pkg.go.dev and in its example*_test.go files. To connect to a real cluster, see
-// docs/embedding.md.
+// docs/sdk/service.md.
 //
 // # Packages
 //
@@ -21,7 +21,7 @@
 //	fakes        simulates a cluster for your tests
 //
 // Packages power, kube, etcd, bss and backup each handle one system, and also work alone.
-// docs/architecture.md lists all packages and terms.
+// docs/design/architecture.md lists all packages and terms.
 //
 // # Types
 //

@@ -16,7 +16,7 @@
 // ExampleServer_download.
 //
 // [Server] lists the endpoints and the template variables, and [Server.ServeHTTP] the status codes.
-// [Lint] finds mistakes before a node boots. docs/boot-server.md is the guide.
+// [Lint] finds mistakes before a node boots. docs/guides/boot-server.md is the guide.
 //
 // # Safety
 //

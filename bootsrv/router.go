@@ -31,7 +31,7 @@ func routeRequest(r *request) (handler, error) {
 	return h, checkHTTPMethodAllowed(r)
 }
 
-var errNoRoute = lifecycle.NotFound.Errorf("unknown path: see the list of endpoints in docs/boot-server.md")
+var errNoRoute = lifecycle.NotFound.Errorf("unknown path: see the list of endpoints in docs/guides/boot-server.md")
 
 // splitAndDecodePath splits an escaped path into its segments, and decodes each once.
 // splitAndDecodePath reports false if a segment is not a plain name, or if there are too many.

@@ -11,7 +11,7 @@
 // [Run] returns when the session has ended. For sessions that must outlive the program that
 // requested them, register [Kind] with a [job.Service].
 //
-// See ExampleRun, ExampleKind and ExampleSelection, and the guide in docs/slurm.md.
+// See ExampleRun, ExampleKind and ExampleSelection, and the guide in docs/guides/slurm.md.
 //
 // # Safety
 //

@@ -14,7 +14,7 @@ const (
 	maxClockSkew   = 5 * time.Minute // the maximum that munge accepts
 )
 
-// raceWarning reports a race that no check can prevent. See docs/slurm.md.
+// raceWarning reports a race that no check can prevent. See docs/guides/slurm.md.
 const raceWarning = "the node was in service during its reboot, so a job may have been killed"
 
 func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {

@@ -36,7 +36,7 @@ func runWithBMCs(t *testing.T, nodes, booting int, f func(*testing.T, *scenario)
 	})
 }
 
-// useScontrolReboot boots the nodes as docs/slurm.md says.
+// useScontrolReboot boots the nodes as docs/guides/slurm.md says.
 func (c *scenario) useScontrolReboot(cfg memcompute.SlurmConfig) {
 	c.ConfigureSlurm(cfg)
 	c.s.Boot = direct.New(direct.Config{WLM: c.s.WLM, Command: c.ScontrolReboot, CommandUsesWLM: true})

@@ -45,7 +45,7 @@ type page struct{ path, text string }
 
 func readPages(t *testing.T) (pages []page) {
 	t.Helper()
-	for _, pattern := range []string{"../*.md", "../docs/*.md"} {
+	for _, pattern := range []string{"../*.md", "../docs/*.md", "../docs/*/*.md"} {
 		paths, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		require.NotEmpty(t, paths)

@@ -14,9 +14,9 @@ import (
 // readOperatorGuides returns the pages of docs whose readers need no Go.
 func readOperatorGuides(t *testing.T) []page {
 	t.Helper()
-	forDevelopers := []string{"architecture.md", "benchmarks.md", "embedding.md", "testing.md"}
+	forDevelopers := regexp.MustCompile(`^\.\./([^/]*|docs/(README\.md|sdk/.*|design/.*))$`)
 	return slices.DeleteFunc(readPages(t), func(p page) bool {
-		return filepath.Dir(p.path) != "../docs" || slices.Contains(forDevelopers, filepath.Base(p.path))
+		return forDevelopers.MatchString(p.path)
 	})
 }
 

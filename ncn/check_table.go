@@ -52,7 +52,8 @@ func (s *Site) builtInChecks() (table []Check) {
 	add(hasKube, Check{
 		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent, ClusterWide: true,
 		Summary: "the cluster does not run kured",
-		Help:    "Remove kured, as docs/kubernetes.md describes. If kured cannot reboot a node now, waive this check.",
+		Help: "Remove kured, as docs/guides/migrate-from-kured.md describes. " +
+			"If kured cannot reboot a node now, waive this check.",
 	}, Disruption)
 	etcdWaiver := Waivable
 	if s.databasesAreClusterWide() {

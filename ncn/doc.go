@@ -33,13 +33,13 @@
 //
 // # Further reading
 //
-// In the repository, docs/embedding.md sets up a Site, docs/recovery.md explains what to do after a
-// failure, and docs/go-reference.md covers special cases. docs/fakes.md lists the safety invariants
-// that comments cite by number, such as I7. Package csm adds support for HPE's Cray System
-// Management.
+// In the repository, docs/sdk/service.md sets up a Site, docs/troubleshooting.md explains what to
+// do after a failure, and docs/sdk/extending.md covers special cases. docs/reference/fakes.md lists
+// the safety invariants that comments cite by number, such as I7. Package csm adds support for
+// HPE's Cray System Management.
 package ncn
 
-// The files form seven layers, which docs/architecture.md describes. From the top, they are the
-// entry points (operations.go, timer.go), job*, plan*, runbook*, read*, facts*, and the basic types
-// (site.go, spec.go). Start with runbook_wipe.go, which lists the steps of a rebuild. The steps are
-// implemented in the internal packages.
+// The files form seven layers, which docs/design/architecture.md describes. From the top, they are
+// the entry points (operations.go, timer.go), job*, plan*, runbook*, read*, facts*, and the basic
+// types (site.go, spec.go). Start with runbook_wipe.go, which lists the steps of a rebuild. The
+// steps are implemented in the internal packages.

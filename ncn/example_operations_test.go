@@ -19,7 +19,7 @@ import (
 )
 
 // Reboot drains a node, restarts it, and returns it to service. The cluster is a fake in memory;
-// docs/embedding.md builds the Site of a real one.
+// docs/sdk/service.md builds the Site of a real one.
 func ExampleReboot() {
 	cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Fast: true})
 	before := cluster.Machine("worker1").BootID()

@@ -34,7 +34,7 @@ type Installer interface {
 
 	// RequiresAdmission reports whether this is an asking installer: one whose program on the node
 	// asks for permission before it writes to any disk. Only such an installer can guarantee that
-	// InstallOrder.Keep survives. The result must be constant. docs/go-reference.md lists the
+	// InstallOrder.Keep survives. The result must be constant. docs/sdk/extending.md lists the
 	// additional requirements.
 	RequiresAdmission() bool
 	// Admit allows the waiting program to write to the disks in InstallOrder.Erase. It is

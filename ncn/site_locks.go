@@ -85,7 +85,7 @@ func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.Stat
 //
 // A run locks its node before the first change. The lock never expires: it is released when nothing
 // is pending for the node, when the run ends without changing the node, or by [Unlock]. See
-// docs/disruptions.md.
+// docs/design/locking.md.
 //
 // Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
 func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {

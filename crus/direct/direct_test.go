@@ -263,7 +263,7 @@ func TestShell(t *testing.T) {
 		"sshd starts after slurmd")
 }
 
-// NHC, the checker of docs/slurm.md, says on standard output what is wrong.
+// NHC, the checker of docs/guides/slurm.md, says on standard output what is wrong.
 func TestFailedHealthCheckSaysWhy(t *testing.T) {
 	check := direct.Shell{Runner: slurm.Local{}}.HealthCheckFunc(
 		`seq 10000; echo "/scratch is not mounted"; echo "nhc has failed" >&2; exit 1`)

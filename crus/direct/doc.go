@@ -15,5 +15,5 @@
 //
 // Each reboot is a journaled run that resumes after a crash, so no command runs twice and no node
 // is powered off twice. This package cannot see which image a node is running; set Session.Image to
-// verify that. See docs/slurm.md for recipes.
+// verify that. See docs/guides/slurm.md for recipes.
 package direct

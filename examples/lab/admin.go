@@ -34,7 +34,7 @@ type Lock struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// newControlHandler returns the handler of the control endpoint; see docs/lab.md.
+// newControlHandler returns the handler of the control endpoint; see docs/reference/lab.md.
 func (l *Lab) newControlHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /lab/{$}", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, labInfo{l.dir}) })

@@ -22,7 +22,8 @@
 //
 // # The directory
 //
-// docs/lab.md lists the files, and the requests that other processes can use to inject faults.
+// docs/reference/lab.md lists the files, and the requests that other processes can use to inject
+// faults.
 //
 // Every call to Start creates a new cluster with new addresses, new passwords and freshly installed
 // nodes. Starting again in the same directory rewrites the files that are missing or outdated, and

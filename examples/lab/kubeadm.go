@@ -101,7 +101,7 @@ func (l *Lab) checkLoopbackHas(ip string) error {
 	listener, err := new(net.ListenConfig).Listen(l.base, "tcp", net.JoinHostPort(ip, "0"))
 	if err != nil {
 		return lifecycle.Unavailable.Errorf("the loopback interface is missing %s: on macOS, add the addresses as "+
-			"docs/lab.md shows: %w", ip, err)
+			"docs/reference/lab.md shows: %w", ip, err)
 	}
 	return listener.Close()
 }
@@ -212,7 +212,7 @@ func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// plainSite is the site file of docs/kubernetes.md.
+// plainSite is the site file of docs/guides/kubernetes-reboots.md.
 const plainSite = `cluster: lab
 inventory: kubernetes
 kubeconfig: ../kubeconfig
@@ -220,7 +220,7 @@ ssh: {key: ../id_ed25519, knownHosts: ../known_hosts}
 journal: ../journal
 `
 
-// netbootSite begins the site file of docs/reinstall.md.
+// netbootSite begins the site file of docs/guides/reinstall.md.
 const netbootSite = `cluster: lab
 kubeconfig: kubeconfig
 ssh: {key: id_ed25519, knownHosts: known_hosts}

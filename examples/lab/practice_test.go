@@ -16,7 +16,7 @@ func TestCurlOfTheRecoveryGuideArmsAFault(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
-	guide, err := os.ReadFile("../../docs/recovery.md")
+	guide, err := os.ReadFile("../../docs/troubleshooting.md")
 	require.NoError(t, err)
 	commands := regexp.MustCompile(`(?s)\ncd /tmp/lab\n(.*?)\nncnctl `).FindSubmatch(guide)
 	require.NotNil(t, commands)

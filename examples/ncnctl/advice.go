@@ -125,7 +125,7 @@ func (a *app) renderAdvice(s job.Status) advice.Text {
 	return help
 }
 
-// printAdvice prints hints and commands in the layout that docs/recovery.md describes.
+// printAdvice prints hints and commands in the layout that docs/troubleshooting.md describes.
 func printAdvice(out *console, help advice.Text) {
 	for _, hint := range help.Hints {
 		out.printf("Hint: %s", hint)

@@ -100,7 +100,7 @@ func (a *app) openSite() (*site.Site, error) {
 		if _, statErr := os.Stat(path); statErr != nil {
 			help = advice.Next("ncnctl init --help")
 			help.Alternatives = [][]advice.Command{
-				{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/lab.md"}},
+				{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/reference/lab.md"}},
 			}
 		}
 		return nil, &commandError{err: err, help: help}

@@ -79,7 +79,8 @@ func (c *bootInitCmd) writeInstallTemplates(a *app) error {
 		return err
 	}
 	a.stdout.printParagraph("Add the files listed at the top of %s/kickstarts/*.ipxe.tmpl.", c.Dir)
-	a.stdout.printParagraph("Set installer.netboot.root in the site file to this directory (see docs/reinstall.md).")
+	a.stdout.printParagraph("Set installer.netboot.root in the site file to this directory " +
+		"(see docs/guides/reinstall.md).")
 	a.stdout.printParagraph("To check the result, run:")
 	a.stdout.printCommand(a.formatNcnctlCommand("doctor"))
 	return nil

@@ -42,7 +42,7 @@ func (*crusCmd) Help() string {
 		"crus --partition batch --max-booting 30",
 		"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") +
 		stopHelp + "\n\nA stopped job leaves its nodes drained. To return them to service: ncnctl cancel" +
-		"\n\nThe site file needs the key compute, or a gateway and the key slurm. See docs/slurm.md."
+		"\n\nThe site file needs the key compute, or a gateway and the key slurm. See docs/guides/slurm.md."
 }
 
 // Validate requires exactly one way of selecting nodes. Package kong calls it.

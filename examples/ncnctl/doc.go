@@ -53,8 +53,8 @@
 // The pause, skip and cancel commands require --reason TEXT. The doctor command fails if any check
 // fails, including the checks of a dry run, or if a node is unhealthy or could not return.
 //
-// The site file describes the cluster; see docs/site-file.md. It is the file that --site or else
-// NCNCTL_SITE names. The default is ./site.yaml if that exists, and otherwise
+// The site file describes the cluster; see docs/reference/site-file.md. It is the file that --site
+// or else NCNCTL_SITE names. The default is ./site.yaml if that exists, and otherwise
 // /etc/ncnctl/site.yaml.
 //
 // # Output
@@ -68,7 +68,7 @@
 // --verbose logs every step and wait, and --quiet only warnings, failures and long waits.
 //
 // An error gives the cause, the state of its node, and the recommended commands. A heading that
-// starts with "Or" introduces an alternative to them. See docs/recovery.md.
+// starts with "Or" introduces an alternative to them. See docs/troubleshooting.md.
 //
 // # Confirmation
 //
@@ -84,14 +84,15 @@
 // A node that would lose anything, such as a local volume, is refused. The refusal, --dry-run and
 // the confirmation prompt list each loss with its ID. --accept NODE:ID=REASON accepts one loss;
 // NODE is optional in a command for one node. --accept-shown REASON accepts all losses that the
-// prompt shows, so it needs a terminal and cannot be combined with --confirm. See docs/recovery.md.
+// prompt shows, so it needs a terminal and cannot be combined with --confirm. See
+// docs/troubleshooting.md.
 //
 // # Reinstalling without CSM
 //
 // If the site file has the installer key, rebuild, upgrade and rollback work without Cray services;
-// see docs/reinstall.md. With installer.netboot, the command that runs a job also serves booting
-// nodes; "ncnctl serve" does so all the time. An installer waits while no process is serving. It
-// erases the disks under /, or those named by --disk, and keeps all others. With
+// see docs/guides/reinstall.md. With installer.netboot, the command that runs a job also serves
+// booting nodes; "ncnctl serve" does so all the time. An installer waits while no process is
+// serving. It erases the disks under /, or those named by --disk, and keeps all others. With
 // installer.commands, disks are not enforced, so each additional disk of a node counts as a loss.
 //
 // # The node on which ncnctl runs

@@ -183,7 +183,8 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 	}
 }
 
-// The commands of each section of docs/recovery.md run on a cluster with the section's symptom.
+// The commands of each section of docs/troubleshooting.md run on a cluster with the section's
+// symptom.
 func TestRecoveryGuide(t *testing.T) {
 	failJob := func(o operator, step, command string) {
 		o.failAt("ncn-w002", step)
@@ -231,7 +232,7 @@ func TestRecoveryGuide(t *testing.T) {
 		},
 		"move": nil, // needs SSH: testdata has a script for it
 	}
-	guide, err := os.ReadFile("../../docs/recovery.md")
+	guide, err := os.ReadFile("../../docs/troubleshooting.md")
 	require.NoError(t, err)
 	blocks := regexp.MustCompile("(?s)```console\n(.*?)\n```").FindAllStringSubmatch(string(guide), -1)
 	require.Len(t, blocks, len(scenes))

@@ -13,9 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// readRolloutGuide returns the commands of the rollout in docs/csm.md, with the lab's names.
+// readRolloutGuide returns the commands of the rollout in docs/guides/csm.md, with the lab's names.
 func readRolloutGuide(t *testing.T, release fakes.Release) []string {
-	text, err := os.ReadFile("../../docs/csm.md")
+	text, err := os.ReadFile("../../docs/guides/csm.md")
 	require.NoError(t, err)
 	_, section, _ := strings.Cut(string(text), "### Beside HPE's rollout guide")
 	section, _, _ = strings.Cut(section, "\n#")

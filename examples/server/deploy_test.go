@@ -68,7 +68,7 @@ func TestServerBringsItsTimeZones(t *testing.T) {
 }
 
 func TestDocumentedSettingsLoad(t *testing.T) {
-	text, err := os.ReadFile("../../docs/server.md")
+	text, err := os.ReadFile("../../docs/guides/server.md")
 	require.NoError(t, err)
 	example := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(text)
 	require.NotNil(t, example)

@@ -14,8 +14,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Compute says how compute nodes are booted and checked; see docs/slurm.md. The scripts run where
-// scontrol runs, with the node's name in $NODE. Without Reboot and Power, BOS boots the nodes.
+// Compute says how compute nodes are booted and checked; see docs/guides/slurm.md. The scripts run
+// where scontrol runs, with the node's name in $NODE. Without Reboot and Power, BOS boots the
+// nodes.
 type Compute struct {
 	Reboot string `json:"reboot,omitempty"` // script that selects $IMAGE and, without Power, reboots
 	Power  bool   `json:"power,omitempty"`  // turn nodes off and on through nodes.<name>.bmc

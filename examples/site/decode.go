@@ -219,7 +219,7 @@ func suggestKey(unknown string, t reflect.Type) string {
 	case len(names) <= maxListed:
 		return "valid keys: " + strings.Join(names, ", ")
 	}
-	return "docs/site-file.md lists the keys"
+	return "docs/reference/site-file.md lists the keys"
 }
 
 // editDistance returns the Levenshtein distance between a and b.

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 )
 
-// Installer says how a site without a gateway reinstalls its nodes: see docs/reinstall.md. Set
-// either Netboot or Commands.
+// Installer says how a site without a gateway reinstalls its nodes: see docs/guides/reinstall.md.
+// Set either Netboot or Commands.
 type Installer struct {
 	Netboot  *Netboot         `json:"netboot,omitempty"`
 	Commands *InstallCommands `json:"commands,omitempty"`
@@ -86,7 +86,7 @@ func (f *File) validateInstaller(wrong *fieldErrors) {
 	}
 	switch {
 	case (in.Netboot == nil) == (in.Commands == nil):
-		wrong.add("installer needs either netboot or commands: see docs/reinstall.md")
+		wrong.add("installer needs either netboot or commands: see docs/guides/reinstall.md")
 	case in.Netboot != nil:
 		in.Netboot.validate(wrong)
 		in.Netboot.validateLogin(f.SSH, wrong)

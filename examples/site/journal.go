@@ -13,8 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// JournalEtcd is the etcd that several controllers share as their journal: see docs/controllers.md.
-// https URLs need the credentials "journal-client" and "journal-ca".
+// JournalEtcd is the etcd that several controllers share as their journal: see
+// docs/guides/high-availability.md. https URLs need the credentials "journal-client" and
+// "journal-ca".
 type JournalEtcd struct {
 	Endpoints []string           `json:"endpoints"`        // client URLs of all members
 	Prefix    string             `json:"prefix,omitempty"` // of all keys. Default: /lifecycle/<cluster>/

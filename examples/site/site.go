@@ -29,11 +29,11 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// File is the content of a site file; docs/site-file.md describes every key. Relative paths start
-// at the directory of the site file, and paths that begin with ~/ at the user's home directory.
-// A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and journal.
-// To reinstall its nodes, it also needs nodes, installer and backups.
-// A Slurm cluster without management nodes needs only cluster, journal and compute.
+// File is the content of a site file; docs/reference/site-file.md describes every key. Relative
+// paths start at the directory of the site file, and paths that begin with ~/ at the user's home
+// directory. A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and
+// journal. To reinstall its nodes, it also needs nodes, installer and backups. A Slurm cluster
+// without management nodes needs only cluster, journal and compute.
 type File struct {
 	Cluster string `json:"cluster"` // shown before anything is changed
 	Gateway string `json:"gateway"` // base URL of the API gateway of Cray services

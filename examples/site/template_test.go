@@ -84,7 +84,7 @@ func isSection(t reflect.Type) bool {
 }
 
 func TestReferenceHasEveryKey(t *testing.T) {
-	text, err := os.ReadFile("../../docs/site-file.md")
+	text, err := os.ReadFile("../../docs/reference/site-file.md")
 	require.NoError(t, err)
 	reference, _, _ := strings.Cut(string(text), "\n## Names of credentials")
 	var documented []string
@@ -92,5 +92,5 @@ func TestReferenceHasEveryKey(t *testing.T) {
 		documented = append(documented, row[1])
 	}
 	require.ElementsMatch(t, listKeys("", reflect.TypeFor[site.File]()), documented,
-		"A has the keys of site.File, and B the rows of docs/site-file.md")
+		"A has the keys of site.File, and B the rows of docs/reference/site-file.md")
 }

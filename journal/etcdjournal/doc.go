@@ -1,5 +1,6 @@
 // Package etcdjournal keeps a [journal.Journal] in etcd, so that several controllers share their
-// jobs, and take over from one that dies. See docs/controllers.md for how to operate it.
+// jobs, and take over from one that dies. See docs/guides/high-availability.md for how to operate
+// it.
 //
 //	j := etcdjournal.New(etcdjournal.Config{Endpoints: endpoints, Credentials: secrets})
 //	defer j.Close()

@@ -7,6 +7,6 @@
 // provisioning system must also disarm the node when the installation ends. Otherwise, a node that
 // boots from the network first is reinstalled in a loop.
 //
-// See docs/installer-commands.md for each command's contract and environment, and for Foreman and
+// See docs/reference/installers.md for each command's contract and environment, and for Foreman and
 // Cobbler commands.
 package cmdinstall

@@ -170,7 +170,7 @@ func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.Instal
 	var ok bool
 	if status, ok = parseStatus(out); !ok {
 		return status, lifecycle.Internal.Errorf(`the status command prints %.100q for %s; let it print "armed", `+
-			`"disarmed", or the JSON of docs/installer-commands.md`, bytes.TrimSpace(out), node.Name)
+			`"disarmed", or the JSON of docs/reference/installers.md`, bytes.TrimSpace(out), node.Name)
 	}
 	return status, nil
 }

@@ -142,7 +142,7 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 	if _, err := exec.LookPath("jq"); err != nil {
 		t.Skip("the documented status commands are NOT checked; install jq:", err)
 	}
-	doc, err := os.ReadFile("../../docs/installer-commands.md")
+	doc, err := os.ReadFile("../../docs/reference/installers.md")
 	require.NoError(t, err)
 	blocks := strings.Split(string(doc), "```yaml\ncommands:\n")[1:]
 	for i, c := range []struct{ program, format, yes, no string }{

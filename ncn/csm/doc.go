@@ -9,14 +9,14 @@
 //	site := &ncn.Site{Power: power.Guard(ipmi.New(ipmi.Config{Credentials: bmcs}), csm.NewLocks(cfg)), …}
 //	csm.Configure(site, csm.NewServices(cfg))
 //
-// Each of the [Services] can be replaced. docs/csm.md compares this package's procedures with
-// HPE's.
+// Each of the [Services] can be replaced. docs/guides/csm.md compares this package's procedures
+// with HPE's.
 //
 // See ExampleConfigure, ExampleNewTokens and ExampleNewVault.
 //
 // [Configure] describes the images, backups, actions and tests. A node is armed if its boot
 // parameters have metal.no-wipe=0, or no metal.no-wipe at all: its next network boot erases its
-// disks. docs/architecture.md explains CSM's abbreviations.
+// disks. docs/design/architecture.md explains CSM's abbreviations.
 //
 // # Clients
 //

@@ -1,6 +1,6 @@
 // Package netboot reinstalls nodes with a stock installer, such as FAI or Anaconda, which it serves
-// through package bootsrv. Set ncn.Site.Installer to an [Installer]. See docs/reinstall.md for a
-// guide and the trust model.
+// through package bootsrv. Set ncn.Site.Installer to an [Installer]. See docs/guides/reinstall.md
+// for a guide and the trust model.
 //
 // Booting the installer changes nothing by itself. The install template runs the guard, a shell
 // script that reports the node's board and disks to the server and receives either the planned

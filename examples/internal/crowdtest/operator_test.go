@@ -114,7 +114,7 @@ func (o operator) repair(node string) {
 	}
 }
 
-// withPendingActions follows docs/disruptions.md, for a job that is lost.
+// withPendingActions follows docs/design/locking.md, for a job that is lost.
 func withPendingActions(spec ncn.Spec, names []string) ncn.Spec {
 	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpUnlock {
 		spec.Op = ncn.OpMaintain

@@ -1,4 +1,4 @@
-# Two servers on a CSM system. See docs/server.md for the steps and the values to change.
+# Two servers on a CSM system. See docs/guides/server.md for the steps and the values to change.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -86,7 +86,7 @@ data:
       claims: [resource_access.shasta.roles]
   site.yaml: |
     cluster: example
-    # An etcd outside the nodes that the server takes down: see docs/controllers.md.
+    # An etcd outside the nodes that the server takes down: see docs/guides/high-availability.md.
     journalEtcd:
       endpoints: ["https://etcd1.example:2379", "https://etcd2.example:2379", "https://etcd3.example:2379"]
     gateway: https://api-gw-service-nmn.local

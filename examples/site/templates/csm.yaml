@@ -1,6 +1,6 @@
 # Site file for ncnctl on a master of a CSM 1.2 to 1.7 system, run as root. Check it: ncnctl doctor
 # The values are CSM's defaults. Remove the "#" in front of an optional key to use it.
-# docs/site-file.md describes every key. Relative paths start at the directory of this file.
+# docs/reference/site-file.md describes every key. Relative paths start at the directory of this file.
 
 # Confirmations ask for this name.
 cluster: $CLUSTER
@@ -79,10 +79,10 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 # Nodes that all jobs together may take out, and the wait for a turn; these are the defaults.
 #limits: {maxUnavailable: 1, wait: 24h}
 
-# The limits of waits; these are the defaults. docs/site-file.md has more.
+# The limits of waits; these are the defaults. docs/reference/site-file.md has more.
 #timeouts: {boot: 30m, drain: 15m, configuration: 4h, validation: 1h}
 
-# Your own changes. docs/site-file.md lists the phases.
+# Your own changes. docs/reference/site-file.md lists the phases.
 #actions:
 #  - {name: announce, phase: before-disruption, applies: always, host: ncn-m002, run: 'logger "maintenance of $NODE begins"'}
 

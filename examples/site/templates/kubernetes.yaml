@@ -1,6 +1,6 @@
 # Site file for ncnctl on a Kubernetes cluster without Cray services. Check it: ncnctl doctor
 # Never use it for CSM nodes: without BSS, nothing notices a node whose next boot erases it.
-# Remove the "#" in front of an optional key to use it. docs/site-file.md describes every key.
+# Remove the "#" in front of an optional key to use it. docs/reference/site-file.md describes every key.
 # Relative paths start at the directory of this file.
 
 # Confirmations ask for this name.
@@ -38,7 +38,7 @@ ssh:
 # The limits of waits; these are the defaults.
 #timeouts: {boot: 30m, drain: 15m}
 
-# Your own changes. docs/site-file.md lists the phases. To run the second one:
+# Your own changes. docs/reference/site-file.md lists the phases. To run the second one:
 # ncnctl maintain --all --action patch
 #actions:
 #  - {name: announce, phase: before-disruption, applies: always, run: 'logger "maintenance of $NODE begins"'}
@@ -58,7 +58,8 @@ ssh:
 #conditions:
 #  - {name: flagged, run: test -e /run/please-reboot}
 
-# Runs on this machine when a job ends or needs manual intervention. docs/kubernetes.md has a chat message.
+# Runs on this machine when a job ends or needs manual intervention.
+# docs/guides/kubernetes-reboots.md has a chat message.
 #notify: {run: 'logger -t ncnctl "$CLUSTER: $EVENT: $OPERATION $STATE: $MESSAGE"'}
 
 # ncnctl unattended writes its metrics here, for the textfile collector of the node exporter.

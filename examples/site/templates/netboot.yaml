@@ -1,6 +1,6 @@
-# Site file for ncnctl on a Kubernetes cluster whose nodes it reinstalls: see docs/reinstall.md.
+# Site file for ncnctl on a Kubernetes cluster whose nodes it reinstalls: see docs/guides/reinstall.md.
 # Once: ncnctl bootsrv init --installer fai boot, and ncnctl init-store. Check it: ncnctl doctor
-# Remove the "#" in front of an optional key to use it. docs/site-file.md describes every key.
+# Remove the "#" in front of an optional key to use it. docs/reference/site-file.md describes every key.
 # Relative paths start at the directory of this file.
 
 # Confirmations ask for this name.

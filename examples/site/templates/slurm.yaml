@@ -1,6 +1,6 @@
 # Site file for ncnctl crus on a Slurm cluster without Cray services. Check it: ncnctl doctor
-# Remove the "#" in front of an optional key to use it. docs/site-file.md describes every key, and
-# docs/slurm.md has recipes. Relative paths start at the directory of this file.
+# Remove the "#" in front of an optional key to use it. docs/reference/site-file.md describes every key, and
+# docs/guides/slurm.md has recipes. Relative paths start at the directory of this file.
 
 # Confirmations ask for this name.
 cluster: $CLUSTER

@@ -43,7 +43,7 @@ type disk struct {
 	isBootable, isNVMe bool
 }
 
-// newNetbootLab starts the network, with the settings of docs/reinstall.md.
+// newNetbootLab starts the network, with the settings of docs/guides/reinstall.md.
 func newNetbootLab(t *testing.T, images string) *netbootLab {
 	c := newCluster(t, "reinstall")
 	g, _ := plugGuest(t, 1)

@@ -29,7 +29,8 @@ func TestNoFileOfNCNUsesAHigherLayer(t *testing.T) {
 	fset := token.NewFileSet()
 	var files []*ast.File
 	for _, name := range listSourcesOfNCN(t, "*") {
-		require.NotZero(t, layers[name], "%s has no layer: rename the file, or add it to docs/architecture.md", name)
+		require.NotZero(t, layers[name],
+			"%s has no layer: rename the file, or add it to docs/design/architecture.md", name)
 		file, err := parser.ParseFile(fset, name, nil, 0)
 		require.NoError(t, err)
 		files = append(files, file)
@@ -48,9 +49,10 @@ func TestNoFileOfNCNUsesAHigherLayer(t *testing.T) {
 	}
 }
 
-// readDocumentedLayers returns the layer of each file, from the table in docs/architecture.md.
+// readDocumentedLayers returns the layer of each file, from the table in
+// docs/design/architecture.md.
 func readDocumentedLayers(t *testing.T) map[string]layer {
-	page, err := os.ReadFile("../../../docs/architecture.md")
+	page, err := os.ReadFile("../../../docs/design/architecture.md")
 	require.NoError(t, err)
 	_, table, _ := strings.Cut(string(page), "| Layer | Files |")
 	table, _, _ = strings.Cut(table, "\n\n")

@@ -15,8 +15,8 @@ import (
 // building lets one test build at a time, so that the others find the packages compiled.
 var building sync.Mutex
 
-// installNcnctl builds ncnctl, and writes the site file of docs/slurm.md with further keys of
-// compute.
+// installNcnctl builds ncnctl, and writes the site file of docs/guides/slurm.md with further keys
+// of compute.
 func (l *slurmLab) installNcnctl(compute ...string) {
 	building.Lock()
 	out, err := exec.Command("go", "-C", "../../../examples", "build", "-o", l.filePath("ncnctl"), "./ncnctl").
@@ -50,7 +50,7 @@ func (l *slurmLab) requireSuccess(line string) string {
 
 const upgradeBatch = "ncnctl crus --partition batch --max-booting 2 "
 
-// One command and the site file of docs/slurm.md reboot all nodes of a Slurm that runs jobs.
+// One command and the site file of docs/guides/slurm.md reboot all nodes of a Slurm that runs jobs.
 func TestNcnctlRebootsAllNodes(t *testing.T) {
 	t.Parallel()
 	nodes := []string{nodeA, nodeB, "cn3"}

@@ -28,7 +28,7 @@ func (c *slurmCase) suspendNodeA() {
 	c.waitForNodeText(nodeA, "POWERED_DOWN")
 }
 
-// useRecipe boots the nodes as docs/slurm.md says.
+// useRecipe boots the nodes as docs/guides/slurm.md says.
 func (c *slurmCase) useRecipe() {
 	c.session.Boot = direct.New(direct.Config{
 		WLM:    c.session.WLM,

@@ -485,8 +485,8 @@ func (w *nodeModel) continueCordoningJob() bool {
 
 const siteNetworkFile = "/etc/sysconfig/network/ifcfg-lan0"
 
-// adaptToBlankDisks does what docs/recovery.md asks of the operator for a storage node. An image in
-// boot-images partitions disks only if it may destroy the OSDs too.
+// adaptToBlankDisks does what docs/troubleshooting.md asks of the operator for a storage node. An
+// image in boot-images partitions disks only if it may destroy the OSDs too.
 func (w *nodeModel) adaptToBlankDisks(r *request) {
 	hasTables := false
 	w.machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {

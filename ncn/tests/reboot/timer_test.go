@@ -350,7 +350,7 @@ func (c *timedCluster) addPodOf(kind string) kube.Pod {
 	}})
 }
 
-// These are rows of the table in docs/kubernetes.md.
+// These are rows of the table in docs/guides/kubernetes-reboots.md.
 func TestTimerBesideOrdinaryTrouble(t *testing.T) {
 	for name, tt := range map[string]struct {
 		deferred string
