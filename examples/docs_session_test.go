@@ -20,7 +20,7 @@ func (s *shell) runSession(p page) {
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
 	defer cancel()
-	out, err := s.newCommand(ctx, strings.NewReplacer(s.substitutions...).Replace(script)).CombinedOutput()
+	out, err := s.newCommand(ctx, s.substitute(script)).CombinedOutput()
 	require.NoError(s.t, err, "%s", out)
 	rest := string(out)
 	for _, want := range regexp.MustCompile(`.*#> (.*)`).FindAllStringSubmatch(script, -1) {

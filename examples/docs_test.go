@@ -2,15 +2,16 @@ package examples_test
 
 // These tests keep the Markdown pages true. The first line of a fenced block selects the check:
 //
-//	```sh lab          the commands run, in the order of the page
-//	```console lab     the commands after "$ " run next, and must print the lines below them
+//	```sh lab          the commands must succeed; lab blocks run in the order of the page
+//	```console lab     each command after "$ " runs on a terminal, and must print the lines below it
 //	```sh session      these blocks run last, in one shell, and must print the text after "#> "
-//	```sh              ncnctl must know the commands and flags that the block passes to it
+//	```sh, ```console  ncnctl must know the commands and flags that the block passes to it
 //	```yaml site       the block must load as a site file
 //	```go NAME...      the block must equal these declarations of package guides
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"flag"
 	"go/ast"
@@ -21,6 +22,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -32,13 +34,16 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-var update = flag.Bool("update", false, "copy the code of package guides into the Markdown pages")
+var (
+	update   = flag.Bool("update", false, "copy the code of package guides into the Markdown pages")
+	programs = flag.String("programs", "", "use the programs in this `directory` instead of building them")
+)
 
 // commandTimeout bounds every wait. The first command compiles the module.
 const commandTimeout = 15 * time.Minute
 
 // installCommand is the setup that all pages assume.
-const installCommand = "go install -C examples ./ncnctl ./lab/cmd/lab"
+const installCommand = "make install"
 
 // page is a Markdown file.
 type page struct{ path, text string }
@@ -74,9 +79,12 @@ func (p page) findBlocks(info string) (bodies []string) {
 // shellCommand matches a here-document, or a line with its continuation lines.
 var shellCommand = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)\nEOF$|^(?:.*\\\n)*.+$`)
 
-// findCommands returns the commands of the blocks whose first line is info, without comments.
-func (p page) findCommands(info string) (commands []string) {
-	for _, command := range shellCommand.FindAllString(strings.Join(p.findBlocks(info), ""), -1) {
+// splitCommands returns the commands of a shell block, without comments.
+func splitCommands(block string) (commands []string) {
+	for _, command := range shellCommand.FindAllString(block, -1) {
+		if strings.HasPrefix(command, "#") {
+			continue
+		}
 		if !strings.Contains(command, "<<'EOF'") {
 			command, _, _ = strings.Cut(command, " # ")
 		}
@@ -208,29 +216,23 @@ func TestDocsCommandsRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds the programs in a copy of the checkout")
 	}
-	checkout, bin := copyCheckout(t), t.TempDir()
+	checkout, bin := copyCheckout(t), cmp.Or(*programs, t.TempDir())
 	newShell := func(t *testing.T) *shell {
 		t.Helper()
 		tmp := t.TempDir()
 		return &shell{t: t, dir: checkout, substitutions: []string{"/tmp/", tmp + "/"}, env: append(os.Environ(),
-			"GOWORK="+filepath.Join(checkout, "go.work"), "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"))}
+			"GOWORK="+filepath.Join(checkout, "go.work"), "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"),
+			"NO_COLOR=1", "TERM=xterm")}
 	}
-	newShell(t).run(installCommand)
+	if *programs == "" {
+		newShell(t).run(installCommand)
+	}
 	for _, p := range withSecuredVariants(readPages(t)) {
-		t.Run(filepath.Base(p.path), func(t *testing.T) {
+		t.Run(strings.TrimPrefix(strings.TrimPrefix(p.path, "../"), "docs/"), func(t *testing.T) {
 			s := newShell(t)
-			for _, command := range p.findCommands("sh") {
-				if strings.HasPrefix(command, "ncnctl ") {
-					s.run(command + " --help") // fails for an unknown command or flag
-				}
-			}
-			for _, command := range p.findCommands("sh lab") {
-				if stop := s.enter(command); stop != nil {
-					defer stop()
-				}
-			}
-			for _, session := range p.findBlocks("console lab") {
-				s.replay(session)
+			defer s.stopServers()
+			for _, block := range fencedBlock.FindAllStringSubmatch(p.text, -1) {
+				s.runBlock(block[1], block[2])
 			}
 			s.runSession(p)
 		})
@@ -265,68 +267,91 @@ type shell struct {
 	dir           string
 	env           []string
 	substitutions []string // pairs of text in the page and its replacement
+	stops         []func() // of the running servers, oldest first
 }
 
-// enter runs a command as a reader would. For a server, enter returns the function that stops it.
-func (s *shell) enter(command string) (stop func()) {
-	command = strings.NewReplacer(s.substitutions...).Replace(command)
+func (s *shell) substitute(text string) string {
+	return strings.NewReplacer(s.substitutions...).Replace(text)
+}
+
+func (s *shell) stopServers() {
+	for _, stop := range slices.Backward(s.stops) {
+		stop()
+	}
+}
+
+// runBlock checks a fenced block whose first line is info.
+func (s *shell) runBlock(info, body string) {
+	switch info {
+	case "sh":
+		for _, command := range splitCommands(body) {
+			s.checkUsage(command)
+		}
+	case "console":
+		for _, e := range splitExchanges(body) {
+			s.checkUsage(e.command)
+		}
+	case "sh lab":
+		for _, command := range splitCommands(body) {
+			s.enter(command)
+		}
+	case "console lab":
+		for _, e := range splitExchanges(body) {
+			s.replay(e)
+		}
+	}
+}
+
+// checkUsage fails if a command line of ncnctl has an unknown command or flag.
+func (s *shell) checkUsage(command string) {
+	if args, ok := strings.CutPrefix(command, "ncnctl "); ok {
+		args, _, _ = strings.Cut(args, " | ")
+		args, _, _ = strings.Cut(args, " >")
+		s.run("ncnctl " + args + " --help")
+	}
+}
+
+// enter runs a command as a reader would. A server keeps running until the end of the page.
+func (s *shell) enter(command string) {
+	command = s.substitute(command)
 	words := strings.Fields(command)
 	switch program := words[0]; {
 	case command == installCommand:
 	case program == "cd":
 		s.dir = words[1]
+	case program == "export":
+		s.env = append(s.env, words[1:]...)
 	case program == "lab" && strings.HasPrefix(words[1], "--"):
-		_, stop = s.start(command+" --speed 300", `The lab is up`)
+		s.start(command+" --speed 300", `The lab is up`)
 	case command == "ncnctl serve":
-		_, stop = s.start(command, `Ctrl-C`)
+		s.start(command, `Ctrl-C`)
 	case strings.HasPrefix(command, "ncnctl bootsrv serve"):
-		var url string
-		url, stop = s.start(command+" --listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
+		url := s.start(command+" --listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
 		s.substitutions = append(s.substitutions, "http://127.0.0.1:8080", strings.TrimSpace(url))
-	case strings.Contains(command, " ./server "):
-		stop = s.startRESTServer(command, words[len(words)-1])
+	case program == "lifecycle-server":
+		s.startRESTServer(command, words[len(words)-1])
 	case (program == "kubectl" || program == "curl") && !isInstalled(program):
 		s.t.Logf("skipped, because %s is not installed: %s", program, command)
 	default:
 		s.run(command)
 	}
-	return stop
-}
-
-var jobID = regexp.MustCompile(`\d{8}t\d{6}-[0-9a-f]{8}`)
-
-// replay runs the commands of a session, and compares their output. A line "..." stands for any
-// lines, and a job's ID for any ID.
-func (s *shell) replay(session string) {
-	for _, exchange := range regexp.MustCompile(`(?m)^\$ `).Split(session, -1)[1:] {
-		command, want, _ := strings.Cut(exchange, "\n")
-		if want == "" {
-			s.enter(command)
-			continue
-		}
-		ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
-		out, err := s.newCommand(ctx, strings.NewReplacer(s.substitutions...).Replace(command)).CombinedOutput()
-		cancel()
-		require.NoError(s.t, err, "%s\n%s", command, out)
-		pattern := strings.ReplaceAll(regexp.QuoteMeta(want), `\.\.\.`+"\n", `(?:.*\n)*`)
-		pattern = jobID.ReplaceAllLiteralString(pattern, jobID.String())
-		require.Regexp(s.t, "^"+pattern+"$", string(out), command)
-	}
 }
 
 // startRESTServer moves the listeners in the server's file to free ports, and starts the server.
-func (s *shell) startRESTServer(command, file string) (stop func()) {
+func (s *shell) startRESTServer(command, file string) {
+	if !filepath.IsAbs(file) {
+		file = filepath.Join(s.dir, file)
+	}
 	config, err := os.ReadFile(file)
 	require.NoError(s.t, err)
 	fixed := regexp.MustCompile(`127\.0\.0\.1:808[01]\b`)
 	addresses := fixed.FindAllString(string(config), -1)
 	require.NoError(s.t, os.WriteFile(file, fixed.ReplaceAll(config, []byte("127.0.0.1:0")), 0o600))
 	const serving = `"msg":"serving","url":"http://([^"]+)"(?s:.*?)`
-	log, stop := s.start(command, strings.Repeat(serving, len(addresses)))
+	log := s.start(command, strings.Repeat(serving, len(addresses)))
 	for i, found := range regexp.MustCompile(serving).FindAllStringSubmatch(log, -1) {
 		s.substitutions = append(s.substitutions, addresses[i], found[1])
 	}
-	return stop
 }
 
 func isInstalled(program string) bool {
@@ -359,8 +384,8 @@ func (s *shell) run(command string) {
 	s.t.Logf("%5.1fs %s", time.Since(began).Seconds(), command)
 }
 
-// start starts a server, and waits until its output matches readyPattern. stop acts like Ctrl-C.
-func (s *shell) start(command, readyPattern string) (match string, stop func()) {
+// start starts a server, and waits until its output matches readyPattern.
+func (s *shell) start(command, readyPattern string) (match string) {
 	cmd, out, ready := s.newCommand(s.t.Context(), command), &syncBuffer{}, regexp.MustCompile(readyPattern)
 	cmd.Stdout, cmd.Stderr = out, out
 	require.NoError(s.t, cmd.Start())
@@ -374,15 +399,11 @@ func (s *shell) start(command, readyPattern string) (match string, stop func()) 
 		}
 		require.True(s.t, time.Now().Before(end), "%s\n%s", command, out)
 	}
-	return ready.FindString(out.String()), func() {
+	s.stops = append(s.stops, func() {
 		require.NoError(s.t, syscall.Kill(-cmd.Process.Pid, syscall.SIGINT))
-		err := <-ended
-		if strings.HasPrefix(command, "go run ") { // exits with 1 when interrupted, and prints the program's status
-			require.NotContains(s.t, out.String(), "exit status", command)
-		} else {
-			require.NoError(s.t, err, "%s\n%s", command, out)
-		}
-	}
+		require.NoError(s.t, <-ended, "%s\n%s", command, out)
+	})
+	return ready.FindString(out.String())
 }
 
 // syncBuffer collects the output of a running program.

@@ -5,8 +5,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -14,35 +12,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/termtest"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// screen is a terminal of 80 columns. It obeys the only control sequence that ncnctl moves the
-// cursor with: CPL followed by ED, from ECMA-48.
+// screen is a terminal of 80 columns.
 type screen struct{ syncBuffer }
 
-var eraseRows = regexp.MustCompile(`^\x1b\[(\d+)F\x1b\[J`)
-
-// rows returns what the terminal shows, including the rows that have scrolled away.
-func (s *screen) rows() (rows []string) {
-	for line := range strings.Lines(s.String()) {
-		for m := eraseRows.FindStringSubmatch(line); m != nil; m = eraseRows.FindStringSubmatch(line) {
-			n, _ := strconv.Atoi(m[1])
-			rows, line = rows[:len(rows)-n], line[len(m[0]):]
-		}
-		if line == "" {
-			break
-		}
-		runes := []rune(strings.TrimSuffix(line, "\n"))
-		for ; len(runes) > defaultWidth; runes = runes[defaultWidth:] {
-			rows = append(rows, string(runes[:defaultWidth]))
-		}
-		rows = append(rows, string(runes))
-	}
-	return rows
-}
+func (s *screen) rows() []string { return termtest.Render(s.String(), defaultWidth) }
 
 // text returns the screen's words, separated by single spaces.
 func (s *screen) text() string { return strings.Join(strings.Fields(strings.Join(s.rows(), " ")), " ") }
