@@ -350,7 +350,7 @@ func (c *timedCluster) addPodOf(kind string) kube.Pod {
 	}})
 }
 
-// These are rows of the table in docs/guides/kubernetes-reboots.md.
+// Several of these cases are rows of the table in docs/guides/migrate-from-kured.md.
 func TestTimerBesideOrdinaryTrouble(t *testing.T) {
 	for name, tt := range map[string]struct {
 		deferred string
