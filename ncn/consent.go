@@ -169,7 +169,7 @@ func (s Spec) allWaivers() Waivers {
 // Loss is data or a safeguard that an operation would destroy or put at risk (I24). The node is
 // refused until you [Accept] the loss. For example, "volume:NAME" is the data in a
 // PersistentVolume, and "data:PATH" is a set of files that are not backed up.
-// docs/troubleshooting.md lists all IDs.
+// docs/reference/data-preservation.md lists all IDs.
 type Loss struct {
 	ID          string `json:"id"`
 	Description string `json:"description"`      // what happens

@@ -18,7 +18,7 @@ func TestCurlOfTheRecoveryGuideArmsAFault(t *testing.T) {
 	}
 	guide, err := os.ReadFile("../../docs/troubleshooting.md")
 	require.NoError(t, err)
-	commands := regexp.MustCompile(`(?s)\ncd /tmp/lab\n(.*?)\nncnctl `).FindSubmatch(guide)
+	commands := regexp.MustCompile("(?s)\ncd /tmp/lab\n(.*?)\n```").FindSubmatch(guide)
 	require.NotNil(t, commands)
 	for _, isSecured := range []bool{false, true} {
 		l, _ := startLab(t, lab.Config{Secured: isSecured, Masters: 1, Workers: 2})
