@@ -64,7 +64,8 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 #backupStoreID: ID
 
 # Replace this key with your own from age-keygen.
-# The private key is secrets.age; keep a copy outside the cluster.
+# The private key is secrets.age; keep a copy outside the cluster, because the backups are lost without it.
+# See docs/guides/backups.md.
 #encrypt: {recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}
 #retain: {last: 5, within: 720h}
 

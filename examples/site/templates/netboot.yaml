@@ -43,7 +43,8 @@ installer:
 
 # Rebuilding a master saves an etcd snapshot in backups. It contains all Kubernetes Secrets, and backups
 # are not encrypted by default. To encrypt them, run age-keygen and put your public key here. The private
-# key is the password of the credential "age"; keep a copy outside the cluster.
+# key is the password of the credential "age"; keep a copy outside the cluster, because the backups are
+# lost without it. See docs/guides/backups.md.
 #encrypt: {recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}
 
 # The limits of waits; these are the defaults.
