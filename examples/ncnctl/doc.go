@@ -85,7 +85,7 @@
 // the confirmation prompt list each loss with its ID. --accept NODE:ID=REASON accepts one loss;
 // NODE is optional in a command for one node. --accept-shown REASON accepts all losses that the
 // prompt shows, so it needs a terminal and cannot be combined with --confirm. See
-// docs/troubleshooting.md.
+// docs/reference/data-preservation.md.
 //
 // # Reinstalling without CSM
 //
