@@ -83,8 +83,11 @@ func matchesOutput(shown, actual string) bool {
 	normalize := func(text string) string {
 		return strings.Join(strings.Fields(volatile.ReplaceAllString(text, "#")), "")
 	}
-	pattern := strings.ReplaceAll(regexp.QuoteMeta(normalize(shown)), `\.\.\.`, `.*`)
-	return regexp.MustCompile("^" + pattern + "$").MatchString(normalize(actual))
+	var parts []string
+	for part := range strings.SplitSeq(shown, "...") {
+		parts = append(parts, regexp.QuoteMeta(normalize(part)))
+	}
+	return regexp.MustCompile("^" + strings.Join(parts, ".*") + "$").MatchString(normalize(actual))
 }
 
 func TestDocsOutputComparison(t *testing.T) {
