@@ -105,6 +105,10 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		printAdvice(out, advice.Next(next))
 		return exitUsage
 	case parsed.Selected().Path() == "help":
+		if text, isTopic := helpTopics[strings.Join(grammar.Help.Command, " ")]; isTopic {
+			fmt.Fprint(stdout, text)
+			return exitOK
+		}
 		return run(ctx, append(grammar.Help.Command, "--help"), stdin, stdout, stderr, env)
 	}
 
@@ -140,7 +144,8 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 	return kong.New(grammar, append(opts,
 		kong.Name("ncnctl"),
 		kong.Description("Takes the nodes of a cluster through maintenance.\n\n"+
-			"Start with init and doctor. Try each job with --dry-run first."),
+			"Start with init and doctor. Try each job with --dry-run first.\n\n"+
+			"See also: ncnctl help exit-codes, signals or environment."),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true, NoExpandSubcommands: true}),
 		kong.Help(printHelp),
 		kong.PostBuild(removeZoneFlagsOfUpgrade),

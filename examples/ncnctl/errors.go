@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The exit codes; doc.go explains them.
+// The exit codes; help_topics.go explains them.
 const (
 	exitOK             = 0
 	exitFailed         = 1

@@ -9,7 +9,7 @@ import (
 
 // helpCmd has no Run method, because [run] parses its arguments again with --help.
 type helpCmd struct {
-	Command []string `arg:"" optional:"" sep:"none" help:"Command, such as reboot or bootsrv serve."`
+	Command []string `arg:"" optional:"" sep:"none" help:"A command, or one of exit-codes, signals and environment."`
 }
 
 const commonJobFlags = "all role selector dry-run confirm detach"
