@@ -13,7 +13,8 @@
 // Every operation that changes something is a durable job. A single-node route responds when the
 // job has finished. If the client sends "Prefer: respond-async", it responds immediately with 202
 // and a Location header. Jobs survive client disconnects and server restarts. A repeated request
-// joins its unfinished job, and may continue a failed one: see "Retries" in docs/guides/server.md.
+// joins its unfinished job, and may continue a failed one: see "Retries" in
+// docs/reference/rest-api.md.
 package api
 
 import (
