@@ -21,7 +21,7 @@
 //	fakes        simulates a cluster for your tests
 //
 // Packages power, kube, etcd, bss and backup each handle one system, and also work alone.
-// docs/design/architecture.md lists all packages and terms.
+// docs/design/architecture.md lists all packages.
 //
 // # Types
 //

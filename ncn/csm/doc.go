@@ -16,7 +16,7 @@
 //
 // [Configure] describes the images, backups, actions and tests. A node is armed if its boot
 // parameters have metal.no-wipe=0, or no metal.no-wipe at all: its next network boot erases its
-// disks. docs/design/architecture.md explains CSM's abbreviations.
+// disks. docs/design/csm-parity.md explains CSM's abbreviations.
 //
 // # Clients
 //
