@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -274,7 +276,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(s.File.Installer != nil && s.File.Installer.Netboot != nil, "netboot", "installer.netboot",
 		func(ctx context.Context) error { return checkNetbootFiles(ctx, s) })
 	add(s.File.Encrypt != nil, "backup key", "encrypt, secrets", func(ctx context.Context) error {
-		return discardValue(n.Credentials.Credential(ctx, "age"))
+		return checkBackupKey(ctx, n.Backups.Sealer())
 	})
 	add(true, "journal", "journal, journalEtcd", func(ctx context.Context) error {
 		return discardValue(s.Journal.Find(ctx, journal.Query{Open: true}))
@@ -288,6 +290,19 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return err
 	})
 	return checks
+}
+
+// checkBackupKey encrypts an empty archive in memory, and checks that the private key decrypts it.
+func checkBackupKey(ctx context.Context, sealer backup.Sealer) error {
+	var archive bytes.Buffer
+	w, sealing, err := sealer.Seal(ctx, &archive)
+	if err != nil {
+		return err
+	}
+	if err := w.Close(); err != nil {
+		return err
+	}
+	return discardValue(sealer.Open(ctx, &archive, sealing))
 }
 
 // checkNetbootFiles returns the first severe finding, or else the first finding as a warning.

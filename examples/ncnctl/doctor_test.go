@@ -6,9 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -216,4 +218,28 @@ func TestDoctorRunsTheTestsOfACordonedNode(t *testing.T) {
 		o.FailGossTest("ncn-w002", "mounts-worker")
 		require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "mounts-worker")
 	})
+}
+
+func TestDoctorFailsIfTheBackupKeyCannotDecrypt(t *testing.T) {
+	right, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	wrong, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	encrypt := &site.Encrypt{Recipients: []string{right.Recipient().String()}}
+
+	for key, wantCode := range map[*age.X25519Identity]int{right: exitOK, wrong: exitFailed} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			keys := lifecycle.StaticCredentials{"age": {Password: lifecycle.NewSecret(key.String())}}
+			n := *o.Site()
+			n.Credentials = keys
+			n.Backups = agecrypt.New(n.Backups, agecrypt.Config{Recipients: encrypt.Recipients, Identities: keys})
+			withSite := func(a *app) {
+				a.site = &site.Site{File: site.File{Cluster: "lab", Encrypt: encrypt}, NCN: &n, Journal: n.Journal}
+			}
+
+			var out syncBuffer
+			code := run(o.t.Context(), []string{"doctor"}, nil, &out, &out, noEnv, withSite)
+			require.Equal(o.t, wantCode, code, out.String())
+		})
+	}
 }
