@@ -129,7 +129,7 @@ func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tar
 	case nobody && differs == nil:
 		return missingKeyError{preconditionErrorf(
 			"the archive %s is stored as the manifest says, but it is sealed for %s and cannot be opened "+
-				"here: %w; it may be impossible to restore: give an identity, or accept that with backup.AcceptSealed",
+				"here: %w; it may be impossible to restore: provide a matching private key",
 			key, strings.Join(m.Sealed.Recipients, ", "), err)}
 	case nobody || err == nil:
 		return differs
