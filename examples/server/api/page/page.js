@@ -346,7 +346,7 @@ function describeHost(host, { steps, step: reached }) {
   return [
     steps.length > 0 && `${reached}/${steps.length} `,
     step ? [el('b', step.id), ': ', step.summary, describeWait(step)] : summarize(host),
-    describeWait(host),
+    host.blocker !== step?.blocker && describeWait(host),
   ];
 }
 
