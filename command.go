@@ -84,6 +84,9 @@ func (*ExitError) ErrorType() string { return "lifecycle.ExitError" }
 // Error names the command, its exit status and its standard error, without control characters.
 func (e *ExitError) Error() string {
 	stderr := printable.ReplaceControls(strings.TrimSpace(e.Stderr))
+	if stderr == "" {
+		return fmt.Sprintf("%s: exit status %d", e.Command, e.Status)
+	}
 	return fmt.Sprintf("%s: exit status %d: %s", e.Command, e.Status, stderr)
 }
 

@@ -20,3 +20,8 @@ func TestWrapKeepsStepAndCause(t *testing.T) {
 	require.Equal(t, "ncn-w001: "+refusal.Error(), wrapped.Error())
 	require.Equal(t, step.Error(), lifecycle.CauseText(wrapped))
 }
+
+func TestExitErrorWithoutOutputEndsWithTheStatus(t *testing.T) {
+	require.EqualError(t, &lifecycle.ExitError{Command: "check", Status: 1, Stderr: "\n"}, "check: exit status 1")
+	require.EqualError(t, &lifecycle.ExitError{Command: "check", Status: 1, Stderr: "no\n"}, "check: exit status 1: no")
+}
