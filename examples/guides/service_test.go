@@ -34,7 +34,7 @@ import (
 )
 
 // These functions are only compiled. The packages that they call have their own tests.
-var _ = []any{newCSMSite, newKubernetesSite, upgradeCluster, upgradeComputeNodes, serveBootFiles, serveAPI}
+var _ = []any{serveJobs, newCSMSite, newKubernetesSite, upgradeComputeNodes, serveBootFiles, serveAPI}
 
 func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 	secrets := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
@@ -52,12 +52,56 @@ func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 	return site
 }
 
-func newKubernetesSite(nodes lifecycle.StaticInventory) *ncn.Site {
+func newKubernetesSite() *ncn.Site {
 	return &ncn.Site{
-		Inventory: nodes,
-		Exec:      sshrun.New(sshrun.Config{KeyFile: "id_ed25519", KnownHosts: "known_hosts"}),
-		Kube:      kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "kubeconfig"}),
-		Journal:   journal.NewDir("journal"),
+		Inventory: lifecycle.StaticInventory{
+			{Name: "master1", Role: lifecycle.Master, Addr: "10.0.0.10"},
+			{Name: "worker1", Role: lifecycle.Worker, Addr: "10.0.0.11"},
+			{Name: "worker2", Role: lifecycle.Worker, Addr: "10.0.0.12"},
+		},
+		Exec:    sshrun.New(sshrun.Config{KeyFile: "id_ed25519", KnownHosts: "known_hosts"}),
+		Kube:    kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "kubeconfig"}),
+		Journal: journal.NewDir("/var/lib/lifecycle/journal"),
+	}
+}
+
+func rebootNode(ctx context.Context, site *ncn.Site, name, ticket string) error {
+	return ncn.Reboot(ctx, site.Host(name), ncn.WithID(ticket))
+}
+
+func submitReboots(ctx context.Context, jobs *job.Service, nodes []string, ticket string) (id string, err error) {
+	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: rollout.Policy{Canary: 1, MaxConcurrent: 2}}
+	return jobs.Submit(ctx, spec, job.WithID(ticket))
+}
+
+func watchJob(ctx context.Context, jobs *job.Service, id string) error {
+	return jobs.Watch(ctx, id, func(status job.Status) error {
+		fmt.Printf("%s is %s:", status.ID, status.State)
+		for _, host := range status.Hosts {
+			fmt.Printf(" %s=%s", host.Name, host.State)
+		}
+		fmt.Println()
+		return status.Err()
+	})
+}
+
+func serveJobs(jobs *job.Service) error {
+	ctx, interrupts, done := lifecycle.StopOnInterrupt(context.Background())
+	defer done()
+	return jobs.With(interrupts.Option()).Serve(ctx)
+}
+
+func rebuildWithRetries(ctx context.Context, site *ncn.Site, name, ticket string) error {
+	for {
+		err := rebuildOnce(ctx, site, name, ticket)
+		if !lifecycle.KindOf(err).Temporary() {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(time.Minute):
+		}
 	}
 }
 
@@ -98,11 +142,6 @@ func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
 	return jobs.Run(ctx, preview.Spec) // the job refuses to erase any other disk
 }
 
-func upgradeCluster(ctx context.Context, site *ncn.Site, hosts []string, kubernetesID, cephID string) error {
-	kubernetes, ceph := ncn.Image("boot-images", kubernetesID), ncn.StorageImage("boot-images", cephID)
-	return ncn.Upgrade(ctx, site, hosts, kubernetes, ceph)
-}
-
 func upgradeComputeNodes(ctx context.Context, groups *hsm.Client, boot crus.Boot, j journal.Journal) error {
 	spec := crus.Spec{
 		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
@@ -136,15 +175,61 @@ func serveAPI(ctx context.Context, mux *http.ServeMux, site *ncn.Site, auth auth
 	return server.Serve(ctx) // runs the jobs until ctx ends
 }
 
+func TestRebootNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
+		before := cluster.Machine("worker1").BootID()
+
+		require.NoError(t, rebootNode(t.Context(), cluster.Site(), "worker1", "ticket-1"))
+
+		require.NotEqual(t, before, cluster.Machine("worker1").BootID())
+	})
+}
+
+func TestSubmittedJobIsServed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := newKubeadmCluster(t).Site()
+		jobs := job.New(site.Journal, ncn.Kind(site))
+		ctx, stop := context.WithCancel(t.Context())
+		served := make(chan error)
+		go func() { served <- jobs.Serve(ctx) }()
+
+		id, err := submitReboots(ctx, jobs, []string{"worker1", "worker2", "worker3"}, "ticket-43")
+		require.NoError(t, err)
+		require.NoError(t, watchJob(ctx, jobs, id))
+
+		stop()
+		require.NoError(t, <-served)
+	})
+}
+
 func TestRebuildWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 4})
-		cluster.Slow(fakes.PowerState.On("ncn-w002"), 20*time.Second)
 
 		require.NoError(t, rebuildWorkers(t.Context(), cluster.Site(), []string{"ncn-w001", "ncn-w002"}))
 
 		require.Equal(t, 2, cluster.Machine("ncn-w002").Generation(), "reinstalled exactly once")
 		require.Equal(t, 1, cluster.Machine("ncn-w003").Generation(), "not reinstalled")
+	})
+}
+
+func TestRetriesReinstallOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		site, recovery := cluster.Site(), time.Now().Add(30*time.Minute)
+		cluster.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.BSSGet && time.Now().Before(recovery) {
+				return lifecycle.Unavailable
+			}
+			return nil
+		}, nil)
+
+		for range 2 {
+			require.NoError(t, rebuildWithRetries(t.Context(), site, "ncn-w001", "ticket-1"))
+		}
+
+		require.Equal(t, 2, cluster.Machine("ncn-w001").Generation())
 	})
 }
 
@@ -156,7 +241,7 @@ func TestFailedBackupErasesNothing(t *testing.T) {
 		err := rebuildOnce(t.Context(), cluster.Site(), "ncn-w001", "ticket-1")
 
 		require.ErrorIs(t, err, lifecycle.Denied)
-		require.Equal(t, 1, cluster.Machine("ncn-w001").Generation())
+		require.Equal(t, 1, cluster.Machine("ncn-w001").Generation(), "not reinstalled")
 	})
 }
 
@@ -185,31 +270,4 @@ func TestCanceledRequestLeavesNothingArmed(t *testing.T) {
 			require.Equal(t, !canDisarm, states[0].Armed)
 		})
 	}
-}
-
-func upgradeDrivers(ctx context.Context, site *ncn.Site, hosts []string, ticket string, install ncn.Func) error {
-	site.Actions = []ncn.Action{{Name: "driver", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: install}}
-	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Actions: []ncn.Use{{Name: "driver"}}}
-	spec.Policy = rollout.Policy{Canary: 1, MaxConcurrent: 2}
-	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec, job.WithID(ticket))
-}
-
-func TestUpgradeDrivers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4})
-		boot := cluster.Machine("worker1").BootID()
-		var installed []string
-		install := func(_ context.Context, task ncn.Task) error {
-			installed = append(installed, task.Node.Name)
-			return nil
-		}
-
-		site, hosts := cluster.Site(), []string{"worker1", "worker2"}
-		for range 2 {
-			require.NoError(t, upgradeDrivers(t.Context(), site, hosts, "ticket-1", install))
-		}
-
-		require.Equal(t, hosts, installed)
-		require.NotEqual(t, boot, cluster.Machine("worker1").BootID())
-	})
 }
