@@ -40,14 +40,14 @@ func (e evidence) hasNewestVolumeData(source backup.Summary) bool {
 }
 
 // hasCordonOfPermit reports whether the node still has the cordon under which its permit was
-// granted. The lock alone does not show that, because it outlasts a manual uncordon.
+// granted. The lock alone does not show that, because it outlasts a manual uncordon. Neither does
+// an administrator's cordon, which may have been lifted and set again.
 func (e evidence) hasCordonOfPermit() bool {
 	node, then := e.facts.Kube, e.permit.Record
 	if node.UID == "" { // The rebuild may have stopped while replacing the Node.
 		return e.permit.AwaitsInstallation()
 	}
-	isSameOwner := then.Kube.Cordoned && then.Kube.CordonedBy == node.CordonOwner
-	return isSameOwner || slices.Contains(then.Runs, node.CordonOwner)
+	return slices.Contains(then.Runs, node.CordonOwner)
 }
 
 func findRevertedVolumes(e evidence) (all []finding) {

@@ -49,10 +49,6 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 		"installed":                    failAt("restore"),
 		"wiped with the operations":    (*rig.NodeFixture).WipeStepByStep,
 		"rebooted with the operations": (*rig.NodeFixture).ReinstallWithoutRestore,
-		"cordoned by an administrator": func(p *rig.NodeFixture) {
-			p.Kubernetes().Cordon(p.Name, "admin")
-			failAt("restore")(p)
-		},
 		"reverted already": func(p *rig.NodeFixture) {
 			p.MustRunOps(ncn.Backup)
 			p.CrashNode()
@@ -149,4 +145,20 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Two cordons by an administrator look alike, and the node may have run pods between them.
+func TestNodeThatWasCordonedByHandTwiceRevertsItsVolume(t *testing.T) {
+	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
+		p.Kubernetes().Cordon(p.Name, "admin")
+		p.FailJobAt("restore", rig.RebuildOf(p.Name))
+		p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
+		time.Sleep(24 * time.Hour)
+		p.CrashNode()
+		p.Kubernetes().Cordon(p.Name, "admin")
+
+		rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
+		require.Equal(t, "rows", rig.ReadTable(p.Machine, rig.ClaimDir))
+	})
 }
