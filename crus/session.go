@@ -139,7 +139,7 @@ func (e *NodesError) Unwrap() error { return e.Err }
 //   - A reboot is requested only immediately after the workload manager has reported the node as
 //     drained and idle. If someone resumes the node afterwards, the session drains it again,
 //     withdraws the reboot if a job has started, and reports this. The boot service may act before
-//     the withdrawal reaches it; see docs/guides/slurm.md.
+//     the withdrawal reaches it, which kills that job; see docs/guides/slurm.md.
 //   - At most UpgradeStepSize nodes boot at a time. See [Order] for how many drain.
 //   - A node counts as upgraded when the boot service reports success, the node has registered with
 //     a new boot time, [Session.Image] and [Session.Health] pass, and the node accepts jobs. A node

@@ -96,7 +96,7 @@ func adviseCheck(node, reason string) job.Advice {
 
 // adviseRevival returns advice on how to make an unreachable node reachable again.
 func (b batch) adviseRevival(ctx context.Context, n NodeState, unreachable UnreachableNode) job.Advice {
-	const gain = ": a reachable node loses nothing"
+	const gain = ": a reachable node gets a new backup"
 	cycle := Spec{Op: OpPowerCycle, Hosts: []string{n.Node}, Role: n.Role, Force: "the node hangs"}
 	switch {
 	case unreachable.MayBeInstalled:

@@ -37,6 +37,9 @@ type NodePreview struct {
 	// DisksNotEnforced is true if the installer chooses the disks itself, so it may not honor
 	// ErasesAtBoot and KeptDisks.
 	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
+	// DisksNotScanned is true if the scan for unsaved files is off, as it is by default on CSM.
+	// Files that are not backed up are then erased without appearing in Losses.
+	DisksNotScanned bool `json:"disksNotScanned,omitempty"`
 	// PowerNotVerified is true if the BMC or outlet does not report the node's UUID, so a wrong
 	// Node.BMC would power off another machine.
 	PowerNotVerified bool `json:"powerNotVerified,omitempty"`
@@ -62,8 +65,8 @@ type NodePreview struct {
 	// PodsCannotMove is true if no other node accepts ordinary pods, so evicted pods would wait for
 	// this one. See [NoDrain].
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
-	// Unreachable is true if the node's disks cannot be listed. Unless ErasesAtBoot names some, all
-	// of them may be erased.
+	// Unreachable is true if the node loses all changes since its last backup. Its disks cannot be
+	// listed, so unless ErasesAtBoot names some, all of them may be erased.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Alive is true if an unreachable node seems to be running: see [UnreachableNode].
 	Alive bool `json:"alive,omitempty"`
@@ -133,6 +136,8 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		preview.NextImage = preview.RunningImage
 	}
 	preview.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
+	isErased := b.spec.Op.Erases() && !facts.Finishes && !facts.UpToDate && !preview.Idle
+	preview.DisksNotScanned = isErased && b.site.newScanScope().SkipsEverything()
 	preview.extents = extentsOf(facts.Losses)
 	if facts.Unsaved != nil {
 		for _, l := range facts.Unsaved.Locations {

@@ -15,10 +15,14 @@ import (
 // restores its files, labels and taints, and returns it to service once it passes its checks.
 // Rebuild needs [Site.Installer] and a role option, such as [Worker].
 //
-// Files that are neither backed up nor in [Site.DisposablePaths] would be lost, so Rebuild returns
-// a [ConsentError] until you accept each [Loss]. An unreachable node needs [Unreachable]. A storage
-// node keeps its OSDs unless you accept [LossOSDs]. A master leaves etcd while it is reinstalled,
-// and no other master may fail during that time.
+// Every file on the erased disks is lost unless it is backed up. Rebuild scans for such files, and
+// returns a [ConsentError] until you accept each [Loss]. By calling Rebuild, you accept the loss of
+// what the scan skips: /etc, /var/log, [Site.DisposablePaths], empty files, symbolic links, and
+// files written after the scan. On CSM, the scan is off by default.
+//
+// An unreachable node needs [Unreachable]. A storage node keeps its OSDs unless you accept
+// [LossOSDs]. A master leaves etcd while it is reinstalled, and no other master may fail during
+// that time.
 //
 // After a failure, repeat the call to continue the job. To start over, pass a new ID to [WithID].
 //
@@ -122,7 +126,8 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 
 // Wipe backs up a node and erases its disks. The disks of the running system cannot be erased in
 // place, so Wipe leaves the node armed: whoever boots it next erases it. Call [Reboot] to install
-// the new system.
+// the new system. As with [Rebuild], every file on those disks is lost unless it is backed up,
+// including files that are written between Wipe and Reboot.
 //
 // Call [Drain] first, and for a master also [PreRebuild] and [PrepareEtcd]. A storage node is never
 // armed and keeps its OSDs.
@@ -337,7 +342,7 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 // Upgrade rebuilds the given nodes with new images: first the storage nodes, then the masters, then
 // the workers, and finally nodes marked [Layout].RebuildLast. The [Upgraded] actions run after the
 // storage nodes and again at the end. A healthy node that this package already installed with its
-// image is only validated.
+// image is only validated. Every other node loses the files that are not backed up: see [Rebuild].
 //
 // Set the images with [Image], [Spec.WorkerImage] and [StorageImage]. By default, one node is
 // upgraded at a time; pass a [Spec] with a Policy to change that. After an interruption, repeat the

@@ -122,6 +122,7 @@ func (c *crusCmd) printUpgradePreview(w *console, selection crus.Selection) {
 			joinFirstNames(nodes),
 		)
 		c.printOrderAndLimits(w, selection)
+		w.printf("Do not resume a drained node in Slurm: its reboot could kill a new job.")
 	}
 	printExceptions(w, selection.Exceptions)
 	for _, warning := range selection.Warnings {

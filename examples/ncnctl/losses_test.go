@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -214,4 +216,49 @@ func TestDryRunSuggestsDisposablePathsThatWork(t *testing.T) {
 		o.site.DisposablePaths = file.Disposable
 		o.expectNoChange(exitOK, command)
 	})
+}
+
+// The confirmation is the only consent to these losses, so the prompt and the dry run must state
+// them.
+func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
+	const (
+		unsaved   = "Files on erased disks are lost unless backed up"
+		unscanned = "not scanned for unsaved files"
+		reverted  = "since its last backup will be lost"
+	)
+	requireStates := func(o operator, command string, want ...string) {
+		o.t.Helper()
+		dryRun, _ := o.expectNoChange(exitOK, command+" --dry-run")
+		_, prompt := o.expectNoChange(exitRefused, command)
+		for _, text := range []string{dryRun, prompt} {
+			text = strings.Join(strings.Fields(text), " ")
+			for _, loss := range []string{unsaved, unscanned, reverted} {
+				require.Equal(o.t, slices.Contains(want, loss), strings.Contains(text, loss), "%s: %s", loss, text)
+			}
+		}
+	}
+
+	onKubeadmSite(t, true, func(o operator) {
+		requireStates(o, "reboot worker1")
+		requireStates(o, "rebuild worker1", unsaved)
+		o.site.DisposablePaths = []string{"/"}
+		requireStates(o, "rebuild worker1", unsaved, unscanned)
+	})
+	onCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
+		requireStates(o, "reboot ncn-w002")
+		requireStates(o, "rebuild ncn-w002", unsaved, unscanned)
+		o.expect(exitOK, "drain ncn-w002 --confirm ncn-w002")
+		time.Sleep(10 * time.Minute) // until the evicted pods run again
+		requireStates(o, "step wipe ncn-w002", unsaved, unscanned)
+
+		o.expect(exitOK, "step backup ncn-w002")
+		o.turnOff("ncn-w002")
+		requireStates(o, "rebuild ncn-w002 --unreachable ncn-w002", unsaved, unscanned, reverted)
+	})
+}
+
+func TestPromptOfAComputeUpgradeWarnsAgainstAResume(t *testing.T) {
+	var text strings.Builder
+	new(crusCmd).printUpgradePreview(&console{w: &text}, crus.Selection{Nodes: []string{"cn1"}})
+	require.Contains(t, text.String(), "could kill a new job")
 }

@@ -48,7 +48,10 @@ func (a *app) printPreviewDetails(w *console, spec ncn.Spec, details *ncn.Previe
 		printEvictionPolicy(w, spec.Drain)
 	}
 	if spec.Op.Erases() {
-		w.printf("Settings that are not in the backup, including those in /etc, will be lost.")
+		w.printf("Files on erased disks are lost unless backed up, including /etc and /var/log.")
+	}
+	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.DisksNotScanned }) {
+		w.printf("WARNING: the disks are not scanned for unsaved files, such as hostPath data.")
 	}
 	if spec.Force != "" && spec.Op == ncn.OpPowerOn {
 		w.printf("WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
@@ -145,6 +148,9 @@ func printEntry(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview)
 	printLosses(w, "  ", n.Node, n.Losses)
 	w.printField("  Backup to restore", n.Backup)
 	warnOfUnreachableNode(w, s, n)
+	if n.Unreachable && !n.Alive { // a node that seems alive has its own warning
+		w.printf("  WARNING: all changes on %s since its last backup will be lost.", n.Node)
+	}
 	if n.Armed && !spec.Op.Erases() {
 		w.printf("  WARNING: %s is armed: its next boot will erase its disks, unless you disarm it.", n.Node)
 	}

@@ -104,7 +104,8 @@ var fieldEnums = map[string][]any{
 
 // fieldDescriptions holds one-line descriptions, by schema and field.
 var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
-	"op":    "The operation.",
+	"op": "The operation. If it erases disks, every file on them is lost unless it is backed up, " +
+		"including /etc and /var/log. Only the losses that a preview lists need further consent.",
 	"hosts": "Node names or aliases. Must not be empty.",
 	"role": "The role that every node must have; any accepts the node's role from the inventory. " +
 		"Required if the operation erases disks.",
@@ -131,11 +132,15 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 }, "NcnDrainArgs": {
 	"mustFinish": "Label selectors, as for kubectl. A node is not disrupted until its matching pods have finished.",
 }, "NcnConsent": {
-	"unreachable": "Rebuild the node from its last backup if it is unreachable.",
+	"unreachable": "Rebuild the node from its last backup if it is unreachable. All later changes are lost.",
 	"backup":      "The files to restore: a backup's prefix, current or none. Default: the newest.",
 	"disks":       "The IDs of the disks that the netboot installer erases. Default: those under /.",
 	"accept":      "Losses to accept, as a map from loss ID to reason. A preview or a refusal lists the IDs.",
 	"waive":       "Checks to waive on this node, as a map from check name to reason.",
+}, "NcnNodePreview": {
+	"disksNotScanned":  "The scan for unsaved files is off, so they are erased without being listed as losses.",
+	"powerNotVerified": "The BMC or outlet reports no UUID, so a wrong address would power off another machine.",
+	"unreachable":      "The node loses all changes since its last backup, and its disks cannot be listed.",
 }, "NcnLoss": {
 	"id":       "The key for accept in the node's consent, such as osds or volume:NAME.",
 	"remedy":   "How to avoid the loss.",
