@@ -17,7 +17,7 @@ import (
 func readRolloutGuide(t *testing.T, release fakes.Release) []string {
 	text, err := os.ReadFile("../../docs/guides/csm.md")
 	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(text), "### Beside HPE's rollout guide")
+	_, section, _ := strings.Cut(string(text), "### Alongside HPE's rollout guide")
 	section, _, _ = strings.Cut(section, "\n#")
 	image, storage := release.NextImages()
 	section = strings.NewReplacer("\\\n", "", "'", "", "eniac", "lab", "NAME", "management-23.11",
