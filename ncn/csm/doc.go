@@ -9,8 +9,8 @@
 //	site := &ncn.Site{Power: power.Guard(ipmi.New(ipmi.Config{Credentials: bmcs}), csm.NewLocks(cfg)), …}
 //	csm.Configure(site, csm.NewServices(cfg))
 //
-// Each of the [Services] can be replaced. docs/guides/csm.md compares this package's procedures
-// with HPE's.
+// Each of the [Services] can be replaced. docs/design/csm-parity.md compares this package's
+// procedures with HPE's.
 //
 // See ExampleConfigure, ExampleNewTokens and ExampleNewVault.
 //

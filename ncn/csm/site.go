@@ -66,8 +66,8 @@ func NewServices(cfg Config) Services {
 }
 
 // Configure sets site up for CSM by replacing its Installer and Platform. It does no I/O. Set
-// site.Timeouts first, because the added checks take their timeouts from it. docs/guides/csm.md
-// lists those checks.
+// site.Timeouts first, because the added checks take their timeouts from it.
+// docs/design/csm-parity.md lists those checks.
 //
 // # Installation
 //
@@ -137,7 +137,7 @@ func NewServices(cfg Config) Services {
 // The csm-testing suites that are installed on the node run over SSH. Switch tests receive the
 // [SwitchAdmin] password on standard input. Tests of the cluster's pods and Nodes count only after
 // the uncordon, and their failures are ignored if other out-of-service nodes explain them. See
-// docs/guides/csm.md.
+// docs/design/csm-parity.md.
 func Configure(site *ncn.Site, services Services) {
 	p := &plugin{Services: services, joinRenewal: make(chan struct{}, 1)}
 	if services.Inventory != nil {
