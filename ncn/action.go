@@ -29,7 +29,7 @@ import (
 //	return     uncordon; ?NextNode
 //	job        [Upgraded] (upgrade only); [AfterJob]
 //
-// [Maintain] skips stop and start. docs/guides/actions.md lists the phases of each operation.
+// [Maintain] skips stop and start. docs/reference/checks.md lists the phases of each operation.
 type Phase string
 
 // The phases, in order.

@@ -41,7 +41,7 @@ func allStages() []CheckStage { return []CheckStage{Planning, Disruption, Shutdo
 func (m CheckStage) followsDisruption() bool { return m == Return || m == NextNode }
 
 // Check is a read-only health check that a run waits for. Register it in [Site.Checks].
-// docs/guides/actions.md lists the built-in checks.
+// docs/reference/checks.md lists the built-in checks.
 type Check struct {
 	// Name follows the rules of [Action.Name].
 	Name    string

@@ -29,7 +29,7 @@ func (w WaiverRule) orDefault(isSiteDefined bool) WaiverRule {
 }
 
 // Waivers maps the name of each [Waivable] check or action to the reason for skipping it.
-// docs/guides/actions.md lists the built-in checks. Two more names are accepted:
+// docs/reference/checks.md lists the built-in checks. Two more names are accepted:
 //
 //	ceph-health  tolerate Ceph warnings; Ceph must still tolerate losing the node
 //	test:TITLE   ignore the test with that title
