@@ -16,9 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
-	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/crus/hsm"
-	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -34,7 +31,7 @@ import (
 )
 
 // These functions are only compiled. The packages that they call have their own tests.
-var _ = []any{serveJobs, newCSMSite, newKubernetesSite, upgradeComputeNodes, serveBootFiles, serveAPI}
+var _ = []any{serveJobs, newCSMSite, newKubernetesSite, serveBootFiles, serveAPI}
 
 func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 	secrets := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
@@ -140,16 +137,6 @@ func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
 		fmt.Println(n.Node, "loses", len(n.Erases)+len(n.ErasesAtBoot), "disks")
 	}
 	return jobs.Run(ctx, preview.Spec) // the job refuses to erase any other disk
-}
-
-func upgradeComputeNodes(ctx context.Context, groups *hsm.Client, boot crus.Boot, j journal.Journal) error {
-	spec := crus.Spec{
-		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
-		UpgradeStepSize: 30, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
-	}
-	session := crus.Session{Spec: spec, Groups: groups, Boot: boot, WLM: slurm.New(slurm.Config{Names: groups})}
-	session.Journal = j
-	return crus.Run(ctx, session)
 }
 
 func serveBootFiles(ctx context.Context) error {
