@@ -1,6 +1,7 @@
 // Command server exposes the library over HTTP. It serves the NCN lifecycle API, CRUS and
 // maintenance sessions, and has a separate listener for the files that nodes fetch when they boot.
-// See package api for the routes and docs/reference/rest-api.md for the settings.
+// See package api for the routes and docs/reference/rest-api.md for the settings. It is installed
+// as lifecycle-server.
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
 //	go run ./server /tmp/lab/server.yaml
@@ -40,13 +41,13 @@ import (
 func main() {
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr,
-			"Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a status page and metrics, and runs "+
-				"the jobs of one site. See docs/reference/rest-api.md for the settings.")
+			"Usage: lifecycle-server CONFIG.yaml | --version\n\nServes the REST APIs, a status page and metrics, "+
+				"and runs the jobs of one site. See docs/reference/rest-api.md for the settings.")
 	}
 	printVersion := flag.Bool("version", false, "print the version and exit")
 	flag.Parse()
 	if *printVersion {
-		fmt.Println("server", buildinfo.Version())
+		fmt.Println("lifecycle-server", buildinfo.Version())
 		return
 	}
 	if flag.NArg() != 1 {

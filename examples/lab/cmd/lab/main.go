@@ -20,6 +20,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/google/renameio/v2"
 
+	"github.com/ncnkit/lifecycle/examples/internal/buildinfo"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
 )
@@ -42,12 +43,15 @@ type serveFlags struct {
 
 func main() {
 	var commands struct {
+		Version kong.VersionFlag `help:"Print the version and exit."`
+
 		Serve      serveFlags   `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
 		Check      controlFlags `cmd:"" help:"Check a running lab for violations of the library's invariants."`
 		NeedReboot nodeFlags    `cmd:"" help:"Mark nodes in a running lab as needing a reboot, as a kernel update does."`
 		Crash      nodeFlags    `cmd:"" help:"Cut the power to nodes in a running lab."`
 	}
-	parsed := kong.Parse(&commands, kong.Description("Runs a fake cluster on loopback for experiments."))
+	parsed := kong.Parse(&commands, kong.Description("Runs a fake cluster on loopback for experiments."),
+		kong.Vars{"version": "lab " + buildinfo.Version()})
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	switch parsed.Command() {
