@@ -9,7 +9,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {name: lifecycle, namespace: lifecycle}
 ---
-# The roles of the next three bindings are in kube/kubeclient/clusterrole.yaml.
+# The roles of the next three bindings are in deploy/clusterrole.yaml of the release archive.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: lifecycle-server}
@@ -144,7 +144,8 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: server
-          image: lifecycle-server:0.1.0
+          # Replace this with the image that you built from the Containerfile and pushed.
+          image: registry.example/lifecycle-server:VERSION
           args: [/etc/lifecycle/config/server.yaml]
           # A server never takes down its own node; the other server handles that node.
           env: [{name: LIFECYCLE_NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]

@@ -9,7 +9,7 @@ cluster: $CLUSTER
 # Records of all jobs.
 journal: journal
 
-# Names, roles and addresses come from Kubernetes. Permissions: kube/kubeclient/clusterrole.yaml
+# Names, roles and addresses come from Kubernetes. RBAC: deploy/clusterrole.yaml in the release archive.
 inventory: kubernetes
 kubeconfig: ~/.kube/config
 #kubeContext: production

@@ -14,7 +14,7 @@ backups: backups
 # Paths that a rebuild erases without asking, in addition to /etc and the system's programs, logs and caches.
 #disposable: [/opt/agent]
 
-# Permissions: kube/kubeclient/clusterrole.yaml
+# RBAC: deploy/clusterrole.yaml in the release archive.
 kubeconfig: ~/.kube/config
 
 # A new system lets this key in as root. A rebuild writes the new host key into knownHosts.
