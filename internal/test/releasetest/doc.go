@@ -1,9 +1,10 @@
-// Package releasetest rehearses a release. The script publish.sh tags a copy of the checkout as
-// CONTRIBUTING.md says, and publishes both modules into a module proxy in a directory. The test
-// then uses that proxy as a new user would.
+// Package releasetest rehearses a release. The script publish.sh tags a copy of the checkout with
+// the newest version in CHANGELOG.md, and publishes both modules into a module proxy in a
+// directory. The test then uses that proxy as a new user would.
 //
 // By default the test resolves all modules and packages, but compiles nothing. "make rehearsal"
-// also compiles and runs the programs.
+// also compiles and runs the programs, and builds and unpacks the archive for this machine.
 //
-// Further tests check the license texts that "make release" collects.
+// Further tests check that all copies of the version agree, and the license texts that "make
+// release" collects.
 package releasetest

@@ -29,20 +29,16 @@ func newMaintainer(t *testing.T) user {
 
 func TestReleaseHasTheLicensesOfAllLinkedModules(t *testing.T) {
 	u := newMaintainer(t)
-	const goWithoutCompiler = `#!/bin/sh
-[ "$3" = build ] || exec go -C "$ROOT" "$@"
-until [ "$1" = -o ]; do shift; done
-touch "${2#../}"`
-	require.NoError(t, os.WriteFile(u.dir+"/go", []byte(goWithoutCompiler), 0o755))
 
-	u.run(`cp -R "$ROOT"/{Makefile,LICENSE,.ci} .; MAKEFLAGS= make release GO=./go ARCHS=arm64`)
+	u.run(`MAKEFLAGS= make -C "$ROOT" licenses DIR="$PWD" PLATFORMS=darwin/arm64`)
 
-	require.Equal(t, readFile(t, root+"/LICENSE"), readFile(t, u.dir+"/dist/LICENSE"))
-	texts := readFile(t, u.dir+"/dist/THIRD_PARTY_LICENSES")
-	modules := u.run(`GOOS=linux GOARCH=arm64 ./go list -deps ` +
-		`-f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}{{end}}{{end}}' ./examples/{ncnctl,server}`)
+	require.Equal(t, readFile(t, root+"/LICENSE"), readFile(t, u.dir+"/LICENSE"))
+	texts := readFile(t, u.dir+"/THIRD_PARTY_LICENSES")
+	programs := u.run(`sed -n 's|^ *main: [.]|./examples|p' "$ROOT/.goreleaser.yaml" | xargs`)
+	modules := u.run(`CGO_ENABLED=0 GOOS=darwin GOARCH=arm64 go -C "$ROOT" list -deps ` +
+		`-f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}{{end}}{{end}}' ` + programs)
 	require.Contains(t, modules, "k8s.io/client-go")
-	for name := range strings.SplitSeq(modules+"\n"+u.run("./go env GOVERSION"), "\n") {
+	for name := range strings.SplitSeq(modules+"\n"+u.run(`go -C "$ROOT" env GOVERSION`), "\n") {
 		if !strings.Contains(texts, "= "+name+": ") {
 			t.Errorf("%s has no text", name)
 		}
@@ -57,7 +53,7 @@ func TestModuleWithoutLicenseStopsTheRelease(t *testing.T) {
 	for name, text := range map[string]string{
 		"go.mod":             "module app\ngo 1.26\nrequire lib.test v1.0.0\nreplace lib.test => ./lib",
 		"main.go":            "package main\nimport _ `embed`\n//go:embed page/font\nvar font string",
-		"main_arm64.go":      "package main\nimport _ `lib.test/fork/used`",
+		"main_darwin.go":     "package main\nimport _ `lib.test/fork/used`",
 		"page/font":          "",
 		"page/LICENSE":       "terms of the font",
 		"lib/go.mod":         "module lib.test",
@@ -71,7 +67,7 @@ func TestModuleWithoutLicenseStopsTheRelease(t *testing.T) {
 		files[name] = &fstest.MapFile{Data: []byte(text + "\n")}
 	}
 	require.NoError(t, os.CopyFS(u.dir, files))
-	const collect = `GOWORK=off ARCHS='amd64 arm64' bash "$ROOT/.ci/licenses" .`
+	const collect = `GOWORK=off PLATFORMS='linux/amd64 darwin/arm64' bash "$ROOT/.ci/licenses" .`
 
 	require.ElementsMatch(t, []string{"the font", "the module", "attribution", "the fork"},
 		strings.Split(u.run("set -o pipefail; "+collect+" | sed -n 's/^terms of //p'"), "\n"))

@@ -17,11 +17,7 @@ module=$owner/lifecycle
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 
-tags=$(sed -n 's/^git tag \([^ ]*\).*/\1/p' CONTRIBUTING.md)
-version=$(grep -x 'v[^/]*' <<<"$tags") || {
-  echo 'CONTRIBUTING.md names no version: add a line "git tag vX.Y.Z"' >&2
-  exit 1
-}
+version=v$(bash .ci/changelog version)
 git ls-files -z --cached --others --exclude-standard >"$tmp/files"
 
 # The go command makes the modules from a tagged repository, as the public proxy does. Git finds that repository in $tmp.
@@ -36,7 +32,7 @@ git ls-files -z --cached --others --exclude-standard >"$tmp/files"
   "${git[@]}" update-index --add --remove -z --stdin <"$tmp/files"
   commit=$("${git[@]}" commit-tree -m "$version" "$("${git[@]}" write-tree)")
   "${git[@]}" update-ref HEAD "$commit"
-  for tag in $tags; do
+  for tag in "$version" "examples/$version"; do
     "${git[@]}" tag "$tag"
   done
   GOWORK=off GOPROXY=direct GOSUMDB=off GOVCS='*:git' GOFLAGS=-modcacherw GOMODCACHE=$tmp/cache \

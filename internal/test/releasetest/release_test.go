@@ -71,9 +71,7 @@ func TestReleaseWorksThroughAProxy(t *testing.T) {
 		t.Skipf("not a git checkout: %v", err)
 	}
 	require.NoError(t, deptest.DependOnTree(root))
-	tag := regexp.MustCompile(`(?m)^git tag (v\S+)`).FindStringSubmatch(readFile(t, root+"/CONTRIBUTING.md"))
-	require.NotNil(t, tag, "CONTRIBUTING.md names no tag")
-	version := tag[1]
+	version := "v" + readVersion(t)
 	setup := publish(t)
 	dryRun := "-n"
 	if *compile {

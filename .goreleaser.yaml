@@ -1,0 +1,46 @@
+# Use "make release", which sets VERSION, collects the license texts and moves the results into dist/.
+version: 2
+project_name: lifecycle
+dist: dist/work/goreleaser
+
+# Every build is a snapshot to GoReleaser, so that it needs no tag and publishes nothing.
+snapshot:
+  version_template: "{{ .Env.VERSION }}"
+release:
+  disable: true
+
+builds:
+  - &program
+    id: ncnctl
+    binary: ncnctl
+    main: ./ncnctl
+    dir: examples
+    # Keep this list on one line: the Makefile reads it, and .ci/release replaces it with PLATFORMS.
+    targets: [linux_amd64, linux_arm64, darwin_arm64]
+    env: [CGO_ENABLED=0]
+    flags: [-trimpath]
+    ldflags: ["-s -w -X github.com/ncnkit/lifecycle/examples/internal/buildinfo.release={{ .Version }}"]
+  - <<: *program
+    id: lab
+    binary: lab
+    main: ./lab/cmd/lab
+  - <<: *program
+    id: lifecycle-server
+    binary: lifecycle-server
+    main: ./server
+
+archives:
+  - name_template: "{{ .ProjectName }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
+    formats: [tar.gz]
+    wrap_in_directory: true
+    builds_info: {owner: root, group: root, mode: 0755}
+    files:
+      - {src: "{README,CHANGELOG,SECURITY,CONTRIBUTING}.md", info: &text {owner: root, group: root, mode: 0644}}
+      - {src: LICENSE, info: *text}
+      - {src: dist/work/THIRD_PARTY_LICENSES, strip_parent: true, info: *text}
+      - {src: docs, info: *text}
+      - {src: "examples/{ncnctl,server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
+      - {src: kube/kubeclient/clusterrole.yaml, dst: deploy, strip_parent: true, info: *text}
+
+checksum:
+  name_template: SHA256SUMS
