@@ -16,6 +16,10 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/crus/bos"
+	"github.com/ncnkit/lifecycle/crus/hsm"
+	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -31,7 +35,7 @@ import (
 )
 
 // These functions are only compiled. The packages that they call have their own tests.
-var _ = []any{serveJobs, newCSMSite, newKubernetesSite, serveBootFiles, serveAPI}
+var _ = []any{serveJobs, newCSMSite, newKubernetesSite, upgradeComputeNodes, serveBootFiles, serveAPI}
 
 func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 	secrets := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
@@ -137,6 +141,21 @@ func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
 		fmt.Println(n.Node, "loses", len(n.Erases)+len(n.ErasesAtBoot), "disks")
 	}
 	return jobs.Run(ctx, preview.Spec) // the job refuses to erase any other disk
+}
+
+func upgradeComputeNodes(ctx context.Context, gateway string, tokens lifecycle.TokenSource, ticket string) error {
+	groups := hsm.New(hsm.Config{URL: gateway + "/apis/smd/hsm/v2", Tokens: tokens})
+	return crus.Run(ctx, crus.Session{
+		Spec: crus.Spec{
+			StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
+			UpgradeStepSize: 30, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+		},
+		ID:      ticket,
+		Journal: journal.NewDir("/var/lib/lifecycle/journal"),
+		Groups:  groups,
+		Boot:    bos.New(bos.Config{URL: gateway + "/apis/bos", Tokens: tokens, Inventory: groups}),
+		WLM:     slurm.New(slurm.Config{Names: groups}), // runs scontrol on this machine
+	})
 }
 
 func serveBootFiles(ctx context.Context) error {
