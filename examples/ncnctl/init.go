@@ -44,7 +44,10 @@ func (c *initCmd) Run(a *app) error {
 	}
 	a.stderr.printf("wrote %s; read its comments", file)
 	var next []string
-	if c.Kind == "netboot" {
+	switch c.Kind {
+	case "csm":
+		next = []string{a.formatNcnctlCommand("init-store")}
+	case "netboot":
 		root := filepath.Join(filepath.Dir(file), "boot")
 		next = []string{"ncnctl bootsrv init --installer fai " + root, a.formatNcnctlCommand("init-store")}
 	}

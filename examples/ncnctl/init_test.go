@@ -30,7 +30,8 @@ func initSecuredLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	for _, name := range []string{"site.yaml", "credentials.json", "id_ed25519", "known_hosts", "kubeconfig"} {
 		require.NoError(t, os.Remove(filepath.Join(filepath.Dir(l.SiteFile()), name)))
 	}
-	requireExit(t, l, exitOK, "init", "--cluster", "eniac", "--known-hosts", rootKnownHostsOf(l))
+	nextSteps := requireExit(t, l, exitOK, "init", "--cluster", "eniac", "--known-hosts", rootKnownHostsOf(l))
+	require.Contains(t, nextSteps, "init-store")
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
 	text, err = l.RewriteSiteFile(text)
