@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
-// documentedDevice is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of
-// each role.
+// documentedDevice is a device in testdata/lsblk-*.json: the output of lsblk --json for each role,
+// reconstructed from CSM's documentation.
 type documentedDevice struct {
 	Name, Type, FSType, Label, Size, Tran string
 	Mountpoints                           []string
