@@ -12,6 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+func rebootWorker(ctx context.Context, site *ncn.Site) error {
+	return ncn.Reboot(ctx, site.Host("ncn-w001"))
+}
+
 func wipeStorageNode(ctx context.Context, site *ncn.Site) error {
 	return ncn.Wipe(ctx, site.Host("ncn-s001"), ncn.Storage)
 }
@@ -29,6 +33,18 @@ func TestRebuildSurvivesLostReply(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		cluster.LoseReply(fakes.PowerSet.On("ncn-w002")) // the BMC obeys, but its reply is lost
 		require.NoError(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w002"), ncn.Worker))
+	})
+}
+
+func TestReadmeRebootsWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+		before, _ := cluster.Kubernetes().Node("ncn-w001")
+
+		require.NoError(t, rebootWorker(t.Context(), cluster.Site()))
+
+		after, _ := cluster.Kubernetes().Node("ncn-w001")
+		require.NotEqual(t, before.BootID, after.BootID)
 	})
 }
 
