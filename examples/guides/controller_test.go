@@ -23,7 +23,9 @@ func newRebooter(site *ncn.Site, ownNode string) rebooter {
 	return rebooter{job.New(site.Journal, ncn.Kind(site))}
 }
 
-func (r rebooter) Start(ctx context.Context) error { return r.jobs.Serve(ctx) }
+func (r rebooter) Start(ctx context.Context) error {
+	return r.jobs.With(lifecycle.WithStop(ctx.Done())).Serve(context.WithoutCancel(ctx))
+}
 
 func (r rebooter) NeedLeaderElection() bool { return false } // every replica runs jobs
 

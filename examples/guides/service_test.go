@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -21,7 +22,9 @@ import (
 	"github.com/ncnkit/lifecycle/crus/hsm"
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
+	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -35,22 +38,22 @@ import (
 )
 
 // These functions are only compiled. The packages that they call have their own tests.
-var _ = []any{serveJobs, newCSMSite, newKubernetesSite, upgradeComputeNodes, serveBootFiles, serveAPI}
+var _ = []any{runService, newCSMSite, newKubernetesSite, upgradeComputeNodes, serveBootFiles, serveAPI}
 
 func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 	secrets := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gateway, Credentials: secrets, Name: "token"})
 	cray := csm.Config{Gateway: gateway, Tokens: tokens}
-	site := &ncn.Site{
+	s := &ncn.Site{
 		Exec:    sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/etc/lifecycle/known_hosts"}),
 		Power:   power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray)),
 		Kube:    kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
-		Etcd:    etcdv3.New(etcdv3.Config{Endpoints: etcdURLs, Credentials: secrets}), // only for masters
+		Etcd:    etcdv3.New(etcdv3.Config{Endpoints: etcdURLs, Credentials: secrets}), // only for control-plane nodes
 		Backups: dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
 		Journal: journal.NewDir("/var/lib/lifecycle/journal"),
 	}
-	csm.Configure(site, csm.NewServices(cray)) // sets Inventory, Installer and Platform
-	return site
+	csm.Configure(s, csm.NewServices(cray)) // sets Inventory, Installer and Platform
+	return s
 }
 
 func newKubernetesSite() *ncn.Site {
@@ -66,8 +69,20 @@ func newKubernetesSite() *ncn.Site {
 	}
 }
 
-func rebootNode(ctx context.Context, site *ncn.Site, name, ticket string) error {
-	return ncn.Reboot(ctx, site.Host(name), ncn.WithID(ticket))
+func runWithSite(siteFile string) error {
+	loaded, err := site.Load(siteFile)
+	if err != nil {
+		return err
+	}
+	defer loaded.Close()
+	s := loaded.NCN // the *ncn.Site
+
+	s.Observer = func(e lifecycle.Event) { fmt.Println(e) }
+	return rebootNode(context.Background(), s, "worker1", "ticket-42")
+}
+
+func rebootNode(ctx context.Context, s *ncn.Site, name, ticket string) error {
+	return ncn.Reboot(ctx, s.Host(name), ncn.WithID(ticket))
 }
 
 func submitReboots(ctx context.Context, jobs *job.Service, nodes []string, ticket string) (id string, err error) {
@@ -92,9 +107,24 @@ func serveJobs(jobs *job.Service) error {
 	return jobs.With(interrupts.Option()).Serve(ctx)
 }
 
-func rebuildWithRetries(ctx context.Context, site *ncn.Site, name, ticket string) error {
+func runService(s *ncn.Site) error {
+	jobs := job.New(s.Journal, ncn.Kind(s))
+	go func() { // stands in for a request handler
+		ctx := context.Background()
+		id, err := submitReboots(ctx, jobs, []string{"worker1", "worker2", "worker3"}, "ticket-43")
+		if err == nil {
+			err = watchJob(ctx, jobs, id)
+		}
+		if err != nil {
+			log.Print(err)
+		}
+	}()
+	return serveJobs(jobs)
+}
+
+func rebuildWithRetries(ctx context.Context, s *ncn.Site, name, ticket string) error {
 	for {
-		err := rebuildOnce(ctx, site, name, ticket)
+		err := rebuildOnce(ctx, s, name, ticket)
 		if !lifecycle.KindOf(err).Temporary() {
 			return err
 		}
@@ -106,12 +136,12 @@ func rebuildWithRetries(ctx context.Context, site *ncn.Site, name, ticket string
 	}
 }
 
-func rebuildOnce(ctx context.Context, site *ncn.Site, name, ticket string) error {
-	return ncn.Rebuild(ctx, site.Host(name), ncn.Worker, ncn.WithID(ticket))
+func rebuildOnce(ctx context.Context, s *ncn.Site, name, ticket string) error {
+	return ncn.Rebuild(ctx, s.Host(name), ncn.Worker, ncn.WithID(ticket))
 }
 
-func cancelRequest(ctx context.Context, site *ncn.Site, id string) error {
-	jobs := job.New(site.Journal, ncn.Kind(site))
+func cancelRequest(ctx context.Context, s *ncn.Site, id string) error {
+	jobs := job.New(s.Journal, ncn.Kind(s))
 	err := jobs.Cancel(ctx, id, "the workflow was canceled")
 	if err != nil && !errors.Is(err, lifecycle.Precondition) { // Precondition: the job is done or canceled
 		return err
@@ -126,16 +156,15 @@ func cancelRequest(ctx context.Context, site *ncn.Site, id string) error {
 	return err
 }
 
-func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
+func rebuildWorkers(ctx context.Context, jobs *job.Service, hosts []string) error {
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
 	spec.Policy = rollout.Policy{Canary: 1, MaxConcurrent: 2}
-	jobs := job.New(site.Journal, ncn.Kind(site))
 	preview, err := jobs.Preview(ctx, spec) // plans each node once, and changes nothing
 	if err != nil {
 		return err
 	}
 	if err := preview.Err(); err != nil {
-		return err // a node would be refused, or would not start
+		return err // for example, a node would fail its preflight checks
 	}
 	for _, n := range ncn.PreviewDetailsOf(preview).Nodes {
 		fmt.Println(n.Node, "loses", len(n.Erases)+len(n.ErasesAtBoot), "disks")
@@ -192,6 +221,27 @@ func TestRebootNode(t *testing.T) {
 	})
 }
 
+func TestServiceGuideOnTheLab(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
+	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Kubeadm: true, Speed: 300})
+	require.NoError(t, err)
+	defer l.Close()
+	before := l.Cluster().Machine("worker1").BootID()
+
+	require.NoError(t, runWithSite(l.SiteFile()))
+	require.NotEqual(t, before, l.Cluster().Machine("worker1").BootID())
+
+	loaded, err := site.Load(l.SiteFile())
+	require.NoError(t, err)
+	defer loaded.Close()
+	jobs := job.New(loaded.NCN.Journal, ncn.Kind(loaded.NCN))
+	require.NoError(t, rebuildWorkers(t.Context(), jobs, []string{"worker2"}))
+	require.Equal(t, 2, l.Cluster().Machine("worker2").Generation())
+	require.Empty(t, l.Violations())
+}
+
 func TestSubmittedJobIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := newKubeadmCluster(t).Site()
@@ -212,8 +262,10 @@ func TestSubmittedJobIsServed(t *testing.T) {
 func TestRebuildWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 4})
+		s := cluster.Site()
+		jobs := job.New(s.Journal, ncn.Kind(s))
 
-		require.NoError(t, rebuildWorkers(t.Context(), cluster.Site(), []string{"ncn-w001", "ncn-w002"}))
+		require.NoError(t, rebuildWorkers(t.Context(), jobs, []string{"ncn-w001", "ncn-w002"}))
 
 		require.Equal(t, 2, cluster.Machine("ncn-w002").Generation(), "reinstalled exactly once")
 		require.Equal(t, 1, cluster.Machine("ncn-w003").Generation(), "not reinstalled")
