@@ -36,10 +36,9 @@
 //
 // # Further reading
 //
-// In the repository, docs/sdk/service.md sets up a Site, docs/troubleshooting.md explains what to
-// do after a failure, and docs/sdk/extending.md covers installers and platforms.
-// docs/reference/fakes.md lists the safety invariants that comments cite by number, such as I7.
-// Package csm adds support for HPE's Cray System Management.
+// The guides are in docs/sdk; start with service.md. docs/reference/fakes.md lists the safety
+// invariants that comments cite by number, such as I7. Package csm adds support for HPE's Cray
+// System Management.
 package ncn
 
 // The files form seven layers, which docs/design/architecture.md describes. From the top, they are
