@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// replaceStore leaves an empty store with the old ID, as docs/reference/site-file.md advises.
+// replaceStore leaves an empty store with the old ID, as docs/troubleshooting.md advises.
 func replaceStore(t *testing.T, site *ncn.Site) {
 	objects, err := site.Backups.List(t.Context(), "")
 	require.NoError(t, err)
