@@ -222,7 +222,9 @@ func TestDocsCommandsRun(t *testing.T) {
 		tmp := t.TempDir()
 		return &shell{t: t, dir: checkout, substitutions: []string{"/tmp/", tmp + "/"}, env: append(os.Environ(),
 			"GOWORK="+filepath.Join(checkout, "go.work"), "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"),
-			"NO_COLOR=1", "TERM=xterm")}
+			"NO_COLOR=1", "TERM=xterm",
+			// The pages erase nodes, so they must never find the site file of a real cluster.
+			"NCNCTL_SITE="+filepath.Join(tmp, "the-page-must-name-its-site-file"))}
 	}
 	if *programs == "" {
 		newShell(t).run(installCommand)
@@ -305,8 +307,7 @@ func (s *shell) runBlock(info, body string) {
 // checkUsage fails if a command line of ncnctl has an unknown command or flag.
 func (s *shell) checkUsage(command string) {
 	if args, ok := strings.CutPrefix(command, "ncnctl "); ok {
-		args, _, _ = strings.Cut(args, " | ")
-		args, _, _ = strings.Cut(args, " >")
+		args = regexp.MustCompile(` (\||>|&&)|;`).Split(args, 2)[0] // nothing else may run
 		s.run("ncnctl " + args + " --help")
 	}
 }
