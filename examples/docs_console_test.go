@@ -81,7 +81,8 @@ var volatile = regexp.MustCompile(`\d{8}t\d{6}(-[0-9a-f]{8})?|\d{4}-\d\d-\d\d([T
 // volatile values. In the page, "..." stands for any text.
 func matchesOutput(shown, actual string) bool {
 	normalize := func(text string) string {
-		return strings.Join(strings.Fields(volatile.ReplaceAllString(text, "#")), "")
+		text = strings.Join(strings.Fields(volatile.ReplaceAllString(text, "#")), "")
+		return strings.ReplaceAll(text, "✓Cleanup#", "") // this phase is shown only if it is slow
 	}
 	var parts []string
 	for part := range strings.SplitSeq(shown, "...") {
