@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"os"
+	_ "time/tzdata" // maintenance windows need time zones, which minimal systems do not have
 )
 
 func main() {
