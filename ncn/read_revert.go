@@ -66,7 +66,8 @@ func findRevertedVolumes(e evidence) (all []finding) {
 			continue
 		}
 		all = append(all, finding{
-			subject: v.Name, description: v.DescribeOwner() + effect, remedy: "to keep them, repair the node",
+			subject: v.Name, description: v.DescribeOwner() + effect,
+			remedy: "to keep them, repair the node if its disks are intact",
 			// A single part, so that an acceptance covers neither another backup nor a total loss.
 			parts: []string{v.UID + " " + v.Claim + " " + f.Source},
 			// Repeating an interrupted rebuild must not fail because it still accepts this loss.

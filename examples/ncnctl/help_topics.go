@@ -15,7 +15,7 @@ var helpTopics = map[string]string{
        "ncnctl show JOB" lists the state of each node.
     7  No node failed, but some were deferred because they could not start yet.
 
-A dry run exits with 7 if it predicts that nodes will be deferred.
+A dry run exits with 3, 6 or 7 if it predicts that outcome.
 "ncnctl show --watch" exits with the code of the job that it watches.
 `,
 
@@ -28,12 +28,15 @@ never 0. To resume, run "ncnctl continue JOB".
 SIGHUP, which ncnctl receives when your SSH session drops, has the same effect.
 So does a closed pipe, as in "ncnctl rebuild worker1 | head".
 
-SIGTERM also pauses the job, but does not finish any node: each one stops
+SIGTERM also pauses the job, but ncnctl does not finish any node: each one stops
 between two steps, even if it is erased or powered off.
 
 A second SIGINT or SIGTERM interrupts the running steps immediately, and ncnctl
 prints the state of each node. No other process takes over the job until you
 continue or cancel it.
+
+If a server is running the job, these two only make ncnctl exit sooner. The
+server still finishes the nodes that are erased, off or outside etcd.
 
 A job is not paused if ncnctl crashes, is killed with SIGKILL, or reaches its
 --timeout. If a server shares the journal, it takes over such a job. The serve,

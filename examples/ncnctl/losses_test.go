@@ -224,7 +224,7 @@ func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 	const (
 		unsaved   = "Files on erased disks are lost unless backed up"
 		unscanned = "not scanned for unsaved files"
-		reverted  = "since its last backup will be lost"
+		reverted  = "not in the restored backup will be lost"
 	)
 	requireStates := func(o operator, command string, want ...string) {
 		o.t.Helper()

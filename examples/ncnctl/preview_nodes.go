@@ -149,7 +149,7 @@ func printEntry(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview)
 	w.printField("  Backup to restore", n.Backup)
 	warnOfUnreachableNode(w, s, n)
 	if n.Unreachable && !n.Alive { // a node that seems alive has its own warning
-		w.printf("  WARNING: all changes on %s since its last backup will be lost.", n.Node)
+		w.printf("  WARNING: changes on %s that are not in the restored backup will be lost.", n.Node)
 	}
 	if n.Armed && !spec.Op.Erases() {
 		w.printf("  WARNING: %s is armed: its next boot will erase its disks, unless you disarm it.", n.Node)
