@@ -39,6 +39,7 @@ archives:
       - {src: LICENSE, info: *text}
       - {src: dist/work/THIRD_PARTY_LICENSES, strip_parent: true, info: *text}
       - {src: docs, info: *text}
+      - {src: ncn/internal/unsaved/disposable.txt, info: *text} # the docs link to this list of erased paths
       - {src: "examples/{ncnctl,server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
       - {src: kube/kubeclient/clusterrole.yaml, dst: deploy, strip_parent: true, info: *text}
 

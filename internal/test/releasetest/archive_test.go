@@ -42,6 +42,7 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 		"README.md", "CHANGELOG.md", "SECURITY.md", "CONTRIBUTING.md", "LICENSE", "THIRD_PARTY_LICENSES",
 		"deploy/ncnctl-nightly.service", "deploy/ncnctl-nightly.timer", "deploy/lifecycle.service",
 		"deploy/clusterrole.yaml", "deploy/kubernetes.yaml", "deploy/Containerfile",
+		"ncn/internal/unsaved/disposable.txt",
 	}, docs...)
 	require.ElementsMatch(t, want, strings.Fields(u.run("find * -type f")))
 
