@@ -3,7 +3,9 @@ package examples_test
 import (
 	"context"
 	"regexp"
+	"slices"
 	"strings"
+	"testing"
 
 	"github.com/stretchr/testify/require"
 )
@@ -32,13 +34,13 @@ func (s *shell) runSession(p page) {
 	require.Empty(s.t, rest)
 }
 
-// withSecuredVariants adds a copy of each page that promises to work on a secured lab too.
-func withSecuredVariants(pages []page) []page {
-	for _, p := range pages {
-		if strings.Contains(p.text, "also works with `--secured`") {
-			text := strings.Replace(p.text, "\nlab --dir", "\nlab --secured --dir", 1)
-			pages = append(pages, page{p.path + ",secured", text})
-		}
-	}
-	return pages
+// withSecuredSpecification adds a copy of the specification, which promises to work on a secured
+// lab too.
+func withSecuredSpecification(t *testing.T, pages []page) []page {
+	t.Helper()
+	i := slices.IndexFunc(pages, func(p page) bool { return p.path == "../docs/specification.md" })
+	require.NotEqual(t, -1, i)
+	secured := strings.Replace(pages[i].text, "\nlab --dir", "\nlab --secured --dir", 1)
+	require.NotEqual(t, pages[i].text, secured)
+	return append(pages, page{pages[i].path + ",secured", secured})
 }

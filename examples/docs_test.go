@@ -229,7 +229,7 @@ func TestDocsCommandsRun(t *testing.T) {
 	if *programs == "" {
 		newShell(t).run(installCommand)
 	}
-	for _, p := range withSecuredVariants(readPages(t)) {
+	for _, p := range withSecuredSpecification(t, readPages(t)) {
 		t.Run(strings.TrimPrefix(strings.TrimPrefix(p.path, "../"), "docs/"), func(t *testing.T) {
 			s := newShell(t)
 			defer s.stopServers()
