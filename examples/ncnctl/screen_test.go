@@ -192,7 +192,8 @@ func TestWatchUsesTheSameDisplay(t *testing.T) {
 // A master leaves etcd after its installer has booted, but before the installer may erase anything.
 func TestChecklistOfAMasterShowsTheInstallationAfterLeavingEtcd(t *testing.T) {
 	atTerminal(t, func(o operator) {
-		before, after, hasLeft := strings.Cut(o.watchScreen(exitOK, "rebuild master2", "master2").text(), "✓ Leave etcd")
+		s := o.watchScreen(exitOK, "rebuild master2", "master2")
+		before, after, hasLeft := strings.Cut(s.text(), "✓ Leave etcd")
 		require.True(o.t, hasLeft)
 		require.NotContains(o.t, before, "✓ Install")
 		require.Contains(o.t, after, "✓ Install")
