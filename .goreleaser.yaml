@@ -1,7 +1,7 @@
 # Use "make release", which sets VERSION, collects the license texts and moves the results into dist/.
 version: 2
 project_name: lifecycle
-dist: dist/work/goreleaser
+dist: dist/staging/goreleaser
 
 # Every build is a snapshot to GoReleaser, so that it needs no tag and publishes nothing.
 snapshot:
@@ -37,7 +37,7 @@ archives:
     files:
       - {src: "{README,CHANGELOG,SECURITY,CONTRIBUTING}.md", info: &text {owner: root, group: root, mode: 0644}}
       - {src: LICENSE, info: *text}
-      - {src: dist/work/THIRD_PARTY_LICENSES, strip_parent: true, info: *text}
+      - {src: dist/staging/THIRD_PARTY_LICENSES, strip_parent: true, info: *text}
       - {src: docs, info: *text}
       - {src: ncn/internal/unsaved/disposable.txt, info: *text} # the docs link to this list of erased paths
       - {src: "examples/{ncnctl,server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
