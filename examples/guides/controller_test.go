@@ -35,8 +35,11 @@ func (r rebooter) reconcile(ctx context.Context, node, requestUID string) (job.S
 		return status, err
 	}
 	open, err := r.jobs.List(ctx, job.Filter{Open: true, Labels: labels})
-	if err != nil || len(open) > 0 { // one job at a time
+	if err != nil {
 		return job.Status{}, err
+	}
+	if len(open) > 0 { // one job at a time
+		return job.Status{}, nil
 	}
 	policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 1}}
 	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node}, Policy: policy}
