@@ -7,7 +7,8 @@ import "context"
 // installAttempt is a run that holds a machine's permit.
 type installAttempt struct {
 	run, job string
-	specs    int // that the job has had; each after the first is an operator's decision
+	specs    int  // that the job has had; each after the first is an operator's decision
+	hasBegun bool // the run has recorded that it erased or armed the machine
 }
 
 // currentInstallAttempt returns the zero value if no run may erase the machine.
@@ -16,7 +17,7 @@ func (m *Machine) currentInstallAttempt() installAttempt {
 	if len(permits) == 0 || permits[0].Stage == "spent" {
 		return installAttempt{}
 	}
-	attempt := installAttempt{run: permits[0].Run, job: permits[0].Job}
+	attempt := installAttempt{run: permits[0].Run, job: permits[0].Job, hasBegun: permits[0].Stage != "granted"}
 	records, _ := m.c.watchedJournal.Records(context.Background(), attempt.job)
 	for _, r := range records {
 		if r.Plan != nil {
@@ -24,6 +25,14 @@ func (m *Machine) currentInstallAttempt() installAttempt {
 		}
 	}
 	return attempt
+}
+
+// creditInstallation records which run has caused a CSM installation. Images before CSM 1.5 install
+// onto blank disks at any boot, so a run that only holds the permit may have had no part in it.
+func (m *Machine) creditInstallation(wasArmed bool) {
+	if attempt := m.currentInstallAttempt(); wasArmed || attempt.hasBegun {
+		m.installedBy = attempt
+	}
 }
 
 // checkNotErasedByRetry checks the first write that destroys the machine's system.

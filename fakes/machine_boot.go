@@ -125,7 +125,7 @@ func (m *Machine) runInitramfs(boot int) {
 		m.checkNotErasedByRetry()
 		m.checkLossesAccepted(m.devices.Disks)
 		m.installOS(params)
-		m.installedBy = m.currentInstallAttempt()
+		m.creditInstallation(armed)
 	}
 	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
 		return
