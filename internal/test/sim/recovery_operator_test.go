@@ -240,8 +240,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			r, err = w.tryAgain(r)
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
 			r, err = w.submitJob(r)
-		case errors.Is(err, lifecycle.ErrNeedsAttention) && !r.asJob && w.readJob(r.id).ID == "" &&
-			isFirst("give the request an ID", ""): // the operation has met an equal job that has failed
+		case w.hasMetFailedEqualJob(r, err) && isFirst("give the request an ID", ""):
 			r.asJob = true
 			r, err = w.submitJob(r)
 		case overtaken != nil && isFirst("skip a node that another job has rebuilt", overtaken.node):
@@ -299,6 +298,18 @@ func (w *recoveryModel) isArmedStorageNode(r request) bool {
 func isOfEqualJob(r request, err error) bool {
 	ended, ok := errors.AsType[*lifecycle.StateError](err)
 	return ok && ended.Run != "" && ended.Run != r.id && isUnmetCondition(err)
+}
+
+// hasMetFailedEqualJob reports whether a request without an ID did not continue the failed job of
+// an equal request, because that job needs attention or has been idle for over a day.
+func (w *recoveryModel) hasMetFailedEqualJob(r request, err error) bool {
+	if r.asJob || w.readJob(r.id).ID != "" {
+		return false
+	}
+	_, isLocked := errors.AsType[*lifecycle.LockedError](err)
+	_, isLimited := errors.AsType[*ncn.DisruptionLimitError](err)
+	isIdle := lifecycle.KindOf(err) == lifecycle.Conflict && !isLocked && !isLimited
+	return isIdle || errors.Is(err, lifecycle.ErrNeedsAttention)
 }
 
 // lacksDocs reports whether the only copy of docs-csm may be lost.
