@@ -129,7 +129,8 @@ func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tar
 	case nobody && differs == nil:
 		return missingKeyError{preconditionErrorf(
 			"the archive %s is stored as the manifest says, but it is sealed for %s and cannot be opened "+
-				"here: %w; it may be impossible to restore: provide a matching private key",
+				"here: %w; it may be impossible to restore: provide a matching private key "+
+				"(Go programs can accept the risk with backup.AcceptSealed)",
 			key, strings.Join(m.Sealed.Recipients, ", "), err)}
 	case nobody || err == nil:
 		return differs
