@@ -63,15 +63,31 @@ type (
 	releaseKey struct{} // of a *func(), which ends a hold
 )
 
-// TestScripts runs the scripts, each in the directory of a lab of its own, so that site.yaml is
-// there. A file "speed" in a script is the lab's speed. BSS keeps in whole seconds when a node has
-// fetched its boot script: at the speed of a thousand, a script must not boot the same node twice.
 func TestScripts(t *testing.T) {
 	all, err := filepath.Glob("testdata/script/*.txtar")
 	require.NoError(t, err)
 	quick := []string{"testdata/script/help.txtar", "testdata/script/refuse.txtar", "testdata/script/storage.txtar"}
+	runScripts(t, sample.Pick(quick, all))
+}
+
+// Slow scripts have their own directory, because `make test-slow` cannot see a [short] condition
+// inside a script.
+func TestSlowScripts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
+	files, err := filepath.Glob("testdata/script/slow/*.txtar")
+	require.NoError(t, err)
+	runScripts(t, files)
+}
+
+// runScripts runs each script in the directory of its own lab, where it finds site.yaml. A file
+// named "speed" in a script sets the lab's speed. BSS records boot script fetches in whole seconds,
+// so at the default speed of 1000, a script must not boot the same node twice.
+func runScripts(t *testing.T, files []string) {
+	require.NotEmpty(t, files)
 	testscript.Run(t, testscript.Params{
-		Files:               sample.Pick(quick, all),
+		Files:               files,
 		UpdateScripts:       *update,
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
@@ -177,8 +193,9 @@ func parseFault(ts *testscript.TestScript, text string) (f lab.Fault) {
 	return f
 }
 
-// holdRuns keeps every run at the end of its step power-on until release, however long the
-// processes take that the script starts meanwhile.
+// holdRuns is "hold": until "release", it blocks every run at the end of its power-on step, however
+// long the script's other commands take. It does so by making BSS hang for that node, so a command
+// that queries the node in the meantime waits for its timeout.
 func holdRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	gate := make(chan struct{})
 	open := sync.OnceFunc(func() { close(gate) })
