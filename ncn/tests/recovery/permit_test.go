@@ -513,6 +513,10 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 					p.ServeForAMonth()
 					p.Fail(fakes.Exec.On(p.Name).Times(3), kind)
 					requireNoWritesBy(p, func() { require.Error(t, p.Jobs().Execute(t.Context(), id)) })
+
+					// The newer permit stops the run before it contacts the node, so the fault is
+					// still pending.
+					require.Error(t, ncn.CheckHealthy(t.Context(), p.Site.Host(p.Name)))
 				},
 			)
 		}

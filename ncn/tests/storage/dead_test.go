@@ -21,7 +21,7 @@ import (
 // runOnOneOfThree tests ncn-s002, which has a backup, in a cluster of three storage nodes.
 func runOnOneOfThree(t *testing.T, release fakes.Release, test func(*testing.T, *rig.NodeFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 3})
 		p := rig.NewNodeFixture(t, w, "ncn-s002")
 		p.WriteFile("mine")
 		p.MustRunOps(ncn.Backup)
