@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -37,34 +36,26 @@ func OwnFixedSteps(steps []lifecycle.Step, final ...lifecycle.Step) OwnWork {
 	return OwnWork{OnSteps: func(ncn.Task, json.RawMessage) (_, _ []lifecycle.Step) { return steps, final }}
 }
 
-// RunOnFakeCluster runs f on a cluster of three of each role.
-func RunOnFakeCluster(t *testing.T, f func(t *testing.T, w *fakes.Cluster, k memkube.Admin)) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
-		f(t, w, w.Kubernetes())
-	})
-}
-
 func KubeNode(t *testing.T, k memkube.Admin, name string) kube.Node {
 	n, ok := k.Node(name)
 	require.True(t, ok, "%s is not in Kubernetes", name)
 	return n
 }
 
-func TurnOff(t *testing.T, w *fakes.Cluster, node string) {
-	require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), power.BMC{Host: w.Machine(node).BMC()}))
+func TurnOff(t *testing.T, cluster *fakes.Cluster, node string) {
+	require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), power.BMC{Host: cluster.Machine(node).BMC()}))
 }
 
 // TurnOn turns a node on, and waits until it is up.
-func TurnOn(t *testing.T, w *fakes.Cluster, node string) {
-	require.NoError(t, power.TurnOn(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}))
+func TurnOn(t *testing.T, cluster *fakes.Cluster, node string) {
+	require.NoError(t, power.TurnOn(t.Context(), cluster.Power(), power.BMC{Host: cluster.Machine(node).BMC()}))
 	time.Sleep(time.Hour)
 }
 
 // RequireMasters checks that etcd has one healthy member for each master.
-func RequireMasters(t *testing.T, w *fakes.Cluster, names ...string) {
+func RequireMasters(t *testing.T, cluster *fakes.Cluster, names ...string) {
 	t.Helper()
-	members, err := w.Etcd().Members(t.Context())
+	members, err := cluster.Etcd().Members(t.Context())
 	require.NoError(t, err)
 	var got []string
 	for _, m := range members {
@@ -74,8 +65,8 @@ func RequireMasters(t *testing.T, w *fakes.Cluster, names ...string) {
 	require.ElementsMatch(t, names, got)
 }
 
-func FirstMaster(t *testing.T, w *fakes.Cluster) any {
-	first, _ := bss.GetMetaData(GetBSSEntry(t, w, bss.Global), "first-master-hostname")
+func FirstMaster(t *testing.T, cluster *fakes.Cluster) any {
+	first, _ := bss.GetMetaData(GetBSSEntry(t, cluster, bss.Global), "first-master-hostname")
 	return first
 }
 
@@ -84,8 +75,8 @@ func NewThreeMasterCluster(t *testing.T) *fakes.Cluster {
 }
 
 // ImpatientSite returns a site whose operations give up soon if they have to wait for their turn.
-func ImpatientSite(w *fakes.Cluster) *ncn.Site {
-	site := w.Site()
+func ImpatientSite(cluster *fakes.Cluster) *ncn.Site {
+	site := cluster.Site()
 	site.Limits.DisruptionDeadline = time.Second
 	return site
 }
@@ -97,15 +88,15 @@ func RebuildOf(hosts ...string) ncn.Spec {
 }
 
 // InstallByHand arms and boots a node without this package, and accepts its new host key.
-func InstallByHand(t *testing.T, w *fakes.Cluster, node string) {
-	ctx, m := t.Context(), w.Machine(node)
-	ArmByHand(t, w, node)
-	TurnOff(t, w, node)
-	require.NoError(t, power.SetBoot(ctx, w.Power(), BMCOfNode(w, node), power.Boot{Device: power.PXE, EFI: true}))
-	TurnOn(t, w, node)
-	w.RunDueTimers()
-	require.NoError(t, bss.DisarmDiskWipe(ctx, w.BSS(), m.XName()))
-	keeper := w.Exec()
+func InstallByHand(t *testing.T, cluster *fakes.Cluster, node string) {
+	ctx, m := t.Context(), cluster.Machine(node)
+	ArmByHand(t, cluster, node)
+	TurnOff(t, cluster, node)
+	require.NoError(t, power.SetBoot(ctx, cluster.Power(), BMCOfNode(cluster, node), power.Boot{Device: power.PXE, EFI: true}))
+	TurnOn(t, cluster, node)
+	cluster.RunDueTimers()
+	require.NoError(t, bss.DisarmDiskWipe(ctx, cluster.BSS(), m.XName()))
+	keeper := cluster.Exec()
 	require.NoError(t, keeper.SetHostKeys(ctx, lifecycle.Node{Name: node}, []string{m.PublicHostKey()}))
 }
 
@@ -124,15 +115,15 @@ func WriteDocsPackage(t *testing.T) string {
 	return file
 }
 
-func IsArmed(t *testing.T, w *fakes.Cluster, node string) bool {
-	e, err := w.BSS().Get(t.Context(), w.Machine(node).XName())
+func IsArmed(t *testing.T, cluster *fakes.Cluster, node string) bool {
+	e, err := cluster.BSS().Get(t.Context(), cluster.Machine(node).XName())
 	require.NoError(t, err)
 	return bss.IsDiskWipeArmed(e)
 }
 
-func CountCalls(w *fakes.Cluster, op fakes.Op, detail string) int {
+func CountCalls(cluster *fakes.Cluster, op fakes.Op, detail string) int {
 	n := 0
-	for _, c := range w.Calls() {
+	for _, c := range cluster.Calls() {
 		if c.Op == op && (detail == "" || c.Detail == detail || c.Name == detail) {
 			n++
 		}
@@ -142,9 +133,9 @@ func CountCalls(w *fakes.Cluster, op fakes.Op, detail string) int {
 
 // PlanAndRunRebuild plans the rebuild of ncn-w001, calls between, and runs the plan.
 func PlanAndRunRebuild(
-	ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option,
+	ctx context.Context, cluster *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option,
 ) error {
-	image, _ := w.Release().NextImages()
+	image, _ := cluster.Release().NextImages()
 	p, err := PlanHost(ctx, site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker, WithImage(image))
 	if err != nil {
 		return err
@@ -152,7 +143,7 @@ func PlanAndRunRebuild(
 	if between != nil {
 		between()
 	}
-	return engine.Run(ctx, p, append([]lifecycle.Option{engine.WithJournal(w.Journal())}, opts...)...)
+	return engine.Run(ctx, p, append([]lifecycle.Option{engine.WithJournal(cluster.Journal())}, opts...)...)
 }
 
 func ChangeDisks(c *fakes.Cluster, change func([]*blockdev.Device) []*blockdev.Device) func() {
@@ -167,17 +158,17 @@ func AppendExtraDisk(disks []*blockdev.Device) []*blockdev.Device {
 
 // RebuildCanceledAfter runs a rebuild that is canceled when the step is done. Without a step, the
 // restore fails.
-func RebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role lifecycle.Role, step string) error {
+func RebuildCanceledAfter(t *testing.T, cluster *fakes.Cluster, host string, role lifecycle.Role, step string) error {
 	t.Helper()
-	site := w.Site()
+	site := cluster.Site()
 	p, err := PlanHost(t.Context(), site.Host(host), ncn.OpRebuild, role)
 	require.NoError(t, err)
 	if step == "" {
-		w.Fail(fakes.Exec.Command("ncn.restore"), lifecycle.Denied)
+		cluster.Fail(fakes.Exec.Command("ncn.restore"), lifecycle.Denied)
 	}
 	err = RunPlan(t.Context(), site, p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
-			_ = w.Journal().Signal(t.Context(), p.ID,
+			_ = cluster.Journal().Signal(t.Context(), p.ID,
 				journal.Request{Action: journal.ActionCancel, Actor: "ops", Time: time.Now()})
 		}
 	}))
@@ -197,20 +188,20 @@ func RequireUnmetCondition(t *testing.T, err error) {
 }
 
 // PlainSite has no Cray service, no BMC and no client of etcd.
-func PlainSite(w *fakes.Cluster) *ncn.Site {
-	return &ncn.Site{Inventory: w, Exec: w.Exec(), Kube: w.Kube(), Journal: w.Journal()}
+func PlainSite(cluster *fakes.Cluster) *ncn.Site {
+	return &ncn.Site{Inventory: cluster, Exec: cluster.Exec(), Kube: cluster.Kube(), Journal: cluster.Journal()}
 }
 
 // CancelOpAfter cancels a single-node operation after a step, and returns the run when the node has
 // had time to boot.
 func CancelOpAfter(
-	t *testing.T, w *fakes.Cluster, step string, op ncn.Op, h ncn.Host, opts ...ncn.Option,
+	t *testing.T, cluster *fakes.Cluster, step string, op ncn.Op, h ncn.Host, opts ...ncn.Option,
 ) (run string, err error) {
 	p, err := PlanHost(t.Context(), h, op, opts...)
 	require.NoError(t, err)
-	err = RunPlan(t.Context(), w.Site(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
+	err = RunPlan(t.Context(), cluster.Site(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
-			require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
+			require.NoError(t, cluster.Journal().Signal(t.Context(), p.ID,
 				journal.Request{Action: journal.ActionCancel, Actor: "boss", Time: time.Now()}))
 		}
 	}))
@@ -218,23 +209,23 @@ func CancelOpAfter(
 	return p.ID, err
 }
 
-func ListOSDs(w *fakes.Cluster) []string {
-	m := w.Machine("ncn-s001")
+func ListOSDs(cluster *fakes.Cluster) []string {
+	m := cluster.Machine("ncn-s001")
 	return []string{
 		fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg"),
 		fakeaccess.MachineOf(m).ProbeSignature("/dev/sdh"),
 	}
 }
 
-func RequireNoCall(t *testing.T, w *fakes.Cluster, name string) {
+func RequireNoCall(t *testing.T, cluster *fakes.Cluster, name string) {
 	t.Helper()
-	require.Zero(t, CountCalls(w, fakes.Exec, name), name)
+	require.Zero(t, CountCalls(cluster, fakes.Exec, name), name)
 }
 
 // StartOutageAfterWipe makes the calls to one service fail for a time, from the wipe on.
-func StartOutageAfterWipe(w *fakes.Cluster, service string, d time.Duration) {
+func StartOutageAfterWipe(cluster *fakes.Cluster, service string, d time.Duration) {
 	var end atomic.Pointer[time.Time]
-	w.OnCall(func(c fakes.Call) error {
+	cluster.OnCall(func(c fakes.Call) error {
 		if until := end.Load(); until != nil && strings.HasPrefix(string(c.Op), service) && time.Now().Before(*until) {
 			return lifecycle.Unavailable.Errorf("%s is down", service)
 		}
@@ -247,9 +238,9 @@ func StartOutageAfterWipe(w *fakes.Cluster, service string, d time.Duration) {
 
 // FailTestDuringDisruption breaks a test once, when the node's run begins to wait for the boot. The
 // function replaces the cluster's hooks.
-func FailTestDuringDisruption(w *fakes.Cluster, node, title string) {
-	fail := sync.OnceFunc(func() { w.FailGossTest(node, title) })
-	w.OnCall(func(c fakes.Call) error {
+func FailTestDuringDisruption(cluster *fakes.Cluster, node, title string) {
+	fail := sync.OnceFunc(func() { cluster.FailGossTest(node, title) })
+	cluster.OnCall(func(c fakes.Call) error {
 		if c.By.Target == node && c.By.Step == "boot" {
 			fail()
 		}
@@ -266,22 +257,22 @@ func RecordWaits(h ncn.Host, list *[]string) ncn.Host {
 	})
 }
 
-func ReadFile(t *testing.T, w *fakes.Cluster, name string) string {
-	data, err := w.Machine("ncn-w001").ReadFile(name)
+func ReadFile(t *testing.T, cluster *fakes.Cluster, name string) string {
+	data, err := cluster.Machine("ncn-w001").ReadFile(name)
 	require.NoError(t, err)
 	return string(data)
 }
 
-func GetBSSEntry(t *testing.T, w *fakes.Cluster, host string) bss.Entry {
-	e, err := w.BSS().Get(t.Context(), host)
+func GetBSSEntry(t *testing.T, cluster *fakes.Cluster, host string) bss.Entry {
+	e, err := cluster.BSS().Get(t.Context(), host)
 	require.NoError(t, err)
 	return e
 }
 
 // SignaturesOf returns the signature that a probe finds on each device.
-func SignaturesOf(w *fakes.Cluster) map[string]string {
+func SignaturesOf(cluster *fakes.Cluster) map[string]string {
 	all := map[string]string{}
-	for _, d := range fakeaccess.MachineOf(w.Machine("ncn-w001")).ListDevices("") {
+	for _, d := range fakeaccess.MachineOf(cluster.Machine("ncn-w001")).ListDevices("") {
 		all[d.Name] = d.Signature
 	}
 	return all

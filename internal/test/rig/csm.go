@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -14,20 +13,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-func HasUpgradedControlPlane(w *fakes.Cluster) bool {
-	return slices.Contains(w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"),
+func HasUpgradedControlPlane(cluster *fakes.Cluster) bool {
+	return slices.Contains(cluster.Machine("ncn-m001").ListPathsUnder("/var/log/csm"),
 		"/var/log/csm/upgrade_control_plane.sh")
 }
 
-func RunOnRelease(t *testing.T, release fakes.Release, f func(t *testing.T, w *fakes.Cluster, s *ncn.Site)) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3, Release: release})
-		f(t, w, w.Site())
-	})
-}
-
-func PutFile(t *testing.T, w *fakes.Cluster, node, name, text string) {
-	require.NoError(t, w.Machine(node).PutFile(name, fakes.File{Data: []byte(text), Mode: 0o755}))
+func PutFile(t *testing.T, cluster *fakes.Cluster, node, name, text string) {
+	require.NoError(t, cluster.Machine(node).PutFile(name, fakes.File{Data: []byte(text), Mode: 0o755}))
 }
 
 const (
@@ -35,9 +27,9 @@ const (
 	ImageOfCSM16 = "16161616-1616-4616-8616-161616161616"
 )
 
-func AddLaterImages(w *fakes.Cluster) {
-	w.AddBootImage("boot-images/"+ImageOfCSM15, "site-secure-kubernetes-5.2.54-x86_64.squashfs")
-	w.AddBootImage("boot-images/"+ImageOfCSM16, "secure-kubernetes-6.2.29-x86_64.squashfs")
+func AddLaterImages(cluster *fakes.Cluster) {
+	cluster.AddBootImage("boot-images/"+ImageOfCSM15, "site-secure-kubernetes-5.2.54-x86_64.squashfs")
+	cluster.AddBootImage("boot-images/"+ImageOfCSM16, "secure-kubernetes-6.2.29-x86_64.squashfs")
 }
 
 func AlwaysAction(name string, phase ncn.Phase, work ncn.Work) ncn.Action {
@@ -45,8 +37,8 @@ func AlwaysAction(name string, phase ncn.Phase, work ncn.Work) ncn.Action {
 }
 
 // ChangeCSM gives a site the cluster's services, as change leaves them.
-func ChangeCSM(w *fakes.Cluster, s *ncn.Site, change func(*csm.Services)) {
-	services := w.CSM()
+func ChangeCSM(cluster *fakes.Cluster, s *ncn.Site, change func(*csm.Services)) {
+	services := cluster.CSM()
 	change(&services)
 	csm.Configure(s, services)
 }
@@ -75,8 +67,8 @@ var NextImage, NextStorageImage = fakes.CSM16.NextImages()
 func WithImage(image ncn.ImageRef) ncn.Option { return ncn.Image(image.Path, image.Version) }
 
 // BootedImage returns the image that a node runs.
-func BootedImage(t *testing.T, w *fakes.Cluster, host string) string {
-	line, err := w.Machine(host).ReadFile("/proc/cmdline")
+func BootedImage(t *testing.T, cluster *fakes.Cluster, host string) string {
+	line, err := cluster.Machine(host).ReadFile("/proc/cmdline")
 	require.NoError(t, err)
 	server, _ := bss.ParseParams(string(line)).Get("metal.server")
 	return server[strings.Index(server, "ncn-images"):]

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -40,39 +39,24 @@ func LayoutWith(node string) fakes.Layout {
 	return PlainLayout()
 }
 
-// PlayTable runs a subtest on a new cluster with the given layout. The site polls once a minute,
-// and its validation times out after 3 minutes.
-func PlayTable(t *testing.T, name string, layout fakes.Layout, scene func(*testing.T, *Fixture)) {
-	t.Helper()
-	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			c := fakes.NewCluster(t, layout)
-			w := &Fixture{Cluster: c, T: t, Site: c.Site(), HasCSM: !layout.Kubeadm}
-			w.Site.PollInterval = time.Minute
-			w.Site.Timeouts.Validation = 3 * time.Minute
-			scene(t, w)
-		})
-	})
-}
+func (f *Fixture) Jobs() *job.Service { return NewJobService(f.Site) }
 
-func (w *Fixture) Jobs() *job.Service { return NewJobService(w.Site) }
-
-func (w *Fixture) RoleOf(name string) lifecycle.Role {
-	node, err := w.Node(w.T.Context(), name)
-	require.NoError(w.T, err)
+func (f *Fixture) RoleOf(name string) lifecycle.Role {
+	node, err := f.Node(f.T.Context(), name)
+	require.NoError(f.T, err)
 	return node.Role
 }
 
-func (w *Fixture) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
-	spec := w.Spec
+func (f *Fixture) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
+	spec := f.Spec
 	spec.Op, spec.Hosts, spec.Role = op, hosts, ncn.AnyRole
 	needsImage := op == ncn.OpUpgrade || op == ncn.OpSetBootParameters
 	if spec.Image != nil || !needsImage {
 		return spec
 	}
-	image, ofStorage := w.Release().NextImages()
-	switch isStorage := w.RoleOf(hosts[0]) == ncn.Storage; {
-	case !w.HasCSM:
+	image, ofStorage := f.Release().NextImages()
+	switch isStorage := f.RoleOf(hosts[0]) == ncn.Storage; {
+	case !f.HasCSM:
 		spec.Image = &ncn.ImageRef{Path: "debian", Version: "13"}
 	case isStorage && op == ncn.OpUpgrade:
 		spec.StorageImage = &ofStorage
@@ -84,14 +68,14 @@ func (w *Fixture) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
 	return spec
 }
 
-func (w *Fixture) Run(op ncn.Op, hosts ...string) error {
-	return w.Jobs().Run(w.T.Context(), w.NewSpec(op, hosts...))
+func (f *Fixture) Run(op ncn.Op, hosts ...string) error {
+	return f.Jobs().Run(f.T.Context(), f.NewSpec(op, hosts...))
 }
 
-func (w *Fixture) RunAll(node string, ops ...ncn.Op) {
-	w.T.Helper()
+func (f *Fixture) RunAll(node string, ops ...ncn.Op) {
+	f.T.Helper()
 	for _, op := range ops {
-		require.NoError(w.T, w.Run(op, node), op)
+		require.NoError(f.T, f.Run(op, node), op)
 		if op == ncn.OpPowerOn || op == ncn.OpPowerCycle { // neither waits for the boot
 			time.Sleep(15 * time.Minute)
 		}
@@ -99,7 +83,7 @@ func (w *Fixture) RunAll(node string, ops ...ncn.Op) {
 }
 
 // FlowOf returns the operations of the specification's rebuild.
-func (w *Fixture) FlowOf(node string) []ncn.Op {
+func (f *Fixture) FlowOf(node string) []ncn.Op {
 	middle := []ncn.Op{
 		ncn.OpBackup,
 		ncn.OpWipe,
@@ -108,7 +92,7 @@ func (w *Fixture) FlowOf(node string) []ncn.Op {
 		ncn.OpRestore,
 		ncn.OpPostRebuild,
 	}
-	if w.RoleOf(node) == ncn.Storage {
+	if f.RoleOf(node) == ncn.Storage {
 		return append(middle, ncn.OpValidate)
 	}
 	return slices.Concat([]ncn.Op{ncn.OpPrepareEtcd, ncn.OpPreRebuild, ncn.OpDrain}, middle,
@@ -117,40 +101,40 @@ func (w *Fixture) FlowOf(node string) []ncn.Op {
 
 // PrepareFor brings nodes into the state in which an operation has work to do. Only the first
 // node is taken out of service.
-func (w *Fixture) PrepareFor(op ncn.Op, nodes ...string) {
-	w.T.Helper()
+func (f *Fixture) PrepareFor(op ncn.Op, nodes ...string) {
+	f.T.Helper()
 	switch first := nodes[0]; {
 	case op == ncn.OpRollback:
-		if !w.HasCSM { // the first system does not name its image
-			require.NoError(w.T, w.Run(ncn.OpRebuild, nodes...))
+		if !f.HasCSM { // the first system does not name its image
+			require.NoError(f.T, f.Run(ncn.OpRebuild, nodes...))
 		}
-		require.NoError(w.T, w.Run(ncn.OpUpgrade, nodes...))
-	case w.RoleOf(first) == ncn.Storage:
-	case op == ncn.OpWipe && w.HasCSM:
-		w.RunAll(first, ncn.OpPrepareEtcd, ncn.OpDrain)
+		require.NoError(f.T, f.Run(ncn.OpUpgrade, nodes...))
+	case f.RoleOf(first) == ncn.Storage:
+	case op == ncn.OpWipe && f.HasCSM:
+		f.RunAll(first, ncn.OpPrepareEtcd, ncn.OpDrain)
 	case op == ncn.OpPowerOff, op == ncn.OpPowerCycle, op == ncn.OpUncordon:
-		w.RunAll(first, ncn.OpDrain)
+		f.RunAll(first, ncn.OpDrain)
 	}
 }
 
 // After calls change once, when a step has ended.
-func (w *Fixture) After(step string, change func()) {
+func (f *Fixture) After(step string, change func()) {
 	once := sync.OnceFunc(change)
-	w.Site.Observer = func(e lifecycle.Event) {
+	f.Site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
 			once()
 		}
 	}
 }
 
-func (w *Fixture) IsCordoned(name string) bool { return IsCordoned(w.Cluster, name) }
+func (f *Fixture) IsCordoned(name string) bool { return IsCordoned(f.Cluster, name) }
 
 // SetPodsReady sets the Ready condition of the pods whose names contain name. An empty node
 // matches all nodes.
-func (w *Fixture) SetPodsReady(name, node, status string) {
-	for _, pod := range w.Kubernetes().Pods() {
+func (f *Fixture) SetPodsReady(name, node, status string) {
+	for _, pod := range f.Kubernetes().Pods() {
 		if strings.Contains(pod.Name, name) && (node == "" || pod.Node == node) {
-			w.Kubernetes().ChangePod(pod.Ref(), func(p *kube.Pod) {
+			f.Kubernetes().ChangePod(pod.Ref(), func(p *kube.Pod) {
 				p.Conditions = []kube.Condition{{Type: "Ready", Status: status}}
 			})
 		}
@@ -158,8 +142,8 @@ func (w *Fixture) SetPodsReady(name, node, status string) {
 }
 
 // AddEtcdOnDistinctNodes follows cray-etcd, charts/cray-etcd-base/values.yaml.
-func (w *Fixture) AddEtcdOnDistinctNodes() {
-	w.Kubernetes().AddWorkload(memkube.Workload{
+func (f *Fixture) AddEtcdOnDistinctNodes() {
+	f.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "services", Name: "cray-power-control-bitnami-etcd",
 		Replicas: 3, AntiAffinity: true, On: []string{"ncn-w001", "ncn-w002", "ncn-w003"},
 		Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"},
@@ -176,27 +160,27 @@ func RequireFailedCheck(t *testing.T, err error, name string) *ncn.CheckError {
 }
 
 // RequireReboot gives the requests a condition that always holds.
-func (w *Fixture) RequireReboot() {
-	w.Site.Conditions = []ncn.Condition{{Name: "always", Script: "true"}}
-	w.HandleCommand(
+func (f *Fixture) RequireReboot() {
+	f.Site.Conditions = []ncn.Condition{{Name: "always", Script: "true"}}
+	f.HandleCommand(
 		"condition.always",
 		func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil },
 	)
-	w.Spec.If = "always"
+	f.Spec.If = "always"
 }
 
-func (w *Fixture) InstallKured() {
-	w.Kubernetes().AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "kured"})
+func (f *Fixture) InstallKured() {
+	f.Kubernetes().AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "kured"})
 }
 
-func (w *Fixture) StopMultipath() {
-	client, _ := fakeaccess.ClusterOf(w.Cluster).ConnectToClient(simenv.ApplicationNode)
+func (f *Fixture) StopMultipath() {
+	client, _ := fakeaccess.ClusterOf(f.Cluster).ConnectToClient(simenv.ApplicationNode)
 	client.SetServiceEnabled("multipathd.service", false)
 }
 
 // AddStaticPod adds the mirror pod of a static pod.
-func (w *Fixture) AddStaticPod(name, node string) kube.Pod {
-	return w.Kubernetes().AddPod(kube.Pod{Node: node, Meta: kube.Meta{
+func (f *Fixture) AddStaticPod(name, node string) kube.Pod {
+	return f.Kubernetes().AddPod(kube.Pod{Node: node, Meta: kube.Meta{
 		Name: name + "-" + node, Annotations: map[string]string{"kubernetes.io/config.mirror": "1"},
 	}})
 }

@@ -31,15 +31,15 @@ func TestPanicInTheCallersCode(t *testing.T) {
 		"Put":   func(s *ncn.Site) { s.Backups = panicStore{s.Backups} },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.New(fakes.Layout{Workers: 2})
-			site := w.Site()
+			cluster := fakes.New(fakes.Layout{Workers: 2})
+			site := cluster.Site()
 			change(site)
 			began := time.Now()
 			err := ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker)
 			require.ErrorContains(t, err, "panicked: caller's "+what)
 			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err), err.Error())
 			require.Less(t, time.Since(began), 10*time.Minute, "the step ends at once")
-			n, err := w.Kube().Node(t.Context(), "ncn-w001")
+			n, err := cluster.Kube().Node(t.Context(), "ncn-w001")
 			require.NoError(t, err)
 			require.False(t, n.Unschedulable)
 		})

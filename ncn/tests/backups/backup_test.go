@@ -143,8 +143,8 @@ func TestBackupContents(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 2, Workers: 1, Storage: 1})
-				site, m := w.Site(), w.Machine(c.node)
+				cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 2, Workers: 1, Storage: 1})
+				site, m := cluster.Site(), cluster.Machine(c.node)
 				writeNodeFiles(t, m, mergeFiles(c.files, c.other))
 				err := ncn.Backup(t.Context(), site.Host(c.node))
 				if c.says != "" {
@@ -153,7 +153,7 @@ func TestBackupContents(t *testing.T) {
 					return
 				}
 				require.NoError(t, err)
-				node, err := w.Node(t.Context(), c.node)
+				node, err := cluster.Node(t.Context(), c.node)
 				require.NoError(t, err)
 				latest, err := backup.Latest(t.Context(), site.Backups, c.node)
 				require.NoError(t, err)
@@ -195,9 +195,9 @@ func mergeFiles(all ...fileContents) fileContents {
 // refused before anything is done.
 func TestBackupPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-		site := w.Site()
-		host, m := site.Host("ncn-w001"), w.Machine("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
+		site := cluster.Site()
+		host, m := site.Host("ncn-w001"), cluster.Machine("ncn-w001")
 		writeNodeFiles(t, m, fileContents{"root/.ssh/id_rsa": "k", "opt/site/a": "a", "srv/b": "b"})
 		for _, bad := range []string{"", "/", "//", ".", "../etc", "opt/../.."} {
 			err := ncn.Backup(t.Context(), host, ncn.Spec{Paths: []string{bad}})
@@ -229,8 +229,8 @@ func TestBackupPaths(t *testing.T) {
 // rebuild would come to the end of the wipe and then not put the files back.
 func TestSiteBackupOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-		site, m := w.Site(), w.Machine("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
+		site, m := cluster.Site(), cluster.Machine("ncn-w001")
 		tool := fakes.File{Mode: 0o755 | fs.ModeSetuid, Data: []byte("#!/bin/sh\n"), ModTime: time.Now()}
 		link := fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/srv/shared", ModTime: time.Now()}
 		require.NoError(t, m.PutFile("/opt/site/tool", tool))
@@ -240,7 +240,7 @@ func TestSiteBackupOptions(t *testing.T) {
 			p, err := rig.PlanHost(t.Context(), site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker,
 				ncn.Spec{Paths: []string{"opt/site"}})
 			require.NoError(t, err)
-			return engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
+			return engine.Run(t.Context(), p, engine.WithJournal(cluster.Journal()))
 		}
 		require.ErrorContains(t, all(), "backup.AllowSetID")
 		require.ErrorContains(t, all(backup.AllowSetID("/opt/site")), "backup.AllowLinksTo")
@@ -264,13 +264,13 @@ func TestSealedBackups(t *testing.T) {
 	require.NoError(t, err)
 	sealing := agecrypt.Config{Recipients: []string{key.Recipient().String()}}
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-		w.RegisterSecret(key.String())
-		site, m := w.Site(), w.Machine("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
+		cluster.RegisterSecret(key.String())
+		site, m := cluster.Site(), cluster.Machine("ncn-w001")
 		host := site.Host("ncn-w001")
-		keys := rig.ReadFile(t, w, "/root/.ssh/authorized_keys")
-		site.Backups = agecrypt.New(w.Backups(), sealing)
-		err := rig.PlanAndRunRebuild(t.Context(), w, site, nil)
+		keys := rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys")
+		site.Backups = agecrypt.New(cluster.Backups(), sealing)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, site, nil)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "backup.AcceptSealed")
 		require.Equal(t, 1, m.Generation())
@@ -278,7 +278,7 @@ func TestSealedBackups(t *testing.T) {
 		site.BackupOptions = []backup.Option{backup.AcceptSealed()}
 		exec := site.Exec
 		site.Exec = rig.ACLRunner{Runner: exec, File: "/root/.ssh"}
-		require.ErrorContains(t, rig.PlanAndRunRebuild(t.Context(), w, site, nil), "has an ACL")
+		require.ErrorContains(t, rig.PlanAndRunRebuild(t.Context(), cluster, site, nil), "has an ACL")
 		site.Exec = exec
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, m.Remove("/root/.ssh/authorized_keys"))
@@ -287,12 +287,12 @@ func TestSealedBackups(t *testing.T) {
 		require.ErrorContains(t, err, "cannot be opened")
 
 		sealing.Identities = lifecycle.StaticCredentials{"age": {Password: lifecycle.NewSecret(key.String())}}
-		site.Backups, site.BackupOptions = agecrypt.New(w.Backups(), sealing), nil
+		site.Backups, site.BackupOptions = agecrypt.New(cluster.Backups(), sealing), nil
 		require.NoError(t, ncn.Restore(t.Context(), host))
-		require.Equal(t, keys, rig.ReadFile(t, w, "/root/.ssh/authorized_keys"))
-		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), w, site, nil))
+		require.Equal(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
+		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, site, nil))
 		require.Equal(t, 2, m.Generation())
-		require.Equal(t, keys, rig.ReadFile(t, w, "/root/.ssh/authorized_keys"))
+		require.Equal(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
 	})
 }
 
@@ -301,8 +301,8 @@ func TestPathsOverlap(t *testing.T) {
 	for _, p := range []string{"root/.ssh/authorized_keys", "root"} {
 		t.Run(p, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-				require.NoError(t, ncn.Backup(t.Context(), w.Site().Host("ncn-w001"), ncn.Spec{Paths: []string{p}}))
+				cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
+				require.NoError(t, ncn.Backup(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Spec{Paths: []string{p}}))
 			})
 		})
 	}
@@ -331,8 +331,8 @@ func TestBackupOfFilesInUse(t *testing.T) {
 		"tar: root/.ssh/x: File shrank by 4081 bytes; padding with zeros\n",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-			site := w.Site()
+			cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
+			site := cluster.Site()
 			site.Exec = failingTarRunner{site.Exec, words}
 			err := ncn.Backup(t.Context(), site.Host("ncn-w001"))
 			require.ErrorIs(t, err, lifecycle.Incomplete)

@@ -18,14 +18,14 @@ import (
 const volumeDir = "/opt/volumes/db"
 
 // runWithNewerRows runs a test on a node whose table has changed since its backup.
-func runWithNewerRows(t *testing.T, test func(*rig.KubeadmNode)) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+func runWithNewerRows(t *testing.T, test func(*testing.T, *rig.KubeadmNode)) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
-		rig.WriteTable(n, n.Machine, volumeDir, "rows")
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+		rig.WriteTable(t, n.Machine, volumeDir, "rows")
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		time.Sleep(time.Minute)
-		rig.WriteTable(n, n.Machine, volumeDir, "newer rows")
-		test(n)
+		rig.WriteTable(t, n.Machine, volumeDir, "newer rows")
+		test(t, n)
 	})
 }
 
@@ -44,20 +44,20 @@ func requireRestored(n *rig.KubeadmNode, opts ...ncn.Option) {
 }
 
 func TestRestoreLeavesAVolumeInServiceAlone(t *testing.T) {
-	runWithNewerRows(t, func(n *rig.KubeadmNode) {
-		require.NoError(n, n.Machine.AddLocalVolume("db", volumeDir))
+	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, n.Machine.AddLocalVolume("db", volumeDir))
 		requireRestoreRefused(n, lifecycle.Precondition)
 
-		require.NoError(n, ncn.Drain(n.Context(), n.Host()))
+		require.NoError(t, ncn.Drain(t.Context(), n.Host()))
 		requireRestored(n)
-		require.NoError(n, ncn.Uncordon(n.Context(), n.Host()))
+		require.NoError(t, ncn.Uncordon(t.Context(), n.Host()))
 		requireRestored(n) // a restore that changes nothing needs no drain
 	})
 }
 
 func TestCordonDoesNotFreeAMountedVolume(t *testing.T) {
-	runWithNewerRows(t, func(n *rig.KubeadmNode) {
-		require.NoError(n, n.Machine.AddLocalVolume("db", volumeDir))
+	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, n.Machine.AddLocalVolume("db", volumeDir))
 		k := n.Cluster.Kubernetes()
 		k.AddPod(kube.Pod{Meta: kube.Meta{Namespace: "default", Name: "db"}, Node: n.Node, Claims: []string{"db"}})
 		k.Cordon(n.Node, "admin")
@@ -66,20 +66,20 @@ func TestCordonDoesNotFreeAMountedVolume(t *testing.T) {
 }
 
 func TestRestoreUnderADaemonSetNeedsConsent(t *testing.T) {
-	runWithNewerRows(t, func(n *rig.KubeadmNode) {
+	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Cluster.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "DaemonSet", Namespace: "shop", Name: "db", HostPaths: []string{volumeDir},
 		})
 		time.Sleep(time.Minute)
-		require.NoError(n, ncn.Drain(n.Context(), n.Host()))
+		require.NoError(t, ncn.Drain(t.Context(), n.Host()))
 		requireRestoreRefused(n, lifecycle.Precondition)
 		requireRestored(n, ncn.Accept("in-use", rig.Reason))
 	})
 }
 
 func TestRestoreOutsideVolumesNeedsNoDrain(t *testing.T) {
-	runWithNewerRows(t, func(n *rig.KubeadmNode) {
-		rig.AddVolumeWithTable(n, n.Machine, "other", "/opt/volumes2")
+	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "other", "/opt/volumes2")
 		n.Cluster.Kubernetes().AddPod(kube.Pod{
 			Meta: kube.Meta{Namespace: "default", Name: "agent"}, Node: n.Node,
 			Claims: []string{"other"}, HostPaths: []string{"/"},
@@ -95,7 +95,7 @@ func (hiddenPods) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
 }
 
 func TestRestoreNeedsConsentIfPodsCannotBeListed(t *testing.T) {
-	runWithNewerRows(t, func(n *rig.KubeadmNode) {
+	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Site.Kube = hiddenPods{n.Site.Kube}
 		requireRestoreRefused(n, lifecycle.Denied)
 		requireRestored(n, ncn.Accept("in-use", rig.Reason))

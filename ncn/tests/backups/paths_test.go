@@ -11,46 +11,46 @@ import (
 )
 
 func TestGlobPatternInABackupPathIsRejected(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		for _, pattern := range []string{"/etc/*.key", "/etc/key?", "/srv/[ab]/data"} {
 			spec := n.Spec()
 			spec.Paths = []string{pattern}
 			rig.BackUpOnAllNodes(n.Site)
-			require.ErrorIs(n, rig.NewJobService(n.Site).Run(n.Context(), spec), lifecycle.Invalid)
+			require.ErrorIs(t, rig.NewJobService(n.Site).Run(t.Context(), spec), lifecycle.Invalid)
 
 			rig.BackUpOnAllNodes(n.Site, pattern)
-			require.ErrorIs(n, n.Site.Check(), lifecycle.Invalid)
-			require.ErrorIs(n, ncn.Backup(n.Context(), n.Host()), lifecycle.Invalid)
-			require.ErrorIs(n, n.Rebuild(), lifecycle.Invalid)
+			require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
+			require.ErrorIs(t, ncn.Backup(t.Context(), n.Host()), lifecycle.Invalid)
+			require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
 		}
 		n.RequireOldSystem()
 	})
 }
 
 func TestBackupPathThatNamesNoFileIsNoticedBeforeTheErasing(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.PutText("/etc/site/key", "secret")
 		rig.BackUpOnAllNodes(n.Site, "/etc/site/", "/etc/site/key", "/etc/typo")
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpRebuild} {
 			spec := ncn.Spec{Op: op, Hosts: []string{n.Node}, Role: ncn.Worker, Paths: []string{"opt/x/", "etc/typo"}}
 			nodePreview := n.PreviewDetails(spec)
-			require.NoError(n, nodePreview.Err)
-			require.Equal(n, []string{"/etc/typo", "/opt/x"}, nodePreview.MissingBackupPaths)
+			require.NoError(t, nodePreview.Err)
+			require.Equal(t, []string{"/etc/typo", "/opt/x"}, nodePreview.MissingBackupPaths)
 		}
 
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
-		require.Equal(n, []string{"/etc/typo"}, n.PreviewDetails(n.PrepareDeadNode()).MissingBackupPaths)
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		require.Equal(t, []string{"/etc/typo"}, n.PreviewDetails(n.PrepareDeadNode()).MissingBackupPaths)
 	})
 }
 
 func TestPathThatADeadNodeNeverBackedUpIsMissing(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.PutText("/etc/site/key", "secret")
 		n.PutText("/etc/wireguard/key", "secret")
 		rig.BackUpOnAllNodes(n.Site, "/etc/site", "/etc/wiregaurd")
 		spec := n.PrepareDeadNode()
 
 		rig.BackUpOnAllNodes(n.Site, "/etc/site/key", "/etc/wireguard", rig.OwnFile)
-		require.Equal(n, []string{"/etc/wireguard"}, n.PreviewDetails(spec).MissingBackupPaths)
+		require.Equal(t, []string{"/etc/wireguard"}, n.PreviewDetails(spec).MissingBackupPaths)
 	})
 }

@@ -39,8 +39,8 @@ func TestRestoreRepairsAllFiles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Storage: 1})
-				host, m := w.Site().Host("ncn-s001"), w.Machine("ncn-s001")
+				cluster := fakes.NewCluster(t, fakes.Layout{Storage: 1})
+				host, m := cluster.Site().Host("ncn-s001"), cluster.Machine("ncn-s001")
 				writeNodeFiles(t, m, fileContents{
 					"etc/ceph/ceph.conf": "[global]\n", osd[1:] + "/keyring": "k",
 					osd[1:] + "/block": "-> /dev/ceph/osd",
@@ -67,8 +67,8 @@ func TestRestoreRepairsAllFiles(t *testing.T) {
 // An event reports the changes of a restore. Without changes, there is no event.
 func TestRestoreReportsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		site, m := w.Site(), w.Machine("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		site, m := cluster.Site(), cluster.Machine("ncn-w001")
 		var told []string
 		site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
@@ -91,8 +91,8 @@ func TestRestoreReportsChanges(t *testing.T) {
 // A directory where the backup has a file or a link is found before any file is replaced.
 func TestRestoreKeepsDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		host, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		host, m := cluster.Site().Host("ncn-w001"), cluster.Machine("ncn-w001")
 		writeNodeFiles(t, m, fileContents{"root/.ssh/a": "a", "root/.ssh/config": "old", "root/.ssh/link": "-> a"})
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, m.WriteFile("/root/.ssh/a", fakes.File{Data: []byte("other"), Mode: 0o600}))
@@ -105,7 +105,7 @@ func TestRestoreKeepsDirectories(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Incomplete)
 			require.ErrorContains(t, err, "nothing was changed: "+name+" is a directory, but the backup has a ")
 			require.Equal(t, was, m.ListPathsUnder("/root"))
-			require.Equal(t, "other", rig.ReadFile(t, w, "/root/.ssh/a"))
+			require.Equal(t, "other", rig.ReadFile(t, cluster, "/root/.ssh/a"))
 			require.NoError(t, m.Remove(name+"/new"))
 			require.NoError(t, m.Remove(name))
 		}
@@ -116,8 +116,8 @@ func TestRestoreKeepsDirectories(t *testing.T) {
 // A prefix that was copied from another node's listing puts no foreign keys on a node.
 func TestRestoreTakesTheNodesOwnBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		site := w.Site()
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+		site := cluster.Site()
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w002")))
 		theirs, err := backup.Latest(t.Context(), site.Backups, "ncn-w002")
@@ -128,7 +128,7 @@ func TestRestoreTakesTheNodesOwnBackup(t *testing.T) {
 			require.ErrorContains(t, err, prefix+" is not a complete backup of ncn-w001")
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
-		require.Contains(t, rig.ReadFile(t, w, "/root/.ssh/id_rsa"), "ncn-w001")
+		require.Contains(t, rig.ReadFile(t, cluster, "/root/.ssh/id_rsa"), "ncn-w001")
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w002"), ncn.FromBackup(theirs.Prefix)))
 	})
 }

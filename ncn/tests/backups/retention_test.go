@@ -16,10 +16,10 @@ import (
 
 func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Workers: 2})
-		before := rig.ReadFile(t, w, "/root/.ssh/id_rsa")
-		_ = rig.RebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "")
-		site := w.Site()
+		cluster := fakes.New(fakes.Layout{Workers: 2})
+		before := rig.ReadFile(t, cluster, "/root/.ssh/id_rsa")
+		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "")
+		site := cluster.Site()
 		site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		backUp := func() int {
 			time.Sleep(time.Minute)
@@ -30,16 +30,16 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		}
 		require.Equal(t, 2, backUp())
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
-		require.Equal(t, before, rig.ReadFile(t, w, "/root/.ssh/id_rsa"))
+		require.Equal(t, before, rig.ReadFile(t, cluster, "/root/.ssh/id_rsa"))
 		require.Equal(t, 1, backUp())
 	})
 }
 
 func TestRetainWithAnotherJournalKeepsTheFilesOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Workers: 2})
-		_ = rig.RebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "")
-		other := w.Site()
+		cluster := fakes.New(fakes.Layout{Workers: 2})
+		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "")
+		other := cluster.Site()
 		good, err := backup.Latest(t.Context(), other.Backups, "ncn-w001")
 		require.NoError(t, err)
 		other.Journal, other.Retention = journal.NewMemory(), &backup.RetentionPolicy{KeepLast: 1}

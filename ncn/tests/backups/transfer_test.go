@@ -25,14 +25,14 @@ const (
 	forever    = 1000 * time.Hour
 )
 
-func runWithSavedVolume(t *testing.T, name string, test func(*rig.KubeadmNode)) {
+func runWithSavedVolume(t *testing.T, name string, test func(*testing.T, *rig.KubeadmNode)) {
 	t.Run(name, func(t *testing.T) {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			n.Site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/opt/volumes"}}
-			require.NoError(n, n.Machine.AddLocalVolume("db", "/opt/volumes/db"))
+			require.NoError(t, n.Machine.AddLocalVolume("db", "/opt/volumes/db"))
 			time.Sleep(time.Minute)
 			n.PutText(volumeFile, "rows")
-			test(n)
+			test(t, n)
 		})
 	})
 }
@@ -138,27 +138,27 @@ func encryptBackups(n *rig.KubeadmNode) {
 
 func TestVolumeThatWasBackedUpCanBeRestored(t *testing.T) {
 	const pause = 29 * time.Minute
-	runWithSavedVolume(t, "slow store", func(n *rig.KubeadmNode) {
+	runWithSavedVolume(t, "slow store", func(t *testing.T, n *rig.KubeadmNode) {
 		wrapStore(n.Site, n.Node).pause = pause
 		n.Site.Retention = &backup.RetentionPolicy{KeepLast: 1}
-		require.NoError(n, n.Rebuild())
+		require.NoError(t, n.Rebuild())
 		requireVolume(n, 2)
 	})
-	runWithSavedVolume(t, "slow node", func(n *rig.KubeadmNode) {
+	runWithSavedVolume(t, "slow node", func(t *testing.T, n *rig.KubeadmNode) {
 		n.Site.Exec = slowNode{n.Site.Exec, map[string]time.Duration{
 			"ncn.backup": pause, "ncn.changed-files": pause, "ncn.checksums": pause, "ncn.restore": pause / 5,
 		}}
-		require.NoError(n, n.Rebuild())
+		require.NoError(t, n.Rebuild())
 		requireVolume(n, 2)
 	})
-	runWithSavedVolume(t, "planning with an encrypted backup", func(n *rig.KubeadmNode) {
+	runWithSavedVolume(t, "planning with an encrypted backup", func(t *testing.T, n *rig.KubeadmNode) {
 		store := wrapStore(n.Site, n.Node)
 		encryptBackups(n)
 		n.CancelAfter("boot")
-		require.Error(n, n.Rebuild())
+		require.Error(t, n.Rebuild())
 		store.pause = pause
-		require.NoError(n, n.PreviewDetails(n.Spec()).Err)
-		require.NoError(n, n.Rebuild())
+		require.NoError(t, n.PreviewDetails(n.Spec()).Err)
+		require.NoError(t, n.Rebuild())
 		requireVolume(n, 2)
 	})
 }
@@ -174,13 +174,13 @@ func TestStalledTransferTimesOutAndCanBeContinued(t *testing.T) {
 		requireVolume(n, 2)
 	}
 	for transfer, generation := range map[int]int{1: 1, 3: 2, 4: 2} {
-		runWithSavedVolume(t, fmt.Sprint("transfer ", transfer), func(n *rig.KubeadmNode) {
+		runWithSavedVolume(t, fmt.Sprint("transfer ", transfer), func(t *testing.T, n *rig.KubeadmNode) {
 			wrapStore(n.Site, n.Node).stallsAt = transfer
 			check(n, generation, func() {})
 		})
 	}
 	for command, generation := range map[string]int{"ncn.changed-files": 1, "ncn.restore": 2} {
-		runWithSavedVolume(t, command, func(n *rig.KubeadmNode) {
+		runWithSavedVolume(t, command, func(t *testing.T, n *rig.KubeadmNode) {
 			pauses := map[string]time.Duration{command: forever}
 			n.Site.Exec = slowNode{n.Site.Exec, pauses}
 			check(n, generation, func() { clear(pauses) })
@@ -190,11 +190,11 @@ func TestStalledTransferTimesOutAndCanBeContinued(t *testing.T) {
 
 // The four are the upload, the read-back, the verification before the restore, and the restore.
 func TestRebuildTransfersTheArchiveFourTimes(t *testing.T) {
-	runWithSavedVolume(t, "encrypted", func(n *rig.KubeadmNode) {
+	runWithSavedVolume(t, "encrypted", func(t *testing.T, n *rig.KubeadmNode) {
 		store := wrapStore(n.Site, n.Node)
 		encryptBackups(n)
-		require.NoError(n, n.Rebuild())
-		require.Equal(n, 4, store.transfers)
+		require.NoError(t, n.Rebuild())
+		require.Equal(t, 4, store.transfers)
 	})
 	rig.RunOnEachRole(t, func(t *testing.T, p *rig.NodeFixture) {
 		store := wrapStore(p.Site, p.Name)
@@ -204,88 +204,88 @@ func TestRebuildTransfersTheArchiveFourTimes(t *testing.T) {
 }
 
 func TestDamagedBackupOfADeadNodeIsFoundBeforeErasing(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		store := wrapStore(n.Site, n.Node)
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		spec := n.PrepareDeadNode()
-		all, err := backup.List(n.Context(), store, n.Node)
-		require.NoError(n, err)
+		all, err := backup.List(t.Context(), store, n.Node)
+		require.NoError(t, err)
 		fakeaccess.ClusterOf(n.Cluster).CorruptObjects(all[0].Prefix + "/archive")
 
 		store.transfers = 0
 		n.PreviewDetails(spec)
-		require.Zero(n, store.transfers, "planning reads only the manifest")
-		require.ErrorIs(n, n.RunAsJob(spec), lifecycle.Incomplete)
-		require.Equal(n, 1, n.Machine.Generation())
+		require.Zero(t, store.transfers, "planning reads only the manifest")
+		require.ErrorIs(t, n.RunAsJob(spec), lifecycle.Incomplete)
+		require.Equal(t, 1, n.Machine.Generation())
 
 		consent := spec.Consent[n.Node]
 		consent.Backup = all[1].Prefix
 		spec.Consent[n.Node] = consent
-		require.NoError(n, n.UpdateJob(spec))
+		require.NoError(t, n.UpdateJob(spec))
 		n.RequireInService(2)
 	})
 }
 
 func TestDamagedChosenBackupIsFoundBeforeErasing(t *testing.T) {
-	rig.RunOnKubeRoles(t, func(t *testing.T, p *rig.NodeFixture) {
-		require.NoError(t, ncn.Backup(t.Context(), p.Site.Host(p.Name)))
-		old, err := p.Site.FindBackup(t.Context(), p.Name)
+	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+		require.NoError(t, ncn.Backup(t.Context(), n.Site.Host(n.Name)))
+		old, err := n.Site.FindBackup(t.Context(), n.Name)
 		require.NoError(t, err)
-		fakeaccess.ClusterOf(p.Cluster).CorruptObjects(old + "/archive")
-		p.WriteFile("newer")
+		fakeaccess.ClusterOf(n.Cluster).CorruptObjects(old + "/archive")
+		n.WriteFile("newer")
 
-		require.ErrorIs(t, p.RunOp(ncn.Rebuild, ncn.FromBackup(old)), lifecycle.Incomplete)
-		require.Equal(t, 1, p.Machine.Generation())
-		p.MustRunOps(ncn.Rebuild)
-		p.RequireInService("newer")
+		require.ErrorIs(t, n.RunOp(ncn.Rebuild, ncn.FromBackup(old)), lifecycle.Incomplete)
+		require.Equal(t, 1, n.Machine.Generation())
+		n.MustRunOps(ncn.Rebuild)
+		n.RequireInService("newer")
 	})
 }
 
 func TestNodeWithADamagedBackupMayKeepItsCurrentFiles(t *testing.T) {
-	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-		p.ReinstallWithoutRestore()
-		fakeaccess.ClusterOf(p.Cluster).CorruptObjects("/archive")
-		require.ErrorIs(t, p.RunOp(ncn.Rebuild), lifecycle.Incomplete)
-		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		n.ReinstallWithoutRestore()
+		fakeaccess.ClusterOf(n.Cluster).CorruptObjects("/archive")
+		require.ErrorIs(t, n.RunOp(ncn.Rebuild), lifecycle.Incomplete)
+		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 	})
 }
 
 func TestResumedRunReadsTheBackupBackAgain(t *testing.T) {
-	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-		id := p.KillJobAfter("backup", ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{p.Name}, Role: ncn.Worker})
-		fakeaccess.ClusterOf(p.Cluster).CorruptObjects("/archive")
-		require.ErrorIs(t, p.Jobs().Execute(t.Context(), id), lifecycle.Incomplete)
-		require.Equal(t, 1, p.Machine.Generation())
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		id := n.KillJobAfter("backup", ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Name}, Role: ncn.Worker})
+		fakeaccess.ClusterOf(n.Cluster).CorruptObjects("/archive")
+		require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Incomplete)
+		require.Equal(t, 1, n.Machine.Generation())
 	})
 }
 
 // A server would drop a download that sits idle while the node hashes its files.
 func TestRestoreOpensTheDownloadOnlyWhenItIsRead(t *testing.T) {
-	runWithSavedVolume(t, "worker", func(n *rig.KubeadmNode) {
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
-		prefix, err := n.Site.FindBackup(n.Context(), n.Node)
-		require.NoError(n, err)
+	runWithSavedVolume(t, "worker", func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		prefix, err := n.Site.FindBackup(t.Context(), n.Node)
+		require.NoError(t, err)
 		store := wrapStore(n.Site, n.Node)
-		ctx := n.Context()
+		ctx := t.Context()
 		_, err = backup.Restore(ctx, store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 			time.Sleep(time.Minute)
-			require.Equal(n, 1, store.transfers, "only the verification")
+			require.Equal(t, 1, store.transfers, "only the verification")
 			_, err := io.Copy(io.Discard, r)
 			return err
 		})
-		require.NoError(n, err)
+		require.NoError(t, err)
 	})
 }
 
 func TestPlanningReadsAnEncryptedArchiveOnce(t *testing.T) {
-	runWithSavedVolume(t, "unrestored node", func(n *rig.KubeadmNode) {
+	runWithSavedVolume(t, "unrestored node", func(t *testing.T, n *rig.KubeadmNode) {
 		store := wrapStore(n.Site, n.Node)
 		encryptBackups(n)
 		n.CancelAfter("boot")
-		require.Error(n, n.Rebuild())
+		require.Error(t, n.Rebuild())
 
 		store.transfers = 0
 		n.PlanSteps()
-		require.Equal(n, 1, store.transfers)
+		require.Equal(t, 1, store.transfers)
 	})
 }

@@ -16,28 +16,28 @@ import (
 
 // kured reboots a node whenever it gets its own lock, and asks nothing about other nodes.
 func TestQuorumBesideKured(t *testing.T) {
-	rig.PlayTable(t, "refused", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
-		w.InstallKured()
-		boot, began := w.Machine("master2").BootID(), time.Now()
-		err := w.Run(ncn.OpReboot, "master2")
+	rig.QuickSubtest(t, "refused", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.InstallKured()
+		boot, began := f.Machine("master2").BootID(), time.Now()
+		err := f.Run(ncn.OpReboot, "master2")
 		rig.RequireFailedCheck(t, err, "kured")
-		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), w.Site.Host("master2")), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("master2")), lifecycle.Precondition)
 		require.Less(t, time.Since(began), 5*time.Minute, "waiting does not help")
-		require.Equal(t, boot, w.Machine("master2").BootID())
-		require.False(t, w.IsCordoned("master2"))
+		require.Equal(t, boot, f.Machine("master2").BootID())
+		require.False(t, f.IsCordoned("master2"))
 
-		require.NoError(t, ncn.Reboot(t.Context(), w.Site.Host("master2"), ncn.Waive("kured", "only on Sundays")))
-		require.NotEqual(t, boot, w.Machine("master2").BootID())
+		require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host("master2"), ncn.Waive("kured", "only on Sundays")))
+		require.NotEqual(t, boot, f.Machine("master2").BootID())
 	})
 }
 
 func TestKuredDoesNotPreventARepair(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
-		rig.PlayTable(t, string(op), rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
-			w.InstallKured()
-			w.Kubernetes().StopKubelet("worker2")
+		rig.QuickSubtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.InstallKured()
+			f.Kubernetes().StopKubelet("worker2")
 			time.Sleep(10 * time.Minute)
-			require.NoError(t, w.Run(op, "worker2"))
+			require.NoError(t, f.Run(op, "worker2"))
 		})
 	}
 }
@@ -77,10 +77,10 @@ func TestKuredIsFoundUnderAnyName(t *testing.T) {
 		"on no node":       {container: kured, status: observed, passes: true},
 		"another program":  {container: `"image":"kured/kured-silencer:1"`, status: running, passes: true},
 	} {
-		rig.PlayTable(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
-			w.Site.Kube = daemonSetLister{w.Site.Kube, fmt.Appendf(nil, `{"metadata":{"generation":2},
+		rig.QuickSubtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.Site.Kube = daemonSetLister{f.Site.Kube, fmt.Appendf(nil, `{"metadata":{"generation":2},
 				"spec":{"template":{"spec":{"containers":[{%s}]}}},"status":{%s}}`, tt.container, tt.status), tt.err}
-			if err := ncn.CheckSafeToDisrupt(t.Context(), w.Site.Host("worker1")); tt.passes {
+			if err := ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("worker1")); tt.passes {
 				require.NoError(t, err)
 			} else {
 				rig.RequireFailedCheck(t, err, "kured")

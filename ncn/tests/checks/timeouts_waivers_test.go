@@ -38,15 +38,15 @@ func (a reinstalledCFS) Component(ctx context.Context, xname string) (csm.Compon
 
 func TestSlowConfiguration(t *testing.T) {
 	for limit, want := range map[time.Duration]lifecycle.Kind{0: "", 10 * time.Minute: lifecycle.Incomplete} {
-		rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			until := time.Now().Add(time.Hour)
-			s.Timeouts.Configuration = limit
-			useCFS(w, s, reinstalledCFS{w.CFS(), w.Machine("ncn-w002"), func(c *csm.Component) {
+			f.Site.Timeouts.Configuration = limit
+			useCFS(f.Cluster, f.Site, reinstalledCFS{f.CFS(), f.Machine("ncn-w002"), func(c *csm.Component) {
 				if time.Now().Before(until) {
 					c.Status = csm.Configuring
 				}
 			}})
-			err := ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker)
+			err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker)
 			require.Equal(t, want, lifecycle.KindOf(err))
 			if want != "" {
 				require.ErrorIs(t, err, lifecycle.Timeout)
@@ -55,30 +55,30 @@ func TestSlowConfiguration(t *testing.T) {
 	}
 }
 
-func failConfiguration(w *fakes.Cluster, s *ncn.Site, node string) {
-	useCFS(w, s, reinstalledCFS{w.CFS(), w.Machine(node), func(c *csm.Component) {
+func failConfiguration(cluster *fakes.Cluster, s *ncn.Site, node string) {
+	useCFS(cluster, s, reinstalledCFS{cluster.CFS(), cluster.Machine(node), func(c *csm.Component) {
 		*c = csm.Component{Enabled: true, Desired: "management", Status: csm.FailedConfig, Errors: 3}
 	}})
 }
 
 func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "ncn-m002"} {
-		rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-			failConfiguration(w, s, node)
-			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), rig.RoleByName(node)), lifecycle.Incomplete)
-			require.Equal(t, 2, w.Machine(node).Generation())
+		rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			failConfiguration(f.Cluster, f.Site, node)
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), rig.RoleByName(node)), lifecycle.Incomplete)
+			require.Equal(t, 2, f.Machine(node).Generation())
 		})
 	}
 }
 
 func TestSiteLimitsTheWaitForABoot(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site) {
-		s.Timeouts.Boot = time.Minute // the firmware takes 90 s
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Timeouts.Boot = time.Minute // the firmware takes 90 s
 		require.NoError(
 			t,
-			ncn.Reboot(t.Context(), s.Host("ncn-w001"), ncn.Spec{BootTimeout: lifecycle.Duration(time.Hour)}),
+			ncn.Reboot(t.Context(), f.Site.Host("ncn-w001"), ncn.Spec{BootTimeout: lifecycle.Duration(time.Hour)}),
 		)
-		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), lifecycle.Timeout)
+		require.ErrorIs(t, ncn.Reboot(t.Context(), f.Site.Host("ncn-w001")), lifecycle.Timeout)
 	})
 }
 
@@ -86,43 +86,43 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 	for check, c := range map[string]struct {
 		node   string
 		op     ncn.Op
-		breaks func(w *fakes.Cluster, s *ncn.Site)
+		breaks func(cluster *fakes.Cluster, s *ncn.Site)
 	}{
-		"ceph-health": {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { fakeaccess.ClusterOf(w).ReportCephCrash() }},
+		"ceph-health": {"ncn-s002", ncn.OpRebuild, func(cluster *fakes.Cluster, _ *ncn.Site) { fakeaccess.ClusterOf(cluster).ReportCephCrash() }},
 		"configured": {
-			"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, s *ncn.Site) { failConfiguration(w, s, "ncn-w002") },
+			"ncn-w002", ncn.OpRebuild, func(cluster *fakes.Cluster, s *ncn.Site) { failConfiguration(cluster, s, "ncn-w002") },
 		},
 		"test:clock-skew": {
-			"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, _ *ncn.Site) { w.FailGossTest("ncn-w002", "clock-skew") },
+			"ncn-w002", ncn.OpReboot, func(cluster *fakes.Cluster, _ *ncn.Site) { cluster.FailGossTest("ncn-w002", "clock-skew") },
 		},
-		"nexus-images": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
-			fakeaccess.ClusterOf(w).FailImagePull("registry.local/csm-docker/busybox:1.34")
+		"nexus-images": {"ncn-w002", ncn.OpRebuild, func(cluster *fakes.Cluster, _ *ncn.Site) {
+			fakeaccess.ClusterOf(cluster).FailImagePull("registry.local/csm-docker/busybox:1.34")
 		}},
-		"postgres": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
-			require.NoError(t, w.Kubernetes().SetObject(
+		"postgres": {"ncn-w002", ncn.OpRebuild, func(cluster *fakes.Cluster, _ *ncn.Site) {
+			require.NoError(t, cluster.Kubernetes().SetObject(
 				kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",
 				"kind": "postgresql", "metadata": {"namespace": "services", "name": "lost"}, "spec": {"numberOfInstances": 3}}`)}))
 		}},
-		"health": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, s *ncn.Site) {
+		"health": {"ncn-w002", ncn.OpReboot, func(cluster *fakes.Cluster, s *ncn.Site) {
 			s.Checks = []ncn.Check{{Name: "health", Script: "false"}}
-			w.HandleCommand("check.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+			cluster.HandleCommand("check.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
 				return errors.New("unhealthy")
 			})
 		}},
 	} {
 		for _, waiver := range []ncn.Option{nil, ncn.Waive(check, "known, ticket 7")} {
 			t.Run(check, func(t *testing.T) {
-				rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-					s.Timeouts = ncn.Timeouts{Services: 3 * time.Minute, Validation: time.Minute, Boot: 6 * time.Minute}
-					c.breaks(w, s)
-					p, err := rig.PlanHost(t.Context(), s.Host(c.node), c.op, rig.RoleByName(c.node), waiver)
+				rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+					f.Site.Timeouts = ncn.Timeouts{Services: 3 * time.Minute, Validation: time.Minute, Boot: 6 * time.Minute}
+					c.breaks(f.Cluster, f.Site)
+					p, err := rig.PlanHost(t.Context(), f.Site.Host(c.node), c.op, rig.RoleByName(c.node), waiver)
 					require.NoError(t, err)
-					if err = rig.RunPlan(t.Context(), s, p); waiver == nil {
+					if err = rig.RunPlan(t.Context(), f.Site, p); waiver == nil {
 						require.Error(t, err)
 						return
 					}
 					require.NoError(t, err)
-					records, err := s.Journal.Records(t.Context(), p.ID)
+					records, err := f.Site.Journal.Records(t.Context(), p.ID)
 					require.NoError(t, err)
 					require.Contains(t, string(records[0].Plan.Args), "known, ticket 7")
 				})
@@ -132,8 +132,8 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 }
 
 func TestSafetyChecksCannotBeWaived(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		h := s.Host("ncn-s002")
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		h := f.Site.Host("ncn-s002")
 		for _, check := range []string{
 			"identify", "wipe", "wait-capacity", "safe-to-stop", "etcd-pods", "backup", "test:", "",
 		} {
@@ -142,68 +142,68 @@ func TestSafetyChecksCannotBeWaived(t *testing.T) {
 		}
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", " ")), lifecycle.Invalid)
 
-		bmc := power.BMC{Host: w.Machine("ncn-s003").BMC()}
-		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), bmc))
+		bmc := power.BMC{Host: f.Machine("ncn-s003").BMC()}
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), bmc))
 		require.Error(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", "haste")))
-		require.True(t, fakeaccess.MachineOf(w.Machine("ncn-s002")).RunsCeph())
+		require.True(t, fakeaccess.MachineOf(f.Machine("ncn-s002")).RunsCeph())
 	})
 }
 
 func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
 	for _, service := range []string{"bss.", "kube.", "etcd.", "store.", "cfs."} {
 		t.Run(service, func(t *testing.T) {
-			rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-				s.Timeouts.Configuration, s.PollInterval = 10*time.Minute, 20*time.Second
-				rig.StartOutageAfterWipe(w, service, 2*time.Hour)
-				require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-m002"), ncn.Master))
-				require.Equal(t, 2, w.Machine("ncn-m002").Generation())
+			rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+				f.Site.Timeouts.Configuration, f.Site.PollInterval = 10*time.Minute, 20*time.Second
+				rig.StartOutageAfterWipe(f.Cluster, service, 2*time.Hour)
+				require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-m002"), ncn.Master))
+				require.Equal(t, 2, f.Machine("ncn-m002").Generation())
 			})
 		})
 	}
 }
 
 func TestLongOutageLeavesTheRunOpen(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		s.Timeouts.Outage = time.Hour
-		rig.StartOutageAfterWipe(w, "bss.", 3*time.Hour)
-		p, err := rig.PlanHost(t.Context(), s.Host("ncn-w002"), ncn.OpRebuild, ncn.Worker)
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Timeouts.Outage = time.Hour
+		rig.StartOutageAfterWipe(f.Cluster, "bss.", 3*time.Hour)
+		p, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w002"), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		err = rig.RunPlan(t.Context(), s, p)
+		err = rig.RunPlan(t.Context(), f.Site, p)
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "the installer")
 
 		time.Sleep(2 * time.Hour)
-		require.NoError(t, rig.ResumeRun(t.Context(), s, p.ID))
+		require.NoError(t, rig.ResumeRun(t.Context(), f.Site, p.ID))
 	})
 }
 
 func TestSiteCommandsSurroundTheDisruption(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		var seen []string
 		for _, name := range []string{"action.first", "action.last"} {
-			w.HandleCommand(name, func(on *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-				seen = append(seen, fmt.Sprint(on.Name(), " ", args[0], " ", w.Machine(args[0]).Generation()))
+			f.HandleCommand(name, func(on *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+				seen = append(seen, fmt.Sprint(on.Name(), " ", args[0], " ", f.Machine(args[0]).Generation()))
 				return nil
 			})
 		}
-		s.Actions = []ncn.Action{
+		f.Site.Actions = []ncn.Action{
 			rig.AlwaysAction("first", ncn.BeforeDisruption, ncn.Script{Run: "true"}),
 			rig.AlwaysAction("last", ncn.Booted, ncn.Script{Run: "true", On: "ncn-m001"}),
 		}
-		s.Actions[1].Roles = []lifecycle.Role{lifecycle.Worker}
-		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker))
-		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-s002")))
+		f.Site.Actions[1].Roles = []lifecycle.Role{lifecycle.Worker}
+		require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker))
+		require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host("ncn-s002")))
 		require.Equal(t, []string{"ncn-w002 ncn-w002 1", "ncn-m001 ncn-w002 2", "ncn-s002 ncn-s002 1"}, seen)
 
-		boot := w.Machine("ncn-w001").BootID()
-		s.Actions[0].Name = "not-installed"
-		require.ErrorAs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), new(*lifecycle.ExitError))
-		s.Actions[0].Do = ncn.Script{Run: "true", On: "ncn-m009"}
-		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host("ncn-w001"))))
-		require.Equal(t, boot, w.Machine("ncn-w001").BootID())
+		boot := f.Machine("ncn-w001").BootID()
+		f.Site.Actions[0].Name = "not-installed"
+		require.ErrorAs(t, ncn.Reboot(t.Context(), f.Site.Host("ncn-w001")), new(*lifecycle.ExitError))
+		f.Site.Actions[0].Do = ncn.Script{Run: "true", On: "ncn-m009"}
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), f.Site.Host("ncn-w001"))))
+		require.Equal(t, boot, f.Machine("ncn-w001").BootID())
 	})
 }
 
-func useCFS(w *fakes.Cluster, s *ncn.Site, cfs csm.Configuration) {
-	rig.ChangeCSM(w, s, func(c *csm.Services) { c.CFS = cfs })
+func useCFS(cluster *fakes.Cluster, s *ncn.Site, cfs csm.Configuration) {
+	rig.ChangeCSM(cluster, s, func(c *csm.Services) { c.CFS = cfs })
 }

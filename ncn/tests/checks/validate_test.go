@@ -39,9 +39,9 @@ func TestValidate(t *testing.T) {
 	} {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
-				w.RestrictWritesTo()
-				report, err := validateWithReport(t.Context(), w.Site().Host(node))
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
+				cluster.RestrictWritesTo()
+				report, err := validateWithReport(t.Context(), cluster.Site().Host(node))
 				require.NoError(t, err)
 				require.True(t, report.Passed())
 				require.Empty(t, report.Failed())
@@ -53,7 +53,7 @@ func TestValidate(t *testing.T) {
 					require.NotEmpty(t, s.Tests)
 				}
 				require.Equal(t, suites, names)
-				require.Empty(t, w.Calls())
+				require.Empty(t, cluster.Calls())
 			})
 		})
 	}
@@ -66,12 +66,12 @@ func TestValidateWaitsForATest(t *testing.T) {
 	} {
 		t.Run(title, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.FailGossTest("ncn-w001", title)
-				w.FixGossTest("ncn-w001", title, 10*time.Minute+time.Second)
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				cluster.FailGossTest("ncn-w001", title)
+				cluster.FixGossTest("ncn-w001", title, 10*time.Minute+time.Second)
 				start := time.Now()
 				var seen []string
-				report, err := validateWithReport(t.Context(), rig.RecordWaits(w.Site().Host("ncn-w001"), &seen))
+				report, err := validateWithReport(t.Context(), rig.RecordWaits(cluster.Site().Host("ncn-w001"), &seen))
 				require.NoError(t, err)
 				require.Equal(t, 10*time.Minute+30*time.Second+nextHeartbeat, time.Since(start), "asked every 30 s")
 				require.True(t, report.Passed())
@@ -107,12 +107,12 @@ func TestValidateGivesUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.FailGossTest("ncn-w001", "spire-healthcheck")
-				w.FailGossTest("ncn-w001", "clock-skew") // one of both suites
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				cluster.FailGossTest("ncn-w001", "spire-healthcheck")
+				cluster.FailGossTest("ncn-w001", "clock-skew") // one of both suites
 				start := time.Now()
 				var told *ncn.Report
-				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
+				report, err := validateWithReport(t.Context(), cluster.Site().Host("ncn-w001"),
 					append(c.opts, ncn.WithReport(func(r *ncn.Report) { told = r }))...)
 				require.Equal(t, c.took, time.Since(start))
 				require.ErrorIs(t, err, lifecycle.Timeout)
@@ -143,10 +143,10 @@ func TestValidateGivesUp(t *testing.T) {
 // Once limits the number of runs, not the time of a suite.
 func TestValidateOnceWaitsForSlowSuites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.Slow(fakes.Exec.Command("csm.validate").Times(2), time.Minute)
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.Slow(fakes.Exec.Command("csm.validate").Times(2), time.Minute)
 		began := time.Now()
-		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
+		_, err := validateWithReport(t.Context(), cluster.Site().Host("ncn-w001"),
 			ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}})
 		require.NoError(t, err)
 		require.Equal(t, 2*time.Minute+nextHeartbeat, time.Since(began))
@@ -161,14 +161,14 @@ func TestHealthyNodeNeedsNoGossServer(t *testing.T) {
 	} {
 		t.Run(string(op), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
-				site := w.Site()
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+				site := cluster.Site()
 				var suites []string
 				site.Exec = suiteRunner{site.Exec, &suites}
 				require.NoError(t, run(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 				both := []string{"ncn-healthcheck-worker", "ncn-upgrade-tests-worker"}
 				require.Equal(t, slices.Repeat(both, 3), suites, "before the disruption, the return and the next node")
-				node, _ := w.Kubernetes().Node("ncn-w002")
+				node, _ := cluster.Kubernetes().Node("ncn-w002")
 				require.False(t, node.Unschedulable)
 			})
 		})
@@ -191,9 +191,9 @@ func (r suiteRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle
 // The error of a suite without a response names the suite and the cause, and counts no tests.
 func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
-		report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
+		report, err := validateWithReport(t.Context(), cluster.Site().Host("ncn-w001"),
 			ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}})
 		require.ErrorAs(t, err, new(*ncn.ValidationError))
 		require.False(t, report.Passed())
@@ -208,20 +208,20 @@ func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
 // A validation retries while services are starting, and after lost responses.
 func TestValidateRecoversFromFaults(t *testing.T) {
 	for name, arm := range map[string]func(*fakes.Cluster){
-		"the connection is cut": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("csm.validate")) },
-		"the node is not reached": func(w *fakes.Cluster) {
-			w.Fail(fakes.Exec.Command("csm.validate").Times(3), lifecycle.Unavailable)
+		"the connection is cut": func(cluster *fakes.Cluster) { cluster.LoseReply(fakes.Exec.Command("csm.validate")) },
+		"the node is not reached": func(cluster *fakes.Cluster) {
+			cluster.Fail(fakes.Exec.Command("csm.validate").Times(3), lifecycle.Unavailable)
 		},
-		"the session hangs": func(w *fakes.Cluster) { w.Hang(fakes.Exec.Command("csm.validate")) },
-		"a suite takes its time": func(w *fakes.Cluster) {
-			w.Slow(fakes.Exec.Command("csm.validate"), 10*time.Minute)
+		"the session hangs": func(cluster *fakes.Cluster) { cluster.Hang(fakes.Exec.Command("csm.validate")) },
+		"a suite takes its time": func(cluster *fakes.Cluster) {
+			cluster.Slow(fakes.Exec.Command("csm.validate"), 10*time.Minute)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				arm(w)
-				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				arm(cluster)
+				report, err := validateWithReport(t.Context(), cluster.Site().Host("ncn-w001"))
 				require.NoError(t, err)
 				require.True(t, report.Passed())
 			})
@@ -232,8 +232,8 @@ func TestValidateRecoversFromFaults(t *testing.T) {
 // The tests are installed late in a boot: until then the suite is not there (CASMTRIAGE-5892).
 func TestValidateWaitsForTheTestsToBeInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		site := w.Site()
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		site := cluster.Site()
 		site.Exec = lateSuiteRunner{site.Exec, time.Now().Add(5 * time.Minute)}
 		var seen []string
 		_, err := validateWithReport(t.Context(), rig.RecordWaits(site.Host("ncn-w001"), &seen))
@@ -296,8 +296,8 @@ func TestValidateErrors(t *testing.T) {
 			func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, nil, lifecycle.Invalid, "Site.Exec is nil",
 		},
 		"another host key": {
-			func(w *fakes.Cluster, _ *ncn.Site) {
-				w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Denied)
+			func(cluster *fakes.Cluster, _ *ncn.Site) {
+				cluster.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Denied)
 			}, nil, lifecycle.Denied, "host key",
 		},
 		"a command that is not goss": {
@@ -328,10 +328,10 @@ func TestValidateErrors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				site := w.Site()
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				site := cluster.Site()
 				if c.site != nil {
-					c.site(w, site)
+					c.site(cluster, site)
 				}
 				start := time.Now()
 				_, err := validateWithReport(t.Context(), site.Host(node), c.opts...)
@@ -342,11 +342,11 @@ func TestValidateErrors(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailGossTest(node, "spire-healthcheck")
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.FailGossTest(node, "spire-healthcheck")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		report, err := validateWithReport(ctx, w.Site().Host(node))
+		report, err := validateWithReport(ctx, cluster.Site().Host(node))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err),
 			"the caller's end is not the node's fault: %v", err)
 		require.NotErrorAs(t, err, new(*ncn.ValidationError))
@@ -371,13 +371,13 @@ func (f fixedTester) Run(context.Context, ncn.Task, string) ([]ncn.Test, error) 
 // A report that went through JSON, to the client of a service, says what it said before.
 func TestReportAsJSON(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		once := ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}}
 		for _, passes := range []bool{true, false} {
 			if !passes {
-				w.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
+				cluster.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
 			}
-			report, _ := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), once)
+			report, _ := validateWithReport(t.Context(), cluster.Site().Host("ncn-w001"), once)
 			require.Equal(t, passes, report.Passed())
 			text, err := json.Marshal(report)
 			require.NoError(t, err)
@@ -431,10 +431,10 @@ func (l recordingRunner) Run(
 func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 	const password = `can"ary pass`
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.RegisterSecret(password)
-		fakeaccess.ClusterOf(w).RequireSwitchPassword(lifecycle.NewSecret(password))
-		site := w.Site()
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.RegisterSecret(password)
+		fakeaccess.ClusterOf(cluster).RequireSwitchPassword(lifecycle.NewSecret(password))
+		site := cluster.Site()
 		var heard strings.Builder
 		site.Exec = recordingRunner{Runner: site.Exec, heard: &heard}
 		once := ncn.Spec{Validate: &ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}}
@@ -457,7 +457,7 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 			{says: "panic: " + password},
 			{says: "panic: " + password, fails: true},
 		} {
-			l.Runner, l.heard = w.Exec(), &heard
+			l.Runner, l.heard = cluster.Exec(), &heard
 			site.Exec = l
 			report, err := validateWithReport(t.Context(), site.Host("ncn-w001"), once)
 			require.Error(t, err)
@@ -472,13 +472,13 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 func TestPasswordQuotedByGoss(t *testing.T) {
 	for _, password := range []string{`can"ary`, `can\ary`, `can'ary`, `can<ary`} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			w.RegisterSecret(password)
-			site := w.Site()
+			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+			cluster.RegisterSecret(password)
+			site := cluster.Site()
 			site.Credentials = switchPassword(password)
 			line, _ := json.Marshal(fmt.Sprintf("Command: bgp: stdout: patterns not found: [%q]",
 				"login with "+password+" failed"))
-			site.Exec = recordingRunner{Runner: w.Exec(), heard: &strings.Builder{}, says: fmt.Sprintf(
+			site.Exec = recordingRunner{Runner: cluster.Exec(), heard: &strings.Builder{}, says: fmt.Sprintf(
 				`{"results":[{"successful":false,"result":1,"title":"t","resource-id":"r","summary-line":%s}],"summary":{"test-count":1,"failed-count":1}}`,
 				line,
 			)}
@@ -495,14 +495,14 @@ func TestRebuildValidates(t *testing.T) {
 	for _, hasTests := range []bool{true, false} {
 		t.Run(fmt.Sprint("has tests: ", hasTests), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				site := w.Site()
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				site := cluster.Site()
 				host := site.Host("ncn-w001")
 				if !hasTests {
 					site.Platform.Tests = nil
 					err := ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.Spec{Validate: &ncn.ValidateArgs{}})
 					require.ErrorIs(t, err, lifecycle.Invalid)
-					require.Empty(t, w.Calls())
+					require.Empty(t, cluster.Calls())
 				}
 				p, err := rig.PlanHost(t.Context(), host, ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
@@ -527,12 +527,12 @@ func TestRebuildValidates(t *testing.T) {
 // the tests ends while Kubernetes is asked about other nodes, which must not count as a failure.
 func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		began := sync.OnceValue(time.Now)
 		var hasHung atomic.Bool
-		w.OnCall(func(c fakes.Call) error {
+		cluster.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.KubeRead && c.By.Step == "check-validate" {
-				w.FailGossTest("ncn-w001", "dedicated-drive")
+				cluster.FailGossTest("ncn-w001", "dedicated-drive")
 				if age := time.Since(began()); age >= 30*time.Second && age < time.Hour { // the second run of the suite
 					hasHung.Store(true)
 					time.Sleep(time.Hour)
@@ -541,14 +541,14 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		err := rig.PlanAndRunRebuild(t.Context(), w, w.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		var v *ncn.ValidationError
 		require.ErrorAs(t, err, &v)
 		require.Len(t, v.Report.Failed(), 1)
 		require.True(t, hasHung.Load())
 		require.ErrorContains(t, err, "check-validate: ")
-		require.False(t, rig.IsArmed(t, w, "ncn-w001"))
+		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 	})
 }
 
@@ -556,18 +556,18 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 // hour in which tests are repeated.
 func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		var asked time.Time
-		w.OnCall(func(c fakes.Call) error {
+		cluster.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "check-validate" && asked.IsZero() {
-				w.FailGossTest("ncn-w001", "dedicated-drive")
+				cluster.FailGossTest("ncn-w001", "dedicated-drive")
 				asked = time.Now()
-				return w.Journal().Signal(t.Context(), c.By.Run,
+				return cluster.Journal().Signal(t.Context(), c.By.Run,
 					journal.Request{Action: journal.ActionCancel, Actor: "ops", Time: asked})
 			}
 			return nil
 		}, nil)
-		err := rig.PlanAndRunRebuild(t.Context(), w, w.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 		require.Less(t, time.Since(asked), 5*time.Minute)
 	})
@@ -583,12 +583,12 @@ func validateWithReport(ctx context.Context, h ncn.Host, opts ...ncn.Option) (re
 // A node that is off is refused before anything is asked of it.
 func TestValidateOfANodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		bmc := power.BMC{Host: w.Machine("ncn-w001").BMC()}
-		require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		bmc := power.BMC{Host: cluster.Machine("ncn-w001").BMC()}
+		require.NoError(t, cluster.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
 		time.Sleep(time.Minute)
 		began := time.Now()
-		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
+		_, err := validateWithReport(t.Context(), cluster.Site().Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "ncn-w001 is off")
 		require.Less(t, time.Since(began), time.Second)

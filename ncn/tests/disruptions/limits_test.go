@@ -31,18 +31,18 @@ func oneAtATime() rollout.Policy {
 func TestParallelOperationsKeepTheDefaultLimit(t *testing.T) {
 	layout, workers := withWorkers(5)
 	for name, call := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
+		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
 			ends := make(chan string, len(workers))
-			require.Equal(t, 1, w.MostDown(workers, func() {
+			require.Equal(t, 1, f.MostDown(workers, func() {
 				require.NoError(t, callEach(workers, time.Second, func(node string) error {
 					defer func() { ends <- node }()
-					return call(t.Context(), w.Site.Host(node), ncn.Worker)
+					return call(t.Context(), f.Site.Host(node), ncn.Worker)
 				}))
 			}))
 			for _, node := range workers {
 				require.Equal(t, node, <-ends, "the order of arrival")
 			}
-			require.Empty(t, w.Disruptions())
+			require.Empty(t, f.Disruptions())
 		})
 	}
 }
@@ -57,16 +57,16 @@ func TestLimitsOfTheSiteCountAllJournals(t *testing.T) {
 		"zone":               {ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 1}, 2},
 		"one worker is left": {ncn.Limits{MaxUnavailable: 9}, 3},
 	} {
-		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.Fixture) {
-			w.Site.Limits = tt.limits
+		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+			f.Site.Limits = tt.limits
 			for i, node := range workers {
-				w.Kubernetes().ChangeNode(node, func(n *kube.Node) {
+				f.Kubernetes().ChangeNode(node, func(n *kube.Node) {
 					n.Labels = map[string]string{"topology.kubernetes.io/zone": strconv.Itoa(i / 2)}
 				})
 			}
-			require.Equal(t, tt.want, w.MostDown(workers, func() {
+			require.Equal(t, tt.want, f.MostDown(workers, func() {
 				require.NoError(t, callEach(workers, 0, func(node string) error {
-					return ncn.Reboot(t.Context(), w.Elsewhere().Host(node))
+					return ncn.Reboot(t.Context(), f.Elsewhere().Host(node))
 				}))
 			}))
 		})
@@ -75,13 +75,13 @@ func TestLimitsOfTheSiteCountAllJournals(t *testing.T) {
 
 func TestJobsOfOneWindowShareMaxUnavailable(t *testing.T) {
 	layout, workers := withWorkers(4)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
+	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
 		policy := oneAtATime()
 		policy.Windows = []rollout.Window{{Start: "00:20", End: "05:00"}}
-		w.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
-		require.Equal(t, 1, w.MostDown(workers, func() {
+		f.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
+		require.Equal(t, 1, f.MostDown(workers, func() {
 			require.NoError(t, callEach(workers, 127*time.Second, func(node string) error {
-				return w.RebootWith(policy, node)
+				return f.RebootWith(policy, node)
 			}))
 		}))
 	})
@@ -89,34 +89,34 @@ func TestJobsOfOneWindowShareMaxUnavailable(t *testing.T) {
 
 func TestPolicyCountsLocksTogetherWithOtherDisruptions(t *testing.T) {
 	layout, workers := withWorkers(5)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
-		w.Kubernetes().Cordon("worker5", "operator")
+	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+		f.Kubernetes().Cordon("worker5", "operator")
 		policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}
-		require.Equal(t, 1, w.MostDown(workers, func() {
-			require.NoError(t, callEach(workers[:3], 0, func(node string) error { return w.RebootWith(policy, node) }))
+		require.Equal(t, 1, f.MostDown(workers, func() {
+			require.NoError(t, callEach(workers[:3], 0, func(node string) error { return f.RebootWith(policy, node) }))
 		}))
 	})
 }
 
 func TestJobWithoutAPolicyHasTheLimitOfTheSite(t *testing.T) {
-	rig.PlayDisruptions(t, "beside a cordon", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
-		w.Site.Limits = ncn.Limits{MaxUnavailable: 2, DisruptionDeadline: time.Minute}
-		w.Kubernetes().Cordon("worker3", "operator")
-		require.NoError(t, w.Run(ncn.OpReboot, "worker1", "worker2"))
+	rig.Subtest(t, "beside a cordon", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Limits = ncn.Limits{MaxUnavailable: 2, DisruptionDeadline: time.Minute}
+		f.Kubernetes().Cordon("worker3", "operator")
+		require.NoError(t, f.Run(ncn.OpReboot, "worker1", "worker2"))
 	})
 }
 
 func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
-	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
+	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		ended := make(chan error)
 		go func() {
 			ended <- callEach([]string{"worker1", "worker2"}, time.Second, func(node string) error {
-				return w.Reboot(node, ncn.WithID("for-"+node))
+				return f.Reboot(node, ncn.WithID("for-"+node))
 			})
 		}()
-		w.Wait(time.Minute)
-		status, err := w.Jobs().Get(t.Context(), "for-worker2", job.WithOverview)
-		locks := w.Disruptions()
+		f.Wait(time.Minute)
+		status, err := f.Jobs().Get(t.Context(), "for-worker2", job.WithOverview)
+		locks := f.Disruptions()
 		require.NoError(t, errors.Join(err, <-ended))
 
 		shown, err := json.Marshal(status)
@@ -124,7 +124,7 @@ func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
 		require.Contains(t, string(shown), "for-worker1")
 		require.Len(t, locks, 2)
 		require.Equal(t, ncn.LockRunning, locks[0].State)
-		require.Equal(t, w.Site.Actor, locks[0].Actor)
+		require.Equal(t, f.Site.Actor, locks[0].Actor)
 		require.Contains(t, locks[0].Checks, "healthy")
 		require.Equal(t, ncn.LockWaiting, locks[1].State)
 	})
@@ -132,28 +132,28 @@ func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
 
 func TestTaintedWorkerIsNoSpare(t *testing.T) {
 	layout, workers := withWorkers(4)
-	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.Fixture) {
-		w.Site.Limits.MaxUnavailable = 3
-		w.Kubernetes().ChangeNode("worker4", func(n *kube.Node) {
+	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+		f.Site.Limits.MaxUnavailable = 3
+		f.Kubernetes().ChangeNode("worker4", func(n *kube.Node) {
 			n.Taints = append(n.Taints, kube.Taint{Key: "example.com/gpu", Effect: "NoSchedule"})
 		})
-		require.Equal(t, 2, w.MostDown(workers, func() {
-			require.NoError(t, callEach(workers[:3], time.Second, func(node string) error { return w.Reboot(node) }))
+		require.Equal(t, 2, f.MostDown(workers, func() {
+			require.NoError(t, callEach(workers[:3], time.Second, func(node string) error { return f.Reboot(node) }))
 		}))
 	})
 }
 
 func TestNextNodeCheckHoldsBackOtherJobs(t *testing.T) {
 	for name, gap := range map[string]time.Duration{"waiting": time.Minute, "failed": time.Hour} {
-		rig.PlayDisruptions(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
-			w.AddFailingCheck(ncn.NextNode, "worker1")
-			policy, boot := oneAtATime(), w.Machine("worker2").BootID()
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.AddFailingCheck(ncn.NextNode, "worker1")
+			policy, boot := oneAtATime(), f.Machine("worker2").BootID()
 			policy.DisruptionDeadline = lifecycle.Duration(20 * time.Minute)
 			require.Error(t, callEach([]string{"worker1", "worker2"}, gap, func(node string) error {
-				return w.RebootWith(policy, node)
+				return f.RebootWith(policy, node)
 			}))
-			require.Equal(t, boot, w.Machine("worker2").BootID())
-			require.True(t, w.TakesPods("worker1"))
+			require.Equal(t, boot, f.Machine("worker2").BootID())
+			require.True(t, f.TakesPods("worker1"))
 		})
 	}
 }
@@ -166,17 +166,17 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 		"reboot": ncn.Reboot, "rebuild": ncn.Rebuild, "power cycle": ncn.PowerCycle, "uncordon": ncn.Uncordon,
 		"unlock": forcedUnlock,
 	} {
-		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
-			other, second, writes := w.Cluster.Site(), make(chan error, 1), 0
-			w.Site = w.Elsewhere()
-			flash := w.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
-				before := len(w.Calls())
+		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			other, second, writes := f.Cluster.Site(), make(chan error, 1), 0
+			f.Site = f.Elsewhere()
+			flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
+				before := len(f.Calls())
 				go func() { second <- call(t.Context(), other.Host(rig.Worker), ncn.Worker) }()
-				w.Wait(9 * time.Minute)
-				writes = len(w.Calls()) - before
+				f.Wait(9 * time.Minute)
+				writes = len(f.Calls()) - before
 				return nil
 			})
-			first := ncn.Maintain(t.Context(), w.Site.Host(rig.Worker), flash)
+			first := ncn.Maintain(t.Context(), f.Site.Host(rig.Worker), flash)
 			require.Equal(t, name == "unlock", errors.Is(<-second, lifecycle.Conflict))
 			require.NoError(t, first)
 			require.Zero(t, writes)
@@ -185,22 +185,22 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 }
 
 func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
-	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.Fixture) {
-		other, api := w.Elsewhere(), &cutOffKube{API: w.Site.Kube}
-		w.Site.Kube = api
+	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		other, api := f.Elsewhere(), &cutOffKube{API: f.Site.Kube}
+		f.Site.Kube = api
 		var inherited error
 		var writes int
-		w.After("taint", func() {
+		f.After("taint", func() {
 			api.isCut.Store(true)
 			inherited = ncn.Reboot(t.Context(), other.Host("worker1"))
 			api.isCut.Store(false)
-			writes = len(w.Calls())
+			writes = len(f.Calls())
 		})
-		require.ErrorIs(t, w.Reboot("worker1"), lifecycle.Conflict)
+		require.ErrorIs(t, f.Reboot("worker1"), lifecycle.Conflict)
 		require.NoError(t, inherited)
-		require.Len(t, w.Calls(), writes)
-		require.True(t, w.TakesPods("worker1"))
-		require.Empty(t, w.Disruptions())
+		require.Len(t, f.Calls(), writes)
+		require.True(t, f.TakesPods("worker1"))
+		require.Empty(t, f.Disruptions())
 	})
 }
 
@@ -226,20 +226,20 @@ func (d detachedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecy
 
 func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 	for _, phase := range []ncn.Phase{ncn.BeforeDisruption, ncn.Drained} {
-		rig.PlayEachRole(t, func(t *testing.T, w *rig.Fixture, node, peer string) {
-			w.Site.Exec = detachedRunner{w.Site.Exec}
+		rig.ForEachRoleWithPeer(t, func(t *testing.T, f *rig.Fixture, node, peer string) {
+			f.Site.Exec = detachedRunner{f.Site.Exec}
 			script := ncn.Script{Run: "dnf -y upgrade && systemctl reboot", Timeout: time.Minute}
-			w.Site.Actions = []ncn.Action{{Name: "patch", Phase: phase, Applies: ncn.Always, Do: script}}
+			f.Site.Actions = []ncn.Action{{Name: "patch", Phase: phase, Applies: ncn.Always, Do: script}}
 			var starts atomic.Int32
-			w.HandleCommand("action.patch", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+			f.HandleCommand("action.patch", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
 				starts.Add(1)
 				<-t.Context().Done()
 				return nil
 			})
-			w.Spec.Policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
-			w.Spec.Policy.Budget.Total.Count = 1
-			require.Error(t, w.Run(ncn.OpMaintain, node, peer))
-			require.ErrorAs(t, ncn.Maintain(t.Context(), w.Site.Host(peer)), new(*ncn.DisruptionLimitError))
+			f.Spec.Policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
+			f.Spec.Policy.Budget.Total.Count = 1
+			require.Error(t, f.Run(ncn.OpMaintain, node, peer))
+			require.ErrorAs(t, ncn.Maintain(t.Context(), f.Site.Host(peer)), new(*ncn.DisruptionLimitError))
 			require.EqualValues(t, 1, starts.Load())
 		})
 	}
@@ -251,14 +251,14 @@ func TestFlowOfTheSpecificationLeavesTheLockTableEmpty(t *testing.T) {
 		rig.Master:      {ncn.OpPrepareEtcd, ncn.OpPostRebuildKube},
 		rig.StorageNode: {ncn.OpWipe, ncn.OpPostRebuild},
 	} {
-		rig.PlayDisruptions(t, node, rig.SmallestCSM(), func(t *testing.T, w *rig.Fixture) {
+		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			isOut := false
-			for _, op := range w.FlowOf(node) {
-				w.RunAll(node, op)
+			for _, op := range f.FlowOf(node) {
+				f.RunAll(node, op)
 				isOut = op == span[0] || isOut && op != span[1]
-				require.Equal(t, isOut, len(w.Disruptions()) > 0, op)
+				require.Equal(t, isOut, len(f.Disruptions()) > 0, op)
 			}
-			require.False(t, w.IsCordoned(node))
+			require.False(t, f.IsCordoned(node))
 		})
 	}
 }

@@ -24,8 +24,8 @@ import (
 // started any more within one poll, and all continues when they return.
 func TestRolloutWaitsForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 10})
-		site := w.Site()
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 10})
+		site := cluster.Site()
 		var hosts []string
 		for i := range 10 {
 			hosts = append(hosts, fmt.Sprintf("ncn-w%03d", i+1))
@@ -36,7 +36,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		begun := map[string]time.Time{}
 		r := scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
 			Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}},
-			Hosts:  hosts[:7], Unavailable: fakeaccess.ClusterOf(w).UnavailableNodes, PollInterval: poll,
+			Hosts:  hosts[:7], Unavailable: fakeaccess.ClusterOf(cluster).UnavailableNodes, PollInterval: poll,
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				mu.Lock()
 				begun[h] = time.Now()
@@ -47,14 +47,14 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		}}
 		time.AfterFunc(8*time.Minute, func() {
 			took = time.Now()
-			w.TakeOutOfService("ops", "a broken switch", hosts[7:]...)
+			cluster.TakeOutOfService("ops", "a broken switch", hosts[7:]...)
 		})
 		time.AfterFunc(3*time.Hour, func() {
 			returned = time.Now()
-			w.ReturnToService(hosts...)
+			cluster.ReturnToService(hosts...)
 		})
 		var why []string
-		require.NoError(t, r.Run(t.Context(), engine.WithJournal(w.Journal()),
+		require.NoError(t, r.Run(t.Context(), engine.WithJournal(cluster.Journal()),
 			lifecycle.WithObserver(func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventWait && e.Run == "" {
 					why = append(why, e.Detail)
@@ -63,7 +63,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		for h, at := range begun {
 			require.False(t, at.After(took.Add(poll)) && at.Before(returned), "%s was started at %v, between %v and %v",
 				h, at, took, returned)
-			require.Equal(t, 2, w.Machine(h).Generation(), h)
+			require.Equal(t, 2, cluster.Machine(h).Generation(), h)
 		}
 		require.Len(t, begun, 7)
 		require.Contains(t, fmt.Sprint(why), "ops")

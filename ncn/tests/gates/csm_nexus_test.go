@@ -13,8 +13,8 @@ import (
 )
 
 // failPullsOn makes every pull on the nodes fail with the given kinds.
-func failPullsOn(w *fakes.Cluster, kinds map[string]lifecycle.Kind) {
-	w.OnCall(func(c fakes.Call) error {
+func failPullsOn(cluster *fakes.Cluster, kinds map[string]lifecycle.Kind) {
+	cluster.OnCall(func(c fakes.Call) error {
 		if kind, ok := kinds[c.Host]; ok && c.Name == "csm.pull-image" {
 			return kind.Errorf("injected failure")
 		}
@@ -23,22 +23,22 @@ func failPullsOn(w *fakes.Cluster, kinds map[string]lifecycle.Kind) {
 }
 
 // pinWrongHostKey makes the controller refuse the node's host key, and returns the repair.
-func pinWrongHostKey(t *testing.T, w *fakes.Cluster, s *ncn.Site, name string) (repair func()) {
+func pinWrongHostKey(t *testing.T, cluster *fakes.Cluster, s *ncn.Site, name string) (repair func()) {
 	node, err := s.Inventory.Node(t.Context(), name)
 	require.NoError(t, err)
 	pinKeyOf := func(owner string) {
-		keys := []string{w.Machine(owner).PublicHostKey()}
-		require.NoError(t, w.Exec().SetHostKeys(t.Context(), node, keys))
+		keys := []string{cluster.Machine(owner).PublicHostKey()}
+		require.NoError(t, cluster.Exec().SetHostKeys(t.Context(), node, keys))
 	}
 	pinKeyOf("ncn-m001")
 	return func() { pinKeyOf(name) }
 }
 
 func TestNexusImagesFailAtOnceOnARefusedHostKey(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		pinWrongHostKey(t, w, s, "ncn-w003")
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		pinWrongHostKey(t, f.Cluster, f.Site, "ncn-w003")
 		began := time.Now()
-		err := ncn.Rebuild(t.Context(), s.Host("ncn-w001"), ncn.Worker)
+		err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w001"), ncn.Worker)
 		require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), err)
 		require.ErrorContains(t, err, "the host key of ncn-w003")
 		require.NotContains(t, err.Error(), "try crictl")
@@ -47,12 +47,12 @@ func TestNexusImagesFailAtOnceOnARefusedHostKey(t *testing.T) {
 }
 
 func TestNexusImagesFailAtOnceOnARefusedLoginBesideAnOutage(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		failPullsOn(w, map[string]lifecycle.Kind{
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		failPullsOn(f.Cluster, map[string]lifecycle.Kind{
 			"ncn-w002": lifecycle.Unavailable, "ncn-w003": lifecycle.Unauthenticated,
 		})
 		began := time.Now()
-		err := ncn.Rebuild(t.Context(), s.Host("ncn-w001"), ncn.Worker)
+		err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w001"), ncn.Worker)
 		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), err)
 		require.ErrorContains(t, err, "ncn-w003")
 		require.Less(t, time.Since(began), time.Minute)
@@ -61,26 +61,26 @@ func TestNexusImagesFailAtOnceOnARefusedLoginBesideAnOutage(t *testing.T) {
 
 // A rebuilt worker may be ready in Kubernetes before its run has stored the new host key.
 func TestNexusImagesWaitForTheHostKeyOfAWorkerWithAnOpenRun(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		rig.StopOpAfter(t, "wait-capacity", ncn.Reboot, s.Host("ncn-w003"))
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		rig.StopOpAfter(t, "wait-capacity", ncn.Reboot, f.Site.Host("ncn-w003"))
 
-		repair, repaired := pinWrongHostKey(t, w, s, "ncn-w003"), time.Now().Add(10*time.Minute)
-		w.OnCall(func(c fakes.Call) error {
+		repair, repaired := pinWrongHostKey(t, f.Cluster, f.Site, "ncn-w003"), time.Now().Add(10*time.Minute)
+		f.OnCall(func(c fakes.Call) error {
 			if c.Name == "csm.pull-image" && time.Now().After(repaired) {
 				repair()
 			}
 			return nil
 		}, nil)
-		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-w001"), ncn.Worker))
+		require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w001"), ncn.Worker))
 	})
 }
 
 func TestNexusImagesWaitNamesTheFailureAndCanBeStopped(t *testing.T) {
-	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		failPullsOn(w, map[string]lifecycle.Kind{"ncn-w003": lifecycle.Unavailable})
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		failPullsOn(f.Cluster, map[string]lifecycle.Kind{"ncn-w003": lifecycle.Unavailable})
 		stop, began, lastWait := make(chan struct{}), time.Now(), ""
 		time.AfterFunc(10*time.Minute, func() { close(stop) })
-		err := rig.NewJobService(s).With(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
+		err := rig.NewJobService(f.Site).With(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait && e.Step != "" {
 				lastWait = e.Detail
 			}

@@ -52,28 +52,28 @@ func (e erasure) run(t *testing.T, authorize func(permission string, isErased bo
 		if e.isUpgrade {
 			layout.Release = fakes.CSM12
 		}
-		w := fakes.NewCluster(t, layout)
+		cluster := fakes.NewCluster(t, layout)
 		for _, kind := range []string{"DaemonSet", "StatefulSet", "ReplicaSet"} {
-			w.Kubernetes().AddWorkload(memkube.Workload{
+			cluster.Kubernetes().AddWorkload(memkube.Workload{
 				Kind: kind, Namespace: "default", Name: strings.ToLower(kind), Replicas: 3,
 			})
 		}
-		site := w.Site()
+		site := cluster.Site()
 		site.PollInterval = 30 * time.Second
 		time.Sleep(time.Hour)
 		opts := []ncn.Option{ncn.AnyRole}
 		if e.isDead {
 			require.NoError(t, ncn.Backup(t.Context(), site.Host(e.node), opts...))
-			rig.CutPower(w, e.node)
+			rig.CutPower(cluster, e.node)
 			time.Sleep(10 * time.Minute)
 			opts = append(opts, ncn.Unreachable())
 		}
 		if e.isDead && layout.Kubeadm {
-			opts = append(opts, ncn.EraseDisks(rig.WWNOf(*w.Machine(e.node).BlockDevice("/dev/sda"))))
+			opts = append(opts, ncn.EraseDisks(rig.WWNOf(*cluster.Machine(e.node).BlockDevice("/dev/sda"))))
 		}
 
 		var mu sync.Mutex
-		w.OnCall(func(call fakes.Call) error {
+		cluster.OnCall(func(call fakes.Call) error {
 			mu.Lock()
 			defer mu.Unlock()
 			if call.Writes && slices.Contains([]string{"wipe", "admit", "remove"}, call.By.Step) {
@@ -140,38 +140,38 @@ func TestMissingPermissionIsFoundBeforeTheErase(t *testing.T) {
 func TestPermissionRevokedAfterPlanningLeavesTheNodeIntact(t *testing.T) {
 	for _, node := range []string{"master2", "ncn-m002", "ncn-w002"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Kubeadm: node == "master2"})
+			cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Kubeadm: node == "master2"})
 			time.Sleep(time.Hour)
-			w.OnCall(func(call fakes.Call) error {
-				if call.Op == fakes.KubeDeleteNode && rig.IsCordoned(w, node) {
+			cluster.OnCall(func(call fakes.Call) error {
+				if call.Op == fakes.KubeDeleteNode && rig.IsCordoned(cluster, node) {
 					return lifecycle.Denied.Errorf("forbidden")
 				}
 				return nil
 			}, nil)
-			jobs := rig.NewJobService(w.Site())
+			jobs := rig.NewJobService(cluster.Site())
 			spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole, Hosts: []string{node}}
 			require.ErrorIs(t, jobs.Run(t.Context(), spec, job.WithID("job")), lifecycle.Denied)
-			for _, call := range w.Calls() {
+			for _, call := range cluster.Calls() {
 				require.NotContains(t, []string{"wipe", "admit"}, call.By.Step)
 				require.NotEqual(t, fakes.EtcdChange, call.Op)
 			}
 
-			w.OnCall(nil, nil)
+			cluster.OnCall(nil, nil)
 			require.NoError(t, jobs.Continue(t.Context(), "job"))
 			require.NoError(t, jobs.Execute(t.Context(), "job"))
-			require.False(t, rig.IsCordoned(w, node))
+			require.False(t, rig.IsCordoned(cluster, node))
 		})
 	}
 }
 
 // These reads happen only while pods are missing, so a recorded run may not contain them.
 func TestPermissionToReadWorkloadsIsNeededUnlessWaived(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Cluster.Kubernetes().AddWorkload(memkube.Workload{Kind: "StatefulSet", Name: "db", Replicas: 3})
 		time.Sleep(time.Minute)
 		n.Cluster.Fail(fakes.Match{Op: fakes.KubeRead, Name: "statefulsets", Count: 999}, lifecycle.Denied)
-		require.ErrorIs(n, n.Rebuild(), lifecycle.Denied)
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Denied)
 		n.RequireOldSystem()
-		require.NoError(n, n.Rebuild(ncn.Waive("workloads", rig.Reason)))
+		require.NoError(t, n.Rebuild(ncn.Waive("workloads", rig.Reason)))
 	})
 }

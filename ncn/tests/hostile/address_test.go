@@ -29,26 +29,26 @@ import (
 // newSSHSite has its inventory from Kubernetes, and known_hosts by address, as ssh-keyscan writes
 // it. The last result has the address of each node.
 func newSSHSite(t *testing.T) (*fakes.Cluster, *ncn.Site, map[string]string) {
-	w := fakes.New(fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3, Fast: true})
+	cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3, Fast: true})
 	_, key, _ := ed25519.GenerateKey(nil)
 	signer, err := ssh.NewSignerFromKey(key)
 	require.NoError(t, err)
-	server, err := fakessh.Serve(fakessh.Config{Cluster: w, AuthorizedKeys: []ssh.PublicKey{signer.PublicKey()}})
+	server, err := fakessh.Serve(fakessh.Config{Cluster: cluster, AuthorizedKeys: []ssh.PublicKey{signer.PublicKey()}})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = server.Close() })
 
 	var lines []byte
 	for name, addr := range server.Addrs() {
-		lines = fmt.Appendln(lines, knownhosts.Normalize(addr), w.Machine(name).PublicHostKey())
-		w.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Address = addr })
+		lines = fmt.Appendln(lines, knownhosts.Normalize(addr), cluster.Machine(name).PublicHostKey())
+		cluster.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Address = addr })
 	}
 	file := filepath.Join(t.TempDir(), "known_hosts")
 	require.NoError(t, os.WriteFile(file, lines, 0o600))
 	runner := sshrun.New(sshrun.Config{Signers: []ssh.Signer{signer}, KnownHosts: file})
 	t.Cleanup(func() { _ = runner.Close() })
 
-	return w, &ncn.Site{
-		Inventory: kube.Inventory{API: w.Kube()}, Kube: w.Kube(), Exec: runner, Journal: w.Journal(),
+	return cluster, &ncn.Site{
+		Inventory: kube.Inventory{API: cluster.Kube()}, Kube: cluster.Kube(), Exec: runner, Journal: cluster.Journal(),
 		PollInterval: 20 * time.Millisecond, SettleTime: time.Millisecond,
 	}, server.Addrs()
 }
@@ -92,13 +92,13 @@ type routedCluster struct {
 func onRoutedCluster(t *testing.T, name, hostname string, test func(*testing.T, *routedCluster)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, rig.PlainLayout())
-			c := &routedCluster{Cluster: w, site: w.Site()}
-			for _, m := range w.Machines() {
-				w.Kubernetes().ChangeNode(m.Name(), func(n *kube.Node) { n.Address = m.Name() })
+			cluster := fakes.NewCluster(t, rig.PlainLayout())
+			c := &routedCluster{Cluster: cluster, site: cluster.Site()}
+			for _, m := range cluster.Machines() {
+				cluster.Kubernetes().ChangeNode(m.Name(), func(n *kube.Node) { n.Address = m.Name() })
 			}
 			hostnameLine := regexp.MustCompile(`(?m)^hostname (.*)$`)
-			c.site.Inventory = kube.Inventory{API: w.Kube()}
+			c.site.Inventory = kube.Inventory{API: cluster.Kube()}
 			c.site.Exec = rig.ExecFunc(
 				func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 					if node.Addr != "" && node.Addr != node.Name {
@@ -107,7 +107,7 @@ func onRoutedCluster(t *testing.T, name, hostname string, test func(*testing.T, 
 							c.misrouted = append(c.misrouted, cmd.Name)
 						}
 					}
-					out, err := w.Exec().Run(ctx, node, cmd)
+					out, err := cluster.Exec().Run(ctx, node, cmd)
 					out.Stdout = hostnameLine.ReplaceAll(out.Stdout, []byte("hostname "+hostname))
 					return out, err
 				})

@@ -24,11 +24,11 @@ func TestWorkerDoesNotGetTheBackupOfAMaster(t *testing.T) {
 	} {
 		t.Run(tt.worker, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.New(fakes.Layout{Kubeadm: tt.worker == "worker2", Masters: 3, Workers: 3})
-				ctx, site, worker := t.Context(), w.Site(), w.Machine(tt.worker)
+				cluster := fakes.New(fakes.Layout{Kubeadm: tt.worker == "worker2", Masters: 3, Workers: 3})
+				ctx, site, worker := t.Context(), cluster.Site(), cluster.Machine(tt.worker)
 				host := site.Host(tt.worker)
 				time.Sleep(time.Hour)
-				rig.PutFile(t, w, tt.master, tt.file, "kind: Pod # only for masters")
+				rig.PutFile(t, cluster, tt.master, tt.file, "kind: Pod # only for masters")
 				require.NoError(t, ncn.Backup(ctx, site.Host(tt.master)))
 				require.NoError(t, ncn.Backup(ctx, host))
 				ofMaster, err := site.FindBackup(ctx, tt.master)
@@ -39,7 +39,7 @@ func TestWorkerDoesNotGetTheBackupOfAMaster(t *testing.T) {
 				for _, name := range worker.ListPathsUnder("/root/.ssh") { // changed files would raise a question
 					_ = worker.Remove(name)
 				}
-				rig.PutFile(t, w, tt.worker, "/var/lib/lifecycle/files", "restoring "+ofMaster+" \n")
+				rig.PutFile(t, cluster, tt.worker, "/var/lib/lifecycle/files", "restoring "+ofMaster+" \n")
 				for _, err := range []error{ncn.Rebuild(ctx, host, ncn.Worker), ncn.Restore(ctx, host)} {
 					var refusal *ncn.ConsentError
 					require.ErrorAs(t, err, &refusal)
@@ -81,8 +81,7 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 		"disks": {"ncn.disks", `"wwn": "`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-				t := n.T
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				n.PutText(ncn.StampFile, "order\ndebian\n12\n")
 				var values []string
 				n.Site.Installer = orderRecorder{n.Site.Installer, &values}
@@ -97,7 +96,7 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 						return out, err
 					})
 
-				_, err := rig.PlanHost(n.Context(), n.Host(), ncn.OpRebuild, ncn.Worker)
+				_, err := rig.PlanHost(t.Context(), n.Host(), ncn.OpRebuild, ncn.Worker)
 				if name != "UUID" { // the others are dropped, so the node can still be rebuilt
 					require.NoError(t, err)
 				}
@@ -110,14 +109,14 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 
 // SECURITY.md has this recipe.
 func TestRebuildWithoutFilesRemovesTheStaticPodsOfAnAttacker(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		const manifest = "/etc/kubernetes/manifests/backdoor.yaml"
 		n.PutText(manifest, "{kind: Pod, metadata: {name: backdoor}, spec: {containers: [{name: sh}]}}")
 		time.Sleep(time.Hour)
 
-		require.NoError(n, n.Rebuild(ncn.FromBackup(ncn.NoFiles), ncn.Waive("static-pods", "compromised"),
+		require.NoError(t, n.Rebuild(ncn.FromBackup(ncn.NoFiles), ncn.Waive("static-pods", "compromised"),
 			ncn.Accept("file:"+manifest, "compromised")))
 		_, err := n.Machine.ReadFile(manifest)
-		require.ErrorIs(n, err, fs.ErrNotExist)
+		require.ErrorIs(t, err, fs.ErrNotExist)
 	})
 }

@@ -35,8 +35,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 		"ncn.pod-files", "ncn.changed-files", "ncn.checksums", "ncn.volumes", "ncn.unsaved",
 	} {
 		t.Run(command, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-				t := n.T
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				n.PutText("/etc/kubernetes/manifests/proxy.yaml", "kind: Pod")
 				if command == "ncn.volumes" {
 					require.NoError(t, n.Machine.AddLocalVolume("data", "/srv/data"))
@@ -59,8 +58,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 
 // Each response is small, but leads to a further file.
 func TestEndlessChainOfLinksIsCutOff(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		t := n.T
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		padding, links := strings.Repeat("x", 1<<20), 0
 		respondWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
 			if links++; links > 512 {
@@ -77,8 +75,7 @@ func TestEndlessChainOfLinksIsCutOff(t *testing.T) {
 
 // The controller joins the directory's name with each child.
 func TestShortListingOfLongPathsIsCutOff(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		t := n.T
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		listing := "dir /" + strings.Repeat("x", 1<<20) + "\n" + strings.Repeat("child a\n", 300) + "end\n"
 		respondWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
 			_, err := io.WriteString(cmd.Stdout, listing)

@@ -27,9 +27,9 @@ func TestWorkerPutsNoEscapesIntoErrorsOrEvents(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			requireDefused(t, response.Error())
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				respondWith(n, "ncn.backup", func(lifecycle.Command) error { return response })
-				requireDefused(n.T, n.Rebuild().Error())
+				requireDefused(t, n.Rebuild().Error())
 			})
 		})
 	}

@@ -40,10 +40,10 @@ type incident struct {
 const maxCommands = 5
 
 func playIncident(t *testing.T, name, node string, scene func(*incident)) {
-	rig.PlayDisruptions(t, name+"/"+node, rig.LayoutWith(node), func(t *testing.T, w *rig.Fixture) {
-		in := &incident{Fixture: w, node: node}
-		for _, m := range w.Machines() {
-			if m.Name() != node && w.RoleOf(m.Name()) == w.RoleOf(node) {
+	rig.Subtest(t, name+"/"+node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+		in := &incident{Fixture: f, node: node}
+		for _, m := range f.Machines() {
+			if m.Name() != node && f.RoleOf(m.Name()) == f.RoleOf(node) {
 				in.peers = append(in.peers, m.Name())
 			}
 		}

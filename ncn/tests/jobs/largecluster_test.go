@@ -39,8 +39,8 @@ func (c *countedKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, 
 func countLists(t *testing.T, workers, replicas int, do func(context.Context, *ncn.Site, []string) error) *countedKube {
 	api := &countedKube{}
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: workers})
-		all, err := w.Nodes(t.Context())
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: workers})
+		all, err := cluster.Nodes(t.Context())
 		require.NoError(t, err)
 		var names []string
 		withBMCs := map[string]lifecycle.Node{}
@@ -57,13 +57,13 @@ func countLists(t *testing.T, workers, replicas int, do func(context.Context, *n
 			for j := range app.Replicas {
 				app.On = append(app.On, names[(i+j)%workers])
 			}
-			w.Kubernetes().AddWorkload(app)
+			cluster.Kubernetes().AddWorkload(app)
 		}
 		time.Sleep(time.Minute)
-		api.API = w.Kube()
+		api.API = cluster.Kube()
 		site := &ncn.Site{
 			Inventory: kube.Inventory{API: api, Overrides: withBMCs},
-			Exec:      w.Exec(), Kube: api, Power: w.Power(), Journal: w.Journal(),
+			Exec:      cluster.Exec(), Kube: api, Power: cluster.Power(), Journal: cluster.Journal(),
 		}
 		require.NoError(t, do(t.Context(), site, names))
 	})

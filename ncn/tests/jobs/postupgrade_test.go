@@ -18,20 +18,20 @@ import (
 
 func TestPostUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 2})
-		s001 := w.Machine("ncn-s001").XName()
-		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 2})
+		s001 := cluster.Machine("ncn-s001").XName()
+		require.NoError(t, bss.Update(t.Context(), cluster.BSS(), s001, func(e *bss.Entry) error {
 			return bss.SetUserData(e, "runcmd", []any{
 				"/srv/cray/update_ca_certs.py", "/srv/cray/storage-ceph-cloudinit.sh", "true",
 			})
 		}))
 		for range 2 { // a second time changes nothing more
-			require.NoError(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m001")))
-			require.NoError(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-s001")))
+			require.NoError(t, ncn.PostUpgrade(t.Context(), cluster.Site().Host("ncn-m001")))
+			require.NoError(t, ncn.PostUpgrade(t.Context(), cluster.Site().Host("ncn-s001")))
 		}
-		require.Len(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
-		require.Equal(t, []string{"node-exporter", "alertmanager"}, fakeaccess.ClusterOf(w).CephServices())
-		commands, _ := bss.GetUserData(rig.GetBSSEntry(t, w, s001), "runcmd")
+		require.Len(t, cluster.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
+		require.Equal(t, []string{"node-exporter", "alertmanager"}, fakeaccess.ClusterOf(cluster).CephServices())
+		commands, _ := bss.GetUserData(rig.GetBSSEntry(t, cluster, s001), "runcmd")
 		require.Equal(t, []any{
 			"/srv/cray/update_ca_certs.py", "/srv/cray/scripts/common/pre-load-images.sh", "true",
 		}, commands)
@@ -60,13 +60,13 @@ func TestPostUpgradeRefusesUnknownImages(t *testing.T) {
 
 func TestPostUpgradeRefusesDifferentImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := rig.NewThreeMasterCluster(t)
-		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker,
+		cluster := rig.NewThreeMasterCluster(t)
+		require.NoError(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker,
 			ncn.Image("ncn-images/k8s", "0.1.110"), ncn.Waive("image-release", "the test needs two releases")))
-		err := ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m002"))
+		err := ncn.PostUpgrade(t.Context(), cluster.Site().Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "CSM 1.0 on ncn-w001")
-		require.Empty(t, w.Machine("ncn-m002").ListPathsUnder("/var/log/csm"))
-		require.ErrorIs(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-w001")), lifecycle.Precondition)
+		require.Empty(t, cluster.Machine("ncn-m002").ListPathsUnder("/var/log/csm"))
+		require.ErrorIs(t, ncn.PostUpgrade(t.Context(), cluster.Site().Host("ncn-w001")), lifecycle.Precondition)
 	})
 }

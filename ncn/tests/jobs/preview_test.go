@@ -60,7 +60,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 		"session":       {session, hosts},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				rig.PutDataOnSystemDisk(n.Machine, "/dev/sda2", "/srv/b")
 				counter := &planCounter{idle: "worker1", plans: map[string]int{}}
 				n.Site.Actions = append(n.Site.Actions,
@@ -69,66 +69,66 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 				sessions.Workflows = map[string]ncn.Spec{"reboot": {Op: ncn.OpReboot}}
 				jobs := job.New(n.Site.Journal, ncn.Kind(n.Site), maintenance.Kind(sessions))
 
-				p, err := jobs.Preview(n.Context(), c.spec)
-				require.NoError(n, err)
-				require.NoError(n, p.Err())
+				p, err := jobs.Preview(t.Context(), c.spec)
+				require.NoError(t, err)
+				require.NoError(t, p.Err())
 				calls := 1
 				if ncn.PreviewDetailsOf(p).Op == ncn.OpMaintain { // one plan first asks whether there is any work
 					calls = 2
 				}
-				require.Equal(n, map[string]int{"worker1": 1, "worker2": calls, "worker3": calls}, counter.plans)
-				require.Equal(n, c.inJob, listPreviewedHosts(p))
-				require.Len(n, p.Schedule.Hosts, len(c.inJob))
-				require.Len(n, ncn.PreviewDetailsOf(p).Nodes, len(hosts))
-				require.NotEmpty(n, p.Job.Hosts[0].Steps)
-				require.Empty(n, n.Cluster.Calls())
+				require.Equal(t, map[string]int{"worker1": 1, "worker2": calls, "worker3": calls}, counter.plans)
+				require.Equal(t, c.inJob, listPreviewedHosts(p))
+				require.Len(t, p.Schedule.Hosts, len(c.inJob))
+				require.Len(t, ncn.PreviewDetailsOf(p).Nodes, len(hosts))
+				require.NotEmpty(t, p.Job.Hosts[0].Steps)
+				require.Empty(t, n.Cluster.Calls())
 
-				id, err := jobs.Submit(n.Context(), p.Spec)
-				require.NoError(n, err)
-				submitted, err := jobs.Get(n.Context(), id)
-				require.NoError(n, err)
-				require.Len(n, submitted.Hosts, len(c.inJob))
+				id, err := jobs.Submit(t.Context(), p.Spec)
+				require.NoError(t, err)
+				submitted, err := jobs.Get(t.Context(), id)
+				require.NoError(t, err)
+				require.Len(t, submitted.Hosts, len(c.inJob))
 			})
 		})
 	}
 }
 
 func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"volume:db": rig.Reason}}}
 		jobs, spec := rig.NewJobService(n.Site), rig.RebuildOf("worker1", "worker2").WithConsent(accepted)
-		p, previewed := jobs.Preview(n.Context(), spec)
-		_, submitted := jobs.Submit(n.Context(), spec)
+		p, previewed := jobs.Preview(t.Context(), spec)
+		_, submitted := jobs.Submit(t.Context(), spec)
 		for _, err := range []error{previewed, p.Err(), submitted} {
-			require.ErrorIs(n, err, lifecycle.Invalid)
+			require.ErrorIs(t, err, lifecycle.Invalid)
 		}
-		require.Nil(n, p.Spec)
-		require.Len(n, ncn.PreviewDetailsOf(p).Nodes, 2)
+		require.Nil(t, p.Spec)
+		require.Len(t, ncn.PreviewDetailsOf(p).Nodes, 2)
 	})
 }
 
 func TestPreviewKeepsTheCallersDisks(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		spec := rig.RebuildOf("worker2")
 		spec.ExpectedDisks = map[string][]string{"worker2": {"wwn-0x5000000000000001"}}
-		p, err := rig.NewJobService(n.Site).Preview(n.Context(), spec)
-		require.NoError(n, err)
-		require.ErrorIs(n, p.Err(), lifecycle.Precondition)
-		require.Equal(n, spec, p.Spec)
+		p, err := rig.NewJobService(n.Site).Preview(t.Context(), spec)
+		require.NoError(t, err)
+		require.ErrorIs(t, p.Err(), lifecycle.Precondition)
+		require.Equal(t, spec, p.Spec)
 	})
 }
 
 func TestAwaitPreviewWaitsForTheDisruptionOfARunningJob(t *testing.T) {
-	rig.PlayDisruptions(t, "master", rig.LayoutWith("ncn-s002"), func(t *testing.T, w *rig.Fixture) {
+	rig.Subtest(t, "master", rig.LayoutWith("ncn-s002"), func(t *testing.T, f *rig.Fixture) {
 		first := make(chan error, 1)
-		go func() { first <- ncn.Rebuild(t.Context(), w.Site.Host("ncn-m001"), ncn.AnyRole) }()
-		for w.Machine("ncn-m001").IsUp() && len(first) == 0 {
-			w.Wait(time.Second)
+		go func() { first <- ncn.Rebuild(t.Context(), f.Site.Host("ncn-m001"), ncn.AnyRole) }()
+		for f.Machine("ncn-m001").IsUp() && len(first) == 0 {
+			f.Wait(time.Second)
 		}
-		w.Wait(time.Minute)
+		f.Wait(time.Minute)
 		var cause string
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-m003"}, Role: ncn.AnyRole}
-		p, err := w.Site.AwaitPreview(t.Context(), w.Jobs(), spec, func(n ncn.NodePreview) { cause = n.WaitReason },
+		p, err := f.Site.AwaitPreview(t.Context(), f.Jobs(), spec, func(n ncn.NodePreview) { cause = n.WaitReason },
 			job.SkipSteps(), job.SkipSchedule())
 		require.NoError(t, <-first)
 		require.NoError(t, err)

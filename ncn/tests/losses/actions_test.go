@@ -12,7 +12,7 @@ import (
 )
 
 func TestLossesOfAnActionNeedConsent(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "master3", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "master3", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		var failure error = lifecycle.Denied
 		losses := []ncn.Loss{{ID: "flag", Accepted: "an action cannot accept"}}
 		list := func(context.Context, ncn.Task) ([]ncn.Loss, error) { return losses, failure }
@@ -20,20 +20,20 @@ func TestLossesOfAnActionNeedConsent(t *testing.T) {
 		own := ncn.Action{Name: "own", Phase: ncn.Booted, Applies: ncn.Always, Losses: list}
 		own.Do = ncn.Func(func(context.Context, ncn.Task) error { return nil })
 		n.Site.Actions = []ncn.Action{own}
-		require.ErrorIs(n, n.Rebuild(), lifecycle.Denied)
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Denied)
 
 		failure = nil
 		losses[0].ID = "flag=1"
-		require.ErrorIs(n, n.Rebuild(), lifecycle.Invalid)
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
 
 		losses[0].ID = "flag"
 		ids := []string{"action:kubeadm-join/flag", "action:own/flag"}
-		rig.RequireAsks(n, n.Rebuild(), ids...)
-		require.NoError(n, ncn.Reboot(n.Context(), n.Host()))
+		rig.RequireConsentError(t, n.Rebuild(), ids...)
+		require.NoError(t, ncn.Reboot(t.Context(), n.Host()))
 		n.RequireInService(1)
 
 		n.FailJobAt("restore", n.Spec().WithConsent(rig.Accepting(n.Node, ids...)))
-		require.NoError(n, n.ContinueJob())
+		require.NoError(t, n.ContinueJob())
 		n.RequireInService(2)
 	})
 }

@@ -37,16 +37,16 @@ func TestCommonDiskLayoutsRaiseOnlyTheirLosses(t *testing.T) {
 		header, devices, _ := strings.Cut(layout, "\n")
 		name, losses, _ := strings.Cut(header, " ")
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				n.Machine.ChangeDisks(func(old []*blockdev.Device) []*blockdev.Device {
 					return parseLayout(n, devices, old[0].Children[0].UUID)
 				})
 				for _, dir := range []string{"/boot/efi", "/home", "/var/lib/docker", "/var/lib/rancher", "/var/log"} {
 					if n.IsMounted(dir) {
-						rig.WriteTable(n, n.Machine, dir+"/some", "rows")
+						rig.WriteTable(t, n.Machine, dir+"/some", "rows")
 					}
 				}
-				require.ElementsMatch(n, strings.Fields(losses), listLossIDs(n))
+				require.ElementsMatch(t, strings.Fields(losses), listLossIDs(n))
 			})
 		})
 	}
@@ -108,16 +108,16 @@ func TestCommonAddOnsAskOnlyAboutData(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &addOns))
 	for _, a := range addOns {
 		t.Run(a.AddOn, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker1", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				a.install(n)
 				if err := n.Rebuild(); a.Rebuild == "asks" {
-					rig.RequireAsks(n, err)
+					rig.RequireConsentError(t, err)
 				} else {
-					require.NoError(n, err)
+					require.NoError(t, err)
 				}
 				for _, name := range a.Data {
 					_, err := n.Machine.Stat(name)
-					require.NoError(n, err)
+					require.NoError(t, err)
 				}
 			})
 		})

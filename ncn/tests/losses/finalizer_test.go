@@ -15,9 +15,9 @@ import (
 const topoLVMFinalizer = "topolvm.io/node"
 
 // runWithTopoLVM runs the test on a worker whose kept disk has the CSI volume db, and a local one.
-func runWithTopoLVM(t *testing.T, test func(*rig.KubeadmNode)) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		rig.AddVolumeWithTable(n, n.Machine, "local", "/srv/data/local")
+func runWithTopoLVM(t *testing.T, test func(*testing.T, *rig.KubeadmNode)) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "local", "/srv/data/local")
 		n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			disks[1].Children = append(disks[1].Children, &blockdev.Device{
 				Name: "/dev/sdb2", Type: "part", Size: 60 << 30, Signature: "LVM2_member",
@@ -27,13 +27,13 @@ func runWithTopoLVM(t *testing.T, test func(*rig.KubeadmNode)) {
 			})
 			return disks
 		})
-		require.NoError(n, n.Cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{
+		require.NoError(t, n.Cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{
 			"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "db"}, "status": {"phase": "Bound"},
 			"spec": {"csi": {"driver": "topolvm.io", "volumeHandle": "ab-12"},
 			"claimRef": {"namespace": "shop", "name": "orders"},
 			"nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
 			{"key": "topology.topolvm.io/node", "operator": "In", "values": ["worker2"]}]}]}}}}`)}))
-		test(n)
+		test(t, n)
 	})
 }
 
@@ -42,14 +42,14 @@ func setFinalizers(n *rig.KubeadmNode, names ...string) {
 }
 
 func TestVolumeOfTopoLVMSurvivesARebuild(t *testing.T) {
-	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+	runWithTopoLVM(t, func(t *testing.T, n *rig.KubeadmNode) {
 		setFinalizers(n, "wrangler.cattle.io/node")
-		require.Empty(n, n.PreviewDetails(n.Spec()).Losses)
+		require.Empty(t, n.PreviewDetails(n.Spec()).Losses)
 
 		setFinalizers(n, "wrangler.cattle.io/node", topoLVMFinalizer)
-		refusal := rig.RequireAsks(n, n.StartJob(), "volume:db")
-		require.Len(n, refusal.Losses, 1)
-		require.ErrorContains(n, refusal, "--skip-node-finalize")
+		refusal := rig.RequireConsentError(t, n.StartJob(), "volume:db")
+		require.Len(t, refusal.Losses, 1)
+		require.ErrorContains(t, refusal, "--skip-node-finalize")
 		n.RequireInService(1)
 
 		n.Cluster.OnCall(func(c fakes.Call) error {
@@ -58,37 +58,37 @@ func TestVolumeOfTopoLVMSurvivesARebuild(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(n, n.FollowAdvice())
+		require.NoError(t, n.FollowAdvice())
 		n.RequireInService(2)
 	})
 }
 
 func TestFinalizerOfADeadNodeIsAskedFor(t *testing.T) {
-	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+	runWithTopoLVM(t, func(t *testing.T, n *rig.KubeadmNode) {
 		spec := n.PrepareDeadNode()
-		require.Empty(n, n.PreviewDetails(spec).Losses)
+		require.Empty(t, n.PreviewDetails(spec).Losses)
 		setFinalizers(n, "example.com/cleanup")
-		rig.RequireAsks(n, n.RunAsJob(spec), "volume:db")
+		rig.RequireConsentError(t, n.RunAsJob(spec), "volume:db")
 	})
 }
 
 func TestFinalizerThatAppearsAfterPlanningStopsTheRebuild(t *testing.T) {
-	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+	runWithTopoLVM(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.AfterStep("backup", func(lifecycle.Event) { setFinalizers(n, topoLVMFinalizer) })
-		rig.RequireAsks(n, n.StartJob(), "volume:db")
+		rig.RequireConsentError(t, n.StartJob(), "volume:db")
 		n.RequireOldSystem()
 	})
 }
 
 func TestFinalizerIsNamedForAVolumeOnAnUnknownDisk(t *testing.T) {
-	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+	runWithTopoLVM(t, func(t *testing.T, n *rig.KubeadmNode) {
 		setFinalizers(n, topoLVMFinalizer)
 		n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			disks[1].Children[1].Children = nil // the volume is newer than the last backup
 			return disks
 		})
-		refusal := rig.RequireAsks(n, n.RunAsJob(n.PrepareDeadNode()), "volume:db")
-		require.ErrorContains(n, refusal, "not known to be on a kept disk")
-		require.ErrorContains(n, refusal, "--skip-node-finalize")
+		refusal := rig.RequireConsentError(t, n.RunAsJob(n.PrepareDeadNode()), "volume:db")
+		require.ErrorContains(t, refusal, "not known to be on a kept disk")
+		require.ErrorContains(t, refusal, "--skip-node-finalize")
 	})
 }

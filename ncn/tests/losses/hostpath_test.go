@@ -49,17 +49,17 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				prepare(n)
-				rig.WriteTable(n, n.Machine, hostDir, "rows")
-				require.ErrorContains(n, rig.RequireAsks(n, n.Rebuild(), "volume:"+hostDir), "shop/orders")
+				rig.WriteTable(t, n.Machine, hostDir, "rows")
+				require.ErrorContains(t, rig.RequireConsentError(t, n.Rebuild(), "volume:"+hostDir), "shop/orders")
 
 				rig.BackUpOnAllNodes(n.Site, hostDir)
-				require.Empty(n, n.PreviewDetails(n.Spec()).Losses)
+				require.Empty(t, n.PreviewDetails(n.Spec()).Losses)
 			})
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				prepare(n)
-				rig.RequireAsks(n, n.RunAsJob(n.PrepareDeadNode()), "volume:"+hostDir)
+				rig.RequireConsentError(t, n.RunAsJob(n.PrepareDeadNode()), "volume:"+hostDir)
 			})
 		})
 	}
@@ -67,97 +67,97 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 
 // runWithWriter runs the test on a CSM worker with a pod that has written to hostDir.
 func runWithWriter(t *testing.T, test func(*testing.T, *rig.NodeFixture)) {
-	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-		p.Kubernetes().AddWorkload(memkube.Workload{
-			Kind: "StatefulSet", Namespace: "shop", Name: "orders", Replicas: 1, On: []string{p.Name},
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		n.Kubernetes().AddWorkload(memkube.Workload{
+			Kind: "StatefulSet", Namespace: "shop", Name: "orders", Replicas: 1, On: []string{n.Name},
 			HostPaths: []string{hostDir, "/opt/unused", "/var/log/shop"},
 		})
-		rig.WriteTable(t, p.Machine, hostDir, "rows")
-		rig.WriteTable(t, p.Machine, "/var/log/shop", "lines")
-		test(t, p)
+		rig.WriteTable(t, n.Machine, hostDir, "rows")
+		rig.WriteTable(t, n.Machine, "/var/log/shop", "lines")
+		test(t, n)
 	})
 }
 
 func TestDrainDoesNotHideALoss(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunOps(ncn.Drain, ncn.Drain)
-		refusal := rig.RequireAsks(t, p.WithOtherJournal().RunOp(ncn.Wipe), "volume:"+hostDir)
+	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
+		n.MustRunOps(ncn.Drain, ncn.Drain)
+		refusal := rig.RequireConsentError(t, n.WithOtherJournal().RunOp(ncn.Wipe), "volume:"+hostDir)
 		require.Len(t, refusal.Losses, 1)
 		require.ErrorContains(t, refusal, "shop/orders")
 
-		rig.BackUpOnAllNodes(p.Site, hostDir)
-		p.MustRunOps(ncn.Wipe, ncn.Reboot, ncn.Restore)
-		require.Equal(t, "rows", rig.ReadTable(p.Machine, hostDir))
+		rig.BackUpOnAllNodes(n.Site, hostDir)
+		n.MustRunOps(ncn.Wipe, ncn.Reboot, ncn.Restore)
+		require.Equal(t, "rows", rig.ReadTable(n.Machine, hostDir))
 	})
 }
 
 func TestEvictedHostPathIsRememberedUntilTheRebuild(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
-		require.NoError(t, kube.Drain(t.Context(), p.Kube(), p.Name, kube.WithPolicy(kube.Policy{EmptyDir: true})))
-		p.MustRunOps(ncn.Uncordon)
-		rig.RequireAsks(t, p.RunOp(ncn.Rebuild), "volume:"+hostDir)
-		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Accept("volume:"+hostDir, rig.Reason)))
+	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
+		require.NoError(t, kube.Drain(t.Context(), n.Kube(), n.Name, kube.WithPolicy(kube.Policy{EmptyDir: true})))
+		n.MustRunOps(ncn.Uncordon)
+		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "volume:"+hostDir)
+		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Accept("volume:"+hostDir, rig.Reason)))
 
-		p.CrashNode()
-		require.Empty(t, rig.RequireAsks(t, p.RunOp(ncn.Rebuild), "unreachable").Losses)
+		n.CrashNode()
+		require.Empty(t, rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "unreachable").Losses)
 	})
 }
 
 func TestBackupRemembersTheEvictedHostPathsOfADeletedNode(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunOps(ncn.Drain, ncn.Backup)
-		p.CrashNode()
-		p.Kubernetes().RemoveNode(p.Name)
-		rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:"+hostDir)
+	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
+		n.MustRunOps(ncn.Drain, ncn.Backup)
+		n.CrashNode()
+		n.Kubernetes().RemoveNode(n.Name)
+		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:"+hostDir)
 	})
 }
 
 func TestDrainEvictsNothingUntilHostPathsAreRecorded(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.Kubernetes().Cordon(p.Name, "admin")
-		p.OnCall(func(c fakes.Call) error {
+	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
+		n.Kubernetes().Cordon(n.Name, "admin")
+		n.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.KubePatchNode {
 				return lifecycle.Denied
 			}
 			return nil
 		}, nil)
-		require.ErrorIs(t, p.RunOp(ncn.Drain), lifecycle.Denied)
+		require.ErrorIs(t, n.RunOp(ncn.Drain), lifecycle.Denied)
 
-		p.OnCall(nil, nil)
+		n.OnCall(nil, nil)
 		time.Sleep(10 * time.Minute)
-		rig.RequireAsks(t, p.RunOp(ncn.Rebuild), "volume:"+hostDir)
+		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "volume:"+hostDir)
 	})
 }
 
 func TestHostPathThatAppearsBeforeTheDrainIsNotErased(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.AfterStep("bmc-check", func(lifecycle.Event) { addWriter(n, "Deployment", hostDir) })
-		rig.RequireAsks(n, n.StartJob(), "volume:"+hostDir)
+		rig.RequireConsentError(t, n.StartJob(), "volume:"+hostDir)
 		n.RequireOldSystem()
 
 		n.AfterStep("bmc-check", func(lifecycle.Event) {})
 		addWriter(n, "Deployment", "/opt/invoices")
-		require.NoError(n, ncn.Drain(n.Context(), n.Host()))
-		rig.RequireAsks(n, n.Rebuild(), "volume:"+hostDir, "volume:/opt/invoices")
+		require.NoError(t, ncn.Drain(t.Context(), n.Host()))
+		rig.RequireConsentError(t, n.Rebuild(), "volume:"+hostDir, "volume:/opt/invoices")
 	})
 }
 
 func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addWriter(n, "Deployment", hostDir)
 		n.FailJobAt("backup", n.Spec().WithConsent(rig.Accepting(n.Node, "volume:"+hostDir)))
-		require.NoError(n, n.ContinueJob())
+		require.NoError(t, n.ContinueJob())
 		n.RequireInService(2)
 	})
 }
 
 func TestHostPathsWithoutDataNeedNoConsent(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addWriter(n, "DaemonSet", "/var/lib/calico")
 		for _, dir := range []string{"/var/log/shop", "/tmp/scratch", "/var/cache/build", "/srv/data/kept"} {
 			addWriter(n, "Deployment", dir)
 		}
-		require.NoError(n, n.Rebuild())
+		require.NoError(t, n.Rebuild())
 	})
 }
 
@@ -169,21 +169,21 @@ func TestHostPathsThatLookHarmlessAreAskedFor(t *testing.T) {
 	for dir, meta := range map[string]kube.Meta{
 		"/etc/pihole": {Name: "dns"}, "/var/lib/spire/server": {Name: "spire"}, "/var/lib/etcd-events": mirror,
 	} {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			n.Cluster.Kubernetes().AddPod(kube.Pod{Meta: meta, Node: n.Node, HostPaths: []string{dir}})
-			require.NoError(n, n.Machine.PutFile(dir, fakes.File{Mode: fs.ModeDir | 0o755})) // filled until the drain
-			rig.RequireAsks(n, n.Rebuild(), "volume:"+dir)
+			require.NoError(t, n.Machine.PutFile(dir, fakes.File{Mode: fs.ModeDir | 0o755})) // filled until the drain
+			rig.RequireConsentError(t, n.Rebuild(), "volume:"+dir)
 		})
 	}
 }
 
 func TestDirectoryThatAStaticPodReadsDoesNotComeBackEmpty(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.MountDirectory(rig.ProxyManifest, hostDir, fakes.File{Mode: fs.ModeDir | 0o755})
-		rig.WriteTable(n, n.Machine, hostDir, "rows")
-		rig.RequireAsks(n, n.Rebuild(), "file:"+hostDir)
+		rig.WriteTable(t, n.Machine, hostDir, "rows")
+		rig.RequireConsentError(t, n.Rebuild(), "file:"+hostDir)
 		rig.BackUpOnAllNodes(n.Site, hostDir)
-		require.NoError(n, n.Rebuild())
-		require.Equal(n, "rows", rig.ReadTable(n.Machine, hostDir))
+		require.NoError(t, n.Rebuild())
+		require.Equal(t, "rows", rig.ReadTable(n.Machine, hostDir))
 	})
 }

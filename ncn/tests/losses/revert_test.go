@@ -15,74 +15,74 @@ import (
 
 // runWithSavedVolume runs the test on a CSM worker whose backups include the volume db.
 func runWithSavedVolume(t *testing.T, test func(*testing.T, *rig.NodeFixture)) {
-	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-		rig.BackUpOnAllNodes(p.Site, rig.ProvisionerDir)
-		rig.AddVolumeWithTable(t, p.Machine, "db", rig.ClaimDir)
-		test(t, p)
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
+		test(t, n)
 	})
 }
 
 func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
-	runWithVolume(t, func(n *rig.KubeadmNode) {
-		rig.AddVolumeWithTable(n, n.Machine, "kept", "/srv/data/kept")
+	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "kept", "/srv/data/kept")
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir, "/srv/data/kept")
 		spec := n.PrepareDeadNode()
 		time.Sleep(3 * 24 * time.Hour)
 
 		losses := n.PreviewDetails(spec).Losses
-		require.Len(n, losses, 1)
-		require.Regexp(n, "default/db.* 3 days", losses[0].Description)
+		require.Len(t, losses, 1)
+		require.Regexp(t, "default/db.* 3 days", losses[0].Description)
 
-		rig.RequireAsks(n, n.Rebuild(), "unreachable", "volume:db")
-		rig.RequireAsks(n, n.RunAsJob(spec), "volume:db")
-		require.NoError(n, n.FollowAdvice())
-		require.Equal(n, "rows", rig.ReadTable(n.Machine, rig.ClaimDir))
+		rig.RequireConsentError(t, n.Rebuild(), "unreachable", "volume:db")
+		rig.RequireConsentError(t, n.RunAsJob(spec), "volume:db")
+		require.NoError(t, n.FollowAdvice())
+		require.Equal(t, "rows", rig.ReadTable(n.Machine, rig.ClaimDir))
 	})
 }
 
 func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 	failAt := func(step string) func(*rig.NodeFixture) {
-		return func(p *rig.NodeFixture) { p.FailJobAt(step, rig.RebuildOf(p.Name)) }
+		return func(n *rig.NodeFixture) { n.FailJobAt(step, rig.RebuildOf(n.Name)) }
 	}
 	for name, prepare := range map[string]func(*rig.NodeFixture){
 		"wiped":                        failAt("power-off"),
 		"installed":                    failAt("restore"),
 		"wiped with the operations":    (*rig.NodeFixture).WipeStepByStep,
 		"rebooted with the operations": (*rig.NodeFixture).ReinstallWithoutRestore,
-		"reverted already": func(p *rig.NodeFixture) {
-			p.MustRunOps(ncn.Backup)
-			p.CrashNode()
-			p.FailJobAt("restore", acceptRevert(p))
+		"reverted already": func(n *rig.NodeFixture) {
+			n.MustRunOps(ncn.Backup)
+			n.CrashNode()
+			n.FailJobAt("restore", acceptRevert(n))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-				prepare(p)
-				p.CrashNode()
-				require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
-				require.Equal(t, "rows", rig.ReadTable(p.Machine, rig.ClaimDir))
+			runWithSavedVolume(t, func(t *testing.T, n *rig.NodeFixture) {
+				prepare(n)
+				n.CrashNode()
+				require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
+				require.Equal(t, "rows", rig.ReadTable(n.Machine, rig.ClaimDir))
 			})
 		})
 	}
 }
 
-func acceptRevert(p *rig.NodeFixture) ncn.Spec {
-	return rig.RebuildOf(p.Name).WithConsent(rig.Accepting(p.Name, "volume:db")).WithConsent(rig.Unreachable(p.Name))
+func acceptRevert(n *rig.NodeFixture) ncn.Spec {
+	return rig.RebuildOf(n.Name).WithConsent(rig.Accepting(n.Name, "volume:db")).WithConsent(rig.Unreachable(n.Name))
 }
 
 func TestRepeatedRebuildMayAcceptTheRevertAgain(t *testing.T) {
-	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunOps(ncn.Backup)
-		p.CrashNode()
-		p.FailJobAt("restore", acceptRevert(p))
-		p.CrashNode()
-		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
+	runWithSavedVolume(t, func(t *testing.T, n *rig.NodeFixture) {
+		n.MustRunOps(ncn.Backup)
+		n.CrashNode()
+		n.FailJobAt("restore", acceptRevert(n))
+		n.CrashNode()
+		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
 	})
 }
 
 func TestNodeThatServedAfterItsRebuildRevertsItsVolume(t *testing.T) {
 	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-		requireAsks := func() { rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db") }
+		requireAsks := func() { rig.RequireConsentError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db") }
 		p.MustRunOps(ncn.Rebuild)
 		p.CrashNode()
 		requireAsks()
@@ -102,26 +102,26 @@ func TestNodeThatServedAfterItsRebuildRevertsItsVolume(t *testing.T) {
 }
 
 func TestNodeThatFailedAfterItsUncordonRevertsItsVolume(t *testing.T) {
-	runWithVolume(t, func(n *rig.KubeadmNode) {
+	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
 		n.AfterStep("finish", func(lifecycle.Event) { n.Die() })
-		require.Error(n, n.StartJob())
-		rig.RequireAsks(n, n.Rebuild(), "unreachable", "volume:db")
+		require.Error(t, n.StartJob())
+		rig.RequireConsentError(t, n.Rebuild(), "unreachable", "volume:db")
 	})
 }
 
 func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
-	runWithVolume(t, func(n *rig.KubeadmNode) {
+	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
-		older, err := n.Site.FindBackup(n.Context(), n.Node)
-		require.NoError(n, err)
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		older, err := n.Site.FindBackup(t.Context(), n.Node)
+		require.NoError(t, err)
 		spec := n.PrepareDeadNode().WithConsent(rig.Accepting(n.Node, "volume:db"))
 		n.FailJobAt("bmc-check", spec.WithConsent(rig.Unreachable(n.Node)))
 
 		for _, from := range []string{older, ncn.NoFiles} {
 			choice := map[string]ncn.Consent{n.Node: {Unreachable: true, Backup: from}}
-			rig.RequireAsks(n, n.UpdateJob(spec.WithConsent(choice)), "volume:db")
+			rig.RequireConsentError(t, n.UpdateJob(spec.WithConsent(choice)), "volume:db")
 		}
 	})
 }
@@ -141,7 +141,7 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 				p.CrashNode()
 
 				takeOut(p)
-				rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
+				rig.RequireConsentError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
 			})
 		})
 	}
@@ -157,7 +157,7 @@ func TestNodeThatWasCordonedByHandTwiceRevertsItsVolume(t *testing.T) {
 		p.CrashNode()
 		p.Kubernetes().Cordon(p.Name, "admin")
 
-		rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
+		rig.RequireConsentError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
 		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
 		require.Equal(t, "rows", rig.ReadTable(p.Machine, rig.ClaimDir))
 	})

@@ -29,66 +29,66 @@ func backUpNow(n *rig.KubeadmNode, opts ...ncn.Option) string {
 }
 
 func TestVolumeOfAnotherNodeDoesNotBlockAFailedInstallation(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		rig.WriteTable(n, n.Cluster.Machine("worker1"), rig.ClaimDir, "rows")
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Cluster.Machine("worker1"), rig.ClaimDir, "rows")
 		addVolumeWithoutAffinity(n, rig.ClaimDir)
 		n.Machine.BreakInstaller(fakes.InstallerFails)
-		require.Error(n, n.StartJob())
+		require.Error(t, n.StartJob())
 		time.Sleep(10 * time.Minute)
-		rig.RequireAsks(n, n.ContinueJob(), "unreachable")
+		rig.RequireConsentError(t, n.ContinueJob(), "unreachable")
 		err := n.FollowAdvice()
-		require.NoError(n, err)
+		require.NoError(t, err)
 	})
 }
 
 func TestRestoreOfOtherFilesNamesTheVolumesThatItLeavesOut(t *testing.T) {
 	for _, choice := range []string{ncn.NoFiles, ncn.CurrentFiles, "older"} {
 		t.Run(choice, func(t *testing.T) {
-			runWithVolume(t, func(n *rig.KubeadmNode) {
+			runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
 				if older := backUpNow(n); choice == "older" {
 					choice = older
 				}
 				rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
 				n.FailJobAt("restore", n.Spec())
 				n.WriteOwnFile("written to the new system")
-				err := ncn.Restore(n.Context(), n.Host(), ncn.FromBackup(choice))
-				rig.RequireAsks(n, err, "volume:db")
-				require.NoError(n, ncn.Restore(n.Context(), n.Host(), ncn.FromBackup(choice), rig.AcceptVolume()))
+				err := ncn.Restore(t.Context(), n.Host(), ncn.FromBackup(choice))
+				rig.RequireConsentError(t, err, "volume:db")
+				require.NoError(t, ncn.Restore(t.Context(), n.Host(), ncn.FromBackup(choice), rig.AcceptVolume()))
 			})
 		})
 	}
 }
 
 func TestBackupDoesNotKeepAFileSystemBeneathAKeptMount(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		putRootOnLVM(n, "wal")
 		changeBothDisks(n, func(system, _ *blockdev.Device) { system.Children[0].Children[2].Mount = "/srv/data/wal" })
-		rig.WriteTable(n, n.Machine, "/srv/data/wal", "rows")
+		rig.WriteTable(t, n.Machine, "/srv/data/wal", "rows")
 		rig.BackUpOnAllNodes(n.Site, "/srv/data/wal")
 		err := n.Rebuild()
 		requireRefusedFor(n, err, "data:/srv/data/wal")
-		require.NoError(n, n.Rebuild(ncn.Accept("data:/srv/data/wal", rig.Reason)))
-		require.Empty(n, rig.ReadTable(n.Machine, "/srv/data/wal"), "the restore leaves out all beneath a kept mount")
+		require.NoError(t, n.Rebuild(ncn.Accept("data:/srv/data/wal", rig.Reason)))
+		require.Empty(t, rig.ReadTable(n.Machine, "/srv/data/wal"), "the restore leaves out all beneath a kept mount")
 	})
 }
 
 func TestOlderBackupDoesNotKeepTheVolumeOfANodeInService(t *testing.T) {
-	runWithVolume(t, func(n *rig.KubeadmNode) {
+	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
 		older := backUpNow(n)
-		rig.WriteTable(n, n.Machine, rig.ClaimDir, "newer rows")
+		rig.WriteTable(t, n.Machine, rig.ClaimDir, "newer rows")
 		err := n.Rebuild(ncn.FromBackup(older))
 		requireRefusedFor(n, err, "volume:db")
-		require.NoError(n, n.Rebuild(ncn.FromBackup(older), rig.AcceptVolume()))
+		require.NoError(t, n.Rebuild(ncn.FromBackup(older), rig.AcceptVolume()))
 	})
 }
 
 func TestBackupOfAnEmptyDirectoryDoesNotKeepALaterVolume(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		require.NoError(n, n.Machine.PutFile(rig.ClaimDir, fakes.File{Mode: fs.ModeDir | 0o755}))
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, n.Machine.PutFile(rig.ClaimDir, fakes.File{Mode: fs.ModeDir | 0o755}))
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
 		backUpNow(n)
-		rig.AddVolumeWithTable(n, n.Machine, "db", rig.ClaimDir)
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		n.Die()
 		err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
 		requireRefusedFor(n, err, "volume:db")
@@ -101,24 +101,24 @@ func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
 		"volume:/srv/db": func(n *rig.KubeadmNode) { putRootOnLVM(n, "db") },
 	} {
 		t.Run(loss, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				prepare(n)
-				rig.WriteTable(n, n.Machine, "/srv/db", "rows")
+				rig.WriteTable(t, n.Machine, "/srv/db", "rows")
 				rig.BackUpOnAllNodes(n.Site, "/srv/db")
 				n.FailJobAt("restore", n.Spec())
 				choice := rig.Choosing(n.Node, ncn.NoFiles)
-				rig.RequireAsks(n, n.UpdateJob(n.Spec().WithConsent(choice)), loss)
-				require.NoError(n, n.UpdateJob(n.Spec().WithConsent(rig.Accepting(n.Node, loss)).WithConsent(choice)))
+				rig.RequireConsentError(t, n.UpdateJob(n.Spec().WithConsent(choice)), loss)
+				require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.Accepting(n.Node, loss)).WithConsent(choice)))
 			})
 		})
 	}
 }
 
 func TestChoiceOfNoFilesIgnoresTheVolumeOfAnotherNode(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addVolumeWithoutAffinity(n, "/srv/db")
 		rig.BackUpOnAllNodes(n.Site, "/srv/db")
 		n.FailJobAt("restore", n.Spec())
-		require.NoError(n, n.UpdateJob(n.Spec().WithConsent(rig.Choosing(n.Node, ncn.NoFiles))))
+		require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.Choosing(n.Node, ncn.NoFiles))))
 	})
 }

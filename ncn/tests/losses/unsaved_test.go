@@ -19,34 +19,34 @@ const (
 )
 
 // onNodeWithDatabase runs the test on a worker with a database that Kubernetes knows nothing about.
-func onNodeWithDatabase(t *testing.T, test func(*rig.KubeadmNode)) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		rig.WriteTable(n, n.Machine, databaseDir, "rows")
-		test(n)
+func onNodeWithDatabase(t *testing.T, test func(*testing.T, *rig.KubeadmNode)) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
+		test(t, n)
 	})
 }
 
 func TestUnsavedFilesAreBackedUpDisposableOrAccepted(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.PutText("/home/ann/.npm/index", "cache")
 		n.PutText("/srv/www[1]/page", "text")
 		n.PutText("/srv/data/kept", "on another disk")
 		n.PutText("/opt/lock", "")
 		requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:/home/ann", "data:/srv/www[1]")
-		require.Equal(n, []string{"/home/ann", `/srv/www\[1]`, databaseDir}, n.PreviewDetails(n.Spec()).UnsavedPaths)
+		require.Equal(t, []string{"/home/ann", `/srv/www\[1]`, databaseDir}, n.PreviewDetails(n.Spec()).UnsavedPaths)
 
 		rig.BackUpOnAllNodes(n.Site, databaseDir)
 		n.Site.DisposablePaths = []string{"~/.npm"}
-		require.NoError(n, n.Rebuild(ncn.Accept("data:/srv/www[1]", rig.Reason)))
-		require.Equal(n, "rows", rig.ReadTable(n.Machine, databaseDir))
-		require.Empty(n, listLossIDs(n))
+		require.NoError(t, n.Rebuild(ncn.Accept("data:/srv/www[1]", rig.Reason)))
+		require.Equal(t, "rows", rig.ReadTable(n.Machine, databaseDir))
+		require.Empty(t, listLossIDs(n))
 	})
 }
 
 func TestUpgradeKeepsTheDataOfADaemonSet(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addWriter(n, "DaemonSet", hostDir)
-		err := ncn.Upgrade(n.Context(), n.Site, []string{"worker1", "worker2"}, ncn.Image("debian", "13"))
+		err := ncn.Upgrade(t.Context(), n.Site, []string{"worker1", "worker2"}, ncn.Image("debian", "13"))
 		requireRefusedFor(n, err, "data:"+hostDir)
 	})
 }
@@ -56,16 +56,16 @@ func TestVolumeThatTheNodeExportsByNFSIsNotErasedUnasked(t *testing.T) {
 		{"nfs": map[string]string{"server": "worker2", "path": "/srv/nfs/shop"}},
 		{"csi": map[string]string{"driver": "nfs.csi.k8s.io", "volumeHandle": "shop"}},
 	} {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			addVolumeOfSource(n, source)
-			rig.WriteTable(n, n.Machine, "/srv/nfs/shop", "rows")
+			rig.WriteTable(t, n.Machine, "/srv/nfs/shop", "rows")
 			requireRefusedFor(n, n.Rebuild(), "data:/srv/nfs")
 		})
 	}
 }
 
 func TestAcceptedLocationMayGrowButANewOneStopsTheRun(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.AfterStep("backup", func(lifecycle.Event) {
 			n.PutText(databaseDir+"/wal/1", "more rows")
 			n.PutText("/opt/late/table", "rows")
@@ -73,14 +73,14 @@ func TestAcceptedLocationMayGrowButANewOneStopsTheRun(t *testing.T) {
 		spec := n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss))
 		requireRefusedFor(n, n.RunAsJob(spec), "data:/opt/late")
 
-		require.NoError(n, n.UpdateJob(spec.WithConsent(rig.Accepting(n.Node, "data:/opt/late", "data:/srv/empty"))))
+		require.NoError(t, n.UpdateJob(spec.WithConsent(rig.Accepting(n.Node, "data:/opt/late", "data:/srv/empty"))))
 		n.RequireInService(2)
 	})
 }
 
 func TestDisposablePathHidesNoVolume(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
-		rig.AddVolumeWithTable(n, n.Machine, "db", rig.ClaimDir)
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		addWriter(n, "Deployment", hostDir)
 		requireRefusedFor(n, n.Rebuild(), "volume:db", "volume:"+hostDir, databaseLoss)
 		n.Site.DisposablePaths = []string{"/"}
@@ -89,11 +89,11 @@ func TestDisposablePathHidesNoVolume(t *testing.T) {
 }
 
 func TestInvalidDisposablePathIsRejected(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Site.DisposablePaths = []string{"/srv/.."}
-		require.ErrorIs(n, n.Site.Check(), lifecycle.Invalid)
-		require.ErrorIs(n, n.Rebuild(), lifecycle.Invalid)
-		require.ErrorIs(n, ncn.Backup(n.Context(), n.Host()), lifecycle.Invalid)
+		require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
+		require.ErrorIs(t, ncn.Backup(t.Context(), n.Host()), lifecycle.Invalid)
 	})
 }
 
@@ -101,31 +101,31 @@ func TestEtcdDataIsDisposableOnlyOnAMember(t *testing.T) {
 	for node, want := range map[string][]string{
 		"master2": {"data:/opt/etcd"}, "worker2": {"data:/opt/etcd", "data:/var/lib/etcd"},
 	} {
-		rig.RunOnKubeadmNode(t, node, true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, node, rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			n.PutText("/var/lib/etcd/member/snap/db", "keys")
 			n.PutText("/opt/etcd/member/snap/db", "keys")
-			require.Equal(n, want, listLossIDs(n))
+			require.Equal(t, want, listLossIDs(n))
 			if n.Role() == ncn.Master {
 				n.PutText("/etc/kubernetes/manifests/etcd.yaml",
 					"{metadata: {name: etcd}, spec: {containers: [{command: [etcd, --data-dir=/opt/etcd]}]}}")
-				require.NotContains(n, listLossIDs(n), "data:/opt/etcd")
+				require.NotContains(t, listLossIDs(n), "data:/opt/etcd")
 			}
 		})
 	}
 }
 
 func TestOlderBackupDoesNotCoverAPathThatWasAddedLater(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.PutText("/srv/www/page", "text")
 		rig.BackUpOnAllNodes(n.Site, "/srv/www")
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
-		older, err := n.Site.FindBackup(n.Context(), n.Node)
-		require.NoError(n, err)
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		older, err := n.Site.FindBackup(t.Context(), n.Node)
+		require.NoError(t, err)
 
 		rig.BackUpOnAllNodes(n.Site, databaseDir)
 		requireRefusedFor(n, n.Rebuild(ncn.FromBackup(older)), databaseLoss)
 		dead := n.PrepareDeadNode()
-		require.Empty(n, n.PreviewDetails(dead).Losses)
+		require.Empty(t, n.PreviewDetails(dead).Losses)
 		requireRefusedFor(n, n.RunAsJob(dead.WithConsent(rig.Choosing(n.Node, older))), databaseLoss)
 	})
 }
@@ -151,26 +151,26 @@ func TestIncompleteScanIsALoss(t *testing.T) {
 		return ctx.Err()
 	}
 	for _, fail := range []func(context.Context) error{exit, hang} {
-		onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 			n.Site.Exec = brokenScan{n.Site.Exec, fail}
 			requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:unknown")
-			require.NoError(n, n.RunAsJob(n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss, "data:unknown"))))
+			require.NoError(t, n.RunAsJob(n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss, "data:unknown"))))
 
-			rig.RequireAsks(n, n.PreviewDetails(n.PrepareDeadNode()).Err, "data:unknown")
+			rig.RequireConsentError(t, n.PreviewDetails(n.PrepareDeadNode()).Err, "data:unknown")
 		})
 	}
 }
 
 func TestLostConnectionDuringTheScanIsNotALoss(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Site.Exec = brokenScan{n.Site.Exec, func(context.Context) error { return lifecycle.Unavailable }}
-		require.ErrorIs(n, n.Rebuild(), lifecycle.Unavailable)
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Unavailable)
 	})
 }
 
 func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
-		rig.AddVolumeWithTable(n, n.Machine, "db", rig.ClaimDir)
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		n.PutText("/srv/www/page", "text")
 		n.Site.DisposablePaths = []string{"/srv/www"}
 		spec := n.PrepareDeadNode()
@@ -185,11 +185,11 @@ func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
 
 func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
 	for step, isErased := range map[string]bool{"power-on": false, "restore": true} {
-		onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 			n.FailJobAt(step, n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss)))
 			n.Die()
 			if err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))); isErased {
-				require.NoError(n, err)
+				require.NoError(t, err)
 			} else {
 				requireRefusedFor(n, err, databaseLoss)
 			}
@@ -198,34 +198,34 @@ func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
 }
 
 func TestDeadNodeMayHaveRefilledAnErasedLocation(t *testing.T) {
-	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
-		require.NoError(n, n.Rebuild(ncn.Accept(databaseLoss, rig.Reason)))
+	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, n.Rebuild(ncn.Accept(databaseLoss, rig.Reason)))
 		n.Die()
-		rig.RequireAsks(n, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))), databaseLoss)
+		rig.RequireConsentError(t, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))), databaseLoss)
 	})
 }
 
 func TestPartiallyRebuiltNodeIsScannedBeforeASecondErase(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.FailJobAt("restore", n.Spec())
 		time.Sleep(time.Hour)
-		rig.WriteTable(n, n.Machine, databaseDir, "copied by hand")
-		rig.RequireAsks(n, n.Rebuild(ncn.Image("debian", "13")), databaseLoss)
+		rig.WriteTable(t, n.Machine, databaseDir, "copied by hand")
+		rig.RequireConsentError(t, n.Rebuild(ncn.Image("debian", "13")), databaseLoss)
 	})
 }
 
 func TestCSMScansOnlyIfTheSiteHasAList(t *testing.T) {
-	rig.RunOnEachRole(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.Site.DisposablePaths = []string{"/root", "/srv/cray", "/opt/cray"}
-		p.Site.Observer = func(e lifecycle.Event) {
+	rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+		n.Site.DisposablePaths = []string{"/root", "/srv/cray", "/opt/cray"}
+		n.Site.Observer = func(e lifecycle.Event) {
 			if e.Step == "backup" {
-				rig.WriteTable(t, p.Machine, databaseDir, "rows")
+				rig.WriteTable(t, n.Machine, databaseDir, "rows")
 			}
 		}
-		rig.RequireAsks(t, p.RunOp(ncn.Rebuild), databaseLoss)
-		require.Equal(t, 1, p.Machine.Generation())
+		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), databaseLoss)
+		require.Equal(t, 1, n.Machine.Generation())
 
-		p.Site.DisposablePaths = nil
-		require.NoError(t, p.RunOp(ncn.Rebuild))
+		n.Site.DisposablePaths = nil
+		require.NoError(t, n.RunOp(ncn.Rebuild))
 	})
 }

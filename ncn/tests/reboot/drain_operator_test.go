@@ -36,17 +36,17 @@ func TestOperatorLiftsBudget(t *testing.T) {
 	for operator, lift := range operators {
 		for name, operation := range operations {
 			t.Run(operator+"/"+name, func(t *testing.T) {
-				rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-					addBlockingBudget(k, "ncn-w001")
+				rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+					addBlockingBudget(f.Kubernetes(), "ncn-w001")
 					time.Sleep(time.Minute)
 					done := make(chan error, 1)
-					go func() { done <- operation(t.Context(), w.Site().Host("ncn-w001")) }()
-					for len(done) == 0 && !rig.KubeNode(t, k, "ncn-w001").Unschedulable {
+					go func() { done <- operation(t.Context(), f.Site.Host("ncn-w001")) }()
+					for len(done) == 0 && !rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable {
 						time.Sleep(5 * time.Second)
 					}
 					time.Sleep(time.Minute)
 					require.Empty(t, done, "the drain waits for the budget")
-					lift(k)
+					lift(f.Kubernetes())
 					require.NoError(t, <-done)
 				})
 			})
@@ -56,32 +56,32 @@ func TestOperatorLiftsBudget(t *testing.T) {
 
 // Rook keeps a blocking budget for as long as an OSD is down.
 func TestLastingBudgetIsNamed(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		addBlockingBudget(k, "ncn-w001")
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		addBlockingBudget(f.Kubernetes(), "ncn-w001")
 		time.Sleep(time.Minute)
-		require.ErrorContains(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001")), "PodDisruptionBudget user/db-never")
-		require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.ErrorContains(t, ncn.Drain(t.Context(), f.Site.Host("ncn-w001")), "PodDisruptionBudget user/db-never")
+		require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 	})
 }
 
 func TestJobGoesOnBesideABlockedDrain(t *testing.T) {
 	for name, mustFinish := range map[string][]string{"a budget": nil, "a pod must finish": {"app=db"}} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-				addBlockingBudget(k, "ncn-w001")
+			rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+				addBlockingBudget(f.Kubernetes(), "ncn-w001")
 				if mustFinish != nil {
-					k.RemoveBudget("user", "db-never")
+					f.Kubernetes().RemoveBudget("user", "db-never")
 				}
-				pods, bootID := k.Pods(), rig.KubeNode(t, k, "ncn-w002").BootID
-				err := rig.NewJobService(w.Site()).Run(t.Context(), ncn.Spec{
+				pods, bootID := f.Kubernetes().Pods(), rig.KubeNode(t, f.Kubernetes(), "ncn-w002").BootID
+				err := rig.NewJobService(f.Site).Run(t.Context(), ncn.Spec{
 					Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002"},
 					Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true, MustFinish: mustFinish}},
 				})
 				require.ErrorContains(t, err, "1 done, 1 deferred")
-				require.NotEqual(t, bootID, rig.KubeNode(t, k, "ncn-w002").BootID)
-				require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+				require.NotEqual(t, bootID, rig.KubeNode(t, f.Kubernetes(), "ncn-w002").BootID)
+				require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 				for _, old := range pods {
-					isKept := slices.ContainsFunc(k.Pods(), func(p kube.Pod) bool { return p.UID == old.UID })
+					isKept := slices.ContainsFunc(f.Kubernetes().Pods(), func(p kube.Pod) bool { return p.UID == old.UID })
 					require.True(t, isKept || old.Node != "ncn-w001", old.Name)
 				}
 			})

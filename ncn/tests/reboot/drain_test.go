@@ -32,32 +32,32 @@ func addBlockingBudget(k memkube.Admin, node string) {
 }
 
 func TestDrainAndUncordon(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		host := w.Site().Host("ncn-w001")
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		host := f.Cluster.Site().Host("ncn-w001")
 		p, err := ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
 		require.False(t, p.IsNodeDrained())
 
 		require.NoError(t, ncn.Drain(t.Context(), host))
-		require.True(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.True(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 		p, err = ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
 		require.True(t, p.IsNodeDrained())
-		out, err := w.Site().UnavailableNodes(t.Context())
+		out, err := f.Cluster.Site().UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		require.Len(t, out, 1)
 		require.Equal(t, "ncn-w001", out[0].Host)
 
 		require.NoError(t, ncn.Uncordon(t.Context(), host))
-		require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 	})
 }
 
 // A worker that was removed from Kubernetes is out, though Kubernetes does not list it.
 func TestUnavailableNodesIncludeRemovedNodes(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		k.RemoveNode("ncn-w001")
-		out, err := w.Site().UnavailableNodes(t.Context())
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		f.Kubernetes().RemoveNode("ncn-w001")
+		out, err := f.Site.UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, []lifecycle.Disruption{{Host: "ncn-w001", Reason: "not in Kubernetes"}}, out)
 	})
@@ -66,12 +66,12 @@ func TestUnavailableNodesIncludeRemovedNodes(t *testing.T) {
 // The blocking pod is reported within one poll, and named in the error at the deadline. The node is
 // then uncordoned.
 func TestDrainBlocked(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		addBlockingBudget(k, "ncn-w001")
-		before := rig.KubeNode(t, k, "ncn-w001")
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		addBlockingBudget(f.Kubernetes(), "ncn-w001")
+		before := rig.KubeNode(t, f.Kubernetes(), "ncn-w001")
 		began := time.Now()
 		var told time.Duration
-		site := w.Site()
+		site := f.Site
 		site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait && told == 0 &&
 				containsAll(e.Detail, "user/db-0", "db-never", "StatefulSet/db") {
@@ -98,7 +98,7 @@ func TestDrainBlocked(t *testing.T) {
 		require.LessOrEqual(t, told, 4*time.Second, "one poll, which is 2 s, after the first refusal")
 		require.InDelta(t, 120, time.Since(began).Seconds(), 10)
 
-		after := rig.KubeNode(t, k, "ncn-w001")
+		after := rig.KubeNode(t, f.Kubernetes(), "ncn-w001")
 		require.False(t, after.Unschedulable)
 		require.Equal(t, before.Labels, after.Labels)
 		require.Equal(t, before.Annotations, after.Annotations)
@@ -117,10 +117,10 @@ func containsAll(s string, all ...string) bool {
 
 // A rollout's error leads to the cause of each failed host.
 func TestRolloutErrorHasTheCause(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		addBlockingBudget(k, "ncn-w001")
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		addBlockingBudget(f.Kubernetes(), "ncn-w001")
 		drain := &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Timeout: lifecycle.Duration(2 * time.Minute)}
-		err := rig.NewJobService(w.Site()).Run(t.Context(),
+		err := rig.NewJobService(f.Site).Run(t.Context(),
 			ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
@@ -131,31 +131,31 @@ func TestRolloutErrorHasTheCause(t *testing.T) {
 
 // A run that waits until another worker can take the pods is canceled at once.
 func TestCancelWhileWaitingForCapacity(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		k.Cordon("ncn-w002", "ops")
-		k.Cordon("ncn-w003", "ops")
-		site := w.Site()
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		f.Kubernetes().Cordon("ncn-w002", "ops")
+		f.Kubernetes().Cordon("ncn-w003", "ops")
+		site := f.Site
 		p, err := rig.PlanHost(t.Context(), site.Host("ncn-w001"), ncn.OpDrain)
 		require.NoError(t, err)
 		ended := make(chan error, 1)
 		stop := make(chan struct{})
 		go func() {
-			ended <- engine.Run(t.Context(), p, engine.WithJournal(w.Journal()), lifecycle.WithStop(stop))
+			ended <- engine.Run(t.Context(), p, engine.WithJournal(f.Journal()), lifecycle.WithStop(stop))
 		}()
 		time.Sleep(5 * time.Minute)
 		close(stop)
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-ended), "a run that is stopped can be resumed")
 		go func() {
-			ended <- engine.Resume(t.Context(), p.ID, rig.PlannerOf(site), engine.WithJournal(w.Journal()))
+			ended <- engine.Resume(t.Context(), p.ID, rig.PlannerOf(site), engine.WithJournal(f.Journal()))
 		}()
 		time.Sleep(5 * time.Minute)
 		asked := time.Now()
 		require.NoError(t, engine.Cancel(t.Context(), p.ID, rig.PlannerOf(site), "not now",
-			engine.WithJournal(w.Journal())))
+			engine.WithJournal(f.Journal())))
 		err = <-ended
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 		require.LessOrEqual(t, time.Since(asked), 10*time.Second)
-		require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 	})
 }
 
@@ -185,16 +185,16 @@ func TestDrainRefused(t *testing.T) {
 		"an unknown node":     {nil, "ncn-w009", ncn.DrainArgs{}, lifecycle.NotFound, "ncn-w009"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
+			rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 				if tt.spoil != nil {
-					tt.spoil(w, k)
+					tt.spoil(f.Cluster, f.Kubernetes())
 				}
-				err := ncn.Drain(t.Context(), w.Site().Host(tt.host), ncn.Spec{Drain: &tt.args})
+				err := ncn.Drain(t.Context(), f.Site.Host(tt.host), ncn.Spec{Drain: &tt.args})
 				require.ErrorIs(t, err, tt.kind)
 				require.ErrorContains(t, err, tt.says)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-				require.Empty(t, w.Calls())
-				runs, err := w.Journal().Find(t.Context(), journal.Query{Target: tt.host})
+				require.Empty(t, f.Calls())
+				runs, err := f.Journal().Find(t.Context(), journal.Query{Target: tt.host})
 				require.NoError(t, err)
 				require.Empty(t, runs)
 			})
@@ -205,17 +205,17 @@ func TestDrainRefused(t *testing.T) {
 // A rule that says why is the acknowledgement: then pods go past their budgets, and the reason is
 // in the journal.
 func TestDrainDeletesWhereAcknowledged(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		addBlockingBudget(k, "ncn-w001")
-		k.AllowBudgetOverride("user")
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		addBlockingBudget(f.Kubernetes(), "ncn-w001")
+		f.Kubernetes().AllowBudgetOverride("user")
 		because := "CHG-4711: the owner of user/db agreed"
-		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"),
+		require.NoError(t, ncn.Drain(t.Context(), f.Site.Host("ncn-w001"),
 			ncn.Spec{Drain: &ncn.DrainArgs{Policy: kube.Policy{
 				EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Reason: because}},
 			}}}))
-		runs, err := w.Journal().Find(t.Context(), journal.Query{})
+		runs, err := f.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
-		records, err := w.Journal().Records(t.Context(), runs[0].Run)
+		records, err := f.Journal().Records(t.Context(), runs[0].Run)
 		require.NoError(t, err)
 		require.Contains(t, string(records[0].Plan.Args), because)
 	})
@@ -224,10 +224,10 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 // An administrator's cordon survives the operations, and a rebuild in which the Node is recreated;
 // so do labels that no kubelet sets.
 func TestAdministratorsCordonStays(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		k.Cordon("ncn-w001", "ops")
-		before := rig.KubeNode(t, k, "ncn-w001")
-		host := w.Site().Host("ncn-w001")
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		f.Kubernetes().Cordon("ncn-w001", "ops")
+		before := rig.KubeNode(t, f.Kubernetes(), "ncn-w001")
+		host := f.Site.Host("ncn-w001")
 		require.NoError(t, ncn.Drain(t.Context(), host))
 		err := ncn.Uncordon(t.Context(), host)
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -235,8 +235,8 @@ func TestAdministratorsCordonStays(t *testing.T) {
 
 		p, err := rig.PlanHost(t.Context(), host, ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
-		after := rig.KubeNode(t, k, "ncn-w001")
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(f.Journal())))
+		after := rig.KubeNode(t, f.Kubernetes(), "ncn-w001")
 		require.NotEqual(t, before.UID, after.UID)
 		require.True(t, after.Unschedulable)
 		for key, value := range before.Labels {
@@ -248,55 +248,55 @@ func TestAdministratorsCordonStays(t *testing.T) {
 // The cordon of a run that is not known to be over is not taken away under it: who asks is told
 // what to do with the run.
 func TestCordonOfAnOpenRunStays(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), "ncn-w001", kube.WithOwner("r-7")))
-		err := ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001"))
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, kube.Cordon(t.Context(), f.Kube(), "ncn-w001", kube.WithOwner("r-7")))
+		err := ncn.Uncordon(t.Context(), f.Site.Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "r-7")
-		require.True(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.True(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 	})
 }
 
 // A program that calls kube.Drain outside a run leaves a cordon that belongs to no run: Uncordon
 // removes it.
 func TestUncordonAfterADrainOutsideARun(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		require.NoError(t, kube.Drain(t.Context(), w.Kube(), "ncn-w001", kube.WithPolicy(kube.Policy{EmptyDir: true})))
-		require.True(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
-		require.NoError(t, ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001")))
-		require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, kube.Drain(t.Context(), f.Kube(), "ncn-w001", kube.WithPolicy(kube.Policy{EmptyDir: true})))
+		require.True(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
+		require.NoError(t, ncn.Uncordon(t.Context(), f.Site.Host("ncn-w001")))
+		require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 	})
 }
 
 // A cordon that an administrator made after the plan would be lost with the Node: the rebuild ends
 // before anything is erased.
 func TestCordonAfterThePlan(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		p, err := rig.PlanHost(t.Context(), w.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		p, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		k.Cordon("ncn-w001", "ops")
-		err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
+		f.Kubernetes().Cordon("ncn-w001", "ops")
+		err = engine.Run(t.Context(), p, engine.WithJournal(f.Journal()))
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "after the plan was made")
-		require.True(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
-		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
+		require.True(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
+		require.Equal(t, 1, f.Machine("ncn-w001").Generation())
 	})
 }
 
 // The cordon that a failed rebuild left goes with the next one that succeeds.
 func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		site := w.Site()
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		site := f.Site
 		run := func() error {
 			p, err := rig.PlanHost(t.Context(), site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
-			return engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
+			return engine.Run(t.Context(), p, engine.WithJournal(f.Journal()))
 		}
-		w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.TriedOverrides), lifecycle.Denied)
+		f.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.TriedOverrides), lifecycle.Denied)
 		require.Error(t, run())
-		require.True(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.True(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 		require.NoError(t, run())
-		require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 	})
 }
 
@@ -309,30 +309,30 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 		cordoned bool
 	}{
 		"before the wipe": {
-			func(w *fakes.Cluster) {
-				w.Fail(fakes.Exec.Command("ncn.wipe-start"), lifecycle.Denied)
+			func(cluster *fakes.Cluster) {
+				cluster.Fail(fakes.Exec.Command("ncn.wipe-start"), lifecycle.Denied)
 			}, lifecycle.Denied, false,
 		},
-		"the node refuses the wipe": {func(w *fakes.Cluster) {
-			w.OnCall(func(c fakes.Call) error {
+		"the node refuses the wipe": {func(cluster *fakes.Cluster) {
+			cluster.OnCall(func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
-					rig.ChangeDisks(w, rig.AppendExtraDisk)()
+					rig.ChangeDisks(cluster, rig.AppendExtraDisk)()
 				}
 				return nil
 			}, nil)
 		}, lifecycle.Incomplete, false},
-		"after the wipe": {func(w *fakes.Cluster) {
-			w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.TriedOverrides).Times(50), lifecycle.Denied)
+		"after the wipe": {func(cluster *fakes.Cluster) {
+			cluster.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.TriedOverrides).Times(50), lifecycle.Denied)
 		}, lifecycle.Denied, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-				p, err := rig.PlanHost(t.Context(), w.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
+			rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+				p, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
-				tt.fault(w)
-				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
+				tt.fault(f.Cluster)
+				err = engine.Run(t.Context(), p, engine.WithJournal(f.Journal()))
 				require.ErrorIs(t, err, tt.kind)
-				require.Equal(t, tt.cordoned, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+				require.Equal(t, tt.cordoned, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 			})
 		})
 	}
@@ -341,21 +341,21 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 // The scheduler puts a pod that tolerates cordons back onto the node, which is the emptiest. That
 // holds no rebuild up.
 func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		k.AddWorkload(memkube.Workload{
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		f.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "user", Name: "operator", Replicas: 1, On: []string{"ncn-w001"},
 			ToleratesCordon: true,
 		})
-		k.AddWorkload(memkube.Workload{
+		f.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60,
 			On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30),
 		})
 		time.Sleep(time.Minute)
-		p, err := rig.PlanHost(t.Context(), w.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
+		p, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(f.Journal())))
 		evicted := 0
-		for _, c := range w.Calls() {
+		for _, c := range f.Calls() {
 			if c.Op == fakes.KubeEvict && strings.Contains(c.Name, "operator") {
 				evicted++
 			}
@@ -367,16 +367,16 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 // A pod that runs on the node between its drain and its wipe is named: an operator may be
 // debugging.
 func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		host := rig.WithObserver(w.Site().Host("ncn-w001"), func(e lifecycle.Event) {
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		host := rig.WithObserver(f.Site.Host("ncn-w001"), func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult && e.Step == "drain" {
-				k.AddPod(kube.Pod{Meta: kube.Meta{Name: "node-debugger"}, Node: "ncn-w001", ToleratesCordon: true})
+				f.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "node-debugger"}, Node: "ncn-w001", ToleratesCordon: true})
 			}
 		})
 		err := ncn.Rebuild(t.Context(), host, ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "default/node-debugger")
-		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
+		require.Equal(t, 1, f.Machine("ncn-w001").Generation())
 	})
 }
 
@@ -384,15 +384,15 @@ func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
 // late is refused: while the other is away, Nexus has no other place.
 func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		site := w.Site()
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+		site := cluster.Site()
 		var wg sync.WaitGroup
 		errs := make([]error, 2)
 		for i, name := range []string{"ncn-w001", "ncn-w002"} {
 			wg.Go(func() {
 				p, err := rig.PlanHost(t.Context(), site.Host(name), ncn.OpRebuild, ncn.Worker)
 				if err == nil {
-					err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
+					err = engine.Run(t.Context(), p, engine.WithJournal(cluster.Journal()))
 				}
 				errs[i] = err
 			})
@@ -407,21 +407,21 @@ func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 
 // PostRebuildKube restores the content projection that the backup has recorded.
 func TestPreAndPostRebuild(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		site := w.Site()
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		site := f.Site
 		host := site.Host("ncn-w001")
-		images := fakeaccess.MachineOf(w.Machine("ncn-w002")).PulledImages()
+		images := fakeaccess.MachineOf(f.Machine("ncn-w002")).PulledImages()
 		require.NoError(t, ncn.PreRebuild(t.Context(), host))
-		require.Greater(t, len(fakeaccess.MachineOf(w.Machine("ncn-w002")).PulledImages()), len(images))
+		require.Greater(t, len(fakeaccess.MachineOf(f.Machine("ncn-w002")).PulledImages()), len(images))
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, ncn.Drain(t.Context(), host))
-		w.SetCPSPodState("ncn-w001", "")
+		f.SetCPSPodState("ncn-w001", "")
 
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), host))
-		list, err := w.CPS().Projectors(t.Context(), "ncn-w001")
+		list, err := f.CPS().Projectors(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 		require.Len(t, list, 1)
-		require.False(t, rig.KubeNode(t, k, "ncn-w001").Unschedulable)
+		require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 
 		require.ErrorIs(t, ncn.PreRebuild(t.Context(), site.Host("ncn-s001")), lifecycle.Precondition)
 	})
@@ -433,9 +433,9 @@ func TestRebuildWaitsForServices(t *testing.T) {
 		spoil func(*fakes.Cluster, memkube.Admin)
 		says  string
 	}{
-		"an image that cannot be had": {func(w *fakes.Cluster, _ memkube.Admin) {
-			images := nexusImages(t, w)
-			fakeaccess.ClusterOf(w).FailImagePull(images[0])
+		"an image that cannot be had": {func(cluster *fakes.Cluster, _ memkube.Admin) {
+			images := nexusImages(t, cluster)
+			fakeaccess.ClusterOf(cluster).FailImagePull(images[0])
 		}, "ncn-w00"},
 		"a Postgres without a leader": {func(_ *fakes.Cluster, k memkube.Admin) {
 			for _, p := range k.Pods() {
@@ -448,19 +448,19 @@ func TestRebuildWaitsForServices(t *testing.T) {
 				}
 			}
 		}, "leader"},
-		"a configuration that failed": {func(w *fakes.Cluster, _ memkube.Admin) {
-			w.SetCFSComponent(w.Machine("ncn-w001").XName(),
+		"a configuration that failed": {func(cluster *fakes.Cluster, _ memkube.Admin) {
+			cluster.SetCFSComponent(cluster.Machine("ncn-w001").XName(),
 				csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
 		}, "3 attempts"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-				p, err := rig.PlanHost(t.Context(), w.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
+			rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+				p, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
-				tt.spoil(w, k)
-				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
+				tt.spoil(f.Cluster, f.Kubernetes())
+				err = engine.Run(t.Context(), p, engine.WithJournal(f.Journal()))
 				require.ErrorContains(t, err, tt.says)
-				for _, c := range w.Calls() {
+				for _, c := range f.Calls() {
 					require.NotContains(t, []fakes.Op{fakes.KubePatchNode, fakes.KubeEvict}, c.Op)
 				}
 			})
@@ -470,21 +470,21 @@ func TestRebuildWaitsForServices(t *testing.T) {
 
 // A node that an earlier rebuild left removed from Kubernetes is rebuilt, and joins.
 func TestRebuildOfARemovedNode(t *testing.T) {
-	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-		k.StopKubelet("ncn-w001")
-		k.RemoveNode("ncn-w001")
-		p, err := rig.PlanHost(t.Context(), w.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
+	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		f.Kubernetes().StopKubelet("ncn-w001")
+		f.Kubernetes().RemoveNode("ncn-w001")
+		p, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal())))
-		ready, why := rig.KubeNode(t, k, "ncn-w001").Ready()
+		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(f.Journal())))
+		ready, why := rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Ready()
 		require.True(t, ready, why)
 	})
 }
 
 // nexusImages returns the images that Nexus needs.
-func nexusImages(t *testing.T, w *fakes.Cluster) []string {
+func nexusImages(t *testing.T, cluster *fakes.Cluster) []string {
 	t.Helper()
-	list, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{
+	list, err := cluster.Kube().Objects(t.Context(), kube.ObjectQuery{
 		Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
 	})
 	require.NoError(t, err)

@@ -35,10 +35,10 @@ type plainCluster struct {
 
 func onPlainKubernetes(t *testing.T, l fakes.Layout, test func(*testing.T, plainCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, l)
-		site := rig.PlainSite(w)
-		site.Inventory = kube.Inventory{API: w.Kube()}
-		test(t, plainCluster{w, t, w.Kubernetes(), site, job.New(site.Journal, ncn.Kind(site))})
+		cluster := fakes.NewCluster(t, l)
+		site := rig.PlainSite(cluster)
+		site.Inventory = kube.Inventory{API: cluster.Kube()}
+		test(t, plainCluster{cluster, t, cluster.Kubernetes(), site, job.New(site.Journal, ncn.Kind(site))})
 	})
 }
 
@@ -404,14 +404,14 @@ func TestConditionWithoutAResponseRefusesTheNode(t *testing.T) {
 
 func TestRebootWithAConditionNeverInstalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-		node := w.Site().Host("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		node := cluster.Site().Host("ncn-w001")
 		require.NoError(t, ncn.Drain(t.Context(), node))
 		require.NoError(t, ncn.Wipe(t.Context(), node, ncn.Worker))
-		w.AllowArmed("ncn-w001")
-		require.NoError(t, w.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
+		cluster.AllowArmed("ncn-w001")
+		require.NoError(t, cluster.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
 		require.ErrorIs(t, ncn.Reboot(t.Context(), node, ncn.Spec{If: ncn.RebootRequired}), lifecycle.Precondition)
-		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
+		require.Equal(t, 1, cluster.Machine("ncn-w001").Generation())
 	})
 }
 

@@ -21,7 +21,7 @@ func TestPodThatReturnsToTheDrainedNodeStopsNoWork(t *testing.T) {
 		"rebuild": func(n *rig.KubeadmNode) error { return n.Rebuild() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker1", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				k := n.Cluster.Kubernetes()
 				k.AddWorkload(memkube.Workload{
 					Kind: "Deployment", Namespace: "network", Name: "operator", Replicas: 1,
@@ -33,7 +33,7 @@ func TestPodThatReturnsToTheDrainedNodeStopsNoWork(t *testing.T) {
 				})
 				time.Sleep(time.Hour)
 
-				require.NoError(n, work(n))
+				require.NoError(t, work(n))
 			})
 		})
 	}

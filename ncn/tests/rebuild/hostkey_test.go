@@ -39,8 +39,8 @@ func runHostKeyTest(t *testing.T, name, node string, phoneHome bool, f func(*tes
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 4, Storage: 3, PhoneHome: phoneHome})
-			s := &hostKeyFixture{Cluster: w, t: t, site: w.Site(), machine: w.Machine(node)}
+			cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 4, Storage: 3, PhoneHome: phoneHome})
+			s := &hostKeyFixture{Cluster: cluster, t: t, site: cluster.Site(), machine: cluster.Machine(node)}
 			s.site.Exec, s.host = s, s.site.Host(node)
 			f(t, s)
 		})

@@ -31,15 +31,15 @@ func rebuildKilledAt(
 	t *testing.T, s killedSite, host string, role lifecycle.Role, at int, opts ...ncn.Option,
 ) (k *rig.CrashInjector, end string, breaches []fakes.Violation) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(s.Layout)
-		site := w.Site()
+		cluster := fakes.New(s.Layout)
+		site := cluster.Site()
 		if s.hasBuildFlag {
-			site.Installer = &rig.FlagInstaller{W: w}
+			site.Installer = &rig.FlagInstaller{W: cluster}
 		}
 		site.NewID = func() string { return "job-1" }
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		first := w.Journal().Process("first")
+		first := cluster.Journal().Process("first")
 		k = &rig.CrashInjector{At: at, OnKill: func() { first.Kill(); cancel() }}
 		path := "ncn-images/k8s"
 		if role == ncn.Storage {
@@ -54,32 +54,32 @@ func rebuildKilledAt(
 			masters = []string{"ncn-m001", "ncn-m002", "ncn-m003"}
 		}
 
-		k.InstallHooks(w)
+		k.InstallHooks(cluster)
 		site.Journal = first
 		err := ncn.Rebuild(ctx, site.Host(host), opts...)
-		w.OnCall(nil, nil)
-		w.Journal().OnAppend(nil)
+		cluster.OnCall(nil, nil)
+		cluster.Journal().OnAppend(nil)
 		if k.Dead {
 			require.Error(t, err, k.Where)
 		} else {
 			require.NoError(t, err)
 		}
 
-		wasArmed := slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool { return c.Op == fakes.InstallerArm })
+		wasArmed := slices.ContainsFunc(cluster.Calls(), func(c fakes.Call) bool { return c.Op == fakes.InstallerArm })
 		if wasArmed && at%3 == 0 { // the installer continues, or waits, without an owner
 			time.Sleep(7 * time.Minute)
 		}
-		site.Journal = w.Journal().Process("second")
+		site.Journal = cluster.Journal().Process("second")
 		err = rig.NewJobService(site).Execute(t.Context(), "job-1")
 		if errors.Is(err, lifecycle.NotFound) { // killed before the job was durable: nothing has happened
 			err = ncn.Rebuild(t.Context(), site.Host(host), opts...)
 		}
 		require.NoError(t, err, "killed %s", k.Where)
-		end, breaches = w.DescribeNodeState(host), w.Check()
+		end, breaches = cluster.DescribeNodeState(host), cluster.Check()
 		if role == ncn.Master {
-			rig.RequireMasters(t, w, masters...)
+			rig.RequireMasters(t, cluster, masters...)
 		}
-		require.Empty(t, fakeaccess.ClusterOf(w).JoinTokens(), "killed %s", k.Where)
+		require.Empty(t, fakeaccess.ClusterOf(cluster).JoinTokens(), "killed %s", k.Where)
 	})
 	return k, end, breaches
 }

@@ -26,41 +26,41 @@ import (
 // The operations one by one do what a rebuild does; each is recorded.
 func TestOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		site := w.Site()
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		site := cluster.Site()
 		host := site.Host("ncn-w001")
-		m := w.Machine("ncn-w001")
-		keys := rig.ReadFile(t, w, "/root/.ssh/authorized_keys")
+		m := cluster.Machine("ncn-w001")
+		keys := rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys")
 
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		list, err := backup.List(t.Context(), site.Backups, "ncn-w001")
 		require.NoError(t, err)
 		require.Len(t, list, 1)
 
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, w, host), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, host), ncn.Worker))
 		require.Empty(t, fakeaccess.MachineOf(m).ProbeSignature("/dev/sdc"))
 		require.Equal(t, "gpt", fakeaccess.MachineOf(m).ProbeSignature("/dev/sda"),
 			"the disks of the running system are left to the armed boot")
-		require.True(t, rig.IsArmed(t, w, "ncn-w001"))
-		require.Empty(t, w.Check(), "a wipe by itself is responsible for the armed node")
+		require.True(t, rig.IsArmed(t, cluster, "ncn-w001"))
+		require.Empty(t, cluster.Check(), "a wipe by itself is responsible for the armed node")
 
 		require.NoError(t, ncn.SetBootParameters(t.Context(), host, rig.WithImage(rig.NextImage)))
-		e := rig.GetBSSEntry(t, w, m.XName())
+		e := rig.GetBSSEntry(t, cluster, m.XName())
 		require.Equal(t, "s3://"+rig.NextImage.String()+"/kernel", e.Kernel)
 		require.Equal(t, "s3://"+rig.NextImage.String()+"/initrd", e.Initrd)
 		require.Contains(t, e.Params, " metal.server=s3://"+rig.NextImage.String()+"/rootfs metal.no-wipe=0 ")
 
 		require.NoError(t, ncn.Reboot(t.Context(), host))
 		require.Equal(t, 2, m.Generation())
-		require.NotEqual(t, keys, rig.ReadFile(t, w, "/root/.ssh/authorized_keys"))
+		require.NotEqual(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
 
 		require.NoError(t, ncn.Disarm(t.Context(), host))
-		require.False(t, rig.IsArmed(t, w, "ncn-w001"))
+		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 
 		require.NoError(t, ncn.Restore(t.Context(), host))
-		require.Equal(t, keys, rig.ReadFile(t, w, "/root/.ssh/authorized_keys"))
+		require.Equal(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
 
-		runs, err := w.Journal().Find(t.Context(), journal.Query{Target: host.Name})
+		runs, err := cluster.Journal().Find(t.Context(), journal.Query{Target: host.Name})
 		require.NoError(t, err)
 		var kinds []string
 		for _, s := range runs {
@@ -74,13 +74,13 @@ func TestOperations(t *testing.T) {
 // A node that went off after its wipe cannot show it, but its permit does.
 func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		m, host := w.Machine("ncn-w001"), w.Site().Host("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		m, host := cluster.Machine("ncn-w001"), cluster.Site().Host("ncn-w001")
 		require.NoError(t, ncn.Backup(t.Context(), host))
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, w, host), ncn.Worker))
-		n, err := w.Node(t.Context(), "ncn-w001")
+		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, host), ncn.Worker))
+		n, err := cluster.Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
-		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), power.BMC{Host: n.BMC}))
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), power.BMC{Host: n.BMC}))
 		require.NoError(t, ncn.Reboot(t.Context(), host))
 		require.Equal(t, 2, m.Generation())
 	})
@@ -89,10 +89,10 @@ func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 // A reboot of a node that is not armed keeps its disks, its files and its generation.
 func TestRebootKeepsADisarmedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		m := w.Machine("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		m := cluster.Machine("ncn-w001")
 		before := m.BootID()
-		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-w001")))
+		require.NoError(t, ncn.Reboot(t.Context(), cluster.Site().Host("ncn-w001")))
 		require.NotEqual(t, before, m.BootID())
 		require.Equal(t, 1, m.Generation())
 	})
@@ -101,12 +101,12 @@ func TestRebootKeepsADisarmedNode(t *testing.T) {
 // A boot that would erase a node whose disks no wipe has chosen is refused: the parameter may only
 // have been lost (I3, I7).
 func TestRebootOfAnArmedNode(t *testing.T) {
-	for name, spoil := range map[string]func(t *testing.T, w *fakes.Cluster){
-		"armed": func(t *testing.T, w *fakes.Cluster) {
-			require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
+	for name, spoil := range map[string]func(t *testing.T, cluster *fakes.Cluster){
+		"armed": func(t *testing.T, cluster *fakes.Cluster) {
+			require.NoError(t, bss.ArmDiskWipe(t.Context(), cluster.BSS(), cluster.Machine("ncn-w001").XName()))
 		},
-		"without the parameter": func(t *testing.T, w *fakes.Cluster) {
-			require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-w001").XName(),
+		"without the parameter": func(t *testing.T, cluster *fakes.Cluster) {
+			require.NoError(t, bss.Update(t.Context(), cluster.BSS(), cluster.Machine("ncn-w001").XName(),
 				func(e *bss.Entry) error {
 					e.Params = strings.Replace(e.Params, " metal.no-wipe=1", "", 1)
 					return nil
@@ -116,24 +116,24 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 		for _, off := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, off: %v", name, off), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w := fakes.New(fakes.Layout{Workers: 1}) // whose checks are not asked: the test itself breaks them
-					site := w.Site()
-					spoil(t, w)
-					n, err := w.Node(t.Context(), "ncn-w001")
+					cluster := fakes.New(fakes.Layout{Workers: 1}) // whose checks are not asked: the test itself breaks them
+					site := cluster.Site()
+					spoil(t, cluster)
+					n, err := cluster.Node(t.Context(), "ncn-w001")
 					require.NoError(t, err)
 					if off {
 						bmc := power.BMC{Host: n.BMC}
-						require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), bmc))
+						require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), bmc))
 					}
-					before := len(w.Calls())
+					before := len(cluster.Calls())
 					err = ncn.Reboot(t.Context(), site.Host("ncn-w001"))
 					require.ErrorIs(t, err, lifecycle.Precondition)
 					require.ErrorContains(t, err, "disarm it")
 					require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-					require.Len(t, w.Calls(), before)
+					require.Len(t, cluster.Calls(), before)
 					require.NoError(t, ncn.Disarm(t.Context(), site.Host("ncn-w001")))
 					require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001")))
-					require.Equal(t, 1, w.Machine("ncn-w001").Generation())
+					require.Equal(t, 1, cluster.Machine("ncn-w001").Generation())
 				})
 			})
 		}
@@ -145,14 +145,14 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			site, m := w.Site(), w.Machine("ncn-w001")
+			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+			site, m := cluster.Site(), cluster.Machine("ncn-w001")
 			p, err := rig.PlanHost(t.Context(), site.Host("ncn-w001"), ncn.OpReboot)
 			require.NoError(t, err)
-			w.AllowArmed("ncn-w001")
-			w.OnCall(nil, func(c fakes.Call) error {
+			cluster.AllowArmed("ncn-w001")
+			cluster.OnCall(nil, func(c fakes.Call) error {
 				if c.Op == fakes.PowerSetBoot && !off || c.Op == fakes.PowerSet && off {
-					return bss.ArmDiskWipe(t.Context(), w.BSS(), m.XName())
+					return bss.ArmDiskWipe(t.Context(), cluster.BSS(), m.XName())
 				}
 				return nil
 			})
@@ -170,24 +170,24 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 		"reboot": func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
 			return ncn.Reboot(ctx, s.Host("ncn-w001"))
 		},
-		"rebuild": func(ctx context.Context, w *fakes.Cluster, s *ncn.Site) error {
-			return rig.PlanAndRunRebuild(ctx, w, s, nil)
+		"rebuild": func(ctx context.Context, cluster *fakes.Cluster, s *ncn.Site) error {
+			return rig.PlanAndRunRebuild(ctx, cluster, s, nil)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				// whose checks are not asked: a machine is turned off that has no run
-				w := fakes.New(fakes.Layout{Workers: 3})
-				site := w.Site()
-				n, err := w.Node(t.Context(), "ncn-w002")
+				cluster := fakes.New(fakes.Layout{Workers: 3})
+				site := cluster.Site()
+				n, err := cluster.Node(t.Context(), "ncn-w002")
 				require.NoError(t, err)
 				site.Power = rig.SwappedBMCs{Controller: site.Power, Other: power.BMC{Host: n.BMC}}
-				boot := w.Machine("ncn-w001").BootID()
-				err = run(t.Context(), w, site)
+				boot := cluster.Machine("ncn-w001").BootID()
+				err = run(t.Context(), cluster, site)
 				require.ErrorIs(t, err, lifecycle.Incomplete)
 				require.ErrorContains(t, err, "belongs to another machine")
-				require.Equal(t, boot, w.Machine("ncn-w001").BootID())
-				state, err := w.Power().State(t.Context(), power.BMC{Host: n.BMC})
+				require.Equal(t, boot, cluster.Machine("ncn-w001").BootID())
+				state, err := cluster.Power().State(t.Context(), power.BMC{Host: n.BMC})
 				require.NoError(t, err)
 				require.Equal(t, power.On, state)
 			})
@@ -198,36 +198,36 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 // A node that booted something else than the plan has is an error that names both.
 func TestWrongImageIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.AddBootImage("ncn-images/k8s/0.9.9", "")
-		w.OnCall(nil, func(c fakes.Call) error {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.AddBootImage("ncn-images/k8s/0.9.9", "")
+		cluster.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "off" { // somebody else changes the image while the node is off
-				return bss.Update(context.Background(), w.BSS(), w.Machine("ncn-w001").XName(),
+				return bss.Update(context.Background(), cluster.BSS(), cluster.Machine("ncn-w001").XName(),
 					func(e *bss.Entry) error {
 						return bss.SetImage(e, lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "0.9.9"})
 					})
 			}
 			return nil
 		})
-		err := rig.PlanAndRunRebuild(t.Context(), w, w.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.9.9")
 		require.ErrorContains(t, err, rig.NextImage.String())
-		require.False(t, rig.IsArmed(t, w, "ncn-w001"))
+		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 	})
 }
 
 // A node that was disarmed by somebody while it was off boots what it had; the run notices.
 func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.OnCall(nil, func(c fakes.Call) error {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "off" {
-				return bss.DisarmDiskWipe(context.Background(), w.BSS(), w.Machine("ncn-w001").XName())
+				return bss.DisarmDiskWipe(context.Background(), cluster.BSS(), cluster.Machine("ncn-w001").XName())
 			}
 			return nil
 		})
-		err := rig.PlanAndRunRebuild(t.Context(), w, w.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "booted its old system")
 	})
@@ -235,17 +235,17 @@ func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 
 func TestGlobalData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		require.NoError(t, w.BSS().Put(t.Context(), bss.Entry{
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		require.NoError(t, cluster.BSS().Put(t.Context(), bss.Entry{
 			Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"keep": "me"}},
 		}))
-		err := ncn.SetBootParameters(t.Context(), w.Site().Host("ncn-w001"),
+		err := ncn.SetBootParameters(t.Context(), cluster.Site().Host("ncn-w001"),
 			ncn.Spec{GlobalData: map[string]any{"kubernetes-weave-mtu": "1376", "spire.domain": "shasta"}})
 		require.NoError(t, err)
 		want := map[string]any{
 			"keep": "me", "kubernetes-weave-mtu": "1376", "spire": map[string]any{"domain": "shasta"},
 		}
-		if diff := cmp.Diff(want, rig.GetBSSEntry(t, w, bss.Global).CloudInit.MetaData); diff != "" {
+		if diff := cmp.Diff(want, rig.GetBSSEntry(t, cluster, bss.Global).CloudInit.MetaData); diff != "" {
 			t.Errorf("Global's meta-data (-want +got):\n%s", diff)
 		}
 	})
@@ -254,9 +254,9 @@ func TestGlobalData(t *testing.T) {
 // A dry run of a rebuild tells every step, and changes nothing anywhere.
 func TestDryRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.RestrictWritesTo()
-		p, err := rig.PlanHost(t.Context(), w.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker,
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.RestrictWritesTo()
+		p, err := rig.PlanHost(t.Context(), cluster.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker,
 			rig.WithImage(rig.NextImage))
 		require.NoError(t, err)
 		previews, err := engine.DryRun(t.Context(), p)
@@ -276,8 +276,8 @@ func TestDryRun(t *testing.T) {
 		)
 		require.Equal(t, lifecycle.OutcomeCheckedLater, got["restore"])
 		require.Equal(t, lifecycle.OutcomeWouldRun, got["disarm"], "the node is armed before")
-		require.Empty(t, w.Calls())
-		runs, err := w.Journal().Find(t.Context(), journal.Query{})
+		require.Empty(t, cluster.Calls())
+		runs, err := cluster.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs)
 	})
@@ -286,10 +286,10 @@ func TestDryRun(t *testing.T) {
 // A user's own step may look at the node before its intent is in the journal.
 func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1}) // fails the test when I14 is broken
-		w.HandleCommand("firmware",
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1}) // fails the test when I14 is broken
+		cluster.HandleCommand("firmware",
 			func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })
-		site := w.Site()
+		site := cluster.Site()
 		host := site.Host("ncn-w001")
 		look := lifecycle.Command{Name: "firmware", Script: "nic-firmware --show", ReadOnly: true}
 		flash := ncn.Steps(func(ncn.Task) []lifecycle.Step {
@@ -308,8 +308,8 @@ func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 // every registered value.
 func TestNoSecretInTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.RegisterSecret("private key of ncn-w001")
-		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), w, w.Site(), nil))
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.RegisterSecret("private key of ncn-w001")
+		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil))
 	})
 }

@@ -20,8 +20,8 @@ import (
 
 // addTwoDisks gives ncn-w001 two more disks to erase. In the order of their IDs they are /dev/sdc,
 // /dev/sdd, /dev/sde, or begin with the other two.
-func addTwoDisks(w *fakes.Cluster) {
-	rig.ChangeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
+func addTwoDisks(cluster *fakes.Cluster) {
+	rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
 		return append(disks,
 			&blockdev.Device{
 				Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4", Signature: "xfs",
@@ -43,26 +43,26 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 	} {
 		t.Run(held, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-				addTwoDisks(w)
-				m := w.Machine("ncn-w001")
-				rig.ChangeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
+				cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
+				addTwoDisks(cluster)
+				m := cluster.Machine("ncn-w001")
+				rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
 					for _, d := range append(disks, disks[4].Children...) {
 						d.Held = d.Held || d.Name == held
 					}
 					return disks
 				})()
-				before := rig.SignaturesOf(w)
-				err := ncn.Wipe(t.Context(), rig.DrainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
+				before := rig.SignaturesOf(cluster)
+				err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker)
 				require.ErrorContains(t, err, said+" is in use")
 				require.ErrorContains(t, err, "no disk was erased")
 				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-				after := rig.SignaturesOf(w)
+				after := rig.SignaturesOf(cluster)
 				for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
 					require.NotEmpty(t, after[name], name)
 					require.Equal(t, before[name], after[name], name)
 				}
-				require.False(t, rig.IsArmed(t, w, "ncn-w001"))
+				require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 				require.True(t, m.ServiceEnabled("kubelet.service"))
 				require.True(t, m.ServiceEnabled("containerd.service"))
 				require.Equal(t, "/var/lib/containerd", m.BlockDevice("/dev/sdc2").Overlay)
@@ -79,41 +79,41 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 // what is left of its system.
 func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: time.Minute})
-		addTwoDisks(w)
-		w.OnCall(nil, func(c fakes.Call) error {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: time.Minute})
+		addTwoDisks(cluster)
+		cluster.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.wipe-start" { // the first disk is erased after a minute, the last after three
-				time.AfterFunc(90*time.Second, rig.ChangeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
+				time.AfterFunc(90*time.Second, rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
 					disks[4].Held = true
 					return disks
 				}))
 			}
 			return nil
 		})
-		err := rig.PlanAndRunRebuild(t.Context(), w, w.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
 		require.ErrorContains(t, err, "/dev/sde2 is not erased")
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-		left := rig.SignaturesOf(w)
+		left := rig.SignaturesOf(cluster)
 		require.NotEmpty(t, left["/dev/sde"])
 		require.Empty(t, left["/dev/sdd"])
 		_, erased, _ := strings.Cut(err.Error(), "erased before that: ")
 		for _, name := range []string{"/dev/sdc", "/dev/sdd"} {
 			require.Equal(t, left[name] == "", strings.Contains(erased, name), "%s: %v", name, err)
 		}
-		require.True(t, rig.KubeNode(t, w.Kubernetes(), "ncn-w001").Unschedulable)
-		require.False(t, rig.IsArmed(t, w, "ncn-w001"))
-		require.Zero(t, rig.CountCalls(w, fakes.PowerSet, ""))
+		require.True(t, rig.KubeNode(t, cluster.Kubernetes(), "ncn-w001").Unschedulable)
+		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
+		require.Zero(t, rig.CountCalls(cluster, fakes.PowerSet, ""))
 	})
 }
 
 // Without a holder the same disks are erased.
 func TestWipeErasesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		addTwoDisks(w)
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		addTwoDisks(cluster)
+		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
 		for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
-			require.Empty(t, rig.SignaturesOf(w)[name], name)
+			require.Empty(t, rig.SignaturesOf(cluster)[name], name)
 		}
 	})
 }
@@ -121,8 +121,8 @@ func TestWipeErasesAll(t *testing.T) {
 // A volume group on an array is removed while the array runs.
 func TestWipeLVMOnArray(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		rig.ChangeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
 			array := &blockdev.Device{Name: "/dev/md1", Type: "raid1", Size: 1 << 40, Signature: "LVM2_member",
 				Owner: "metalvg1", Children: []*blockdev.Device{
 					{
@@ -142,9 +142,9 @@ func TestWipeLVMOnArray(t *testing.T) {
 			}
 			return disks
 		})()
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
-		require.Empty(t, rig.SignaturesOf(w)["/dev/sdc"])
-		require.NotContains(t, rig.SignaturesOf(w), "/dev/md1")
+		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
+		require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
+		require.NotContains(t, rig.SignaturesOf(cluster), "/dev/md1")
 	})
 }
 
@@ -162,11 +162,11 @@ func TestWipeRefusesTheLastNode(t *testing.T) {
 		{"ncn-w001", "specify the role that you expect", nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
-			err := ncn.Wipe(t.Context(), w.Site().Host(c.node), c.opts...)
+			cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
+			err := ncn.Wipe(t.Context(), cluster.Site().Host(c.node), c.opts...)
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, c.says)
-			require.Empty(t, w.Calls())
+			require.Empty(t, cluster.Calls())
 		})
 	}
 }
@@ -176,12 +176,12 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM14, fakes.CSM16} {
 		t.Run(string(release), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Release: release})
-				require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
-				require.Empty(t, rig.SignaturesOf(w)["/dev/sdc"])
-				require.NotContains(t, rig.SignaturesOf(w), "/dev/sdc1")
-				require.NoError(t, rig.PlanAndRunRebuild(t.Context(), w, w.Site(), nil))
-				require.Equal(t, "xfs", rig.SignaturesOf(w)["/dev/sdc2"])
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1, Release: release})
+				require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
+				require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
+				require.NotContains(t, rig.SignaturesOf(cluster), "/dev/sdc1")
+				require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil))
+				require.Equal(t, "xfs", rig.SignaturesOf(cluster)["/dev/sdc2"])
 			})
 		})
 	}
@@ -192,52 +192,52 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 // unknown, and is not learned from that machine (I2, I9).
 func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(t *testing.T, w *fakes.Cluster)
+		change func(t *testing.T, cluster *fakes.Cluster)
 		says   string
 	}{
 		"it says that it is another": {
-			func(_ *testing.T, w *fakes.Cluster) {
-				fakeaccess.MachineOf(w.Machine("ncn-w001")).SetXName("x9000c0s1b0n0")
+			func(_ *testing.T, cluster *fakes.Cluster) {
+				fakeaccess.MachineOf(cluster.Machine("ncn-w001")).SetXName("x9000c0s1b0n0")
 			},
 			"another machine responds as ncn-w001: it is x9000c0s1b0n0",
 		},
 		"another has its address and its host keys": {
-			func(t *testing.T, w *fakes.Cluster) {
-				keys := []string{w.Machine("ncn-w001").PublicHostKey(), w.Machine("ncn-w002").PublicHostKey()}
-				n, err := w.Node(t.Context(), "ncn-w001")
+			func(t *testing.T, cluster *fakes.Cluster) {
+				keys := []string{cluster.Machine("ncn-w001").PublicHostKey(), cluster.Machine("ncn-w002").PublicHostKey()}
+				n, err := cluster.Node(t.Context(), "ncn-w001")
 				require.NoError(t, err)
-				require.NoError(t, w.Exec().SetHostKeys(t.Context(), n, keys))
-				w.Misroute("ncn-w001", "ncn-w002")
+				require.NoError(t, cluster.Exec().SetHostKeys(t.Context(), n, keys))
+				cluster.Misroute("ncn-w001", "ncn-w002")
 			},
 			"another machine responds as ncn-w001: it is ",
 		},
 		"another has its address": {
-			func(_ *testing.T, w *fakes.Cluster) { w.Misroute("ncn-w001", "ncn-w002") },
+			func(_ *testing.T, cluster *fakes.Cluster) { cluster.Misroute("ncn-w001", "ncn-w002") },
 			"host key",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
-				site := w.Site()
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
+				site := cluster.Site()
 				site.NewID = func() string { return "run-1" }
 				looks := 0
-				w.OnCall(nil, func(call fakes.Call) error {
-					if call.Name == "ncn.wipe-status" && rig.CountCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
+				cluster.OnCall(nil, func(call fakes.Call) error {
+					if call.Name == "ncn.wipe-status" && rig.CountCalls(cluster, fakes.Exec, "ncn.wipe-start") == 1 {
 						if looks++; looks == 2 { // the erasing is in progress
-							c.change(t, w)
+							c.change(t, cluster)
 						}
 					}
 					return nil
 				})
 				began := time.Now()
-				err := ncn.Wipe(t.Context(), rig.DrainByHand(t, w, site.Host("ncn-w001")), ncn.Worker)
+				err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, site.Host("ncn-w001")), ncn.Worker)
 				require.ErrorContains(t, err, c.says)
 				require.ErrorContains(t, err, "its result is unknown")
 				require.Equal(t, lifecycle.StateUnknown, lifecycle.StateOf(err))
 				require.Less(t, time.Since(began), time.Minute)
-				require.Equal(t, 1, rig.CountCalls(w, fakes.Exec, "ncn.wipe-start"))
-				require.False(t, rig.IsArmed(t, w, "ncn-w001"))
+				require.Equal(t, 1, rig.CountCalls(cluster, fakes.Exec, "ncn.wipe-start"))
+				require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 			})
 		})
 	}
@@ -247,19 +247,19 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 // was erased.
 func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.OnCall(func(call fakes.Call) error {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		cluster.OnCall(func(call fakes.Call) error {
 			if call.Name == "ncn.wipe-start" {
-				fakeaccess.MachineOf(w.Machine("ncn-w001")).SetXName("x9000c0s1b0n0")
+				fakeaccess.MachineOf(cluster.Machine("ncn-w001")).SetXName("x9000c0s1b0n0")
 			}
 			return nil
 		}, nil)
-		before := rig.SignaturesOf(w)
-		err := ncn.Wipe(t.Context(), rig.DrainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
+		before := rig.SignaturesOf(cluster)
+		err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "erased nothing: this machine's xname is x9000c0s1b0n0")
-		require.Equal(t, before, rig.SignaturesOf(w))
-		require.False(t, rig.IsArmed(t, w, "ncn-w001"))
+		require.Equal(t, before, rig.SignaturesOf(cluster))
+		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 	})
 }
 
@@ -267,10 +267,10 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 // address moves.
 func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
-		looks, m := 0, w.Machine("ncn-w001")
-		w.OnCall(nil, func(call fakes.Call) error {
-			if call.Name == "ncn.wipe-status" && rig.CountCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
+		looks, m := 0, cluster.Machine("ncn-w001")
+		cluster.OnCall(nil, func(call fakes.Call) error {
+			if call.Name == "ncn.wipe-status" && rig.CountCalls(cluster, fakes.Exec, "ncn.wipe-start") == 1 {
 				looks++
 				switch looks {
 				case 2, 12:
@@ -281,7 +281,7 @@ func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
 		require.Greater(t, looks, 16)
 	})
 }
@@ -290,17 +290,17 @@ func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 // own, as every machine has.
 func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
 		began := false
-		w.OnCall(nil, func(call fakes.Call) error {
+		cluster.OnCall(nil, func(call fakes.Call) error {
 			if call.Name == "ncn.wipe-start" && !began {
 				began = true
-				time.AfterFunc(10*time.Second, func() { w.Misroute("ncn-w001", "ncn-w002") })
-				time.AfterFunc(12*time.Second, func() { w.Misroute("ncn-w001", "ncn-w001") })
+				time.AfterFunc(10*time.Second, func() { cluster.Misroute("ncn-w001", "ncn-w002") })
+				time.AfterFunc(12*time.Second, func() { cluster.Misroute("ncn-w001", "ncn-w001") })
 			}
 			return nil
 		})
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
 	})
 }
 
@@ -331,19 +331,19 @@ func (r *truncatingRunner) Run(
 func TestWipeRefusesTruncatedDiskList(t *testing.T) {
 	for lines, whole := 0, false; !whole; lines++ {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			addTwoDisks(w)
-			site := w.Site()
+			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+			addTwoDisks(cluster)
+			site := cluster.Site()
 			cut := &truncatingRunner{Runner: site.Exec, after: lines}
 			site.Exec = cut
-			before := rig.SignaturesOf(w)
-			err := ncn.Wipe(t.Context(), rig.DrainByHand(t, w, site.Host("ncn-w001")), ncn.Worker)
+			before := rig.SignaturesOf(cluster)
+			err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, site.Host("ncn-w001")), ncn.Worker)
 			if whole = cut.whole; whole || lines == 100 {
 				require.NoError(t, err)
 				return
 			}
 			require.ErrorIs(t, err, lifecycle.Incomplete, "%d lines", lines)
-			require.Equal(t, before, rig.SignaturesOf(w), "%d lines", lines)
+			require.Equal(t, before, rig.SignaturesOf(cluster), "%d lines", lines)
 		})
 	}
 }

@@ -16,72 +16,72 @@ import (
 
 func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 	for _, step := range []string{"backup", "arm", "install-request"} {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			n.CancelAfter(step)
-			require.Error(n, n.Rebuild(ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data)), rig.AcceptData()))
+			require.Error(t, n.Rebuild(ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data)), rig.AcceptData()))
 			n.Die()
-			rig.RequireAsks(n, n.RebuildDeadNode(), "disks")
-			require.NoError(n, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))), step)
+			rig.RequireConsentError(t, n.RebuildDeadNode(), "disks")
+			require.NoError(t, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))), step)
 			n.RequireInService(2)
 		})
 	}
 }
 
 func TestDataDiskOfADeadNodeNeedsConsent(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		n.Die()
 		both := ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data))
-		require.ErrorIs(n, n.RebuildDeadNode(both), lifecycle.Precondition)
+		require.ErrorIs(t, n.RebuildDeadNode(both), lifecycle.Precondition)
 		n.RequireDataDiskKept()
 
-		require.NoError(n, n.RebuildDeadNode(both, rig.AcceptData()))
-		require.NotNil(n, n.Machine.BlockDevice("/dev/sda1"), "the first named disk has the system")
+		require.NoError(t, n.RebuildDeadNode(both, rig.AcceptData()))
+		require.NotNil(t, n.Machine.BlockDevice("/dev/sda1"), "the first named disk has the system")
 	})
 }
 
 func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", false, func(n *rig.KubeadmNode) {
-		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithoutBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		n.Die()
 		n.Machine.ReplaceBoard()
 		disks := ncn.EraseDisks(rig.WWNOf(n.System))
 		err := n.RebuildDeadNode(disks)
-		require.ErrorIs(n, err, lifecycle.Incomplete)
-		require.ErrorContains(n, err, "(loss ID: board)", "the only way to continue")
-		require.Equal(n, 1, n.Machine.Generation())
+		require.ErrorIs(t, err, lifecycle.Incomplete)
+		require.ErrorContains(t, err, "(loss ID: board)", "the only way to continue")
+		require.Equal(t, 1, n.Machine.Generation())
 
 		time.Sleep(time.Hour)
 		n.Die()
-		require.NoError(n, n.RebuildDeadNode(disks, ncn.Accept("board", "replaced today")))
+		require.NoError(t, n.RebuildDeadNode(disks, ncn.Accept("board", "replaced today")))
 		n.RequireInService(2)
 	})
 }
 
 func TestNewSystemGoesToTheDiskOfTheOldOne(t *testing.T) {
 	for _, wwn := range []string{"0x0000000000000001", "0xffff000000000001"} {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				disks[1].WWN = wwn
 				return disks
 			})
-			require.NoError(n, n.Rebuild(ncn.EraseDisks("wwn-"+wwn, rig.WWNOf(n.System)), rig.AcceptData()))
-			require.NotNil(n, n.Machine.BlockDevice("/dev/sda1"))
+			require.NoError(t, n.Rebuild(ncn.EraseDisks("wwn-"+wwn, rig.WWNOf(n.System)), rig.AcceptData()))
+			require.NotNil(t, n.Machine.BlockDevice("/dev/sda1"))
 		})
 	}
 }
 
 func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 	for at, isRefused := range map[string]bool{"/var/lib/containerd": false, "/var": true} {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			n.ChangeDataPartition(func(d *blockdev.Device) { d.Mount = at })
 			if isRefused {
-				require.ErrorIs(n, n.Rebuild(), lifecycle.Precondition)
-				require.NoError(n, n.Rebuild(ncn.Accept("mount:/var", "nothing of value")))
+				require.ErrorIs(t, n.Rebuild(), lifecycle.Precondition)
+				require.NoError(t, n.Rebuild(ncn.Accept("mount:/var", "nothing of value")))
 			} else {
-				require.NoError(n, n.Rebuild())
+				require.NoError(t, n.Rebuild())
 			}
-			require.False(n, n.IsMounted(at))
+			require.False(t, n.IsMounted(at))
 			n.RequireDataDiskKept()
 		})
 	}
@@ -89,58 +89,58 @@ func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 
 func TestConsentSkipsOnlyTheMountsThatFail(t *testing.T) {
 	consent := ncn.Accept("mount:/srv/data", "one disk has died")
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		require.NoError(n, n.Rebuild(consent))
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, n.Rebuild(consent))
 		n.RequireInService(2)
 
 		n.AfterStep("install", func(lifecycle.Event) {
 			n.ChangeDataPartition(func(d *blockdev.Device) { d.UUID = "damaged" })
 		})
-		require.NoError(n, n.Rebuild(consent))
-		require.False(n, n.IsMounted("/srv/data"))
+		require.NoError(t, n.Rebuild(consent))
+		require.False(t, n.IsMounted("/srv/data"))
 	})
 }
 
 func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		require.NoError(n, n.Machine.PutFile("/srv/data/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
-		require.NoError(n, n.Machine.PutFile("/srv/notes", fakes.File{Mode: 0o600, Data: []byte("notes")}))
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		require.NoError(t, n.Machine.PutFile("/srv/data/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
+		require.NoError(t, n.Machine.PutFile("/srv/notes", fakes.File{Mode: 0o600, Data: []byte("notes")}))
 		var restored []string
 		n.AfterStep("restore", func(lifecycle.Event) { restored = n.Machine.ListPathsUnder("/srv") })
-		require.NoError(n, n.Rebuild(ncn.Spec{Paths: []string{"srv"}}))
-		require.NotContains(n, restored, "/srv/data/table")
-		require.Contains(n, restored, "/srv/notes")
-		require.Equal(n, "rows", rig.ReadTable(n.Machine, "/srv/data"))
+		require.NoError(t, n.Rebuild(ncn.Spec{Paths: []string{"srv"}}))
+		require.NotContains(t, restored, "/srv/data/table")
+		require.Contains(t, restored, "/srv/notes")
+		require.Equal(t, "rows", rig.ReadTable(n.Machine, "/srv/data"))
 	})
 }
 
 func TestBackupThatWouldBreakTheNewSystemIsRefused(t *testing.T) {
 	for _, path := range []string{"etc", "var/lib"} {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-			require.ErrorIs(n, n.Rebuild(ncn.Spec{Paths: []string{path}}), lifecycle.Precondition)
-			require.Empty(n, n.Cluster.Calls())
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			require.ErrorIs(t, n.Rebuild(ncn.Spec{Paths: []string{path}}), lifecycle.Precondition)
+			require.Empty(t, n.Cluster.Calls())
 		})
 	}
 }
 
 func TestOldSystemKeepsItsNodeUntilTheInstallerIsAdmitted(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		steps := n.PlanSteps()
-		require.Less(n, slices.Index(steps, "admit"), slices.Index(steps, "remove"))
+		require.Less(t, slices.Index(steps, "admit"), slices.Index(steps, "remove"))
 
 		n.Site.Platform.Actions = []ncn.Action{ncn.JoinsByItself()}
 		steps = n.PlanSteps()
-		require.Less(n, slices.Index(steps, "remove"), slices.Index(steps, "admit"))
+		require.Less(t, slices.Index(steps, "remove"), slices.Index(steps, "admit"))
 	})
 }
 
 func TestArmedNodeThatRebootsByItselfIsNotInstalled(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", false, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithoutBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.AfterStep("arm", func(lifecycle.Event) {
 			n.Machine.Reboot()
 			time.Sleep(10 * time.Minute)
 		})
-		require.ErrorIs(n, n.Rebuild(), lifecycle.Incomplete)
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Incomplete)
 		n.RequireOldSystem()
 	})
 }

@@ -17,13 +17,13 @@ import (
 )
 
 func TestUpgradeWithoutAnImageErasesNothing(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		forWorkers := ncn.Spec{WorkerImage: &ncn.ImageRef{Path: "debian", Version: "13"}}
 		for _, installer := range []ncn.Installer{n.Site.Installer, &rig.FlagInstaller{W: n.Cluster}} {
 			n.Site.Installer = installer
-			require.ErrorIs(n, ncn.Upgrade(n.Context(), n.Site, []string{n.Node}), lifecycle.Invalid)
-			err := ncn.Upgrade(n.Context(), n.Site, []string{n.Node, "master1"}, forWorkers)
-			require.ErrorIs(n, err, lifecycle.Invalid)
+			require.ErrorIs(t, ncn.Upgrade(t.Context(), n.Site, []string{n.Node}), lifecycle.Invalid)
+			err := ncn.Upgrade(t.Context(), n.Site, []string{n.Node, "master1"}, forWorkers)
+			require.ErrorIs(t, err, lifecycle.Invalid)
 		}
 		n.RequireOldSystem()
 	})
@@ -33,33 +33,33 @@ func TestUpgradeWithoutAnImageNeedsNewBootParameters(t *testing.T) {
 	roles := map[string]lifecycle.Role{"ncn-w002": ncn.Worker, "ncn-m002": ncn.Master, "ncn-s002": ncn.Storage}
 	for node, role := range roles {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
-			ctx, site, hosts := t.Context(), w.Site(), []string{node}
+			cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
+			ctx, site, hosts := t.Context(), cluster.Site(), []string{node}
 			require.ErrorIs(t, ncn.Upgrade(ctx, site, hosts), lifecycle.Precondition, node)
-			require.Equal(t, 1, w.Machine(node).Generation(), node)
+			require.Equal(t, 1, cluster.Machine(node).Generation(), node)
 
 			set := ncn.Spec{Op: ncn.OpSetBootParameters, Hosts: hosts, Role: role}
 			set.Image = rig.UpgradeSpec(node).ImageFor(role)
 			require.NoError(t, rig.NewJobService(site).Run(ctx, set), node)
 			for range 2 {
 				require.NoError(t, ncn.Upgrade(ctx, site, hosts), node)
-				require.Equal(t, 2, w.Machine(node).Generation(), node)
+				require.Equal(t, 2, cluster.Machine(node).Generation(), node)
 			}
 		})
 	}
 }
 
 func TestRebuildAtAnInstallerWithoutAnImageErasesNothing(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		templates, err := netboot.Templates("fai")
-		require.NoError(n, err)
+		require.NoError(t, err)
 		n.Site.Installer = netboot.New(netboot.Config{
 			Journal: n.Site.Journal, OwnLogin: true,
 			Server: bootsrv.Config{Content: bootsrv.NewFS(templates), BaseURL: "http://10.77.0.1:8080"},
 		})
-		_, err = rig.PlanSpec(n.Context(), n.Site, n.Spec())
-		require.ErrorIs(n, err, lifecycle.Invalid)
-		require.ErrorContains(n, err, "image")
+		_, err = rig.PlanSpec(t.Context(), n.Site, n.Spec())
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.ErrorContains(t, err, "image")
 	})
 }
 
@@ -90,18 +90,18 @@ func TestSiteWithoutAWayToJoinErasesNothing(t *testing.T) {
 		"masters by themselves": {func(a *action, _ *ncn.Spec) { *a = ncn.JoinsByItself(ncn.Master) }, "add an action"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				spec, do := n.Spec(), ncn.Func(func(context.Context, ncn.Task) error { return nil })
 				n.Site.Platform = ncn.Platform{}
 				n.Site.Actions = []action{{Name: "enroll", Phase: ncn.Join, Applies: ncn.Always, Do: do}}
 				tt.change(&n.Site.Actions[0], &spec)
-				_, err := rig.PlanSpec(n.Context(), n.Site, spec)
+				_, err := rig.PlanSpec(t.Context(), n.Site, spec)
 				if tt.advice == "" {
-					require.NoError(n, err)
+					require.NoError(t, err)
 					return
 				}
-				require.ErrorContains(n, err, tt.advice)
-				require.ErrorIs(n, n.Rebuild(spec), lifecycle.Invalid)
+				require.ErrorContains(t, err, tt.advice)
+				require.ErrorIs(t, n.Rebuild(spec), lifecycle.Invalid)
 				n.RequireOldSystem()
 			})
 		})

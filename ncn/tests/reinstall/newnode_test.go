@@ -16,7 +16,7 @@ import (
 // A kubelet admits its static pods only once, against the Node that it finds at startup.
 func TestNewNodeHasRoomForStaticPods(t *testing.T) {
 	for _, isDeleted := range []bool{false, true} {
-		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			k := n.Cluster.Kubernetes()
 			standard := map[string]string{
 				"cpu": "8", "memory": "16Gi", "ephemeral-storage": "90Gi", "pods": "110", "hugepages-2Mi": "1Gi",
@@ -33,8 +33,8 @@ func TestNewNodeHasRoomForStaticPods(t *testing.T) {
 
 			var created kube.Node
 			n.AfterStep("remove", func(lifecycle.Event) { created, _ = k.Node(n.Node) })
-			require.NoError(n, n.RunAsJob(spec))
-			require.Equal(n, standard, created.Capacity, "deleted: %v", isDeleted)
+			require.NoError(t, n.RunAsJob(spec))
+			require.Equal(t, standard, created.Capacity, "deleted: %v", isDeleted)
 		})
 	}
 }
@@ -47,7 +47,7 @@ func TestRebuildKeepsTheNetworkSettingsOfAnAdministrator(t *testing.T) {
 		"projectcalico.org/ASNumber":                   "65011",
 		"flannel.alpha.coreos.com/public-ip-overwrite": "192.0.2.7",
 	}
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		k := n.Cluster.Kubernetes()
 		k.ChangeNode(n.Node, func(node *kube.Node) {
 			maps.Copy(node.Annotations, settings)
@@ -55,12 +55,12 @@ func TestRebuildKeepsTheNetworkSettingsOfAnAdministrator(t *testing.T) {
 		})
 		var created kube.Node
 		n.AfterStep("remove", func(lifecycle.Event) { created, _ = k.Node(n.Node) })
-		require.NoError(n, n.Rebuild())
+		require.NoError(t, n.Rebuild())
 
 		inService, _ := k.Node(n.Node)
 		for _, node := range []kube.Node{created, inService} {
-			require.Subset(n, node.Annotations, settings)
-			require.NotContains(n, node.Annotations, agentState)
+			require.Subset(t, node.Annotations, settings)
+			require.NotContains(t, node.Annotations, agentState)
 		}
 	})
 }
@@ -68,7 +68,7 @@ func TestRebuildKeepsTheNetworkSettingsOfAnAdministrator(t *testing.T) {
 // On k3s and RKE2, the garbage collector must delete the node's password before a new Node appears.
 // It cannot start until the finalizer has released the old Node.
 func TestNewNodeDoesNotInheritTheOldPassword(t *testing.T) {
-	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		const finalizerTime = 10 * time.Second
 		setFinalizers := func(names ...string) {
 			n.Cluster.Kubernetes().ChangeNode(n.Node, func(node *kube.Node) { node.Finalizers = names })
@@ -86,7 +86,7 @@ func TestNewNodeDoesNotInheritTheOldPassword(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(n, n.Rebuild())
-		require.GreaterOrEqual(n, createdAt.Sub(goneAt), 2*time.Second)
+		require.NoError(t, n.Rebuild())
+		require.GreaterOrEqual(t, createdAt.Sub(goneAt), 2*time.Second)
 	})
 }

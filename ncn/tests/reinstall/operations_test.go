@@ -17,8 +17,8 @@ func TestRebuildFollowsARefusedStepByStepFlow(t *testing.T) {
 	for _, node := range []string{"worker2", "master2"} {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
-				ctx, host := t.Context(), w.Site().Host(node)
+				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
+				ctx, host := t.Context(), cluster.Site().Host(node)
 				require.NoError(t, ncn.Drain(ctx, host))
 
 				err := ncn.PrepareEtcd(ctx, host)
@@ -29,8 +29,8 @@ func TestRebuildFollowsARefusedStepByStepFlow(t *testing.T) {
 				require.ErrorContains(t, err, string(ncn.OpRebuild))
 
 				require.NoError(t, ncn.Rebuild(ctx, host, ncn.AnyRole))
-				require.Equal(t, 2, w.Machine(node).Generation())
-				require.False(t, rig.KubeNode(t, w.Kubernetes(), node).Unschedulable)
+				require.Equal(t, 2, cluster.Machine(node).Generation())
+				require.False(t, rig.KubeNode(t, cluster.Kubernetes(), node).Unschedulable)
 			})
 		})
 	}

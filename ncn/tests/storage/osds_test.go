@@ -51,8 +51,8 @@ func TestDestroyOSDs(t *testing.T) {
 // changed.
 func TestDestroyOSDsRefuses(t *testing.T) {
 	disk := func(change func(*blockdev.Device)) func(*testing.T, *fakes.Cluster) {
-		return func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		return func(_ *testing.T, cluster *fakes.Cluster) {
+			cluster.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				change(disks[3])
 				return disks
 			})
@@ -63,7 +63,7 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 		says  string
 	}{
 		"too few nodes": {
-			func(_ *testing.T, w *fakes.Cluster) { w.RunCeph("osd", "out", "6", "7") },
+			func(_ *testing.T, cluster *fakes.Cluster) { cluster.RunCeph("osd", "out", "6", "7") },
 			"the pool data has 3 copies on as many nodes, and 2 other nodes",
 		},
 		"an OSD of another cluster": {
@@ -79,8 +79,8 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 		"an OSD without a disk": {
 			disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD",
 		},
-		"an OSD of another node": {func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		"an OSD of another node": {func(_ *testing.T, cluster *fakes.Cluster) {
+			cluster.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				moved := *disks[3]
 				volume := *moved.Children[0]
 				volume.Name, volume.Tags = "/dev/mapper/ceph--2-osd",
@@ -104,12 +104,12 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
-		require.ErrorIs(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
+		require.ErrorIs(t, ncn.Wipe(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
 			lifecycle.Invalid)
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, rig.DestroyOSDs()),
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker, rig.DestroyOSDs()),
 			lifecycle.Invalid)
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
 			"cannot tolerate the loss of")
 	})
 }
@@ -142,18 +142,18 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 // quorum.
 func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 5})
-		check := newStorageQuorumCheck(t, w)
-		w.OnCall(nil, func(c fakes.Call) error {
-			if c.Name == "ncn.ceph-osd" && w.Machine("ncn-s002").IsUp() {
-				rig.TurnOff(t, w, "ncn-s002")
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 5})
+		check := newStorageQuorumCheck(t, cluster)
+		cluster.OnCall(nil, func(c fakes.Call) error {
+			if c.Name == "ncn.ceph-osd" && cluster.Machine("ncn-s002").IsUp() {
+				rig.TurnOff(t, cluster, "ncn-s002")
 			}
 			return check(c)
 		})
-		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
-		w.OnCall(nil, nil)
+		err := ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+		cluster.OnCall(nil, nil)
 		require.ErrorContains(t, err, "Ceph cannot lose")
-		dump, _, _ := w.RunCeph("osd", "dump")
+		dump, _, _ := cluster.RunCeph("osd", "dump")
 		require.NotContains(t, dump, " out ")
 	})
 }
@@ -161,8 +161,8 @@ func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 // A run that waits until Ceph has moved the data is canceled at once, and Ceph uses the OSDs again.
 func TestCancelDuringTheMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4, Boot: 5 * time.Hour})
-		site := w.Site()
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4, Boot: 5 * time.Hour})
+		site := cluster.Site()
 		p, err := rig.PlanHost(t.Context(), site.Host("ncn-s001"), ncn.OpRebuild, ncn.Storage, rig.DestroyOSDs())
 		require.NoError(t, err)
 		ended := make(chan error, 1)
@@ -170,10 +170,10 @@ func TestCancelDuringTheMove(t *testing.T) {
 		time.Sleep(time.Hour)
 		asked := time.Now()
 		require.NoError(t, engine.Cancel(t.Context(), p.ID, rig.PlannerOf(site), "not now",
-			engine.WithJournal(w.Journal())))
+			engine.WithJournal(cluster.Journal())))
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(<-ended))
 		require.LessOrEqual(t, time.Since(asked), time.Minute)
-		dump, _, _ := w.RunCeph("osd", "dump")
+		dump, _, _ := cluster.RunCeph("osd", "dump")
 		require.NotContains(t, dump, " out ")
 	})
 }

@@ -22,8 +22,8 @@ func newThreeStorageCluster(t *testing.T) *fakes.Cluster {
 	return fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3})
 }
 
-func cephHealth(w *fakes.Cluster) string {
-	out, _, _ := w.RunCeph("health")
+func cephHealth(cluster *fakes.Cluster) string {
+	out, _, _ := cluster.RunCeph("health")
 	return out
 }
 
@@ -110,32 +110,32 @@ func TestRestoreIsRefusedWhileCephRuns(t *testing.T) {
 // I3, I7: whatever might cost OSDs is refused before anything is changed.
 func TestStorageRefusals(t *testing.T) {
 	edit := func(host string, change func(*bss.Entry) error) func(*testing.T, *fakes.Cluster) {
-		return func(t *testing.T, w *fakes.Cluster) {
-			if m := w.Machine(host); m != nil {
+		return func(t *testing.T, cluster *fakes.Cluster) {
+			if m := cluster.Machine(host); m != nil {
 				host = m.XName()
 			}
-			require.NoError(t, bss.Update(t.Context(), w.BSS(), host, change))
+			require.NoError(t, bss.Update(t.Context(), cluster.BSS(), host, change))
 		}
 	}
 	for name, c := range map[string]struct {
 		spoil func(*testing.T, *fakes.Cluster)
 		says  string
 	}{
-		"an armed node": {func(t *testing.T, w *fakes.Cluster) {
-			w.AllowArmed("ncn-s001")
-			require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
+		"an armed node": {func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.AllowArmed("ncn-s001")
+			require.NoError(t, bss.ArmDiskWipe(t.Context(), cluster.BSS(), cluster.Machine("ncn-s001").XName()))
 		}, "disarm it"},
-		"an image of an unknown generation": {func(t *testing.T, w *fakes.Cluster) {
-			w.AddBootImage("other-images/ceph/1", "")
+		"an image of an unknown generation": {func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.AddBootImage("other-images/ceph/1", "")
 			edit("ncn-s001", func(e *bss.Entry) error {
 				p := bss.ParseParams(e.Params)
 				err := p.Set("metal.server", "http://rgw-vip.nmn/other-images/ceph/1")
 				e.Params = p.String()
 				return err
-			})(t, w)
+			})(t, cluster)
 		}, `the generation of the image "other-images/ceph/1" is unknown`},
-		"an OSD disk as small as the system's": {func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		"an OSD disk as small as the system's": {func(_ *testing.T, cluster *fakes.Cluster) {
+			cluster.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				disks[2].Size = disks[0].Size
 				return disks
 			})
@@ -336,10 +336,10 @@ func TestStorageNodeFailsBeforeResume(t *testing.T) {
 }
 
 // newStorageQuorumCheck checks after each call that at most one storage node is out.
-func newStorageQuorumCheck(t *testing.T, w *fakes.Cluster) func(fakes.Call) error {
+func newStorageQuorumCheck(t *testing.T, cluster *fakes.Cluster) func(fakes.Call) error {
 	lost := false
 	return func(c fakes.Call) error {
-		if _, storage := w.FailureTolerance(); storage < 0 && !lost {
+		if _, storage := cluster.FailureTolerance(); storage < 0 && !lost {
 			lost = true
 			t.Errorf("Ceph has lost its quorum after %s %s on %s", c.Op, c.Name, c.Host)
 		}
@@ -349,8 +349,8 @@ func newStorageQuorumCheck(t *testing.T, w *fakes.Cluster) func(fakes.Call) erro
 
 // stopStorageRebuildAfter begins to rebuild ncn-s001, stops the run after a step, and returns the
 // run.
-func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts ...ncn.Option) (run string) {
-	return rig.StopOpAfter(t, step, ncn.Rebuild, w.Site().Host("ncn-s001"), append(opts, ncn.Storage)...)
+func stopStorageRebuildAfter(t *testing.T, cluster *fakes.Cluster, step string, opts ...ncn.Option) (run string) {
+	return rig.StopOpAfter(t, step, ncn.Rebuild, cluster.Site().Host("ncn-s001"), append(opts, ncn.Storage)...)
 }
 
 // A storage node that has a monitor and no OSDs gets its monitor back.
@@ -375,17 +375,17 @@ func TestRebuildStorageWithoutOSDs(t *testing.T) {
 }
 
 // removeOSDs removes the OSDs of a node, and empties their disks.
-func removeOSDs(t *testing.T, w *fakes.Cluster, host string) {
-	list, _, _ := w.RunCeph("osd", "ls-tree", host)
+func removeOSDs(t *testing.T, cluster *fakes.Cluster, host string) {
+	list, _, _ := cluster.RunCeph("osd", "ls-tree", host)
 	osds := strings.Fields(list)
-	w.RunCeph(append([]string{"osd", "out"}, osds...)...)
+	cluster.RunCeph(append([]string{"osd", "out"}, osds...)...)
 	time.Sleep(time.Hour)
-	rig.TurnOff(t, w, host)
+	rig.TurnOff(t, cluster, host)
 	for _, osd := range osds {
-		_, errs, status := w.RunCeph("osd", "purge", osd, "--yes-i-really-mean-it")
+		_, errs, status := cluster.RunCeph("osd", "purge", osd, "--yes-i-really-mean-it")
 		require.Zero(t, status, errs)
 	}
-	w.Machine(host).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+	cluster.Machine(host).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		for _, d := range disks[2:] {
 			if d.Size > 1e12 {
 				d.Children, d.Signature, d.Owner = nil, "", ""
@@ -393,7 +393,7 @@ func removeOSDs(t *testing.T, w *fakes.Cluster, host string) {
 		}
 		return disks
 	})
-	rig.TurnOn(t, w, host)
+	rig.TurnOn(t, cluster, host)
 }
 
 // A wipe for an image of CSM 1.2 erases the partition tables, which later images cannot make again.
@@ -430,27 +430,27 @@ func TestImageMustFitTheWipe(t *testing.T) {
 // change after the wipe.
 func TestFirstBootKeepsTheCluster(t *testing.T) {
 	const script = "storage-ceph-cloudinit.sh"
-	spoil := func(t *testing.T, w *fakes.Cluster) {
-		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
+	spoil := func(t *testing.T, cluster *fakes.Cluster) {
+		require.NoError(t, bss.Update(t.Context(), cluster.BSS(), cluster.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
 			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/" + script})
 		}))
 	}
 	for name, try := range map[string]func(*testing.T, *fakes.Cluster, ncn.Host){
-		"a reboot": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+		"a reboot": func(t *testing.T, cluster *fakes.Cluster, h ncn.Host) {
 			require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
-			spoil(t, w)
+			spoil(t, cluster)
 			require.ErrorContains(t, ncn.Reboot(t.Context(), h), script)
-			require.True(t, w.Machine("ncn-s001").IsUp())
+			require.True(t, cluster.Machine("ncn-s001").IsUp())
 		},
-		"a resumed rebuild": func(t *testing.T, w *fakes.Cluster, _ ncn.Host) {
-			run := stopStorageRebuildAfter(t, w, "power-off")
-			spoil(t, w)
-			require.ErrorContains(t, rig.ResumeRun(t.Context(), w.Site(), run), script)
+		"a resumed rebuild": func(t *testing.T, cluster *fakes.Cluster, _ ncn.Host) {
+			run := stopStorageRebuildAfter(t, cluster, "power-off")
+			spoil(t, cluster)
+			require.ErrorContains(t, rig.ResumeRun(t.Context(), cluster.Site(), run), script)
 		},
-		"the rebuild's own global data": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+		"the rebuild's own global data": func(t *testing.T, cluster *fakes.Cluster, h ncn.Host) {
 			require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Storage,
 				ncn.Spec{GlobalData: map[string]any{"wipe-ceph-osds": "yes"}}), "wipe-ceph-osds")
-			rig.RequireNoCall(t, w, "ncn.wipe-start")
+			rig.RequireNoCall(t, cluster, "ncn.wipe-start")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -466,11 +466,11 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 // An image of another role is refused before the node is erased.
 func TestImageOfAnotherRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2, Storage: 3})
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage,
+		cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2, Storage: 3})
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage,
 			ncn.Image("ncn-images/k8s", "0.1.110")), "is not for a")
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker,
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker,
 			ncn.Image("ncn-images/ceph", "0.1.110")), "is not for a")
-		rig.RequireNoCall(t, w, "ncn.wipe-start")
+		rig.RequireNoCall(t, cluster, "ncn.wipe-start")
 	})
 }

@@ -1,0 +1,60 @@
+package rig
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ncnkit/lifecycle/fakes"
+)
+
+// CSM returns a layout with three nodes of each role.
+func CSM(release fakes.Release) fakes.Layout {
+	return fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 3}
+}
+
+// CSMWithSpares is like [CSM], with a fourth worker and a fourth storage node.
+func CSMWithSpares(release fakes.Release) fakes.Layout {
+	return fakes.Layout{Release: release, Masters: 3, Workers: 4, Storage: 4}
+}
+
+// Run runs test on a new fake cluster with a fake clock. The test fails if it violates an
+// invariant, or injects a fault that is never triggered.
+func Run(t *testing.T, layout fakes.Layout, test func(*testing.T, *Fixture)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, layout)
+		test(t, &Fixture{Cluster: cluster, T: t, Site: cluster.Site(), HasCSM: !layout.Kubeadm})
+	})
+}
+
+// Subtest is [Run] in a subtest.
+func Subtest(t *testing.T, name string, layout fakes.Layout, test func(*testing.T, *Fixture)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { Run(t, layout, test) })
+}
+
+// QuickSubtest is like [Subtest], but needs less CPU time: the site polls once a minute, and its
+// validation times out after 3 minutes.
+func QuickSubtest(t *testing.T, name string, layout fakes.Layout, test func(*testing.T, *Fixture)) {
+	t.Helper()
+	Subtest(t, name, layout, func(t *testing.T, f *Fixture) {
+		f.Site.PollInterval = time.Minute
+		f.Site.Timeouts.Validation = 3 * time.Minute
+		test(t, f)
+	})
+}
+
+// ForEachNode runs a subtest for each of the nodes, on a CSM 1.6 cluster.
+func ForEachNode(t *testing.T, test func(t *testing.T, f *Fixture, node string), nodes ...string) {
+	for _, node := range nodes {
+		Subtest(t, node, CSM(fakes.CSM16), func(t *testing.T, f *Fixture) { test(t, f, node) })
+	}
+}
+
+// RunOnNode runs the test for one node, in a CSM cluster that has a spare storage node.
+func RunOnNode(t *testing.T, release fakes.Release, name string, test func(*testing.T, *NodeFixture)) {
+	Run(t, fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 4}, func(t *testing.T, f *Fixture) {
+		test(t, &NodeFixture{Fixture: *f, Name: name, Machine: f.Machine(name)})
+	})
+}
