@@ -32,7 +32,8 @@ import (
 type Admin interface {
 	// AddPod adds a pod without a workload, and returns the pod. By default, the pod is in the
 	// namespace default, is running and ready, and has a grace period of 30 s. If a pod of that
-	// name exists, AddPod returns the existing pod unchanged.
+	// name exists, AddPod returns the existing pod unchanged. A controller can put a pod on a
+	// cordoned node only if the pod ignores the cordon, so such a pod gets ToleratesCordon.
 	AddPod(p kube.Pod) kube.Pod
 
 	// AddWorkload adds a workload with its pods, which have been running and ready for an hour.
@@ -79,7 +80,8 @@ type Admin interface {
 	RemovePod(p kube.PodRef)
 
 	// SetFinalizers sets a pod's finalizers, which keep the object after its containers have
-	// terminated. An empty list lets a pending deletion complete.
+	// terminated. Since Kubernetes 1.27, the pod's phase is then Succeeded. An empty list lets a
+	// pending deletion complete.
 	SetFinalizers(p kube.PodRef, finalizers ...string)
 
 	// SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace
@@ -128,6 +130,10 @@ type Workload struct {
 	ToleratesCordon bool             // the pods tolerate the cordon taint; always true for a DaemonSet
 	AntiAffinity    bool             // no two of the pods may share a node
 	Pinned          bool             // pods run only on the nodes in On, one each, as with local volumes
+
+	// NodeName is the pod template's spec.nodeName. Such pods bypass the scheduler, so an evicted
+	// pod is replaced on the same node, even if that node is cordoned or tainted.
+	NodeName string
 
 	// ToleratesAllTaints applies to a DaemonSet. By default, it tolerates only the master and node
 	// condition taints.

@@ -38,6 +38,9 @@ func (d Admin) AddPod(p kube.Pod) kube.Pod {
 		p.Namespace = cmp.Or(p.Namespace, "default")
 		it := k.pods.findItem(p.Namespace, p.Name)
 		if it == nil {
+			if n := k.nodes.findItem("", p.Node); n != nil && n.rec.Node.Unschedulable && p.ControlledBy() != nil {
+				p.ToleratesCordon = true
+			}
 			it = k.addPod(withPodDefaults(p, k.now()), nil, 0)
 		}
 		p = *it.rec.Pod

@@ -1,6 +1,7 @@
 package kubemodel
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -211,4 +212,19 @@ func (k *Cluster) handlePodStopped(it *item) {
 		return
 	}
 	k.markPodNotReady(it, "PodCompleted", "")
+	if k.kubeletFinishesDeletedPods(it) && !it.rec.Pod.IsFinished() {
+		k.updatePod(it, func(p *kube.Pod) { p.Phase = kube.Succeeded })
+	}
+}
+
+// kubeletFinishesDeletedPods reports whether the pod's kubelet gives a deleted pod a terminal
+// phase, as it does since Kubernetes 1.27 ("Pod Lifecycle", section "Pod phase").
+func (k *Cluster) kubeletFinishesDeletedPods(it *item) bool {
+	m := k.machines[it.rec.Pod.Node]
+	if m == nil || !m.kubelet {
+		return false
+	}
+	var minor int
+	_, err := fmt.Sscanf(m.State().KubeletVersion, "v1.%d", &minor)
+	return err == nil && minor >= 27
 }

@@ -177,8 +177,11 @@ func (s *workload) createMissingPods() {
 	}
 }
 
-// nextPresetNode returns the next node in On, or "".
+// nextPresetNode returns NodeName, or the next node in On, or "".
 func (s *workload) nextPresetNode() string {
+	if s.NodeName != "" {
+		return s.NodeName
+	}
 	if s.placed >= len(s.On) {
 		return ""
 	}
@@ -193,7 +196,7 @@ func (s *workload) createPod(name, node string) *item {
 			Owners: []kube.Owner{s.owner},
 		},
 		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, GracePeriod: s.Grace,
-		HostPaths: s.HostPaths, ToleratesCordon: s.ToleratesCordon || s.Kind == daemonSet,
+		HostPaths: s.HostPaths, ToleratesCordon: s.ToleratesCordon || s.NodeName != "" || s.Kind == daemonSet,
 		Conditions: []kube.Condition{
 			{
 				Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready",

@@ -54,12 +54,11 @@ func addBarePods(f *rig.Fixture, nodes ...string) {
 	}
 }
 
-// addStuckPods adds pods that never end, which no prediction can tell.
+// addStuckPods adds pods that take a day to end, which no prediction can tell.
 func addStuckPods(f *rig.Fixture, nodes ...string) *ncn.DrainArgs {
 	for _, node := range nodes {
-		pod := kube.Pod{Meta: kube.Meta{Name: "stuck-" + node}, Node: node}
-		pod.Finalizers = []string{"example.org/forever"}
-		f.Kubernetes().AddPod(pod)
+		pod := kube.Pod{Meta: kube.Meta{Name: "stuck-" + node}, Node: node, GracePeriod: 24 * time.Hour}
+		f.Kubernetes().SetPodStopTime(f.Kubernetes().AddPod(pod).Ref(), 24*time.Hour)
 	}
 	return &ncn.DrainArgs{
 		Policy:  kube.Policy{Default: kube.Rule{Unmanaged: true}},
