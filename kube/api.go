@@ -237,8 +237,9 @@ type Pod struct {
 	// Restarts is the sum of the restart counts of all containers, including init containers and
 	// sidecars. A reboot of the node counts as a restart.
 	Restarts int
-	// ToleratesCordon is true if the scheduler may bind the pod to a cordoned node (it
-	// tolerates node.kubernetes.io/unschedulable).
+	// ToleratesCordon is true if the pod can start on a cordoned node: it tolerates
+	// node.kubernetes.io/unschedulable, or it was created with spec.nodeName and so bypassed the
+	// scheduler.
 	ToleratesCordon bool
 }
 

@@ -308,6 +308,27 @@ func TestToleratesCordon(t *testing.T) {
 	}
 }
 
+// Only a pod that was created with spec.nodeName has a manager for that field.
+func TestReplacementOfAPodWithAFixedNodeNeedNotLeave(t *testing.T) {
+	for name, tt := range map[string]struct {
+		managedFields string
+		want          bool
+	}{
+		"created with nodeName":  {`{"f:spec":{"f:containers":{},"f:nodeName":{}}}`, true},
+		"bound by the scheduler": {`{"f:spec":{"f:containers":{}}}`, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pod := `{"spec":{"nodeName":"worker1"},"metadata":{"managedFields":[
+				{"manager":"kube-controller-manager","fieldsV1":` + tt.managedFields + `}]}}`
+
+			change, _, err := kubeclient.PodChange("ADDED", json.RawMessage(pod))
+
+			require.NoError(t, err)
+			require.Equal(t, tt.want, change.Pod.ToleratesCordon)
+		})
+	}
+}
+
 // CordonManager is the client that the server recorded, whatever the annotations are.
 func TestCordonManager(t *testing.T) {
 	_, cfg := startTestServer(t, textHandler(200,

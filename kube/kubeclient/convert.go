@@ -75,18 +75,7 @@ func convertNode(n corev1.Node) kube.Node {
 // write. If there are several managers, this module takes precedence.
 func findCordonFieldManager(fields []metav1.ManagedFieldsEntry) (manager string, since time.Time) {
 	for _, f := range fields {
-		var owned struct {
-			Spec map[string]json.RawMessage `json:"f:spec"`
-		}
-		// FieldsV1.Raw is deprecated, and the oldest supported apimachinery has no accessor for it.
-		raw, err := json.Marshal(f.FieldsV1)
-		if err != nil {
-			continue
-		}
-		if err := json.Unmarshal(raw, &owned); err != nil {
-			continue
-		}
-		if _, ok := owned.Spec["f:unschedulable"]; ok && manager != kube.FieldManager {
+		if ownsSpecField(f, "unschedulable") && manager != kube.FieldManager {
 			manager, since = f.Manager, time.Time{}
 			if f.Time != nil {
 				since = f.Time.UTC()
@@ -96,6 +85,31 @@ func findCordonFieldManager(fields []metav1.ManagedFieldsEntry) (manager string,
 	return manager, since
 }
 
+// ownsSpecField reports whether the manager has written a top-level field of the object's spec.
+func ownsSpecField(f metav1.ManagedFieldsEntry, name string) bool {
+	var owned struct {
+		Spec map[string]json.RawMessage `json:"f:spec"`
+	}
+	// FieldsV1.Raw is deprecated, and the oldest supported apimachinery has no accessor for it.
+	raw, err := json.Marshal(f.FieldsV1)
+	if err != nil {
+		return false
+	}
+	if err := json.Unmarshal(raw, &owned); err != nil {
+		return false
+	}
+	_, ok := owned.Spec["f:"+name]
+	return ok
+}
+
+// ignoresCordon reports whether the pod tolerates a cordon, or its creator has set spec.nodeName.
+// Only then does that field have a manager, because the scheduler's binding is not recorded in
+// managedFields (observed with Kubernetes 1.20 and 1.34).
+func ignoresCordon(p corev1.Pod) bool {
+	setsNodeName := func(f metav1.ManagedFieldsEntry) bool { return ownsSpecField(f, "nodeName") }
+	return slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon) || slices.ContainsFunc(p.ManagedFields, setsNodeName)
+}
+
 // defaultGrace is the API server's default (PodSpec, "terminationGracePeriodSeconds").
 const defaultGrace = 30 * time.Second
 
@@ -103,7 +117,7 @@ func convertPod(p corev1.Pod) kube.Pod {
 	out := kube.Pod{
 		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase),
 		GracePeriod: defaultGrace,
-		Containers:  convertContainers(p), ToleratesCordon: slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon),
+		Containers:  convertContainers(p), ToleratesCordon: ignoresCordon(p),
 	}
 	if s := p.Spec.TerminationGracePeriodSeconds; s != nil {
 		out.GracePeriod = time.Duration(*s) * time.Second

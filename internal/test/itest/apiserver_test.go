@@ -50,6 +50,7 @@ func TestAPIServer(t *testing.T) {
 			t.Run("volumes and heartbeats", s.testNodeState)
 			t.Run("dry runs", s.testDryRuns)
 			t.Run("a drain", s.testDrain)
+			t.Run("a pod with a fixed node", s.testFixedNode)
 			t.Run("two processes race for disruptions", s.testDisruptionRace)
 			t.Run("the manifest of the server", s.applyServerManifest)
 		})
@@ -230,7 +231,7 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: want.Namespace, Name: want.Name, Labels: want.Labels, Annotations: want.Annotations,
 		},
-		Spec: corev1.PodSpec{NodeName: want.Node, Containers: []corev1.Container{{Name: "main", Image: "pause"}}},
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "pause"}}},
 	}
 	for _, o := range want.Owners {
 		p.OwnerReferences = append(p.OwnerReferences, metav1.OwnerReference{
@@ -265,6 +266,13 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 	if err != nil {
 		return err
 	}
+	if want.Node != "" {
+		p, err = s.bindPod(ctx, p, want.Node)
+		if err != nil {
+			return err
+		}
+	}
+
 	p.Status.Phase = corev1.PodPhase(want.Phase)
 	if want.Phase == kube.Running {
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
@@ -272,6 +280,18 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 	}
 	_, err = s.admin.CoreV1().Pods(want.Namespace).UpdateStatus(ctx, p, metav1.UpdateOptions{})
 	return err
+}
+
+// bindPod assigns a pod to a node, as the scheduler does, and returns the updated pod.
+func (s *apiServer) bindPod(ctx context.Context, p *corev1.Pod, node string) (*corev1.Pod, error) {
+	pods := s.admin.CoreV1().Pods(p.Namespace)
+	binding := &corev1.Binding{
+		ObjectMeta: metav1.ObjectMeta{Name: p.Name}, Target: corev1.ObjectReference{Kind: "Node", Name: node},
+	}
+	if err := pods.Bind(ctx, binding, metav1.CreateOptions{}); err != nil {
+		return nil, err
+	}
+	return pods.Get(ctx, p.Name, metav1.GetOptions{})
 }
 
 // addBudget writes the budget in the form that the server has: Kubernetes 1.20 has only v1beta1.
@@ -353,6 +373,18 @@ func (s *apiServer) testDrain(t *testing.T) {
 
 	here["default"] = kube.Rule{Action: kube.Delete, Reason: "a test"}
 	require.NoError(t, kube.Drain(ctx, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here})))
+}
+
+// The conformance suite shows that a pod that the scheduler has bound respects the cordon.
+func (s *apiServer) testFixedNode(t *testing.T) {
+	s.createObject(t, "/api/v1/namespaces/default/pods", `{"metadata":{"name":"fixed"},
+		"spec":{"nodeName":"elsewhere","containers":[{"name":"main","image":"pause"}]}}`)
+
+	list, err := s.newClient(t, "restricted").Pods(testContext(t), kube.PodQuery{Node: "elsewhere"})
+
+	require.NoError(t, err)
+	require.Len(t, list.Pods, 1)
+	require.True(t, list.Pods[0].ToleratesCordon)
 }
 
 // createObject creates an object as the administrator.

@@ -350,9 +350,7 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
 		left, err := c.Kube.Pods(ctx, kube.PodQuery{Node: node.Name})
-		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool {
-			return p.Deleting.IsZero() && !p.IsMirror() && !p.IsFinished()
-		}) {
+		if slices.ContainsFunc(left.Pods, awaitsGarbageCollection) {
 			return newTemporaryBlocker("its Node was deleted, and still has pods")
 		}
 		return err
@@ -381,7 +379,7 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 		return newBlocker("the node is not cordoned, and may receive a pod at any time; drain it first")
 	}
 	if blocked := p.BlockedPods(); len(blocked) > 0 {
-		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod,
+		return newTemporaryBlocker("the pod %s ignores the cordon, and may not be disrupted now: %s", blocked[0].Pod,
 			blocked[0].Reason)
 	}
 
@@ -394,6 +392,13 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	}
 	return newTemporaryBlocker("volumes are still attached (%s); see kubectl get volumeattachments",
 		joinFirstFive(volumes))
+}
+
+// awaitsGarbageCollection reports whether a pod of a deleted Node is worth waiting for. A pod with
+// a fixed spec.nodeName is not, because its controller replaces it on the same node every time.
+func awaitsGarbageCollection(p kube.Pod) bool {
+	isReplacedInPlace := p.ToleratesCordon && p.ControlledBy() != nil && p.Phase == kube.Pending
+	return p.Deleting.IsZero() && !p.IsMirror() && !p.IsFinished() && !isReplacedInPlace
 }
 
 func (c Cluster) isWiped(ctx context.Context, node lifecycle.Node) bool {

@@ -89,9 +89,10 @@ func (c plainCluster) addSingleDatabase(node string) {
 	})
 }
 
-func (c plainCluster) countEvictions(pod string) int {
+// countEvictions counts the evictions of the pods whose NAMESPACE/NAME starts with prefix.
+func (c plainCluster) countEvictions(prefix string) int {
 	return len(slices.DeleteFunc(c.Calls(), func(call fakes.Call) bool {
-		return call.Op != fakes.KubeEvict || call.Name != pod
+		return call.Op != fakes.KubeEvict || !strings.HasPrefix(call.Name, prefix)
 	}))
 }
 
