@@ -113,16 +113,25 @@ func (d *drainer) explainTerminatingPod(t *podEviction) (reason string, stuck bo
 	case !overdue:
 		return fmt.Sprintf("the pod is terminating, within its grace period of %v", grace), false
 	case len(t.pod.Finalizers) > 0:
-		return fmt.Sprintf("the pod is waiting for its finalizers (%s): check the controllers that handle them",
-			strings.Join(t.pod.Finalizers, ", ")), true
+		return explainOverduePod(t.pod, grace), true
 	case d.notReady != "" && d.powerOffErr == nil:
 		return "the machine is off, so the pod will be force-deleted", true
 	case d.notReady != "":
 		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has terminated (%s), and %v", d.notReady,
 			d.powerOffErr), true
 	}
+	return explainOverduePod(t.pod, grace), true
+}
+
+// explainOverduePod returns what to check for a pod that is still terminating after its grace
+// period.
+func explainOverduePod(pod Pod, grace time.Duration) string {
+	if len(pod.Finalizers) > 0 {
+		return fmt.Sprintf("the pod is waiting for its finalizers (%s): check the controllers that handle them",
+			strings.Join(pod.Finalizers, ", "))
+	}
 	return fmt.Sprintf("the pod is still terminating after its grace period of %v: check its containers and the "+
-		"node's kubelet", grace), true
+		"node's kubelet", grace)
 }
 
 // gracePeriodOf returns the pod's grace period.

@@ -40,14 +40,15 @@ import (
 //	DaemonSet, finished                  evicted
 //	mirror of a static pod               skipped
 //	in a namespace with the rule skip    skipped (*)
+//	deleted, finished, with finalizers   skipped, also after its eviction (*)
 //	already being deleted                waited for; no eviction is sent (*)
 //	finished                             evicted, even with local data
 //	with emptyDir volumes                refused, unless Policy.EmptyDir is set
 //	without a controller                 refused, unless its namespace has the rule unmanaged
 //	any other                            evicted
 //
-// A pod that tolerates the cordon and that its controller started after the cordon is left on the
-// node, because evicting it would only start another one.
+// A pod that tolerates the cordon or has a fixed spec.nodeName is evicted once. If its controller
+// starts a replacement on the node, that pod stays, because evicting it would only start another.
 //
 // If a pod is refused, the drain does not start and nothing is changed. If such a pod appears
 // during the drain, for example from kubectl debug, it blocks the drain until it finishes or is

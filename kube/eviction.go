@@ -69,6 +69,9 @@ func (d *drainer) trackPod(p Pod) {
 	}
 	if t := d.pods[p.UID]; t != nil {
 		t.applyPodChange(p)
+		if awaitsOnlyFinalizers(p) {
+			d.untrackPod(p.UID)
+		}
 		return
 	}
 

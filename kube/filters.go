@@ -36,6 +36,8 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 		return BehaviorSkip, "it is a static pod, which only its kubelet can stop"
 	case rule.Action == Skip:
 		return BehaviorSkip, "the drain policy skips namespace " + pod.Namespace
+	case awaitsOnlyFinalizers(pod):
+		return BehaviorSkip, "it has finished, and only its finalizers remain (" + strings.Join(pod.Finalizers, ", ") + ")"
 	case !pod.Deleting.IsZero():
 		return BehaviorWait, "it is already being deleted"
 	case pod.IsFinished():
@@ -45,6 +47,12 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 		return BehaviorRefuse, reason
 	}
 	return BehaviorEvict, ""
+}
+
+// awaitsOnlyFinalizers reports whether a deleted pod runs nothing any more. Its object stays for
+// ever if the controller of a finalizer has been uninstalled.
+func awaitsOnlyFinalizers(pod Pod) bool {
+	return !pod.Deleting.IsZero() && pod.IsFinished() && len(pod.Finalizers) > 0
 }
 
 // evictionRefusalReason returns why a running pod must not be evicted, and what to do next, or "".

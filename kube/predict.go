@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -28,9 +29,11 @@ type PodPrediction struct {
 	Blocked     bool           `json:"blocked,omitempty"`
 	Budgets     []BudgetStatus `json:"budgets,omitempty"`     // the budgets that cover the pod
 	LocalData   []string       `json:"localData,omitempty"`   // emptyDir volumes, whose data would be lost
-	WouldReturn bool           `json:"wouldReturn,omitempty"` // the pod tolerates the cordon and would be recreated
+	WouldReturn bool           `json:"wouldReturn,omitempty"` // the pod ignores the cordon and would be recreated
 	// MustFinish is true if the pod is refused because of [Policy].MustFinish.
 	MustFinish bool `json:"mustFinish,omitempty"`
+	// Stuck is true if the pod is still terminating 30 seconds after its grace period.
+	Stuck bool `json:"stuck,omitempty"`
 	// NeedsAttention is true if the pod's budget never allows a disruption and is not managed by
 	// a known Kubernetes operator. [HoldWhileBlocked] gives up on such a pod.
 	NeedsAttention bool `json:"needsAttention,omitempty"`
@@ -119,9 +122,13 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 		if f.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
 			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
 		}
+		f.Stuck = !pod.Deleting.IsZero() && time.Since(pod.Deleting) > pod.GracePeriod+extraGrace
+		if f.Stuck && f.Action == BehaviorWait {
+			f.Reason = explainOverduePod(pod, pod.GracePeriod)
+		}
 		f.WouldReturn = f.Action != BehaviorSkip && !f.MustFinish && wouldReturnAfterEviction(pod, n)
 		if f.WouldReturn && f.Reason == "" {
-			f.Reason = "the pod tolerates the cordon and would be recreated on the node"
+			f.Reason = "the pod ignores the cordon and would be recreated on the node"
 		}
 		if f.Action != BehaviorSkip && !pod.IsFinished() {
 			f.LocalData = pod.EmptyDirs

@@ -95,10 +95,13 @@ func readVolumeAttachments(ctx context.Context, api Objects, node string) (map[s
 }
 
 // claimsOfSkippedPods returns the PersistentVolumeClaims of the pods that a drain leaves on the
-// node.
+// node. Finished pods do not count, because Kubernetes detaches their volumes.
 func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {
+		if p.IsFinished() {
+			continue
+		}
 		behavior, _ := o.policy.forNode(on).classifyPod(p)
 		if behavior == BehaviorSkip || wouldReturnAfterEviction(p, on) || o.shouldSkipStrandedPod(p, on) {
 			for _, name := range p.Claims {

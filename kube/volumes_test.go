@@ -47,6 +47,8 @@ func TestAttachedVolumesIgnoresPodsThatStay(t *testing.T) {
 		k.StopKubelet(here)
 		time.Sleep(time.Hour)
 		require.Empty(t, attached(kube.SkipStrandedPods()))
+		k.ChangePod(kube.PodRef{Namespace: "db", Name: "b"}, func(p *kube.Pod) { p.Phase = kube.Succeeded })
+		require.Equal(t, []string{"db"}, attached(kube.SkipStrandedPods()), "a finished pod's volume gets detached")
 		k.RemoveNode(here)
 		require.Equal(t, []string{"db"}, attached(), "the VolumeAttachment alone counts")
 	})

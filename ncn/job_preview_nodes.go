@@ -62,6 +62,9 @@ type NodePreview struct {
 	// DrainBlocked is true if no known Kubernetes operator would lift such a budget, so the job
 	// would probably defer the node.
 	DrainBlocked bool `json:"drainBlocked,omitempty"`
+	// StuckPods are still terminating after their grace period. The drain would wait for those
+	// whose Action is [kube.BehaviorWait].
+	StuckPods []kube.PodPrediction `json:"stuckPods,omitempty"`
 	// PodsCannotMove is true if no other node accepts ordinary pods, so evicted pods would wait for
 	// this one. See [NoDrain].
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
@@ -102,12 +105,12 @@ func (b batch) previewNodes(ctx context.Context) []NodePreview {
 func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...string) NodePreview {
 	var facts planFacts
 	var drains bool
-	var unevictable []kube.PodPrediction
+	var pods []kube.PodPrediction
 	var plan *lifecycle.Plan
 	err := guard.Call("the planning", func() (err error) {
 		var p *planner
 		plan, p, err = b.planMember(ctx, m, earlierRuns)
-		facts, drains, unevictable = p.facts, p.drains, p.unevictable
+		facts, drains, pods = p.facts, p.drains, p.predictedPods
 		return err
 	})
 	var dryRunErr error
@@ -145,7 +148,16 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		}
 	}
 
-	preview.UnevictablePods = unevictable
+	neverAllows := func(b kube.BudgetStatus) bool { return b.NeverAllows }
+	for _, pod := range pods {
+		if pod.Blocked && slices.ContainsFunc(pod.Budgets, neverAllows) {
+			preview.UnevictablePods = append(preview.UnevictablePods, pod)
+		}
+		if pod.Stuck {
+			preview.StuckPods = append(preview.StuckPods, pod)
+		}
+	}
+	unevictable := preview.UnevictablePods
 	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
 	if i := slices.IndexFunc(unevictable, needsAttention); i >= 0 {
 		preview.DrainBlocked = facts.MayDefer

@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -37,16 +36,10 @@ func omitDisruption(r *runbook) {
 	r.omitPhases(BeforeDisruption, Drained)
 }
 
-// newEvictionPrecheck returns the planning check for a drain. Running the check appends to
-// r.unevictable, which the preview shows.
+// newEvictionPrecheck returns the planning check for a drain. Running the check sets
+// r.predictedPods, for the preview.
 func (r *runbook) newEvictionPrecheck(disruption gate.Disruption) step.Check {
-	disruption.Cluster.OnPrediction = func(p *kube.Prediction) {
-		for _, pod := range p.BlockedPods() {
-			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
-				r.unevictable = append(r.unevictable, pod)
-			}
-		}
-	}
+	disruption.Cluster.OnPrediction = func(p *kube.Prediction) { r.predictedPods = p.Pods }
 	return disruption.PrecheckEviction
 }
 

@@ -201,10 +201,10 @@ func headingOfPod(pod kube.PodPrediction) string {
 	switch {
 	case pod.Action == kube.BehaviorRefuse:
 		return podsRefused
+	case pod.Action == kube.BehaviorWait || pod.Stuck:
+		return podsTerminating
 	case pod.Action == kube.BehaviorSkip:
 		return podsStaying
-	case pod.Action == kube.BehaviorWait:
-		return podsTerminating
 	case pod.Action == kube.BehaviorDelete:
 		return podsDeleted
 	case pod.Blocked:

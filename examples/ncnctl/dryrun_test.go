@@ -3,10 +3,12 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
 )
 
 // countScreenRows returns how many rows of 80 columns the piped output takes once it is wrapped.
@@ -38,6 +40,23 @@ func TestDryRunNamesACauseOnce(t *testing.T) {
 			out, said := o.expectNoChange(exitRefused, "rebuild --image debian/31 --dry-run "+nodes)
 			require.Equal(o.t, 1, strings.Count(out+said, "missing"), out+said)
 			require.Contains(o.t, out, strings.ReplaceAll(nodes, " ", ", "))
+		}
+	})
+}
+
+func TestDryRunsNamePodsThatAreStuckTerminating(t *testing.T) {
+	onKubeadmSite(t, true, func(o operator) {
+		deleted := time.Now().Add(-time.Hour)
+		o.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "hung", Deleting: deleted}, Node: "worker1"})
+		o.Kubernetes().AddPod(kube.Pod{
+			Meta: kube.Meta{Name: "leftover", Deleting: deleted, Finalizers: []string{"example.org/uninstalled"}},
+			Node: "worker1", Phase: kube.Succeeded,
+		})
+
+		for _, command := range []string{"drain", "reboot"} {
+			out, _ := o.expectNoChange(exitOK, command+" worker1 --dry-run")
+			require.Contains(o.t, out, "default/hung", command)
+			require.Contains(o.t, out, "default/leftover", command)
 		}
 	})
 }

@@ -94,6 +94,7 @@ func (a *app) newNodeReview(p job.Preview, isDryRun bool) jobReview {
 	r.describe = func(w *console) {
 		a.printPreviewDetails(w, spec, details, isDryRun)
 		warnOfUnevictablePods(w, p, isDryRun)
+		warnOfStuckPods(w, p, isDryRun)
 		if isDryRun {
 			printDisposableSuggestions(w, details.Nodes)
 		}

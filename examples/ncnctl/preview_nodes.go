@@ -100,6 +100,7 @@ func withoutIdentity(n ncn.NodePreview) ncn.NodePreview {
 	n.Idle = isLeftAlone(n)
 	n.Err, n.Refused, n.Blocked = nil, "", nil
 	n.UnevictablePods = nil // with Longhorn, each node has its own
+	n.StuckPods = nil
 	for _, disks := range []*[]ncn.Disk{&n.Erases, &n.ErasesAtBoot, &n.KeptDisks} {
 		var alike []ncn.Disk
 		for _, d := range *disks {
@@ -308,6 +309,20 @@ func warnOfUnevictablePods(w *console, p job.Preview, isDryRun bool) {
 				w.printf("WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
 			case pod.NeedsAttention: // an operator such as Longhorn relaxes the other budgets
 				w.printf("WARNING: %s cannot be evicted now, and would block the drain of %s.", pod.Pod, n.Node)
+			}
+		}
+	}
+}
+
+// warnOfStuckPods names the pods that are stuck terminating. Those that would not delay the drain
+// appear only in a dry run.
+func warnOfStuckPods(w *console, p job.Preview, isDryRun bool) {
+	for _, n := range ncn.PreviewDetailsOf(p).Nodes {
+		for _, pod := range n.StuckPods {
+			if pod.Action == kube.BehaviorWait {
+				w.printf("WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
+			} else if isDryRun {
+				w.printf("%s is stuck terminating on %s, but does not block the drain: %s", pod.Pod, n.Node, pod.Reason)
 			}
 		}
 	}
