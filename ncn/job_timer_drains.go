@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
 // This file keeps a Timer from repeating a blocked drain at every call, because each attempt may
@@ -18,11 +19,34 @@ import (
 // drainRetryDelay is just under a day, so that the call at the same time on the next day retries.
 const drainRetryDelay = 23 * time.Hour
 
-// blockedDrain is a drain that PodDisruptionBudgets have kept from finishing.
+// blockedDrain is a drain that gave up, and what kept it from finishing.
 type blockedDrain struct {
 	Ended   time.Time `json:"ended"`
-	Budgets []string  `json:"budgets"` // NAMESPACE/NAME
+	Budgets []string  `json:"budgets,omitempty"` // NAMESPACE/NAME
+	Pods    []string  `json:"pods,omitempty"`    // UIDs of the pods that remained for other reasons
 }
+
+// newBlockedDrain returns the blockers of the host's last drain, if it has any.
+func newBlockedDrain(h job.HostStatus) blockedDrain {
+	drain := blockedDrain{Ended: h.Ended}
+	stuck, isStuck := errors.AsType[*kube.StuckError](h.Err())
+	if !isStuck {
+		return drain
+	}
+
+	hasTimedOut := errors.Is(h.Err(), kubenode.ErrDrainTimedOut) // an interrupted drain lists ordinary pods too
+	for _, blocker := range stuck.Blockers {
+		if len(blocker.Budgets) > 0 {
+			drain.Budgets = append(drain.Budgets, listBudgetNames(blocker.Pod, blocker.Budgets)...)
+		} else if hasTimedOut {
+			drain.Pods = append(drain.Pods, blocker.Pod.UID)
+		}
+	}
+	drain.Budgets = slices.Compact(slices.Sorted(slices.Values(drain.Budgets)))
+	return drain
+}
+
+func (d blockedDrain) hasBlockers() bool { return len(d.Budgets)+len(d.Pods) > 0 }
 
 // listRecentBlockedDrains returns, by node, the blocked drains of the timer's last job and of
 // earlier ones that are not yet due for a retry.
@@ -33,21 +57,12 @@ func listRecentBlockedDrains(last job.Status, now time.Time) map[string]blockedD
 		maps.Copy(drains, f.Timer.BlockedDrains)
 	}
 	for _, h := range last.Hosts {
-		stuck, isStuck := errors.AsType[*kube.StuckError](h.Err())
-		if !isStuck || h.Attempts == 0 {
-			continue
+		if drain := newBlockedDrain(h); h.Attempts > 0 && drain.hasBlockers() {
+			drains[h.Name] = drain
 		}
-		drain := blockedDrain{Ended: h.Ended}
-		for _, blocker := range stuck.Blockers {
-			drain.Budgets = append(drain.Budgets, listBudgetNames(blocker.Pod, blocker.Budgets)...)
-		}
-		drain.Budgets = slices.Compact(slices.Sorted(slices.Values(drain.Budgets)))
-		drains[h.Name] = drain
 	}
 
-	maps.DeleteFunc(drains, func(_ string, d blockedDrain) bool {
-		return len(d.Budgets) == 0 || now.Sub(d.Ended).Abs() >= drainRetryDelay
-	})
+	maps.DeleteFunc(drains, func(_ string, d blockedDrain) bool { return now.Sub(d.Ended).Abs() >= drainRetryDelay })
 	return drains
 }
 
@@ -58,8 +73,8 @@ func listBudgetNames(pod kube.PodRef, budgets []kube.BudgetStatus) (names []stri
 	return names
 }
 
-// checkDrainIsWorthRetrying blocks a node while a PodDisruptionBudget that blocked its recent
-// drain is still blocking it.
+// checkDrainIsWorthRetrying blocks a node while a PodDisruptionBudget or a pod that blocked its
+// recent drain is still in the way.
 func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error {
 	earlier, wasBlocked := b.timer.BlockedDrains[p.facts.Node.Name]
 	if !wasBlocked || !p.drains {
@@ -69,13 +84,22 @@ func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error 
 	if err != nil {
 		return err
 	}
+
+	nextAttempt := earlier.Ended.Add(drainRetryDelay).Format(time.RFC3339)
 	for _, pod := range prediction.BlockedPods() {
 		for _, budget := range listBudgetNames(pod.Pod, pod.Budgets) {
 			if slices.Contains(earlier.Budgets, budget) {
 				return lifecycle.Precondition.Errorf("%w: PodDisruptionBudget %s does not allow the eviction of %s; "+
 					"the next attempt is after %s, or as soon as the budget allows it", errDrainStillBlocked,
-					budget, pod.Pod, earlier.Ended.Add(drainRetryDelay).Format(time.RFC3339))
+					budget, pod.Pod, nextAttempt)
 			}
+		}
+	}
+	for _, pod := range prediction.RemainingPods() {
+		if slices.Contains(earlier.Pods, pod.Pod.UID) {
+			return lifecycle.Precondition.Errorf("%w: the last attempt timed out waiting for pod %s; "+
+				"the next attempt is after %s, or as soon as that pod is gone", errDrainStillBlocked,
+				pod.Pod, nextAttempt)
 		}
 	}
 	return nil

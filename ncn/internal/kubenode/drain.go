@@ -18,6 +18,10 @@ import (
 // ErrDrainBlocked is wrapped by the error of a drain that cannot finish because of the node's pods.
 const ErrDrainBlocked = lifecycle.Sentinel("the drain cannot finish")
 
+// ErrDrainTimedOut is wrapped by the error of a drain whose time ran out while pods remained.
+// Unlike the error's kind, it is still known after the job has deferred the node.
+const ErrDrainTimedOut = lifecycle.Sentinel("the drain timed out")
+
 // Drain evicts the pods of a node.
 type Drain struct {
 	Node       Node
@@ -108,10 +112,13 @@ func (d Drain) precheckEviction(ctx context.Context) error {
 
 func (d Drain) evict(ctx context.Context) error {
 	err := kube.Drain(ctx, d.Node.API, d.Disruption.Node.Name, d.drainOptions(ctx)...)
-	if errors.As(err, new(*kube.StuckError)) {
-		return markBlocked(err)
+	if !errors.As(err, new(*kube.StuckError)) {
+		return err
 	}
-	return err
+	if lifecycle.KindOf(err) == lifecycle.Timeout {
+		return fmt.Errorf("%w%.0w", err, ErrDrainTimedOut)
+	}
+	return markBlocked(err)
 }
 
 // markBlocked wraps ErrDrainBlocked into a Precondition error without changing its text.

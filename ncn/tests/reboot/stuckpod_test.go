@@ -1,0 +1,135 @@
+package reboot_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// addJobPod adds the pod batch/report to worker1.
+func (c plainCluster) addJobPod(phase kube.Phase, finalizers ...string) kube.PodRef {
+	owner := kube.Owner{APIVersion: "batch/v1", Kind: "Job", Name: "report", Controller: true}
+	meta := kube.Meta{Namespace: "batch", Name: "report", Owners: []kube.Owner{owner}, Finalizers: finalizers}
+	return c.k.AddPod(kube.Pod{Meta: meta, Node: "worker1", Phase: phase}).Ref()
+}
+
+// addPodThatCannotBeKilled adds a deleted pod whose container outlasts its grace period, like one
+// that waits for a dead NFS server.
+func (c plainCluster) addPodThatCannotBeKilled() kube.PodRef {
+	meta := kube.Meta{Namespace: "batch", Name: "hung", Deleting: time.Now()}
+	return c.k.AddPod(kube.Pod{Meta: meta, Node: "worker1"}).Ref()
+}
+
+// addBystander adds the database shop/db, which is down whenever worker1 is drained.
+func (c plainCluster) addBystander() {
+	c.k.AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"worker1"}, Pinned: true,
+	})
+}
+
+func TestLongDeletedPodCausesNoNightlyOutage(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.addBystander()
+		leftover := c.addJobPod(kube.Succeeded, "example.org/uninstalled")
+		require.NoError(t, c.site.Kube.DeletePod(t.Context(), leftover, nil))
+		time.Sleep(7 * 24 * time.Hour)
+
+		err := c.runNight(c.newTimer("worker1"))
+
+		require.NoError(t, err)
+		require.Equal(t, []string{"worker1"}, c.listRebooted())
+		require.Equal(t, 1, c.countEvictions("shop/db"))
+	})
+}
+
+func TestOrphanedFinalizerDoesNotBlockADrain(t *testing.T) {
+	for _, phase := range []kube.Phase{kube.Succeeded, kube.Failed, kube.Running} {
+		t.Run(string(phase), func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.addJobPod(phase, "example.org/uninstalled")
+
+				err := ncn.Reboot(t.Context(), c.site.Host("worker1"))
+
+				require.NoError(t, err)
+				require.Equal(t, []string{"worker1"}, c.listRebooted())
+				require.Len(t, c.listPods("report"), 1, "the finalizer is not ours to remove")
+			})
+		})
+	}
+}
+
+func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
+	for name, addBlocker := range map[string]func(plainCluster) kube.PodRef{
+		"a pod cannot be killed": plainCluster.addPodThatCannotBeKilled,
+		"a pod has a long grace period": func(c plainCluster) kube.PodRef {
+			const week = 7 * 24 * time.Hour
+			owner := kube.Owner{APIVersion: "batch/v1", Kind: "Job", Name: "slow", Controller: true}
+			meta := kube.Meta{Name: "slow", Owners: []kube.Owner{owner}}
+			pod := c.k.AddPod(kube.Pod{Meta: meta, Node: "worker1", GracePeriod: week}).Ref()
+			c.k.SetPodStopTime(pod, week)
+			return pod
+		},
+		"a webhook rejects the eviction": func(c plainCluster) kube.PodRef {
+			pod := c.addJobPod(kube.Running)
+			c.OnCall(func(call fakes.Call) error {
+				if call.Op == fakes.KubeEvict && call.Name == pod.String() {
+					return lifecycle.Unavailable.Errorf("an admission webhook denied the request")
+				}
+				return nil
+			}, nil)
+			return pod
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.site.PollInterval = time.Minute
+				c.addBystander()
+				blocker := addBlocker(c)
+				timer := c.newTimer("worker1")
+
+				require.ErrorIs(t, c.runNight(timer), lifecycle.Deferred)
+				require.Equal(t, 1, c.countEvictions("shop/db"), "evictions in the first night")
+
+				_, err := timer.Run(t.Context())
+				require.ErrorIs(t, err, lifecycle.Deferred)
+				require.Equal(t, 2, c.countEvictions("shop/db"), "evictions by the second night")
+
+				c.k.RemovePod(blocker)
+				time.Sleep(time.Hour)
+				_, err = timer.Run(t.Context())
+				require.NoError(t, err, "the same night, once the blocker is gone")
+				require.Equal(t, []string{"worker1"}, c.listRebooted())
+			})
+		})
+	}
+}
+
+func TestDryRunNamesPodsThatAreStuckTerminating(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		hung := c.addPodThatCannotBeKilled()
+		leftover := c.addJobPod(kube.Succeeded, "example.org/uninstalled")
+		require.NoError(t, c.site.Kube.DeletePod(t.Context(), leftover, nil))
+		listStuckPods := func() map[kube.PodRef]kube.DrainBehavior {
+			preview, err := c.jobs.Preview(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}})
+			require.NoError(t, err)
+			stuck := map[kube.PodRef]kube.DrainBehavior{}
+			for _, pod := range ncn.PreviewDetailsOf(preview).Nodes[0].StuckPods {
+				stuck[pod.Pod] = pod.Action
+			}
+			return stuck
+		}
+
+		require.Empty(t, listStuckPods(), "the pods are within their grace period")
+
+		time.Sleep(time.Hour)
+		want := map[kube.PodRef]kube.DrainBehavior{hung: kube.BehaviorWait, leftover: kube.BehaviorSkip}
+		require.Equal(t, want, listStuckPods())
+	})
+}
