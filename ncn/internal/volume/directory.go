@@ -94,15 +94,12 @@ func (q Query) listLonghornDisks(ctx context.Context) (paths []string, err error
 	return paths, nil
 }
 
-// listPodDirectories returns the hostPath volumes in which pods, including evicted ones, may keep
-// data. annotations are the Node's.
-func (q Query) listPodDirectories(ctx context.Context, annotations map[string]string) (dirs []Volume, err error) {
-	pods, err := q.listPods(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("cannot list the node's pods: %w; check the API server", err)
-	}
-	pods = append(pods, listEvictedPods(annotations)...)
-	for _, p := range slices.DeleteFunc(pods, isNodeAgent) {
+// listPodDirectories returns the hostPath volumes in which the pods may keep data.
+func listPodDirectories(pods []kube.Pod) (dirs []Volume) {
+	for _, p := range pods {
+		if isNodeAgent(p) {
+			continue
+		}
 		for _, name := range p.HostPaths {
 			if isWithin(name, rookDir) {
 				dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
@@ -117,7 +114,7 @@ func (q Query) listPodDirectories(ctx context.Context, annotations map[string]st
 			dirs = append(dirs, dir)
 		}
 	}
-	return dirs, nil
+	return dirs
 }
 
 // isStaticPodConfiguration reports whether the backup saves a hostPath along with the static pod

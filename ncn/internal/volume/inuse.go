@@ -47,7 +47,7 @@ func CheckUnused(ctx context.Context, q Query, paths []string, needsCordon bool)
 	return nil
 }
 
-// findMounted returns the pod's first claim or hostPath that a restore would write to, or "". It
+// findMounted returns the pod's first claim or hostPath that is one of the volumes, or "". It
 // also tests each hostPath with overlaps, because volumes omits the directories of DaemonSet pods.
 func findMounted(p kube.Pod, volumes []Volume, overlaps func(dir string) bool) string {
 	for _, claim := range p.Claims {
@@ -64,4 +64,18 @@ func findMounted(p kube.Pod, volumes []Volume, overlaps func(dir string) bool) s
 		}
 	}
 	return ""
+}
+
+// findUsers returns those of the pods that belong in [Volume.Users].
+func (v Volume) findUsers(pods []kube.Pod) (users []kube.Pod) {
+	isInVolume := func(dir string) bool { return v.path != "" && isWithin(dir, v.path) }
+	for _, p := range pods {
+		if p.Node == "" || p.IsFinished() || p.IsMirror() || isNodeAgent(p) {
+			continue
+		}
+		if findMounted(p, []Volume{v}, isInVolume) != "" {
+			users = append(users, p)
+		}
+	}
+	return users
 }

@@ -30,11 +30,12 @@ type Volume struct {
 	Claim string // NAMESPACE/NAME; empty if the volume has none
 
 	location
-	driver, handle string   // set for a CSI volume
-	finalizers     []string // the Node's finalizers that may delete this CSI volume
-	disks          []string // all IDs of the underlying disks, if the node lists the device
-	owner          string   // set for a directory that is not a PersistentVolume
-	isReplica      bool     // a storage system may have copies on other nodes
+	driver, handle string     // set for a CSI volume
+	finalizers     []string   // the Node's finalizers that may delete this CSI volume
+	disks          []string   // all IDs of the underlying disks, if the node lists the device
+	owner          string     // set for a directory that is not a PersistentVolume
+	isReplica      bool       // a storage system may have copies on other nodes
+	users          []kube.Pod // see Users
 	isBound        bool
 	isInUse        bool // by a pod on the node
 	isPinned       bool // the volume belongs to this node alone
@@ -43,6 +44,10 @@ type Volume struct {
 // Path returns the volume's path on the node, or "" for a CSI volume. Symbolic links are resolved
 // if the node is reachable.
 func (v Volume) Path() string { return v.path }
+
+// Users returns the unfinished pods on the node that can write to the volume, except DaemonSet and
+// static pods.
+func (v Volume) Users() []kube.Pod { return v.users }
 
 // Query names the node whose volumes Find returns.
 type Query struct {
@@ -159,11 +164,16 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 	if err != nil {
 		return nil, err
 	}
-	podDirs, err := q.listPodDirectories(ctx, object.Annotations)
+	pods, err := q.listPods(ctx)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("cannot list the node's pods: %w; check the API server", err)
 	}
+	podDirs := listPodDirectories(slices.Concat(pods, listEvictedPods(object.Annotations)))
 	volumes = addDirectories(volumes, slices.Concat(storeDirs, podDirs))
+
+	for i, v := range volumes {
+		volumes[i].users = v.findUsers(pods)
+	}
 	slices.SortFunc(volumes, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
 	return volumes, nil
 }
