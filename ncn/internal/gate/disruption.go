@@ -3,6 +3,7 @@ package gate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -162,8 +163,13 @@ func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
+// ErrRecheckFailed is wrapped by a [Blocker] from RecheckSafeToDisrupt. The step that it guards has
+// then not begun.
+const ErrRecheckFailed = lifecycle.Sentinel("the node can no longer go down safely")
+
 // RecheckSafeToDisrupt repeats CheckSafeToDisrupt right before an effect, because the run may have
-// been interrupted since the last check.
+// been interrupted since the last check. If the health of etcd is inferred from Kubernetes, it also
+// waits for a heartbeat from each other master.
 func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		if o.drains {
@@ -172,10 +178,24 @@ func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 		return o.Cluster.CheckSafeToDisrupt(ctx, o.Node)
 	}
 
+	cluster, firstHeartbeats := o.Cluster, map[string]time.Time{}
+	needsHeartbeats := o.Node.Role == lifecycle.Master && cluster.Etcd == nil && !cluster.ExternalEtcd
+	if needsHeartbeats {
+		cluster.PollInterval = min(cluster.PollInterval, heartbeatInterval)
+	}
+
 	var last error
-	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
+	err := cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
 		func(ctx context.Context) error {
-			err := o.Cluster.CheckSafeToDisrupt(ctx, o.Node)
+			// The gate comes second, so that it sees a silent master that has just become NotReady.
+			var err error
+			if needsHeartbeats {
+				err = cluster.observeOtherMasters(ctx, o.Node, firstHeartbeats)
+			}
+			if blocker := cluster.CheckSafeToDisrupt(ctx, o.Node); blocker != nil {
+				clear(firstHeartbeats) // they would be stale by the time this blocker has cleared
+				err = blocker
+			}
 			if ctx.Err() == nil {
 				last = err
 			}
@@ -183,6 +203,9 @@ func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 		})
 	if errors.Is(err, lifecycle.Timeout) && IsTemporaryBlocker(last) {
 		err = last // return the blocker, because the run would retry a Timeout
+	}
+	if errors.As(err, new(*Blocker)) {
+		return fmt.Errorf("%w%.0w", err, ErrRecheckFailed) // %.0w adds a cause without its text
 	}
 	return err
 }

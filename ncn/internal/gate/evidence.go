@@ -6,10 +6,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -133,6 +135,44 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 		)
 	}
 	return members, nil
+}
+
+// observeOtherMasters returns a temporary [Blocker] until each other master that is Ready has sent
+// a new heartbeat. It records the first heartbeat that it sees from each of them in first.
+//
+// A master's kubelet usually reports through the local API server, so it cannot report that the
+// local etcd member has died. Its Node and its etcd pod then stay Ready for about 50 seconds.
+func (c Cluster) observeOtherMasters(ctx context.Context, node lifecycle.Node, first map[string]time.Time) error {
+	peers, err := c.listSameRolePeers(ctx, node)
+	if err != nil {
+		return err
+	}
+	nodes, err := c.readKubeNodes(ctx, peers, nil)
+	if err != nil {
+		return err
+	}
+
+	var silent []string
+	for _, peer := range peers {
+		if ready, _ := nodes[peer.Name].Ready(); !ready {
+			continue // CheckSafeToDisrupt decides whether such a master blocks the node
+		}
+		last, err := kubelease.LastHeartbeat(ctx, c.Kube, peer.Name)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return err
+		}
+		if first[peer.Name].IsZero() {
+			first[peer.Name] = last
+		}
+		if last.IsZero() || last.Equal(first[peer.Name]) {
+			silent = append(silent, peer.Name)
+		}
+	}
+	if len(silent) > 0 {
+		return newTemporaryBlocker("no new heartbeat from %s yet; if that lasts, check etcd and the kubelet there",
+			joinFirstFive(silent))
+	}
+	return nil
 }
 
 // findEtcdMember returns the started member with that name. If there is none, it returns an
