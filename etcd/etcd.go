@@ -23,8 +23,9 @@ type Cluster interface {
 	// Add adds a voting member with that peer URL. Errors: Conflict if a member has that peer URL;
 	// Precondition if the cluster refuses because too few members are healthy.
 	Add(ctx context.Context, peer string) (Member, error)
-	// Remove removes the member with that ID. Errors: NotFound if no member has that ID;
-	// Precondition as for Add.
+	// Remove removes the member with that ID. If the member is the leader, Remove should first try
+	// to hand the leadership over, so that writes do not stall until an election. Errors: NotFound
+	// if no member has that ID; Precondition as for Add.
 	Remove(ctx context.Context, id uint64) error
 	// Snapshot writes a snapshot of all keys to w. A nil error means that w received a complete
 	// snapshot, as [VerifySnapshotChecksum] defines it.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,6 +26,9 @@ import (
 type grpcCluster struct {
 	*memetcd.Cluster
 	servers []*grpcMember
+
+	leader          atomic.Uint64 // ID; 0 unless a test sets it
+	leaderAtRemoval atomic.Uint64
 }
 
 // grpcMember is one node. Its faults are set before use.
@@ -35,10 +39,11 @@ type grpcMember struct {
 	w          *grpcCluster
 	name, addr string
 
-	cluster  uint64                    // ID; 0 is that of all
-	alarms   []string                  // as Status reports them
-	read     func(context.Context)     // what a linearizable read waits for
-	snapshot func(whole []byte) []byte // what is sent
+	cluster  uint64                      // ID; 0 is that of all
+	alarms   []string                    // as Status reports them
+	read     func(context.Context)       // what a linearizable read waits for
+	handover func(context.Context) error // a fault of MoveLeader
+	snapshot func(whole []byte) []byte   // what is sent
 
 	mu       sync.Mutex
 	id       uint64
@@ -171,7 +176,18 @@ func (s *grpcMember) responseHeader(members []etcd.Member) *pb.ResponseHeader {
 
 func (s *grpcMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	members, _ := s.w.Members(ctx)
-	return &pb.StatusResponse{Header: s.responseHeader(members), Errors: s.alarms}, nil
+	return &pb.StatusResponse{Header: s.responseHeader(members), Errors: s.alarms, Leader: s.w.leader.Load()}, nil
+}
+
+// MoveLeader works only on the leader (etcd, server/etcdserver/api/v3rpc/maintenance.go).
+func (s *grpcMember) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
+	if s.handover != nil {
+		return nil, s.handover(ctx)
+	}
+	if !s.w.leader.CompareAndSwap(s.responseHeader(nil).MemberId, r.TargetID) {
+		return nil, rpctypes.ErrGRPCNotLeader
+	}
+	return &pb.MoveLeaderResponse{}, nil
 }
 
 func (s *grpcMember) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -204,6 +220,7 @@ func (s *grpcMember) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb
 }
 
 func (s *grpcMember) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+	s.w.leaderAtRemoval.Store(s.w.leader.Load())
 	return &pb.MemberRemoveResponse{}, toGRPCError(s.w.Remove(ctx, r.ID))
 }
 

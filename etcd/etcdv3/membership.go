@@ -4,7 +4,9 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -29,7 +31,8 @@ func (c *cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 	return added, lifecycle.Wrap(err, "")
 }
 
-// Remove implements [etcd.Cluster].
+// Remove implements [etcd.Cluster]. If the member is the leader, Remove first moves the leadership
+// to another healthy voter. It removes the member even if that fails.
 func (c *cluster) Remove(ctx context.Context, id uint64) error {
 	return lifecycle.Wrap(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
 		_, err := client.MemberRemove(ctx, id)
@@ -46,6 +49,16 @@ func (c *cluster) changeMembership(
 	if err != nil {
 		return err
 	}
+	if own := v.statusOfMember(leaving); leaving != 0 && own != nil && own.leader == leaving {
+		c.tryToMoveLeader(ctx, v, own)
+		// A new leader ignores membership changes until it has applied its log. The linearizable
+		// reads of a probe wait for that.
+		v, err = c.probeCluster(ctx)
+		if err != nil {
+			return err
+		}
+	}
+
 	i := slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil && a.member != leaving })
 	if i < 0 {
 		return lifecycle.Precondition.Errorf("no other member of the etcd cluster responds: repair the others first")
@@ -58,6 +71,29 @@ func (c *cluster) changeMembership(
 	}
 	return lifecycle.Unknown.Errorf("the request was sent to %s, and its response was lost: %w", v.statuses[i].endpoint,
 		unwrapCause(err))
+}
+
+// handoverTimeout leaves most of the caller's time for the removal itself. A handover normally
+// takes milliseconds.
+const handoverTimeout = 5 * time.Second
+
+// tryToMoveLeader asks the leader to hand over to a healthy voter. Without a handover, the cluster
+// accepts no writes from the leader's removal until the next election. That pause is short, so a
+// failure is ignored.
+func (c *cluster) tryToMoveLeader(ctx context.Context, v clusterView, leader *endpointStatus) {
+	i := slices.IndexFunc(v.members, func(m *etcdserverpb.Member) bool {
+		return m.ID != leader.member && !m.IsLearner && v.unhealthyReason(m) == ""
+	})
+	if i < 0 {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	_ = c.withEndpointClient(ctx, leader.endpoint, v.tls, func(ctx context.Context, client *clientv3.Client) error {
+		_, err := client.MoveLeader(ctx, v.members[i].ID)
+		return err
+	})
 }
 
 // unwrapCause returns err without its outer [lifecycle.Error] layers, and so without their kinds.

@@ -30,6 +30,7 @@ type endpointStatus struct {
 	endpoint string
 	cluster  uint64
 	member   uint64 // 0 if the endpoint is unreachable
+	leader   uint64 // as this member sees it; 0 during an election
 	members  []*etcdserverpb.Member
 	alarms   string
 	err      error // why the member does not participate in the cluster
@@ -113,7 +114,7 @@ func (c *cluster) probeEndpoint(ctx context.Context, endpoint string, secure *tl
 		if err != nil {
 			return err
 		}
-		a.cluster, a.member = status.Header.GetClusterId(), status.Header.GetMemberId()
+		a.cluster, a.member, a.leader = status.Header.GetClusterId(), status.Header.GetMemberId(), status.Leader
 		for _, problem := range status.Errors {
 			if strings.Contains(problem, "alarm:") {
 				a.alarms += strings.Join(strings.Fields(problem), " ") + "; see etcdctl alarm list"

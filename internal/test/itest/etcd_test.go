@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
@@ -112,6 +114,7 @@ func TestEtcd(t *testing.T) {
 	}{
 		{"conformance", func(t *testing.T, e *etcdNodes) { etcdtest.Run(t, e.cluster, e) }},
 		{"members are rebuilt under writes", testRebuildUnderWrites},
+		{"the leader hands over before its removal", testLeaderHandsOver},
 		{"other voters fail", testOtherVotersFail},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -250,6 +253,36 @@ func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 		require.True(t, kept[key], "%s was acknowledged and is lost", key)
 	}
 	t.Logf("%d acknowledged writes, none lost", len(acknowledged))
+}
+
+// A leader that is simply removed leaves the others without one until their election timeout.
+func testLeaderHandsOver(t *testing.T, e *etcdNodes) {
+	const handover = "starts to transfer leadership" // raft logs this on the old leader
+	members := e.waitHealthy()
+	leader := members[slices.IndexFunc(members, func(m etcd.Member) bool { return e.isLeader(t, m.Name) })]
+	process := e.findMember(leader.Name).process
+	before := process.countInLog(t, handover)
+
+	require.NoError(t, etcd.RemoveMemberSafely(t.Context(), e.cluster, leader))
+
+	require.Greater(t, process.countInLog(t, handover), before)
+
+	require.NoError(t, e.Erase(leader.Name))
+	_, err := etcd.AddMemberIfAbsent(t.Context(), e.cluster, leader.Peer, leader.ID)
+	require.NoError(t, err)
+	require.NoError(t, e.Start(leader.Name))
+	e.waitHealthy()
+}
+
+func (e *etcdNodes) isLeader(t *testing.T, name string) bool {
+	url := e.findMember(name).http
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, Logger: zap.NewNop()})
+	require.NoError(t, err)
+	defer client.Close()
+
+	status, err := client.Status(testContext(t), url)
+	require.NoError(t, err)
+	return status.Leader == status.Header.MemberId
 }
 
 // oneAttempt is a cluster on which an operation times out when it begins its second attempt.
