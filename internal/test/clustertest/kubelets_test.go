@@ -20,7 +20,7 @@ func TestKubelets(t *testing.T) {
 	c.deployApp(t, "agent", "daemonsets", "testdata/daemonset.yaml", len(c.guests))
 	c.waitForReadyPods(t, "kube-public", len(c.guests)) // the static pods
 
-	c.runScene(t, "rolling", web, []string{"n1", "n2", "n3"}, c.rebootAllWithATolerantPod)
+	c.runScene(t, "rolling", web, []string{"n1", "n2", "n3"}, c.rebootAllWithAwkwardPods)
 	c.runScene(t, "script", web, []string{"n1", "n2"}, c.runScriptThatReboots)
 	c.runScene(t, "killed", web, []string{"n1", "n2"}, c.rebootKilledAndResumed)
 	c.runScene(t, "nightly", web, []string{"n2", "n3"}, c.rebootNightly)
@@ -41,8 +41,9 @@ func TestKubelets(t *testing.T) {
 	c.requireNoDeniedRequest(t)
 }
 
-// The control plane stays up when n1 reboots: that node has only the label.
-func (c *cluster) rebootAllWithATolerantPod(t *testing.T) {
+// n2 has a pod that tolerates the cordon. n3 has one with a fixed node, and a finished one with an
+// orphaned finalizer. The control plane stays up when n1 reboots: that node has only the label.
+func (c *cluster) rebootAllWithAwkwardPods(t *testing.T) {
 	setLabel := func(value *string) {
 		_, err := c.kube.PatchNode(t.Context(), "n1", kube.NodePatch{
 			Labels: map[string]*string{"node-role.kubernetes.io/control-plane": value},
@@ -57,6 +58,9 @@ func (c *cluster) rebootAllWithATolerantPod(t *testing.T) {
 	c.deployApp(t, "operator", "deployments", "testdata/operator.yaml", 1)
 	operator := kube.PodQuery{Namespace: "operator", Node: "n2"}
 	original := c.listReadyPods(t, operator)
+	c.deployApp(t, "gateway", "deployments", "testdata/fixed-node.yaml", 1)
+	gateway, gatewayUIDs := kube.PodQuery{Namespace: "gateway"}, map[string]bool{}
+	c.addFinishedPodWithFinalizer(t)
 
 	p := c.startNcnctl(t, "reboot n1 n2 n3 --confirm n3"+confirm)
 	returnedWhileCordoned := false
@@ -66,13 +70,32 @@ func (c *cluster) rebootAllWithATolerantPod(t *testing.T) {
 		if hasReturned && c.isCordoned(t, "n2") {
 			returnedWhileCordoned = true
 		}
+		for _, pod := range c.listPods(t, gateway) {
+			gatewayUIDs[pod.UID] = true
+		}
 		return p.hasEnded()
 	})
 	c.waitForSuccess(t, p)
 
 	require.True(t, returnedWhileCordoned, "the scheduler did not put the operator back on the drained node")
 	require.Len(t, c.listReadyPods(t, operator), 1)
+	require.Len(t, gatewayUIDs, 2, "the pod with a fixed node is replaced exactly once")
+	require.Len(t, c.listReadyPods(t, gateway), 1)
+	leftover := c.listPods(t, kube.PodQuery{Namespace: "leftover"})
+	require.Len(t, leftover, 1, "the finalizer still holds the pod")
+	require.NotZero(t, leftover[0].Deleting)
+
 	c.removeApp(t, "operator")
+	c.removeApp(t, "gateway")
+}
+
+// addFinishedPodWithFinalizer leaves the pod on n3 for the later scenes too.
+func (c *cluster) addFinishedPodWithFinalizer(t *testing.T) {
+	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", "metadata: {name: leftover}"))
+	c.createObject(t, "/api/v1/namespaces/leftover/pods", "testdata/orphaned-finalizer.yaml")
+	c.waitFor(t, "the pod to finish", func() bool {
+		return len(c.listPods(t, kube.PodQuery{Namespace: "leftover", Phase: kube.Succeeded})) == 1
+	})
 }
 
 func (c *cluster) rebootKilledAndResumed(t *testing.T) {
