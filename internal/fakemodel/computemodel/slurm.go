@@ -518,8 +518,8 @@ func (w *Admin) KillAndRestartSlurmctld(away time.Duration) {
 				case s.pings != pings:
 				case n.up && n.fault != memcompute.NeverRegisters:
 					n.registerWithSlurm()
-				default:
-					s.unknown = false
+				default: // slurmctld 22.05.8 shows BootTime=None until a node has registered again
+					s.unknown, s.booted = false, time.Time{}
 					n.scheduleNotResponding()
 				}
 			})
