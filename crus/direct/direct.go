@@ -33,6 +33,10 @@ type Config struct {
 	// for the boot, but it must not schedule the reboot for later, because nothing could withdraw
 	// it. It must not change the node's drain reason. Up to [MaxCommands] commands run at a time,
 	// each for up to an hour.
+	//
+	// If it fails with "Unable to contact slurm controller (connect failure)" and WLM is set, the
+	// session waits for slurmctld. Command then runs again, unless a reboot is pending or the node
+	// has booted in the meantime.
 	Command func(ctx context.Context, node, image string) error
 	// CommandUsesWLM declares that Command runs "scontrol reboot". A session then checks in advance
 	// that Slurm is configured for it.
@@ -191,7 +195,7 @@ func (c *booter) bootDevice() power.Device {
 func runID(id, node string) string { return id + "-" + node }
 
 // Start implements [crus.Boot]. It returns once the commands have run and the nodes are powered on
-// again. Status reports which nodes failed.
+// again. Status reports which nodes failed. If slurmctld is down, the error is Unavailable.
 func (c *booter) Start(ctx context.Context, id, template string, nodes []string) error {
 	if len(nodes) == 0 {
 		return lifecycle.Invalid.Errorf("no nodes are selected")
@@ -205,7 +209,8 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 	for i, node := range nodes {
 		runs.Go(func() {
 			err := c.runOrResumeReboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
-			if state := lifecycle.StateOf(err); state == "" || state == lifecycle.StateOpen {
+			state := lifecycle.StateOf(err)
+			if state == "" || state == lifecycle.StateOpen || isOutage(err) {
 				errs[i] = lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), node)
 			}
 		})
@@ -214,11 +219,16 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 	return errors.Join(errs...)
 }
 
-// runOrResumeReboot starts a node's reboot run, or resumes it if it was interrupted.
+// runOrResumeReboot starts a node's reboot run, or resumes it if it was interrupted, or retries it
+// after an outage of slurmctld.
 func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
-	status, err := journal.ReadStatus(ctx, c.cfg.Journal, run)
-	isOpen := err == nil && status.State == lifecycle.StateOpen
-	if !isOpen && !errors.Is(err, lifecycle.NotFound) {
+	records, err := c.cfg.Journal.Records(ctx, run)
+	var status journal.Status
+	if err == nil {
+		status = journal.StatusOf(records)
+	}
+	isOpen, isRetry := status.State == lifecycle.StateOpen, hasEndedInOutage(records)
+	if !isOpen && !isRetry && !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
 
@@ -238,9 +248,14 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 		}))
 	}
 
+	planner := c.newPlanner(findFailedCommand(records))
 	if isOpen {
-		return engine.Resume(ctx, run, c.planFromJournalArgs, opts...)
+		return engine.Resume(ctx, run, planner, opts...)
 	}
+	if isRetry {
+		return engine.Retry(ctx, run, planner, opts...)
+	}
+
 	if c.cfg.BSS != nil {
 		args.LastFetch, err = c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
@@ -248,7 +263,7 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 		}
 		args.HasHistory = err == nil
 	}
-	plan := c.buildRebootPlan(args)
+	plan := c.buildRebootPlan(args, nil)
 	plan.ID = run
 	return engine.Run(ctx, plan, opts...)
 }
@@ -274,6 +289,11 @@ func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.
 
 // bootStatusFromRecords derives a node's boot status from its reboot run.
 func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
+	var args rebootArgs
+	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil {
+		return crus.BootStatus{}, err
+	}
+
 	run := journal.StatusOf(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
@@ -281,6 +301,14 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 		return crus.BootStatus{State: crus.BootPartial, Message: "the reboot was interrupted"}, nil
 	case run.State == lifecycle.StateOpen:
 		return crus.BootStatus{Message: "the reboot was interrupted"}, nil
+	case hasEndedInOutage(records):
+		status, err := c.readStatusAfterOutage(ctx, args.Node, records)
+		if err != nil {
+			return crus.BootStatus{}, err
+		}
+		if status.State != crus.BootDone {
+			return status, nil
+		}
 	case run.State == lifecycle.StateRefused:
 		return crus.BootStatus{State: crus.BootSkipped, Message: run.Message}, nil
 	case run.State == lifecycle.StateUnknown && last.Outcome != "":
@@ -289,10 +317,6 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 		return crus.BootStatus{State: crus.BootFailed, Message: run.Message}, nil
 	}
 
-	var args rebootArgs
-	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil {
-		return crus.BootStatus{}, err
-	}
 	isConfirmed, err := c.isBootConfirmed(ctx, args, run.Began)
 	if err != nil {
 		return crus.BootStatus{}, err
@@ -339,8 +363,7 @@ func stepMayHaveRebooted(s journal.StepStatus) bool {
 // pending.
 func (c *booter) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
-		err := engine.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn",
-			engine.WithJournal(c.cfg.Journal))
+		err := engine.Cancel(ctx, runID(id, node), c.newPlanner(nil), "withdrawn", engine.WithJournal(c.cfg.Journal))
 		if errors.Is(err, lifecycle.Precondition) { // the run has ended, but Status may still be waiting
 			err = c.cfg.Journal.Signal(ctx, runID(id, node), journal.Request{Action: journal.ActionCancel})
 		}

@@ -13,7 +13,7 @@
 //		Images: map[string]direct.Image{"cos-2.5": {Kernel: "http://images/kernel", Initrd: "http://images/initrd", Params: "quiet"}},
 //	})
 //
-// Each reboot is a journaled run that resumes after a crash, so no command runs twice and no node
-// is powered off twice. This package cannot see which image a node is running; set Session.Image to
-// verify that. See docs/guides/slurm.md for recipes.
+// Each reboot is a journaled run that resumes after a crash, so no node is rebooted twice. A
+// command runs again only if it could not reach slurmctld. This package cannot see which image a
+// node is running; set Session.Image to verify that. See docs/guides/slurm.md for recipes.
 package direct

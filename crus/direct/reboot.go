@@ -38,17 +38,21 @@ type rebootArgs struct {
 	LastFetch  int64  `json:"lastFetch,omitempty"`  // the last boot script fetch before the reboot
 }
 
-func (c *booter) planFromJournalArgs(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
-	var args rebootArgs
-	if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
-		return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not a reboot of a compute node", kind)
+// newPlanner returns a planner that restores a reboot. See buildRebootPlan for failed.
+func (c *booter) newPlanner(failed *stateBeforeCommand) lifecycle.Planner {
+	return func(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
+		var args rebootArgs
+		if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
+			return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not a reboot of a compute node", kind)
+		}
+		return c.buildRebootPlan(args, failed), nil
 	}
-	return c.buildRebootPlan(args), nil
 }
 
 // buildRebootPlan returns the plan for a reboot. It uses a target other than the node's name,
-// because the session's run already holds the lock on that.
-func (c *booter) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
+// because the session's run already holds the lock on that. failed is nil unless the command has
+// failed in an outage before.
+func (c *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // cannot fail for strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
 	if c.cfg.BSS != nil {
@@ -65,13 +69,13 @@ func (c *booter) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 			// Wait before the intent is journaled. Do repeats the check, because writing the
 			// journal may be slow.
 			Precondition: func(ctx context.Context) error {
-				_, err := c.awaitDrainedAndIdle(ctx, a.Node)
+				_, err := c.awaitDrainedAndIdle(ctx, a.Node, c.readWLMStateOrEndRun)
 				return err
 			},
 			Do: func(ctx context.Context) error {
 				ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 				defer cancel()
-				return c.runSiteRebootCommand(ctx, a)
+				return c.runSiteRebootCommand(ctx, a, failed)
 			},
 		})
 	}
@@ -102,7 +106,7 @@ func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
 		{ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
 			Timeout: idleTimeout + lifecycle.DefaultStepTimeout,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
-				if _, err := c.awaitDrainedAndIdle(ctx, node); err != nil {
+				if _, err := c.awaitDrainedAndIdle(ctx, node, c.readWLMState); err != nil {
 					return err
 				}
 				return power.TurnOff(ctx, c.cfg.Power, bmc, power.WithSoftShutdownFirst(shutdownTime))
@@ -125,12 +129,20 @@ func (c *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
 // runSiteRebootCommand runs the site's command and fails if the command replaces the session's
 // drain reason. The session would mistake the new reason for an administrator's drain, and leave
 // every node out of service without reporting an error.
-func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
-	before, err := c.awaitDrainedAndIdle(ctx, a.Node)
+func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed *stateBeforeCommand) error {
+	before, err := c.awaitDrainedAndIdle(ctx, a.Node, c.readWLMStateOrEndRun)
 	if err != nil {
 		return err
 	}
-	if err := c.cfg.Command(ctx, a.Node, a.Template); err != nil {
+	if failed != nil && !failed.isUnchanged(before) { // Status will tell what has become of the node
+		return newOutageError(nil, errors.New("the command is not repeated, because it may have rebooted the node"))
+	}
+
+	err = c.cfg.Command(ctx, a.Node, a.Template)
+	if isConnectFailure(err) && c.cfg.WLM != nil {
+		return newOutageError(&stateBeforeCommand{Booted: before.Booted, Responding: before.Responding}, err)
+	}
+	if err != nil {
 		return err
 	}
 	if !before.IsDrainedBySession() {
@@ -147,13 +159,15 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 
 // awaitDrainedAndIdle waits until the node is idle and returns its state. It fails if someone has
 // resumed the node since the session last checked.
-func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state crus.Node, err error) {
+func (c *booter) awaitDrainedAndIdle(
+	ctx context.Context, node string, read func(context.Context, string) ([]crus.Node, error),
+) (state crus.Node, err error) {
 	if c.cfg.WLM == nil {
 		return state, nil
 	}
 	const what = "the node to be drained and idle"
 	err = lifecycle.Wait(ctx, what, pollInterval, idleTimeout, func(ctx context.Context) (bool, string, error) {
-		nodes, err := c.readWLMState(ctx, node)
+		nodes, err := read(ctx, node)
 		switch {
 		case err != nil:
 			return false, "no response", err

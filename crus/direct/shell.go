@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -32,7 +33,10 @@ type Shell struct {
 // rebootFunc returns a function for Config.Command. The script gets the template's name in $IMAGE.
 func (s Shell) rebootFunc(script string) func(ctx context.Context, node, image string) error {
 	return func(ctx context.Context, node, image string) error {
-		_, err := s.runScript(ctx, "direct.command", script, node, image)
+		out, err := s.runScript(ctx, "direct.command", script, node, image)
+		if err != nil && strings.Contains(out, connectFailure) { // as with 2>&1; the rest may have secrets
+			return fmt.Errorf("%w: %s", err, connectFailure)
+		}
 		return err
 	}
 }

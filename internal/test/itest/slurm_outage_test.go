@@ -1,0 +1,31 @@
+package itest_test
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/crus/direct"
+)
+
+// slurmctld dies right before the first "scontrol reboot", and returns after that has failed.
+func TestSlurmctldDiesDuringTheRebootScript(t *testing.T) {
+	c := startCase(t)
+	c.session.SettleTime = 0 // the default outlasts the delay with which slurmctld saves a drain
+	c.session.Boot = direct.New(direct.Config{
+		WLM: c.session.WLM, Shell: direct.Shell{Runner: c},
+		Script: fmt.Sprintf(`[ -e failed ] || kill -9 %d
+			scontrol reboot "$NODE" || { touch failed; exit 1; }`, c.ctld.cmd.Process.Pid),
+	})
+	c.running.Go(func() {
+		c.waitUntil("the script to fail", func() bool { _, err := os.Stat(c.filePath("failed")); return err == nil })
+		c.restartController()
+	})
+
+	c.runUpgrade()
+
+	c.requireInService()
+	require.Equal(t, 2, c.countBoots(), "one for each node")
+}
