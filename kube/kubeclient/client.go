@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -43,6 +42,12 @@ type Config struct {
 	Kubeconfig string       // path of a kubeconfig file; no environment variable is read for it
 	Context    string       // context in the kubeconfig; default: its current context
 	InCluster  bool         // use the service account of the pod in which this program runs
+
+	// CheckIdentity returns an error if the configuration leads to the wrong cluster, for example
+	// after someone has switched kubectl's context or replaced the kubeconfig. It is called before
+	// the client connects. Until it passes, every call returns Invalid; from then on, the client
+	// stays with that cluster. Default: any cluster is accepted.
+	CheckIdentity func(Identity) error
 
 	// Timeout limits each call, including retries, and a watch's first response. Default: 30 s.
 	Timeout time.Duration
@@ -183,10 +188,16 @@ func (cfg Config) validate() error {
 
 // buildRESTConfig returns the client-go configuration with this package's defaults applied.
 func (cfg Config) buildRESTConfig() (*rest.Config, error) {
-	found, err := cfg.loadBaseConfig()
+	found, id, err := cfg.loadBaseConfig()
 	if err != nil {
 		return nil, err
 	}
+	if cfg.CheckIdentity != nil {
+		if err := cfg.CheckIdentity(id); err != nil {
+			return nil, err
+		}
+	}
+
 	out := rest.CopyConfig(found)
 	out.Timeout = 0 // a timeout here would end watches; calls have cfg.Timeout
 	if out.WarningHandler == nil && out.WarningHandlerWithContext == nil {
@@ -196,21 +207,4 @@ func (cfg Config) buildRESTConfig() (*rest.Config, error) {
 		out.QPS = -1 // 0 would be 5 per second
 	}
 	return out, nil
-}
-
-func (cfg Config) loadBaseConfig() (*rest.Config, error) {
-	switch {
-	case cfg.REST != nil:
-		return cfg.REST, nil
-	case cfg.InCluster:
-		return rest.InClusterConfig()
-	}
-	file, err := clientcmd.LoadFromFile(cfg.Kubeconfig)
-	if err != nil {
-		return nil, err
-	}
-	if err := clientcmd.ResolveLocalPaths(file); err != nil {
-		return nil, err
-	}
-	return clientcmd.NewNonInteractiveClientConfig(*file, cfg.Context, &clientcmd.ConfigOverrides{}, nil).ClientConfig()
 }

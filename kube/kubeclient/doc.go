@@ -12,6 +12,9 @@
 // The constructors do no I/O and never fail. If the configuration is invalid, every call returns
 // Invalid. A kubeconfig file that fails to load is read again on the next call.
 //
+// If people also use the kubeconfig with kubectl, set [Config].Context and [Config].CheckIdentity.
+// Otherwise "kubectl config use-context" points your program at another cluster.
+//
 // # Reads
 //
 // Every read returns the current state from the API server (resourceVersion unset). There is no

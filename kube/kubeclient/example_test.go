@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http/httptest"
+	"slices"
 	"time"
 
 	"k8s.io/client-go/rest"
@@ -31,6 +32,24 @@ func ExampleNewFromConfig() {
 	n, _ := api.Node(context.Background(), "ncn-w001")
 	fmt.Println(n.Unschedulable, err)
 	// Output: true <nil>
+}
+
+// CheckIdentity keeps a program from acting on another cluster than its own.
+func ExampleConfig_checkIdentity() {
+	const staging = "sha256:5f1c" // from ReadIdentity, at installation time
+	api := kubeclient.NewFromConfig(kubeclient.Config{
+		REST: &rest.Config{Host: "https://127.0.0.1:6443"}, // or Kubeconfig and Context
+		CheckIdentity: func(id kubeclient.Identity) error {
+			if !slices.Contains(id.CAFingerprints, staging) {
+				return fmt.Errorf("%s is not the staging cluster", id.Server)
+			}
+			return nil
+		},
+	})
+
+	_, err := api.Nodes(context.Background())
+	fmt.Println(err)
+	// Output: https://127.0.0.1:6443 is not the staging cluster
 }
 
 // ClusterRoleYAML returns the required RBAC permissions.

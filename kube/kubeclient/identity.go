@@ -1,0 +1,113 @@
+package kubeclient
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/client-go/util/cert"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Identity tells which cluster a [Config] leads to. A context's name is not enough for that,
+// because kubeadm uses the same one for every cluster. It is a plain value.
+type Identity struct {
+	Context  string   // the context in use; empty without a kubeconfig
+	Contexts []string // all contexts of the kubeconfig, sorted
+	Server   string   // the URL of the API server
+
+	// CAFingerprints has an entry for each certificate authority that the client trusts: several
+	// while the CA is being rotated, and none if the configuration names no CA. An entry is
+	// "sha256:" and the hash of the public key, as in kubeadm's --discovery-token-ca-cert-hash,
+	// so it survives a renewal of the certificate.
+	CAFingerprints []string
+}
+
+// ReadIdentity returns the identity of the cluster that cfg currently leads to. It reads the
+// kubeconfig and the CA's file, and opens no connections.
+//
+// The error is Invalid. If only the context is unusable, the result still has the Contexts.
+func ReadIdentity(cfg Config) (Identity, error) {
+	if err := cfg.validate(); err != nil {
+		return Identity{}, lifecycle.Invalid.Errorf("%w", err)
+	}
+	_, id, err := cfg.loadBaseConfig()
+	if err != nil {
+		return id, lifecycle.Invalid.Errorf("%w", err)
+	}
+	return id, nil
+}
+
+// loadBaseConfig returns the client-go configuration and its identity. Both come from one read of
+// the kubeconfig, which may be replaced at any time.
+func (cfg Config) loadBaseConfig() (config *rest.Config, id Identity, err error) {
+	switch {
+	case cfg.REST != nil:
+		config = cfg.REST
+	case cfg.InCluster:
+		config, err = rest.InClusterConfig()
+	default:
+		config, id, err = cfg.loadKubeconfig()
+	}
+	if err != nil {
+		return nil, id, err
+	}
+
+	server, _, err := rest.DefaultServerUrlFor(config)
+	if err != nil {
+		return nil, id, err
+	}
+	server.User = nil // may have a password
+	id.Server = strings.TrimSuffix(server.String(), "/")
+
+	id.CAFingerprints, err = readCAFingerprints(config)
+	return config, id, err
+}
+
+// loadKubeconfig returns the configuration of the selected context, and the names of the contexts.
+func (cfg Config) loadKubeconfig() (*rest.Config, Identity, error) {
+	file, err := clientcmd.LoadFromFile(cfg.Kubeconfig)
+	if err != nil {
+		return nil, Identity{}, err
+	}
+	if err := clientcmd.ResolveLocalPaths(file); err != nil {
+		return nil, Identity{}, err
+	}
+
+	id := Identity{
+		Context:  cmp.Or(cfg.Context, file.CurrentContext),
+		Contexts: slices.Sorted(maps.Keys(file.Contexts)),
+	}
+	if len(id.Contexts) > 0 && !slices.Contains(id.Contexts, id.Context) {
+		return nil, id, fmt.Errorf("the kubeconfig %s has no context %q, only %s: "+
+			"name the context of this cluster, or use another kubeconfig",
+			cfg.Kubeconfig, id.Context, strings.Join(id.Contexts, ", "))
+	}
+
+	overrides := &clientcmd.ConfigOverrides{}
+	config, err := clientcmd.NewNonInteractiveClientConfig(*file, id.Context, overrides, nil).ClientConfig()
+	return config, id, err
+}
+
+func readCAFingerprints(config *rest.Config) (fingerprints []string, err error) {
+	bundle := config.CAData
+	if len(bundle) == 0 && config.CAFile != "" {
+		if bundle, err = os.ReadFile(config.CAFile); err != nil {
+			return nil, err
+		}
+	}
+
+	// client-go reports a bundle that it cannot use, and tolerates more than this parser does.
+	authorities, _ := cert.ParseCertsPEM(bundle)
+	for _, ca := range authorities {
+		fingerprints = append(fingerprints, fmt.Sprintf("sha256:%x", sha256.Sum256(ca.RawSubjectPublicKeyInfo)))
+	}
+	return fingerprints, nil
+}

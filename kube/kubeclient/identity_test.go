@@ -1,0 +1,73 @@
+package kubeclient_test
+
+import (
+	"crypto/sha256"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"k8s.io/client-go/rest"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
+)
+
+// startCountingServer returns an API server and the number of requests that it has received.
+func startCountingServer(t *testing.T) (*httptest.Server, *atomic.Int32) {
+	requests := new(atomic.Int32)
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		textHandler(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
+	}))
+	t.Cleanup(srv.Close)
+	return srv, requests
+}
+
+func TestClientConnectsOnlyToTheClusterThatPassedTheCheck(t *testing.T) {
+	own, _ := startCountingServer(t)
+	other, requestsToOther := startCountingServer(t)
+	file := filepath.Join(t.TempDir(), "kubeconfig")
+	pointAt := func(url string) { require.NoError(t, os.WriteFile(file, []byte(kubeconfigFor(url)), 0o600)) }
+	check := func(id kubeclient.Identity) error {
+		if id.Server != own.URL {
+			return errors.New("another cluster")
+		}
+		return nil
+	}
+	c := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, CheckIdentity: check})
+
+	pointAt(other.URL)
+	require.ErrorIs(t, read(t.Context(), c), lifecycle.Invalid)
+	pointAt(own.URL)
+	require.NoError(t, read(t.Context(), c))
+	pointAt(other.URL)
+	require.NoError(t, read(t.Context(), c))
+
+	require.Zero(t, requestsToOther.Load())
+}
+
+// InCluster, too, names its CA by a file.
+func TestIdentityHasTheCAFingerprintAndNoPassword(t *testing.T) {
+	srv, _ := startCountingServer(t)
+	ca, file := srv.Certificate(), filepath.Join(t.TempDir(), "ca.crt")
+	require.NoError(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw}), 0o600))
+
+	id, err := kubeclient.ReadIdentity(kubeclient.Config{
+		REST: &rest.Config{
+			Host: "https://me:secret@127.0.0.1:6443/", TLSClientConfig: rest.TLSClientConfig{CAFile: file},
+		},
+	})
+
+	require.NoError(t, err)
+	require.Equal(t, kubeclient.Identity{
+		Server:         "https://127.0.0.1:6443",
+		CAFingerprints: []string{fmt.Sprintf("sha256:%x", sha256.Sum256(ca.RawSubjectPublicKeyInfo))},
+	}, id)
+}
