@@ -97,7 +97,8 @@ func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
 	original := strings.Join([]string{
 		"gateway: https://api.invalid", `etcd: ["https://etcd.invalid:2379"]`,
 		`s3: {endpoint: "http://s3.invalid", sts: "https://sts.invalid"}`,
-		"kubeconfig: ~/kube.invalid", "kubeContext: real.invalid", "inCluster: true",
+		"kubeconfig: ~/kube.invalid", "kubeContext: real.invalid", "kubeIdentity: https://real.invalid",
+		"inCluster: true",
 		"journal: ~/journal", "backups: ../../backups",
 		`vault: {url: "http://vault.invalid"}`, "slurm: slurm.invalid", "nodes: {ncn-w001: {bmc: bmc.invalid}}",
 		"ssh: {proxyJump: jump.invalid, config: config.invalid}",

@@ -197,7 +197,7 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	}
 	f.SSH.ProxyJump, f.SSH.Config = "", ""
 	f.Kubeconfig = adminKubeconfig
-	f.KubeContext = ""
+	f.KubeContext, f.KubeIdentity = "", ""
 	f.InCluster = false
 	member := f.Etcd[0]
 	f.Etcd = nil

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/google/renameio/v2"
+	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -28,6 +29,8 @@ type initCmd struct {
 func (*initCmd) Help() string {
 	return "Writes the file that --site or NCNCTL_SITE names, or else ./site.yaml. " +
 		"The default kind is csm; netboot is Kubernetes with an installer. " +
+		"The file records the kubeconfig that kubectl uses ($KUBECONFIG, or else ~/.kube/config), its current " +
+		"context and the identity of that cluster. No other cluster is then accepted. " +
 		"For csm, a known_hosts file next to it gets a copy of root's host keys, " +
 		"because CSM's scripts empty root's file. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
@@ -43,6 +46,10 @@ func (c *initCmd) Run(a *app) error {
 		return errorWithAdvice(err, a.formatNcnctlCommand("init", "--help"))
 	}
 	a.stderr.printf("wrote %s; read its comments", file)
+	if err := printKubeCluster(a, file); err != nil {
+		return err
+	}
+
 	var next []string
 	switch c.Kind {
 	case "csm":
@@ -52,6 +59,28 @@ func (c *initCmd) Run(a *app) error {
 		next = []string{"ncnctl bootsrv init --installer fai " + root, a.formatNcnctlCommand("init-store")}
 	}
 	printAdvice(a.stderr, advice.Next(append(next, a.formatNcnctlCommand("doctor"))...))
+	return nil
+}
+
+// printKubeCluster tells which cluster a new site file names, because kubectl's current context may
+// not be the one that the operator had in mind.
+func printKubeCluster(a *app, file string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	var f site.File
+	if err := yaml.Unmarshal(text, &f); err != nil {
+		return err
+	}
+
+	switch {
+	case f.KubeIdentity != "":
+		a.stderr.printf("the cluster %s is the context %s of %s", f.Cluster, f.KubeContext, f.Kubeconfig)
+	case f.HasKubernetes():
+		a.stderr.printf("found no cluster in %s; once it has one, set kubeIdentity as the comments describe",
+			f.Kubeconfig)
+	}
 	return nil
 }
 

@@ -195,6 +195,7 @@ func TestDayOneOnPlainKubernetes(t *testing.T) {
 	l, home := startLab(t, lab.Config{Masters: 1, Workers: 2}), t.TempDir()
 	f := loadSite(t, l).File
 	t.Setenv("HOME", home)
+	t.Setenv("KUBECONFIG", "")
 	for path, file := range map[string]string{
 		".kube/config": f.Kubeconfig, ".ssh/id_ed25519": f.SSH.Key, ".ssh/known_hosts": f.SSH.KnownHosts,
 	} {

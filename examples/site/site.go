@@ -22,7 +22,6 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
@@ -42,8 +41,10 @@ type File struct {
 	Credentials string `json:"credentials"` // JSON file: name -> username and password; mode 0600
 	// kubeconfig for the cluster that the masters and workers belong to
 	Kubeconfig  string `json:"kubeconfig"`
-	KubeContext string `json:"kubeContext,omitempty"` // Default: the kubeconfig's current context
+	KubeContext string `json:"kubeContext,omitempty"` // required if the kubeconfig has several
 	InCluster   bool   `json:"inCluster,omitempty"`   // use the pod's service account instead of kubeconfig
+	// fingerprint of the cluster's CA, or URL of its API server. Default: any cluster is accepted
+	KubeIdentity string `json:"kubeIdentity,omitempty"`
 	// client URLs of the masters' etcd; needed for masters with a gateway
 	Etcd []string `json:"etcd,omitempty"`
 	// where the datastore of Kubernetes is; not with gateway. Default: control-plane
@@ -146,7 +147,8 @@ type Site struct {
 // Load reads a site file and returns the site with its transports. It opens no connections.
 // The environment variable LIFECYCLE_NODE sets [ncn.Site.LocalNode].
 //
-// The error is Invalid. For mistakes in the file, it gives the line and the key of each.
+// The error is Invalid. For mistakes in the file, it gives the line and the key of each. A
+// kubeconfig that may lead to another cluster is such a mistake, but a missing one is not.
 func Load(path string) (*Site, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -270,9 +272,11 @@ func (f File) buildSite() (*Site, error) {
 	if err != nil {
 		return nil, err
 	}
-	api := kubeclient.NewFromConfig(kubeclient.Config{
-		Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster,
-	})
+	api, err := f.newKubeClient()
+	if err != nil {
+		return nil, err
+	}
+
 	secrets, tokens := f.newCredentialsAndTokens(api, s.HTTP)
 	journal, hostKeys := f.newJournal(secrets)
 	ssh := f.SSH.runnerConfig(secrets, hostKeys)

@@ -2,6 +2,7 @@ package site
 
 import (
 	"bytes"
+	"cmp"
 	"embed"
 	"errors"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
 // In a template, "# " begins a comment, and "#" without a space disables an optional key.
@@ -37,11 +39,18 @@ func Template(kind, cluster string) ([]byte, error) {
 
 // WriteTemplateFile writes a [Template] to a new file and creates its directory. An existing file
 // is not overwritten; the error is a Conflict.
+//
+// If the kind has a kubeconfig, the file names the cluster that kubectl uses now: its kubeconfig,
+// its context and its identity. Without a kubeconfig, those keys keep the template's defaults.
 func WriteTemplateFile(path, kind, cluster string) error {
 	text, err := Template(kind, cluster)
 	if err != nil {
 		return err
 	}
+	if text, err = recordKubeCluster(text); err != nil {
+		return err
+	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
 	}
@@ -57,4 +66,39 @@ func WriteTemplateFile(path, kind, cluster string) error {
 		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(path)))
 	}
 	return nil
+}
+
+var kubeconfigLine = regexp.MustCompile(`(?m)^kubeconfig: (.*)$`)
+
+// recordKubeCluster sets the keys of a template that name its Kubernetes cluster.
+func recordKubeCluster(text []byte) ([]byte, error) {
+	line := kubeconfigLine.FindSubmatch(text)
+	if line == nil {
+		return text, nil
+	}
+
+	path, context, err := findKubectlConfig()
+	if err != nil {
+		return nil, err
+	}
+	if path != "" {
+		text = setKey(text, "kubeconfig", path)
+	}
+
+	// The template's own path may be usable, such as admin.conf on a CSM master.
+	id, err := kubeclient.ReadIdentity(kubeclient.Config{Kubeconfig: cmp.Or(path, string(line[1])), Context: context})
+	if err != nil && context != "" {
+		return nil, lifecycle.Invalid.Errorf("%s: %w; repair it, or set KUBECONFIG to another file", path, err)
+	}
+	if err == nil {
+		text = setKey(text, "kubeContext", id.Context)
+		text = setKey(text, "kubeIdentity", listKubeIdentities(id)[0])
+	}
+	return text, nil
+}
+
+// setKey replaces the value of a top-level key in a template, and enables the key.
+func setKey(text []byte, key, value string) []byte {
+	line := regexp.MustCompile(`(?m)^#?` + key + `: .*$`)
+	return line.ReplaceAllLiteral(text, []byte(key+": "+strconv.Quote(value)))
 }

@@ -18,6 +18,7 @@ import (
 
 // A template loads as it is, and with all of its optional keys.
 func TestTemplatesLoad(t *testing.T) {
+	t.Setenv("HOME", t.TempDir()) // the developer's kubeconfig may have several contexts
 	l := startSecuredLab(t)
 	optional := regexp.MustCompile(`(?m)^(?:( *)#([^ \n])|#(  ))`)
 	for _, kind := range []string{"csm", "kubernetes", "netboot", "slurm"} {

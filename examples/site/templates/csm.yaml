@@ -13,6 +13,11 @@ gateway: https://api-gw-service-nmn.local
 ca: /etc/pki/trust/anchors/platform-ca-certs.crt
 kubeconfig: /etc/kubernetes/admin.conf
 
+# These keys keep "kubectl config use-context", or a replaced kubeconfig, from selecting another cluster.
+# ncnctl init sets them if it finds a kubeconfig. Otherwise enable kubeIdentity, and doctor prints its value.
+#kubeContext: kubernetes-admin@kubernetes
+#kubeIdentity: unknown
+
 # All masters. Their certificates name the host and its address, but not NAME.nmn.
 etcd: ["https://ncn-m001:2379", "https://ncn-m002:2379", "https://ncn-m003:2379"]
 

@@ -12,7 +12,11 @@ journal: journal
 # Names, roles and addresses come from Kubernetes. RBAC: deploy/clusterrole.yaml in the release archive.
 inventory: kubernetes
 kubeconfig: ~/.kube/config
+
+# These keys keep "kubectl config use-context", or a replaced kubeconfig, from selecting another cluster.
+# ncnctl init sets them if it finds a kubeconfig. Otherwise enable kubeIdentity, and doctor prints its value.
 #kubeContext: production
+#kubeIdentity: unknown
 
 # Default: the control-plane nodes run etcd. Say so if etcd, or the database of k3s, is elsewhere.
 #datastore: external

@@ -17,6 +17,11 @@ backups: backups
 # RBAC: deploy/clusterrole.yaml in the release archive.
 kubeconfig: ~/.kube/config
 
+# These keys keep "kubectl config use-context", or a replaced kubeconfig, from selecting another cluster.
+# ncnctl init sets them if it finds a kubeconfig. Otherwise enable kubeIdentity, and doctor prints its value.
+#kubeContext: production
+#kubeIdentity: unknown
+
 # A new system lets this key in as root. A rebuild writes the new host key into knownHosts.
 ssh: {key: ~/.ssh/id_ed25519, knownHosts: ~/.ssh/known_hosts}
 

@@ -1,0 +1,207 @@
+package site_test
+
+import (
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"k8s.io/client-go/util/cert"
+	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+// useEmptyHome makes a new directory both the home and the working directory, and returns it.
+func useEmptyHome(t *testing.T) string {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("KUBECONFIG", "")
+	t.Chdir(home)
+	return home
+}
+
+func writeText(t *testing.T, path, text string) {
+	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+}
+
+// formatKubeconfig returns a kubeconfig whose contexts all lead to a cluster with the given keys.
+// The first context is the current one, and gives the cluster its name.
+func formatKubeconfig(cluster string, contexts ...string) string {
+	text := fmt.Sprintf("current-context: %[1]q\nclusters: [{name: %[1]q, cluster: {%s}}]\ncontexts:\n",
+		contexts[0], cluster)
+	for _, name := range contexts {
+		text += fmt.Sprintf("- {name: %q, context: {cluster: %q}}\n", name, contexts[0])
+	}
+	return text
+}
+
+func newCA(t *testing.T) string {
+	bundle, _, err := cert.GenerateSelfSignedCertKey("kubernetes", nil, nil)
+	require.NoError(t, err)
+	return string(bundle)
+}
+
+// Nothing listens at these servers.
+const (
+	firstServer  = `server: "https://127.0.0.1:1"`
+	secondServer = `server: "https://127.0.0.1:2"`
+)
+
+func inlineCA(bundle string) string {
+	return ", certificate-authority-data: " + base64.StdEncoding.EncodeToString([]byte(bundle))
+}
+
+// generateSiteFile writes etc/site.yaml, and returns its content.
+func generateSiteFile(t *testing.T, kind string) (f site.File) {
+	require.NoError(t, site.WriteTemplateFile("etc/site.yaml", kind, "staging"))
+	text, err := os.ReadFile("etc/site.yaml")
+	require.NoError(t, err)
+	require.NoError(t, yaml.UnmarshalStrict(text, &f))
+	return f
+}
+
+func TestGeneratedFileNamesTheClusterOfKubectl(t *testing.T) {
+	list := func(files ...string) string { return strings.Join(files, string(filepath.ListSeparator)) }
+	for name, c := range map[string]struct{ kind, variable, wantFile, wantContext string }{
+		"default":           {"kubernetes", "", ".kube/config", "home"},
+		"netboot":           {"netboot", "", ".kube/config", "home"},
+		"csm":               {"csm", "a", "a", "007"},
+		"relative path":     {"kubernetes", "a", "a", "007"},
+		"list":              {"kubernetes", list("", "missing", "a", "b"), "a", "007"},
+		"separate selector": {"kubernetes", list("selector", "a", "b"), "b", "b: #1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			home := useEmptyHome(t)
+			t.Setenv("KUBECONFIG", c.variable)
+			writeText(t, ".kube/config", formatKubeconfig(firstServer, "home"))
+			writeText(t, "a", formatKubeconfig(firstServer, "007"))
+			writeText(t, "b", formatKubeconfig(firstServer, "b", "b: #1"))
+			writeText(t, "selector", `current-context: "b: #1"`)
+
+			f := generateSiteFile(t, c.kind)
+
+			require.Equal(t, filepath.Join(home, c.wantFile), f.Kubeconfig)
+			require.Equal(t, c.wantContext, f.KubeContext)
+			require.Equal(t, "https://127.0.0.1:1", f.KubeIdentity)
+		})
+	}
+}
+
+func TestGeneratedFileNamesAKubeconfigThatIsYetToBeCreated(t *testing.T) {
+	home := useEmptyHome(t)
+	t.Setenv("KUBECONFIG", "later")
+
+	f := generateSiteFile(t, "kubernetes")
+
+	require.Equal(t, filepath.Join(home, "later"), f.Kubeconfig)
+	require.Empty(t, f.KubeContext+f.KubeIdentity)
+}
+
+func TestNoFileIsGeneratedForAnUnusableKubeconfig(t *testing.T) {
+	for name, files := range map[string][2]string{
+		"damaged":    {"{", ""},
+		"missing CA": {formatKubeconfig(firstServer+", certificate-authority: missing.crt", "a"), ""},
+		// kubectl would use the first file's server, and the site the second file's.
+		"cluster in another file": {
+			"clusters: [{name: a, cluster: {" + firstServer + "}}]", formatKubeconfig(secondServer, "a"),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			useEmptyHome(t)
+			t.Setenv("KUBECONFIG", "first"+string(filepath.ListSeparator)+"second")
+			writeText(t, "first", files[0])
+			writeText(t, "second", files[1])
+
+			require.ErrorIs(t, site.WriteTemplateFile("site.yaml", "kubernetes", "a"), lifecycle.Invalid)
+
+			require.NoFileExists(t, "site.yaml")
+			require.NoError(t, site.WriteTemplateFile("site.yaml", "slurm", "a"), "Slurm needs no kubeconfig")
+		})
+	}
+}
+
+func TestKubeconfigOfAnotherClusterIsRefused(t *testing.T) {
+	own, other := newCA(t), newCA(t)
+	const ownFile, otherFile = ", certificate-authority: own.crt", ", certificate-authority: other.crt"
+	const insecure = ", insecure-skip-tls-verify: true"
+	for name, c := range map[string]struct {
+		atInit, later string
+		isRefused     bool
+	}{
+		"another CA":               {firstServer + inlineCA(own), firstServer + inlineCA(other), true},
+		"another CA file":          {firstServer + ownFile, firstServer + otherFile, true},
+		"CA removed":               {firstServer + inlineCA(own), firstServer + insecure, true},
+		"another master":           {firstServer + inlineCA(own), secondServer + inlineCA(own), false},
+		"CA moved to a file":       {firstServer + inlineCA(own), firstServer + ownFile, false},
+		"CA rotation in progress":  {firstServer + inlineCA(own), firstServer + inlineCA(other+own), false},
+		"system roots":             {firstServer, firstServer, false},
+		"system roots, other host": {firstServer, secondServer, true},
+		"insecure, other host":     {firstServer + insecure, secondServer + insecure, true},
+		"HTTP, other host":         {`server: "http://127.0.0.1:1"`, `server: "http://127.0.0.1:2"`, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			useEmptyHome(t)
+			writeText(t, ".kube/own.crt", own)
+			writeText(t, ".kube/other.crt", other)
+			writeText(t, ".kube/config", formatKubeconfig(c.atInit, "kubernetes-admin@kubernetes"))
+			generateSiteFile(t, "kubernetes")
+			running, err := site.Load("etc/site.yaml") // a server that has not used Kubernetes yet
+			require.NoError(t, err)
+			defer running.Close()
+
+			writeText(t, ".kube/config", formatKubeconfig(c.later, "kubernetes-admin@kubernetes"))
+			_, callErr := running.NCN.Kube.Nodes(t.Context())
+			loaded, loadErr := site.Load("etc/site.yaml")
+
+			if c.isRefused {
+				require.ErrorIs(t, loadErr, lifecycle.Invalid)
+				require.ErrorIs(t, callErr, lifecycle.Invalid)
+				return
+			}
+			require.NoError(t, loadErr)
+			require.NoError(t, loaded.Close())
+			require.ErrorIs(t, callErr, lifecycle.Unavailable, "the client has tried to connect")
+		})
+	}
+}
+
+func TestKubeconfigWithoutTheRecordedContextIsRefused(t *testing.T) {
+	useEmptyHome(t)
+	writeText(t, ".kube/config", formatKubeconfig(firstServer, "staging"))
+	generateSiteFile(t, "kubernetes")
+	writeText(t, ".kube/config", formatKubeconfig(secondServer, "production"))
+
+	_, err := site.Load("etc/site.yaml")
+
+	require.ErrorIs(t, err, lifecycle.Invalid)
+}
+
+func TestSeveralContextsRequireKubeContext(t *testing.T) {
+	const handwritten = "cluster: staging\ninventory: kubernetes\nkubeconfig: config\njournal: journal\n" +
+		"ssh: {key: id, knownHosts: known_hosts}\n"
+	useEmptyHome(t)
+	writeText(t, "site.yaml", handwritten)
+	writeText(t, "config", formatKubeconfig(firstServer, "staging"))
+	running, err := site.Load("site.yaml")
+	require.NoError(t, err)
+	defer running.Close()
+
+	writeText(t, "config", formatKubeconfig(firstServer, "production", "staging"))
+	_, callErr := running.NCN.Kube.Nodes(t.Context())
+	_, loadErr := site.Load("site.yaml")
+
+	const lineToAdd = "kubeContext: staging"
+	require.ErrorContains(t, callErr, lineToAdd)
+	require.ErrorContains(t, loadErr, lineToAdd)
+
+	writeText(t, "site.yaml", handwritten+lineToAdd)
+	corrected, err := site.Load("site.yaml")
+	require.NoError(t, err)
+	require.NoError(t, corrected.Close())
+}
