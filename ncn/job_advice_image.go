@@ -247,7 +247,7 @@ func (b batch) adviseOnOpenJobImage(ctx context.Context, s job.Status) []job.Adv
 			continue
 		}
 		node, p, err := b.site.readPermit(ctx, h.Name)
-		if err == nil && awaitsNewImage(p) && b.site.isOnButUnreachable(ctx, node) {
+		if err == nil && awaitsNewImage(p) && b.site.hasFailedToBoot(ctx, node, p.Order()) {
 			cancel := adviseCancel(s, h.Name+" has not recovered")[0]
 			cancel = withCondition(cancel, "only if its console shows no boot in progress")
 			return append([]job.Advice{cancel}, demoteContinue(s.Advice, nil)...)
@@ -256,9 +256,21 @@ func (b batch) adviseOnOpenJobImage(ctx context.Context, s job.Status) []job.Adv
 	return s.Advice
 }
 
-func (s *Site) isOnButUnreachable(ctx context.Context, node lifecycle.Node) bool {
+// hasFailedToBoot reports whether a node is on but shows no sign of life, although its installer
+// needs nothing more from the job.
+func (s *Site) hasFailedToBoot(ctx context.Context, node lifecycle.Node, order string) bool {
+	if s.installerAsks() {
+		// Such an installer can neither begin nor report its end while no program serves it.
+		status, err := nodeInstaller{s, node}.probeStatus(ctx)
+		isUnderWay := slices.Contains([]InstallStage{InstallArmed, InstallAsking, InstallBegun}, status.Stage)
+		if err == nil && status.Order == order && isUnderWay {
+			return false
+		}
+	}
+
+	// A node that has booted with a new host key is NodeDenied.
 	now := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
-	return now.isUnreachable() && !now.isOff()
+	return now.Reachability == NodeUnreachable
 }
 
 func adviseCancelAfterRollback(s job.Status, reverted []revertedNode) []job.Advice {
