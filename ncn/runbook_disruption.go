@@ -173,6 +173,17 @@ func (n nodeComponents) beginFinishing(r *runbook) {
 	r.omitPhases(Off)
 	r.addSteps(n.machine.VerifyIdentityStep())
 	n.clearStaleOverride(r)
+	cordonAgainBeforeJoin(r)
+}
+
+// cordonAgainBeforeJoin cordons and taints a partially rebuilt node that an operator has
+// uncordoned. It would otherwise get pods as soon as it joins (I20).
+func cordonAgainBeforeJoin(r *runbook) {
+	k := r.facts.Kube
+	isUncordoned := k.WasRead && !k.Cordoned && k.CordonedByRun == ""
+	if isUncordoned && r.facts.hasJoinAction() {
+		r.addNonModifyingSteps(r.newService().TryTaintStep())
+	}
 }
 
 // identifyByBMCStep is the first step for an unreachable node.

@@ -15,6 +15,7 @@ func (n nodeComponents) planPostRebuildKube(r *runbook) {
 	r.addPlanningChecks(r.newTarget().precheckBackupNotLost)
 	r.isDisruption = r.facts.Joins || r.facts.hasPendingAction()
 	if r.facts.Joins {
+		cordonAgainBeforeJoin(r)
 		n.joinKubernetes(r)
 	} else {
 		r.omitPhases(Join)
