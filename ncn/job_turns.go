@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
 // turns reserves the nodes of a job in the lock table. A node is planned only once its turn has
@@ -309,8 +310,9 @@ func (ts *turns) mergeWithLockTable(
 		if isOwn && slices.Contains(lock.Runs, o.By) {
 			o = ts.batch.describeOwnLock(*lock)
 		}
-		if expectsDrains && table.Drain(o.Host) != nil {
-			o.By = "" // so that the job does not defer the node
+		isExpectedDrain := expectsDrains && table.Drain(o.Host) != nil
+		if isExpectedDrain || ts.batch.takesCordonBack(ctx, o) {
+			o.By = "" // so that the job neither defers the node nor waits for it
 		}
 		listed, isListed[o.Host] = append(listed, o), true
 	}
@@ -320,6 +322,18 @@ func (ts *turns) mergeWithLockTable(
 		}
 	}
 	return listed, nil
+}
+
+// takesCordonBack reports whether the job has left the rebuild of a node unfinished, and a forced
+// unlock has kept the node cordoned since. Only a rebuild ends that cordon: see target.endsCordon.
+func (b batch) takesCordonBack(ctx context.Context, o lifecycle.Disruption) bool {
+	isUnlocked := kubenode.IsForcedUnlock(o.By) && slices.Contains(b.spec.Hosts, o.Host)
+	if !isUnlocked || !b.spec.Op.Rebuilds() || isNil(b.site.Journal) {
+		return false
+	}
+	status, _ := job.New(b.site.Journal).Get(ctx, b.job) // without the journal, the job leaves the node alone
+	runs, _ := b.site.loadRuns(ctx, runsOf(findHost(status.Hosts, o.Host))...)
+	return runs.hasChangedNode()
 }
 
 // expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.

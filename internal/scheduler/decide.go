@@ -291,6 +291,7 @@ func (r *decider) decideNext(s *State, now time.Time) Decision {
 		}
 		r.decideHostsToStart(s, now, &d)
 		r.haltIfBlockedTooLong(s, now, &d)
+		haltIfUnfinishedHostIsTaken(s, &d)
 	}
 	return d
 }
@@ -772,6 +773,22 @@ func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	}
 	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, formatBlockReasons(d.Reasons))
 	d.Done, d.State = true, lifecycle.StateFailed // nothing runs
+}
+
+// haltIfUnfinishedHostIsTaken halts a blocked rollout if someone else has taken out a host that an
+// earlier attempt has left changed. Any other host would be deferred rather than waited for.
+func haltIfUnfinishedHostIsTaken(s *State, d *Decision) {
+	if !d.Blocked || s.DisruptionError != "" {
+		return
+	}
+	for i := range s.Hosts {
+		if h := &s.Hosts[i]; h.isWaiting() && h.isUnfinished && h.Held == "" && isTakenOut(h.Disruption) {
+			d.Halt = fmt.Sprintf("%s is unfinished, but %v; return it to service, then continue the job",
+				h.Host, newTakenOutError(*h.Disruption))
+			d.Done, d.State = true, lifecycle.StateFailed // nothing runs
+			return
+		}
+	}
 }
 
 // formatBlockReasons joins the reasons for display and returns "" for none.

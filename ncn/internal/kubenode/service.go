@@ -35,6 +35,9 @@ func RunOfRequest(owner string) string {
 	return ""
 }
 
+// IsForcedUnlock reports whether the owner of a cordon is a forced unlock.
+func IsForcedUnlock(owner string) bool { return strings.HasPrefix(owner, unlockPrefix) }
+
 // HasRequestedCordon reports whether a drain or a forced unlock has left the node cordoned.
 func HasRequestedCordon(n kube.Node) bool { return RunOfRequest(kube.CordonedBy(n)) != "" }
 
