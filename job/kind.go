@@ -88,10 +88,11 @@ type Definition[S Spec, F any] struct {
 	// false.
 	Erases func(spec S) bool
 	// HarmlessPlans are the kinds of plans, such as a backup's, that do not count as a later change
-	// of a host. Default: none.
+	// of a host, and are safe to repeat. Default: none.
 	HarmlessPlans []string
 	// IsTooLateToJoin reports whether a run has started an effect that must follow the request,
-	// such as a reboot. Default: false.
+	// such as a reboot. If it is set, Submit also rejects a request that would take credit for
+	// the work of an abandoned job. Default: false.
 	IsTooLateToJoin func(run journal.Status) bool
 }
 

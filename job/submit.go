@@ -37,20 +37,22 @@ func WithID(id string) Option {
 // then never continues a job that has failed.
 func Confirmed() Option { return func(r *submitRequest) { r.isConfirmed = true } }
 
-// JoinLate lets a request without an ID join an equal open job at any point, even after a reboot
-// has started. JoinLate is for protocols whose clients retry without request IDs.
+// JoinLate lets a request without an ID join an equal open job even after a reboot has started,
+// unless the job has since been idle for over a day. JoinLate is for protocols whose clients retry
+// without request IDs.
 func JoinLate() Option { return func(r *submitRequest) { r.joinsLate = true } }
 
 type submitRequest struct {
-	id          string
-	kind        string
-	spec        json.RawMessage
-	labels      map[string]string
-	isConfirmed bool
-	joinsLate   bool
-	replaces    *Status    // the job that [Service.Update] changes
-	previewer   *previewer // set in [Service.Preview]
-	err         error      // set by an invalid option
+	id           string
+	kind         string
+	spec         json.RawMessage
+	labels       map[string]string
+	isConfirmed  bool
+	joinsLate    bool
+	awaitsResult bool       // set in [Service.Run], which can still fail after the job has ended
+	replaces     *Status    // the job that [Service.Update] changes
+	previewer    *previewer // set in [Service.Preview]
+	err          error      // set by an invalid option
 }
 
 func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
@@ -93,8 +95,11 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //
 // Without an ID, a job that has been idle for over a day may be last month's request. A request
 // that erases disks is then a Conflict: continue or cancel that job, or use an ID if it has failed.
-// Any other request resumes an open job, and Run returns [lifecycle.Incomplete] if that job had
-// already finished some hosts.
+// Any other request resumes an open job, but never takes credit for a reboot, action or backup from
+// before the idle time, even if another process has resumed the job since. [Service.Run] finishes
+// such a job and returns [lifecycle.Incomplete]; the next call starts a new job. Submit returns a
+// Conflict if the kind has [Definition].IsTooLateToJoin, as the kinds for cluster nodes do. For
+// [Definition].HarmlessPlans, such as backups, the idle time is 12 hours.
 //
 // Once a job has disrupted a host, or drained it in order to do so (see [lifecycle.Step.Disrupts]),
 // an error is temporary only with an ID, and only until three retries have made no progress. An
@@ -130,7 +135,7 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
 	req, err := newSubmitRequest(spec, opts)
 	if err == nil {
-		id, err = s.submitJob(ctx, req)
+		id, _, err = s.submitJob(ctx, req)
 	}
 	return id, s.forbidUnsafeRetry(ctx, req, lifecycle.Wrap(err, ""))
 }
@@ -141,14 +146,14 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 // Run returns nil for a job that is done, even if hosts have failed within its failure budget:
 // [Status.Err] reports those.
 func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
-	id, err := s.Submit(ctx, spec, opts...)
+	req, err := newSubmitRequest(spec, opts)
 	if err != nil {
-		return err
+		return lifecycle.Wrap(err, "")
 	}
-	req, _ := newSubmitRequest(spec, opts) // Submit has accepted both
-	var oldHosts []string
-	if req.id == "" {
-		oldHosts = s.listOldHosts(ctx, id)
+	req.awaitsResult = true
+	id, oldHosts, err := s.submitJob(ctx, req)
+	if err != nil {
+		return s.forbidUnsafeRetry(ctx, req, lifecycle.Wrap(err, ""))
 	}
 
 	if err := s.Join(ctx, id); err != nil {
@@ -156,40 +161,52 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	}
 	if len(oldHosts) > 0 {
 		return lifecycle.Incomplete.Errorf("the request has finished the interrupted job %s, whose work on %s "+
-			"is more than a day old; repeat the request to start a new job", id, abbreviateNames(oldHosts))
+			"is old; repeat the request to start a new job", id, abbreviateNames(oldHosts))
 	}
 	return nil
 }
 
 // submitJob looks for an earlier job before it validates the request against the cluster, because
-// that job's changes may have made the request invalid.
-func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, error) {
+// that job's changes may have made the request invalid. oldHosts is the result of listOldHosts for
+// a request without an ID.
+func (s *Service) submitJob(ctx context.Context, req submitRequest) (id string, oldHosts []string, err error) {
 	kind, err := s.findKind(req.kind)
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
 	earlier, err := s.findEarlierJob(ctx, kind, req)
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
 
 	if earlier == nil {
-		var id string
 		id, earlier, err = s.submitNewJob(ctx, kind, req)
 		if earlier == nil {
-			return id, err
+			return id, nil, err
 		}
 		if err != nil {
-			return "", err
+			return "", nil, err
 		}
+	}
+
+	if req.id == "" {
+		oldHosts, err = s.listOldHosts(ctx, kind, *earlier)
+		if err != nil {
+			return "", nil, err
+		}
+	}
+	// The caller of Submit would take the result of the old job for that of its request.
+	wouldMislead := !req.awaitsResult && kind.isTooLateToJoin != nil
+	if len(oldHosts) > 0 && (wouldMislead || kind.erases(req.spec)) {
+		return "", nil, newOldJobError(*earlier, "its work on "+abbreviateNames(oldHosts)+" is old")
 	}
 
 	if isContinuedByRetry(*earlier) {
 		if err := s.reopenForRetry(ctx, earlier.Run); err != nil {
-			return "", err
+			return "", nil, err
 		}
 	}
-	return earlier.Run, nil
+	return earlier.Run, oldHosts, nil
 }
 
 // submitNewJob creates a job for req. It may still find an earlier job instead, if a concurrent

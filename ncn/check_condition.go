@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
@@ -83,7 +86,16 @@ func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Nod
 	return holds, nil
 }
 
+// conditionHasEnded returns an error if the reboot has not helped. It passes if the run was
+// interrupted for long after the boot, because a later update may have set the condition again.
 func conditionHasEnded(ctx context.Context, t Task) error {
+	const maxBootAge = 4 * time.Hour
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	bootedAt := journal.LastRecord(ctx, stepid.Boot).Time
+	if e.Resumed && !bootedAt.IsZero() && time.Since(bootedAt) > maxBootAge {
+		return nil
+	}
+
 	holds, err := t.site.runCondition(ctx, t.Spec.If, t.Node)
 	if holds {
 		return lifecycle.Precondition.Errorf("the condition %s still holds after the reboot", t.Spec.If)

@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // jobFlags has the flags of every command that makes a job.
@@ -55,7 +56,14 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 		}
 	}
 
-	submit := func() (string, error) { return jobs.Submit(ctx, r.Spec, job.WithLabels(flags.Label), job.Confirmed()) }
+	submit := func() (string, error) {
+		options := []job.Option{job.WithLabels(flags.Label), job.Confirmed()}
+		id, err := jobs.Submit(ctx, r.Spec, options...)
+		if a.finishInterruptedBackup(ctx, jobs, err) {
+			return jobs.Submit(ctx, r.Spec, options...)
+		}
+		return id, err
+	}
 	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
 		if flags.Detach {
 			return func() error { return a.printDetachedJobID(id) }
@@ -66,6 +74,23 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 		}
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
 	})
+}
+
+// finishInterruptedBackup runs the job that has caused a refusal, if it is an interrupted backup,
+// and reports whether it did. Otherwise, one crash would stop all scheduled backups.
+func (a *app) finishInterruptedBackup(ctx context.Context, jobs *job.Service, refusal error) bool {
+	locked, isLocked := errors.AsType[*lifecycle.LockedError](refusal)
+	if !isLocked {
+		return false
+	}
+	old, err := jobs.Get(ctx, locked.Run)
+	if err != nil || old.Operation != string(ncn.OpBackup) || old.Activity != job.ActivityInterrupted {
+		return false
+	}
+
+	a.stderr.printParagraph("Finishing the interrupted backup job " + old.ID + " first.")
+	_ = jobs.Execute(ctx, old.ID) // the new job backs up the same nodes, and reports its own result
+	return true
 }
 
 // printDetachedJobID prints the ID of a job that is left to a server.
