@@ -63,11 +63,12 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 	return snapshot
 }
 
-// SameLabelsAndTaints reports whether [AwaitAndRestoreNode] would restore the same labels and
+// SameMetadata reports whether [AwaitAndRestoreNode] would restore the same labels, annotations and
 // taints from both snapshots.
-func (s NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
-	durable := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), Taint.IsTransient) }
-	return maps.Equal(s.Labels, other.Labels) && slices.Equal(durable(s.Taints), durable(other.Taints))
+func (s NodeSnapshot) SameMetadata(other NodeSnapshot) bool {
+	return maps.Equal(s.Labels, other.Labels) &&
+		maps.Equal(s.restorableAnnotations(), other.restorableAnnotations()) &&
+		slices.Equal(s.missingTaints(Node{}), other.missingTaints(Node{}))
 }
 
 // NetworkSettings returns a copy of the annotations that administrators use to configure Calico and

@@ -231,9 +231,9 @@ func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
 
 // removeNodeStep replaces the Node object while the machine is running the installer, and therefore
 // no pods.
-func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecycle.Step {
+func (o orderSteps) removeNodeStep(node kubenode.Node, before ...step.Check) lifecycle.Step {
 	node.IsOff = o.hasReached(InstallAsking, InstallBegun, InstallDone)
-	s := node.ReplaceNodeObjectAfter(before)
+	s := node.ReplaceNodeObjectAfter(step.ChainChecks(before...))
 	s.Summary += ", while it runs the installer"
 	return s
 }

@@ -75,13 +75,15 @@ type Record struct {
 type Extract struct {
 	Prefix string `json:"prefix"` // the backup that holds the record
 	Record
+	// DeletedNode replaces Record.Kube if the Node had changed by the time that the run deleted it.
+	DeletedNode *kube.NodeSnapshot `json:"deletedNode,omitempty"`
 }
 
 // Extract returns the record of the backup at prefix, without the parts that can be large.
 func (r Record) Extract(prefix string) Extract {
 	r.Kube.Annotations = r.Kube.NetworkSettings()
 	r.Unsaved = unsaved.Report{}
-	return Extract{prefix, r}
+	return Extract{Prefix: prefix, Record: r}
 }
 
 // namesBackup reports whether a source is the prefix of a backup.
@@ -207,7 +209,8 @@ func AwaitsRestore(id machine.Identity, backedUp string) bool {
 }
 
 // recoverRecordFromPermit sets s.Last to the record in the node's reinstall permit if that is newer
-// than every backup, and reports whether it did.
+// than every backup, and reports whether it did. The permit may also have a newer state of the Node
+// than its own backup.
 func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity, s *State) (bool, error) {
 	isRecorded := id.HasResponded() && id.Wiped == "" && id.Installed == s.Last.Installation
 	if f.ReadExtract == nil || isRecorded {
@@ -217,11 +220,15 @@ func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity
 	if err != nil {
 		return false, err
 	}
-	if kept.Prefix <= s.NewestBackupPrefix() { // prefixes sort by time
-		return false, nil
+
+	hasVanished := kept.Prefix > s.NewestBackupPrefix() // prefixes sort by time
+	if hasVanished {
+		s.Last = kept.Record
 	}
-	s.Last = kept.Record
-	return true, nil
+	if kept.DeletedNode != nil && kept.Prefix >= s.NewestBackupPrefix() {
+		s.Last.Kube = *kept.DeletedNode
+	}
+	return hasVanished, nil
 }
 
 func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *State) error {

@@ -28,12 +28,50 @@ type Node struct {
 	Machine       machine.Machine   // its Exec may be nil
 	Snapshot      kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
 	CordonedByRun string            // the owner of an earlier cordon that ends with this plan, or ""
-	// MayRemove prevents the deletion of a Node that differs from Snapshot. It may be nil.
-	MayRemove step.Check
+	// Changes carries over what has changed since Snapshot was taken. It is nil if the plan does
+	// not delete the Node.
+	Changes *Changes
 	// IsOff verifies that the node is off. It is nil if that cannot be verified.
 	IsOff func(context.Context) (bool, error)
 	// SettleTime shortens the gap between the old and the new Node, for simulated clusters.
 	SettleTime time.Duration
+}
+
+// Changes keeps the labels, annotations and taints that a Node has right before its deletion. They
+// must outlive the process, because nothing else has them until the new Node is ready.
+type Changes struct {
+	Read func(context.Context) (Facts, error) // reads the Node as planning did
+	Save func(context.Context, kube.NodeSnapshot) error
+	Load func(context.Context) (*kube.NodeSnapshot, error) // returns nil before the first Save
+}
+
+// withSavedChanges returns n with the Snapshot that saveChanges has last stored, if any.
+func (n Node) withSavedChanges(ctx context.Context) (Node, error) {
+	if n.Changes == nil {
+		return n, nil
+	}
+	saved, err := n.Changes.Load(ctx)
+	if saved != nil {
+		n.Snapshot = *saved
+	}
+	return n, err
+}
+
+// saveChanges returns n with the present labels, annotations and taints of the planned Node, and
+// stores them if they differ from Snapshot.
+func (n Node) saveChanges(ctx context.Context) (Node, error) {
+	if n.Changes == nil {
+		return n, nil
+	}
+	now, err := n.Changes.Read(ctx)
+	if err != nil {
+		return n, err
+	}
+	if now.UID != n.Snapshot.UID || now.SameMetadata(n.Snapshot) {
+		return n, nil
+	}
+	n.Snapshot.Labels, n.Snapshot.Annotations, n.Snapshot.Taints = now.Labels, now.Annotations, now.Taints
+	return n, n.Changes.Save(ctx, n.Snapshot)
 }
 
 func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
@@ -84,7 +122,7 @@ func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
 		if _, err := n.Machine.Inspect(ctx); err == nil || errors.Is(err, lifecycle.Denied) {
 			return lifecycle.Precondition.Errorf("somebody has turned the node on; its Node is not removed")
 		}
-		return step.ChainChecks(n.MayRemove)(ctx)
+		return nil
 	})
 	s.Summary += ", while it is off"
 	s.Help = "Check that the BMC reports the node off, and that no machine responds at its address."
@@ -136,6 +174,10 @@ func (n Node) CheckMayRecreate(ctx context.Context) error {
 }
 
 func (n Node) replace(ctx context.Context) error {
+	n, err := n.withSavedChanges(ctx)
+	if err != nil {
+		return err
+	}
 	now, err := n.readIfPresent(ctx)
 	if err != nil {
 		return err
@@ -145,6 +187,9 @@ func (n Node) replace(ctx context.Context) error {
 	if n.isPlanned(now) {
 		// The run's current owner may have different RBAC permissions than the planner.
 		if err := n.CheckMayRecreate(ctx); errors.Is(err, lifecycle.Denied) {
+			return err
+		}
+		if n, err = n.saveChanges(ctx); err != nil {
 			return err
 		}
 		if err := kube.RemoveNode(ctx, n.API, n.Snapshot, opts...); err != nil {
@@ -219,6 +264,10 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 			if lifecycle.InDryRun(ctx) {
 				return false, nil
 			}
+			n, err := n.withSavedChanges(ctx)
+			if err != nil {
+				return false, err
+			}
 			ok, _, err := kube.HasRejoined(ctx, n.API, n.stateToRestore(ctx))
 			if !ok {
 				return false, err
@@ -231,6 +280,10 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 			return !workload.HasUnverifiedTaint(now) && !needsCordon, nil
 		},
 		Do: func(ctx context.Context) error {
+			n, err := n.withSavedChanges(ctx)
+			if err != nil {
+				return err
+			}
 			if now, _ := n.API.Node(ctx, node); cordons || workload.HasUnverifiedTaint(now) {
 				if err := n.awaitKubeletBehindCordon(ctx); err != nil {
 					return err

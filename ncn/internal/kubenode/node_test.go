@@ -35,7 +35,15 @@ func TestNodeIsRemovedOnlyWhileItsMachineIsOff(t *testing.T) {
 	finalizedSoon := func(w *world) { time.AfterFunc(20*time.Second, func() { finalizer()(w) }) }
 	keepsNodes := func(w *world) { w.Node.API = undeletableNodes{w.Node.API} }
 	mayNotCreate := func(w *world) { w.cluster.Fail(fakes.Match{Op: fakes.KubeCreateNode}, lifecycle.Denied) }
-	differs := func(w *world) { w.Node.MayRemove = func(context.Context) error { return refused } }
+	cannotSave := func(w *world) {
+		w.Node.Changes = &kubenode.Changes{
+			Read: func(context.Context) (kubenode.Facts, error) {
+				return kubenode.Facts{NodeSnapshot: kube.NodeSnapshot{UID: w.Node.Snapshot.UID}}, nil
+			},
+			Save: func(context.Context, kube.NodeSnapshot) error { return refused },
+			Load: func(context.Context) (*kube.NodeSnapshot, error) { return nil, nil },
+		}
+	}
 	runRows(t, func(w *world) lifecycle.Step { return w.Node.ReplaceNodeObjectStep() }, bmcReportsOff(true), []row{
 		{"off", unreachable, passes, "cordoned labeled"},
 		{"the taint is kept", all(unreachable, taint(workload.UnverifiedTaint)), passes, "cordoned labeled tainted"},
@@ -48,7 +56,7 @@ func TestNodeIsRemovedOnlyWhileItsMachineIsOff(t *testing.T) {
 		{"the machine responds", nil, refused, ""},
 		{"a machine with another host key responds", probe(lifecycle.Denied), refused, ""},
 		{"the BMC reports power", all(unreachable, bmcReportsOff(false)), refused, ""},
-		{"the Node differs from the plan", all(unreachable, differs), refused, ""},
+		{"its changes cannot be saved", all(unreachable, cannotSave), refused, ""},
 		{"removed already", missing, passes, "cordoned labeled tainted"},
 		{"removed, and turned on", all(missing, bmcReportsOff(false)), refused, "cordoned labeled tainted"},
 		{"missing since planning", all(missing, missingAtPlanning), passes, "cordoned labeled tainted"},

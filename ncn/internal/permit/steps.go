@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -58,6 +59,29 @@ func (g *Guard) RecordIntactStep() lifecycle.Step {
 			return g.appendWithEvidence(ctx, p)
 		},
 	}
+}
+
+// SaveNode stores the state of the Node that the run is about to delete. The run must hold its
+// permit.
+func (g *Guard) SaveNode(ctx context.Context, node kube.NodeSnapshot) error {
+	if err := g.refreshNewest(ctx); err != nil {
+		return err
+	}
+	p := g.newest
+	p.Serial++
+	p.Record.DeletedNode = &node
+	return g.Log.append(ctx, p)
+}
+
+// LoadNode returns what SaveNode has last stored in this run, or nil.
+func (g *Guard) LoadNode(ctx context.Context) (*kube.NodeSnapshot, error) {
+	if g.Grant == nil || lifecycle.InDryRun(ctx) {
+		return nil, nil
+	}
+	if err := g.refreshNewest(ctx); err != nil {
+		return nil, err
+	}
+	return g.Current().Record.DeletedNode, nil
 }
 
 // appendWithEvidence appends p after the entry that the step's guard has just read.
