@@ -34,6 +34,10 @@ type dialect struct {
 	publicPrefix        string // of the keys that an unsigned read gets
 	page                int    // entries of a listing; 0 means 1000
 	skew                time.Duration
+
+	// Google Cloud Storage and some proxies change Accept-Encoding before the signature is checked
+	// (siderolabs/talos-backup, issue 64; aws/aws-sdk-go-v2, issue 1816).
+	rewritesAcceptEncoding bool
 }
 
 // fault replaces a response. Calling effect executes the request and writes the normal response.
@@ -222,6 +226,10 @@ func (s *fakeS3) handleOperation(w http.ResponseWriter, r *http.Request, op, key
 		} else {
 			writeS3Error(w, 403, "AccessDenied")
 		}
+		return
+	}
+	if s.rewritesAcceptEncoding && strings.Contains(r.Header.Get("Authorization"), "accept-encoding") {
+		writeS3Error(w, 403, "SignatureDoesNotMatch") // the header is among the SignedHeaders
 		return
 	}
 	if s.known != nil && op != "AssumeRole" && !s.known(accessKey(r)) {

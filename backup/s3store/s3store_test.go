@@ -121,6 +121,22 @@ func TestConformanceOfDialects(t *testing.T) {
 	})
 }
 
+func TestStoreWorksBehindAProxyThatChangesAcceptEncoding(t *testing.T) {
+	srv := newFakeS3(t, dialect{rewritesAcceptEncoding: true}, false)
+	srv.injectFaults("PutObject", errorResponseFault(503, "SlowDown")) // a retry is signed again
+
+	backuptest.Run(t.Context(), t, newUnprefixedStore(t, srv),
+		backuptest.Config{LargeObjectBytes: 6 << 20, PartSize: 64 << 10})
+
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	for i, r := range srv.seen {
+		require.NotContains(t, r.Header.Get("Authorization"), "accept-encoding", srv.ops[i])
+		require.Equal(t, "identity", r.Header.Get("Accept-Encoding"),
+			"%s: without the header, net/http would decompress an object that is stored with gzip", srv.ops[i])
+	}
+}
+
 // Fault row 27: a server that rejects the checksums of newer clients gets none, in whole objects
 // and in parts, in the clear and over TLS; every body has a digest, one that was signed or one that
 // all servers know.
@@ -470,7 +486,7 @@ func (tk *staleTokenSource) Token(_ context.Context, fresh bool) (lifecycle.Secr
 }
 
 func TestWebIdentity(t *testing.T) {
-	srv := newFakeS3(t, dialect{}, false)
+	srv := newFakeS3(t, dialect{rewritesAcceptEncoding: true}, false)
 	srv.known = func(id string) bool { return id == "ASIA" }
 	sts := func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 		require.NoError(t, r.ParseForm())

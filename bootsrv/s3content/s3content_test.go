@@ -85,6 +85,23 @@ func TestContent(t *testing.T) {
 	}
 }
 
+// A signature that covers Accept-Encoding no longer matches after a proxy has changed the header.
+func TestContentWorksBehindAProxyThatChangesAcceptEncoding(t *testing.T) {
+	s := newFakeS3()
+	s.putObject("kernel", "vmlinuz")
+	s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool {
+		isSigned := strings.Contains(r.Header.Get("Authorization"), "accept-encoding")
+		if isSigned {
+			writeS3Error(w, http.StatusForbidden, "SignatureDoesNotMatch")
+		}
+		return isSigned
+	})
+
+	data, _ := readFile(t, s3content.New(startServer(t, s)), "kernel")
+
+	require.Equal(t, "vmlinuz", data)
+}
+
 func TestConfig(t *testing.T) {
 	good := s3content.Config{Endpoint: "https://s3.test", Bucket: bucket, Credentials: &rotatingCredentials{}}
 	for name, change := range map[string]func(*s3content.Config){

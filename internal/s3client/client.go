@@ -16,6 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/ncnkit/lifecycle"
@@ -107,8 +108,25 @@ func New(cfg Config) *Client {
 	if cfg.Owner != "" {
 		o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Expected-Bucket-Owner", cfg.Owner))
 	}
+	o.APIOptions = append(o.APIOptions, leaveAcceptEncodingUnsigned)
 	c.Client = s3.New(o)
 	return c
+}
+
+// leaveAcceptEncodingUnsigned makes the SDK set Accept-Encoding after signing, because Google Cloud
+// Storage and some proxies change that header (aws/aws-sdk-go-v2, issue 1816). The header is still
+// needed: without it, net/http would decompress objects that are stored with gzip.
+func leaveAcceptEncodingUnsigned(stack *middleware.Stack) error {
+	const id = "DisableAcceptEncodingGzip"
+	if _, exists := stack.Finalize.Get(id); !exists {
+		return nil // the program may be built with a newer SDK
+	}
+
+	setHeader, err := stack.Finalize.Remove(id)
+	if err != nil {
+		return err
+	}
+	return stack.Finalize.Add(setHeader, middleware.After)
 }
 
 func (c *Client) newRetryer(attempts int) aws.Retryer {
