@@ -26,9 +26,9 @@ var resetTypes = map[power.Action][]string{
 	power.ActionReset:   {"ForceRestart"},
 }
 
-// Do sends ComputerSystem.Reset, once. Before that, Do reads the machine's state. A cycle or reset
-// of a machine that is off is not sent (Precondition). When a BMC refuses to turn on a machine that
-// is on, or to turn off one that is off, Do succeeds.
+// Do sends ComputerSystem.Reset, and repeats it only after a 401. Before that, Do reads the
+// machine's state. A cycle or reset of a machine that is off is not sent (Precondition). When a BMC
+// refuses to turn on a machine that is on, or to turn off one that is off, Do succeeds.
 //
 // Errors are those of [Controller.State], plus: Precondition when the machine's present state does
 // not allow the action; Invalid for an action that the BMC does not list or implement; Conflict

@@ -10,9 +10,16 @@
 //	both := power.Fallback(ctl, ipmi.New(…))              // falls back to IPMI
 //
 // Operations on the same BMC are serialized over one connection, which stays open for a few
-// seconds. If the BMC requires a session, each operation opens and closes one. Only reads are
-// retried. When the response to a command is lost, the error is of kind Unknown, and the functions
-// of package power check the machine's state.
+// seconds. If the BMC requires a session, each operation opens and closes one. Reads are retried
+// when the BMC is busy. When the response to a command is lost, the error is of kind Unknown, and
+// the functions of package power check the machine's state.
+//
+// # Rejected passwords
+//
+// BMCs lock an account after a few failed logins, so an operation sends a wrong password only once.
+// However, some BMCs occasionally answer 401 to a correct password. If the BMC has accepted the
+// password from this Controller until now, the rejected request is repeated once, after up to two
+// seconds. A password that was really changed therefore costs one extra failed login.
 //
 // # Hostile BMCs
 //

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/internal/bmcpeer"
 )
@@ -25,7 +27,7 @@ type session struct {
 	cfg  Config
 	bmc  power.BMC
 
-	renewed     bool   // authentication was renewed after a 401
+	refusal     error  // the BMC's final refusal of the credential, or nil
 	token       string // token of the Redfish session, or ""
 	sessionPath string // path of the Redfish session
 }
@@ -70,35 +72,72 @@ func validateUsername(name string, c lifecycle.Credential) error {
 	return nil
 }
 
-// sendAuthenticated sends a request with authentication. After a 401 it retries once, with a new
-// session or a newer password. More attempts could lock the user out.
+// sendAuthenticated sends a request with authentication. Once the credential has been refused for
+// good, the operation sends nothing more, because further attempts could lock the user out.
 func (t *session) sendAuthenticated(ctx context.Context, r request) (response, error) {
-	if t.token == "" && t.authMethod() == Session {
-		if err := t.login(ctx); err != nil {
-			if err = t.loginWithNewPassword(ctx, err); err != nil {
-				return response{}, err
-			}
-		}
+	if t.refusal != nil {
+		return response{}, t.refusal
 	}
-	a, err := t.sendOnce(ctx, r)
-	if err == nil && a.status == http.StatusUnauthorized && !t.renewed {
-		t.renewed = true
-		if err := t.renewAuthentication(ctx, a); err != nil {
-			return response{}, err
-		}
-		a, err = t.sendOnce(ctx, r)
+
+	a, err := t.sendWithLogin(ctx, r)
+	if err == nil && a.status == http.StatusUnauthorized {
+		a, err = t.retryAfter401(ctx, r, a)
 	}
-	switch {
-	case err != nil:
+	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
+		t.refusal = err
+	}
+	if err != nil {
 		return response{}, err
-	case a.status == http.StatusUnauthorized:
-		return response{}, t.unauthenticatedError(a)
 	}
-	t.auth = t.authMethod()
-	if t.token != "" {
-		t.auth = Session
+
+	if a.status >= 200 && a.status <= 299 { // a busy BMC sends other statuses before it authenticates
+		t.cred.MarkAccepted()
+		t.auth = Basic
+		if t.token != "" {
+			t.auth = Session
+		}
 	}
 	return a, nil
+}
+
+// sendWithLogin sends a request, and opens a session for it if the BMC needs one.
+func (t *session) sendWithLogin(ctx context.Context, r request) (response, error) {
+	if t.token != "" {
+		return t.sendOnce(ctx, r)
+	}
+
+	if t.authMethod() == Basic {
+		a, err := t.sendOnce(ctx, r)
+		isMethodKnown := t.cfg.Auth != "" || t.auth != ""
+		wantsSession := a.status == http.StatusUnauthorized && !offersBasic(a.header)
+		if isMethodKnown || !wantsSession {
+			return a, err
+		}
+	}
+
+	if err := t.loginWithRetry(ctx); err != nil {
+		return response{}, err
+	}
+	return t.sendOnce(ctx, r)
+}
+
+// retryAfter401 repeats a rejected request once, if that may help. This is safe for commands too: a
+// 401 means that the request was not applied (RFC 9110, section 15.5.2).
+func (t *session) retryAfter401(ctx context.Context, r request, rejection response) (response, error) {
+	if err := t.renewAuthentication(ctx, rejection); err != nil {
+		return response{}, err
+	}
+	if r.method == http.MethodPost { // a reset, for which Do checked the lease before this delay
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			return response{}, err
+		}
+	}
+
+	a, err := t.sendOnce(ctx, r)
+	if err == nil && a.status == http.StatusUnauthorized {
+		return response{}, t.unauthenticatedError(a)
+	}
+	return a, err
 }
 
 // authMethod returns the authentication method of the next request.
@@ -112,42 +151,52 @@ func (t *session) authMethod() Auth {
 	return Basic
 }
 
-// renewAuthentication looks for another session or password after a 401.
+// renewAuthentication prepares the retry of a request that got a 401.
 func (t *session) renewAuthentication(ctx context.Context, a response) error {
-	switch {
-	case t.token != "": // the session has ended: the BMC restarted, or the session expired
-		t.token, t.sessionPath = "", ""
-		if err := t.login(ctx); err != nil {
-			return t.loginWithNewPassword(ctx, err)
-		}
-		return nil
-	case t.cfg.Auth == "" && t.auth == "" && !offersBasic(a.header):
-		if err := t.login(ctx); err != nil {
-			return t.loginWithNewPassword(ctx, err)
-		}
-		return nil
+	if t.token == "" {
+		return t.preparePasswordRetry(ctx, t.unauthenticatedError(a))
 	}
-	return t.refreshCredential(ctx, t.unauthenticatedError(a))
+
+	// The session has probably expired. If the 401 was spurious, the session still uses one of the
+	// BMC's few slots.
+	t.logout(ctx)
+	return t.loginWithRetry(ctx)
 }
 
-// loginWithNewPassword opens a session with a newer password after the current one was refused.
-func (t *session) loginWithNewPassword(ctx context.Context, refused error) error {
+// loginWithRetry opens a session, and repeats a refused login once if that may help.
+func (t *session) loginWithRetry(ctx context.Context) error {
+	refused := t.login(ctx)
 	if lifecycle.KindOf(refused) != lifecycle.Unauthenticated {
 		return refused
 	}
-	t.renewed = true
-	if err := t.refreshCredential(ctx, refused); err != nil {
+	if err := t.preparePasswordRetry(ctx, refused); err != nil {
 		return err
 	}
 	return t.login(ctx)
 }
 
-// refreshCredential looks up a newer password, and returns refused if there is none.
-func (t *session) refreshCredential(ctx context.Context, refused error) error {
+// preparePasswordRetry returns nil if another attempt may succeed, and refused otherwise. It may
+// succeed if there is a newer password, or if the BMC has accepted this one until now: some BMCs
+// occasionally reject a correct password (dell/iDRAC-Redfish-Scripting, issue 383).
+func (t *session) preparePasswordRetry(ctx context.Context, refused error) error {
+	hasWorked := t.cred.WasAccepted()
 	if t.cred.RefetchAfterRejection(ctx) {
 		return nil
 	}
-	return refused
+	if !hasWorked {
+		return refused
+	}
+
+	pause := maxRetryAfter
+	if end, ok := ctx.Deadline(); ok {
+		pause = min(pause, time.Until(end)/2) // leaves time for the retry
+	}
+	if err := clock.Sleep(ctx, pause); err != nil {
+		return t.errorf(lifecycle.Unavailable,
+			"the BMC at %s rejected a password that it had accepted, and no time was left to retry: try again: %w",
+			t.addr, err)
+	}
+	return nil
 }
 
 // unauthenticatedError returns the error for a refused user or password.
@@ -206,6 +255,7 @@ func (t *session) login(ctx context.Context) error {
 				"upgrade its firmware", t.addr)
 	}
 	t.token, t.sessionPath = token, session
+	t.cred.MarkAccepted()
 	return nil
 }
 

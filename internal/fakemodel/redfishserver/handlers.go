@@ -280,19 +280,23 @@ func (s *Server) systemCollection() jsonObject {
 func (s *Server) authenticateRequest(e *Event, r *http.Request) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if token := r.Header.Get("X-Auth-Token"); token != "" {
-		_, e.Session = s.sessions[token]
-	} else if name, password, ok := r.BasicAuth(); !ok || s.cfg.Personality.SessionOnly ||
-		!s.isValidLogin(name, password) {
+
+	token := r.Header.Get("X-Auth-Token")
+	_, isValid := s.sessions[token]
+	if name, password, ok := r.BasicAuth(); ok && token == "" {
+		isValid = !s.cfg.Personality.SessionOnly && s.isValidLogin(name, password)
+	}
+	if !isValid || s.consumeStray401() {
 		return false
-	} else {
-		e.User = name
-		return true
 	}
-	if e.Session {
-		e.User = s.cfg.Username
-	}
-	return e.Session
+	e.User, e.Session = s.cfg.Username, token != ""
+	return true
+}
+
+// consumeStray401 counts a request with valid credentials, and reports whether to reject it anyway.
+func (s *Server) consumeStray401() bool {
+	s.valid++
+	return slices.Contains(s.cfg.Personality.Stray401s, s.valid)
 }
 
 func (s *Server) isValidLogin(name, password string) bool {
@@ -306,7 +310,7 @@ func (s *Server) handleLogin(e *Event, r *http.Request) reply {
 	malformed := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body) != nil
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if malformed || !s.isValidLogin(body.UserName, body.Password) {
+	if malformed || !s.isValidLogin(body.UserName, body.Password) || s.consumeStray401() {
 		return errorReply(http.StatusUnauthorized, "ResourceAtUriUnauthorized",
 			"While accessing the resource, the service received an authorization error.")
 	}

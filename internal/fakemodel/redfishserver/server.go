@@ -87,6 +87,11 @@ type Personality struct {
 	GPUBoard bool
 	// Busy refuses some requests for a while.
 	Busy BusyResponse
+	// Stray401s lists the requests that get a 401 and have no effect, although their password or
+	// session token is valid. Only requests with valid credentials are counted, from 1. Several
+	// BMCs do this occasionally (dsx-ai-factory/infra-controller, pull requests 69 and 5349;
+	// dell/iDRAC-Redfish-Scripting, issue 383).
+	Stray401s []int
 
 	SessionOnly bool // does not support basic authentication
 	Sessions    int  // session slots; 0 means 4
@@ -121,6 +126,7 @@ type Server struct {
 	booting  int
 	busyEnd  time.Time             // end of Personality.Busy; zero before the first refusal
 	shown    int                   // number of Personality.PowerStates already reported
+	valid    int                   // number of requests with valid credentials
 	due      []delayedWrite        // writes with a delayed effect
 	pending  *power.Boot           // override stored in the settings object
 	version  int                   // version of the System, for its ETag
@@ -262,6 +268,13 @@ func (s *Server) SessionCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.sessions)
+}
+
+// ValidRequestCount returns how many requests have had a valid password or session token.
+func (s *Server) ValidRequestCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.valid
 }
 
 // ConnectionCounts returns the current and the maximum number of open TCP connections.

@@ -16,6 +16,7 @@ type CachedCredential struct {
 	name      string
 	valid     bool
 	wasCached bool // at the last Load
+	accepted  bool // the BMC has accepted the credential, and not rejected it since
 }
 
 // Check returns an error if the protocol cannot carry a credential.
@@ -50,6 +51,13 @@ func (l *CachedCredential) fetchCredential(ctx context.Context) error {
 	return nil
 }
 
+// MarkAccepted records that the BMC has accepted the credential, which therefore stays cached.
+func (l *CachedCredential) MarkAccepted() { l.valid, l.accepted = true, true }
+
+// WasAccepted reports whether MarkAccepted was called for this credential since the last
+// RefetchAfterRejection.
+func (l *CachedCredential) WasAccepted() bool { return l.accepted }
+
 // Invalidate keeps later operations from using a rejected credential.
 func (l *CachedCredential) Invalidate() { l.valid = false }
 
@@ -58,6 +66,7 @@ func (l *CachedCredential) Invalidate() { l.valid = false }
 // has already looked up is looked up again only if the source is a cache.
 func (l *CachedCredential) RefetchAfterRejection(ctx context.Context) bool {
 	refused := l.Credential
+	l.accepted = false
 	f, isCache := l.source.(lifecycle.Invalidator)
 	if isCache {
 		f.Invalidate(l.name)
