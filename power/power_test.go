@@ -671,3 +671,23 @@ func TestFailedShutdownFallbackCutsNoPower(t *testing.T) {
 		require.NotContains(t, strip.RecordedActions(), power.ActionOff)
 	})
 }
+
+// The machine may be in the middle of a restart, so it must not be fenced on this evidence.
+func TestUnreachableBMCDoesNotConfirmThatTheMachineStayedOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turnOffWithBMCReachableFor := func(d time.Duration) error {
+			end := time.Now().Add(d)
+			machine := &powertest.Machine{Initial: power.Off}
+			machine.Hook = func(context.Context, powertest.Call) (bool, error) {
+				if time.Now().Before(end) {
+					return true, nil
+				}
+				return false, lifecycle.Unavailable
+			}
+			return power.TurnOff(t.Context(), machine, node)
+		}
+
+		require.NoError(t, turnOffWithBMCReachableFor(time.Hour))
+		require.Error(t, turnOffWithBMCReachableFor(3*time.Second))
+	})
+}

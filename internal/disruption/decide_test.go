@@ -239,3 +239,12 @@ func (m *model) endOwners(endRate, failureRate float64) {
 		return true
 	})
 }
+
+func TestDrainedNodeCountsWhileAJobThatNeedsNoSlotHoldsIt(t *testing.T) {
+	table, next := with(held("wa1", nodeOnly)), reservation("wa2", 1)
+	require.Zero(t, table.Decide(next), "no node is drained yet")
+
+	table.Drains = []disruption.Drain{{Subject: subject("wa1"), HasSlot: true}}
+
+	require.NotZero(t, table.Decide(next), "a second node was let out under a limit of one")
+}

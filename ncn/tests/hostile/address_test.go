@@ -29,7 +29,7 @@ import (
 // newSSHSite has its inventory from Kubernetes, and known_hosts by address, as ssh-keyscan writes
 // it. The last result has the address of each node.
 func newSSHSite(t *testing.T) (*fakes.Cluster, *ncn.Site, map[string]string) {
-	cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3, Fast: true})
+	cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3, Fast: true})
 	_, key, _ := ed25519.GenerateKey(nil)
 	signer, err := ssh.NewSignerFromKey(key)
 	require.NoError(t, err)
@@ -144,6 +144,18 @@ func TestNoOperationFollowsAForgedAddress(t *testing.T) {
 			}
 			require.Empty(t, c.misrouted)
 		}
+	})
+}
+
+// The machine of master1 has a hostname whose first label is the name of the compromised worker.
+func TestForgedAddressOfAMachineWithTheSameShortNameIsRefused(t *testing.T) {
+	onRoutedCluster(t, "master1", "worker2.control.example", func(t *testing.T, c *routedCluster) {
+		c.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address = "master1" })
+
+		_, err := c.site.Host("worker2").Exec(t.Context(), lifecycle.Command{Name: "site.patch", Script: "true"})
+
+		require.Empty(t, c.misrouted)
+		require.ErrorIs(t, err, lifecycle.Precondition)
 	})
 }
 

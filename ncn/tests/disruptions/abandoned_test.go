@@ -1,0 +1,30 @@
+package disruptions_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// A drain gives up on a pod that takes a day to stop, so the pod's workload lacks a member.
+func TestLockOfAnAbandonedDrainHasAPendingWorkloadCheck(t *testing.T) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		time.Sleep(time.Hour)
+		f.Site.PollInterval = time.Minute
+		f.Kubernetes().AddWorkload(memkube.Workload{
+			Kind: "StatefulSet", Namespace: "queue", Name: "queue", Replicas: 1, On: []string{"worker1"},
+			Grace: 24 * time.Hour, StopTime: 24 * time.Hour,
+		})
+
+		require.Error(t, ncn.Drain(t.Context(), f.Site.Host("worker1")))
+
+		locks := f.Disruptions()
+		require.Len(t, locks, 1)
+		require.Contains(t, locks[0].Checks, "workloads")
+	})
+}
