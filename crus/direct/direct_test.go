@@ -330,7 +330,7 @@ func TestBootDeviceAndFirmwareAreSettings(t *testing.T) {
 		c.BSS, c.Images, c.BootDevice, c.LegacyBoot = nil, nil, power.Disk, true
 	}))
 	for _, device := range []power.Device{power.Disk, "toaster"} {
-		cfg := newTestConfig(fakes.New(fakes.Layout{Compute: 1}))
+		cfg := newTestConfig(fakes.NewCluster(t, fakes.Layout{Compute: 1}))
 		cfg.BootDevice = device
 		require.ErrorIs(t, direct.New(cfg).CheckCanBoot(t.Context(), "cos", nil), lifecycle.Invalid)
 	}

@@ -25,7 +25,7 @@ func (unavailableInventory) Node(context.Context, string) (lifecycle.Node, error
 // Backups are judged while the inventory is away.
 func TestVerifyWithoutInventory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Storage: 1})
+		w := fakes.NewCluster(t, fakes.Layout{Storage: 1})
 		in := w.Site()
 		require.NoError(t, w.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf",
 			fakes.File{Mode: 0o644, Data: []byte("[global]\n")}))

@@ -68,7 +68,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 // The program compares no step ID, so that the library can change its plans. The IDs that
 // only affect the display are in phases.go; see TestEveryPhaseBeginsAtARealStep.
 func TestProgramKnowsNoStepID(t *testing.T) {
-	site := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4}).Site()
+	site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 4}).Site()
 	isStep := map[string]bool{}
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
 		spec := ncn.Spec{Op: op, Role: ncn.AnyRole, Hosts: []string{"ncn-w001", "ncn-m002", "ncn-s001"}}

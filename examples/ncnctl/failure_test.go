@@ -157,7 +157,7 @@ func TestFailureHasOneCauseAStateAndANextCommandThatWorks(t *testing.T) {
 
 func TestFailedComputeNodeHasTheSameLayout(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
-		o.Cluster = fakes.New(fakes.Layout{Masters: 1, Workers: 1, Compute: 2})
+		o.Cluster = fakes.NewCluster(o.t, fakes.Layout{Masters: 1, Workers: 1, Compute: 2})
 		o.site = o.Site()
 		compute, node := o.Compute(), o.Compute().Nodes()[1]
 		compute.CreateGroup("old", compute.Nodes()...)

@@ -45,7 +45,7 @@ func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
 
 func onCluster(t *testing.T, layout fakes.Layout, test func(operator)) {
 	inBubble(t, func(t *testing.T) {
-		cluster := fakes.New(layout)
+		cluster := fakes.NewCluster(t, layout)
 		test(operator{cluster, t, cluster.Site()})
 	})
 }

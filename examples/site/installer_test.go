@@ -285,7 +285,7 @@ func TestMoveTakesTheBootDir(t *testing.T) {
 	dir, _ := newBootDir(t)
 	s, err := loadInstallerSite(t, dir, "nodes: {ncn-m002: {role: master}}")
 	require.NoError(t, err)
-	s.NCN.Exec, s.NCN.Kube = localShell{}, fakes.New(fakes.Layout{Masters: 3}).Kube()
+	s.NCN.Exec, s.NCN.Kube = localShell{}, fakes.NewCluster(t, fakes.Layout{Masters: 3}).Kube()
 	there := filepath.Join(t.TempDir(), "there")
 	require.NoError(t, s.MoveStateToNode(t.Context(), "ncn-m002", there))
 	require.Equal(t, filepath.Join(dir, "boot"), s.File.Installer.Netboot.Root)

@@ -61,7 +61,7 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	load := func(dir string) *site.Site {
 		s, err := site.Load(filepath.Join(dir, site.MovedSiteFile))
 		require.NoError(t, err)
-		s.NCN.Inventory = fakes.New(fakes.Layout{Masters: 3}).Site().Inventory
+		s.NCN.Inventory = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Site().Inventory
 		return s
 	}
 	move := func(from, to string, shell localShell) error {
@@ -107,6 +107,6 @@ func TestJournalInEtcdIsNotMoved(t *testing.T) {
 	s, err := site.Load(file)
 	require.NoError(t, err)
 	defer s.Close()
-	s.NCN.Inventory = fakes.New(fakes.Layout{Masters: 3}).Site().Inventory
+	s.NCN.Inventory = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Site().Inventory
 	require.ErrorIs(t, s.MoveStateToNode(t.Context(), "ncn-m002", "/var/lib/ncnctl"), lifecycle.Invalid)
 }

@@ -27,7 +27,7 @@ type world struct {
 
 // withWorld fails if a heartbeat outlives Leave, because the bubble then cannot end.
 func withWorld(t *testing.T, test func(*testing.T, world)) {
-	synctest.Test(t, func(t *testing.T) { test(t, world{fakes.New(fakes.Layout{Workers: 1}), t}) })
+	synctest.Test(t, func(t *testing.T) { test(t, world{fakes.NewCluster(t, fakes.Layout{Workers: 1}), t}) })
 }
 
 func (w world) read() disruption.Table {

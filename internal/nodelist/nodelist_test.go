@@ -13,7 +13,7 @@ import (
 )
 
 func TestMastersAreReadAgainByEachLabelAndOverride(t *testing.T) {
-	w, ctx := fakes.New(fakes.Layout{Kubeadm: true, Masters: 2, Workers: 4}), jobscope.New(t.Context())
+	w, ctx := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 2, Workers: 4}), jobscope.New(t.Context())
 	_, err := nodelist.All(ctx, w.Kube())
 	require.NoError(t, err)
 	for name, role := range map[string]string{"worker1": "etcd", "worker2": "master"} {
@@ -33,7 +33,7 @@ func TestMastersAreReadAgainByEachLabelAndOverride(t *testing.T) {
 
 func TestNamedNodesAreFreshWhetherFewOrMany(t *testing.T) {
 	for _, count := range []int{2, 25} {
-		w, ctx := fakes.New(fakes.Layout{Kubeadm: true, Workers: 30}), jobscope.New(t.Context())
+		w, ctx := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Workers: 30}), jobscope.New(t.Context())
 		all, err := nodelist.All(ctx, w.Kube())
 		require.NoError(t, err)
 		var names []string

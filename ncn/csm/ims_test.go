@@ -21,7 +21,7 @@ func TestIMS(t *testing.T) {
 		defer server.Close()
 		return csm.NewServices(csm.Config{Gateway: server.URL}).IMS.ImageName(t.Context(), id)
 	}
-	w := fakes.New(fakes.Layout{})
+	w := fakes.NewCluster(t, fakes.Layout{})
 	gateway := fakehttp.New(fakehttp.Config{Cluster: w})
 	_, err := ask(gateway)
 	require.ErrorIs(t, err, lifecycle.NotFound)

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -156,7 +157,8 @@ func removeAction(site *ncn.Site, name string) {
 
 func TestRebuildWithoutISCSILogoutLeavesStaleSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Masters: 1, Workers: 3})
+		w := rig.NewClusterWithViolations(t, fakes.Layout{Masters: 1, Workers: 3},
+			"the test removes the action that logs the clients out", "has kept its iSCSI session to ncn-w002")
 		w.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
 		site, waiver := w.Site(), ncn.Waive("iscsi-logout", "test")
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, waiver), lifecycle.Invalid)

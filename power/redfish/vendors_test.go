@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -96,12 +97,12 @@ func TestRebuildBehindVendors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				// The invariants of NewCluster cannot see an override that waits in a settings
-				// object.
-				w := fakes.New(fakes.Layout{Workers: 3})
-				if !p.WantsSettings {
-					w = fakes.NewCluster(t, fakes.Layout{Workers: 3})
+				var violations []string
+				if p.WantsSettings {
+					violations = []string{"I16 broken: ncn-w001 is erased, and its BMC has never accepted a boot override"}
 				}
+				w := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
+					"the fakes cannot see an override that waits in a settings object", violations...)
 				m, site := w.Machine("ncn-w001"), w.Site()
 				site.Power = newVendorBMC(t, w.Power(),
 					power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}, p).newController()

@@ -218,7 +218,7 @@ func (p pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 // keep the connection open.
 func TestStalledRequestBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := fakes.New(fakes.Layout{Workers: 1}).Site()
+		n := fakes.NewCluster(t, fakes.Layout{Workers: 1}).Site()
 		s := api.New(api.Config{Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{})})
 		client, server := net.Pipe()
 		defer client.Close()

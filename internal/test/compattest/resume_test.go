@@ -241,7 +241,7 @@ func (j *dyingJournal) Append(ctx context.Context, lease journal.Lease, r journa
 
 // runUntilKilled returns the cluster and the journal directory that the scenario's process leaves.
 func runUntilKilled(t *testing.T, s scenario) (c *fakes.Cluster, dir string) {
-	c, dir = fakes.New(s.layout), t.TempDir()
+	c, dir = fakes.NewCluster(t, s.layout), t.TempDir()
 	c.SetStoresForChecks(journal.NewDir(dir), nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 	defer cancel()

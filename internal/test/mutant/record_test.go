@@ -25,7 +25,7 @@ func TestMutantsOfTheRecord(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")
 			synctest.Test(t, func(t *testing.T) {
-				site := fakes.New(fakes.Layout{Kubeadm: true, Workers: 4}).Site()
+				site := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Workers: 4}).Site()
 				failSlowly := func(ctx context.Context, task ncn.Task) error {
 					time.Sleep(time.Minute)
 					return failAlways(ctx, task)

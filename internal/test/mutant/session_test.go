@@ -26,7 +26,7 @@ func TestMutantsOfSessions(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")
 			synctest.Test(t, func(t *testing.T) {
-				ctx, site := t.Context(), fakes.New(fakes.Layout{Workers: 2}).Site()
+				ctx, site := t.Context(), fakes.NewCluster(t, fakes.Layout{Workers: 2}).Site()
 				var got result
 				broken := "count"
 				failIfBroken := func(name string) error {

@@ -39,8 +39,8 @@ func DestroyOSDs() ncn.Option { return ncn.Accept(ncn.LossOSDs, Reason) }
 // DataDiskOf returns the loss of a kubeadm machine at an installer that does not ask.
 func DataDiskOf(m *fakes.Machine) string { return "disk:wwn-" + m.BlockDevice("/dev/sdb").WWN }
 
-// RequireConsentError requires a ConsentError that asks at least for these decisions: "unreachable",
-// "backup", "disks", or IDs of losses.
+// RequireConsentError requires a ConsentError that asks at least for these decisions:
+// "unreachable", "backup", "disks", or IDs of losses.
 func RequireConsentError(t testing.TB, err error, decisions ...string) *ncn.ConsentError {
 	t.Helper()
 	var e *ncn.ConsentError

@@ -14,11 +14,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ForEachRoleWithPeer runs test once for a node of each role. peer is another node of the same role.
+// ForEachRoleWithPeer runs test once for a node of each role. peer is another node of that role.
 func ForEachRoleWithPeer(t *testing.T, test func(t *testing.T, f *Fixture, node, peer string)) {
 	for node, peer := range map[string]string{"worker1": "worker2", "master2": "master3", "ncn-s002": "ncn-s003"} {
 		Subtest(t, node, LayoutWith(node), func(t *testing.T, f *Fixture) { test(t, f, node, peer) })
@@ -28,7 +27,7 @@ func ForEachRoleWithPeer(t *testing.T, test func(t *testing.T, f *Fixture, node,
 // Elsewhere returns the site as seen by another program that has its own journal.
 func (f *Fixture) Elsewhere() *ncn.Site {
 	site := *f.Site
-	site.Journal, site.Observer = journal.NewMemory(), nil
+	site.Journal, site.Observer = f.NewJournal(), nil
 	return &site
 }
 

@@ -27,6 +27,14 @@ type Fixture struct {
 	Site   *ncn.Site
 	HasCSM bool
 	Spec   ncn.Spec // template for the specs that NewSpec returns
+
+	journals *journalSet
+}
+
+func newFixture(t *testing.T, cluster *fakes.Cluster, hasCSM bool) *Fixture {
+	return &Fixture{
+		Cluster: cluster, T: t, Site: cluster.Site(), HasCSM: hasCSM, journals: &journalSet{Journal: cluster.Journal()},
+	}
 }
 
 func SmallestCSM() fakes.Layout { return fakes.Layout{Masters: 3, Workers: 3, Storage: 3} }

@@ -96,7 +96,7 @@ func countBytesRead(tb testing.TB) (n int64) {
 func TestDirectoryIsNotScanned(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, scaletest.CreateJournalWithOldRuns(t.Context(), dir, 200))
-	s := fakes.New(fakes.Layout{Workers: 3}).Site()
+	s := fakes.NewCluster(t, fakes.Layout{Workers: 3}).Site()
 	s.Journal = journal.NewDir(dir)
 	before := countBytesRead(t)
 	require.NoError(t, planOneWorker(t.Context(), s))
@@ -109,7 +109,7 @@ func BenchmarkAgedJournal(b *testing.B) {
 	for _, endedRuns := range []int{0, 20_000} {
 		dir := b.TempDir()
 		require.NoError(b, scaletest.CreateJournalWithOldRuns(b.Context(), dir, endedRuns))
-		s := fakes.New(fakes.Layout{Workers: 3}).Site()
+		s := fakes.NewCluster(b, fakes.Layout{Workers: 3}).Site()
 		s.Journal = journal.NewDir(dir)
 		b.Run(fmt.Sprintf("plan/ended=%d", endedRuns), func(b *testing.B) {
 			for b.Loop() {

@@ -50,7 +50,7 @@ func scan(t *testing.T, runner lifecycle.Runner, scope unsaved.Scope) unsaved.Re
 }
 
 func TestScriptAndFakeFindTheSameFiles(t *testing.T) {
-	root, cluster := newLocalRoot(t, ""), fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
+	root, cluster := newLocalRoot(t, ""), fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
 	for name, text := range map[string]string{
 		"/var/lib/postgresql/15/base": "rows", "/var/lib/postgresql/version": "15", "/var/lib/private/vault/a": "x",
 		"/key": "x", "/opt/a\nb\xff/c\td": "x", "/usr/local/pgsql/a": "x", "/var/library/a": "x",

@@ -31,7 +31,7 @@ func TestPanicInTheCallersCode(t *testing.T) {
 		"Put":   func(s *ncn.Site) { s.Backups = panicStore{s.Backups} },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			cluster := fakes.New(fakes.Layout{Workers: 2})
+			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 			site := cluster.Site()
 			change(site)
 			began := time.Now()

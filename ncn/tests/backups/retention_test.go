@@ -16,7 +16,7 @@ import (
 
 func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Workers: 2})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		before := rig.ReadFile(t, cluster, "/root/.ssh/id_rsa")
 		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "")
 		site := cluster.Site()
@@ -37,7 +37,7 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 
 func TestRetainWithAnotherJournalKeepsTheFilesOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Workers: 2})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "")
 		other := cluster.Site()
 		good, err := backup.Latest(t.Context(), other.Backups, "ncn-w001")

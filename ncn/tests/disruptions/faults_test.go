@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -191,7 +192,10 @@ func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 		rig.Subtest(t, gap.String(), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
 			require.NoError(t, callEach([]string{"worker1", "worker1"}, gap, func(n string) error {
-				return ncn.Reboot(t.Context(), f.Elsewhere().Host(n), ncn.WithID("nightly"))
+				// The checks cannot tell two runs of one ID apart, so they get neither journal.
+				site := *f.Site
+				site.Journal = journal.NewMemory()
+				return ncn.Reboot(t.Context(), site.Host(n), ncn.WithID("nightly"))
 			}))
 			require.Empty(t, f.Disruptions())
 			require.True(t, f.TakesPods("worker1"))

@@ -15,7 +15,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/internal/database"
@@ -88,7 +87,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 	for _, delay := range []time.Duration{0, 2 * time.Second} {
 		rig.ForEachNode(t, func(t *testing.T, f *rig.Fixture, node string) {
 			other := f.Cluster.Site()
-			other.Journal = journal.NewMemory()
+			other.Journal = f.NewJournal()
 			var first, second error
 			require.Zero(t, rig.MeasureMinimum(f.Cluster, func() int {
 				masters, ceph := f.FailureTolerance()
@@ -268,7 +267,7 @@ func TestAnotherMachineInheritsAHalfRebuiltMaster(t *testing.T) {
 		rig.ForEachNode(t, func(t *testing.T, f *rig.Fixture, node string) {
 			run := rig.StopOpAfter(t, step, ncn.Rebuild, f.Site.Host(node), ncn.Master)
 			other := f.Cluster.Site()
-			other.Journal = journal.NewMemory()
+			other.Journal = f.NewJournal()
 			require.NoError(t, ncn.Reboot(t.Context(), other.Host(node)))
 			writes := len(f.Calls())
 			require.ErrorIs(t, rig.ResumeRun(t.Context(), f.Site, run), lifecycle.Conflict)

@@ -14,7 +14,7 @@ import (
 )
 
 func TestMemberOfTheJournalsEtcdIsNotTakenDown(t *testing.T) {
-	ctx, site := t.Context(), fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
+	ctx, site := t.Context(), fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3}).Site()
 	memory := site.Journal
 	masters, err := site.Etcd.Members(ctx)
 	require.NoError(t, err)

@@ -24,7 +24,7 @@ func TestWorkerDoesNotGetTheBackupOfAMaster(t *testing.T) {
 	} {
 		t.Run(tt.worker, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := fakes.New(fakes.Layout{Kubeadm: tt.worker == "worker2", Masters: 3, Workers: 3})
+				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: tt.worker == "worker2", Masters: 3, Workers: 3})
 				ctx, site, worker := t.Context(), cluster.Site(), cluster.Machine(tt.worker)
 				host := site.Host(tt.worker)
 				time.Sleep(time.Hour)

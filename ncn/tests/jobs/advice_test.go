@@ -32,7 +32,7 @@ func listAdvisedSpecs(t *testing.T, site *ncn.Site) (specs []ncn.Spec) {
 
 func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3})
 		site := cluster.Site()
 		pass := func(context.Context, ncn.Task) error { return nil }
 		site.Actions = []ncn.Action{
@@ -64,7 +64,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 
 func TestNoAdviceToUncordonANodeThatIsPendingAnAction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site := fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
+		site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3}).Site()
 		fail := func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }
 		site.Actions = []ncn.Action{{Name: "flash", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Func(fail)}}
 		spec := ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{"ncn-w001"}}
@@ -76,7 +76,7 @@ func TestNoAdviceToUncordonANodeThatIsPendingAnAction(t *testing.T) {
 func TestAdviceToUncordonAFailedNodeHasACondition(t *testing.T) {
 	for want, bootTimeout := range map[string]time.Duration{"is up again": time.Second, "after fixing the cause": 0} {
 		synctest.Test(t, func(t *testing.T) {
-			site := fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
+			site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3}).Site()
 			fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("no link") }
 			site.Checks = []ncn.Check{{Name: "fabric", Before: ncn.Return, Run: fail}}
 			jobs := job.New(site.Journal, ncn.Kind(site))

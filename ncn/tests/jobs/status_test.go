@@ -98,7 +98,7 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 
 func TestErrorOfAnOperationNamesTheFailedStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		cluster.Fail(fakes.PowerSet.On("ncn-w001").Times(100), lifecycle.Denied)
 		var failure *lifecycle.Error
 		require.ErrorAs(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker), &failure)

@@ -228,7 +228,8 @@ func (w withoutEtcdPods) Pods(ctx context.Context, q kube.PodQuery) (kube.PodLis
 // Kubespray's documented layout has two control-plane nodes, and the third etcd member on a worker.
 func TestThirdMemberOfEtcdOnAWorkerCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := fakes.New(fakes.Layout{Kubeadm: true, Masters: 2, Workers: 3}) // its checks know only two members
+		c := rig.NewClusterWithViolations(t, fakes.Layout{Kubeadm: true, Masters: 2, Workers: 3},
+			"the fakes do not know the etcd member on the worker", "etcd loses its quorum: it has only two members")
 		members := []string{"master1", "master2", "worker1"}
 		for _, node := range members {
 			require.NoError(t, c.Machine(node).PutFile("/etc/systemd/system/etcd.service", fakes.File{Mode: 0o644}))

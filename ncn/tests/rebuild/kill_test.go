@@ -31,7 +31,7 @@ func rebuildKilledAt(
 	t *testing.T, s killedSite, host string, role lifecycle.Role, at int, opts ...ncn.Option,
 ) (k *rig.CrashInjector, end string, breaches []fakes.Violation) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(s.Layout)
+		cluster := fakes.NewCluster(t, s.Layout)
 		site := cluster.Site()
 		if s.hasBuildFlag {
 			site.Installer = &rig.FlagInstaller{W: cluster}
@@ -118,7 +118,7 @@ func TestKillEnumerationOfAKubeadmSite(t *testing.T) {
 			var opts []ncn.Option
 			switch {
 			case site.hasBuildFlag:
-				twin := fakes.New(site.Layout).Machine(string(role) + "1")
+				twin := fakes.NewCluster(t, site.Layout).Machine(string(role) + "1")
 				opts = append(opts, ncn.Accept(rig.DataDiskOf(twin), rig.Reason))
 			case site.NoBMC && role == ncn.Master:
 				opts = append(opts, ncn.Accept("restart", rig.Reason))

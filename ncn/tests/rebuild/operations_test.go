@@ -116,7 +116,12 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 		for _, off := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, off: %v", name, off), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					cluster := fakes.New(fakes.Layout{Workers: 1}) // whose checks are not asked: the test itself breaks them
+					var violations []string
+					if name == "without the parameter" {
+						violations = []string{"I7 broken: the boot parameters of ncn-w001 were written without"}
+					}
+					cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 1},
+						"the test itself removes the parameter", violations...)
 					site := cluster.Site()
 					spoil(t, cluster)
 					n, err := cluster.Node(t.Context(), "ncn-w001")
@@ -176,8 +181,12 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				// whose checks are not asked: a machine is turned off that has no run
-				cluster := fakes.New(fakes.Layout{Workers: 3})
+				violations := []string{"I2 broken: a step of the run for ncn-w001 acts on ncn-w002: power.", "I15 broken: ncn-w002"}
+				if name == "rebuild" { // the wipe comes before the power-off that reveals the mistake
+					violations = append(violations, "I16 broken: ncn-w001 is erased, and its BMC has never accepted")
+				}
+				cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
+					"the BMC controls the wrong machine", violations...)
 				site := cluster.Site()
 				n, err := cluster.Node(t.Context(), "ncn-w002")
 				require.NoError(t, err)

@@ -11,7 +11,6 @@ import (
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -80,7 +79,7 @@ func TestPinnedStoreProtectsASecondController(t *testing.T) {
 	forEachWrongStore(t, "ncn-w002", func(t *testing.T, n *rig.NodeFixture, wrong backup.Store) {
 		id, err := n.Site.CheckBackupStore(t.Context())
 		require.NoError(t, err)
-		n.Site.BackupStoreID, n.Site.Backups, n.Site.Journal = id, wrong, journal.NewMemory()
+		n.Site.BackupStoreID, n.Site.Backups, n.Site.Journal = id, wrong, n.NewJournal()
 
 		err = n.RequireRefused(ncn.Rebuild)
 		require.ErrorIs(t, err, lifecycle.Precondition)

@@ -410,7 +410,7 @@ func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 // A journal that was restored from a snapshot has the run at an earlier step than its permit.
 func TestRewoundRunDoesNotUseItsSpentPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		p := rig.NewNodeFixture(t, cluster, "ncn-w002")
 		plan, err := rig.PlanHost(t.Context(), p.Site.Host(p.Name), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
