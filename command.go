@@ -95,7 +95,7 @@ func (e *ExitError) Error() string {
 // Run returns nil only if the command completed with status 0. Errors:
 //
 //   - An [ExitError] in the chain: the command ran and failed.
-//   - [Denied]: the host key or the login was rejected, and nothing ran.
+//   - [Denied] or [Unauthenticated]: the host key or the login was rejected, and nothing ran.
 //   - [Unavailable]: the node was not reached, and nothing ran.
 //   - [Unknown]: the connection ended after the command was sent, or its output was too large.
 //

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/envelope"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
@@ -26,6 +27,10 @@ func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)
 
 // handleExec runs one exec request, and applies armed faults.
 func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
+	x := &execRequest{c: c, ch: ch, req: req}
+	if script, ok := envelope.ParseCommandLine(text); ok {
+		text, x.hasEnvelope = script, true
+	}
 	sum := sha256.Sum256([]byte(text))
 	first, _, _ := strings.Cut(text, "\n")
 	e := Event{
@@ -34,7 +39,6 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	}
 	c.s.reportEvent(e)
 
-	x := &execRequest{c: c, ch: ch}
 	ran := false
 	err := fakeaccess.ClusterOf(
 		c.s.cfg.Cluster,
@@ -43,7 +47,7 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 		fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name},
 		func(*fakes.Call) error {
 			ran = true
-			_ = req.Reply(true, nil)
+			x.start()
 			if status := x.run(text); status != 0 {
 				return exitStatus(status)
 			}
@@ -58,7 +62,7 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	case errors.As(err, &exit):
 		status = int(exit)
 	case err == nil && !ran: // a fault reported success without running the command
-		_ = req.Reply(true, nil)
+		x.start()
 	case err == nil:
 	case errors.Is(err, lifecycle.Unknown), c.alive.Err() != nil, ran:
 		cut = true
@@ -66,7 +70,7 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 		_ = req.Reply(false, nil)
 		status, cut = -1, false
 	default:
-		_ = req.Reply(true, nil)
+		x.start()
 		_, _ = fmt.Fprintf(ch.Stderr(), "sh: %v\n", err)
 		status = 1
 	}
@@ -79,6 +83,7 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	case cut:
 		c.closeAbruptly()
 	case status >= 0:
+		x.printEnvelope(x.id.Trailer(status))
 		_ = ch.CloseWrite()
 		_, _ = ch.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
 	}
@@ -88,7 +93,28 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 type execRequest struct {
 	c            *conn
 	ch           ssh.Channel
+	req          *ssh.Request
 	in, out, err atomic.Int64
+
+	hasEnvelope bool // the request is a script from package sshrun
+	id          envelope.ID
+}
+
+// start accepts the request. It simulates the wrapper that sshrun puts around a script, so that
+// events and faults refer to the script itself. The tests of sshrun run it in real shells.
+func (x *execRequest) start() {
+	_ = x.req.Reply(true, nil)
+	if x.hasEnvelope {
+		x.id, _ = envelope.ReadHeader(x.ch) // fails only if the client has gone
+	}
+	x.printEnvelope(x.id.Marker())
+}
+
+func (x *execRequest) printEnvelope(text string) {
+	if x.hasEnvelope {
+		_, _ = io.WriteString(x.ch, text)
+		_, _ = io.WriteString(x.ch.Stderr(), text)
+	}
 }
 
 // run simulates the scripts of kubeadm, pods, mounts, volumes and scans, and interprets all others.

@@ -53,6 +53,8 @@ const (
 //     Other commands end with status 127, and other options with status 64 and a message that names
 //     this package, so that changes to the scripts are noticed.
 //   - The kubeadm and mount scripts are not interpreted: package fakes simulates them.
+//   - Logins have no startup files. The wrapper that ncn/sshrun puts around a script is simulated,
+//     and [Event] and [Config.Names] refer to the script inside it.
 //   - crictl pulls at once. Registries have all images, whose sizes are generated.
 //   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
 //   - goss runs simulated suites: see [fakes.Cluster.FailGossTest]. rpm has one version of a

@@ -17,6 +17,8 @@
 //
 //   - The node's shell parses only the command's constant script. Arguments are passed on standard
 //     input, so a name such as "; rm -rf /" is never interpreted.
+//   - The result is the script's own, whatever the login shell prints before or after it. A login
+//     that does not run the script is an error.
 //   - Unknown hosts are rejected. A host is trusted through the known_hosts file (including hashed
 //     names, @cert-authority and @revoked), a host certificate authority, or the keys pinned in the
 //     command. The exception is a command with AcceptUnknownHost, which carries no input and does

@@ -10,32 +10,34 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
-	"github.com/ncnkit/lifecycle/ncn/internal/shell"
 )
 
 // Run runs cmd on the node and returns its output. It implements [lifecycle.Runner].
 //
-// cmd.Script is sent unchanged as the exec request (RFC 4254, section 6.5), unless [Config.Sudo]
-// wraps it, and the node's login shell runs it. Standard input is cmd.Args, one per line, followed
-// by cmd.Stdin. If cmd.Stdout is nil, Run fails when the output exceeds 64 MiB.
+// The node's sh runs cmd.Script, whether the user's login shell is sh, bash, zsh, fish or tcsh.
+// Standard input is cmd.Args, one per line, followed by cmd.Stdin. Text that the login prints
+// before or after the script is dropped. If cmd.Stdout is nil, Run fails when the output exceeds
+// 64 MiB.
 //
 // With these errors, nothing was run:
 //
 //   - [lifecycle.Invalid]: the command, node or configuration is invalid. This includes a jump host
 //     that is untrusted or rejects the login.
 //   - [lifecycle.Denied]: the host key is not trusted.
-//   - [lifecycle.Unauthenticated]: the host rejected the login.
+//   - [lifecycle.Unauthenticated]: the host rejected the login, or the login ended without running
+//     the script, as with nologin, a forced command or a refusal by sudo. The error quotes what the
+//     login printed.
 //   - [lifecycle.Unavailable]: the node is unreachable, or its SSH server did not start the
 //     command.
 //   - [lifecycle.Canceled] or [lifecycle.Timeout]: ctx ended before the command was sent.
 //   - The errors of [lifecycle.CheckLease], for a Fenced command.
 //
 // If the command exits with a non-zero status, the error is [lifecycle.Internal] and wraps a
-// [lifecycle.ExitError].
+// [lifecycle.ExitError]. For a script that was killed, the status is 128 plus the signal's number.
 //
 // [lifecycle.Unknown] means that the command was sent but its outcome is unknown, because the
-// connection was lost, ctx ended, or cmd.Stdin or cmd.Stdout failed. The command may still be
-// running, so check the node before running it again.
+// connection was lost, the login was killed, ctx ended, or cmd.Stdin or cmd.Stdout failed. The
+// command may still be running, so check the node before running it again.
 //
 // When ctx ends, Run returns immediately, unless a Write to cmd.Stdout is in progress. The command
 // is not sent a signal. If it keeps running, its connection accepts no new commands and is closed
@@ -70,9 +72,6 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 		}
 	}
 
-	if r.cfg.Sudo {
-		cmd.Script = "sudo -n -H sh -c " + shell.Quote(cmd.Script)
-	}
 	result, err := s.runCommand(ctx, cmd)
 	result.HostKey, result.HostCertified = formatAuthorizedKey(s.c.key), s.c.certified
 	return result, err

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -89,12 +88,9 @@ func TestRun(t *testing.T) {
 		require.Equal(t, lifecycle.ExitError{Command: "test", Status: 3, Stderr: "on stderr"}, *exit)
 		require.Equal(t, "x\n", string(res.Stdout))
 	})
-	t.Run("signal", func(t *testing.T) {
+	t.Run("the login is killed", func(t *testing.T) {
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("signal"))
-		var exit *lifecycle.ExitError
-		require.ErrorAs(t, err, &exit)
-		require.Equal(t, 137, exit.Status)
-		require.Contains(t, exit.Stderr, "KILL")
+		require.ErrorIs(t, err, lifecycle.Unknown, "the script may outlive it")
 	})
 	t.Run("no status", func(t *testing.T) {
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("none"))
@@ -745,13 +741,7 @@ func (b blockingReader) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io
 
 // The real sudo is tested by `make kubelets`.
 func TestSudoRunsTheWholeScriptWithItsInput(t *testing.T) {
-	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
-		sh := exec.Command("sh", "-c", `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; `+script)
-		sh.Stdin, sh.Stdout = ch, ch
-		if sh.Run() == nil {
-			r.sendExitStatus(0)
-		}
-	}}).listenOnLoopback(t)
+	s := serveProfile(t, `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; eval "$1"`)
 	out, err := s.newRunner(t, func(c *sshrun.Config) { c.Sudo = true }).Run(t.Context(), s.asNode(), lifecycle.Command{
 		Name: "test", Script: "IFS= read -r arg\necho \"$AS's $arg\"; cat",
 		Args: []string{"$(id)"}, Stdin: strings.NewReader("\x00rest"),

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/envelope"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -72,13 +73,14 @@ type testServer struct {
 	hostKeys []ssh.Signer
 	us       ssh.PublicKey
 	session  func(ch ssh.Channel, script string, in *sessionControl)
-	accept   func(n int, offered ssh.NewChannel) bool // nil: all
-	mute     bool                                     // leaves global requests unanswered
-	forwards bool                                     // as a jump host
+	login    func(ch ssh.Channel, commandLine string) (status int) // replaces session with a real shell
+	accept   func(n int, offered ssh.NewChannel) bool              // nil: all
+	mute     bool                                                  // leaves global requests unanswered
+	forwards bool                                                  // as a jump host
 	wrap     func(net.Conn) net.Conn
 
 	mu    sync.Mutex
-	texts map[string]int // exec strings that were seen
+	texts map[string]int // scripts that were seen
 	dials int
 	ended int // connections that have ended
 	auths int
@@ -91,9 +93,21 @@ type testServer struct {
 type sessionControl struct {
 	ch   ssh.Channel
 	conn net.Conn
+	id   envelope.ID
 }
 
+// sendExitStatus ends the script, and then the login.
 func (r *sessionControl) sendExitStatus(status int) {
+	r.printOnBothStreams(r.id.Trailer(status))
+	r.endLogin(status)
+}
+
+func (r *sessionControl) printOnBothStreams(text string) {
+	_, _ = io.WriteString(r.ch, text)
+	_, _ = io.WriteString(r.ch.Stderr(), text)
+}
+
+func (r *sessionControl) endLogin(status int) {
 	_, _ = r.ch.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
 }
 
@@ -232,16 +246,24 @@ func (s *testServer) serveSession(c net.Conn, ch ssh.Channel, reqs <-chan *ssh.R
 		}
 		var msg struct{ Command string }
 		_ = ssh.Unmarshal(req.Payload, &msg)
+		script, _ := envelope.ParseCommandLine(msg.Command)
 		s.mu.Lock()
-		s.texts[msg.Command]++
+		s.texts[script]++
 		s.mu.Unlock()
-		if msg.Command == "refuse me" {
+		if script == "refuse me" {
 			_ = req.Reply(false, nil)
 			continue
 		}
 		_ = req.Reply(true, nil)
 		s.wg.Go(func() { ssh.DiscardRequests(reqs) })
-		s.session(ch, msg.Command, &sessionControl{ch, c})
+		control := &sessionControl{ch: ch, conn: c}
+		if s.login != nil {
+			control.endLogin(s.login(ch, msg.Command))
+			return
+		}
+		control.id, _ = envelope.ReadHeader(ch)
+		control.printOnBothStreams(control.id.Marker())
+		s.session(ch, script, control)
 		return
 	}
 }
@@ -261,7 +283,6 @@ func (s *testServer) asNode() lifecycle.Node { return lifecycle.Node{Name: "ncn-
 // echoSession is a session that returns its input.
 func echoSession(ch ssh.Channel, _ string, r *sessionControl) {
 	_, _ = io.Copy(ch, ch)
-	_ = ch.CloseWrite()
 	r.sendExitStatus(0)
 }
 

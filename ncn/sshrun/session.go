@@ -2,6 +2,7 @@ package sshrun
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"strings"
 	"sync"
@@ -11,7 +12,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/envelope"
 	"github.com/ncnkit/lifecycle/internal/output"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 const (
@@ -21,6 +24,8 @@ const (
 	// before its connection is retired. It also limits the wait for a Read of the caller's Stdin
 	// after the command has ended.
 	gracePeriod = 2 * time.Second
+
+	adviceIfSent = "it was sent and may still be running: check the node before running it again"
 )
 
 // session is one open channel, on which one command is run.
@@ -35,12 +40,41 @@ type session struct {
 // commandOutcome describes how a command ended.
 type commandOutcome struct {
 	refused        bool // the server did not start the command
-	exited         bool // the server sent an exit status or signal
-	status         int  // for a signal, 128 plus its number, as in a shell
-	signal         string
+	exited         bool // the server sent the login's exit status or signal
+	killed         bool // it was a signal
 	outputComplete bool // the peer closed the channel; the output is complete
 	stdinErr       error
 	stdoutErr      error
+}
+
+// loginOutput separates the script's output from that of the login.
+type loginOutput struct {
+	id             envelope.ID
+	stdout, stderr *envelope.Filter
+}
+
+func newLoginOutput(stdout, stderr io.Writer) loginOutput {
+	id := envelope.NewID()
+	return loginOutput{id: id, stdout: id.NewFilter(stdout), stderr: id.NewFilter(stderr)}
+}
+
+func (l loginOutput) hasScriptStarted() bool { return l.stdout.HasStarted() || l.stderr.HasStarted() }
+
+// scriptStatus returns the script's exit status. ok is false unless both streams are complete.
+func (l loginOutput) scriptStatus() (status int, ok bool) {
+	status, hasStdout := l.stdout.Status()
+	_, hasStderr := l.stderr.Status()
+	return status, hasStdout && hasStderr
+}
+
+// describeGreeting quotes the end of what the login has printed, where the cause of a failure is.
+func (l loginOutput) describeGreeting() string {
+	const limit = 500
+	text := strings.TrimSpace(l.stdout.Greeting() + "\n" + l.stderr.Greeting())
+	if text == "" {
+		return "it printed nothing"
+	}
+	return `it printed "` + printable.SanitizeLine(text[max(0, len(text)-limit):], limit) + `"`
 }
 
 // runCommand sends the command and waits until it finishes or ctx ends.
@@ -51,10 +85,11 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 		return lifecycle.Result{}, s.p.contextError(ctx, "before sending the command")
 	}
 
+	login := newLoginOutput(stdout, stderr)
 	done := make(chan commandOutcome, 1)
 	finished := make(chan struct{})
 	s.r.wg.Go(func() {
-		done <- s.execAndWait(cmd, stdout, stderr)
+		done <- s.execAndWait(cmd, login)
 		close(finished)
 	})
 	select {
@@ -62,15 +97,16 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 		s.releaseSlot()
 		return lifecycle.Result{
 			Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes(),
-		}, s.outcomeError(cmd, o, stderr)
+		}, s.outcomeError(cmd, o, login, stderr)
 	case <-ctx.Done():
 		stdout.rejectFurtherWrites()
 		s.closeInBackground(finished)
-		return lifecycle.Result{
-				Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes(),
-			}, s.p.errorf(lifecycle.Unknown,
-				"%s: %w; it was sent and may still be running: check the node before running it again", cmd.Name,
-				context.Cause(ctx))
+		cause := context.Cause(ctx)
+		if !login.hasScriptStarted() {
+			cause = fmt.Errorf("%w while waiting for the login shell (%s)", cause, login.describeGreeting())
+		}
+		result := lifecycle.Result{Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes()}
+		return result, s.p.errorf(lifecycle.Unknown, "%s: %w; %s", cmd.Name, cause, adviceIfSent)
 	}
 }
 
@@ -105,7 +141,7 @@ func (s *session) closeInBackground(finished <-chan struct{}) {
 }
 
 // execAndWait runs the session protocol (RFC 4254, section 6) until the channel is closed.
-func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stderr *output.Tail) commandOutcome {
+func (s *session) execAndWait(cmd lifecycle.Command, login loginOutput) commandOutcome {
 	var o commandOutcome
 	var outputs sync.WaitGroup
 	outputs.Go(func() {
@@ -113,21 +149,25 @@ func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stder
 		if cmd.Stdout != nil {
 			buf = make([]byte, streamBuffer)
 		}
-		if _, err := io.CopyBuffer(stdout, s.ch, buf); err != nil {
+		if _, err := io.CopyBuffer(login.stdout, s.ch, buf); err != nil {
 			o.stdoutErr = err
 			_ = s.ch.Close()
 		}
 	})
-	outputs.Go(func() { _, _ = io.Copy(stderr, s.ch.Stderr()) })
+	outputs.Go(func() { _, _ = io.Copy(login.stderr, s.ch.Stderr()) })
 
-	started, err := s.ch.SendRequest("exec", true, ssh.Marshal(struct{ Command string }{cmd.Script}))
+	commandLine := envelope.CommandLine(cmd.Script)
+	if s.r.cfg.Sudo {
+		commandLine = "sudo -n -H " + commandLine
+	}
+	started, err := s.ch.SendRequest("exec", true, ssh.Marshal(struct{ Command string }{commandLine}))
 	if err == nil && !started {
 		o.refused = true
 		_ = s.ch.Close()
 	}
 	var in *stdinReader
 	if err == nil && started {
-		in = s.sendStdin(cmd)
+		in = s.sendStdin(login.id, cmd)
 	}
 
 	for req := range s.reqs {
@@ -137,7 +177,9 @@ func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stder
 	if in != nil {
 		o.stdinErr = in.stopAndWait()
 	}
-	if o.exited && o.status == 0 {
+	status, hasEnded := login.scriptStatus()
+	hasFailed := hasEnded && status != 0
+	if o.exited && !hasFailed {
 		// A lost connection looks like the end of output. If the connection still works, the peer
 		// closed the channel, and the output is complete.
 		_, _, err := s.c.client.SendRequest("keepalive@openssh.com", true, nil)
@@ -146,25 +188,14 @@ func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stder
 	return o
 }
 
-// recordExitRequest records the exit status or signal in a request from the peer (RFC 4254, section
-// 6.10).
+// recordExitRequest records how the login has ended (RFC 4254, section 6.10). Its status is not
+// kept, because it need not be the script's.
 func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 	switch req.Type {
 	case "exit-status":
-		var msg struct{ Status uint32 }
-		if ssh.Unmarshal(req.Payload, &msg) == nil {
-			o.exited, o.status = true, int(msg.Status)
-		}
+		o.exited = true
 	case "exit-signal":
-		var msg struct {
-			Signal     string
-			CoreDumped bool
-			Error      string
-			Lang       string
-		}
-		if ssh.Unmarshal(req.Payload, &msg) == nil {
-			o.exited, o.signal, o.status = true, msg.Signal, 128+signalNumber(msg.Signal)
-		}
+		o.exited, o.killed = true, true
 	}
 	if req.WantReply {
 		_ = req.Reply(false, nil)
@@ -172,36 +203,42 @@ func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 }
 
 // outcomeError returns the error for an outcome, or nil.
-func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *output.Tail) error {
-	const advice = "it was sent and may still be running: check the node before running it again"
-	switch {
+func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, login loginOutput, stderr *output.Tail) error {
+	unknown := func(format string, args ...any) error {
+		return s.p.errorf(lifecycle.Unknown, "%s: %w; %s", cmd.Name, fmt.Errorf(format, args...), adviceIfSent)
+	}
+
+	switch status, hasEnded := login.scriptStatus(); {
 	case o.refused:
 		return s.p.errorf(lifecycle.Unavailable, "%s: the SSH server refused to start it; nothing was run", cmd.Name)
 	case o.stdinErr != nil:
-		return s.p.errorf(lifecycle.Unknown, "%s: its standard input failed: %w; %s", cmd.Name, o.stdinErr, advice)
+		return unknown("its standard input failed: %w", o.stdinErr)
 	case o.stdoutErr != nil:
-		return s.p.errorf(lifecycle.Unknown, "%s: its standard output failed: %w; %s", cmd.Name, o.stdoutErr, advice)
+		return unknown("its standard output failed: %w", o.stdoutErr)
 	case !o.exited:
-		return s.p.errorf(lifecycle.Unknown, "%s: no exit status was received (%w): %w; %s", cmd.Name, s.c.closeCause(),
-			&ssh.ExitMissingError{}, advice)
-	case o.status != 0:
-		text := string(stderr.Bytes())
-		if o.signal != "" {
-			text = strings.TrimSuffix(text, "\n") + "\nended by signal " + o.signal
-		}
+		return unknown("no exit status was received (%w): %w", s.c.closeCause(), &ssh.ExitMissingError{})
+	case hasEnded && status != 0:
 		return &lifecycle.Error{Host: s.p.name, Kind: lifecycle.Internal,
-			Err: &lifecycle.ExitError{Command: cmd.Name, Status: o.status, Stderr: text}}
+			Err: &lifecycle.ExitError{Command: cmd.Name, Status: status, Stderr: string(stderr.Bytes())}}
 	case !o.outputComplete:
 		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: check the node",
 			cmd.Name, s.c.closeCause())
+	case hasEnded:
+		return nil
+	case o.killed:
+		return unknown("its login shell was killed")
+	case login.hasScriptStarted():
+		return unknown("its output is incomplete, because it was killed or the login redirects its output")
 	}
-	return nil
+	return s.p.errorf(lifecycle.Unauthenticated, "%s: the login ended without running the command (%s); "+
+		"check the user's login shell, startup files, forced command and sudo rule", cmd.Name, login.describeGreeting())
 }
 
-// sendStdin sends the arguments and the caller's input.
-func (s *session) sendStdin(cmd lifecycle.Command) *stdinReader {
+// sendStdin sends the envelope's header, the arguments and the caller's input.
+func (s *session) sendStdin(id envelope.ID, cmd lifecycle.Command) *stdinReader {
 	in := &stdinReader{r: cmd.Stdin, done: make(chan struct{})}
 	var args strings.Builder
+	args.WriteString(id.Header())
 	for _, arg := range cmd.Args {
 		args.WriteString(arg + "\n")
 	}
@@ -254,34 +291,4 @@ func (in *stdinReader) stopAndWait() error {
 	case <-timer.C:
 		return nil
 	}
-}
-
-// signalNumber returns the Linux number of an SSH signal (RFC 4254, section 6.10), or 127 for an
-// unknown signal.
-func signalNumber(signal string) int {
-	switch ssh.Signal(signal) {
-	case ssh.SIGHUP:
-		return 1
-	case ssh.SIGINT:
-		return 2
-	case ssh.SIGQUIT:
-		return 3
-	case ssh.SIGILL:
-		return 4
-	case ssh.SIGABRT:
-		return 6
-	case ssh.SIGFPE:
-		return 8
-	case ssh.SIGKILL:
-		return 9
-	case ssh.SIGSEGV:
-		return 11
-	case ssh.SIGPIPE:
-		return 13
-	case ssh.SIGALRM:
-		return 14
-	case ssh.SIGTERM:
-		return 15
-	}
-	return 127
 }

@@ -24,8 +24,8 @@ type Config struct {
 	ConfigFile string
 	// User is the login name. Default: the user name from Credentials, or root.
 	User string
-	// Sudo runs each script as root, with `sudo -n -H sh -c SCRIPT`. The user needs a NOPASSWD rule
-	// without requiretty. A refusal by sudo is a [lifecycle.ExitError] with sudo's message.
+	// Sudo runs each script as root, with `sudo -n -H sh -c ...`. The user needs a NOPASSWD rule
+	// without requiretty. A refusal by sudo is [lifecycle.Unauthenticated], with sudo's message.
 	Sudo bool
 	// Signers are parsed keys to log in with.
 	Signers []ssh.Signer

@@ -9,6 +9,9 @@ export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin:/sbin
 
 # Package and the program of it that is looked for.
 wanted='openssh-server sshd
+zsh zsh
+fish fish
+tcsh tcsh
 chromium chromium
 openipmi ipmi_sim
 ipmitool ipmitool

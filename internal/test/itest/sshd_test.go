@@ -460,16 +460,17 @@ func TestSSHDSessionIsKilled(t *testing.T) {
 		})
 		failed <- err
 	}()
-	var session int
+	var wrapper int
 	select {
 	case text := <-told.out:
 		var err error
-		session, err = strconv.Atoi(text)
+		wrapper, err = strconv.Atoi(text)
 		require.NoError(t, err)
 	case err := <-failed:
 		t.Fatalf("the command ended early: %v", err)
 	}
-	require.Contains(t, s.listChildren(t), session, "the shell's parent is the connection's own process")
+	session := parentPID(wrapper)
+	require.Contains(t, s.listChildren(t), session, "the wrapper's parent is the connection's own process")
 	s.killChild(t, session)
 	err := waitForError(t, ctx, failed)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
