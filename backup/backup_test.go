@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -323,6 +324,11 @@ func TestCreateRefuses(t *testing.T) {
 			write: newWriteFunc(append(bytes.Clone(data), buildTar(t, fileEntry("b", "b"))...)),
 			kind:  lifecycle.Precondition,
 			text:  "data after its end marker",
+		},
+		// The text pushes the end of the last file into its padding, so all headers stay valid.
+		"a login's background job prints into the last file": {
+			write: newWriteFunc(slices.Insert(buildTar(t, fileEntry("a", "precious")), 512, []byte("mail\n")...)),
+			kind:  lifecycle.Precondition, text: "stray bytes",
 		},
 		"no tar": {
 			write: newWriteFunc(bytes.Repeat([]byte("tar: error\n"), 200)), kind: lifecycle.Precondition,

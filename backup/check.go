@@ -96,6 +96,11 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 	if err := j.checkTrailingZeros(in); err != nil {
 		return err
 	}
+	// Text that is inserted into the last file damages no header, but it changes the length.
+	if stray := in.n % blockSize; stray != 0 {
+		return preconditionErrorf("the tar has %d stray bytes; check that nothing else writes to its stream, "+
+			"such as a background job of the login shell", stray)
+	}
 	j.tarBytes = in.n
 	return j.checkCompletenessAndSymlinks()
 }
