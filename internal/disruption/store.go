@@ -8,10 +8,12 @@ import (
 	"hash/crc32"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -67,6 +69,9 @@ func read(ctx context.Context, api kube.Objects) (Table, kube.Object, error) {
 func Update(ctx context.Context, api kube.API, writer string, change func(*Table) error) (Table, error) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ReservationKey{}, writer), callTimeout)
 	defer cancel()
+	endTurn := jobscope.SharedValue[writeQueue](ctx).awaitTurn(ctx)
+	defer endTurn()
+
 	for attempt := 0; ; attempt++ {
 		old, object, err := read(ctx, api)
 		if err != nil {
@@ -92,6 +97,28 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Table
 			return old, lifecycle.Unavailable.Errorf("cannot write the lock table: %s", err.Error())
 		}
 	}
+}
+
+// writeQueue lets the runs of a job write one at a time. They would otherwise conflict with each
+// other, and each conflict transfers the whole table twice. The queue only saves work: safety
+// depends on the resourceVersion alone.
+type writeQueue struct {
+	once sync.Once
+	turn chan struct{}
+}
+
+// awaitTurn waits for at most half of the time that ctx has left. The caller then competes for the
+// table instead, so a hung writer blocks nobody.
+func (q *writeQueue) awaitTurn(ctx context.Context) (endTurn func()) {
+	q.once.Do(func() { q.turn = make(chan struct{}, 1) })
+	end, _ := ctx.Deadline()
+	select {
+	case q.turn <- struct{}{}:
+		return func() { <-q.turn }
+	case <-time.After(time.Until(end) / 2):
+	case <-ctx.Done():
+	}
+	return func() {}
 }
 
 func isRaceOrLostResponse(err error) bool {

@@ -3,13 +3,17 @@ package disruption_test
 import (
 	"context"
 	"encoding/json"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -89,5 +93,32 @@ func TestDeniedWriteNamesTheRole(t *testing.T) {
 		})
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.ErrorContains(t, err, "Role lifecycle-maintenance-locks in kube-system")
+	})
+}
+
+// Hold.Leave has only ten seconds, and must not spend them all in the queue.
+func TestHungWriterDoesNotBlockTheOtherRunsOfItsJob(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		job := jobscope.New(t.Context())
+		lock := func(node string) func(*disruption.Table) error {
+			return func(r *disruption.Table) error {
+				r.SetLock(node, &disruption.Lock{Subject: disruption.Subject{Node: node}})
+				return nil
+			}
+		}
+		w.Hang(fakes.KubeCreateObject.On(""))
+		var hung sync.WaitGroup
+		defer hung.Wait()
+		hung.Go(func() { _, _ = disruption.Update(job, w.Kube(), "wa1", lock("wa1")) })
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(job, 10*time.Second)
+		defer cancel()
+		began := time.Now()
+
+		table, err := disruption.Update(ctx, w.Kube(), "wa2", lock("wa2"))
+
+		require.NoError(t, err)
+		require.NotNil(t, table.Lock("wa2"))
+		require.Equal(t, 5*time.Second, time.Since(began), "half of the time is left for the write")
 	})
 }
