@@ -15,13 +15,15 @@ import (
 
 // serviceWatch waits for the services that one plan needs.
 type serviceWatch struct {
-	site  *Site
-	facts planFacts
+	site   *Site
+	facts  planFacts
+	outage *outageBudget
 }
 
 // makeStepsAwaitServices makes each step wait for a service that is down, once the node may have
 // been erased. A run that failed at that point would leave the node without a system.
 func (w serviceWatch) makeStepsAwaitServices(r *runbook) {
+	w.outage.probe = w.probeServices
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
 			if steps[i].Recover == nil {
@@ -54,8 +56,7 @@ func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
 // awaitServices waits until all services respond again and reports whether they do. Canceling the
 // run ends the wait; in a Finally step, that takes a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
-	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outageTimeout()
-	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout,
+	err := w.outage.wait(ctx, "the end of an outage", 6*w.site.pollInterval(),
 		func(ctx context.Context) (bool, string, error) {
 			if err := lifecycle.SafePoint(ctx); err != nil {
 				return false, "", err

@@ -422,8 +422,9 @@ type Timeouts struct {
 	Configuration time.Duration
 	// Validation is how long failed tests are retried. Default: 1 hour.
 	Validation time.Duration
-	// Outage limits the wait for a service, such as Kubernetes, that goes down after a node was
-	// erased. The run then stops and can be resumed. Default: 24 hours.
+	// Outage limits the total time for which a run waits for services, such as Kubernetes, that go
+	// down after its node was erased. The run then stops and can be resumed. A step that is under
+	// way still ends by its own timeout. Default: 24 hours.
 	Outage time.Duration
 }
 
