@@ -131,7 +131,7 @@ func InventoryAtStart(ctx context.Context, inventory lifecycle.Inventory) (_ []l
 }
 
 // OfRole returns the inventory's current nodes with the given role. For masters and storage nodes,
-// a [kube.Inventory] reads only the Nodes that could have that role.
+// a [kube.Inventory] reads only the Nodes that could have that role. Only masters need api.
 func OfRole(
 	ctx context.Context, inventory lifecycle.Inventory, api kube.API, role lifecycle.Role,
 ) ([]lifecycle.Node, error) {
@@ -153,13 +153,18 @@ func OfRole(
 }
 
 func readCandidates(ctx context.Context, i kube.Inventory, api kube.API, role lifecycle.Role) ([]kube.Node, error) {
-	if role == lifecycle.Worker || api == nil {
+	var names []string
+	switch {
+	case role == lifecycle.Storage: // only an override gives this role
+	case role == lifecycle.Worker || api == nil:
 		return All(ctx, i.API)
+	default:
+		var err error
+		if names, err = ControlPlane(ctx, api); err != nil {
+			return nil, err
+		}
 	}
-	names, err := ControlPlane(ctx, api)
-	if err != nil {
-		return nil, err
-	}
+
 	for name, override := range i.Overrides {
 		if override.Role == role {
 			names = append(names, name)

@@ -19,6 +19,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"path"
@@ -168,14 +169,14 @@ func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 func (s *Server) CheckInventory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	nodes, err := s.Site.Inventory.Nodes(ctx)
-	if err != nil {
-		return lifecycle.Wrap(err, "")
-	}
-	for _, n := range nodes {
-		if n.Name == "reboot" || n.Name == "rebuild" {
+	// Readiness probes call this often, and listing all nodes is expensive in a large cluster.
+	for _, name := range []string{"reboot", "rebuild"} {
+		switch _, err := s.Site.Inventory.Node(ctx, name); {
+		case err == nil:
 			return lifecycle.Wrap(lifecycle.Invalid.Errorf(
-				"this node name collides with a route: rename the node in the inventory"), n.Name)
+				"this node name collides with a route: rename the node in the inventory"), name)
+		case !errors.Is(err, lifecycle.NotFound):
+			return lifecycle.Wrap(err, "")
 		}
 	}
 	return nil

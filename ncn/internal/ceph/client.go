@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -30,14 +31,14 @@ const (
 )
 
 func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, args ...string) (string, error) {
-	nodes, err := c.Inventory.Nodes(ctx)
+	nodes, err := nodelist.OfRole(ctx, c.Inventory, nil, lifecycle.Storage)
 	if err != nil {
 		return "", err
 	}
 
 	err = lifecycle.Precondition.Errorf("cannot query Ceph: there is no other storage node")
 	for _, n := range nodes {
-		if n.Role != lifecycle.Storage || n.Name == host {
+		if n.Name == host {
 			continue
 		}
 		if err := lifecycle.CheckLease(ctx); err != nil {
