@@ -26,10 +26,26 @@ func (w serviceWatch) makeStepsAwaitServices(r *runbook) {
 	w.outage.probe = w.probeServices
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
-			if steps[i].Recover == nil {
-				steps[i].Recover = w.newStepRecoverFunc()
+			if steps[i].Recover != nil {
+				continue
+			}
+			steps[i].Recover = w.newStepRecoverFunc()
+			if steps[i].Effect == lifecycle.Read { // a change is never cut short
+				steps[i].Do = w.limitByOutageTimeout(steps[i].Do)
 			}
 		}
+	}
+}
+
+func (w serviceWatch) limitByOutageTimeout(read step.Check) step.Check {
+	if read == nil {
+		return nil // the engine rejects such a plan
+	}
+	return func(ctx context.Context) error {
+		if !w.mayHaveErasedNode(ctx) {
+			return read(ctx)
+		}
+		return w.outage.readWithinBudget(ctx, read)
 	}
 }
 

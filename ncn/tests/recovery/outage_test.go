@@ -63,6 +63,23 @@ func TestOutageTimeoutIncludesTheWaitOfTheStep(t *testing.T) {
 	})
 }
 
+// The wait for CFS has a timeout of four hours.
+func TestOutageTimeoutEndsALongerWait(t *testing.T) {
+	forEachBreakage(t, rig.SmallestCSM(), func(f *rig.Fixture, breakCalls func(fakes.Op)) {
+		var start time.Time
+		f.Site.Observer = func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventStep && e.Summary == "wait until ncn-w002 is configured" {
+				start = time.Now()
+				breakCalls(fakes.CFSRead)
+			}
+		}
+
+		err := f.Run(ncn.OpRebuild, "ncn-w002")
+
+		requireStoppedAfterOutageTimeout(f.T, err, start)
+	})
+}
+
 func TestOutageTimeoutIsTheTotalOfAllSteps(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		const first = 90 * time.Minute
