@@ -37,7 +37,10 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	case rule.Action == Skip:
 		return BehaviorSkip, "the drain policy skips namespace " + pod.Namespace
 	case awaitsOnlyFinalizers(pod):
-		return BehaviorSkip, "it has finished, and only its finalizers remain (" + strings.Join(pod.Finalizers, ", ") + ")"
+		return BehaviorSkip, "it has finished, and only its finalizers remain (" + strings.Join(
+			pod.Finalizers,
+			", ",
+		) + ")"
 	case !pod.Deleting.IsZero():
 		return BehaviorWait, "it is already being deleted"
 	case pod.IsFinished():

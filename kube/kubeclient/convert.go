@@ -107,7 +107,8 @@ func ownsSpecField(f metav1.ManagedFieldsEntry, name string) bool {
 // managedFields (observed with Kubernetes 1.20 and 1.34).
 func ignoresCordon(p corev1.Pod) bool {
 	setsNodeName := func(f metav1.ManagedFieldsEntry) bool { return ownsSpecField(f, "nodeName") }
-	return slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon) || slices.ContainsFunc(p.ManagedFields, setsNodeName)
+	return slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon) ||
+		slices.ContainsFunc(p.ManagedFields, setsNodeName)
 }
 
 // defaultGrace is the API server's default (PodSpec, "terminationGracePeriodSeconds").

@@ -57,7 +57,12 @@ func TestOperationSurvivesOneRejectionOfAPasswordThatHasWorked(t *testing.T) {
 				cluster := fakes.NewCluster(t, tt.layout)
 				node, err := cluster.Node(t.Context(), tt.node)
 				require.NoError(t, err)
-				bmc := newVendorBMC(t, cluster.Power(), power.BMCOf(node), redfishserver.Personality{Stray401s: rejected})
+				bmc := newVendorBMC(
+					t,
+					cluster.Power(),
+					power.BMCOf(node),
+					redfishserver.Personality{Stray401s: rejected},
+				)
 				site := cluster.Site()
 				login := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
 				site.Power = redfish.New(redfish.Config{
@@ -144,7 +149,12 @@ func TestWrongPasswordIsSentOnce(t *testing.T) {
 // A busy BMC responds without having checked the password.
 func TestBusyResponseDoesNotShowThatThePasswordWorks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bmc := newVendorBMC(t, &powertest.Machine{}, power.BMC{Name: name, Host: "10.1.0.7"}, redfishserver.Personality{})
+		bmc := newVendorBMC(
+			t,
+			&powertest.Machine{},
+			power.BMC{Name: name, Host: "10.1.0.7"},
+			redfishserver.Personality{},
+		)
 		bmc.SetPassword(lifecycle.NewSecret("canary-other"))
 		attempts := 0
 		busyAtFirst := roundTripFunc(func(r *http.Request) (*http.Response, error) {
@@ -156,7 +166,9 @@ func TestBusyResponseDoesNotShowThatThePasswordWorks(t *testing.T) {
 			}
 			return bmc.RoundTrip(r)
 		})
-		ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, HTTP: &http.Client{Transport: busyAtFirst}})
+		ctl := redfish.New(
+			redfish.Config{Credentials: &countingCredentials{}, HTTP: &http.Client{Transport: busyAtFirst}},
+		)
 
 		_, err := ctl.State(t.Context(), bmc.bmc)
 

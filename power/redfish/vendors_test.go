@@ -99,7 +99,9 @@ func TestRebuildBehindVendors(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var violations []string
 				if p.WantsSettings {
-					violations = []string{"I16 broken: ncn-w001 is erased, and its BMC has never accepted a boot override"}
+					violations = []string{
+						"I16 broken: ncn-w001 is erased, and its BMC has never accepted a boot override",
+					}
 				}
 				w := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
 					"the fakes cannot see an override that waits in a settings object", violations...)

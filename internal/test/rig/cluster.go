@@ -43,7 +43,10 @@ func KubeNode(t *testing.T, k memkube.Admin, name string) kube.Node {
 }
 
 func TurnOff(t *testing.T, cluster *fakes.Cluster, node string) {
-	require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), power.BMC{Host: cluster.Machine(node).BMC()}))
+	require.NoError(
+		t,
+		power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), power.BMC{Host: cluster.Machine(node).BMC()}),
+	)
 }
 
 // TurnOn turns a node on, and waits until it is up.
@@ -92,7 +95,10 @@ func InstallByHand(t *testing.T, cluster *fakes.Cluster, node string) {
 	ctx, m := t.Context(), cluster.Machine(node)
 	ArmByHand(t, cluster, node)
 	TurnOff(t, cluster, node)
-	require.NoError(t, power.SetBoot(ctx, cluster.Power(), BMCOfNode(cluster, node), power.Boot{Device: power.PXE, EFI: true}))
+	require.NoError(
+		t,
+		power.SetBoot(ctx, cluster.Power(), BMCOfNode(cluster, node), power.Boot{Device: power.PXE, EFI: true}),
+	)
 	TurnOn(t, cluster, node)
 	cluster.RunDueTimers()
 	require.NoError(t, bss.DisarmDiskWipe(ctx, cluster.BSS(), m.XName()))

@@ -38,7 +38,11 @@ func RequireNotErased(t *testing.T, cluster *fakes.Cluster, node string) {
 }
 
 func CutPower(cluster *fakes.Cluster, node string) {
-	_ = power.TurnOff(fakes.AllowUnsafe(context.Background()), cluster.Power(), power.BMC{Host: cluster.Machine(node).BMC()})
+	_ = power.TurnOff(
+		fakes.AllowUnsafe(context.Background()),
+		cluster.Power(),
+		power.BMC{Host: cluster.Machine(node).BMC()},
+	)
 }
 
 const (

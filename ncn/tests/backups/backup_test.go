@@ -302,7 +302,10 @@ func TestPathsOverlap(t *testing.T) {
 		t.Run(p, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-				require.NoError(t, ncn.Backup(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Spec{Paths: []string{p}}))
+				require.NoError(
+					t,
+					ncn.Backup(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Spec{Paths: []string{p}}),
+				)
 			})
 		})
 	}

@@ -113,7 +113,11 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 		for _, waiver := range []ncn.Option{nil, ncn.Waive(check, "known, ticket 7")} {
 			t.Run(check, func(t *testing.T) {
 				rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-					f.Site.Timeouts = ncn.Timeouts{Services: 3 * time.Minute, Validation: time.Minute, Boot: 6 * time.Minute}
+					f.Site.Timeouts = ncn.Timeouts{
+						Services:   3 * time.Minute,
+						Validation: time.Minute,
+						Boot:       6 * time.Minute,
+					}
 					c.breaks(f.Cluster, f.Site)
 					p, err := rig.PlanHost(t.Context(), f.Site.Host(c.node), c.op, rig.RoleByName(c.node), waiver)
 					require.NoError(t, err)

@@ -97,7 +97,10 @@ func TestCanReturn(t *testing.T) {
 			Kind: "Deployment", Namespace: "services", Name: "cray-dhcp-kea", Replicas: 1, On: []string{"ncn-w002"},
 			Labels: map[string]string{"app.kubernetes.io/name": "cray-dhcp-kea"},
 		})
-		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), rig.BMCOfNode(f.Cluster, "ncn-w002")))
+		require.NoError(
+			t,
+			power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), rig.BMCOfNode(f.Cluster, "ncn-w002")),
+		)
 		time.Sleep(2 * time.Minute)
 		require.ErrorIs(t, ncn.CheckBootable(t.Context(), f.Site.Host("ncn-w001")), lifecycle.Unavailable)
 		time.Sleep(10 * time.Minute)
@@ -114,7 +117,11 @@ func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 			} else {
 				require.NoError(t, ncn.SetBootParameters(t.Context(), f.Site.Host("ncn-s003"), image))
 			}
-			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker, image), lifecycle.Precondition)
+			require.ErrorIs(
+				t,
+				ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker, image),
+				lifecycle.Precondition,
+			)
 			rig.RequireNotErased(t, f.Cluster, "ncn-w002")
 			require.NoError(t, ncn.CheckBootable(t.Context(), f.Site.Host("ncn-s001"), image))
 		})
@@ -124,7 +131,10 @@ func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 func TestWorkerIsNotErasedWhileItsSourcesAreOff(t *testing.T) {
 	for _, source := range []string{"ncn-m001", "ncn-s001"} {
 		rig.Subtest(t, source, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-			require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), rig.BMCOfNode(f.Cluster, source)))
+			require.NoError(
+				t,
+				power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), rig.BMCOfNode(f.Cluster, source)),
+			)
 			err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker)
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, source)
@@ -141,15 +151,20 @@ func TestRebootWithoutS3(t *testing.T) {
 		require.ErrorIs(t, ncn.Reboot(t.Context(), f.Site.Host(node)), lifecycle.Unavailable)
 		rig.RequireNotErased(t, f.Cluster, node)
 	})
-	rig.Subtest(t, "an erased node boots when S3 is back", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-		require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(node)))
-		require.NoError(t, ncn.Wipe(t.Context(), f.Site.Host(node), ncn.Worker))
-		stopBalancers(f.Cluster, "")
-		began := time.Now()
-		time.AfterFunc(20*time.Minute, func() { stopBalancers(f.Cluster, "ncn-s001") })
-		require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(node)))
-		require.Greater(t, time.Since(began), 20*time.Minute)
-	})
+	rig.Subtest(
+		t,
+		"an erased node boots when S3 is back",
+		rig.CSMWithSpares(fakes.CSM12),
+		func(t *testing.T, f *rig.Fixture) {
+			require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(node)))
+			require.NoError(t, ncn.Wipe(t.Context(), f.Site.Host(node), ncn.Worker))
+			stopBalancers(f.Cluster, "")
+			began := time.Now()
+			time.AfterFunc(20*time.Minute, func() { stopBalancers(f.Cluster, "ncn-s001") })
+			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(node)))
+			require.Greater(t, time.Since(began), 20*time.Minute)
+		},
+	)
 }
 
 func TestKilledDuringTheBMCCheck(t *testing.T) {

@@ -18,7 +18,12 @@ import (
 // ordersOn returns a Deployment that writes to hostDir, and whose pod template names the node.
 func ordersOn(node string) memkube.Workload {
 	return memkube.Workload{
-		Kind: "Deployment", Namespace: "shop", Name: "orders", Replicas: 1, NodeName: node, HostPaths: []string{hostDir},
+		Kind:      "Deployment",
+		Namespace: "shop",
+		Name:      "orders",
+		Replicas:  1,
+		NodeName:  node,
+		HostPaths: []string{hostDir},
 	}
 }
 

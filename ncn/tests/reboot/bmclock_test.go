@@ -108,7 +108,12 @@ func TestUnusableBMC(t *testing.T) {
 		})
 		t.Run(name+", after the plan", func(t *testing.T) {
 			rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-				untouched(t, f.Cluster, f.Kubernetes(), rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, func() { c.spoil(f.Cluster) }))
+				untouched(
+					t,
+					f.Cluster,
+					f.Kubernetes(),
+					rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, func() { c.spoil(f.Cluster) }),
+				)
 			})
 		})
 	}

@@ -81,7 +81,10 @@ func TestJobGoesOnBesideABlockedDrain(t *testing.T) {
 				require.NotEqual(t, bootID, rig.KubeNode(t, f.Kubernetes(), "ncn-w002").BootID)
 				require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 				for _, old := range pods {
-					isKept := slices.ContainsFunc(f.Kubernetes().Pods(), func(p kube.Pod) bool { return p.UID == old.UID })
+					isKept := slices.ContainsFunc(
+						f.Kubernetes().Pods(),
+						func(p kube.Pod) bool { return p.UID == old.UID },
+					)
 					require.True(t, isKept || old.Node != "ncn-w001", old.Name)
 				}
 			})

@@ -370,7 +370,9 @@ func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		host := rig.WithObserver(f.Site.Host("ncn-w001"), func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult && e.Step == "drain" {
-				f.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "node-debugger"}, Node: "ncn-w001", ToleratesCordon: true})
+				f.Kubernetes().AddPod(
+					kube.Pod{Meta: kube.Meta{Name: "node-debugger"}, Node: "ncn-w001", ToleratesCordon: true},
+				)
 			}
 		})
 		err := ncn.Rebuild(t.Context(), host, ncn.Worker)

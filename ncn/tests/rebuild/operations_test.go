@@ -181,7 +181,10 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				violations := []string{"I2 broken: a step of the run for ncn-w001 acts on ncn-w002: power.", "I15 broken: ncn-w002"}
+				violations := []string{
+					"I2 broken: a step of the run for ncn-w001 acts on ncn-w002: power.",
+					"I15 broken: ncn-w002",
+				}
 				if name == "rebuild" { // the wipe comes before the power-off that reveals the mistake
 					violations = append(violations, "I16 broken: ncn-w001 is erased, and its BMC has never accepted")
 				}

@@ -83,10 +83,13 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 		addTwoDisks(cluster)
 		cluster.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.wipe-start" { // the first disk is erased after a minute, the last after three
-				time.AfterFunc(90*time.Second, rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
-					disks[4].Held = true
-					return disks
-				}))
+				time.AfterFunc(
+					90*time.Second,
+					rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
+						disks[4].Held = true
+						return disks
+					}),
+				)
 			}
 			return nil
 		})
@@ -111,7 +114,10 @@ func TestWipeErasesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		addTwoDisks(cluster)
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(
+			t,
+			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
+		)
 		for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
 			require.Empty(t, rig.SignaturesOf(cluster)[name], name)
 		}
@@ -142,7 +148,10 @@ func TestWipeLVMOnArray(t *testing.T) {
 			}
 			return disks
 		})()
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(
+			t,
+			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
+		)
 		require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
 		require.NotContains(t, rig.SignaturesOf(cluster), "/dev/md1")
 	})
@@ -177,7 +186,10 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 		t.Run(string(release), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1, Release: release})
-				require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
+				require.NoError(
+					t,
+					ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
+				)
 				require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
 				require.NotContains(t, rig.SignaturesOf(cluster), "/dev/sdc1")
 				require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil))
@@ -281,7 +293,10 @@ func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(
+			t,
+			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
+		)
 		require.Greater(t, looks, 16)
 	})
 }
@@ -300,7 +315,10 @@ func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(
+			t,
+			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
+		)
 	})
 }
 

@@ -128,8 +128,12 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 		var run *lifecycle.StateError
 		require.ErrorAs(t, ncn.Reboot(t.Context(), h), &run)
 		cluster.OnCall(nil, nil)
-		require.ErrorContains(t, engine.Retry(t.Context(), rollout.RunID(run.Run, h.Name), rig.PlannerOf(cluster.Site()),
-			engine.WithJournal(cluster.Journal())), "booted its old system")
+		require.ErrorContains(
+			t,
+			engine.Retry(t.Context(), rollout.RunID(run.Run, h.Name), rig.PlannerOf(cluster.Site()),
+				engine.WithJournal(cluster.Journal())),
+			"booted its old system",
+		)
 	})
 }
 

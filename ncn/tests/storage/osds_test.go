@@ -109,8 +109,11 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 			lifecycle.Invalid)
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker, rig.DestroyOSDs()),
 			lifecycle.Invalid)
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
-			"cannot tolerate the loss of")
+		require.ErrorContains(
+			t,
+			ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
+			"cannot tolerate the loss of",
+		)
 	})
 }
 

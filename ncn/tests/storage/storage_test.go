@@ -431,9 +431,12 @@ func TestImageMustFitTheWipe(t *testing.T) {
 func TestFirstBootKeepsTheCluster(t *testing.T) {
 	const script = "storage-ceph-cloudinit.sh"
 	spoil := func(t *testing.T, cluster *fakes.Cluster) {
-		require.NoError(t, bss.Update(t.Context(), cluster.BSS(), cluster.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
-			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/" + script})
-		}))
+		require.NoError(
+			t,
+			bss.Update(t.Context(), cluster.BSS(), cluster.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
+				return bss.SetUserData(e, "runcmd", []any{"/srv/cray/" + script})
+			}),
+		)
 	}
 	for name, try := range map[string]func(*testing.T, *fakes.Cluster, ncn.Host){
 		"a reboot": func(t *testing.T, cluster *fakes.Cluster, h ncn.Host) {
