@@ -97,9 +97,9 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 		return err
 	}
 	// Text that is inserted into the last file damages no header, but it changes the length.
-	if stray := in.n % blockSize; stray != 0 {
-		return preconditionErrorf("the tar has %d stray bytes; check that nothing else writes to its stream, "+
-			"such as a background job of the login shell", stray)
+	if in.n%blockSize != 0 {
+		return preconditionErrorf("the tar has stray bytes (its length is not a multiple of %d); check that "+
+			"nothing else writes to its stream, such as a background job of the login shell", blockSize)
 	}
 	j.tarBytes = in.n
 	return j.checkCompletenessAndSymlinks()

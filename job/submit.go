@@ -161,7 +161,7 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	}
 	if len(oldHosts) > 0 {
 		return lifecycle.Incomplete.Errorf("the request has finished the interrupted job %s, whose work on %s "+
-			"is old; repeat the request to start a new job", id, abbreviateNames(oldHosts))
+			"is too old to count; repeat the request to start a new job", id, abbreviateNames(oldHosts))
 	}
 	return nil
 }
@@ -195,10 +195,10 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (id string, 
 			return "", nil, err
 		}
 	}
-	// The caller of Submit would take the result of the old job for that of its request.
+	// Unlike Run, Submit cannot report afterwards that the job's result comes from old work.
 	wouldMislead := !req.awaitsResult && kind.isTooLateToJoin != nil
 	if len(oldHosts) > 0 && (wouldMislead || kind.erases(req.spec)) {
-		return "", nil, newOldJobError(*earlier, "its work on "+abbreviateNames(oldHosts)+" is old")
+		return "", nil, newOldJobError(*earlier, "its work on "+abbreviateNames(oldHosts)+" is too old to count")
 	}
 
 	if isContinuedByRetry(*earlier) {

@@ -37,10 +37,8 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	case rule.Action == Skip:
 		return BehaviorSkip, "the drain policy skips namespace " + pod.Namespace
 	case awaitsOnlyFinalizers(pod):
-		return BehaviorSkip, "it has finished, and only its finalizers remain (" + strings.Join(
-			pod.Finalizers,
-			", ",
-		) + ")"
+		finalizers := strings.Join(pod.Finalizers, ", ")
+		return BehaviorSkip, "it has finished, and only its finalizers remain (" + finalizers + ")"
 	case !pod.Deleting.IsZero():
 		return BehaviorWait, "it is already being deleted"
 	case pod.IsFinished():
@@ -52,8 +50,8 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	return BehaviorEvict, ""
 }
 
-// awaitsOnlyFinalizers reports whether a deleted pod runs nothing any more. Its object stays for
-// ever if the controller of a finalizer has been uninstalled.
+// awaitsOnlyFinalizers reports whether a deleted pod has finished, and only finalizers keep its
+// object. They keep it forever if their controller has been uninstalled.
 func awaitsOnlyFinalizers(pod Pod) bool {
 	return !pod.Deleting.IsZero() && pod.IsFinished() && len(pod.Finalizers) > 0
 }
@@ -73,7 +71,7 @@ func (p Policy) evictionRefusalReason(pod Pod) string {
 }
 
 // wouldReturnAfterEviction reports whether the pod would be recreated on the node after every
-// eviction, because it tolerates the cordon and its controller created it after the cordon. Server
+// eviction, because it ignores the cordon and its controller created it after the cordon. Server
 // timestamps have a resolution of one second, so the same second counts as after.
 func wouldReturnAfterEviction(pod Pod, on Node) bool {
 	if !on.Unschedulable || pod.ControlledBy() == nil {

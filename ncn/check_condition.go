@@ -86,8 +86,8 @@ func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Nod
 	return holds, nil
 }
 
-// conditionHasEnded returns an error if the reboot has not helped. It passes if the run was
-// interrupted for long after the boot, because a later update may have set the condition again.
+// conditionHasEnded returns an error if the reboot has not helped. It passes if the run is resumed
+// hours after the boot, because a later update may have set the condition again.
 func conditionHasEnded(ctx context.Context, t Task) error {
 	const maxBootAge = 4 * time.Hour
 	e, _ := lifecycle.ExecutionFrom(ctx)

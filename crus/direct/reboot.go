@@ -38,7 +38,8 @@ type rebootArgs struct {
 	LastFetch  int64  `json:"lastFetch,omitempty"`  // the last boot script fetch before the reboot
 }
 
-// newPlanner returns a planner that restores a reboot. See buildRebootPlan for failed.
+// newPlanner returns a planner that restores a journaled reboot. It passes failed to
+// buildRebootPlan.
 func (c *booter) newPlanner(failed *stateBeforeCommand) lifecycle.Planner {
 	return func(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
 		var args rebootArgs
@@ -50,8 +51,8 @@ func (c *booter) newPlanner(failed *stateBeforeCommand) lifecycle.Planner {
 }
 
 // buildRebootPlan returns the plan for a reboot. It uses a target other than the node's name,
-// because the session's run already holds the lock on that. failed is nil unless the command has
-// failed in an outage before.
+// because the session's run already holds the lock on that. failed is the node's state before an
+// earlier command that could not reach slurmctld, or nil.
 func (c *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // cannot fail for strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}

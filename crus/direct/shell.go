@@ -34,7 +34,8 @@ type Shell struct {
 func (s Shell) rebootFunc(script string) func(ctx context.Context, node, image string) error {
 	return func(ctx context.Context, node, image string) error {
 		out, err := s.runScript(ctx, "direct.command", script, node, image)
-		if err != nil && strings.Contains(out, connectFailure) { // as with 2>&1; the rest may have secrets
+		// With 2>&1, the message is on stdout. Copy only the message, as the rest may have secrets.
+		if err != nil && strings.Contains(out, connectFailure) {
 			return fmt.Errorf("%w: %s", err, connectFailure)
 		}
 		return err

@@ -62,8 +62,8 @@ func (c *initCmd) Run(a *app) error {
 	return nil
 }
 
-// printKubeCluster tells which cluster a new site file names, because kubectl's current context may
-// not be the one that the operator had in mind.
+// printKubeCluster prints the cluster that a new site file names, because kubectl's current context
+// may not be the one that the operator had in mind.
 func printKubeCluster(a *app, file string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -76,9 +76,9 @@ func printKubeCluster(a *app, file string) error {
 
 	switch {
 	case f.KubeIdentity != "":
-		a.stderr.printf("the cluster %s is the context %s of %s", f.Cluster, f.KubeContext, f.Kubeconfig)
+		a.stderr.printf("the cluster %s uses the context %s in %s", f.Cluster, f.KubeContext, f.Kubeconfig)
 	case f.HasKubernetes():
-		a.stderr.printf("found no cluster in %s; once it has one, set kubeIdentity as the comments describe",
+		a.stderr.printf("found no cluster in %s; when it is ready, set kubeIdentity as the site file describes",
 			f.Kubeconfig)
 	}
 	return nil

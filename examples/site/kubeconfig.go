@@ -23,7 +23,7 @@ func (f *File) newKubeClient() (kube.API, error) {
 		Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster, CheckIdentity: f.checkKubeIdentity,
 	}
 
-	// The client reports a kubeconfig that is unusable. Many commands work without one.
+	// Many commands work without a kubeconfig, so an unusable one fails only the client's calls.
 	id, _ := kubeclient.ReadIdentity(cfg)
 	if err := f.checkKubeIdentity(id); err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func (f *File) newKubeClient() (kube.API, error) {
 	return kubeclient.NewFromConfig(cfg), nil
 }
 
-// checkKubeIdentity returns an error if the kubeconfig may lead to another cluster than the site's.
+// checkKubeIdentity returns an error if the kubeconfig may point to the wrong cluster.
 // The error begins with its key, as in [fieldErrors].
 func (f *File) checkKubeIdentity(id kubeclient.Identity) error {
 	if f.KubeContext == "" && len(id.Contexts) > 1 {
@@ -77,8 +77,8 @@ func listKubeIdentities(id kubeclient.Identity) []string {
 }
 
 // findKubectlConfig returns the absolute path of the kubeconfig that has kubectl's current context,
-// and the name of that context. The name is empty if kubectl has no such context, and so is the
-// path, unless $KUBECONFIG names a file that is yet to be created.
+// and the name of that context. If there is no current context, the name is empty, and the path
+// is the first file in $KUBECONFIG, if any.
 func findKubectlConfig() (path, context string, err error) {
 	var files []string
 	for _, file := range filepath.SplitList(os.Getenv("KUBECONFIG")) {

@@ -19,8 +19,9 @@ import (
 	"strings"
 )
 
-// headerPrefix is a command because a startup file may replace the login shell with another one
-// ("exec zsh"). That shell would otherwise execute the script's input.
+// headerPrefix starts with "exit" because a startup file may replace the login shell with another
+// one ("exec zsh"). That shell reads commands from standard input, and must exit before it executes
+// the script's input.
 const headerPrefix = "exit; #"
 
 // wrapper runs the encoded script in $1. It survives the signals of a shutdown, as the script may.

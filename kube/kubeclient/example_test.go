@@ -34,7 +34,7 @@ func ExampleNewFromConfig() {
 	// Output: true <nil>
 }
 
-// CheckIdentity keeps a program from acting on another cluster than its own.
+// CheckIdentity keeps a program from acting on the wrong cluster.
 func ExampleConfig_checkIdentity() {
 	const staging = "sha256:5f1c" // from ReadIdentity, at installation time
 	api := kubeclient.NewFromConfig(kubeclient.Config{

@@ -140,6 +140,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 }, "NcnNodePreview": {
 	"disksNotScanned":  "The scan for unsaved files is off, so they are erased without being listed as losses.",
 	"powerNotVerified": "The BMC or outlet reports no UUID, so a wrong address would power off another machine.",
+	"stuckPods":        "Pods that are still terminating after their grace period. A drain waits if action is wait.",
 	"unreachable":      "The node loses all changes since its last backup, and its disks cannot be listed.",
 }, "NcnLoss": {
 	"id":       "The key for accept in the node's consent, such as osds or volume:NAME.",

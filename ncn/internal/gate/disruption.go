@@ -163,8 +163,8 @@ func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// ErrRecheckFailed is wrapped by a [Blocker] from RecheckSafeToDisrupt. The step that it guards has
-// then not begun.
+// ErrRecheckFailed is wrapped by the error of RecheckSafeToDisrupt if it has found a [Blocker].
+// It means that the guarded step has not started.
 const ErrRecheckFailed = lifecycle.Sentinel("the node can no longer go down safely")
 
 // RecheckSafeToDisrupt repeats CheckSafeToDisrupt right before an effect, because the run may have

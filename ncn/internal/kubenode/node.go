@@ -28,8 +28,8 @@ type Node struct {
 	Machine       machine.Machine   // its Exec may be nil
 	Snapshot      kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
 	CordonedByRun string            // the owner of an earlier cordon that ends with this plan, or ""
-	// Changes carries over what has changed since Snapshot was taken. It is nil if the plan does
-	// not delete the Node.
+	// Changes preserves the labels, annotations and taints that have changed since Snapshot was
+	// taken. It is nil if the plan does not delete the Node.
 	Changes *Changes
 	// IsOff verifies that the node is off. It is nil if that cannot be verified.
 	IsOff func(context.Context) (bool, error)
