@@ -98,7 +98,7 @@ func (d *drainer) explainBlockedEviction(t *podEviction, blocked *BlockedError) 
 			known.err), list
 	case len(list) > 1:
 		return describeOverlappingBudgets(list), list
-	case len(list) == 1:
+	case len(list) == 1 && list[0].Allowed < 1: // otherwise the cause is elsewhere, such as in a webhook
 		return list[0].describeWithAdvice(), list
 	}
 	return "the eviction was refused: " + blocked.Message, nil

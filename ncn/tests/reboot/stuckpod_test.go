@@ -86,6 +86,22 @@ func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
 			}, nil)
 			return pod
 		},
+		"a webhook postpones an eviction that the budget allows": func(c plainCluster) kube.PodRef {
+			c.k.AddWorkload(memkube.Workload{
+				Kind: "Deployment", Namespace: "vm", Name: "guest", Replicas: 1, On: []string{"worker1"},
+			})
+			c.k.AddBudget(kube.PodDisruptionBudget{
+				Meta: kube.Meta{Namespace: "vm", Name: "guest"}, Selector: &kube.Selector{}, MaxUnavailable: "1",
+			})
+			pod := c.listPods("guest")[0].Ref()
+			c.OnCall(func(call fakes.Call) error {
+				if call.Op == fakes.KubeEvict && call.Name == pod.String() {
+					return &kube.BlockedError{Pod: pod, Message: "an admission webhook denied the request"}
+				}
+				return nil
+			}, nil)
+			return pod
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
