@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
@@ -24,11 +25,13 @@ type blockedDrain struct {
 	Ended   time.Time `json:"ended"`
 	Budgets []string  `json:"budgets,omitempty"` // NAMESPACE/NAME
 	Pods    []string  `json:"pods,omitempty"`    // UIDs of the pods that remained for other reasons
+	// AfterEvictions is true if the pods had left, but the node did not become ready to go down.
+	AfterEvictions bool `json:"afterEvictions,omitempty"`
 }
 
 // newBlockedDrain returns the blockers of the host's last drain, if it has any.
 func newBlockedDrain(h job.HostStatus) blockedDrain {
-	drain := blockedDrain{Ended: h.Ended}
+	drain := blockedDrain{Ended: h.Ended, AfterEvictions: errors.Is(h.Err(), gate.ErrSafeToStopTimedOut)}
 	stuck, isStuck := errors.AsType[*kube.StuckError](h.Err())
 	if !isStuck {
 		return drain
@@ -46,7 +49,7 @@ func newBlockedDrain(h job.HostStatus) blockedDrain {
 	return drain
 }
 
-func (d blockedDrain) hasBlockers() bool { return len(d.Budgets)+len(d.Pods) > 0 }
+func (d blockedDrain) hasBlockers() bool { return len(d.Budgets)+len(d.Pods) > 0 || d.AfterEvictions }
 
 // listRecentBlockedDrains returns, by node, the blocked drains of the timer's last job and of
 // earlier ones that are not yet due for a retry.
@@ -73,14 +76,15 @@ func listBudgetNames(pod kube.PodRef, budgets []kube.BudgetStatus) (names []stri
 	return names
 }
 
-// checkDrainIsWorthRetrying blocks a node while a PodDisruptionBudget or a pod that blocked its
-// recent drain is still in the way.
+// checkDrainIsWorthRetrying blocks a node while a PodDisruptionBudget, a pod or a volume that
+// blocked its recent drain may still be in the way.
 func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error {
 	earlier, wasBlocked := b.timer.BlockedDrains[p.facts.Node.Name]
 	if !wasBlocked || !p.drains {
 		return nil
 	}
-	prediction, err := p.newNodeComponents().drain.Predict(ctx)
+	drain := p.newNodeComponents().drain
+	prediction, err := drain.Predict(ctx)
 	if err != nil {
 		return err
 	}
@@ -88,7 +92,7 @@ func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error 
 	nextAttempt := earlier.Ended.Add(drainRetryDelay).Format(time.RFC3339)
 	for _, pod := range prediction.BlockedPods() {
 		for _, budget := range listBudgetNames(pod.Pod, pod.Budgets) {
-			if slices.Contains(earlier.Budgets, budget) {
+			if earlier.AfterEvictions || slices.Contains(earlier.Budgets, budget) {
 				return lifecycle.Precondition.Errorf("%w: PodDisruptionBudget %s does not allow the eviction of %s; "+
 					"the next attempt is after %s, or as soon as the budget allows it", errDrainStillBlocked,
 					budget, pod.Pod, nextAttempt)
@@ -101,6 +105,19 @@ func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error 
 				"the next attempt is after %s, or as soon as that pod is gone", errDrainStillBlocked,
 				pod.Pod, nextAttempt)
 		}
+	}
+	if !earlier.AfterEvictions {
+		return nil
+	}
+
+	// Only another drain could show whether a volume would now detach.
+	volumes, err := drain.AttachedVolumes(ctx)
+	if err != nil {
+		return err
+	}
+	if len(volumes) > 0 {
+		return lifecycle.Precondition.Errorf("%w: the last attempt timed out after the evictions, and volume %s "+
+			"is attached to the node; the next attempt is after %s", errDrainStillBlocked, volumes[0], nextAttempt)
 	}
 	return nil
 }

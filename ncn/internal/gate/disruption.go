@@ -145,6 +145,10 @@ func (o Disruption) WaitCanTolerateLossStep() lifecycle.Step {
 	}
 }
 
+// ErrSafeToStopTimedOut is wrapped by the error of a WaitSafeToDisruptStep whose time ran out.
+// Unlike the error's kind, it is still known after the job has deferred the node.
+const ErrSafeToStopTimedOut = lifecycle.Sentinel("the drained node did not become ready to go down")
+
 // WaitSafeToDisruptStep runs the checks in before, and then waits for CheckSafeToDisrupt to pass.
 func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
@@ -153,12 +157,12 @@ func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(
-				ctx,
-				o.Node.Name+" to be ready to go down",
-				detachTimeout,
-				o.Cluster.CheckSafeToDisrupt,
-			)
+			err := o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout,
+				o.Cluster.CheckSafeToDisrupt)
+			if lifecycle.KindOf(err) == lifecycle.Timeout {
+				return fmt.Errorf("%w%.0w", err, ErrSafeToStopTimedOut)
+			}
+			return err
 		},
 	}
 }

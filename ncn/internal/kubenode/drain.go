@@ -71,6 +71,11 @@ func (d Drain) Predict(ctx context.Context) (*kube.Prediction, error) {
 	return kube.PredictDrain(ctx, d.Node.API, d.Disruption.Node.Name, d.drainOptions(ctx)...)
 }
 
+// AttachedVolumes returns the volumes that would have to detach before the node goes down.
+func (d Drain) AttachedVolumes(ctx context.Context) ([]string, error) {
+	return kube.AttachedVolumes(ctx, d.Node.API, d.Disruption.Node.Name, d.drainOptions(ctx)...)
+}
+
 func (d Drain) drainOptions(ctx context.Context) []kube.Option {
 	opts := d.Node.kubeOptions(kube.WithPolicy(d.Policy), kube.WithTimeout(d.Timeout), kube.WithOwner(d.owner(ctx)))
 	if d.GoesDown {

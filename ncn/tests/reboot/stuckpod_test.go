@@ -127,6 +127,53 @@ func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
 	}
 }
 
+// The evictions succeed, but the node still cannot go down.
+func TestDrainThatTimedOutAfterItsEvictionsIsRetriedOnceADay(t *testing.T) {
+	for name, addBlocker := range map[string]func(plainCluster) (remove func()){
+		"a volume does not detach": func(c plainCluster) func() {
+			require.NoError(c.t, c.k.SetObject(kube.Object{JSON: []byte(`{
+				"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment", "metadata": {"name": "csi-1"},
+				"spec": {"nodeName": "worker1", "source": {"persistentVolumeName": "pv-1"}},
+				"status": {"attached": true}}`)}))
+			return func() {
+				c.k.RemoveObjects(kube.ObjectQuery{
+					Group: "storage.k8s.io", Version: "v1", Resource: "volumeattachments",
+				})
+			}
+		},
+		"a budget protects the replacements of pods with a fixed node": func(c plainCluster) func() {
+			c.k.AddWorkload(memkube.Workload{
+				Kind: "Deployment", Namespace: "devices", Name: "gateway", Replicas: 2, NodeName: "worker1",
+			})
+			c.k.AddBudget(kube.PodDisruptionBudget{
+				Meta: kube.Meta{Namespace: "devices", Name: "gateway"}, Selector: &kube.Selector{}, MaxUnavailable: "1",
+			})
+			return func() { c.k.RemoveBudget("devices", "gateway") }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.site.PollInterval = time.Minute
+				c.addBystander()
+				removeBlocker := addBlocker(c)
+				timer := c.newTimer("worker1")
+
+				require.ErrorIs(t, c.runNight(timer), lifecycle.Deferred)
+				require.Equal(t, 1, c.countEvictions("shop/db"), "evictions in the first night")
+
+				_, err := timer.Run(t.Context())
+				require.ErrorIs(t, err, lifecycle.Deferred)
+				require.Equal(t, 2, c.countEvictions("shop/db"), "evictions by the second night")
+
+				removeBlocker()
+				time.Sleep(time.Hour)
+				_, err = timer.Run(t.Context())
+				require.NoError(t, err, "the same night, once the blocker is gone")
+			})
+		})
+	}
+}
+
 func TestDryRunNamesPodsThatAreStuckTerminating(t *testing.T) {
 	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 		hung := c.addPodThatCannotBeKilled()
