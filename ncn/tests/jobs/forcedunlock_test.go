@@ -122,6 +122,20 @@ func TestRebootHaltsAtTheCordonOfAForcedUnlock(t *testing.T) {
 	})
 }
 
+// The rebuild has only drained the node, so it leaves the operator's cordon alone.
+func TestAdviceUncordonsANodeThatWasUnlockedBeforeItsRebuildChangedIt(t *testing.T) {
+	playIncident(t, "unlocked from another controller", "worker1", func(in *incident) {
+		in.interruptOvernight(in.NewSpec(ncn.OpRebuild, in.node, in.peers[0]), "drain")
+		require.NoError(in.T, ncn.Unlock(in.T.Context(), in.Elsewhere().Host(in.node), ncn.Force("urgent")))
+		in.continueInVain()
+
+		in.follow("j")
+
+		require.NoError(in.T, in.Jobs().Execute(in.T.Context(), "j"), "the job is done")
+		require.Equal(in.T, 2, in.Machine(in.node).Generation())
+	})
+}
+
 func TestJobHaltsIfAnAdministratorHasCordonedItsUnfinishedNode(t *testing.T) {
 	playIncident(t, "reboot", "worker1", func(in *incident) {
 		in.failAndUnlock(ncn.OpReboot, "check")
