@@ -79,7 +79,9 @@ func listKubeIdentities(id kubeclient.Identity) []string {
 // findKubectlConfig returns the absolute path of the kubeconfig that has kubectl's current context,
 // and the name of that context. If there is no current context, the name is empty, and the path
 // is the first file in $KUBECONFIG, if any.
-func findKubectlConfig() (path, context string, err error) {
+//
+// It is an error if a context that is named siteName leads to another cluster.
+func findKubectlConfig(siteName string) (path, context string, err error) {
 	var files []string
 	for _, file := range filepath.SplitList(os.Getenv("KUBECONFIG")) {
 		if file == "" {
@@ -104,6 +106,11 @@ func findKubectlConfig() (path, context string, err error) {
 	current := merged.Contexts[merged.CurrentContext]
 	if current == nil {
 		return path, "", nil
+	}
+	if namesake := merged.Contexts[siteName]; namesake != nil && namesake.Cluster != current.Cluster {
+		return "", "", lifecycle.Invalid.Errorf("kubectl's current context is %s, but the context %s leads to "+
+			"another cluster: run `kubectl config use-context %[2]s`, or give the cluster another name",
+			merged.CurrentContext, siteName)
 	}
 
 	// kubectl takes each name from the first file that has it, but a site file names only one file.

@@ -103,6 +103,22 @@ func TestGeneratedFileNamesAKubeconfigThatIsYetToBeCreated(t *testing.T) {
 	require.Empty(t, f.KubeContext+f.KubeIdentity)
 }
 
+// The operator has forgotten to switch to staging. Prompts would say "staging" and act on production.
+func TestNoFileIsGeneratedWhileKubectlUsesAnotherClusterThanTheNamedOne(t *testing.T) {
+	useEmptyHome(t)
+	t.Setenv("KUBECONFIG", "first"+string(filepath.ListSeparator)+"second")
+	writeText(t, "first", formatKubeconfig(firstServer, "production-admin", "production"))
+	writeText(t, "second", formatKubeconfig(secondServer, "staging"))
+
+	err := site.WriteTemplateFile("site.yaml", "kubernetes", "staging")
+
+	require.ErrorIs(t, err, lifecycle.Invalid)
+	require.ErrorContains(t, err, "kubectl config use-context staging")
+	require.NoFileExists(t, "site.yaml")
+	require.NoError(t, site.WriteTemplateFile("site.yaml", "kubernetes", "production"),
+		"that context leads to the same cluster as the current one")
+}
+
 func TestNoFileIsGeneratedForAnUnusableKubeconfig(t *testing.T) {
 	for name, files := range map[string][2]string{
 		"damaged":    {"{", ""},

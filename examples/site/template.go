@@ -47,7 +47,7 @@ func WriteTemplateFile(path, kind, cluster string) error {
 	if err != nil {
 		return err
 	}
-	if text, err = recordKubeCluster(text); err != nil {
+	if text, err = recordKubeCluster(text, cluster); err != nil {
 		return err
 	}
 
@@ -71,13 +71,13 @@ func WriteTemplateFile(path, kind, cluster string) error {
 var kubeconfigLine = regexp.MustCompile(`(?m)^kubeconfig: (.*)$`)
 
 // recordKubeCluster sets the keys of a template that name its Kubernetes cluster.
-func recordKubeCluster(text []byte) ([]byte, error) {
+func recordKubeCluster(text []byte, cluster string) ([]byte, error) {
 	line := kubeconfigLine.FindSubmatch(text)
 	if line == nil {
 		return text, nil
 	}
 
-	path, context, err := findKubectlConfig()
+	path, context, err := findKubectlConfig(cluster)
 	if err != nil {
 		return nil, err
 	}
