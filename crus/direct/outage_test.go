@@ -78,7 +78,9 @@ func (u *scriptedUpgrade) stopSlurmctldInFirstRun(outage time.Duration) {
 // script fail.
 func (u *scriptedUpgrade) stopSlurmctldAfterFirstRequest(t *testing.T, outage time.Duration) {
 	u.firstRun = func(ctx context.Context, node string, _ lifecycle.Command) error {
-		assert.NoError(t, u.Compute().ScontrolReboot(ctx, node, ""))
+		if err := u.Compute().ScontrolReboot(ctx, node, ""); err != nil {
+			t.Error(err)
+		}
 		u.Compute().KillAndRestartSlurmctld(outage)
 		return scriptError(connectFailure)
 	}
@@ -209,7 +211,9 @@ func TestJobThatStartsAfterTheOutageIsNotKilled(t *testing.T) {
 		u.firstRun = func(ctx context.Context, node string, _ lifecycle.Command) error {
 			u.Compute().KillAndRestartSlurmctld(time.Second)
 			time.Sleep(time.Minute)
-			assert.NoError(t, u.Slurm().Resume(ctx, []string{node}))
+			if err := u.Slurm().Resume(ctx, []string{node}); err != nil {
+				t.Error(err)
+			}
 			time.Sleep(2 * time.Minute) // Slurm pings a resumed node first
 			u.Compute().RunJobs(node, 3*time.Hour)
 			return scriptError(connectFailure)

@@ -88,7 +88,7 @@ func (a *app) finishInterruptedBackup(ctx context.Context, jobs *job.Service, re
 		return false
 	}
 
-	a.stderr.printParagraph("Finishing the interrupted backup job " + old.ID + " first.")
+	a.stderr.printParagraph("Finishing the interrupted backup job %s first.", old.ID)
 	_ = jobs.Execute(ctx, old.ID) // the new job backs up the same nodes, and reports its own result
 	return true
 }

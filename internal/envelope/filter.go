@@ -3,6 +3,7 @@ package envelope
 import (
 	"bytes"
 	"io"
+	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -27,7 +28,7 @@ func (id ID) NewFilter(w io.Writer) *Filter { return &Filter{w: w, marker: []byt
 func (f *Filter) Write(p []byte) (int, error) {
 	rest := p
 	if len(f.held) > 0 {
-		rest = append(f.held, p...)
+		rest = slices.Concat(f.held, p)
 	}
 
 	for {

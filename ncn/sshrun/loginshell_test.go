@@ -94,7 +94,7 @@ func TestScriptAndInputArriveUnchangedUnderAnyLoginShell(t *testing.T) {
 
 		exit, _ := errors.AsType[*lifecycle.ExitError](err)
 		require.Equal(t, &lifecycle.ExitError{Command: "test", Status: 3, Stderr: "no"}, exit, "%v", err)
-		require.True(t, strings.Join(args, "\n")+"\n\x00rest"+text == string(out.Stdout), "the output differs")
+		require.Equal(t, strings.Join(args, "\n")+"\n\x00rest"+text, string(out.Stdout))
 	})
 }
 
