@@ -103,7 +103,8 @@ func TestGeneratedFileNamesAKubeconfigThatIsYetToBeCreated(t *testing.T) {
 	require.Empty(t, f.KubeContext+f.KubeIdentity)
 }
 
-// The operator has forgotten to switch to staging. Prompts would say "staging" and act on production.
+// The operator has forgotten to switch to staging. Prompts would say "staging" and act on
+// production.
 func TestNoFileIsGeneratedWhileKubectlUsesAnotherClusterThanTheNamedOne(t *testing.T) {
 	useEmptyHome(t)
 	t.Setenv("KUBECONFIG", "first"+string(filepath.ListSeparator)+"second")
