@@ -197,7 +197,8 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (id string, 
 	}
 	// Unlike Run, Submit cannot report afterwards that the job's result comes from old work.
 	wouldMislead := !req.awaitsResult && kind.isTooLateToJoin != nil
-	if len(oldHosts) > 0 && (wouldMislead || kind.erases(req.spec)) {
+	mayFinishOldJob := !wouldMislead && !kind.erases(req.spec)
+	if len(oldHosts) > 0 && !mayFinishOldJob {
 		return "", nil, newOldJobError(*earlier, "its work on "+abbreviateNames(oldHosts)+" is too old to count")
 	}
 

@@ -84,7 +84,11 @@ func (a *app) finishInterruptedBackup(ctx context.Context, jobs *job.Service, re
 		return false
 	}
 	old, err := jobs.Get(ctx, locked.Run)
-	if err != nil || old.Operation != string(ncn.OpBackup) || old.Activity != job.ActivityInterrupted {
+	if err != nil {
+		return false // the caller reports the refusal
+	}
+	isInterruptedBackup := old.Operation == string(ncn.OpBackup) && old.Activity == job.ActivityInterrupted
+	if !isInterruptedBackup {
 		return false
 	}
 
