@@ -226,16 +226,18 @@ const (
 // Pod holds the fields of a Kubernetes pod that this module uses.
 type Pod struct {
 	Meta
-	Node        string // the node that the pod is bound to, or ""
-	Phase       Phase
-	Conditions  []Condition
-	EmptyDirs   []string // names of its emptyDir volumes
-	Claims      []string // names of its PersistentVolumeClaims
-	HostPaths   []string // hostPath volumes that its containers mount read-write, sorted
+	Node       string // the node that the pod is bound to, or ""
+	Phase      Phase
+	Conditions []Condition
+	EmptyDirs  []string // names of its emptyDir volumes
+	Claims     []string // names of its PersistentVolumeClaims
+	HostPaths  []string // hostPath volumes that its containers mount read-write, sorted
+	// Containers are the pod's regular containers, followed by its sidecars. Other init containers
+	// are omitted.
 	Containers  []Container
 	GracePeriod time.Duration // terminationGracePeriodSeconds
-	// Restarts is the sum of the restart counts of all containers, including init containers and
-	// sidecars. A reboot of the node counts as a restart.
+	// Restarts is the sum of the restart counts of Containers. A reboot of the node counts as a
+	// restart of each.
 	Restarts int
 	// ToleratesCordon is true if the pod can start on a cordoned node: it tolerates
 	// node.kubernetes.io/unschedulable, or it was created with spec.nodeName and so bypassed the

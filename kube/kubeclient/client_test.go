@@ -329,6 +329,27 @@ func TestReplacementOfAPodWithAFixedNodeNeedNotLeave(t *testing.T) {
 	}
 }
 
+// Init containers run again whenever the pod's sandbox is recreated, so counting them would turn one
+// restart of the pod into many.
+func TestRestartsCountContainersAndSidecars(t *testing.T) {
+	const pod = `{
+		"spec": {
+			"initContainers": [{"name": "setup"}, {"name": "proxy", "restartPolicy": "Always"}],
+			"containers": [{"name": "agent"}]
+		},
+		"status": {
+			"initContainerStatuses": [{"name": "setup", "restartCount": 100}, {"name": "proxy", "restartCount": 10}],
+			"containerStatuses": [{"name": "agent", "restartCount": 1, "ready": true}]
+		}
+	}`
+
+	change, _, err := kubeclient.PodChange("ADDED", json.RawMessage(pod))
+
+	require.NoError(t, err)
+	require.Equal(t, []kube.Container{{Name: "agent", Ready: true}, {Name: "proxy"}}, change.Pod.Containers)
+	require.Equal(t, 11, change.Pod.Restarts)
+}
+
 // CordonManager is the client that the server recorded, whatever the annotations are.
 func TestCordonManager(t *testing.T) {
 	_, cfg := startTestServer(t, textHandler(200,

@@ -117,8 +117,7 @@ const defaultGrace = 30 * time.Second
 func convertPod(p corev1.Pod) kube.Pod {
 	out := kube.Pod{
 		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase),
-		GracePeriod: defaultGrace,
-		Containers:  convertContainers(p), ToleratesCordon: ignoresCordon(p),
+		GracePeriod: defaultGrace, ToleratesCordon: ignoresCordon(p),
 	}
 	if s := p.Spec.TerminationGracePeriodSeconds; s != nil {
 		out.GracePeriod = time.Duration(*s) * time.Second
@@ -129,9 +128,7 @@ func convertPod(p corev1.Pod) kube.Pod {
 			Since: c.LastTransitionTime.UTC(),
 		})
 	}
-	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
-		out.Restarts += int(s.RestartCount)
-	}
+	out.Containers, out.Restarts = convertContainers(p)
 	for _, v := range p.Spec.Volumes {
 		switch {
 		case v.PersistentVolumeClaim != nil:
@@ -178,16 +175,22 @@ func toleratesCordon(t corev1.Toleration) bool {
 	return false
 }
 
-func convertContainers(p corev1.Pod) []kube.Container {
-	ready := map[string]bool{}
-	for _, s := range p.Status.ContainerStatuses {
-		ready[s.Name] = s.Ready
+// convertContainers returns the containers that run for as long as the pod does, and the sum of
+// their restart counts.
+func convertContainers(p corev1.Pod) (containers []kube.Container, restarts int) {
+	statuses := map[string]corev1.ContainerStatus{}
+	for _, s := range slices.Concat(p.Status.ContainerStatuses, p.Status.InitContainerStatuses) {
+		statuses[s.Name] = s
 	}
-	var out []kube.Container
-	for _, c := range p.Spec.Containers {
-		out = append(out, kube.Container{Name: c.Name, Image: c.Image, Ready: ready[c.Name]})
+	sidecars := slices.DeleteFunc(slices.Clone(p.Spec.InitContainers), func(c corev1.Container) bool {
+		return c.RestartPolicy == nil || *c.RestartPolicy != corev1.ContainerRestartPolicyAlways
+	})
+
+	for _, c := range slices.Concat(p.Spec.Containers, sidecars) {
+		containers = append(containers, kube.Container{Name: c.Name, Image: c.Image, Ready: statuses[c.Name].Ready})
+		restarts += int(statuses[c.Name].RestartCount)
 	}
-	return out
+	return containers, restarts
 }
 
 func convertBudget(b policyv1.PodDisruptionBudget) kube.PodDisruptionBudget {
