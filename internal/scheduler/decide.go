@@ -71,6 +71,8 @@ type HostState struct {
 	wasOvertaken bool // a later host was changed while this one was deferred
 	needsNewRun  bool // the next attempt needs a new run, even if the last run is done
 
+	hasSoaked bool // a health gate has passed since the host was done
+
 	hasFailedBefore bool // the result before the last reset was a failure other than a cancellation
 }
 

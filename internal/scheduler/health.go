@@ -6,7 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // pollHealthGate calls Health if a call is due, and reports whether to decide again immediately.
@@ -27,11 +29,54 @@ func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 	if err != nil {
 		failure = cmp.Or(err.Error(), "Health has failed")
 	} else {
-		d.state.Healthy = d.rules.counts.nextWave
+		d.passHealthGate(ctx)
 	}
 	changed := failure == "" || failure != d.state.Unhealthy
 	d.healthAt, d.state.Unhealthy = d.Now(), failure
 	return changed
+}
+
+// passHealthGate lets the next wave begin. The record ends the soak of the finished hosts for every
+// later owner, although such an owner calls Health again.
+func (d *coordinator) passHealthGate(ctx context.Context) {
+	if d.appendRecordOrStop(ctx, journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}) {
+		d.state.Healthy = d.rules.counts.nextWave
+	}
+}
+
+// isPassedHealthGate reports whether passHealthGate wrote the record.
+func isPassedHealthGate(rec journal.Record) bool {
+	return rec.Type == journal.RecordResult && rec.Step == "" && rec.Outcome == lifecycle.OutcomeDone
+}
+
+func (s *State) endSoaks() {
+	for i := range s.Hosts {
+		s.Hosts[i].hasSoaked = s.Hosts[i].Outcome == lifecycle.OutcomeDone
+	}
+}
+
+// DoneHost is a host that a rollout has finished.
+type DoneHost struct {
+	HostState
+	IsCanary bool
+	// IsSoaking is true until a health gate has passed after the host's end.
+	IsSoaking bool
+}
+
+// ListDoneHosts returns the hosts that are done, in start order.
+func (s Status) ListDoneHosts() (done []DoneHost, err error) {
+	rules, err := newDecider(s.Policy, s.Hosts.Hosts)
+	if err != nil {
+		return nil, err
+	}
+	rules.replaceDeferredCanaries(s.Hosts.Hosts)
+
+	for i, h := range s.Hosts.Hosts {
+		if h.Outcome == lifecycle.OutcomeDone {
+			done = append(done, DoneHost{HostState: h, IsCanary: rules.isCanary(i), IsSoaking: !h.hasSoaked})
+		}
+	}
+	return done, nil
 }
 
 // callSlowHook calls a hook that may take a long time. It reports the reasons while the hook is

@@ -175,6 +175,8 @@ func (s *State) replayRecords(records []journal.Record) {
 			s.resetDeferredHosts()
 			s.resetFailedHosts()
 			s.isRepeatedCall = rec.RepeatedCall
+		case isPassedHealthGate(rec):
+			s.endSoaks()
 		case rec.Type == journal.RecordResult && rec.Step == "":
 			s.Halted = rec.Message
 		case rec.Type == journal.RecordResume, rec.Type == journal.RecordEnd:
