@@ -18,6 +18,7 @@ import (
 const (
 	checkEtcdPods   = "etcd-pods"
 	checkPostgres   = "postgres"
+	checkStaticPods = "static-pods"
 	checkDaemonSets = "daemonsets"
 	checkWorkloads  = "workloads"
 	checkValidate   = "validate"
@@ -79,7 +80,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Help:    "The node is intact. " + helpForTests + " If the job is that repair, waive this check.",
 	}, Disruption)
 	add(hasKube, Check{
-		Name: "static-pods", Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: staticPodsAreBack,
+		Name: checkStaticPods, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: staticPodsAreBack,
 		Summary: "the node's static pods are stable", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
@@ -247,6 +248,9 @@ func nodeIsHealthy(ctx context.Context, t Task) error {
 	err := blameNode(gates.CheckStillHealthy(ctx, t.Node, t.uptime))
 	if errors.Is(err, gate.ErrRestarted) {
 		return Permanent(err)
+	}
+	if err == nil && t.Before == NextNode {
+		return t.recordCheckedState(ctx)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -206,19 +207,32 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 	if err := c.checkSoakIsOver(); err != nil {
 		return err
 	}
-	return cmp.Or(mapParallel(c.last.Hosts, func(h job.HostStatus) error {
-		if _, isNode := b.timer.Since[h.Name]; !isNode || h.State != job.HostDone {
-			return nil
-		}
-		return guard.Call("a check", func() error {
-			if c.last.Halted == "" && c.isWorkerTakenOut(ctx, h.Name) {
-				// After a halt the worker is checked anyway, because the update may be why it was
-				// cordoned.
-				return nil
-			}
-			return b.checkIsStillHealthy(ctx, h)
-		})
+	done, err := b.listDoneNodes(ctx)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(mapParallel(done, func(h scheduler.DoneHost) error {
+		return guard.Call("a check", func() error { return c.checkNodeOfLastJob(ctx, b, h) })
 	})...)
+}
+
+func (c *timerCall) checkNodeOfLastJob(ctx context.Context, b batch, h scheduler.DoneHost) error {
+	// After a halt the worker is checked anyway, because the update may be why it was cordoned.
+	if c.last.Halted == "" && c.isWorkerTakenOut(ctx, h.Host) {
+		return nil
+	}
+	if err := b.checkIsStillHealthy(ctx, findHost(c.last.Hosts, h.Host)); err != nil {
+		return err
+	}
+
+	// A day may have passed, in which one of many nodes is likely to restart for other reasons.
+	if !h.IsCanary {
+		return nil
+	}
+	if err := b.checkSoak(ctx, h); err != nil {
+		return cmp.Or(ctx.Err(), newUnverifiedError(b.job, h.Host, err))
+	}
+	return nil
 }
 
 // isWorkerTakenOut reports whether an operator has cordoned or drained a worker, for example to

@@ -25,6 +25,9 @@ type Baseline struct {
 	Workloads []Workload `json:"workloads,omitempty"`
 	// StaticPods lists the ready static pods, as NAMESPACE/NAME.
 	StaticPods []string `json:"staticPods,omitempty"`
+	// UnstablePods holds the DaemonSet pods and static pods that may have been in a crash loop, each
+	// with the time since its last restart. That time is 0 for a pod that was not working.
+	UnstablePods map[string]lifecycle.Duration `json:"unstablePods,omitempty"`
 	// IsComplete is true if the node was in service when the baseline was read, so any pod that is
 	// not listed was already broken. Otherwise, the static pods and DaemonSets that the node has
 	// after the disruption are checked too.
@@ -87,6 +90,9 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 	}
 	isUp, _ := node.Ready()
 	b.IsComplete = isUp && !HasUnverifiedTaint(node)
+	if b.IsComplete {
+		b.UnstablePods = c.findUnstablePods(pods, node)
+	}
 	b.Workloads, err = c.readWorkloads(ctx)
 	return b, err
 }
@@ -95,6 +101,9 @@ func nameOf(pod kube.Pod) string { return pod.Namespace + "/" + pod.Name }
 
 // Inherit merges in the baseline that an earlier run recorded for the same disruption.
 func (b *Baseline) Inherit(earlier Baseline) {
+	if earlier.IsComplete { // the disruption may have caused any crash loop since
+		b.UnstablePods = earlier.UnstablePods
+	}
 	b.IsComplete = b.IsComplete || earlier.IsComplete
 	b.PodsCannotMove = b.PodsCannotMove || earlier.PodsCannotMove
 	for _, name := range earlier.StaticPods {

@@ -76,8 +76,8 @@ func (s *Stability) record(pods []kube.Pod) {
 			continue
 		}
 		o, isKnown := s.seen[pod.Ref()]
-		if !isKnown || o.restarts != pod.Restarts || !o.readySince.Equal(readySince(pod)) {
-			o = observation{restarts: pod.Restarts, readySince: readySince(pod), firstSeen: time.Now()}
+		if !isKnown || o.restarts != pod.Restarts || !o.readySince.Equal(readySince(pod.Conditions)) {
+			o = observation{restarts: pod.Restarts, readySince: readySince(pod.Conditions), firstSeen: time.Now()}
 		}
 		seen[pod.Ref()] = o
 	}
@@ -95,7 +95,7 @@ func (s *Stability) isStable(pod kube.Pod) bool {
 // has to compare our clock with that of the pod's node, so clock skew can affect the result, but
 // for no longer than twice MinReady.
 func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
-	return time.Since(readySince(pod)).Abs() < s.MinReady
+	return time.Since(readySince(pod.Conditions)).Abs() < s.MinReady
 }
 
 // whyNotWorking returns a phrase such as "is not ready", or "" if the pod is ready and stable. A
@@ -143,9 +143,9 @@ func isReady(pod kube.Pod) bool {
 	return ready
 }
 
-// readySince returns the last transition of the pod's Ready condition.
-func readySince(pod kube.Pod) time.Time {
-	for _, c := range pod.Conditions {
+// readySince returns the last transition of the Ready condition of a pod or a Node.
+func readySince(conditions []kube.Condition) time.Time {
+	for _, c := range conditions {
 		if c.Type == "Ready" {
 			return c.Since
 		}

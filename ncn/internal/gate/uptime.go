@@ -26,6 +26,13 @@ func (u *Uptime) setCheckedBoot(id string) {
 	u.checkedBoot = id
 }
 
+// CheckedBoot returns the ID of the boot on which the run's checks were made, or "".
+func (u *Uptime) CheckedBoot() string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.checkedBoot
+}
+
 func (u *Uptime) isCheckedBoot(id string) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

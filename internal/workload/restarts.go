@@ -1,0 +1,114 @@
+package workload
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// RestartCounts holds the restart counts of a node's DaemonSet pods and static pods, by pod UID.
+type RestartCounts map[string]int
+
+// ReadRestartCounts returns the current restart counts of a node's pods.
+func ReadRestartCounts(ctx context.Context, api kube.API, node string) (RestartCounts, error) {
+	pods, err := newPodCensus(api, node, new(Stability)).listLivePods(ctx, kube.PodQuery{Node: node})
+	if err != nil {
+		return nil, err
+	}
+
+	counts := RestartCounts{}
+	for _, pod := range pods {
+		if isResident(pod) {
+			counts[pod.UID] = pod.Restarts
+		}
+	}
+	return counts, nil
+}
+
+// Soak is the period since a node passed its checks.
+type Soak struct {
+	Length time.Duration
+	Before RestartCounts // read at its beginning
+
+	IgnoresDaemonSets, IgnoresStaticPods bool
+}
+
+// CheckRestarts returns Precondition if a DaemonSet pod or a static pod has restarted repeatedly
+// during the soak. It ignores pods that were created during the soak, and crash loops that are
+// older than the disruption.
+func (b Baseline) CheckRestarts(ctx context.Context, api kube.API, node string, soak Soak) error {
+	pods, err := newPodCensus(api, node, new(Stability)).listLivePods(ctx, kube.PodQuery{Node: node})
+	if err != nil {
+		return err
+	}
+
+	var faults []string
+	for _, pod := range pods {
+		before, isKnown := soak.Before[pod.UID]
+		restarts := pod.Restarts - before
+		if !isKnown || soak.ignores(pod) || !isRepeated(pod, restarts) {
+			continue
+		}
+		if !b.wasCrashLooping(pod, soak.Length/time.Duration(restarts-1)) {
+			faults = append(faults, nameOf(pod))
+		}
+	}
+	if len(faults) > 0 {
+		return lifecycle.Precondition.Errorf("%s restarted repeatedly", strings.Join(faults, ", "))
+	}
+	return nil
+}
+
+func (s Soak) ignores(pod kube.Pod) bool {
+	if pod.IsMirror() {
+		return s.IgnoresStaticPods
+	}
+	return s.IgnoresDaemonSets
+}
+
+// isRepeated reports whether that many restarts are more than one for each of the pod's containers.
+// They all restart together if the pod's sandbox is recreated.
+func isRepeated(pod kube.Pod, restarts int) bool { return restarts > max(len(pod.Containers), 1) }
+
+// wasCrashLooping reports whether a pod that now restarts at the given interval did so before the
+// disruption too. Crashes are rarely regular, so a pod with an uptime below an hour always counts.
+func (b Baseline) wasCrashLooping(pod kube.Pod, interval time.Duration) bool {
+	uptime, wasUnstable := b.UnstablePods[lastingNameOf(pod)]
+	return wasUnstable && time.Duration(uptime) < max(interval, time.Hour)
+}
+
+// findUnstablePods returns [Baseline.UnstablePods] for a node that is ready.
+func (c podCensus) findUnstablePods(pods []kube.Pod, node kube.Node) map[string]lifecycle.Duration {
+	// A reboot counts as a restart too. The pods then become ready at about the same time as the
+	// Node.
+	const maxStartTime = 3 * time.Minute
+
+	unstable := map[string]lifecycle.Duration{}
+	for _, pod := range pods {
+		since := readySince(pod.Conditions)
+		hasStartedWithNode := since.Sub(readySince(node.Conditions)).Abs() < maxStartTime
+		switch {
+		case !isResident(pod):
+		case !c.isWorking(pod):
+			unstable[lastingNameOf(pod)] = 0
+		case isRepeated(pod, pod.Restarts) && !hasStartedWithNode:
+			unstable[lastingNameOf(pod)] = lifecycle.Duration(time.Since(since).Truncate(time.Second))
+		}
+	}
+	if len(unstable) == 0 {
+		return nil
+	}
+	return unstable
+}
+
+// lastingNameOf returns a name for a DaemonSet pod or a static pod that is the same after a rebuild
+// of its node.
+func lastingNameOf(pod kube.Pod) string {
+	if pod.IsMirror() {
+		return nameOf(pod)
+	}
+	return ownerOf(pod).String()
+}

@@ -1,0 +1,225 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// This file holds the checks between two waves. A broken node often looks healthy at any one
+// moment: the kubelet sets kernel.panic, so a node restarts after a panic, and it restarts crashed
+// containers too. So each node is also compared with its state when it passed its checks.
+
+func (b batch) checksHealthBetweenWaves() bool {
+	hasWaves := b.spec.Policy.Canary > 0 || b.spec.Policy.Waves != rollout.Waves{}
+	returnsNodes := b.spec.Op.takesOutAndReturnsNode() || b.spec.Op == OpPowerCycle
+	return hasWaves && returnsNodes
+}
+
+// newWaveHealthCheck returns the health check that runs between two waves. Each finished node must
+// pass it once.
+func (b batch) newWaveHealthCheck() func(context.Context) error {
+	passed := map[string]bool{}
+	return func(ctx context.Context) error {
+		done, err := b.listDoneNodes(ctx)
+		if err != nil {
+			return err
+		}
+		done = slices.DeleteFunc(done, func(h scheduler.DoneHost) bool { return passed[h.Host] })
+
+		errs := mapParallel(done, func(h scheduler.DoneHost) error {
+			return guard.Call("a check", func() error { return b.checkNodeAfterWave(ctx, h) })
+		})
+		for i, h := range done {
+			passed[h.Host] = errs[i] == nil
+		}
+		return cmp.Or(errs...)
+	}
+}
+
+func (b batch) checkNodeAfterWave(ctx context.Context, h scheduler.DoneHost) error {
+	var runs history
+	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		runs, err = b.site.loadRuns(ctx, h.Run)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	if err := b.checkNodeHealthy(ctx, h.Host, runs); err != nil {
+		return err
+	}
+	return lifecycle.Wrap(b.checkSoak(ctx, h), h.Host)
+}
+
+// listDoneNodes returns the nodes that the job has finished, according to Site.Journal.
+func (b batch) listDoneNodes(ctx context.Context) ([]scheduler.DoneHost, error) {
+	if err := b.site.requireTransports(viaJournal); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	status, err := scheduler.Load(ctx, b.site.Journal, b.job)
+	if err != nil {
+		return nil, err
+	}
+
+	isNode := map[string]bool{}
+	for _, m := range b.members {
+		isNode[m.Host] = m.isNode()
+	}
+	done, err := status.ListDoneHosts()
+	return slices.DeleteFunc(done, func(h scheduler.DoneHost) bool { return !isNode[h.Host] }), err
+}
+
+// checkedState is the state of a node when it passed its last check. The journal keeps it with the
+// result of that check.
+type checkedState struct {
+	Boot     string                 `json:"boot"`
+	Restarts workload.RestartCounts `json:"restarts,omitempty"`
+}
+
+func (t Task) recordCheckedState(ctx context.Context) (err error) {
+	state := checkedState{Boot: t.uptime.CheckedBoot()}
+	if t.Node.Role != lifecycle.Storage {
+		state.Restarts, err = workload.ReadRestartCounts(ctx, t.site.Kube, t.Node.Name)
+		if err != nil {
+			return err
+		}
+	}
+
+	data, err := json.Marshal(state)
+	engine.SetStepData(ctx, data)
+	return err
+}
+
+// errFailedSoak is a failure that waiting cannot clear.
+const errFailedSoak = lifecycle.Sentinel("if the update is not the cause, unlock the node")
+
+func newSoakError(problem string) error {
+	return lifecycle.Precondition.Errorf("%s; %w", problem, errFailedSoak)
+}
+
+// checkSoak returns an error if a soaking node has not been stable since its checks. An operator
+// overrides it by unlocking the node.
+func (b batch) checkSoak(ctx context.Context, h scheduler.DoneHost) error {
+	if !h.IsSoaking || b.site.isRetired(ctx, h.Host) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	isUnlocked, err := b.site.wasUnlockedAfter(ctx, h)
+	if err != nil {
+		return err
+	}
+	if isUnlocked {
+		return nil
+	}
+
+	runs, err := b.site.loadRuns(ctx, h.Run)
+	if err != nil {
+		return err
+	}
+	data := runs.lastAttempt(checkStepID(checkHealthy, NextNode)).Data
+	if data == nil { // the node needed no work, or the operation has no checks
+		return nil
+	}
+	var checked checkedState
+	if err := json.Unmarshal(data, &checked); err != nil {
+		return fmt.Errorf("the checks of run %s cannot be read: %w", h.Run, err)
+	}
+
+	facts := runs[0].facts
+	if err := b.site.checkKeepsBoot(ctx, facts.Node, checked.Boot); err != nil {
+		return err
+	}
+	// On other nodes, the job itself may restart pods: a controller exits when it loses its API
+	// server.
+	if !h.IsCanary || len(checked.Restarts) == 0 {
+		return nil
+	}
+	return b.checkPodRestarts(ctx, h, facts.Baseline, checked.Restarts)
+}
+
+// wasUnlockedAfter reports whether the node was unlocked after the job had finished it. A later
+// rollback takes the unlock back.
+func (s *Site) wasUnlockedAfter(ctx context.Context, h scheduler.DoneHost) (bool, error) {
+	newestFirst, err := s.Journal.Find(ctx, journal.Query{Target: h.Host})
+	for _, run := range newestFirst {
+		switch op := opOfKind(run.Kind); {
+		case run.Began.Before(h.Ended), run.State == lifecycle.StateRefused:
+		case op == OpUnlock && run.State == lifecycle.StateDone:
+			return true, nil
+		case op.Erases():
+			return false, nil
+		}
+	}
+	return false, err
+}
+
+// checkKeepsBoot returns an error if the node has left the given boot, or a rollback is about to
+// end that boot.
+func (s *Site) checkKeepsBoot(ctx context.Context, node lifecycle.Node, boot string) error {
+	now, err := s.newMachine(node).Inspect(ctx)
+	if err != nil {
+		return err
+	}
+	if now.Boot != boot {
+		return newSoakError("the node has booted again since its checks")
+	}
+
+	table, err := disruption.Read(ctx, s.Kube)
+	if lock := table.Lock(node.Name); lock != nil && Op(lock.Op).Erases() {
+		return lifecycle.Precondition.Errorf("job %s is replacing the node's system", lock.Job)
+	}
+	return err
+}
+
+func (b batch) checkPodRestarts(
+	ctx context.Context, h scheduler.DoneHost, baseline workload.Baseline, before workload.RestartCounts,
+) error {
+	waivers := b.spec.waiversOf(h.Host)
+	err := baseline.CheckRestarts(ctx, b.site.Kube, h.Host, workload.Soak{
+		Length:            b.site.currentTime().Sub(h.Ended),
+		Before:            before,
+		IgnoresDaemonSets: waivers.hasWaiver(checkDaemonSets),
+		IgnoresStaticPods: waivers.hasWaiver(checkStaticPods),
+	})
+	if lifecycle.KindOf(err) == lifecycle.Precondition {
+		return newSoakError(lifecycle.CauseText(err) + " since the node's checks")
+	}
+	return err
+}
+
+// adviseOnFailedSoak returns the unlocks that a job needs if it has halted between two waves.
+func (b batch) adviseOnFailedSoak(ctx context.Context, s job.Status) (unlocks []job.Advice) {
+	hasFailedHost := slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.State.IsFailure() })
+	hasHaltedAtGate := s.Halted != "" && s.Canceled == "" && !hasFailedHost
+	if !b.checksHealthBetweenWaves() || !hasHaltedAtGate {
+		return nil
+	}
+
+	done, _ := b.listDoneNodes(ctx) // the job's own message names the node
+	errs := mapParallel(done, func(h scheduler.DoneHost) error { return b.checkSoak(ctx, h) })
+	for i, h := range done {
+		if errors.Is(errs[i], errFailedSoak) {
+			unlock := job.SubmitAdvice(Spec{Op: OpUnlock, Hosts: []string{h.Host}}, h.Host, h.Host+" has failed its soak")
+			unlocks = append(unlocks, withCondition(unlock, "only if the update is not the cause"))
+		}
+	}
+	return unlocks
+}

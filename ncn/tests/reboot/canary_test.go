@@ -1,0 +1,409 @@
+package reboot_test
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+var sevenNodes = []string{"master1", "master2", "master3", "worker1", "worker2", "worker3", "worker4"}
+
+// canaryPolicy is the policy of the shipped nightly unit.
+func canaryPolicy() rollout.Policy {
+	return rollout.Policy{
+		Canary:         1,
+		Waves:          rollout.Waves{Soak: lifecycle.Duration(30 * time.Minute)},
+		MaxUnavailable: rollout.IntOrPercent{Count: 2},
+	}
+}
+
+// installUpdate makes every job call effect on each drained node. The returned function lists the
+// nodes that have the update.
+func (c plainCluster) installUpdate(effect func(node string)) (listUpdated func() []string) {
+	var mu sync.Mutex
+	var updated []string
+	c.site.Actions = []ncn.Action{{
+		Name: "update", Phase: ncn.Drained, Applies: ncn.Always,
+		Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
+			mu.Lock()
+			defer mu.Unlock()
+			updated = append(updated, task.Node.Name)
+			effect(task.Node.Name)
+			return nil
+		}),
+	}}
+	return func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return updated
+	}
+}
+
+// after calls f once, unless the test ends first.
+func (c plainCluster) after(delay time.Duration, f func()) {
+	timer := time.AfterFunc(delay, f)
+	c.t.Cleanup(func() { timer.Stop() })
+}
+
+// every calls f repeatedly, until the test ends.
+func (c plainCluster) every(interval time.Duration, f func()) {
+	go func() {
+		for {
+			select {
+			case <-c.t.Context().Done():
+				return
+			case <-time.After(interval):
+				f()
+			}
+		}
+	}()
+}
+
+// addRestarts raises the restart count of a namespace's pods on a node.
+func (c plainCluster) addRestarts(namespace, node string, count int) {
+	for _, pod := range c.podsIn(namespace) {
+		if pod.Node == node {
+			c.k.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Restarts += count })
+		}
+	}
+}
+
+// runFor runs a job, and stops its controller after the given time.
+func (c plainCluster) runFor(d time.Duration, spec ncn.Spec) (id string) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), d)
+	defer cancel()
+	require.Equal(c.t, lifecycle.StateOpen, lifecycle.StateOf(c.jobs.Run(ctx, spec)))
+	return c.lastJob().ID
+}
+
+func (c plainCluster) continueJob(id string) error {
+	require.NoError(c.t, c.jobs.Continue(c.t.Context(), id))
+	return c.jobs.Execute(c.t.Context(), id)
+}
+
+// The rows are those of the table in docs/guides/rollouts.md. A node is back in service about 5
+// minutes after its update, so its soak covers at least the 10th to the 30th minute.
+func TestBadUpdateStopsAtItsCanary(t *testing.T) {
+	agentCrashesEvery := func(lifetime time.Duration) func(plainCluster, string) {
+		return func(c plainCluster, node string) { c.setCrashLoop("network", node, lifetime) }
+	}
+	for _, tc := range []struct {
+		name       string
+		op         ncn.Op
+		before     func(c plainCluster) // runs an hour before the job
+		effect     func(c plainCluster, node string)
+		isHarmless bool
+	}{
+		{name: "the node does not boot", op: ncn.OpReboot, before: func(c plainCluster) {
+			c.afterStep("reboot", func(node string) { c.Machine(node).Crash() })
+		}},
+		{name: "the node dies 5 minutes after its return", op: ncn.OpReboot, before: func(c plainCluster) {
+			c.afterStep("uncordon", func(node string) { c.after(5*time.Minute, c.Machine(node).Crash) })
+		}},
+		{name: "the node restarts every 15 minutes", op: ncn.OpReboot, effect: func(c plainCluster, node string) {
+			c.every(15*time.Minute, c.Machine(node).Reboot)
+		}},
+		{name: "a DaemonSet crashes every 5 seconds", op: ncn.OpReboot, effect: agentCrashesEvery(5 * time.Second)},
+		{name: "a DaemonSet crashes every 90 seconds", op: ncn.OpReboot, effect: agentCrashesEvery(90 * time.Second)},
+		{name: "a DaemonSet crashes every 5 minutes", op: ncn.OpReboot, effect: agentCrashesEvery(5 * time.Minute)},
+		{name: "a DaemonSet crashes after a maintenance", op: ncn.OpMaintain, effect: agentCrashesEvery(5 * time.Minute)},
+		{
+			name: "a DaemonSet with old restarts crashes", op: ncn.OpReboot,
+			before: func(c plainCluster) { c.addRestarts("network", "master1", 40) },
+			effect: agentCrashesEvery(5 * time.Minute),
+		},
+		{name: "a static pod crashes", op: ncn.OpReboot, effect: func(c plainCluster, node string) {
+			c.k.SetCrashLoop(kube.PodRef{Namespace: "kube-system", Name: "kube-scheduler-" + node}, 5*time.Minute)
+		}},
+
+		{name: "a pod restarts once", op: ncn.OpReboot, isHarmless: true, effect: func(c plainCluster, node string) {
+			c.after(20*time.Minute, func() { c.addRestarts("network", node, 1) })
+		}},
+		{
+			name: "each container of a pod restarts once", op: ncn.OpReboot, isHarmless: true,
+			before: func(c plainCluster) {
+				c.k.AddWorkload(memkube.Workload{
+					Kind: "DaemonSet", Namespace: "storage", Name: "csi",
+					Containers: []kube.Container{{Name: "driver"}, {Name: "registrar"}, {Name: "probe"}},
+				})
+			},
+			effect: func(c plainCluster, node string) {
+				c.after(20*time.Minute, func() { c.addRestarts("storage", node, 3) })
+			},
+		},
+		{
+			name: "a DaemonSet is rolled out during the soak", op: ncn.OpReboot, isHarmless: true,
+			effect: func(c plainCluster, node string) {
+				if node != "master1" {
+					return
+				}
+				c.after(20*time.Minute, func() {
+					for _, pod := range c.podsIn("network") {
+						c.k.RemovePod(pod.Ref())
+					}
+				})
+				c.after(25*time.Minute, func() { c.addRestarts("network", node, 3) }) // a slow start
+			},
+		},
+		{
+			name: "a DaemonSet was crashing every 5 seconds before", op: ncn.OpReboot, isHarmless: true,
+			before: func(c plainCluster) { c.setCrashLoop("network", "master1", 5*time.Second) },
+		},
+		{
+			name: "a DaemonSet was crashing every 8 minutes before", op: ncn.OpReboot, isHarmless: true,
+			before: func(c plainCluster) { c.setCrashLoop("network", "master1", 8*time.Minute) },
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
+				c.addAgent()
+				if tc.before != nil {
+					tc.before(c)
+				}
+				time.Sleep(time.Hour)
+				listUpdated := c.installUpdate(func(node string) {
+					if tc.effect != nil {
+						tc.effect(c, node)
+					}
+				})
+
+				err := c.jobs.Run(t.Context(), ncn.Spec{Op: tc.op, Hosts: sevenNodes, Policy: canaryPolicy()})
+
+				if tc.isHarmless {
+					require.NoError(t, err)
+					require.Equal(t, sevenNodes, listUpdated())
+					return
+				}
+				require.Error(t, err)
+				require.Equal(t, []string{"master1"}, listUpdated(), err)
+			})
+		})
+	}
+}
+
+// The kubelet sets kernel.panic to 10 seconds, so a node whose kernel panics restarts by itself.
+func TestCanaryThatRestartsDuringItsSoakStopsTheUpdate(t *testing.T) {
+	for _, uptime := range []time.Duration{8 * time.Minute, 15 * time.Minute, 25 * time.Minute} {
+		t.Run(uptime.String(), func(t *testing.T) {
+			onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
+				listUpdated := c.installUpdate(func(node string) { c.every(uptime, c.Machine(node).Reboot) })
+				timer := c.newTimer(sevenNodes...)
+				timer.Spec.Policy = canaryPolicy()
+
+				firstNight := c.runNight(timer)
+				secondNight := c.runNight(timer)
+
+				require.Error(t, firstNight)
+				require.ErrorAs(t, secondNight, new(*ncn.TimerBlockedError))
+				require.Equal(t, []string{"master1"}, listUpdated())
+			})
+		})
+	}
+}
+
+// One restart may have another cause, so an operator must be able to let the update continue.
+func TestUpdateContinuesAfterTheRestartedCanaryIsUnlocked(t *testing.T) {
+	onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
+		timer := c.newTimer(sevenNodes...)
+		timer.Spec.Policy = canaryPolicy()
+		c.after(20*time.Minute, c.Machine("master1").Reboot)
+		require.Error(t, c.runNight(timer))
+
+		require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("master1")))
+
+		require.NoError(t, c.runNight(timer))
+		require.ElementsMatch(t, sevenNodes, c.listRebooted())
+	})
+}
+
+func TestJobThatHaltsAfterASoakAdvisesTheUnlock(t *testing.T) {
+	for name, fault := range map[string]func(plainCluster){
+		"the node restarts": func(c plainCluster) { c.Machine("worker1").Reboot() },
+		"a pod restarts":    func(c plainCluster) { c.addRestarts("network", "worker1", 2) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.addAgent()
+				c.after(20*time.Minute, func() { fault(c) })
+				require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}))
+				id := c.lastJob().ID
+				require.Error(t, c.continueJob(id), "waiting does not clear the failure")
+				require.Equal(t, []string{"worker1"}, c.listRebooted())
+
+				halted, err := c.jobs.Get(t.Context(), id, job.WithSteps)
+				require.NoError(t, err)
+				unlock := ncn.Spec{Op: ncn.OpUnlock, Hosts: []string{"worker1"}}
+				require.JSONEq(t, string(job.SubmitAdvice(unlock, "", "").Spec), string(halted.Advice[0].Spec))
+				require.NoError(t, c.jobs.Run(t.Context(), unlock))
+
+				require.NoError(t, c.continueJob(id))
+				require.Equal(t, threeWorkers, c.listRebooted())
+			})
+		})
+	}
+}
+
+func TestUnlockLetsAWaitingJobGoOn(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.after(20*time.Minute, c.Machine("worker1").Reboot)
+		done := make(chan error)
+		go func() {
+			done <- c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
+		}()
+		time.Sleep(time.Hour)
+		require.Equal(t, []string{"worker1"}, c.listRebooted())
+
+		require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("worker1")))
+
+		require.NoError(t, <-done)
+		require.Equal(t, threeWorkers, c.listRebooted())
+	})
+}
+
+func TestSoakSurvivesARestartOfTheController(t *testing.T) {
+	for name, fault := range map[string]func(plainCluster){
+		"the node restarts": func(c plainCluster) { c.Machine("worker1").Reboot() },
+		"a pod restarts":    func(c plainCluster) { c.addRestarts("network", "worker1", 2) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.addAgent()
+				id := c.runFor(15*time.Minute, ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
+				fault(c)
+				time.Sleep(time.Hour)
+
+				err := job.New(c.site.Journal, ncn.Kind(c.site)).Execute(t.Context(), id)
+
+				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
+				require.Equal(t, []string{"worker1"}, c.listRebooted())
+			})
+		})
+	}
+}
+
+// The window closes during the soak, so the canary passes it, and no other node starts that day.
+func TestNodeThatHasPassedItsSoakIsNotComparedAgain(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.addAgent()
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+		spec.Policy.Windows = []rollout.Window{{Start: "00:00", End: "00:20"}}
+		id := c.runFor(2*time.Hour, spec)
+		require.Equal(t, []string{"worker1"}, c.listRebooted())
+		c.Machine("worker1").Reboot()
+		c.addRestarts("network", "worker1", 5)
+
+		err := job.New(c.site.Journal, ncn.Kind(c.site)).Execute(t.Context(), id)
+
+		require.NoError(t, err)
+		require.Equal(t, threeWorkers, c.listRebooted())
+	})
+}
+
+func TestSoakOfALaterWaveComparesOnlyTheBoot(t *testing.T) {
+	for _, tc := range []struct {
+		name         string
+		fault        func(plainCluster)
+		wantRebooted []string
+	}{
+		{"the node restarts", func(c plainCluster) { c.Machine("worker2").Reboot() }, threeWorkers[:2]},
+		{"a pod restarts", func(c plainCluster) { c.addRestarts("network", "worker2", 5) }, threeWorkers},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.addAgent()
+				spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+				spec.Policy.Waves.Size.Count = 1
+				c.afterStep("uncordon", func(node string) {
+					if node == "worker2" {
+						c.after(10*time.Minute, func() { tc.fault(c) })
+					}
+				})
+
+				err := c.jobs.Run(t.Context(), spec)
+
+				require.Equal(t, tc.wantRebooted, c.listRebooted(), err)
+			})
+		})
+	}
+}
+
+func TestTimerComparesOnlyCanariesOnALaterCall(t *testing.T) {
+	for canaries, wantRebooted := range [][]string{0: threeWorkers, 1: {"worker1"}} {
+		t.Run("canaries="+strconv.Itoa(canaries), func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				timer := c.newTimer(threeWorkers...)
+				timer.Spec.Policy = canaryPolicy()
+				timer.Spec.Policy.Canary = canaries
+				shortNight := timer
+				shortNight.Spec.Policy.NotAfter = time.Now().Add(20 * time.Minute) // ends during the soak
+				_, err := shortNight.Run(t.Context())
+				require.ErrorIs(t, err, lifecycle.Deferred)
+				c.Machine("worker1").Reboot()
+				time.Sleep(24 * time.Hour)
+
+				_, err = timer.Run(t.Context())
+
+				require.Equal(t, wantRebooted, c.listRebooted(), err)
+			})
+		})
+	}
+}
+
+func TestWaivedCheckIsNotRepeatedForTheSoak(t *testing.T) {
+	for check, wantRebooted := range map[string][]string{"daemonsets": threeWorkers, "static-pods": {"worker1"}} {
+		t.Run(check, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.addAgent()
+				c.installUpdate(func(node string) { c.setCrashLoop("network", node, 5*time.Minute) })
+				spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+				spec.Waive = ncn.Waivers{check: "known to crash"}
+
+				err := c.jobs.Run(t.Context(), spec)
+
+				require.Equal(t, wantRebooted, c.listRebooted(), err)
+			})
+		})
+	}
+}
+
+// Each reboot adds to the restart counts, and resets the time for which the pods have been ready.
+func TestRecentRebootIsNotMistakenForAnOldCrashLoop(t *testing.T) {
+	onPlainKubernetes(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
+		c.addAgent()
+		for range 3 {
+			c.Machine("worker1").Reboot()
+			time.Sleep(15 * time.Minute)
+		}
+		c.installUpdate(func(node string) { c.setCrashLoop("network", node, 5*time.Minute) })
+
+		err := c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
+
+		require.Equal(t, []string{"worker1"}, c.listRebooted(), err)
+	})
+}
+
+// The update's own crash loop is older than the second attempt.
+func TestRetriedCanaryIsComparedWithItsStateBeforeTheFirstAttempt(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.addAgent()
+		c.afterStep("reboot", func(node string) { c.setCrashLoop("network", node, 5*time.Second) })
+		require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}))
+		c.setCrashLoop("network", "worker1", 5*time.Minute)
+
+		err := c.continueJob(c.lastJob().ID)
+
+		require.Equal(t, []string{"worker1"}, c.listRebooted(), err)
+	})
+}
