@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 
@@ -23,6 +24,9 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 	}
 	return res
 }
+
+// idleHostData is the data of a host's result for [rollout.Conclusion].Idle.
+const idleHostData = `"idle"`
 
 // applyConclusion completes the result record of a host and reports whether to write the record.
 func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
@@ -46,6 +50,9 @@ func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 	rec.Message += c.Note
 	if c.Permanent {
 		markPermanent(rec)
+	}
+	if c.Idle && rec.Outcome == lifecycle.OutcomeDone {
+		rec.Data = json.RawMessage(idleHostData)
 	}
 	if c.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped

@@ -71,6 +71,7 @@ type HostState struct {
 	wasOvertaken bool // a later host was changed while this one was deferred
 	needsNewRun  bool // the next attempt needs a new run, even if the last run is done
 
+	isIdle    bool // the host is done, and needed no change
 	hasSoaked bool // a health gate has passed since the host was done
 
 	hasFailedBefore bool // the result before the last reset was a failure other than a cancellation
@@ -155,7 +156,7 @@ type decider struct {
 	wave           []int // by host
 	group          []int // by host
 	waves          int
-	canaries       int // Canary, and the deferred hosts among them
+	canaries       int // Canary, and the replaced hosts among them
 	windows        timewindow.Set
 	first, end     int // range of the hosts without BeforeJob and AfterJob
 
@@ -266,7 +267,7 @@ func (r *decider) isJobPhase(i int) bool { return i < r.first || i >= r.end }
 
 func (r *decider) decideNext(s *State, now time.Time) Decision {
 	var d Decision
-	r.replaceDeferredCanaries(s.Hosts)
+	r.replaceCanaries(s.Hosts)
 	r.countHosts(s)
 	c := &r.counts
 	halted := s.Halted

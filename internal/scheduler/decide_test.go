@@ -310,6 +310,7 @@ func (w *rolloutModel) skipHost(i int) {
 		f.skipped, f.ended, f.held = true, w.now, false
 		s := &w.state.Hosts[i]
 		s.Outcome, s.Ended, s.Held = lifecycle.OutcomeSkipped, w.timeAt(w.now), ""
+		w.replaceCanaries()
 	}
 }
 
@@ -840,9 +841,13 @@ func (w *rolloutModel) deferHost(name string) {
 	}
 	f.deferred, f.ended = true, w.now
 	w.state.Hosts[i].Outcome, w.state.Hosts[i].Ended = lifecycle.OutcomeDeferred, w.timeAt(w.now)
+	w.replaceCanaries()
+}
+
+func (w *rolloutModel) replaceCanaries() {
 	w.replacedCanaries = 0
 	for k, canaries := 0, 0; k < len(w.hosts) && canaries < w.policy.Canary; k++ {
-		if w.hosts[k].deferred {
+		if w.hosts[k].deferred || w.hosts[k].skipped {
 			w.replacedCanaries++
 		} else {
 			canaries++

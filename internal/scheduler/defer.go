@@ -37,11 +37,16 @@ func (h *HostState) isDeferred() bool { return h.Outcome == lifecycle.OutcomeDef
 // an earlier attempt left it changed.
 func (h *HostState) mayDefer() bool { return h.isWaiting() && h.Held == "" && !h.isUnfinished }
 
-// replaceDeferredCanaries widens the first wave by one host for each deferred canary.
-func (r *decider) replaceDeferredCanaries(hosts []HostState) {
+// wasPassedOver reports whether the host has missed its turn to test the change.
+func (h *HostState) wasPassedOver() bool {
+	return h.isDeferred() || h.wasOvertaken || h.isIdle || h.Outcome == lifecycle.OutcomeSkipped
+}
+
+// replaceCanaries widens the first wave by one host for each canary that was passed over.
+func (r *decider) replaceCanaries(hosts []HostState) {
 	canaries := r.Canary
 	for i := r.first; i < min(r.first+canaries, r.end); i++ {
-		if hosts[i].isDeferred() || hosts[i].wasOvertaken {
+		if hosts[i].wasPassedOver() {
 			canaries++
 		}
 	}

@@ -69,11 +69,12 @@ func (s Status) ListDoneHosts() (done []DoneHost, err error) {
 	if err != nil {
 		return nil, err
 	}
-	rules.replaceDeferredCanaries(s.Hosts.Hosts)
+	rules.replaceCanaries(s.Hosts.Hosts)
 
 	for i, h := range s.Hosts.Hosts {
 		if h.Outcome == lifecycle.OutcomeDone {
-			done = append(done, DoneHost{HostState: h, IsCanary: rules.isCanary(i), IsSoaking: !h.hasSoaked})
+			isSoaking := !h.hasSoaked && !h.isIdle
+			done = append(done, DoneHost{HostState: h, IsCanary: rules.isCanary(i), IsSoaking: isSoaking})
 		}
 	}
 	return done, nil

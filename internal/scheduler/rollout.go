@@ -874,6 +874,7 @@ func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 }
 
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
+	h.isIdle = string(rec.Data) == idleHostData && !h.MayBeChanged // an earlier attempt may have done the work
 	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {
 		h.MayBeChanged = true
 		h.isUnfinished = rec.Outcome == lifecycle.OutcomeFailed

@@ -22,9 +22,10 @@ type Policy struct {
 	// the rollout runs at once. With the default, a host that has failed and was then skipped does
 	// not count.
 	MaxUnavailable IntOrPercent `json:"maxUnavailable,omitzero"`
-	// Canary is the number of hosts at the start of the list that must all succeed or be skipped
-	// before any other host starts. The canaries are the first wave. If a canary fails, the rollout
-	// halts regardless of the failure budget. A deferred canary is replaced by the next host.
+	// Canary is the number of hosts at the start of the list that must all succeed before any
+	// other host starts. The canaries are the first wave. If a canary fails, the rollout halts
+	// regardless of the failure budget. A canary that is deferred, is skipped or needs no change is
+	// replaced by the next host.
 	Canary int `json:"canary,omitempty"`
 	// Waves divide the hosts after the canaries into groups that run one after the other.
 	Waves Waves `json:"waves,omitzero"`

@@ -407,3 +407,33 @@ func TestRetriedCanaryIsComparedWithItsStateBeforeTheFirstAttempt(t *testing.T) 
 		require.Equal(t, []string{"worker1"}, c.listRebooted(), err)
 	})
 }
+
+// A scheduled job keeps the nodes that need no work now, because they may need it by its start.
+func TestCanaryWithoutTheUpdateIsReplaced(t *testing.T) {
+	for name, spareFirstNode := range map[string]func(c plainCluster, id string){
+		"it needs no reboot": func(c plainCluster, _ string) {
+			require.NoError(c.t, c.Machine("worker1").Remove("/run/reboot-required"))
+		},
+		"it is skipped": func(c plainCluster, id string) {
+			require.NoError(c.t, c.jobs.Skip(c.t.Context(), id, "worker1", "bad DIMM"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				listUpdated := c.installUpdate(func(node string) { c.every(15*time.Minute, c.Machine(node).Reboot) })
+				for _, node := range threeWorkers {
+					c.requestReboot(node)
+				}
+				spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, If: ncn.RebootRequired, Policy: canaryPolicy()}
+				spec.Policy.NotBefore = time.Now().Add(time.Hour)
+				id, err := c.jobs.Submit(t.Context(), spec)
+				require.NoError(t, err)
+				spareFirstNode(c, id)
+
+				err = c.jobs.Execute(t.Context(), id)
+
+				require.Equal(t, []string{"worker2"}, listUpdated(), err)
+			})
+		})
+	}
+}
