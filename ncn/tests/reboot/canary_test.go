@@ -361,6 +361,27 @@ func TestTimerComparesOnlyCanariesOnALaterCall(t *testing.T) {
 	}
 }
 
+// When the window closes during a soak, the canary is compared with its state of a day ago.
+func TestPodThatCrashesEveryFewHoursDoesNotBlockTheTimer(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.addAgent()
+		c.setCrashLoop("network", "worker1", 4*time.Hour)
+		time.Sleep(15 * time.Hour) // the last crash was almost 3 hours ago
+		timer := c.newTimer(threeWorkers...)
+		timer.Spec.Policy = canaryPolicy()
+		shortNight := timer
+		shortNight.Spec.Policy.NotAfter = time.Now().Add(20 * time.Minute)
+		_, err := shortNight.Run(t.Context())
+		require.ErrorIs(t, err, lifecycle.Deferred)
+		time.Sleep(22 * time.Hour)
+
+		_, err = timer.Run(t.Context())
+
+		require.NoError(t, err)
+		require.Equal(t, threeWorkers, c.listRebooted())
+	})
+}
+
 func TestWaivedCheckIsNotRepeatedForTheSoak(t *testing.T) {
 	for check, wantRebooted := range map[string][]string{"daemonsets": threeWorkers, "static-pods": {"worker1"}} {
 		t.Run(check, func(t *testing.T) {
