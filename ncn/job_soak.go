@@ -192,6 +192,12 @@ func (s *Site) checkKeepsBoot(ctx context.Context, node lifecycle.Node, boot str
 func (b batch) checkPodRestarts(
 	ctx context.Context, h scheduler.DoneHost, baseline workload.Baseline, before workload.RestartCounts,
 ) error {
+	if len(baseline.UnstablePods) > 0 {
+		if err := b.site.inheritFromFailedSoaks(ctx, h, &baseline); err != nil {
+			return err
+		}
+	}
+
 	waivers := b.spec.waiversOf(h.Host)
 	err := baseline.CheckRestarts(ctx, b.site.Kube, h.Host, workload.Soak{
 		Length:            b.site.currentTime().Sub(h.Ended),
@@ -203,6 +209,44 @@ func (b batch) checkPodRestarts(
 		return newSoakError(lifecycle.CauseText(err) + " since the node's checks")
 	}
 	return err
+}
+
+// inheritFromFailedSoaks merges in the baselines of the jobs that have just failed to get past the
+// node. Otherwise a repeated job would ignore the crash loop that its own update has caused.
+func (s *Site) inheritFromFailedSoaks(ctx context.Context, h scheduler.DoneHost, baseline *workload.Baseline) error {
+	newestFirst, err := s.Journal.Find(ctx, journal.Query{Target: h.Host})
+	if err != nil {
+		return err
+	}
+	for _, head := range newestFirst {
+		op := opOfKind(head.Kind)
+		if head.Run == h.Run || head.State != lifecycle.StateDone || !op.has(returnsToService) {
+			continue
+		}
+
+		runs, err := s.loadRuns(ctx, head.Run)
+		if err != nil {
+			return err
+		}
+		if len(runs) == 0 || !s.hasStoppedInSoak(ctx, runs[0].facts.Job, h.Host) {
+			return nil
+		}
+		baseline.Inherit(runs[0].facts.Baseline)
+	}
+	return nil
+}
+
+// hasStoppedInSoak reports whether a job has halted or was canceled before a canary passed its soak.
+func (s *Site) hasStoppedInSoak(ctx context.Context, id, canary string) bool {
+	status, err := scheduler.Load(ctx, s.Journal, id)
+	if err != nil { // the job was deleted
+		return false
+	}
+	done, _ := status.ListDoneHosts() // the policy was valid when the job ran
+	hasStopped := status.Hosts.Halted != "" || status.Hosts.Canceled != ""
+	return hasStopped && slices.ContainsFunc(done, func(h scheduler.DoneHost) bool {
+		return h.Host == canary && h.IsCanary && h.IsSoaking
+	})
 }
 
 // adviseOnFailedSoak returns the unlocks that a job needs if it has halted between two waves.

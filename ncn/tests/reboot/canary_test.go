@@ -429,6 +429,23 @@ func TestRetriedCanaryIsComparedWithItsStateBeforeTheFirstAttempt(t *testing.T) 
 	})
 }
 
+// The operator runs the command again, with or without an attempt to correct the update.
+func TestCrashLoopOfAFailedSoakIsNotOldToTheNextJob(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.addAgent()
+		c.installUpdate(func(node string) { c.setCrashLoop("network", node, 5*time.Minute) })
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+
+		for range 3 {
+			require.Error(t, c.jobs.Run(t.Context(), spec))
+		}
+		require.Equal(t, []string{"worker1", "worker1", "worker1"}, c.listRebooted())
+
+		require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("worker1")))
+		require.NoError(t, c.jobs.Run(t.Context(), spec), "the operator has accepted the crash loop")
+	})
+}
+
 // A scheduled job keeps the nodes that need no work now, because they may need it by its start.
 func TestCanaryWithoutTheUpdateIsReplaced(t *testing.T) {
 	for name, spareFirstNode := range map[string]func(c plainCluster, id string){
