@@ -10,7 +10,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
-	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/internal/workload"
@@ -84,27 +83,6 @@ func (b batch) listDoneNodes(ctx context.Context) ([]scheduler.DoneHost, error) 
 	}
 	done, err := status.ListDoneHosts()
 	return slices.DeleteFunc(done, func(h scheduler.DoneHost) bool { return !isNode[h.Host] }), err
-}
-
-// checkedState is the state of a node when it passed its last check. The journal keeps it with the
-// result of that check.
-type checkedState struct {
-	Boot     string                 `json:"boot"`
-	Restarts workload.RestartCounts `json:"restarts,omitempty"`
-}
-
-func (t Task) recordCheckedState(ctx context.Context) (err error) {
-	state := checkedState{Boot: t.uptime.CheckedBoot()}
-	if t.Node.Role != lifecycle.Storage {
-		state.Restarts, err = workload.ReadRestartCounts(ctx, t.site.Kube, t.Node.Name)
-		if err != nil {
-			return err
-		}
-	}
-
-	data, err := json.Marshal(state)
-	engine.SetStepData(ctx, data)
-	return err
 }
 
 // errFailedSoak is a failure that waiting cannot clear.
@@ -236,7 +214,7 @@ func (s *Site) inheritFromFailedSoaks(ctx context.Context, h scheduler.DoneHost,
 	return nil
 }
 
-// hasStoppedInSoak reports whether a job has halted or was canceled before a canary passed its soak.
+// hasStoppedInSoak reports whether a job has halted or was canceled during a canary's soak.
 func (s *Site) hasStoppedInSoak(ctx context.Context, id, canary string) bool {
 	status, err := scheduler.Load(ctx, s.Journal, id)
 	if err != nil { // the job was deleted

@@ -329,8 +329,8 @@ func TestReplacementOfAPodWithAFixedNodeNeedNotLeave(t *testing.T) {
 	}
 }
 
-// Init containers run again whenever the pod's sandbox is recreated, so counting them would turn one
-// restart of the pod into many.
+// Init containers run again whenever the pod's sandbox is recreated, so counting them would turn
+// one restart of the pod into many.
 func TestRestartsCountContainersAndSidecars(t *testing.T) {
 	const pod = `{
 		"spec": {
