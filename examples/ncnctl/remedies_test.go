@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -104,4 +105,19 @@ func TestCommandToALockedBMCIsOnlyInTheJournal(t *testing.T) {
 	_, out, _ = runOn(l, "logs", "ncn-w001")
 	require.Contains(t, out, "bmcs.locks")
 	require.Contains(t, out, "CSM keeps all management nodes locked", "the site file's reason")
+}
+
+func TestAdviceAfterAFailedSoakLetsTheJobGoOn(t *testing.T) {
+	const hasBMC = false
+	onKubeadmSite(t, hasBMC, func(o operator) {
+		time.AfterFunc(20*time.Minute, o.Machine("worker1").Reboot)
+		code, next := o.runCommand("reboot worker1 worker2 --canary 1 --soak 30m --confirm lab:2")
+		require.NotEqual(o.t, exitOK, code)
+		require.Equal(o.t, []string{"worker1"}, o.listRebooted())
+
+		o.expect(exitOK, o.findLine(next, "unlock worker1")+" --confirm lab:1")
+		o.expect(exitOK, o.findLine(next, "continue"))
+
+		require.Equal(o.t, []string{"worker1", "worker2"}, o.listRebooted())
+	})
 }
