@@ -7,11 +7,11 @@ set -euo pipefail
 cd "$(dirname "$0")"
 plain=$(bash reinstall.sh)
 . ./common.sh
+. ./control-plane.sh
 
 host+=(ovmf ipxe mtools dosfstools)
 server=(grub-efi-amd64 grub-pc-bin efibootmgr mdadm initramfs-tools grub-pc- tiny-initramfs-)
-etcd=go.etcd.io/etcd/server/v3 # conda-forge's etcd is too old for kubeadm
-images=$cache/reinstall-server-$({ digest_files server.sh && echo "$plain" && grep $etcd ../itest/go.mod; } | digest)
+images=$cache/reinstall-server-$({ digest_control_plane server.sh && echo "$plain"; } | digest)
 debian=$cache/reinstall-server-debian-$(digest <<<"$plain ${server[*]}")
 begin_build
 out=$work/images root=$work/root
@@ -32,9 +32,8 @@ if [ ! -e "$debian" ]; then
   echo '127.0.0.1 localhost' >"$root/etc/hosts"
   mv "$root" "$debian"
 fi
-retry micromamba create --quiet --yes --prefix "$work/client" --override-channels --channel conda-forge \
-  "kubernetes-client=${conda[0]#*=}" >&2
-cp "$work/client/bin/kubectl" "$plain"/{linux,initrd,id,id.pub} "$out/"
+install_kubectl "$out"
+cp "$plain"/{linux,initrd,id,id.pub} "$out/"
 unsquashfs -quiet -no-progress -dest "$work/fai" "$plain/squashfs" >&2
 cp -L /sbin/mkfs.vfat "$work/fai/sbin/"
 mksquashfs "$work/fai" "$out/squashfs" -quiet -no-progress -no-xattrs -comp lz4 >&2
@@ -45,23 +44,7 @@ printf '%s\n' nvme virtio_pci virtio_scsi sd_mod >>"$root/etc/initramfs-tools/mo
 quietly inside "$root" mkinitramfs -o "/boot/initrd.img-$version" "$version"
 tar -C "$root" -c . | zstd -q -1 -o "$out/base.tar.zst"
 
-# Only etcd is inside the container image, because unpacking is slow without KVM.
-mkdir -p "$out/control-plane/bin" "$work"/layer/{bin,tmp}
-cp -L "$kubernetes"/bin/kube-{apiserver,controller-manager,scheduler} "$out/control-plane/bin/"
-go -C ../itest build -ldflags=-s -o "$out/control-plane/bin/etcd" $etcd
-(
-  cd "$work"
-  cp "$out/control-plane/bin/etcd" layer/bin/
-  cp -L --parents /lib64/ld-linux-x86-64.so.2 /lib/x86_64-linux-gnu/lib{c.so.6,pthread.so.0,dl.so.2,resolv.so.2} layer
-  tar cf layer.tar -C layer .
-  cat >config.json <<END
-{"architecture": "amd64", "os": "linux", "config": {"Env": ["PATH=/bin:/srv/bin"]},
- "rootfs": {"type": "layers", "diff_ids": ["sha256:$(sha256sum layer.tar | cut -c-64)"]}}
-END
-  tags=$("$kubernetes/bin/kubeadm" config images list --kubernetes-version "${conda[0]#*=}" | sed 's/.*/"&"/' | paste -sd,)
-  echo '[{"Config": "config.json", "RepoTags": ['"$tags"'], "Layers": ["layer.tar"]}]' >manifest.json
-  tar cf "$out/control-plane/images.tar" manifest.json config.json layer.tar
-)
+make_control_plane "$out/control-plane"
 
 # The old system lies on two copies of old-disk. Its first boot makes them a mirror, because the
 # host's kernel may lack RAID. The metadata 1.0 lie behind the file system.
