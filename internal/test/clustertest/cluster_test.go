@@ -31,7 +31,7 @@ import (
 )
 
 var (
-	images = flag.String("images", "", "the directory that kubelets.sh, cluster.sh or reinstall.sh prints")
+	images = flag.String("images", "", "the directory that the script of the make target prints, such as kubelets.sh")
 	ncnctl = flag.String("ncnctl", "", "the program under test")
 )
 

@@ -9,6 +9,12 @@
 // its own. ncnctl logs in as an ordinary user with sudo. A container gets a new boot ID at each
 // start, but shares the host's kernel and uptime, and has no disks or resource limits.
 //
+//	make masters
+//
+// runs kubeadm init and kubeadm join in three such containers, so the control plane and etcd run
+// as static pods on the guests. It reboots all three, and then requests a reboot while the etcd
+// member of another master is frozen. The cluster has no kube-proxy, DNS or load balancer.
+//
 //	make cluster
 //
 // reboots two guests in QEMU, with real kernels and cloud-init.

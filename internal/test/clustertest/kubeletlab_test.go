@@ -18,10 +18,7 @@ import (
 // permissions of its own node.
 func startKubelets(t *testing.T) *cluster {
 	c := newCluster(t, "kubelets")
-	private, public := newSSHKey(t)
-	c.writeFile(t, "id", private)
-	c.writeFile(t, "known_hosts", c.startWorker(t, 1, public)+c.startWorker(t, 2, public)+c.startWorker(t, 3, public))
-	c.connectAsOps(t)
+	c.startContainers(t)
 
 	c.writeFile(t, "audit-policy.yaml", readFile(t, "testdata/audit-policy.yaml"))
 	c.startControlPlane(t, append(c.startEtcd(t),
@@ -34,6 +31,14 @@ func startKubelets(t *testing.T) *cluster {
 		runIP(t, "route add %s via %s", c.readPodCIDR(t, g), g.Addr)
 	}
 	return c
+}
+
+// startContainers boots n1, n2 and n3.
+func (c *cluster) startContainers(t *testing.T) {
+	private, public := newSSHKey(t)
+	c.writeFile(t, "id", private)
+	c.writeFile(t, "known_hosts", c.startWorker(t, 1, public)+c.startWorker(t, 2, public)+c.startWorker(t, 3, public))
+	c.connectAsOps(t)
 }
 
 // startWorker boots worker number n, and returns its line for known_hosts.

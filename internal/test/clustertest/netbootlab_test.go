@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
@@ -192,6 +191,5 @@ func (p *process) signal(t *testing.T, s os.Signal) { require.NoError(t, p.cmd.P
 
 // changeWorker runs a script once.
 func (l *netbootLab) changeWorker(t *testing.T, script string) {
-	out, err := l.ssh.Run(l.ctx, l.n1.Node, lifecycle.Command{Name: "test", Script: script})
-	require.NoError(t, err, "%s%s", out.Stdout, out.Stderr)
+	l.runOnce(t, *l.n1, script, "")
 }
