@@ -70,7 +70,7 @@ func (n nodeComponents) addDrainedPhase(r *runbook, mayGoDown ...step.Check) {
 		if !n.wasReachable() {
 			return nil
 		}
-		return []lifecycle.Step{n.disruption.WaitStablyUpStep("up-after-" + action)}
+		return []lifecycle.Step{n.disruption.WaitStablyUpStep("up-after-"+action, r.uptime)}
 	})
 }
 

@@ -95,12 +95,26 @@ func (s Script) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step)
 	return []lifecycle.Step{run}, nil
 }
 
+// endsWithWait reports whether the script is always followed by a wait for the minimum uptime that
+// can count for the node's return to service. Only the read-only Check runs after that wait.
+func (s Script) endsWithWait(phase Phase) bool {
+	isOutOfService := phase == Drained || phase == Booted
+	return s.Check != "" && s.On == "" && isOutOfService
+}
+
 func (s Script) bindToTask(t Task) (script.OnNode, error) {
+	waitUntilUp := t.hostOn(s.On).WaitUntilUp
+	if s.endsWithWait(t.Phase) && t.uptime != nil {
+		waitUntilUp = func(ctx context.Context) error {
+			return t.site.newSafetyGates(nil).WaitUpAfterChange(ctx, t.Node, t.uptime, t.site.Timeouts.bootTimeout())
+		}
+	}
+
 	args, err := script.FormatArgs(t.Node.Name, t.Params)
 	return script.OnNode{
 		Script:      script.Script{Name: t.Name, Run: s.Run, Check: s.Check, Args: args},
 		Exec:        t.runnerOn(s.On),
-		WaitUntilUp: t.hostOn(s.On).WaitUntilUp,
+		WaitUntilUp: waitUntilUp,
 		Timeout:     cmp.Or(s.Timeout, defaultActionTimeout),
 		Key: func(ctx context.Context) string {
 			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeDisruption { // runs once per disruption

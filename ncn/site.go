@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -452,7 +453,8 @@ func (h Host) WaitUntilUp(ctx context.Context) error {
 			})
 	}
 	if err == nil {
-		err = newFencedSite(h.site).newSafetyGates(nil).WaitNodeStablyUp(ctx, node, h.site.Timeouts.bootTimeout())
+		gates := newFencedSite(h.site).newSafetyGates(nil)
+		err = gates.WaitUpAfterChange(ctx, node, new(gate.Uptime), h.site.Timeouts.bootTimeout())
 	}
 	return lifecycle.Wrap(err, h.Name)
 }

@@ -39,6 +39,19 @@ func (s *Stability) Observe(ctx context.Context, api kube.API, node string) erro
 	return err
 }
 
+// DiscardBefore makes the MinReady period of every pod begin at start or later. Call it with the
+// time of the node's last change, because what was observed earlier says nothing about that change.
+func (s *Stability) DiscardBefore(start time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for pod, o := range s.seen {
+		if o.firstSeen.Before(start) {
+			o.firstSeen = start
+			s.seen[pod] = o
+		}
+	}
+}
+
 // CatchUp prepares for a single check by a caller that has not been observing the pods. It trusts
 // their timestamps, and waits until those that have just become ready have had time to become
 // stable. That takes at most MinReady, and usually no time at all.

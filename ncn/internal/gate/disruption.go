@@ -226,7 +226,7 @@ func (o Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
 
 // WaitStablyUpStep waits for a node that an action may have restarted. A wiped node counts as up,
 // because only its rebuild can repair it.
-func (o Disruption) WaitStablyUpStep(id string) lifecycle.Step {
+func (o Disruption) WaitStablyUpStep(id string, up *Uptime) lifecycle.Step {
 	inspect := o.Cluster.Inspect
 	o.Cluster.Inspect = func(ctx context.Context, node lifecycle.Node) (Machine, error) {
 		m, err := inspect(ctx, node)
@@ -237,7 +237,7 @@ func (o Disruption) WaitStablyUpStep(id string) lifecycle.Step {
 		ID: id, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
 		Summary: "wait until " + o.Node.Name + " is up, in case the action has restarted it",
 		Help:    "Check the node's console, then continue the job.",
-		Do:      func(ctx context.Context) error { return o.Cluster.WaitNodeStablyUp(ctx, o.Node, o.BackTimeout) },
+		Do:      func(ctx context.Context) error { return o.Cluster.waitStablyUp(ctx, o.Node, up, o.BackTimeout) },
 	}
 }
 

@@ -96,15 +96,28 @@ func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
 	return newTemporaryBlocker("the kubelet has sent no new heartbeat")
 }
 
-// WaitNodeStablyUp waits until the node responds and has been up for MinUptime without rebooting.
-func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
-	var boot bootWatch
-	return c.WaitUntilUnblocked(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
+// WaitUpAfterChange waits until the node responds and has been up for MinUptime from now on,
+// without rebooting. Later waits that share up do not wait for that time again.
+func (c Cluster) WaitUpAfterChange(ctx context.Context, node lifecycle.Node, up *Uptime, timeout time.Duration) error {
+	up.restart()
+	return c.waitStablyUp(ctx, node, up, timeout)
+}
+
+// waitStablyUp waits until the node responds and has been up for MinUptime without rebooting.
+func (c Cluster) waitStablyUp(ctx context.Context, node lifecycle.Node, up *Uptime, timeout time.Duration) error {
+	boot := up.take(ctx)
+	err := c.WaitUntilUnblocked(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
 		if _, err := boot.observeBoot(ctx, c, node); err != nil {
 			return err
 		}
+		up.observePods(ctx, c, node)
 		return boot.checkMinUptime(c.MinUptime)
 	})
+	if err != nil {
+		return err
+	}
+	up.record(boot)
+	return nil
 }
 
 // WaitBackInService waits until CheckHealthy passes, and the node has been up for MinUptime without
@@ -125,6 +138,9 @@ func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up 
 		}
 
 		up.setCheckedBoot(m.BootID)
+		if up.Pods != nil {
+			up.Pods.DiscardBefore(boot.since)
+		}
 		return c.checkNodeHealthy(ctx, node, m)
 	})
 	if isWiped && lifecycle.KindOf(err).Temporary() { // retrying the wait cannot help a wiped node

@@ -137,7 +137,8 @@ func TestNodeMustStayOnOneBoot(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for _, wait := range []lifecycle.Step{
 					disruptionOf(newWorld(tt.change).gates, "s1").WaitBackInServiceStep(new(gate.Uptime)),
-					disruptionOf(newWorld(tt.change, wiped("s1"), cephStopped("s1")).gates, "s1").WaitStablyUpStep("up"),
+					disruptionOf(newWorld(tt.change, wiped("s1"), cephStopped("s1")).gates, "s1").
+						WaitStablyUpStep("up", new(gate.Uptime)),
 				} {
 					began := time.Now()
 					require.NoError(t, wait.Do(t.Context()))
@@ -171,7 +172,7 @@ func TestUptimeCountsFromTheLastPossibleRestart(t *testing.T) {
 				boot := lifecycle.Step{Do: func(context.Context) error { return tt.bootErr }}
 				require.ErrorIs(t, up.StartAfter(boot, o).Do(ctx), tt.bootErr)
 				time.Sleep(minUptime)
-				require.NoError(t, stub.Step(ctx, up.RestartAfter([]lifecycle.Step{tt.action})[0]))
+				require.NoError(t, stub.Step(ctx, up.RestartAfter([]lifecycle.Step{tt.action}, false)[0]))
 				for _, want := range []time.Duration{tt.takes, minUptime} { // the noted boot serves once
 					began := time.Now()
 					require.NoError(t, o.WaitBackInServiceStep(up).Do(ctx))

@@ -8,12 +8,18 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
-// Uptime tracks how long a run has seen its node up on the boot that the run started, so that the
-// run does not wait for Cluster.MinUptime twice. It is kept in memory and uses only this process's
-// monotonic clock. If nothing was recorded, counting starts when the wait does.
+// Uptime tracks how long a run has seen its node up since the last boot or action that could
+// restart it, so that the run does not wait for Cluster.MinUptime twice. It is kept in memory and
+// uses only this process's monotonic clock. If nothing was recorded, counting starts when the wait
+// does.
 type Uptime struct {
+	// Pods may be nil. Otherwise the node's pods are watched from the start of the count, so that
+	// the time they must stay ready overlaps with the minimum uptime.
+	Pods *workload.Stability
+
 	mu   sync.Mutex
 	boot bootWatch
 
@@ -49,23 +55,22 @@ func (u *Uptime) StartAfter(s lifecycle.Step, o Disruption) lifecycle.Step {
 		}
 		var boot bootWatch
 		_, _ = boot.observeBoot(ctx, o.Cluster, o.Node) // a failure leaves boot empty
-		u.mu.Lock()
-		defer u.mu.Unlock()
-		u.boot = boot
+		u.record(boot)
 		return nil
 	}
 	return s
 }
 
 // RestartAfter wraps the steps of one action so that they restart the count. A read-only action
-// cannot restart the node, so it is returned unchanged.
-func (u *Uptime) RestartAfter(action []lifecycle.Step) []lifecycle.Step {
+// cannot restart the node, so it is returned unchanged. endsWithWait declares that the steps call
+// [Cluster.WaitUpAfterChange] after their last change, which restarts the count earlier.
+func (u *Uptime) RestartAfter(action []lifecycle.Step, endsWithWait bool) []lifecycle.Step {
 	if !slices.ContainsFunc(action, func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read }) {
 		return action
 	}
 	action = slices.Clone(action)
 	for i, s := range action {
-		if s.Do != nil {
+		if s.Do != nil && !endsWithWait {
 			action[i].Do = func(ctx context.Context) error {
 				defer u.restart()
 				return s.Do(ctx)
@@ -85,6 +90,23 @@ func (u *Uptime) restart() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.boot.since = time.Now()
+}
+
+func (u *Uptime) record(boot bootWatch) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.boot = boot
+}
+
+// observePods ignores errors: without an observation, the checks of the pods only take longer.
+func (u *Uptime) observePods(ctx context.Context, c Cluster, node lifecycle.Node) {
+	if u.Pods == nil || c.Kube == nil || node.Role == lifecycle.Storage {
+		return
+	}
+	const timeout = 5 * time.Second // the API server may run on this node, and still be starting
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_ = u.Pods.Observe(ctx, c.Kube, node.Name)
 }
 
 // take returns the recorded boot and clears it. For a resumed run it returns the zero value,
