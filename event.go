@@ -19,6 +19,7 @@ type EventType string
 // runs and jobs with [StateOpen]. The process that resumes them sends their begin events again.
 const (
 	EventRetry   EventType = "retry"    // this process starts running a job
+	EventPause   EventType = "pause"    // a request, such as a rollback, has paused this other job; Detail says why
 	EventJob     EventType = "job"      // this process begins to run a job
 	EventHost    EventType = "host"     // the job starts, resumes, defers or skips a host
 	EventPlan    EventType = "plan"     // a run is about to begin, or to be resumed
@@ -65,6 +66,8 @@ func (e Event) String() string {
 		texts[0] += fmt.Sprintf(" %d/%d %s", e.Index, e.Total, e.Step)
 	}
 	switch e.Type {
+	case EventPause:
+		texts = append(texts, e.Operation+" is paused")
 	case EventJob:
 		texts = append(texts, e.Operation+" begins")
 	case EventHost:

@@ -19,7 +19,7 @@ type Advice struct {
 	Host   string `json:"host,omitempty"`   // empty for the whole job
 	Reason string `json:"reason,omitempty"` // what to check, or when the remedy applies
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
-	Job    string `json:"job,omitempty"`    // for RemedyContinue and RemedyDetail of another job
+	Job    string `json:"job,omitempty"`    // the job to continue, cancel or show, if it is another one
 	// Alternative marks the first step of an alternative procedure, which extends to the next
 	// Alternative. An alternative may lose data or undo a decision, so only an operator should
 	// choose it.

@@ -226,12 +226,18 @@ func (s *Service) reopenJob(
 	if err != nil {
 		return err
 	}
-	unlock, err := s.lockAdmission(ctx)
-	if err != nil {
-		return err
+	reopened := old.Job
+	if r != nil {
+		reopened = r.Job
 	}
-	defer unlock()
-	return s.reopenUnderLock(ctx, old, scheduler.Reopening{Replacement: r})
+	return s.pauseOthersAndAdmit(ctx, reopened, func() error {
+		unlock, err := s.lockAdmission(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+		return s.reopenUnderLock(ctx, old, scheduler.Reopening{Replacement: r})
+	})
 }
 
 func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r scheduler.Reopening) error {

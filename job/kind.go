@@ -80,6 +80,11 @@ type Definition[S Spec, F any] struct {
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
+	// JobsToPause returns the open jobs that work against this one, such as the upgrade that a
+	// rollback undoes, and must change nothing. It maps each ID to a reason that completes "is
+	// paused, because". The service pauses them before it admits or reopens the job: see
+	// [Status].Pauses. Optional.
+	JobsToPause func(ctx context.Context, jobs *Service, spec S, facts F) (map[string]string, error)
 
 	// The remaining fields are for requests without an ID: see "Retries" in [Service.Submit].
 	// [Service.Locate] also uses HarmlessPlans.
@@ -106,6 +111,7 @@ type Kind struct {
 	newID           func() string
 	checkCanExecute func(j scheduler.Job) error
 	advise          func(ctx context.Context, s Status, detail Detail) []Advice
+	jobsToPause     func(ctx context.Context, jobs *Service, j scheduler.Job) (map[string]string, error)
 	image           func(spec json.RawMessage) string
 	options         func() []lifecycle.Option
 	journal         journal.Journal
@@ -170,7 +176,7 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		}
 		return image
 	}
-	k.erases, k.harmlessPlans = d.callErases, d.HarmlessPlans
+	k.erases, k.harmlessPlans, k.jobsToPause = d.callErases, d.HarmlessPlans, d.callJobsToPause
 	if d.IsTooLateToJoin != nil {
 		k.isTooLateToJoin = func(run journal.Status) bool { return isTrueOrPanics(d.IsTooLateToJoin, run) }
 	}
@@ -180,6 +186,23 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 func (d Definition[S, F]) callErases(text json.RawMessage) bool {
 	spec, err := decodeStrictJSON[S](text)
 	return err == nil && d.Erases != nil && isTrueOrPanics(d.Erases, spec)
+}
+
+func (d Definition[S, F]) callJobsToPause(
+	ctx context.Context, jobs *Service, j scheduler.Job,
+) (reasons map[string]string, err error) {
+	if d.JobsToPause == nil {
+		return nil, nil
+	}
+	spec, facts, err := decodeJob[S, F](j)
+	if err != nil {
+		return nil, err
+	}
+	err = guard.Call("JobsToPause", func() (err error) {
+		reasons, err = d.JobsToPause(ctx, jobs, spec, facts)
+		return err
+	})
+	return reasons, err
 }
 
 // isTrueOrPanics calls a predicate for which true is the safe result, and treats a panic as true.

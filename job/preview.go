@@ -74,7 +74,8 @@ func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule 
 // preview to an operator, and submit its Spec. The job plans each host again when its turn comes.
 //
 // Errors: those with which [Service.Submit] would reject the spec, and failures to read the
-// cluster. On error, only the preview's Details is set, and only if it is complete.
+// cluster. On error, only the preview's Details and Job.Pauses are set, and only if they are
+// complete.
 func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
 	v := &previewer{service: s}
 	for _, o := range opts {
@@ -82,7 +83,7 @@ func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption)
 	}
 	p, err := v.buildPreview(jobscope.NewPreview(ctx), spec)
 	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {
-		return Preview{Details: v.prediction.Details, refusal: err}, err
+		return Preview{Details: v.prediction.Details, Job: Status{Pauses: v.pauses}, refusal: err}, err
 	}
 	return p, nil
 }
@@ -118,6 +119,7 @@ type previewer struct {
 	skipsSchedule bool
 
 	prediction Prediction
+	pauses     map[string]string
 	reported   sync.Map // a HostStatus for each host that the kind has planned
 }
 
@@ -204,6 +206,10 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
+	v.pauses, err = s.listJobsToPause(ctx, r.Job)
+	if err != nil {
+		return nil, err
+	}
 	work, err := readOpenJobsAndRuns(ctx, s.journal)
 	req.spec = r.Job.Args
 	if err == nil && work.findEqualJob(req) == nil {
@@ -234,7 +240,7 @@ const maxPlanners = 8
 func (v *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status {
 	status := Status{
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
-		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)),
+		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)), Pauses: v.pauses,
 	}
 	var planners sync.WaitGroup
 	for first := range maxPlanners {

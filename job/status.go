@@ -59,6 +59,11 @@ type Status struct {
 	// Advice lists what an operator can do about the job, the most urgent first. [Service.Get] sets
 	// the field only with a [Detail].
 	Advice []Advice `json:"advice,omitempty"`
+	// Pauses maps the other jobs that this job pauses to the reasons, such as the upgrade that a
+	// rollback undoes. Each stays paused until it is continued or canceled. A dry run lists the
+	// jobs that would be paused. [Service.Get] lists those that are still paused, and only with a
+	// [Detail].
+	Pauses map[string]string `json:"pauses,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start
 }
@@ -352,7 +357,7 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 
 	status.Image = s.describeImage(status)
 	status.Advice = slices.DeleteFunc(s.adviseFully(ctx, status), status.isNeedlessContinue)
-	return status, nil
+	return s.addPausedJobs(ctx, status), nil
 }
 
 // isNeedlessContinue reports whether the advice is to continue this job although it is already
@@ -380,7 +385,7 @@ func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error
 	status.Image = s.describeImage(status)
 	status.Advice = s.adviseBriefly(status)
 	status.Advice = s.addAdviceOfKind(ctx, status, WithOverview)
-	return status, nil
+	return s.addPausedJobs(ctx, status), nil
 }
 
 // maxOverviewRuns keeps an overview cheap for a job with thousands of running hosts.

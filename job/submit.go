@@ -128,6 +128,8 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //     competing job has the same start. If another job has one of the claims at the start time, the
 //     scheduled job halts.
 //   - A read-only job claims nothing and is always admitted.
+//   - A request may first pause other jobs: see [Status].Pauses. They stay paused even if the
+//     request is then rejected, and the error says so.
 //
 // These rules apply to [Service.Submit] and to controls that claim hosts again, across all
 // processes that share the journal. The owner checks the rules once more right before the first
@@ -203,7 +205,8 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (id string, 
 	}
 
 	if isContinuedByRetry(*earlier) {
-		if err := s.reopenForRetry(ctx, earlier.Run); err != nil {
+		reopen := func() error { return s.reopenForRetry(ctx, earlier.Run) }
+		if err := s.pauseOthersAndAdmit(ctx, earlier.Job, reopen); err != nil {
 			return "", nil, err
 		}
 	}
@@ -226,6 +229,17 @@ func (s *Service) submitNewJob(
 		return "", nil, refusal
 	}
 
+	err = s.pauseOthersAndAdmit(ctx, r.Job, func() (err error) {
+		id, earlier, err = s.admitNewJob(ctx, kind, req, r)
+		return err
+	})
+	return id, earlier, err
+}
+
+// admitNewJob records r under the admission lock, unless it finds an earlier job for req.
+func (s *Service) admitNewJob(
+	ctx context.Context, kind Kind, req submitRequest, r *scheduler.Rollout,
+) (id string, earlier *scheduler.Status, err error) {
 	unlock, err := s.lockAdmission(ctx)
 	if err != nil {
 		return "", nil, err

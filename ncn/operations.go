@@ -35,6 +35,11 @@ func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 // Rollback is [Rebuild] with the image that the node ran before its last image change. If the new
 // system never came up, add [Unreachable].
 //
+// Rollback first pauses each open upgrade or rebuild in [Site.Journal] that installs the rejected
+// image, and reports that with [lifecycle.EventPause]. It does not wait for such a job to end. The
+// job stays paused, even if the rollback fails, until you call [job.Service.Cancel] or
+// [job.Service.Continue].
+//
 // Errors: Precondition (no earlier image is known, or the node already runs it), and those of
 // Rebuild.
 func Rollback(ctx context.Context, h Host, opts ...Option) error {
@@ -253,7 +258,11 @@ func (h Host) runOp(ctx context.Context, op Op, opts []Option) error {
 	if err == nil && o.id != nil {
 		err = checkNotSkipped(ctx, jobs, *o.id)
 	}
-	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), cmp.Or(node.Name, h.Name))
+	err = errorOfFailedHost(ctx, jobs, err)
+	if op == OpRollback {
+		err = mentionPausedJobs(ctx, jobs, err)
+	}
+	return lifecycle.Wrap(err, cmp.Or(node.Name, h.Name))
 }
 
 // mayHaveJob reports whether the request may have the ID of a job.

@@ -137,5 +137,11 @@ func (a *app) openJobService() (*job.Service, error) {
 		node, dir, _ := strings.Cut(moved.To, ":")
 		return nil, errorWithAdvice(err, formatSSHNcnctlCommand(node, dir, "jobs"))
 	}
-	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithWindDown(a.stop), lifecycle.WithStop(a.terminate)), nil
+	printPauses := func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventPause {
+			a.printPause(e.Job, e.Detail)
+		}
+	}
+	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithWindDown(a.stop), lifecycle.WithStop(a.terminate),
+		lifecycle.WithObserver(printPauses)), nil
 }

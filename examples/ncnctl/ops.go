@@ -52,7 +52,8 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	return a.runRequest(ctx, c.jobFlags, review)
 }
 
-// review returns what the user must see before spec is submitted. It changes nothing.
+// review returns what the user must see before spec is submitted. It changes nothing, except
+// that a rollback that cannot start yet pauses its upgrade.
 func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
 	s, acceptsShown := a.site.NCN, c.consent.AcceptShown != ""
 	if !spec.Op.Disrupts() && !dropsPending(spec) && !c.DryRun && !acceptsShown {
@@ -61,6 +62,10 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 
 	printWait := func(n ncn.NodePreview) {
 		a.stderr.printf("%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitReason)
+		if spec.Op == ncn.OpRollback {
+			p, _ := jobs.Preview(ctx, spec, c.previewOptions()...) // the next preview reports the error
+			a.pauseJobsInTheWay(ctx, jobs, p)
+		}
 	}
 	preview := func() (job.Preview, error) {
 		if c.DryRun {
@@ -75,6 +80,10 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	}
 	if errors.As(err, new(*ncn.ConsentError)) {
 		err = a.refusalWithAdvice(p)
+	}
+	if errors.As(err, new(*lifecycle.LockedError)) && len(p.Job.Pauses) > 0 && !c.DryRun {
+		a.pauseJobsInTheWay(ctx, jobs, p)
+		err = &commandError{err: err, result: "No node was rolled back."}
 	}
 	if err != nil {
 		return jobReview{}, err
@@ -93,6 +102,7 @@ func (a *app) newNodeReview(p job.Preview, isDryRun bool) jobReview {
 	r := jobReview{Preview: p}
 	r.describe = func(w *console) {
 		a.printPreviewDetails(w, spec, details, isDryRun)
+		printJobsToPause(w, p)
 		warnOfUnevictablePods(w, p, isDryRun)
 		warnOfStuckPods(w, p, isDryRun)
 		if isDryRun {

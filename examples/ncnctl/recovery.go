@@ -279,7 +279,8 @@ type rollbackCmd struct {
 // Help shows examples.
 func (*rollbackCmd) Help() string {
 	return "A node gets the image that it ran before its last change of image. With several nodes, those that the " +
-		"newest change has not reached are skipped.\n\n" + formatExamples(
+		"newest change has not reached are skipped. An open upgrade that installs the rejected image is paused " +
+		"first.\n\n" + formatExamples(
 		"rollback ncn-w001 --dry-run",
 		"rollback ncn-w001 --unreachable ncn-w001",
 	) + stopHelp

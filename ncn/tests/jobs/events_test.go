@@ -58,7 +58,7 @@ func (s spans) observe(e lifecycle.Event) {
 		end(ofHost)
 	case lifecycle.EventJobEnd:
 		end(ofJob)
-	case lifecycle.EventRetry, lifecycle.EventWait:
+	case lifecycle.EventRetry, lifecycle.EventPause, lifecycle.EventWait:
 	}
 }
 

@@ -1,0 +1,260 @@
+package recovery_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func debian(version string) *ncn.ImageRef { return &ncn.ImageRef{Path: "debian", Version: version} }
+
+func upgradeOf(image *ncn.ImageRef, hosts ...string) ncn.Spec {
+	return ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Image: image}
+}
+
+func rollbackOf(hosts ...string) ncn.Spec {
+	return ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.AnyRole}
+}
+
+// withDebian12 runs a test on a cluster whose worker1 and worker2 can be rolled back to debian/12.
+func withDebian12(t *testing.T, test func(*testing.T, *rig.Fixture)) {
+	rig.Run(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 4}, func(t *testing.T, f *rig.Fixture) {
+		f.Site.PollInterval = time.Minute
+		require.NoError(t, f.Run(ncn.OpRebuild, "worker1", "worker2"))
+		test(t, f)
+	})
+}
+
+// startUpgrade runs the job "upgrade" in another process, with debian/13 for three workers and a
+// soak of 6 hours after worker1. It returns when the host begins the step.
+func startUpgrade(t *testing.T, f *rig.Fixture, host, step string) {
+	spec := upgradeOf(debian("13"), "worker1", "worker2", "worker3")
+	spec.Policy.Canary, spec.Policy.Waves.Soak = 1, lifecycle.Duration(6*time.Hour)
+	site, reached, ended := *f.Site, make(chan struct{}), make(chan struct{})
+	site.Journal = f.Journal().Process("server")
+	site.Observer = func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventStep && e.Node == host && e.Step == step {
+			close(reached)
+		}
+	}
+	go func() {
+		defer close(ended)
+		_ = rig.NewJobService(&site).Run(t.Context(), spec, job.WithID("upgrade")) // ends with the test
+	}()
+	t.Cleanup(func() { <-ended })
+	<-reached
+}
+
+func startSoak(t *testing.T, f *rig.Fixture) {
+	startUpgrade(t, f, "worker1", "uncordon")
+	time.Sleep(10 * time.Minute)
+}
+
+func isPaused(t *testing.T, f *rig.Fixture, id string) bool {
+	status, err := f.Jobs().Get(t.Context(), id)
+	require.NoError(t, err)
+	return status.Paused != ""
+}
+
+func TestRollbackOfTheCanaryPausesItsUpgrade(t *testing.T) {
+	for name, hosts := range map[string][]string{
+		"the canary": {"worker1"},
+		// The upgrade still claims the other two.
+		"all nodes of the upgrade": {"worker1", "worker2", "worker3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+				startSoak(t, f)
+				var announced []string
+				f.Site.Observer = func(e lifecycle.Event) {
+					if e.Type == lifecycle.EventPause {
+						announced = append(announced, e.Job)
+					}
+				}
+
+				require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf(hosts...), job.WithID("rollback")))
+				time.Sleep(8 * time.Hour)
+
+				require.Equal(t, []string{"upgrade"}, announced)
+				require.Equal(t, 4, f.Machine("worker1").Generation(), "rebuilt, upgraded and rolled back")
+				require.Equal(t, 2, f.Machine("worker2").Generation(), "only rebuilt")
+				require.Equal(t, 1, f.Machine("worker3").Generation())
+				rollback, err := f.Jobs().Get(t.Context(), "rollback", job.WithSteps)
+				require.NoError(t, err)
+				require.Contains(t, rollback.Pauses, "upgrade")
+				require.Len(t, rollback.Advice, 2)
+				cancel, resume := rollback.Advice[0], rollback.Advice[1]
+				require.Equal(t, job.Advice{Remedy: job.RemedyCancel, Job: "upgrade", Reason: cancel.Reason}, cancel)
+				require.Equal(t, job.RemedyContinue, resume.Remedy)
+				require.True(t, resume.Alternative, "continuing would install the rejected image")
+			})
+		})
+	}
+}
+
+func TestRollbackPausesOnlyTheJobsThatInstallTheRejectedImage(t *testing.T) {
+	withWorkerImage := upgradeOf(debian("14"), "master1", "worker3")
+	withWorkerImage.WorkerImage = debian("13")
+	scheduled := upgradeOf(debian("13"), "worker1", "worker3")
+	scheduled.Policy.NotBefore = time.Date(2000, 2, 1, 0, 0, 0, 0, time.UTC) // the fake clock starts in January
+	rebuild := upgradeOf(debian("13"), "worker3")
+	rebuild.Op = ncn.OpRebuild
+	for name, tt := range map[string]struct {
+		other    ncn.Spec
+		isPaused bool
+	}{
+		"an upgrade that no process runs": {upgradeOf(debian("13"), "worker3"), true},
+		"a scheduled upgrade":             {scheduled, true},
+		"a rebuild with the image":        {rebuild, true},
+		"an upgrade with it for workers":  {withWorkerImage, true},
+		"an upgrade to the fixed image":   {upgradeOf(debian("14"), "worker3"), false},
+		"an upgrade to the earlier image": {upgradeOf(debian("12"), "worker3"), false},
+		"a reboot":                        {ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker3"}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+				require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+				other, err := f.Jobs().Submit(t.Context(), tt.other)
+				require.NoError(t, err)
+
+				_, err = f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+
+				require.NoError(t, err)
+				require.Equal(t, tt.isPaused, isPaused(t, f, other), "although the rollback has not started")
+			})
+		})
+	}
+}
+
+func TestRollbackPausesAJobThatTakesTheImageFromTheBootParameters(t *testing.T) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, f.Run(ncn.OpSetBootParameters, "ncn-w001", "ncn-w002"))
+		rebuild := f.NewSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")
+		rebuild.Policy.Canary, rebuild.Policy.Waves.Soak = 1, lifecycle.Duration(6*time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
+		defer cancel()
+		require.Error(t, f.Jobs().Run(ctx, rebuild, job.WithID("rebuild")), "interrupted during its soak")
+
+		_, err := f.Jobs().Submit(t.Context(), rollbackOf("ncn-w001"))
+
+		require.NoError(t, err)
+		require.True(t, isPaused(t, f, "rebuild"))
+	})
+}
+
+func TestRollbackLeavesAnUpgradeThatIsCanceling(t *testing.T) {
+	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+		other, err := f.Jobs().Submit(t.Context(), upgradeOf(debian("13"), "worker3"))
+		require.NoError(t, err)
+		require.NoError(t, f.Jobs().Cancel(t.Context(), other, "bad image"))
+
+		_, err = f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+
+		require.NoError(t, err)
+		require.False(t, isPaused(t, f, other))
+	})
+}
+
+func TestPreviewAndInvalidRollbackPauseNothing(t *testing.T) {
+	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+		startSoak(t, f)
+
+		preview, err := f.Jobs().Preview(t.Context(), rollbackOf("worker1"))
+		_, invalid := f.Jobs().Submit(t.Context(), rollbackOf("worker1", "worker9"))
+
+		require.NoError(t, err)
+		require.Contains(t, preview.Job.Pauses, "upgrade")
+		require.ErrorIs(t, invalid, lifecycle.NotFound)
+		require.False(t, isPaused(t, f, "upgrade"))
+	})
+}
+
+func TestRollbackWhileTheUpgradeInstallsAnotherNode(t *testing.T) {
+	for name, tt := range map[string]struct {
+		hosts []string
+		want  error
+	}{
+		"of the canary":    {[]string{"worker1"}, nil},
+		"of that node too": {[]string{"worker1", "worker2"}, lifecycle.Conflict},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+				startUpgrade(t, f, "worker2", "restore")
+
+				err := f.Jobs().Run(t.Context(), rollbackOf(tt.hosts...))
+				time.Sleep(8 * time.Hour)
+
+				require.ErrorIs(t, err, tt.want)
+				require.False(t, f.IsCordoned("worker2"), "the upgrade finishes the node that it has begun")
+				require.Equal(t, 1, f.Machine("worker3").Generation())
+				if err != nil {
+					require.ErrorContains(t, err, "job upgrade is paused")
+					require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf(tt.hosts...)), "no cancel is needed")
+				}
+			})
+		})
+	}
+}
+
+func TestRefusedRollbackNamesTheUpgradeAndPausesItAgainOnARetry(t *testing.T) {
+	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+		startSoak(t, f)
+		f.Machine("worker1").Crash()
+		rollback := func() error {
+			return ncn.Rollback(t.Context(), f.Site.Host("worker1"), ncn.Worker, ncn.WithID("rollback"))
+		}
+
+		for name, retry := range map[string]func() error{
+			"repeated":  rollback,
+			"continued": func() error { return f.Jobs().Continue(t.Context(), "rollback") },
+		} {
+			err := rollback()
+			require.ErrorAs(t, err, new(*ncn.ConsentError))
+			require.ErrorContains(t, err, "job upgrade is paused")
+			require.NoError(t, f.Jobs().Unpause(t.Context(), "upgrade"))
+
+			_ = retry() // the node is still unreachable
+
+			require.True(t, isPaused(t, f, "upgrade"), name)
+		}
+	})
+}
+
+func TestResumedRollbackKeepsTheOperatorsDecisionToContinue(t *testing.T) {
+	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+		startSoak(t, f)
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+		f.After("drain", interrupt)
+		require.Error(t, f.Jobs().Run(ctx, rollbackOf("worker1"), job.WithID("rollback")))
+		require.True(t, isPaused(t, f, "upgrade"))
+		require.NoError(t, f.Jobs().Continue(t.Context(), "upgrade"))
+
+		require.NoError(t, f.Jobs().Execute(t.Context(), "rollback"))
+
+		require.False(t, isPaused(t, f, "upgrade"))
+	})
+}
+
+func TestRollbackKeepsTheReasonOfAnEarlierPause(t *testing.T) {
+	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+		startSoak(t, f)
+		require.NoError(t, f.Jobs().Pause(t.Context(), "upgrade", "change freeze"))
+
+		_, err := f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+
+		require.NoError(t, err)
+		upgrade, err := f.Jobs().Get(t.Context(), "upgrade")
+		require.NoError(t, err)
+		require.Contains(t, upgrade.Paused, "change freeze")
+	})
+}
