@@ -106,7 +106,7 @@ func TestDurationWithDefaultSettings(t *testing.T) {
 		"script with a check": {twoWorkers(), ncn.OpMaintain, "worker1", addScriptWithCheck, 80 * time.Second},
 		"function":            {twoWorkers(), ncn.OpMaintain, "worker1", addFunc, 80 * time.Second},
 		// A storage node has neither pods nor a kubelet, so it only has to stay up.
-		"script on a storage node": {rig.SmallestCSM(), ncn.OpMaintain, ownStorage, addScriptWithCheck, 30 * time.Second},
+		"storage node": {rig.SmallestCSM(), ncn.OpMaintain, ownStorage, addScriptWithCheck, 30 * time.Second},
 	} {
 		rig.Subtest(t, name, tt.layout, func(t *testing.T, f *rig.Fixture) {
 			if tt.action != nil {
