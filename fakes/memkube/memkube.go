@@ -112,6 +112,15 @@ type Admin interface {
 	// later, the Node becomes NotReady. Deleted pods on the node remain Terminating. The next boot
 	// starts the kubelet again.
 	StopKubelet(name string)
+
+	// BreakRuntime keeps a node's container runtime from creating pod sandboxes, as a wrong sandbox
+	// image does. The Node and its running pods stay ready, but new pods stay Pending. The fault
+	// lasts until RepairRuntime, so after a boot none of the node's pods becomes ready. It does not
+	// affect the node's etcd member or API server.
+	BreakRuntime(name string)
+
+	// RepairRuntime undoes BreakRuntime, and the node's waiting pods start.
+	RepairRuntime(name string)
 }
 
 // Workload describes a pod controller, for [Admin.AddWorkload].

@@ -79,4 +79,6 @@ type machine struct {
 	// isUnverified means that a run has joined the machine, and nobody has cordoned its Node since.
 	isUnverified bool
 	manifests    []StaticPod // as the kubelet has last read them
+
+	hasBrokenRuntime bool // see memkube.Admin.BreakRuntime
 }

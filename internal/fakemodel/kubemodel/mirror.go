@@ -21,7 +21,7 @@ func (k *Cluster) findMirrorPod(m *machine, p StaticPod) *item {
 func (k *Cluster) HandleFileChange(name string) {
 	if m := k.machines[name]; m != nil && m.kubelet && k.nodes.findItem("", name) != nil {
 		for _, it := range k.syncMirrorPods(m) {
-			k.markPodReady(it)
+			k.runPod(it)
 		}
 		k.runControllers()
 	}

@@ -111,12 +111,12 @@ func (k *Cluster) startPod(it *item) {
 		return // the kubelet starts them when it is up
 	}
 	if k.instant {
-		k.markPodReady(it)
+		k.runPod(it)
 		return
 	}
 	k.scheduleAfter(k.scaleByPace(podStartTime), func() {
 		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
-			k.markPodReady(it)
+			k.runPod(it)
 		}
 	})
 }

@@ -30,6 +30,8 @@ type item struct {
 	ended    bool          // a pod's containers have ended, but the pod has finalizers
 	joining  bool          // a Patroni member that will publish its state soon
 
+	awaitsSandbox bool // the runtime has failed to create a pod's sandbox
+
 	crashLoop   *crashLoop // nil unless the pod keeps crashing
 	wasCordoned bool       // a node was cordoned at some time
 }
