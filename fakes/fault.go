@@ -127,7 +127,8 @@ func (c *Cluster) takeMatchingFault(call Call) fault {
 func (f fault) concernsEffect() bool { return f.loseReply || f.ignore || f.late > 0 || f.crash }
 
 func isKubeDryRun(call Call) bool {
-	return !call.Writes && slices.Contains([]Op{KubeCreateNode, KubePatchNode, KubeDeleteNode, KubeDeletePod}, call.Op)
+	writes := []Op{KubeCreateNode, KubePatchNode, KubeDeleteNode, KubeCreatePod, KubeDeletePod}
+	return !call.Writes && slices.Contains(writes, call.Op)
 }
 
 func (f fault) waitForDelay(ctx context.Context, call Call) error {

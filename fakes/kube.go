@@ -16,6 +16,7 @@ const (
 	KubeWatch Op = kubemodel.OpWatch
 
 	KubeEvict      Op = kubemodel.OpEvict
+	KubeCreatePod  Op = kubemodel.OpCreatePod
 	KubeDeletePod  Op = kubemodel.OpDeletePod
 	KubePatchNode  Op = kubemodel.OpPatchNode
 	KubeCreateNode Op = kubemodel.OpCreateNode

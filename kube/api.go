@@ -42,6 +42,7 @@ type DryRunner interface {
 	PatchNode(ctx context.Context, name string, p NodePatch) (Node, error)
 	DeleteNode(ctx context.Context, name, uid string) error
 	DeletePod(ctx context.Context, p PodRef, grace *time.Duration) error
+	CreateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
 }
 
 // Nodes is the part of [API] for nodes.
@@ -91,11 +92,11 @@ type Objects interface {
 	Objects(ctx context.Context, q ObjectQuery) ([]Object, error)
 }
 
-// ObjectWriter is the part of [API] that writes objects other than nodes and pods. The
-// query names one object; its Labels are ignored.
+// ObjectWriter is the part of [API] that creates pods, and writes objects other than nodes and
+// pods. The query names one object; its Labels are ignored.
 type ObjectWriter interface {
 	// CreateObject creates an object from its JSON manifest. The error is Conflict if the name is
-	// already in use.
+	// already in use, and NotFound if the namespace does not exist.
 	CreateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
 	// UpdateObject replaces an object with its JSON manifest. The error is Invalid if the manifest
 	// has no metadata.resourceVersion, Conflict if the object's version differs or its UID does not
@@ -228,6 +229,7 @@ type Pod struct {
 	Meta
 	Node       string // the node that the pod is bound to, or ""
 	Phase      Phase
+	Reason     string // status.reason, such as "OutOfpods" if the kubelet has rejected the pod
 	Conditions []Condition
 	EmptyDirs  []string // names of its emptyDir volumes
 	Claims     []string // names of its PersistentVolumeClaims
@@ -249,6 +251,7 @@ type Pod struct {
 type Container struct {
 	Name, Image string
 	Ready       bool
+	Waiting     string // why the container has not started, such as "ErrImageNeverPull", or ""
 }
 
 // Ref returns a reference to exactly this pod.

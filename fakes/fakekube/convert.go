@@ -140,7 +140,7 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 			DNSPolicy: corev1.DNSClusterFirst, SchedulerName: corev1.DefaultSchedulerName,
 			ServiceAccountName: "default",
 		},
-		Status: corev1.PodStatus{Phase: corev1.PodPhase(p.Phase), QOSClass: corev1.PodQOSBurstable},
+		Status: corev1.PodStatus{Phase: corev1.PodPhase(p.Phase), Reason: p.Reason, QOSClass: corev1.PodQOSBurstable},
 	}
 	if p.ToleratesCordon {
 		pod.Spec.Tolerations = []corev1.Toleration{
@@ -220,7 +220,7 @@ func toContainerStatus(p kube.Pod, c kube.Container) corev1.ContainerStatus {
 	started := metav1.NewTime(p.Created)
 	switch p.Phase {
 	case kube.Pending:
-		status.State.Waiting = &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
+		status.State.Waiting = &corev1.ContainerStateWaiting{Reason: cmp.Or(c.Waiting, "ContainerCreating")}
 	case kube.Succeeded:
 		status.State.Terminated = &corev1.ContainerStateTerminated{
 			Reason: "Completed", StartedAt: started, FinishedAt: started,

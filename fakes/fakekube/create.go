@@ -15,7 +15,7 @@ import (
 
 // handleCreate creates an object, and responds with the manifest.
 func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
-	if q.name != "" || q.isDryRun() {
+	if q.name != "" {
 		return methodNotSupportedError(q)
 	}
 	if _, err := checkContentType(q, mediaJSON); err != nil {
@@ -26,7 +26,10 @@ func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
 		return badRequestError(err.Error())
 	}
 	q.name = object.Name
-	err := h.store.CreateObject(q.http.Context(), q.objectQuery(), q.body)
+	err := h.storeFor(q.isDryRun()).CreateObject(q.http.Context(), q.objectQuery(), q.body)
+	if lifecycle.KindOf(err) == lifecycle.NotFound {
+		return apierrors.NewNotFound(schema.GroupResource{Resource: "namespaces"}, q.namespace)
+	}
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
 		return apierrors.NewAlreadyExists(q.groupResource(), q.name)
 	}

@@ -181,7 +181,7 @@ func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 		return h.handleNodeUpdate(w, q)
 	case q.verb == "create" && node:
 		return h.handleNodeCreate(w, q)
-	case q.verb == "create" && q.kind.Writable():
+	case q.verb == "create" && slices.Contains(supportedVerbs(q.kind), q.verb):
 		return h.handleCreate(w, q)
 	case q.verb == "update" && q.kind.Writable():
 		return h.handleUpdate(w, q)

@@ -8,6 +8,9 @@
 // StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to nodes. Pods are
 // ready after 10 s, and terminate within 2 s. PodDisruptionBudgets are updated on every change.
 //
+// Clients can create pods. Nodes have no preloaded images, so a pod with imagePullPolicy Never gets
+// its sandbox after 2 s, and then waits with the reason ErrImageNeverPull.
+//
 // # What is not simulated
 //
 // Pods have no resource requests, and no placement rules beyond those of [Workload]. Pods tolerate

@@ -85,7 +85,8 @@ func TestClusterRole(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				r := formatPermission(verb, group, resource)
-				isOfSuite := namespace == "kubetest" && resource == "configmaps"
+				isWriteOfSuite := resource == "configmaps" || r == "create /pods"
+				isOfSuite := namespace == "kubetest" && isWriteOfSuite
 				if isOfSuite || namespace == "kube-system" && slices.Contains(ofRecord, r) {
 					return true
 				}

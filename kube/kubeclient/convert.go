@@ -117,7 +117,7 @@ const defaultGrace = 30 * time.Second
 func convertPod(p corev1.Pod) kube.Pod {
 	out := kube.Pod{
 		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase),
-		GracePeriod: defaultGrace, ToleratesCordon: ignoresCordon(p),
+		Reason: p.Status.Reason, GracePeriod: defaultGrace, ToleratesCordon: ignoresCordon(p),
 	}
 	if s := p.Spec.TerminationGracePeriodSeconds; s != nil {
 		out.GracePeriod = time.Duration(*s) * time.Second
@@ -187,8 +187,13 @@ func convertContainers(p corev1.Pod) (containers []kube.Container, restarts int)
 	})
 
 	for _, c := range slices.Concat(p.Spec.Containers, sidecars) {
-		containers = append(containers, kube.Container{Name: c.Name, Image: c.Image, Ready: statuses[c.Name].Ready})
-		restarts += int(statuses[c.Name].RestartCount)
+		status := statuses[c.Name]
+		container := kube.Container{Name: c.Name, Image: c.Image, Ready: status.Ready}
+		if status.State.Waiting != nil {
+			container.Waiting = status.State.Waiting.Reason
+		}
+		containers = append(containers, container)
+		restarts += int(status.RestartCount)
 	}
 	return containers, restarts
 }

@@ -82,7 +82,7 @@ func (r request) statusError(s metav1.Status) error {
 	case code == http.StatusForbidden && r.evictedPod != nil && hasStatusCause(s, corev1.NamespaceTerminatingCause):
 		return r.errorf(lifecycle.Unavailable, "the namespace is being deleted; wait until it is gone: %w", err)
 	case code == http.StatusForbidden:
-		return r.errorf(lifecycle.Denied, "missing RBAC permissions; grant those in the lifecycle ClusterRole: %w", err)
+		return r.errorf(lifecycle.Denied, "missing RBAC permissions; bind the lifecycle ClusterRole and Roles: %w", err)
 	case code == http.StatusNotFound && !r.mayBeUnserved && hasStatusCause(s, metav1.CauseTypeUnexpectedServerResponse):
 		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // a proxy's 404 must not mean "no such pod"
 	case code == http.StatusNotFound:

@@ -39,7 +39,7 @@ func (c *client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 }
 
 // CreateObject creates an object from its JSON manifest. The error is Conflict if the name is
-// already in use.
+// already in use, and NotFound if the namespace does not exist.
 func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	p, err := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource}.urlPath()
 	if err != nil {

@@ -24,10 +24,11 @@ type TB interface {
 // Harness holds the API under test, and setup functions for what kube.API itself cannot do.
 type Harness struct {
 	API kube.API
-	// Node is a node that is ready and not cordoned. The suite's pods are bound to it.
+	// Node is a node that is ready and not cordoned. The suite's pods are bound to it. Its kubelet
+	// must report the waiting reason ErrImageNeverPull for a pod with imagePullPolicy Never.
 	Node string
 	// Namespace is where the suite adds pods, budgets and ConfigMaps; "" means kubetest. API needs
-	// the permissions to create, update and delete ConfigMaps there.
+	// the permissions to create, update and delete ConfigMaps there, and to create pods.
 	Namespace string
 	// AddPod creates a pod, which is running and ready unless its phase and conditions say
 	// otherwise. The pod should terminate soon after its deletion.
@@ -86,6 +87,8 @@ func listChecks() []check {
 		{"a node is created with its capacity", testCreateNode},
 		{"later patches keep the time of a cordon", testPatchesKeepCordonTime},
 		{"a dry run changes nothing", testDryRun},
+		{"a pod is created, and reports why it waits", testCreatePod},
+		{"a dry run creates no pod", testDryRunOfPodCreation},
 		{"a stale patch is a Conflict", testStalePatchConflicts},
 		{"a patch of taints needs a version", testPatchTaints},
 		{"another UID is a Conflict", testWrongUIDConflicts},

@@ -15,6 +15,7 @@ const (
 	OpRead         = "kube.read"
 	OpWatch        = "kube.watch"
 	OpEvict        = "kube.evict"
+	OpCreatePod    = "kube.create-pod"
 	OpDeletePod    = "kube.delete-pod"
 	OpPatchNode    = "kube.patch-node"
 	OpCreateNode   = "kube.create-node"

@@ -10,6 +10,7 @@ import (
 
 const (
 	podStartTime = 10 * time.Second // from the assignment to a node until the pod is ready
+	sandboxTime  = 2 * time.Second  // the same until it has a sandbox (observed with Kubernetes 1.33)
 	podStopTime  = 2 * time.Second  // from a pod's deletion to its end, unless the test says otherwise
 
 	// initialPodAge is how long the pods of a new cluster or workload have been ready.
@@ -19,6 +20,12 @@ const (
 // addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits
 // for the scheduler.
 func (k *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
+	it := k.insertPod(p, s, takes)
+	k.placePod(it)
+	return it
+}
+
+func (k *Cluster) insertPod(p kube.Pod, s *workload, takes time.Duration) *item {
 	if takes == 0 {
 		takes = k.scaleByPace(podStopTime)
 	}
@@ -27,7 +34,11 @@ func (k *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
 	if s != nil {
 		s.pods = append(s.pods, it)
 	}
-	switch {
+	return it
+}
+
+func (k *Cluster) placePod(it *item) {
+	switch p := it.rec.Pod; {
 	case p.Phase != kube.Pending:
 	case p.Node != "":
 		k.startPod(it)
@@ -35,7 +46,6 @@ func (k *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
 		k.unbound = append(k.unbound, it)
 		k.dirty, k.needsScheduling = true, true
 	}
-	return it
 }
 
 // schedulePods simulates the scheduler.
@@ -114,7 +124,11 @@ func (k *Cluster) startPod(it *item) {
 		k.runPod(it)
 		return
 	}
-	k.scheduleAfter(k.scaleByPace(podStartTime), func() {
+	takes := podStartTime
+	if it.isImageMissing {
+		takes = sandboxTime
+	}
+	k.scheduleAfter(k.scaleByPace(takes), func() {
 		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
 			k.runPod(it)
 		}
@@ -219,12 +233,15 @@ func (k *Cluster) handlePodStopped(it *item) {
 
 // kubeletFinishesDeletedPods reports whether the pod's kubelet gives a deleted pod a terminal
 // phase, as it does since Kubernetes 1.27 ("Pod Lifecycle", section "Pod phase").
-func (k *Cluster) kubeletFinishesDeletedPods(it *item) bool {
+func (k *Cluster) kubeletFinishesDeletedPods(it *item) bool { return k.hasKubeletSince(it, 27) }
+
+// hasKubeletSince reports whether the pod's node runs a kubelet of at least that minor version.
+func (k *Cluster) hasKubeletSince(it *item, since int) bool {
 	m := k.machines[it.rec.Pod.Node]
 	if m == nil || !m.kubelet {
 		return false
 	}
 	var minor int
 	_, err := fmt.Sscanf(m.State().KubeletVersion, "v1.%d", &minor)
-	return err == nil && minor >= 27
+	return err == nil && minor >= since
 }

@@ -56,8 +56,8 @@ type Store struct {
 	isDryRun bool
 }
 
-// DryRun returns a store that checks writes of nodes and deletions of pods without applying them,
-// like DryRunnableStorage in k8s.io/apiserver, pkg/registry/generic/registry.
+// DryRun returns a store that checks writes of nodes and pods, and creations of other objects,
+// without applying them, like DryRunnableStorage in k8s.io/apiserver, registry/generic/registry.
 func (s Store) DryRun() Store { return Store{k: s.k, isDryRun: true} }
 
 // ServerVersion returns the version of the API server on the first master that is up, such as
@@ -380,8 +380,11 @@ func (r APIResource) Writable() bool {
 	return r.Resource == "leases" || r.Resource == "configmaps" || r.Resource == "endpoints"
 }
 
-// CreateObject creates an object of a writable resource. An existing name is a Conflict.
+// CreateObject creates a pod, or an object of a writable resource. An existing name is a Conflict.
 func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	if q.Group == "" && q.Resource == "pods" {
+		return s.createPod(ctx, q, manifest)
+	}
 	return s.writeObject(ctx, OpCreateObject, q, func(k *Cluster, t *table) error {
 		rec, err := k.parseManifest(t, q, manifest)
 		switch {
@@ -389,6 +392,8 @@ func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 			return err
 		case t.findItem(q.Namespace, q.Name) != nil:
 			return lifecycle.Conflict.Errorf("%s %q already exists", q.Resource, q.Name)
+		case s.isDryRun:
+			return nil
 		}
 		it := k.insertRecord(t, rec)
 		for _, p := range k.patroni {
@@ -507,7 +512,7 @@ func (s Store) writeObject(
 ) error {
 	k := s.k
 	isRecord := q.Namespace == disruption.Namespace && q.Name == disruption.Name // bookkeeping, like the journal
-	call := simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: !isRecord}
+	call := simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: !isRecord && !s.isDryRun}
 	return s.k.env.RunCall(ctx, call,
 		func(*simenv.Call) error {
 			if err := k.checkAPIServerUp(""); err != nil {

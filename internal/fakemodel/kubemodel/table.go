@@ -30,7 +30,8 @@ type item struct {
 	ended    bool          // a pod's containers have ended, but the pod has finalizers
 	joining  bool          // a Patroni member that will publish its state soon
 
-	awaitsSandbox bool // the runtime has failed to create a pod's sandbox
+	awaitsSandbox  bool // the runtime has failed to create a pod's sandbox
+	isImageMissing bool // the kubelet may not pull a pod's image
 
 	crashLoop   *crashLoop // nil unless the pod keeps crashing
 	wasCordoned bool       // a node was cordoned at some time
@@ -119,19 +120,21 @@ func (k *Cluster) insertRecord(t *table, rec *record) *item {
 		m.Created = k.now()
 	}
 	if t.Namespaced && t != k.namespaces && k.namespaces.findItem("", m.Namespace) == nil {
-		k.addObject(k.namespaces, kube.Meta{
-			Name: m.Namespace, Labels: map[string]string{"kubernetes.io/metadata.name": m.Namespace},
-		},
-			map[string]json.RawMessage{
-				"spec":   json.RawMessage(`{"finalizers":["kubernetes"]}`),
-				"status": json.RawMessage(`{"phase":"Active"}`),
-			})
+		k.addNamespace(m.Namespace)
 	}
 	it := &item{table: t, namespace: m.Namespace, name: m.Name}
 	i, _ := t.searchIndex(m.Namespace, m.Name)
 	t.items = slices.Insert(t.items, i, it)
 	k.storeNewVersion(it, rec)
 	return it
+}
+
+func (k *Cluster) addNamespace(name string) {
+	k.addObject(k.namespaces, kube.Meta{Name: name, Labels: map[string]string{"kubernetes.io/metadata.name": name}},
+		map[string]json.RawMessage{
+			"spec":   json.RawMessage(`{"finalizers":["kubernetes"]}`),
+			"status": json.RawMessage(`{"phase":"Active"}`),
+		})
 }
 
 func (k *Cluster) addObject(t *table, m kube.Meta, body map[string]json.RawMessage) *item {

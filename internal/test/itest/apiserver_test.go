@@ -175,7 +175,8 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 
 	s.grantRole(t, strings.Split(kubeclient.ClusterRoleYAML(), "\n---\n")[2])
 	s.grantRole(t, `{metadata: {name: suite, namespace: kubetest},
-  rules: [{apiGroups: [""], resources: [configmaps], verbs: [create, update, delete]}]}`)
+  rules: [{apiGroups: [""], resources: [configmaps], verbs: [create, update, delete]},
+    {apiGroups: [""], resources: [pods], verbs: [create]}]}`)
 	var role rbacv1.ClusterRole
 	require.NoError(t, yaml.Unmarshal([]byte(kubeclient.ClusterRoleYAML()), &role))
 	_, err = s.admin.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
@@ -208,7 +209,7 @@ func (s *apiServer) grantRole(t *testing.T, manifest string) {
 	require.NoError(t, err)
 }
 
-// runFakeKubelet ends the pods that are being deleted.
+// runFakeKubelet ends the pods that are being deleted, and reports images that it may not pull.
 func (s *apiServer) runFakeKubelet(ctx context.Context) {
 	now := int64(0)
 	for ctx.Err() == nil {
@@ -217,9 +218,15 @@ func (s *apiServer) runFakeKubelet(ctx context.Context) {
 			continue
 		}
 		for change := range changes.ResultChan() {
-			if p, ok := change.Object.(*corev1.Pod); ok && change.Type != watch.Deleted && p.DeletionTimestamp != nil {
+			switch p, ok := change.Object.(*corev1.Pod); {
+			case !ok || change.Type == watch.Deleted:
+			case p.DeletionTimestamp != nil:
 				_ = s.admin.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name,
 					metav1.DeleteOptions{GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &p.UID}})
+			case change.Type == watch.Added && p.Spec.Containers[0].ImagePullPolicy == corev1.PullNever:
+				waiting := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImageNeverPull"}}
+				p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: p.Spec.Containers[0].Name, State: waiting}}
+				_, _ = s.admin.CoreV1().Pods(p.Namespace).UpdateStatus(ctx, p, metav1.UpdateOptions{})
 			}
 		}
 		changes.Stop()
