@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -74,7 +75,9 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	// The intent of the step Untaint covers the whole verification. checkNodeChange limits such a
 	// patch.
 	keepsCordon := call.Op == KubePatchNode && plan != nil && slices.Contains(plan.verificationSteps, call.By.Step)
-	if !hasOpenIntent(records, call.By.Step) && !keepsCordon {
+	// A probe pod runs nothing, so its check is recorded like any other.
+	isProbe := strings.HasPrefix(call.Name, workload.ProbeNamespace+"/")
+	if !hasOpenIntent(records, call.By.Step) && !keepsCordon && !isProbe {
 		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name,
 			call.Host, call.By.Step)
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -51,6 +52,7 @@ func (c *Cluster) initKubernetes() {
 	if c.layout.Kubeadm {
 		cfg = kubemodel.Config{Kubeadm: true, EvictTime: cfg.EvictTime, Version: cfg.Version}
 	}
+	cfg.Namespaces = []string{workload.ProbeNamespace} // as if the shipped manifests were applied
 	cfg.OnPatchByRun = c.checkNodeChange
 	for _, m := range c.sortedMachines() {
 		cfg.Machines = append(cfg.Machines, kubemodel.Machine{

@@ -87,6 +87,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Name: checkDaemonSets, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: daemonSetsAreBack,
 		Summary: "the node's DaemonSet pods are stable", Help: helpForPods,
 	}, Return, NextNode)
+	add(hasKube, s.newPodsCheck(), Return, NextNode)
 	add(hasKube, Check{
 		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: workloadsAreBack,
 		Summary: "the pods that ran on the node are replaced, and ready", Help: helpForPods,
@@ -197,20 +198,29 @@ func staticPodsAreBack(ctx context.Context, t Task) error {
 // uncordon. The same check follows the uncordon, and cordons the node again if it fails.
 func daemonSetsAreBack(ctx context.Context, t Task) error {
 	err := t.checkResidentPods(ctx, t.work.CheckDaemonSets)
-	if !isUnfit(err) || !t.InRun || t.Before != Return {
-		return err
+	if isUnfit(err) && t.postponeForPinnedPod(ctx) {
+		return nil
+	}
+	return err
+}
+
+// postponeForPinnedPod reports whether a failing Return check is left to its NextNode counterpart,
+// and if so, records that in the step.
+func (t Task) postponeForPinnedPod(ctx context.Context) bool {
+	if !t.InRun || t.Before != Return {
+		return false
 	}
 
 	const maxStartTime = 5 * time.Minute // for a DaemonSet pod that depends on no other pod
 	gracePeriod := min(maxStartTime, t.site.Timeouts.stepTimeouts().ForServices()/2) + t.site.minReady()
 	if time.Since(t.waitingSince) < gracePeriod {
-		return err
+		return false
 	}
 	if isPinned, _ := t.work.HasPinnedPod(ctx, t.site.Kube, t.Node.Name, t.stability); !isPinned {
-		return err
+		return false
 	}
 	lifecycle.SetStepMessage(ctx, "postponed until after the uncordon, because an evicted pod is pinned to the node")
-	return nil
+	return true
 }
 
 // checkResidentPods checks the pods that keep running on a cordoned node, and so can verify it

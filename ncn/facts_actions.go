@@ -69,6 +69,7 @@ func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {
 type platformFacts struct {
 	PlatformActions []plannedAction `json:"platformActions,omitempty"`
 	PlatformChecks  []selected      `json:"platformChecks,omitempty"`
+	ProbeRefusal    string          `json:"probeRefusal,omitempty"` // see NodePreview.ProbeRefusal
 }
 
 // describeNotNeeded returns plannedAction.LeftOut for an error that wraps NotNeeded.

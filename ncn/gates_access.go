@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -110,6 +111,21 @@ func CheckBMC(ctx context.Context, h Host) error {
 		return h.site.Power.CheckWritePermitted(ctx, bmc)
 	})
 	return lifecycle.Wrap(err, h.Name)
+}
+
+// CheckProbePermissions returns nil if the cluster would accept the probe pod with which [Maintain]
+// verifies that a master or worker can start pods. It sends a server-side dry run, and changes
+// nothing.
+//
+// Errors: Denied (RBAC or admission control), Invalid (admission control), NotFound (the namespace
+// lifecycle-probe or the node), Unavailable.
+func CheckProbePermissions(ctx context.Context, h Host) error {
+	node, err := h.findNodeFor(ctx, viaKube)
+	if err != nil {
+		return lifecycle.Wrap(err, h.Name)
+	}
+	probe := workload.Probe{API: h.site.Kube, Node: node.Name}
+	return lifecycle.Wrap(probe.CheckAllowed(ctx), h.Name)
 }
 
 // CheckCanTakeOver returns nil if it is safe to move the journal directory to the node, which must

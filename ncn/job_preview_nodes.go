@@ -55,6 +55,9 @@ type NodePreview struct {
 	// Actions names the site's actions that would run, and Checks all of the node's checks.
 	Actions []string `json:"actions,omitempty"`
 	Checks  []string `json:"checks,omitempty"`
+	// ProbeRefusal is why the cluster refuses the probe pod of the check new-pods. The job would go
+	// on without verifying that the node can start pods: see [CheckProbePermissions].
+	ProbeRefusal string `json:"probeRefusal,omitempty"`
 	// Drains is true if the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
 	// UnevictablePods would block the drain: their PodDisruptionBudgets need all their pods.
@@ -173,6 +176,7 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	}
 
 	preview.PowerNotVerified = facts.Switch.Unverified
+	preview.ProbeRefusal = facts.ProbeRefusal
 	preview.MissingBackupPaths = facts.MissingPaths
 	for _, a := range facts.Actions {
 		if a.isPending() {

@@ -65,6 +65,9 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // action in the [Drained] phase may restart the node. If all named actions return [NotNeeded], the
 // node is not touched.
 //
+// A master or worker must also start a probe pod. If the cluster refuses that pod, the step
+// check-new-pods only warns: see [CheckProbePermissions].
+//
 // Errors: Precondition (see [CheckSafeToDisrupt]; a restart would erase the node), Timeout,
 // Invalid, NotFound, Unavailable.
 func Maintain(ctx context.Context, h Host, opts ...Option) error {

@@ -147,7 +147,11 @@ func (s *reservation) listPendingItems(
 		isDue := hasChanged || wasDisrupted || !s.runbook.isDisruption
 		if isPending && isDue {
 			remove(c.asPendingItem())
-			pendingItems = append(pendingItems, c.asPendingItem())
+			pendingItems = append(pendingItems, pendingItemOfCheck(ctx, c))
+		}
+		// A node that is back in service is not probed again.
+		if isNewPods(c.Use) && hasReturned && s.runbook.hasProbed.Load() {
+			remove(c.asPendingItem())
 		}
 	}
 	return pendingItems

@@ -213,6 +213,13 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	spec.Actions = slices.DeleteFunc(slices.Clone(spec.Actions), isMissingAndWaived)
 	spec.Checks = slices.DeleteFunc(slices.Clone(spec.Checks), isMissingAndWaived)
 
+	if spec.requestsNewPods() { // selectPlatformParts adds it to each run
+		if err := checkMayRequestNewPods(spec.Op, roles...); err != nil {
+			return selection{}, err
+		}
+		spec.Checks = slices.DeleteFunc(spec.Checks, isNewPods)
+	}
+
 	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
 	for _, use := range spec.Checks {
 		if slices.ContainsFunc(
@@ -335,13 +342,16 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []selected) {
 	checks := slices.Concat(s.builtInChecks(), s.Platform.Checks)
 	hasCondition := s.request != nil && s.request.If != ""
+	requestsNewPods := s.request != nil && s.request.requestsNewPods()
 	for _, entry := range slices.Concat(mapScopes(s.Platform.Actions), mapScopes(checks)) {
 		part := entry.selected()
 		part.Platform = true
 		part.Mandatory = entry.waiver != Waivable
 		isRequestedCondition := entry.name == checkCondition && hasCondition
 		applies := entry.applies == Always || isRequestedCondition
-		if applies && entry.fitsOp(op) && slices.ContainsFunc(roles, part.fitsRole) {
+		isRequestedProbe := entry.name == checkNewPods && requestsNewPods
+		fitsOp := entry.fitsOp(op) || isRequestedProbe
+		if applies && fitsOp && slices.ContainsFunc(roles, part.fitsRole) {
 			parts = append(parts, part)
 		}
 	}

@@ -266,6 +266,9 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return discardValue(n.Kube.Nodes(ctx))
 	})
 	add(n.Kube != nil, "locks", "kubeconfig", n.CheckLockPermissions)
+	add(n.Kube != nil, "probe pod", "kubeconfig", func(ctx context.Context) error {
+		return checkProbePod(ctx, n, nodes)
+	})
 	add(s.Compute.WLM != nil, "slurm", "slurm, compute", func(ctx context.Context) error { return checkSlurm(ctx, s) })
 	add(n.Etcd != nil, "etcd", "etcd, secrets", func(ctx context.Context) error {
 		return discardValue(n.Etcd.Members(ctx))

@@ -215,6 +215,10 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 		w.printf("  WARNING: the power switch of %s is not verified. "+
 			"A wrong BMC address would power off another machine.", n.Node)
 	}
+	if n.ProbeRefusal != "" {
+		w.printf("  WARNING: the job will not check that %s can start pods, because the cluster refuses the "+
+			"probe pod. To enable the check, see ncnctl doctor.", n.Node)
+	}
 	for _, path := range n.MissingBackupPaths {
 		w.printf("  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}

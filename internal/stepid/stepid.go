@@ -70,6 +70,7 @@ const (
 	FinalPowerOn   = "final-power-on"
 	BMCCleanup     = "bmc-cleanup"
 	FinalWorkloads = "final-workloads"
+	FinalProbe     = "final-probe"
 	Unlock         = "unlock"
 )
 

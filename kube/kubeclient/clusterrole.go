@@ -7,6 +7,7 @@ var clusterRole string
 
 // ClusterRoleYAML returns the RBAC roles that packages kube and kubeclient need, as YAML for
 // kubectl apply (file clusterrole.yaml). Bind lifecycle to the service account cluster-wide,
-// lifecycle-postgres only in namespaces that have Postgres clusters, and the Role
-// lifecycle-maintenance-locks in kube-system.
+// lifecycle-postgres only in namespaces that have Postgres clusters, the Role
+// lifecycle-maintenance-locks in kube-system, and the Role lifecycle-probe in the namespace of that
+// name, which the YAML also creates.
 func ClusterRoleYAML() string { return clusterRole }

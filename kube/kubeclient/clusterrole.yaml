@@ -78,3 +78,22 @@ rules:
     resources: [configmaps]
     resourceNames: [lifecycle-maintenance-locks]
     verbs: [update]
+---
+# The probe pods of the check new-pods. The Pod Security level keeps whoever may create pods here
+# away from the nodes' files and processes. Do not put anything else, or a quota, in this namespace.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: lifecycle-probe
+  labels: {pod-security.kubernetes.io/enforce: restricted}
+---
+# Bind this role with a RoleBinding in lifecycle-probe.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: lifecycle-probe
+  namespace: lifecycle-probe
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [create]

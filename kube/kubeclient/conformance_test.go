@@ -2,6 +2,7 @@ package kubeclient_test
 
 import (
 	"context"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -55,7 +56,7 @@ func rolePermissions(t *testing.T, n int) (all []string) {
 	t.Helper()
 	var role rbacv1.ClusterRole
 	require.NoError(t, yaml.Unmarshal([]byte(strings.Split(kubeclient.ClusterRoleYAML(), "---")[n]), &role))
-	require.Equal(t, map[string]string{"": "ClusterRole", "kube-system": "Role"}[role.Namespace], role.Kind)
+	require.Equal(t, map[bool]string{true: "ClusterRole", false: "Role"}[role.Namespace == ""], role.Kind)
 	require.Equal(t, rbacv1.SchemeGroupVersion.String(), role.APIVersion)
 	for _, rule := range role.Rules {
 		for _, group := range rule.APIGroups {
@@ -214,4 +215,33 @@ func TestNamespacedRoles(t *testing.T) {
 		})
 		require.Len(t, requests, 2)
 	})
+}
+
+func TestProbeNeedsItsRole(t *testing.T) {
+	for name, isBound := range map[string]bool{"bound": true, "not bound": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				everywhere := rolePermissions(t, 0)
+				local := map[string][]string{"kube-system": rolePermissions(t, 2)}
+				if isBound {
+					local["lifecycle-probe"] = rolePermissions(t, 4)
+				}
+				allow := func(verb, group, resource, subresource, namespace string) bool {
+					r := formatPermission(verb, group, path.Join(resource, subresource))
+					return slices.Contains(everywhere, r) || slices.Contains(local[namespace], r)
+				}
+				world := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 1, Workers: 2})
+				site := world.Site()
+				site.Kube = startAPIServer(t, fakekube.Config{Cluster: world, Allow: allow}).newClient(t)
+				spec := ncn.Spec{Checks: []ncn.Use{{Name: "new-pods"}}}
+
+				permission := ncn.CheckProbePermissions(t.Context(), site.Host("worker1"))
+				require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1"), spec))
+
+				isCreation := func(c fakes.Call) bool { return c.Op == fakes.KubeCreatePod }
+				require.Equal(t, isBound, permission == nil, "%v", permission)
+				require.Equal(t, isBound, slices.ContainsFunc(world.Calls(), isCreation))
+			})
+		})
+	}
 }

@@ -9,7 +9,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {name: lifecycle, namespace: lifecycle}
 ---
-# The roles of the next three bindings are in deploy/clusterrole.yaml of the release archive.
+# The roles of the next four bindings are in deploy/clusterrole.yaml of the release archive.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: lifecycle-server}
@@ -20,6 +20,12 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: lifecycle-maintenance-locks, namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: lifecycle-maintenance-locks}
+subjects: [{kind: ServiceAccount, name: lifecycle, namespace: lifecycle}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: lifecycle-server, namespace: lifecycle-probe}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: lifecycle-probe}
 subjects: [{kind: ServiceAccount, name: lifecycle, namespace: lifecycle}]
 ---
 # Repeat this binding for each namespace in: kubectl get postgresqls -A

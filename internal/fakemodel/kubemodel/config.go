@@ -41,6 +41,8 @@ type Config struct {
 	EvictTime time.Duration
 	// EtcdClusterObjects gives the etcd in pods an EtcdCluster object.
 	EtcdClusterObjects bool
+	// Namespaces are created empty.
+	Namespaces []string
 	// Hooks are the Hook objects: name -> label.
 	Hooks map[string]string
 	// OnPatchByRun is called before a run changes a node. Required.

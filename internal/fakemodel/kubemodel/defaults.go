@@ -40,6 +40,9 @@ func (k *Cluster) addDefaultNodesAndWorkloads() {
 			k.addSampleWorkloads(min(3, len(workers)))
 		}
 	})
+	for _, name := range k.cfg.Namespaces {
+		k.addNamespace(name)
+	}
 	k.log, k.oldest = nil, k.version
 }
 

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
@@ -24,8 +25,11 @@ import (
 func (s *apiServer) applyServerManifest(t *testing.T) {
 	text, err := os.ReadFile("../../../examples/server/deploy/kubernetes.yaml")
 	require.NoError(t, err)
-	postgresRole := strings.Split(kubeclient.ClusterRoleYAML(), "\n---\n")[1] // populate has made the other roles
-	documents := []string{`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "services"}}`, postgresRole}
+	roles := strings.Split(kubeclient.ClusterRoleYAML(), "\n---\n")
+	documents := []string{
+		`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "services"}}`,
+		roles[1], roles[3], roles[4], // createBaseObjects has made the others
+	}
 	for _, document := range append(documents, strings.Split(string(text), "\n---\n")...) {
 		body, err := yaml.ToJSON([]byte(document))
 		require.NoError(t, err)
@@ -67,6 +71,7 @@ func (s *apiServer) applyServerManifest(t *testing.T) {
 		{Verb: "create", Resource: "configmaps", Namespace: "kube-system"},
 		{Verb: "update", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-maintenance-locks"},
 		{Verb: "create", Resource: "endpoints", Namespace: "services"},
+		{Verb: "create", Resource: "pods", Namespace: "lifecycle-probe"},
 		{Verb: "get", Resource: "secrets", Namespace: "default", Name: "admin-client-auth"},
 		{Verb: "get", Resource: "secrets", Namespace: "kube-system", Name: "kube-etcdbackup-etcd"},
 		{Verb: "get", Resource: "secrets", Namespace: "lifecycle", Name: "journal-etcd"},
@@ -85,4 +90,7 @@ func (s *apiServer) applyServerManifest(t *testing.T) {
 	} {
 		assert.False(t, isAllowed(r), "%+v", r)
 	}
+
+	probe := workload.Probe{API: s.newClient(t, "admin"), Node: "ncn-w001"}
+	require.NoError(t, probe.CheckAllowed(t.Context()), "the probe pod passes its namespace's Pod Security level")
 }

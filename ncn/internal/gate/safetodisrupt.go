@@ -360,7 +360,9 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	}
 	var pods []string
 	for _, f := range p.RemainingPods() {
-		pods = append(pods, f.Pod.String())
+		if f.Pod.Namespace != workload.ProbeNamespace { // a leftover probe pod runs nothing
+			pods = append(pods, f.Pod.String())
+		}
 	}
 	if len(pods) > 0 {
 		return newBlocker("pods are running on the node (%s); drain it first", joinFirstFive(pods))

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"context"
+	"regexp"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// deniedUser finds the user in an RBAC denial, which is the only place where every Kubernetes
+// version names it. It matches only names that need no quotes in a shell.
+var deniedUser = regexp.MustCompile(`User "([\w:@./-]+)" cannot create`)
+
+// checkProbePod returns a warning with the commands that enable the check new-pods, if the cluster
+// refuses its pod.
+func checkProbePod(ctx context.Context, s *ncn.Site, nodes []lifecycle.Node) error {
+	registered, err := s.Kube.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(nodes, func(n lifecycle.Node) bool {
+		return slices.ContainsFunc(registered, func(known kube.Node) bool { return known.Name == n.Name })
+	})
+	if i < 0 {
+		return errAbsent
+	}
+
+	err = ncn.CheckProbePermissions(ctx, s.Host(nodes[i].Name))
+	refusals := []lifecycle.Kind{lifecycle.Denied, lifecycle.Invalid, lifecycle.NotFound}
+	if !slices.Contains(refusals, lifecycle.KindOf(err)) {
+		return err
+	}
+	user := "USER"
+	if match := deniedUser.FindStringSubmatch(err.Error()); match != nil {
+		user = match[1]
+	}
+	return doctorWarning("maintain cannot check that a node starts pods: " + formatCause(err, nodes[i].Name) +
+		". To enable the check, run `kubectl apply -f deploy/clusterrole.yaml` and " +
+		"`kubectl -n lifecycle-probe create rolebinding lifecycle-probe --role lifecycle-probe --user " + user + "` " +
+		"as an administrator. If an admission policy refuses the pod, exempt that namespace from it.")
+}

@@ -1,0 +1,48 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/workload"
+)
+
+// planProbe drops the check new-pods unless the node is on its way back into service, and otherwise
+// tests the permission for it. The result only feeds the preview: the run tries in any case.
+func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
+	f := &p.facts
+	hasReturned := f.Lock != nil && f.Lock.Stage == disruption.Returned && !draft.isDisruption
+	needsNoProbe := hasReturned && !f.hasPendingProbe()
+	if !draft.returns || needsNoProbe {
+		f.PlatformChecks = slices.DeleteFunc(f.PlatformChecks, func(c selected) bool { return isNewPods(c.Use) })
+	}
+	if p.spec.Waive.hasWaiver(checkNewPods) || f.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	if draft.returnsLater && p.spec.requestsNewPods() {
+		return lifecycle.Precondition.Errorf("the check %s cannot run, because a later operation returns the node "+
+			"to service; request it there", checkNewPods)
+	}
+	if f.hasNewPodsCheck() {
+		// Other errors must not block the repair of a node that the API server depends on.
+		refusal, _ := jobscope.ReadOnceInPreview(ctx, p.readProbeRefusal)
+		f.ProbeRefusal = string(refusal)
+	}
+	return nil
+}
+
+// probeRefusal is why the cluster refuses probe pods, or "". It needs its own type because a
+// preview caches reads by result type.
+type probeRefusal string
+
+func (p *planner) readProbeRefusal(ctx context.Context) (probeRefusal, error) {
+	err := p.newProbe().CheckAllowed(ctx)
+	if errors.Is(err, workload.ErrCannotProbe) {
+		return probeRefusal(describeProbeRefusal(err)), nil
+	}
+	return "", err
+}

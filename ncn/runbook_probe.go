@@ -1,0 +1,109 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+func (f planFacts) hasNewPodsCheck() bool { return indexByName(f.PlatformChecks, checkNewPods) >= 0 }
+
+func (f planFacts) hasPendingProbe() bool {
+	return slices.ContainsFunc(f.pendingItems(), func(d disruption.PendingItem) bool { return d.Name == checkNewPods })
+}
+
+func describeProbeRefusal(err error) string { return printable.SanitizeLine(err.Error(), 1000) }
+
+func (p *procedure) newProbe() *workload.Probe {
+	return &workload.Probe{API: p.site.Kube, Node: p.facts.Node.Name}
+}
+
+// probeStep returns the step of the check. It counts as a read, because the probe pod runs nothing
+// and exists only during the step. After the uncordon, the step is needed only if the earlier one
+// was postponed. A resumed run does not know that, and probes again.
+func (r *runbook) probeStep(check Check, entry selected) lifecycle.Step {
+	s := r.waitStep(check, entry)
+	s.Do = func(ctx context.Context) error {
+		if entry.Before == NextNode && r.hasProbed.Load() {
+			lifecycle.SetStepMessage(ctx, "not repeated after the uncordon")
+			return nil
+		}
+		r.hasProbed.Store(false)
+
+		probe, polled := r.newProbe(), check
+		defer func() { _ = probe.Remove(ctx) }() // removeProbesStep tries again
+		polled.Run = func(ctx context.Context, t Task) error { return r.pollProbe(ctx, t, probe) }
+		return r.waitStep(polled, entry).Do(ctx)
+	}
+	return s
+}
+
+// pollProbe has both exceptions of daemonSetsAreBack, because the network plugin or an admission
+// webhook may depend on an evicted pod.
+func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) error {
+	err := t.checkResidentPods(ctx, func(ctx context.Context, _ kube.API, _ string, _ *workload.Stability) error {
+		err := probe.Poll(ctx)
+		if errors.Is(err, workload.ErrCannotProbe) {
+			err = excuseProbeRefusal(ctx, err, probe.HasFailed() || t.Params[failedParam] != nil)
+		}
+		r.hasProbed.Store(err == nil)
+		return err
+	})
+	if err != nil && t.postponeForPinnedPod(ctx) {
+		return nil
+	}
+	return err
+}
+
+// excuseProbeRefusal turns a refusal into a warning, unless the node has failed a probe. Otherwise
+// a program without the permission would return a node that is known to be broken.
+func excuseProbeRefusal(ctx context.Context, refusal error, hasFailed bool) error {
+	if hasFailed {
+		return Permanent(lifecycle.Precondition.Errorf(
+			"the node has not passed an earlier probe, and now %s", describeProbeRefusal(refusal)))
+	}
+	lifecycle.SetStepWarning(ctx, "did not check that the node can start pods: "+describeProbeRefusal(refusal))
+	return nil
+}
+
+// failedParam marks the pending check of a node that has failed it.
+const failedParam = "failed"
+
+// pendingItemOfCheck returns the check as the node's lock records it.
+func pendingItemOfCheck(ctx context.Context, c selected) disruption.PendingItem {
+	if isNewPods(c.Use) && step.AnyFailed(ctx, checkStepID(c.Name, Return), checkStepID(c.Name, NextNode)) {
+		c.Params = map[string]any{failedParam: true}
+	}
+	return c.asPendingItem()
+}
+
+// mayLeaveProbe reports whether this run, or one whose lock it inherits, may create a probe pod.
+func (r *runbook) mayLeaveProbe() bool {
+	inheritsProbe := r.spec.Op.has(returnsToService) && r.facts.hasPendingProbe()
+	return r.facts.hasNewPodsCheck() || inheritsProbe
+}
+
+// removeProbesStep returns the final step that removes the pod of a killed or canceled probe. A
+// leftover is harmless, so the step only warns.
+func (r *runbook) removeProbesStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepid.FinalProbe, Effect: lifecycle.Idempotent,
+		Summary: "delete any probe pod that is left on " + r.facts.Node.Name,
+		Help:    "Check Kubernetes, then continue the job. A leftover probe pod blocks nothing.",
+		Do: func(ctx context.Context) error {
+			if err := r.newProbe().Remove(ctx); err != nil {
+				lifecycle.SetStepWarning(ctx, "a probe pod may be left in namespace "+workload.ProbeNamespace+": "+
+					lifecycle.CauseText(err))
+			}
+			return nil
+		},
+	}
+}
