@@ -192,9 +192,11 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 	c.startProcess(t, bin+"kube-scheduler", common...)
 	roles := strings.Split(readFile(t, "../../../kube/kubeclient/clusterrole.yaml"), "\n---\n")
 	bindings := strings.Split(readFile(t, "testdata/binding.yaml"), "\n---\n")
+	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", roles[3]))
 	for collection, object := range map[string]string{
 		"clusterroles": roles[0], "namespaces/kube-system/roles": roles[2],
 		"clusterrolebindings": bindings[0], "namespaces/kube-system/rolebindings": bindings[1],
+		"namespaces/lifecycle-probe/roles": roles[4], "namespaces/lifecycle-probe/rolebindings": bindings[2],
 	} {
 		url := "/apis/rbac.authorization.k8s.io/v1/" + collection
 		require.NoError(t, callAPI(t.Context(), http.MethodPost, url, object))

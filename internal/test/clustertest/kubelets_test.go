@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"fmt"
 	"net/http"
 	"regexp"
 	"slices"
@@ -25,6 +26,7 @@ func TestKubelets(t *testing.T) {
 	c.runScene(t, "killed", web, []string{"n1", "n2"}, c.rebootKilledAndResumed)
 	c.runScene(t, "nightly", web, []string{"n2", "n3"}, c.rebootNightly)
 	c.runScene(t, "budget", web, []string{"n2", "n3"}, c.deferNodeWithABlockingBudget)
+	c.runScene(t, "sandbox", web, nil, c.stopAtAWrongSandboxImage)
 
 	// These scenes leave the cluster broken.
 	t.Run("crashloop", c.stopAtACrashLoopingDaemonSet)
@@ -121,6 +123,29 @@ func (c *cluster) runScriptThatReboots(t *testing.T) {
 		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")
 		require.Contains(t, logs, g.Name+" patched by root")
 	}
+}
+
+// containerd restarts without its containers, so the Node and its running pods stay ready.
+func (c *cluster) stopAtAWrongSandboxImage(t *testing.T) {
+	useSandboxImage := func(image, timeouts string) {
+		c.writeSite(t, timeouts)
+		action := fmt.Sprintf(readFile(t, "testdata/sandbox-action.yaml"), image)
+		c.writeFile(t, "site.yaml", strings.Replace(readFile(t, c.filePath("site.yaml")), "actions:\n", action, 1))
+	}
+	defer c.writeSite(t, "{minReady: 3s}")
+
+	useSandboxImage("localhost/wrong:1", "{minReady: 3s, services: 15s}")
+	out := c.waitForFailure(t, c.startNcnctl(t, "maintain n1 n2 --action sandbox --canary 1"+confirm))
+
+	require.Contains(t, out, "check-new-pods: failed", "the step that stopped the job")
+	require.True(t, c.isCordoned(t, "n1"))
+	require.NotContains(t, c.runOn(t, c.guests[1], "cat /etc/containerd/config.toml"), "wrong")
+
+	useSandboxImage("localhost/busybox:1", "{minReady: 3s}")
+	out = c.runNcnctl(t, "maintain n1 --action sandbox --confirm n1")
+
+	require.Contains(t, out, "check-new-pods: done", "the probe must not end with a warning")
+	require.Empty(t, c.listPods(t, kube.PodQuery{Namespace: "lifecycle-probe"}))
 }
 
 func (c *cluster) isCordoned(t *testing.T, name string) bool {
