@@ -127,6 +127,12 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 		{name: "a static pod crashes", op: ncn.OpReboot, effect: func(c plainCluster, node string) {
 			c.k.SetCrashLoop(kube.PodRef{Namespace: "kube-system", Name: "kube-scheduler-" + node}, 5*time.Minute)
 		}},
+		{name: "the runtime starts no new pods", op: ncn.OpMaintain, effect: func(c plainCluster, node string) {
+			c.k.BreakRuntime(node)
+		}},
+		{name: "the runtime starts no pods after a reboot", op: ncn.OpReboot, effect: func(c plainCluster, node string) {
+			c.k.BreakRuntime(node)
+		}},
 
 		{name: "a pod restarts once", op: ncn.OpReboot, isHarmless: true, effect: func(c plainCluster, node string) {
 			c.after(20*time.Minute, func() { c.addRestarts("network", node, 1) })
