@@ -18,7 +18,7 @@ import (
 const ProbeNamespace = "lifecycle-probe"
 
 // ErrCannotProbe means that something other than a fault of the node prevents the probe: RBAC,
-// admission control, a missing namespace, or the node's pod limit.
+// admission control, a missing namespace, or the workloads of a node that was not drained.
 const ErrCannotProbe = lifecycle.Sentinel("the probe pod is refused")
 
 // probeManifest takes the pod's name, and the Node's name and UID. The pod meets the restricted Pod
@@ -79,11 +79,12 @@ func (p *Probe) Poll(ctx context.Context) error {
 		switch pod := pods[i]; {
 		case hasSandbox(pod):
 			return nil
-		case pod.Reason == "OutOfpods":
-			return fmt.Errorf("%w: the node already runs its maximum number of pods", ErrCannotProbe)
 		case !pod.IsFinished():
 			return waiting
 		case pod.Reason != "DeadlineExceeded":
+			if err := p.checkRejectionCounts(ctx, pod.Reason); err != nil {
+				return err
+			}
 			waiting = fmt.Errorf("%w: the kubelet has rejected it (%.100q)", waiting, pod.Reason)
 		}
 		p.hasFailed = true
@@ -95,6 +96,33 @@ func (p *Probe) Poll(ctx context.Context) error {
 		return err
 	}
 	return waiting
+}
+
+// checkRejectionCounts returns [ErrCannotProbe] if the kubelet's reason for rejecting the pod says
+// nothing about the node's health (kubernetes, pkg/kubelet/lifecycle/predicate.go). A drained node
+// without room for one pod is broken, for example by a typo in maxPods.
+func (p *Probe) checkRejectionCounts(ctx context.Context, reason string) error {
+	if reason == "NodeAffinity" {
+		return fmt.Errorf("%w: admission control has added a node selector that excludes the node", ErrCannotProbe)
+	}
+	if !strings.HasPrefix(reason, "OutOf") {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	list, err := p.API.Pods(ctx, kube.PodQuery{Node: p.Node})
+	if err != nil {
+		return err
+	}
+	isMovable := func(pod kube.Pod) bool {
+		staysAfterDrain := pod.IsMirror() || pod.ToleratesCordon || ownerOf(pod).IsDaemonSet()
+		return !staysAfterDrain && !pod.IsFinished()
+	}
+	if slices.ContainsFunc(list.Pods, isMovable) {
+		return fmt.Errorf("%w: the node's workloads leave no room for it (%.100q)", ErrCannotProbe, reason)
+	}
+	return nil
 }
 
 // hasSandbox reports whether the runtime has created the pod's sandbox and network. Before

@@ -65,6 +65,27 @@ func (f *runtimeFixture) refusePods(kind lifecycle.Kind) {
 	f.Fail(fakes.Match{Op: fakes.KubeCreatePod, Count: math.MaxInt}, kind)
 }
 
+// rejectingKubelets shows each probe pod as rejected by its kubelet.
+type rejectingKubelets struct {
+	kube.API
+	reason string
+}
+
+func (k rejectingKubelets) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	list, err := k.API.Pods(ctx, q)
+	list.Pods = slices.Clone(list.Pods)
+	for i, p := range list.Pods {
+		if p.Namespace == probeNamespace {
+			list.Pods[i].Phase, list.Pods[i].Reason, list.Pods[i].Conditions = kube.Failed, k.reason, nil
+		}
+	}
+	return list, err
+}
+
+func (f *runtimeFixture) rejectProbes(reason string) {
+	f.Site.Kube = rejectingKubelets{f.Site.Kube, reason}
+}
+
 // listWarnings returns the steps of a job that have ended with a warning.
 func (f *runtimeFixture) listWarnings(id string) (steps []string) {
 	status, err := f.Jobs().Get(f.T.Context(), id, job.WithSteps)
@@ -217,17 +238,42 @@ func TestRefusedProbeWarnsInPreviewAndResult(t *testing.T) {
 
 func TestProbeThatIsPreventedOnlyAtRunTimeWarns(t *testing.T) {
 	for name, prevent := range map[string]func(*runtimeFixture){
-		"revoked permission": func(f *runtimeFixture) { f.refusePods(lifecycle.Denied) },
-		"full node": func(f *runtimeFixture) {
-			f.Kubernetes().ChangeNode("worker1", func(n *kube.Node) { n.Capacity["pods"] = "2" })
+		"revoked permission": func(f *runtimeFixture) {
+			f.After("drain", func() { f.refusePods(lifecycle.Denied) })
 		},
+		// The admission plugin PodNodeSelector can add a selector to every pod.
+		"injected node selector": func(f *runtimeFixture) { f.rejectProbes("NodeAffinity") },
 	} {
 		onRuntimes(t, name, rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
-			f.After("drain", func() { prevent(f) })
+			prevent(f)
 
 			require.NoError(t, f.maintain("worker1", "keep", ncn.WithID("j")))
 
 			require.Equal(t, []string{"check-new-pods"}, f.listWarnings("j"))
+		})
+	}
+}
+
+func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
+	for name, fill := range map[string]func(*runtimeFixture){
+		"pod limit": func(f *runtimeFixture) {
+			f.Kubernetes().ChangeNode("worker1", func(n *kube.Node) { n.Capacity["pods"] = "2" })
+		},
+		"requests from a LimitRange": func(f *runtimeFixture) { f.rejectProbes("OutOfcpu") },
+	} {
+		onRuntimes(t, name+", not drained", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+			fill(f)
+
+			require.NoError(t, f.maintain("worker1", "keep", ncn.NoDrain(), ncn.WithID("j")))
+
+			require.Contains(t, f.listWarnings("j"), "check-new-pods")
+		})
+		onRuntimes(t, name+", drained", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+			fill(f)
+
+			rig.RequireFailedCheck(t, f.maintain("worker1", "keep"), "new-pods")
+
+			require.True(t, f.IsCordoned("worker1"))
 		})
 	}
 }
