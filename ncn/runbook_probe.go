@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 func (f planFacts) hasNewPodsCheck() bool { return indexByName(f.PlatformChecks, checkNewPods) >= 0 }
@@ -68,7 +68,7 @@ func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) 
 func excuseProbeRefusal(ctx context.Context, refusal error, hasFailed bool) error {
 	if hasFailed {
 		return Permanent(lifecycle.Precondition.Errorf(
-			"the node has not passed an earlier probe, and now %s", describeProbeRefusal(refusal)))
+			"%w in an earlier attempt, and now %s", workload.ErrNotStarted, describeProbeRefusal(refusal)))
 	}
 	lifecycle.SetStepWarning(ctx, "did not check that the node can start pods: "+describeProbeRefusal(refusal))
 	return nil
@@ -79,7 +79,10 @@ const failedParam = "failed"
 
 // pendingItemOfCheck returns the check as the node's lock records it.
 func pendingItemOfCheck(ctx context.Context, c selected) disruption.PendingItem {
-	if isNewPods(c.Use) && step.AnyFailed(ctx, checkStepID(c.Name, Return), checkStepID(c.Name, NextNode)) {
+	hasFailedAt := func(stage CheckStage) bool {
+		return errors.Is(journal.LastRecord(ctx, checkStepID(c.Name, stage)).Err(), workload.ErrNotStarted)
+	}
+	if isNewPods(c.Use) && slices.ContainsFunc([]CheckStage{Return, NextNode}, hasFailedAt) {
 		c.Params = map[string]any{failedParam: true}
 	}
 	return c.asPendingItem()

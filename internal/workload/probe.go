@@ -21,6 +21,10 @@ const ProbeNamespace = "lifecycle-probe"
 // admission control, a missing namespace, or the workloads of a node that was not drained.
 const ErrCannotProbe = lifecycle.Sentinel("the probe pod is refused")
 
+// ErrNotStarted distinguishes a node that fails the probe from a probe that has no result, for
+// example because the API server is down.
+const ErrNotStarted = lifecycle.Sentinel("the node has not started the probe pod")
+
 // probeManifest takes the pod's name, and the Node's name and UID. The pod meets the restricted Pod
 // Security Standard. Its image does not exist, so it needs no registry and never runs anything.
 //
@@ -67,14 +71,14 @@ func (p *Probe) HasFailed() bool { return p.hasFailed }
 // Poll returns nil once the probe pod has a sandbox and a network. It creates the pod if necessary,
 // and replaces one that has failed. Call Remove after the last poll.
 //
-// Errors: Precondition while the pod has no sandbox, [ErrCannotProbe], and any error from the API.
+// Errors: [ErrNotStarted] until the pod has a sandbox, [ErrCannotProbe], and those of the API.
 func (p *Probe) Poll(ctx context.Context) error {
 	pods, err := p.listPods(ctx)
 	if err != nil {
 		return err
 	}
 
-	waiting := lifecycle.Precondition.Errorf("the node has not started the probe pod in namespace %s", ProbeNamespace)
+	waiting := lifecycle.Precondition.Errorf("%w in namespace %s", ErrNotStarted, ProbeNamespace)
 	if i := slices.IndexFunc(pods, func(pod kube.Pod) bool { return pod.Name == p.pod }); i >= 0 {
 		switch pod := pods[i]; {
 		case hasSandbox(pod):

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -276,6 +277,19 @@ func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
 			require.True(t, f.IsCordoned("worker1"))
 		})
 	}
+}
+
+func TestOutageDuringARefusedProbeDoesNotCountAsAFailedProbe(t *testing.T) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.Fail(fakes.Match{Op: fakes.KubeCreatePod, Count: math.MaxInt}, lifecycle.Denied)
+		patch := f.AddAction("patch", ncn.Drained, func(context.Context, ncn.Task) error { return nil })
+		f.After("check-daemonsets", sync.OnceFunc(func() { f.Kubernetes().StopAPIServer(23 * time.Minute) }))
+		rig.RequireFailedCheck(t, ncn.Maintain(t.Context(), f.Site.Host("worker1"), patch), "new-pods")
+
+		require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host("worker1")))
+
+		require.True(t, f.TakesPods("worker1"))
+	})
 }
 
 func TestFaultsOfTheAPIDoNotExcuseABrokenRuntime(t *testing.T) {
