@@ -200,9 +200,24 @@ func (s *Site) autoUnlock(ctx context.Context, e disruption.Lock, waive Waivers)
 	if lifecycle.StateOf(err) == lifecycle.StateOpen { // nobody else would end the job
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 		defer cancel()
+		err = nameInterruptedStep(ctx, jobs, id, err)
 		_ = cmp.Or(jobs.Cancel(ctx, id, "its caller has stopped waiting"), jobs.Execute(ctx, id))
 	}
 	return err
+}
+
+// nameInterruptedStep replaces the error of an open job with one that names the step it has
+// reached. This is how the check new-pods fails an automatic unlock, because only a job can run it.
+func nameInterruptedStep(ctx context.Context, jobs *job.Service, id string, interruption error) error {
+	status, _ := jobs.Get(ctx, id, job.WithSteps) // without a status, the interruption is all we know
+	for _, h := range status.Hosts {
+		for _, s := range h.Steps {
+			if s.Running {
+				return lifecycle.Timeout.Errorf("the step %s (%s) did not finish in time", s.ID, s.Summary)
+			}
+		}
+	}
+	return interruption
 }
 
 func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive Waivers) error {

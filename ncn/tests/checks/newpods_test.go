@@ -204,6 +204,18 @@ func TestAfterAFailedProbe(t *testing.T) {
 		require.Equal(t, []string{"worker1"}, f.changed)
 		require.True(t, f.IsCordoned("worker1"))
 	})
+	afterFailure("a timer names the check, and goes on after a repair", func(t *testing.T, f *runtimeFixture) {
+		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker2"}}}
+
+		_, err := timer.Run(t.Context())
+		require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
+		require.ErrorContains(t, err, "new-pods")
+
+		f.Kubernetes().RepairRuntime("worker1")
+		_, err = timer.Run(t.Context())
+		require.NoError(t, err)
+		require.True(t, f.TakesPods("worker1"))
+	})
 	afterFailure("a program without the permission does not unlock it", func(t *testing.T, f *runtimeFixture) {
 		f.refusePods(lifecycle.Denied)
 		for range 2 {
