@@ -18,7 +18,7 @@ type EventType string
 // having started. A process that stops ends its steps and hosts with [OutcomeInterrupted], and its
 // runs and jobs with [StateOpen]. The process that resumes them sends their begin events again.
 const (
-	EventRetry   EventType = "retry"    // this process starts running a job
+	EventRetry   EventType = "retry"    // a repeated request continues this unfinished job
 	EventPause   EventType = "pause"    // a request, such as a rollback, has paused this other job; Detail says why
 	EventJob     EventType = "job"      // this process begins to run a job
 	EventHost    EventType = "host"     // the job starts, resumes, defers or skips a host

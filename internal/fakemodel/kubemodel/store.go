@@ -57,7 +57,8 @@ type Store struct {
 }
 
 // DryRun returns a store that checks writes of nodes and pods, and creations of other objects,
-// without applying them, like DryRunnableStorage in k8s.io/apiserver, registry/generic/registry.
+// without applying them, like DryRunnableStorage in k8s.io/apiserver,
+// pkg/registry/generic/registry.
 func (s Store) DryRun() Store { return Store{k: s.k, isDryRun: true} }
 
 // ServerVersion returns the version of the API server on the first master that is up, such as
