@@ -80,10 +80,10 @@ type Definition[S Spec, F any] struct {
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
-	// JobsToPause returns the open jobs that work against this one, such as the upgrade that a
-	// rollback undoes, and must change nothing. It maps each ID to a reason that completes "is
-	// paused, because". The service pauses them before it admits or reopens the job: see
-	// [Status].Pauses. Optional.
+	// JobsToPause returns the open jobs that the service must pause before it admits or reopens
+	// this one, such as the upgrade that a rollback undoes: see [Status].Pauses. It maps each ID to
+	// a reason that completes the sentence "The job is paused, because ...". Previews and
+	// [Service.Get] call it too, so it must change nothing. Optional.
 	JobsToPause func(ctx context.Context, jobs *Service, spec S, facts F) (map[string]string, error)
 
 	// The remaining fields are for requests without an ID: see "Retries" in [Service.Submit].

@@ -23,9 +23,9 @@ func (s *Service) listJobsToPause(ctx context.Context, j scheduler.Job) (map[str
 	return kind.jobsToPause(ctx, s, j)
 }
 
-// pauseOthersAndAdmit pauses the jobs that j opposes, and then calls admit. In this order, a crash
-// cannot leave j admitted while those jobs keep running. They stay paused if admit fails, because
-// they may be the very reason why it fails, and the error then says so.
+// pauseOthersAndAdmit pauses the jobs from listJobsToPause, and then calls admit. In this order, a
+// crash cannot leave j admitted while those jobs keep running. If admit fails, they stay paused,
+// because they may be what blocks j. The error then names them.
 func (s *Service) pauseOthersAndAdmit(ctx context.Context, j scheduler.Job, admit func() error) error {
 	reasons, err := s.listJobsToPause(ctx, j)
 	if err != nil {
@@ -51,7 +51,8 @@ func (s *Service) pauseOthersAndAdmit(ctx context.Context, j scheduler.Job, admi
 	return err
 }
 
-// pauseAndNotify keeps the reason of a job that is already paused.
+// pauseAndNotify pauses a job and sends [lifecycle.EventPause]. A job that is already paused keeps
+// its reason.
 func (s *Service) pauseAndNotify(ctx context.Context, id, reason string) error {
 	status, err := s.getStatus(ctx, id)
 	if err != nil {

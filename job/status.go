@@ -59,10 +59,10 @@ type Status struct {
 	// Advice lists what an operator can do about the job, the most urgent first. [Service.Get] sets
 	// the field only with a [Detail].
 	Advice []Advice `json:"advice,omitempty"`
-	// Pauses maps the other jobs that this job pauses to the reasons, such as the upgrade that a
-	// rollback undoes. Each stays paused until it is continued or canceled. A dry run lists the
-	// jobs that would be paused. [Service.Get] lists those that are still paused, and only with a
-	// [Detail].
+	// Pauses lists the other jobs that this job pauses, such as the upgrade that a rollback undoes.
+	// It maps each ID to the reason. Those jobs stay paused until they are continued or canceled.
+	// A preview lists the jobs that would be paused. [Service.Get] sets the field only with a
+	// [Detail], and lists the jobs that are still paused.
 	Pauses map[string]string `json:"pauses,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start

@@ -58,8 +58,8 @@ func listJobsInstallingRejectedImages(
 	return reasons, nil
 }
 
-// repeatsChange reports whether a job would make the change on further nodes. The job that has made
-// it counts even if its spec names no image, or if it is of another kind.
+// repeatsChange reports whether a job would install the change's image on further nodes. The job
+// that made the change always counts, even if its spec names no image or it is of another kind.
 func repeatsChange(s job.Status, change permit.ImageChange) bool {
 	if s.ID == change.Job {
 		return true

@@ -19,8 +19,8 @@ import (
 )
 
 // This file holds the checks between two waves. A broken node often looks healthy at any one
-// moment: the kubelet sets kernel.panic, so a node restarts after a panic, and it restarts crashed
-// containers too. So each node is also compared with its state when it passed its checks.
+// moment, because the kubelet restarts crashed containers and makes the kernel reboot after a
+// panic. Each node is therefore also compared with its state when it passed its checks.
 
 func (b batch) checksHealthBetweenWaves() bool {
 	hasWaves := b.spec.Policy.Canary > 0 || b.spec.Policy.Waves != rollout.Waves{}
@@ -189,8 +189,8 @@ func (b batch) checkPodRestarts(
 	return err
 }
 
-// inheritFromFailedSoaks merges in the baselines of the jobs that have just failed to get past the
-// node. Otherwise a repeated job would ignore the crash loop that its own update has caused.
+// inheritFromFailedSoaks merges in the baselines of the preceding jobs that stopped during this
+// canary's soak. Otherwise a repeated job would ignore the crash loop that its update has caused.
 func (s *Site) inheritFromFailedSoaks(ctx context.Context, h scheduler.DoneHost, baseline *workload.Baseline) error {
 	newestFirst, err := s.Journal.Find(ctx, journal.Query{Target: h.Host})
 	if err != nil {

@@ -111,8 +111,8 @@ func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 
 // Unlock checks a node that a run left locked, returns it to service, and releases its lock: see
 // [Site.MaintenanceLocks]. A cordon set by an operator or by [Drain] is kept. A pending action
-// blocks the unlock unless you [Waive] it. Unlock also lets a rollout go on if the node, or one of
-// its pods, has restarted during a soak.
+// blocks the unlock unless you [Waive] it. Unlock also lets a rollout proceed if the node, or one
+// of its pods, has restarted during a soak.
 //
 // With [Force], Unlock checks nothing and drops all pending actions and checks. A node that is out
 // of service then stays cordoned.

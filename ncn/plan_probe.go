@@ -11,8 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
-// planProbe drops the check new-pods unless the node is on its way back into service, and otherwise
-// tests the permission for it. The result only feeds the preview: the run tries in any case.
+// planProbe keeps the check new-pods only if the plan returns the node to service, and then tests
+// whether the cluster accepts the probe pod. A refusal only adds a warning to the preview, and the
+// run still tries to create the pod.
 func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
 	f := &p.facts
 	hasReturned := f.Lock != nil && f.Lock.Stage == disruption.Returned && !draft.isDisruption

@@ -46,8 +46,8 @@ func (r *runbook) probeStep(check Check, entry selected) lifecycle.Step {
 	return s
 }
 
-// pollProbe has both exceptions of daemonSetsAreBack, because the network plugin or an admission
-// webhook may depend on an evicted pod.
+// pollProbe polls the probe once. It is postponed until after the uncordon in the same cases as
+// daemonSetsAreBack, because the network plugin or an admission webhook may need an evicted pod.
 func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) error {
 	err := t.checkResidentPods(ctx, func(ctx context.Context, _ kube.API, _ string, _ *workload.Stability) error {
 		err := probe.Poll(ctx)

@@ -24,8 +24,8 @@ func (a *app) printPause(id, reason string) {
 	a.stderr.printCommand(a.formatNcnctlCommand("continue", id))
 }
 
-// pauseJobsInTheWay pauses the jobs of a preview without waiting for the confirmation. A busy
-// upgrade could otherwise keep the rollback from being submitted until every node has the image.
+// pauseJobsInTheWay pauses the jobs that a preview lists, before the user has confirmed. A running
+// upgrade could otherwise block the rollback until every node has the bad image.
 func (a *app) pauseJobsInTheWay(ctx context.Context, jobs *job.Service, p job.Preview) {
 	for _, id := range slices.Sorted(maps.Keys(p.Job.Pauses)) {
 		if status, err := jobs.Get(ctx, id); err == nil && status.Paused != "" {

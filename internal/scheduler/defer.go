@@ -37,7 +37,7 @@ func (h *HostState) isDeferred() bool { return h.Outcome == lifecycle.OutcomeDef
 // an earlier attempt left it changed.
 func (h *HostState) mayDefer() bool { return h.isWaiting() && h.Held == "" && !h.isUnfinished }
 
-// wasPassedOver reports whether the host has missed its turn to test the change.
+// wasPassedOver reports whether the host did not get the change when its turn came.
 func (h *HostState) wasPassedOver() bool {
 	return h.isDeferred() || h.wasOvertaken || h.isIdle || h.Outcome == lifecycle.OutcomeSkipped
 }

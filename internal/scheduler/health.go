@@ -36,8 +36,8 @@ func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 	return changed
 }
 
-// passHealthGate lets the next wave begin. The record ends the soak of the finished hosts for every
-// later owner, although such an owner calls Health again.
+// passHealthGate lets the next wave begin, and records that the finished hosts have passed their
+// soak. A later owner of the job calls Health again, but must not treat those hosts as soaking.
 func (d *coordinator) passHealthGate(ctx context.Context) {
 	if d.appendRecordOrStop(ctx, journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}) {
 		d.state.Healthy = d.rules.counts.nextWave
@@ -59,7 +59,7 @@ func (s *State) endSoaks() {
 type DoneHost struct {
 	HostState
 	IsCanary bool
-	// IsSoaking is true until a health gate has passed after the host's end.
+	// IsSoaking is true until the next health gate has passed. An idle host does not soak.
 	IsSoaking bool
 }
 

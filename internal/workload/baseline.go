@@ -25,8 +25,8 @@ type Baseline struct {
 	Workloads []Workload `json:"workloads,omitempty"`
 	// StaticPods lists the ready static pods, as NAMESPACE/NAME.
 	StaticPods []string `json:"staticPods,omitempty"`
-	// UnstablePods holds the DaemonSet pods and static pods that may have been in a crash loop,
-	// each with the time since its last restart. That time is 0 for a pod that was not working.
+	// UnstablePods maps the DaemonSet pods and static pods that may have been in a crash loop, by
+	// lastingNameOf, to the time since their last restart. It is 0 for a pod that was not working.
 	UnstablePods map[string]lifecycle.Duration `json:"unstablePods,omitempty"`
 	// IsComplete is true if the node was in service when the baseline was read, so any pod that is
 	// not listed was already broken. Otherwise, the static pods and DaemonSets that the node has

@@ -94,7 +94,7 @@ func (p *Probe) Poll(ctx context.Context) error {
 		p.hasFailed = true
 	}
 
-	_ = p.deletePods(ctx, pods) // they do not hinder the new pod, and Remove tries again
+	_ = p.deletePods(ctx, pods) // old pods do not block the new one, and Remove tries again
 	p.pod = "probe-" + strings.ToLower(rand.Text()[:10])
 	if err := p.createPod(ctx, p.pod, p.API.CreateObject); err != nil {
 		return err
@@ -192,7 +192,7 @@ func (p *Probe) listPods(ctx context.Context) ([]kube.Pod, error) {
 	return slices.DeleteFunc(slices.Clone(list.Pods), func(pod kube.Pod) bool { return !isProbe(pod) }), err
 }
 
-// isProbe protects any other pod in the namespace from the forced deletion.
+// isProbe reports whether a Probe has created the pod. Other pods must never be force-deleted.
 func isProbe(pod kube.Pod) bool {
 	return pod.Namespace == ProbeNamespace && ownerOf(pod).Kind == "Node" && !pod.IsMirror()
 }

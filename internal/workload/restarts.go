@@ -69,12 +69,12 @@ func (s Soak) ignores(pod kube.Pod) bool {
 	return s.IgnoresDaemonSets
 }
 
-// isRepeated reports whether that many restarts are more than one for each of the pod's containers.
-// They all restart together if the pod's sandbox is recreated.
+// isRepeated reports whether the restarts exceed the number of the pod's containers. A single
+// event, such as the recreation of the pod's sandbox, restarts each of them once.
 func isRepeated(pod kube.Pod, restarts int) bool { return restarts > max(len(pod.Containers), 1) }
 
-// wasCrashLooping reports whether a pod that now restarts at the given interval did so before the
-// disruption too. Crashes are rarely regular, so a pod with an uptime below an hour always counts.
+// wasCrashLooping reports whether a pod that now restarts at the given interval was already doing
+// so before the disruption. Crashes are irregular, so the interval is taken to be at least an hour.
 func (b Baseline) wasCrashLooping(pod kube.Pod, interval time.Duration) bool {
 	uptime, wasUnstable := b.UnstablePods[lastingNameOf(pod)]
 	return wasUnstable && time.Duration(uptime) < max(interval, time.Hour)

@@ -184,8 +184,8 @@ type Conclusion struct {
 	Skipped  bool   // the run is done, but did not touch the host; ignored for a failed run
 	Deferred string // why the host is deferred although its run is done
 	Halt     string // why the rollout halts, regardless of its budget
-	// Idle is true if the run is done, and its host needed no change. Such a host tests nothing, so
-	// it is replaced as a canary.
+	// Idle is true if the host needed no change; ignored for a failed run. An idle canary has not
+	// tested the change, so the next host replaces it.
 	Idle bool
 	// Permanent is true if no retry can fix the run's failure. Its error is then not temporary.
 	Permanent bool

@@ -10,7 +10,7 @@ import (
 
 const (
 	podStartTime = 10 * time.Second // from the assignment to a node until the pod is ready
-	sandboxTime  = 2 * time.Second  // the same until it has a sandbox (observed with Kubernetes 1.33)
+	sandboxTime  = 2 * time.Second  // until the pod has a sandbox (observed with Kubernetes 1.33)
 	podStopTime  = 2 * time.Second  // from a pod's deletion to its end, unless the test says otherwise
 
 	// initialPodAge is how long the pods of a new cluster or workload have been ready.

@@ -62,8 +62,9 @@ func (u *Uptime) StartAfter(s lifecycle.Step, o Disruption) lifecycle.Step {
 }
 
 // RestartAfter wraps the steps of one action so that they restart the count. A read-only action
-// cannot restart the node, so it is returned unchanged. endsWithWait declares that the steps call
-// [Cluster.WaitUpAfterChange] after their last change, which restarts the count earlier.
+// cannot restart the node, so it is returned unchanged. Set endsWithWait if the steps call
+// [Cluster.WaitUpAfterChange] after their last change. That call restarts the count itself, and a
+// second restart would discard the time that it has waited.
 func (u *Uptime) RestartAfter(action []lifecycle.Step, endsWithWait bool) []lifecycle.Step {
 	if !slices.ContainsFunc(action, func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read }) {
 		return action
