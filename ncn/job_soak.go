@@ -162,7 +162,7 @@ func (s *Site) checkKeepsBoot(ctx context.Context, node lifecycle.Node, boot str
 
 	table, err := disruption.Read(ctx, s.Kube)
 	if lock := table.Lock(node.Name); lock != nil && Op(lock.Op).Erases() {
-		return lifecycle.Precondition.Errorf("job %s is replacing the node's system", lock.Job)
+		return lifecycle.Precondition.Errorf("job %s is reinstalling the node", lock.Job)
 	}
 	return err
 }

@@ -37,7 +37,7 @@ func checkProbePod(ctx context.Context, s *ncn.Site, nodes []lifecycle.Node) err
 	if match := deniedUser.FindStringSubmatch(err.Error()); match != nil {
 		user = match[1]
 	}
-	return doctorWarning("maintain cannot check that a node starts pods: " + formatCause(err, nodes[i].Name) +
+	return doctorWarning("maintain cannot check that a node can start pods: " + formatCause(err, nodes[i].Name) +
 		". To enable the check, run `kubectl apply -f deploy/clusterrole.yaml` and " +
 		"`kubectl -n lifecycle-probe create rolebinding lifecycle-probe --role lifecycle-probe --user " + user + "` " +
 		"as an administrator. If an admission policy refuses the pod, exempt that namespace from it.")

@@ -18,7 +18,7 @@ func (*unlockCmd) Help() string {
 	return "A node that a job has left out of service keeps other nodes waiting. " +
 		"ncnctl nodes shows its pending checks. " +
 		"This command repeats those checks, and returns the node to service. " +
-		"It also lets a rollout go on after the node has failed its soak.\n\n" + formatExamples(
+		"It also lets a rollout proceed after the node has failed its soak.\n\n" + formatExamples(
 		"unlock ncn-w001",
 		"unlock ncn-w001 --force 'waiting for a new mainboard'",
 	)
