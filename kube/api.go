@@ -92,8 +92,8 @@ type Objects interface {
 	Objects(ctx context.Context, q ObjectQuery) ([]Object, error)
 }
 
-// ObjectWriter is the part of [API] that writes objects other than nodes. For pods, only
-// CreateObject is supported. The query names one object; its Labels are ignored.
+// ObjectWriter is the part of [API] that writes objects other than nodes. For pods, use only
+// CreateObject. The query names one object; its Labels are ignored.
 type ObjectWriter interface {
 	// CreateObject creates an object from its JSON manifest. The error is Conflict if the name is
 	// already in use, and NotFound if the namespace does not exist.
