@@ -100,14 +100,6 @@ func (b batch) checkSoak(ctx context.Context, h scheduler.DoneHost) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	isUnlocked, err := b.site.wasUnlockedAfter(ctx, h)
-	if err != nil {
-		return err
-	}
-	if isUnlocked {
-		return nil
-	}
-
 	runs, err := b.site.loadRuns(ctx, h.Run)
 	if err != nil {
 		return err
@@ -121,32 +113,42 @@ func (b batch) checkSoak(ctx context.Context, h scheduler.DoneHost) error {
 		return fmt.Errorf("the checks of run %s cannot be read: %w", h.Run, err)
 	}
 
+	unlock, err := b.site.loadUnlockAfter(ctx, h)
+	if err != nil {
+		return err
+	}
+	// An unlock accepts a new boot only if it came after that boot.
+	isUnlocked := len(unlock) > 0
+	if isUnlocked && unlock[0].facts.SeenBoot != checked.Boot {
+		return nil
+	}
+
 	facts := runs[0].facts
 	if err := b.site.checkKeepsBoot(ctx, facts.Node, checked.Boot); err != nil {
 		return err
 	}
 	// On other nodes, the job itself may restart pods: a controller exits when it loses its API
 	// server.
-	if !h.IsCanary || len(checked.Restarts) == 0 {
+	if isUnlocked || !h.IsCanary || len(checked.Restarts) == 0 {
 		return nil
 	}
 	return b.checkPodRestarts(ctx, h, facts.Baseline, checked.Restarts)
 }
 
-// wasUnlockedAfter reports whether the node was unlocked after the job had finished it. A later
-// rollback takes the unlock back.
-func (s *Site) wasUnlockedAfter(ctx context.Context, h scheduler.DoneHost) (bool, error) {
+// loadUnlockAfter returns the node's last unlock since the job has finished it, if there is one. A
+// later rollback takes the unlock back.
+func (s *Site) loadUnlockAfter(ctx context.Context, h scheduler.DoneHost) (history, error) {
 	newestFirst, err := s.Journal.Find(ctx, journal.Query{Target: h.Host})
 	for _, run := range newestFirst {
 		switch op := opOfKind(run.Kind); {
 		case run.Began.Before(h.Ended), run.State == lifecycle.StateRefused:
 		case op == OpUnlock && run.State == lifecycle.StateDone:
-			return true, nil
+			return s.loadRuns(ctx, run.Run)
 		case op.Erases():
-			return false, nil
+			return nil, nil
 		}
 	}
-	return false, err
+	return nil, err
 }
 
 // checkKeepsBoot returns an error if the node has left the given boot, or a rollback is about to

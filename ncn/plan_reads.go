@@ -568,7 +568,7 @@ func (p *planner) readState(ctx context.Context) error {
 	pr := prober{site: p.site, node: p.facts.Node, sources: queried, isBrief: demand == anyState}
 	seen := pr.probe(ctx)
 	if demand == anyState {
-		p.facts.State = seen.state()
+		p.facts.State, p.facts.SeenBoot = seen.state(), seen.id.Boot
 		return ctx.Err()
 	}
 

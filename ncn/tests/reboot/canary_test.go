@@ -278,6 +278,34 @@ func TestUnlockLetsAWaitingJobGoOn(t *testing.T) {
 	})
 }
 
+func TestUnlockDuringASoakDoesNotAcceptALaterBoot(t *testing.T) {
+	restartNode := func(c plainCluster) { c.Machine("worker1").Reboot() }
+	restartPod := func(c plainCluster) { c.addRestarts("network", "worker1", 2) }
+	for _, tc := range []struct {
+		name         string
+		fault        func(plainCluster)
+		faultAt      time.Duration
+		wantRebooted []string
+	}{
+		{"the node restarts before", restartNode, 8 * time.Minute, threeWorkers},
+		{"a pod restarts before", restartPod, 8 * time.Minute, threeWorkers},
+		{"the node restarts afterwards", restartNode, 25 * time.Minute, []string{"worker1"}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+				c.addAgent()
+				c.after(tc.faultAt, func() { tc.fault(c) })
+				id := c.runFor(15*time.Minute, ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
+
+				require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("worker1")))
+				err := c.jobs.Execute(t.Context(), id)
+
+				require.Equal(t, tc.wantRebooted, c.listRebooted(), err)
+			})
+		})
+	}
+}
+
 func TestSoakSurvivesARestartOfTheController(t *testing.T) {
 	for name, fault := range map[string]func(plainCluster){
 		"the node restarts": func(c plainCluster) { c.Machine("worker1").Reboot() },
