@@ -241,9 +241,13 @@ func (b batch) adviseOnFailedSoak(ctx context.Context, s job.Status) (unlocks []
 	errs := mapParallel(done, func(h scheduler.DoneHost) error { return b.checkSoak(ctx, h) })
 	for i, h := range done {
 		if errors.Is(errs[i], errFailedSoak) {
-			unlock := job.SubmitAdvice(Spec{Op: OpUnlock, Hosts: []string{h.Host}}, h.Host, h.Host+" has failed its soak")
-			unlocks = append(unlocks, withCondition(unlock, "only if the update is not the cause"))
+			unlocks = append(unlocks, adviseUnlockAfterSoak(h.Host))
 		}
 	}
 	return unlocks
+}
+
+func adviseUnlockAfterSoak(node string) job.Advice {
+	unlock := job.SubmitAdvice(Spec{Op: OpUnlock, Hosts: []string{node}}, node, node+" has failed its soak")
+	return withCondition(unlock, "only if the update is not the cause")
 }

@@ -35,16 +35,20 @@ func (e *TimerBlockedError) Error() string {
 // Unwrap returns Incomplete.
 func (*TimerBlockedError) Unwrap() error { return lifecycle.Incomplete }
 
-func newUnverifiedError(job, node string, cause error) error {
-	reason := "has not passed its checks since job " + job + ": " + lifecycle.CauseText(cause)
-	return &TimerBlockedError{Job: job, Node: node, Reason: reason}
+func newUnverifiedError(id, node string, cause error) error {
+	reason := "has not passed its checks since job " + id + ": " + lifecycle.CauseText(cause)
+	blocked := &TimerBlockedError{Job: id, Node: node, Reason: reason}
+	if errors.Is(cause, errFailedSoak) {
+		blocked.Advice = []job.Advice{adviseUnlockAfterSoak(node)}
+	}
+	return blocked
 }
 
-// addBlockedAdvice adds advice to the TimerBlockedError in err, if there is one. It offers a forced
-// unlock rather than a skip, because a skipped master would still block the timer.
+// addBlockedAdvice adds advice to the TimerBlockedError in err, unless it has some. It offers a
+// forced unlock rather than a skip, because a skipped master would still block the timer.
 func (c *timerCall) addBlockedAdvice(ctx context.Context, err error) {
 	blocked, isBlocked := errors.AsType[*TimerBlockedError](err)
-	if !isBlocked {
+	if !isBlocked || len(blocked.Advice) > 0 {
 		return
 	}
 	if blocked.Node != "" && c.Site.isRetired(ctx, blocked.Node) {

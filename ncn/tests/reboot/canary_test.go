@@ -306,6 +306,22 @@ func TestUnlockDuringASoakDoesNotAcceptALaterBoot(t *testing.T) {
 	}
 }
 
+func TestTimerAdvisesAnUnlockWithoutForceAfterAFailedSoak(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		timer := c.newTimer(threeWorkers...)
+		timer.Spec.Policy = canaryPolicy()
+		c.after(20*time.Minute, c.Machine("worker1").Reboot)
+
+		err := c.runNight(timer)
+
+		var blocked *ncn.TimerBlockedError
+		require.ErrorAs(t, err, &blocked)
+		require.Len(t, blocked.Advice, 1)
+		unlock := ncn.Spec{Op: ncn.OpUnlock, Hosts: []string{"worker1"}}
+		require.JSONEq(t, string(job.SubmitAdvice(unlock, "", "").Spec), string(blocked.Advice[0].Spec))
+	})
+}
+
 func TestSoakSurvivesARestartOfTheController(t *testing.T) {
 	for name, fault := range map[string]func(plainCluster){
 		"the node restarts": func(c plainCluster) { c.Machine("worker1").Reboot() },
