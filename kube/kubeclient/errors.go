@@ -81,6 +81,8 @@ func (r request) statusError(s metav1.Status) error {
 			err)
 	case code == http.StatusForbidden && r.evictedPod != nil && hasStatusCause(s, corev1.NamespaceTerminatingCause):
 		return r.errorf(lifecycle.Unavailable, "the namespace is being deleted; wait until it is gone: %w", err)
+	case code == http.StatusForbidden && isAdmissionDenial(s.Message):
+		return r.errorf(lifecycle.Denied, "admission control denied the request: %w", err)
 	case code == http.StatusForbidden:
 		return r.errorf(lifecycle.Denied, "missing RBAC permissions; bind the lifecycle ClusterRole and Roles: %w", err)
 	case code == http.StatusNotFound && !r.mayBeUnserved && hasStatusCause(s, metav1.CauseTypeUnexpectedServerResponse):
@@ -98,6 +100,15 @@ func (r request) statusError(s metav1.Status) error {
 	default:
 		return r.errorf(lifecycle.Unavailable, "HTTP %d: %w", code, err)
 	}
+}
+
+// isAdmissionDenial reports whether the message of a 403 comes from admission control, such as a
+// quota or a webhook. An authorizer's reason begins with the user (k8s.io/apiserver,
+// pkg/endpoints/handlers/responsewriters/errors.go).
+func isAdmissionDenial(message string) bool {
+	_, reason, hasReason := strings.Cut(message, " is forbidden: ")
+	isFromPlugin := hasReason && !strings.HasPrefix(reason, `User "`)
+	return isFromPlugin || webhookDenied.MatchString(message)
 }
 
 // errorf returns an error of the given kind that names the request's action.

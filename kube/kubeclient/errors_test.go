@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -413,4 +414,25 @@ func TestRetryAfter(t *testing.T) {
 			"the response is told when there is no time to wait")
 		require.Zero(t, time.Since(began))
 	})
+}
+
+func TestOnlyAnAuthorizersDenialPointsToRBAC(t *testing.T) {
+	for name, tt := range map[string]struct {
+		message      string
+		pointsToRBAC bool
+	}{
+		"RBAC":    {`pods is forbidden: User "ops" cannot create resource "pods" in API group ""`, true},
+		"quota":   {`pods "probe" is forbidden: failed quota: default: must specify limits.cpu`, false},
+		"webhook": {`admission webhook "validation.gatekeeper.sh" denied the request: bad registry`, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, cfg := startTestServer(t, statusHandler(403, metav1.StatusReasonForbidden, tt.message, nil))
+			pod := kube.ObjectQuery{Version: "v1", Resource: "pods", Namespace: "a", Name: "probe"}
+
+			err := kubeclient.NewFromConfig(cfg).CreateObject(t.Context(), pod, []byte(`{"metadata":{"name":"probe"}}`))
+
+			require.ErrorIs(t, err, lifecycle.Denied)
+			require.Equal(t, tt.pointsToRBAC, strings.Contains(err.Error(), "RBAC"), err)
+		})
+	}
 }
