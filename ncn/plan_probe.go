@@ -17,7 +17,7 @@ import (
 func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
 	f := &p.facts
 	hasReturned := f.Lock != nil && f.Lock.Stage == disruption.Returned && !draft.isDisruption
-	needsNoProbe := hasReturned && !f.hasPendingProbe()
+	needsNoProbe := hasReturned && !f.hasPendingProbe() && !p.spec.requestsNewPods()
 	if !draft.returns || needsNoProbe {
 		f.PlatformChecks = slices.DeleteFunc(f.PlatformChecks, func(c selected) bool { return isNewPods(c.Use) })
 	}

@@ -363,6 +363,16 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 
 		require.Equal(t, 1, f.countCreatedPods())
 	})
+	onRuntimes(t, "back in service, but requested", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
+		require.Error(t, f.maintain("worker1", "keep"))
+		repair()
+		request := ncn.Spec{Op: ncn.OpUnlock, Hosts: []string{"worker1"}, Checks: []ncn.Use{{Name: "new-pods"}}}
+
+		require.NoError(t, f.Jobs().Run(t.Context(), request))
+
+		require.Equal(t, 2, f.countCreatedPods())
+	})
 	onRuntimes(t, "waived", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
 		require.NoError(t, f.maintain("worker1", "break", ncn.Waive("new-pods", rig.Reason)))
 
