@@ -264,7 +264,8 @@ func (c *timerCall) checkSoakIsOver() error {
 }
 
 // checkIsStillHealthy runs checkNodeHealthy on a node, unless the node is retired or a later run
-// has returned it to service.
+// has returned it to service. Such a run does not end a soak, unless it is an unlock: a canary that
+// had to be rebooted is no argument for its update.
 func (b batch) checkIsStillHealthy(ctx context.Context, h job.HostStatus) error {
 	heads, err := b.site.Journal.Find(ctx, journal.Query{Target: h.Name})
 	if err != nil {
