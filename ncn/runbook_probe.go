@@ -68,7 +68,10 @@ func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) 
 func excuseProbeRefusal(ctx context.Context, refusal error, hasFailed bool) error {
 	if hasFailed {
 		return Permanent(lifecycle.Precondition.Errorf(
-			"%w in an earlier attempt, and cannot be checked again: %s", workload.ErrNotStarted, describeProbeRefusal(refusal)))
+			"%w in an earlier attempt, and cannot be checked again: %s",
+			workload.ErrNotStarted,
+			describeProbeRefusal(refusal),
+		))
 	}
 	lifecycle.SetStepWarning(ctx, "did not check that the node can start pods: "+describeProbeRefusal(refusal))
 	return nil

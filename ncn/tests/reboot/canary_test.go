@@ -243,7 +243,10 @@ func TestJobThatHaltsAfterASoakAdvisesTheUnlock(t *testing.T) {
 			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 				c.addAgent()
 				c.after(20*time.Minute, func() { fault(c) })
-				require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}))
+				require.Error(
+					t,
+					c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}),
+				)
 				id := c.lastJob().ID
 				require.Error(t, c.continueJob(id), "waiting does not clear the failure")
 				require.Equal(t, []string{"worker1"}, c.listRebooted())
@@ -470,7 +473,10 @@ func TestRetriedCanaryIsComparedWithItsStateBeforeTheFirstAttempt(t *testing.T) 
 	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 		c.addAgent()
 		c.afterStep("reboot", func(node string) { c.setCrashLoop("network", node, 5*time.Second) })
-		require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}))
+		require.Error(
+			t,
+			c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}),
+		)
 		c.setCrashLoop("network", "worker1", 5*time.Minute)
 
 		err := c.continueJob(c.lastJob().ID)
