@@ -228,12 +228,12 @@ var knownBugs = []knownBug{
 			site.Actions = []ncn.Action{newAction("restart", func(ctx context.Context, _ ncn.Task) error {
 				return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
 			})}
-			// The tests of goss, the wait for stable pods, or the wait after an action of the phase
-			// Drained would hide the bug.
+			// The tests of goss, the wait for stable pods, the probe pod, or the wait after an
+			// action of the phase Drained would hide the bug.
 			site.Timeouts.MinReady = time.Nanosecond
 			site.Actions[0].Phase = ncn.Booted
 			site.Platform.Tests = nil
-			_ = ncn.Maintain(t.Context(), site.Host(node))
+			_ = ncn.Maintain(t.Context(), site.Host(node), ncn.Waive("new-pods", "test"))
 		}},
 	{"armed-before-drain", "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins", "I3",
 		func(t *testing.T, w *fakes.Cluster) {
