@@ -22,7 +22,8 @@ work=
 trap '[ -z "$work" ] || rm -rf "$work"' EXIT
 export DEBIAN_FRONTEND=noninteractive
 apt=(apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=120)
-if ! dpkg-query --show "${host[@]}" >/dev/null 2>&1; then
+# dpkg also knows packages that an installed one merely suggests, so their status decides.
+if [ "$(dpkg-query -Wf '${db:Status-Status}\n' "${host[@]}" 2>&1 | sort -u)" != installed ]; then
   "${apt[@]}" update
   if ! "${apt[@]}" install --yes --no-install-recommends --download-only "${host[@]}" >/dev/null; then
     echo 'SKIPPED the virtual node: QEMU could not be downloaded' >&2
