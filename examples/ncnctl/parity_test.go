@@ -497,7 +497,8 @@ func TestAllEntriesHaveEqualEffects(t *testing.T) {
 					want = detour{flashes: r.flashes, state: r.state}
 				}
 				assert.Equal(t, want, detour{got.Repair, got.Flashes, got.State})
-				assert.Equal(t, faultyStep != "", got.WasContinued)
+				failsJob := faultyStep != "" && faultyStep != "final-probe" // a leftover probe pod only warns
+				assert.Equal(t, failsJob, got.WasContinued)
 				assert.Equal(t, r.installs, got.Installs)
 				assert.Equal(t, isDetour || slices.Contains(steps, "check-fabric"), got.Checked)
 				assert.Equal(t, clean.NextImage, got.NextImage)
