@@ -169,6 +169,10 @@ func (c *Cluster) simulateScript(
 		m.printVolumes(cmd.Args[1:], stdout)
 	case "ncn.unsaved":
 		m.printUnsavedFiles(cmd.Args[1:], stdout)
+	case "ncn.services":
+		return m.runServicesScript(cmd.Args, stdout, stderr)
+	case "ncn.file-users":
+		m.printFileUsers(cmd.Args[1:], stdout)
 	case "ncn.mount":
 		return m.mountByUUID(cmd.Args[0], cmd.Args[1], stderr)
 	case "ncn.mark-files":

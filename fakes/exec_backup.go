@@ -36,7 +36,7 @@ func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) e
 			fmt.Fprintf(stderr, "absent %s\n", p)
 		}
 		for _, name := range found {
-			if !slices.Contains(names, name) {
+			if !slices.Contains(names, name) && !strings.Contains(name, "/.lifecycle-restore-") {
 				names = append(names, name)
 			}
 		}
@@ -127,6 +127,8 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 	switch what {
 	case "remove":
 		delete(m.files, to)
+	case "aside":
+		m.moveAside(to, path.Join(path.Dir(to), value))
 	case "move":
 		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
@@ -139,6 +141,17 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 		m.files[to].Mode = (&tar.Header{Typeflag: tar.TypeDir, Mode: bits}).FileInfo().Mode()
 	case "owner":
 		_, _ = fmt.Sscanf(value, "%d:%d", &m.files[to].UID, &m.files[to].GID)
+	}
+}
+
+// moveAside renames a directory, or removes it if it is empty.
+func (m *Machine) moveAside(from, to string) {
+	names := m.filesUnder(from)
+	for _, name := range names {
+		if len(names) > 1 {
+			m.files[to+name[len(from):]] = m.files[name]
+		}
+		delete(m.files, name)
 	}
 }
 

@@ -75,8 +75,16 @@ func (m machineInternals) RunKubeadmScript(
 	case "ncn.unsaved":
 		m.printUnsavedFiles(list, stdout)
 		return 0
+	case "ncn.file-users":
+		m.printFileUsers(list, stdout)
+		return 0
 	}
-	err := m.runKubeadmScript(&Call{Name: name, ctx: ctx}, strings.Split(string(input), "\n"), stdout, stderr)
+	var err error
+	if args := strings.Split(string(input), "\n"); name == "ncn.services" {
+		err = m.runServicesScript(args, stdout, stderr)
+	} else {
+		err = m.runKubeadmScript(&Call{Name: name, ctx: ctx}, args, stdout, stderr)
+	}
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		return exit.status
 	} else if err != nil {

@@ -121,6 +121,7 @@ func (m *Machine) bootFromDisk() bool {
 func (m *Machine) startKubeadmSystem() {
 	m.startKernel("BOOT_IMAGE=/boot/vmlinuz root=UUID=" + m.kubeadm.system.rootUUID + " ro quiet")
 	m.mountMemoryFileSystems()
+	m.bootServices()
 	m.bootFinished, m.hasPods = true, m.files[kubeletConf] != nil
 	if m.files[etcdManifest] != nil {
 		m.startEtcd()

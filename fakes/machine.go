@@ -43,7 +43,8 @@ type Machine struct {
 	rpmLocks      int                 // number of holders of the package database's lock
 	devices       disks.Set
 	disabled      map[string]bool // services that were stopped and disabled
-	knownHostKeys []string        // the node's host keys, as set by SetHostKeys
+	services      []*Service
+	knownHostKeys []string // the node's host keys, as set by SetHostKeys
 	pid           int
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot
 

@@ -26,6 +26,7 @@ func (m *Machine) stopOS() {
 	if m.up {
 		m.up, m.downSince = false, m.c.clock.Now()
 		close(m.down)
+		m.endServices()
 		m.attributeDisruptionToRun()
 		m.c.kube.HandleKubeletStop(m.node.Name)
 		if m.node.Role == lifecycle.Master {
@@ -219,6 +220,7 @@ func (m *Machine) startOS(params string) {
 		xname.ModTime = m.c.clock.EventTime()
 	}
 	m.mountMemoryFileSystems()
+	m.bootServices()
 	m.startEtcd()
 	m.c.ceph.HandleDaemonStart(m.node.Name)
 	m.startCloudInit()

@@ -117,10 +117,13 @@ func (x *execRequest) printEnvelope(text string) {
 	}
 }
 
-// run simulates the scripts of kubeadm, pods, mounts, volumes and scans, and interprets all others.
+// run simulates the scripts of kubeadm, pods, mounts, volumes, scans and services, and interprets
+// all others.
 func (x *execRequest) run(text string) int {
 	simulated, core := kubeadm.Scripts(), ncn.Scripts()
-	for _, name := range []string{"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes", "ncn.unsaved"} {
+	for _, name := range []string{
+		"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes", "ncn.unsaved", "ncn.services", "ncn.file-users",
+	} {
 		simulated[name] = core[name]
 	}
 	for name, script := range simulated {

@@ -1,0 +1,118 @@
+package fakes
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+)
+
+// runServicesScript simulates services.sh.
+func (m *Machine) runServicesScript(args []string, stdout, stderr io.Writer) error {
+	if args[0] == "start" {
+		return m.startServices(strings.Fields(args[1]), stderr)
+	}
+
+	s, dir := m.findService(args[1]), args[2]
+	switch {
+	case args[0] == "status":
+		m.printUnitState(s, stdout)
+		m.printDataDir(dir, stdout)
+	case s == nil:
+	case args[0] == "stop":
+		s.isSuspended = s.isSuspended || s.isRunning
+		s.stop()
+	case args[0] == "chown":
+		m.renumberFiles(dir, s.uid())
+	}
+	return nil
+}
+
+// findService returns the installed service with that unit, or nil.
+func (m *Machine) findService(unit string) *Service {
+	for _, s := range m.services {
+		if s.unit == withUnitSuffix(unit) && s.isInstalled() {
+			return s
+		}
+	}
+	return nil
+}
+
+func (m *Machine) startServices(units []string, stderr io.Writer) (failure error) {
+	for _, s := range m.services {
+		isWanted := s.isSuspended || slices.Contains(units, s.unit)
+		s.isSuspended = false
+		if !isWanted || !s.isInstalled() {
+			continue
+		}
+		if err := s.start(); err != nil {
+			fmt.Fprintf(stderr, "Job for %s failed because the control process exited with error code.\n", s.unit)
+			failure = &exitError{1}
+		}
+	}
+	return failure
+}
+
+func (m *Machine) renumberFiles(dir string, uid int) {
+	if m.files[dir] == nil || m.files[dir].UID == 0 {
+		return
+	}
+	old := m.files[dir].UID
+	for _, name := range m.filesUnder(dir) {
+		if f := m.files[name]; f.UID == old {
+			f.UID, f.GID = uid, uid
+		}
+	}
+}
+
+func (m *Machine) printUnitState(s *Service, w io.Writer) {
+	if s == nil {
+		return
+	}
+	state := "stopped"
+	switch {
+	case s.isRunning:
+		state = fmt.Sprintf("running %.0f", m.c.clock.Now().Sub(s.startedAt).Seconds())
+	case s.isSuspended:
+		state = "suspended"
+	}
+	fmt.Fprintf(w, "unit %s %s\naffects %[1]s\n", s.unit, state)
+}
+
+func (m *Machine) printDataDir(dir string, w io.Writer) {
+	if dir == "" {
+		return
+	}
+	if len(m.filesUnder(m.resolveSymlinks(dir))) > 1 {
+		fmt.Fprintln(w, "data UNKNOWN UNKNOWN") // The machine has no account names.
+	}
+	if f := m.files[dir]; f != nil && f.Mode&fs.ModeSymlink != 0 {
+		fmt.Fprintln(w, "link")
+	}
+	for _, disk := range m.devices.Disks {
+		disk.WalkTree(func(d *blockdev.Device) {
+			if d.Mount != "" && isPathUnder(dir, d.Mount) {
+				fmt.Fprintln(w, "mount", d.Mount)
+			}
+		})
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.files)) {
+		if suffix, ok := strings.CutPrefix(name, dir+".replaced-"); ok && !strings.Contains(suffix, "/") {
+			fmt.Fprintln(w, "replaced", name)
+		}
+	}
+}
+
+// printFileUsers simulates file-users.sh. Redis works in its directory, and keeps no file open.
+func (m *Machine) printFileUsers(paths []string, w io.Writer) {
+	for i, s := range m.services {
+		isInside := func(root string) bool { return isPathUnder(root, s.dir) }
+		if s.isRunning && slices.ContainsFunc(paths, isInside) {
+			fmt.Fprintf(w, "%d %s %s/\n", 500+i, s.unit, s.dir)
+		}
+	}
+}
