@@ -1,0 +1,105 @@
+// Package hostservice queries, stops and starts the systemd services that keep data outside
+// Kubernetes, so that their directories are neither saved nor restored while they are in use.
+package hostservice
+
+import (
+	"context"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// Service is a declared service on one node. A backup's record keeps it as JSON.
+type Service struct {
+	Unit string `json:"unit"`
+	Dir  string `json:"dir"` // absolute
+	// Running are the units that ran before we stopped them. An umbrella unit has several.
+	Running []string `json:"running,omitempty"`
+	// User and Group are the names of the directory's owner.
+	User  string `json:"user,omitempty"`
+	Group string `json:"group,omitempty"`
+	// Replaced are the directories that restores have moved aside.
+	Replaced []string `json:"replaced,omitempty"`
+}
+
+// unitName matches a unit that can be started, so it excludes a template (systemd.unit(5)).
+var unitName = regexp.MustCompile(`^\w[\w:.\\-]{0,127}(@[\w:\\-][\w:.@\\-]{0,127})?$`)
+
+// Declared returns the services for a map from units to data directories, sorted by unit.
+func Declared(dirs map[string]string) (all []Service) {
+	for _, unit := range slices.Sorted(maps.Keys(dirs)) {
+		all = append(all, Service{Unit: unit, Dir: path.Clean(dirs[unit])})
+	}
+	return all
+}
+
+// CheckDeclared returns Invalid unless the map has only valid units and data directories.
+func CheckDeclared(dirs map[string]string) error {
+	shared := []string{"/", "/boot", "/etc", "/home", "/root", "/run", "/tmp", "/usr", "/usr/local", "/var", "/var/lib"}
+	for _, s := range Declared(dirs) {
+		isLiteral := !strings.ContainsAny(s.Dir, "*?[") && !strings.ContainsFunc(s.Dir, unicode.IsControl)
+		switch {
+		case !unitName.MatchString(s.Unit):
+			return lifecycle.Invalid.Errorf(
+				"%.100q is not a systemd unit; use a name such as redis-server or postgresql@15-main", s.Unit)
+		case !path.IsAbs(s.Dir) || !isLiteral:
+			return lifecycle.Invalid.Errorf(
+				"the data directory %.200q of %s is invalid; use an absolute path without wildcards",
+				dirs[s.Unit], s.Unit)
+		case slices.Contains(shared, s.Dir):
+			return lifecycle.Invalid.Errorf(
+				"a restore would replace all of %s; name the directory that holds only the data of %s", s.Dir, s.Unit)
+		}
+	}
+	return nil
+}
+
+// ListRunning returns the units of all services that ran before we stopped them.
+func ListRunning(services []Service) (units []string) {
+	for _, s := range services {
+		units = append(units, s.Running...)
+	}
+	slices.Sort(units)
+	return slices.Compact(units)
+}
+
+// ListDirs returns the data directories of the services.
+func ListDirs(services []Service) (dirs []string) {
+	for _, s := range services {
+		dirs = append(dirs, s.Dir)
+	}
+	return dirs
+}
+
+// Stop stops the services, together with the sockets and timers that would start them again and the
+// units that require them. The node records what was stopped, for [Start].
+func Stop(ctx context.Context, m machine.Machine, services []Service) error {
+	for _, s := range services {
+		if err := m.RunScript(ctx, "ncn.services", "stop", s.Unit, s.Dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// FixOwners gives each data directory to the account that its service has on the present system.
+func FixOwners(ctx context.Context, m machine.Machine, services []Service) error {
+	for _, s := range services {
+		if err := m.RunScript(ctx, "ncn.services", "chown", s.Unit, s.Dir, s.User, s.Group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Start starts the units that [Stop] has stopped in this boot, and those that ran before. It skips
+// units that the node does not have.
+func Start(ctx context.Context, m machine.Machine, services []Service) error {
+	return m.RunScript(ctx, "ncn.services", "start", strings.Join(ListRunning(services), " "))
+}

@@ -1,0 +1,80 @@
+package hostservice
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// Use is a host process that works in a directory, or has a file open for writing.
+type Use struct {
+	PID  int
+	Unit string // "" for a process outside any service
+	Path string // absolute
+
+	isWorkingDir bool
+}
+
+// FindUses returns the uses of the absolute paths, and of everything beneath them. It ignores
+// containers and login sessions.
+func FindUses(ctx context.Context, m machine.Machine, paths []string) (uses []Use, err error) {
+	if len(paths) == 0 {
+		return nil, nil
+	}
+	listing, err := query(ctx, m, machine.ScriptCommand("ncn.file-users", machine.PrefixWithCount(paths)...))
+	if err != nil {
+		return nil, fmt.Errorf("cannot list the open files of the node: %w", err)
+	}
+
+	for line := range strings.Lines(listing) {
+		pid, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		unit, name, _ := strings.Cut(rest, " ")
+		use := Use{Path: path.Join("/", name), isWorkingDir: strings.HasSuffix(name, "/")}
+		use.PID, _ = strconv.Atoi(pid)
+		if unitName.MatchString(unit) {
+			use.Unit = unit
+		}
+		uses = append(uses, use)
+	}
+	return uses, nil
+}
+
+// Dir returns the directory that is in use.
+func (u Use) Dir() string {
+	if u.isWorkingDir {
+		return u.Path
+	}
+	return path.Dir(u.Path)
+}
+
+// EndsWith reports whether stopping the service is expected to end the use.
+func (u Use) EndsWith(s Status) bool {
+	isInDir := strings.HasPrefix(u.Path+"/", s.Dir+"/")
+	if u.Unit == "" { // Such a process may be a virtual machine that the service shuts down.
+		return isInDir && s.HasUnit()
+	}
+	// A service also writes logs elsewhere. But if its directory is empty, the declaration is wrong.
+	return slices.Contains(s.affected, u.Unit) && (isInDir || s.HasData)
+}
+
+// OnePerUnit returns the use that most likely shows the data directory of each unit: its working
+// directory, or else its file with the shortest directory name. The result is sorted by unit.
+func OnePerUnit(uses []Use) []Use {
+	rank := func(u Use) int {
+		if u.isWorkingDir {
+			return 0
+		}
+		return 1
+	}
+	sorted := slices.SortedFunc(slices.Values(uses), func(a, b Use) int {
+		return cmp.Or(cmp.Compare(a.Unit, b.Unit), cmp.Compare(rank(a), rank(b)),
+			cmp.Compare(len(a.Dir()), len(b.Dir())))
+	})
+	return slices.CompactFunc(sorted, func(a, b Use) bool { return a.Unit == b.Unit })
+}

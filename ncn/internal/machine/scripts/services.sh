@@ -1,0 +1,158 @@
+# Queries, stops and starts the systemd services whose data a backup holds. The record of a stop is in /run, because
+# a boot starts the services anyway.
+# Arguments: a verb, then its own arguments.
+#   status UNIT DIRECTORY            changes nothing; see print_status. DIRECTORY may be empty.
+#   stop UNIT DIRECTORY              stops the unit, and those that belong to it, need it or would start it again
+#   chown UNIT DIRECTORY USER GROUP  gives the directory to this system's account for the service
+#   start UNITS                      starts the units that "stop" has stopped, and those on the line UNITS
+set -euf
+export LC_ALL=C
+stopped=/run/lifecycle/stopped
+owners=/run/lifecycle/owners
+
+show() { systemctl show --property="$2" --value -- "$1"; }
+is_active() { systemctl is-active --quiet -- "$1"; }
+is_missing() { ! command -v systemctl >/dev/null || [ "$(show "$1" LoadState)" = not-found ]; }
+is_in_transition() { # during a boot, a unit can have a start job and still be inactive
+  case $(show "$1" ActiveState) in *activating) return 0 ;; esac
+  case $(show "$1" Job) in '' | 0) return 1 ;; esac
+}
+
+# follow UNIT PROPERTY... sets $units to the unit, and to all that these dependencies lead to.
+follow() {
+  queue=$(show "$1" Id) units=
+  queue=${queue:-$1}
+  shift
+  while [ -n "$queue" ]; do
+    current=$queue queue=
+    for name in $current; do
+      case "$units " in *" $name "*) continue ;; esac
+      units="$units $name"
+      for property; do
+        for other in $(show "$name" "$property"); do
+          case $other in *.service | *.socket | *.timer | *.path) queue="$queue $other" ;; esac
+        done
+      done
+    done
+  done
+}
+# Debian's postgresql.service is only an umbrella, and systemctl does not wait for its parts unless they are named.
+find_parts() { follow "$1" ConsistsOf; }
+find_affected() { follow "$1" ConsistsOf RequiredBy BoundBy TriggeredBy; }
+
+state_of() {
+  if is_active "$1"; then
+    since=$(show "$1" ActiveEnterTimestampMonotonic)
+    read -r uptime _ </proc/uptime
+    echo "running $((${uptime%.*} - ${since:-0} / 1000000))"
+  elif is_in_transition "$1"; then
+    echo changing
+  elif [ -e "$stopped/$1" ]; then
+    echo suspended
+  else
+    for trigger in $(show "$1" TriggeredBy); do
+      if is_active "$trigger" && [ "$(show "$1" ActiveState)" != failed ]; then
+        echo idle
+        return
+      fi
+    done
+    echo stopped
+  fi
+}
+
+# Prints lines of these forms. The first two are missing if the node does not have the unit.
+#   unit NAME STATE [SECONDS]  the unit, then its parts: running, changing, suspended (by "stop"), idle or stopped
+#   affects NAME               a unit that "stop" stops
+#   data USER GROUP            the directory is not empty, and has this owner
+#   link                       the directory is a symbolic link
+#   mount PATH                 a mount point at or beneath the directory
+#   replaced PATH              a directory that a restore has moved aside
+print_status() {
+  if ! is_missing "$unit"; then
+    find_parts "$unit"
+    for name in $units; do
+      state=$(state_of "$name")
+      printf 'unit %s %s\n' "$name" "$state"
+    done
+    find_affected "$unit"
+    for name in $units; do printf 'affects %s\n' "$name"; done
+  fi
+  [ -n "$dir" ] || return 0
+
+  if [ -e "$dir" ]; then
+    [ -z "$(ls -A "$dir" | grep -vx lost+found | head -n 1)" ] || stat -L -c 'data %U %G' "$dir"
+    [ ! -L "$dir" ] || echo link
+    DIR=$dir REAL=$(readlink -f "$dir") awk '
+      { gsub(/\\040/, " ", $2) }
+      index($2 "/", ENVIRON["REAL"] "/") == 1 { print "mount " ENVIRON["DIR"] substr($2, length(ENVIRON["REAL"]) + 1) }
+    ' /proc/self/mounts
+  fi
+  set +f
+  for old in "$dir".replaced-*; do
+    [ ! -d "$old" ] || printf 'replaced %s\n' "$old"
+  done
+}
+
+stop_unit() {
+  mkdir -p "$stopped" "$owners"
+  [ -s "$owners/$unit" ] || [ ! -d "$dir" ] || stat -L -c '%u %g' "$dir" >"$owners/$unit"
+  if is_missing "$unit"; then return; fi
+
+  find_affected "$unit"
+  set --
+  for name in $units; do
+    if is_active "$name" || is_in_transition "$name"; then
+      : >"$stopped/$name"
+      set -- "$@" "$name"
+    fi
+  done
+  [ $# -eq 0 ] || systemctl stop -- "$@"
+}
+
+# Packages number their accounts in the order of their installation, so the IDs in a backup may be wrong here. The right
+# ones are those of the directory that "stop" has found, or else those of the accounts with the old names.
+change_owner() {
+  [ -d "$dir" ] || return 0
+  uid=0 gid=0
+  [ ! -s "$owners/$unit" ] || read -r uid gid <"$owners/$unit"
+  [ "$uid" != 0 ] || uid=$(id -u -- "$user" 2>/dev/null) || uid=0
+  [ "$gid" != 0 ] || gid=$(getent group -- "$group" 2>/dev/null | cut -d: -f3)
+  renumber -user "$(stat -L -c %u "$dir")" "$uid" chown
+  renumber -group "$(stat -L -c %g "$dir")" "${gid:-0}" chgrp
+  rm -f "$owners/$unit"
+}
+renumber() { # changes the directory itself last, so that an interrupted change is repeated
+  if [ "$2" != "$3" ] && [ "$2" != 0 ] && [ "$3" != 0 ]; then
+    find "$dir/" -depth "$1" "$2" -exec "$4" -h "$3" {} +
+  fi
+}
+
+start_units() {
+  mkdir -p "$stopped"
+  set --
+  for name in $(ls "$stopped") $units; do
+    is_missing "$name" || set -- "$@" "$name"
+  done
+  status=0
+  [ $# -eq 0 ] || systemctl start -- "$@" || status=$?
+  rm -r "$stopped"
+  exit "$status"
+}
+
+IFS= read -r verb
+if [ "$verb" = start ]; then
+  IFS= read -r units
+  start_units
+fi
+IFS= read -r unit
+IFS= read -r dir
+case $verb in
+status) print_status ;;
+stop) stop_unit ;;
+chown)
+  IFS= read -r user
+  IFS= read -r group
+  change_owner
+  ;;
+*) exit 64 ;;
+esac
