@@ -92,6 +92,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: workloadsAreBack,
 		Summary: "the pods that ran on the node are replaced, and ready", Help: helpForPods,
 	}, NextNode)
+	add(!isNil(s.Exec), s.hostServicesCheck(), Return)
 	add(hasTests, Check{
 		Name: checkValidate, Waiver: Waivable, Timeout: s.testTimeout(), Run: nodePassesTests,
 		Summary: "the node passes its tests", Help: helpForTests,

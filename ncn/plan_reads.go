@@ -101,6 +101,8 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 		return p.readForBootParameters(ctx)
 	case op == OpPostRebuildKube:
 		return p.readForRejoin(ctx)
+	case op == OpPostRebuild && f.Node.Role == lifecycle.Storage:
+		return p.readForStorageReturn(ctx)
 	case op == OpValidate:
 		return p.target().checkPoweredOn()
 	case op == OpDisarm:
@@ -390,6 +392,9 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 		if err := p.tryReadKubeAndNote(ctx); err != nil {
 			return err
 		}
+		if err := p.readHostServices(ctx); err != nil {
+			return err
+		}
 		plan, err := p.newBackupPlanner().planBeforeErasingBoot(ctx)
 		p.setBackupPlan(plan)
 		if err != nil {
@@ -417,6 +422,9 @@ func (p *planner) readForBackup(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := p.readHostServices(ctx); err != nil {
+		return err
+	}
 
 	plan, err := p.newBackupPlanner().planRoutine(ctx)
 	p.setBackupPlan(plan)
@@ -441,6 +449,9 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	f := &p.facts
 	if !p.files.OnNode {
 		f.Contents.Mounts = p.target().recordedMounts(ctx)
+	}
+	if err := p.readHostServices(ctx); err != nil {
+		return err
 	}
 	if err := p.selectBackupToRestore(ctx); err != nil {
 		return err
@@ -471,7 +482,28 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	}
 	f.Kube.UID = "" // This plan does not delete the Node.
 	f.Note = p.files.Last.Note
+	if err := p.readHostServices(ctx); err != nil {
+		return err
+	}
 	return p.readVolumesAwaitingRestore(ctx)
+}
+
+// readForStorageReturn reads which host services a rebuilt storage node must run.
+func (p *planner) readForStorageReturn(ctx context.Context) error {
+	if len(p.site.BackupServices) == 0 {
+		return nil
+	}
+	if err := p.readBackupState(ctx); err != nil {
+		return err
+	}
+	return p.readHostServices(ctx)
+}
+
+// readHostServices needs the state of the node's backups.
+func (p *planner) readHostServices(ctx context.Context) (err error) {
+	p.facts.WasUnfinished = p.files.IsRebuildUnfinished()
+	p.facts.Services, err = p.target().readHostServices(ctx)
+	return err
 }
 
 // readForBootParameters rejects a new image that a wiped storage node could not install.
@@ -654,7 +686,7 @@ func (p *planner) newBackupPlanner() backupPlanner {
 	return backupPlanner{
 		target: p.target(), spec: p.spec, planned: f.Planned, finishes: f.Finishes,
 		nextImage: f.NextBoot.Image, kube: f.Kube, contents: f.Contents, osds: f.OSDs, mirror: f.Mirror,
-		note: f.Note, hasNote: p.hasReadNote,
+		services: f.Services, note: f.Note, hasNote: p.hasReadNote,
 	}
 }
 
@@ -683,6 +715,9 @@ func (p *planner) selectBackupToRestore(ctx context.Context) error {
 // planFilesOfNewSystem plans the backup of a wipe or a rebuild, and what is restored afterwards.
 func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	f := &p.facts
+	if err := p.readHostServices(ctx); err != nil {
+		return err
+	}
 	if err := p.planBackupBeforeErasing(ctx); err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
-	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -230,8 +229,12 @@ func (n nodeComponents) addBootScriptFetchWait(r *runbook) {
 func (n nodeComponents) restoreFiles(r *runbook) {
 	restore := n.files.RestoreStep()
 	restore.Precondition = step.ChainChecks(restore.Precondition, r.checkRestorePreservesPods)
+	n.stopServicesForRestore(r, restore.Precondition)
 	r.addSteps(restore)
 	r.addPhase(Restored, nil, nil)
+	if len(n.files.Kept) == 0 { // otherwise mountKeptDisks starts them
+		r.addSteps(n.startServicesSteps()...)
+	}
 }
 
 // restoreJoinAndReturn puts a newly installed master or worker into service.
@@ -244,9 +247,8 @@ func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
 // joinKubernetes mounts the preserved disks on a new installation, lets it register with
 // Kubernetes, restores the labels of its Node, and cordons it.
 func (n nodeComponents) joinKubernetes(r *runbook) {
-	mounts, _ := r.facts.keptMounts()
 	r.addSteps(r.verifyMirrorSteps(n.machine)...)
-	r.addSteps(disk.MountSteps(n.machine, mounts, r.spec.consent().acceptedSubjects(lossMount))...)
+	n.mountKeptDisks(r)
 	r.addPhase(Join, nil, nil)
 	beginVerification(r)
 	r.addSteps(n.rejoin)

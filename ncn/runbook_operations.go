@@ -31,8 +31,10 @@ func (n nodeComponents) planBackup(r *runbook) {
 }
 
 func (n nodeComponents) planRestore(r *runbook) {
+	r.addPlanningChecks(n.files.CheckServicesCanBeRestored)
 	r.addSteps(n.machine.VerifyIdentityStep())
 	n.restoreFiles(r)
+	r.addSteps(r.newCheckSteps(Return)...) // at most host-services
 }
 
 func (n nodeComponents) planSetBootParameters(r *runbook) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
@@ -75,15 +76,17 @@ func (s scope) selected() selected {
 	}
 }
 
-// Check returns Invalid if the site's actions, checks, conditions, paths or HostKeys are malformed.
-// It does no I/O. Operations validate the settings that they use, so calling it is optional.
+// Check returns Invalid if the site's actions, checks, conditions, paths, services or HostKeys are
+// malformed. It does no I/O. Operations validate the settings that they use, so calling it is
+// optional.
 func (s *Site) Check() error {
 	for _, role := range allRoles() {
 		if err := checkBackupPaths(s.BackupPaths[role]); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(s.checkEntries(), s.HostKeys.validate(), unsaved.CheckPatterns(s.DisposablePaths))
+	return cmp.Or(s.checkEntries(), s.HostKeys.validate(), unsaved.CheckPatterns(s.DisposablePaths),
+		hostservice.CheckDeclared(s.BackupServices))
 }
 
 // checkEntries checks the actions, checks and conditions.

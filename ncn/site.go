@@ -46,6 +46,15 @@ type Site struct {
 	// BackupPaths lists additional files and directories to back up, by role.
 	BackupPaths map[lifecycle.Role][]string
 
+	// BackupServices maps the systemd units of host services, such as "postgresql", to their
+	// absolute data directories. Each directory must also be in BackupPaths, or on a kept disk.
+	//
+	// A rebuild, wipe or restore stops these services while it copies their data, and a restore
+	// replaces each directory as a whole. A rebuilt node returns to service only if those that ran
+	// before are running. Any other service that uses a path in BackupPaths blocks the rebuild. An
+	// entry is ignored on a node that has neither its unit nor data in its directory.
+	BackupServices map[string]string
+
 	// DisposablePaths lists what a rebuild may erase without consent, in addition to OS programs,
 	// /etc, logs and caches. Any other file must be backed up, or its [Loss] accepted. Entries are
 	// absolute [path.Match] patterns, or start with "~/" for all home directories. "/" disables the

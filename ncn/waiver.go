@@ -29,10 +29,11 @@ func (w WaiverRule) orDefault(isSiteDefined bool) WaiverRule {
 }
 
 // Waivers maps the name of each [Waivable] check or action to the reason for skipping it.
-// docs/reference/checks.md lists the built-in checks. Two more names are accepted:
+// docs/reference/checks.md lists the built-in checks. Three more names are accepted:
 //
-//	ceph-health  tolerate Ceph warnings; Ceph must still tolerate losing the node
-//	test:TITLE   ignore the test with that title
+//	ceph-health   tolerate Ceph warnings; Ceph must still tolerate losing the node
+//	service:UNIT  copy the files that an undeclared service uses: see [Site.BackupServices]
+//	test:TITLE    ignore the test with that title
 //
 // A waiver never accepts a [Loss], and the safety gates for identity, disks, backups and quorum
 // cannot be waived.

@@ -46,6 +46,14 @@ const (
 	Finish      = "finish"
 )
 
+// Steps for a node's files and host services.
+const (
+	StopForBackup  = "stop-for-backup"
+	StopForRestore = "stop-for-restore"
+	StopForMounts  = "stop-for-mounts"
+	Restore        = "restore"
+)
+
 // Ceph steps.
 const (
 	CephNoOut      = "ceph-noout"
@@ -70,6 +78,7 @@ const (
 	FinalPowerOn   = "final-power-on"
 	BMCCleanup     = "bmc-cleanup"
 	FinalWorkloads = "final-workloads"
+	FinalServices  = "final-services"
 	FinalProbe     = "final-probe"
 	Unlock         = "unlock"
 )

@@ -250,6 +250,11 @@ func MergeMounts(recorded, present []Mount) []Mount {
 // system that cannot be mounted.
 const MountLoss = "mount"
 
+// IsOnAny reports whether an absolute path is at or beneath one of the mount points.
+func IsOnAny(mounts []Mount, name string) bool {
+	return slices.ContainsFunc(mounts, func(m Mount) bool { return strings.HasPrefix(name+"/", m.Target+"/") })
+}
+
 // MountSteps returns the step that mounts the file systems on a new installation, or nil if there
 // are none. The step skips a file system that fails to mount if its mount point is in dispensable.
 func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifecycle.Step {

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/deadline"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -44,6 +45,12 @@ type Backup struct {
 	// Kept are the mount points of kept disks, relative to /. Their files are not restored, because
 	// they are at least as new as those in any backup.
 	Kept []string
+	// Services are the declared host services that the node has.
+	Services []hostservice.Service
+	// Waivers are those of the request. Only the names that start with ServiceWaiver matter.
+	Waivers map[string]string
+	// IsRebuildUnfinished is true if an earlier rebuild has not returned the node to service.
+	IsRebuildUnfinished bool
 	// Volatile are the absolute paths that may change after the backup.
 	Volatile []string
 	// MayLoseAttributes are the absolute paths that may be restored without extended attributes.
@@ -135,6 +142,9 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	}
 	if step.Succeeded(ctx, stepid.Wipe) {
 		return nil
+	}
+	if err := f.CheckSavedPathsUnused(ctx); err != nil {
+		return err
 	}
 	return f.checkLosesNoAttributes(listing)
 }

@@ -32,7 +32,7 @@ func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) (
 // ReadExtraPaths returns the absolute paths that the plan restores in addition to those of the
 // node's role and static pods.
 func (f Backup) ReadExtraPaths(ctx context.Context) (paths []string, err error) {
-	if !f.restoresFromArchive() {
+	if !f.RestoresFromArchive() {
 		return nil, nil
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -48,6 +49,9 @@ type Record struct {
 	Paths      []string `json:"paths,omitempty"` // in addition to the role's paths
 	// StaticPods is recomputed for each backup of a reachable node.
 	StaticPods staticpod.Set `json:"staticPods,omitzero"`
+
+	// Services are the declared host services, as they were on the node that had its files.
+	Services []hostservice.Service `json:"services,omitempty"`
 
 	UUID      string `json:"uuid,omitempty"`      // DMI UUID
 	HostKey   string `json:"hostKey,omitempty"`   // fingerprint
@@ -287,6 +291,10 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
 	f.Record.StaticPods = recordOf(m).StaticPods
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
+	if s.Stage == Restoring { // The restore has stopped the services, and moves their data aside.
+		replaced := Backup{Services: s.Last.Services}.listReplacedDirs(m)
+		unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return isBeneath(name, replaced...) })
+	}
 	hasLaterBackup := s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source
 	if len(unsaved) > 0 && s.Stage == Restoring && hasLaterBackup {
 		// The interrupted restore has saved the files that it was going to replace.

@@ -22,11 +22,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-func (f Backup) restoresFromArchive() bool { return f.Source != None && f.Source != Current }
+// RestoresFromArchive reports whether the plan restores a backup.
+func (f Backup) RestoresFromArchive() bool { return f.Source != None && f.Source != Current }
 
 // ReadFile returns a file from the backup that the plan restores. name is relative to /.
 func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err error) {
-	if !f.restoresFromArchive() {
+	if !f.RestoresFromArchive() {
 		return nil, lifecycle.NotFound.Errorf("the plan restores no backup")
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
@@ -62,13 +63,14 @@ func (f Backup) RestoreStep() lifecycle.Step {
 	if slices.ContainsFunc(f.Kept, f.overlaps) {
 		summary += ", except for those on the kept disks"
 	}
-	if !f.restoresFromArchive() {
+	if !f.RestoresFromArchive() {
 		summary = "keep the files that " + f.Machine.Node.Name + " has"
 	}
 	return lifecycle.Step{
-		ID: "restore", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
-		Help: "Check the backup and the node's file systems.",
-		Done: f.isRestored, Precondition: step.ChainChecks(f.checkMayRestore, f.checkUnchangedSinceInstall),
+		ID: stepid.Restore, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
+		Help:         "Check the backup and the node's file systems.",
+		Done:         f.isRestored,
+		Precondition: step.ChainChecks(f.checkMayRestore, f.checkUnchangedSinceInstall, f.CheckServicesCanBeRestored),
 		Do: func(ctx context.Context) error {
 			id, err := f.Machine.ReadVerifiedIdentity(ctx)
 			if err != nil {
@@ -84,7 +86,7 @@ func (f Backup) RestoreStep() lifecycle.Step {
 				}
 			}
 
-			if f.restoresFromArchive() {
+			if f.RestoresFromArchive() {
 				err := f.restoreArchive(ctx, f.Kept, func(ctx context.Context, m backup.Manifest) error {
 					if err := f.backUpFilesToOverwrite(ctx, m); err != nil {
 						return err
@@ -134,7 +136,7 @@ func withoutPaths(m backup.Manifest, roots []string) backup.Manifest {
 // prefersSurvivingCephFiles reports whether files that a storage node has kept take precedence over
 // the backup.
 func (f Backup) prefersSurvivingCephFiles() bool {
-	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.restoresFromArchive() && !f.HasExplicitSource
+	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.RestoresFromArchive() && !f.HasExplicitSource
 }
 
 // hasSurvivingCephFiles reports whether a new installation already has the Ceph daemons' files,
@@ -202,7 +204,7 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	keptCephFiles := f.prefersSurvivingCephFiles() && id.Mark.Source == Current
-	if !f.restoresFromArchive() || keptCephFiles {
+	if !f.RestoresFromArchive() || keptCephFiles {
 		return true, nil
 	}
 
@@ -216,6 +218,10 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, f.Kept)); err != nil {
 		return false, err
 	}
+	// Equal files are not enough for a service's directory, which must lose its other files too.
+	if len(f.listReplacedDirs(m)) > 0 && !lifecycle.StepBegan(ctx, stepid.Restore) {
+		return false, nil
+	}
 	now, err := f.statEntries(ctx, m, manifestPaths(m))
 	if err != nil {
 		return false, err
@@ -224,7 +230,8 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 }
 
 // restoreArchive restores the source backup, except for the paths in keep. It calls before after
-// verifying the archive and checking for directory conflicts, and before it changes any file.
+// verifying the archive and checking for conflicts, and before it changes any file. before gets the
+// entries that may overwrite files on the node.
 func (f Backup) restoreArchive(
 	ctx context.Context, keep []string, before func(context.Context, backup.Manifest) error,
 ) error {
@@ -239,7 +246,8 @@ func (f Backup) restoreArchive(
 			return err
 		}
 
-		had, err := f.statEntries(ctx, m, manifestPaths(m))
+		merged := withoutPaths(m, f.listReplacedDirs(m))
+		had, err := f.statEntries(ctx, m, manifestPaths(merged))
 		if err != nil {
 			return err
 		}
@@ -249,7 +257,10 @@ func (f Backup) restoreArchive(
 		if err := f.checkNoDirectoryConflict(m, had); err != nil {
 			return err
 		}
-		if err := before(ctx, m); err != nil {
+		if err := f.checkRestoredPathsUnused(ctx); err != nil {
+			return err
+		}
+		if err := before(ctx, merged); err != nil {
 			return err
 		}
 
@@ -280,7 +291,7 @@ func (f Backup) restoreArchive(
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",
 			path)
 	}
-	return nil
+	return f.checkRestoredPathsUnused(ctx) // The transfer may have taken hours.
 }
 
 // backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). It
@@ -355,7 +366,7 @@ func (f Backup) checkMayRestore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if id.Ceph == "" || !f.restoresFromArchive() {
+	if id.Ceph == "" || !f.RestoresFromArchive() {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf(
@@ -370,7 +381,7 @@ func (f Backup) checkMayRestore(ctx context.Context) error {
 func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	saved := journal.LastRecord(ctx, stepid.Backup).Time
-	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.restoresFromArchive() {
+	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.RestoresFromArchive() {
 		return nil
 	}
 

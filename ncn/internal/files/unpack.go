@@ -13,10 +13,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // unpackName is the name prefix of the directories in which restore.sh unpacks files. backup.sh
@@ -30,7 +34,7 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	if err != nil {
 		return err
 	}
-	u := newUnpackPlan(m, onNode)
+	u := newUnpackPlan(m, onNode, nameAsideDirs(ctx, f.listReplacedDirs(m)))
 
 	r, sent := io.Pipe()
 	var wg sync.WaitGroup
@@ -43,6 +47,25 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	defer func() { _ = r.Close() }()
 	_, err = f.Machine.Run(ctx, restoreCommand(u.scriptArgs(), withProgress(ctx, r)))
 	return err
+}
+
+// nameAsideDirs returns the name that each directory gets when a restore replaces it. The initial
+// directory of a new image gets a name that backups and scans skip. Any other directory may have
+// received data, so its name makes the next rebuild ask about it.
+func nameAsideDirs(ctx context.Context, dirs []string) map[string]string {
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	ranFor := journal.LastRecord(ctx, stepid.StopForRestore).Time.Sub(journal.LastRecord(ctx, stepid.Boot).Time)
+	areInitial := step.Succeeded(ctx, stepid.Boot) && !execution.Resumed && ranFor < step.BootTimeout
+
+	names := map[string]string{}
+	for _, dir := range dirs {
+		if areInitial {
+			names[dir] = unpackName + "initial-" + path.Base(dir)
+		} else {
+			names[dir] = path.Base(dir) + ".replaced-" + time.Now().UTC().Format("20060102-") + rand.Text()[:6]
+		}
+	}
+	return names
 }
 
 // manifestDirsAndParents returns the directories in a manifest, and their parents. The parents end
@@ -76,8 +99,9 @@ type unpackPlan struct {
 }
 
 // newUnpackPlan builds the plan from the directories that exist on the node. A missing directory is
-// unpacked in its nearest existing parent, and then renamed into place with its content.
-func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat) *unpackPlan {
+// unpacked in its nearest existing parent, and then renamed into place with its content. So is a
+// directory in asideNames, once the existing one has been given that name.
+func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat, asideNames map[string]string) *unpackPlan {
 	u := &unpackPlan{name: unpackName + rand.Text(), existingDirs: []string{"."}, at: map[string]string{}}
 	exists := map[string]bool{".": true}
 	unlisted := map[string]bool{}
@@ -86,7 +110,7 @@ func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat) *unpackPlan {
 	for _, dir := range dirs {
 		name, isParent := strings.CutSuffix(dir, "/.")
 		unlisted[name] = isParent
-		if onNode[dir].isDir() && exists[path.Dir(name)] {
+		if onNode[dir].isDir() && exists[path.Dir(name)] && asideNames[name] == "" {
 			exists[name] = true
 			u.existingDirs = append(u.existingDirs, name)
 		}
@@ -117,7 +141,10 @@ func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat) *unpackPlan {
 		}
 		done[top] = true
 		u.unpackDirs = append(u.unpackDirs, parent)
-		if _, isInTheWay := onNode[top]; isInTheWay { // a file or a link occupies a directory's path
+		switch old, isInTheWay := onNode[top]; {
+		case old.isDir() && asideNames[top] != "":
+			moves = append(moves, "aside "+asideNames[top], "/"+top)
+		case isInTheWay: // a file or a link occupies a directory's path
 			moves = append(moves, "remove", "/"+top)
 		}
 		moves = append(moves, "move", "/"+top)

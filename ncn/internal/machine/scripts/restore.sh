@@ -54,6 +54,7 @@ while IFS= read -r step && IFS= read -r path; do
     [ ! "$from" -ef "$path" ] || rm -f "$path" # mv refuses to replace a file with a link to it
     mv -f "$from" "${path%/*}/"
     ;;
+  aside*) rmdir "$path" 2>/dev/null || mv "$path" "${path%/*}/${step#* }" ;;
   remove) rm -f "$path" ;;
   mode*) chmod "${step#* }" "$path" ;;
   owner*) chown "${step#* }" "$path" ;;

@@ -1,0 +1,37 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
+)
+
+const (
+	checkHostServices = "host-services"
+	// unitsParam lists the units to check. It is a parameter, so that the node's lock keeps it for
+	// an unlock.
+	unitsParam = "units"
+)
+
+// hostServicesCheck returns the check's entry in the table. A plan gets the check only if a service
+// of [Site.BackupServices] ran before.
+func (s *Site) hostServicesCheck() Check {
+	return Check{
+		Name: checkHostServices, Applies: OnRequest, Waiver: Waivable,
+		Ops: []Op{OpRebuild, OpPostRebuild, OpPostRebuildKube}, OpsReason: "only a rebuild replaces their data",
+		Timeout: s.Timeouts.stepTimeouts().ForServices() + s.minReady(), Run: hostServicesAreBack,
+		Summary: "the declared services that ran before are running",
+		Help:    "The files are restored. Repair and start the service, then continue the job.",
+	}
+}
+
+func hostServicesAreBack(ctx context.Context, t Task) error {
+	units, _ := t.Params[unitsParam].(string)
+	err := hostservice.CheckRunning(ctx, t.site.newMachine(t.Node), strings.Fields(units), t.site.minReady())
+	if errors.Is(err, hostservice.ErrNoUnit) {
+		return Permanent(err)
+	}
+	return err
+}

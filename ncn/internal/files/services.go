@@ -1,0 +1,264 @@
+package files
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
+)
+
+// This file keeps a rebuild from saving or restoring a directory that a host service is using.
+// Comparing files is not enough, because a service may write its data only when it shuts down.
+
+// ServiceWaiver, followed by a unit, is the name of the waiver for a false alarm about that unit.
+const ServiceWaiver = "service:"
+
+// unknownUnit stands for the processes outside any service in the name of a waiver.
+const unknownUnit = "unknown"
+
+// CheckServicesCanBeSaved returns an error if stopping the declared services would not yield a
+// backup that restores them. It runs before the node is disrupted.
+func (f Backup) CheckServicesCanBeSaved(ctx context.Context) error {
+	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+	if err != nil {
+		return err
+	}
+	for _, s := range services {
+		if err := f.checkDataIsKept(s); err != nil {
+			return err
+		}
+		// Kept disks are mounted only after the restore.
+		s.Mounts = slices.DeleteFunc(s.Mounts, f.isOnKeptDisk)
+		if err := f.checkReplaceable(s, f.extraPaths()); err != nil {
+			return err
+		}
+	}
+	return f.checkUnused(ctx, f.extraPaths(), services)
+}
+
+// CheckServicesCanBeRestored is the equivalent of CheckServicesCanBeSaved for a restore.
+func (f Backup) CheckServicesCanBeRestored(ctx context.Context) error {
+	paths, err := f.ReadExtraPaths(ctx)
+	if err != nil {
+		return err
+	}
+	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+	if err != nil {
+		return err
+	}
+	for _, s := range services {
+		if err := f.checkReplaceable(s, paths); err != nil {
+			return err
+		}
+	}
+	return f.checkUnused(ctx, paths, services)
+}
+
+// CheckSavedPathsUnused returns an error unless the declared services are stopped, and no other
+// service is using a path of the new backup.
+func (f Backup) CheckSavedPathsUnused(ctx context.Context) error {
+	if !f.Machine.WasReachable() || lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	return f.checkStoppedAndUnused(ctx, f.extraPaths())
+}
+
+// checkRestoredPathsUnused is the equivalent of CheckSavedPathsUnused for a restore.
+func (f Backup) checkRestoredPathsUnused(ctx context.Context) error {
+	paths, err := f.ReadExtraPaths(ctx)
+	if err != nil {
+		return err
+	}
+	return f.checkStoppedAndUnused(ctx, paths)
+}
+
+func (f Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error {
+	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(services, hostservice.Status.IsActive); i >= 0 {
+		return lifecycle.Precondition.Errorf(
+			"%s is running again, although the job has stopped it; disable whatever has started it, "+
+				"then continue the job", services[i].Unit)
+	}
+	return f.checkUnused(ctx, paths, nil)
+}
+
+// checkDataIsKept returns an error if the service has data that we cannot save safely, or that
+// would be lost without a prompt.
+func (f Backup) checkDataIsKept(s hostservice.Status) error {
+	if !s.HasData || f.isWaived(s.Unit) {
+		return nil
+	}
+	// An unfinished rebuild may have installed an image without the unit, and must be repeatable.
+	if !s.HasUnit() && !f.IsRebuildUnfinished {
+		return refuseService(s.Unit, fmt.Sprintf(
+			"%s has data, but the node has no unit %s; declare the unit that uses the directory", s.Dir, s.Unit))
+	}
+
+	isUnscanned := unsaved.Scope{Disposable: f.Disposable}.SkipsEverything()
+	isKept := f.isOnKeptDisk(s.Dir) || len(intersect(s.Dir, f.extraPaths())) > 0
+	if isUnscanned && !isKept {
+		return refuseService(s.Unit, fmt.Sprintf(
+			"the data of %s would be erased without a backup; add %s to the backup paths", s.Unit, s.Dir))
+	}
+	return nil
+}
+
+// checkReplaceable returns an error unless a restore of the paths could move the service's
+// directory aside.
+func (f Backup) checkReplaceable(s hostservice.Status, paths []string) error {
+	for _, dir := range intersect(s.Dir, paths) {
+		isInside := func(name string) bool { return isBeneath(strings.TrimPrefix(name, "/"), dir) }
+		var problem string
+		switch {
+		case f.isOnKeptDisk(dir):
+			continue
+		case dir == s.Dir && s.IsLink:
+			problem = "it is a symbolic link; declare its target instead"
+		case slices.ContainsFunc(s.Mounts, isInside):
+			problem = "it is or contains a mount point; declare a subdirectory instead"
+		case slices.ContainsFunc(f.Paths, isInside):
+			problem = "it contains files of the node itself; declare a subdirectory instead"
+		default:
+			continue
+		}
+		refusal := lifecycle.Precondition.Errorf("a restore cannot replace %s, the data directory of %s, because %s",
+			dir, s.Unit, problem)
+		return lifecycle.WrapOption(refusal, "Site.BackupServices")
+	}
+	return nil
+}
+
+// checkUnused returns an error if a path is in use, unless stopping one of the services ends that.
+func (f Backup) checkUnused(ctx context.Context, paths []string, toStop []hostservice.Status) error {
+	uses, err := f.findUses(ctx, paths)
+	if err != nil {
+		return err
+	}
+	return f.RefuseUses(slices.DeleteFunc(uses, func(u hostservice.Use) bool {
+		return f.isOnKeptDisk(u.Path) || slices.ContainsFunc(toStop, u.EndsWith)
+	}))
+}
+
+// findUses omits the role's paths and the files of static pods. The runbooks stop the services that
+// write those, such as Ceph, or replace their data in another way.
+func (f Backup) findUses(ctx context.Context, paths []string) ([]hostservice.Use, error) {
+	defaults := slices.Concat(f.Paths, f.Record.StaticPods.Paths(staticpod.Own, staticpod.Default))
+	uses, err := hostservice.FindUses(ctx, f.Machine, paths)
+	return slices.DeleteFunc(uses, func(u hostservice.Use) bool { return isBeneath(u.Path[1:], defaults...) }), err
+}
+
+// RefuseUses returns an error that has the declaration to add for each unit, or nil if all the uses
+// are waived.
+func (f Backup) RefuseUses(uses []hostservice.Use) error {
+	const maxListed = 10
+	uses = slices.DeleteFunc(hostservice.OnePerUnit(uses), func(u hostservice.Use) bool { return f.isWaived(u.Unit) })
+	if len(uses) == 0 {
+		return nil
+	}
+
+	if u := uses[0]; u.Unit == "" {
+		return refuseService(unknownUnit, fmt.Sprintf(
+			"process %d is using %s outside any systemd service; stop the process, or declare its service",
+			u.PID, printable.SanitizeLine(u.Path, 200)))
+	}
+	var units, entries []string
+	for _, u := range uses[:min(len(uses), maxListed)] {
+		units = append(units, u.Unit)
+		entries = append(entries, u.Unit+": "+printable.SanitizeLine(u.Dir(), 200))
+	}
+	return refuseService(units[0], fmt.Sprintf(
+		"data that the job must copy or mount is in use by %s; to let the job stop and start each service, "+
+			"declare it with its data directory: {%s}", strings.Join(units, ", "), strings.Join(entries, ", ")))
+}
+
+func refuseService(unit, text string) error {
+	waiver := ServiceWaiver + unit
+	refusal := lifecycle.Precondition.Errorf("%s (if this is a false alarm, %s can be waived)", text, waiver)
+	return lifecycle.WrapOption(lifecycle.WrapOption(refusal, "Site.BackupServices"), "Spec.Waive["+waiver+"]")
+}
+
+// isWaived accepts a unit's name with or without its suffix, as systemctl does.
+func (f Backup) isWaived(unit string) bool {
+	if unit == "" {
+		unit = unknownUnit
+	}
+	name := ServiceWaiver + strings.TrimSuffix(unit, ".service")
+	return f.Waivers[name] != "" || f.Waivers[name+".service"] != ""
+}
+
+// readDirsInUse returns the absolute directories of the new backup that host services are using
+// now, whether or not those are declared.
+func (f Backup) readDirsInUse(ctx context.Context) (dirs []string, err error) {
+	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range services {
+		if s.IsActive() {
+			dirs = append(dirs, intersect(s.Dir, f.extraPaths())...)
+		}
+	}
+
+	uses, err := f.findUses(ctx, f.extraPaths())
+	if err != nil {
+		return nil, err
+	}
+	for _, u := range uses {
+		dirs = append(dirs, intersect(u.Dir(), f.extraPaths())...)
+	}
+	return outermost(dirs), nil
+}
+
+// listReplacedDirs returns the directories of a manifest, relative to /, that hold a service's
+// data. A restore replaces them as a whole, because merging would mix the files of two databases.
+func (f Backup) listReplacedDirs(m backup.Manifest) (dirs []string) {
+	declared := hostservice.ListDirs(f.Services)
+	for _, e := range m.Entries {
+		if e.Type == backup.Dir && isBeneath(e.Path, declared...) {
+			dirs = append(dirs, e.Path)
+		}
+	}
+	return outermost(dirs)
+}
+
+// extraPaths returns the absolute paths of the new backup, except for those of the node's role and
+// static pods.
+func (f Backup) extraPaths() (paths []string) {
+	for _, name := range f.Record.Paths {
+		paths = append(paths, path.Join("/", name))
+	}
+	return paths
+}
+
+func (f Backup) isOnKeptDisk(name string) bool {
+	return isBeneath(strings.TrimPrefix(name, "/"), f.Kept...)
+}
+
+// intersect returns the parts of a directory that the paths cover. All names are absolute.
+func intersect(dir string, paths []string) []string {
+	if isBeneath(dir[1:], paths...) {
+		return []string{dir}
+	}
+	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return !isBeneath(name[1:], dir) })
+}
+
+// outermost returns the sorted names that are not inside another one.
+func outermost(names []string) (outer []string) {
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		if !isBeneath(strings.TrimPrefix(name, "/"), outer...) {
+			outer = append(outer, name)
+		}
+	}
+	return outer
+}

@@ -1,0 +1,75 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
+)
+
+// readHostServices returns the services of [Site.BackupServices] that the node has. If the node is
+// unreachable or its rebuild is unfinished, the last backup says which of them ran before.
+func (t target) readHostServices(ctx context.Context) ([]hostservice.Service, error) {
+	if err := hostservice.CheckDeclared(t.site.BackupServices); err != nil {
+		return nil, err
+	}
+	services := hostservice.Declared(t.site.BackupServices)
+	var recorded []hostservice.Service
+	if t.files.IsRebuildUnfinished() {
+		recorded = t.files.Last.Services
+	}
+	for _, old := range recorded {
+		if i := indexOfService(services, old.Unit); i >= 0 {
+			old.Dir = services[i].Dir
+			services[i] = old
+		} else {
+			services = append(services, old)
+		}
+	}
+	if !t.isReachable() {
+		return services, nil
+	}
+
+	statuses, err := hostservice.ReadStatus(ctx, t.machine, services)
+	if err != nil {
+		return nil, err
+	}
+	var present []hostservice.Service
+	for i, now := range statuses {
+		switch s := services[i]; {
+		case indexOfService(recorded, s.Unit) >= 0:
+			s.Replaced = now.Replaced
+			present = append(present, s)
+		case now.HasUnit() || now.HasData || len(now.Replaced) > 0:
+			present = append(present, now.Service)
+		}
+	}
+	return present, nil
+}
+
+func indexOfService(services []hostservice.Service, unit string) int {
+	return slices.IndexFunc(services, func(s hostservice.Service) bool { return s.Unit == unit })
+}
+
+// findReplacedDirs reports the directories that restores have moved aside. The scan for unsaved
+// files is not enough, because it may be turned off, or skip their parent.
+func findReplacedDirs(e evidence) (all []finding) {
+	if !e.erases() {
+		return nil
+	}
+	kept, _ := e.facts.keptMounts()
+	for _, s := range e.facts.Services {
+		for _, dir := range s.Replaced {
+			if e.isSaved(dir) || disk.IsOnAny(kept, dir) {
+				continue
+			}
+			all = append(all, finding{
+				subject:     dir,
+				description: "the data that " + s.Unit + " had before a restore is erased",
+				remedy:      "remove the directory, back it up, or accept the loss",
+			})
+		}
+	}
+	return all
+}

@@ -1,0 +1,182 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file has the steps that stop the services of [Site.BackupServices] while their data is
+// saved, restored or mounted, and that start them again.
+
+// stopServicesAndSave adds the last backup before the node is erased. The stop does not count as a
+// change to the node, because finallyRestartServices undoes it.
+func (n nodeComponents) stopServicesAndSave(r *runbook) {
+	if n.wasReachable() {
+		r.addPlanningChecks(n.files.CheckServicesCanBeSaved)
+		r.addNonModifyingSteps(n.stopServicesSteps(stepid.StopForBackup, n.machine.CheckSameBoot)...)
+	}
+	r.addNonModifyingSteps(n.backupBeforeErasing)
+}
+
+// finallyRestartServices starts the services again if the run ends while the old system is intact.
+// mayHaveErased reports whether the run may have started to erase it.
+func (n nodeComponents) finallyRestartServices(r *runbook, mayHaveErased func(context.Context) bool) {
+	if !n.wasReachable() {
+		return
+	}
+	n.finallyStartServicesIf(r, func(ctx context.Context) bool {
+		if !step.MayHaveActed(ctx, stepid.StopForBackup) || mayHaveErased(ctx) {
+			return false
+		}
+		if !step.MayHaveTakenDown(ctx) {
+			return true
+		}
+		id, err := n.machine.Inspect(ctx)
+		return err == nil && id.Installed == r.facts.Installed && !id.Stopping
+	})
+}
+
+// mayHaveWiped reports whether the run's wipe may have written to a disk.
+func (n nodeComponents) mayHaveWiped(ctx context.Context) bool {
+	return step.Succeeded(ctx, stepid.Wipe) || lifecycle.StepBegan(ctx, stepid.Wipe) && n.disks.MayHaveErased(ctx)
+}
+
+// finallyStartServicesIf adds the final step that undoes a stop. A node that is waiting for its
+// files has none, because an empty database must not accept writes.
+func (n nodeComponents) finallyStartServicesIf(r *runbook, isDue func(context.Context) bool) {
+	services := n.files.Services
+	if len(services) == 0 || n.recovery.NeedsRestore {
+		return
+	}
+	r.addFinally(skipUnless(lifecycle.Step{
+		ID: stepid.FinalServices, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary:      "if the job ends before it has changed their data, start " + joinUnits(services) + " again",
+		Help:         "Check the service's log on the node, and start the service.",
+		Precondition: n.machine.CheckIdentity,
+		Do:           func(ctx context.Context) error { return hostservice.Start(ctx, n.machine, services) },
+	}, isDue))
+	r.verifications = append(r.verifications, stepid.FinalServices) // a failure keeps the node out of service
+}
+
+// stopServicesForRestore adds the stop before a restore. A node that has its files is checked
+// first, so that a refusal leaves its services running.
+func (n nodeComponents) stopServicesForRestore(r *runbook, mayRestore step.Check) {
+	if !n.files.RestoresFromArchive() {
+		return
+	}
+	if n.files.Installs {
+		r.addSteps(n.stopServicesSteps(stepid.StopForRestore, n.machine.CheckIdentity)...)
+		return
+	}
+
+	r.addSteps(n.stopServicesSteps(stepid.StopForRestore, mayRestore)...)
+	n.finallyStartServicesIf(r, func(ctx context.Context) bool {
+		if !step.MayHaveActed(ctx, stepid.StopForRestore) || step.Succeeded(ctx, stepid.Restore) {
+			return false
+		}
+		id, err := n.machine.Inspect(ctx)
+		return err == nil && id.Mark.Stage != files.Restoring
+	})
+}
+
+// mountKeptDisks mounts the kept disks on a new installation, and then starts the services, whose
+// data may be there. The image may have started a service on the directory that a mount hides.
+func (n nodeComponents) mountKeptDisks(r *runbook) {
+	mounts, _ := r.facts.keptMounts()
+	steps := disk.MountSteps(n.machine, mounts, r.spec.consent().acceptedSubjects(lossMount))
+	if len(steps) == 0 {
+		return
+	}
+	steps[0].Precondition = step.ChainChecks(steps[0].Precondition, step.SkipRestInDryRun,
+		func(ctx context.Context) error { return n.checkMountsHideNothingInUse(ctx, mounts) })
+
+	r.addSteps(n.stopServicesSteps(stepid.StopForMounts, n.machine.CheckIdentity)...)
+	r.addSteps(steps...)
+	r.addSteps(n.startServicesSteps()...)
+}
+
+func (n nodeComponents) checkMountsHideNothingInUse(ctx context.Context, mounts []disk.Mount) error {
+	uses, err := hostservice.FindUses(ctx, n.machine, disk.Targets(mounts))
+	if err != nil {
+		return err
+	}
+	if len(uses) == 0 {
+		return nil
+	}
+
+	devices, err := disk.ListDevicesWithMounts(ctx, n.machine)
+	if err != nil {
+		return err
+	}
+	missing := disk.MountsNotIn(mounts, disk.FindMountsOffRoot(devices))
+	return n.files.RefuseUses(slices.DeleteFunc(uses, func(u hostservice.Use) bool {
+		return !disk.IsOnAny(missing, u.Path)
+	}))
+}
+
+// stopServicesSteps returns the step that stops the services, or nil if the node has none.
+func (n nodeComponents) stopServicesSteps(id string, before step.Check) []lifecycle.Step {
+	services := n.files.Services
+	if len(services) == 0 {
+		return nil
+	}
+	return []lifecycle.Step{{
+		ID: id, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
+		Summary:      "stop " + joinUnits(services),
+		Help:         "Check the service's log on the node.",
+		Precondition: before,
+		Do:           func(ctx context.Context) error { return hostservice.Stop(ctx, n.machine, services) },
+	}}
+}
+
+// startServicesSteps returns the step that starts the services on their restored data, or nil if
+// the node has none. A service that does not start is left to the check, which can be waived.
+func (n nodeComponents) startServicesSteps() []lifecycle.Step {
+	services := n.files.Services
+	if len(services) == 0 {
+		return nil
+	}
+	return []lifecycle.Step{{
+		ID: "start-services", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
+		Summary:      "start " + joinUnits(services) + " again",
+		Help:         "Check the node's file systems.",
+		Precondition: n.machine.CheckIdentity,
+		Do: func(ctx context.Context) error {
+			if err := hostservice.FixOwners(ctx, n.machine, services); err != nil {
+				return err
+			}
+			err := hostservice.Start(ctx, n.machine, services)
+			if errors.As(err, new(*lifecycle.ExitError)) {
+				lifecycle.SetStepWarning(ctx, err.Error())
+				return nil
+			}
+			return err
+		},
+	}}
+}
+
+// addsServicesCheck reports whether the runbook has a place for the check host-services. A separate
+// restore has one, unless its services have to wait for the kept disks.
+func (r *runbook) addsServicesCheck() bool {
+	if r.spec.Op == OpRestore {
+		return len(r.newBackup().Kept) == 0
+	}
+	return slices.Contains(r.placed, string(Return))
+}
+
+func joinUnits(services []hostservice.Service) string {
+	var units []string
+	for _, s := range services {
+		units = append(units, s.Unit)
+	}
+	return strings.Join(units, ", ")
+}

@@ -1,0 +1,483 @@
+package backups_test
+
+import (
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	redisUnit = "redis-server"
+	redisDir  = "/var/lib/redis"
+	// orders exist only in the service's memory until it stops.
+	orders = "1000 orders"
+)
+
+// addDeclaredRedis starts a database with orders, and tells the site to save it.
+func addDeclaredRedis(t *testing.T, site *ncn.Site, m *fakes.Machine, dir string) *fakes.Service {
+	site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {dir}, ncn.Master: {dir}, ncn.Storage: {dir}}
+	site.BackupServices = map[string]string{redisUnit: dir}
+	redis := m.AddService(redisUnit, dir)
+	require.NoError(t, redis.SetData(orders))
+	return redis
+}
+
+// runWithRedis runs a subtest on a worker with a declared database.
+func runWithRedis(t *testing.T, name string, test func(*testing.T, *rig.KubeadmNode, *fakes.Service)) {
+	t.Run(name, func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			test(t, n, addDeclaredRedis(t, n.Site, n.Machine, redisDir))
+		})
+	})
+}
+
+func requireServes(t *testing.T, redis *fakes.Service, want string) {
+	t.Helper()
+	data, err := redis.Data()
+	require.NoError(t, err)
+	require.Equal(t, want, data)
+}
+
+func requireStopped(t *testing.T, redis *fakes.Service) {
+	t.Helper()
+	_, err := redis.Data()
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+}
+
+func requireRefusedBeforeTheDrain(t *testing.T, n *rig.KubeadmNode, err error) {
+	t.Helper()
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
+	require.Zero(t, rig.CountCalls(n.Cluster, fakes.KubeEvict, ""))
+	n.RequireInService(1)
+}
+
+func listReplacedDirs(m *fakes.Machine) []string {
+	return slices.DeleteFunc(m.ListPathsUnder("/var/lib"), func(name string) bool {
+		return path.Dir(name) != "/var/lib" || !strings.HasPrefix(name, redisDir+".replaced-")
+	})
+}
+
+func TestDeclaredServiceReturnsWithItsData(t *testing.T) {
+	t.Run("kubeadm", func(t *testing.T) {
+		rig.RunOnKubeadmNodes(t, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+
+			require.NoError(t, n.Rebuild())
+
+			n.RequireInService(2)
+			requireServes(t, redis, orders)
+		})
+	})
+	t.Run("CSM", func(t *testing.T) {
+		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+
+			require.NoError(t, n.RunOp(ncn.Rebuild))
+
+			requireServes(t, redis, orders)
+		})
+	})
+	t.Run("separate operations", func(t *testing.T) {
+		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+
+			n.RunAll(n.Name, n.FlowOf(n.Name)...)
+
+			require.Equal(t, 2, n.Machine.Generation())
+			requireServes(t, redis, orders)
+		})
+	})
+}
+
+func TestServiceOnAKeptDiskStartsAfterTheMount(t *testing.T) {
+	for name, dir := range map[string]string{"mount point": "/srv/data", "subdirectory": "/srv/data/redis"} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				redis := addDeclaredRedis(t, n.Site, n.Machine, dir)
+				n.Site.BackupPaths = nil
+
+				require.NoError(t, n.Rebuild())
+
+				requireServes(t, redis, orders)
+			})
+		})
+	}
+}
+
+func TestKeptDiskIsNotMountedOverAnUndeclaredService(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := n.Machine.AddService(redisUnit, "/srv/data/redis")
+		require.NoError(t, redis.SetData(orders))
+
+		require.Error(t, n.StartJob(), "the new image has started the service on an empty directory")
+		require.False(t, n.IsMounted("/srv/data"))
+
+		n.Site.BackupServices = map[string]string{redisUnit: "/srv/data/redis"}
+		require.NoError(t, n.ContinueJob())
+		requireServes(t, redis, orders)
+	})
+}
+
+func TestUndeclaredServiceBlocksTheRebuild(t *testing.T) {
+	runWithRedis(t, "refused with the entry to add", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.Site.BackupServices = nil
+
+		err := n.Rebuild()
+
+		requireRefusedBeforeTheDrain(t, n, err)
+		require.ErrorContains(t, err, "{redis-server.service: /var/lib/redis}")
+		requireServes(t, redis, orders)
+	})
+	runWithRedis(t, "waived", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+		n.Site.BackupServices = nil
+
+		require.NoError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a cache")))
+
+		n.RequireInService(2)
+	})
+	runWithRedis(t, "waiver for another unit", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+		n.Site.BackupServices = nil
+
+		requireRefusedBeforeTheDrain(t, n, n.Rebuild(ncn.Waive("service:nginx", "only logs")))
+	})
+	runWithRedis(t, "another unit is declared", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+		n.Machine.AddService("nginx", "/var/cache/nginx")
+		n.Site.BackupServices = map[string]string{"nginx": redisDir}
+
+		requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+	})
+	runWithRedis(t, "started during the drain", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.Site.BackupServices = nil
+		redis.Stop()
+		n.AfterStep("drain", func(lifecycle.Event) { require.NoError(t, redis.Start()) })
+
+		require.Error(t, n.Rebuild())
+
+		n.RequireInService(1)
+	})
+}
+
+func TestServiceInADefaultPathRaisesNoAlarm(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.Site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/root"}}
+		n.Machine.AddService("ssh-agent", "/root/.ssh/agent").RemoveFromImage()
+
+		require.NoError(t, n.Rebuild())
+	})
+}
+
+func TestEntryForAnotherNodeIsIgnored(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		without := n.PlanSteps()
+		addDeclaredRedis(t, n.Site, n.Cluster.Machine("worker1"), redisDir)
+
+		require.Equal(t, without, n.PlanSteps())
+		require.NoError(t, n.Rebuild())
+	})
+}
+
+func TestServiceThatCannotBeRestoredIsRefusedBeforeTheDrain(t *testing.T) {
+	for name, arrange := range map[string]func(*rig.KubeadmNode){
+		"misspelled unit": func(n *rig.KubeadmNode) {
+			n.Site.BackupServices = map[string]string{"redis-sever": redisDir}
+		},
+		"mount point": func(n *rig.KubeadmNode) { rig.PutDataOnSystemDisk(n.Machine, "/dev/sda4", redisDir) },
+		"contains a mount point": func(n *rig.KubeadmNode) {
+			rig.PutDataOnSystemDisk(n.Machine, "/dev/sda4", redisDir+"/journal")
+		},
+		"symbolic link": func(n *rig.KubeadmNode) {
+			require.NoError(n, n.Machine.PutFile("/opt/redis", fakes.File{Mode: fs.ModeSymlink, Link: redisDir}))
+			n.Site.BackupPaths[ncn.Worker] = []string{"/opt/redis", redisDir}
+			n.Site.BackupServices[redisUnit] = "/opt/redis"
+		},
+		"not saved, and the scan is off": func(n *rig.KubeadmNode) {
+			n.Site.BackupPaths, n.Site.DisposablePaths = nil, []string{"/"}
+		},
+	} {
+		runWithRedis(t, name, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+			redis.Stop()
+			arrange(n)
+
+			err := n.Rebuild()
+
+			requireRefusedBeforeTheDrain(t, n, err)
+			option := new(lifecycle.OptionError)
+			require.ErrorAs(t, err, &option)
+			require.Contains(t, option.Options, "Site.BackupServices")
+		})
+	}
+}
+
+func TestInvalidServiceEntryIsRejected(t *testing.T) {
+	for name, entry := range map[string]map[string]string{
+		"relative directory": {"redis": "var/lib/redis"},
+		"wildcard":           {"redis": "/var/lib/redis*"},
+		"shared directory":   {"redis": "/var/lib/"},
+		"template":           {"postgresql@.service": "/var/lib/postgresql"},
+		"option":             {"--all": "/var/lib/redis"},
+		"empty unit":         {"": "/var/lib/redis"},
+	} {
+		runWithRedis(t, name, func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+			n.Site.BackupServices = entry
+
+			require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
+			require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
+		})
+	}
+}
+
+func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
+	for _, step := range []string{"stop-for-backup", "backup", "permit"} {
+		runWithRedis(t, "canceled after "+step, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+			n.CancelAfter(step)
+
+			require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
+
+			n.RequireInService(1)
+			requireServes(t, redis, orders)
+		})
+	}
+	t.Run("failed backup on CSM", func(t *testing.T) {
+		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.FailStep("backup")
+
+			require.Error(t, n.RunOp(ncn.Rebuild))
+
+			requireServes(t, redis, orders)
+		})
+	})
+	runWithRedis(t, "it was not running", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.Stop()
+		n.CancelAfter("backup")
+
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
+
+		requireStopped(t, redis)
+	})
+}
+
+func TestNodeStaysOutOfServiceIfItsServiceDoesNotStartAgain(t *testing.T) {
+	runWithRedis(t, "damaged data", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.AfterStep("backup", func(lifecycle.Event) { n.PutText(redisDir+"/dump.rdb", "garbage") })
+
+		require.Error(t, n.Rebuild(), "the file has changed since the backup")
+		require.True(t, rig.IsCordoned(n.Cluster, n.Node))
+		rig.RequireFailedCheck(t, ncn.Unlock(t.Context(), n.Host()), "host-services")
+
+		require.NoError(t, n.Machine.Remove(redisDir+"/dump.rdb"))
+		require.NoError(t, redis.Start())
+		require.NoError(t, ncn.Unlock(t.Context(), n.Host()))
+		n.RequireInService(1)
+	})
+}
+
+func TestServiceThatIsStartedAfterItsBackupKeepsTheNodeIntact(t *testing.T) {
+	runWithRedis(t, "by a watchdog", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.AfterStep("backup", func(lifecycle.Event) {
+			require.NoError(t, redis.Start())
+			require.NoError(t, redis.SetData("1001 orders"))
+		})
+
+		require.Error(t, n.Rebuild())
+
+		n.RequireInService(1)
+		requireServes(t, redis, "1001 orders")
+	})
+}
+
+func TestServiceStaysStoppedAfterAFailedRestore(t *testing.T) {
+	runWithRedis(t, "until the job is continued", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.Cluster.OnCall(func(c fakes.Call) error {
+			if c.Name == "ncn.restore" {
+				return lifecycle.Denied
+			}
+			return nil
+		}, nil)
+
+		require.Error(t, n.StartJob())
+		requireStopped(t, redis)
+
+		n.Cluster.OnCall(nil, nil)
+		require.NoError(t, n.ContinueJob())
+		requireServes(t, redis, orders)
+	})
+}
+
+func TestImageWithoutTheServiceFailsTheCheck(t *testing.T) {
+	runWithRedis(t, "waived", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.RemoveFromImage()
+
+		rig.RequireFailedCheck(t, n.StartJob(), "host-services")
+
+		require.True(t, rig.IsCordoned(n.Cluster, n.Node))
+		dump, err := n.Machine.ReadFile(redisDir + "/dump.rdb")
+		require.NoError(t, err)
+		require.Contains(t, string(dump), orders)
+		rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
+
+		spec := n.Spec()
+		spec.Waive = ncn.Waivers{"host-services": "Redis has moved"}
+		require.NoError(t, n.UpdateJob(spec))
+		n.RequireInService(2)
+	})
+	runWithRedis(t, "it was not running", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.RemoveFromImage()
+		redis.Stop()
+
+		require.NoError(t, n.Rebuild())
+	})
+	t.Run("separate operations", func(t *testing.T) {
+		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir).RemoveFromImage()
+			n.ReinstallWithoutRestore()
+			last := ncn.OpPostRebuildKube
+			if n.IsStorage() {
+				last = ncn.OpPostRebuild
+			}
+
+			rig.RequireFailedCheck(t, n.Run(ncn.OpRestore, n.Name), "host-services")
+			rig.RequireFailedCheck(t, n.Run(last, n.Name), "host-services")
+		})
+	})
+}
+
+func TestServiceThatCannotLoadItsRestoredDataFailsTheCheck(t *testing.T) {
+	runWithRedis(t, "damaged dump", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+		n.AfterStep("restore", func(lifecycle.Event) { n.PutText(redisDir+"/dump.rdb", "a newer format") })
+
+		rig.RequireFailedCheck(t, n.Rebuild(), "host-services")
+
+		require.True(t, rig.IsCordoned(n.Cluster, n.Node))
+	})
+}
+
+func TestInitialDirectoryOfTheImageIsDisposable(t *testing.T) {
+	for name, saved := range map[string]string{"saved alone": "/opt/db/redis", "inside a saved path": "/opt/db"} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				redis := addDeclaredRedis(t, n.Site, n.Machine, "/opt/db/redis")
+				n.Site.BackupPaths[ncn.Worker] = []string{saved}
+				n.AfterStep("boot", func(lifecycle.Event) { n.PutText("/opt/db/redis/initial.log", "new") })
+
+				require.NoError(t, n.Rebuild())
+				require.Equal(t, []string{"/opt/db/redis", "/opt/db/redis/dump.rdb"},
+					n.Machine.ListPathsUnder("/opt/db/redis"), "the restore does not merge two databases")
+
+				require.NoError(t, n.Rebuild())
+				requireServes(t, redis, orders)
+			})
+		})
+	}
+}
+
+func TestDirectoryThatMayHaveNewDataNeedsConsentToBeErased(t *testing.T) {
+	requireKeptAndProtected := func(t *testing.T, n *rig.KubeadmNode) {
+		dirs := listReplacedDirs(n.Machine)
+		require.Len(t, dirs, 1)
+		dump, err := n.Machine.ReadFile(dirs[0] + "/dump.rdb")
+		require.NoError(t, err)
+		require.Contains(t, string(dump), "a late order")
+
+		n.Site.DisposablePaths = []string{"/"} // as on CSM
+		rig.RequireConsentError(t, n.Rebuild(), "data:"+dirs[0])
+		require.NoError(t, n.Rebuild(ncn.Accept("data:"+dirs[0], rig.Reason)))
+	}
+
+	runWithRedis(t, "resumed rebuild", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.Site.NewID = func() string { return "job" }
+		require.Error(t, ncn.Rebuild(n.KillAfter("boot"), n.Host(), ncn.Worker))
+		require.NoError(t, redis.SetData("a late order"))
+
+		n.Site.Journal, n.Site.NewID = n.Cluster.Journal().Process("second"), nil
+		require.NoError(t, rig.NewJobService(n.Site).Execute(t.Context(), "job"))
+
+		requireServes(t, redis, orders)
+		requireKeptAndProtected(t, n)
+	})
+	runWithRedis(t, "separate restore", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.Stop()
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		require.NoError(t, redis.Start())
+		require.NoError(t, redis.SetData("a late order"))
+
+		require.NoError(t, ncn.Restore(t.Context(), n.Host()))
+
+		requireServes(t, redis, orders)
+		requireKeptAndProtected(t, n)
+	})
+}
+
+func TestBackupIsOfferedBeforeTheFilesOfTheNewSystem(t *testing.T) {
+	runWithRedis(t, "after a failed rebuild", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.FailJobAt("disarm", n.Spec())
+		time.Sleep(time.Hour)
+		redis.Stop() // It saves its empty database.
+		saved, err := n.Site.FindBackup(t.Context(), n.Node)
+		require.NoError(t, err)
+
+		question := rig.RequireConsentError(t, n.ContinueJob(), "backup")
+
+		require.Equal(t, []string{saved, ncn.CurrentFiles, ncn.NoFiles}, question.Backup.Candidates)
+		require.NoError(t, n.FollowAdvice())
+		requireServes(t, redis, orders)
+	})
+}
+
+func TestSeparateRestoreOnANodeInService(t *testing.T) {
+	backUpWhileStopped := func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.Stop()
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		require.NoError(t, redis.Start())
+		require.NoError(t, redis.SetData("newer orders"))
+	}
+
+	runWithRedis(t, "undeclared service", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		backUpWhileStopped(t, n, redis)
+		n.Site.BackupServices = nil
+
+		require.ErrorIs(t, ncn.Restore(t.Context(), n.Host()), lifecycle.Precondition)
+
+		requireServes(t, redis, "newer orders")
+	})
+	runWithRedis(t, "fails before any change", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		backUpWhileStopped(t, n, redis)
+		n.FailJobAt("restore", ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}})
+
+		requireServes(t, redis, "newer orders")
+	})
+	runWithRedis(t, "only added files", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.Stop()
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		n.PutText(redisDir+"/appendonly.aof", "FLUSHALL")
+
+		require.NoError(t, ncn.Restore(t.Context(), n.Host()))
+
+		require.NotContains(t, n.Machine.ListPathsUnder(redisDir), redisDir+"/appendonly.aof")
+		requireStopped(t, redis)
+	})
+}
+
+func TestSeparateBackupLeavesServicesAlone(t *testing.T) {
+	for name, declared := range map[string]map[string]string{"declared": {redisUnit: redisDir}, "undeclared": nil} {
+		runWithRedis(t, name, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+			n.Site.BackupServices = declared
+
+			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+
+			requireServes(t, redis, orders)
+			require.NotContains(t, n.Machine.ListPathsUnder(redisDir), redisDir+"/dump.rdb", "a stop would save")
+		})
+	}
+}
