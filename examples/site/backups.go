@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/backup/s3store"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // S3 is a bucket. Its keys are the credential "s3", unless RoleARN is set.
@@ -28,6 +29,7 @@ type S3 struct {
 // paths on the node.
 type Archive struct {
 	Paths      map[lifecycle.Role][]string `json:"paths,omitempty"`      // see ncn.Site.BackupPaths
+	Services   map[string]string           `json:"services,omitempty"`   // see ncn.Site.BackupServices
 	Require    []string                    `json:"require,omitempty"`    // see [backup.RequirePaths]
 	LinksTo    []string                    `json:"linksTo,omitempty"`    // see [backup.AllowLinksTo]
 	AllowSetID []string                    `json:"allowSetID,omitempty"` // see [backup.AllowSetID]
@@ -69,6 +71,9 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 		key := joinPath("archive.paths", string(role))
 		validateRoleName(wrong, key, role)
 		validateLiteralPaths(wrong, key, paths)
+	}
+	if err := (&ncn.Site{BackupServices: f.Archive.Services}).Check(); err != nil {
+		wrong.add("archive.services: %v", err)
 	}
 	validateLiteralPaths(wrong, "archive.require", f.Archive.Require)
 	validateLiteralPaths(wrong, "archive.linksTo", f.Archive.LinksTo)
@@ -119,6 +124,7 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	f, a := s.File, s.File.Archive
 	s.NCN.BackupStoreID = f.BackupStoreID
 	s.NCN.BackupPaths = a.Paths
+	s.NCN.BackupServices = a.Services
 	s.NCN.DisposablePaths = f.Disposable
 	s.NCN.AllowUnencryptedKeys = a.AllowUnencryptedKeys
 	s.NCN.BackupOptions = []backup.Option{

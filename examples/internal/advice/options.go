@@ -19,6 +19,7 @@ var siteKeys = map[string]string{
 	"Site.Power":                 "nodes.NAME.bmc",
 	"Node.BMC":                   "nodes.NAME.bmc",
 	"Site.Backups":               "backups",
+	"Site.BackupServices":        "archive.services",
 	"Site.Etcd":                  "etcd",
 	"Site.ExternalEtcd":          "datastore: external",
 	"Site.NetworkFirst":          "bmcs.networkFirst",
