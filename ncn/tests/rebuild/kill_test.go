@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -23,7 +24,11 @@ import (
 type killedSite struct {
 	fakes.Layout
 	hasBuildFlag bool // its installer does not ask
+	hasDatabase  bool // the node runs a declared service
 }
+
+// movedAside matches the new image's data directory, which gets another name in a resumed run.
+var movedAside = regexp.MustCompile(`(?m)^file /var/lib/(\.lifecycle-restore-initial-redis|redis\.replaced-).*\n`)
 
 // rebuildKilledAt kills the job of a rebuild at the given point, resumes it, and returns the
 // injector and the final state.
@@ -35,6 +40,13 @@ func rebuildKilledAt(
 		site := cluster.Site()
 		if s.hasBuildFlag {
 			site.Installer = &rig.FlagInstaller{W: cluster}
+		}
+		var database *fakes.Service
+		if s.hasDatabase {
+			site.BackupPaths = map[lifecycle.Role][]string{role: {"/var/lib/redis"}}
+			site.BackupServices = map[string]string{"redis-server": "/var/lib/redis"}
+			database = cluster.Machine(host).AddService("redis-server", "/var/lib/redis")
+			require.NoError(t, database.SetData("orders"))
 		}
 		site.NewID = func() string { return "job-1" }
 		ctx, cancel := context.WithCancel(t.Context())
@@ -76,6 +88,12 @@ func rebuildKilledAt(
 		}
 		require.NoError(t, err, "killed %s", k.Where)
 		end, breaches = cluster.DescribeNodeState(host), cluster.Check()
+		if s.hasDatabase {
+			data, err := database.Data()
+			require.NoError(t, err, "killed %s", k.Where)
+			require.Equal(t, "orders", data, "killed %s", k.Where)
+			end = movedAside.ReplaceAllString(end, "")
+		}
 		if role == ncn.Master {
 			rig.RequireMasters(t, cluster, masters...)
 		}
@@ -129,6 +147,20 @@ func TestKillEnumerationOfAKubeadmSite(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A declared service always ends up running on its restored data.
+func TestKillEnumerationWithADeclaredService(t *testing.T) {
+	t.Run("kubeadm", func(t *testing.T) {
+		t.Parallel()
+		site := killedSite{Layout: fakes.Layout{Kubeadm: true, Masters: 3, Workers: 2}, hasDatabase: true}
+		site.testEveryKillPoint(t, 26, "worker1", ncn.Worker)
+	})
+	t.Run("CSM", func(t *testing.T) {
+		t.Parallel()
+		site := killedSite{Layout: fakes.Layout{Release: fakes.CSM12, Workers: 2}, hasDatabase: true}
+		site.testEveryKillPoint(t, 31, "ncn-w001", ncn.Worker)
+	})
 }
 
 func testEveryKillPoint(
