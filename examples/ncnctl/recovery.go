@@ -134,10 +134,10 @@ func withReason(reasons map[string]string, name, reason string) map[string]strin
 	return reasons
 }
 
-// splitWaiverName reads [NODE:]CHECK. The only CHECK with a colon is test:TITLE.
+// splitWaiverName reads [NODE:]CHECK. The only CHECKs with a colon are test:TITLE and service:UNIT.
 func splitWaiverName(name string) (node, check string, hasNode bool) {
 	node, check, hasColon := strings.Cut(name, ":")
-	return node, check, hasColon && node != "test"
+	return node, check, hasColon && node != "test" && node != "service"
 }
 
 // waiversWithoutNode returns the entries of --waive that name no node.

@@ -52,7 +52,7 @@ func (s Status) IsActive() bool {
 	return slices.ContainsFunc(s.units, func(u unitState) bool { return u.state == running || u.state == changing })
 }
 
-// ReadStatus returns the status of each service, in the same order. It uses only their Unit and Dir.
+// ReadStatus returns the status of each service, in order. It uses only their Unit and Dir.
 func ReadStatus(ctx context.Context, m machine.Machine, services []Service) (all []Status, err error) {
 	for _, s := range services {
 		listing, err := query(ctx, m, machine.ScriptCommand("ncn.services", "status", s.Unit, s.Dir))

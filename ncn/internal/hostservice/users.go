@@ -59,7 +59,7 @@ func (u Use) EndsWith(s Status) bool {
 	if u.Unit == "" { // Such a process may be a virtual machine that the service shuts down.
 		return isInDir && s.HasUnit()
 	}
-	// A service also writes logs elsewhere. But if its directory is empty, the declaration is wrong.
+	// A service may also write logs elsewhere, but an empty directory shows a wrong declaration.
 	return slices.Contains(s.affected, u.Unit) && (isInDir || s.HasData)
 }
 
