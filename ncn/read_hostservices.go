@@ -35,6 +35,7 @@ func (t target) readHostServices(ctx context.Context) ([]hostservice.Service, er
 	if err != nil {
 		return nil, err
 	}
+	saved := t.plannedBackup(recoveryFacts{})
 	var present []hostservice.Service
 	for i, now := range statuses {
 		switch s := services[i]; {
@@ -42,6 +43,8 @@ func (t target) readHostServices(ctx context.Context) ([]hostservice.Service, er
 			s.Replaced = now.Replaced
 			present = append(present, s)
 		case now.HasUnit() || now.HasData || len(now.Replaced) > 0:
+			// The paths that are not restored come from the image, with the right owner.
+			now.Owned = slices.DeleteFunc(now.Owned, func(name string) bool { return !saved.Overlaps(name[1:]) })
 			present = append(present, now.Service)
 		}
 	}

@@ -60,7 +60,7 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 // RestoreStep returns the step that restores the node's files.
 func (f Backup) RestoreStep() lifecycle.Step {
 	summary := "restore the files of " + f.Source
-	if slices.ContainsFunc(f.Kept, f.overlaps) {
+	if slices.ContainsFunc(f.Kept, f.Overlaps) {
 		summary += ", except for those on the kept disks"
 	}
 	if !f.RestoresFromArchive() {
@@ -106,8 +106,8 @@ func (f Backup) RestoreStep() lifecycle.Step {
 	}
 }
 
-// overlaps reports whether the backup has files at or beneath a directory, which is relative to /.
-func (f Backup) overlaps(dir string) bool {
+// Overlaps reports whether the backup has files at or beneath a directory, which is relative to /.
+func (f Backup) Overlaps(dir string) bool {
 	return f.Covers("/"+dir) || slices.ContainsFunc(f.backupPaths(), func(root string) bool {
 		return strings.HasPrefix(root, dir+"/")
 	})

@@ -24,6 +24,8 @@ type Service struct {
 	// User and Group are the names of the directory's owner.
 	User  string `json:"user,omitempty"`
 	Group string `json:"group,omitempty"`
+	// Owned are the paths in /etc and /var/log that have the same owner or group.
+	Owned []string `json:"owned,omitempty"`
 	// Replaced are the directories that restores have moved aside.
 	Replaced []string `json:"replaced,omitempty"`
 }
@@ -69,6 +71,14 @@ func ListRunning(services []Service) (units []string) {
 	return slices.Compact(units)
 }
 
+// ListUnits returns the units of the services, as they are declared.
+func ListUnits(services []Service) (units []string) {
+	for _, s := range services {
+		units = append(units, s.Unit)
+	}
+	return units
+}
+
 // ListDirs returns the data directories of the services.
 func ListDirs(services []Service) (dirs []string) {
 	for _, s := range services {
@@ -88,10 +98,12 @@ func Stop(ctx context.Context, m machine.Machine, services []Service) error {
 	return nil
 }
 
-// FixOwners gives each data directory to the account that its service has on the present system.
+// FixOwners gives each service's directory and owned paths to the account that the service has on
+// the present system.
 func FixOwners(ctx context.Context, m machine.Machine, services []Service) error {
 	for _, s := range services {
-		if err := m.RunScript(ctx, "ncn.services", "chown", s.Unit, s.Dir, s.User, s.Group); err != nil {
+		args := append([]string{"chown", s.Unit, s.Dir, s.User, s.Group}, machine.PrefixWithCount(s.Owned)...)
+		if err := m.RunScript(ctx, "ncn.services", args...); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package hostservice
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -99,6 +100,10 @@ func parseStatus(declared Service, listing string) (Status, error) {
 			s.HasData = true
 			if machine.IsSafeValue(value) {
 				s.User, s.Group = first, rest
+			}
+		case "owns":
+			if path.IsAbs(value) && machine.IsSafeValue(value) {
+				s.Owned = append(s.Owned, path.Clean(value))
 			}
 		case "link":
 			s.IsLink = true

@@ -3,7 +3,8 @@
 # Arguments: a verb, then its own arguments.
 #   status UNIT DIRECTORY            changes nothing; see print_status. DIRECTORY may be empty.
 #   stop UNIT DIRECTORY              stops the unit, and those that belong to it, need it or would start it again
-#   chown UNIT DIRECTORY USER GROUP  gives the directory to this system's account for the service
+#   chown UNIT DIRECTORY USER GROUP  gives the directory to this system's account for the service, and likewise the
+#                                    paths that follow after their number
 #   start UNITS                      starts the units that "stop" has stopped, and those on the line UNITS
 set -euf
 export LC_ALL=C
@@ -64,6 +65,7 @@ state_of() {
 #   unit NAME STATE [SECONDS]  the unit, then its parts: running, changing, suspended (by "stop"), idle or stopped
 #   affects NAME               a unit that "stop" stops
 #   data USER GROUP            the directory is not empty, and has this owner
+#   owns PATH                  configuration or logs that have the same owner or group
 #   link                       the directory is a symbolic link
 #   mount PATH                 a mount point at or beneath the directory
 #   replaced PATH              a directory that a restore has moved aside
@@ -81,6 +83,7 @@ print_status() {
 
   if [ -e "$dir" ]; then
     [ -z "$(ls -A "$dir" | grep -vx lost+found | head -n 1)" ] || stat -L -c 'data %U %G' "$dir"
+    print_owned
     [ ! -L "$dir" ] || echo link
     DIR=$dir REAL=$(readlink -f "$dir") awk '
       { gsub(/\\040/, " ", $2) }
@@ -91,6 +94,14 @@ print_status() {
   for old in "$dir".replaced-*; do
     [ ! -d "$old" ] || printf 'replaced %s\n' "$old"
   done
+}
+
+print_owned() {
+  uid=$(stat -L -c %u "$dir") gid=$(stat -L -c %g "$dir")
+  [ "$uid" != 0 ] || return 0
+  set -- -user "$uid"
+  [ "$gid" = 0 ] || set -- "$@" -o -group "$gid"
+  find /etc /var/log -xdev '(' "$@" ')' -prune -print 2>/dev/null | head -n 100 | sed 's/^/owns /'
 }
 
 stop_unit() {
@@ -117,13 +128,16 @@ change_owner() {
   [ ! -s "$owners/$unit" ] || read -r uid gid <"$owners/$unit"
   [ "$uid" != 0 ] || uid=$(id -u -- "$user" 2>/dev/null) || uid=0
   [ "$gid" != 0 ] || gid=$(getent group -- "$group" 2>/dev/null | cut -d: -f3)
-  renumber -user "$(stat -L -c %u "$dir")" "$uid" chown
-  renumber -group "$(stat -L -c %g "$dir")" "${gid:-0}" chgrp
+  old_uid=$(stat -L -c %u "$dir") old_gid=$(stat -L -c %g "$dir")
+  for path in "$@" "$dir/"; do # the directory itself changes last, so that an interrupted change is repeated
+    renumber "$path" -user "$old_uid" "$uid" chown
+    renumber "$path" -group "$old_gid" "${gid:-0}" chgrp
+  done
   rm -f "$owners/$unit"
 }
-renumber() { # changes the directory itself last, so that an interrupted change is repeated
-  if [ "$2" != "$3" ] && [ "$2" != 0 ] && [ "$3" != 0 ]; then
-    find "$dir/" -depth "$1" "$2" -exec "$4" -h "$3" {} +
+renumber() {
+  if [ -e "$1" ] && [ "$3" != "$4" ] && [ "$3" != 0 ] && [ "$4" != 0 ]; then
+    find "$1" -depth "$2" "$3" -exec "$5" -h "$4" {} +
   fi
 }
 
@@ -152,7 +166,13 @@ stop) stop_unit ;;
 chown)
   IFS= read -r user
   IFS= read -r group
-  change_owner
+  IFS= read -r count
+  set --
+  while [ $# -lt "$count" ]; do
+    IFS= read -r path
+    set -- "$@" "$path"
+  done
+  change_owner "$@"
   ;;
 *) exit 64 ;;
 esac
