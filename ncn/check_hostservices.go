@@ -20,7 +20,7 @@ const (
 func (s *Site) hostServicesCheck() Check {
 	return Check{
 		Name: checkHostServices, Applies: OnRequest, Waiver: Waivable,
-		Ops: []Op{OpRebuild, OpPostRebuild, OpPostRebuildKube}, OpsReason: "only a rebuild replaces their data",
+		Ops: []Op{OpRebuild}, OpsReason: "only a rebuild replaces their data",
 		Timeout: s.Timeouts.stepTimeouts().ForServices() + s.minReady(), Run: hostServicesAreBack,
 		Summary: "the declared services that ran before are running",
 		Help:    "The files are restored. Repair and start the service, then continue the job.",

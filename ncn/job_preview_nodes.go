@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
@@ -81,6 +82,8 @@ type NodePreview struct {
 	// MissingBackupPaths are the [Site.BackupPaths] and [Spec.Paths] that are not on the node or,
 	// if it is dead or erased, in its backup. This is not an error, but check for typos.
 	MissingBackupPaths []string `json:"missingBackupPaths,omitempty"`
+	// Services are the units of [Site.BackupServices] that the job stops on the node.
+	Services []string `json:"services,omitempty"`
 
 	// Err is why the node would be refused. Refused is its cause, as text.
 	Err     error  `json:"-"`
@@ -178,6 +181,9 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	preview.PowerNotVerified = facts.Switch.Unverified
 	preview.ProbeRefusal = facts.ProbeRefusal
 	preview.MissingBackupPaths = facts.MissingPaths
+	if facts.JobOp.Erases() || facts.JobOp == OpRestore {
+		preview.Services = hostservice.ListUnits(facts.Services)
+	}
 	for _, a := range facts.Actions {
 		if a.isPending() {
 			preview.Actions = append(preview.Actions, a.Name)

@@ -174,9 +174,5 @@ func (r *runbook) addsServicesCheck() bool {
 }
 
 func joinUnits(services []hostservice.Service) string {
-	var units []string
-	for _, s := range services {
-		units = append(units, s.Unit)
-	}
-	return strings.Join(units, ", ")
+	return strings.Join(hostservice.ListUnits(services), ", ")
 }

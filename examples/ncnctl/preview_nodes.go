@@ -223,6 +223,7 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 		w.printf("  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}
 	w.printField("  Has to wait", n.WaitReason)
+	w.printField("  Services to stop", strings.Join(n.Services, ", "))
 	w.printField("  Actions", strings.Join(n.Actions, ", "))
 	w.printField("  Checks", strings.Join(n.Checks, ", "))
 }

@@ -54,6 +54,7 @@ var mistakes = []struct {
 	{"actions:\n  - {name: a, phase: later, applies: always, run: b}", 8, "actions[0]", "drained"},
 	{"disposable:\n  - /opt\n  - srv", 9, "disposable[1]", "/opt/agent"},
 	{"archive:\n  paths:\n    worker: [/a, '/b/*']", 9, "archive.paths.worker[1]", "directory"},
+	{"archive:\n  services: {redis: var/lib/redis}", 8, "archive.services", "absolute"},
 	{"ca: none.pem", 7, "ca", "PEM"},
 	{"poll: 1s\n\tkeep: 1h", 7, "", "indentation"},
 	{"poll: {{ poll }}", 7, "poll", "quote"},

@@ -172,19 +172,18 @@ func (f Backup) RefuseUses(uses []hostservice.Use) error {
 			"process %d is using %s outside any systemd service; stop the process, or declare its service",
 			u.PID, printable.SanitizeLine(u.Path, 200)))
 	}
-	var units, entries []string
+	var entries []string
 	for _, u := range uses[:min(len(uses), maxListed)] {
-		units = append(units, u.Unit)
 		entries = append(entries, u.Unit+": "+printable.SanitizeLine(u.Dir(), 200))
 	}
-	return refuseService(units[0], fmt.Sprintf(
-		"data that the job must copy or mount is in use by %s; to let the job stop and start each service, "+
-			"declare it with its data directory: {%s}", strings.Join(units, ", "), strings.Join(entries, ", ")))
+	return refuseService(uses[0].Unit, fmt.Sprintf(
+		"a host service is using data that the job must copy or mount; to let the job stop it, declare {%s}",
+		strings.Join(entries, ", ")))
 }
 
 func refuseService(unit, text string) error {
 	waiver := ServiceWaiver + unit
-	refusal := lifecycle.Precondition.Errorf("%s (if this is a false alarm, %s can be waived)", text, waiver)
+	refusal := lifecycle.Precondition.Errorf("%s (a false alarm can be waived as %s)", text, waiver)
 	return lifecycle.WrapOption(lifecycle.WrapOption(refusal, "Site.BackupServices"), "Spec.Waive["+waiver+"]")
 }
 

@@ -100,6 +100,18 @@ func TestDeclaredServiceReturnsWithItsData(t *testing.T) {
 	})
 }
 
+func TestDeadNodeGetsItsServiceBack(t *testing.T) {
+	runWithRedis(t, "from a backup without it running", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.Stop()
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		n.Die()
+
+		require.NoError(t, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))))
+
+		requireServes(t, redis, orders)
+	})
+}
+
 func TestServiceOnAKeptDiskStartsAfterTheMount(t *testing.T) {
 	for name, dir := range map[string]string{"mount point": "/srv/data", "subdirectory": "/srv/data/redis"} {
 		t.Run(name, func(t *testing.T) {
@@ -238,13 +250,14 @@ func TestInvalidServiceEntryIsRejected(t *testing.T) {
 }
 
 func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
-	for _, step := range []string{"stop-for-backup", "backup", "permit"} {
+	for _, step := range []string{"stop-for-backup", "backup", "permit", "power-off"} {
 		runWithRedis(t, "canceled after "+step, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
 			n.CancelAfter(step)
 
 			require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
 
-			n.RequireInService(1)
+			require.Equal(t, 1, n.Machine.Generation())
+			require.Equal(t, step == "power-off", rig.IsCordoned(n.Cluster, n.Node), "only a restart needs checks")
 			requireServes(t, redis, orders)
 		})
 	}
