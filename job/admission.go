@@ -41,7 +41,7 @@ func claimsOfNewJob(r *scheduler.Rollout) claimSet {
 // remainingClaims returns the claims that a recorded job still holds.
 func remainingClaims(s scheduler.Status) claimSet {
 	d := claimSet{id: s.Run, start: s.Policy.NotBefore}
-	if s.ReadOnly {
+	if s.ReadOnly || s.Job.DefersClaimedHosts {
 		return d
 	}
 	released := map[string]bool{}
@@ -71,13 +71,17 @@ type openWork struct {
 	readErr error // set if a job cannot be read: its claims are unknown, and its owner may still be running
 }
 
-func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, error) {
+// readOpenJobsAndRuns omits the jobs in except, whose records may be long.
+func readOpenJobsAndRuns(ctx context.Context, j journal.Journal, except ...string) (openWork, error) {
 	w := openWork{journal: j}
 	heads, err := j.Find(ctx, journal.Query{Open: true})
 	if err != nil {
 		return w, err
 	}
 	for _, head := range heads {
+		if slices.Contains(except, head.Run) {
+			continue
+		}
 		if !journal.IsJob(head.Kind) {
 			w.runs = append(w.runs, head)
 			continue
@@ -142,9 +146,52 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 			continue
 		}
 		locked := &lifecycle.LockedError{Resource: run.Target, Run: run.Run, Owner: run.Owner}
+		holdsByThisRun := func(s scheduler.Status) bool { // such a job has no claim that would name it
+			return s.Job.DefersClaimedHosts && isRunOfJob(s.Run, run.Run, run.Target)
+		}
+		if i := slices.IndexFunc(w.jobs, holdsByThisRun); i >= 0 {
+			locked.Run, locked.Owner = w.jobs[i].Run, w.jobs[i].Actor
+			return w.newConflict(ctx, locked, "job")
+		}
 		return w.newConflict(ctx, locked, "run")
 	}
 	return nil
+}
+
+// checkUnclaimed applies the admission rule to one host that job id is about to start.
+func (w openWork) checkUnclaimed(ctx context.Context, id, host string, now time.Time) error {
+	err := w.checkConflicts(ctx, claimSet{id: id, claims: []string{host}}, now)
+	if locked, isLocked := errors.AsType[*lifecycle.LockedError](err); isLocked {
+		return lifecycle.Conflict.Errorf("the node is part of open job %s%.0w; wait for that job, or cancel it",
+			locked.Run, locked)
+	}
+	return err
+}
+
+// checkNewJob applies the admission rule to a job that has not started. If the job defers claimed
+// hosts, it returns the reason for each host that would be deferred now.
+func (w openWork) checkNewJob(ctx context.Context, r *scheduler.Rollout, now time.Time) (map[string]error, error) {
+	if !r.Job.DefersClaimedHosts {
+		return nil, w.checkConflicts(ctx, claimsOfNewJob(r), now)
+	}
+	if w.readErr != nil {
+		return nil, w.readErr
+	}
+	if r.Policy.NotBefore.After(now) {
+		return nil, nil
+	}
+
+	hosts, claimed := withoutJobPhases(r.Hosts), map[string]error{}
+	for _, host := range hosts {
+		if err := w.checkUnclaimed(ctx, r.ID, host, now); err != nil {
+			claimed[host] = err
+		}
+	}
+	if len(hosts) > 0 && len(claimed) == len(hosts) {
+		return nil, lifecycle.Conflict.Errorf("all %d nodes belong to other jobs; %s: %w",
+			len(hosts), hosts[0], claimed[hosts[0]])
+	}
+	return claimed, nil
 }
 
 // newConflict returns the Conflict error for a lock held by a "job" or a "run". It suggests waiting

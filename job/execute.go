@@ -100,6 +100,15 @@ func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
 		}
 		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(now))
 	}
+	if r.Job.DefersClaimedHosts {
+		r.CheckUnclaimed = func(ctx context.Context, host string) error {
+			work, err := readOpenJobsAndRuns(ctx, s.journal, j.Run)
+			if err != nil {
+				return err
+			}
+			return work.checkUnclaimed(ctx, j.Run, host, s.runConfig().Now())
+		}
+	}
 	own := engine.NewConfig(s.options...) // a server acts on behalf of the submitter
 	opts := append(s.runOptions(), lifecycle.WithActor(cmp.Or(own.Actor, j.Actor)),
 		lifecycle.WithRequestID(cmp.Or(own.Request, j.Request)))

@@ -80,6 +80,9 @@ type Definition[S Spec, F any] struct {
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
+	// DefersClaimedHosts reports whether the job gives way to other jobs, as a backup of many nodes
+	// does. Such a job claims nothing: see "Admission" in [Service.Submit]. Default: false.
+	DefersClaimedHosts func(spec S) bool
 	// JobsToPause returns the open jobs that the service must pause before it admits or reopens
 	// this one, such as the upgrade that a rollback undoes: see [Status].Pauses. It maps each ID to
 	// a reason that completes the sentence "The job is paused, because ...". Previews and
@@ -268,6 +271,7 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 	if err := cmp.Or(badSpec, badFacts); err != nil {
 		return nil, err
 	}
+	j.DefersClaimedHosts = d.DefersClaimedHosts != nil && d.DefersClaimedHosts(spec)
 	r, err := d.Rollout(id, spec, facts)
 	switch {
 	case err != nil:
@@ -276,7 +280,7 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 		return nil, lifecycle.Invalid.Errorf("the kind %q made no rollout, or one without Plan or Planner", j.Kind)
 	case (r.Reserve == nil) != (r.Unreserve == nil):
 		return nil, lifecycle.Invalid.Errorf("the kind %q must set both Reserve and Unreserve, or neither", j.Kind)
-	case r.ReadOnly:
+	case r.ReadOnly, j.DefersClaimedHosts:
 		j.Claims = nil
 	case d.Claims != nil:
 		j.Claims = d.Claims(spec, facts)

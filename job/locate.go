@@ -15,9 +15,9 @@ import (
 //
 //   - the ID of a job, or of one host's run.
 //   - a host name. Locate prefers the job that is running on the host, then an open job that
-//     includes it, then a job that has disrupted the host and failed, unless a later job has
-//     changed the host. Otherwise it returns the newest job that includes the host, even if that
-//     job has not started on it.
+//     claims it, then one that includes it, then a job that has disrupted the host and failed,
+//     unless a later job has changed the host. Otherwise it returns the newest job that includes
+//     the host, even if that job has not started on it.
 //   - an abbreviation of a generated ID: a prefix of at least 8 characters, or the random part,
 //     such as 576af52b for 20261231t192507-576af52b. Other IDs cannot be abbreviated, because their
 //     prefix may be the name of a host.
@@ -66,9 +66,7 @@ func (s *Service) findJobOfHost(ctx context.Context, host string) (string, error
 		return "", err
 	}
 	if len(open) > 0 {
-		isRunning := func(h HostStatus) bool { return h.Name == host && h.State == HostRunning }
-		isRunningOnHost := func(j Status) bool { return slices.ContainsFunc(j.Hosts, isRunning) }
-		return open[max(0, slices.IndexFunc(open, isRunningOnHost))].ID, nil
+		return s.selectOpenJob(ctx, open, host), nil
 	}
 
 	holder, err := s.findJobHoldingHost(ctx, host)
@@ -84,6 +82,24 @@ func (s *Service) findJobOfHost(ctx context.Context, host string) (string, error
 		return "", err
 	}
 	return newest[0].ID, nil
+}
+
+// selectOpenJob returns the ID of the job that is running on host, or else of the one that claims
+// it, or else of the first.
+func (s *Service) selectOpenJob(ctx context.Context, open []Status, host string) string {
+	isRunning := func(h HostStatus) bool { return h.Name == host && h.State == HostRunning }
+	for _, j := range open {
+		if slices.ContainsFunc(j.Hosts, isRunning) {
+			return j.ID
+		}
+	}
+	for _, j := range open {
+		recorded, err := s.loadJob(ctx, j.ID)
+		if err == nil && slices.Contains(remainingClaims(recorded).claims, host) {
+			return j.ID
+		}
+	}
+	return open[0].ID
 }
 
 // findJobHoldingHost returns the job that has disrupted host and then failed on it, or "" if there

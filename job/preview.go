@@ -212,8 +212,15 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	}
 	work, err := readOpenJobsAndRuns(ctx, s.journal)
 	req.spec = r.Job.Args
-	if err == nil && work.findEqualJob(req) == nil {
-		err = work.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now())
+	if err != nil {
+		return nil, err
+	}
+	if work.findEqualJob(req) != nil {
+		return r, nil
+	}
+	claimed, err := work.checkNewJob(ctx, r, s.runConfig().Now())
+	if len(claimed) > 0 {
+		r.Deferred = claimed
 	}
 	return r, err
 }

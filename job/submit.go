@@ -128,6 +128,9 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //     competing job has the same start. If another job has one of the claims at the start time, the
 //     scheduled job halts.
 //   - A read-only job claims nothing and is always admitted.
+//   - A job with [Definition].DefersClaimedHosts, such as a backup of several nodes, claims nothing
+//     and holds only the hosts that it is running. It defers a host that another job or run has
+//     when the host's turn comes. Submit rejects it only if others have all of its hosts.
 //   - A request may first pause other jobs: see [Status].Pauses. They stay paused even if the
 //     request is then rejected, and the error says so.
 //
@@ -270,7 +273,7 @@ func (s *Service) createJob(ctx context.Context, r *scheduler.Rollout) (string, 
 	if err != nil {
 		return "", err
 	}
-	if err := work.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now()); err != nil {
+	if _, err := work.checkNewJob(ctx, r, s.runConfig().Now()); err != nil {
 		return "", err
 	}
 	defer s.wakeServeLoop()

@@ -3,6 +3,7 @@ package ncn
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -22,6 +23,24 @@ import (
 
 // errUpgradeWouldHalt blocks a whole upgrade, rather than one node.
 const errUpgradeWouldHalt = lifecycle.Sentinel("the upgrade would halt")
+
+// isBackupOfSeveralNodes implements [job.Definition].DefersClaimedHosts. Otherwise one reboot that
+// waits for the weekend would prevent a week of nightly backups.
+func (s Spec) isBackupOfSeveralNodes() bool { return s.Op == OpBackup && len(s.Hosts) > 1 }
+
+// nameJobHoldingLock adds to a refusal which job has left the node out of service, if any has.
+func (s *Site) nameJobHoldingLock(ctx context.Context, host string, refusal error) error {
+	if isNil(s.Kube) {
+		return refusal
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+	table, _ := disruption.Read(ctx, s.Kube) // the refusal stands without this detail
+	if lock := table.Lock(host); lock != nil {
+		return fmt.Errorf("%w (job %s %s)", refusal, lock.Job, errNotReturned)
+	}
+	return refusal
+}
 
 // blame implements [rollout.Rollout.Blame]. A node counts as failed unless there is evidence that
 // it is unchanged.

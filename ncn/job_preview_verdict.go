@@ -24,6 +24,7 @@ func (d *PreviewDetails) judge(dryRun job.Status) error {
 	for _, n := range d.Nodes {
 		switch {
 		case n.Deferred:
+		case d.Op == OpBackup && findHost(dryRun.Hosts, n.Node).State == job.HostDeferred: // another job has it
 		case n.Err == nil: // a master or storage node fails its gates while a peer is out of service
 			isEarly[n.Node] = n.WaitReason != "" && n.Role != lifecycle.Worker
 		case !n.MayClearAfterWait():

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -57,12 +58,8 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	}
 
 	submit := func() (string, error) {
-		options := []job.Option{job.WithLabels(flags.Label), job.Confirmed()}
-		id, err := jobs.Submit(ctx, r.Spec, options...)
-		if a.finishInterruptedBackup(ctx, jobs, err) {
-			return jobs.Submit(ctx, r.Spec, options...)
-		}
-		return id, err
+		a.finishInterruptedBackups(ctx, jobs, r.Spec)
+		return jobs.Submit(ctx, r.Spec, job.WithLabels(flags.Label), job.Confirmed())
 	}
 	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
 		if flags.Detach {
@@ -76,25 +73,23 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	})
 }
 
-// finishInterruptedBackup runs the job that has caused a refusal, if it is an interrupted backup,
-// and reports whether it did. Otherwise, one crash would stop all scheduled backups.
-func (a *app) finishInterruptedBackup(ctx context.Context, jobs *job.Service, refusal error) bool {
-	locked, isLocked := errors.AsType[*lifecycle.LockedError](refusal)
-	if !isLocked {
-		return false
-	}
-	old, err := jobs.Get(ctx, locked.Run)
-	if err != nil {
-		return false // the caller reports the refusal
-	}
-	isInterruptedBackup := old.Operation == string(ncn.OpBackup) && old.Activity == job.ActivityInterrupted
-	if !isInterruptedBackup {
-		return false
+// finishInterruptedBackups runs the interrupted backup jobs that share a node with a requested
+// backup. Otherwise, one crash would keep that node out of all scheduled backups.
+func (a *app) finishInterruptedBackups(ctx context.Context, jobs *job.Service, request job.Spec) {
+	spec, isForNodes := request.(ncn.Spec)
+	if !isForNodes || spec.Op != ncn.OpBackup {
+		return
 	}
 
-	a.stderr.printParagraph("Finishing the interrupted backup job %s first.", old.ID)
-	_ = jobs.Execute(ctx, old.ID) // the new job backs up the same nodes, and reports its own result
-	return true
+	isRequested := func(h job.HostStatus) bool { return slices.Contains(spec.Hosts, h.Name) }
+	open, _ := jobs.List(ctx, job.Filter{Open: true}) // Submit reports an unreadable journal
+	for _, old := range open {
+		isInterruptedBackup := old.Operation == string(ncn.OpBackup) && old.Activity == job.ActivityInterrupted
+		if isInterruptedBackup && slices.ContainsFunc(old.Hosts, isRequested) {
+			a.stderr.printParagraph("Finishing the interrupted backup job %s first.", old.ID)
+			_ = jobs.Execute(ctx, old.ID) // the new job reports its own result
+		}
+	}
 }
 
 // printDetachedJobID prints the ID of a job that is left to a server.

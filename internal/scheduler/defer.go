@@ -205,9 +205,31 @@ func newTakenOutError(o lifecycle.Disruption) error {
 	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
 }
 
+// claimedError is the refusal of a host that belongs to another job or run.
+type claimedError struct{ error }
+
+func (e claimedError) Unwrap() error { return e.error }
+
+// checkUnclaimed calls [Rollout.CheckUnclaimed].
+func (h *hostRun) checkUnclaimed(ctx context.Context) error {
+	if h.d.rollout.CheckUnclaimed == nil {
+		return nil
+	}
+	err := h.d.rollout.CheckUnclaimed(ctx, h.name)
+	if !h.isLockedError(err) {
+		return err
+	}
+	return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateRefused, Err: claimedError{err}}
+}
+
 // callBlameHook calls [Rollout.Blame] for a failed attempt. If the call is interrupted, the host
 // stays open, so that the next owner calls Blame again.
 func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult {
+	if errors.As(res.err, new(claimedError)) {
+		res.blame = rollout.BlameHost
+		return res
+	}
+
 	blame := h.d.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
 	if res.err == nil || res.isOpen || blame == nil || isCanceled || rollout.IsJobPhase(h.name) {

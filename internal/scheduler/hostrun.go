@@ -128,6 +128,9 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	if err := h.checkMayStart(ctx); err != nil {
 		return false, err
 	}
+	if err := h.checkUnclaimed(ctx); err != nil {
+		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, h.name)
+	}
 	planning, cancel := deadline.WithTimeout(ctx, orDefault(h.d.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
 	defer cancel()
 	p, err := h.makePlan(h.blockers.Attach(planning))

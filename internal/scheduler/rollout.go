@@ -41,6 +41,10 @@ type Rollout struct {
 	// hold has ended. An error halts the rollout; a temporary one stops it. Package job sets
 	// Confirm.
 	Confirm func(ctx context.Context) error
+	// CheckUnclaimed is called before each attempt to plan a host. An error with a
+	// [lifecycle.LockedError] defers the host, which would otherwise wait for the lock. Package job
+	// sets CheckUnclaimed.
+	CheckUnclaimed func(ctx context.Context, host string) error
 	// Options apply to every run, before the options of Run: the journal, observers, the actor.
 	Options []lifecycle.Option
 }

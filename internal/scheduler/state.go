@@ -26,6 +26,8 @@ type Job struct {
 	Claims    []string          `json:"claims,omitempty"`
 	// IgnoresOpenRuns admits the job even if one of its unclaimed hosts has an open run.
 	IgnoresOpenRuns bool `json:"ignoresOpenRuns,omitempty"`
+	// DefersClaimedHosts applies the admission rule to each host at its turn, instead of to the job.
+	DefersClaimedHosts bool `json:"defersClaimedHosts,omitempty"`
 }
 
 // Status is the recorded state of a rollout. Its Steps are the hosts.

@@ -382,3 +382,19 @@ func TestPreviewOfAComputeUpgradeNamesItsNodes(t *testing.T) {
 		e.expect(t, 202, "POST /jobs", `{"kind": "crus", "spec": `+string(p.Request.Spec)+`}`)
 	})
 }
+
+func TestBackupDefersTheNodeOfAPausedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
+		reboot, err := e.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
+		require.NoError(t, err)
+		require.NoError(t, e.Jobs.Pause(t.Context(), reboot, "not today"))
+		e.serveJobs(t)
+
+		path := e.submit(t, forNodes(`{"op": "backup", "hosts": ["ncn-w001", "ncn-w002"]}`))
+
+		require.Equal(t, "deferred: deferred done", e.settle(t, path))
+		require.Contains(t, getJSON[api.JobProgress](t, e, path).Job.Hosts[0].Message, reboot)
+		e.expect(t, 409, "POST /jobs", forNodes(`{"op": "backup", "hosts": ["ncn-w001"]}`))
+	})
+}
