@@ -63,3 +63,16 @@ func TestFilesOfDefaultInstallationsAreDisposable(t *testing.T) {
 		require.True(t, isSkipped(Scope{}.patterns(), name), name)
 	}
 }
+
+func TestOnlyGeneratedFilesOfEditorsAndViewersAreDisposable(t *testing.T) {
+	for name, isDisposable := range map[string]bool{
+		".config/htop/htoprc": true, ".local/share/nano/search_history": true, ".local/state/lesshst": true,
+		".vim/.netrwhist": true, ".config/mc/ini": true, ".local/share/mc/history": true, ".config/procps/toprc": true,
+		".selected_editor": true, ".sudo_as_admin_successful": true, ".wget-hsts": true,
+
+		".vimrc": false, ".nanorc": false, ".vim/plugin/own.vim": false, ".config/mc/menu": false, ".notes.swp": false,
+		".netrc": false, ".config/rclone/rclone.conf": false, ".local/bin/deploy": false,
+	} {
+		require.Equal(t, isDisposable, isSkipped(Scope{}.patterns(), "/home/ann/"+name), name)
+	}
+}

@@ -229,3 +229,15 @@ func TestCSMScansOnlyIfTheSiteHasAList(t *testing.T) {
 		require.NoError(t, n.RunOp(ncn.Rebuild))
 	})
 }
+
+func TestEditorAndViewerStateNeedsNoConsent(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		for _, name := range []string{
+			".viminfo", ".config/htop/htoprc", ".selected_editor", ".local/share/nano/search_history",
+		} {
+			n.PutText("/root/"+name, "state\n")
+		}
+
+		require.NoError(t, n.Rebuild())
+	})
+}
