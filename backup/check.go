@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"iter"
 	"path"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -23,8 +22,33 @@ const (
 	maxSymlinkHops    = 40      // maximum number of links followed to resolve one link; MAXSYMLINKS of Linux
 	maxSymlinkLookups = 1 << 24 // maximum number of name lookups for all links of an archive
 	maxUnixTime       = 1 << 33 // seconds since 1970; the last time that ustar can store, in 2242
-	setIDBits         = 0o6000  // set-user-ID and set-group-ID bits of a Mode
 )
+
+const limitRemedy = "back up fewer files, or raise the limit with backup.WithLimits"
+
+// CheckHeaders predicts whether the archive checks of [Create] would accept a tar with these
+// headers, so that a caller can find a problem without reading any content. It does not apply
+// [RequirePaths], and accepts an empty list.
+//
+// Errors: Precondition for the first problem.
+func CheckHeaders(headers iter.Seq[*tar.Header], opts ...Option) error {
+	j := newTarValidator(newOptions(opts), io.Discard)
+	room := j.limits.MaxBytes - emptyTarBytes
+	for h := range headers {
+		e, err := j.validateEntry(h)
+		if err != nil {
+			return err
+		}
+		if e.Size > room-blockSize {
+			return preconditionErrorf("the files have more than %d bytes; %s", j.limits.MaxBytes, limitRemedy)
+		}
+		room -= blockSize + roundUpToBlock(e.Size)
+		j.entries = append(j.entries, e)
+	}
+	return j.checkCompletenessAndSymlinks()
+}
+
+func roundUpToBlock(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
 
 // tarValidator reads and checks a plain tar. It writes a new tar from the decoded entries, so that
 // the unpacking program cannot interpret the tar differently. The new tar is incomplete until
@@ -62,6 +86,9 @@ func newTarValidator(o options, out io.Writer) *tarValidator {
 func (j *tarValidator) expectManifest(m Manifest) *tarValidator {
 	j.wantEntries, j.compareEntries = m.Entries, m.Sealed == nil || len(m.Entries) > 0
 	j.limits.MaxBytes = m.Bytes
+	// Create has checked the links' targets. Unpacking is safe with any target, because no entry
+	// can lie beneath a link.
+	j.allowsLink = func(Entry) bool { return true }
 	if m.SHA256 != "" {
 		j.tarHash = sha256.New()
 	}
@@ -84,7 +111,7 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		end = in.n + (e.Size+blockSize-1)/blockSize*blockSize
+		end = in.n + roundUpToBlock(e.Size)
 		if err := j.copyEntry(h, e, tr); err != nil {
 			return j.pickRootCause(in, err)
 		}
@@ -225,13 +252,13 @@ func (j *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
 		return Entry{}, err
 	}
 	if len(j.entries) == j.limits.MaxEntries {
-		return Entry{}, preconditionErrorf("there are more than %d entries; backup.WithLimits allows more",
-			j.limits.MaxEntries)
+		return Entry{}, preconditionErrorf("there are more than %d entries; %s", j.limits.MaxEntries, limitRemedy)
+	}
+	if !j.isRequested(e) {
+		return Entry{}, preconditionErrorf("%.200q is outside the requested paths; find out why the node sent it",
+			e.Path)
 	}
 	if err := j.addToIndex(e); err != nil {
-		return Entry{}, err
-	}
-	if err := j.rejectSetuidSetgid(e); err != nil {
 		return Entry{}, err
 	}
 	if j.compareEntries {
@@ -251,6 +278,8 @@ func (j *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 		e.Type, e.Link = File, ""
 	case tar.TypeDir:
 		e.Type, e.Link = Dir, ""
+	case tar.TypeFifo:
+		e.Type, e.Link = FIFO, ""
 	case tar.TypeSymlink:
 		e.Type = Symlink
 	case tar.TypeLink:
@@ -259,7 +288,8 @@ func (j *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 			return Entry{}, err
 		}
 	default:
-		return Entry{}, preconditionErrorf("%q is %s: a backup holds files, directories and links only; leave it out",
+		return Entry{}, preconditionErrorf(
+			"%q is %s, which a backup cannot hold: remove it, or move it out of the backup's paths",
 			name, describeUnsupportedTarType(h.Typeflag))
 	}
 	return e, checkEntryConsistency(h, e)
@@ -276,8 +306,9 @@ func checkEntryConsistency(h *tar.Header, e Entry) error {
 		return preconditionErrorf("the root of the archive is a %s", e.Type)
 	case e.Size < 0 || e.UID < 0 || e.GID < 0:
 		return preconditionErrorf("%q has a negative size or owner", e.Path)
-	case e.Type == Symlink && (e.Link == "" || len(e.Link) > maxPathLen || !isPrintableName(e.Link)):
-		return preconditionErrorf("%q is a symbolic link with an invalid target: %.100q", e.Path, e.Link)
+	case e.Type == Symlink && !isValidLinkTarget(e.Link):
+		return preconditionErrorf("%q is a symbolic link with the invalid target %.100q: change or remove the link",
+			e.Path, e.Link)
 	}
 	for key := range h.PAXRecords {
 		switch {
@@ -294,8 +325,6 @@ func describeUnsupportedTarType(flag byte) string {
 	switch flag {
 	case tar.TypeChar, tar.TypeBlock:
 		return "a device node"
-	case tar.TypeFifo:
-		return "a FIFO"
 	case tar.TypeGNUSparse:
 		return "a sparse file"
 	case tar.TypeXGlobalHeader:
@@ -309,9 +338,8 @@ func (j *tarValidator) validateAndCleanPath(name string) (string, error) {
 	switch {
 	case name == "" || len(name) > maxPathLen:
 		return "", preconditionErrorf("%.100q is empty or longer than %d bytes", name, maxPathLen)
-	case !isPrintableName(name):
-		return "", preconditionErrorf(
-			"the name %.100q is not UTF-8, or holds control characters: rename the file, or leave it out", name)
+	case !isOneLine(name):
+		return "", preconditionErrorf("the name %.300q contains a newline: rename the file", name)
 	case name[0] == '/':
 		return "", preconditionErrorf("%.100q is an absolute path: archive relative to the root directory (tar -C / …)",
 			name)
@@ -332,9 +360,13 @@ func (j *tarValidator) validateAndCleanPath(name string) (string, error) {
 	return path.Clean(name), nil
 }
 
-// isPrintableName reports whether a name can be printed on one line.
-func isPrintableName(name string) bool {
-	return utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
+func isValidLinkTarget(target string) bool {
+	return target != "" && len(target) <= maxPathLen && isOneLine(target)
+}
+
+// isOneLine reports whether a name can be passed to a script, which reads one name per line.
+func isOneLine(name string) bool {
+	return !strings.ContainsAny(name, "\n\x00")
 }
 
 // addToIndex adds an entry to the tree, and refuses duplicates.
@@ -344,7 +376,8 @@ func (j *tarValidator) addToIndex(e Entry) error {
 	}
 	if e.Type == Hardlink {
 		at, ok := j.index[e.Link]
-		if !ok || at == impliedDir || j.entries[at].Type != File {
+		isEarlier := ok && at != impliedDir
+		if !isEarlier || !j.entries[at].Type.canBeHardLinked() {
 			return preconditionErrorf("%q is a hard link to %.100q, which is not an earlier file in the archive",
 				e.Path, e.Link)
 		}
@@ -366,26 +399,6 @@ func (j *tarValidator) addToIndex(e Entry) error {
 		return preconditionErrorf("the names of the entries take more than %d bytes", maxNameMemory)
 	}
 	return nil
-}
-
-// rejectSetuidSetgid refuses files with set-ID bits, unless AllowSetID permits them. On directories
-// the bits are harmless. For a hard link, both names must be permitted.
-func (j *tarValidator) rejectSetuidSetgid(e Entry) error {
-	mode := e.Mode
-	if e.Type == Hardlink {
-		mode |= j.entries[j.index[e.Link]].Mode
-	}
-	if e.Type == Dir || mode&setIDBits == 0 {
-		return nil
-	}
-	for _, dir := range j.setID {
-		if e.Path == dir || dir == "." || strings.HasPrefix(e.Path, dir+"/") {
-			return nil
-		}
-	}
-	return preconditionErrorf(
-		"%q has mode %s and would run as its owner or group; leave it out, or allow it with backup.AllowSetID",
-		e.Path, mode)
 }
 
 // compareWithManifest refuses an entry that is not the next entry of the manifest.
@@ -421,7 +434,7 @@ func (j *tarValidator) checkCompletenessAndSymlinks() error {
 			len(j.entries), len(j.wantEntries), j.wantEntries[len(j.entries)].Path)
 	}
 	for _, e := range j.entries {
-		if e.Type != Symlink {
+		if e.Type != Symlink || j.allowsLink(e) {
 			continue
 		}
 		inside, err := j.resolvesInsideArchive(e)
@@ -429,8 +442,9 @@ func (j *tarValidator) checkCompletenessAndSymlinks() error {
 			return err
 		}
 		if !inside && !j.isLinkTargetAllowed(e) {
-			return preconditionErrorf("%q is a symbolic link to %.200q, which is not in the archive; "+
-				"if this is intended, allow it with backup.AllowLinksTo", e.Path, e.Link)
+			refusal := preconditionErrorf("%q is a symbolic link to %.200q, which is not in the archive; "+
+				"back up its target too, or allow it with backup.AllowLinksTo", e.Path, e.Link)
+			return lifecycle.WrapOption(refusal, "backup.AllowLinksTo")
 		}
 	}
 	return nil

@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,38 +31,27 @@ func maliciousTars(t testing.TB) map[string][]byte {
 		Header: tar.Header{Typeflag: tar.TypeXGlobalHeader, Name: "g", PAXRecords: map[string]string{"comment": "x"}},
 	}
 	return map[string][]byte{
-		"absolute path":              buildTar(t, fileEntry("/etc/passwd", "x")),
-		"dot dot":                    buildTar(t, fileEntry("../etc/passwd", "x")),
-		"dot dot inside":             buildTar(t, fileEntry("a/../../etc/passwd", "x")),
-		"dot dot that stays":         buildTar(t, fileEntry("a/../b", "x")),
-		"dot dot at the end":         buildTar(t, dirEntry("a/..")),
-		"empty name":                 withHeaderByte(buildTar(t, fileEntry("x", "")), 0, 0),
-		"not UTF-8":                  buildTar(t, fileEntry("caf\xe9", "x")),
-		"long name":                  buildTar(t, fileEntry(strings.Repeat("a/", 2048)+"b", "x")),
-		"write through a symlink":    buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), fileEntry("l/x", "x")),
-		"write through one far up":   buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), fileEntry("l/a/b/c", "x")),
-		"link in place of a dir":     buildTar(t, fileEntry("l/x", "x"), dirEntry("d"), symlinkEntry("l", "d")),
-		"beneath a file":             buildTar(t, fileEntry("f", "x"), fileEntry("f/g", "x")),
-		"absolute symlink":           buildTar(t, symlinkEntry("l", "/etc/passwd")),
-		"symlink out":                buildTar(t, symlinkEntry("l", "../etc/passwd")),
-		"symlink out of a directory": buildTar(t, symlinkEntry("a/b/l", "../../../etc")),
-		"symlink outside the set":    buildTar(t, fileEntry("a/f", "x"), symlinkEntry("a/l", "../etc/passwd")),
-		"symlink into nothing":       buildTar(t, symlinkEntry("l", "nothing")),
-		"symlink beneath a file":     buildTar(t, fileEntry("f", "x"), symlinkEntry("l", "f/x")),
-		"symlink with nothing":       buildTar(t, fileEntry("a/f", "x"), symlinkEntry("a/l", "nothing/../f")),
-		"out by two symlinks": buildTar(t, dirEntry("a/b"), symlinkEntry("a/b/up", "../.."),
-			symlinkEntry("a/b/l", "up/../etc")),
-		"symlink loop":              buildTar(t, symlinkEntry("a", "b/x"), symlinkEntry("b", "a/x")),
+		"absolute path":             buildTar(t, fileEntry("/etc/passwd", "x")),
+		"dot dot":                   buildTar(t, fileEntry("../etc/passwd", "x")),
+		"dot dot inside":            buildTar(t, fileEntry("a/../../etc/passwd", "x")),
+		"dot dot that stays":        buildTar(t, fileEntry("a/../b", "x")),
+		"dot dot at the end":        buildTar(t, dirEntry("a/..")),
+		"empty name":                withHeaderByte(buildTar(t, fileEntry("x", "")), 0, 0),
+		"long name":                 buildTar(t, fileEntry(strings.Repeat("a/", 2048)+"b", "x")),
+		"write through a symlink":   buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), fileEntry("l/x", "x")),
+		"write through one far up":  buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), fileEntry("l/a/b/c", "x")),
+		"link in place of a dir":    buildTar(t, fileEntry("l/x", "x"), dirEntry("d"), symlinkEntry("l", "d")),
+		"beneath a file":            buildTar(t, fileEntry("f", "x"), fileEntry("f/g", "x")),
 		"hard link out":             buildTar(t, hardlinkEntry("h", "../etc/shadow")),
 		"absolute hard link":        buildTar(t, hardlinkEntry("h", "/etc/shadow")),
 		"hard link outside the set": buildTar(t, hardlinkEntry("h", "etc/shadow")),
 		"hard link to itself":       buildTar(t, hardlinkEntry("h", "h")),
-		"hard link to a symlink":    buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), hardlinkEntry("h", "l")),
+		"write through a hard link": buildTar(t, dirEntry("d"), symlinkEntry("l", "d"), hardlinkEntry("h", "l"),
+			fileEntry("h/x", "x")),
 		"hard link to a directory":  buildTar(t, dirEntry("d"), hardlinkEntry("h", "d")),
 		"hard link to what follows": buildTar(t, hardlinkEntry("h", "f"), fileEntry("f", "x")),
 		"character device":          buildTar(t, specialEntry(tar.TypeChar, "null")),
 		"block device":              buildTar(t, specialEntry(tar.TypeBlock, "sda")),
-		"FIFO":                      buildTar(t, specialEntry(tar.TypeFifo, "fifo")),
 		"contiguous file":           withTypeFlag(buildTar(t, fileEntry("f", "")), '7'),
 		"unknown type":              withTypeFlag(buildTar(t, fileEntry("f", "")), 'Z'),
 		"GNU multi-volume":          withTypeFlag(buildTar(t, fileEntry("f", "")), 'M'),
@@ -77,15 +68,10 @@ func maliciousTars(t testing.TB) map[string][]byte {
 		"file named as a directory": withHeaderByte(buildTar(t, fileEntry("g_", "")), 1, '/'),
 		"root as symlink":           buildTar(t, symlinkEntry(".", "x")),
 		"name with a newline":       buildTar(t, fileEntry("a\nb", "x")),
-		"name with an escape":       buildTar(t, fileEntry("a\x1b[2Jb", "x")),
-		"name with a C1 control":    buildTar(t, fileEntry("a\u009bb", "x")),
 		"link with a newline":       buildTar(t, fileEntry("a", "x"), symlinkEntry("l", "a\n")),
 		"name with a NUL":           setPAX("path", "x\x00y"),
 		"long part of a name":       buildTar(t, fileEntry("d/"+strings.Repeat("x", 256), "x")),
 		"deep":                      buildTar(t, fileEntry(strings.Repeat("d/", 256)+"f", "x")),
-		"set-user-ID":               buildTar(t, withMode(fileEntry("f", "x"), 0o4755)),
-		"set-group-ID":              buildTar(t, withMode(fileEntry("f", "x"), 0o2755)),
-		"symlink with set-ID":       buildTar(t, fileEntry("f", "x"), withMode(symlinkEntry("l", "f"), 0o4777)),
 		"pax size below zero":       setPAX("size", "-1"),
 		"pax size too large":        setPAX("size", "9223372036854775807"),
 		"pax size beyond the end":   setPAX("size", "70000"),
@@ -169,6 +155,76 @@ func TestCheckRefuses(t *testing.T) {
 	}
 }
 
+// A link that leaves the archive makes a backup incomplete, but not unsafe to unpack.
+func TestOnlyCreateChecksLinkTargets(t *testing.T) {
+	for name, data := range map[string][]byte{
+		"absolute symlink":           buildTar(t, symlinkEntry("l", "/etc/passwd")),
+		"symlink out":                buildTar(t, symlinkEntry("l", "../etc/passwd")),
+		"symlink out of a directory": buildTar(t, symlinkEntry("a/b/l", "../../../etc")),
+		"symlink outside the set":    buildTar(t, fileEntry("a/f", "x"), symlinkEntry("a/l", "../etc/passwd")),
+		"symlink into nothing":       buildTar(t, symlinkEntry("l", "nothing")),
+		"symlink beneath a file":     buildTar(t, fileEntry("f", "x"), symlinkEntry("l", "f/x")),
+		"symlink with nothing":       buildTar(t, fileEntry("a/f", "x"), symlinkEntry("a/l", "nothing/../f")),
+		"out by two symlinks": buildTar(t, dirEntry("a/b"), symlinkEntry("a/b/up", "../.."),
+			symlinkEntry("a/b/l", "up/../etc")),
+		"symlink loop": buildTar(t, symlinkEntry("a", "b/x"), symlinkEntry("b", "a/x")),
+	} {
+		t.Run(name, func(t *testing.T) {
+			store := newMemoryStore()
+			_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data), backup.AllowEmpty())
+			requireKind(t, lifecycle.Precondition, err)
+			require.Empty(t, store.objects)
+
+			anyLink := backup.AllowLinks(func(backup.Entry) bool { return true })
+			_, err = backup.Create(t.Context(), store, prefix, info, newWriteFunc(data), backup.AllowEmpty(), anyLink)
+			require.NoError(t, err)
+
+			written, err := backup.Extract(t.Context(), store, prefix, t.TempDir())
+			require.NoError(t, err)
+			for _, e := range written {
+				require.NotEqual(t, "l", path.Base(e.Path), "the link would lead out of the directory")
+			}
+		})
+	}
+}
+
+func TestManifestKeepsOrdinaryVolumeContents(t *testing.T) {
+	data := buildTar(t, fileEntry("caf\xe9", "x"), fileEntry("caf\xe8", "y"), fileEntry("Icon\r", ""),
+		symlinkEntry("link", "caf\xe9"), hardlinkEntry("link2", "link"), specialEntry(tar.TypeFifo, "pipe"),
+		withMode(fileEntry("tool", "x"), 0o6755))
+	want, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
+	require.NoError(t, err)
+	store := newMemoryStore()
+	mustCreate(t, store, data)
+
+	m, err := backup.Verify(t.Context(), store, prefix)
+	require.NoError(t, err)
+	require.Equal(t, want, m.Entries)
+
+	written, err := backup.Extract(t.Context(), store, prefix, t.TempDir())
+	require.NoError(t, err)
+	require.Len(t, written, len(want)-2, "the pipe and the hard link to a symbolic link are skipped")
+}
+
+func TestCheckHeadersAgreesWithCreateAtTheLimits(t *testing.T) {
+	items := []tarEntry{dirEntry("d"), fileEntry("d/f", "x"), hardlinkEntry("d/g", "d/f")}
+	data := buildTar(t, items...)
+	var headers []*tar.Header
+	for _, item := range items {
+		headers = append(headers, &item.Header)
+	}
+
+	for _, limits := range []backup.Limits{
+		{MaxEntries: 3}, {MaxEntries: 2}, {MaxBytes: int64(len(data))}, {MaxBytes: int64(len(data)) - 1},
+	} {
+		t.Run(fmt.Sprint(limits), func(t *testing.T) {
+			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), backup.WithLimits(limits))
+			predicted := backup.CheckHeaders(slices.Values(headers), backup.WithLimits(limits))
+			require.Equal(t, lifecycle.KindOf(err), lifecycle.KindOf(predicted))
+		})
+	}
+}
+
 // matchingManifestEntries returns the entries that a manifest for a hostile tar would list, so that
 // comparing alone finds nothing wrong.
 func matchingManifestEntries(data []byte) []backup.Entry {
@@ -211,7 +267,7 @@ func TestCheckAccepts(t *testing.T) {
 			items: []tarEntry{dirEntry("./"), fileEntry("./f", "x")}, want: []string{".", "f"},
 		},
 		"owner and set-ID": {
-			items: []tarEntry{owner}, opts: []backup.Option{backup.AllowSetID("/o")}, want: []string{"o"},
+			items: []tarEntry{owner}, want: []string{"o"},
 		},
 		"directory with set-group-ID": {
 			items: []tarEntry{withMode(dirEntry("d"), 0o2775), fileEntry("d/f", "x")}, want: []string{"d", "d/f"},
@@ -299,48 +355,6 @@ func TestCheckLimits(t *testing.T) {
 		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(deep),
 			backup.WithLimits(backup.Limits{MaxDepth: depth}))
 		require.Equal(t, ok, err == nil, "%v", err)
-	}
-}
-
-// A set-ID file is accepted only at the allowed paths, and not under another name.
-func TestAllowSetID(t *testing.T) {
-	suid := func(name string) tarEntry { return withMode(fileEntry(name, "x"), 0o4755) }
-	// the header of a hard link need not have the mode of its file
-	bare := withMode(hardlinkEntry("home/su", "bin/su"), 0o755)
-	tests := map[string]struct {
-		items []tarEntry
-		paths []string
-		ok    bool
-	}{
-		"no path is none":               {[]tarEntry{suid("bin/su")}, nil, false},
-		"an empty path is none":         {[]tarEntry{suid("bin/su")}, []string{""}, false},
-		"the file":                      {[]tarEntry{suid("bin/su")}, []string{"bin/su"}, true},
-		"the directory, as on the node": {[]tarEntry{suid("./bin/su")}, []string{"/bin/"}, true},
-		"all":                           {[]tarEntry{suid("bin/su")}, []string{"/"}, true},
-		"another directory":             {[]tarEntry{suid("binary/su")}, []string{"bin"}, false},
-		"set-group-ID": {
-			[]tarEntry{withMode(fileEntry("bin/wall", "x"), 0o2755)}, []string{"bin"}, true,
-		},
-		"a hard link beneath": {
-			[]tarEntry{suid("bin/su"), withMode(hardlinkEntry("bin/su2", "bin/su"), 0o4755)}, []string{"bin"}, true,
-		},
-		"a hard link elsewhere": {[]tarEntry{suid("bin/su"), bare}, []string{"bin"}, false},
-		"a hard link with a mode": {
-			[]tarEntry{fileEntry("f", "x"), withMode(hardlinkEntry("g", "f"), 0o4755)}, []string{"bin"}, false,
-		},
-		"climbing": {[]tarEntry{suid("etc/su")}, []string{"bin/../../etc"}, false},
-	}
-	for name, tt := range tests {
-		t.Run(name, func(t *testing.T) {
-			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, tt.items...)),
-				backup.AllowSetID(tt.paths...))
-			if tt.ok {
-				require.NoError(t, err)
-				return
-			}
-			requireKind(t, lifecycle.Precondition, err)
-			require.ErrorContains(t, err, "backup.AllowSetID")
-		})
 	}
 }
 

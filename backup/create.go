@@ -67,15 +67,17 @@ type Info struct {
 // when the tar is unpacked:
 //
 //   - absolute paths, "..", duplicates, and entries beneath a link or a file
-//   - links that lead out of the archive (but see [AllowLinksTo])
-//   - devices, FIFOs, sparse files and file capabilities
-//   - set-user-ID and set-group-ID files (but see [AllowSetID])
-//   - names that are not UTF-8, contain control characters or are too long for Linux
+//   - hard links to files outside the archive
+//   - devices, sparse files and file capabilities
+//   - names that contain a newline or are too long for Linux
 //   - a missing end marker, or data after the end marker
 //   - an archive that exceeds the [Limits]
 //
-// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are
-// replaced by the nearer limit.
+// Only Create refuses symbolic links that lead out of the archive, because the backup would be
+// incomplete (but see [AllowLinksTo] and [AllowLinks]).
+//
+// Named pipes, set-ID files and names in any encoding are accepted. Modification times before 1970
+// or after 2242 are replaced by the nearer limit.
 func Create(ctx context.Context, store Store, prefix string, info Info,
 	write func(ctx context.Context, w io.Writer) (absent []string, err error), opts ...Option,
 ) (Manifest, error) {
@@ -196,7 +198,7 @@ func compressAndStoreArchive(ctx context.Context, store Store, key string,
 				j.tarHash, j.skipFileHashes = sha256.New(), true
 			}
 			if err == nil {
-				err = validateAndCompress(&hashingContextReader{ctx: ctx, r: plainR}, j, packed, out)
+				err = validateAndCompress(&hashingContextReader{ctx: ctx, r: plainR}, j, out)
 			}
 			return err
 		}))
@@ -265,10 +267,10 @@ const compressionWindow = 2 << 20
 var errNoFiles = errors.New(
 	"nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
 
-// validateAndCompress checks a plain tar while compressing it into out, which writes to packed.
+// validateAndCompress checks a plain tar while compressing it into out.
 // When pack refuses the tar, it returns before the archive is complete, so that a refused archive
 // is never stored.
-func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWriter, out io.WriteCloser) error {
+func validateAndCompress(plain io.Reader, j *tarValidator, out io.WriteCloser) error {
 	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressionWindow),
 		zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
@@ -289,13 +291,7 @@ func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWrite
 		return preconditionErrorf("nothing was stored, because the required directory %q has no files: find out "+
 			"whether it is mounted, or do not require it", dir)
 	}
-	if err := errors.Join(enc.Close(), out.Close()); err != nil {
-		return err
-	}
-	if exceedsCompressionRatio(j.tarBytes, packed.n, j.limits.MaxRatio) {
-		return newCompressionRatioError(j.limits.MaxRatio)
-	}
-	return nil
+	return errors.Join(enc.Close(), out.Close())
 }
 
 // writeManifest writes the manifest. If the write fails, it reads the manifest back, because the

@@ -16,8 +16,8 @@ import (
 // Extract unpacks the backup under prefix into dir, for inspection, and returns the entries that it
 // wrote. dir must be empty or not exist. Extract never writes outside dir, even if another process
 // modifies dir concurrently. Ownership, set-ID bits, and group and other permissions are not
-// restored, so that secrets stay private. Symbolic links that are absolute or leave the archive
-// ([AllowLinksTo]) are skipped.
+// restored, so that secrets stay private. Named pipes, symbolic links that are absolute or leave
+// the archive, and hard links to symbolic links are skipped.
 //
 // Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and
 // Unavailable when dir cannot be written. After an error, dir may contain some of the files.
@@ -94,6 +94,7 @@ type extractor struct {
 }
 
 func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
+	tree := newTarValidator(o, io.Discard).indexValidatedEntries(m.Entries)
 	tr := tar.NewReader(r)
 	for i := 0; ; i++ {
 		h, err := tr.Next()
@@ -106,11 +107,14 @@ func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 		if i >= len(m.Entries) {
 			return fmt.Errorf("the archive has more entries than the manifest, from entry %d", i+1)
 		}
-		if err := x.writeEntry(m.Entries[i], tr); err != nil {
+		e := m.Entries[i]
+		if e.Type == Hardlink && tree.entries[tree.index[e.Link]].Type == Symlink {
+			continue
+		}
+		if err := x.writeEntry(e, tr); err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}
 	}
-	tree := newTarValidator(o, io.Discard).indexValidatedEntries(m.Entries)
 	for _, e := range m.Entries {
 		if e.Type != Symlink || path.IsAbs(e.Link) {
 			continue
@@ -141,7 +145,7 @@ func (x *extractor) writeEntry(e Entry, content io.Reader) error {
 		return newUnwritableError(err)
 	}
 	switch e.Type {
-	case Symlink:
+	case Symlink, FIFO:
 		return nil
 	case Dir:
 		err = x.makeDirs(e.Path)

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"time"
+	"unicode/utf8"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -62,13 +63,17 @@ func (m Manifest) IsEmpty() bool {
 // Type is the type of an [Entry].
 type Type string
 
-// The entry types. Devices, FIFOs and sparse files are refused.
+// The entry types. Devices and sparse files are refused.
 const (
 	File     Type = "file"
 	Dir      Type = "dir"
 	Symlink  Type = "symlink"
 	Hardlink Type = "link" // a hard link
+	FIFO     Type = "fifo" // a named pipe
 )
+
+// canBeHardLinked reports whether tar stores further names of such a file as hard links.
+func (t Type) canBeHardLinked() bool { return t == File || t == Symlink }
 
 // Mode is the permission, set-ID and sticky bits of an entry, as chmod(1) takes them. A Mode is
 // written in octal.
@@ -87,7 +92,7 @@ func (m *Mode) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Entry is one file, directory or link of an archive, in the archive's order.
+// Entry is one file, directory, link or pipe of an archive, in the archive's order.
 type Entry struct {
 	Path   string `json:"path"` // relative to the root of the archive, without "./" and trailing slash
 	Type   Type   `json:"type"`
@@ -97,6 +102,37 @@ type Entry struct {
 	Size   int64  `json:"size,omitempty"`   // file size in bytes
 	SHA256 string `json:"sha256,omitempty"` // hash of a file, in hex
 	Link   string `json:"link,omitempty"`   // target of a link
+}
+
+// plainEntry is an Entry without its JSON methods.
+type plainEntry Entry
+
+// encodedEntry adds the bytes of names that are not UTF-8, which a JSON string cannot hold.
+type encodedEntry struct {
+	plainEntry
+	RawPath []byte `json:"rawPath,omitempty"`
+	RawLink []byte `json:"rawLink,omitempty"`
+}
+
+// MarshalJSON returns the entry as JSON. If a name is not UTF-8, the fields rawPath and rawLink
+// have the exact bytes, in base64.
+func (e Entry) MarshalJSON() ([]byte, error) {
+	out := encodedEntry{plainEntry: plainEntry(e)}
+	if !utf8.ValidString(e.Path) || !utf8.ValidString(e.Link) {
+		out.RawPath, out.RawLink = []byte(e.Path), []byte(e.Link)
+	}
+	return json.Marshal(out)
+}
+
+// UnmarshalJSON reads the output of [Entry.MarshalJSON].
+func (e *Entry) UnmarshalJSON(data []byte) error {
+	var in encodedEntry
+	if err := json.Unmarshal(data, &in); err != nil {
+		return err
+	}
+	*e = Entry(in.plainEntry)
+	e.Path, e.Link = cmp.Or(string(in.RawPath), e.Path), cmp.Or(string(in.RawLink), e.Link)
+	return nil
 }
 
 // LoadManifest returns the manifest of the backup under prefix, after checking that it is undamaged

@@ -16,7 +16,8 @@ type options struct {
 	allowMissing bool
 	required     []string
 	linksTo      []string
-	setID        []string
+	allowsLink   func(Entry) bool
+	isRequested  func(Entry) bool
 	acceptSealed bool
 	now          time.Time
 }
@@ -25,12 +26,8 @@ type options struct {
 type Limits struct {
 	MaxEntries int   // number of files, directories and links; default: 1,000,000
 	MaxBytes   int64 // size of the plain tar; default: 256 GiB
-	MaxRatio   int64 // bytes of plain tar per byte of archive, checked above 64 MiB; default: 1,000
 	MaxDepth   int   // number of components in a path; default: 256
 }
-
-// minRatioCheckBytes is the size in bytes up to which the compression ratio is not checked.
-const minRatioCheckBytes = 64 << 20
 
 // WithLimits replaces the default limits.
 func WithLimits(l Limits) Option {
@@ -63,9 +60,9 @@ func RequirePaths(paths ...string) Option {
 // toArchivePath returns the name of a node's path in an archive.
 func toArchivePath(p string) string { return path.Join(".", strings.TrimLeft(p, "/")) }
 
-// AllowLinksTo accepts symbolic links that leave the archive, when they lead to one of these
-// absolute directories or below it. For example, "block" in a Ceph OSD's directory is a link into
-// /dev. [Extract] skips such links.
+// AllowLinksTo lets [Create] accept symbolic links that leave the archive, when they lead to one of
+// these absolute directories or below it. For example, "block" in a Ceph OSD's directory is a link
+// into /dev. [Extract] skips such links.
 func AllowLinksTo(dirs ...string) Option {
 	return func(o *options) {
 		for _, dir := range dirs {
@@ -74,17 +71,18 @@ func AllowLinksTo(dirs ...string) Option {
 	}
 }
 
-// AllowSetID accepts files with a set-user-ID or set-group-ID bit at and beneath these paths. By
-// default, such files are refused when an archive is created or read, because the files that are
-// usually backed up have no such bits. Paths refer to the node's file system; "/" means all paths.
-func AllowSetID(paths ...string) Option {
-	return func(o *options) {
-		for _, p := range paths {
-			if p != "" {
-				o.setID = append(o.setID, toArchivePath(p))
-			}
-		}
-	}
+// AllowLinks lets [Create] accept the symbolic links for which allows returns true, whatever their
+// targets. By default, Create refuses a link that leaves the archive, because its target would not
+// be restored.
+func AllowLinks(allows func(link Entry) bool) Option {
+	return func(o *options) { o.allowsLink = allows }
+}
+
+// OnlyEntries refuses an archive with an entry for which isRequested returns false. Pass it to
+// [Create], so that a compromised node cannot plant files in its next installation. The entry has
+// no hash yet.
+func OnlyEntries(isRequested func(Entry) bool) Option {
+	return func(o *options) { o.isRequested = isRequested }
 }
 
 // AcceptSealed lets [Verify] and [ApplyRetentionPolicy] accept an encrypted archive without a key
@@ -114,11 +112,14 @@ func newOptions(opts []Option) options {
 	if o.limits.MaxBytes == 0 {
 		o.limits.MaxBytes = 256 << 30
 	}
-	if o.limits.MaxRatio == 0 {
-		o.limits.MaxRatio = 1000
-	}
 	if o.limits.MaxDepth == 0 {
 		o.limits.MaxDepth = 256
+	}
+	if o.allowsLink == nil {
+		o.allowsLink = func(Entry) bool { return false }
+	}
+	if o.isRequested == nil {
+		o.isRequested = func(Entry) bool { return true }
 	}
 	if o.now.IsZero() {
 		o.now = time.Now()

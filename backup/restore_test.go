@@ -195,7 +195,7 @@ func TestExtract(t *testing.T) {
 		suid, symlinkEntry("osd/block", "/dev/ceph/osd"), symlinkEntry("osd/same", "block"),
 		symlinkEntry("osd/su", "/bin/su"),
 	}, home...)
-	dev := []backup.Option{backup.AllowLinksTo("/dev"), backup.AllowSetID("bin")}
+	dev := []backup.Option{backup.AllowLinksTo("/dev")}
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, items...), dev...)
 	scratch := filepath.Join(t.TempDir(), "new")
@@ -224,9 +224,6 @@ func TestExtract(t *testing.T) {
 	_, err = backup.Extract(t.Context(), store, prefix, scratch, dev...)
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "not empty")
-	_, err = backup.Extract(t.Context(), store, prefix, t.TempDir(), dev[1])
-	requireKind(t, lifecycle.Precondition, err)
-	require.ErrorContains(t, err, "backup.AllowLinksTo")
 	_, err = backup.Extract(t.Context(), store, prefix, filepath.Join(scratch, "bin/su"), dev...)
 	requireKind(t, lifecycle.Unavailable, err)
 }

@@ -39,8 +39,8 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 		s.made = append(s.made, p)
 		items, opts := home, []backup.Option(nil)
 		if letter == 'x' {
-			items, opts = []tarEntry{fileEntry("f", "x"), symlinkEntry("l", "/dev/x")},
-				[]backup.Option{backup.AllowLinksTo("/dev")}
+			items = []tarEntry{fileEntry(strings.Repeat("d/", 256)+"f", "x")}
+			opts = []backup.Option{backup.WithLimits(backup.Limits{MaxDepth: 257})}
 		}
 		if letter == 'e' {
 			items, opts = nil, []backup.Option{backup.AllowEmpty()}

@@ -95,17 +95,6 @@ func (t *countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// exceedsCompressionRatio reports an implausible compression ratio.
-func exceedsCompressionRatio(plain, packed, ratio int64) bool {
-	return plain > minRatioCheckBytes && plain/ratio > packed
-}
-
-func newCompressionRatioError(ratio int64) error {
-	return preconditionErrorf(
-		"the archive is compressed more than %d to 1, which is implausible; if this is intended, "+
-			"allow it with backup.WithLimits", ratio)
-}
-
 func hexDigest(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }
 
 // errReaderStopped is the error of a pipe's writer when the reader ended early.

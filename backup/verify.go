@@ -72,9 +72,6 @@ func readAndCompareArchive(
 			"the archive has %d bytes, at most %d are accepted; backup.WithLimits allows more",
 			m.Bytes, o.limits.MaxBytes)
 	}
-	if exceedsCompressionRatio(m.Bytes, m.ArchiveBytes, o.limits.MaxRatio) {
-		return nil, newCompressionRatioError(o.limits.MaxRatio)
-	}
 	body, err := store.Get(ctx, key)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, corruptionError{preconditionErrorf("the archive %s is missing: %w; use another backup", key, err)}

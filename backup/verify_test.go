@@ -1,7 +1,6 @@
 package backup_test
 
 import (
-	"archive/tar"
 	"bytes"
 	"context"
 	"errors"
@@ -93,7 +92,7 @@ func TestVerifyReportsMismatch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
 			storeForgedBackup(t, store, tt.data, tt.entries)
-			_, err := backup.Verify(t.Context(), store, prefix, backup.AllowSetID("/"))
+			_, err := backup.Verify(t.Context(), store, prefix)
 			requireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, tt.text)
 			require.ErrorContains(t, err, "use another backup")
@@ -172,47 +171,11 @@ type connResetReader struct{}
 
 func (connResetReader) Read([]byte) (int, error) { return 0, errors.New("connection reset") }
 
-func TestRatioBomb(t *testing.T) {
-	const size = 80 << 20
-	zeros := func(_ context.Context, w io.Writer) ([]string, error) {
-		return nil, writeLarge(w, "z", size, zeroReader{})
-	}
-	_, err := backup.Create(t.Context(), newMemoryStore(), prefix, info, zeros)
-	requireKind(t, lifecycle.Precondition, err)
-	require.ErrorContains(t, err, "more than 1000 to 1")
-
-	store := newMemoryStore()
-	lax := backup.WithLimits(backup.Limits{MaxRatio: 1 << 20})
-	_, err = backup.Create(t.Context(), store, prefix, info, zeros, lax)
-	require.NoError(t, err)
-	_, err = backup.Verify(t.Context(), store, prefix, lax)
-	require.NoError(t, err)
-	_, err = backup.Verify(t.Context(), store, prefix)
-	requireKind(t, lifecycle.Precondition, err)
-	require.ErrorContains(t, err, "more than 1000 to 1")
-}
-
-// An archive that begins with a long run of zeros, such as a sparse var/log/lastlog, passes Verify
-// as it passed Create: the compression ratio of the whole archive counts.
-func TestRatioLimitAcceptsLeadingZeros(t *testing.T) {
+// Databases preallocate their logs, so an archive can consist almost entirely of zeros.
+func TestArchiveOfZerosIsAccepted(t *testing.T) {
 	store := newMemoryStore()
 	_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
-		out := tar.NewWriter(w)
-		for _, f := range []struct {
-			name string
-			size int64
-			r    io.Reader
-		}{{"lastlog", 100 << 20, zeroReader{}}, {"noise", 1 << 20, rand.NewChaCha8([32]byte{})}} {
-			if err := out.WriteHeader(&tar.Header{
-				Typeflag: tar.TypeReg, Name: f.name, Size: f.size, Mode: 0o600,
-			}); err != nil {
-				return nil, err
-			}
-			if _, err := io.CopyN(out, f.r, f.size); err != nil {
-				return nil, err
-			}
-		}
-		return nil, out.Close()
+		return nil, writeLarge(w, "wal", 80<<20, zeroReader{})
 	})
 	require.NoError(t, err)
 	_, err = backup.Verify(t.Context(), store, prefix)

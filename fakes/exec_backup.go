@@ -17,11 +17,59 @@ import (
 // printChangedFiles simulates changed-files.sh.
 func (m *Machine) printChangedFiles(identityFile string, paths []string, w io.Writer) {
 	since := cmp.Or(m.files[cloudInitDisabled], m.files[identityFile], m.stampOrMachineID(), &File{})
+	m.printTarListing(paths, w)
 	for _, p := range paths {
 		for _, name := range m.filesChangedAfter("/"+p, since.ModTime) {
 			fmt.Fprintln(w, name)
 		}
 	}
+}
+
+// PrintTarListing prints what a tar of the paths would contain.
+func (m machineInternals) PrintTarListing(paths []string, w io.Writer) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.printTarListing(paths, w)
+}
+
+// printTarListing simulates `tar --create -vvv --xattrs --quoting-style=c` (GNU tar 1.34), except
+// that it escapes names as Go does. No fake file has attributes.
+func (m *Machine) printTarListing(paths []string, w io.Writer) {
+	for _, p := range paths {
+		for _, name := range slices.Sorted(slices.Values(m.filesUnder("/" + p))) {
+			f := m.files[name]
+			h, letter := newTarHeader(name, f)
+			fmt.Fprintf(w, "%c%s  %d/%d %15d %s %q", letter, f.Mode.Perm().String()[1:], f.UID, f.GID, h.Size,
+				f.ModTime.UTC().Format("2006-01-02 15:04"), h.Name)
+			if h.Typeflag == tar.TypeSymlink {
+				fmt.Fprintf(w, " -> %q", h.Linkname)
+			}
+			fmt.Fprintln(w)
+		}
+	}
+}
+
+// newTarHeader returns the header of a file, and the letter of its type in tar's listing.
+func newTarHeader(name string, f *File) (h *tar.Header, letter rune) {
+	h = &tar.Header{
+		Name: strings.TrimPrefix(name, "/"), Mode: tarMode(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime,
+		Format: tar.FormatGNU,
+	}
+	switch {
+	case f.Mode.IsDir():
+		h.Typeflag, h.Name, letter = tar.TypeDir, h.Name+"/", 'd'
+	case f.Mode&fs.ModeSymlink != 0:
+		h.Typeflag, h.Linkname, letter = tar.TypeSymlink, f.Link, 'l'
+	case f.Mode&fs.ModeNamedPipe != 0:
+		h.Typeflag, letter = tar.TypeFifo, 'p'
+	case f.Mode&fs.ModeCharDevice != 0:
+		h.Typeflag, letter = tar.TypeChar, 'c'
+	case f.Mode&fs.ModeDevice != 0:
+		h.Typeflag, letter = tar.TypeBlock, 'b'
+	default:
+		h.Typeflag, h.Size, letter = tar.TypeReg, int64(len(f.Data)), '-'
+	}
+	return h, letter
 }
 
 // writeBackupArchive simulates backup.sh.
@@ -44,18 +92,7 @@ func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) e
 	tw := tar.NewWriter(stdout)
 	for _, name := range names {
 		f := m.files[name]
-		h := &tar.Header{
-			Name: strings.TrimPrefix(name, "/"), Mode: tarMode(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime,
-			Format: tar.FormatGNU,
-		}
-		switch {
-		case f.Mode.IsDir():
-			h.Typeflag, h.Name = tar.TypeDir, h.Name+"/"
-		case f.Mode&fs.ModeSymlink != 0:
-			h.Typeflag, h.Linkname = tar.TypeSymlink, f.Link
-		default:
-			h.Typeflag, h.Size = tar.TypeReg, int64(len(f.Data))
-		}
+		h, _ := newTarHeader(name, f)
 		if err := tw.WriteHeader(h); err != nil {
 			return err
 		}
@@ -99,6 +136,8 @@ func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) err
 			f.Mode |= fs.ModeDir
 		case tar.TypeSymlink:
 			f.Mode, f.Link = fs.ModeSymlink|0o777, h.Linkname
+		case tar.TypeFifo:
+			f.Mode |= fs.ModeNamedPipe
 		default:
 			if f.Data, err = io.ReadAll(tr); err != nil {
 				fmt.Fprintln(stderr, "tar: Unexpected EOF in archive")
@@ -168,6 +207,8 @@ func (m *Machine) printChecksums(paths []string, w io.Writer) {
 		switch {
 		case f.Mode.IsDir():
 			kind, sum = 0x4000, "-"
+		case f.Mode&fs.ModeNamedPipe != 0:
+			kind, sum = 0x1000, "-"
 		case f.Mode&fs.ModeSymlink != 0:
 			kind, sum = 0xa000, fmt.Sprintf("%x", sha256.Sum256([]byte(f.Link)))
 		}

@@ -16,7 +16,7 @@ import (
 
 // File is a file, directory or symbolic link of a machine.
 type File struct {
-	Mode     fs.FileMode // may include fs.ModeDir or fs.ModeSymlink
+	Mode     fs.FileMode // may include the type of a directory, link, pipe or device
 	Data     []byte
 	Link     string // target of a symbolic link
 	UID, GID int

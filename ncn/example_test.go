@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log"
 	"time"
 
@@ -141,30 +140,23 @@ func ExampleTimer() {
 	// Output: ncn-w001 deferred
 }
 
-// A program that reads backups needs BackupOptionsOf. For example, a storage node's backup contains
-// links to its disks, which are rejected by default.
+// A program that reads backups needs BackupOptionsOf, so that it applies the same limits as the
+// site did when it created them.
 func ExampleSite_BackupOptionsOf() {
 	ctx := context.Background()
-	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 1, Fast: true})
+	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1, Fast: true})
 	site := cluster.Site()
-	site.BackupOptions = []backup.Option{backup.AllowSetID("opt/site")}
-	_ = cluster.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
-	_ = cluster.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block",
-		fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
-	if err := ncn.Backup(ctx, site.Host("ncn-s001")); err != nil {
+	site.BackupOptions = []backup.Option{backup.WithLimits(backup.Limits{MaxBytes: 1 << 40})}
+	if err := ncn.Backup(ctx, site.Host("ncn-w001")); err != nil {
 		fmt.Println(err)
 		return
 	}
 
-	node, _ := site.Inventory.Node(ctx, "ncn-s001")
+	node, _ := site.Inventory.Node(ctx, "ncn-w001")
 	latest, _ := backup.Latest(ctx, site.Backups, node.Name)
-	_, err := backup.Verify(ctx, site.Backups, latest.Prefix)
-	fmt.Println("without them:", lifecycle.KindOf(err))
 	m, err := backup.Verify(ctx, site.Backups, latest.Prefix, site.BackupOptionsOf(node)...)
-	fmt.Println("with them:", m.Host, err)
-	// Output:
-	// without them: precondition
-	// with them: ncn-s001 <nil>
+	fmt.Println(m.Host, err)
+	// Output: ncn-w001 <nil>
 }
 
 // A preview changes nothing. Its Spec lists the disks that it showed, so the job cannot erase

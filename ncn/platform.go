@@ -151,7 +151,7 @@ func (s *Site) layoutOf(node lifecycle.Node) Layout {
 		paths := []string{"etc/ceph", "var/lib/ceph"}
 		return Layout{Paths: paths, RequiredPaths: paths, BackupOptions: cephLinks}
 	}
-	return Layout{BackupOptions: cephLinks}
+	return Layout{}
 }
 
 func (s *Site) diskLayoutOf(node lifecycle.Node) disk.Layout {

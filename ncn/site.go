@@ -134,8 +134,7 @@ type Site struct {
 }
 
 // BackupOptionsOf returns the options that this package uses for a node's backups. Pass them to
-// [backup.Verify], [backup.Extract] and [backup.ApplyRetentionPolicy]. For a node without a role,
-// the options accept archives of every role.
+// [backup.Verify], [backup.Extract] and [backup.ApplyRetentionPolicy].
 func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
 	layout := s.layoutOf(node)
 	required := []backup.Option{backup.RequirePaths(layout.RequiredPaths...)}

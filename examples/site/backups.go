@@ -28,11 +28,10 @@ type S3 struct {
 // Archive configures what a backup contains in addition to the files for the node's role. Paths are
 // paths on the node.
 type Archive struct {
-	Paths      map[lifecycle.Role][]string `json:"paths,omitempty"`      // see ncn.Site.BackupPaths
-	Services   map[string]string           `json:"services,omitempty"`   // see ncn.Site.BackupServices
-	Require    []string                    `json:"require,omitempty"`    // see [backup.RequirePaths]
-	LinksTo    []string                    `json:"linksTo,omitempty"`    // see [backup.AllowLinksTo]
-	AllowSetID []string                    `json:"allowSetID,omitempty"` // see [backup.AllowSetID]
+	Paths    map[lifecycle.Role][]string `json:"paths,omitempty"`    // see ncn.Site.BackupPaths
+	Services map[string]string           `json:"services,omitempty"` // see ncn.Site.BackupServices
+	Require  []string                    `json:"require,omitempty"`  // see [backup.RequirePaths]
+	LinksTo  []string                    `json:"linksTo,omitempty"`  // see [backup.AllowLinksTo]
 
 	AllowUnencryptedKeys bool `json:"allowUnencryptedKeys,omitempty"` // see ncn.Site.AllowUnencryptedKeys
 }
@@ -77,7 +76,6 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	}
 	validateLiteralPaths(wrong, "archive.require", f.Archive.Require)
 	validateLiteralPaths(wrong, "archive.linksTo", f.Archive.LinksTo)
-	validateLiteralPaths(wrong, "archive.allowSetID", f.Archive.AllowSetID)
 
 	if r := f.Retain; r != nil {
 		if r.Last < 0 || r.Within < 0 || *r == (Retain{}) {
@@ -127,9 +125,7 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	s.NCN.BackupServices = a.Services
 	s.NCN.DisposablePaths = f.Disposable
 	s.NCN.AllowUnencryptedKeys = a.AllowUnencryptedKeys
-	s.NCN.BackupOptions = []backup.Option{
-		backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),
-	}
+	s.NCN.BackupOptions = []backup.Option{backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...)}
 
 	if f.Backups != "" {
 		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})

@@ -156,7 +156,7 @@ var exampleStrings = map[string]string{
 	"etcd": `"https://192.0.2.11:2379"`, "endpoints": `"https://192.0.2.11:2379"`,
 	"endpoint": `"https://s3.example"`, "gateway": `"https://api-gw.example"`, "url": `"http://192.0.2.1:8080"`,
 	"from": "downloads.example.com", "listen": `":8080"`, "config": "~/.ssh/config", "key": "~/.ssh/id_ed25519",
-	"paths": "/etc/motd", "require": "/etc/motd", "linksTo": "/opt", "allowSetID": "/opt/bin",
+	"paths": "/etc/motd", "require": "/etc/motd", "linksTo": "/opt",
 	"disposable": "/opt/agent", "recipients": "age1...", "authorizedKeys": `"ssh-ed25519 AAAA..."`,
 	"run": "./script", "program": "./script", "check": "./check", "arm": "./arm", "status": "./status",
 	"disarm": "./disarm", "reboot": `'scontrol reboot "$NODE"'`,

@@ -20,14 +20,15 @@ func runTar(c *invocation) int {
 		"--no-unquote",
 		"--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
 	}
-	listAttributes := []string{
+	list := []string{
 		"--create", "--file=/dev/null", "--directory=/", "--numeric-owner", "-vvv", "--xattrs", "--xattrs-include=*",
-		"--hard-dereference", "--quoting-style=c", "--no-unquote", "--warning=none",
+		"--quoting-style=c", "--no-unquote", "--warning=none",
 		"--exclude=.lifecycle-restore-*", "--",
 	}
 	switch {
-	case len(c.args) > len(listAttributes) && slices.Equal(c.args[:len(listAttributes)], listAttributes):
-		return 0 // no fake file has attributes, and changed-files.sh drops the lines of such files
+	case len(c.args) > len(list) && slices.Equal(c.args[:len(list)], list):
+		c.sh.system.PrintTarListing(c.args[len(list):], c.out)
+		return 0
 	case len(c.args) > len(create) && slices.Equal(c.args[:len(create)], create):
 		return c.tarCreate(c.args[len(create):])
 	case c.argsEqual("--version"):

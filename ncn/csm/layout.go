@@ -69,8 +69,6 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 		l.Disks.Services = []string{"ceph.target"}
 		l.Ceph.Services = []string{"registry.container.service", "cray-sdu-rda.service"}
 		l.Ceph.Registry = "registry.local"
-	default: // accept the archives of all roles
-		l.BackupOptions = []backup.Option{cephLinks, keyLinks}
 	}
 	if node.Name == m001 && node.Role == lifecycle.Master {
 		l.RequiredPaths = []string{"etc/sysconfig/network/ifcfg-lan0"}

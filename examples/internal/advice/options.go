@@ -27,6 +27,7 @@ var siteKeys = map[string]string{
 	"power.AllowLocked":          "bmcs.locks.allowLocked",
 	"power.AllowLockServiceDown": "bmcs.locks.allowUnasked",
 	"power.AllowUnlisted":        "bmcs.locks.allowUnlisted",
+	"backup.AllowLinksTo":        "archive.linksTo",
 	"Config.Sudo":                "ssh.sudo",
 	"Config.KeyFile":             "ssh.key",
 	"tls.Config.RootCAs":         "ca",

@@ -87,7 +87,7 @@ var rows = map[string][]string{
 		"backup/s3store.TestRow27NoTrailers", "backup/s3store.TestConformanceOfDialects",
 	},
 	"28 an archive that must not be unpacked": {
-		"backup.TestCheckRefuses", "backup.FuzzCheck", "backup.TestRatioBomb", "backup.TestExtract",
+		"backup.TestCheckRefuses", "backup.FuzzCheck", "backup.TestCheckLimits", "backup.TestExtract",
 		"backup.TestAllowLinksToRejectsEscapes",
 	},
 	"38 traversal": {

@@ -222,8 +222,7 @@ func TestScriptsBackup(t *testing.T) {
 	now := time.Now()
 	prefix := backup.Prefix("ncn-w001", now, "itest")
 	ctx := testContext(t)
-	setID := backup.AllowSetID(tr.relativePath("etc/tool"))
-	create := func(opts ...backup.Option) (backup.Manifest, error) {
+	create := func() (backup.Manifest, error) {
 		return backup.Create(ctx, store, prefix, backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
 			func(ctx context.Context, tar io.Writer) ([]string, error) {
 				cmd := scriptCommand(t, "ncn.backup",
@@ -231,10 +230,8 @@ func TestScriptsBackup(t *testing.T) {
 				cmd.Stdout = tar
 				_, err := r.Run(ctx, s.asNode(), cmd)
 				return []string{"nonexistent/lifecycle itest"}, err
-			}, opts...)
+			})
 	}
-	_, err := create()
-	require.ErrorContains(t, err, "etc/tool", "a file that runs as its owner")
 	out, err := r.Run(ctx, s.asNode(),
 		scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath("etc/empty"), "nonexistent/lifecycle itest")...))
 	require.NoError(t, err)
@@ -244,10 +241,10 @@ func TestScriptsBackup(t *testing.T) {
 	require.Equal(t, "absent nonexistent/lifecycle itest\n", string(out.Stderr))
 	require.GreaterOrEqual(t, len(out.Stdout), 1024, "an empty archive has its end marker")
 	require.Empty(t, bytes.Trim(out.Stdout, "\x00"))
-	made, err := create(setID)
+	made, err := create()
 	require.NoError(t, err)
 	require.Len(t, made.Entries, len(before))
-	verified, err := backup.Verify(ctx, store, prefix, setID)
+	verified, err := backup.Verify(ctx, store, prefix)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(made, verified))
 	require.Equal(t, before, tr.describeFiles(t), "a backup changes nothing")

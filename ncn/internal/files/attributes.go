@@ -1,7 +1,7 @@
 package files
 
 import (
-	"path"
+	"archive/tar"
 	"regexp"
 	"slices"
 	"strconv"
@@ -48,20 +48,26 @@ func (a attribute) describe() string {
 	return "has the extended attribute " + strconv.Quote(a.name)
 }
 
-// parseAttributes parses the output of changed-files.sh. A path that tar could not list gets an
-// attribute with an empty name.
+// parseAttributes returns the attributes in the output of changed-files.sh, except for those that
+// the system sets. A path that tar could not list gets an attribute with an empty name.
 func parseAttributes(listing string) (all []attribute) {
 	var file string
+	names := map[string][]string{} // by file, because tar does not repeat them for a hard link
 	for line := range strings.SplitSeq(listing, "\n") {
 		if sizeAndName, ok := strings.CutPrefix(line, "  x: "); ok {
 			_, name, _ := strings.Cut(sizeAndName, " ")
-			all = append(all, attribute{file, name})
+			if a := (attribute{file, name}); !a.isSetBySystem() {
+				all, names[file] = append(all, a), append(names[file], name)
+			}
 		} else if root, ok := strings.CutPrefix(line, "unlisted "); ok {
 			all = append(all, attribute{file: root})
-		} else if i := strings.IndexByte(line, '"'); i >= 0 {
-			quoted, _ := strconv.QuotedPrefix(line[i:]) // no consent covers a name that cannot be read
-			file, _ = strconv.Unquote(quoted)
-			file = path.Clean(file)
+		} else if h, ok := parseTarLine(line); ok {
+			file = h.Name
+			if h.Typeflag == tar.TypeLink {
+				for _, name := range names[h.Linkname] {
+					all = append(all, attribute{file, name})
+				}
+			}
 		}
 	}
 	return all
@@ -77,8 +83,7 @@ func (f Backup) checkLosesNoAttributes(listing string) error {
 	var found, losses []string
 	roots := f.backupPaths()
 	for _, a := range parseAttributes(listing) {
-		if a.isSetBySystem() || isBeneath(a.file, f.Kept...) || isBeneath(a.file, f.MayLoseAttributes...) ||
-			f.isWithheld(a.file) {
+		if isBeneath(a.file, f.Kept...) || isBeneath(a.file, f.MayLoseAttributes...) || f.isWithheld(a.file) {
 			continue
 		}
 		root := a.file

@@ -51,6 +51,8 @@ type Backup struct {
 	Waivers map[string]string
 	// IsRebuildUnfinished is true if an earlier rebuild has not returned the node to service.
 	IsRebuildUnfinished bool
+	// DiskBytes is the capacity of the disks that get the new system, or 0 if it is unknown.
+	DiskBytes int64
 	// Volatile are the absolute paths that may change after the backup.
 	Volatile []string
 	// MayLoseAttributes are the absolute paths that may be restored without extended attributes.
@@ -196,6 +198,9 @@ func (f Backup) verifyWithSource(ctx context.Context) (backup.Manifest, error) {
 	if err != nil {
 		return m, err
 	}
+	if f.Source == f.Prefix {
+		return m, f.checkFitsDisk(m.Entries)
+	}
 	return m, f.checkOlderSource(ctx)
 }
 
@@ -205,8 +210,11 @@ func (f Backup) checkOlderSource(ctx context.Context) error {
 	if !namesBackup(f.Source) || f.Source == f.Prefix || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	_, err := f.ReadBack(ctx, f.Source)
-	return err
+	m, err := f.ReadBack(ctx, f.Source)
+	if err != nil {
+		return err
+	}
+	return f.checkFitsDisk(m.Entries)
 }
 
 // isEncryptedAndUnread reports whether a backup is encrypted and its entries have not been read.
@@ -259,7 +267,7 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 		return err
 	}
 
-	var opts []backup.Option
+	opts := f.contentOptions(paths)
 	f.Info.Partial = f.Record.Source != f.Prefix
 	if f.Info.Partial {
 		if f.Record.Source != None {
@@ -271,7 +279,7 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamArchive(ctx, paths, w) }
 	err = f.Upload(ctx, write, opts...)
 	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
-		err = f.Upload(ctx, write, backup.AllowMissing())
+		err = f.Upload(ctx, write, append(opts, backup.AllowMissing())...)
 	}
 	if err != nil {
 		return err

@@ -97,11 +97,12 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	return absent, err
 }
 
-// writeDirs writes the directories that static pods need, and those in /etc that hide a saved file
-// from other users. A restore would otherwise create the latter world-readable.
-func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) error {
-	needed := f.Record.StaticPods.Paths(staticpod.Dir)
-	dirs := slices.DeleteFunc(slices.Clone(needed), func(dir string) bool { return f.Covers("/" + dir) })
+// podDirs returns the directories outside the backup paths that static pods need, and those in /etc
+// that contain one of their saved files.
+func (f Backup) podDirs(paths []string) []string {
+	dirs := slices.DeleteFunc(f.Record.StaticPods.Paths(staticpod.Dir), func(dir string) bool {
+		return f.Covers("/" + dir)
+	})
 	for _, name := range paths {
 		for dir := path.Dir(name); strings.HasPrefix(dir, "etc/"); dir = path.Dir(dir) {
 			if f.Record.StaticPods.Files["/"+name].IsSaved() && !f.Covers("/"+dir) {
@@ -109,11 +110,17 @@ func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) 
 			}
 		}
 	}
+	return slices.Compact(slices.Sorted(slices.Values(dirs)))
+}
+
+// writeDirs writes the directories that static pods need, and those in /etc that hide a saved file
+// from other users. A restore would otherwise create the latter world-readable.
+func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) error {
+	needed, dirs := f.Record.StaticPods.Paths(staticpod.Dir), f.podDirs(paths)
 	if len(dirs) == 0 {
 		return nil
 	}
 
-	dirs = slices.Compact(slices.Sorted(slices.Values(dirs)))
 	now, err := f.statPaths(ctx, dirs)
 	if err != nil {
 		return err

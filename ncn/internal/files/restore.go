@@ -490,6 +490,8 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 			expected[e.Path] = fileStat{what(0x8000), e.SHA256}
 		case backup.Dir:
 			expected[e.Path] = fileStat{what(0x4000), "-"}
+		case backup.FIFO:
+			expected[e.Path] = fileStat{what(0x1000), "-"}
 		case backup.Symlink:
 			expected[e.Path] = fileStat{what(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
 		case backup.Hardlink:

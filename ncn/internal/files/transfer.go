@@ -45,7 +45,8 @@ func withProgress(ctx context.Context, r io.Reader) io.Reader {
 	return io.TeeReader(r, progressWriter{ctx, io.Discard})
 }
 
-// examineFiles runs a script that reads files on the node and returns its output.
+// examineFiles runs a script that reads files on the node and returns its output, even if the
+// script fails.
 func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifecycle.Command) (string, error) {
 	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 		cmd.Stdout = progressWriter{ctx, cmd.Stdout}
@@ -56,10 +57,7 @@ func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifec
 		out, err = output.Collect(ctx, run, cmd)
 		return err
 	})
-	if err != nil {
-		return "", err
-	}
-	return string(out.Stdout), nil
+	return string(out.Stdout), err
 }
 
 // Upload stores the archive that write produces as the new backup.

@@ -239,13 +239,14 @@ func TestSiteBackupOptions(t *testing.T) {
 			site.BackupOptions = opts
 			p, err := rig.PlanHost(t.Context(), site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker,
 				ncn.Spec{Paths: []string{"opt/site"}})
-			require.NoError(t, err)
+			if err != nil {
+				return err
+			}
 			return engine.Run(t.Context(), p, engine.WithJournal(cluster.Journal()))
 		}
-		require.ErrorContains(t, all(), "backup.AllowSetID")
-		require.ErrorContains(t, all(backup.AllowSetID("/opt/site")), "backup.AllowLinksTo")
+		require.ErrorContains(t, all(), "backup.AllowLinksTo")
 		require.Equal(t, 1, m.Generation())
-		require.NoError(t, all(backup.AllowSetID("/opt/site"), backup.AllowLinksTo("/srv")))
+		require.NoError(t, all(backup.AllowLinksTo("/srv")))
 		require.Equal(t, 2, m.Generation())
 		f, err := fakeaccess.MachineOf(m).Lstat("/opt/site/tool")
 		require.NoError(t, err)

@@ -2,6 +2,8 @@
 # nothing.
 # Arguments: the number of paths, then the paths, relative to /.
 set -eu
+LC_ALL=C # names are bytes, in any encoding
+export LC_ALL
 IFS= read -r count
 set --
 while [ "$count" -gt 0 ]; do

@@ -2,6 +2,8 @@
 # symlink target, and its path. Changes nothing.
 # Arguments: the number of paths, then the paths, relative to /.
 set -eu
+LC_ALL=C # names are bytes, in any encoding
+export LC_ALL
 nl='
 '
 print_one() {

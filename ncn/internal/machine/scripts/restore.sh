@@ -8,6 +8,8 @@
 # A tar archive follows on standard input. Its last member, NAME/NAME in the first of this restore's directories, lists
 # the steps, two lines each: the operation and an absolute path. If that list is missing, nothing is changed.
 set -eu
+LC_ALL=C # names are bytes, in any encoding
+export LC_ALL
 umask 077
 IFS= read -r name
 IFS= read -r count

@@ -1,0 +1,191 @@
+package files
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/output"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
+)
+
+// This file decides what a node's backup may contain, and finds the rest before the drain.
+
+// contentOptions returns the rules for the entries of a new backup of paths.
+func (f Backup) contentOptions(paths []string) []backup.Option {
+	requested, podDirs := newPathSet(slices.Concat(paths, f.backupPaths())), f.podDirs(paths)
+	isRequested := func(e backup.Entry) bool {
+		isPodDir := e.Type == backup.Dir && slices.Contains(podDirs, e.Path)
+		return isPodDir || requested.covers(e.Path)
+	}
+
+	// The scan for unsaved files protects the targets of a volume's links. The role's own paths
+	// remain checked, because a dangling authorized_keys would lock us out.
+	isScanOn := !unsaved.Scope{Disposable: f.Disposable}.SkipsEverything()
+	extra, own := newPathSet(f.Record.Paths), newPathSet(f.Paths)
+	allowsLink := func(e backup.Entry) bool {
+		return isScanOn && extra.covers(path.Dir(e.Path)) && !own.covers(e.Path)
+	}
+	return []backup.Option{backup.OnlyEntries(isRequested), backup.AllowLinks(allowsLink)}
+}
+
+// pathSet is a set of clean paths, relative to /.
+type pathSet map[string]bool
+
+func newPathSet(paths []string) pathSet {
+	set := pathSet{}
+	for _, p := range paths {
+		set[path.Join(".", p)] = true
+	}
+	return set
+}
+
+// covers reports whether a name is one of the paths, or is beneath one.
+func (s pathSet) covers(name string) bool {
+	for ; name != "." && name != "/"; name = path.Dir(name) {
+		if s[name] {
+			return true
+		}
+	}
+	return false
+}
+
+// Precheck returns an error if the node has files that the backup would refuse, or that the restore
+// could not bring back. It reads no content, and tolerates files that pods are still changing. The
+// same checks are repeated before the node is erased.
+func (f Backup) Precheck(ctx context.Context) error {
+	if err := f.precheckOlderSource(ctx); err != nil {
+		return err
+	}
+	if !f.Machine.WasReachable() {
+		return nil
+	}
+
+	paths := f.backupPaths()
+	all := newPathSet(paths)
+	roots := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return all.covers(path.Dir(p)) })
+	listing, err := f.scanPaths(ctx, roots)
+	if errors.Is(err, output.ErrTooLarge) {
+		return lifecycle.Precondition.Errorf(
+			"the backup's paths have too many files to list (%w); move large volumes to a kept disk",
+			output.ErrTooLarge)
+	}
+	if err != nil && !errors.As(err, new(*lifecycle.ExitError)) { // find fails if a file vanishes
+		return err
+	}
+	opts := slices.Concat(f.Options, f.contentOptions(paths))
+	listing, _, hasGaps := strings.Cut(listing, "\nunlisted ")
+	if hasGaps { // tar fails if a directory vanishes, and may then have missed the target of a link
+		opts = append(opts, backup.AllowLinks(func(backup.Entry) bool { return true }))
+	}
+
+	if err := f.checkLosesNoAttributes(listing); err != nil {
+		return err
+	}
+	headers := f.predictHeaders(paths, listing)
+	if err := backup.CheckHeaders(slices.Values(headers), opts...); err != nil {
+		return fmt.Errorf("the node's files cannot be backed up: %w", err)
+	}
+	if f.Source != f.Prefix {
+		return nil
+	}
+
+	var entries []backup.Entry
+	for _, h := range headers {
+		entries = append(entries, backup.Entry{Path: h.Name, Size: h.Size})
+	}
+	return f.checkFitsDisk(entries)
+}
+
+// precheckOlderSource checks the size of the earlier backup that the plan restores, if there is one
+// and its manifest lists the files.
+func (f Backup) precheckOlderSource(ctx context.Context) error {
+	if !namesBackup(f.Source) || f.Source == f.Prefix {
+		return nil
+	}
+	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	if err != nil {
+		return err
+	}
+	return f.checkFitsDisk(m.Entries)
+}
+
+// checkFitsDisk returns an error if the restored files would exceed the system disk. They can be
+// larger than the disk that they come from, because a restore expands sparse files.
+func (f Backup) checkFitsDisk(entries []backup.Entry) error {
+	var total int64
+	var largest backup.Entry
+	for _, e := range entries {
+		if isBeneath(e.Path, f.Kept...) {
+			continue
+		}
+		total += e.Size
+		if e.Size > largest.Size {
+			largest = e
+		}
+	}
+	if f.DiskBytes == 0 || total <= f.DiskBytes {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf(
+		"the restored files need %s with sparse files expanded, but the system disk has %s; "+
+			"move large files such as /%s (%s) to a kept disk, or restore a smaller backup",
+		disk.FormatSize(total), disk.FormatSize(f.DiskBytes), largest.Path, disk.FormatSize(largest.Size))
+}
+
+// predictHeaders returns the headers that streamArchive would write for the files in the output of
+// changed-files.sh.
+func (f Backup) predictHeaders(paths []string, listing string) (headers []*tar.Header) {
+	for _, dir := range f.podDirs(paths) {
+		headers = append(headers, &tar.Header{Typeflag: tar.TypeDir, Name: dir})
+	}
+	seen := map[string]bool{} // a directory that changes while it is read can return a name twice
+	for line := range strings.SplitSeq(listing, "\n") {
+		if h, ok := parseTarLine(line); ok && !seen[h.Name] && !f.isWithheld(h.Name) {
+			seen[h.Name] = true
+			headers = append(headers, h)
+		}
+	}
+	return headers
+}
+
+// parseTarLine parses the type, size, name and link in a line of GNU tar's verbose listing:
+//
+//	lrwxrwxrwx  0/0    0 2026-01-02 03:04 "srv/caf\351" -> "/srv/menu"
+func parseTarLine(line string) (*tar.Header, bool) {
+	types := map[byte]byte{
+		'-': tar.TypeReg, 'd': tar.TypeDir, 'l': tar.TypeSymlink, 'h': tar.TypeLink, 'p': tar.TypeFifo,
+		'c': tar.TypeChar, 'b': tar.TypeBlock,
+	}
+	details, _, _ := strings.Cut(line, `"`)
+	fields := strings.Fields(details)
+	if len(fields) < 3 || types[line[0]] == 0 {
+		return nil, false
+	}
+
+	h := &tar.Header{Typeflag: types[line[0]]}
+	name, rest := cutQuoted(line)
+	h.Name = path.Clean(name)
+	h.Linkname, _ = cutQuoted(rest)
+	h.Size, _ = strconv.ParseInt(fields[2], 10, 64) // a device has its numbers here
+	return h, name != ""
+}
+
+// cutQuoted returns the first C string in text, and what follows it.
+func cutQuoted(text string) (value, rest string) {
+	start := strings.IndexByte(text, '"')
+	if start < 0 {
+		return "", ""
+	}
+	quoted, _ := strconv.QuotedPrefix(text[start:])
+	value, _ = strconv.Unquote(quoted)
+	return value, text[start+len(quoted):]
+}

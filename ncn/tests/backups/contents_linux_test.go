@@ -1,0 +1,172 @@
+package backups_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// realVolume gives a fake node a directory of this machine, on which the real file scripts run.
+type realVolume struct {
+	lifecycle.Runner
+	t       *testing.T
+	dir     string // contains the volume, "data", and stands for the erased disk
+	planted string // a path that the node adds to its backup
+}
+
+// runWithRealVolume runs the test on a worker whose volume was filled by a shell command.
+func runWithRealVolume(t *testing.T, fill string, test func(*testing.T, *rig.KubeadmNode, *realVolume)) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED a volume in a real shell: the scripts are root's")
+	}
+	dir, err := os.MkdirTemp("/dev/shm", "lifecycle-") // in memory, because a restore waits for the disk
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		v := &realVolume{Runner: n.Site.Exec, t: t, dir: dir}
+		v.sh("touch -d 2020-01-01 installed; mkdir data; cd data; " + fill)
+		n.Site.Exec = v
+		rig.BackUpOnAllNodes(n.Site, dir+"/data")
+		n.AfterStep("boot", func(lifecycle.Event) { v.sh("rm -r ./*; touch installed") })
+		test(t, n, v)
+	})
+}
+
+func (v *realVolume) sh(script string) string {
+	out, err := exec.CommandContext(v.t.Context(), "/bin/sh", "-ec", "cd "+v.dir+"; "+script).CombinedOutput()
+	require.NoError(v.t, err, "%s", out)
+	return string(out)
+}
+
+func (v *realVolume) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	data := v.dir[1:] + "/data" // the only path, because /root/.ssh is that of this machine
+	switch c.Name {
+	case "ncn.changed-files":
+		c.Args = []string{v.dir + "/installed", "1", data}
+	case "ncn.backup":
+		c.Args = []string{"1", data}
+		if v.planted != "" {
+			c.Args = []string{"2", data, v.planted[1:]}
+		}
+	case "ncn.restore", "ncn.checksums":
+	default:
+		return v.Runner.Run(ctx, node, c)
+	}
+
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", c.Script)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(strings.Join(c.Args, "\n")+"\n"), c.Stdout, &stderr
+	if c.Stdin != nil {
+		cmd.Stdin = io.MultiReader(cmd.Stdin, c.Stdin)
+	}
+	if err := cmd.Run(); err != nil {
+		return lifecycle.Result{}, &lifecycle.ExitError{Command: c.Name, Status: 1, Stderr: stderr.String()}
+	}
+	return lifecycle.Result{}, nil
+}
+
+func TestRebuildKeepsOrdinaryVolumeContents(t *testing.T) {
+	for name, fill := range map[string]string{
+		"absolute link":       "ln -s /var/run/mysqld/mysqld.sock f",
+		"link out of it":      "ln -s ../../../../../../.. f",
+		"hard link to a link": "ln -s /usr/bin/python3 f; ln -P f g",
+		"named pipe":          "mkfifo f",
+		"set-ID file":         "touch f; chown 7:7 f; chmod 6775 f",
+		"zeros":               "truncate -s 70M f",
+		"Latin-1 name":        `echo x >"$(printf 'caf\351')"; ln -s caf* link`,
+		"macOS icon":          `touch "$(printf 'Icon\r')"`,
+		"quotes":              `touch 'a "b" -> "c\n'`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithRealVolume(t, fill, func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+				const list = "stat -c '%N %f %s %h %u' data/*"
+				before := v.sh(list)
+
+				require.NoError(t, n.Rebuild())
+
+				require.Equal(t, before, v.sh(list))
+			})
+		})
+	}
+}
+
+func TestOldSystemCannotPlantFilesOutsideTheSavedPaths(t *testing.T) {
+	runWithRealVolume(t, "touch f ../cron", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+		v.planted = v.dir + "/cron"
+
+		require.ErrorContains(t, n.Rebuild(), "cron")
+
+		n.RequireOldSystem()
+	})
+}
+
+func TestACLIsKeptOrRefusedBeforeTheDrain(t *testing.T) {
+	if _, err := exec.LookPath("setfacl"); err != nil {
+		t.Skip("SKIPPED ACLs: setfacl is not installed")
+	}
+	runWithRealVolume(t, "touch f; setfacl -m u:7:r f", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+		requireFileRefusedEarly(n, "data/f has an ACL")
+
+		require.NoError(t, n.Rebuild(ncn.Accept("attributes:"+v.dir+"/data", rig.Reason)))
+	})
+}
+
+func TestRealListingRevealsUnsavableFiles(t *testing.T) {
+	for culprit, fill := range map[string]string{
+		"data/whiteout": "mknod whiteout c 0 0", // overlayfs's marker, which needs no privilege
+		`data/a\nb`:     `touch "$(printf 'a\nb')"`,
+		"bytes":         "truncate -s 257G image",
+	} {
+		t.Run(culprit, func(t *testing.T) {
+			runWithRealVolume(t, fill, func(_ *testing.T, n *rig.KubeadmNode, _ *realVolume) {
+				requireFileRefusedEarly(n, culprit)
+			})
+		})
+	}
+}
+
+func TestSparseFilesMustFitTheSystemDisk(t *testing.T) {
+	runWithRealVolume(t, "touch image; ln image copy", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+		n.Site.BackupOptions = []backup.Option{backup.WithLimits(backup.Limits{MaxBytes: 1 << 50})}
+
+		v.sh(fmt.Sprintf("truncate -s %d data/image", n.System.Size*3/4))
+		require.NoError(t, n.PreviewDetails(n.Spec()).Err, "a hard link needs no room")
+
+		v.sh(fmt.Sprintf("truncate -s %d data/image", n.System.Size+1))
+		requireFileRefusedEarly(n, "system disk")
+	})
+}
+
+func TestVolumeInUseIsNotRefusedBeforeTheDrain(t *testing.T) {
+	runWithRealVolume(t, "touch f", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+		socket, err := new(net.ListenConfig).Listen(t.Context(), "unix", v.dir+"/data/mysqld.sock")
+		require.NoError(t, err)
+		defer socket.Close()
+		// The loop ends when the file is removed, at the latest by the test's cleanup.
+		const churn = "while [ -e f ]; do mkdir -p tmp/a/b; touch tmp/1 tmp/a/2 tmp/a/b/3; rm -r tmp; done"
+		pod := exec.CommandContext(t.Context(), "/bin/sh", "-c", "cd "+v.dir+"/data; "+churn)
+		require.NoError(t, pod.Start())
+
+		for range 20 {
+			require.NoError(t, n.PreviewDetails(n.Spec()).Err)
+		}
+
+		v.sh("rm data/f")
+		require.NoError(t, pod.Wait())
+	})
+}

@@ -1,0 +1,154 @@
+package backups_test
+
+import (
+	"archive/tar"
+	"context"
+	"io/fs"
+	"path"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func linkTo(target string) fakes.File { return fakes.File{Mode: fs.ModeSymlink | 0o777, Link: target} }
+
+// requireFileRefusedEarly checks that both a dry run and a rebuild name the culprit.
+func requireFileRefusedEarly(n *rig.KubeadmNode, culprit string) {
+	n.Helper()
+	require.ErrorContains(n, n.PreviewDetails(n.Spec()).Err, culprit)
+	err := n.Rebuild()
+	require.ErrorContains(n, err, culprit)
+	requireRefusedBeforeTheDrain(n.T, n, err)
+}
+
+// Databases preallocate their logs, so a small database consists mostly of zeros.
+func TestRebuildKeepsAPreallocatedFile(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+		data := make([]byte, 70<<20)
+		copy(data, "one record")
+		require.NoError(t, n.Machine.PutFile("/opt/volumes/db/wal", fakes.File{Mode: 0o600, Data: data}))
+
+		require.NoError(t, n.Rebuild())
+
+		restored, err := n.Machine.ReadFile("/opt/volumes/db/wal")
+		require.NoError(t, err)
+		require.Equal(t, len(data), len(restored))
+	})
+}
+
+// The official MySQL image leaves this link in its volume (docker-library/mysql, issue 852).
+func TestMySQLSocketLinkIsKeptOrRefusedBeforeTheDrain(t *testing.T) {
+	const link, socket = "/opt/volumes/db/mysql.sock", "/var/run/mysqld/mysqld.sock"
+	for name, disposable := range map[string][]string{"with the disk scan": nil, "without it": {"/"}} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+				n.Site.DisposablePaths = disposable
+				require.NoError(t, n.Machine.PutFile(link, linkTo(socket)))
+				if disposable != nil {
+					requireFileRefusedEarly(n, "mysql.sock")
+					n.Site.BackupOptions = []backup.Option{backup.AllowLinksTo("/var/run/mysqld")}
+				}
+
+				require.NoError(t, n.Rebuild())
+
+				n.RequireInService(2)
+				restored, err := fakeaccess.MachineOf(n.Machine).Lstat(link)
+				require.NoError(t, err)
+				require.Equal(t, socket, restored.Link)
+			})
+		})
+	}
+}
+
+func TestUnsavableFileIsRefusedBeforeTheDrain(t *testing.T) {
+	for name, tt := range map[string]struct {
+		path, culprit string
+		file          fakes.File
+	}{
+		"device":            {"/root/jail/null", "jail/null", fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice}},
+		"newline in a name": {"/root/a\nb", `root/a\nb`, fakes.File{Mode: 0o600}},
+		"newline in a link": {"/root/link", "root/link", linkTo("a\nb")},
+		// The site's own path contains the default one, whose links are still checked.
+		"link in a default path": {"/root/.ssh/authorized_keys2", "authorized_keys2", linkTo("/etc/ssh/keys")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				rig.BackUpOnAllNodes(n.Site, "/root")
+				require.NoError(t, n.Machine.PutFile(tt.path, tt.file))
+
+				requireFileRefusedEarly(n, tt.culprit)
+
+				require.NoError(t, n.Machine.Remove(tt.path))
+				require.NoError(t, n.Rebuild())
+			})
+		})
+	}
+}
+
+func TestExceededLimitIsRefusedBeforeTheDrain(t *testing.T) {
+	for culprit, limits := range map[string]backup.Limits{
+		"1 entries": {MaxEntries: 1}, "2048 bytes": {MaxBytes: 2048},
+	} {
+		t.Run(culprit, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(_ *testing.T, n *rig.KubeadmNode) {
+				n.Site.BackupOptions = []backup.Option{backup.WithLimits(limits)}
+
+				requireFileRefusedEarly(n, culprit)
+			})
+		})
+	}
+}
+
+func TestDeviceIsRefusedBeforeAnyRoleIsDisrupted(t *testing.T) {
+	rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+		n.Site.BackupPaths = map[lifecycle.Role][]string{rig.RoleByName(n.Name): {"/srv/jail"}}
+		require.NoError(t, n.Machine.PutFile("/srv/jail/sda", fakes.File{Mode: fs.ModeDevice}))
+
+		require.ErrorContains(t, n.RequireRefused(ncn.Rebuild), "jail/sda")
+	})
+}
+
+func TestBackupRefusesEntriesOutsideItsPaths(t *testing.T) {
+	for name, planted := range map[string]tar.Header{
+		"file":             {Typeflag: tar.TypeReg, Name: "etc/cron.d/backdoor"},
+		"similar name":     {Typeflag: tar.TypeReg, Name: "srv/data2"},
+		"parent directory": {Typeflag: tar.TypeDir, Name: "srv/", Mode: 0o777},
+		"root directory":   {Typeflag: tar.TypeDir, Name: "./", Mode: 0o777},
+		"hard link":        {Typeflag: tar.TypeLink, Name: "etc/cron.d/backdoor", Linkname: "srv/data/f"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+				n.Site.BackupPaths = map[lifecycle.Role][]string{rig.RoleByName(n.Name): {"/srv/data"}}
+				honest := n.Site.Exec
+				plant := func(
+					ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+				) (lifecycle.Result, error) {
+					if cmd.Name != "ncn.backup" {
+						return honest.Run(ctx, node, cmd)
+					}
+					archive := tar.NewWriter(cmd.Stdout)
+					_ = archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: "srv/data/f"})
+					_ = archive.WriteHeader(&planted)
+					return lifecycle.Result{}, archive.Close()
+				}
+				n.Site.Exec = rig.ExecFunc(plant)
+
+				err := ncn.Backup(t.Context(), n.Site.Host(n.Name))
+
+				require.ErrorContains(t, err, strconv.Quote(path.Clean(planted.Name))+" is outside")
+				_, err = backup.Latest(t.Context(), n.Site.Backups, n.Name)
+				require.ErrorIs(t, err, lifecycle.NotFound)
+			})
+		})
+	}
+}
