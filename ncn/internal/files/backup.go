@@ -340,6 +340,13 @@ func (f Backup) IsRecordOnly(ctx context.Context, prefix string) bool {
 	return err == nil && m.Partial && m.IsEmpty()
 }
 
+// IsPartial reports whether a backup is known to have been taken while the node did not have its
+// files.
+func (f Backup) IsPartial(ctx context.Context, prefix string) bool {
+	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+	return err == nil && m.Partial
+}
+
 // streamTarFromNode writes a tar archive of the node's files and returns the paths that do not
 // exist on the node.
 func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) ([]string, error) {

@@ -446,6 +446,17 @@ func TestBackupIsOfferedBeforeTheFilesOfTheNewSystem(t *testing.T) {
 		require.NoError(t, n.FollowAdvice())
 		requireServes(t, redis, orders)
 	})
+	runWithRedis(t, "after a nightly backup", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		n.FailJobAt("disarm", n.Spec())
+		time.Sleep(time.Hour)
+		redis.Stop()
+		require.NoError(t, ncn.Backup(t.Context(), n.Host())) // It has the empty database.
+
+		rig.RequireConsentError(t, n.ContinueJob(), "backup")
+		require.NoError(t, n.FollowAdvice())
+
+		requireServes(t, redis, orders)
+	})
 }
 
 func TestSeparateRestoreOnANodeInService(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -52,8 +53,11 @@ func TestContinueDoesNotEraseAServingNodeWithoutABackup(t *testing.T) {
 
 		var choice *ncn.ConsentError
 		require.ErrorAs(t, n.ContinueJob(n.Jobs(), id), &choice)
-		require.Equal(t, ncn.CurrentFiles, choice.Backup.Candidates[0])
-		require.NoError(t, n.FollowUpdateAdvice(id))
+		require.Equal(t, ncn.CurrentFiles, choice.Backup.Candidates[1], "the backup is offered first")
+
+		keepCurrent := rig.SpecsAdvisedFor(t, n.Jobs(), id, job.RemedyUpdate)[1]
+		require.NoError(t, n.Jobs().Update(t.Context(), id, keepCurrent))
+		require.NoError(t, n.Jobs().Execute(t.Context(), id))
 		require.Equal(t, 2, n.Machine.Generation())
 		require.Equal(t, "written while the node served", n.ReadFile())
 	})
