@@ -36,7 +36,8 @@ const (
 	Good    Condition = "good"    // verified in this call
 	Partial Condition = "partial" // verified, but without files, or marked by [Info].Partial
 	Damaged Condition = "damaged" // the archive differs from the manifest, or the manifest is damaged
-	// may be good: written by a newer version, encrypted for other keys, or refused by the options
+	// may be good: kept without being read, written by a newer version, encrypted for other keys,
+	// or refused by the options
 	Unverified Condition = "unread"
 	Unfinished Condition = "unfinished" // an archive without a manifest
 )
@@ -51,8 +52,9 @@ type RetentionResult struct {
 	Reason    string // why the backup was kept or removed, or cannot be used
 }
 
-// ApplyRetentionPolicy verifies all backups of host, removes the good ones that keep does not
-// select, and returns a result for each backup, newest first.
+// ApplyRetentionPolicy removes the good backups of host that keep does not select, and returns a
+// result for each backup, newest first. It verifies the backups that it removes, and those that
+// replace them. It does not read the other archives, and reports them as Unverified.
 //
 // Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified
 // backups are never removed. Only good backups count for KeepLast, and the newest good backup is
@@ -83,7 +85,7 @@ func applyRetention(
 	if err := keep.validate(host); err != nil {
 		return nil, err
 	}
-	all, err := verifyAllBackups(ctx, store, host, o)
+	all, err := classifyBackups(ctx, store, host, keep, o)
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
@@ -146,18 +148,26 @@ func (f storedBackup) lastModified() time.Time {
 	return t
 }
 
-// verifyAllBackups finds and verifies all backups of host, newest first. Other objects are ignored.
-func verifyAllBackups(ctx context.Context, store Store, host string, o options) ([]storedBackup, error) {
+// classifyBackups returns all backups of host with their conditions, newest first. Other objects
+// are ignored.
+func classifyBackups(
+	ctx context.Context, store Store, host string, keep RetentionPolicy, o options,
+) ([]storedBackup, error) {
 	objects, err := listHostObjects(ctx, store, host)
 	if err != nil {
 		return nil, err
 	}
+
 	var all []storedBackup
-	for _, f := range groupByBackup(objects) {
+	s := retentionScan{keep: keep, now: o.now, listed: groupByBackup(objects)}
+	for i, f := range s.listed {
 		strays := f.archives
 		if f.hasManifest {
-			if strays, err = f.verifyAndSetCondition(ctx, store, o); err != nil {
+			if strays, err = f.setCondition(ctx, store, o, s.needsVerifying(i)); err != nil {
 				return nil, err
+			}
+			if f.Condition == Good && !f.Time.After(o.now) {
+				s.good = append(s.good, f)
 			}
 			all = append(all, f)
 		}
@@ -169,6 +179,44 @@ func verifyAllBackups(ctx context.Context, store Store, host string, o options) 
 		}
 	}
 	return all, nil
+}
+
+// retentionScan decides, from the newest backup to the oldest, which archives have to be read.
+type retentionScan struct {
+	keep   RetentionPolicy
+	now    time.Time
+	listed []storedBackup // newest first
+	good   []storedBackup // verified so far, except those from the future
+}
+
+// needsVerifying reports whether any removal depends on the condition of the backup at index i.
+func (s retentionScan) needsVerifying(i int) bool {
+	if len(s.good) == 0 || s.mayRemove(i) {
+		return true
+	}
+	if len(s.good) >= s.keep.KeepLast {
+		return false
+	}
+
+	// The backup would count for KeepLast, and a damaged one must not displace a good one.
+	for older := i + 1; older < len(s.listed); older++ {
+		if s.mayRemove(older) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayRemove reports whether the backup at index i could be removed, assuming that all newer backups
+// are good.
+func (s retentionScan) mayRemove(i int) bool {
+	f := s.listed[i]
+	f.Condition = Good
+	if s.keep.DropDamaged {
+		f.Condition = Damaged
+	}
+	isRemoved, _ := s.keep.shouldRemove(f, i+1, s.good[0].Time.Sub(f.Time), s.now)
+	return f.hasManifest && isRemoved
 }
 
 func groupByBackup(objects []Object) []storedBackup {
@@ -203,15 +251,20 @@ func groupByBackup(objects []Object) []storedBackup {
 	return all
 }
 
-// verifyAndSetCondition sets the condition of a backup that has a manifest, and returns the
-// archives that the manifest does not name. Errors that do not concern the backup itself are
-// returned.
-func (f *storedBackup) verifyAndSetCondition(ctx context.Context, store Store, o options) (strays []Object, err error) {
+// setCondition sets the condition of a backup that has a manifest, and returns the archives that
+// the manifest does not name. Errors that do not concern the backup itself are returned.
+func (f *storedBackup) setCondition(
+	ctx context.Context, store Store, o options, verifies bool,
+) (strays []Object, err error) {
 	m, err := loadManifest(ctx, store, f.Prefix, f.parsedPrefix, o)
 	if err == nil { // without a readable manifest, any of the archives may be the valid one
 		key := f.Prefix + "/" + m.archiveName()
 		strays = slices.DeleteFunc(f.archives, func(a Object) bool { return a.Key == key })
 		f.archives = []Object{{Key: key}} // the listing may be older than the archive
+		if !verifies {
+			f.Condition, f.Reason = Unverified, "the retention policy keeps it in any condition"
+			return strays, nil
+		}
 		m, err = verifyArchive(ctx, store, f.Prefix, m, o)
 	}
 	switch {

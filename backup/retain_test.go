@@ -108,8 +108,9 @@ func TestRetain(t *testing.T) {
 		want  string
 	}{
 		"the last":                         {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
-		"more than there are":              {"gg", backup.RetentionPolicy{KeepLast: 9}, "gg"},
-		"within":                           {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gggGG"},
+		"more than there are":              {"gg", backup.RetentionPolicy{KeepLast: 9}, "gn"},
+		"within":                           {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gnnGG"},
+		"only the last ones are read":      {"gdggggg", backup.RetentionPolicy{KeepWithin: 5 * day, KeepLast: 2}, "gdgnnnG"},
 		"within or the last":               {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
 		"the newest good one always stays": {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
 		"also when it is the only one":     {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},
@@ -221,7 +222,7 @@ func TestRetainKeepsNamedPrefixes(t *testing.T) {
 	}
 	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
-	require.Equal(t, "gGgdu", formatRetentionResults(all))
+	require.Equal(t, "gGnnu", formatRetentionResults(all))
 	require.Equal(t, "+-++?", s.describeRemaining())
 }
 
@@ -243,7 +244,7 @@ func TestRetainWithFutureTimestamps(t *testing.T) {
 	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepWithin: day},
 		backup.AsOf(now.Add(1000*day)))
 	require.NoError(t, err)
-	require.Equal(t, "ggG", formatRetentionResults(all), "one that is far ahead makes nothing old")
+	require.Equal(t, "gnG", formatRetentionResults(all), "one that is far ahead makes nothing old")
 }
 
 // Backups of other hosts, and other objects, are left alone.
@@ -281,11 +282,11 @@ func TestRetainOrphanedArchives(t *testing.T) {
 	all, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2},
 		backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "guug", formatRetentionResults(all))
+	require.Equal(t, "guun", formatRetentionResults(all))
 	all, err = backup.ApplyRetentionPolicy(t.Context(), store, info.Host,
 		backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}, backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "guUg", formatRetentionResults(all))
+	require.Equal(t, "guUn", formatRetentionResults(all))
 	require.Equal(t, s.made[0]+"/"+all[2].Archive, old)
 	require.NotContains(t, s.objects, old)
 	require.Contains(t, s.objects, fresh)

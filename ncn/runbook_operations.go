@@ -25,11 +25,6 @@ func (n nodeComponents) planPostRebuildKube(r *runbook) {
 	n.verifyRebuiltNode(r)
 }
 
-func (n nodeComponents) planBackup(r *runbook) {
-	r.addSteps(n.machine.VerifyIdentityStep())
-	r.addSteps(n.files.BackupStep())
-}
-
 func (n nodeComponents) planRestore(r *runbook) {
 	r.addPlanningChecks(n.files.CheckServicesCanBeRestored)
 	r.addSteps(n.machine.VerifyIdentityStep())

@@ -70,8 +70,9 @@ type Site struct {
 	// [backup.AcceptSealed], a missing decryption key is noticed only after the wipe.
 	BackupOptions []backup.Option
 
-	// Retention selects which of a node's backups to keep after a new one is verified: see
-	// [backup.ApplyRetentionPolicy]. Default: keep all.
+	// Retention selects which of a node's backups to keep: see [backup.ApplyRetentionPolicy]. Only
+	// [Backup] applies it, and only to a node that is in service. The last backup before the node's
+	// newest installation is also kept. Default: keep all.
 	Retention *backup.RetentionPolicy
 
 	// HostKeys selects how a reinstalled node's host key is authenticated. Default:

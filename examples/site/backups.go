@@ -36,8 +36,8 @@ type Archive struct {
 	AllowUnencryptedKeys bool `json:"allowUnencryptedKeys,omitempty"` // see ncn.Site.AllowUnencryptedKeys
 }
 
-// Retain selects which of a node's backups are kept after a new one is verified. A backup is kept
-// if either field selects it, and the newest good one is always kept; see ncn.Site.Retention.
+// Retain selects which of a node's backups are kept after a separate backup. A backup is kept if
+// either field selects it. See ncn.Site.Retention for the backups that are always kept.
 type Retain struct {
 	Last   int                `json:"last,omitempty"`  // number of the newest good backups
 	Within lifecycle.Duration `json:"within,omitzero"` // age, counted from the newest good backup, such as 720h

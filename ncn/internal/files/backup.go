@@ -16,7 +16,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/internal/deadline"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -67,8 +66,6 @@ type Backup struct {
 	// ReadRebuild returns, from the lock table, the installation that an unfinished rebuild is
 	// replacing and the backup that holds its files. Both are empty if unknown. It may be nil.
 	ReadRebuild func(context.Context) (installation, source string)
-	// Prune removes older backups, once the new one is verified.
-	Prune func(context.Context) error
 }
 
 // Covers reports whether the backup paths include the file or directory at an absolute path.
@@ -248,10 +245,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 			if !f.Machine.WasReachable() {
 				paths = nil
 			}
-			if err := f.createAndVerify(ctx, paths); err != nil {
-				return err
-			}
-			return deadline.Transfer(ctx, "applying the retention policy", step.BackupTimeout, f.Prune)
+			return f.createAndVerify(ctx, paths)
 		},
 	}
 }

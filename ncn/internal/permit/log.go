@@ -91,6 +91,29 @@ func (l Log) ReadExtract(ctx context.Context) (files.Extract, error) {
 	return p.Record, err
 }
 
+// ListLastBackups returns the prefixes of the backups that the node's newest installation relied
+// on. It includes those of later permits, which may have led to an installation that nobody saw.
+func (l Log) ListLastBackups(ctx context.Context) (prefixes []string, err error) {
+	serials, err := listNewestSerials(ctx, l.Store, rootPrefix+l.Node.Name+"/")
+	if err != nil {
+		return nil, err
+	}
+	for serial := serials[l.Node.Name]; serial > 0; serial-- {
+		p, err := l.readEntry(ctx, serial)
+		if errors.Is(err, lifecycle.NotFound) { // a bucket's expiration rule removes old entries
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		prefixes = append(prefixes, p.Record.Prefix, p.Backup)
+		if p.Stage == Spent {
+			break
+		}
+	}
+	return prefixes, nil
+}
+
 // HasBootedSince reports whether the node has booted from the network since an earlier fetch of its
 // boot script, or may have.
 func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) {
@@ -133,7 +156,10 @@ func (l Log) readNewest(ctx context.Context, known Permit) (Permit, error) {
 	case serial == known.Serial && known.Stage != Damaged:
 		return known, nil
 	}
+	return l.readEntry(ctx, serial)
+}
 
+func (l Log) readEntry(ctx context.Context, serial int) (Permit, error) {
 	body, err := l.Store.Get(ctx, l.keyOf(serial))
 	if err != nil {
 		return Permit{}, err

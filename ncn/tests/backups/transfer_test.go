@@ -141,6 +141,7 @@ func TestVolumeThatWasBackedUpCanBeRestored(t *testing.T) {
 	runWithSavedVolume(t, "slow store", func(t *testing.T, n *rig.KubeadmNode) {
 		wrapStore(n.Site, n.Node).pause = pause
 		n.Site.Retention = &backup.RetentionPolicy{KeepLast: 1}
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		require.NoError(t, n.Rebuild())
 		requireVolume(n, 2)
 	})

@@ -1,0 +1,92 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/deadline"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file contains the runbook of a separate backup, which usually runs on a schedule while the
+// node is in service.
+
+func (n nodeComponents) planBackup(r *runbook) {
+	save := n.files.BackupStep()
+	save.Do = step.ChainChecks(save.Do, r.applyRetention)
+	r.addSteps(n.machine.VerifyIdentityStep())
+	r.addSteps(save)
+}
+
+// applyRetention applies [Site.Retention] after a backup that contains the node's files has been
+// verified. A backup of a node that was never restored does not trigger a removal, even if the
+// caller chose its files.
+func (p *procedure) applyRetention(ctx context.Context) error {
+	f := p.facts
+	hasNodeFiles := f.Record.Source == f.Backup && !f.NeedsRestore && f.Record.Unrestored == ""
+	if p.site.Retention == nil || !hasNodeFiles {
+		return nil
+	}
+	// Reading old archives can take hours, during which no other run can bring the node back.
+	if p.mayBeOutOfService(ctx) {
+		return nil
+	}
+
+	err := deadline.Transfer(ctx, "applying the retention policy", step.BackupTimeout, p.removeOldBackups)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)
+	}
+	return nil
+}
+
+// mayBeOutOfService reports whether the node is cordoned or has a maintenance lock, or whether the
+// API server fails to tell.
+func (p *procedure) mayBeOutOfService(ctx context.Context) bool {
+	if isNil(p.site.Kube) {
+		return false
+	}
+	node, isOut := p.facts.Node, false
+	err := callWithTimeout(ctx, func(ctx context.Context) error {
+		table, err := disruption.Read(ctx, p.site.Kube)
+		if err != nil {
+			return err
+		}
+		isOut = table.Lock(node.Name) != nil
+		if isOut || node.Role == lifecycle.Storage {
+			return nil
+		}
+		now, err := p.site.Kube.Node(ctx, node.Name)
+		isOut = now.Unschedulable
+		return err
+	})
+	return isOut || err != nil
+}
+
+func (p *procedure) removeOldBackups(ctx context.Context) error {
+	s, node := p.site, p.facts.Node
+	latest, err := backup.Latest(ctx, s.Backups, node.Name)
+	if err != nil {
+		return err
+	}
+	if latest.Prefix != p.facts.Backup { // a newer record may refer to an older backup
+		return nil
+	}
+	beforeInstallation, err := s.newPermitLog(node).ListLastBackups(ctx)
+	if err != nil {
+		return err
+	}
+
+	keep := *s.Retention
+	keep.Prefixes = slices.Concat(keep.Prefixes, beforeInstallation, []string{latest.Prefix})
+	keep.Prefixes = slices.DeleteFunc(keep.Prefixes, func(prefix string) bool {
+		return !strings.Contains(prefix, "/"+node.Name+"/") // another node's backup, or no backup
+	})
+	opts := append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))
+	_, err = backup.ApplyRetentionPolicy(ctx, s.Backups, node.Name, keep, opts...)
+	return err
+}
