@@ -110,7 +110,7 @@ func newOptions(opts []Option) options {
 		o.limits.MaxEntries = 1_000_000
 	}
 	if o.limits.MaxBytes == 0 {
-		o.limits.MaxBytes = 256 << 30
+		o.limits.MaxBytes = defaultMaxBytes
 	}
 	if o.limits.MaxDepth == 0 {
 		o.limits.MaxDepth = 256

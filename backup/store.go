@@ -10,6 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
+// defaultMaxBytes is the default of [Limits].MaxBytes, which counts tar's headers and padding.
+const defaultMaxBytes = 256 << 30
+
+// MaxArchiveBytes is the size of the largest object that a [Store] must accept under the default
+// [Limits]. Incompressible data grows by less than 0.1% when it is compressed and encrypted.
+const MaxArchiveBytes int64 = defaultMaxBytes + defaultMaxBytes/1000
+
 // Store stores objects under slash-separated keys. Put, Get and Delete return Invalid for a key
 // that [CheckKey] refuses. Implementations are safe for concurrent use, and pass backuptest.Run.
 //

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -90,6 +91,25 @@ func TestConformance(t *testing.T) {
 	store := agecrypt.New(dirstore.New(dirstore.Config{Dir: t.TempDir()}),
 		agecrypt.Config{Recipients: []string{public}})
 	backuptest.Run(t.Context(), t, store, backuptest.Config{})
+}
+
+func TestIncompressibleArchiveStaysWithinMaxArchiveBytes(t *testing.T) {
+	const size, defaultMaxBytes = 8 << 20, 256 << 30
+	public, _ := newKeyPair(t)
+	store := agecrypt.New(dirstore.New(dirstore.Config{Dir: t.TempDir()}),
+		agecrypt.Config{Recipients: []string{public}})
+	write := func(_ context.Context, w io.Writer) ([]string, error) {
+		tw := tar.NewWriter(w)
+		require.NoError(t, tw.WriteHeader(&tar.Header{Name: "random", Size: size}))
+		_, err := io.CopyN(tw, rand.Reader, size)
+		return nil, errors.Join(err, tw.Close())
+	}
+
+	m, err := backup.Create(t.Context(), store, prefix, info, write)
+
+	require.NoError(t, err)
+	growth := float64(m.ArchiveBytes) / size
+	require.LessOrEqual(t, int64(growth*defaultMaxBytes), backup.MaxArchiveBytes)
 }
 
 func TestRoundTrip(t *testing.T) {

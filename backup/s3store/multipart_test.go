@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
 
@@ -39,6 +40,19 @@ func TestPutMemoryIsBounded(t *testing.T) {
 	taken.Store(0)
 	require.NoError(t, s.Put(t.Context(), "manifest", strings.NewReader("small")))
 	require.Less(t, taken.Load(), int64(1<<20))
+}
+
+func TestDefaultPartSizeFitsTheLargestBackup(t *testing.T) {
+	cfg := newTestConfig(t, newFakeS3(t, dialect{}, false))
+	cfg.PartSize = 0
+	cfg.MaxObjectSize = backup.MaxArchiveBytes // is invalid if it needs more than 10,000 parts
+	s := newFastRetryStore(cfg)
+	var taken atomic.Int64
+	s3store.OnAlloc(s, func(n int64) { taken.Add(n) })
+
+	require.NoError(t, s.Put(t.Context(), "k", newZeroReader(1<<20)))
+
+	require.Less(t, taken.Load(), int64(5<<20), "a small archive does not take the memory of a whole part")
 }
 
 // At part boundaries, Put makes only the necessary requests and stores the content unchanged.

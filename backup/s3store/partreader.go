@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// firstReadSize is the size of the first read. Memory for a whole part is allocated only for larger
-// objects, because most objects are small.
+// firstReadSize is the initial size of the first part's buffer. The buffer grows with the object,
+// because most objects are much smaller than a part, and many nodes may be backed up at once.
 const firstReadSize = 64 << 10 // bytes
 
 // part is a piece of an object.
@@ -50,10 +50,8 @@ func (in *partReader) nextPart(ctx context.Context) (part, error) {
 	in.lookahead = nil
 	more, err := in.fillBuffer(ctx, buf[n:])
 	n += more
-	if err == nil && in.n == 0 {
-		whole, _ := in.acquireBuffer(ctx)
-		copy(whole, buf)
-		buf = whole
+	for err == nil && int64(len(buf)) < in.s.cfg.PartSize {
+		buf = in.growFirstBuffer(ctx, buf)
 		more, err = in.fillBuffer(ctx, buf[n:])
 		n += more
 	}
@@ -73,6 +71,17 @@ func (in *partReader) nextPart(ctx context.Context) (part, error) {
 			"Config.PartSize or Config.MaxObjectSize", in.s.cfg.MaxObjectSize)
 	}
 	return p, nil
+}
+
+// growFirstBuffer returns a larger copy of buf, of at most the size of a part.
+func (in *partReader) growFirstBuffer(ctx context.Context, buf []byte) (larger []byte) {
+	if size := 8 * int64(len(buf)); size < in.s.cfg.PartSize {
+		larger = in.s.alloc(size)
+	} else {
+		larger, _ = in.acquireBuffer(ctx) // the first part never waits
+	}
+	copy(larger, buf)
+	return larger
 }
 
 // acquireBuffer returns memory for one part.

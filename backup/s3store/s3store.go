@@ -33,8 +33,8 @@ type Config struct {
 	// min
 	Timeout time.Duration
 
-	PartSize      int64 // bytes, 5 MiB to 1 GiB; an object has at most 10,000 parts; default: 8 MiB
-	Concurrency   int   // parallel part uploads, 1 to 64; a Put needs PartSize x (Concurrency + 1) bytes; default: 2
+	PartSize      int64 // bytes, 5 MiB to 1 GiB; an object has at most 10,000 parts; default: 27 MiB
+	Concurrency   int   // parallel part uploads, 1 to 64; a Put needs PartSize x (Concurrency + 1) bytes; default: 1
 	MaxObjectSize int64 // maximum object size in bytes; default: PartSize x 10,000
 }
 
@@ -52,6 +52,9 @@ const (
 	maxParts                 = 10_000           // the limit of S3
 	maxKeyLen                = 1024             // bytes; the limit of S3
 )
+
+// defaultPartSize is the smallest number of whole MiB at which the largest backup fits in maxParts.
+const defaultPartSize = (backup.MaxArchiveBytes/maxParts>>20 + 1) << 20
 
 // Store is a [backup.Store] in a bucket. It is safe for concurrent use, even by several
 // processes.
@@ -83,8 +86,8 @@ var _ backup.Store = (*Store)(nil)
 // New returns a store, and does no I/O. With an invalid Config, every call returns Invalid.
 func New(cfg Config) *Store {
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute)
-	cfg.PartSize = cmp.Or(cfg.PartSize, 8<<20)
-	cfg.Concurrency = cmp.Or(cfg.Concurrency, 2)
+	cfg.PartSize = cmp.Or(cfg.PartSize, defaultPartSize)
+	cfg.Concurrency = cmp.Or(cfg.Concurrency, 1)
 	cfg.MaxObjectSize = cmp.Or(cfg.MaxObjectSize, cfg.PartSize*maxParts)
 	client := s3client.Config{
 		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,

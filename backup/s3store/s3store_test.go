@@ -292,7 +292,7 @@ func (s stallingBody) Read(p []byte) (int, error) {
 func newStoreWithTransport(f roundTripFunc) *s3store.Store {
 	return s3store.New(s3store.Config{
 		Endpoint: "https://rgw.test", Bucket: bucket, PathStyle: true, Credentials: &rotatingCredentials{},
-		HTTP: &http.Client{Transport: f, Timeout: time.Second},
+		HTTP: &http.Client{Transport: f, Timeout: time.Second}, PartSize: 5 << 20,
 	})
 }
 

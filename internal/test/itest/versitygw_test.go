@@ -136,6 +136,7 @@ func (g *s3Server) storeConfig(t *testing.T) s3store.Config {
 		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil,
 		Credentials: s3Keys{s3User, s3Secret},
 		HTTP:        &http.Client{Transport: transport},
+		PartSize:    8 << 20, // keeps the objects of multipart tests small
 	}
 }
 
@@ -327,13 +328,13 @@ func (g *s3Server) newUploadCommand(t *testing.T, orders map[string]any) (*exec.
 func TestS3KilledUpload(t *testing.T) {
 	g := startGateway(t)
 	const key = "ncn-backups/ncn-w001/20060102T150405Z-run/archive.tar.zst"
-	cmd, response := g.newUploadCommand(t, map[string]any{"Key": key, "Size": 50 << 20, "Hang": true})
+	cmd, response := g.newUploadCommand(t, map[string]any{"Key": key, "Size": 60 << 20, "Hang": true})
 	require.NoError(t, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	// Six parts of 8 MiB are complete. A part that is still on its way could arrive after the
+	// Two parts of 27 MiB are complete. A part that is still on its way could arrive after the
 	// sweep.
-	waitUntil(t, "all parts are stored", func() bool { return len(g.listFiles(t)) >= 6 || len(ended) > 0 })
+	waitUntil(t, "all parts are stored", func() bool { return len(g.listFiles(t)) >= 2 || len(ended) > 0 })
 	require.NoError(t, cmd.Process.Kill())
 	require.ErrorContains(t, <-ended, "killed", "%s", response)
 
