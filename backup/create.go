@@ -36,6 +36,9 @@ type Info struct {
 	// Base is the prefix of the backup that has the files that are missing from a partial one. That
 	// backup is kept until there is a good backup newer than the partial one. Default: none.
 	Base string
+	// InUse returns the absolute directories for [Manifest].InUse. It is called after the archive
+	// has been written, because a program may start during the copy. Default: none.
+	InUse func() []string
 }
 
 // Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax,
@@ -111,6 +114,9 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 	m.Meta = info.Meta
 	m.Partial = info.Partial
 	m.Base = info.Base
+	if info.InUse != nil {
+		m.InUse = sanitizeUTF8(info.InUse())
+	}
 	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersion, info.Host, info.XName, info.Run,
 		info.Created.UTC()
 	if info.Created.IsZero() {

@@ -44,6 +44,9 @@ type Manifest struct {
 	Meta    json.RawMessage `json:"meta,omitempty"`
 	Partial bool            `json:"partial,omitempty"` // see [Info]
 	Base    string          `json:"base,omitempty"`
+	// InUse lists the directories that were in use while they were copied, so their copies may be
+	// inconsistent. It is not encrypted.
+	InUse []string `json:"inUse,omitempty"`
 
 	Sum string `json:"sum"` // SHA-256 of the manifest with an empty sum, in hex
 }

@@ -58,8 +58,9 @@ type RetentionResult struct {
 //
 // Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified
 // backups are never removed. Only good backups count for KeepLast, and the newest good backup is
-// always kept. A good backup with a time in the future is kept, and does not count. If no backup is
-// good, none is removed, because a damaged backup may be all that is left.
+// always kept, as is the newest good one without directories in [Manifest].InUse. A good backup
+// with a time in the future is kept, and does not count. If no backup is good, none is removed,
+// because a damaged backup may be all that is left.
 //
 // A partial backup never counts. It is removed once a good backup in its place would be, but only
 // if a good backup is newer.
@@ -135,7 +136,12 @@ type storedBackup struct {
 	hasManifest bool
 	base        string // see [Info]
 	archives    []Object
+
+	hadDirsInUse bool
 }
+
+// isConsistent reports whether the backup is good, and no directory was in use while it was taken.
+func (f storedBackup) isConsistent() bool { return f.Condition == Good && !f.hadDirsInUse }
 
 // lastModified returns the time of the latest archive, or that of the prefix, whichever is later.
 func (f storedBackup) lastModified() time.Time {
@@ -163,7 +169,8 @@ func classifyBackups(
 	for i, f := range s.listed {
 		strays := f.archives
 		if f.hasManifest {
-			if strays, err = f.setCondition(ctx, store, o, s.needsVerifying(i)); err != nil {
+			needsVerifying := func(m Manifest) bool { return s.needsVerifying(i, m) }
+			if strays, err = f.setCondition(ctx, store, o, needsVerifying); err != nil {
 				return nil, err
 			}
 			if f.Condition == Good && !f.Time.After(o.now) {
@@ -190,15 +197,17 @@ type retentionScan struct {
 }
 
 // needsVerifying reports whether any removal depends on the condition of the backup at index i.
-func (s retentionScan) needsVerifying(i int) bool {
+func (s retentionScan) needsVerifying(i int, m Manifest) bool {
 	if len(s.good) == 0 || s.mayRemove(i) {
 		return true
 	}
-	if len(s.good) >= s.keep.KeepLast {
+	countsForLast := len(s.good) < s.keep.KeepLast
+	mayBeNewestConsistent := len(m.InUse) == 0 && !slices.ContainsFunc(s.good, storedBackup.isConsistent)
+	if !countsForLast && !mayBeNewestConsistent {
 		return false
 	}
 
-	// The backup would count for KeepLast, and a damaged one must not displace a good one.
+	// The backup would take the place of an older one, which a damaged backup must not do.
 	for older := i + 1; older < len(s.listed); older++ {
 		if s.mayRemove(older) {
 			return true
@@ -254,14 +263,15 @@ func groupByBackup(objects []Object) []storedBackup {
 // setCondition sets the condition of a backup that has a manifest, and returns the archives that
 // the manifest does not name. Errors that do not concern the backup itself are returned.
 func (f *storedBackup) setCondition(
-	ctx context.Context, store Store, o options, verifies bool,
+	ctx context.Context, store Store, o options, needsVerifying func(Manifest) bool,
 ) (strays []Object, err error) {
 	m, err := loadManifest(ctx, store, f.Prefix, f.parsedPrefix, o)
 	if err == nil { // without a readable manifest, any of the archives may be the valid one
 		key := f.Prefix + "/" + m.archiveName()
 		strays = slices.DeleteFunc(f.archives, func(a Object) bool { return a.Key == key })
 		f.archives = []Object{{Key: key}} // the listing may be older than the archive
-		if !verifies {
+		f.hadDirsInUse = len(m.InUse) > 0
+		if !needsVerifying(m) {
 			f.Condition, f.Reason = Unverified, "the retention policy keeps it in any condition"
 			return strays, nil
 		}
@@ -286,6 +296,9 @@ func (f *storedBackup) setCondition(
 
 // markForRemoval marks the backups to remove. At least one backup is good.
 func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
+	newestConsistent := slices.IndexFunc(all, func(f storedBackup) bool {
+		return f.isConsistent() && !f.Time.After(now)
+	})
 	good, newest := 0, now
 	for i := range all {
 		f := &all[i]
@@ -303,6 +316,9 @@ func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
 			keep.Prefixes = append(slices.Clip(keep.Prefixes), f.base)
 		}
 		f.Removed, f.Reason = keep.shouldRemove(*f, rank, newest.Sub(f.Time), now)
+		if f.Removed && i == newestConsistent {
+			f.Removed, f.Reason = false, "newest good backup in which no directory was in use"
+		}
 	}
 }
 

@@ -29,7 +29,7 @@ type retentionFixture struct {
 
 // newRetentionFixture makes one backup per letter: g is good, d damaged, l without its archive, m
 // with a manifest that is not whole, v of a newer version, x refused by the options, u
-// unfinished, e empty, and p partial.
+// unfinished, e empty, p partial, and i good with a directory in use.
 func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 	t.Helper()
 	s := &retentionFixture{memoryStore: newMemoryStore(), now: created.Add(100 * day)}
@@ -45,8 +45,11 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 		if letter == 'e' {
 			items, opts = nil, []backup.Option{backup.AllowEmpty()}
 		}
-		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run, Partial: letter == 'p'},
-			newWriteFunc(buildTar(t, items...)), opts...)
+		about := backup.Info{Host: info.Host, Run: run, Partial: letter == 'p'}
+		if letter == 'i' {
+			about.InUse = func() []string { return []string{"/home"} }
+		}
+		m, err := backup.Create(t.Context(), s, p, about, newWriteFunc(buildTar(t, items...)), opts...)
 		require.NoError(t, err)
 		switch letter {
 		case 'd':
@@ -107,10 +110,15 @@ func TestRetain(t *testing.T) {
 		keep  backup.RetentionPolicy
 		want  string
 	}{
-		"the last":                         {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
-		"more than there are":              {"gg", backup.RetentionPolicy{KeepLast: 9}, "gn"},
-		"within":                           {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gnnGG"},
-		"only the last ones are read":      {"gdggggg", backup.RetentionPolicy{KeepWithin: 5 * day, KeepLast: 2}, "gdgnnnG"},
+		"the last":            {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
+		"more than there are": {"gg", backup.RetentionPolicy{KeepLast: 9}, "gn"},
+		"within":              {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gnnGG"},
+		"only the last ones are read": {
+			"gdggggg", backup.RetentionPolicy{KeepWithin: 5 * day, KeepLast: 2}, "gdgnnnG",
+		},
+		"the newest one without use stays": {"iiigg", backup.RetentionPolicy{KeepLast: 1}, "gGGgG"},
+		"unless a newer one is good":       {"iiggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gngGG"},
+		"a damaged one is no substitute":   {"idpig", backup.RetentionPolicy{KeepWithin: 2 * day}, "gdpGg"},
 		"within or the last":               {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
 		"the newest good one always stays": {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
 		"also when it is the only one":     {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},

@@ -196,6 +196,8 @@ const (
 	lossBoard      = "board"
 	lossOutlet     = "outlet"
 	lossInUse      = "in-use"
+
+	lossInconsistent = "inconsistent"
 )
 
 // acceptedSubjects returns the subjects of the accepted losses of a kind, such as their paths.

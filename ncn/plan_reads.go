@@ -456,6 +456,9 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	if err := p.selectBackupToRestore(ctx); err != nil {
 		return err
 	}
+	if err := p.readInconsistentCopies(ctx); err != nil {
+		return err
+	}
 	if p.site.Kube != nil && len(p.files.Last.Paths) > 0 { // A restore also works without Kubernetes.
 		f.Kube.Labels = p.files.Last.Kube.Labels
 		if err := p.readUnrestoredVolumes(ctx); err != nil {
@@ -734,6 +737,9 @@ func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	if err := p.readSavedPaths(ctx); err != nil {
 		return err
 	}
+	if err := p.readInconsistentCopies(ctx); err != nil {
+		return err
+	}
 	return p.target().checkBackupFitsNewSystem(f.Record)
 }
 
@@ -843,6 +849,20 @@ func (p *planner) readVolumesAwaitingRestore(ctx context.Context) (err error) {
 func (p *planner) readSavedPaths(ctx context.Context) (err error) {
 	if p.evidence().needsSavedPaths() {
 		p.savedPaths, err = p.target().newBackup().ListPaths(ctx, p.facts.Source)
+	}
+	return err
+}
+
+// readInconsistentCopies stores the directories that the plan restores from a copy that was taken
+// while they were in use.
+func (p *planner) readInconsistentCopies(ctx context.Context) (err error) {
+	f, b := &p.facts, p.newBackup()
+	if f.Source == f.Backup {
+		return nil
+	}
+	f.Inconsistent, err = b.ReadRecordedUse(ctx, f.Source)
+	if len(f.Inconsistent) > 0 {
+		f.LastConsistent = b.FindConsistent(ctx, p.files.BackupPrefixes(), f.Inconsistent)
 	}
 	return err
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// This file lists the volumes of an unreachable node that lose their writes since a backup (I24).
+// This file lists what a node loses by going back to an older backup (I24): the later writes to its
+// volumes, and the consistency of directories that were copied while they were in use.
 
 // findRevertTime returns the time of the backup that an unreachable node's volumes revert to, or
 // zero if they lose no writes.
@@ -72,6 +73,21 @@ func findRevertedVolumes(e evidence) (all []finding) {
 			parts: []string{v.UID + " " + v.Claim + " " + f.Source},
 			// Repeating an interrupted rebuild must not fail because it still accepts this loss.
 			isAvoided: f.RevertsTo.IsZero(),
+		})
+	}
+	return all
+}
+
+func findInconsistentCopies(e evidence) (all []finding) {
+	f := e.facts
+	remedy := "check the data after the restore, or load a dump"
+	if f.LastConsistent != "" {
+		remedy = "to avoid that, restore " + f.LastConsistent + ", the newest backup without directories in use"
+	}
+	for _, dir := range f.Inconsistent {
+		all = append(all, finding{
+			subject: dir, remedy: remedy, parts: []string{f.Source},
+			description: dir + " was in use during the backup " + f.Source + ", so its copy may be inconsistent",
 		})
 	}
 	return all

@@ -148,7 +148,9 @@ func findUnsavedFiles(e evidence) (all []finding) {
 }
 
 func describeLocation(l unsaved.Location, isDead bool) finding {
-	found := finding{subject: l.Path, remedy: "back up the path, declare it disposable, or accept the loss"}
+	found := finding{subject: l.Path}
+	found.remedy = "move the data to a kept disk, back up the path (for a database, its dumps), " +
+		"declare it disposable, or accept the loss"
 	size, largest := disk.FormatSize(l.Bytes), path.Join(l.Path, l.Largest)
 	switch l.Files {
 	case 0:

@@ -11,16 +11,39 @@ import (
 	"github.com/ncnkit/lifecycle/internal/deadline"
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
 )
 
 // This file contains the runbook of a separate backup, which usually runs on a schedule while the
 // node is in service.
 
 func (n nodeComponents) planBackup(r *runbook) {
+	n.files.IsScheduled, n.files.ReadPodDirs = true, r.readPodDirs
 	save := n.files.BackupStep()
 	save.Do = step.ChainChecks(save.Do, r.applyRetention)
 	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(save)
+}
+
+// readPodDirs returns the directories that pods on the node can write to. A backup must also work
+// while the API server is down. Pods keep running then, so it assumes that whatever was in use
+// during the previous backup still is.
+func (p *procedure) readPodDirs(ctx context.Context) (dirs []string, err error) {
+	f := p.facts
+	if isNil(p.site.Kube) || f.Node.Role == lifecycle.Storage {
+		return nil, nil
+	}
+	if f.Kube.WasRead {
+		q := volume.Query{API: p.site.Kube, Machine: f.newMachine(p.site), Labels: f.Kube.Labels}
+		err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+			dirs, err = volume.ListMounted(ctx, q)
+			return err
+		})
+		if err == nil {
+			return dirs, nil
+		}
+	}
+	return p.newBackup().ReadRecordedUse(ctx, f.Newest)
 }
 
 // applyRetention applies [Site.Retention] after a backup that contains the node's files has been

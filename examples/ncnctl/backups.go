@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -24,6 +25,7 @@ type backupsCmd struct {
 func (*backupsCmd) Help() string {
 	return "A restore uses the backup that is marked as the default. A partial backup is missing some of the node's " +
 		"files, and an empty one is only a record. Retention counts neither. " +
+		"The directories under IN USE were copied while a service or a pod was using them, and may be inconsistent. " +
 		"-o wide shows the full names, which --from takes.\n\n" +
 		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }
@@ -37,6 +39,7 @@ type backupEntry struct {
 	Default bool      `json:"default,omitempty"` // the newest backup that has the node's files
 	Partial bool      `json:"partial,omitempty"` // is missing some of the node's files
 	Empty   bool      `json:"empty,omitempty"`   // only a record, without files
+	InUse   []string  `json:"inUse,omitempty"`   // directories whose copy may be inconsistent
 	Verdict string    `json:"verdict,omitempty"`
 	Reason  string    `json:"reason,omitempty"`
 }
@@ -96,10 +99,11 @@ func (a *app) printBackups(entries []backupEntry) {
 	if len(entries) == 0 {
 		return
 	}
-	rows := [][]string{{"AGE", "TIME", "SIZE", "RUN", "BACKUP", "STATUS"}}
+	rows := [][]string{{"AGE", "TIME", "SIZE", "RUN", "BACKUP", "STATUS", "IN USE"}}
 	for _, e := range entries {
 		rows = append(rows, []string{
 			formatAge(e.Time), formatTime(e.Time), formatBytes(e.Bytes), e.Run, e.Prefix, e.formatStatus(),
+			strings.Join(e.InUse, ", "),
 		})
 	}
 	a.printListing(rows, "TIME", "BACKUP")
@@ -136,6 +140,7 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEnt
 		if m, err := backup.LoadManifest(ctx, s.NCN.Backups, b.Prefix); err == nil { // damage is reported by --verify
 			e.Partial = m.Partial
 			e.Empty = m.IsEmpty()
+			e.InUse = m.InUse
 		}
 		if c.Verify {
 			switch _, err := backup.Verify(ctx, s.NCN.Backups, b.Prefix, opts...); {

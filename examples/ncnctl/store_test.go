@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -76,5 +77,28 @@ func TestBackupsMarksThoseThatLackFiles(t *testing.T) {
 		require.NoError(o.t, err)
 		code, _, _ = o.run("backups", "ncn-w002", "--verify", "--from", all[1].Prefix)
 		require.Equal(o.t, exitCodeForError(lifecycle.NotFound), code, "a record without files is no backup")
+	})
+}
+
+func TestDirectoriesInUseAreShownAndTheirRestoreNeedsConsent(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		const dir = "/var/lib/redis"
+		redis := o.Machine("ncn-w002").AddService("redis", dir)
+		redis.Stop()
+		require.NoError(o.t, redis.Start())
+
+		code, out, progress := o.run("step", "backup", "ncn-w002", "--path", dir)
+		require.Equal(o.t, exitOK, code)
+		require.Contains(o.t, out+progress, "inconsistent: "+dir)
+
+		_, out, _ = o.run("backups", "ncn-w002")
+		require.Regexp(o.t, `IN USE\n.* `+dir+`\n$`, out)
+		_, out, _ = o.run("backups", "ncn-w002", "-o", "json")
+		require.Regexp(o.t, `"inUse": \[\s*"`+dir+`"`, out)
+
+		redis.Stop()
+		advice := o.requireCode(exitRefused, "step restore ncn-w002")
+		command := o.findLine(advice, "inconsistent:"+dir)
+		o.requireCode(exitOK, strings.ReplaceAll(command, "REASON", "checked"))
 	})
 }

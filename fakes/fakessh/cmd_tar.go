@@ -17,7 +17,7 @@ import (
 func runTar(c *invocation) int {
 	create := []string{
 		"--create", "--file=-", "--directory=/", "--numeric-owner", "--blocking-factor=128", "--sort=name",
-		"--no-unquote",
+		"--no-unquote", "--quoting-style=literal",
 		"--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
 	}
 	list := []string{

@@ -80,7 +80,8 @@ func TestSandboxIsolatesTheHost(t *testing.T) {
 		"tar out":            {"tar --create --file=" + mark + " /", "", 64},
 		"tar from outside": {
 			"tar --create --file=- --directory=/ --numeric-owner --blocking-factor=128 --sort=name --no-unquote " +
-				"--warning=no-file-ignored --exclude=.lifecycle-restore-* -- " + strings.TrimPrefix(canary, "/"),
+				"--quoting-style=literal --warning=no-file-ignored --exclude=.lifecycle-restore-* -- " +
+				strings.TrimPrefix(canary, "/"),
 			strings.Repeat("\x00", 1024), 2,
 		},
 		"newline in the name": {"cat '" + canary + "\n'", "", 1},

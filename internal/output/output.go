@@ -21,12 +21,11 @@ const (
 	MaxCollected = 256 << 20
 )
 
-const (
-	// maxLines bounds the memory of parsers, because each line has a fixed overhead.
-	maxLines = 8_000_000
-	// maxStderr is the number of bytes that a Tail keeps.
-	maxStderr = 64 << 10
-)
+// MaxStderr is the number of bytes that a [Tail] keeps.
+const MaxStderr = 64 << 10
+
+// maxLines bounds the memory of parsers, because each line has a fixed overhead.
+const maxLines = 8_000_000
 
 // ErrTooLarge is in the error for output that exceeds a limit.
 const ErrTooLarge = lifecycle.Sentinel("the output is too large")
@@ -102,7 +101,7 @@ func (t *Tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.data = append(t.data, lastBytes(p)...)
-	if len(t.data) > 2*maxStderr {
+	if len(t.data) > 2*MaxStderr {
 		t.data = append(t.data[:0], lastBytes(t.data)...)
 	}
 	return len(p), nil
@@ -115,4 +114,4 @@ func (t *Tail) Bytes() []byte {
 	return bytes.Clone(lastBytes(t.data))
 }
 
-func lastBytes(data []byte) []byte { return data[max(0, len(data)-maxStderr):] }
+func lastBytes(data []byte) []byte { return data[max(0, len(data)-MaxStderr):] }

@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -105,5 +106,26 @@ func TestLossesAreListedAndOnlyAnAdministratorAcceptsThem(t *testing.T) {
 		e.expect(t, http.StatusOK, "POST "+path+"/continue", consent)
 		require.Equal(t, "done: done", e.settle(t, path))
 		require.Empty(t, node.BlockDevice("/dev/sdb").Children)
+	})
+}
+
+func TestBackupJobShowsDirectoriesInUseAndTheirRestoreNeedsConsent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const dir = "/var/lib/redis"
+		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
+		site := w.Site()
+		site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {dir}}
+		site.BackupServices = map[string]string{"redis": dir}
+		w.Machine("worker1").AddService("redis", dir)
+		e := embedServer(t, w, site)
+		e.serveJobs(t)
+
+		saving := e.submit(t, forNodes(`{"op": "backup", "role": "any", "hosts": ["worker1"]}`))
+		require.Equal(t, "done: done", e.settle(t, saving))
+		require.Contains(t, string(getJSON[json.RawMessage](t, e, saving+"/detail")), "inconsistent: "+dir)
+
+		restoring := e.submit(t, forNodes(`{"op": "restore", "role": "any", "hosts": ["worker1"]}`))
+		require.Equal(t, "failed: refused", e.settle(t, restoring))
+		require.Equal(t, "inconsistent:"+dir, getJSON[api.JobProgress](t, e, restoring).Losses["worker1"][0].ID)
 	})
 }

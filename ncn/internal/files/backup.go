@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -58,6 +59,12 @@ type Backup struct {
 	MayLoseAttributes []string
 	// Disposable are the patterns that the scan for unsaved files skips.
 	Disposable []string
+	// IsScheduled is true for a separate backup, which copies directories while they are in use.
+	// Nothing may be erased in reliance on such a backup alone.
+	IsScheduled bool
+	// ReadPodDirs returns the absolute directories that pods may be writing to. Only a scheduled
+	// backup needs it.
+	ReadPodDirs func(context.Context) ([]string, error)
 	// RefusesKeys is true if the encryption keys for Secrets must not be written to the store.
 	RefusesKeys bool
 	// ReadExtract returns the record in the node's newest reinstall permit, or the zero value. It
@@ -270,7 +277,12 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 		opts = append(opts, backup.AllowMissing())
 	}
 
-	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamArchive(ctx, paths, w) }
+	var inUse []string
+	f.Info.InUse = func() []string { return inUse }
+	write := func(ctx context.Context, w io.Writer) (absent []string, err error) {
+		absent, inUse, err = f.copyFiles(ctx, paths, w)
+		return absent, err
+	}
 	err = f.Upload(ctx, write, opts...)
 	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
 		err = f.Upload(ctx, write, append(opts, backup.AllowMissing())...)
@@ -278,7 +290,12 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	if err != nil {
 		return err
 	}
-	return f.Verify(ctx)
+
+	m, err := f.ReadBack(ctx, f.Prefix)
+	if len(m.InUse) > 0 {
+		lifecycle.SetStepWarning(ctx, "copied while in use, and may be inconsistent: "+formatDirs(m.InUse))
+	}
+	return err
 }
 
 // scanUnsavedFiles returns the report to store with the backup. It ignores errors, because an
@@ -341,18 +358,24 @@ func (f Backup) IsPartial(ctx context.Context, prefix string) bool {
 	return err == nil && m.Partial
 }
 
-// streamTarFromNode writes a tar archive of the node's files and returns the paths that do not
-// exist on the node.
-func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
+// tarReport has the names, relative to /, that backup.sh has reported.
+type tarReport struct {
+	absent  []string // requested paths that do not exist
+	changed []string // files that were changed, truncated or removed while tar read them
+}
+
+// streamTarFromNode writes a tar archive of the node's files. Changed files are not an error here,
+// because tar still completes the archive.
+func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) (tarReport, error) {
 	if paths == nil {
-		return nil, tar.NewWriter(w).Close()
+		return tarReport{}, tar.NewWriter(w).Close()
 	}
 	out, err := f.Machine.Run(ctx, backupCommand(paths, progressWriter{ctx, w}))
-	if err != nil && tarFileChangedPattern.Match(out.Stderr) {
-		err = lifecycle.Precondition.Errorf("files changed while they were read; "+
-			"stop what writes them first (on a storage node: systemctl stop ceph.target): %w", err)
+	report := tarReport{absent: parseAbsentPaths(out.Stderr), changed: parseChangedFiles(err)}
+	if len(report.changed) > 0 {
+		return report, nil
 	}
-	return parseAbsentPaths(out.Stderr), err
+	return report, err
 }
 
 func backupCommand(paths []string, w io.Writer) lifecycle.Command {
@@ -363,7 +386,30 @@ func backupCommand(paths []string, w io.Writer) lifecycle.Command {
 
 // tarFileChangedPattern matches GNU tar's messages about files that were changed, truncated or
 // removed while tar read them.
-var tarFileChangedPattern = regexp.MustCompile(`: (file changed as|File removed before) we read it|: File shrank by `)
+var tarFileChangedPattern = regexp.MustCompile(
+	`(?m)^tar: (.+): (?:file changed as we read it|File removed before we read it|File shrank by .*)$`)
+
+// parseChangedFiles returns the files that have changed while tar read them, or nil unless those
+// are the only reason for err.
+func parseChangedFiles(err error) (names []string) {
+	const someFilesDiffer = 1 // GNU tar's exit status; other problems have the status 2
+	exit, ok := errors.AsType[*lifecycle.ExitError](err)
+	if !ok || exit.Status != someFilesDiffer {
+		return nil
+	}
+	if len(exit.Stderr) >= output.MaxStderr { // the first messages may be missing
+		return nil
+	}
+
+	for line := range strings.Lines(exit.Stderr) {
+		if match := tarFileChangedPattern.FindStringSubmatch(line); match != nil {
+			names = append(names, match[1])
+		} else if !strings.HasPrefix(line, "absent ") {
+			return nil
+		}
+	}
+	return names
+}
 
 // parseAbsentPaths returns the paths that backup.sh did not find.
 func parseAbsentPaths(stderr []byte) []string {

@@ -64,7 +64,7 @@ func (f Backup) isWithheld(name string) bool {
 
 // streamArchive is like streamTarFromNode, but adds the static pods' directories and leaves out
 // withheld keys.
-func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
+func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) (tarReport, error) {
 	needsRepacking := f.RefusesKeys || len(f.Record.StaticPods.Files) > 0
 	if paths == nil || !needsRepacking {
 		return f.streamTarFromNode(ctx, paths, w)
@@ -72,7 +72,7 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 
 	out := tar.NewWriter(w)
 	if err := f.writeDirs(ctx, out, paths); err != nil {
-		return nil, err
+		return tarReport{}, err
 	}
 
 	r, fromNode := io.Pipe()
@@ -83,18 +83,18 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 		copyErr = guard.Call("packing the archive", func() error { return f.copyWithoutKeys(out, r) })
 		r.CloseWithError(copyErr)
 	})
-	absent, err := f.streamTarFromNode(ctx, paths, fromNode)
+	report, err := f.streamTarFromNode(ctx, paths, fromNode)
 	fromNode.CloseWithError(err)
 	wg.Wait()
 
 	isTruncated := err == nil && errors.Is(copyErr, io.ErrUnexpectedEOF)
 	if isTruncated || errors.Is(copyErr, tar.ErrHeader) {
-		return nil, lifecycle.Precondition.Errorf("the node sent a damaged archive (%v); check its tar", copyErr)
+		return tarReport{}, lifecycle.Precondition.Errorf("the node sent a damaged archive (%v); check its tar", copyErr)
 	}
 	if copyErr != nil {
-		return nil, copyErr
+		return tarReport{}, copyErr
 	}
-	return absent, err
+	return report, err
 }
 
 // podDirs returns the directories outside the backup paths that static pods need, and those in /etc

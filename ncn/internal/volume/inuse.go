@@ -47,6 +47,33 @@ func CheckUnused(ctx context.Context, q Query, paths []string, needsCordon bool)
 	return nil
 }
 
+// ListMounted returns the directories of the volumes that pods on the node can write to, including
+// those of DaemonSet and static pods.
+func ListMounted(ctx context.Context, q Query) (dirs []string, err error) {
+	volumes, err := Find(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	list, err := q.API.Pods(ctx, kube.PodQuery{Node: q.Machine.Node.Name})
+	if err != nil {
+		return nil, err
+	}
+
+	for _, p := range slices.DeleteFunc(list.Pods, kube.Pod.IsFinished) {
+		for _, v := range volumes {
+			if v.path != "" && findMounted(p, []Volume{v}, func(string) bool { return false }) != "" {
+				dirs = append(dirs, v.path)
+			}
+		}
+		for _, dir := range p.HostPaths { // Find omits those of DaemonSet pods
+			if !holdsNoData(dir) && !isStaticPodConfiguration(p, dir) {
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	return dirs, nil
+}
+
 // findMounted returns the pod's first claim or hostPath that is one of the volumes, or "". It
 // also tests each hostPath with overlaps, because volumes omits the directories of DaemonSet pods.
 func findMounted(p kube.Pod, volumes []Volume, overlaps func(dir string) bool) string {

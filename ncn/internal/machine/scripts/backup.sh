@@ -25,8 +25,10 @@ if [ "$#" -eq 0 ]; then # write an empty archive, because no output at all would
 fi
 # Suppress the warnings about skipped sockets: only the end of a long output is kept, and the list of missing paths
 # comes first. Exclude leftovers from a killed restore. 64 KiB records fill the pipe to sshd in one write.
+# The caller reads the names of changed files from the warnings, so do not quote them.
 case $(tar --version) in
-*GNU*) set -- --blocking-factor=128 --sort=name --no-unquote --warning=no-file-ignored '--exclude=.lifecycle-restore-*' -- "$@" ;;
+*GNU*) set -- --blocking-factor=128 --sort=name --no-unquote --quoting-style=literal --warning=no-file-ignored \
+  '--exclude=.lifecycle-restore-*' -- "$@" ;;
 *) set -- -- "$@" ;;
 esac
 exec tar --create --file=- --directory=/ --numeric-owner "$@"

@@ -1,0 +1,95 @@
+package files
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/printable"
+)
+
+// A scheduled backup stops nothing, so its copy of a running database can be inconsistent even if
+// tar notices no change. This file records such directories, so that a restore can ask for consent.
+
+// copyFiles writes the archive of the paths, and returns the absent paths and the directories that
+// were in use at the start or at the end. A file that changes anywhere else is an error.
+func (f Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (absent, inUse []string, err error) {
+	atStart, err := f.readLiveDirs(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	report, err := f.streamArchive(ctx, paths, w)
+	if err != nil {
+		return nil, nil, err
+	}
+	atEnd, err := f.readLiveDirs(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	inUse = outermost(slices.Concat(atStart, atEnd))
+	for _, name := range report.changed {
+		if !isBeneath(name, inUse...) {
+			return nil, nil, lifecycle.Precondition.Errorf("files such as /%s changed while they were read; "+
+				"stop what writes them first (on a storage node: systemctl stop ceph.target)",
+				printable.SanitizeLine(name, 200))
+		}
+	}
+	return report.absent, inUse, nil
+}
+
+// readLiveDirs returns the saved directories that host services or pods are using. It returns none
+// unless the backup is scheduled, so that the last backup before an erasure tolerates no change.
+func (f Backup) readLiveDirs(ctx context.Context) ([]string, error) {
+	if !f.IsScheduled || len(f.Record.Paths) == 0 {
+		return nil, nil
+	}
+	dirs, err := f.readDirsInUse(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ofPods, err := f.ReadPodDirs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, dir := range ofPods {
+		dirs = append(dirs, intersect(dir, f.extraPaths())...)
+	}
+	return dirs, nil
+}
+
+func formatDirs(dirs []string) string { return printable.SanitizeLine(strings.Join(dirs, ", "), 1000) }
+
+// ReadRecordedUse returns the directories that were in use during the backup at source, except
+// those on kept disks. It returns none if the source is not a readable backup, which cannot be
+// restored either.
+func (f Backup) ReadRecordedUse(ctx context.Context, source string) ([]string, error) {
+	if !namesBackup(source) {
+		return nil, nil
+	}
+	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	if isMissingOrDamaged(err) {
+		return nil, nil
+	}
+	return slices.DeleteFunc(m.InUse, f.isOnKeptDisk), err
+}
+
+// FindConsistent returns the first of the backups that covers the absolute directories, and during
+// which no directory was in use, or "". It is only advice, so it skips unreadable backups.
+func (f Backup) FindConsistent(ctx context.Context, prefixes, dirs []string) string {
+	for _, prefix := range prefixes {
+		m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+		if err != nil {
+			continue
+		}
+		f.Record = recordOf(m)
+		isIncomplete := m.Partial || slices.ContainsFunc(dirs, func(dir string) bool { return !f.Covers(dir) })
+		if len(m.InUse) == 0 && !isIncomplete {
+			return prefix
+		}
+	}
+	return ""
+}
