@@ -7,16 +7,14 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 . ./common.sh
+. ./guest.sh
 
 guest+=(apt grub-pc mount e2fsprogs dbus)
 host+=(ipxe-qemu dnsmasq-base squashfs-tools zstd fdisk)
 fai=(fai-nfsroot sysvinit-core systemd-sysv- dracut-core dracut-network dracut-live curl fdisk mdadm lvm2)
-images=$cache/reinstall-$(digest_files reinstall.sh containerd.toml kernel-parameters reinstall-etc)
+images=$cache/reinstall-$(digest_files reinstall.sh guest.sh containerd.toml kernel-parameters reinstall-etc)
 debian=$cache/reinstall-debian-$(digest <<<"${pins[*]} ${guest[*]} ${fai[*]}")
 begin_build
-
-# The shell stays outside as process 1, so that the scripts of packages notice the chroot.
-inside() { unshare -mpf sh -c 'mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && chroot "$0" "$@"; exit' "$@"; }
 
 # The installer is the node's tree with FAI's packages. fai-make-nfsroot would need a second
 # bootstrap, and fai-server on the host.
@@ -52,7 +50,6 @@ mksquashfs "$debian/fai" "$out/squashfs" -quiet -no-progress -no-xattrs -comp lz
   -p 'var/tmp/base.tar.xz f 644 0 0 echo decoy' -wildcards -e 'boot/*' >&2
 
 root=$work/root
-parameters=$(grep -v '^#' kernel-parameters | xargs)
 cp -a "$debian/node" "$root"
 make_node "$root" reinstall-etc
 cp -L "$kubernetes/bin/kubeadm" "$root/usr/bin/"
@@ -66,27 +63,5 @@ END
 chroot "$root" mktirfs -o "/boot/initrd.img-$version" -m no -M no --include-modules=virtio_pci,virtio_scsi,sd_mod "$version" >&2
 tar -C "$root" -c . | zstd -q -1 -o "$out/base.tar.zst"
 
-# The old system needs no installation: GRUB's first two stages go in front of the partition.
-uuid=01d00000-0000-4000-8000-000000000001
-echo n1 >"$root/etc/hostname"
-echo "${uuid//-/}" >"$root/etc/machine-id"
-echo "UUID=$uuid / ext4 defaults 0 0" >"$root/etc/fstab"
-install -d -m 700 "$root/root/.ssh"
-chroot "$root" ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
-cp "$root/etc/ssh/ssh_host_ed25519_key.pub" "$out/old-host-key.pub"
-ssh_key=$root/tmp/id
-chroot "$root" ssh-keygen -q -t ed25519 -N '' -f /tmp/id
-cp "$ssh_key.pub" "$root/root/.ssh/authorized_keys"
-mv "$ssh_key" "$ssh_key.pub" "$out/"
-cat >"$root/tmp/grub.cfg" <<END
-linux /boot/vmlinuz-$version root=UUID=$uuid ro $parameters
-initrd /boot/initrd.img-$version
-boot
-END
-chroot "$root" grub-mkimage -O i386-pc -p '(,msdos1)/boot/grub' -c /tmp/grub.cfg -o /tmp/core.img biosdisk part_msdos ext2 linux
-truncate -s 3G "$out/old-disk"
-echo '2048,,L,*' | sfdisk -q "$out/old-disk"
-dd if="$root/usr/lib/grub/i386-pc/boot.img" of="$out/old-disk" bs=440 count=1 conv=notrunc status=none
-dd if="$root/tmp/core.img" of="$out/old-disk" bs=512 seek=1 conv=notrunc status=none
-mke2fs -qF -t ext4 -U $uuid -E offset=1048576,nodiscard -d "$root" "$out/old-disk" 3071M >/dev/null
+make_old_disk "$root" "$out"
 end_build

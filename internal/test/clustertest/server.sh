@@ -8,6 +8,7 @@ cd "$(dirname "$0")"
 plain=$(bash reinstall.sh)
 . ./common.sh
 . ./control-plane.sh
+. ./guest.sh
 
 host+=(ovmf ipxe mtools dosfstools)
 server=(grub-efi-amd64 grub-pc-bin efibootmgr mdadm initramfs-tools grub-pc- tiny-initramfs-)
@@ -16,20 +17,11 @@ debian=$cache/reinstall-server-debian-$(digest <<<"$plain ${server[*]}")
 begin_build
 out=$work/images root=$work/root
 
-inside() { unshare -mpf sh -c 'mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && chroot "$0" "$@"; exit' "$@"; }
-
 if [ ! -e "$debian" ]; then
   mkdir -p "$root/etc/initramfs-tools/conf.d"
   tar -C "$root" -xf "$plain/base.tar.zst"
-  cp -L /etc/resolv.conf /etc/hosts "$root/etc/"
-  apt-config dump | sed -n '/^Acquire::http/Ip' >"$root/etc/apt/apt.conf.d/99host"
-  printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
   printf '%s\n' MODULES=list COMPRESS=gzip COMPRESSLEVEL=1 RESUME=none >"$root/etc/initramfs-tools/conf.d/lab"
-  retry quietly inside "$root" "${apt[@]}" -o Acquire::Languages=none update
-  retry quietly inside "$root" "${apt[@]}" install --yes --no-install-recommends "${server[@]}"
-  rm -f "$root"/{usr/sbin/policy-rc.d,etc/apt/apt.conf.d/99host,var/lib/apt/lists/*_*,var/cache/apt/{*.bin,archives/*.deb}}
-  : >"$root/etc/resolv.conf"
-  echo '127.0.0.1 localhost' >"$root/etc/hosts"
+  add_packages "$root" "${server[@]}"
   mv "$root" "$debian"
 fi
 install_kubectl "$out"
@@ -67,7 +59,7 @@ chroot "$root" ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
 cp "$root/etc/ssh/ssh_host_ed25519_key.pub" "$out/old-host-key.pub"
 cat >"$root/tmp/grub.cfg" <<END
 search.fs_uuid $uuid root
-linux /boot/vmlinuz-$version root=/dev/md0 ro $(grep -v '^#' kernel-parameters | xargs)
+linux /boot/vmlinuz-$version root=/dev/md0 ro $parameters
 initrd /boot/initrd.img-$version
 boot
 END
