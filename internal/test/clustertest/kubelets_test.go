@@ -27,6 +27,7 @@ func TestKubelets(t *testing.T) {
 	c.runScene(t, "nightly", web, []string{"n2", "n3"}, c.rebootNightly)
 	c.runScene(t, "budget", web, []string{"n2", "n3"}, c.deferNodeWithABlockingBudget)
 	c.runScene(t, "sandbox", web, nil, c.stopAtAWrongSandboxImage)
+	t.Run("systemd", c.runServiceScripts)
 
 	// These scenes leave the cluster broken.
 	t.Run("crashloop", c.stopAtACrashLoopingDaemonSet)
