@@ -41,6 +41,15 @@ follow() {
 find_parts() { follow "$1" ConsistsOf; }
 find_affected() { follow "$1" ConsistsOf RequiredBy BoundBy TriggeredBy; }
 
+# Adds a unit to $batch. Triggers go first: they would restart a service that stops before them, and a socket refuses
+# to start after its service.
+add_to_batch() {
+  case $1 in
+  *.socket | *.timer | *.path) batch="$1 $batch" ;;
+  *) batch="$batch $1" ;;
+  esac
+}
+
 state_of() {
   if is_active "$1"; then
     since=$(show "$1" ActiveEnterTimestampMonotonic)
@@ -110,14 +119,14 @@ stop_unit() {
   if is_missing "$unit"; then return; fi
 
   find_affected "$unit"
-  set --
+  batch=
   for name in $units; do
     if is_active "$name" || is_in_transition "$name"; then
       : >"$stopped/$name"
-      set -- "$@" "$name"
+      add_to_batch "$name"
     fi
   done
-  [ $# -eq 0 ] || systemctl stop -- "$@"
+  [ -z "$batch" ] || systemctl stop -- $batch
 }
 
 # Packages number their accounts in the order of their installation, so the IDs in a backup may be wrong here. The right
@@ -143,12 +152,12 @@ renumber() {
 
 start_units() {
   mkdir -p "$stopped"
-  set --
+  batch=
   for name in $(ls "$stopped") $units; do
-    is_missing "$name" || set -- "$@" "$name"
+    is_missing "$name" || add_to_batch "$name"
   done
   status=0
-  [ $# -eq 0 ] || systemctl start -- "$@" || status=$?
+  [ -z "$batch" ] || systemctl start -- $batch || status=$?
   rm -r "$stopped"
   exit "$status"
 }
