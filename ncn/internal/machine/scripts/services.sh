@@ -157,7 +157,11 @@ start_units() {
     is_missing "$name" || add_to_batch "$name"
   done
   status=0
-  [ -z "$batch" ] || systemctl start -- $batch || status=$?
+  if [ -n "$batch" ]; then
+    # A unit that has failed without its data may have reached its start limit. The reset fails for unloaded units.
+    systemctl reset-failed -- $batch 2>/dev/null || true
+    systemctl start -- $batch || status=$?
+  fi
   rm -r "$stopped"
   exit "$status"
 }
