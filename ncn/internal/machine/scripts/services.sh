@@ -12,6 +12,7 @@ stopped=/run/lifecycle/stopped
 owners=/run/lifecycle/owners
 
 show() { systemctl show --property="$2" --value -- "$1"; }
+list() { show "$1" "$2" | sed 's/"//g; s/\\\\/\\/g'; } # systemctl quotes the names in a list that have a backslash
 is_active() { systemctl is-active --quiet -- "$1"; }
 is_missing() { ! command -v systemctl >/dev/null || [ "$(show "$1" LoadState)" = not-found ]; }
 is_in_transition() { # during a boot, a unit can have a start job and still be inactive
@@ -30,7 +31,7 @@ follow() {
       case "$units " in *" $name "*) continue ;; esac
       units="$units $name"
       for property; do
-        for other in $(show "$name" "$property"); do
+        for other in $(list "$name" "$property"); do
           case $other in *.service | *.socket | *.timer | *.path) queue="$queue $other" ;; esac
         done
       done
@@ -60,7 +61,7 @@ state_of() {
   elif [ -e "$stopped/$1" ]; then
     echo suspended
   else
-    for trigger in $(show "$1" TriggeredBy); do
+    for trigger in $(list "$1" TriggeredBy); do
       if is_active "$trigger" && [ "$(show "$1" ActiveState)" != failed ]; then
         echo idle
         return
