@@ -40,7 +40,17 @@ follow() {
 }
 # Debian's postgresql.service is only an umbrella, and systemctl does not wait for its parts unless they are named.
 find_parts() { follow "$1" ConsistsOf; }
-find_affected() { follow "$1" ConsistsOf RequiredBy BoundBy TriggeredBy; }
+find_affected() {
+  follow "$1" ConsistsOf RequiredBy BoundBy TriggeredBy
+  # The timer of a job that only wants the service, such as Debian's pg_dump@.service, also starts it.
+  for name in $units; do
+    for job in $(list "$name" WantedBy); do
+      for trigger in $(list "$job" TriggeredBy); do
+        case $trigger in *.timer) units="$units $trigger" ;; esac
+      done
+    done
+  done
+}
 
 # Adds a unit to $batch. Triggers go first: they would restart a service that stops before them, and a socket refuses
 # to start after its service.
