@@ -20,6 +20,8 @@ is_in_transition() { # during a boot, a unit can have a start job and still be i
   case $(show "$1" Job) in '' | 0) return 1 ;; esac
 }
 
+is_found() { case "$units " in *" $1 "*) ;; *) return 1 ;; esac }
+
 # follow UNIT PROPERTY... sets $units to the unit, and to all that these dependencies lead to.
 follow() {
   queue=$(show "$1" Id) units=
@@ -28,7 +30,7 @@ follow() {
   while [ -n "$queue" ]; do
     current=$queue queue=
     for name in $current; do
-      case "$units " in *" $name "*) continue ;; esac
+      if is_found "$name"; then continue; fi
       units="$units $name"
       for property; do
         for other in $(list "$name" "$property"); do
@@ -39,7 +41,15 @@ follow() {
   done
 }
 # Debian's postgresql.service is only an umbrella, and systemctl does not wait for its parts unless they are named.
-find_parts() { follow "$1" ConsistsOf; }
+find_parts() {
+  follow "$1" ConsistsOf
+  # systemd forgets a stopped instance that is not enabled.
+  for name in $(ls "$stopped" 2>/dev/null); do
+    for whole in $(list "$name" PartOf); do
+      if is_found "$whole" && ! is_found "$name"; then units="$units $name"; fi
+    done
+  done
+}
 find_affected() {
   follow "$1" ConsistsOf RequiredBy BoundBy TriggeredBy
   # The timer of a job that only wants the service, such as Debian's pg_dump@.service, also starts it.
