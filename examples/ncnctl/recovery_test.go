@@ -227,7 +227,7 @@ func TestRecoveryGuide(t *testing.T) {
 			failJob(o, "restore", "rebuild ncn-w002")
 			o.writeKeptFile("ncn-w002", "mine")
 			_, next := o.runCommand("continue ncn-w002")
-			require.Regexp(o.t, `^continue \S+ --from ncn-w002=current$`, next[0])
+			require.Regexp(o.t, `^continue \S+ --from ncn-w002=current$`, next[1], "the backup is offered first")
 			return "ncn-w002"
 		},
 		"move": nil, // needs SSH: testdata has a script for it
