@@ -1,7 +1,7 @@
 // Package itest runs this module's transports against real programs: Debian's OpenSSH server,
 // the simulated BMCs of OpenIPMI and pyghmi, ipmitool, FreeIPMI, versitygw, kubectl, etcd, rpm,
-// Slurm, Ceph with radosgw, and the kernel's loop devices. It is a module of its own, so that
-// nothing that only these tests need reaches a user's build.
+// PostgreSQL, Redis, Slurm, Ceph with radosgw, and the kernel's loop devices. It is a module of its
+// own, so that nothing that only these tests need reaches a user's build.
 //
 //	bash internal/test/itest/install.sh
 //	cd internal/test/itest && go test -count=1 -v ./...
@@ -20,6 +20,9 @@
 // guard, which asks the kernel what is behind a device, and refuses everything else. The kernel
 // needs neither a device mapper nor MD: signatures of their members are written as their formats
 // are documented.
+//
+// The tests in databases_test.go rebuild a fake worker whose files belong to a real database. Their
+// systemctl is a stand-in; `make kubelets` and `make reinstall` use the real systemd.
 //
 // TestControllers runs three processes of examples/server against the lab, with their journal in
 // three members of etcd.

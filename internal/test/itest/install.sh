@@ -21,6 +21,8 @@ fdisk sfdisk
 gdisk sgdisk
 xfsprogs mkfs.xfs
 rpm rpmbuild
+postgresql-15 /usr/lib/postgresql/15/bin/initdb
+redis-server redis-server
 munge munged
 slurmctld slurmctld
 slurmd slurmd
