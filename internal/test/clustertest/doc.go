@@ -7,7 +7,8 @@
 //
 // reboots three workers in systemd-nspawn containers, and has every scene that needs no kernel of
 // its own. ncnctl logs in as an ordinary user with sudo. A container gets a new boot ID at each
-// start, but shares the host's kernel and uptime, and has no disks or resource limits.
+// start, but shares the host's kernel and uptime, and has no disks or resource limits. One scene
+// runs the scripts for host services under a worker's systemd.
 //
 //	make masters
 //
@@ -24,7 +25,8 @@
 // reinstalls one worker with iPXE, dnsmasq, Debian's FAI and kubeadm, from the templates that
 // ncnctl writes. The master is an sshd with kubeadm beside the control plane. The firmware is a
 // BIOS. In the tests TestServer…, the guest has its root on a RAID1 of two NVMe disks. That guest
-// is a worker with UEFI, or a third master with kubeadm's own static pods.
+// is a worker with UEFI, or a third master with kubeadm's own static pods. In TestDatabases, the
+// worker runs Debian's PostgreSQL and Redis as host services.
 //
 // The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. The scripts in this
 // directory install the rest. A test is the first process of new network and PID namespaces, so

@@ -63,9 +63,9 @@ func newNetbootLab(t *testing.T, images string) *netbootLab {
 	return l
 }
 
-func startNetbootLab(t *testing.T) *netbootLab {
-	l := newNetbootLab(t, *images)
-	l.runProgram(t, "", "cp", "--sparse=always", *images+"/old-disk", l.system.file)
+func startNetbootLab(t *testing.T, images string) *netbootLab {
+	l := newNetbootLab(t, images)
+	l.runProgram(t, "", "cp", "--sparse=always", images+"/old-disk", l.system.file)
 	l.makeDataDisk(t, l.data)
 	l.makeDataDisk(t, l.volume)
 	l.powerOn(l.system, l.data, l.volume)

@@ -33,7 +33,7 @@ const (
 
 // Each scene begins and ends with the worker in service, so each can run alone.
 func TestReinstall(t *testing.T) {
-	l := startNetbootLab(t)
+	l := startNetbootLab(t, *images)
 	site := readFile(t, "testdata/reinstall-site.yaml")
 	require.LessOrEqual(t, strings.Count(site, "\n"), 25)
 	l.setUpSite(t, site)
