@@ -17,6 +17,7 @@ import (
 // The other tests of the scripts for host services have a stand-in for systemctl. This scene runs
 // them under the real systemd, with the units of testdata/units.txtar.
 func (c *cluster) runServiceScripts(t *testing.T) {
+	c.runNcnctl(t, "nodes") // the audit log must have a request, even if this scene runs alone
 	h := c.newSystemdHost(t)
 
 	for _, test := range []struct {
@@ -39,7 +40,7 @@ func (h systemdHost) ignoreStockServices(t *testing.T) {
 	paths := []string{"/etc", "/home", "/opt", "/root", "/srv", "/usr/local"}
 	h.shell(t, "cd /srv && nohup sleep 600 >login.out 2>&1 & echo $! >/run/login.pid")
 	defer h.shell(t, "kill $(cat /run/login.pid)")
-	h.shell(t, "systemd-run --unit cron --service-type exec --working-directory /root sleep infinity") // like a cron job
+	h.shell(t, "systemd-run --unit cron --service-type exec --working-directory /root sleep infinity")
 	defer h.shell(t, "systemctl stop cron")
 
 	require.Empty(t, h.listUsers(t, paths...))
