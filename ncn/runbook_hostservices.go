@@ -47,7 +47,10 @@ func (n nodeComponents) finallyRestartServices(r *runbook, mayHaveErased func(co
 
 // mayHaveWiped reports whether the run's wipe may have written to a disk.
 func (n nodeComponents) mayHaveWiped(ctx context.Context) bool {
-	return step.Succeeded(ctx, stepid.Wipe) || lifecycle.StepBegan(ctx, stepid.Wipe) && n.disks.MayHaveErased(ctx)
+	if step.Succeeded(ctx, stepid.Wipe) {
+		return true
+	}
+	return lifecycle.StepBegan(ctx, stepid.Wipe) && n.disks.MayHaveErased(ctx)
 }
 
 // finallyStartServicesIf adds the final step that undoes a stop. A node that is waiting for its

@@ -26,7 +26,7 @@ type Job struct {
 	Claims    []string          `json:"claims,omitempty"`
 	// IgnoresOpenRuns admits the job even if one of its unclaimed hosts has an open run.
 	IgnoresOpenRuns bool `json:"ignoresOpenRuns,omitempty"`
-	// DefersClaimedHosts applies the admission rule to each host at its turn, instead of to the job.
+	// DefersClaimedHosts applies the admission rule to each host at its turn, not to the job.
 	DefersClaimedHosts bool `json:"defersClaimedHosts,omitempty"`
 }
 

@@ -60,7 +60,8 @@ func (u Use) EndsWith(s Status) bool {
 		return isInDir && s.HasUnit()
 	}
 	// A service may also write logs elsewhere, but an empty directory shows a wrong declaration.
-	return slices.Contains(s.affected, u.Unit) && (isInDir || s.HasData)
+	hasRightDir := isInDir || s.HasData
+	return hasRightDir && slices.Contains(s.affected, u.Unit)
 }
 
 // OnePerUnit returns the use that most likely shows the data directory of each unit: its working
