@@ -118,18 +118,19 @@ func TestFixOwnersGivesDataAndConfigurationToTheNewAccount(t *testing.T) {
 			}
 			restore := func() {
 				put("/db", oldID, oldID)
-				put("/db/base", oldID, oldID)
+				put("/db/main", oldID, oldID)
+				put("/db/main/base", oldID, oldID)
 				put("/db/foreign", otherID, otherID)
 				put("/etc/db", 0, oldID)
 				put("/etc/other", otherID, otherID)
 			}
 			restore()
-			status, err := ReadStatus(t.Context(), m, []Service{{Unit: "no-such-unit", Dir: root + "/db"}})
+			status, err := ReadStatus(t.Context(), m, []Service{{Unit: "no-such-unit", Dir: root + "/db/main"}})
 			require.NoError(t, err)
 			services := []Service{status[0].Service}
 			require.NoError(t, os.RemoveAll(root+"/db"))
 			if hasInitialDir {
-				put("/db", daemonID, daemonID)
+				put("/db/main", daemonID, daemonID)
 			} else {
 				services[0].User, services[0].Group = "daemon", "daemon"
 			}
@@ -139,7 +140,8 @@ func TestFixOwnersGivesDataAndConfigurationToTheNewAccount(t *testing.T) {
 			require.NoError(t, FixOwners(t.Context(), m, services))
 
 			for name, want := range map[string]string{
-				"/db": "1:1", "/db/base": "1:1", "/db/foreign": "4003:4003", "/etc/db": "0:1", "/etc/other": "4003:4003",
+				"/db": "1:1", "/db/main": "1:1", "/db/main/base": "1:1", "/db/foreign": "4003:4003",
+				"/etc/db": "0:1", "/etc/other": "4003:4003",
 			} {
 				var stat syscall.Stat_t
 				require.NoError(t, syscall.Stat(root+name, &stat))

@@ -24,7 +24,7 @@ type Service struct {
 	// User and Group are the names of the directory's owner.
 	User  string `json:"user,omitempty"`
 	Group string `json:"group,omitempty"`
-	// Owned are the paths in /etc and /var/log that have the same owner or group.
+	// Owned are the parent of Dir and the paths in /etc and /var/log that have the same owner.
 	Owned []string `json:"owned,omitempty"`
 	// Replaced are the directories that restores have moved aside.
 	Replaced []string `json:"replaced,omitempty"`

@@ -95,7 +95,7 @@ state_of() {
 #   unit NAME STATE [SECONDS]  the unit, then its parts: running, changing, suspended (by "stop"), idle or stopped
 #   affects NAME               a unit that "stop" stops
 #   data USER GROUP            the directory is not empty, and has this owner
-#   owns PATH                  configuration or logs that have the same owner or group
+#   owns PATH                  a parent directory, configuration or logs with the same owner or group
 #   link                       the directory is a symbolic link
 #   mount PATH                 a mount point at or beneath the directory
 #   replaced PATH              a directory that a restore has moved aside
@@ -129,6 +129,9 @@ print_status() {
 print_owned() {
   uid=$(stat -L -c %u "$dir") gid=$(stat -L -c %g "$dir")
   [ "$uid" != 0 ] || return 0
+  top=$dir
+  while [ -n "${top%/*}" ] && [ "$(stat -L -c %u "${top%/*}")" = "$uid" ]; do top=${top%/*}; done
+  [ "$top" = "$dir" ] || printf 'owns %s\n' "$top"
   set -- -user "$uid"
   [ "$gid" = 0 ] || set -- "$@" -o -group "$gid"
   find /etc /var/log -xdev '(' "$@" ')' -prune -print 2>/dev/null | head -n 100 | sed 's/^/owns /'
