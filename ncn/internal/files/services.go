@@ -96,7 +96,8 @@ func (f Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error
 // checkDataIsKept returns an error if the service has data that we cannot save safely, or that
 // would be lost without a prompt.
 func (f Backup) checkDataIsKept(s hostservice.Status) error {
-	if !s.HasData || f.isWaived(s.Unit) {
+	mayHaveData := s.HasData || s.IsActive() // It may write its first file when it stops.
+	if !mayHaveData || f.isWaived(s.Unit) {
 		return nil
 	}
 	// An unfinished rebuild may have installed an image without the unit, and must be repeatable.
@@ -105,8 +106,8 @@ func (f Backup) checkDataIsKept(s hostservice.Status) error {
 			"%s has data, but the node has no unit %s; declare the unit that uses the directory", s.Dir, s.Unit))
 	}
 
-	isUnscanned := unsaved.Scope{Disposable: f.Disposable}.SkipsEverything()
-	isKept := f.isOnKeptDisk(s.Dir) || len(intersect(s.Dir, f.extraPaths())) > 0
+	isUnscanned := unsaved.Scope{Disposable: f.Disposable}.SkipsEverything() || unsaved.IsDisposableByDefault(s.Dir)
+	isKept := f.isOnKeptDisk(s.Dir) || f.Covers(s.Dir)
 	if isUnscanned && !isKept {
 		return refuseService(s.Unit, fmt.Sprintf(
 			"the data of %s would be erased without a backup; add %s to the backup paths", s.Unit, s.Dir))

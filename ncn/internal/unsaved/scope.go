@@ -46,6 +46,9 @@ func CheckPatterns(patterns []string) error {
 // SkipsEverything reports whether the scan is turned off.
 func (s Scope) SkipsEverything() bool { return slices.Contains(s.Disposable, "/") }
 
+// IsDisposableByDefault reports whether every scan skips an absolute path.
+func IsDisposableByDefault(name string) bool { return isSkipped(Scope{}.patterns(), name) }
+
 // Escape returns the pattern that matches only the given path.
 func Escape(name string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(name)

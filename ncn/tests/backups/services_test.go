@@ -231,6 +231,29 @@ func TestServiceThatCannotBeRestoredIsRefusedBeforeTheDrain(t *testing.T) {
 	}
 }
 
+func TestServiceDataThatTheScanWouldMissIsRefusedBeforeTheDrain(t *testing.T) {
+	runWithRedis(t, "only in memory, and the scan is off", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+		n.Site.BackupPaths, n.Site.DisposablePaths = nil, []string{"/"}
+
+		requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+	})
+	runWithRedis(t, "partly saved, and the scan is off", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+		n.PutText(redisDir+"/conf/users.acl", "user default on")
+		n.Site.BackupPaths[ncn.Worker], n.Site.DisposablePaths = []string{redisDir + "/conf"}, []string{"/"}
+
+		requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+	})
+	t.Run("disposable by default", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, "/var/cache/redis").Stop()
+			n.Site.BackupPaths = nil
+
+			requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+			require.NoError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a cache")))
+		})
+	})
+}
+
 func TestInvalidServiceEntryIsRejected(t *testing.T) {
 	for name, entry := range map[string]map[string]string{
 		"relative directory": {"redis": "var/lib/redis"},
