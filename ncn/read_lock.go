@@ -173,7 +173,7 @@ func (t target) checkNotLeftArmed(ctx context.Context) error {
 
 // checkBackupNotLost returns an error if a reinstalled node was never restored and the store has no
 // record of its earlier installation. There is then no way to know which files and volumes are
-// missing.
+// missing. It also refuses such a node if a host service would run without its data.
 func (t target) checkBackupNotLost(ctx context.Context) error {
 	lock := t.lock
 	if lock == nil || lock.OldInstallation == "" || isNil(t.site.Exec) || isNil(t.site.Backups) {
@@ -190,6 +190,11 @@ func (t target) checkBackupNotLost(ctx context.Context) error {
 	state, err := t.newBackup().LocateNodeFiles(ctx, id)
 	if err != nil {
 		return err
+	}
+	if unit := state.FindUnrestoredService(); unit != "" {
+		refusal := lifecycle.Precondition.Errorf(
+			"the node was never restored, so %s is missing its data; restore the node's files", unit)
+		return lifecycle.WrapOption(refusal, "OpRestore")
 	}
 	if state.Last.Source != "" || state.Last.Installation != "" {
 		return nil

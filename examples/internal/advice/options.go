@@ -50,6 +50,7 @@ var optionHints = map[string]string{
 	"OpPowerOff":          "to turn the node off, run ncnctl power off NODE --force REASON",
 	"OpPreRebuild":        "to promote another master, run ncnctl step pre-rebuild NODE",
 	"OpPrepareEtcd":       "to prepare etcd, run ncnctl step etcd-prepare NODE",
+	"OpRestore":           "to restore the node's files, run ncnctl step restore NODE",
 	"OpUnlock":            "to unlock the node, run ncnctl unlock NODE --force REASON",
 }
 

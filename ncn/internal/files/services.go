@@ -232,6 +232,19 @@ func (f Backup) listReplacedDirs(m backup.Manifest) (dirs []string) {
 	return outermost(dirs)
 }
 
+// FindUnrestoredService returns the unit of a service whose data is only in the backup, or "".
+func (s State) FindUnrestoredService() string {
+	if s.OnNode {
+		return ""
+	}
+	for _, service := range s.Last.Services {
+		if (Backup{Record: s.Last}).Overlaps(strings.TrimPrefix(service.Dir, "/")) {
+			return service.Unit
+		}
+	}
+	return ""
+}
+
 // extraPaths returns the absolute paths of the new backup, except for those of the node's role and
 // static pods.
 func (f Backup) extraPaths() (paths []string) {

@@ -389,6 +389,20 @@ func TestImageWithoutTheServiceFailsTheCheck(t *testing.T) {
 	})
 }
 
+func TestNodeDoesNotReturnToServiceWithoutTheDataOfItsService(t *testing.T) {
+	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+		n.ReinstallWithoutRestore()
+		n.MustRunOps(ncn.PostRebuild)
+
+		require.ErrorIs(t, n.RunOp(ncn.PostRebuildKube), lifecycle.Precondition, "the restore was forgotten")
+		require.True(t, n.IsCordoned(n.Name))
+
+		n.MustRunOps(ncn.Restore, ncn.PostRebuildKube)
+		requireServes(t, redis, orders)
+	})
+}
+
 func TestServiceThatCannotLoadItsRestoredDataFailsTheCheck(t *testing.T) {
 	runWithRedis(t, "damaged dump", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
 		n.AfterStep("restore", func(lifecycle.Event) { n.PutText(redisDir+"/dump.rdb", "a newer format") })
