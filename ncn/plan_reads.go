@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
@@ -456,6 +457,9 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	if err := p.selectBackupToRestore(ctx); err != nil {
 		return err
 	}
+	if err := p.continueRestoreOfServices(ctx); err != nil {
+		return err
+	}
 	if err := p.readInconsistentCopies(ctx); err != nil {
 		return err
 	}
@@ -466,6 +470,31 @@ func (p *planner) readForRestore(ctx context.Context) error {
 		}
 	}
 	return p.readSavedPaths(ctx)
+}
+
+// continueRestoreOfServices takes over from an earlier restore, which may have left the services
+// stopped.
+func (p *planner) continueRestoreOfServices(ctx context.Context) error {
+	f := &p.facts
+	if len(f.Services) == 0 {
+		return nil
+	}
+	for _, run := range p.earlier {
+		addRunningUnits(f.Services, run.facts.Services)
+
+		// Restoring again would undo the repair of a service that has failed its check.
+		if p.files.OnNode && run.facts.Source == f.Source && (history{run}).hasSucceeded(stepid.Restore) {
+			f.Source = CurrentFiles
+		}
+	}
+
+	if len(f.Contents.Mounts) == 0 {
+		return nil
+	}
+	kept, _ := f.keptMounts()
+	missing, err := findMissingMounts(ctx, p.target().machine, kept)
+	f.HasKeptMounts = len(missing) == 0
+	return err
 }
 
 // readForRejoin reads the labels, taints, mounts and note that an installed node must get back.

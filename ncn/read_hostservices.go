@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
 // readHostServices returns the services of [Site.BackupServices] that the node has. If the node is
@@ -49,6 +50,24 @@ func (t target) readHostServices(ctx context.Context) ([]hostservice.Service, er
 		}
 	}
 	return present, nil
+}
+
+// addRunningUnits adds to each service the units that an earlier plan has found running.
+func addRunningUnits(services, earlier []hostservice.Service) {
+	for _, old := range earlier {
+		if i := indexOfService(services, old.Unit); i >= 0 {
+			services[i].Running = hostservice.ListRunning([]hostservice.Service{services[i], old})
+		}
+	}
+}
+
+// findMissingMounts returns those of the mounts that the node does not have now.
+func findMissingMounts(ctx context.Context, m machine.Machine, mounts []disk.Mount) ([]disk.Mount, error) {
+	devices, err := disk.ListDevicesWithMounts(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	return disk.MountsNotIn(mounts, disk.FindMountsOffRoot(devices)), nil
 }
 
 func indexOfService(services []hostservice.Service, unit string) int {

@@ -232,7 +232,7 @@ func (n nodeComponents) restoreFiles(r *runbook) {
 	n.stopServicesForRestore(r, restore.Precondition)
 	r.addSteps(restore)
 	r.addPhase(Restored, nil, nil)
-	if len(n.files.Kept) == 0 { // otherwise mountKeptDisks starts them
+	if !r.servicesAwaitMounts() {
 		r.addSteps(n.startServicesSteps()...)
 	}
 }

@@ -116,11 +116,10 @@ func (n nodeComponents) checkMountsHideNothingInUse(ctx context.Context, mounts 
 		return nil
 	}
 
-	devices, err := disk.ListDevicesWithMounts(ctx, n.machine)
+	missing, err := findMissingMounts(ctx, n.machine, mounts)
 	if err != nil {
 		return err
 	}
-	missing := disk.MountsNotIn(mounts, disk.FindMountsOffRoot(devices))
 	return n.files.RefuseUses(slices.DeleteFunc(uses, func(u hostservice.Use) bool {
 		return !disk.IsOnAny(missing, u.Path)
 	}))
@@ -171,9 +170,14 @@ func (n nodeComponents) startServicesSteps() []lifecycle.Step {
 // restore has one, unless its services have to wait for the kept disks.
 func (r *runbook) addsServicesCheck() bool {
 	if r.spec.Op == OpRestore {
-		return len(r.newBackup().Kept) == 0
+		return !r.servicesAwaitMounts()
 	}
 	return slices.Contains(r.placed, string(Return))
+}
+
+// servicesAwaitMounts reports whether mountKeptDisks starts the services, instead of the restore.
+func (p *procedure) servicesAwaitMounts() bool {
+	return len(p.newBackup().Kept) > 0 && !p.facts.HasKeptMounts
 }
 
 func joinUnits(services []hostservice.Service) string {

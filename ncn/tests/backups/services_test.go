@@ -518,6 +518,36 @@ func TestSeparateRestoreOnANodeInService(t *testing.T) {
 
 		requireServes(t, redis, "newer orders")
 	})
+	runWithRedis(t, "continued after an interruption", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		backUpWhileStopped(t, n, redis)
+		n.Cluster.OnCall(func(c fakes.Call) error {
+			if c.Name == "ncn.restore" {
+				return lifecycle.Denied
+			}
+			return nil
+		}, nil)
+		require.Error(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}))
+		n.Cluster.OnCall(nil, nil)
+
+		require.NoError(t, n.ContinueJob())
+
+		requireServes(t, redis, orders)
+	})
+	runWithRedis(t, "continued after a failed check", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		redis.Stop()
+		n.PutText(redisDir+"/dump.rdb", "an older format")
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+		require.NoError(t, n.Machine.Remove(redisDir+"/dump.rdb"))
+		require.NoError(t, redis.Start())
+		rig.RequireFailedCheck(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}), "host-services")
+
+		rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
+
+		n.PutText(redisDir+"/dump.rdb", "REDISconverted orders")
+		require.NoError(t, redis.Start())
+		require.NoError(t, n.ContinueJob())
+		requireServes(t, redis, "converted orders")
+	})
 	runWithRedis(t, "only added files", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
 		redis.Stop()
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
