@@ -273,9 +273,8 @@ const compressionWindow = 2 << 20
 var errNoFiles = errors.New(
 	"nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
 
-// validateAndCompress checks a plain tar while compressing it into out.
-// When pack refuses the tar, it returns before the archive is complete, so that a refused archive
-// is never stored.
+// validateAndCompress checks a plain tar while compressing it into out. If it refuses the tar, it
+// returns before the archive is complete, so that a refused archive is never stored.
 func validateAndCompress(plain io.Reader, j *tarValidator, out io.WriteCloser) error {
 	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressionWindow),
 		zstd.WithEncoderLevel(zstd.SpeedFastest))

@@ -24,7 +24,7 @@ type options struct {
 
 // Limits are the limits for an archive. A zero field selects the default.
 type Limits struct {
-	MaxEntries int   // number of files, directories and links; default: 1,000,000
+	MaxEntries int   // number of files, directories, links and pipes; default: 1,000,000
 	MaxBytes   int64 // size of the plain tar; default: 256 GiB
 	MaxDepth   int   // number of components in a path; default: 256
 }
@@ -79,8 +79,8 @@ func AllowLinks(allows func(link Entry) bool) Option {
 }
 
 // OnlyEntries refuses an archive with an entry for which isRequested returns false. Pass it to
-// [Create], so that a compromised node cannot plant files in its next installation. The entry has
-// no hash yet.
+// [Create], so that a compromised node cannot add files outside the paths that you asked for. The
+// entry's SHA256 is not set yet.
 func OnlyEntries(isRequested func(Entry) bool) Option {
 	return func(o *options) { o.isRequested = isRequested }
 }

@@ -20,6 +20,9 @@ import (
 // what the scan skips: /etc, /var/log, [Site.DisposablePaths], empty files, symbolic links, and
 // files written after the scan. On CSM, the scan is off by default.
 //
+// Rebuild stops the services in [Site.BackupServices] while it saves and restores their data. It
+// refuses the node if any other host service is using a path in [Site.BackupPaths].
+//
 // An unreachable node needs [Unreachable]. A storage node keeps its OSDs unless you accept
 // [LossOSDs]. A master leaves etcd while it is reinstalled, and no other master may fail during
 // that time.
@@ -88,7 +91,7 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 //
 // Backup stops neither services nor pods. It lists the directories that they were using in the
 // InUse field of the [backup.Manifest] and in a warning, and restoring one of them is the [Loss]
-// "inconsistent:PATH". Afterwards, Backup applies [Site.Retention].
+// "inconsistent:PATH". Afterwards, Backup applies [Site.Retention] if the node is in service.
 //
 // Errors: Invalid, NotFound, Precondition (wrong machine, missing required file, a file that has
 // changed outside the directories in use, or unusable archive), Denied, Unavailable.
@@ -143,7 +146,8 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 // including files that are written between Wipe and Reboot.
 //
 // Call [Drain] first, and for a master also [PreRebuild] and [PrepareEtcd]. A storage node is never
-// armed and keeps its OSDs.
+// armed and keeps its OSDs. Wipe stops the services in [Site.BackupServices] before the backup, and
+// starts them again only if it fails without erasing anything.
 //
 // Nothing is erased unless the cluster can tolerate losing the node, the node passes
 // [CheckBootable], and the machine and its disks match the plan. A disk that is busy or holds
@@ -176,6 +180,10 @@ func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 // Restore restores a node's files from the latest backup that has them, or from the one named by
 // [FromBackup], and then runs the [Restored] actions. The archive is verified first, and changed
 // regular files are saved to a new backup before they are overwritten.
+//
+// Restore stops the services in [Site.BackupServices], moves their directories aside, and starts
+// them on the restored data. If it fails partway, they stay stopped. Restoring a directory that was
+// in use during its [Backup] is the [Loss] "inconsistent:PATH".
 //
 // Call [Drain] before restoring into a local volume or a hostPath. A storage node is refused while
 // Ceph is running on it.

@@ -531,7 +531,7 @@ func (p *planner) readForStorageReturn(ctx context.Context) error {
 	return p.readHostServices(ctx)
 }
 
-// readHostServices needs the state of the node's backups.
+// readHostServices stores the node's declared services. Call it after readBackupState.
 func (p *planner) readHostServices(ctx context.Context) (err error) {
 	p.facts.WasUnfinished = p.files.IsRebuildUnfinished()
 	p.facts.Services, err = p.target().readHostServices(ctx)

@@ -67,8 +67,8 @@ func (p *procedure) applyRetention(ctx context.Context) error {
 	return nil
 }
 
-// mayBeOutOfService reports whether the node is cordoned or has a maintenance lock, or whether the
-// API server fails to tell.
+// mayBeOutOfService reports whether the node is cordoned or has a maintenance lock. It also
+// returns true if the API server cannot be queried.
 func (p *procedure) mayBeOutOfService(ctx context.Context) bool {
 	if isNil(p.site.Kube) {
 		return false

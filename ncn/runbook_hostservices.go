@@ -53,8 +53,8 @@ func (n nodeComponents) mayHaveWiped(ctx context.Context) bool {
 	return lifecycle.StepBegan(ctx, stepid.Wipe) && n.disks.MayHaveErased(ctx)
 }
 
-// finallyStartServicesIf adds the final step that undoes a stop. A node that is waiting for its
-// files has none, because an empty database must not accept writes.
+// finallyStartServicesIf adds the final step that starts the stopped services. It adds nothing on a
+// node that is waiting for its files, because an empty database must not accept writes.
 func (n nodeComponents) finallyStartServicesIf(r *runbook, isDue func(context.Context) bool) {
 	services := n.files.Services
 	if len(services) == 0 || n.recovery.NeedsRestore {

@@ -72,7 +72,7 @@ type Site struct {
 
 	// Retention selects which of a node's backups to keep: see [backup.ApplyRetentionPolicy]. Only
 	// [Backup] applies it, and only to a node that is in service. The last backup before the node's
-	// newest installation is also kept. Default: keep all.
+	// most recent rebuild is also kept. Default: keep all.
 	Retention *backup.RetentionPolicy
 
 	// HostKeys selects how a reinstalled node's host key is authenticated. Default:

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// This file decides what a node's backup may contain, and finds the rest before the drain.
+// This file decides what a node's backup may contain, and finds unsupported files before the drain.
 
 // contentOptions returns the rules for the entries of a new backup of paths.
 func (f Backup) contentOptions(paths []string) []backup.Option {

@@ -92,7 +92,7 @@ func (l Log) ReadExtract(ctx context.Context) (files.Extract, error) {
 }
 
 // ListLastBackups returns the prefixes of the backups that the node's newest installation relied
-// on. It includes those of later permits, which may have led to an installation that nobody saw.
+// on. It includes those of later permits, in case one led to an unrecorded installation.
 func (l Log) ListLastBackups(ctx context.Context) (prefixes []string, err error) {
 	serials, err := listNewestSerials(ctx, l.Store, rootPrefix+l.Node.Name+"/")
 	if err != nil {
