@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
@@ -82,9 +81,7 @@ func findLostPodFiles(e evidence) (all []finding) {
 	maps.Copy(needed, f.Record.StaticPods.Files)
 	for _, name := range slices.Sorted(maps.Keys(needed)) {
 		class := cmp.Or(f.RestoredPods.Files[name], needed[name])
-		isKept := slices.ContainsFunc(mounts, func(m disk.Mount) bool {
-			return strings.HasPrefix(name+"/", m.Target+"/")
-		})
+		isKept := disk.IsOnAny(mounts, name)
 		// Keys that cannot be saved may be newer than those of a backup.
 		isRestored := f.RestoredPods.Files[name].IsSaved() && needed[name] != staticpod.Keys
 		if needed[name] == staticpod.Dir {

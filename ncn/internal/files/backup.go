@@ -158,8 +158,10 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 // isVolatile reports whether a name, relative to /, may change after the backup.
 func (f Backup) isVolatile(name string) bool { return isBeneath(name, f.Volatile...) }
 
-// isBeneath reports whether a name, relative to /, is one of the roots or is inside one.
+// isBeneath reports whether a name is one of the roots or is inside one. Each may be absolute, or
+// relative to /.
 func isBeneath(name string, roots ...string) bool {
+	name = strings.TrimPrefix(name, "/")
 	return slices.ContainsFunc(roots, func(root string) bool {
 		return strings.HasPrefix("/"+name+"/", strings.TrimSuffix("/"+strings.TrimPrefix(root, "/"), "/")+"/")
 	})

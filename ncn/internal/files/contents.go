@@ -124,7 +124,7 @@ func (f Backup) checkFitsDisk(entries []backup.Entry) error {
 	var total int64
 	var largest backup.Entry
 	for _, e := range entries {
-		if isBeneath(e.Path, f.Kept...) {
+		if f.isOnKeptDisk(e.Path) {
 			continue
 		}
 		total += e.Size

@@ -17,7 +17,7 @@ import (
 // copyFiles writes the archive of the paths, and returns the absent paths and the directories that
 // were in use at the start or at the end. A file that changes anywhere else is an error.
 func (f Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (absent, inUse []string, err error) {
-	atStart, err := f.readLiveDirs(ctx)
+	atStart, err := f.readDirsInUse(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -25,7 +25,7 @@ func (f Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (abs
 	if err != nil {
 		return nil, nil, err
 	}
-	atEnd, err := f.readLiveDirs(ctx)
+	atEnd, err := f.readDirsInUse(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -41,13 +41,13 @@ func (f Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (abs
 	return report.absent, inUse, nil
 }
 
-// readLiveDirs returns the saved directories that host services or pods are using. It returns none
+// readDirsInUse returns the saved directories that host services or pods are using. It returns none
 // unless the backup is scheduled, so that the last backup before an erasure tolerates no change.
-func (f Backup) readLiveDirs(ctx context.Context) ([]string, error) {
+func (f Backup) readDirsInUse(ctx context.Context) ([]string, error) {
 	if !f.IsScheduled || len(f.Record.Paths) == 0 {
 		return nil, nil
 	}
-	dirs, err := f.readDirsInUse(ctx)
+	dirs, err := f.readServiceDirs(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle/backup"
 )
@@ -25,7 +24,7 @@ func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) (
 
 	f.Record = recordOf(m)
 	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool {
-		return f.Covers(name) && !isBeneath(strings.TrimPrefix(name, "/"), m.Absent...)
+		return f.Covers(name) && !isBeneath(name, m.Absent...)
 	}), nil
 }
 
@@ -40,7 +39,7 @@ func (f Backup) ReadExtraPaths(ctx context.Context) (paths []string, err error) 
 		return nil, err
 	}
 	for _, name := range recordOf(m).Paths {
-		if name = path.Join("/", name); !isBeneath(name[1:], m.Absent...) {
+		if name = path.Join("/", name); !isBeneath(name, m.Absent...) {
 			paths = append(paths, name)
 		}
 	}

@@ -119,7 +119,7 @@ func (f Backup) checkDataIsKept(s hostservice.Status) error {
 // directory aside.
 func (f Backup) checkReplaceable(s hostservice.Status, paths []string) error {
 	for _, dir := range intersect(s.Dir, paths) {
-		isInside := func(name string) bool { return isBeneath(strings.TrimPrefix(name, "/"), dir) }
+		isInside := func(name string) bool { return isBeneath(name, dir) }
 		var problem string
 		switch {
 		case f.isOnKeptDisk(dir):
@@ -140,23 +140,24 @@ func (f Backup) checkReplaceable(s hostservice.Status, paths []string) error {
 	return nil
 }
 
-// checkUnused returns an error if a path is in use, unless stopping one of the services ends that.
+// checkUnused returns an error if a path is in use, except by the services in toStop.
 func (f Backup) checkUnused(ctx context.Context, paths []string, toStop []hostservice.Status) error {
 	uses, err := f.findUses(ctx, paths)
 	if err != nil {
 		return err
 	}
 	return f.RefuseUses(slices.DeleteFunc(uses, func(u hostservice.Use) bool {
-		return f.isOnKeptDisk(u.Path) || slices.ContainsFunc(toStop, u.EndsWith)
+		return f.isOnKeptDisk(u.Path) || slices.ContainsFunc(toStop, u.IsEndedByStopping)
 	}))
 }
 
-// findUses omits the role's paths and the files of static pods. The runbooks stop the services that
-// write those, such as Ceph, or replace their data in another way.
+// findUses returns the uses of the paths, except for those of the role's paths and the files of
+// static pods. The runbooks stop the services that write there, such as Ceph, or replace their data
+// in another way.
 func (f Backup) findUses(ctx context.Context, paths []string) ([]hostservice.Use, error) {
 	defaults := slices.Concat(f.Paths, f.Record.StaticPods.Paths(staticpod.Own, staticpod.Default))
 	uses, err := hostservice.FindUses(ctx, f.Machine, paths)
-	return slices.DeleteFunc(uses, func(u hostservice.Use) bool { return isBeneath(u.Path[1:], defaults...) }), err
+	return slices.DeleteFunc(uses, func(u hostservice.Use) bool { return isBeneath(u.Path, defaults...) }), err
 }
 
 // RefuseUses returns an error that has the declaration to add for each unit, or nil if all the uses
@@ -197,9 +198,9 @@ func (f Backup) isWaived(unit string) bool {
 	return f.Waivers[name] != "" || f.Waivers[name+".service"] != ""
 }
 
-// readDirsInUse returns the absolute directories of the new backup that host services are using
-// now, whether or not those are declared.
-func (f Backup) readDirsInUse(ctx context.Context) (dirs []string, err error) {
+// readServiceDirs returns the absolute directories of the new backup that host services are using
+// now, whether or not those services are declared.
+func (f Backup) readServiceDirs(ctx context.Context) (dirs []string, err error) {
 	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
 	if err != nil {
 		return nil, err
@@ -254,22 +255,20 @@ func (f Backup) extraPaths() (paths []string) {
 	return paths
 }
 
-func (f Backup) isOnKeptDisk(name string) bool {
-	return isBeneath(strings.TrimPrefix(name, "/"), f.Kept...)
-}
+func (f Backup) isOnKeptDisk(name string) bool { return isBeneath(name, f.Kept...) }
 
 // intersect returns the parts of a directory that the paths cover. All names are absolute.
 func intersect(dir string, paths []string) []string {
-	if isBeneath(dir[1:], paths...) {
+	if isBeneath(dir, paths...) {
 		return []string{dir}
 	}
-	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return !isBeneath(name[1:], dir) })
+	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return !isBeneath(name, dir) })
 }
 
 // outermost returns the sorted names that are not inside another one.
 func outermost(names []string) (outer []string) {
 	for _, name := range slices.Sorted(slices.Values(names)) {
-		if !isBeneath(strings.TrimPrefix(name, "/"), outer...) {
+		if !isBeneath(name, outer...) {
 			outer = append(outer, name)
 		}
 	}

@@ -53,15 +53,17 @@ func (u Use) Dir() string {
 	return path.Dir(u.Path)
 }
 
-// EndsWith reports whether stopping the service is expected to end the use.
-func (u Use) EndsWith(s Status) bool {
+// IsEndedByStopping reports whether stopping the service is expected to end the use.
+func (u Use) IsEndedByStopping(s Status) bool {
 	isInDir := strings.HasPrefix(u.Path+"/", s.Dir+"/")
 	if u.Unit == "" { // Such a process may be a virtual machine that the service shuts down.
 		return isInDir && s.HasUnit()
 	}
-	// A service may also write logs elsewhere, but an empty directory shows a wrong declaration.
-	hasRightDir := isInDir || s.HasData
-	return hasRightDir && slices.Contains(s.affected, u.Unit)
+
+	// A service may also write elsewhere, such as to a log. But if it does so while its declared
+	// directory is empty, the declaration probably names the wrong directory.
+	isDeclarationPlausible := isInDir || s.HasData
+	return isDeclarationPlausible && slices.Contains(s.affected, u.Unit)
 }
 
 // OnePerUnit returns the use that most likely shows the data directory of each unit: its working
