@@ -7,6 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
 // readHostServices returns the services of [Site.BackupServices] that the node has. If the node is
@@ -72,6 +73,28 @@ func findMissingMounts(ctx context.Context, m machine.Machine, mounts []disk.Mou
 
 func indexOfService(services []hostservice.Service, unit string) int {
 	return slices.IndexFunc(services, func(s hostservice.Service) bool { return s.Unit == unit })
+}
+
+// findUnsavedServiceData reports the declared directories that are neither saved nor kept, if the
+// scan for unsaved files does not look at them.
+func findUnsavedServiceData(e evidence) (all []finding) {
+	if !e.erases() {
+		return nil
+	}
+	kept, _ := e.facts.keptMounts()
+	for _, s := range e.facts.Services {
+		mayHaveData := s.HasData || len(s.Running) > 0 // It may write its first file when it stops.
+		isScanned := !e.site.newScanScope().SkipsEverything() && !unsaved.IsDisposableByDefault(s.Dir)
+		survives := e.plannedBackup(e.facts.recoveryFacts).Covers(s.Dir) || disk.IsOnAny(kept, s.Dir)
+		if mayHaveData && !isScanned && !survives {
+			all = append(all, finding{
+				subject:     s.Dir,
+				description: "the data of " + s.Unit + " is erased",
+				remedy:      "add the directory to the paths of the backup, or accept the loss",
+			})
+		}
+	}
+	return all
 }
 
 // findReplacedDirs reports the directories that restores have moved aside. The scan for unsaved

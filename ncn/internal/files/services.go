@@ -12,7 +12,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
-	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
 // This file keeps a rebuild from saving or restoring a directory that a host service is using.
@@ -32,7 +31,7 @@ func (f Backup) CheckServicesCanBeSaved(ctx context.Context) error {
 		return err
 	}
 	for _, s := range services {
-		if err := f.checkDataIsKept(s); err != nil {
+		if err := f.checkHasUnit(s); err != nil {
 			return err
 		}
 		// Kept disks are mounted only after the restore.
@@ -93,26 +92,15 @@ func (f Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error
 	return f.checkUnused(ctx, paths, nil)
 }
 
-// checkDataIsKept returns an error if the service has data that we cannot save safely, or that
-// would be lost without a prompt.
-func (f Backup) checkDataIsKept(s hostservice.Status) error {
-	mayHaveData := s.HasData || s.IsActive() // It may write its first file when it stops.
-	if !mayHaveData || f.isWaived(s.Unit) {
+// checkHasUnit returns an error if the node has a service's data but not its unit, because we could
+// not stop whatever uses the data.
+func (f Backup) checkHasUnit(s hostservice.Status) error {
+	// An unfinished rebuild may have installed an image without the unit, and must be repeatable.
+	if s.HasUnit() || !s.HasData || f.IsRebuildUnfinished || f.isWaived(s.Unit) {
 		return nil
 	}
-	// An unfinished rebuild may have installed an image without the unit, and must be repeatable.
-	if !s.HasUnit() && !f.IsRebuildUnfinished {
-		return refuseService(s.Unit, fmt.Sprintf(
-			"%s has data, but the node has no unit %s; declare the unit that uses the directory", s.Dir, s.Unit))
-	}
-
-	isUnscanned := unsaved.Scope{Disposable: f.Disposable}.SkipsEverything() || unsaved.IsDisposableByDefault(s.Dir)
-	isKept := f.isOnKeptDisk(s.Dir) || f.Covers(s.Dir)
-	if isUnscanned && !isKept {
-		return refuseService(s.Unit, fmt.Sprintf(
-			"the data of %s would be erased without a backup; add %s to the backup paths", s.Unit, s.Dir))
-	}
-	return nil
+	return refuseService(s.Unit, fmt.Sprintf(
+		"%s has data, but the node has no unit %s; declare the unit that uses the directory", s.Dir, s.Unit))
 }
 
 // checkReplaceable returns an error unless a restore of the paths could move the service's
@@ -179,8 +167,8 @@ func (f Backup) RefuseUses(uses []hostservice.Use) error {
 		entries = append(entries, u.Unit+": "+printable.SanitizeLine(u.Dir(), 200))
 	}
 	return refuseService(uses[0].Unit, fmt.Sprintf(
-		"a host service is using data that the job must copy or mount; to let the job stop it, declare {%s}",
-		strings.Join(entries, ", ")))
+		"%s is using %s, but the job cannot stop an undeclared service; declare {%s}",
+		uses[0].Unit, printable.SanitizeLine(uses[0].Dir(), 200), strings.Join(entries, ", ")))
 }
 
 func refuseService(unit, text string) error {

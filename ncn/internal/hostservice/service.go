@@ -19,6 +19,8 @@ import (
 type Service struct {
 	Unit string `json:"unit"`
 	Dir  string `json:"dir"` // absolute
+	// HasData is true if the directory is not empty.
+	HasData bool `json:"hasData,omitempty"`
 	// Running are the units that ran before we stopped them. An umbrella unit has several.
 	Running []string `json:"running,omitempty"`
 	// User and Group are the names of the directory's owner.

@@ -32,9 +32,8 @@ const ErrNoUnit = lifecycle.Sentinel("the node has no such unit")
 type Status struct {
 	Service
 
-	HasData bool     // the directory is not empty
-	IsLink  bool     // the directory is a symbolic link
-	Mounts  []string // mount points at or beneath the directory
+	IsLink bool     // the directory is a symbolic link
+	Mounts []string // mount points at or beneath the directory
 
 	units    []unitState // the unit, followed by its parts; empty if the node does not have it
 	affected []string    // the units that Stop stops
