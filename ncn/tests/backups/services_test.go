@@ -5,6 +5,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -213,9 +214,6 @@ func TestServiceThatCannotBeRestoredIsRefusedBeforeTheDrain(t *testing.T) {
 			n.Site.BackupPaths[ncn.Worker] = []string{"/opt/redis", redisDir}
 			n.Site.BackupServices[redisUnit] = "/opt/redis"
 		},
-		"not saved, and the scan is off": func(n *rig.KubeadmNode) {
-			n.Site.BackupPaths, n.Site.DisposablePaths = nil, []string{"/"}
-		},
 	} {
 		runWithRedis(t, name, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
 			redis.Stop()
@@ -231,25 +229,25 @@ func TestServiceThatCannotBeRestoredIsRefusedBeforeTheDrain(t *testing.T) {
 	}
 }
 
-func TestServiceDataThatTheScanWouldMissIsRefusedBeforeTheDrain(t *testing.T) {
+func TestServiceDataThatTheScanWouldMissIsALoss(t *testing.T) {
 	runWithRedis(t, "only in memory, and the scan is off", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
 		n.Site.BackupPaths, n.Site.DisposablePaths = nil, []string{"/"}
 
-		requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+		rig.RequireConsentError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a log")), "data:"+redisDir)
 	})
 	runWithRedis(t, "partly saved, and the scan is off", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
 		n.PutText(redisDir+"/conf/users.acl", "user default on")
 		n.Site.BackupPaths[ncn.Worker], n.Site.DisposablePaths = []string{redisDir + "/conf"}, []string{"/"}
 
-		requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+		rig.RequireConsentError(t, n.Rebuild(), "data:"+redisDir)
 	})
 	t.Run("disposable by default", func(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			addDeclaredRedis(t, n.Site, n.Machine, "/var/cache/redis").Stop()
 			n.Site.BackupPaths = nil
 
-			requireRefusedBeforeTheDrain(t, n, n.Rebuild())
-			require.NoError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a cache")))
+			rig.RequireConsentError(t, n.Rebuild(), "data:/var/cache/redis")
+			require.NoError(t, n.Rebuild(ncn.Accept("data:/var/cache/redis", "only a cache")))
 		})
 	})
 }
@@ -301,6 +299,31 @@ func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
 		require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
 
 		requireStopped(t, redis)
+	})
+}
+
+func TestServiceDoesNotStayStoppedForALongOutageOfTheAPIServer(t *testing.T) {
+	runWithRedis(t, "after the stop", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+		var ranAfterAnHour atomic.Bool
+		n.AfterStep("stop-for-backup", func(lifecycle.Event) {
+			end := time.Now().Add(2 * time.Hour)
+			n.Cluster.OnCall(func(c fakes.Call) error {
+				if strings.HasPrefix(string(c.Op), "kube") && time.Now().Before(end) {
+					return lifecycle.Unavailable
+				}
+				return nil
+			}, nil)
+			time.AfterFunc(time.Hour, func() {
+				_, err := redis.Data()
+				ranAfterAnHour.Store(err == nil)
+			})
+		})
+
+		require.Error(t, n.Rebuild())
+
+		time.Sleep(time.Hour)
+		require.True(t, ranAfterAnHour.Load())
+		require.Equal(t, 1, n.Machine.Generation())
 	})
 }
 
