@@ -126,7 +126,11 @@ func (s *Service) stop() {
 	s.isRunning = false
 	if s.m.files[s.dir] != nil {
 		s.m.files[s.dir+"/dump.rdb"] = &File{
-			Mode: 0o660, Data: []byte(dumpHeader + s.data), UID: s.uid(), GID: s.uid(), ModTime: s.m.c.clock.EventTime(),
+			Mode:    0o660,
+			Data:    []byte(dumpHeader + s.data),
+			UID:     s.uid(),
+			GID:     s.uid(),
+			ModTime: s.m.c.clock.EventTime(),
 		}
 	}
 }

@@ -89,7 +89,8 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 
 	isTruncated := err == nil && errors.Is(copyErr, io.ErrUnexpectedEOF)
 	if isTruncated || errors.Is(copyErr, tar.ErrHeader) {
-		return tarReport{}, lifecycle.Precondition.Errorf("the node sent a damaged archive (%v); check its tar", copyErr)
+		return tarReport{}, lifecycle.Precondition.Errorf(
+			"the node sent a damaged archive (%v); check its tar", copyErr)
 	}
 	if copyErr != nil {
 		return tarReport{}, copyErr
