@@ -112,7 +112,7 @@ func listFailureScenes() []failureScene {
 				o.failJobAt("ncn-w001", "restore", "rebuild ncn-w001")
 				o.writeKeptFile("ncn-w001", "mine")
 				return nil
-			}, "continue" + one, "choose the files", "awaiting-restore", "continue .*=current$", "--from",
+			}, "continue" + one, "choose the files", "awaiting-restore", "continue .*=ncn-backups/", "=current",
 		},
 		{
 			"canceled", func(o operator) func() {
