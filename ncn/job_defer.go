@@ -37,7 +37,7 @@ func (s *Site) nameJobHoldingLock(ctx context.Context, host string, refusal erro
 	defer cancel()
 	table, _ := disruption.Read(ctx, s.Kube) // the refusal stands without this detail
 	if lock := table.Lock(host); lock != nil {
-		return fmt.Errorf("%w (job %s %s)", refusal, lock.Job, errNotReturned)
+		return fmt.Errorf("%w (job %s %w)", refusal, lock.Job, errNotReturned)
 	}
 	return refusal
 }

@@ -17,7 +17,7 @@ import (
 // This file keeps a rebuild from saving or restoring a directory that a host service is using.
 // Comparing files is not enough, because a service may write its data only when it shuts down.
 
-// ServiceWaiver, followed by a unit, is the name of the waiver for a false alarm about that unit.
+// ServiceWaiver is the prefix of the waiver for a false alarm about a unit, whose name follows it.
 const ServiceWaiver = "service:"
 
 // unknownUnit stands for the processes outside any service in the name of a waiver.

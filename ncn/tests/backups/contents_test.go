@@ -2,6 +2,7 @@ package backups_test
 
 import (
 	"archive/tar"
+	"bytes"
 	"context"
 	"io/fs"
 	"path"
@@ -41,7 +42,7 @@ func TestRebuildKeepsAPreallocatedFile(t *testing.T) {
 
 		restored, err := n.Machine.ReadFile("/opt/volumes/db/wal")
 		require.NoError(t, err)
-		require.Equal(t, len(data), len(restored))
+		require.True(t, bytes.Equal(data, restored))
 	})
 }
 
