@@ -212,54 +212,79 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
 	}
-	r := newKillFixture(t)
-	// run calls hangUp when the run has begun. The node command named held waits until then.
-	run := func(hangUp func(*exec.Cmd, *os.File) error, held string, args ...string) int {
-		t.Helper()
-		_, release := r.holdCalls(func(c fakes.Call) bool { return c.Name == held })
-		cmd, _ := r.newCommand(append(args, "--verbose")...) // each step writes to the pipe
-		reader, writer, err := os.Pipe()
-		require.NoError(t, err)
-		defer reader.Close()
-		cmd.Stdout, cmd.Stderr = writer, writer
-		require.NoError(t, cmd.Start())
-		require.NoError(t, writer.Close())
-		readUntil(t, reader, " "+victim+": ")
-		require.NoError(t, hangUp(cmd, reader))
-		release()
-		_, _ = io.Copy(io.Discard, reader)
-		_ = cmd.Wait()
-		return cmd.ProcessState.ExitCode()
-	}
-	closePipe := func(_ *exec.Cmd, reader *os.File) error { return reader.Close() }
-	closeTerminal := func(cmd *exec.Cmd, _ *os.File) error { return cmd.Process.Signal(syscall.SIGHUP) }
-	closeTerminalUntilNoticed := func(cmd *exec.Cmd, reader *os.File) error {
-		err := closeTerminal(cmd, reader)
-		readUntil(t, reader, "Stopping at the next safe point")
-		return err
-	}
-	checkStopped := func() {
-		t.Helper()
-		status := r.runStatus()
-		require.Equal(t, lifecycle.StateOpen, status.State)
-		for _, s := range status.Steps {
-			require.False(t, s.Begun && s.ID != "drain", "step %s was interrupted", s.ID)
-		}
-	}
-
-	require.Equal(t, exitFailed, run(closePipe, "ncn.backup", "rebuild", victim, "--confirm", victim))
-	checkStopped()
-
 	// A child process ignores SIGHUP if this process does, as under nohup(1), and does not if this
 	// process handles SIGHUP.
 	defer signal.Reset(syscall.SIGHUP)
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-	require.Equal(t, exitFailed, run(closeTerminalUntilNoticed, "ncn.disks", "continue", victim))
-	checkStopped()
 
-	signal.Ignore(syscall.SIGHUP)
-	require.Equal(t, exitOK, run(closeTerminal, "csm.validate", "continue", victim))
-	r.checkEnd()
+	t.Run("a closed pipe stops the rebuild", func(t *testing.T) {
+		r := newKillFixture(t)
+
+		code := r.rebuildAndHangUp(func(_ *os.Process, output *os.File) { require.NoError(t, output.Close()) })
+
+		require.Equal(t, exitFailed, code)
+		r.checkStoppedAtSafePoint()
+		r.runNcnctl("continue", victim)
+		r.checkEnd()
+	})
+
+	t.Run("a closed terminal stops the rebuild", func(t *testing.T) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+		r := newKillFixture(t)
+
+		code := r.rebuildAndHangUp(func(ncnctl *os.Process, output *os.File) {
+			require.NoError(t, ncnctl.Signal(syscall.SIGHUP))
+			readUntil(t, output, "Stopping at the next safe point")
+		})
+
+		require.Equal(t, exitFailed, code)
+		r.checkStoppedAtSafePoint()
+		r.runNcnctl("continue", victim)
+		r.checkEnd()
+	})
+
+	t.Run("a closed terminal changes nothing under nohup", func(t *testing.T) {
+		signal.Ignore(syscall.SIGHUP)
+		r := newKillFixture(t)
+
+		code := r.rebuildAndHangUp(func(ncnctl *os.Process, _ *os.File) {
+			require.NoError(t, ncnctl.Signal(syscall.SIGHUP))
+		})
+
+		require.Equal(t, exitOK, code)
+		r.checkEnd()
+	})
+}
+
+// rebuildAndHangUp rebuilds the victim in a child process and returns its exit code. It calls
+// hangUp during the first change to the Kubernetes node, and holds that change until hangUp has
+// returned. A stop does not interrupt a change, so the process cannot end in the meantime.
+func (r *killFixture) rebuildAndHangUp(hangUp func(ncnctl *os.Process, output *os.File)) int {
+	isHeld, release := r.holdCalls(func(c fakes.Call) bool { return c.Op == fakes.KubePatchNode })
+	reader, writer, err := os.Pipe()
+	require.NoError(r, err)
+	defer reader.Close()
+
+	cmd, _ := r.newCommand("rebuild", victim, "--confirm", victim, "--verbose") // each step writes to the pipe
+	cmd.Stdout, cmd.Stderr = writer, writer
+	require.NoError(r, cmd.Start())
+	require.NoError(r, writer.Close())
+	require.Eventually(r, isHeld, patience, time.Millisecond, "the node was not cordoned")
+
+	hangUp(cmd.Process, reader)
+	release()
+	_, _ = io.Copy(io.Discard, reader)
+	_ = cmd.Wait()
+	return cmd.ProcessState.ExitCode()
+}
+
+// checkStoppedAtSafePoint checks that the victim's run is open, and that it was stopped between two
+// steps or during the drain.
+func (r *killFixture) checkStoppedAtSafePoint() {
+	status := r.runStatus()
+	require.Equal(r, lifecycle.StateOpen, status.State)
+	for _, s := range status.Steps {
+		require.False(r, s.Begun && s.ID != "drain", "step %s was interrupted", s.ID)
+	}
 }
 
 // readUntil reads up to a line that contains the text, and may discard later lines.
