@@ -40,7 +40,7 @@ esac`
 }
 
 func TestFailureInAnyLaneFailsTheRun(t *testing.T) {
-	for _, part := range []string{"demo", "vm", "crowds"} {
+	for _, part := range []string{"demo", "kubelets", "crowds"} {
 		out, passed := runShell(t, "bash .ci/run", stubPrograms(t, part), "LIFECYCLE_SHARED=/")
 		require.False(t, passed, out)
 		require.Contains(t, out, part+" FAILED")
