@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,23 +85,29 @@ type Error struct {
 // Error formats the error as one line: host, step, cause. The host appears once, even if the cause
 // repeats it. The cause may quote a node, so characters that could control a terminal are replaced.
 func (e *Error) Error() string {
-	var b strings.Builder
-	for _, part := range []string{e.Host, e.ownStep()} {
-		if part != "" {
-			b.WriteString(part)
-			b.WriteString(": ")
-		}
+	text := withoutHost(e.describeCause(), e.Host)
+	if e.Host != "" && !strings.HasPrefix(text, e.Host+" ") {
+		text = e.Host + ": " + text
 	}
-	if e.Err != nil {
-		cause := e.Err.Error()
-		if e.Host != "" {
-			cause = strings.ReplaceAll(strings.TrimPrefix(cause, e.Host+": "), ": "+e.Host+": ", ": ")
-		}
-		b.WriteString(cause)
-	} else {
-		b.WriteString(string(e.Kind))
+	return printable.ReplaceControls(text)
+}
+
+// describeCause returns the step and the cause.
+func (e *Error) describeCause() string {
+	cause := cmp.Or[error](e.Err, e.Kind).Error()
+	if step := e.ownStep(); step != "" {
+		return step + ": " + cause
 	}
-	return printable.ReplaceControls(b.String())
+	return cause
+}
+
+// withoutHost removes the label that each inner [Error] about host has added to text. It has to
+// edit the text, because fmt.Errorf formats a wrapped error immediately.
+func withoutHost(text, host string) string {
+	if host == "" {
+		return text
+	}
+	return strings.ReplaceAll(strings.TrimPrefix(text, host+": "), ": "+host+": ", ": ")
 }
 
 // Unwrap returns the cause and the kind, so that [errors.Is] and [errors.As] find both.

@@ -1,8 +1,11 @@
 package lifecycle
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // Outcome is how a step ended, or what a dry run expects of it.
@@ -95,21 +98,27 @@ func (e withoutPrecondition) Is(target error) bool {
 
 func (e withoutPrecondition) As(target any) bool { return errors.As(e.error, target) }
 
-// CauseText returns the text of err without the run's ID and state, which [StateError] adds.
+// CauseText returns the text of err for a place that already shows its host and its run. It omits
+// the host of the outermost [Error], and the run's ID and state, which [StateError] adds. If the
+// cause is on another host, it names that host. CauseText returns "" for nil.
 func CauseText(err error) string {
-	for e := err; ; {
-		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
+	var host, text string
+	for err != nil && text == "" {
+		switch outer := err.(type) { //nolint:errorlint // only the outer layers are taken off
 		case *Error:
-			e = outer.Err
-			if e == nil || outer.ownStep() != "" {
-				return outer.Error()
+			host, err = cmp.Or(host, outer.Host), outer.Err
+			if outer.Host != "" && outer.Host != host {
+				text = outer.Error()
+			} else if err == nil || outer.ownStep() != "" {
+				text = outer.describeCause()
 			}
 		case *StateError:
-			return CauseText(outer.Err)
+			err = outer.Err
 		default:
-			return e.Error()
+			text, err = err.Error(), nil
 		}
 	}
+	return printable.ReplaceControls(withoutHost(text, host))
 }
 
 // StateOf returns the state in err's [StateError]. StateOf returns [StateDone] for nil, and "" for

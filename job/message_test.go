@@ -2,6 +2,7 @@ package job_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -53,4 +54,35 @@ func TestCanceledHostIsNotCountedAsFailed(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		require.ErrorContains(t, err, "hosts: 1 canceled, 1 left")
 	})
+}
+
+func TestMessagesOfAHostOmitItsName(t *testing.T) {
+	cause := lifecycle.Denied.Errorf("wrong password")
+	for name, tc := range map[string]struct {
+		err  error
+		want string
+	}{
+		"error about the host":     {lifecycle.Wrap(cause, "w1"), "wrong password"},
+		"annotated error":          {fmt.Errorf("login: %w", lifecycle.Wrap(cause, "w1")), "login: wrong password"},
+		"error about another host": {lifecycle.Wrap(cause, "m1"), "m1: wrong password"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fail := func(context.Context) error { return tc.err }
+				jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
+					r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
+						step := lifecycle.Step{ID: "probe", Summary: "probe", Effect: lifecycle.Read, Do: fail}
+						return &lifecycle.Plan{Kind: "probe", Target: host, Steps: []lifecycle.Step{step}}, nil
+					}
+				})
+
+				require.ErrorIs(t, jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j")), lifecycle.Denied)
+
+				status, err := jobs.Get(t.Context(), "j", job.WithSteps)
+				require.NoError(t, err)
+				require.Equal(t, tc.want, status.Hosts[0].Steps[0].Message)
+				require.Equal(t, "probe: "+tc.want, status.Hosts[0].Message)
+			})
+		})
+	}
 }

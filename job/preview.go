@@ -153,7 +153,7 @@ func (p *Preview) markDeferredHosts(byKind map[string]error) {
 		h := &p.Job.Hosts[i]
 		reason := p.Schedule.Deferred[h.Name]
 		if err := byKind[h.Name]; err != nil {
-			reason = lifecycle.CauseText(err)
+			reason = lifecycle.CauseText(lifecycle.Wrap(err, h.Name))
 		}
 		if reason != "" {
 			h.State, h.ErrorKind, h.Message = HostDeferred, lifecycle.Deferred, reason
@@ -306,6 +306,7 @@ func (v *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle
 		})
 	}
 	if refusal != nil {
+		refusal = lifecycle.Wrap(refusal, name)
 		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(refusal), lifecycle.CauseText(refusal)
 		h.Causes = journal.CausesOf(refusal)
 	} else if i := slices.IndexFunc(previews, func(f engine.StepPreview) bool { return f.Err != nil }); i >= 0 {

@@ -72,7 +72,8 @@ type Status struct {
 // The job continues with [Service.Execute], [Service.Serve] or a retry of its request.
 const ActivityInterrupted = "interrupted"
 
-// HostStatus is the state of a job on one host.
+// HostStatus is the state of a job on one host. Its messages are for display next to Name, which
+// they do not repeat as a prefix.
 type HostStatus struct {
 	Name      string         `json:"name"`
 	Group     string         `json:"group,omitempty"`

@@ -54,8 +54,13 @@ func (l *causeList) addTree(err error) {
 	switch e := err.(type) {
 	case *restoredError:
 		l.addKind(e.kind)
+		// The causes were checked when they were stored, against a message that still had the host.
+		isHidden := !l.isShown(e.message)
 		for _, cause := range e.causes {
-			l.causes = append(l.causes, l.withoutHiddenText(cause))
+			if isHidden {
+				cause = l.withoutHiddenText(cause)
+			}
+			l.causes = append(l.causes, cause)
 		}
 	case *lifecycle.Error: // the outermost kind comes first
 		l.addKind(e.Kind)

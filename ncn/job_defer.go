@@ -278,7 +278,7 @@ func (b batch) predictDeferrals(ctx context.Context, nodes []NodePreview) (_ []N
 		n.Deferred = true
 		if isPlanned(*n) {
 			n.Err = wrapRefusal(n.obstacle, n.Node)
-			n.Refused = strings.TrimPrefix(n.obstacle.Error(), n.Node+": ")
+			n.Refused = lifecycle.CauseText(n.Err)
 		}
 		if blame == rollout.BlameUnknown {
 			unexplained++

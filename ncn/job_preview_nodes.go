@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
@@ -208,7 +207,8 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		preview.obstacle = dryRunErr
 	}
 	if err != nil {
-		preview.Err, preview.Refused = wrapRefusal(err, m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
+		preview.Err = wrapRefusal(err, m.Host)
+		preview.Refused = lifecycle.CauseText(preview.Err)
 	}
 	return preview
 }

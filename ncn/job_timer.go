@@ -260,7 +260,7 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refus
 		n := &nodes[i]
 		n.Err = cmp.Or(n.Err, claimed[n.Node], refusals[n.Node], full, n.obstacle)
 		if n.Err != nil {
-			n.Deferred, n.Refused = true, cmp.Or(n.Refused, n.Err.Error())
+			n.Deferred, n.Refused = true, lifecycle.CauseText(lifecycle.Wrap(n.Err, n.Node))
 			b.timer.Deferred[n.Node] = deferral{Reason: n.Refused, Causes: journal.CausesOf(n.Err)}
 		}
 	}

@@ -159,7 +159,7 @@ func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clust
 func (v clusterView) describe(o *nodeObservation) {
 	state := &o.state
 	if v.tableErr != nil {
-		state.Errors["locks"] = v.tableErr.Error()
+		o.addError("locks", v.tableErr)
 	}
 	if i := slices.IndexFunc(v.locks, func(e MaintenanceLock) bool { return e.Node == state.Node }); i >= 0 {
 		lock := v.locks[i]
@@ -179,7 +179,7 @@ func (v clusterView) describe(o *nodeObservation) {
 	switch {
 	case v.nodes == nil || state.Role == lifecycle.Storage:
 	case v.nodesErr != nil:
-		state.Errors["kubernetes"] = v.nodesErr.Error()
+		o.addError("kubernetes", v.nodesErr)
 	case !isKnown:
 		state.Kubernetes, o.isMissing = notInKubernetes, true
 	default:
@@ -245,7 +245,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 			return
 		}
 		if err := callWithTimeout(ctx, f); err != nil {
-			o.state.Errors[source] = err.Error()
+			o.addError(source, err)
 		}
 	}
 
@@ -300,9 +300,13 @@ func (o *nodeObservation) adopt(seen observation) {
 	}
 	for source, err := range errs {
 		if err != nil {
-			state.Errors[source] = err.Error()
+			o.addError(source, err)
 		}
 	}
+}
+
+func (o *nodeObservation) addError(source string, err error) {
+	o.state.Errors[source] = lifecycle.CauseText(lifecycle.Wrap(err, o.state.Node))
 }
 
 // recognizeLateNode returns a site that reaches the node as the next plan would. This matters for a

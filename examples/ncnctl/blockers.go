@@ -45,7 +45,6 @@ func printBlockers(w *console, r jobReview, verdict error) {
 
 func listBlockers(p job.Preview) (blockers []blocker) {
 	add := func(effect, node, cause string) {
-		cause = withoutNodePrefix(cause, node)
 		i := slices.IndexFunc(blockers, func(b blocker) bool { return b.effect == effect && b.cause == cause })
 		switch {
 		case i < 0:
@@ -99,5 +98,5 @@ func mentions(err error, node, text string) bool {
 	if err == nil {
 		return false
 	}
-	return strings.Contains(withoutNodePrefix(err.Error(), node), withoutNodePrefix(text, node))
+	return strings.Contains(err.Error(), text)
 }

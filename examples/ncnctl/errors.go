@@ -63,7 +63,8 @@ func formatCause(err error, known string) string {
 // error's node unless that equals known, and ends with the flag or site file key that may resolve
 // the error. Further lines have the output of a command, or one of several errors each.
 func formatFullCause(err error, known string) string {
-	text, host := lifecycle.CauseText(err), hostOfError(err)
+	host := hostOfError(err)
+	text := lifecycle.CauseText(lifecycle.Wrap(err, host))
 	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok {
 		if optionErr.Err == nil {
 			text = "this operation needs " + advice.NameSiteKeys(optionErr.Options)
@@ -71,11 +72,8 @@ func formatFullCause(err error, known string) string {
 			text += "; " + advice.OptionHint(optionErr.Options)
 		}
 	}
-	if host != "" {
-		text = withoutNodePrefix(text, host)
-	}
-	if host != "" && host != known && !strings.HasPrefix(text, host+" ") {
-		text = host + ": " + text
+	if host != known {
+		text = lifecycle.Wrap(errors.New(text), host).Error()
 	}
 	return strings.ReplaceAll(strings.TrimSpace(text), "\n\t* ", "\n") // go-multierror's bullets
 }

@@ -146,8 +146,3 @@ func formatBytes(n int64) string {
 	}
 	return fmt.Sprintf("%d bytes", n)
 }
-
-// withoutNodePrefix removes "node: " from a message, for a place that names the node already.
-func withoutNodePrefix(message, node string) string {
-	return strings.TrimPrefix(strings.ReplaceAll(message, ": "+node+": ", ": "), node+": ")
-}

@@ -251,7 +251,7 @@ func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeP
 
 func (j *jobProgress) noteFailure(n *nodeProgress, cause string, at time.Time) {
 	if n.cause.text == "" {
-		n.cause.set(withoutNodePrefix(cause, n.name), at)
+		n.cause.set(cause, at)
 		j.failures = append(j.failures, n)
 	}
 }

@@ -62,7 +62,7 @@ func (v *logView) nodeEnded(_ *jobProgress, n *nodeProgress, end lifecycle.Event
 	hasProblem := end.Outcome == lifecycle.OutcomeFailed || end.Outcome == lifecycle.OutcomeDeferred
 	switch {
 	case hasProblem && v.printsCauses:
-		v.print(end.Time, n.name, n.describeEnd(end), withoutNodePrefix(end.Detail, n.name))
+		v.print(end.Time, n.name, n.describeEnd(end), end.Detail)
 		n.cause.printed = n.cause.text
 	case !v.isQuiet:
 		v.print(end.Time, n.name, n.describeEnd(end))

@@ -170,7 +170,7 @@ func formatHostStateCounts(s job.Status) string {
 // describeHostProgress returns a running node's current step, or else the node's message. A failure
 // is shown immediately, even while the cleanup steps are still running.
 func describeHostProgress(h job.HostStatus) string {
-	message := withoutNodePrefix(firstLine(h.Message), h.Name)
+	message := firstLine(h.Message)
 	if h.State != job.HostRunning {
 		return message
 	}

@@ -141,12 +141,12 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 		printPhases(out, s, h)
 	}
 
-	message := withoutNodePrefix(firstLine(h.Message), h.Name)
+	message := firstLine(h.Message)
 	switch stuck := describeStuckDrain(h.Err()); {
 	case stuck != nil:
 		printCause(out, stuck)
 	case h.State.IsFailure() || h.FailedStep != "":
-		printCause(out, splitCause(withoutNodePrefix(h.Message, h.Name)))
+		printCause(out, splitCause(h.Message))
 	case message != "":
 		out.printParagraph("  %s", message)
 	}

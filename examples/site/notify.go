@@ -84,7 +84,7 @@ func (s *Site) notifyOfEvent(e lifecycle.Event) {
 	n := notification{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
 	switch {
 	case e.Type == lifecycle.EventHostEnd && e.Outcome == lifecycle.OutcomeFailed && e.ErrorKind != lifecycle.Canceled:
-		n.Message = e.Node + ": " + strings.TrimPrefix(e.Detail, e.Node+": ")
+		n.Message = e.Node + ": " + e.Detail
 		n.NeedsAttention = true
 	case e.Type != lifecycle.EventJobEnd:
 		return

@@ -37,7 +37,7 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 		f := StepPreview{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
 		f.Verdict, f.Err = d.dryRunStep(ctx, s)
 		if f.Err != nil {
-			f.Detail = f.Err.Error()
+			f.Detail = d.messageOf(f.Err)
 		}
 		if changes && f.Verdict == lifecycle.OutcomeAlreadyDone {
 			f.Verdict = lifecycle.OutcomeCheckedLater

@@ -150,7 +150,7 @@ func (d *executor) executePlan(ctx context.Context) error {
 		ErrorKind: lifecycle.KindOf(err),
 	}
 	if err != nil {
-		end.Detail = err.Error()
+		end.Detail = d.messageOf(err)
 	}
 	d.emitEvent(end)
 
@@ -294,7 +294,7 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: message.text}
 	rec.Warning = message.isWarning && err == nil
 	if err != nil {
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), err.Error()
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), d.messageOf(err)
 		rec.Causes = journal.CausesOf(err)
 	} else {
 		rec.Data = d.stepData.Load().(json.RawMessage)
@@ -306,6 +306,11 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		return &lifecycle.Error{Step: s.ID, Kind: rec.Kind, Err: err}
 	}
 	return nil
+}
+
+// messageOf returns the text of err for a record or an event, which name the target separately.
+func (d *executor) messageOf(err error) string {
+	return lifecycle.CauseText(lifecycle.Wrap(err, d.plan.Target))
 }
 
 func (d *executor) newBlockers(ctx context.Context) *Blockers {
@@ -368,7 +373,7 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeUnchanged}
 	case checkErr != nil && s.Effect == lifecycle.OneShot:
 		checkErr = fmt.Errorf("%w; %w", checkErr, lifecycle.ErrNeedsAttention)
-		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, checkErr.Error(), journal.CausesOf(checkErr)
+		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, d.messageOf(checkErr), journal.CausesOf(checkErr)
 		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, checkErr)}
 	}
 	if err := d.recordResult(ctx, s, rec); err != nil {
@@ -571,7 +576,7 @@ func (d *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 	}
 	rec := journal.Record{Type: journal.RecordEnd, State: state}
 	if all != nil {
-		rec.Kind, rec.Message = lifecycle.KindOf(all), all.Error()
+		rec.Kind, rec.Message = lifecycle.KindOf(all), d.messageOf(all)
 		rec.Causes = journal.CausesOf(all)
 	}
 	if err := d.appendRecord(ctx, rec); err != nil {
@@ -594,8 +599,8 @@ func (d *executor) recordEarlyEndCause(ctx context.Context, cause error) error {
 	// Only a further cancellation ends the waits of Finally steps.
 	d.oldRequests = min(d.oldRequests+1, len(requests.Cancels))
 	return d.appendRecord(ctx, journal.Record{
-		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
-		Causes: journal.CausesOf(cause),
+		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: d.messageOf(cause),
+		OldRequests: d.oldRequests, Causes: journal.CausesOf(cause),
 	})
 }
 

@@ -27,7 +27,8 @@ type Deferral struct {
 func (d Deferral) toRecord() journal.Record {
 	return journal.Record{
 		Type: journal.RecordResult, Step: d.Host, Outcome: lifecycle.OutcomeDeferred, State: lifecycle.StateRefused,
-		Kind: lifecycle.Deferred, Message: lifecycle.CauseText(d.Reason), Causes: journal.CausesOf(d.Reason),
+		Kind: lifecycle.Deferred, Message: lifecycle.CauseText(lifecycle.Wrap(d.Reason, d.Host)),
+		Causes: journal.CausesOf(d.Reason),
 	}
 }
 

@@ -762,7 +762,8 @@ func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 	delete(d.failures, res.host)
 	if err := res.err; err != nil {
 		d.failures[res.host] = err
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.CauseText(err)
+		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.KindOf(err)
+		rec.Message = lifecycle.CauseText(lifecycle.Wrap(err, h.Host))
 		rec.Causes = journal.CausesOf(err)
 		rec.State = lifecycle.StateOf(err)
 		if rec.State == "" && h.rev == 0 { // the host has no run
@@ -1005,11 +1006,7 @@ func (d *coordinator) formatSummary() string {
 
 // describeFailure returns the host's message, beginning with its name once.
 func (h *HostState) describeFailure() string {
-	message := strings.TrimPrefix(h.Message, h.Host+": ")
-	if strings.HasPrefix(message, h.Host+" ") {
-		return message
-	}
-	return (&lifecycle.Error{Host: h.Host, Err: errors.New(message)}).Error()
+	return lifecycle.Wrap(errors.New(h.Message), h.Host).Error()
 }
 
 // reportBlockReasons reports to the observers why no host is being started, if the reasons have

@@ -334,7 +334,7 @@ func (l *linter) load(ctx context.Context, path string) string {
 	case lifecycle.KindOf(err) == lifecycle.NotFound:
 		l.report(path, "missing from the boot directory")
 	case lifecycle.KindOf(err) == lifecycle.Precondition:
-		l.report(path, "%s", strings.TrimPrefix(err.Error(), l.node.Name+": "))
+		l.report(path, "%s", lifecycle.CauseText(err))
 	case err != nil:
 		l.err = cmp.Or(l.err, err)
 	case strings.Contains(text, "\r\n"): // a shell would misread the lines that stop the installer

@@ -2,7 +2,6 @@ package advice
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -21,5 +20,5 @@ func CheckNoneDeferred(p job.Preview) error {
 	}
 	first := deferred[0]
 	return lifecycle.Deferred.Errorf("the job would defer %d of %d nodes; %s: %s", len(deferred), len(p.Job.Hosts),
-		first.Name, strings.TrimPrefix(first.Message, first.Name+": "))
+		first.Name, first.Message)
 }
