@@ -35,6 +35,10 @@ func TestErrorOfAHaltedJobHasTheCauseOnce(t *testing.T) {
 		jobs := newTestSite("w1").serviceWith(func(r *rollout.Rollout) { r.Policy.Canary = 1 })
 		require.EqualError(t, jobs.Run(t.Context(), newFlashSpec("w1", "w2"), job.WithID("j")),
 			"job j failed: w1: boot: no DHCP; hosts: 1 failed, 1 left; halted: the canary w1 failed")
+
+		status, err := jobs.Get(t.Context(), "j")
+		require.NoError(t, err)
+		require.NotContains(t, status.Halted, status.Hosts[0].Message)
 	})
 }
 

@@ -42,7 +42,7 @@ type Status struct {
 	Paused   string `json:"paused,omitempty"`   // who paused the job, and why
 	Stopped  bool   `json:"stopped,omitempty"`  // the pause also stops running hosts
 	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
-	Halted   string `json:"halted,omitempty"`   // why the policy starts no more hosts
+	Halted   string `json:"halted,omitempty"`   // why no more hosts start; a failed host has its own cause
 
 	// Owner is the process that is currently running an open job, or empty if there is none: see
 	// [journal.Journal.Owner]. LastOwner is the process that most recently submitted or ran the

@@ -452,12 +452,10 @@ func (r *decider) countRunningHost(i int) {
 func (r *decider) haltReason(s *State) string {
 	c := &r.counts
 	if c.phaseFail > 0 {
-		h := &s.Hosts[c.phaseFail-1]
-		return fmt.Sprintf("%s failed: %s", h.Host, h.Message)
+		return s.Hosts[c.phaseFail-1].Host + " failed"
 	}
 	if c.canaryFail > 0 {
-		h := &s.Hosts[c.canaryFail-1]
-		return fmt.Sprintf("the canary %s failed: %s", h.Host, h.Message)
+		return "the canary " + s.Hosts[c.canaryFail-1].Host + " failed"
 	}
 	if s.keepsGoing && c.waiting+c.running > 0 {
 		return ""

@@ -250,9 +250,9 @@ func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult 
 func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
 	switch {
 	case blame == rollout.BlameCluster:
-		return d.haltBeforeResult(ctx, "the cause concerns all nodes: "+rec.Message)
+		return d.haltBeforeResult(ctx, h.Host+" failed, and the cause concerns all nodes")
 	case blame == rollout.BlameAttempt, h.isUnfinished:
-		return d.haltIfFatal(ctx, h, rec.Message)
+		return d.haltIfFatal(ctx, h)
 	}
 	rec.Outcome, rec.Kind = lifecycle.OutcomeDeferred, lifecycle.Deferred
 	if blame == rollout.BlameUnknown {

@@ -790,7 +790,7 @@ func (d *coordinator) restartHost(ctx context.Context, i int) {
 
 // haltIfFatal halts the rollout if [Rollout.IsFatal] says so, and reports whether the host's result
 // may be recorded.
-func (d *coordinator) haltIfFatal(ctx context.Context, h *HostState, failure string) bool {
+func (d *coordinator) haltIfFatal(ctx context.Context, h *HostState) bool {
 	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
 		return true
 	}
@@ -804,7 +804,7 @@ func (d *coordinator) haltIfFatal(ctx context.Context, h *HostState, failure str
 	case !d.rollout.IsFatal(run):
 		return true
 	}
-	return d.haltBeforeResult(ctx, h.Host+" failed: "+failure)
+	return d.haltBeforeResult(ctx, h.Host+" failed")
 }
 
 // recordHostResult records the result of a host.
@@ -908,8 +908,9 @@ func (d *coordinator) finalError(state lifecycle.State) error {
 		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: d.newEndError(text)}
 	default:
 		text := d.formatSummary()
-		if halt := d.describeHalt(); halt != "" {
-			text += "; halted: " + halt
+		hasOnlyHostFailed := len(d.state.Hosts) == 1 && d.rules.haltReason(&d.state) != ""
+		if d.state.Halted != "" && !hasOnlyHostFailed {
+			text += "; halted: " + d.state.Halted
 		}
 		return &lifecycle.Error{Kind: d.state.KindOfFailure(d.firstHostErrorKind()), Err: d.newEndError(text)}
 	}
@@ -950,22 +951,6 @@ func (d *coordinator) firstHostErrorKind() lifecycle.Kind {
 		}
 	}
 	return lifecycle.Precondition
-}
-
-// describeHalt returns why the rollout halted, without repeating the failures in formatSummary. It
-// returns "" if the rollout has one host, and that host's failure is the reason.
-func (d *coordinator) describeHalt() string {
-	halt := d.state.Halted
-	for i := range d.state.Hosts {
-		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed {
-			halt = strings.TrimSuffix(halt, ": "+h.Message)
-		}
-	}
-	followsFromFailure := halt != d.state.Halted || halt == d.rules.haltReason(&d.state)
-	if len(d.state.Hosts) == 1 && followsFromFailure {
-		return ""
-	}
-	return halt
 }
 
 // formatSummary describes the first failures and deferrals, and counts the hosts by outcome.

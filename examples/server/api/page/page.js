@@ -266,9 +266,7 @@ function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = []
 
 // describeResult omits the causes, because the list of failed nodes already shows them.
 function describeResult(job) {
-  const causes = job.hosts.filter(hasFailed).map((host) => firstLine(host.message));
-  if (causes.length === 0) return job.message;
-  return causes.reduce((text, cause) => text.split(`: ${cause}`)[0], job.halted ?? '');
+  return job.hosts.some(hasFailed) ? job.halted : job.message;
 }
 
 function lossItem({ id, description, remedy, accepted }) {
