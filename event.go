@@ -56,6 +56,8 @@ type Event struct {
 	ErrorKind Kind     `json:"errorKind,omitempty"` // set if the step, run, host or job did not succeed
 	Detail    string   `json:"detail,omitempty"`    // the reason for a wait, an error text, or the step's message
 	Warning   bool     `json:"warning,omitempty"`   // Detail is from [SetStepWarning]
+	// SuggestedLimit is set in a job's wait event if that MaxUnavailable would let a host start.
+	SuggestedLimit int `json:"suggestedLimit,omitempty"`
 }
 
 // String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of

@@ -52,6 +52,9 @@ type Status struct {
 	// WaitReason explains why an open job is not starting more hosts, and is empty if the job is
 	// only waiting for running hosts. [Service.Get] sets the field only with a [Detail].
 	WaitReason string `json:"waitReason,omitempty"`
+	// SuggestedLimit is the lowest Policy.MaxUnavailable that would let another host start. It is 0
+	// unless WaitReason or Halted is about other disruptions that have used up the limit.
+	SuggestedLimit int `json:"suggestedLimit,omitempty"`
 	// NeedsHandover is true if the job can only continue in another process, because this process
 	// must not work on the next host: see [rollout.Rollout.CheckCanExecute]. [Service.Get] sets the
 	// field only with a [Detail].
@@ -193,7 +196,7 @@ func statusFromRollout(j scheduler.Status) Status {
 		ID: j.Run, Kind: j.Job.Kind, Spec: j.Job.Args, Facts: j.Job.Facts, Labels: j.Job.Labels,
 		State: j.State, Message: j.Message, Actor: j.Actor, Began: j.Began, Updated: j.Updated, Policy: j.Policy,
 		Paused: j.Hosts.Paused, Canceled: j.Hosts.Canceled, Halted: j.Hosts.Halted,
-		Hosts: make([]HostStatus, len(j.Hosts.Hosts)),
+		SuggestedLimit: j.Hosts.SuggestedLimit, Hosts: make([]HostStatus, len(j.Hosts.Hosts)),
 	}
 	for i, h := range j.Hosts.Hosts {
 		s.Hosts[i] = HostStatus{
@@ -478,6 +481,7 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 		}
 	}
 	status.WaitReason = strings.Join(reasons, "; ")
+	status.SuggestedLimit = cmp.Or(status.SuggestedLimit, scheduler.SuggestedLimit(blocks))
 	return nil
 }
 

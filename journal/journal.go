@@ -165,6 +165,8 @@ type Record struct {
 	HostRev int64 `json:"hostRev,omitempty"`
 	// in a rollout's intents: the ID of the host's run, unless it is the first
 	HostRun string `json:"hostRun,omitempty"`
+	// in a rollout's wait and halt records: the MaxUnavailable that would let a host start
+	SuggestedLimit int `json:"suggestedLimit,omitempty"`
 }
 
 // PlanRecord is the stored form of a [lifecycle.Plan].

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/power"
@@ -124,8 +123,8 @@ func (b batch) mayWaitForOtherDisruptions(s job.Status) bool {
 // nodes. A job's policy cannot change, so a new job has to take over the nodes that have not
 // started.
 func (b batch) adviseHigherLimit(s job.Status) []job.Advice {
-	limit, isAtLimit := scheduler.SuggestedLimit(s.WaitReason)
-	if !isAtLimit || !b.mayWaitForOtherDisruptions(s) {
+	limit := s.SuggestedLimit
+	if limit == 0 || !b.mayWaitForOtherDisruptions(s) {
 		return nil
 	}
 	needsOtherDecision := hasRemedy(s.Advice, job.RemedyCancel) || hasHostIn(s, job.HostHeld)

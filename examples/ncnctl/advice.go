@@ -30,6 +30,9 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	}
 	f.help = f.help.WithNext(a.suggest("show", s.ID))
 	f.selectReportedHost(s)
+	if s.Halted != "" && f.host == "" {
+		f.suggestedLimit = s.SuggestedLimit
+	}
 
 	allRefused := countHostsInState(s, job.HostRefused) == len(listFailedHosts(s))
 	switch {

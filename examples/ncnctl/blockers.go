@@ -33,7 +33,7 @@ func printBlockers(w *console, r jobReview, verdict error) {
 		isReported := slices.ContainsFunc(b.nodes, func(node string) bool { return mentions(verdict, node, b.cause) })
 		switch {
 		case !isReported:
-			w.printf("%s: %s: %s", b.effect, strings.Join(b.nodes, ", "), advice.WithLimitFlag(b.cause))
+			w.printf("%s: %s: %s", b.effect, strings.Join(b.nodes, ", "), b.cause)
 		case len(r.hosts) > 1:
 			w.printf("%s: %s (see the error below)", b.effect, strings.Join(b.nodes, ", "))
 		}
@@ -99,4 +99,10 @@ func mentions(err error, node, text string) bool {
 		return false
 	}
 	return strings.Contains(err.Error(), text)
+}
+
+// isRefusedBySchedule reports whether the preview's error is about the nodes that would not start.
+// Only the refusal of a single node takes precedence over that.
+func isRefusedBySchedule(p job.Preview) bool {
+	return len(p.Schedule.NotStarted) > 0 && hostOfError(p.Err()) == ""
 }

@@ -35,6 +35,7 @@ type commandError struct {
 	help   advice.Text       // default for its next command: from err
 	code   int               // default: from err
 
+	suggestedLimit int  // the --max-unavailable that would avoid err, or 0
 	hasShownLosses bool // a dry run has listed the losses of nodes already
 }
 
@@ -226,4 +227,12 @@ func limitFlagHints(err error) []string {
 		return []string{fmt.Sprintf("to raise the limit, add --max-per-zone %d", len(refusal.Locks)+1)}
 	}
 	return nil
+}
+
+// withLimitFlag adds the flag for a suggested limit to the reason why a job starts no node.
+func withLimitFlag(reason string, suggestedLimit int) string {
+	if reason == "" || suggestedLimit == 0 {
+		return reason
+	}
+	return fmt.Sprintf("%s (--max-unavailable %d)", reason, suggestedLimit)
 }

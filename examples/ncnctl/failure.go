@@ -66,7 +66,7 @@ func (f *commandError) listCauses() []string {
 	if lines := describeStuckDrain(f.err); lines != nil && f.cause == "" {
 		return lines
 	}
-	text := advice.WithLimitFlag(cmp.Or(f.cause, formatFullCause(f.err, "")))
+	text := withLimitFlag(cmp.Or(f.cause, formatFullCause(f.err, "")), f.suggestedLimit)
 	for _, hint := range f.help.Hints { // the advice of a job also names the setting
 		text = strings.TrimSuffix(text, "; "+hint)
 	}

@@ -71,6 +71,9 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	if errors.Is(p.Err(), lifecycle.Timeout) && slices.ContainsFunc(details.Nodes, hasUnevictablePods) {
 		e.help = e.help.WithNext(advice.Command{Line: a.formatOriginalCommand(), Remark: afterFixingCause})
 	}
+	if isRefusedBySchedule(p) {
+		e.suggestedLimit = p.Schedule.SuggestedLimit
+	}
 	if len(p.Schedule.NotStarted) > 0 {
 		e.help = e.help.WithNext(a.suggest("nodes"))
 		e.help.Hints = append(e.help.Hints,

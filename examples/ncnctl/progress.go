@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -157,7 +156,7 @@ func (p *progressDisplay) applyJobEvent(e lifecycle.Event) {
 			p.view.message(e.Time, "Job "+e.Job+": "+describeEndState(e.State))
 		}
 	case e.Type == lifecycle.EventWait && j != nil:
-		j.wait.set(joinNonEmpty(": ", e.Node, advice.WithLimitFlag(e.Detail)), e.Time)
+		j.wait.set(joinNonEmpty(": ", e.Node, withLimitFlag(e.Detail, e.SuggestedLimit)), e.Time)
 	case e.Type == lifecycle.EventWait: // a server cannot start the job
 		p.view.message(e.Time, joinNonEmpty(": ", e.Job, e.Detail))
 	}

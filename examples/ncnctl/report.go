@@ -83,10 +83,10 @@ func printWhyJobStopped(out *console, s job.Status) {
 	}
 	out.printField("Canceled", s.Canceled)
 	if countHostsInState(s, job.HostWaiting) > 0 {
-		out.printField("Halted", s.Halted)
+		out.printField("Halted", withLimitFlag(s.Halted, s.SuggestedLimit))
 	}
 	if s.WaitReason != "paused "+s.Paused {
-		out.printField("Not starting more nodes", advice.WithLimitFlag(s.WaitReason))
+		out.printField("Not starting more nodes", withLimitFlag(s.WaitReason, s.SuggestedLimit))
 	}
 }
 

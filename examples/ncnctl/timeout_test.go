@@ -99,7 +99,7 @@ func TestShowNamesWhyNoHostStarts(t *testing.T) {
 		out, _ := o.expect(exitOK, "show "+id)
 		require.Contains(o.t, out,
 			"\nNot starting more nodes: 1 unavailable, and the limit is 1: ncn-w002 (cordoned by an administrator); "+
-				"return those nodes to service, or replace the job by one with --max-unavailable 2\n")
+				"return those nodes to service, or replace the job by one with a higher limit (--max-unavailable 2)\n")
 
 		o.Fail(fakes.Match{Op: fakes.KubeRead, Name: "nodes"}, lifecycle.Unavailable)
 		out, _ = o.expect(exitOK, "show "+id)

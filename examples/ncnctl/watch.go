@@ -96,7 +96,7 @@ func describeJobWait(s job.Status) string {
 		reasons = append(reasons, joinNonEmpty("; last owner: ", "no process is running the job", s.LastOwner))
 	}
 	if s.WaitReason != "" {
-		reasons = append(reasons, "not starting more nodes: "+s.WaitReason)
+		reasons = append(reasons, "not starting more nodes: "+withLimitFlag(s.WaitReason, s.SuggestedLimit))
 	}
 	return strings.Join(reasons, "; ")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // A blocker is recorded once its text has been stable for the settle time, which doubles with each
@@ -30,7 +31,7 @@ const (
 // recently set one is recorded. The records are written in the background, and a failed write is
 // retried, so a blocker never delays or fails the wait. Blockers is safe for concurrent use.
 type Blockers struct {
-	record  func(text string) error
+	record  func(journal.Record) error
 	changed chan struct{}
 	closed  chan struct{}
 	writer  sync.WaitGroup
@@ -40,11 +41,14 @@ type Blockers struct {
 	hasWriter bool      // also set by Close, so that no writer starts afterwards
 }
 
-type blocker struct{ wait, text string }
+type blocker struct {
+	wait, text     string
+	suggestedLimit int
+}
 
-// NewBlockers returns Blockers that call record with each new text, and with "" after the last
-// wait has ended.
-func NewBlockers(record func(text string) error) *Blockers {
+// NewBlockers returns Blockers that call record with a wait record for each new text, and with one
+// without a message after the last wait has ended.
+func NewBlockers(record func(journal.Record) error) *Blockers {
 	return &Blockers{record: record, changed: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
@@ -54,13 +58,16 @@ func (b *Blockers) Attach(ctx context.Context) context.Context {
 }
 
 // Set begins the named wait, or changes its text.
-func (b *Blockers) Set(wait, text string) {
+func (b *Blockers) Set(wait, text string) { b.SetWithLimit(wait, text, 0) }
+
+// SetWithLimit is like Set, and also records [journal.Record].SuggestedLimit.
+func (b *Blockers) SetWithLimit(wait, text string, suggestedLimit int) {
 	if len(text) > maxBlockerSize {
 		text = strings.ToValidUTF8(text[:maxBlockerSize], "") + "…"
 	}
 	b.update(func() {
 		b.remove(wait)
-		b.waits = append(b.waits, blocker{wait, text})
+		b.waits = append(b.waits, blocker{wait, text, suggestedLimit})
 		b.waits = b.waits[max(0, len(b.waits)-maxOpenWaits):]
 	})
 }
@@ -139,7 +146,9 @@ func (b *Blockers) writeChanges() {
 			return
 		case <-b.changed:
 		case <-due:
-			if guard.Call("the journal", func() error { return b.record(present.text) }) == nil {
+			rec := journal.Record{Type: journal.RecordWait, Message: present.text}
+			rec.SuggestedLimit = present.suggestedLimit
+			if guard.Call("the journal", func() error { return b.record(rec) }) == nil {
 				recorded = present
 			} else if !b.sleep(maxSettleTime) {
 				return

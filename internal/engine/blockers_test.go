@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 func TestBlockerIsNotRecordedAtEachPoll(t *testing.T) {
@@ -26,7 +27,7 @@ func TestBlockerIsNotRecordedAtEachPoll(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var texts []string
-			b := engine.NewBlockers(func(text string) error { texts = append(texts, text); return nil })
+			b := engine.NewBlockers(func(rec journal.Record) error { texts = append(texts, rec.Message); return nil })
 			for poll := range 360 {
 				b.Set(c.wait(poll), c.text(poll))
 				time.Sleep(10 * time.Second)
@@ -42,8 +43,8 @@ func TestBlockerIsNotRecordedAtEachPoll(t *testing.T) {
 func TestBlockerFollowsNestedWaitsAfterAFailedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var texts []string
-		b := engine.NewBlockers(func(text string) error {
-			if texts = append(texts, text); len(texts) == 1 {
+		b := engine.NewBlockers(func(rec journal.Record) error {
+			if texts = append(texts, rec.Message); len(texts) == 1 {
 				return lifecycle.Unavailable
 			}
 			return nil

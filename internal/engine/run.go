@@ -314,9 +314,7 @@ func (d *executor) messageOf(err error) string {
 }
 
 func (d *executor) newBlockers(ctx context.Context) *Blockers {
-	return NewBlockers(func(text string) error {
-		return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Message: text})
-	})
+	return NewBlockers(func(rec journal.Record) error { return d.appendRecord(ctx, rec) })
 }
 
 func (d *executor) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {

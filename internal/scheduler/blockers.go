@@ -15,8 +15,9 @@ const waitForStart = "start"
 
 // newBlockers returns the blockers of a host, or of the rollout for "".
 func (d *coordinator) newBlockers(ctx context.Context, host string) *engine.Blockers {
-	return engine.NewBlockers(func(text string) error {
-		return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Step: host, Message: text})
+	return engine.NewBlockers(func(rec journal.Record) error {
+		rec.Step = host
+		return d.appendRecord(ctx, rec)
 	})
 }
 
@@ -33,7 +34,7 @@ func (d *coordinator) recordBlockReasons(reasons []BlockReason) {
 		d.blockers.End(waitForStart)
 		return
 	}
-	d.blockers.Set(waitForStart, formatBlockReasons(reasons))
+	d.blockers.SetWithLimit(waitForStart, formatBlockReasons(reasons), SuggestedLimit(reasons))
 }
 
 // RecordedBlockReasons is like [Rollout.BlockReasons], for a rollout that has an owner. It does no
@@ -43,14 +44,14 @@ func (s Status) RecordedBlockReasons(now time.Time) []BlockReason {
 	state.Healthy = len(state.Hosts)    // the owner records a failing health gate itself
 	state.needs = map[string][]string{} // the owner also records each deferral
 	reasons := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsOwner)
-	if state.Blocker != "" && state.Paused == "" && state.Halted == "" {
-		reasons = slices.Insert(reasons, 0, BlockReason{Detail: state.Blocker})
+	if state.Blocker.Detail != "" && state.Paused == "" && state.Halted == "" {
+		reasons = append(reasons, state.Blocker)
 	}
 	return reasons
 }
 
 func (s *State) clearBlockers() {
-	s.Blocker = ""
+	s.Blocker = BlockReason{}
 	for i := range s.Hosts {
 		s.Hosts[i].Blocker = ""
 	}

@@ -24,12 +24,13 @@ type State struct {
 	Canceled         string                 // by whom and why; empty when not canceled
 	RestDeferred     string                 // by whom and why the hosts that have not started are deferred
 	Halted           string                 // why the rollout halted; empty when it has not
+	SuggestedLimit   int                    // the MaxUnavailable that would have avoided the halt, or 0
 	LastStarted      int                    // 1-based index of the host that was started last; 0 means none
 	Healthy          int                    // the last wave, from 0, that passed the health gate
 	Unhealthy        string                 // last error of Health; empty when healthy
 	GateSince        time.Time              // when the current health gate began; zero when there is none
 	BlockedSince     time.Time              // when disruptions began to block every host; zero when they do not
-	Blocker          string                 // recorded block reasons that only the owner can determine
+	Blocker          BlockReason            // recorded block reasons that only the owner can determine
 	WasOwned         bool                   // a process has run the open rollout since it was created or reopened
 
 	isRepeatedCall bool                // the last reopening was an automatic retry
@@ -103,6 +104,8 @@ type Decision struct {
 	Done        bool            // the rollout has ended
 	State       lifecycle.State // set with Done: StateDone, StateDeferred, StateFailed or StateCanceled
 	Reasons     []BlockReason   // why waiting hosts are not being started
+	// SuggestedLimit is set with Halt if that MaxUnavailable would have avoided the halt.
+	SuggestedLimit int
 }
 
 // BlockReason is one reason why no further host is started now.
@@ -115,6 +118,8 @@ type BlockReason struct {
 	Limit   int       // for "max-concurrent" and "unavailable": the limit
 	Until   time.Time // when the block expires; zero if it does not
 	Detail  string    // for display, as part of String
+	// SuggestedLimit is the MaxUnavailable that would end the block, or 0.
+	SuggestedLimit int
 }
 
 // String returns the reason for display.
@@ -646,13 +651,10 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 			r.perGroup[group]++
 		}
 	}
-	switch {
-	case len(d.Start) == slots:
+	if len(d.Start) == slots {
 		return
-	case limited > 0:
-		d.addBlockReason(r.unavailableBlockReason(s, unavailable))
-		d.Blocked = r.counts.running+len(d.Start) == 0
 	}
+
 	if grouped > 0 {
 		d.addBlockReason(BlockReason{
 			Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String()),
@@ -662,6 +664,10 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 		d.addBlockReason(BlockReason{
 			Rule: "serial", Detail: fmt.Sprintf("%d nodes are waiting for another group to end", serial),
 		})
+	}
+	if limited > 0 { // last, because this reason may end with advice
+		d.addBlockReason(r.unavailableBlockReason(s, unavailable))
+		d.Blocked = r.counts.running+len(d.Start) == 0
 	}
 }
 
@@ -692,14 +698,12 @@ func (r *decider) currentSerialGroup(s *State, wave int) int {
 	return first
 }
 
-const higherLimitAdvice = "; return those nodes to service, or replace the job by one with maxUnavailable "
-
-// SuggestedLimit returns the MaxUnavailable that would end a wait, if its reason suggests one. The
-// reason is parsed because the journal records only its text.
-func SuggestedLimit(waitReason string) (limit int, ok bool) {
-	_, number, _ := strings.Cut(waitReason, higherLimitAdvice)
-	_, err := fmt.Sscanf(number, "%d", &limit)
-	return limit, err == nil
+// SuggestedLimit returns the MaxUnavailable that one of the reasons suggests, or 0.
+func SuggestedLimit(reasons []BlockReason) (limit int) {
+	for _, b := range reasons {
+		limit = max(limit, b.SuggestedLimit)
+	}
+	return limit
 }
 
 // unavailableBlockReason names the unavailable hosts, beginning with those that others took out of
@@ -714,12 +718,15 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 	for _, o := range s.OtherDisruptions {
 		names.addName(o.String())
 	}
-	detail := fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
+
+	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable}
+	reason.Detail = fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
 		cmp.Or(names.String(), "the running nodes of this job"))
 	if names.n >= r.maxUnavailable { // finishing the running hosts would not free a slot
-		detail += fmt.Sprintf("%s%d", higherLimitAdvice, names.n+1)
+		reason.Detail += "; return those nodes to service, or replace the job by one with a higher limit"
+		reason.SuggestedLimit = names.n + 1
 	}
-	return BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable, Detail: detail}
+	return reason
 }
 
 // addBlockedHostReasons names the hosts that are held or out of service.
@@ -773,6 +780,7 @@ func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 		return
 	}
 	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, formatBlockReasons(d.Reasons))
+	d.SuggestedLimit = SuggestedLimit(d.Reasons)
 	d.Done, d.State = true, lifecycle.StateFailed // nothing runs
 }
 

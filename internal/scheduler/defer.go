@@ -272,7 +272,7 @@ func (d *coordinator) haltBeforeResult(ctx context.Context, reason string) bool 
 	if d.state.Halted != "" || d.state.Canceled != "" {
 		return true
 	}
-	d.recordHalt(ctx, reason)
+	d.recordHalt(ctx, reason, 0)
 	return d.state.Halted != ""
 }
 

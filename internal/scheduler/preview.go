@@ -124,5 +124,6 @@ func (p *simulation) finishSchedule(last Decision) rollout.Schedule {
 		}
 	}
 	p.schedule.Reason = formatBlockReasons(last.Reasons)
+	p.schedule.SuggestedLimit = SuggestedLimit(last.Reasons)
 	return p.schedule
 }

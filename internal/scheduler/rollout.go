@@ -394,7 +394,7 @@ func (d *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	isComplete := state == lifecycle.StateDone || state == lifecycle.StateDeferred
 	if isComplete && d.stopCause == nil {
 		if reason := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); reason != "" {
-			d.recordHalt(ctx, reason)
+			d.recordHalt(ctx, reason, 0)
 			state = lifecycle.StateFailed
 		}
 	}
@@ -494,7 +494,7 @@ func (d *coordinator) callAdmitHook(ctx context.Context) {
 func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 	d.state.updateDeadlineTimers(next, d.Now())
 	if next.Halt != "" {
-		d.recordHalt(ctx, next.Halt)
+		d.recordHalt(ctx, next.Halt, next.SuggestedLimit)
 		return d.stopCause == nil
 	}
 	for _, deferral := range next.Defer {
@@ -535,18 +535,22 @@ func (d *coordinator) callConfirmHookOnce(ctx context.Context) bool {
 	case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
 		d.stopRollout(err)
 	default:
-		d.recordHalt(ctx, err.Error())
+		d.recordHalt(ctx, err.Error(), 0)
 	}
 	return d.isConfirmed
 }
 
 // recordHalt records that the rollout halted, so that no further host starts after a resume either.
-func (d *coordinator) recordHalt(ctx context.Context, reason string) {
+// suggestedLimit is 0 unless a higher MaxUnavailable would have avoided the halt.
+func (d *coordinator) recordHalt(ctx context.Context, reason string, suggestedLimit int) {
 	if d.appendRecordOrStop(ctx, journal.Record{
 		Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: reason,
+		SuggestedLimit: suggestedLimit,
 	}) {
-		d.state.Halted = reason
-		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + reason})
+		d.state.Halted, d.state.SuggestedLimit = reason, suggestedLimit
+		d.emitEvent(lifecycle.Event{
+			Type: lifecycle.EventWait, Detail: "halted: " + reason, SuggestedLimit: suggestedLimit,
+		})
 	}
 }
 
@@ -1000,7 +1004,10 @@ func (d *coordinator) reportBlockReasons(reasons []BlockReason) {
 	reasons = slices.DeleteFunc(slices.Clone(reasons), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(reasons)
 	if text != "" && text != d.state.lastWait {
-		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "not starting more nodes: " + text})
+		d.emitEvent(lifecycle.Event{
+			Type: lifecycle.EventWait, Detail: "not starting more nodes: " + text,
+			SuggestedLimit: SuggestedLimit(reasons),
+		})
 	}
 	d.state.lastWait = text
 }

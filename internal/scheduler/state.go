@@ -180,12 +180,12 @@ func (s *State) replayRecords(records []journal.Record) {
 		case isPassedHealthGate(rec):
 			s.endSoaks()
 		case rec.Type == journal.RecordResult && rec.Step == "":
-			s.Halted = rec.Message
+			s.Halted, s.SuggestedLimit = rec.Message, rec.SuggestedLimit
 		case rec.Type == journal.RecordResume, rec.Type == journal.RecordEnd:
 			s.WasOwned = rec.Type == journal.RecordResume
 			s.clearBlockers()
 		case rec.Type == journal.RecordWait && rec.Step == "":
-			s.Blocker = rec.Message
+			s.Blocker = BlockReason{Detail: rec.Message, SuggestedLimit: rec.SuggestedLimit}
 		case !ok:
 		case rec.Type == journal.RecordWait:
 			s.Hosts[i].Blocker = rec.Message
@@ -226,7 +226,7 @@ func NeedsAttention(state lifecycle.State, err error) bool {
 
 // resetFailedHosts resets the hosts that failed or were not run, so that they start again.
 func (s *State) resetFailedHosts() {
-	s.Halted = ""
+	s.Halted, s.SuggestedLimit = "", 0
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isRequiredButSkipped() {
 			h.reset()

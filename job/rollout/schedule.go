@@ -7,6 +7,9 @@ type Schedule struct {
 	Hosts      []Slot   `json:"hosts"`                // in the order in which they are started
 	NotStarted []string `json:"notStarted,omitempty"` // hosts that are not started
 	Reason     string   `json:"reason,omitempty"`     // why hosts are not started; empty if all are
+	// SuggestedLimit is the lowest Policy.MaxUnavailable that would let another host start, or 0 if
+	// that limit is not the reason.
+	SuggestedLimit int `json:"suggestedLimit,omitempty"`
 
 	// Deferred maps the hosts that the rollout would defer to the reasons. They are not in
 	// NotStarted.

@@ -1,7 +1,6 @@
 package advice
 
 import (
-	"regexp"
 	"slices"
 
 	"github.com/ncnkit/lifecycle/job"
@@ -61,11 +60,3 @@ func (t Text) WithNext(fallback Command) Text {
 
 // IsEmpty reports whether there is no advice.
 func (t Text) IsEmpty() bool { return len(t.Hints)+len(t.Details)+len(t.Next)+len(t.Alternatives) == 0 }
-
-// higherLimit matches the scheduler's wait reason; scheduler.SuggestedLimit parses the same text.
-var higherLimit = regexp.MustCompile(`with maxUnavailable (\d+)`)
-
-// WithLimitFlag names the --max-unavailable flag in a wait reason that suggests a higher limit.
-func WithLimitFlag(reason string) string {
-	return higherLimit.ReplaceAllString(reason, "with --max-unavailable $1")
-}
