@@ -17,6 +17,7 @@ import (
 type Advice struct {
 	Remedy Remedy `json:"remedy"`
 	Host   string `json:"host,omitempty"`   // empty for the whole job
+	Step   string `json:"step,omitempty"`   // for RemedyCheck: the ID of the failed step, if any
 	Reason string `json:"reason,omitempty"` // what to check, or when the remedy applies
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
 	Job    string `json:"job,omitempty"`    // the job to continue, cancel or show, if it is another one
@@ -115,8 +116,8 @@ func adviseOnFailedHosts(status Status) []Advice {
 	var checks, runs []Advice
 	for _, h := range status.Hosts {
 		for _, step := range h.Steps {
-			check := Advice{Remedy: RemedyCheck, Reason: step.ID + ": " + step.Help}
-			isNew := !slices.ContainsFunc(checks, func(a Advice) bool { return a.Reason == check.Reason })
+			check := Advice{Remedy: RemedyCheck, Step: step.ID, Reason: step.Help}
+			isNew := !slices.ContainsFunc(checks, func(a Advice) bool { return a.Step == step.ID && a.Reason == step.Help })
 			if step.Outcome == lifecycle.OutcomeFailed && step.Help != "" && isNew {
 				checks = append(checks, check)
 			}

@@ -62,7 +62,7 @@ func (s *Site) advisePendingAction(ctx context.Context, node string, p Problem) 
 	}
 	return []job.Advice{{
 		Remedy: job.RemedyContinue, Host: node, Job: p.Job, Conditional: true,
-		Reason: "that job has not finished the action " + p.Action + " on " + node + "; correct the cause first",
+		Reason: "after fixing what kept that job from finishing the action " + p.Action + " on " + node,
 	}}
 }
 

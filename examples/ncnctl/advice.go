@@ -2,9 +2,7 @@ package main
 
 import (
 	"errors"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -116,16 +114,7 @@ func hasRemedy(s job.Status, remedy job.Remedy) bool {
 // renderAdvice returns a job's advice as hints and commands for this site.
 func (a *app) renderAdvice(s job.Status) advice.Text {
 	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil
-	help := advice.Render(s, movesJournal, a.formatNcnctlCommand)
-	if failed := listFailedHosts(s); len(failed) == 1 { // a hint need not say which step it is for
-		for i := range help.Hints {
-			for _, step := range failed[0].Steps {
-				help.Hints[i] = strings.TrimPrefix(help.Hints[i], step.ID+": ")
-			}
-		}
-		help.Hints = slices.Compact(help.Hints)
-	}
-	return help
+	return advice.Render(s, movesJournal, a.formatNcnctlCommand)
 }
 
 // printAdvice prints hints and commands in the layout that docs/troubleshooting.md describes.
@@ -149,7 +138,7 @@ func printCommands(out *console, commands []advice.Command, isAlternative bool) 
 	for i, c := range commands {
 		switch {
 		case i == 0:
-			out.printParagraph("%s:", formatCommandHeading(c.Remark, isAlternative))
+			out.printParagraph("%s:", formatCommandHeading(c, isAlternative))
 		case c.Remark != "":
 			for _, line := range wrap(c.Comment(), max(0, out.width()-len(commentPrefix)), 0) {
 				out.printLines([]string{commentPrefix + line})
@@ -161,21 +150,16 @@ func printCommands(out *console, commands []advice.Command, isAlternative bool) 
 
 // formatCommandHeading returns a text such as "After fixing the cause, run". The heading of an
 // alternative always starts with "Or".
-func formatCommandHeading(remark string, isAlternative bool) string {
-	isCondition := simpleCondition.MatchString(remark)
+func formatCommandHeading(c advice.Command, isAlternative bool) string {
 	switch {
-	case isAlternative && isCondition:
-		return "Or, " + remark + ", run"
-	case isAlternative && remark != "":
-		return "Or (" + remark + ")"
+	case isAlternative && c.Remark != "":
+		return "Or (" + c.Remark + ")"
 	case isAlternative:
 		return "Or run"
-	case isCondition:
-		return capitalize(remark) + ", run"
-	case remark != "":
-		return "Next (" + remark + ")"
+	case c.Remark == "":
+		return "Next, run"
+	case c.IsRetry:
+		return capitalize(c.Remark) + ", run"
 	}
-	return "Next, run"
+	return "Next (" + c.Remark + ")"
 }
-
-var simpleCondition = regexp.MustCompile(`^(after|once|if) [^,;:]{1,60}$`)

@@ -96,7 +96,7 @@ func (a *app) openSite() (*site.Site, error) {
 		s, err = site.Load(path)
 	}
 	if err != nil {
-		help := advice.NextWithRemark(a.formatOriginalCommand(), "after correcting the file")
+		help := advice.NextRetry(a.formatOriginalCommand(), "after correcting the file")
 		if _, statErr := os.Stat(path); statErr != nil {
 			help = advice.Next("ncnctl init --help")
 			help.Alternatives = [][]advice.Command{

@@ -46,7 +46,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, request str
 	}
 	err := lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
 		strings.Join(answers, ","), joinFirstNames(hosts), total)
-	return &commandError{err: err, help: advice.NextWithRemark(a.formatCommandWithout(nil), "after checking the nodes")}
+	return &commandError{err: err, help: advice.NextRetry(a.formatCommandWithout(nil), "after checking the nodes")}
 }
 
 func sameNames(a, b []string) bool {

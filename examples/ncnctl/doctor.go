@@ -145,7 +145,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 	if failures > 0 {
 		err = fmt.Errorf("%d of %d checks failed", failures, len(checks))
-		help := advice.NextWithRemark(a.formatOriginalCommand(), afterFixingCause)
+		help := advice.NextRetry(a.formatOriginalCommand(), afterFixingCause)
 		if slices.ContainsFunc(checks, func(c doctorCheck) bool { return errors.Is(c.err, ncn.ErrNewBackupStore) }) {
 			help.Next = slices.Insert(help.Next, 0, a.suggestInitStore())
 		}
@@ -185,7 +185,7 @@ func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	}
 	err := fmt.Errorf("%d of %d nodes are missing a prerequisite: %s", len(affected), nodes,
 		joinFirstNames(affected))
-	return &commandError{err: err, help: advice.NextWithRemark(a.formatOriginalCommand(), afterFixingCause)}
+	return &commandError{err: err, help: advice.NextRetry(a.formatOriginalCommand(), afterFixingCause)}
 }
 
 // checkSwitchPasswordExists looks up the switch password that a worker test needs. A missing

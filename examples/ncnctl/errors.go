@@ -151,7 +151,7 @@ func (a *app) suggestCommandForError(err error) advice.Command {
 	case errors.Is(err, ncn.ErrPodsCannotMove):
 		return a.suggestNoDrain()
 	case needsDecision || errors.As(err, new(*ncn.CheckError)):
-		return advice.Command{Line: a.formatCommandWithout(nil), Remark: afterFixingCause}
+		return advice.Retry(a.formatCommandWithout(nil), afterFixingCause)
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.suggest("show", locked.Run)
 	case isAboutNodeState && hostOfError(err) != "":

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -140,7 +141,9 @@ func (a *app) readNodeState(ctx context.Context, host string) (_ ncn.NodeState, 
 // withoutProblemsOf drops the hints that repeat a problem already shown in the node's state.
 func withoutProblemsOf(n ncn.NodeState, help advice.Text) advice.Text {
 	help.Hints = slices.DeleteFunc(slices.Clone(help.Hints), func(hint string) bool {
-		return slices.ContainsFunc(n.Problems, func(p ncn.Problem) bool { return hint == n.Node+": "+p.Description })
+		return slices.ContainsFunc(n.Problems, func(p ncn.Problem) bool {
+			return hint == advice.Hint(job.Advice{Host: n.Node, Reason: p.Description})
+		})
 	})
 	return help
 }

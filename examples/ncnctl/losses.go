@@ -69,7 +69,7 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	}
 	hasUnevictablePods := func(n ncn.NodePreview) bool { return len(n.UnevictablePods) > 0 }
 	if errors.Is(p.Err(), lifecycle.Timeout) && slices.ContainsFunc(details.Nodes, hasUnevictablePods) {
-		e.help = e.help.WithNext(advice.Command{Line: a.formatOriginalCommand(), Remark: afterFixingCause})
+		e.help = e.help.WithNext(advice.Retry(a.formatOriginalCommand(), afterFixingCause))
 	}
 	if isRefusedBySchedule(p) {
 		e.suggestedLimit = p.Schedule.SuggestedLimit

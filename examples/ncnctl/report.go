@@ -85,9 +85,16 @@ func printWhyJobStopped(out *console, s job.Status) {
 	if countHostsInState(s, job.HostWaiting) > 0 {
 		out.printField("Halted", withLimitFlag(s.Halted, s.SuggestedLimit))
 	}
-	if s.WaitReason != "paused "+s.Paused {
+	if showsWaitReason(s) {
 		out.printField("Not starting more nodes", withLimitFlag(s.WaitReason, s.SuggestedLimit))
 	}
+}
+
+// showsWaitReason reports whether the job has a wait reason other than a pause, which has its own
+// line.
+func showsWaitReason(s job.Status) bool {
+	isOnlyPaused := s.Paused != "" && s.Canceled == "" && !s.NeedsHandover
+	return s.WaitReason != "" && !isOnlyPaused
 }
 
 // printHostTable prints a row for each of the hosts. The message of the host named reported is

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -76,7 +75,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 // adviseOnView returns the advice for a job and a node, without the hints that the view already
 // shows. status may be zero, and node may be nil.
 func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
-	help := a.renderAdvice(status)
+	help := a.renderAdvice(withoutAdviceInWaitReason(status))
 	if status.Owner != "" && status.Paused == "" {
 		help.Next = slices.Insert(help.Next, 0, a.suggest("show", status.ID, "--watch"))
 	}
@@ -89,12 +88,21 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	if node != nil {
 		help = withoutProblemsOf(*node, help)
 	}
-	help.Hints = slices.DeleteFunc(help.Hints, func(h string) bool { return strings.Contains(status.WaitReason, h) })
 	if len(help.Details)+len(help.Alternatives) > 0 {
 		help = help.WithNext(a.suggest("nodes"))
 	}
 	help.Next = append([]advice.Command{}, help.Next...) // encode as [] rather than null
 	return help
+}
+
+// withoutAdviceInWaitReason drops the advice to use another program if the job is waiting for that
+// program, because its wait reason then has the same cause.
+func withoutAdviceInWaitReason(s job.Status) job.Status {
+	if showsWaitReason(s) && s.Owner == "" && s.Canceled == "" {
+		isOtherProgram := func(a job.Advice) bool { return a.Remedy == job.RemedyOtherProgram }
+		s.Advice = slices.DeleteFunc(slices.Clone(s.Advice), isOtherProgram)
+	}
+	return s
 }
 
 // isInChargeOfHost reports whether the job or its advice takes care of the host's problems.

@@ -20,12 +20,16 @@ import (
 // Render returns a job's advice as hints and command lines. format builds a command line from
 // ncnctl arguments. Set movesJournal if a handover to another node must move the journal.
 func Render(s job.Status, movesJournal bool, format func(args ...string) string) (t Text) {
+	failed := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return !h.State.IsFailure() })
 	for _, a := range s.Advice {
 		var args []string
 		remark, id := a.Reason, cmp.Or(a.Job, s.ID)
 		switch a.Remedy {
 		case job.RemedyCheck, job.RemedyOtherProgram:
-			t.Hints = append(t.Hints, join(": ", a.Host, a.Reason))
+			if len(failed) == 1 && a.Host == "" { // the only error names the step
+				a.Step = ""
+			}
+			t.Hints = append(t.Hints, Hint(a))
 		case job.RemedySetOption:
 			t.Hints = append(t.Hints, OptionHint(a.Options))
 		case job.RemedyDetail:
@@ -66,9 +70,12 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		lacksJob := len(args) > 1 && args[1] == "" // as in a dry run, or in the advice on a node
 		if args != nil && !lacksJob {
 			command = Command{Line: format(args...), Remark: remark}
+			// The remarks of other steps also say what they erase or undo.
+			command.IsRetry = a.Remedy == job.RemedyContinue && a.Conditional && s.Canceled == ""
 		}
 		t.add(a, command)
 	}
+	t.Hints = slices.Compact(t.Hints)
 	t.Alternatives = slices.DeleteFunc(t.Alternatives, func(commands []Command) bool { return len(commands) == 0 })
 	return t
 }
@@ -80,7 +87,7 @@ func RenderRefusal(list []job.Advice, format, repeat func(args ...string) string
 		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
 		switch {
 		case err != nil:
-			t.Hints = append(t.Hints, join(": ", a.Host, a.Reason))
+			t.Hints = append(t.Hints, Hint(a))
 		case len(spec.Consent) > 0:
 			t.add(a, Command{Line: repeat(ConsentFlags(spec)...), Remark: a.Reason})
 		default:
@@ -89,6 +96,9 @@ func RenderRefusal(list []job.Advice, format, repeat func(args ...string) string
 	}
 	return t
 }
+
+// Hint returns the text of advice that has no command.
+func Hint(a job.Advice) string { return join(": ", a.Host, a.Step, a.Reason) }
 
 func join(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(p string) bool { return p == "" }), separator)

@@ -23,10 +23,8 @@ func Next(lines ...string) (t Text) {
 	return t
 }
 
-// NextWithRemark returns advice to run one command line; see [Command].Remark.
-func NextWithRemark(line, remark string) Text {
-	return Text{Next: []Command{{Line: line, Remark: remark}}}
-}
+// NextRetry returns advice whose only command is a [Retry].
+func NextRetry(line, when string) Text { return Text{Next: []Command{Retry(line, when)}} }
 
 // add appends the command for a to the matching list. command is zero if a has no command.
 func (t *Text) add(a job.Advice, command Command) {
