@@ -5,11 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -77,7 +77,8 @@ func (s *Site) hasJob(ctx context.Context, id string) bool {
 // HeldBy returns the ID of the job that keeps the node out of service, or "". The job may have
 // ended, or be in another program's journal.
 func (n NodeState) HeldBy() (id string) {
-	if owner, belongsToJob := journal.JobOfRun(strings.TrimPrefix(n.CordonedBy, "drain/"), n.Node); belongsToJob {
+	run := cmp.Or(kubenode.RunOfRequest(n.CordonedBy), n.CordonedBy)
+	if owner, belongsToJob := journal.JobOfRun(run, n.Node); belongsToJob {
 		id = owner
 	}
 	if n.Lock != nil && n.Lock.State != LockWaiting {

@@ -34,9 +34,12 @@ type NodeState struct {
 	Armed        bool           `json:"armed,omitempty"`        // the next boot erases the disks
 	RunningImage string         `json:"runningImage,omitempty"` // image of the running system
 	NextImage    string         `json:"nextImage,omitempty"`    // image of the next boot
-	// Kubernetes is "ready", or why the node accepts no pods. It is empty for storage nodes.
-	Kubernetes string `json:"kubernetes,omitempty"`
-	CordonedBy string `json:"cordonedBy,omitempty"` // a run, "drain/RUN", or "an administrator"
+	Kubernetes   KubeState      `json:"kubernetes,omitempty"`
+	// NotReadyReason explains [KubeNotReady], for display.
+	NotReadyReason string `json:"notReadyReason,omitempty"`
+	// CordonedBy is empty unless the node is cordoned. It is a run, "drain/RUN", "unlock/RUN" or
+	// "an administrator". [NodeState.HeldBy] returns the run's job.
+	CordonedBy string `json:"cordonedBy,omitempty"`
 	// Lock is the node's maintenance lock, or nil.
 	Lock *MaintenanceLock `json:"lock,omitempty"`
 
@@ -181,16 +184,29 @@ func (v clusterView) describe(o *nodeObservation) {
 	case v.nodesErr != nil:
 		o.addError("kubernetes", v.nodesErr)
 	case !isKnown:
-		state.Kubernetes, o.isMissing = notInKubernetes, true
+		state.Kubernetes, o.isMissing = KubeMissing, true
 	default:
-		state.Kubernetes = "ready"
-		if out, isOut := kubenode.DescribeDisruption(known); isOut {
-			state.Kubernetes, state.CordonedBy = out.Reason, out.By
-		}
+		o.setKubeState(known)
 		o.isMissing = known.BootID == ""
 		o.hasCordonOfRun = kubenode.HasCordonOfRun(known)
 		o.isDrained = kubenode.HasRequestedCordon(known)
 		o.isUnrecorded = kubenode.HasCordonOrTaintOfRun(known) && state.Lock == nil && v.tableErr == nil
+	}
+}
+
+func (o *nodeObservation) setKubeState(n kube.Node) {
+	out, isOut := kubenode.DescribeDisruption(n)
+	o.state.CordonedBy = out.By
+
+	switch isReady, reason := n.Ready(); {
+	case !isReady:
+		o.state.Kubernetes, o.state.NotReadyReason = KubeNotReady, reason
+	case n.Unschedulable:
+		o.state.Kubernetes = KubeCordoned
+	case isOut:
+		o.state.Kubernetes = KubeUnverified
+	default:
+		o.state.Kubernetes = KubeReady
 	}
 }
 

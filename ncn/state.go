@@ -29,6 +29,19 @@ const (
 	SystemRestored        System = "restored"         // the files are restored, but the node is not in service
 )
 
+// KubeState is whether Kubernetes can schedule pods on a node.
+type KubeState string
+
+// The values of KubeState. A node has the first one that applies. The zero value means that
+// Kubernetes was not queried or did not respond, or that the node is a storage node.
+const (
+	KubeMissing    KubeState = "missing"    // there is no Node object
+	KubeNotReady   KubeState = "not-ready"  // the Ready condition is not true; the node may also be cordoned
+	KubeCordoned   KubeState = "cordoned"   // see [NodeState].CordonedBy
+	KubeUnverified KubeState = "unverified" // a taint keeps pods away until the node has passed its checks
+	KubeReady      KubeState = "ready"
+)
+
 // state is the state of a node, as prober.probe classifies it.
 type state struct {
 	Reachability Reachability `json:"reachability,omitempty"`

@@ -166,7 +166,7 @@ func describeNodeAfterFailure(n ncn.NodeState, spared string) string {
 func isInService(n ncn.NodeState) bool {
 	isIntact := n.System == "" || n.System == ncn.SystemOK
 	hasFindings := len(n.Problems)+len(n.Errors) > 0 || n.Armed || n.Lock != nil
-	return n.Reachability == ncn.NodeReachable && n.Kubernetes == "ready" && isIntact && !hasFindings
+	return n.Reachability == ncn.NodeReachable && n.Kubernetes == ncn.KubeReady && isIntact && !hasFindings
 }
 
 // describeNodeState returns a text such as "reachable, system awaiting-restore, cordoned", and the
@@ -197,9 +197,15 @@ var reachTexts = map[ncn.Reachability]string{
 
 // summarizeKubernetes leaves out the kubelet's long explanation. "show NODE" has it.
 func summarizeKubernetes(n ncn.NodeState) string {
-	before, _, isNotReady := strings.Cut(n.Kubernetes, "Ready is ")
-	if isNotReady {
-		before += "not ready"
+	switch {
+	case n.Kubernetes == ncn.KubeMissing:
+		return "not in Kubernetes"
+	case n.Kubernetes == ncn.KubeNotReady && n.CordonedBy != "":
+		return "cordoned, not ready"
+	case n.Kubernetes == ncn.KubeNotReady:
+		return "not ready"
+	case n.Kubernetes == ncn.KubeUnverified:
+		return "tainted as unverified"
 	}
-	return strings.ReplaceAll(before, "; ", ", ")
+	return string(n.Kubernetes)
 }

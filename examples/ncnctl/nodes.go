@@ -152,7 +152,7 @@ func formatNodeStatus(n ncn.NodeState) string {
 	add(n.Power == power.Off && !isOff, string(ncn.NodeReportedOff))
 	add(n.System != ncn.SystemOK, string(n.System))
 	add(n.Armed, "armed")
-	add(n.Kubernetes != "ready", summarizeKubernetes(n))
+	add(n.Kubernetes != ncn.KubeReady, summarizeKubernetes(n))
 	add(n.Lock != nil && n.Lock.State != ncn.LockWaiting, "locked")
 
 	switch {
@@ -163,7 +163,7 @@ func formatNodeStatus(n ncn.NodeState) string {
 	case len(n.Errors) > 0:
 		return "unknown"
 	}
-	return cmp.Or(n.Kubernetes, string(n.Reachability), "unknown")
+	return cmp.Or(summarizeKubernetes(n), string(n.Reachability), "unknown")
 }
 
 // printNodeNotes prints the problems of the nodes. A note that applies to several nodes appears
@@ -225,7 +225,7 @@ func (a *app) printNode(n ncn.NodeState) {
 	a.stdout.printField("Power", string(n.Power))
 	a.stdout.printField("Image", n.RunningImage)
 	a.stdout.printField("Next boot", describeNextBoot(n))
-	a.stdout.printField("Kubernetes", n.Kubernetes)
+	a.stdout.printField("Kubernetes", joinNonEmpty("; ", summarizeKubernetes(n), n.NotReadyReason))
 	a.stdout.printField("Cordoned by", n.CordonedBy)
 	if n.Lock != nil {
 		a.stdout.printField("Lock", describeLock(*n.Lock))

@@ -428,7 +428,7 @@ func (t *trial) describeNode(host string) (state, nextImage string) {
 	states, err := t.site.NodeStates(t.t.Context(), host)
 	require.NoError(t.t, err)
 	n := states[0]
-	parts := []string{"", string(n.Power), "", n.Kubernetes}
+	parts := []string{"", string(n.Power), "", summarizeKubernetes(n)}
 	if strings.Contains(n.RunningImage, newImage.Version) {
 		parts[0] = "new"
 	} else if n.RunningImage != "" {

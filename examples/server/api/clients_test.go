@@ -174,7 +174,7 @@ func TestGeneratedClientSendsTheFlows(t *testing.T) {
 			assert.NoError(t, err)
 			for _, node := range states {
 				assert.Contains(t, node.RunningImage, "0.1.110", node.Node)
-				assert.Equal(t, "ready", node.Kubernetes, node.Node)
+				assert.Equal(t, ncn.KubeReady, node.Kubernetes, node.Node)
 			}
 			for _, node := range e.world.Compute().Nodes() {
 				assert.Equal(t, "cos", e.world.Compute().LastBootedImage(node))
