@@ -118,14 +118,31 @@ func controllerName(pod Pod) string {
 	return ""
 }
 
+// UnevictableError names pods that are known to block a drain before it starts, because of the
+// policy or of their PodDisruptionBudgets. [Prediction.RefusalError] wraps it, as do the errors of
+// previews.
+type UnevictableError struct {
+	Pods   []PodRef `json:"pods"`
+	Reason string   `json:"reason"` // for display: each pod, and why it cannot be evicted
+}
+
+// ErrorType implements [lifecycle.DurableError].
+func (*UnevictableError) ErrorType() string { return "kube.UnevictableError" }
+
+// Error returns Reason.
+func (e *UnevictableError) Error() string { return e.Reason }
+
 // refusedPodsError returns an error that lists every pod that must not be evicted.
 func refusedPodsError(pods []PodPrediction) error {
+	var refs []PodRef
 	var text []string
 	for _, f := range pods {
+		refs = append(refs, f.Pod)
 		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
 	}
-	err := lifecycle.Precondition.Errorf("not drained (nothing was changed): %d of its pods cannot be evicted: %s",
-		len(pods), strings.Join(text, "; "))
+
+	err := lifecycle.Precondition.Errorf("not drained (nothing was changed): %d of its pods cannot be evicted: %w",
+		len(pods), &UnevictableError{Pods: refs, Reason: strings.Join(text, "; ")})
 	if slices.ContainsFunc(pods, func(f PodPrediction) bool { return f.Owner == "" && !f.MustFinish }) {
 		return lifecycle.WrapOption(err, "Rule.Unmanaged")
 	}

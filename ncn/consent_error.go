@@ -104,10 +104,22 @@ func (e *ConsentError) hasUnacceptedLoss() bool {
 	return slices.ContainsFunc(e.Losses, func(l Loss) bool { return l.Accepted == "" })
 }
 
+// Error returns the Reasons, followed by the losses if any of them needs consent.
 func (e *ConsentError) Error() string {
-	if e.NeedsAccessRepair() {
-		return fmt.Sprintf("the node seems to be alive, so repair the access to it: %v", e.Err)
+	text := strings.Join(e.Reasons(), ". Also, ")
+	if e.hasUnacceptedLoss() && !e.NeedsAccessRepair() {
+		text += ": " + e.describeLosses()
 	}
+	return text
+}
+
+// Reasons returns a sentence for each decision that the node needs, for display above a list of
+// Losses. The sentences do not name the losses.
+func (e *ConsentError) Reasons() []string {
+	if e.NeedsAccessRepair() {
+		return []string{fmt.Sprintf("the node seems to be alive, so repair the access to it: %v", e.Err)}
+	}
+
 	var parts []string
 	if e.Unreachable != nil {
 		parts = append(parts, e.describeUnreachable())
@@ -119,9 +131,9 @@ func (e *ConsentError) Error() string {
 		parts = append(parts, e.describeBackups())
 	}
 	if e.hasUnacceptedLoss() {
-		parts = append(parts, e.describeLosses())
+		parts = append(parts, "data or redundancy would be lost; avoid each loss, or accept it by its ID")
 	}
-	return strings.Join(parts, ". Also, ") // ncnctl splits the text here
+	return parts
 }
 
 func (e *ConsentError) describeUnreachable() string {
@@ -169,7 +181,7 @@ func (e *ConsentError) describeLosses() string {
 		}
 		all = append(all, text)
 	}
-	return "data or redundancy would be lost; avoid each loss, or accept it by its ID: " + strings.Join(all, "; ")
+	return strings.Join(all, "; ")
 }
 
 // ErrBootRisksOSDs means that a storage node's disks cannot be listed and booting it could destroy

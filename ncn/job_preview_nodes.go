@@ -166,12 +166,9 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
 	if i := slices.IndexFunc(unevictable, needsAttention); i >= 0 {
 		preview.DrainBlocked = facts.MayDefer
-		preview.stuckDrain = fmt.Errorf(
-			"%w: %s: %s",
-			kubenode.ErrDrainBlocked,
-			unevictable[i].Pod,
-			unevictable[i].Reason,
-		)
+		pod := unevictable[i].Pod
+		cause := &kube.UnevictableError{Pods: []kube.PodRef{pod}, Reason: pod.String() + ": " + unevictable[i].Reason}
+		preview.stuckDrain = fmt.Errorf("%w: %w", kubenode.ErrDrainBlocked, cause)
 	}
 	if isPreview := b.reportPlan != nil; isPreview && preview.DrainBlocked && dryRunErr == nil {
 		dryRunErr = lifecycle.Precondition.Errorf("%w", preview.stuckDrain) // the real run would wait for the PDB first

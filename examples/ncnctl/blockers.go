@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -21,18 +22,18 @@ const (
 
 // blocker is one cause that keeps some nodes of a job from starting or finishing.
 type blocker struct {
-	effect string
-	cause  string
-	nodes  []string
+	effect    string
+	cause     string
+	nodes     []string
+	isVerdict bool // the error at the end of the dry run has this cause
 }
 
 // printBlockers prints each distinct cause once, with its nodes. It leaves the cause of verdict to
 // the error message that follows. verdict may be nil.
 func printBlockers(w *console, r jobReview, verdict error) {
-	for _, b := range listBlockers(r.Preview) {
-		isReported := slices.ContainsFunc(b.nodes, func(node string) bool { return mentions(verdict, node, b.cause) })
+	for _, b := range listBlockers(r.Preview, verdict) {
 		switch {
-		case !isReported:
+		case !b.isVerdict:
 			w.printf("%s: %s: %s", b.effect, strings.Join(b.nodes, ", "), b.cause)
 		case len(r.hosts) > 1:
 			w.printf("%s: %s (see the error below)", b.effect, strings.Join(b.nodes, ", "))
@@ -43,62 +44,89 @@ func printBlockers(w *console, r jobReview, verdict error) {
 	}
 }
 
-func listBlockers(p job.Preview) (blockers []blocker) {
-	add := func(effect, node, cause string) {
-		i := slices.IndexFunc(blockers, func(b blocker) bool { return b.effect == effect && b.cause == cause })
-		switch {
-		case i < 0:
-			blockers = append(blockers, blocker{effect, cause, []string{node}})
-		case !slices.Contains(blockers[i].nodes, node):
-			blockers[i].nodes = append(blockers[i].nodes, node)
-		}
-	}
+// blockerList merges the blockers that have the same effect and cause.
+type blockerList []blocker
 
-	isListed := map[string]bool{}
-	if details := ncn.PreviewDetailsOf(p); details != nil {
-		for _, n := range details.Nodes {
-			if n.Blocked != nil {
-				add(wouldNotStart, n.Node, n.Blocked.Error())
-			}
-			if n.Err == nil || n.Deferred {
-				continue
-			}
-			isListed[n.Node] = true
-			if n.MayClearAfterWait() {
-				add(blockedForNow, n.Node, n.Refused)
-			} else {
-				add(wouldBeRefused, n.Node, n.Refused)
-			}
-		}
+func (l *blockerList) add(effect, node, cause string) *blocker {
+	i := slices.IndexFunc(*l, func(b blocker) bool { return b.effect == effect && b.cause == cause })
+	if i < 0 {
+		i = len(*l)
+		*l = append(*l, blocker{effect: effect, cause: cause})
 	}
-	for _, h := range p.Job.Hosts {
-		switch {
-		case h.State == job.HostDeferred:
-			add(wouldBeDeferred, h.Name, h.Message)
-		case len(h.Steps) == 0 && h.Message != "" && !isListed[h.Name]:
-			add(wouldBeRefused, h.Name, h.Message)
-		}
-		for _, step := range h.Steps {
-			if step.Warning {
-				add(onlyWarns, h.Name, step.Message)
-			}
-			if step.Outcome == lifecycle.OutcomeRefused && h.State != job.HostDeferred {
-				add(wouldBeRefused, h.Name, step.ID+": "+step.Message)
-			}
-		}
+	b := &(*l)[i]
+	if !slices.Contains(b.nodes, node) {
+		b.nodes = append(b.nodes, node)
 	}
-	for _, node := range p.Schedule.NotStarted {
-		add(wouldNotStart, node, p.Schedule.Reason)
-	}
-	return blockers
+	return b
 }
 
-// mentions reports whether the message of err, which may be nil, contains a text about a node.
-func mentions(err error, node, text string) bool {
-	if err == nil {
-		return false
+func (b *blocker) markVerdictIf(isVerdict bool) { b.isVerdict = b.isVerdict || isVerdict }
+
+func listBlockers(p job.Preview, verdict error) (all blockerList) {
+	if f, ok := errors.AsType[*commandError](verdict); ok {
+		verdict = f.err
 	}
-	return strings.Contains(err.Error(), text)
+
+	nodeErrs := map[string]error{}
+	if details := ncn.PreviewDetailsOf(p); details != nil {
+		for _, n := range details.Nodes {
+			nodeErrs[n.Node] = n.Err
+			all.addNode(n, verdict)
+		}
+	}
+
+	// If nothing is refused, the verdict names the first deferral.
+	namesDeferral := verdict != nil && p.Err() == nil
+	for _, h := range p.Job.Hosts {
+		nodeErr := nodeErrs[h.Name]
+		if h.State == job.HostDeferred {
+			haltsJob := nodeErr != nil && errors.Is(verdict, nodeErr)
+			all.add(wouldBeDeferred, h.Name, h.Message).markVerdictIf(namesDeferral || haltsJob)
+			namesDeferral = false
+		} else if nodeErr == nil {
+			all.addDryRun(h, verdict)
+		}
+	}
+
+	cause := withLimitFlag(p.Schedule.Reason, p.Schedule.SuggestedLimit)
+	for _, node := range p.Schedule.NotStarted {
+		all.add(wouldNotStart, node, cause).markVerdictIf(verdict != nil && isRefusedBySchedule(p))
+	}
+	return all
+}
+
+// addNode adds what keeps a management node from being planned or from getting its lock.
+func (l *blockerList) addNode(n ncn.NodePreview, verdict error) {
+	if n.Blocked != nil {
+		l.add(wouldNotStart, n.Node, n.Blocked.Error()).markVerdictIf(errors.Is(verdict, n.Blocked))
+	}
+	if n.Err == nil || n.Deferred {
+		return
+	}
+
+	effect := wouldBeRefused
+	if n.MayClearAfterWait() {
+		effect = blockedForNow
+	}
+	l.add(effect, n.Node, n.Refused).markVerdictIf(errors.Is(verdict, n.Err))
+}
+
+// addDryRun adds the refusals and warnings of a host's dry run.
+func (l *blockerList) addDryRun(h job.HostStatus, verdict error) {
+	// Both errors are restored from the dry run, so they can only be compared by value.
+	isVerdict := hostOfError(verdict) == h.Name && lifecycle.CauseText(verdict) == lifecycle.CauseText(h.Err())
+	if len(h.Steps) == 0 && h.Message != "" {
+		l.add(wouldBeRefused, h.Name, h.Message).markVerdictIf(isVerdict)
+	}
+	for _, step := range h.Steps {
+		if step.Warning {
+			l.add(onlyWarns, h.Name, step.Message)
+		}
+		if step.Outcome == lifecycle.OutcomeRefused {
+			l.add(wouldBeRefused, h.Name, step.ID+": "+step.Message).markVerdictIf(isVerdict)
+			isVerdict = false // a host's error is its first refusal
+		}
+	}
 }
 
 // isRefusedBySchedule reports whether the preview's error is about the nodes that would not start.

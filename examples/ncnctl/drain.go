@@ -138,10 +138,12 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 			nodes = withOnlySiteChecks(s.NCN, nodes)
 		}
 		for _, p := range predictions {
-			a.printDrainPrediction(w, p, verdict)
+			var node ncn.NodePreview
 			if i := slices.IndexFunc(nodes, func(n ncn.NodePreview) bool { return n.Node == p.Node }); i >= 0 {
-				w.printField("  Checks", strings.Join(nodes[i].Checks, ", "))
+				node = nodes[i]
 			}
+			a.printDrainPrediction(w, p, cmp.Or(node.Err, verdict))
+			w.printField("  Checks", strings.Join(node.Checks, ", "))
 		}
 	}
 	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
@@ -153,7 +155,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 }
 
 // printDrainPrediction lists the pods that a drain would remove or be blocked by. The pods that
-// stay are only counted, unless --verbose is set. verdict is the error that follows, or nil.
+// stay are only counted, unless --verbose is set. verdict is an error that follows, or nil.
 func (a *app) printDrainPrediction(w *console, p *kube.Prediction, verdict error) {
 	cordon := "not cordoned"
 	if p.Cordoned {
@@ -175,7 +177,7 @@ func (a *app) printDrainPrediction(w *console, p *kube.Prediction, verdict error
 		default:
 			w.printf("  %s:", heading)
 			for _, pod := range pods {
-				w.printf("    %s", joinNonEmpty(": ", pod.Pod.String(), describePodFate(p.Node, pod, verdict)))
+				w.printf("    %s", joinNonEmpty(": ", pod.Pod.String(), describePodFate(pod, verdict)))
 			}
 		}
 	}
@@ -214,10 +216,9 @@ func headingOfPod(pod kube.PodPrediction) string {
 }
 
 // describePodFate returns the reason for a pod's treatment, unless verdict has it, and its losses.
-func describePodFate(node string, pod kube.PodPrediction, verdict error) string {
+func describePodFate(pod kube.PodPrediction, verdict error) string {
 	var parts []string
-	isReported := mentions(verdict, node, pod.Pod.String()) && mentions(verdict, node, pod.Reason)
-	if !isReported {
+	if !isAboutPod(verdict, pod.Pod) {
 		parts = append(parts, pod.Reason)
 	}
 	isRemoved := pod.Action != kube.BehaviorRefuse && pod.Action != kube.BehaviorSkip

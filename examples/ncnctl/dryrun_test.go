@@ -44,6 +44,34 @@ func TestDryRunNamesACauseOnce(t *testing.T) {
 	})
 }
 
+func TestDryRunsNameABlockingBudgetOncePerNode(t *testing.T) {
+	for _, command := range []string{
+		"reboot worker1", "reboot worker1 master3", "drain worker1", "drain worker1 master3 --max-unavailable 2",
+	} {
+		t.Run(command, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				o.blockDNSEvictions()
+
+				code, out, said := o.run(strings.Fields(command + " --dry-run")...)
+
+				require.NotEqual(o.t, exitOK, code)
+				require.Equal(o.t, 1, strings.Count(out+said, "kube-system/dns"), out+said)
+			})
+		})
+	}
+}
+
+func TestDryRunNamesTheLimitThatWouldLetANodeStart(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		o.Kubernetes().Cordon("worker3", "ops")
+
+		out, said := o.expectNoChange(exitRefused, "reboot worker1 worker2 --dry-run")
+
+		require.Equal(o.t, 1, strings.Count(out+said, "--max-unavailable 2"), out+said)
+		o.expectNoChange(exitOK, "reboot worker1 worker2 --dry-run --max-unavailable 2")
+	})
+}
+
 func TestDryRunsNamePodsThatAreStuckTerminating(t *testing.T) {
 	onKubeadmSite(t, true, func(o operator) {
 		deleted := time.Now().Add(-time.Hour)

@@ -55,23 +55,28 @@ func errorWithAdvice(err error, next ...string) error {
 // afterFixingCause is the remark for a command that would fail again if it were repeated at once.
 const afterFixingCause = "after fixing the cause"
 
-// formatCause is like formatFullCause, but returns one line.
+// formatCause is like formatFullCause, but returns one line that ends with the error's option hint.
 func formatCause(err error, known string) string {
-	return strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(formatFullCause(err, known))
+	line := strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(formatFullCause(err, known))
+	return joinNonEmpty("; ", line, optionHintOf(err))
+}
+
+// optionHintOf names the flag or site file key that may resolve an error, or returns "".
+func optionHintOf(err error) string {
+	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok && optionErr.Err != nil {
+		return advice.OptionHint(optionErr.Options)
+	}
+	return ""
 }
 
 // formatFullCause returns an error's text, without the state of its run. The text starts with the
-// error's node unless that equals known, and ends with the flag or site file key that may resolve
-// the error. Further lines have the output of a command, or one of several errors each.
+// error's node unless that equals known. Further lines have the output of a command, or one of
+// several errors each.
 func formatFullCause(err error, known string) string {
 	host := hostOfError(err)
 	text := lifecycle.CauseText(lifecycle.Wrap(err, host))
-	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok {
-		if optionErr.Err == nil {
-			text = "this operation needs " + advice.NameSiteKeys(optionErr.Options)
-		} else {
-			text += "; " + advice.OptionHint(optionErr.Options)
-		}
+	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok && optionErr.Err == nil {
+		text = "this operation needs " + advice.NameSiteKeys(optionErr.Options)
 	}
 	if host != known {
 		text = lifecycle.Wrap(errors.New(text), host).Error()

@@ -67,24 +67,38 @@ func (f *commandError) listCauses() []string {
 	if lines := describeStuckDrain(f.err); lines != nil && f.cause == "" {
 		return lines
 	}
-	text := withLimitFlag(cmp.Or(f.cause, formatFullCause(f.err, "")), f.suggestedLimit)
-	for _, hint := range f.help.Hints { // the advice of a job also names the setting
-		text = strings.TrimSuffix(text, "; "+hint)
+
+	text := cmp.Or(f.cause, formatFullCause(f.err, ""))
+	lines := f.listConsentReasons(text)
+	if lines == nil {
+		lines = splitCause(withLimitFlag(text, f.suggestedLimit))
 	}
+	if hint := optionHintOf(f.err); f.cause == "" && !slices.Contains(f.help.Hints, hint) {
+		lines[len(lines)-1] = joinNonEmpty("; ", lines[len(lines)-1], hint)
+	}
+	return lines
+}
+
+// listConsentReasons returns a line for each decision that a node needs, and leaves its losses to
+// the list that follows. It returns nil for any other error, and if that list would not say enough.
+// text is the whole error, whose context around the request for consent is kept.
+func (f *commandError) listConsentReasons(text string) []string {
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](f.err)
-	if !needsConsent {
-		return splitCause(text)
+	if !needsConsent || len(f.nodes) == 0 || len(refusal.Expired) > 0 {
+		return nil
 	}
-	all := strings.Split(text, ". Also, ")
-	hasListOfLosses := slices.ContainsFunc(refusal.Losses, isUnaccepted) && len(f.nodes) > 0
-	if hasListOfLosses && len(refusal.Expired) == 0 { // the last cause ends with the losses, which follow as a list
-		last := &all[len(all)-1]
-		*last, _, _ = strings.Cut(*last, ": "+refusal.Losses[0].String())
+	before, after, isShown := strings.Cut(text, lifecycle.CauseText(lifecycle.Wrap(refusal, refusal.Node)))
+	lines := refusal.Reasons()
+	if !isShown || len(lines) == 0 {
+		return nil
 	}
-	for i := 1; i < len(all); i++ {
-		all[i] = "Also, " + all[i]
+
+	for i, reason := range lines {
+		lines[i] = before + lifecycle.CauseText(lifecycle.Wrap(errors.New(reason), refusal.Node))
+		before = "Also, "
 	}
-	return all
+	lines[len(lines)-1] += after
+	return lines
 }
 
 // splitCause returns the lines of an error's text. The later ones may be a node's output, so they
@@ -100,8 +114,8 @@ func describeStuckDrain(err error) []string {
 	if !isStuck || len(stuck.Blockers) == 0 || lifecycle.KindOf(err) != lifecycle.Timeout {
 		return nil
 	}
-	if !strings.HasSuffix(lifecycle.CauseText(err), stuck.Error()) { // the cleanup has failed too
-		return nil
+	if state := lifecycle.StateOf(err); state == lifecycle.StateNeedsAttention || state == lifecycle.StateOpen {
+		return nil // the cleanup has failed too
 	}
 	if len(stuck.Blockers) == 1 {
 		b := stuck.Blockers[0]

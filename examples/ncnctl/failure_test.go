@@ -220,3 +220,27 @@ func TestContinueWarnsOnlyOfNodesThatItMayErase(t *testing.T) {
 		})
 	}
 }
+
+func TestStuckDrainDoesNotHideAFailedUncordon(t *testing.T) {
+	for _, command := range []string{"drain", "reboot"} {
+		t.Run(command, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				node := o.blockDNSEvictions()
+				time.AfterFunc(5*time.Minute, func() { // the node is cordoned by now
+					o.OnCall(func(call fakes.Call) error {
+						if call.Op == fakes.KubePatchNode {
+							return lifecycle.Denied.Errorf("the role was revoked")
+						}
+						return nil
+					}, nil)
+				})
+
+				_, _, said := o.run(command, node, "--confirm", node)
+
+				_, report, _ := strings.Cut(said, "Error:")
+				require.Contains(o.t, report, "kube-system/dns")
+				require.Contains(o.t, report, "the role was revoked")
+			})
+		})
+	}
+}

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -10,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -301,15 +301,10 @@ func printFaultTolerance(w *console, what string, t *ncn.Tolerance) {
 // warnOfUnevictablePods warns about pods whose PodDisruptionBudgets never allow an eviction, unless
 // a deferral or the error names them anyway.
 func warnOfUnevictablePods(w *console, p job.Preview, isDryRun bool) {
-	reported := []string{fmt.Sprint(p.Err())}
-	for _, h := range advice.DeferredHosts(p.Job) {
-		reported = append(reported, h.Message)
-	}
 	for _, n := range ncn.PreviewDetailsOf(p).Nodes {
 		for _, pod := range n.UnevictablePods {
-			namesPod := func(text string) bool { return strings.Contains(text, pod.Pod.String()+":") }
 			switch {
-			case slices.ContainsFunc(reported, namesPod):
+			case isAboutPod(p.Err(), pod.Pod), n.Deferred && isAboutPod(n.Err, pod.Pod):
 			case isDryRun:
 				w.printf("WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
 			case pod.NeedsAttention: // an operator such as Longhorn relaxes the other budgets
@@ -317,6 +312,12 @@ func warnOfUnevictablePods(w *console, p job.Preview, isDryRun bool) {
 			}
 		}
 	}
+}
+
+// isAboutPod reports whether err says that the pod blocks a drain.
+func isAboutPod(err error, pod kube.PodRef) bool {
+	unevictable, ok := errors.AsType[*kube.UnevictableError](err)
+	return ok && slices.Contains(unevictable.Pods, pod)
 }
 
 // warnOfStuckPods names the pods that are stuck terminating. Those that would not delay the drain

@@ -66,7 +66,7 @@ type Blocker struct {
 	Reason string
 	// Temporary is true if the blocker usually clears without an operator, so a run waits for it.
 	Temporary bool
-	// Cause is an optional sentinel for errors.Is, such as [ErrUnreachable].
+	// Cause is an optional error for errors.Is and errors.As, such as [ErrUnreachable].
 	Cause error
 }
 

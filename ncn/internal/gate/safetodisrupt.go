@@ -3,6 +3,7 @@ package gate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -439,7 +440,8 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 	blocked := p.BlockedPods()
 	for _, f := range blocked {
 		if len(f.Budgets) > 1 {
-			return newBlocker("the pod %s can never be evicted: %s", f.Pod, f.Reason)
+			reason := fmt.Sprintf("the pod %s can never be evicted: %s", f.Pod, f.Reason)
+			return &Blocker{Reason: reason, Cause: &kube.UnevictableError{Pods: []kube.PodRef{f.Pod}, Reason: reason}}
 		}
 	}
 	for _, f := range blocked {
