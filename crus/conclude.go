@@ -26,12 +26,12 @@ func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.
 		notes = append(notes, raceWarning)
 	}
 	for _, step := range []string{stepResume, stepCleanUp} {
-		switch reason := stepResultOf[finalState](run, step).Reason; {
-		case reason == "":
-		case strings.Contains(run.Message, ": "+reason):
+		switch final := stepResultOf[finalState](run, step); {
+		case final.Reason == "":
+		case final.IsCause:
 			notes = append(notes, "stays out of service")
 		default:
-			notes = append(notes, "stays out of service: "+reason)
+			notes = append(notes, "stays out of service: "+final.Reason)
 		}
 	}
 	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: s.haltReason(all, run)}

@@ -72,6 +72,7 @@ type verifiedBoot struct {
 type finalState struct {
 	Reason   string `json:"reason,omitempty"`   // why the node stays out of service
 	WentDown bool   `json:"wentDown,omitempty"` // the node failed, but the reboot did take it down
+	IsCause  bool   `json:"isCause,omitempty"`  // Reason is why the run has failed, so its error has it
 }
 
 // nodeRun takes one node through the upgrade.

@@ -199,15 +199,25 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error
 				return "restoring the reason", n.drainInWLM(ctx, reason)
 			}
 
-			var final finalState
-			if isTouched {
-				final.WentDown = hasRebooted(ctx, state) || !state.Responding
-			}
-			if state.isOutOfService() {
-				final.Reason = cmp.Or(state.GivenReason(), state.Reason, state.State)
-			}
-			final.Reason, _, _ = strings.Cut(final.Reason, checkPrefix) // the run's error already has this text
-			saveStepResult(ctx, final)
+			saveStepResult(ctx, n.newFinalState(ctx, state, isTouched))
 			return "", nil
 		})
+}
+
+// newFinalState describes a node after its cleanup. isTouched is true if it may have been rebooted.
+func (n *nodeRun) newFinalState(ctx context.Context, state Node, isTouched bool) (final finalState) {
+	if isTouched {
+		final.WentDown = hasRebooted(ctx, state) || !state.Responding
+	}
+	if !state.isOutOfService() {
+		return final
+	}
+
+	reason := cmp.Or(state.GivenReason(), state.Reason, state.State)
+	final.Reason, _, _ = strings.Cut(reason, checkPrefix) // the run's error already has this text
+
+	isNewReason := !isFailureMark(reason) && reason != n.recordedReason(ctx)
+	couldNotResume := state.Invalid || journal.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeFailed
+	final.IsCause = isTouched && isNewReason && couldNotResume
+	return final
 }
