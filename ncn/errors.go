@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
@@ -52,6 +53,10 @@ func errNoEarlierImage() error {
 // ErrPodsCannotMove means that a drain could never finish, because a PodDisruptionBudget protects
 // pods on the cluster's only node. See [NoDrain].
 var ErrPodsCannotMove error = lifecycle.Sentinel("no pod can move, because the cluster has no other node")
+
+// ErrUncordonFailed means that a drain has failed and could not remove its cordon either. The kind
+// is that of the drain's failure.
+const ErrUncordonFailed = kubenode.ErrUncordonFailed
 
 // ErrLossChanged means that a loss has grown since the preview: see [Spec.ExpectedLosses]. The kind
 // is Conflict.

@@ -114,9 +114,12 @@ func describeStuckDrain(err error) []string {
 	if !isStuck || len(stuck.Blockers) == 0 || lifecycle.KindOf(err) != lifecycle.Timeout {
 		return nil
 	}
-	if state := lifecycle.StateOf(err); state == lifecycle.StateNeedsAttention || state == lifecycle.StateOpen {
-		return nil // the cleanup has failed too
+	state := lifecycle.StateOf(err)
+	isUnfinished := state == lifecycle.StateNeedsAttention || state == lifecycle.StateOpen
+	if isUnfinished || errors.Is(err, ncn.ErrUncordonFailed) { // the cleanup has failed too
+		return nil
 	}
+
 	if len(stuck.Blockers) == 1 {
 		b := stuck.Blockers[0]
 		return []string{fmt.Sprintf("cannot evict pod %s from %s", b.Pod, stuck.Node), b.Reason}

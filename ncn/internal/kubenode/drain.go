@@ -15,6 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
+// ErrUncordonFailed is wrapped by the error of a failed drain that could not remove its cordon.
+const ErrUncordonFailed = lifecycle.Sentinel("the node could not be uncordoned")
+
 // ErrDrainBlocked is wrapped by the error of a drain that cannot finish because of the node's pods.
 const ErrDrainBlocked = lifecycle.Sentinel("the drain cannot finish")
 
@@ -108,7 +111,11 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
-	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...))
+	undoErr := kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...)
+	if undoErr != nil {
+		return errors.Join(err, fmt.Errorf("%w: %w", ErrUncordonFailed, undoErr))
+	}
+	return err
 }
 
 func (d Drain) precheckEviction(ctx context.Context) error {
