@@ -90,3 +90,48 @@ func TestMessagesOfAHostOmitItsName(t *testing.T) {
 		})
 	}
 }
+
+func TestSuggestedLimitDoesNotDependOnTheWaitReason(t *testing.T) {
+	for name, reason := range map[string]string{
+		"short reason":                 "not ready",
+		"reason that the journal cuts": strings.Repeat("not ready, ", 500),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
+					r.Policy.MaxUnavailable.Count = 1
+					r.Unavailable = func(context.Context) ([]lifecycle.Disruption, error) {
+						return []lifecycle.Disruption{{Host: "w8", Reason: reason}, {Host: "w9"}}, nil
+					}
+				})
+				limits := map[string]int{}
+				readLimit := func() int {
+					status, err := jobs.Get(t.Context(), "j", job.WithOverview)
+					require.NoError(t, err)
+					return status.SuggestedLimit
+				}
+				var inEvent int
+				observer := lifecycle.WithObserver(func(e lifecycle.Event) { inEvent = max(inEvent, e.SuggestedLimit) })
+
+				preview, err := jobs.Preview(t.Context(), newFlashSpec("w1"))
+				require.NoError(t, err)
+				limits["preview"] = preview.Schedule.SuggestedLimit
+
+				_, err = jobs.Submit(t.Context(), newFlashSpec("w1"), job.WithID("j"))
+				require.NoError(t, err)
+				limits["submitted"] = readLimit()
+
+				ended := make(chan error, 1)
+				go func() { ended <- jobs.With(observer).Execute(t.Context(), "j") }()
+				time.Sleep(time.Minute)
+				limits["waiting"] = readLimit()
+
+				require.Error(t, <-ended)
+				limits["halted"], limits["event"] = readLimit(), inEvent
+
+				want := map[string]int{"preview": 3, "submitted": 3, "waiting": 3, "halted": 3, "event": 3}
+				require.Equal(t, want, limits, "two hosts are out of service, and the job needs one more")
+			})
+		})
+	}
+}

@@ -58,3 +58,15 @@ func TestRedactedCauseIsNotRecorded(t *testing.T) {
 		require.ErrorIs(t, option, lifecycle.Denied)
 	}
 }
+
+func TestCauseSurvivesAMessageWithoutItsHost(t *testing.T) {
+	cause := lifecycle.Wrap(lifecycle.Denied.Errorf("wrong password"), "w1")
+	err := lifecycle.Wrap(lifecycle.WrapOption(cause, "Key"), "w1")
+	stored := journal.Record{Kind: lifecycle.Denied, Message: lifecycle.CauseText(err), Causes: journal.CausesOf(err)}
+
+	storedAgain := restoreError(stored.Err())
+
+	var option *lifecycle.OptionError
+	require.ErrorAs(t, storedAgain, &option)
+	require.EqualError(t, option.Err, cause.Error())
+}

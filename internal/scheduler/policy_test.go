@@ -1,6 +1,7 @@
 package scheduler_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -244,7 +245,7 @@ func TestPreviewOfBlockedRolloutNamesOnlyTheBlocker(t *testing.T) {
 		} {
 			schedule, err := newTestFleet().newRollout(policy, hostNames(2)).Preview(far)
 			require.NoError(t, err)
-			require.Equal(t, rollout.Schedule{NotStarted: hostNames(2), Reason: blocker}, schedule)
+			require.Equal(t, rollout.Schedule{NotStarted: hostNames(2), Reason: blocker, SuggestedLimit: 2}, schedule)
 		}
 	})
 }
