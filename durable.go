@@ -15,7 +15,8 @@ type DurableError interface {
 }
 
 // Sentinel is a [DurableError] without fields. Use it in place of [errors.New] for an error that
-// callers find with [errors.Is].
+// callers find with [errors.Is]. Its text identifies it in the journal, so keep the text short and
+// never change it; put explanations into the error that wraps it.
 type Sentinel string
 
 func (s Sentinel) Error() string { return string(s) }
