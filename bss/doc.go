@@ -24,7 +24,7 @@
 // Package bsstest shows what a service supports.
 //
 // A kernel command line without metal.no-wipe erases the node's disks at its next boot; see
-// [IsDiskWipeArmed].
+// [IsDiskWipeArmed]. [Update] refuses to drop the parameter, but the raw writes of [API] do not.
 //
 // [Params] edits a kernel command line and keeps the rest unchanged, [SetMetaData] and
 // [SetUserData] edit cloud-init data, [New] returns the HTTP client, and package bsstest tests

@@ -2,6 +2,7 @@ package bss
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -22,6 +23,12 @@ func IsDiskWipeArmed(e Entry) bool {
 		}
 	}
 	return len(values) == 0
+}
+
+// armsImplicitly reports whether a change arms a disarmed node without setting metal.no-wipe=0.
+func armsImplicitly(before, after Entry) bool {
+	isExplicit := slices.Contains(ParseParams(after.Params).Values(noWipeKey), "0")
+	return !IsDiskWipeArmed(before) && IsDiskWipeArmed(after) && !isExplicit
 }
 
 // ArmDiskWipe sets metal.no-wipe=0 for the node with that xname: its next boot erases its disks,

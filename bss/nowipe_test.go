@@ -91,3 +91,42 @@ func TestDisarmWorksOnALineWithControlCharacters(t *testing.T) {
 	require.NoError(t, bss.DisarmDiskWipe(t.Context(), api, xname))
 	require.Equal(t, "a metal.no-wipe=1\n", api.storedEntry(xname).Params)
 }
+
+func TestReplacingKernelParametersDoesNotArmTheDiskWipe(t *testing.T) {
+	const disarmed = "quiet metal.no-wipe=1"
+	for name, tc := range map[string]struct {
+		before, after string
+		isRefused     bool
+	}{
+		"removed":          {disarmed, "quiet", true},
+		"replaced":         {disarmed, "console=ttyS0", true},
+		"emptied":          {disarmed, "", true},
+		"without a value":  {disarmed, "quiet metal.no-wipe=", true},
+		"missing space":    {disarmed, disarmed + "debug", true},
+		"kept":             {disarmed, "debug metal.no-wipe=1", false},
+		"armed explicitly": {disarmed, "quiet metal.no-wipe=0", false},
+		"already armed":    {"quiet metal.no-wipe=0", "quiet", false},
+		"compute node":     {"quiet", "debug", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				api := newFakeService(bss.Entry{Hosts: []string{xname}, Params: tc.before})
+
+				err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error {
+					e.Params = tc.after
+					return nil
+				})
+
+				stored, readErr := api.Get(t.Context(), xname)
+				require.NoError(t, readErr)
+				if tc.isRefused {
+					require.ErrorIs(t, err, lifecycle.Invalid)
+					require.Equal(t, tc.before, stored.Params)
+				} else {
+					require.NoError(t, err)
+					require.Equal(t, tc.after, stored.Params)
+				}
+			})
+		})
+	}
+}

@@ -23,6 +23,9 @@ import (
 // that is read back. Errors of edit are returned. Updates of one host through one client are
 // serialized and take half a second each, so combine related changes in one edit.
 //
+// An edit that loses metal.no-wipe=1, for example by replacing Params, is Invalid, because the node
+// would erase its disks. To arm a node, set metal.no-wipe=0 or call [ArmDiskWipe].
+//
 // Errors have these kinds: Invalid for a change that a patch cannot express (clearing params,
 // kernel or initrd; changing hosts, macs, nids or phone-home; null in cloud-init data); NotFound
 // when there is no entry; Conflict when the change was lost after every attempt, with the names of
@@ -126,6 +129,12 @@ func (u *updater) readAndDiff(ctx context.Context) (Patch, error) {
 	if err := normalizeCloudInit(&after); err != nil {
 		return Patch{}, u.errorf(lifecycle.Invalid, "cloud-init cannot be written as JSON: %w", err)
 	}
+	if armsImplicitly(before, after) {
+		return Patch{}, u.errorf(lifecycle.Invalid,
+			"without metal.no-wipe=1, the node would erase its disks at its next boot: keep that parameter, or "+
+				"call ArmDiskWipe first if that is intended")
+	}
+
 	patch, names, err := diffEntries(u.host, before, after)
 	u.pendingFields = names
 	return patch, err

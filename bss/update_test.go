@@ -38,8 +38,8 @@ func TestUpdateSendsOnlyWhatChanged(t *testing.T) {
 		{"the same number", setMeta("mtu", 1376.0), nil},
 		{"kernel", func(e *bss.Entry) error { e.Kernel = "k"; return nil }, []bss.Patch{{Host: xname, Kernel: "k"}}},
 		{
-			"params", func(e *bss.Entry) error { e.Params = "p=1"; return nil },
-			[]bss.Patch{{Host: xname, Params: "p=1"}},
+			"params", func(e *bss.Entry) error { e.Params = "metal.no-wipe=1"; return nil },
+			[]bss.Patch{{Host: xname, Params: "metal.no-wipe=1"}},
 		},
 		{
 			"deep", setMeta("nested.b", "3"),

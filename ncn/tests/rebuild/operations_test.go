@@ -106,11 +106,10 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 			require.NoError(t, bss.ArmDiskWipe(t.Context(), cluster.BSS(), cluster.Machine("ncn-w001").XName()))
 		},
 		"without the parameter": func(t *testing.T, cluster *fakes.Cluster) {
-			require.NoError(t, bss.Update(t.Context(), cluster.BSS(), cluster.Machine("ncn-w001").XName(),
-				func(e *bss.Entry) error {
-					e.Params = strings.Replace(e.Params, " metal.no-wipe=1", "", 1)
-					return nil
-				}))
+			e, err := cluster.BSS().Get(t.Context(), cluster.Machine("ncn-w001").XName())
+			require.NoError(t, err)
+			e.Params = strings.Replace(e.Params, " metal.no-wipe=1", "", 1)
+			require.NoError(t, cluster.BSS().Put(t.Context(), e))
 		},
 	} {
 		for _, off := range []bool{false, true} {
