@@ -53,7 +53,7 @@ func runScenario(t *testing.T, nodes, step int, f func(*testing.T, *scenario)) {
 					synctest.Test(t, func(t *testing.T) {
 						w, c := newTestCluster(t, nodes)
 						s := newTestSession(w)
-						s.UpgradeStepSize, s.Order = step, order
+						s.UpgradeStepSize, s.Order, s.Journal = step, order, w.Journal()
 						if face == "wire" {
 							client := &http.Client{
 								Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})},

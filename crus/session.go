@@ -37,17 +37,17 @@ const (
 
 // Session configures a rolling upgrade: a [Spec], the transports, and optional checks and timeouts.
 type Session struct {
-	// ID identifies the request, so that [Run] can safely be called again; see [job.WithID]. It
-	// requires a Journal. A UUID appears unchanged in the drain reason, and any other ID appears as
-	// a hash. Default: a new UUID.
+	// ID identifies the request, so that [Run] can safely be called again; see [job.WithID]. A
+	// UUID appears unchanged in the drain reason, and any other ID appears as a hash. Default: a
+	// new UUID.
 	ID string
 	Spec
 	Groups Groups // needed only for a Spec with labels
 	Boot   Boot
 	WLM    WLM
-	// Journal records the session so that it can be resumed. [Run] defaults to an in-memory
-	// journal. [Kind] defaults to the service's journal; if Journal is set, it must be that
-	// journal.
+	// Journal records the session, including which nodes it has drained, so that it can be resumed.
+	// [Run] requires it. [Kind] requires a service with a journal; if Journal is set, it must be
+	// that journal.
 	Journal journal.Journal
 
 	// Image returns the name of the image that a node is running. A node that already runs
@@ -124,8 +124,8 @@ func describeNodes(nodes []job.HostStatus, outcome string) string {
 // Unwrap returns Err.
 func (e *NodesError) Unwrap() error { return e.Err }
 
-// Run upgrades the session's nodes and returns when the session has ended. Without a journal, the
-// session cannot be resumed.
+// Run upgrades the session's nodes and returns when the session has ended. If ctx ends first, nodes
+// may stay drained until the same call, with the same [Session.Journal], resumes the session.
 //
 // If any node failed or was deferred, the error wraps a [NodesError]. An invalid Spec is reported
 // as [lifecycle.Invalid] with [FieldErrors]. Other errors come from [Check] and [job.Service.Run].
@@ -160,13 +160,14 @@ func (e *NodesError) Unwrap() error { return e.Err }
 //   - A service outage of up to an hour does not fail any node or count toward any timeout.
 //   - The set of nodes is fixed when the session is created.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
+	if s.Journal == nil {
+		return lifecycle.Invalid.Errorf("%w", &lifecycle.OptionError{Options: []string{"Session.Journal"}})
+	}
+
 	jobs := job.New(s.Journal, Kind(s)).With(opts...)
 	jobs.PollInterval = s.PollInterval
 	var identity []job.Option
 	if s.ID != "" {
-		if s.Journal == nil {
-			return lifecycle.Invalid.Errorf("Session.ID requires a journal; set Session.Journal")
-		}
 		identity = append(identity, job.WithID(s.ID))
 	}
 
@@ -249,7 +250,7 @@ func Kind(template Session) job.Kind {
 			return s.resolve(ctx)
 		},
 		Preview: template.preview,
-		Journal: template.Journal,
+		Journal: template.Journal, NeedsJournal: true,
 		Rollout: func(id string, spec Spec, selection Selection) (*rollout.Rollout, error) {
 			s := template
 			s.ID, s.Spec = id, spec

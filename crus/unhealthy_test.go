@@ -29,7 +29,7 @@ func runWithBMCs(t *testing.T, nodes, booting int, f func(*testing.T, *scenario)
 			Power: c.Power(), WLM: w.Slurm(),
 			BMC: func(_ context.Context, x string) (power.BMC, error) { return c.BMC(x), nil },
 		})
-		s := crus.Session{Boot: boot, WLM: w.Slurm(), Spec: crus.Spec{
+		s := crus.Session{Boot: boot, WLM: w.Slurm(), Journal: w.Journal(), Spec: crus.Spec{
 			Partition: "batch", Order: crus.OrderAsFree, UpgradeStepSize: booting, WorkloadManagerType: "slurm",
 		}}
 		f(t, &scenario{c, t, w, s, c.Nodes()})

@@ -77,6 +77,9 @@ type Definition[S Spec, F any] struct {
 	// Journal is the journal that the kind's plans read. A service with a different journal rejects
 	// to submit and to run the kind's jobs, as [lifecycle.Invalid]. Optional.
 	Journal journal.Journal
+	// NeedsJournal makes a service that was created without a journal reject the kind's jobs, as
+	// [lifecycle.Invalid]. It can still preview them.
+	NeedsJournal bool
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
@@ -118,6 +121,7 @@ type Kind struct {
 	image           func(spec json.RawMessage) string
 	options         func() []lifecycle.Option
 	journal         journal.Journal
+	needsJournal    bool
 
 	erases          func(spec json.RawMessage) bool
 	harmlessPlans   []string
@@ -132,6 +136,7 @@ type Kind struct {
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, options: d.Options, journal: d.Journal}
+	k.needsJournal = d.NeedsJournal
 	k.resolve = func(ctx context.Context, req submitRequest) (j scheduler.Job, err error) {
 		err = guard.Call("Resolve", func() error {
 			j, err = d.resolveSpec(ctx, req)

@@ -31,17 +31,21 @@ type Service struct {
 	options   []lifecycle.Option
 	wake      chan struct{} // signals to Serve that this process has opened a job
 	admitting chan struct{} // this process's admission lock: send to acquire, receive to release
+
+	hasDefaultJournal bool // the caller passed no journal
 }
 
 // New returns a service for jobs of the given kinds. If j is nil, the service uses a journal in
 // memory, and its jobs are lost when the process ends. The service can also show and cancel jobs of
 // other kinds. If two kinds have the same name, the first wins.
 func New(j journal.Journal, kinds ...Kind) *Service {
-	if j == nil {
+	isDefault := j == nil
+	if isDefault {
 		j = journal.NewMemory()
 	}
 	return &Service{
 		journal: j, kinds: slices.Clone(kinds), wake: make(chan struct{}, 1), admitting: make(chan struct{}, 1),
+		hasDefaultJournal: isDefault,
 	}
 }
 

@@ -179,6 +179,10 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (id string, 
 	if err != nil {
 		return "", nil, err
 	}
+	if kind.needsJournal && s.hasDefaultJournal {
+		return "", nil, lifecycle.Invalid.Errorf("jobs of the kind %q need a journal; pass one to job.New", kind.name)
+	}
+
 	earlier, err := s.findEarlierJob(ctx, kind, req)
 	if err != nil {
 		return "", nil, err

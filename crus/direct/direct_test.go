@@ -248,6 +248,7 @@ func TestDirectBootWithoutBSS(t *testing.T) {
 		cfg := newTestConfig(w)
 		cfg.BSS = nil
 		s.Boot = direct.New(cfg)
+		s.Journal = w.Journal()
 		require.ErrorAs(t, crus.Run(t.Context(), s), &crus.FieldErrors{}, "nothing could give the nodes the image")
 		require.Zero(t, w.Compute().PeakDrainedNodes())
 	})

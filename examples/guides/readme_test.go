@@ -4,11 +4,14 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -20,12 +23,12 @@ func wipeStorageNode(ctx context.Context, site *ncn.Site) error {
 	return ncn.Wipe(ctx, site.Host("ncn-s001"), ncn.Storage)
 }
 
-func rollOutComputeImage(ctx context.Context, hsm crus.Groups, bos crus.Boot, slurm crus.WLM) error {
+func rollOutComputeImage(ctx context.Context, hsm crus.Groups, bos crus.Boot, slurm crus.WLM, j journal.Journal) error {
 	spec := crus.Spec{
 		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 		UpgradeStepSize: 50, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
 	}
-	return crus.Run(ctx, crus.Session{Spec: spec, Groups: hsm, Boot: bos, WLM: slurm})
+	return crus.Run(ctx, crus.Session{Spec: spec, Groups: hsm, Boot: bos, WLM: slurm, Journal: j})
 }
 
 func TestRebuildSurvivesLostReply(t *testing.T) {
@@ -69,10 +72,50 @@ func TestReadmeUpgradesComputeNodes(t *testing.T) {
 		compute.CreateGroup("failed")
 		compute.CreateBOSTemplate("cos-2.5", "to-upgrade")
 
-		require.NoError(t, rollOutComputeImage(t.Context(), cluster.Groups(), cluster.BOS(), cluster.Slurm()))
+		err := rollOutComputeImage(t.Context(), cluster.Groups(), cluster.BOS(), cluster.Slurm(), cluster.Journal())
 
+		require.NoError(t, err)
 		for _, node := range compute.Nodes() {
 			require.Equal(t, "cos-2.5", compute.LastBootedImage(node))
 		}
 	})
+}
+
+func TestReadmeResumesAnInterruptedComputeUpgrade(t *testing.T) {
+	for name, tc := range map[string]struct{ deadline, pause time.Duration }{
+		"while draining":  {deadline: 10 * time.Minute},
+		"while booting":   {deadline: 65 * time.Minute},
+		"after a weekend": {deadline: 65 * time.Minute, pause: 72 * time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Compute: 4})
+				compute := cluster.Compute()
+				compute.CreateGroup("to-upgrade", compute.Nodes()...)
+				compute.CreateGroup("upgrading")
+				compute.CreateGroup("failed")
+				compute.CreateBOSTemplate("cos-2.5", "to-upgrade")
+				for _, node := range compute.Nodes() {
+					compute.RunJobs(node, time.Hour)
+					compute.SetBootTime(node, 10*time.Minute)
+				}
+				rollOut := func(ctx context.Context) error {
+					return rollOutComputeImage(ctx, cluster.Groups(), cluster.BOS(), cluster.Slurm(), cluster.Journal())
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), tc.deadline)
+				defer cancel()
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(rollOut(ctx)))
+				time.Sleep(tc.pause)
+
+				require.NoError(t, rollOut(t.Context()))
+
+				nodes, err := cluster.Slurm().NodeStates(t.Context(), compute.Nodes())
+				require.NoError(t, err)
+				for _, node := range nodes {
+					require.False(t, node.Drained, node.Name)
+					require.Equal(t, "cos-2.5", compute.LastBootedImage(node.Name))
+				}
+			})
+		})
+	}
 }

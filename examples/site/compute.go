@@ -89,6 +89,7 @@ func (s *Site) configureComputeUpgrades() {
 		shell = direct.Shell{Runner: s.exec, Host: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}}
 	}
 	s.Compute = crus.Session{
+		Journal:      s.Journal,
 		PollInterval: time.Duration(f.Poll), SettleTime: time.Duration(c.Settle),
 		DrainTimeout: time.Duration(c.DrainTimeout), BootTimeout: time.Duration(c.BootTimeout),
 		ReadyTimeout: time.Duration(c.ReadyTimeout), HealthGrace: time.Duration(c.HealthGrace),

@@ -112,6 +112,7 @@ func TestTemplateMayNameTheUpgradingGroup(t *testing.T) {
 						StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3,
 						UpgradeTemplateID: "new", WorkloadManagerType: "slurm",
 					}
+					s.Journal = w.Journal()
 
 					err := crus.Run(t.Context(), s)
 

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/slurm"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 var slurmRounds = flag.Int("slurm.rounds", 0, "rounds of the comparison with scontrol reboot ASAP")
@@ -111,7 +112,7 @@ func rebootBySession(l *slurmLab) (verified time.Time) {
 		Spec: crus.Spec{
 			Partition: "batch", Order: crus.OrderAsFree, UpgradeStepSize: benchNodes, WorkloadManagerType: "slurm",
 		},
-		WLM: slurm.New(slurm.Config{Runner: l}),
+		WLM: slurm.New(slurm.Config{Runner: l}), Journal: journal.NewMemory(),
 	}}
 	c.useRecipe()
 	require.NoError(l.t, crus.Run(l.t.Context(), c.session, lifecycle.WithObserver(func(e lifecycle.Event) {

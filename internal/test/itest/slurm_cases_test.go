@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/crus/slurm"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Things happen to nodeA; nodeB is the control.
@@ -34,6 +35,7 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 	return &slurmCase{l, crus.Session{
 		Spec: crus.Spec{Partition: "batch", Order: crus.OrderAsFree, UpgradeStepSize: 2, WorkloadManagerType: "slurm"},
 		Boot: l, WLM: slurm.New(slurm.Config{Runner: l}), PollInterval: time.Second, SettleTime: time.Second,
+		Journal: journal.NewMemory(),
 	}}
 }
 
