@@ -4,7 +4,7 @@
 //
 //	err := crus.Run(ctx, crus.Session{
 //		Spec: crus.Spec{Partition: "batch", UpgradeTemplateID: "rocky-9.6", UpgradeStepSize: 30,
-//			Order: crus.OrderAsFree, WorkloadManagerType: "slurm"},
+//			Order: crus.OrderAsFree},
 //		WLM: slurm.New(…), Boot: direct.New(…), Journal: j,
 //	})
 //

@@ -23,7 +23,7 @@ func ExampleRun() {
 	err := crus.Run(context.Background(), crus.Session{
 		Spec: crus.Spec{
 			StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
-			UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+			UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5",
 		},
 		Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm(),
 		Journal:      cluster.Journal(),                              // lets another process resume the session
@@ -54,7 +54,7 @@ func ExampleSelection() {
 
 	preview, err := jobs.Preview(context.Background(), crus.Spec{
 		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
-		UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+		UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5",
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -81,7 +81,7 @@ func ExampleKind() {
 
 	id, err := jobs.Submit(ctx, crus.Spec{
 		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
-		UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+		UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5",
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -664,3 +664,19 @@ func withJournal(s crus.Session, j journal.Journal) crus.Session {
 	s.Journal = j
 	return s
 }
+
+func TestWorkloadManagerNeedNotBeSlurm(t *testing.T) {
+	for name, wlm := range map[string]string{"unset": "", "custom": "pbs"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, compute := newTestCluster(t, 1)
+				session := newTestSession(cluster)
+				session.WorkloadManagerType = wlm
+
+				require.NoError(t, runSession(t, cluster, session))
+
+				require.Equal(t, session.UpgradeTemplateID, compute.LastBootedImage(compute.Nodes()[0]))
+			})
+		})
+	}
+}

@@ -19,7 +19,7 @@ type Spec struct {
 	UpgradeStepSize     int    `json:"upgrade_step_size"`     // maximum number of nodes booting at once
 	UpgradeTemplateID   string `json:"upgrade_template_id"`   // name of the boot template or image
 	UpgradingLabel      string `json:"upgrading_label"`       // group for booting nodes; must start empty
-	WorkloadManagerType string `json:"workload_manager_type"` // "slurm"
+	WorkloadManagerType string `json:"workload_manager_type"` // optional label; Session.WLM does the work
 
 	Nodes     string `json:"nodes,omitempty"`     // a host list: "cn[001-128],gpu1"
 	Partition string `json:"partition,omitempty"` // a workload manager partition
@@ -127,7 +127,6 @@ func (s Spec) validateFields(problems FieldErrors) {
 		{s.Nodes != "" && s.Partition != "", "partition", "must be empty if nodes is set"},
 		{s.UpgradeStepSize < 1, "upgrade_step_size", "must be at least 1"},
 		{s.UpgradeTemplateID == "" && s.usesGroups(), "upgrade_template_id", "must name a boot template"},
-		{s.WorkloadManagerType != "slurm", "workload_manager_type", "must be slurm"},
 		{s.Order != "" && s.Order != OrderSteps && s.Order != OrderAsFree, "order", "must be steps or as-free"},
 		{s.MaxDraining < 0, "max_draining", "must not be negative"},
 		{s.MaxDraining > 0 && s.Order != OrderAsFree, "max_draining",

@@ -26,7 +26,7 @@ func wipeStorageNode(ctx context.Context, site *ncn.Site) error {
 func rollOutComputeImage(ctx context.Context, hsm crus.Groups, bos crus.Boot, slurm crus.WLM, j journal.Journal) error {
 	spec := crus.Spec{
 		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
-		UpgradeStepSize: 50, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+		UpgradeStepSize: 50, UpgradeTemplateID: "cos-2.5",
 	}
 	return crus.Run(ctx, crus.Session{Spec: spec, Groups: hsm, Boot: bos, WLM: slurm, Journal: j})
 }

@@ -177,7 +177,7 @@ func upgradeComputeNodes(ctx context.Context, gateway string, tokens lifecycle.T
 	return crus.Run(ctx, crus.Session{
 		Spec: crus.Spec{
 			StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
-			UpgradeStepSize: 30, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+			UpgradeStepSize: 30, UpgradeTemplateID: "cos-2.5",
 		},
 		ID:      ticket,
 		Journal: journal.NewDir("/var/lib/lifecycle/journal"),

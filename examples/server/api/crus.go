@@ -69,7 +69,7 @@ func crusErrorResponse(code int, err error) (int, any) {
 type Session struct{ crus.Spec }
 
 // UnmarshalJSON decodes a session. Its error lists the fields that are unknown or have the wrong
-// type. The job service validates the values later.
+// type, and a workload manager other than Slurm. The job service validates the other values later.
 func (s *Session) UnmarshalJSON(text []byte) error {
 	var fields map[string]json.RawMessage
 	isObject := json.Unmarshal(text, &fields) == nil && fields != nil
@@ -98,6 +98,9 @@ func (s *Session) UnmarshalJSON(text []byte) error {
 	}
 	for name := range fields {
 		wrong[name] = []string{"the field is unknown"}
+	}
+	if s.WorkloadManagerType != "slurm" {
+		wrong["workload_manager_type"] = []string{"must be slurm"}
 	}
 	if len(wrong) > 0 {
 		return lifecycle.Invalid.Errorf("%w", wrong)

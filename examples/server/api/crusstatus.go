@@ -36,6 +36,7 @@ type CrusStatus struct {
 // With the order [crus.OrderSteps], the other messages use the wording of the original CRUS.
 func summarizeCRUSSession(j job.Status) CrusStatus {
 	spec, _ := job.SpecOf[crus.Spec](j)
+	spec.WorkloadManagerType = cmp.Or(spec.WorkloadManagerType, "slurm") // optional in Go
 	s := CrusStatus{
 		APIVersion: "1.0.0", Kind: "ComputeUpgradeSession", Spec: spec, UpgradeID: j.ID,
 		State: crusCreated, Messages: []string{},
