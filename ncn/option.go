@@ -171,12 +171,11 @@ func Waive(check, reason string) Option {
 }
 
 // NoDrain makes [Reboot] and [Maintain] cordon the node without evicting anything. Pods go down
-// with the node, regardless of their PodDisruptionBudgets. [kube.Policy].MustFinish from an earlier
-// option still applies.
+// with the node, regardless of their PodDisruptionBudgets. To combine this with
+// [kube.Policy].MustFinish, set [Spec.Drain] instead, with [kube.Skip] as the default action.
 func NoDrain() Option {
 	return optionFunc(func(o *options) {
-		mustFinish := o.spec.Drain.policyOrDefault().MustFinish
-		o.spec.Drain = &DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}, MustFinish: mustFinish}}
+		o.spec.Drain = &DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}}}
 	})
 }
 

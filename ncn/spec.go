@@ -144,6 +144,8 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("force runs no actions and no checks; omit them")
 	case s.BootTimeout < 0:
 		return lifecycle.Invalid.Errorf("bootTimeout is %v; it must be positive", s.BootTimeout)
+	case s.Drain != nil && s.Drain.Policy.EmptyDir && !s.Drain.policyOrDefault().EmptyDir:
+		return lifecycle.Invalid.Errorf("Drain.Policy.EmptyDir contradicts Drain.EmptyDir; set only Drain.EmptyDir")
 	case s.Drain != nil && s.Drain.Timeout < 0:
 		return lifecycle.Invalid.Errorf("drain.timeout is %v; it must be positive", s.Drain.Timeout)
 	}
@@ -275,19 +277,25 @@ func diskIDs[D Disk | disk.Disk](lists ...[]D) []string {
 	return ids
 }
 
-// DrainArgs configures a drain.
+// DrainArgs configures a drain. Each field that is not set keeps its default.
 type DrainArgs struct {
 	kube.Policy
+	// EmptyDir allows evicting pods with emptyDir volumes, whose data is lost. Default: true. Set
+	// it to new(false) to refuse such pods. It takes the place of Policy.EmptyDir, in which false
+	// cannot be distinguished from unset.
+	EmptyDir *bool `json:"emptyDir,omitempty"`
 	// Timeout overrides [Timeouts.Drain].
 	Timeout lifecycle.Duration `json:"timeout,omitempty"`
 }
 
-// policyOrDefault returns the default policy if d is nil.
+// policyOrDefault returns the policy with its defaults. d may be nil.
 func (d *DrainArgs) policyOrDefault() kube.Policy {
 	if d == nil {
 		return kube.Policy{EmptyDir: true}
 	}
-	return d.Policy
+	policy := d.Policy
+	policy.EmptyDir = d.EmptyDir == nil || *d.EmptyDir
+	return policy
 }
 
 func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {

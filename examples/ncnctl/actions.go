@@ -61,7 +61,7 @@ func (f restartFlags) addToSpec(spec *ncn.Spec) error {
 	}
 	policy := kube.Policy{Default: kube.Rule{Action: kube.Skip}}
 	if d := spec.Drain; d != nil {
-		if len(d.Namespaces) > 0 || d.GracePeriod != nil || !d.EmptyDir {
+		if len(d.Namespaces) > 0 || d.GracePeriod != nil || d.EmptyDir != nil {
 			return lifecycle.Invalid.Errorf("--no-drain evicts nothing; the only drain flag it accepts is " +
 				"--drain-must-finish")
 		}

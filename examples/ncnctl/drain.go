@@ -65,11 +65,15 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 		rule.Unmanaged = true
 		rules[namespace] = rule
 	}
-	policy := kube.Policy{EmptyDir: !d.KeepEmptyDir, Namespaces: rules, MustFinish: d.MustFinish}
-	if d.GracePeriod != nil {
-		policy.GracePeriod = new(lifecycle.Duration(time.Duration(*d.GracePeriod) * time.Second))
+
+	args := &ncn.DrainArgs{Policy: kube.Policy{Namespaces: rules, MustFinish: d.MustFinish}}
+	if d.KeepEmptyDir {
+		args.EmptyDir = new(false)
 	}
-	return &ncn.DrainArgs{Policy: policy}, nil
+	if d.GracePeriod != nil {
+		args.GracePeriod = new(lifecycle.Duration(time.Duration(*d.GracePeriod) * time.Second))
+	}
+	return args, nil
 }
 
 type drainCmd struct {
@@ -258,7 +262,7 @@ func printEvictionPolicy(w *console, args *ncn.DrainArgs) {
 		return
 	}
 	data := "Data in emptyDir volumes is lost."
-	if args != nil && !args.EmptyDir {
+	if args != nil && args.EmptyDir != nil && !*args.EmptyDir {
 		data = "Pods with emptyDir data block the drain."
 	}
 	w.printf("Pods will be evicted, except DaemonSet pods. %s", data)

@@ -22,7 +22,7 @@ func TestDrainFlags(t *testing.T) {
 		"--drain-skip", "a", "--drain-skip", "b", "--drain-delete", "c=it, is = agreed", "--drain-delete", "d=too",
 	).Rebuild.Drain.toDrainArgs()
 	require.NoError(t, err)
-	require.Equal(t, &ncn.DrainArgs{Policy: kube.Policy{
+	require.Equal(t, &ncn.DrainArgs{EmptyDir: new(false), Policy: kube.Policy{
 		GracePeriod: new(lifecycle.Duration(5 * time.Second)),
 		Namespaces: map[string]kube.Rule{
 			"a": {Action: kube.Skip}, "b": {Action: kube.Skip},
@@ -32,7 +32,7 @@ func TestDrainFlags(t *testing.T) {
 
 	args, err = parseArgs(t, "drain", "ncn-w001", "--grace-period", "5").Drain.Drain.toDrainArgs()
 	require.NoError(t, err)
-	require.True(t, args.EmptyDir, "one flag leaves the defaults of the others")
+	require.Nil(t, args.EmptyDir, "one flag leaves the defaults of the others")
 	args, err = drainFlags{}.toDrainArgs()
 	require.NoError(t, err)
 	require.Nil(t, args)

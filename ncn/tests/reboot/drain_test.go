@@ -176,7 +176,9 @@ func TestDrainRefused(t *testing.T) {
 				Kind: "Deployment", Namespace: "user", Name: "cache", Replicas: 1, EmptyDirs: []string{"scratch"},
 				On: []string{"ncn-w001"},
 			})
-		}, "ncn-w001", ncn.DrainArgs{}, lifecycle.Precondition, "scratch"},
+		}, "ncn-w001", ncn.DrainArgs{EmptyDir: new(false)}, lifecycle.Precondition, "scratch"},
+		"contradictory emptyDir": {nil, "ncn-w001",
+			ncn.DrainArgs{EmptyDir: new(false), Policy: kube.Policy{EmptyDir: true}}, lifecycle.Invalid, "EmptyDir"},
 		"a policy that deletes without saying why": {nil, "ncn-w001",
 			ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Delete}}}, lifecycle.Invalid,
 			"set reason"},
@@ -493,4 +495,36 @@ func nexusImages(t *testing.T, cluster *fakes.Cluster) []string {
 	var configMap struct{ Data map[string]string }
 	require.NoError(t, json.Unmarshal(list[0].JSON, &configMap))
 	return strings.Fields(configMap.Data["images_to_cache"])
+}
+
+func TestDrainTimeoutDoesNotChangeWhichPodsAreEvicted(t *testing.T) {
+	for name, tc := range map[string]struct {
+		drain string
+		want  lifecycle.Kind
+	}{
+		"no option":      {`{}`, ""},
+		"timeout":        {`{"timeout": "1h"}`, ""},
+		"grace period":   {`{"gracePeriod": "5s"}`, ""},
+		"must finish":    {`{"mustFinish": ["app=batch"]}`, ""},
+		"default rule":   {`{"default": {"unmanaged": true}}`, ""},
+		"namespace rule": {`{"namespaces": {"lab": {"action": "skip"}}}`, ""},
+		"emptyDir true":  {`{"emptyDir": true}`, ""},
+		"emptyDir false": {`{"emptyDir": false}`, lifecycle.Precondition},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
+				cluster.Kubernetes().AddWorkload(memkube.Workload{
+					Kind: "Deployment", Namespace: "shop", Name: "cache", Replicas: 2,
+					On: []string{"worker1", "worker2"}, EmptyDirs: []string{"tmp"},
+				})
+				var spec ncn.Spec
+				require.NoError(t, json.Unmarshal([]byte(tc.drain), &spec.Drain))
+
+				err := ncn.Reboot(t.Context(), cluster.Site().Host("worker1"), spec)
+
+				require.Equal(t, tc.want, lifecycle.KindOf(err), err)
+			})
+		})
+	}
 }
