@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -67,8 +66,8 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (updated
 }
 
 // Uncordon undoes a cordon that [Cordon] made for the same owner. If the cordon belongs to someone
-// else or the node does not exist, Uncordon changes nothing and returns nil. Options and errors are
-// the same as for Cordon.
+// else, Uncordon changes nothing and returns nil. Options and errors are the same as for Cordon,
+// including NotFound for an unknown node.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
@@ -93,9 +92,6 @@ func uncordonNode(ctx context.Context, api Nodes, node string, o options) error 
 		}
 		return undo, nil
 	})
-	if errors.Is(err, lifecycle.NotFound) {
-		return nil
-	}
 	return err
 }
 

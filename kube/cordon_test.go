@@ -184,7 +184,7 @@ func TestCordonErrors(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI()
 		require.ErrorIs(t, kube.Cordon(t.Context(), c, "ncn-w009"), lifecycle.NotFound)
-		require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w009"))
+		require.ErrorIs(t, kube.Uncordon(t.Context(), c, "ncn-w009"), lifecycle.NotFound)
 		require.ErrorIs(t, kube.Cordon(t.Context(), nil, here), lifecycle.Invalid)
 		require.ErrorIs(t, kube.Uncordon(t.Context(), c, "a b"), lifecycle.Invalid)
 		c.before = failOnVerb("patch", lifecycle.Denied.Errorf("no"))

@@ -207,7 +207,8 @@ func (d *drainer) classifyPodsAndCordon(ctx context.Context) (version string, er
 func (d *drainer) rollbackCordon(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
-	if err := uncordonNode(ctx, d.api, d.node, d.options); err != nil {
+	err := uncordonNode(ctx, d.api, d.node, d.options)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) { // a deleted Node has no cordon
 		return fmt.Errorf("%w; the node is still cordoned and must be uncordoned manually: %w", cause, err)
 	}
 	return cause

@@ -696,7 +696,20 @@ func TestNodeDeletedMeanwhile(t *testing.T) {
 		time.AfterFunc(time.Second, func() { c.withLock(func() { delete(c.nodes, here) }) })
 		require.NoError(t, kube.Drain(t.Context(), c, here))
 		require.Empty(t, c.remainingPodNames())
-		require.NoError(t, kube.Uncordon(t.Context(), c, here))
+		require.ErrorIs(t, kube.Uncordon(t.Context(), c, here), lifecycle.NotFound)
+	})
+}
+
+func TestFailedDrainOfADeletedNodeHasNoCordonToUndo(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(3)...)
+		c.ends = time.Hour
+		time.AfterFunc(time.Second, func() { c.withLock(func() { delete(c.nodes, here) }) })
+
+		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute))
+
+		require.ErrorIs(t, err, lifecycle.Timeout)
+		require.NotErrorIs(t, err, lifecycle.NotFound)
 	})
 }
 

@@ -112,7 +112,7 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
 	undoErr := kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...)
-	if undoErr != nil {
+	if undoErr != nil && !errors.Is(undoErr, lifecycle.NotFound) { // a deleted Node has no cordon
 		return errors.Join(err, fmt.Errorf("%w: %w", ErrUncordonFailed, undoErr))
 	}
 	return err
