@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 
@@ -120,9 +121,43 @@ type Work interface {
 	Steps(t Task, facts json.RawMessage) (steps, final []lifecycle.Step)
 }
 
-// NotNeeded is returned by [Work].Plan when an action has nothing to do on a node. Wrap it to show
-// the reason in the plan.
+// NotNeeded is returned by [Work].Plan or a [Func] when an action has nothing to do on a node. Use
+// NotNeeded.Errorf to give a reason. It counts as a failure if it is joined with another error, or
+// if a check or any other step returns it.
 const NotNeeded = lifecycle.Kind("not needed")
+
+const notNeededReason = "not needed"
+
+// isNotNeeded reports whether err is NotNeeded and nothing else. errors.Is would also match a
+// failure that is joined with it.
+//
+//nolint:errorlint // examines one link of the chain at a time
+func isNotNeeded(err error) bool {
+	switch e := err.(type) {
+	case lifecycle.Kind:
+		return e == NotNeeded
+	case *lifecycle.Error:
+		if e.Kind != NotNeeded {
+			return false
+		}
+		return !errors.Is(e.Err, NotNeeded) || isNotNeeded(e.Err)
+	case interface{ Unwrap() []error }:
+		isFailure := func(cause error) bool { return !isNotNeeded(cause) }
+		return errors.Is(err, NotNeeded) && !slices.ContainsFunc(e.Unwrap(), isFailure)
+	}
+	return err != nil && isNotNeeded(errors.Unwrap(err))
+}
+
+// describeNotNeeded returns plannedAction.LeftOut for an error that wraps NotNeeded.
+func describeNotNeeded(err error) string {
+	switch err.(type) { //nolint:errorlint // the outermost error determines the text
+	case lifecycle.Kind:
+		return notNeededReason
+	case *lifecycle.Error:
+		return notNeededReason + ": " + err.Error()
+	}
+	return "left out: " + err.Error() // a wrapper's message already includes that of NotNeeded
+}
 
 // Task is the input of an action or a check.
 type Task struct {
@@ -239,6 +274,9 @@ const defaultActionTimeout = time.Hour
 
 // Func is single-step [Work] with a one-hour timeout. It must be idempotent, because it is called
 // again after an interruption.
+//
+// Returning [NotNeeded] counts as success, and skips nothing else: the node is still drained,
+// rebooted and checked as planned. To leave a node alone, use [Spec.If] or implement [Work].Plan.
 type Func func(ctx context.Context, t Task) error
 
 // Plan reads nothing.
@@ -248,7 +286,14 @@ func (Func) Plan(context.Context, Task) (json.RawMessage, error) { return nil, n
 func (f Func) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Timeout: defaultActionTimeout,
-		Do: func(ctx context.Context) error { return f(ctx, t) },
+		Do: func(ctx context.Context) error {
+			err := f(ctx, t)
+			if isNotNeeded(err) {
+				lifecycle.SetStepMessage(ctx, describeNotNeeded(err))
+				return nil
+			}
+			return err
+		},
 	}}, nil
 }
 

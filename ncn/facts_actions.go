@@ -55,8 +55,6 @@ func (f ownFacts) hasPendingAction() bool {
 	return slices.ContainsFunc(f.Actions, plannedAction.isPending)
 }
 
-const notNeededReason = "not needed"
-
 func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {
 	for _, s := range steps {
 		records = append(records, journal.StepRecord{ID: s.ID, Effect: s.Effect, Args: s.Args})
@@ -70,14 +68,6 @@ type platformFacts struct {
 	PlatformActions []plannedAction `json:"platformActions,omitempty"`
 	PlatformChecks  []selected      `json:"platformChecks,omitempty"`
 	ProbeRefusal    string          `json:"probeRefusal,omitempty"` // see NodePreview.ProbeRefusal
-}
-
-// describeNotNeeded returns plannedAction.LeftOut for an error that wraps NotNeeded.
-func describeNotNeeded(err error) string {
-	if reason := strings.TrimPrefix(err.Error(), NotNeeded.Error()+": "); reason != NotNeeded.Error() {
-		return notNeededReason + ": " + reason
-	}
-	return notNeededReason
 }
 
 // hasHalfDoneAction reports whether the current run has started an action of the phase without

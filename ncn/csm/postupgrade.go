@@ -65,12 +65,11 @@ func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 	case len(releases) > 1:
 		return nil
 	case isUnknown:
-		return fmt.Errorf(
-			"%w: the images' release is unknown; if it has changed, %s",
-			ncn.NotNeeded, advice)
+		return ncn.NotNeeded.Errorf(
+			"the images' release is unknown; if it has changed, %s", advice)
 	case len(releases) == 0:
-		return fmt.Errorf("%w: this job changes no image; if an earlier one has changed the release, %s",
-			ncn.NotNeeded, advice)
+		return ncn.NotNeeded.Errorf(
+			"this job changes no image; if an earlier one has changed the release, %s", advice)
 	}
 	return ncn.NotNeeded
 }
@@ -148,8 +147,8 @@ func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 		kinds = append(kinds, kind+" on "+joinReasons(byKind[kind]))
 	}
 	if len(ofJob) == 1 {
-		return fmt.Errorf("%w: the job that upgrades the last node runs it (%s)", ncn.NotNeeded,
-			strings.Join(kinds, ", "))
+		return ncn.NotNeeded.Errorf(
+			"the job that upgrades the last node runs it (%s)", strings.Join(kinds, ", "))
 	}
 	return lifecycle.Precondition.Errorf("the nodes run different releases: %s; upgrade the others first",
 		strings.Join(kinds, ", "))

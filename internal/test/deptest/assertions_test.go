@@ -103,6 +103,7 @@ func dataAssertions() map[string][]string {
 			"reflect(&o.spec)",
 			"reflect(request)",
 			"reflect(spec)",
+			"*lifecycle.Error", "interface{Unwrap() []error}", "lifecycle.Kind",
 		},
 		"ncn/kubeadm":            {"object"},
 		"ncn/sshrun":             {"*ssh.Certificate"},
