@@ -39,7 +39,7 @@ func (n *nodeRun) awaitStartSlot(ctx context.Context) error {
 	return n.takeStartSlot(ctx)
 }
 
-// takeStartSlot enforces BootTraits.Slots.
+// takeStartSlot enforces BootTraits.StartLimiter.
 func (n *nodeRun) takeStartSlot(ctx context.Context) error {
 	if cap(n.starts) == 0 || n.releaseStart != nil {
 		return nil

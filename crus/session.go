@@ -300,7 +300,7 @@ type sessionExecutor struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
-	starts    slots.Pool           // see BootTraits.Slots
+	starts    slots.Pool           // see BootTraits.StartLimiter
 	excluded  map[string]Exception // the nodes that the selection skipped or deferred
 	requestID string               // for Boot; unique per owner, so that a retried node is rebooted again
 	firstBoot atomic.Int64         // duration of the first boot that this owner has seen
@@ -334,7 +334,7 @@ func (s Session) newExecutor(selection Selection) *sessionExecutor {
 	}
 	d.batcher = newBatcher(d.linger)
 	if s.Boot != nil {
-		d.starts = s.Boot.Traits().Slots
+		d.starts = s.Boot.Traits().StartLimiter.pool
 	}
 	for _, e := range selection.Exceptions {
 		if e.Excluded {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/ncnkit/lifecycle/crus/internal/slots"
 )
 
 // Groups manages named groups of nodes. Implementations must be safe for concurrent use, and return
@@ -71,12 +73,18 @@ type BootTraits struct {
 	// template then requires Session.Image; otherwise nodes would count as upgraded while still
 	// running their old image.
 	IgnoresTemplate bool
-	// Slots limits concurrent calls to Start to the channel's capacity, with one node per call. The
-	// other nodes wait untouched, so a cancel or a stop leaves them as they are. Traits must always
-	// return the same channel, so that all sessions share it, and nothing else may use the channel.
-	// A nil or unbuffered channel means no limit.
-	Slots chan struct{}
+	// StartLimiter limits concurrent calls to Start, with one node per call. The other nodes wait
+	// untouched, so a cancel or a stop leaves them as they are. Traits must always return the same
+	// limiter, so that all sessions share it. Default: no limit.
+	StartLimiter StartLimiter
 }
+
+// StartLimiter limits the concurrent calls that sessions make to [Boot].Start. Copies share the
+// limit. The zero value sets no limit.
+type StartLimiter struct{ pool slots.Pool }
+
+// NewStartLimiter returns a limiter for n concurrent calls. If n is less than 1, it sets no limit.
+func NewStartLimiter(n int) StartLimiter { return StartLimiter{make(slots.Pool, max(n, 0))} }
 
 // BootState is the progress of a node's reboot.
 type BootState string

@@ -27,11 +27,26 @@ type API interface {
 	ObjectWriter
 	// DryRun returns a client whose writes are server-side dry runs.
 	DryRun() DryRunner
-	// EvictionSemaphore limits concurrent evictions across all drains that share this client. A
-	// send acquires a slot and a receive releases it. If the channel is nil, only the per-drain
-	// limit applies.
-	EvictionSemaphore() chan struct{}
+	// EvictionLimiter limits concurrent evictions across all drains that share this client. Every
+	// call must return the same limiter.
+	EvictionLimiter() EvictionLimiter
 }
+
+// EvictionLimiter limits the concurrent evictions of several drains. Copies share the limit. With
+// the zero value, only the per-drain limit applies.
+type EvictionLimiter struct{ slots chan struct{} }
+
+// NewEvictionLimiter returns a limiter for n concurrent evictions. If n is less than 1, it sets no
+// limit.
+func NewEvictionLimiter(n int) EvictionLimiter {
+	if n < 1 {
+		return EvictionLimiter{}
+	}
+	return EvictionLimiter{make(chan struct{}, n)}
+}
+
+// Limit returns the maximum number of concurrent evictions, or 0 if there is no limit.
+func (l EvictionLimiter) Limit() int { return cap(l.slots) }
 
 // DryRunner sends writes that the API server authorizes, validates and passes through admission
 // control, but does not store (Kubernetes API concepts, "Dry-run"). Each method returns the errors

@@ -75,7 +75,7 @@ import (
 // instead of waiting.
 //
 // A drain starts one goroutine for its watch and one for each eviction in flight; see
-// [API].EvictionSemaphore.
+// [API].EvictionLimiter.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
@@ -133,7 +133,7 @@ func newDrainer(api API, node string, o options) *drainer {
 		pods: map[string]*podEviction{}, skipped: map[string]bool{}, budgets: map[string]budgetList{},
 		holds: map[*podEviction]*hold{},
 	}
-	d.slots = api.EvictionSemaphore()
+	d.slots = api.EvictionLimiter().slots
 	if d.slots == nil {
 		d.slots = make(chan struct{}, maxEvictionsInFlight)
 	}

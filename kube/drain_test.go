@@ -876,7 +876,7 @@ func TestThousandNodes(t *testing.T) {
 	})
 }
 
-// A nil EvictionSemaphore means no limit.
+// The zero EvictionLimiter means no limit.
 func TestLimiterWithoutSlots(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := limitedAPI{newStubAPI().addPods(newWebPods(3)...)}

@@ -417,7 +417,7 @@ func (c *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Dura
 
 func (*stubAPI) DryRun() kube.DryRunner { return nil }
 
-func (*stubAPI) EvictionSemaphore() chan struct{} { return nil }
+func (*stubAPI) EvictionLimiter() kube.EvictionLimiter { return kube.EvictionLimiter{} }
 
 func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
 	p := c.pods[r.String()]
@@ -468,7 +468,7 @@ func (c *stubAPI) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, err
 // limitedAPI is a stubAPI whose drains share a limit.
 type limitedAPI struct{ *stubAPI }
 
-func (l limitedAPI) EvictionSemaphore() chan struct{} { return l.slots }
+func (l limitedAPI) EvictionLimiter() kube.EvictionLimiter { return kube.LimiterWithSlots(l.slots) }
 
 // assertNoWrites fails the test when anything was written.
 func assertNoWrites(t *testing.T, c *stubAPI) {

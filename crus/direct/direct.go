@@ -81,9 +81,9 @@ const maxWLMCalls = 8
 // booter is the crus.Boot that [New] returns.
 type booter struct {
 	cfg      Config
-	starts   slots.Pool    // sessions wait here before they journal their intent
-	commands slots.Pool    // limits any caller of Start
-	wlmCalls chan struct{} // a send takes a slot, a receive frees it
+	starts   crus.StartLimiter // sessions wait here before they journal their intent
+	commands slots.Pool        // limits any caller of Start
+	wlmCalls chan struct{}     // a send takes a slot, a receive frees it
 
 	invalid error // the problem with Config.Script, if any
 }
@@ -109,7 +109,7 @@ func New(cfg Config) crus.Boot {
 		cfg.Command = cfg.Shell.rebootFunc(cfg.Script)
 	}
 	return &booter{
-		cfg: cfg, starts: make(slots.Pool, MaxCommands), commands: make(slots.Pool, MaxCommands),
+		cfg: cfg, starts: crus.NewStartLimiter(MaxCommands), commands: make(slots.Pool, MaxCommands),
 		wlmCalls: make(chan struct{}, maxWLMCalls), invalid: invalid,
 	}
 }
@@ -127,7 +127,7 @@ func (c *booter) Traits() crus.BootTraits {
 		IgnoresTemplate: c.cfg.BSS == nil && !commandGetsImage,
 	}
 	if c.cfg.Command != nil {
-		traits.Slots = c.starts
+		traits.StartLimiter = c.starts
 	}
 	return traits
 }

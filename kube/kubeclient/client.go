@@ -67,9 +67,9 @@ type client struct {
 type connection struct {
 	cfg Config
 
-	mu    sync.Mutex
-	rest  rest.Interface // for the core group; used for all requests
-	slots chan struct{}
+	mu        sync.Mutex
+	rest      rest.Interface // for the core group; used for all requests
+	evictions kube.EvictionLimiter
 
 	betaEvictions atomic.Bool // the server supports only policy/v1beta1 evictions
 }
@@ -113,11 +113,11 @@ func NewFromConfig(cfg Config) kube.API {
 	if cfg.MaxEvictions <= 0 {
 		cfg.MaxEvictions = 128
 	}
-	return &client{connection: &connection{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}}
+	return &client{connection: &connection{cfg: cfg, evictions: kube.NewEvictionLimiter(cfg.MaxEvictions)}}
 }
 
-// EvictionSemaphore limits concurrent evictions. A send acquires a slot and a receive releases it.
-func (c *client) EvictionSemaphore() chan struct{} { return c.slots }
+// EvictionLimiter enforces Config.MaxEvictions.
+func (c *client) EvictionLimiter() kube.EvictionLimiter { return c.evictions }
 
 // DryRun returns a client that sends its writes with dryRun=All.
 func (c *client) DryRun() kube.DryRunner { return &client{connection: c.connection, isDryRun: true} }

@@ -285,9 +285,9 @@ func TestLimits(t *testing.T) {
 		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
 	})
 
-	require.Equal(t, 128, cap(kubeclient.NewFromConfig(kubeclient.Config{}).EvictionSemaphore()))
+	require.Equal(t, 128, kubeclient.NewFromConfig(kubeclient.Config{}).EvictionLimiter().Limit())
 	limited := kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3})
-	require.Equal(t, 3, cap(limited.EvictionSemaphore()))
+	require.Equal(t, 3, limited.EvictionLimiter().Limit())
 }
 
 // ToleratesCordon agrees with the scheduler.

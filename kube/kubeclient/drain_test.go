@@ -166,7 +166,7 @@ func TestDrainOverARestart(t *testing.T) {
 				once.Do(func() { close(kill) })
 			}
 		}})
-		c := twoAtATime{s.newClient(t), make(chan struct{}, 2)}
+		c := twoAtATime{s.newClient(t), kube.NewEvictionLimiter(2)}
 		world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
 		drained := make(chan error, 1)
 		go func() {
@@ -335,7 +335,7 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 			peak.goroutines, peak.heap>>20)
 		require.Zero(t, failed.Load())
 		const perEviction = 3 // the caller, its HTTP/2 stream, and the server's handler
-		require.Less(t, peak.goroutines, 8*nodes+perEviction*cap(c.EvictionSemaphore())+200)
+		require.Less(t, peak.goroutines, 8*nodes+perEviction*c.EvictionLimiter().Limit()+200)
 		require.Less(t, peak.heap>>20, uint64(1024))
 	})
 }
@@ -412,7 +412,7 @@ func TestWebhookRefusesEviction(t *testing.T) {
 // twoAtATime limits the evictions of a drain, so that a test can act in the middle of it.
 type twoAtATime struct {
 	kube.API
-	slots chan struct{}
+	limiter kube.EvictionLimiter
 }
 
-func (c twoAtATime) EvictionSemaphore() chan struct{} { return c.slots }
+func (c twoAtATime) EvictionLimiter() kube.EvictionLimiter { return c.limiter }

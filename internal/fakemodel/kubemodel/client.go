@@ -187,8 +187,8 @@ func (f client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Durati
 // DryRun implements [kube.API].
 func (f client) DryRun() kube.DryRunner { return client{f.s.DryRun()} }
 
-// EvictionSemaphore sets no limit.
-func (client) EvictionSemaphore() chan struct{} { return nil }
+// EvictionLimiter sets no limit.
+func (client) EvictionLimiter() kube.EvictionLimiter { return kube.EvictionLimiter{} }
 
 // Budgets implements [kube.Pods].
 func (f client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
