@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -70,4 +72,19 @@ func Example_reboot() {
 	// Output:
 	// done
 	// refused: not found
+}
+
+func ExampleNewCredentialsFile() {
+	path := filepath.Join(os.TempDir(), fmt.Sprintf("credentials-%d.json", os.Getpid()))
+	defer os.Remove(path)
+	_ = os.WriteFile(path, []byte(`{"bmc/x3000c0s7b0":{"username":"root","password":"secret"}}`), 0o600)
+	cred, err := lifecycle.NewCredentialsFile(path).Credential(context.Background(), "bmc/x3000c0s7b0")
+	fmt.Println(cred.Username, cred.Password, err)
+	// Output: root [redacted] <nil>
+}
+
+func ExampleNewTokenFile() {
+	_, err := lifecycle.NewTokenFile("/nowhere/token").Token(context.Background(), false)
+	fmt.Println(lifecycle.KindOf(err))
+	// Output: not found
 }

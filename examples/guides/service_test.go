@@ -41,7 +41,7 @@ import (
 var _ = []any{runService, newCSMSite, newKubernetesSite, upgradeComputeNodes, serveBootFiles, serveAPI}
 
 func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
-	secrets := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
+	secrets := lifecycle.NewCredentialsFile("/etc/lifecycle/credentials.json")
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gateway, Credentials: secrets, Name: "token"})
 	cray := csm.Config{Gateway: gateway, Tokens: tokens}
 	s := &ncn.Site{

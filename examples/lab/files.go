@@ -63,7 +63,7 @@ type accessInfo struct {
 	secrets        map[string]credential // by credential name
 }
 
-// credential is a credential as csm.NewCredentialsFile reads it.
+// credential is a credential as lifecycle.NewCredentialsFile reads it.
 type credential struct {
 	Username string `json:"username"`
 	Password string `json:"password"`

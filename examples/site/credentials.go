@@ -114,7 +114,7 @@ func (f *File) newCredentialsAndTokens(
 ) (lifecycle.Credentials, lifecycle.TokenSource) {
 	var chain csm.Chain
 	if f.Credentials != "" {
-		chain = append(chain, csm.NewCredentialsFile(f.Credentials))
+		chain = append(chain, lifecycle.NewCredentialsFile(f.Credentials))
 	}
 	if len(f.Secrets) > 0 {
 		refs := map[string]kube.SecretRef{}
@@ -146,9 +146,9 @@ func (f *File) newCredentialsAndTokens(
 func (v *Vault) newTokenSource(secrets lifecycle.Credentials, client *http.Client) lifecycle.TokenSource {
 	switch {
 	case v.Token != "":
-		return csm.NewTokenFile(v.Token)
+		return lifecycle.NewTokenFile(v.Token)
 	case v.Role != "":
-		jwt := csm.NewTokenFile(cmp.Or(v.JWT, csm.ServiceAccountToken))
+		jwt := lifecycle.NewTokenFile(cmp.Or(v.JWT, csm.ServiceAccountToken))
 		return csm.NewVaultLogin(csm.VaultLoginConfig{URL: v.URL, HTTP: client, Mount: v.Mount, Role: v.Role, JWT: jwt})
 	}
 	return vaultToken{secrets}

@@ -134,7 +134,7 @@ func TestVaultTokenComesFromACredential(t *testing.T) {
 	})
 	require.ErrorIs(t, readPowerState(t, s), lifecycle.Denied)
 
-	jwt := csm.NewTokenFile(filepath.Join(filepath.Dir(l.SiteFile()), "service-account-token"))
+	jwt := lifecycle.NewTokenFile(filepath.Join(filepath.Dir(l.SiteFile()), "service-account-token"))
 	token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: s.File.Gateway, Role: "lab", JWT: jwt}).Token(t.Context(),
 		false)
 	require.NoError(t, err)

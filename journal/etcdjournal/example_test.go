@@ -4,10 +4,10 @@ import (
 	"context"
 	"log"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
@@ -15,7 +15,7 @@ import (
 func Example() {
 	j := etcdjournal.New(etcdjournal.Config{
 		Endpoints:   []string{"https://etcd-1:2379", "https://etcd-2:2379", "https://etcd-3:2379"},
-		Credentials: csm.NewCredentialsFile("credentials.json"),
+		Credentials: lifecycle.NewCredentialsFile("credentials.json"),
 	})
 	defer j.Close()
 	ssh := sshrun.New(sshrun.Config{KeyFile: "id_ed25519", KnownHosts: "known_hosts", SharedKeys: j})

@@ -11,7 +11,7 @@ import (
 // Chain is a [lifecycle.Credentials] that tries several sources in order and returns the first
 // credential it finds:
 //
-//	creds := csm.Chain{csm.NewCredentialsFile(path), csm.NewVault(…), csm.NewSCSD(cfg)}
+//	creds := csm.Chain{lifecycle.NewCredentialsFile(path), csm.NewVault(…), csm.NewSCSD(cfg)}
 //
 // A Chain tries the next source only after NotFound. Any other error ends the search, because an
 // outdated secret from another source could lock the account. A Chain is safe for concurrent use.

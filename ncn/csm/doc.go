@@ -1,7 +1,7 @@
 // Package csm adapts an [ncn.Site] to HPE's Cray System Management (CSM), releases 1.2 to 1.7. It
 // provides the site's installer and platform, using only ncn's public extension points.
 //
-//	creds := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
+//	creds := lifecycle.NewCredentialsFile("/etc/lifecycle/credentials.json")
 //	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gw, HTTP: client, Credentials: creds, Name: "admin-client"})
 //	cfg := csm.Config{Gateway: gw, HTTP: client, Tokens: tokens} // the client has the site's CA bundle
 //
@@ -21,8 +21,8 @@
 // # Clients
 //
 // [NewServices] returns the clients for SLS, CFS and the other services, and [NewLocks] the client
-// for HSM's locks. Secrets come from [NewCredentialsFile], [NewSCSD] and [NewVault], which can be
-// combined with [Chain] and [Cache]. [NewTokens] obtains and renews gateway tokens.
+// for HSM's locks. Secrets come from [lifecycle.NewCredentialsFile], [NewSCSD] and [NewVault],
+// which can be combined with [Chain] and [Cache]. [NewTokens] obtains and renews gateway tokens.
 //
 // Constructors do no I/O; an invalid configuration is reported as Invalid on first use. All clients
 // are safe for concurrent use. A failed request returns Unauthenticated, Denied, Unavailable,

@@ -60,18 +60,12 @@ func ExampleNewVault() {
 	fmt.Fprint(token, "a-token")
 
 	login := csm.NewVaultLogin(csm.VaultLoginConfig{
-		URL: vault.URL, HTTP: vault.Client(), Role: "ncn", JWT: csm.NewTokenFile(token.Name()),
+		URL: vault.URL, HTTP: vault.Client(), Role: "ncn", JWT: lifecycle.NewTokenFile(token.Name()),
 	})
 	creds := csm.NewVault(csm.VaultConfig{URL: vault.URL, HTTP: vault.Client(), Tokens: login})
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")
 	fmt.Println(cred.Username, cred.Password, err)
 	// Output: root [redacted] <nil>
-}
-
-func ExampleNewTokenFile() {
-	_, err := csm.NewTokenFile("/nowhere/token").Token(context.Background(), false)
-	fmt.Println(lifecycle.KindOf(err))
-	// Output: not found
 }
 
 func ExampleChain() {
@@ -80,7 +74,7 @@ func ExampleChain() {
 	defer gw.Close()
 
 	creds := csm.Chain{
-		csm.NewCredentialsFile("/nowhere/credentials.json"),
+		lifecycle.NewCredentialsFile("/nowhere/credentials.json"),
 		csm.NewSCSD(csm.Config{Gateway: gw.URL, HTTP: gw.Client()}),
 	}
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")

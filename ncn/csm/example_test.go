@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"log"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -56,15 +54,6 @@ func ExampleNewTokens() {
 	token, err := tokens.Token(context.Background(), false)
 	fmt.Println(token, err)
 	// Output: [redacted] <nil>
-}
-
-func ExampleNewCredentialsFile() {
-	path := filepath.Join(os.TempDir(), fmt.Sprintf("credentials-%d.json", os.Getpid()))
-	defer os.Remove(path)
-	_ = os.WriteFile(path, []byte(`{"bmc/x3000c0s7b0":{"username":"root","password":"secret"}}`), 0o600)
-	cred, err := csm.NewCredentialsFile(path).Credential(context.Background(), "bmc/x3000c0s7b0")
-	fmt.Println(cred.Username, cred.Password, err)
-	// Output: root [redacted] <nil>
 }
 
 func ExampleConfiguration() {

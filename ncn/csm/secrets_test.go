@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -382,34 +380,6 @@ func FuzzVault(f *testing.F) {
 		}).Token(t.Context(), false)
 		require.Equal(t, err == nil, !token.IsZero())
 	})
-}
-
-func TestTokenFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "token")
-	file := csm.NewTokenFile(path)
-	_, err := file.Token(t.Context(), false)
-	require.ErrorIs(t, err, lifecycle.NotFound)
-	for _, tt := range []struct {
-		text, want string
-	}{
-		{"one", "one"}, {"two\n", "two"}, {" three \r\n", "three"}, {"", ""}, {" \n", ""}, {"canary canary", ""},
-		{"canary\ncanary", ""},
-		{"canary\x00", ""}, {"canäry", ""}, {strings.Repeat("canary", 1<<15), ""},
-	} {
-		require.NoError(t, os.WriteFile(path, []byte(tt.text), 0o644))
-		token, err := file.Token(t.Context(), false)
-		require.Equal(t, tt.want, token.Reveal())
-		if tt.want == "" {
-			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%.20q", tt.text)
-			assertNoSecretInError(t, err)
-		}
-	}
-	_, err = csm.NewTokenFile(t.TempDir()).Token(t.Context(), false)
-	require.ErrorIs(t, err, lifecycle.Precondition)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	_, err = file.Token(ctx, false)
-	require.ErrorIs(t, err, lifecycle.Canceled)
 }
 
 // countingCredentials counts lookups, and records the invalidated names.

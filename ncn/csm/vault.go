@@ -17,7 +17,7 @@ import (
 type VaultConfig struct {
 	URL    string                // "http://cray-vault.vault:8200"
 	HTTP   *http.Client          // sets the CA bundle, proxy and per-attempt timeout; default: 30 s
-	Tokens lifecycle.TokenSource // source of Vault tokens: [NewVaultLogin] or [NewTokenFile]
+	Tokens lifecycle.TokenSource // from [NewVaultLogin] or [lifecycle.NewTokenFile]
 	Path   string                // parent path of the BMCs' secrets; default: "secret/hms-creds"
 }
 
@@ -116,13 +116,16 @@ func (t vaultTokenTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	return next.RoundTrip(r)
 }
 
+// ServiceAccountToken is the path of the service account token inside a pod.
+const ServiceAccountToken = "/var/run/secrets/kubernetes.io/serviceaccount/token"
+
 // VaultLoginConfig configures [NewVaultLogin]. URL, Role and JWT are required.
 type VaultLoginConfig struct {
 	URL   string                // "http://cray-vault.vault:8200"
 	HTTP  *http.Client          // sets the CA bundle, proxy and per-attempt timeout; default: 30 s
 	Mount string                // mount path of the auth method; default: "kubernetes"
 	Role  string                // the Vault role to which the service account is bound
-	JWT   lifecycle.TokenSource // the service account's token; in a pod, NewTokenFile(ServiceAccountToken)
+	JWT   lifecycle.TokenSource // in a pod, lifecycle.NewTokenFile(ServiceAccountToken)
 }
 
 type vaultLogin struct {

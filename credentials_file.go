@@ -1,4 +1,4 @@
-package csm
+package lifecycle
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-
-	"github.com/ncnkit/lifecycle"
 )
 
 // maxCredentialsBytes limits the size of the file. A site has a few hundred BMCs.
@@ -17,7 +15,7 @@ const maxCredentialsBytes = 1 << 20
 
 type credentialsFile struct{ path string }
 
-// NewCredentialsFile returns a [lifecycle.Credentials] backed by a JSON file:
+// NewCredentialsFile returns a [Credentials] backed by a JSON file:
 //
 //	{
 //		"admin-client": {"username": "admin-client", "password": "…"},
@@ -30,23 +28,23 @@ type credentialsFile struct{ path string }
 //
 // Lookup errors: NotFound, Precondition (other users can read the file, or it is not a regular
 // file), Invalid (the file is malformed), Denied, Unavailable.
-func NewCredentialsFile(path string) lifecycle.Credentials { return &credentialsFile{path} }
+func NewCredentialsFile(path string) Credentials { return &credentialsFile{path} }
 
 // Credential returns the named credential, or NotFound. It returns Precondition if other users can
 // read the file or it is not a regular file; NotFound, Denied or Unavailable if the file cannot be
 // read; and Invalid if it is malformed.
-func (c *credentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (c *credentialsFile) Credential(ctx context.Context, name string) (Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
-	return cred, lifecycle.Wrap(err, "")
+	return cred, Wrap(err, "")
 }
 
-func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (Credential, error) {
 	if err := ctx.Err(); err != nil {
-		return lifecycle.Credential{}, err
+		return Credential{}, err
 	}
 	b, err := c.readFile()
 	if err != nil {
-		return lifecycle.Credential{}, err
+		return Credential{}, err
 	}
 	type entry struct {
 		Username string `json:"username"`
@@ -54,15 +52,15 @@ func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (li
 	}
 	var entries map[string]*entry
 	if err := json.Unmarshal(b, &entries); err != nil {
-		return lifecycle.Credential{}, lifecycle.Invalid.Errorf(
+		return Credential{}, Invalid.Errorf(
 			`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path,
 			describeJSONErrorOffset(err))
 	}
 	e := entries[name]
 	if e == nil || e.Password == "" {
-		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("%s has no password for %q: add it", c.path, name)
+		return Credential{}, NotFound.Errorf("%s has no password for %q: add it", c.path, name)
 	}
-	return lifecycle.Credential{Username: e.Username, Password: lifecycle.NewSecret(e.Password)}, nil
+	return Credential{Username: e.Username, Password: NewSecret(e.Password)}, nil
 }
 
 // describeJSONErrorOffset reports where decoding failed. The decoder's own error is not used,
@@ -107,7 +105,7 @@ func (c *credentialsFile) readFile() ([]byte, error) {
 		return nil, classifyFileError(err)
 	}
 	if len(b) > maxCredentialsBytes {
-		return nil, lifecycle.Invalid.Errorf("%s is larger than 1 MiB: check that it is the credentials file", c.path)
+		return nil, Invalid.Errorf("%s is larger than 1 MiB: check that it is the credentials file", c.path)
 	}
 	return b, nil
 }
@@ -115,9 +113,9 @@ func (c *credentialsFile) readFile() ([]byte, error) {
 func (c *credentialsFile) checkPermissions(info fs.FileInfo) error {
 	switch {
 	case !info.Mode().IsRegular():
-		return lifecycle.Precondition.Errorf("%s is not a regular file", c.path)
+		return Precondition.Errorf("%s is not a regular file", c.path)
 	case info.Mode().Perm()&0o077 != 0:
-		return lifecycle.Precondition.Errorf(
+		return Precondition.Errorf(
 			"%s can be read by others (mode %#o): chmod 600, and change the secrets in it", c.path, info.Mode().Perm())
 	}
 	return nil
@@ -125,15 +123,15 @@ func (c *credentialsFile) checkPermissions(info fs.FileInfo) error {
 
 // classifyFileError adds an error kind to a file system error.
 func classifyFileError(err error) error {
-	var known *lifecycle.Error
-	kind := lifecycle.Unavailable
+	var known *Error
+	kind := Unavailable
 	switch {
 	case errors.As(err, &known):
 		return err
 	case errors.Is(err, fs.ErrNotExist):
-		kind = lifecycle.NotFound
+		kind = NotFound
 	case errors.Is(err, fs.ErrPermission):
-		kind = lifecycle.Denied
+		kind = Denied
 	}
 	return kind.Errorf("the credentials cannot be read: %w", err)
 }

@@ -1,37 +1,32 @@
-package csm
+package lifecycle
 
 import (
 	"bytes"
 	"context"
 	"io"
 	"os"
-
-	"github.com/ncnkit/lifecycle"
 )
-
-// ServiceAccountToken is the path of the service account token inside a pod.
-const ServiceAccountToken = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 
 // maxTokenBytes limits the size of a token. Service account tokens have a few thousand bytes.
 const maxTokenBytes = 64 << 10
 
 type tokenFile struct{ path string }
 
-// NewTokenFile returns a [lifecycle.TokenSource] that reads a token from a file, such as a service
+// NewTokenFile returns a [TokenSource] that reads a token from a file, such as a service
 // account token or a Vault agent's token. The file is read on every call, because other programs
 // renew the token. Surrounding white space is ignored.
 //
 // Errors: NotFound, Denied or Unavailable (the file cannot be read), Precondition (it is not a
 // regular file), Invalid (it does not contain exactly one printable word, or is too large).
-func NewTokenFile(path string) lifecycle.TokenSource { return &tokenFile{path} }
+func NewTokenFile(path string) TokenSource { return &tokenFile{path} }
 
 // Token returns the token in the file. [NewTokenFile] lists the errors.
-func (t *tokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
+func (t *tokenFile) Token(ctx context.Context, _ bool) (Secret, error) {
 	token, err := t.readToken(ctx)
-	return token, lifecycle.Wrap(err, "")
+	return token, Wrap(err, "")
 }
 
-func (t *tokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err error) {
+func (t *tokenFile) readToken(ctx context.Context) (none Secret, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
@@ -40,7 +35,7 @@ func (t *tokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 		return none, classifyFileError(err)
 	}
 	if !info.Mode().IsRegular() { // opening a pipe would block
-		return none, lifecycle.Precondition.Errorf("%s is not a regular file", t.path)
+		return none, Precondition.Errorf("%s is not a regular file", t.path)
 	}
 	f, err := os.Open(t.path)
 	if err != nil {
@@ -54,8 +49,8 @@ func (t *tokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 	token := bytes.TrimSpace(text)
 	if len(token) == 0 || len(text) > maxTokenBytes ||
 		bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return none, lifecycle.Invalid.Errorf("%s does not contain exactly one token: correct the path or the file",
+		return none, Invalid.Errorf("%s does not contain exactly one token: correct the path or the file",
 			t.path)
 	}
-	return lifecycle.NewSecret(string(token)), nil
+	return NewSecret(string(token)), nil
 }
