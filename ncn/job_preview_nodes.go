@@ -17,6 +17,8 @@ import (
 
 // NodePreview predicts the effect of a [Spec] on a node if its run started now. Values that are
 // unknown, or were not read before a refusal, are empty.
+//
+// NodePreview is unstable: its fields may change in any minor release.
 type NodePreview struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`

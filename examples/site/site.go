@@ -4,6 +4,8 @@
 //	s, err := site.Load("site.yaml")
 //	defer s.Close()
 //	err = ncn.Backup(ctx, s.NCN.Host("ncn-w001"))
+//
+// This package is unstable: its Go API may change in any minor release.
 package site
 
 import (

@@ -1,6 +1,8 @@
 // Package blockdev describes the disks of a machine in a fakes.Cluster, with their partitions,
 // arrays, volumes and mounts. Tests read a [Device] with fakes.Machine.BlockDevice, and change it
 // with fakes.Machine.ChangeDisks.
+//
+// This package is unstable: its Go API may change in any minor release.
 package blockdev
 
 // Device is a block device of a machine, with the devices on top of it. Change a Device only

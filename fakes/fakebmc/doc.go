@@ -26,4 +26,6 @@
 // The Redfish server implements the service root, Systems, one machine with its reset and boot
 // override, and sessions. There are no schemas, events, chassis, managers or accounts. For cipher
 // suite 0, only the first step of a session is simulated.
+//
+// This package is unstable: its Go API may change in any minor release.
 package fakebmc

@@ -8,6 +8,8 @@
 //	}
 //	defer server.Close()
 //	cluster := etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints()})
+//
+// This package is unstable: its Go API may change in any minor release.
 package fakeetcd
 
 import (

@@ -45,4 +45,6 @@
 // one key-value store, version 1, and accepts one service account.
 //
 // See also: package fakes for the cluster, and package bss for a client.
+//
+// This package is unstable: its Go API may change in any minor release.
 package fakehttp

@@ -37,4 +37,6 @@
 // See also: package fakes for the cluster, [kube/kubeclient] for a client.
 //
 // [kube/kubeclient]: https://pkg.go.dev/github.com/ncnkit/lifecycle/kube/kubeclient
+//
+// This package is unstable: its Go API may change in any minor release.
 package fakekube

@@ -22,4 +22,6 @@
 //
 // The shell has only the commands and options that this module's scripts use. [Server] lists the
 // limitations. ExampleServe is a complete program.
+//
+// This package is unstable: its Go API may change in any minor release.
 package fakessh
