@@ -30,7 +30,7 @@ const (
 	Conflict        Kind = "conflict"        // another party has locked the target, or changed it first
 	Unknown         Kind = "outcome unknown" // the effect may or may not have happened
 	Unavailable     Kind = "unavailable"     // a service or device is unreachable, or cannot respond now
-	Timeout         Kind = "timeout"         // a wait exceeded its time limit
+	Timeout         Kind = "timeout"         // a wait timed out, or the context's deadline passed
 	Canceled        Kind = "canceled"        // the operation was canceled or stopped
 	Internal        Kind = "internal"        // any other failure
 )

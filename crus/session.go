@@ -206,7 +206,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 // Without an ID, the call may start a new session, which would also take more nodes down.
 func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) bool {
 	status, err := jobs.Get(ctx, id, job.WithSteps)
-	if err != nil {
+	if err != nil || ctx.Err() != nil { // an interrupted session may have left nodes drained
 		return s.ID != ""
 	}
 	return !slices.ContainsFunc(status.Hosts, func(h job.HostStatus) bool {

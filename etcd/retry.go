@@ -42,7 +42,7 @@ func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, try at
 	case lost != nil:
 		return lifecycle.Unknown.Errorf("the request was sent and may have had its effect; call again to find out: %w",
 			lost)
-	case kind == lifecycle.Timeout && last != nil:
+	case kind == lifecycle.Timeout && last != nil && ctx.Err() == nil:
 		return lifecycle.KindOf(last).Errorf("waited %v: %w", waitTimeout, last)
 	}
 	return err

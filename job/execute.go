@@ -31,7 +31,7 @@ func (s *Service) Join(ctx context.Context, id string) error {
 	err := s.Execute(ctx, id)
 	for isOwnedElsewhere(err, id) {
 		if err = s.sleepPollInterval(ctx); err != nil {
-			return lifecycle.Canceled.Errorf("%w", &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err})
+			return lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "")
 		}
 		err = s.Execute(ctx, id)
 	}

@@ -23,7 +23,7 @@ func (d *executor) enterReservation(ctx context.Context, s lifecycle.Step) error
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return stopError{lifecycle.Canceled.Errorf("interrupted before step %s: %w", s.ID, err)}
+		return stopError{lifecycle.KindOf(ctx.Err()).Errorf("interrupted before step %s: %w", s.ID, err)}
 	case d.journalUnreachable.Load():
 		return stopError{err}
 	case d.changed && lifecycle.KindOf(err).Temporary():

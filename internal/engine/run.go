@@ -278,7 +278,7 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		return err
 	}
 	if err != nil && ctx.Err() != nil {
-		return stopError{lifecycle.Canceled.Errorf("interrupted in step %s: %w", s.ID, err)}
+		return stopError{lifecycle.KindOf(ctx.Err()).Errorf("interrupted in step %s: %w", s.ID, err)}
 	}
 	isJournalOutage := d.journalUnreachable.Load() || errors.As(err, new(*journal.OutageError))
 	if err != nil && isJournalOutage {

@@ -39,7 +39,7 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 	case r.mutex <- struct{}{}:
 		defer func() { <-r.mutex }()
 	case <-ctx.Done():
-		return engine.JobRequests{}, errInterrupted(ctx)
+		return engine.JobRequests{}, lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())
 	}
 	if r.lastRead <= stale {
 		read := r.reads.Add(1)

@@ -705,7 +705,7 @@ func (d *coordinator) waitForEvent(ctx context.Context, until time.Time) {
 }
 
 func errInterrupted(ctx context.Context) error {
-	return lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())
+	return lifecycle.KindOf(ctx.Err()).Errorf("interrupted: %w", ctx.Err())
 }
 
 func errAskedToStop() error {
@@ -747,6 +747,9 @@ func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 	delete(d.running, res.host)
 	h := &d.state.Hosts[res.host]
 	if res.isOpen {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) { // a run reports any stop at a safe point as Canceled
+			d.stopRollout(errInterrupted(ctx))
+		}
 		if res.err != nil {
 			d.stopRollout(lifecycle.Wrap(res.err, h.Host))
 		}
