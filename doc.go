@@ -33,6 +33,9 @@
 //     executes it. A target has at most one owner.
 //   - A job has a run for each host and reports each [Event] to an [Observer].
 //
+// In the options and configurations of all packages, a duration of 0 selects the default, and a
+// negative one is [Invalid].
+//
 // # Guarantees
 //
 //   - The journal records a step's intent before the change, and its result afterwards.

@@ -303,6 +303,10 @@ func probeWithRetries(
 
 // validateAndReadNodes validates the Spec against the site and returns the states of its nodes.
 func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
+	if err := clock.CheckNotNegative("Session", s); err != nil {
+		return nil, err
+	}
+
 	problems := FieldErrors{}
 	s.validateFields(problems)
 	if s.Image != nil && s.UpgradeTemplateID == "" {

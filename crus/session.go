@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus/internal/slots"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -163,6 +164,9 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	if s.Journal == nil {
 		return lifecycle.Invalid.Errorf("%w", &lifecycle.OptionError{Options: []string{"Session.Journal"}})
 	}
+	if err := clock.CheckNotNegative("Session", s); err != nil {
+		return err
+	}
 
 	jobs := job.New(s.Journal, Kind(s)).With(opts...)
 	jobs.PollInterval = s.PollInterval
@@ -257,6 +261,10 @@ func Kind(template Session) job.Kind {
 			if name := s.missingTransportName(); name != "" {
 				return nil, lifecycle.NotFound.Errorf("this program has no %s for compute nodes", name)
 			}
+			if err := clock.CheckNotNegative("Session", s); err != nil {
+				return nil, err
+			}
+
 			return s.buildRollout(selection), nil
 		},
 		Claims: func(spec Spec, selection Selection) (claims []string) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -19,6 +20,10 @@ import (
 // A job that cannot be run is reported to the observers, and the other jobs continue. Serve
 // returns an error only if the journal fails permanently while no job is running.
 func (s *Service) Serve(ctx context.Context) error {
+	if err := clock.CheckNotNegative("Service", *s); err != nil {
+		return err
+	}
+
 	c := s.runConfig()
 	srv := jobServer{
 		Service: s, observers: guard.NewObservers[lifecycle.Event](c.Observers),

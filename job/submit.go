@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
@@ -175,6 +176,10 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 // that job's changes may have made the request invalid. oldHosts is the result of listOldHosts for
 // a request without an ID.
 func (s *Service) submitJob(ctx context.Context, req submitRequest) (id string, oldHosts []string, err error) {
+	if err := clock.CheckNotNegative("Service", *s); err != nil {
+		return "", nil, err
+	}
+
 	kind, err := s.findKind(req.kind)
 	if err != nil {
 		return "", nil, err

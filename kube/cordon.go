@@ -30,7 +30,7 @@ const adminOwner = "an administrator"
 // stays cordoned after a drain. If metadata.managedFields shows that someone has since cordoned the
 // node with kubectl, the annotation is ignored and their cordon is kept.
 func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -69,7 +69,7 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (updated
 // else, Uncordon changes nothing and returns nil. Options and errors are the same as for Cordon,
 // including NotFound for an unknown node.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -196,7 +196,7 @@ func AddTaint(ctx context.Context, api Nodes, node string, taint Taint, opts ...
 }
 
 func replaceTaints(ctx context.Context, api Nodes, node, key string, with []Taint, opts []Option) error {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)

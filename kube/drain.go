@@ -77,7 +77,7 @@ import (
 // A drain starts one goroutine for its watch and one for each eviction in flight; see
 // [API].EvictionLimiter.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)

@@ -17,7 +17,7 @@ import (
 //
 // Errors: Denied, Timeout if the server or a webhook was unreachable, and any error from the API.
 func CheckMayReplaceNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
+	if err := validateArgs(api, snapshot.Node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)

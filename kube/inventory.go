@@ -32,7 +32,7 @@ type Inventory struct {
 
 // Node returns the named node, or a NotFound error.
 func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
-	if err := validateAPIAndNodeName(i.API, name); err != nil {
+	if err := validateArgs(i.API, name, nil); err != nil {
 		return lifecycle.Node{}, err
 	}
 	n, err := i.API.Node(ctx, name)

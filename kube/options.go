@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Default option values.
@@ -23,6 +24,7 @@ const (
 const maxEvictionsInFlight = 100
 
 // Option configures a function in this package. Each function documents the options that it uses.
+// A duration of 0 selects the default, and a negative one is Invalid.
 type Option func(*options)
 
 type options struct {
@@ -69,35 +71,16 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 func WithPolicy(p Policy) Option { return func(o *options) { o.policy = p } }
 
 // WithTimeout sets the timeout for the whole call. Default: 15 minutes for [Drain],
-// [AwaitAndRestoreNode] and [WaitReady], and one minute for other functions. Values of 0 or less
-// are ignored.
-func WithTimeout(d time.Duration) Option {
-	return func(o *options) {
-		if d > 0 {
-			o.timeout = d
-		}
-	}
-}
+// [AwaitAndRestoreNode] and [WaitReady], and one minute for other functions.
+func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithPollInterval sets the interval for polling state that is not watched, and for progress
-// reports. Default: 2 seconds. Values of 0 or less are ignored.
-func WithPollInterval(d time.Duration) Option {
-	return func(o *options) {
-		if d > 0 {
-			o.poll = d
-		}
-	}
-}
+// reports. Default: 2 seconds.
+func WithPollInterval(d time.Duration) Option { return func(o *options) { o.poll = d } }
 
 // WithRecreateDelay sets how long [RecreateNode] waits before creating the Node, so that k3s and
-// RKE2 can delete the old node's password. Default: 2 seconds. Values of 0 or less are ignored.
-func WithRecreateDelay(d time.Duration) Option {
-	return func(o *options) {
-		if d > 0 {
-			o.recreateDelay = d
-		}
-	}
-}
+// RKE2 can delete the old node's password. Default: 2 seconds.
+func WithRecreateDelay(d time.Duration) Option { return func(o *options) { o.recreateDelay = d } }
 
 // WithOwner sets the owner of a cordon. Default: the run that ctx belongs to, or "lifecycle"
 // outside a run.
@@ -145,13 +128,19 @@ func HoldWhileBlocked() Option { return func(o *options) { o.holdWhileBlocked = 
 // is assumed to belong to an administrator and is kept.
 func AnyOwner() Option { return func(o *options) { o.anyOwner = true } }
 
-// validateAPIAndNodeName rejects a nil API and a node name that is not a DNS subdomain.
-func validateAPIAndNodeName(api any, node string) error {
+// validateArgs rejects a nil API, a node name that is not a DNS subdomain, and negative durations.
+func validateArgs(api any, node string, opts []Option) error {
 	if api == nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)"), node)
 	}
 	if lifecycle.CheckName(node) != nil {
 		return lifecycle.Invalid.Errorf("%q is not a valid node name: must be a DNS name such as ncn-w001", node)
 	}
-	return nil
+
+	o := applyOptions(opts)
+	return lifecycle.Wrap(cmp.Or(
+		clock.CheckNotNegative("the timeout", o.timeout),
+		clock.CheckNotNegative("the polling interval", o.poll),
+		clock.CheckNotNegative("the recreate delay", o.recreateDelay),
+	), node)
 }

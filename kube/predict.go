@@ -81,7 +81,7 @@ func (p *Prediction) RefusalError() error {
 // Errors: Invalid for an invalid policy, NotFound for an unknown node, Timeout if the server was
 // unreachable, and any error from the API.
 func PredictDrain(ctx context.Context, api API, node string, opts ...Option) (*Prediction, error) {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return nil, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)

@@ -14,7 +14,7 @@ import (
 //
 // Errors: Timeout with the last observation, and any error from the API.
 func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)

@@ -37,7 +37,7 @@ import (
 // Errors: Precondition if the machine is not confirmed to be off, Timeout if the server was
 // unreachable or a finalizer was not removed in time, and any error from the API.
 func RecreateNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
+	if err := validateArgs(api, snapshot.Node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)

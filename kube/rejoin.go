@@ -14,7 +14,7 @@ import (
 // [AwaitAndRestoreNode] restores from the snapshot. If not, reason says why. If the snapshot has a
 // UID, the new Node must have a different one.
 func HasRejoined(ctx context.Context, api Nodes, snapshot NodeSnapshot) (ok bool, reason string, err error) {
-	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
+	if err := validateArgs(api, snapshot.Node, nil); err != nil {
 		return false, "", err
 	}
 	n, reason, err := findRejoinedNode(ctx, api, snapshot)
@@ -48,7 +48,7 @@ func HasRejoined(ctx context.Context, api Nodes, snapshot NodeSnapshot) (ok bool
 //
 // Errors: Timeout with the last observed state, and any error from the API.
 func AwaitAndRestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
+	if err := validateArgs(api, snapshot.Node, opts); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
@@ -82,7 +82,7 @@ func AwaitAndRestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, op
 //
 // Errors: NotFound (the node has not registered again), and any error from the API.
 func RestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
+	if err := validateArgs(api, snapshot.Node, opts); err != nil {
 		return err
 	}
 	_, reason, err := findRejoinedNode(ctx, api, snapshot)

@@ -25,7 +25,7 @@ import (
 // Errors: Invalid for an empty snapshot, Timeout if the server was unreachable or the power check
 // was unavailable, and any error from the API.
 func RemoveNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Option) error {
-	if err := validateAPIAndNodeName(api, snapshot.Node); err != nil {
+	if err := validateArgs(api, snapshot.Node, opts); err != nil {
 		return err
 	}
 	if snapshot.UID == "" {

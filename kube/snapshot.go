@@ -32,7 +32,7 @@ type NodeSnapshot struct {
 // Errors: NotFound for an unknown node, Timeout if the server was unreachable, and any error from
 // the API.
 func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (NodeSnapshot, error) {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return NodeSnapshot{}, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)

@@ -17,7 +17,7 @@ import (
 //
 // Options: [WithPolicy], [SkipStrandedPods]. Errors: any error from the API; reads are not retried.
 func AttachedVolumes(ctx context.Context, api API, node string, opts ...Option) ([]string, error) {
-	if err := validateAPIAndNodeName(api, node); err != nil {
+	if err := validateArgs(api, node, opts); err != nil {
 		return nil, err
 	}
 	names, err := attachedVolumes(ctx, api, node, applyOptions(opts))

@@ -380,7 +380,7 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 // on the last node), Conflict (another job has reserved a node), Unavailable, and those of
 // [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
-	if err := site.requireTransports(viaInventory); err != nil {
+	if err := site.checkUsable(); err != nil {
 		return wrapRefusal(err, "")
 	}
 	o, err := newRequest(OpUpgrade, hosts, opts)

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/journal"
@@ -206,7 +207,7 @@ func checkHostsNonEmptyUnique(names []string) error {
 }
 
 func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node, error) {
-	if err := cmp.Or(s.requireTransports(viaInventory), checkHostsNonEmptyUnique(names)); err != nil {
+	if err := cmp.Or(s.checkUsable(), checkHostsNonEmptyUnique(names)); err != nil {
 		return nil, err
 	}
 	var nodes []lifecycle.Node
@@ -228,7 +229,7 @@ func (h Host) checkSiteHasInventory() error {
 	if h.site == nil {
 		return lifecycle.Invalid.Errorf("the Host has no site; create it with Site.Host")
 	}
-	return h.site.requireTransports(viaInventory)
+	return h.site.checkUsable()
 }
 
 // Names of the fields of Site that an operation may need.
@@ -267,6 +268,19 @@ func (s *Site) requireTransports(fields ...string) error {
 		return lifecycle.Invalid.Errorf("%w", &lifecycle.OptionError{Options: missing})
 	}
 	return nil
+}
+
+// checkUsable returns Invalid if the site has no inventory, or a negative duration.
+func (s *Site) checkUsable() error {
+	if err := s.requireTransports(viaInventory); err != nil {
+		return err
+	}
+	return cmp.Or(
+		clock.CheckNotNegative("Site.Timeouts", s.Timeouts),
+		clock.CheckNotNegative("Site.Limits", s.Limits),
+		clock.CheckNotNegative("Site.SettleTime", s.SettleTime),
+		clock.CheckNotNegative("Site.PollInterval", s.PollInterval),
+	)
 }
 
 // findNode looks up a node by name or alias. Callers must use the returned name from then on,
@@ -410,8 +424,8 @@ func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string
 	return hosts, nil
 }
 
-// Timeouts limit how long runs wait. Values of 0 or less select the default, and a timeout in a
-// [Spec] takes precedence.
+// Timeouts limit how long runs wait. Zero selects the default, and a negative value is Invalid. A
+// timeout in a [Spec] takes precedence.
 type Timeouts struct {
 	// Boot limits each stage of a boot: fetching the boot script, coming up, and becoming healthy.
 	// Default: 30 minutes.

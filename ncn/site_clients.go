@@ -70,7 +70,6 @@ func newFencedSite(s *Site) *Site {
 	f.Backups = wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
 	f.Kube = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck)
 	f.Etcd = wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck)
-	f.SettleTime = max(f.SettleTime, 0)
 	return &f
 }
 

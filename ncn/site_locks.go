@@ -22,7 +22,7 @@ const UnverifiedTaint = workload.UnverifiedTaint
 
 // Limits caps how many nodes may be out of service at once, counted across all jobs and programs. A
 // job's [Spec].Policy overrides them. At most one master and one storage node are ever disrupted at
-// a time. Values of 0 or less select the default.
+// a time. Zero selects the default.
 type Limits struct {
 	// MaxUnavailable is the cluster-wide limit, which includes nodes cordoned by [Drain]. Default:
 	// 1.

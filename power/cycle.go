@@ -18,7 +18,7 @@ import (
 // Cycle does not use the BMC's own [ActionCycle], which cannot be verified: some machines are off
 // too briefly to be noticed, and the command is not safe to repeat.
 func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
-	if err := validateArgs(ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc, opts); err != nil {
 		return err
 	}
 	o := newOptions(opts)

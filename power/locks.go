@@ -204,7 +204,7 @@ func (g *lockCheckingController) SetBoot(ctx context.Context, bmc BMC, b Boot) e
 }
 
 func (g *lockCheckingController) validate(bmc BMC) error {
-	if err := validateArgs(g.ctl, bmc); err != nil {
+	if err := validateArgs(g.ctl, bmc, nil); err != nil {
 		return err
 	}
 	if g.locks == nil {

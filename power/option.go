@@ -1,8 +1,11 @@
 package power
 
 import (
+	"cmp"
 	"context"
 	"time"
+
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Defaults of the options. The retry interval must be longer than a BMC needs to show the effect of
@@ -19,6 +22,7 @@ const (
 )
 
 // Option changes how the functions of this package wait.
+// A duration of 0 selects the default, and a negative one is Invalid.
 type Option func(*options)
 
 type options struct {
@@ -35,15 +39,27 @@ type options struct {
 }
 
 func newOptions(opts []Option) options {
-	o := options{
-		timeout: defaultTimeout, initialPoll: defaultInitialPoll, maxPoll: defaultMaxPoll,
-		settleTime: defaultSettleTime,
-		progress:   func(string, string) {},
-	}
+	o := options{progress: func(string, string) {}}
 	for _, opt := range opts {
 		opt(&o)
 	}
+
+	o.timeout = cmp.Or(o.timeout, defaultTimeout)
+	o.initialPoll = cmp.Or(o.initialPoll, defaultInitialPoll)
+	o.maxPoll = cmp.Or(o.maxPoll, defaultMaxPoll)
+	o.settleTime = cmp.Or(o.settleTime, defaultSettleTime)
+	o.grace = cmp.Or(o.grace, o.timeout/2)
 	return o
+}
+
+func (o options) checkDurations() error {
+	return cmp.Or(
+		clock.CheckNotNegative("the timeout", o.timeout),
+		clock.CheckNotNegative("the polling interval", min(o.initialPoll, o.maxPoll)),
+		clock.CheckNotNegative("the retry interval", o.retryInterval),
+		clock.CheckNotNegative("the settle time", o.settleTime),
+		clock.CheckNotNegative("the grace period", o.grace),
+	)
 }
 
 // retryIntervalOr returns the configured retry interval, or def if there is none.
@@ -59,13 +75,9 @@ func (o options) retryIntervalOr(def time.Duration) time.Duration {
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithPollInterval sets the polling interval, which starts at first after each command and grows to
-// longest. The defaults are 1 and 5 seconds. If first is 0 or less, the option is ignored.
+// longest. The defaults are 1 and 5 seconds.
 func WithPollInterval(first, longest time.Duration) Option {
-	return func(o *options) {
-		if first > 0 {
-			o.initialPoll, o.maxPoll = first, longest
-		}
-	}
+	return func(o *options) { o.initialPoll, o.maxPoll = first, longest }
 }
 
 // WithRetryInterval sets how long to wait for the effect of an accepted command before the command
@@ -78,7 +90,7 @@ func WithRetryInterval(d time.Duration) Option { return func(o *options) { o.ret
 func WithSettleTime(d time.Duration) Option { return func(o *options) { o.settleTime = d } }
 
 // WithSoftShutdownFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and
-// force the power off if the machine is still on after grace.
+// force the power off if the machine is still on after grace. The default is half the timeout.
 func WithSoftShutdownFirst(grace time.Duration) Option {
 	return func(o *options) {
 		o.isSoftFirst = true

@@ -136,8 +136,8 @@ type Controller interface {
 	CheckWritePermitted(ctx context.Context, bmc BMC) error
 }
 
-// validateArgs refuses a nil Controller and a BMC without address.
-func validateArgs(ctl Controller, bmc BMC) error {
+// validateArgs refuses a nil Controller, a BMC without address, and negative durations.
+func validateArgs(ctl Controller, bmc BMC, opts []Option) error {
 	if ctl == nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"the power.Controller is nil: set one, such as ipmi.New(…)"), bmc.String())
@@ -145,5 +145,5 @@ func validateArgs(ctl Controller, bmc BMC) error {
 	if bmc.Host == "" {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC has no Host: give its address"), bmc.Name)
 	}
-	return nil
+	return lifecycle.Wrap(newOptions(opts).checkDurations(), bmc.String())
 }

@@ -370,7 +370,7 @@ func TestOptions(t *testing.T) {
 		start := time.Now()
 		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second),
 			power.WithPollInterval(100*time.Millisecond, 200*time.Millisecond),
-			power.WithPollInterval(0, 0), power.WithRetryInterval(2*time.Second), power.WithProgress(nil))
+			power.WithRetryInterval(2*time.Second), power.WithProgress(nil))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.Equal(t, 10*time.Second, time.Since(start))
 		sent := m.Calls(powertest.Do)

@@ -23,7 +23,7 @@ import (
 // Other errors: Invalid for a device that the transport does not know; Timeout; Canceled; and the
 // BMC's refusals.
 func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Option) error {
-	if err := validateArgs(ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc, opts); err != nil {
 		return err
 	}
 	return runWithPoller(ctx, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {

@@ -16,7 +16,7 @@ import (
 // on three times. Only a nil error guarantees that the machine is off: before you fence a node,
 // check for nil.
 func TurnOff(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
-	if err := validateArgs(ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc, opts); err != nil {
 		return err
 	}
 	o := newOptions(opts)

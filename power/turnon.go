@@ -11,7 +11,7 @@ import "context"
 // Errors: Invalid; Unauthenticated, Denied, NotFound and Conflict from the BMC, without a retry;
 // Timeout after the deadline, with the BMC, its last state and the number of commands; Canceled.
 func TurnOn(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
-	if err := validateArgs(ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc, opts); err != nil {
 		return err
 	}
 	return driveToState(ctx, ctl, bmc, On, newOptions(opts))

@@ -18,7 +18,7 @@ import (
 // placeholder that many machines share. SystemUUID queries the BMC once. Errors are those of
 // [Controller.State].
 func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
-	if err := validateArgs(ctl, bmc); err != nil {
+	if err := validateArgs(ctl, bmc, nil); err != nil {
 		return "", err
 	}
 	text, err := ctl.SystemUUID(ctx, bmc)

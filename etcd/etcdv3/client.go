@@ -45,7 +45,7 @@ var _ etcd.Cluster = (*cluster)(nil)
 // if the endpoints belong to different clusters. Snapshot has no overall time limit, and returns
 // Unavailable if the member sends no data for Config.Timeout.
 func New(cfg Config) etcd.Cluster {
-	if cfg.Timeout <= 0 {
+	if cfg.Timeout == 0 {
 		cfg.Timeout = 5 * time.Second
 	}
 	return &cluster{cfg: cfg}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/etcdconn"
 )
 
@@ -39,6 +40,10 @@ type endpointStatus struct {
 // probeCluster probes every configured endpoint, and then the client URLs of members that no
 // endpoint reached.
 func (c *cluster) probeCluster(ctx context.Context) (clusterView, error) {
+	if err := clock.CheckNotNegative("Config.Timeout", c.cfg.Timeout); err != nil {
+		return clusterView{}, err
+	}
+
 	secure, err := c.tlsLoginConfig().LoadTLSConfig(ctx, c.cfg.Endpoints)
 	if err != nil {
 		return clusterView{}, err

@@ -1,4 +1,4 @@
-// Package clock sleeps until a context ends.
+// Package clock sleeps until a context ends, and validates durations.
 package clock
 
 import (

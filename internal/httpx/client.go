@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // Config configures a [Client].
@@ -36,6 +37,7 @@ func New(cfg Config) *Client {
 	c := &Client{cfg: cfg}
 	c.cfg.MaxBytes = cmp.Or(cfg.MaxBytes, 8<<20)
 	c.base, c.err = parseBaseURL(cfg)
+	c.err = cmp.Or(c.err, clock.CheckNotNegative("Config.Timeout", cfg.Timeout))
 	c.http = withTimeoutAndRedirectPolicy(cfg.HTTP, cfg.Timeout)
 	return c
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
 
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -107,7 +108,7 @@ func New[Core interface{ RESTClient() rest.Interface }](clientset interface{ Cor
 // or 403, any call is retried for 5 s, because an API server that has just started has not yet
 // loaded its roles and service accounts. That is safe, because a rejected call has no effect.
 func NewFromConfig(cfg Config) kube.API {
-	if cfg.Timeout <= 0 {
+	if cfg.Timeout == 0 {
 		cfg.Timeout = 30 * time.Second
 	}
 	if cfg.MaxEvictions <= 0 {
@@ -171,6 +172,10 @@ func (cfg Config) newRESTClient() (rest.Interface, error) {
 }
 
 func (cfg Config) validate() error {
+	if err := clock.CheckNotNegative("Config.Timeout", cfg.Timeout); err != nil {
+		return err
+	}
+
 	given := 0
 	for _, ok := range []bool{cfg.core != nil, cfg.REST != nil, cfg.Kubeconfig != "", cfg.InCluster} {
 		if ok {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/crypto/ssh/knownhosts"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // peer is a node's validated name and address, for one call.
@@ -29,6 +30,9 @@ var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za
 func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return peer{}, lifecycle.Wrap(err, "")
+	}
+	if err := clock.CheckNotNegative("Config.Timeout", r.cfg.Timeout); err != nil {
+		return peer{}, err
 	}
 
 	p := peer{name: node.Name, host: node.Addr}

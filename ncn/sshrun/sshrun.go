@@ -112,7 +112,7 @@ func New(cfg Config) *Runner {
 	if cfg.Credential == "" {
 		cfg.Credential = "ssh"
 	}
-	if cfg.Timeout <= 0 {
+	if cfg.Timeout == 0 {
 		cfg.Timeout = 10 * time.Second
 	}
 	if cfg.MaxSessions <= 0 {

@@ -31,11 +31,13 @@ func (r *bmcFixture) serveRedfish(
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
-	noDialTimeout := &http.Client{Transport: &http.Transport{DialContext: new(net.Dialer).DialContext}}
+	noDialTimeout := &http.Client{Transport: &http.Transport{
+		DialContext:       new(net.Dialer).DialContext,
+		DisableKeepAlives: true, // an open socket would stop the fake clock
+	}}
 	return srv, redfish.New(redfish.Config{
 		Credentials: r.vault, Roots: srv.RootCAs(), Port: int(netip.MustParseAddrPort(srv.Addr()).Port()),
-		HTTP:        noDialTimeout,
-		IdleTimeout: -1, // an open socket would stop the fake clock
+		HTTP: noDialTimeout,
 	})
 }
 

@@ -58,7 +58,7 @@ type Config struct {
 	Port        int           // TCP port for hosts without one; default: 443
 	Timeout     time.Duration // per operation, from connection to response; at most 2 min; default: 20 s
 	MaxBody     int64         // maximum size of a response in bytes; default: 1 MiB
-	IdleTimeout time.Duration // how long idle connections stay open; negative closes them at once; default: 10 s
+	IdleTimeout time.Duration // how long idle connections stay open; default: 10 s
 }
 
 // Controller is a power.Controller for Redfish. Create one with [New], and call Close when done. A
@@ -106,6 +106,8 @@ func (cfg Config) validate() error {
 		return invalid("Config.Credentials is nil: give the source of the BMCs' passwords")
 	case cfg.Auth != "" && cfg.Auth != Basic && cfg.Auth != Session:
 		return invalid("unknown Config.Auth %q: want basic, session or none", string(cfg.Auth))
+	case cfg.IdleTimeout < 0:
+		return invalid("the idle timeout must be positive, not %v", cfg.IdleTimeout)
 	case cfg.Timeout < 0 || cfg.Timeout > maxTimeout:
 		return invalid("the timeout of an operation must be positive and at most %v, not %v", maxTimeout, cfg.Timeout)
 	case cfg.Port < 1 || cfg.Port > 65535:

@@ -48,7 +48,7 @@ func (p *peer) initHTTPClient(cfg Config) {
 		// Use one connection, and no HTTP/2, which repeats requests by itself.
 		t.ForceAttemptHTTP2, t.TLSNextProto = false, map[string]func(string, *tls.Conn) http.RoundTripper{}
 		t.MaxConnsPerHost, t.MaxIdleConnsPerHost = 1, 1
-		t.IdleConnTimeout, t.DisableKeepAlives = max(cfg.IdleTimeout, 0), cfg.IdleTimeout < 0
+		t.IdleConnTimeout = cfg.IdleTimeout
 		t.MaxResponseHeaderBytes, t.TLSHandshakeTimeout = maxHeader, min(cfg.Timeout, dialTimeout)
 		if t.DialContext == nil {
 			t.DialContext = (&net.Dialer{Timeout: min(cfg.Timeout, dialTimeout)}).DialContext

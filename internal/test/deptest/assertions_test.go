@@ -66,6 +66,7 @@ func dataAssertions() map[string][]string {
 		"crus":                {"context.Context"},
 		"crus/internal/slots": {"func()"},
 		"etcd/etcdv3":         {"*lifecycle.Error"},
+		"internal/clock":      {"reflect(setting)", "time.Duration"},
 		"examples/ncnctl": {
 			"crus.Selection",
 			"*net.TCPAddr", "*os.File", "brokenPipeNotifier", "interface{Unwrap() []error}", "ncn.Spec",
