@@ -21,6 +21,10 @@ func Wait(
 	ctx context.Context, what string, every, timeout time.Duration,
 	cond func(context.Context) (ok bool, reason string, err error),
 ) error {
+	if every <= 0 || cond == nil {
+		return Invalid.Errorf("cannot wait for %s: pass a positive interval and a condition", what)
+	}
+
 	defer NotifyWaitEnded(ctx, what)
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -32,6 +32,9 @@ const limitRemedy = "back up fewer files, or raise the limit with backup.WithLim
 //
 // Errors: Precondition for the first problem.
 func CheckHeaders(headers iter.Seq[*tar.Header], opts ...Option) error {
+	if headers == nil {
+		return lifecycle.Invalid.Errorf("the sequence of headers is nil: pass one")
+	}
 	j := newTarValidator(newOptions(opts), io.Discard)
 	room := j.limits.MaxBytes - emptyTarBytes
 	for h := range headers {

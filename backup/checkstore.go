@@ -16,6 +16,9 @@ import (
 // Errors: those of the store, such as Precondition for a public bucket; Unavailable if the store
 // returns different bytes than were written.
 func CheckStoreRoundTrip(ctx context.Context, store Store) error {
+	if store == nil {
+		return errNilStore()
+	}
 	text := rand.Text()
 	key := "lifecycle-check/" + text
 	err := store.Put(ctx, key, strings.NewReader(text))

@@ -101,7 +101,9 @@ func AsOf(t time.Time) Option {
 func newOptions(opts []Option) options {
 	var o options
 	for _, opt := range opts {
-		opt(&o)
+		if opt != nil {
+			opt(&o)
+		}
 	}
 	if o.allowMissing {
 		o.required = nil

@@ -47,6 +47,10 @@ const shutdownGrace = 10 * time.Second
 // listener fails. In-flight requests then have 10 s to finish. Serve closes listener and s, and
 // returns nil after a graceful shutdown.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
+	if listener == nil {
+		return lifecycle.Invalid.Errorf("the listener is nil: pass one")
+	}
+
 	srv := s.HTTPServer("")
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(listener) }()

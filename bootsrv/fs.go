@@ -25,6 +25,9 @@ func (memoryBody) Close() error { return nil }
 
 // Open implements [Content].
 func (c fsContent) Open(ctx context.Context, name string) (*File, error) {
+	if c.files == nil {
+		return nil, errNilFS()
+	}
 	if err := ctx.Err(); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
@@ -51,6 +54,9 @@ func (c fsContent) Open(ctx context.Context, name string) (*File, error) {
 
 // List implements [Content].
 func (c fsContent) List(ctx context.Context, dir string) ([]string, error) {
+	if c.files == nil {
+		return nil, errNilFS()
+	}
 	if info, err := fs.Stat(c.files, dir); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrInvalid) ||
 		err == nil && !info.IsDir() {
 		return nil, ctx.Err()
@@ -67,3 +73,5 @@ func (c fsContent) List(ctx context.Context, dir string) ([]string, error) {
 	}
 	return names, ctx.Err()
 }
+
+func errNilFS() error { return lifecycle.Invalid.Errorf("the file system is nil: pass one to NewFS") }

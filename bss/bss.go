@@ -96,3 +96,5 @@ func CheckHostName(host string) error {
 	return lifecycle.Invalid.Errorf("%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s",
 		host, Global)
 }
+
+func errNilEntry() error { return lifecycle.Invalid.Errorf("the entry is nil: pass the one to change") }

@@ -27,17 +27,26 @@ func GetUserData(e Entry, dotted string) (any, bool) {
 // key, a parent that is not an object, and a value that is not valid JSON or contains null are
 // Invalid: the service does not store null.
 func SetMetaData(e *Entry, dotted string, value any) error {
+	if e == nil {
+		return errNilEntry()
+	}
 	return setDottedKey(&e.CloudInit.MetaData, dotted, value)
 }
 
 // SetUserData sets a dotted key in e's user-data, as [SetMetaData] does for meta-data.
 func SetUserData(e *Entry, dotted string, value any) error {
+	if e == nil {
+		return errNilEntry()
+	}
 	return setDottedKey(&e.CloudInit.UserData, dotted, value)
 }
 
 // DeleteMetaData deletes a dotted key from e's meta-data. A missing key is not an error; a
 // malformed key is Invalid.
 func DeleteMetaData(e *Entry, dotted string) error {
+	if e == nil {
+		return errNilEntry()
+	}
 	return deleteDottedKey(e.CloudInit.MetaData, dotted)
 }
 

@@ -85,6 +85,9 @@ func (i Image) MetalServerURL(present string) string {
 // the command line. SetImage does no I/O; use it inside [Update]. An image that [Image.Check]
 // refuses, or that is for another role, such as ceph for a worker, is Invalid, and e is unchanged.
 func SetImage(e *Entry, role lifecycle.Role, img Image) error {
+	if e == nil {
+		return errNilEntry()
+	}
 	if err := img.Check(); err != nil {
 		return lifecycle.Wrap(err, "")
 	}

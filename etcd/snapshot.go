@@ -15,6 +15,9 @@ import (
 //
 // Errors: Invalid when the snapshot is damaged or incomplete, and those of r.
 func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
+	if r == nil {
+		return 0, lifecycle.Invalid.Errorf("the reader is nil: pass the snapshot")
+	}
 	hash, buf, held := sha256.New(), make([]byte, 64<<10), 0 // held counts the trailing bytes that may be the checksum
 	for {
 		n, err := r.Read(buf[held:])

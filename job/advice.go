@@ -56,6 +56,9 @@ const (
 
 // SubmitAdvice returns the advice to submit a spec. host and reason may be empty.
 func SubmitAdvice(spec Spec, host, reason string) Advice {
+	if spec == nil {
+		return Advice{Remedy: RemedyCheck, Host: host, Reason: "the spec is nil"}
+	}
 	text, err := encodeJSON(spec)
 	if err != nil {
 		return Advice{Remedy: RemedyCheck, Host: host, Reason: err.Error()}

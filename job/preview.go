@@ -79,7 +79,9 @@ func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule 
 func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
 	v := &previewer{service: s}
 	for _, o := range opts {
-		o(v)
+		if o != nil {
+			o(v)
+		}
 	}
 	p, err := v.buildPreview(jobscope.NewPreview(ctx), spec)
 	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {

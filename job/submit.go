@@ -63,7 +63,9 @@ func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
 		return r, lifecycle.Invalid.Errorf("the spec is nil")
 	}
 	for _, o := range opts {
-		o(&r)
+		if o != nil {
+			o(&r)
+		}
 	}
 	r.kind = spec.JobKind()
 	r.spec, err = encodeJSON(spec)

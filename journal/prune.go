@@ -20,6 +20,9 @@ import (
 // A corrupt run counts as open. Prune then removes the runs that it can, and also returns the
 // corrupt run's error.
 func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, err error) {
+	if j == nil {
+		return nil, errNilJournal()
+	}
 	heads, err := j.Find(ctx, Query{})
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")

@@ -70,6 +70,9 @@ func (s StepStatus) Label() string {
 
 // ReadStatus returns the state of a run. An unknown run is [lifecycle.NotFound].
 func ReadStatus(ctx context.Context, j Journal, id string) (Status, error) {
+	if j == nil {
+		return Status{}, errNilJournal()
+	}
 	records, err := j.Records(ctx, id)
 	if err != nil {
 		return Status{}, err
@@ -175,4 +178,8 @@ func (s *Status) markProgress(next int, blocker string) {
 		s.Steps[next+at].Running = true
 		s.Steps[next+at].Blocker = blocker
 	}
+}
+
+func errNilJournal() error {
+	return lifecycle.Invalid.Errorf("the journal is nil: set one, such as journal.NewDir(…)")
 }

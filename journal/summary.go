@@ -8,8 +8,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// SummaryOf returns the summary of a run, without its Owner. recs must not be empty.
+// SummaryOf returns the summary of a run, without its Owner. It is zero if recs is empty.
 func SummaryOf(recs []Record) RunSummary {
+	if len(recs) == 0 {
+		return RunSummary{}
+	}
 	first, last := &recs[0], &recs[len(recs)-1]
 	h := RunSummary{
 		Run: first.Run, State: lifecycle.StateOpen, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time,

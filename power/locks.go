@@ -156,7 +156,9 @@ func OnOverride(record func(ctx context.Context, o Override) error) GuardOption 
 func Guard(ctl Controller, locks Locks, opts ...GuardOption) Controller {
 	g := &lockCheckingController{ctl: ctl, locks: locks}
 	for _, opt := range opts {
-		opt(g)
+		if opt != nil {
+			opt(g)
+		}
 	}
 	return g
 }

@@ -41,7 +41,9 @@ type options struct {
 func newOptions(opts []Option) options {
 	o := options{progress: func(string, string) {}}
 	for _, opt := range opts {
-		opt(&o)
+		if opt != nil {
+			opt(&o)
+		}
 	}
 
 	o.timeout = cmp.Or(o.timeout, defaultTimeout)

@@ -29,7 +29,9 @@ type Config struct {
 func NewConfig(opts ...lifecycle.Option) Config {
 	set := runenv.Settings{Now: time.Now, Journal: noJournal{}}
 	for _, o := range opts {
-		o(&set)
+		if o != nil {
+			o(&set)
+		}
 	}
 	c := Config{
 		Journal: set.Journal.(journal.Journal), Actor: set.Actor, Request: set.Request, Owner: set.Owner, Now: set.Now,

@@ -35,6 +35,7 @@ func uncheckedClusters() map[string]string {
 		"examples/internal/crowdtest/world_test.go newWorld":          judges,
 		"examples/site/move_test.go Run":                              noScenario,
 		"examples/upgrade/main_test.go TestFakesCatchAnUnsafeVariant": judges,
+		"internal/test/apitest/zero_test.go newValidArguments":        noScenario,
 		"internal/test/compattest/resume_test.go newComputeUpgrade":   noScenario,
 		"internal/test/mutant/knownbugs_test.go findViolations":       judges,
 		"internal/test/vmtest/lab_test.go installNode":                "only installs the disk image that the scenarios copy",
