@@ -17,6 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // TB is the part of testing.TB that the suite uses. Fatalf must not return.
@@ -27,13 +28,21 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Site describes the resources that the tests may use. It is a plain value.
+// Site describes the resources that the tests may use.
 type Site struct {
 	Nodes        []string      // xnames of at least 3 nodes that are idle, in service, and may be rebooted
 	Group        string        // an empty group
 	Template     string        // a boot template that covers all of the nodes
 	PollInterval time.Duration // polling interval
-	Timeout      time.Duration // how long to wait for a reboot
+	Timeout      time.Duration // how long to wait for a reboot, or for a job to end
+
+	// BootID returns a value that changes with each boot of a node, such as its
+	// /proc/sys/kernel/random/boot_id, or an error while the node is down. It must not ask the
+	// service under test. [Boot] requires it.
+	BootID func(node string) (string, error)
+	// StartJob submits a job to a node. The job must still run when the suite has drained the node a
+	// few calls later, and must end within Timeout. [WLM] requires it.
+	StartJob func(node string) error
 }
 
 func requireNoError(tb TB, what string, err error) {
@@ -83,6 +92,10 @@ func Groups(tb TB, g crus.Groups, s Site) {
 // WLM checks an implementation of [crus.WLM]. The nodes are in service afterwards.
 func WLM(tb TB, w crus.WLM, s Site) {
 	tb.Helper()
+	if s.StartJob == nil {
+		tb.Fatalf("cannot check that a node with a job is reported as busy; set Site.StartJob")
+	}
+
 	ctx := tb.Context()
 	// soon waits until every node satisfies as, because a workload manager may take a moment to
 	// apply a change.
@@ -146,11 +159,62 @@ func WLM(tb TB, w crus.WLM, s Site) {
 		tb.Errorf("no nodes: want nothing to be done, got %v, %v", nodes, err)
 	}
 	soon("drain no nodes", s.Nodes, free)
+
+	// A session reboots a node as soon as it is drained and idle.
+	requireNoError(tb, "start a job", s.StartJob(a))
+	soon("a node with a job to be busy", []string{a}, func(n crus.Node) bool { return n.Busy && !n.Idle })
+	requireNoError(tb, "drain a busy node", w.Drain(ctx, []string{a}, "crustest"))
+	var drained crus.Node
+	soon("drain a busy node", []string{a}, func(n crus.Node) bool { drained = n; return n.Drained })
+	if drained.Idle || !drained.Busy {
+		tb.Errorf("a drained node with a job: want it busy and not idle, got %+v", drained)
+	}
+	soon("the end of the job", []string{a}, func(n crus.Node) bool { return n.Idle && !n.Busy })
+	requireNoError(tb, "resume after the job", w.Resume(ctx, []string{a}))
+	soon("resume after the job", s.Nodes, free)
 }
 
 // Boot checks an implementation of [crus.Boot]. It reboots exactly two of the nodes, so drain them
 // first.
 func Boot(tb TB, b crus.Boot, s Site) {
+	tb.Helper()
+	if s.BootID == nil {
+		tb.Fatalf("cannot check which nodes reboot; set Site.BootID")
+	}
+	before := map[string]string{}
+	for _, node := range s.Nodes {
+		id, err := s.BootID(node)
+		requireNoError(tb, "the boot ID of "+node, err)
+		before[node] = id
+	}
+
+	began := time.Now()
+	requestTwoReboots(tb, b, s)
+	for _, node := range s.Nodes[:2] {
+		err := lifecycle.Wait(tb.Context(), "a new boot of "+node, s.PollInterval, s.Timeout,
+			func(context.Context) (bool, string, error) {
+				id, err := s.BootID(node)
+				if err != nil {
+					return false, "", lifecycle.Unavailable.Errorf("%w", err)
+				}
+				return id != before[node], "its boot ID is unchanged", nil
+			})
+		requireNoError(tb, "a node that was requested", err)
+	}
+
+	// A node that is rebooted by mistake may be slower than the requested ones.
+	requireNoError(tb, "watch the other nodes", clock.Sleep(tb.Context(), time.Since(began)))
+	for _, node := range s.Nodes[2:] {
+		id, err := s.BootID(node)
+		requireNoError(tb, "the boot ID of "+node+", which was not requested", err)
+		if id != before[node] {
+			tb.Errorf("%s has rebooted, although it was not requested", node)
+		}
+	}
+}
+
+// requestTwoReboots reboots the first two nodes, and checks what the service reports about them.
+func requestTwoReboots(tb TB, b crus.Boot, s Site) {
 	tb.Helper()
 	ctx := tb.Context()
 	requireNoError(tb, "a template", b.CheckCanBoot(ctx, s.Template, s.Nodes))

@@ -3,6 +3,7 @@ package direct_test
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -54,6 +55,7 @@ func TestConformance(t *testing.T) {
 		b := direct.New(newTestConfig(w))
 		crustest.Boot(t, b, crustest.Site{
 			Nodes: w.Compute().Nodes(), Template: "cos", PollInterval: time.Second, Timeout: time.Hour,
+			BootID: func(node string) (string, error) { return strconv.Itoa(w.Compute().BootCount(node)), nil },
 		})
 		require.Zero(t, w.Compute().BootCount(w.Compute().Nodes()[2]), "it was not selected")
 		require.ErrorIs(t, b.CheckCanBoot(t.Context(), "half", nil), lifecycle.Invalid)

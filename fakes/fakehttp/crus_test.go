@@ -2,6 +2,7 @@ package fakehttp_test
 
 import (
 	"net/http"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,6 +44,8 @@ func newComputeSite(tb fakes.TB) (*fakes.Cluster, crustest.Site) {
 	c.CreateBOSTemplate("cos", "all")
 	return w, crustest.Site{
 		Nodes: c.Nodes(), Group: "empty", Template: "cos", PollInterval: time.Second, Timeout: time.Hour,
+		BootID:   func(node string) (string, error) { return strconv.Itoa(c.BootCount(node)), nil },
+		StartJob: func(node string) error { c.RunJobs(node, time.Minute); return nil },
 	}
 }
 

@@ -174,17 +174,41 @@ func (s suite) testInvalidArguments() {
 	}
 }
 
+// testOnAndOff also repeats each command, as package power does after a lost response. A controller
+// that presses the power button would undo the first command.
 func (s suite) testOnAndOff() {
 	s.Helper()
 	s.driveToState(power.Off)
-	s.mustSendAction(power.ActionOff) // turning off a machine that is off must succeed
-	s.waitForState(power.Off, "off, off")
-	s.mustSendAction(power.ActionOn)
-	s.waitForState(power.On, "on")
-	s.mustSendAction(power.ActionOn)
-	s.waitForState(power.On, "on, on")
+	began := time.Now()
+	s.driveToState(power.On)
+	s.driveToState(power.Off)
+	// An unwanted change takes about as long to show as a wanted one.
+	watch := min(2*time.Since(began)+10*s.PollInterval, s.Timeout)
+
 	s.mustSendAction(power.ActionOff)
-	s.waitForState(power.Off, "off")
+	s.mustStayInState(power.Off, watch, power.ActionOff)
+	if !s.NoSoftOff {
+		_ = s.Controller.Do(s.Context(), s.BMC, power.ActionSoftOff) // a BMC may refuse it
+		s.mustStayInState(power.Off, watch, power.ActionSoftOff)
+	}
+
+	s.driveToState(power.On)
+	s.mustSendAction(power.ActionOn)
+	s.mustStayInState(power.On, watch, power.ActionOn)
+}
+
+// mustStayInState fails the test if the BMC reports another state than want within d.
+func (s suite) mustStayInState(want power.State, d time.Duration, after power.Action) {
+	s.Helper()
+	for end := time.Now().Add(d); ; time.Sleep(s.PollInterval) {
+		isLast := time.Now().After(end)
+		if got := s.mustReadState(); got != want {
+			s.Fatalf("Do(%s) turned a machine %s that was already %s; it must not toggle the power", after, got, want)
+		}
+		if isLast {
+			return
+		}
+	}
 }
 
 func (s suite) testCycle() {

@@ -27,6 +27,7 @@ func uncheckedClusters() map[string]string {
 		"internal/test/bench/": "the cluster is served by a process that is not a test",
 		"internal/test/itest/": "real software replaces parts of the cluster, which the checks cannot see",
 		"internal/test/sim/":   judges,
+		"power/powertest/":     suite,
 
 		"bss/fakeservice_test.go newFakeService":                      "uses only BSS, and arms nodes without a run",
 		"examples/guides/contributing_test.go TestPowerConformance":   suite,

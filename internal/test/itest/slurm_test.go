@@ -44,7 +44,10 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 		l.names[x] = names[i]
 	}
 	wlm := slurm.New(slurm.Config{Runner: l, Names: groups})
-	crustest.WLM(t, wlm, crustest.Site{Nodes: xnames, PollInterval: 100 * time.Millisecond, Timeout: patience})
+	crustest.WLM(t, wlm, crustest.Site{
+		Nodes: xnames, PollInterval: 100 * time.Millisecond, Timeout: patience,
+		StartJob: func(xname string) error { l.runJob(l.names[xname], pastTheDrain); return nil },
+	})
 
 	ctx, stop := context.WithTimeout(t.Context(), 12*time.Minute)
 	defer stop()
