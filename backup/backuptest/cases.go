@@ -39,7 +39,7 @@ var testCases = []struct {
 
 // checkErrorKind returns an error unless err is of kind.
 func checkErrorKind(kind lifecycle.Kind, what string, err error) error {
-	if errors.Is(err, kind) && lifecycle.KindOf(err) == kind {
+	if lifecycle.KindOf(err) == kind {
 		return nil
 	}
 	return fmt.Errorf("%s: want an error of kind %q, got %v", what, string(kind), err)

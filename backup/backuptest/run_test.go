@@ -1,6 +1,7 @@
 package backuptest_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -67,6 +68,12 @@ func TestSuiteDetectsFaultyStores(t *testing.T) {
 		want  string
 	}{
 		"nothing": {},
+		"returns the plain error of its context": {store: faultyStore{put: func(
+			s backup.Store, ctx context.Context, key string, r io.Reader,
+		) error {
+			err := s.Put(ctx, key, r)
+			return cmp.Or(ctx.Err(), err)
+		}}},
 		"replaces objects": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			if strings.HasSuffix(key, "/k") {
 				_ = s.Delete(ctx, key)
