@@ -349,6 +349,8 @@ func (c *Cluster) Site() *ncn.Site {
 		Backups:   c.Backups(),
 		Journal:   c.Journal(),
 		Actor:     "test",
+
+		ControllerExec: c.ControllerExec,
 	}
 	if c.layout.Fast {
 		site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond

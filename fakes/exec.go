@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/output"
+	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -28,7 +29,7 @@ type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr
 
 // HandleCommand sets the function for commands of that name. The commands of an ncn.Script are
 // named "action.NAME" and "action.NAME.check", and the script of an ncn.Check "check.NAME". Their
-// first argument is the name of the run's node.
+// first argument is the name of the run's node. See also [Cluster.ControllerExec].
 //
 // HandleCommand cannot replace a script that the cluster simulates itself, such as "ncn.inspect":
 // f is then never called. To make such a script fail, use [Cluster.Fail] with Exec.Command(name),
@@ -258,25 +259,32 @@ func (c *Cluster) simulateScript(
 	case pullImageCommand:
 		return m.crictlPull(cmd.Args, stdout, stderr)
 	default:
-		f := c.commands[cmd.Name]
-		if f == nil {
-			fmt.Fprintf(stderr, "sh: %s: unknown command in the fake cluster; add it with Cluster.HandleCommand\n",
-				cmd.Name)
-			return &exitError{127}
-		}
-		defer m.recordRestartCommand(*call) // the command may take long
-		m.runningCommands = append(m.runningCommands, call)
-		defer func() {
-			m.runningCommands = slices.DeleteFunc(m.runningCommands, func(other *Call) bool { return other == call })
-		}()
-		if strings.HasPrefix(cmd.Name, "action.") && cmd.Stdin != nil {
-			return m.runActionScript(f, cmd.Args, stdin)
-		}
-		c.mu.Unlock()
-		defer c.mu.Lock()
-		return f(m, cmd.Args, stdin, stdout, stderr)
+		return c.callHandler(m, call, cmd, stdin, stdout, stderr)
 	}
 	return nil
+}
+
+// callHandler runs a command of [Cluster.HandleCommand]. The caller holds the lock.
+func (c *Cluster) callHandler(
+	m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer,
+) error {
+	f := c.commands[cmd.Name]
+	if f == nil {
+		fmt.Fprintf(stderr, "sh: %s: unknown command in the fake cluster; add it with Cluster.HandleCommand\n",
+			cmd.Name)
+		return &exitError{127}
+	}
+	defer m.recordRestartCommand(*call) // the command may take long
+	m.runningCommands = append(m.runningCommands, call)
+	defer func() {
+		m.runningCommands = slices.DeleteFunc(m.runningCommands, func(other *Call) bool { return other == call })
+	}()
+	if strings.HasPrefix(cmd.Name, "action.") && cmd.Stdin != nil && call.Host != ncn.Controller {
+		return m.runActionScript(f, cmd.Args, stdin)
+	}
+	c.mu.Unlock()
+	defer c.mu.Lock()
+	return f(m, cmd.Args, stdin, stdout, stderr)
 }
 
 func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {

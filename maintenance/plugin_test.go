@@ -97,6 +97,7 @@ func TestProgramThatIsDoneLeavesItsHostInService(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		done := newPlugin("flash", ncn.Drained, maintenance.Program("/bin/sh", "-c", `echo '{"done": true}'`))
 		site := siteWithPlugins(s.Cluster, done)
+		site.ControllerExec = nil // run real processes
 		require.NoError(t, newJobs(site).Run(ctx, newSession("default", site.Actions, "ncn-w001")))
 		require.Empty(t, s.Calls())
 	})

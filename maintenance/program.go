@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"strings"
@@ -99,6 +100,16 @@ func (p program) invoke(ctx context.Context, t ncn.Task, do string) ([]byte, err
 	})
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the metadata cannot be written as JSON: %w", err)
+	}
+
+	if site := t.Site(); site != nil && site.ControllerExec != nil {
+		cmd := process.NewCommand("action."+t.Name, t.Node.Name, p.command)
+		cmd.Stdin = bytes.NewReader(input)
+		if do == "check" {
+			cmd.Name, cmd.ReadOnly = cmd.Name+".check", true
+		}
+		out, err := process.Runner(site.ControllerExec).Run(ctx, cmd)
+		return out.Stdout, err
 	}
 	out, err := process.Run(ctx, p.command[0], p.command, input)
 	return out.Stdout, err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/process"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -227,6 +228,9 @@ type Outline struct {
 	Note json.RawMessage
 }
 
+// Site returns the job's site, like [Host.Site], also in the phases that have no Host.
+func (t Task) Site() *Site { return t.site }
+
 // CheckIdentity returns Precondition if the responding machine is not the planned one (I2).
 func (t Task) CheckIdentity(ctx context.Context) error { return t.machine().CheckIdentity(ctx) }
 
@@ -354,8 +358,11 @@ func (a Action) validate() error {
 func (t Task) hostOn(on string) Host { return t.site.Host(cmp.Or(on, t.Node.Name)) }
 
 func (t Task) runnerOn(on string) script.Runner {
-	if on == Controller {
+	switch {
+	case on != Controller:
+		return t.hostOn(on).Exec
+	case t.site == nil || t.site.ControllerExec == nil:
 		return script.RunLocally
 	}
-	return t.hostOn(on).Exec
+	return process.Runner(t.site.ControllerExec).Run
 }

@@ -94,7 +94,7 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		query  func(context.Context) (any, error)
 	}{
 		{"the installer", s.Installer != nil, func(ctx context.Context) (any, error) {
-			return s.Installer.Status(ctx, node)
+			return s.Installer.Status(s.installerContext(ctx), node)
 		}},
 		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},

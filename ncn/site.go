@@ -39,6 +39,11 @@ type Site struct {
 	Etcd      etcd.Cluster        // the masters' etcd cluster
 	Backups   backup.Store        // stores backups and permits to erase
 
+	// ControllerExec runs the commands for the [Controller]: scripts, maintenance plug-ins and the
+	// commands of package cmdinstall. Its input and errors are those of [lifecycle.Runner]. Package
+	// fakes sets it, so that a test starts no process. Default: a process on this machine.
+	ControllerExec func(context.Context, lifecycle.Command) (lifecycle.Result, error)
+
 	// BackupStoreID is the ID that Backups must have: see [Site.InitBackupStore]. Set it if there
 	// are several controllers, or to switch stores. Default: the store last used in Journal, or any
 	// initialized store.

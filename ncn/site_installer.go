@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/process"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -17,6 +18,11 @@ import (
 type nodeInstaller struct {
 	site *Site
 	node lifecycle.Node
+}
+
+// installerContext returns the context for a call to the installer, which may run commands.
+func (s *Site) installerContext(ctx context.Context) context.Context {
+	return process.WithRunner(ctx, s.ControllerExec)
 }
 
 // retryLimit returns how long reads are retried, a minute by default. It is short because the
@@ -48,7 +54,9 @@ func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read 
 }
 
 func (i nodeInstaller) check(ctx context.Context, order InstallOrder) error {
-	return i.retryRead(ctx, i.retryLimit(), func() error { return i.site.Installer.Check(ctx, order) })
+	return i.retryRead(ctx, i.retryLimit(), func() error {
+		return i.site.Installer.Check(i.site.installerContext(ctx), order)
+	})
 }
 
 func (i nodeInstaller) status(ctx context.Context) (InstallStatus, error) {
@@ -62,7 +70,7 @@ func (i nodeInstaller) probeStatus(ctx context.Context) (InstallStatus, error) {
 
 func (i nodeInstaller) statusWithin(ctx context.Context, limit time.Duration) (status InstallStatus, err error) {
 	err = i.retryRead(ctx, limit, func() error {
-		status, err = i.site.Installer.Status(ctx, i.node)
+		status, err = i.site.Installer.Status(i.site.installerContext(ctx), i.node)
 		return err
 	})
 	status.Fetched = cmp.Or(status.Fetched, boot.FetchUnknown)

@@ -37,7 +37,10 @@ type installer struct {
 // if the program cannot be run.
 func New(cfg Config) ncn.Installer {
 	named := func(name string, words []string) command {
-		return command{"the installer's " + name + " command", slices.Clone(words), cmp.Or(cfg.Timeout, 2*time.Minute)}
+		return command{
+			name: "the installer's " + name + " command", id: "installer." + name, words: slices.Clone(words),
+			timeout: cmp.Or(cfg.Timeout, 2*time.Minute), isReadOnly: name == "check" || name == "status",
+		}
 	}
 	return &installer{
 		check: named("check", cfg.Check), arm: named("arm", cfg.Arm),
@@ -51,10 +54,10 @@ func (i *installer) Check(ctx context.Context, order ncn.InstallOrder) error {
 	if err := checkSupported(order); err != nil {
 		return err
 	}
-	if err := i.arm.checkRunnable(); err != nil {
+	if err := i.arm.checkRunnable(ctx); err != nil {
 		return err
 	}
-	if err := i.disarm.checkRunnable(); err != nil {
+	if err := i.disarm.checkRunnable(ctx); err != nil {
 		return err
 	}
 
@@ -99,7 +102,7 @@ func (i *installer) runCheck(ctx context.Context, order ncn.InstallOrder) (canSe
 	if len(i.check.words) == 0 {
 		return false, nil
 	}
-	out, err := i.check.run(ctx, orderVariables(order))
+	out, err := i.check.run(ctx, order.Node, orderVariables(order))
 	exit, hasExited := errors.AsType[*lifecycle.ExitError](err)
 	switch {
 	case hasExited && exit.Status != statusTryLater:
@@ -153,7 +156,7 @@ func (i *installer) change(
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return ncn.BootSettings{}, err
 	}
-	if _, err := c.run(ctx, env); err != nil {
+	if _, err := c.run(ctx, node, env); err != nil {
 		return ncn.BootSettings{}, err
 	}
 	status, err := i.Status(ctx, node)
@@ -163,7 +166,7 @@ func (i *installer) change(
 // Status runs the status command. See [New] for its errors.
 func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	var status ncn.InstallStatus
-	out, err := i.status.run(ctx, nodeVariables(node))
+	out, err := i.status.run(ctx, node, nodeVariables(node))
 	if err != nil {
 		return status, asUnavailable(ctx, err)
 	}
@@ -211,17 +214,21 @@ func asUnavailable(ctx context.Context, err error) error {
 
 // command is one of the site's commands.
 type command struct {
-	name    string
-	words   []string
-	timeout time.Duration
+	name       string // for messages
+	id         string // for Site.ControllerExec
+	isReadOnly bool
+	words      []string
+	timeout    time.Duration
 }
 
-func (c command) checkRunnable() error {
+func (c command) checkRunnable(ctx context.Context) error {
 	switch {
 	case len(c.words) == 0:
 		return lifecycle.Invalid.Errorf("%s is empty; specify a program and its arguments", c.name)
 	case c.timeout < 0:
 		return lifecycle.Invalid.Errorf("the timeout of the commands is %v; it must be positive", c.timeout)
+	case process.RunnerFrom(ctx) != nil: // the program need not exist on this machine
+		return nil
 	}
 	if _, err := exec.LookPath(c.words[0]); err != nil {
 		return lifecycle.Invalid.Errorf("%s cannot be run: %w", c.name, err)
@@ -229,13 +236,27 @@ func (c command) checkRunnable() error {
 	return nil
 }
 
+// statusNotFound is the shell's exit status for a missing program.
+const statusNotFound = 127
+
 // run runs the command and returns its standard output. See process.Run for the errors.
-func (c command) run(ctx context.Context, env []string) ([]byte, error) {
-	if err := c.checkRunnable(); err != nil {
+func (c command) run(ctx context.Context, node lifecycle.Node, env []string) ([]byte, error) {
+	if err := c.checkRunnable(ctx); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, errors.New("it ran longer than "+c.timeout.String()))
 	defer cancel()
+
+	if runner := process.RunnerFrom(ctx); runner != nil {
+		cmd := process.NewCommand(c.id, node.Name, c.words, env...)
+		cmd.ReadOnly = c.isReadOnly
+		out, err := runner.Run(ctx, cmd)
+		if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == statusNotFound {
+			return nil, lifecycle.Invalid.Errorf("%s cannot be run: %w", c.name, err)
+		}
+		return out.Stdout, err
+	}
+
 	if home, err := os.UserHomeDir(); err == nil { // tools such as hammer store their credentials there
 		env = append(env, "HOME="+home)
 	}

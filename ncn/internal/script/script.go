@@ -76,8 +76,8 @@ func (s Script) RunCheck(ctx context.Context, run Runner) (passed bool, why stri
 }
 
 // DoLocally runs the script on the controller, and then its check.
-func (s Script) DoLocally(ctx context.Context) error {
-	out, err := RunLocally(ctx, NewCommand("action."+s.Name, s.Run, s.Args))
+func (s Script) DoLocally(ctx context.Context, run Runner) error {
+	out, err := run(ctx, NewCommand("action."+s.Name, s.Run, s.Args))
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (s Script) DoLocally(ctx context.Context) error {
 	if s.Check == "" {
 		return nil
 	}
-	passed, why, err := s.RunCheck(ctx, RunLocally)
+	passed, why, err := s.RunCheck(ctx, run)
 	if err != nil {
 		return err
 	}

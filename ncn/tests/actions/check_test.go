@@ -226,6 +226,7 @@ func TestCheckScriptOnTheController(t *testing.T) {
 		`echo 3 of 4 GPUs; exit 1`:                               lifecycle.Timeout,
 	} {
 		ownPlay(t, ownWorker, func(t *testing.T, w *ownWorld) {
+			w.site.ControllerExec = nil // run real processes
 			w.site.Checks = []ncn.Check{{Name: "gpu", Script: script, On: ncn.Controller, Timeout: time.Minute}}
 			gpu := ncn.Use{Name: "gpu", Params: map[string]any{"count": 4}}
 			err := ncn.Reboot(t.Context(), w.host(ownWorker), ncn.Spec{Checks: []ncn.Use{gpu}})

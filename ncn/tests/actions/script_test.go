@@ -41,7 +41,7 @@ func (w *ownWorld) useLocalShell() *ownShell {
 	}
 	s := &ownShell{Runner: w.site.Exec, dir: w.t.TempDir(), afterScript: func() {}}
 	require.NoError(w.t, os.WriteFile(filepath.Join(s.dir, "boot"), []byte("1\n"), 0o600))
-	w.site.Exec = s
+	w.site.Exec, w.site.ControllerExec = s, nil
 	return s
 }
 
@@ -324,6 +324,7 @@ func TestScriptOnTheController(t *testing.T) {
 	} {
 		ownCase(t, name, ownWorker, func(t *testing.T, w *ownWorld) {
 			dir := t.TempDir()
+			w.site.ControllerExec = nil // run real processes
 			inDir := "#!/bin/bash\ncd '" + dir + "'\n"
 			script := ncn.Script{
 				On:  ncn.Controller,
@@ -344,6 +345,7 @@ func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
 	for check, want := range map[string]job.HostState{"": job.HostUnknown, "test -e log": job.HostDone} {
 		ownCase(t, "check "+check, ownWorker, func(t *testing.T, w *ownWorld) {
 			dir := t.TempDir()
+			w.site.ControllerExec = nil // run real processes
 			script := ncn.Script{On: ncn.Controller, Run: "cd '" + dir + "' && printf x >>log"}
 			if check != "" {
 				script.Check = "cd '" + dir + "' && " + check
