@@ -7,6 +7,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/kube"
 )
 
 // Op identifies the operation of a call to the cluster, for matching faults and recording calls.
@@ -209,13 +211,20 @@ func (c *Cluster) runModelCall(ctx context.Context, in simenv.Call, effect func(
 	return c.runCallUnderLock(ctx, call, func(call *Call) error {
 		in.By, in.Stale = call.By, call.fault.stale
 		m := c.machines[call.Host]
+		if policy, ok := ctx.Value(runenv.DrainPolicyKey{}).(kube.Policy); ok && m != nil {
+			m.drainPolicy = &policy
+		}
 		if m == nil || call.Op != KubePatchNode {
 			return effect(&in)
 		}
 
 		wasCordoned := c.kube.PeekNode(call.Host).Unschedulable
 		err := effect(&in)
-		if wasCordoned && !c.kube.PeekNode(call.Host).Unschedulable && call.By.Run == "" {
+		uncordons := wasCordoned && !c.kube.PeekNode(call.Host).Unschedulable
+		if uncordons {
+			m.drainPolicy = nil
+		}
+		if uncordons && call.By.Run == "" {
 			m.checkUncordonOutsideRun(ctx)
 		}
 		return err

@@ -34,7 +34,8 @@ type siteHooks struct {
 }
 
 func (e siteHook) precedesDisruption() bool {
-	return e.Phase == ncn.BeforeDisruption || e.Phase == ncn.Drained || e.Before == ncn.Disruption
+	return e.Phase == ncn.BeforeDisruption || e.Phase == ncn.Drained || e.Before == ncn.Disruption ||
+		e.Before == ncn.Shutdown
 }
 
 // ownsStep reports whether the step belongs to the action or check.

@@ -54,7 +54,9 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	if _, seen := c.generationAtStart[call.By.Run]; m != nil && !seen {
 		c.generationAtStart[call.By.Run] = m.generation
 	}
-	if m != nil && call.By.Target != call.Host {
+	isOwnCommand := plan != nil && c.isCommandOfGoHook(call)
+	mayActElsewhere := isOwnCommand || plan.isHarmlessCallOfAction(call)
+	if m != nil && call.By.Target != call.Host && !mayActElsewhere {
 		c.addViolation("I2", "a step of the run for %s acts on %s: %s %s", call.By.Target, call.Host,
 			call.Op, call.Name)
 	}
@@ -77,10 +79,25 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	keepsCordon := call.Op == KubePatchNode && plan != nil && slices.Contains(plan.verificationSteps, call.By.Step)
 	// A probe pod runs nothing, so its check is recorded like any other.
 	isProbe := strings.HasPrefix(call.Name, workload.ProbeNamespace+"/")
-	if !hasOpenIntent(records, call.By.Step) && !keepsCordon && !isProbe {
+	if !hasOpenIntent(records, call.By.Step) && !keepsCordon && !isProbe && !isOwnCommand {
 		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name,
 			call.Host, call.By.Step)
 	}
+}
+
+// isCommandOfGoHook reports whether the call is a command that the site's own Go code has sent. The
+// cluster cannot tell whether such a command changes anything, or where it should run.
+func (c *Cluster) isCommandOfGoHook(call Call) bool {
+	isSentByLibrary := slices.ContainsFunc([]string{"ncn.", "csm.", "kubeadm.", "action.", "installer."},
+		func(prefix string) bool { return strings.HasPrefix(call.Name, prefix) })
+	return call.Op == Exec && c.commands[call.Name] != nil && !isSentByLibrary
+}
+
+// isHarmlessCallOfAction reports whether one of the site's own actions makes the call, and neither
+// restarts nor erases a node with it. The platform's actions do not count. p may be nil.
+func (p *callerPlan) isHarmlessCallOfAction(call Call) bool {
+	ownsStep := func(a siteHook) bool { return a.ownsStep(call.By.Step) }
+	return p != nil && slices.ContainsFunc(p.facts.Actions, ownsStep) && !restartsOrErases(call)
 }
 
 func hasOpenIntent(records []journal.Record, step string) bool {

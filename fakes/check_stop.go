@@ -68,6 +68,10 @@ func (m *Machine) checkMayStop(ctx context.Context, what string) {
 	}
 	m.c.checkMasterMayStop(m, what)
 	m.checkCephToleratesLoss(what)
+	// A run of package ncn is judged by its request, in case it drains with another policy.
+	if m.c.notePlanOfCaller(ctx) == nil && m.drainPolicy != nil && m.c.kube.PeekNode(m.node.Name).Unschedulable {
+		request.Drain = *m.drainPolicy
+	}
 	m.checkNoEvictablePods(request.Drain, what)
 }
 

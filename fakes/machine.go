@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -49,6 +50,8 @@ type Machine struct {
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot
 
 	runningCommands []*Call // whose CommandFunc has not returned yet
+
+	drainPolicy *kube.Policy // of the last drain, until the uncordon
 
 	disruption   disruptionTracker
 	verification verification

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
 // Drain cordons a node, evicts its pods, and waits until they are gone. The tables below describe
@@ -86,7 +87,7 @@ func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	}
 
 	d := newDrainer(api, node, o)
-	err := d.run(ctx)
+	err := d.run(context.WithValue(ctx, runenv.DrainPolicyKey{}, o.policy))
 	if err != nil && d.cordoned {
 		err = d.rollbackCordon(ctx, err)
 	}

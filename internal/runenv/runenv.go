@@ -35,6 +35,10 @@ type CacheKey struct{}
 // ExecutionKey is the context key for a step's lifecycle.Execution.
 type ExecutionKey struct{}
 
+// DrainPolicyKey is the context key for the kube.Policy of the drain that makes a call. The fakes
+// use it to tell a pod that was skipped on purpose from one that was forgotten.
+type DrainPolicyKey struct{}
+
 // EffectsKey is the context key for the [Effects] of a call to Do.
 type EffectsKey struct{}
 

@@ -1,0 +1,122 @@
+package fakes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// runOnTwoNodes runs the command "prepare" on a master and a worker, without declaring it ReadOnly.
+func runOnTwoNodes(site *ncn.Site, worker string) ncn.Func {
+	return func(ctx context.Context, _ ncn.Task) error {
+		cmd := lifecycle.Command{Name: "prepare", Script: "prepare"}
+		if _, err := site.Host("master1").Exec(ctx, cmd); err != nil {
+			return err
+		}
+		_, err := site.Host(worker).Exec(ctx, cmd)
+		return err
+	}
+}
+
+func TestActionInGoMayRunACommandOnAnotherNode(t *testing.T) {
+	for _, phase := range rebootPhases() {
+		t.Run(string(phase), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, smallKubeadm())
+				cluster.HandleCommand("prepare", exitZero)
+				site := cluster.Site()
+				site.Actions = ownAction(phase, runOnTwoNodes(site, "worker2"))
+
+				require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1")))
+
+				require.Empty(t, cluster.Check())
+			})
+		})
+	}
+}
+
+func TestActionMayNotTurnAnotherNodeOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.New(smallKubeadm())
+		site := cluster.Site()
+		site.Actions = ownAction(ncn.AfterJob, ncn.Func(func(ctx context.Context, _ ncn.Task) error {
+			return power.TurnOff(ctx, site.Power, power.BMC{Host: cluster.Machine("worker2").BMC()})
+		}))
+
+		require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1")))
+
+		require.True(t, slices.ContainsFunc(cluster.Check(), func(v fakes.Violation) bool { return v.Invariant == "I2" }))
+	})
+}
+
+// The job has a check at every stage and an action in every phase, and each of them fails in turn.
+func TestFakesAcceptContinuedRebootWithShutdownCheck(t *testing.T) {
+	stages := []ncn.CheckStage{ncn.Planning, ncn.Disruption, ncn.Shutdown, ncn.Return, ncn.NextNode}
+	for failing := range len(stages) + len(rebootPhases()) {
+		t.Run(fmt.Sprint("hook ", failing), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, isRepaired := fakes.NewCluster(t, smallKubeadm()), false
+				cluster.HandleCommand("prepare", exitZero)
+				site := cluster.Site()
+				hook := func(i int, worker string) ncn.Func {
+					return func(ctx context.Context, task ncn.Task) error {
+						if i == failing && !isRepaired {
+							return errors.New("not ready")
+						}
+						return runOnTwoNodes(site, worker)(ctx, task)
+					}
+				}
+				for i, stage := range stages {
+					check := ncn.Check{Name: "own-" + string(stage), Before: stage, Run: hook(i, "worker1")}
+					site.Checks = append(site.Checks, check)
+				}
+				for i, phase := range rebootPhases() {
+					site.Actions = append(site.Actions, ncn.Action{
+						Name: "own-" + string(phase), Phase: phase, Applies: ncn.Always, Do: hook(len(stages)+i, "worker2"),
+					})
+				}
+				require.Error(t, ncn.Reboot(t.Context(), site.Host("worker1"), ncn.WithID("patch")))
+
+				isRepaired = true
+				require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1"), ncn.WithID("patch")))
+
+				require.Empty(t, cluster.Check())
+			})
+		})
+	}
+}
+
+func TestSkipRuleOfADrainHoldsUntilTheUncordon(t *testing.T) {
+	for name, uncordons := range map[string]bool{"drained": false, "uncordoned since": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, ctx := fakes.New(smallKubeadm()), t.Context()
+				cluster.Kubernetes().AddWorkload(memkube.Workload{
+					Kind: "Deployment", Namespace: "shop", Name: "cache", Replicas: 1, On: []string{"worker1"},
+				})
+				policy := kube.Policy{Namespaces: map[string]kube.Rule{"shop": {Action: kube.Skip}}}
+				require.NoError(t, kube.Drain(ctx, cluster.Kube(), "worker1", kube.WithPolicy(policy)))
+				if uncordons {
+					require.NoError(t, kube.Uncordon(ctx, cluster.Kube(), "worker1"))
+					require.NoError(t, kube.Cordon(ctx, cluster.Kube(), "worker1"))
+				}
+
+				require.NoError(t, power.TurnOff(ctx, cluster.Power(), power.BMC{Host: cluster.Machine("worker1").BMC()}))
+
+				require.Equal(t, uncordons, len(cluster.Check()) > 0, "%v", cluster.Check())
+			})
+		})
+	}
+}
