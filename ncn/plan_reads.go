@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 	"github.com/ncnkit/lifecycle/ncn/internal/volume"
 	"github.com/ncnkit/lifecycle/power"
@@ -631,6 +632,9 @@ func (p *planner) readState(ctx context.Context) error {
 
 	pr := prober{site: p.site, node: p.facts.Node, sources: queried, isBrief: demand == anyState}
 	seen := pr.probe(ctx)
+	if step.IsRunnerFailure(seen.nodeErr) && !p.spec.skipsGates() {
+		return seen.nodeErr
+	}
 	if demand == anyState {
 		p.facts.State, p.facts.SeenBoot = seen.state(), seen.id.Boot
 		return ctx.Err()

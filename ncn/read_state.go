@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // planProbe returns the node states that the plan accepts, and the sources that it may depend on.
@@ -38,6 +39,8 @@ func (t target) checkReachability(spec Spec, demand nodeDemand, seen observation
 	switch {
 	case spec.skipsGates():
 		return nil
+	case step.IsRunnerFailure(seen.nodeErr):
+		return seen.nodeErr
 	case demand == mayBeDead && !seen.isForeign:
 		return nil
 	case demand != mayBeDown || !seen.hasNoReply():

@@ -116,6 +116,9 @@ func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecyc
 				return false, nil
 			}
 			id, loginErr := o.machine.Inspect(ctx)
+			if step.IsRunnerFailure(loginErr) {
+				return false, loginErr
+			}
 			isDown := loginErr != nil || id.Stopping
 			return isDown || id.Boot != o.machine.BootID, ctx.Err()
 		},
@@ -222,7 +225,11 @@ func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
 	if _, err := o.stage(ctx); err != nil {
 		return err
 	}
-	if id, err := o.machine.Inspect(ctx); err == nil && id.Installed != "" {
+	id, err := o.machine.Inspect(ctx)
+	if step.IsRunnerFailure(err) {
+		return err
+	}
+	if err == nil && id.Installed != "" {
 		return lifecycle.Precondition.Errorf("an installed system responds at the node's address, so the installer " +
 			"does not run there; continue the job to plan the node again")
 	}
@@ -327,6 +334,9 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 			isUp := func(ctx context.Context) (bool, error) {
 				_, _ = o.probeStatus(ctx) // some installers only serve requests while a run polls them
 				id, loginErr := o.machine.Inspect(ctx)
+				if step.IsRunnerFailure(loginErr) {
+					return false, loginErr
+				}
 				isRunning := loginErr == nil && !id.Stopping && id.Installed != ""
 				if !isRunning {
 					return false, ctx.Err()

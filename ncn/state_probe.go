@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -183,7 +184,7 @@ func (s observation) reach() Reachability {
 	switch {
 	case s.id.Boot != "":
 		return NodeReachable
-	case s.nodeErr == nil:
+	case s.nodeErr == nil, step.IsRunnerFailure(s.nodeErr):
 		return ""
 	case s.isForeign:
 		return NodeForeign

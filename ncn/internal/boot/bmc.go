@@ -181,6 +181,9 @@ func (b BMC) VerifyBelongsToNode(
 	}
 	for _, other := range all {
 		id, err := b.Machine.Peer(other).Inspect(ctx)
+		if step.IsRunnerFailure(err) {
+			return false, err
+		}
 		if err != nil {
 			return false, cmp.Or(ctx.Err(), unverified("its UUID is unknown, and "+other.Name+" is unreachable"))
 		}

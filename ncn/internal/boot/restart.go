@@ -166,7 +166,7 @@ func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
 func (r *Restart) checkMayCutPower(ctx context.Context) error {
 	id, loginErr := r.Machine.Inspect(ctx)
 	isGoingDown := loginErr != nil || id.Stopping
-	if isGoingDown {
+	if isGoingDown && !step.IsRunnerFailure(loginErr) {
 		return ctx.Err()
 	}
 	if err := step.ChainChecks(r.MayCutPower, step.CheckInterrupted)(ctx); err != nil {
@@ -200,7 +200,11 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 		if err := power.TurnOff(ctx, cancelableController{r.BMC.Power}, bmc, opts...); err != nil {
 			return err
 		}
-		if !r.isReachable(ctx) {
+		isReachable, err := r.isReachable(ctx)
+		if err != nil {
+			return fmt.Errorf("the BMC at %s reports off, but that cannot be verified: %w", bmc.Host, err)
+		}
+		if !isReachable {
 			return nil
 		}
 	}
@@ -221,13 +225,16 @@ func (r *Restart) CyclePower(ctx context.Context) error {
 
 // isReachable reports whether a machine with the node's UUID responds. It returns false if the UUID
 // is unknown.
-func (r *Restart) isReachable(ctx context.Context) bool {
+func (r *Restart) isReachable(ctx context.Context) (bool, error) {
 	uuid := cmp.Or(r.Machine.UUID, r.seen.uuid)
 	if uuid == "" {
-		return false
+		return false, nil
 	}
 	id, err := r.Machine.Inspect(ctx)
-	return err == nil && id.UUID == uuid
+	if step.IsRunnerFailure(err) {
+		return false, err
+	}
+	return err == nil && id.UUID == uuid, nil
 }
 
 // PowerOnStep turns the node on.
@@ -426,6 +433,9 @@ func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err er
 			}
 
 			id, loginErr := r.Machine.Inspect(ctx)
+			if step.IsRunnerFailure(loginErr) {
+				return false, "", loginErr
+			}
 			isUp := loginErr == nil && !id.Stopping
 			why := "the node is still on"
 			if loginErr != nil {

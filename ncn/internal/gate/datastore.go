@@ -7,6 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // This file evaluates the control plane pods and handles masters that cannot be matched to an etcd
@@ -176,6 +177,8 @@ func (c Cluster) canLoseEtcdUnit(ctx context.Context, peers []lifecycle.Node) er
 		machine, err := c.Inspect(ctx, peer)
 		isUnreachable := err != nil
 		switch {
+		case step.IsRunnerFailure(err):
+			return err
 		case isUnreachable || machine.EtcdStopped:
 			return newBlocker("etcd.service runs on the node, but not on %s; repair it first", peer.Name)
 		case machine.EtcdRuns:

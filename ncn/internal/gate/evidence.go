@@ -14,22 +14,28 @@ import (
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // probeNode inspects a node, and returns the reason why it does not count as up, or "".
 func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine, reason string) {
 	m, err := c.Inspect(ctx, node)
+	return m, whyNotUp(m, err)
+}
+
+// whyNotUp returns the reason why the result of Inspect does not count as up, or "".
+func whyNotUp(m Machine, err error) string {
 	switch {
 	case errors.Is(err, lifecycle.Unavailable):
-		return m, "no response"
+		return "no response"
 	case err != nil:
-		return m, err.Error()
+		return err.Error()
 	case m.Stopping:
-		return m, "shutting down"
+		return "shutting down"
 	case m.Wiped && !m.RunsCeph:
-		return m, "wiped"
+		return "wiped"
 	}
-	return m, ""
+	return ""
 }
 
 // whyOutOfService returns the reason why a master or worker is out of service, or "". A Node stays
@@ -121,6 +127,9 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 		index := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name })
 		if index >= 0 && reason == "" {
 			machine, err := c.Inspect(ctx, masters[index])
+			if step.IsRunnerFailure(err) {
+				return nil, err
+			}
 			isUnreachable := err != nil
 			switch {
 			case isUnreachable || machine.EtcdStopped:
@@ -192,6 +201,9 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 		return nil
 	}
 	m, err := c.Inspect(ctx, node)
+	if step.IsRunnerFailure(err) {
+		return err
+	}
 	isUnreachable := err != nil
 	if isUnreachable || m.Wiped {
 		return ctx.Err()

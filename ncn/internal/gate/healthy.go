@@ -26,7 +26,11 @@ const (
 )
 
 func (c Cluster) checkHealthyOnBoot(ctx context.Context, node lifecycle.Node, up *Uptime) error {
-	m, reason := c.probeNode(ctx, node)
+	m, err := c.Inspect(ctx, node)
+	if step.IsRunnerFailure(err) {
+		return err
+	}
+	reason := whyNotUp(m, err)
 	switch {
 	case reason != "" && m.BootID == "":
 		return &Blocker{Reason: reason, Temporary: true, Cause: ErrUnreachable}
@@ -157,7 +161,11 @@ type bootWatch struct {
 
 // observeBoot probes the node and restarts the count if the node is down or has rebooted.
 func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.Node) (Machine, error) {
-	m, reason := c.probeNode(ctx, node)
+	m, err := c.Inspect(ctx, node)
+	if step.IsRunnerFailure(err) {
+		return m, err
+	}
+	reason := whyNotUp(m, err)
 	if reason != "" {
 		*b = bootWatch{}
 		return m, newTemporaryBlocker("%s", reason)

@@ -119,7 +119,11 @@ func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
 		if lifecycle.InDryRun(ctx) {
 			return lifecycle.NotYet
 		}
-		if _, err := n.Machine.Inspect(ctx); err == nil || errors.Is(err, lifecycle.Denied) {
+		_, err := n.Machine.Inspect(ctx)
+		if step.IsRunnerFailure(err) {
+			return err
+		}
+		if err == nil || errors.Is(err, lifecycle.Denied) {
 			return lifecycle.Precondition.Errorf("somebody has turned the node on; its Node is not removed")
 		}
 		return nil

@@ -79,8 +79,11 @@ func (m Machine) CheckReachable(ctx context.Context) error {
 // CheckUnreachable returns an error if the node is reachable. It protects the node's files in a
 // plan that has not backed them up.
 func (m Machine) CheckUnreachable(ctx context.Context) error {
-	if m.CheckReachable(ctx) == nil {
+	switch err := m.CheckReachable(ctx); {
+	case err == nil:
 		return ErrReachableAgain()
+	case step.IsRunnerFailure(err):
+		return err
 	}
 	return ctx.Err()
 }
@@ -113,7 +116,7 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 		return m.Exec.Run(ctx, m.Node, cmd)
 	})
 	if err != nil {
-		return Identity{}, err
+		return Identity{}, step.MarkRunnerFailure(err)
 	}
 	id, cmdline, err := parseIdentity(out.Stdout)
 	if m.ReadCmdline != nil {

@@ -47,7 +47,7 @@ func (m Machine) Peer(node lifecycle.Node) Machine {
 // Run runs a command and adds advice to its error.
 func (m Machine) Run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	out, err := m.Exec.Run(ctx, m.Node, cmd)
-	return out, m.addAdviceToError(err)
+	return out, m.addAdviceToError(step.MarkRunnerFailure(err))
 }
 
 func (m Machine) addAdviceToError(err error) error {

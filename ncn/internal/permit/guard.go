@@ -113,6 +113,9 @@ func (g *Guard) inspectNodeAfterResume(ctx context.Context) error {
 	}
 
 	id, loginErr := g.Machine.ReadVerifiedIdentity(ctx)
+	if step.IsRunnerFailure(loginErr) {
+		return loginErr
+	}
 	isReachable := loginErr == nil
 	hasTurnedOn := step.MayHaveBooted(ctx)
 	hasOtherKey := errors.Is(loginErr, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""

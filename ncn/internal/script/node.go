@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/shell"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 var (
@@ -130,7 +131,7 @@ func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 			switch {
 			case errors.Is(err, lifecycle.Unknown):
 				return false, "the connection was lost", nil
-			case err != nil && mayRestart:
+			case err != nil && mayRestart && !step.IsRunnerFailure(step.MarkRunnerFailure(err)):
 				return false, "", lifecycle.Unavailable.Errorf("the node may be restarting: %w", err)
 			case err != nil:
 				return false, "", err

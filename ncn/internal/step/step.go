@@ -5,6 +5,7 @@ package step
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -122,10 +123,26 @@ func TryDisruption(ctx context.Context, send func() error) error {
 	return err
 }
 
-// AsTemporary marks a read error as temporary, unless it is Denied, so that the read is retried. A
-// broken connection or a failed command says nothing about whether an effect took place.
+const errRunnerFailed = lifecycle.Sentinel("the runner has failed")
+
+// MarkRunnerFailure marks a runner's error for [IsRunnerFailure] if it has neither an exit status
+// nor a more specific kind than Internal. The text and the kind stay the same.
+func MarkRunnerFailure(err error) error {
+	if lifecycle.KindOf(err) != lifecycle.Internal || errors.As(err, new(*lifecycle.ExitError)) {
+		return err
+	}
+	return fmt.Errorf("%w%.0w", err, errRunnerFailed)
+}
+
+// IsRunnerFailure reports whether the runner itself has failed. Such an error says nothing about
+// the node, so callers must neither wait for the node nor conclude that it is down.
+func IsRunnerFailure(err error) bool { return errors.Is(err, errRunnerFailed) }
+
+// AsTemporary marks a read error as temporary, so that the read is retried, unless it is Denied or
+// a failure of the runner. A broken connection or a failed command says nothing about whether an
+// effect took place.
 func AsTemporary(err error) error {
-	if errors.Is(err, lifecycle.Denied) {
+	if errors.Is(err, lifecycle.Denied) || IsRunnerFailure(err) {
 		return err
 	}
 	return lifecycle.Unavailable.Errorf("%w", err)
