@@ -211,6 +211,7 @@ func TestPluginFromAnArchive(t *testing.T) {
 				content := pluginArchive{tt.file, program}.toTarGz(t)
 				m := s.newSessionService(ctx, s.Journal())
 				m.Source, m.DownloadDir, m.ArchivePlugins = fixedSource(content), t.TempDir(), tt.allow
+				m.Site.ControllerExec = nil // run real processes
 				session := mustParseSession(t, twoHosts)
 				session.Hosts = []string{"ncn-w001"}
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
@@ -243,6 +244,7 @@ func TestPluginNamedLikeAStep(t *testing.T) {
 			m := s.newSessionService(ctx, s.Journal())
 			m.Workflows = map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
 			m.Source, m.DownloadDir, m.ArchivePlugins = fixedSource(content), t.TempDir(), true
+			m.Site.ControllerExec = nil // run real processes
 			for _, workflow := range []string{"default", "rebuild"} {
 				session := mustParseSession(t, twoHosts)
 				session.Workflow, session.Hosts = workflow, []string{"ncn-w001"}

@@ -40,8 +40,8 @@ type Site struct {
 	// /proc/sys/kernel/random/boot_id, or an error while the node is down. It must not ask the
 	// service under test. [Boot] requires it.
 	BootID func(node string) (string, error)
-	// StartJob submits a job to a node. The job must still run when the suite has drained the node a
-	// few calls later, and must end within Timeout. [WLM] requires it.
+	// StartJob submits a job to a node. The job must still run when the suite has drained the node
+	// a few calls later, and must end within Timeout. [WLM] requires it.
 	StartJob func(node string) error
 }
 
