@@ -1,10 +1,12 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
@@ -51,7 +53,7 @@ func Wait(
 			last = reason
 			NotifyWaiting(ctx, what, reason)
 		}
-		if err := runenv.CheckInterrupt(ctx); err != nil {
+		if err := cmp.Or(runenv.CheckInterrupt(ctx), guard.Exited(ctx)); err != nil {
 			return err
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -209,6 +210,8 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
+		case guard.Exited(ctx) != nil:
+			return guard.Exited(ctx)
 		case err != nil && outage >= outageTimeout:
 			return lifecycle.Unavailable.Errorf("no response for %v while waiting for %s: %w", outageTimeout, what, err)
 		case err != nil:

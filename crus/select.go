@@ -294,8 +294,9 @@ func probeWithRetries(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for attempt := 1; ; attempt++ {
-		err := guard.Call(name, func() error { return probe(ctx) })
-		if err == nil || attempt == probeAttempts || clock.Sleep(ctx, probeRetryDelay) != nil {
+		err := guard.CallContext(ctx, name, func() error { return probe(ctx) })
+		isLast := attempt == probeAttempts || guard.Exited(ctx) != nil
+		if err == nil || isLast || clock.Sleep(ctx, probeRetryDelay) != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus/internal/slots"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -175,6 +176,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 		identity = append(identity, job.WithID(s.ID))
 	}
 
+	ctx = guard.WithOperation(ctx)
 	id, err := jobs.Submit(ctx, s.Spec, identity...)
 	if err != nil {
 		return lifecycle.Wrap(err, "")

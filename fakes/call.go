@@ -2,7 +2,9 @@ package fakes
 
 import (
 	"context"
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -59,6 +61,10 @@ type callHooks struct {
 	mu     sync.Mutex
 	before func(Call) error
 	after  func(Call) error
+
+	// hasServerExited is set when the handler of [Cluster.ServeBoot] calls t.Fatal. The next call
+	// of a run repeats the Goexit, or the run would wait for the boot until it times out.
+	hasServerExited atomic.Bool
 }
 
 // OnCall sets functions that are called before and after each call to the cluster, without a lock
@@ -88,6 +94,9 @@ func (c *Cluster) runCallUnderLock(ctx context.Context, call Call, effect func(*
 // runWithFaults calls apply, with hooks and faults.
 func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call) error) (err error) {
 	if call.By.Run != "" {
+		if c.hooks.hasServerExited.Swap(false) {
+			runtime.Goexit()
+		}
 		defer func() { c.noteResult(ctx, call, err) }()
 	}
 	if err := ctx.Err(); err != nil {

@@ -57,7 +57,8 @@ func TestActionMayNotTurnAnotherNodeOff(t *testing.T) {
 
 		require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1")))
 
-		require.True(t, slices.ContainsFunc(cluster.Check(), func(v fakes.Violation) bool { return v.Invariant == "I2" }))
+		isWrongNode := func(v fakes.Violation) bool { return v.Invariant == "I2" }
+		require.True(t, slices.ContainsFunc(cluster.Check(), isWrongNode))
 	})
 }
 
@@ -84,7 +85,8 @@ func TestFakesAcceptContinuedRebootWithShutdownCheck(t *testing.T) {
 				}
 				for i, phase := range rebootPhases() {
 					site.Actions = append(site.Actions, ncn.Action{
-						Name: "own-" + string(phase), Phase: phase, Applies: ncn.Always, Do: hook(len(stages)+i, "worker2"),
+						Name: "own-" + string(phase), Phase: phase, Applies: ncn.Always,
+						Do: hook(len(stages)+i, "worker2"),
 					})
 				}
 				require.Error(t, ncn.Reboot(t.Context(), site.Host("worker1"), ncn.WithID("patch")))
@@ -113,7 +115,8 @@ func TestSkipRuleOfADrainHoldsUntilTheUncordon(t *testing.T) {
 					require.NoError(t, kube.Cordon(ctx, cluster.Kube(), "worker1"))
 				}
 
-				require.NoError(t, power.TurnOff(ctx, cluster.Power(), power.BMC{Host: cluster.Machine("worker1").BMC()}))
+				bmc := power.BMC{Host: cluster.Machine("worker1").BMC()}
+				require.NoError(t, power.TurnOff(ctx, cluster.Power(), bmc))
 
 				require.Equal(t, uncordons, len(cluster.Check()) > 0, "%v", cluster.Check())
 			})

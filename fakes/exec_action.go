@@ -23,13 +23,15 @@ func (m *Machine) runActionScript(script CommandFunc, args []string, stdin io.Re
 		return &exitError{1}
 	}
 	m.putFile(record+"/started", boot, 0o644)
+	status := 1 // if the handler does not return, as after t.Fatal
+	defer func() { m.putFile(record+"/status", strconv.Itoa(status), 0o644) }()
 	var output bytes.Buffer
 	err := func() error {
 		m.c.mu.Unlock()
 		defer m.c.mu.Lock()
 		return script(m, args, stdin, &output, &output)
 	}()
-	status := 0
+	status = 0
 	switch exit, exited := errors.AsType[*lifecycle.ExitError](err); {
 	case exited:
 		status = exit.Status
@@ -43,7 +45,6 @@ func (m *Machine) runActionScript(script CommandFunc, args []string, stdin io.Re
 		output.WriteString(err.Error())
 	}
 	m.putFile(record+"/output", output.String(), 0o644)
-	m.putFile(record+"/status", strconv.Itoa(status), 0o644)
 	return err
 }
 

@@ -92,14 +92,16 @@ func TestFakesDoNotRunInstallerCommandsOnTheRealMachine(t *testing.T) {
 				_, err := io.WriteString(stdout, state)
 				return err
 			})
-		cluster.HandleCommand("installer.arm", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-			state, variables = "armed", args
-			return &lifecycle.ExitError{Status: 1}
-		})
-		cluster.HandleCommand("installer.disarm", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-			state = "disarmed"
-			return nil
-		})
+		cluster.HandleCommand("installer.arm",
+			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+				state, variables = "armed", args
+				return &lifecycle.ExitError{Status: 1}
+			})
+		cluster.HandleCommand("installer.disarm",
+			func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+				state = "disarmed"
+				return nil
+			})
 		site, tool := cluster.Site(), []string{"/no/such/program"}
 		site.Installer = cmdinstall.New(cmdinstall.Config{Check: tool, Arm: tool, Status: tool, Disarm: tool})
 

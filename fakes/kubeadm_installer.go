@@ -82,7 +82,10 @@ func (m *Machine) callHandler(server http.Handler, address, body string) (status
 	request.RemoteAddr = net.JoinHostPort(m.ipAddress(), "49152")
 	request.RequestURI = request.URL.RequestURI()
 	response := &httpResponse{header: http.Header{}}
+	hasReturned := false
+	defer func() { m.c.hooks.hasServerExited.CompareAndSwap(false, !hasReturned) }()
 	server.ServeHTTP(response, request)
+	hasReturned = true
 	return cmp.Or(response.status, http.StatusOK), response.String()
 }
 

@@ -95,7 +95,7 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 }
 
 func (s *jobServer) executeJobAndReportError(ctx context.Context, id string) {
-	err := s.executeJobByID(ctx, id)
+	err := guard.Call("the job", func() error { return s.executeJobByID(ctx, id) })
 	if ctx.Err() == nil && !isOwnedElsewhere(err, id) {
 		if lifecycle.StateOf(err) != "" { // the job's own events have reported its end
 			err = nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
@@ -159,6 +160,7 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 		return lifecycle.Wrap(err, "")
 	}
 	req.awaitsResult = true
+	ctx = guard.WithOperation(ctx)
 	id, oldHosts, err := s.submitJob(ctx, req)
 	if err != nil {
 		return s.forbidUnsafeRetry(ctx, req, lifecycle.Wrap(err, ""))

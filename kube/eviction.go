@@ -138,23 +138,23 @@ func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
 	t.state, t.tries = stateInFlight, t.tries+1
 	d.inFlight++
 
-	go func() {
-		defer func() { <-d.slots }()
-		r := evictionResult{t: t, method: method}
-		r.panicked = guard.Call("the Kubernetes API", func() error {
-			_, r.err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
-				switch method {
-				case methodDelete:
-					return struct{}{}, d.api.DeletePod(ctx, ref, grace)
-				case methodForceDelete:
-					return struct{}{}, d.forceDeletePod(ctx, ref, verified)
-				}
-				return struct{}{}, d.api.Evict(ctx, ref, grace)
-			})
-			return nil
+	r := evictionResult{t: t, method: method}
+	guard.Go(ctx, "the Kubernetes API", func() error {
+		_, r.err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
+			switch method {
+			case methodDelete:
+				return struct{}{}, d.api.DeletePod(ctx, ref, grace)
+			case methodForceDelete:
+				return struct{}{}, d.forceDeletePod(ctx, ref, verified)
+			}
+			return struct{}{}, d.api.Evict(ctx, ref, grace)
 		})
+		return nil
+	}, func(err error) {
+		r.panicked = err
 		d.results <- r
-	}()
+		<-d.slots
+	})
 }
 
 // forceDeletePod deletes the object of a pod whose machine is off. It rejects a power check that is

@@ -41,19 +41,19 @@ func (w *podWatch) doneChan() <-chan error {
 func (d *drainer) startPodWatch(ctx context.Context, version string) *podWatch {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &podWatch{cancel: cancel, started: time.Now(), change: make(chan PodChange), done: make(chan error, 1)}
-	go func() {
-		defer close(w.done)
-		w.done <- guard.Call("WatchPods", func() error {
-			return d.api.WatchPods(ctx, PodQuery{Node: d.node}, version, func(c PodChange) error {
-				select {
-				case w.change <- c:
-					return nil
-				case <-ctx.Done():
-					return ctx.Err()
-				}
-			})
+	guard.Go(ctx, "WatchPods", func() error {
+		return d.api.WatchPods(ctx, PodQuery{Node: d.node}, version, func(c PodChange) error {
+			select {
+			case w.change <- c:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
 		})
-	}()
+	}, func(err error) {
+		w.done <- err
+		close(w.done)
+	})
 	return w
 }
 

@@ -81,7 +81,7 @@ func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePrev
 		if !needsTurn(n) {
 			return n
 		}
-		_ = guard.Call("the planning", func() error { // after a panic, the preview stays as planned
+		_ = guard.CallContext(ctx, "the planning", func() error { // after a panic, the preview stays as planned
 			v := b.predictVerdict(ctx, table, n.Node)
 			stays := func(e disruption.Lock) bool { return e.End == disruption.Drained || !ends[e.Node]() }
 			if slices.ContainsFunc(v.Stuck, stays) {

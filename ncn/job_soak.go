@@ -40,7 +40,7 @@ func (b batch) newWaveHealthCheck() func(context.Context) error {
 		done = slices.DeleteFunc(done, func(h scheduler.DoneHost) bool { return passed[h.Host] })
 
 		errs := mapParallel(done, func(h scheduler.DoneHost) error {
-			return guard.Call("a check", func() error { return b.checkNodeAfterWave(ctx, h) })
+			return guard.CallContext(ctx, "a check", func() error { return b.checkNodeAfterWave(ctx, h) })
 		})
 		for i, h := range done {
 			passed[h.Host] = errs[i] == nil

@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -125,7 +124,7 @@ func (s *Site) readLastFetch(ctx context.Context, host string) (int64, error) {
 func mapParallel[T, R any](items []T, f func(T) R) []R {
 	results := make([]R, len(items))
 	slots := make(chan struct{}, 16)
-	var wg sync.WaitGroup
+	var wg guard.Group
 	for i, item := range items {
 		slots <- struct{}{}
 		wg.Go(func() {
@@ -157,7 +156,7 @@ const stateTimeout = 30 * time.Second
 func callWithTimeout(ctx context.Context, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	return guard.Call("the request", func() error { return call(ctx) })
+	return guard.CallContext(ctx, "the request", func() error { return call(ctx) })
 }
 
 // keepsPodFiles reports whether the node's backups include its static pod files.

@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -16,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/internal/slots"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -205,7 +205,7 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 	}
 
 	errs := make([]error, len(nodes))
-	var runs sync.WaitGroup
+	var runs guard.Group
 	for i, node := range nodes {
 		runs.Go(func() {
 			err := c.runOrResumeReboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})

@@ -60,16 +60,16 @@ func (g *SingleFlight[K, V]) joinOrStartFetch(
 	}
 	f := &flight[V]{done: make(chan struct{})}
 	g.flights[key] = f
-	go func() {
-		f.err = guard.Call("a fetch", func() (err error) {
-			f.value, err = fetch(context.WithoutCancel(ctx))
-			return err
-		})
+	guard.Go(ctx, "a fetch", func() (err error) {
+		f.value, err = fetch(context.WithoutCancel(ctx))
+		return err
+	}, func(err error) {
+		f.err = err
 		g.mu.Lock()
 		delete(g.flights, key)
 		g.mu.Unlock()
 		close(f.done)
-	}()
+	})
 	return f
 }
 

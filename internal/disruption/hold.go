@@ -370,7 +370,8 @@ func (h *Hold) startBeats(ctx context.Context) {
 	go func() {
 		defer close(stopped)
 		for clock.Sleep(ctx, interval) == nil {
-			_ = guard.Call("the heartbeat", func() error { return h.beatIfDue(ctx) }) // Keep reports the effect
+			// Keep reports the effect of an error.
+			_ = guard.CallContext(ctx, "the heartbeat", func() error { return h.beatIfDue(ctx) })
 		}
 	}()
 }

@@ -16,7 +16,7 @@ func (d *executor) enterReservation(ctx context.Context, s lifecycle.Step) error
 	blockers := d.newBlockers(ctx)
 	defer blockers.Close()
 	d.journalUnreachable.Store(false)
-	err := guard.Call("the reservation", func() error {
+	err := guard.CallContext(ctx, "the reservation", func() error {
 		return d.plan.Reservation.Enter(d.stepContext(blockers.Attach(ctx), s))
 	})
 	switch {
@@ -36,7 +36,7 @@ func (d *executor) leaveReservation(ctx context.Context, state lifecycle.State) 
 	if d.plan.Reservation == nil {
 		return
 	}
-	_ = guard.Call("the reservation", func() error { // the run's state is recorded already
+	_ = guard.CallContext(ctx, "the reservation", func() error { // the run's state is recorded already
 		d.plan.Reservation.Leave(ctx, state != lifecycle.StateOpen && !d.changed)
 		return nil
 	})

@@ -132,12 +132,14 @@ func markIfTimedOut(err error) error {
 func (d *executor) executePlan(ctx context.Context) error {
 	start := d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: d.plan.Kind})
-	cause := d.runSteps(ctx)
-	state, err := lifecycle.StateOpen, cause
-	var stop stopError
-	if !errors.As(cause, &stop) {
-		state, err = d.runFinallyAndRecordEnd(ctx, cause)
-	}
+	state := lifecycle.StateOpen
+	err := guard.CallContext(ctx, "the journal", func() error { // the steps have their own guard
+		err := d.runSteps(ctx)
+		if !errors.As(err, new(stopError)) {
+			state, err = d.runFinallyAndRecordEnd(ctx, err)
+		}
+		return err
+	})
 	d.leaveReservation(ctx, state)
 	if releaseErr := d.releaseLease(ctx); releaseErr != nil && err == nil {
 		err = releaseErr
@@ -232,7 +234,7 @@ func (d *executor) SafePoint(ctx context.Context) error {
 		return stopError{lifecycle.Canceled.Errorf("asked to stop")}
 	default:
 	}
-	if err := d.observers.FirstPanic(); err != nil {
+	if err := cmp.Or(d.observers.FirstPanic(), guard.Exited(ctx)); err != nil {
 		return err
 	}
 	return d.checkRequests(ctx, "")
@@ -267,7 +269,7 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 	d.stepMessage.Store(stepMessage{})
 	d.stepData.Store(json.RawMessage(nil))
 	var outcome lifecycle.Outcome
-	err := guard.Call("the step", func() (err error) {
+	err := guard.CallContext(ctx, "the step", func() (err error) {
 		blockers := d.newBlockers(ctx)
 		defer blockers.Close()
 		outcome, err = d.attemptAndRecover(blockers.Attach(ctx), s)
@@ -314,7 +316,9 @@ func (d *executor) messageOf(err error) string {
 }
 
 func (d *executor) newBlockers(ctx context.Context) *Blockers {
-	return NewBlockers(func(rec journal.Record) error { return d.appendRecord(ctx, rec) })
+	return NewBlockers(func(rec journal.Record) error {
+		return guard.CallContext(ctx, "the journal", func() error { return d.appendRecord(ctx, rec) })
+	})
 }
 
 func (d *executor) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {
@@ -346,7 +350,7 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: inspect the target", s.ID)
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
-		checkErr = guard.Call("the step", func() (err error) {
+		checkErr = guard.CallContext(ctx, "the step", func() (err error) {
 			for attempt := 1; ; attempt++ {
 				done, err = s.Done(within)
 				if err != nil {

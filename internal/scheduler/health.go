@@ -90,7 +90,7 @@ func (d *coordinator) callSlowHook(
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
 	response := make(chan error, 1)
-	caller.Go(func() { response <- guard.Call(name, func() error { return hook(call) }) })
+	caller.Go(func() { response <- guard.CallContext(ctx, name, func() error { return hook(call) }) })
 
 	ticker := time.NewTicker(d.pollInterval())
 	defer ticker.Stop()

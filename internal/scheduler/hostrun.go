@@ -62,11 +62,17 @@ func (d *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	}
 	d.running[i] = h
 	d.announceHost(i)
-	go func() {
+
+	res := hostResult{host: i, isOpen: true}
+	guard.Go(ctx, "the journal", func() error { // the hooks have their own guard
 		err, isOpen := h.executeToEnd(ctx, resume)
 		d.unreserve(ctx, h.turn)
-		d.results <- h.attachRun(ctx, h.callBlameHook(ctx, hostResult{host: i, err: err, isOpen: isOpen}))
-	}()
+		res = h.attachRun(ctx, h.callBlameHook(ctx, hostResult{host: i, err: err, isOpen: isOpen}))
+		return res.err
+	}, func(err error) {
+		res.err = err
+		d.results <- res
+	})
 }
 
 // executeToEnd runs the host's plan to its end, unless the rollout is stopped.
@@ -77,7 +83,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 	lastDetail := ""
 	for attempt := 1; ; attempt++ {
 		again := false
-		err = guard.Call("the planning", func() (err error) { // the steps have their own guard
+		err = guard.CallContext(ctx, "the planning", func() (err error) { // the steps have their own guard
 			if resume {
 				again, err = h.resumeRetryOrStart(ctx)
 			} else {
@@ -104,7 +110,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 			return err, true
 		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen:
 			return err, h.mayBeUnfinished(ctx)
-		case attempt == maxHostAttempts:
+		case attempt == maxHostAttempts || guard.Exited(ctx) != nil:
 			return err, h.mayBeUnfinished(ctx)
 		}
 		detail := "resuming the run: " + err.Error()

@@ -93,7 +93,7 @@ func (d *coordinator) unreserve(ctx context.Context, t turn) {
 	if t.host == "" {
 		return
 	}
-	_ = guard.Call("Unreserve", func() error { // a panic must not change the host's result
+	_ = guard.CallContext(ctx, "Unreserve", func() error { // a panic must not change the host's result
 		d.rollout.Unreserve(ctx, t.host)
 		return nil
 	})

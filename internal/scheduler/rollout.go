@@ -343,9 +343,19 @@ func (d *coordinator) initState(a planArgs, s State) (err error) {
 
 // executeRollout runs the rest of the rollout.
 func (d *coordinator) executeRollout(ctx context.Context) error {
+	ctx = guard.WithOperation(ctx)
+	d.observers.ReportTo(ctx)
 	start := d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
-	state, err := d.runHosts(jobscope.New(ctx))
+
+	state := lifecycle.StateOpen
+	err := guard.CallContext(ctx, "the rollout", func() (err error) {
+		state, err = d.runHosts(jobscope.New(ctx))
+		return err
+	})
+	if state == lifecycle.StateOpen {
+		d.stopRollout(err)
+	}
 	if d.stopCause == nil {
 		d.recordEnd(ctx, state, err)
 	}
@@ -370,7 +380,7 @@ func (d *coordinator) executeRollout(ctx context.Context) error {
 	}
 	d.emitEvent(end)
 	if err == nil {
-		err = d.observers.FirstPanic()
+		err = cmp.Or(d.observers.FirstPanic(), guard.Exited(ctx))
 	}
 	if err == nil {
 		return nil
@@ -389,6 +399,10 @@ func (d *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	defer d.giveUpTurn(ctx)
 	state := lifecycle.StateOpen
 	for state == lifecycle.StateOpen && d.stopCause == nil {
+		if err := guard.Exited(ctx); err != nil && d.state.Halted == "" {
+			d.recordHalt(ctx, err.Error(), 0)
+			continue
+		}
 		state = d.decideAndWait(ctx)
 	}
 	isComplete := state == lifecycle.StateDone || state == lifecycle.StateDeferred
@@ -415,7 +429,7 @@ func (d *coordinator) describeHostsLeftBehind(ctx context.Context) string {
 		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone || h.isDeferred() {
 			continue
 		}
-		err := guard.Call("CheckLeftBehind", func() error {
+		err := guard.CallContext(ctx, "CheckLeftBehind", func() error {
 			return d.rollout.CheckLeftBehind(ctx, h.Host, append(slices.Clone(h.EarlierRuns), h.Run))
 		})
 		if err != nil {
@@ -482,7 +496,7 @@ func (d *coordinator) callAdmitHook(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	progress := d.progress()
-	if err := guard.Call("Admit", func() error { d.rollout.Admit(ctx, progress); return nil }); err != nil {
+	if err := guard.CallContext(ctx, "Admit", func() error { d.rollout.Admit(ctx, progress); return nil }); err != nil {
 		d.stopRollout(err)
 	}
 	for i := range progress.Hosts {
@@ -528,7 +542,7 @@ func (d *coordinator) callConfirmHookOnce(ctx context.Context) bool {
 		return true
 	}
 
-	err := guard.Call("Confirm", func() error { return d.rollout.Confirm(ctx) })
+	err := guard.CallContext(ctx, "Confirm", func() error { return d.rollout.Confirm(ctx) })
 	switch {
 	case err == nil:
 		d.isConfirmed = true
@@ -649,7 +663,7 @@ func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *Sta
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var out []lifecycle.Disruption
-	err := guard.Call("Unavailable", func() (err error) {
+	err := guard.CallContext(ctx, "Unavailable", func() (err error) {
 		out, err = r.Unavailable(ctx)
 		return err
 	})
@@ -1033,7 +1047,7 @@ func (d *coordinator) notifyObservers(e lifecycle.Event) {
 // appendRecord makes the next record of the rollout durable.
 func (d *coordinator) appendRecord(ctx context.Context, rec journal.Record) error {
 	rec.Time, rec.Actor, rec.Request = d.Now().UTC(), d.Actor, d.Request
-	return d.Journal.Append(ctx, d.lease, rec)
+	return guard.CallContext(ctx, "the journal", func() error { return d.Journal.Append(ctx, d.lease, rec) })
 }
 
 // releaseLease releases the rollout, even when ctx is canceled.

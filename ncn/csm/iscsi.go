@@ -6,10 +6,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
@@ -374,7 +374,7 @@ func (m machine) queryAllTargets(ctx context.Context) ([]iscsiTarget, error) {
 	}
 	targets := make([]iscsiTarget, len(workers))
 	slots := make(chan struct{}, 16) // semaphore
-	var wg sync.WaitGroup
+	var wg guard.Group
 	for i, worker := range workers {
 		slots <- struct{}{}
 		wg.Go(func() {

@@ -388,7 +388,7 @@ func pullOnNode(
 			return failed
 		}
 		progress <- node.Name + " is pulling " + image
-		if err := guard.Call("the pull", func() error { return pullImage(ctx, node, image) }); err != nil {
+		if err := guard.CallContext(ctx, "the pull", func() error { return pullImage(ctx, node, image) }); err != nil {
 			failed = append(failed, err)
 		}
 	}

@@ -158,7 +158,7 @@ func (b BMC) inspectAll(ctx context.Context, nodes []lifecycle.Node) []peerRespo
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		wg.Go(func() {
-			responses[i].err = guard.Call("the request", func() (err error) {
+			responses[i].err = guard.CallContext(ctx, "the request", func() (err error) {
 				responses[i].id, err = b.Machine.Peer(node).Inspect(ctx)
 				return err
 			})

@@ -196,7 +196,7 @@ func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 	interval -= interval / 101 // avoid polling at the same instants as the checks
 	poll := func(ctx context.Context) {
 		// Errors are ignored, because the next poll tries again.
-		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.watchVerification) })
+		_ = guard.CallContext(ctx, "the watch", func() error { return s.tryChange(ctx, s.watchVerification) })
 		polledAt = time.Now()
 	}
 
