@@ -284,7 +284,12 @@ func (c *Cluster) callHandler(
 	}
 	c.mu.Unlock()
 	defer c.mu.Lock()
-	return f(m, cmd.Args, stdin, stdout, stderr)
+	err := f(m, cmd.Args, stdin, stdout, stderr)
+	lacksStatus := lifecycle.KindOf(err) == lifecycle.Internal && !errors.As(err, new(*lifecycle.ExitError))
+	if lacksStatus && strings.HasPrefix(cmd.Name, "check.") { // the script has failed, and not the runner
+		return fmt.Errorf("%w%.0w", err, &lifecycle.ExitError{Command: cmd.Name, Status: 1})
+	}
+	return err
 }
 
 func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // CheckStage is the point in a disruption before which a [Check] must pass. See [Phase] for the
@@ -189,6 +190,7 @@ func (c Check) runOnce(ctx context.Context, t Task) error {
 	out, err := machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 		return t.runnerOn(c.On)(ctx, cmd)
 	})
+	err = step.MarkRunnerFailure(err)
 	if err != nil && len(out.Stdout) > 0 {
 		return fmt.Errorf("%s: %w", printable.SanitizeLine(string(out.Stdout), 500), err)
 	}
@@ -200,7 +202,7 @@ func (c Check) runOnce(ctx context.Context, t Task) error {
 func (c Check) runAsGate(ctx context.Context, t Task) error {
 	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
 	defer cancel()
-	err := guard.Call("the check", func() error { return c.runOnce(within, t) })
+	err := guard.CallContext(ctx, "the check", func() error { return c.runOnce(within, t) })
 	if err == nil {
 		return nil
 	}
@@ -245,7 +247,8 @@ func (c Check) wait(ctx context.Context, t Task) error {
 			if !wasInterrupted || isUnfit(failure) {
 				last = failure
 			}
-			if !wasInterrupted && errors.As(failure, new(permanentError)) {
+			isPermanent := errors.As(failure, new(permanentError)) || step.IsRunnerFailure(failure)
+			if !wasInterrupted && isPermanent {
 				return true, "", nil
 			}
 			return false, printable.SanitizeLine(failure.Error(), 1000), nil

@@ -27,7 +27,9 @@ type untypedRunner struct {
 
 var errAgent = errors.New("the agent's token has expired")
 
-func (r *untypedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r *untypedRunner) Run(
+	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
+) (lifecycle.Result, error) {
 	if node.Name == r.node && r.left.Add(-1) < 0 {
 		return lifecycle.Result{}, errAgent
 	}
@@ -42,11 +44,12 @@ func TestUntypedErrorOfARunnerIsReportedAsItIs(t *testing.T) {
 			t.Run(fmt.Sprintf("%s after %d commands", name, commands), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2})
-					cluster.HandleCommand("action.own",
-						func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })
+					succeed := func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil }
+					cluster.HandleCommand("action.own", succeed)
+					cluster.HandleCommand("check.gpu", succeed)
 					site, runner := cluster.Site(), &untypedRunner{Runner: cluster.Exec(), node: "worker1"}
 					runner.left.Store(commands)
-					site.Exec = runner
+					site.Exec, site.Checks = runner, []ncn.Check{{Name: "gpu", Script: "probe"}}
 					site.Actions = []ncn.Action{
 						{Name: "own", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Script{Run: "flash"}},
 					}
