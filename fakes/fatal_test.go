@@ -94,7 +94,9 @@ func fatalCases() map[string]func(ctx context.Context, assert func()) error {
 			c.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error { assert(); return nil })
 			s.Journal = &assertingJournal{s.Journal, assert}
 		}),
-		"transports of a reboot": reboot(func(c *fakes.Cluster, _ *ncn.Site, assert func()) { inTransports(c, assert) }),
+		"transports of a reboot": reboot(
+			func(c *fakes.Cluster, _ *ncn.Site, assert func()) { inTransports(c, assert) },
+		),
 		"transports, installer and store of a rebuild": func(ctx context.Context, assert func()) error {
 			cluster := fakes.New(fakes.Layout{Workers: 3})
 			inTransports(cluster, assert)

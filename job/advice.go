@@ -120,7 +120,10 @@ func adviseOnFailedHosts(status Status) []Advice {
 	for _, h := range status.Hosts {
 		for _, step := range h.Steps {
 			check := Advice{Remedy: RemedyCheck, Step: step.ID, Reason: step.Help}
-			isNew := !slices.ContainsFunc(checks, func(a Advice) bool { return a.Step == step.ID && a.Reason == step.Help })
+			isNew := !slices.ContainsFunc(
+				checks,
+				func(a Advice) bool { return a.Step == step.ID && a.Reason == step.Help },
+			)
 			if step.Outcome == lifecycle.OutcomeFailed && step.Help != "" && isNew {
 				checks = append(checks, check)
 			}

@@ -36,7 +36,7 @@
 //
 // See also: package fakes for the cluster, [kube/kubeclient] for a client.
 //
-// [kube/kubeclient]: https://pkg.go.dev/github.com/ncnkit/lifecycle/kube/kubeclient
-//
 // This package is unstable: its Go API may change in any minor release.
+//
+// [kube/kubeclient]: https://pkg.go.dev/github.com/ncnkit/lifecycle/kube/kubeclient
 package fakekube

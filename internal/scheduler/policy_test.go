@@ -1,7 +1,6 @@
 package scheduler_test
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
