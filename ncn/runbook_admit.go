@@ -288,7 +288,7 @@ func (o orderSteps) admit(ctx context.Context) error {
 	if err := step.ChainChecks(lifecycle.BeginEffect, step.CheckInterrupted, lifecycle.CheckLease)(ctx); err != nil {
 		return err
 	}
-	return o.site.Installer.Admit(ctx, o.order)
+	return o.site.Installer.Admit(o.site.installerContext(ctx), o.order)
 }
 
 func (o orderSteps) waitForEndStep() lifecycle.Step {
