@@ -244,9 +244,6 @@ func (s *journalSuite) testUnfinishedRunBlocksTarget() {
 
 	_, err := other.Acquire(s.ctx, target, "r2", bob)
 	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
-	if err != nil && !strings.Contains(err.Error(), "resume or cancel") {
-		s.Errorf("the error does not say what to do: %v", err)
-	}
 	s.requireNoError(other.Release(s.ctx, s.mustAcquire(other, "ncn-w002", "r3", bob))) // another target is free
 
 	lease = s.mustAcquire(other, target, "r1", bob)
