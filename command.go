@@ -99,9 +99,10 @@ func (e *ExitError) Error() string {
 //   - [Unavailable]: the node was not reached, and nothing ran.
 //   - [Unknown]: the connection ended after the command was sent, or its output was too large.
 //
-// Operations wait for a node only after one of these errors, so a refused connection must be
-// Unavailable, and a connection that a reboot ends must be Unknown. An error without a kind is a
-// failure of the runner itself: it is reported as it is, and never shows that the node is down.
+// Operations use these kinds to follow a reboot. Return Unavailable for a refused connection, and
+// Unknown if the connection drops during a command. Any other error that is [Internal] or has no
+// kind means that the runner itself failed: it is reported unchanged, and the node does not count
+// as down.
 //
 // A node may be compromised, so Run must enforce the size limits of [Result], and must terminate
 // the command when a write to Command.Stdout fails.

@@ -34,7 +34,7 @@
 //   - A job has a run for each host and reports each [Event] to an [Observer].
 //
 // In the options and configurations of all packages, a duration of 0 selects the default, and a
-// negative one is [Invalid].
+// negative one is [Invalid]. If the field is a pointer, nil selects the default.
 //
 // # Guarantees
 //

@@ -56,7 +56,8 @@ type Event struct {
 	ErrorKind Kind     `json:"errorKind,omitempty"` // set if the step, run, host or job did not succeed
 	Detail    string   `json:"detail,omitempty"`    // the reason for a wait, an error text, or the step's message
 	Warning   bool     `json:"warning,omitempty"`   // Detail is from [SetStepWarning]
-	// SuggestedLimit is set in a job's wait event if that MaxUnavailable would let a host start.
+	// SuggestedLimit is the lowest MaxUnavailable that would let another host start, or 0. Only a
+	// job's wait events set it.
 	SuggestedLimit int `json:"suggestedLimit,omitempty"`
 }
 

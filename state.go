@@ -100,7 +100,8 @@ func (e withoutPrecondition) As(target any) bool { return errors.As(e.error, tar
 
 // CauseText returns the text of err for a place that already shows its host and its run. It omits
 // the host of the outermost [Error], and the run's ID and state, which [StateError] adds. If the
-// cause is on another host, it names that host. CauseText returns "" for nil.
+// cause is on another host, it names that host. To omit a particular host from any error, call
+// CauseText(Wrap(err, host)). CauseText returns "" for nil.
 func CauseText(err error) string {
 	var host, text string
 	for err != nil && text == "" {

@@ -73,7 +73,7 @@ type verifiedBoot struct {
 type finalState struct {
 	Reason   string `json:"reason,omitempty"`   // why the node stays out of service
 	WentDown bool   `json:"wentDown,omitempty"` // the node failed, but the reboot did take it down
-	IsCause  bool   `json:"isCause,omitempty"`  // Reason is why the run has failed, so its error has it
+	IsCause  bool   `json:"isCause,omitempty"`  // the run's error already includes Reason
 }
 
 // nodeRun takes one node through the upgrade.

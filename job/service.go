@@ -36,8 +36,9 @@ type Service struct {
 }
 
 // New returns a service for jobs of the given kinds. If j is nil, the service uses a journal in
-// memory, and its jobs are lost when the process ends. The service can also show and cancel jobs of
-// other kinds. If two kinds have the same name, the first wins.
+// memory, and its jobs are lost when the process ends. Such a service rejects the kinds that set
+// [Definition].NeedsJournal. The service can also show and cancel jobs of other kinds. If two
+// kinds have the same name, the first wins.
 func New(j journal.Journal, kinds ...Kind) *Service {
 	isDefault := j == nil
 	if isDefault {

@@ -228,7 +228,7 @@ type Outline struct {
 	Note json.RawMessage
 }
 
-// Site returns the job's site, like [Host.Site], also in the phases that have no Host.
+// Site returns the job's site. Unlike [Host.Site], it works even in phases without a node.
 func (t Task) Site() *Site { return t.site }
 
 // CheckIdentity returns Precondition if the responding machine is not the planned one (I2).

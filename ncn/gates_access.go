@@ -28,7 +28,7 @@ func CheckLogin(ctx context.Context, h Host) error {
 }
 
 func (h Host) findNodeFor(ctx context.Context, needed string) (lifecycle.Node, error) {
-	if err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(needed)); err != nil {
+	if err := cmp.Or(h.checkSiteUsable(), h.site.requireTransports(needed)); err != nil {
 		return lifecycle.Node{}, err
 	}
 	return h.site.findNode(ctx, h.Name)

@@ -65,8 +65,8 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 
 // Maintain drains a node, runs the actions named by [WithAction] and those that always apply, and
 // returns the node to service once it passes its checks. A node that fails them stays cordoned. An
-// action in the [Drained] phase may restart the node. If all named actions return [NotNeeded], the
-// node is not touched.
+// action in the [Drained] phase may restart the node. If [Work].Plan returns [NotNeeded] for all
+// named actions, the node is not touched.
 //
 // A master or worker must also start a probe pod. If the cluster refuses that pod, the step
 // check-new-pods only warns: see [CheckProbePermissions].
@@ -256,7 +256,7 @@ func PowerCycle(ctx context.Context, h Host, opts ...Option) error {
 // runOp runs an operation on the node, as a job.
 func (h Host) runOp(ctx context.Context, op Op, opts []Option) error {
 	o, err := newRequest(op, []string{h.Name}, opts)
-	if err := cmp.Or(h.checkSiteHasInventory(), err, o.spec.Check()); err != nil {
+	if err := cmp.Or(h.checkSiteUsable(), err, o.spec.Check()); err != nil {
 		return wrapRefusal(err, h.Name)
 	}
 

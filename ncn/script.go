@@ -85,7 +85,7 @@ func (s Script) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step)
 		return []lifecycle.Step{run}, nil
 	}
 	run.Done = nil
-	run.Do = func(ctx context.Context) error { return work.DoLocally(ctx, work.Exec) }
+	run.Do = func(ctx context.Context) error { return work.DoOnController(ctx, work.Exec) }
 	if s.Check != "" {
 		run.Done = func(ctx context.Context) (bool, error) {
 			passed, _, err := work.RunCheck(ctx, work.Exec)

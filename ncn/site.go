@@ -230,7 +230,7 @@ func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node,
 	return nodes, nil
 }
 
-func (h Host) checkSiteHasInventory() error {
+func (h Host) checkSiteUsable() error {
 	if h.site == nil {
 		return lifecycle.Invalid.Errorf("the Host has no site; create it with Site.Host")
 	}
@@ -489,7 +489,7 @@ func (h Host) WaitUntilUp(ctx context.Context) error {
 
 // resolveNode looks up the host's node, after checking that the site can run commands.
 func (h Host) resolveNode(ctx context.Context) (lifecycle.Node, error) {
-	if err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec)); err != nil {
+	if err := cmp.Or(h.checkSiteUsable(), h.site.requireTransports(viaExec)); err != nil {
 		return lifecycle.Node{}, err
 	}
 	return h.site.findNode(ctx, h.Name)

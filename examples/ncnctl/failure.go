@@ -80,8 +80,9 @@ func (f *commandError) listCauses() []string {
 }
 
 // listConsentReasons returns a line for each decision that a node needs, and leaves its losses to
-// the list that follows. It returns nil for any other error, and if that list would not say enough.
-// text is the whole error, whose context around the request for consent is kept.
+// the list that follows. It returns nil if the error is not a ConsentError, no list follows, or a
+// consent has expired. text is the full message; the parts before and after the ConsentError are
+// kept.
 func (f *commandError) listConsentReasons(text string) []string {
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](f.err)
 	if !needsConsent || len(f.nodes) == 0 || len(refusal.Expired) > 0 {

@@ -14,13 +14,14 @@ import (
 )
 
 // Call calls f, and turns a panic or a Goexit into an error with a stack trace. what names f in the
-// error. Prefer [CallContext] if the error may be tolerated.
+// error. If the caller may ignore or retry the error, use [CallContext], so that t.Fatal still
+// fails the operation.
 func Call(what string, f func() error) error { return CallContext(context.Background(), what, f) }
 
 // CallContext is like [Call], and also reports a Goexit to the operation of ctx: see [Exited].
 func CallContext(ctx context.Context, what string, f func() error) error {
 	result := make(chan error, 1)
-	Go(ctx, what, f, func(err error) { result <- err }) // nothing can stop a Goexit on this goroutine
+	Go(ctx, what, f, func(err error) { result <- err }) // Goexit cannot be recovered, so f gets a goroutine
 	return <-result
 }
 

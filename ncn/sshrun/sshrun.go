@@ -57,8 +57,8 @@ type Config struct {
 	KnownHosts string
 	// SharedKeys stores the keys of reinstalled nodes instead of KnownHosts, so that other
 	// controllers accept them too. A node's shared keys replace its plain keys in KnownHosts.
-	// SharedKeys is read for each new connection; a failed read is a [lifecycle.Internal] error.
-	// Default: none.
+	// SharedKeys is read for each new connection; a failed read is a [lifecycle.Internal] error. A
+	// job retries it only if the store returns a journal.OutageError. Default: none.
 	SharedKeys HostKeyStore
 	// HostCAs are keys whose host certificates are trusted for the node's name and address.
 	HostCAs []ssh.PublicKey

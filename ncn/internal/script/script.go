@@ -75,8 +75,8 @@ func (s Script) RunCheck(ctx context.Context, run Runner) (passed bool, why stri
 	return err == nil, "", err
 }
 
-// DoLocally runs the script on the controller, and then its check.
-func (s Script) DoLocally(ctx context.Context, run Runner) error {
+// DoOnController runs the script on the controller, and then its check.
+func (s Script) DoOnController(ctx context.Context, run Runner) error {
 	out, err := run(ctx, NewCommand("action."+s.Name, s.Run, s.Args))
 	if err != nil {
 		return err
