@@ -33,8 +33,8 @@
 //     executes it. A target has at most one owner.
 //   - A job has a run for each host and reports each [Event] to an [Observer].
 //
-// In the options and configurations of all packages, a duration of 0 selects the default, and a
-// negative one is [Invalid]. If the field is a pointer, nil selects the default.
+// In all options, a zero duration or nil pointer selects the default. Negative durations are
+// [Invalid].
 //
 // # Guarantees
 //
