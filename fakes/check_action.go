@@ -120,6 +120,8 @@ func (r nodeRun) hasSettled(e siteHook) bool {
 func (r nodeRun) hasPassedThrough(e siteHook) bool {
 	hasVerified := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
 	switch {
+	case e.Phase == ncn.Returned:
+		return hasVerified && r.hasSucceeded(stepid.Uncordon) && !r.facts.UpToDate
 	case e.Phase != "" && e.Named:
 		return true
 	case e.Phase != "" && r.facts.UpToDate: // the job's own disruption is over, or was not needed

@@ -43,7 +43,7 @@ func (c *Cluster) noteChangeOfNode(by lifecycle.Execution) {
 func (c *Cluster) lastChangeOf(r nodeRun) int {
 	isWithdrawn := false
 	for i, record := range slices.Backward(r.records) {
-		isOfAction := func(a siteHook) bool { return a.Phase != ncn.BeforeDisruption && a.ownsStep(record.Step) }
+		isOfAction := func(a siteHook) bool { return a.changesNode() && a.ownsStep(record.Step) }
 		isChange := slices.Contains(c.activity[r.Run].changedIn, record.Step) ||
 			slices.ContainsFunc(r.facts.Actions, isOfAction)
 		if record.Type == journal.RecordWithdrawal {
@@ -102,7 +102,7 @@ func (c *Cluster) listMissingVerifications(runs []nodeRun) (missing []string) {
 			isComplete := func(a siteHook) bool { return a.Name == e.Name && a.Complete }
 			return r.hasSettled(e) || slices.ContainsFunc(r.facts.Actions, isComplete)
 		}
-		if e.Phase != ncn.BeforeDisruption && !slices.ContainsFunc(runs, hasSettled) {
+		if e.changesNode() && !slices.ContainsFunc(runs, hasSettled) {
 			missing = append(missing, e.Name)
 		}
 	}

@@ -88,6 +88,11 @@ func (e siteHook) command() string {
 	return "check." + e.Name
 }
 
+// changesNode reports whether the hook is an action that runs while the node is out of service.
+func (e siteHook) changesNode() bool {
+	return e.Phase != "" && e.Phase != ncn.BeforeDisruption && e.Phase != ncn.Returned
+}
+
 // listPending returns the commands that must still succeed before the given stage.
 func (p *verification) listPending(before ncn.CheckStage) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
@@ -104,7 +109,7 @@ func restartsOrErases(call Call) bool {
 // noteChange adds the pending items of a write that changes the run's machine.
 func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	isAction := slices.ContainsFunc(plan.facts.Actions, func(a siteHook) bool {
-		return a.command() == call.Name && a.Phase != ncn.BeforeDisruption
+		return a.command() == call.Name && a.changesNode()
 	})
 	if !isAction && !restartsOrErases(call) {
 		return
@@ -129,7 +134,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	p.changedBy, p.isInProgress = call.By.Run, p.isInProgress && isAction
 	for _, e := range slices.Concat(plan.facts.Actions, plan.facts.Checks) {
 		isDue := e.Before == ncn.Return || e.Before == ncn.NextNode ||
-			e.Phase != "" && e.Phase != ncn.BeforeDisruption && !e.Complete && e.LeftOut == ""
+			e.changesNode() && !e.Complete && e.LeftOut == ""
 		mustRun := m.c.commands[e.command()] != nil && m.c.commands[e.command()+".check"] == nil
 		if isDue && mustRun && p.scripts[e.command()] == nil && plan.spec.Waive[e.Name] == "" {
 			p.scripts[e.command()] = &pendingItem{siteHook: e}

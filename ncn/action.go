@@ -28,7 +28,7 @@ import (
 //	start      boot or install
 //	restore    rebuild only: restore files; [Restored]; [Join]
 //	verify     [Booted]; ?Return
-//	return     uncordon; ?NextNode
+//	return     uncordon; [Returned]; ?NextNode
 //	job        [Upgraded] (upgrade only); [AfterJob]
 //
 // [Maintain] skips stop and start. docs/reference/checks.md lists the phases of each operation.
@@ -55,6 +55,11 @@ const (
 	// Booted runs when the node is up again but still cordoned. New DaemonSet pods cannot start
 	// before this phase.
 	Booted Phase = "booted"
+	// Returned runs whenever the node goes back into service: after the [Return] checks have passed,
+	// including in [Unlock], or when a run ends without changing the node. Use it to undo a
+	// BeforeDisruption action, for example to rejoin a load balancer. Its steps must be idempotent.
+	// The node stays locked until they succeed.
+	Returned Phase = "returned"
 	// Upgraded runs once after the storage nodes of an [Upgrade], and once after its masters and
 	// workers. The task's node is the first storage node or master.
 	Upgraded Phase = "upgraded"
@@ -63,10 +68,12 @@ const (
 )
 
 func allPhases() []Phase {
-	return []Phase{BeforeJob, BeforeDisruption, Drained, Off, Restored, Join, Booted, Upgraded, AfterJob}
+	return []Phase{BeforeJob, BeforeDisruption, Drained, Off, Restored, Join, Booted, Returned, Upgraded, AfterJob}
 }
 
 func (p Phase) runsOncePerJob() bool { return p == BeforeJob || p == AfterJob }
+
+func (p Phase) runsInService() bool { return p == BeforeDisruption || p == Returned }
 
 func (p Phase) compare(other Phase) int {
 	return slices.Index(allPhases(), p) - slices.Index(allPhases(), other)

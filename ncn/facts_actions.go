@@ -51,8 +51,9 @@ type plannedAction struct {
 
 func (a plannedAction) isPending() bool { return a.LeftOut == "" && !a.Complete }
 
+// hasPendingAction ignores the Returned phase, which is no reason to take a node out of service.
 func (f ownFacts) hasPendingAction() bool {
-	return slices.ContainsFunc(f.Actions, plannedAction.isPending)
+	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool { return a.isPending() && a.Phase != Returned })
 }
 
 func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {

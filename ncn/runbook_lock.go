@@ -125,6 +125,13 @@ func (s *reservation) listPendingItems(
 	}
 
 	for _, a := range p.facts.Actions {
+		if a.Phase == Returned {
+			remove(a.asPendingItem())
+			if !s.runbook.hasCompletedReturned(ctx, a) {
+				pendingItems = append(pendingItems, a.asPendingItem())
+			}
+			continue
+		}
 		d := s.pendingItemOfAction(ctx, a, next)
 		succeededInThisRun := d.Succeeded && a.isPending()
 		if !hasChanged && !d.MayRun && !succeededInThisRun {

@@ -74,11 +74,11 @@ func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	return nil, err
 }
 
-// Steps returns one step, which is one-shot except in BeforeDisruption.
+// Steps returns one step, which is one-shot except in BeforeDisruption and Returned.
 func (s Script) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
 	work, _ := s.bindToTask(t) // Plan has checked the parameters
 	run := lifecycle.Step{Effect: lifecycle.OneShot, Timeout: work.Timeout, Done: work.IsDone, Do: work.Do}
-	if t.Phase == BeforeDisruption {
+	if t.Phase.runsInService() {
 		run.Effect = lifecycle.Idempotent
 	}
 	if s.On != Controller {
@@ -117,7 +117,7 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 		WaitUntilUp: waitUntilUp,
 		Timeout:     cmp.Or(s.Timeout, defaultActionTimeout),
 		Key: func(ctx context.Context) string {
-			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeDisruption { // runs once per disruption
+			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase.runsInService() { // runs once per disruption
 				return e.Run
 			}
 			followsBoot := t.Phase == Restored || t.Phase == Booted
