@@ -16,7 +16,17 @@ const (
 	Master  Role = "master"
 	Worker  Role = "worker"
 	Storage Role = "storage"
+	// Standalone is a Linux server outside Kubernetes and Ceph. Only the site's own actions and
+	// checks know what it serves. It cannot be rebuilt.
+	Standalone Role = "standalone"
 )
+
+// InKubernetes reports whether nodes of the role run pods. An unknown role is assumed to.
+func (r Role) InKubernetes() bool { return r != Storage && r != Standalone }
+
+// HasQuorum reports whether only one node of the role may be out of service at a time. That is
+// assumed for an unknown role.
+func (r Role) HasQuorum() bool { return r != Worker && r != Standalone }
 
 // NodeOption lets a role be passed as an option to the single-node operations of package ncn. The
 // method itself does nothing.

@@ -77,7 +77,7 @@ func (m *Machine) checkMayTakeOut(run string, plan *callerPlan) {
 			continue
 		}
 		out, limit = append(out, other.node.Name), max(limit, other.share.limit)
-		if role := m.node.Role; role == other.node.Role && role != lifecycle.Worker {
+		if role := m.node.Role; role == other.node.Role && role.HasQuorum() {
 			m.c.addViolation("I22", "run %s takes %s out, while run %s has taken out another %s node",
 				run, m.node.Name, other.share.takenBy, role)
 		}

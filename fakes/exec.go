@@ -324,4 +324,7 @@ func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {
 	if m.runsCeph() {
 		fmt.Fprintln(w, "ceph running")
 	}
+	if m.files[kubeletConf] != nil {
+		fmt.Fprintln(w, "kubelet present")
+	}
 }

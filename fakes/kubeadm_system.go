@@ -62,7 +62,9 @@ func (c *Cluster) addKubeadmMachine(n lifecycle.Node) {
 	m.installKubeadmSystem(m.devices.Disks[:1], ncn.ImageRef{}, []string{operatorKey})
 	data.Mount = mount
 	m.putFile("/root/.ssh/id_rsa", "private key of "+n.Name+"\n", 0o600)
-	m.writeKubeadmFiles(n.Role == lifecycle.Master)
+	if n.Role != lifecycle.Standalone {
+		m.writeKubeadmFiles(n.Role == lifecycle.Master)
+	}
 	if n.Role == lifecycle.Master {
 		m.writeEtcdManifest()
 	}
@@ -128,6 +130,9 @@ func (m *Machine) startKubeadmSystem() {
 	}
 	if m.hasPods && m.c.kube != nil {
 		m.c.kube.HandleMachineBoot(m.node.Name)
+	}
+	if m.node.Role == lifecycle.Standalone {
+		m.clearDisruption()
 	}
 }
 

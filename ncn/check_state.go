@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/workload"
 )
@@ -18,7 +17,7 @@ type checkedState struct {
 
 func (t Task) recordCheckedState(ctx context.Context) (err error) {
 	state := checkedState{Boot: t.uptime.CheckedBoot()}
-	if t.Node.Role != lifecycle.Storage {
+	if t.Node.Role.InKubernetes() {
 		state.Restarts, err = workload.ReadRestartCounts(ctx, t.site.Kube, t.Node.Name)
 		if err != nil {
 			return err

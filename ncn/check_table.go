@@ -34,7 +34,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		services     = s.Timeouts.stepTimeouts().ForServices()
 		pods         = services + s.minReady()
 		hasKube      = !isNil(s.Kube)
-		hasGates     = hasKube && !isNil(s.Exec)
+		hasGates     = s.HasLocks() && !isNil(s.Exec)
 		hasTests     = !isNil(s.Platform.Tests)
 	)
 	const (
@@ -165,7 +165,7 @@ func databasesCanLoseNode(
 // mayOtherNodeReturn reports whether a run is working on another node, which may therefore return
 // to service soon. It assumes so if the lock table cannot be read.
 func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
-	table, err := disruption.Read(ctx, t.site.Kube)
+	table, err := disruption.Read(ctx, t.site.lockStore())
 	if err != nil {
 		return true
 	}
@@ -179,7 +179,7 @@ const errDatabaseNeedsNode = lifecycle.Sentinel("a database on this node has los
 
 // readKubeNode returns the zero Node for a node that is not in Kubernetes.
 func (t Task) readKubeNode(ctx context.Context) (kube.Node, error) {
-	if t.Node.Role == lifecycle.Storage || isNil(t.site.Kube) {
+	if !t.Node.Role.InKubernetes() || isNil(t.site.Kube) {
 		return kube.Node{}, nil
 	}
 	node, err := t.site.Kube.Node(ctx, t.Node.Name)

@@ -44,7 +44,7 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 		return err
 	case id.Unprivileged:
 		return lifecycle.Denied.Errorf("%w", &lifecycle.OptionError{Options: []string{"Config.Sudo"}, Err: errNotRoot})
-	case m.HasXName() || isNil(s.Kube) || node.Role == lifecycle.Storage:
+	case m.HasXName() || isNil(s.Kube) || !node.Role.InKubernetes():
 		return m.CheckXNameAndUUID(id)
 	}
 	known, err := s.Kube.Node(ctx, node.Name)

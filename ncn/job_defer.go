@@ -35,7 +35,7 @@ func (s *Site) nameJobHoldingLock(ctx context.Context, host string, refusal erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	table, _ := disruption.Read(ctx, s.Kube) // the refusal stands without this detail
+	table, _ := disruption.Read(ctx, s.lockStore()) // the refusal stands without this detail
 	if lock := table.Lock(host); lock != nil {
 		return fmt.Errorf("%w (job %s %w)", refusal, lock.Job, errNotReturned)
 	}
@@ -149,14 +149,14 @@ func isDatabaseCheckError(cause error) bool {
 // isStillUnverified reports whether any run has left the node unverified, and no operator has
 // skipped the node since.
 func (s *Site) isStillUnverified(ctx context.Context, m batchMember) (bool, error) {
-	table, err := disruption.Read(ctx, s.Kube)
+	table, err := disruption.Read(ctx, s.lockStore())
 	if err != nil {
 		return false, err
 	}
 	if lock := table.Lock(m.Host); lock != nil {
 		return lock.Counts() && !isPoweredOffWorker(*lock), nil
 	}
-	if m.Role == lifecycle.Storage {
+	if !m.Role.InKubernetes() {
 		return false, nil
 	}
 
@@ -309,7 +309,7 @@ func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.B
 		if hasUnknownDisks || errors.As(planErr, new(*ConsentError)) {
 			return rollout.BlameAttempt
 		}
-		holdsBackOthers := n.Role != lifecycle.Worker || errors.As(planErr, new(*CheckError))
+		holdsBackOthers := n.Role.HasQuorum() || errors.As(planErr, new(*CheckError))
 		if b.spec.Op == OpUpgrade && holdsBackOthers {
 			return rollout.BlameAttempt
 		}

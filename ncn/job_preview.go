@@ -155,6 +155,9 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 
 // fillKubeVersions sets the kubelet and API server versions of the nodes.
 func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodePreview) error {
+	if isNil(api) {
+		return nil
+	}
 	all, err := nodelist.All(ctx, api)
 	if err != nil {
 		return err

@@ -127,7 +127,7 @@ func (b batch) predictVerdict(ctx context.Context, table disruption.Table, host 
 
 // readCurrentLockTable returns the lock table without the drains that have ended.
 func (s *Site) readCurrentLockTable(ctx context.Context) (disruption.Table, error) {
-	table, err := disruption.Read(ctx, s.Kube)
+	table, err := disruption.Read(ctx, s.lockStore())
 	if err != nil {
 		return table, err
 	}

@@ -26,7 +26,7 @@ func (d *PreviewDetails) judge(dryRun job.Status) error {
 		case n.Deferred:
 		case d.Op == OpBackup && findHost(dryRun.Hosts, n.Node).State == job.HostDeferred: // another job has it
 		case n.Err == nil: // a master or storage node fails its gates while a peer is out of service
-			isEarly[n.Node] = n.WaitReason != "" && n.Role != lifecycle.Worker
+			isEarly[n.Node] = n.WaitReason != "" && n.Role.HasQuorum()
 		case !n.MayClearAfterWait():
 			return n.Err
 		case d.Op.Erases():

@@ -162,7 +162,7 @@ func (s *Site) checkKeepsBoot(ctx context.Context, node lifecycle.Node, boot str
 		return newSoakError("the node has booted again since its checks")
 	}
 
-	table, err := disruption.Read(ctx, s.Kube)
+	table, err := disruption.Read(ctx, s.lockStore())
 	if lock := table.Lock(node.Name); lock != nil && Op(lock.Op).Erases() {
 		return lifecycle.Precondition.Errorf("job %s is reinstalling the node", lock.Job)
 	}

@@ -65,7 +65,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 		return lifecycle.Precondition.Errorf("job %s %w; unlock it once it is healthy", f.Lock.Job, errNotReturned)
 	case f.State.isBroken():
 		return lifecycle.Precondition.Errorf("%w; bring it back", errNodeIsDown)
-	case f.Node.Role == lifecycle.Storage:
+	case !f.Node.Role.InKubernetes():
 		return b.checkNotLocal(f.Node.Name)
 	}
 	return callWithTimeout(ctx, func(ctx context.Context) error {
@@ -91,7 +91,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 // checkNoOtherJobHasFailed returns an error if another job has left a node unverified since
 // checkNodesAreVerified ran. The timer's next call runs that node's checks.
 func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
-	table, err := disruption.Read(ctx, b.site.Kube)
+	table, err := disruption.Read(ctx, b.site.lockStore())
 	for _, e := range table.Locks {
 		if e.Job != b.job && b.site.isAbandonedUnverified(ctx, table, e) {
 			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", e.Node, e.Job)
@@ -273,7 +273,7 @@ func (b batch) listLastingDisruptions(ctx context.Context) ([]lifecycle.Disrupti
 	if err != nil {
 		return nil, err
 	}
-	table, err := disruption.Read(ctx, b.site.Kube)
+	table, err := disruption.Read(ctx, b.site.lockStore())
 	for _, e := range table.Locks {
 		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
 			out = append(out, lifecycle.Disruption{Host: e.Node, Reason: "powered off"})

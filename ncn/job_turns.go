@@ -248,7 +248,7 @@ func (s *Site) noteIfSkipped(ctx context.Context, e disruption.Lock) disruption.
 	if !s.isSkippedInJob(ctx, e) {
 		return e
 	}
-	_, err := disruption.Update(ctx, s.Kube, e.Node, func(r *disruption.Table) error {
+	_, err := disruption.Update(ctx, s.lockStore(), e.Node, func(r *disruption.Table) error {
 		if now := r.Lock(e.Node); now != nil && now.Stamp == e.Stamp {
 			now.End = disruption.Skipped
 		}
@@ -272,10 +272,10 @@ func (s *Site) isSkippedInJob(ctx context.Context, e disruption.Lock) bool {
 
 // recordSkip implements [rollout.Rollout.Skipped].
 func (s *Site) recordSkip(ctx context.Context, node string) {
-	if isNil(s.Kube) {
+	if !s.HasLocks() {
 		return
 	}
-	table, _ := disruption.Read(ctx, s.Kube) // the next caller with this journal catches up
+	table, _ := disruption.Read(ctx, s.lockStore()) // the next caller with this journal catches up
 	if e := table.Lock(node); e != nil && table.Holder(node) == nil {
 		s.noteIfSkipped(ctx, *e)
 	}
@@ -285,28 +285,43 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 // unavailable for other reasons, plus the job's own nodes whose locks have no owner, so that those
 // go first. The other locks are counted when a node is reserved.
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
-	return ts.mergeWithLockTable(ctx, ts.batch.site.UnavailableNodes)
+	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
+		out, err := ts.batch.site.UnavailableNodes(ctx)
+		return append(out, ts.listUnreachable(ctx, ts.batch.spec.Hosts)...), err
+	})
 }
 
 // listStillUnavailable implements [rollout.Rollout.StillUnavailable].
 func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
-		return ts.batch.site.listUnavailableAmong(ctx, hosts)
+		out, err := ts.batch.site.listUnavailableAmong(ctx, hosts)
+		return append(out, ts.listUnreachable(ctx, hosts)...), err
 	})
+}
+
+// listUnreachable probes the job's standalone nodes among hosts, because no cluster tracks them.
+func (ts *turns) listUnreachable(ctx context.Context, hosts []string) []lifecycle.Disruption {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return ts.byHost[host].Role != Standalone })
+	return slices.Concat(mapParallel(hosts, func(host string) []lifecycle.Disruption {
+		if CheckLogin(ctx, ts.batch.site.Host(host)) == nil {
+			return nil
+		}
+		return []lifecycle.Disruption{{Host: host, Reason: "unreachable"}}
+	})...)
 }
 
 func (ts *turns) mergeWithLockTable(
 	ctx context.Context, list func(context.Context) ([]lifecycle.Disruption, error),
 ) ([]lifecycle.Disruption, error) {
 	site := ts.batch.site
-	before, _ := disruption.Read(ctx, site.Kube) // reserve reports the error
+	before, _ := disruption.Read(ctx, site.lockStore()) // reserve reports the error
 	out, err := list(ctx)
 	if err != nil {
 		return nil, err
 	}
 	table := before
 	if slices.ContainsFunc(out, func(o lifecycle.Disruption) bool { return !before.Counts(o.Host) }) {
-		table, _ = disruption.Read(ctx, site.Kube)
+		table, _ = disruption.Read(ctx, site.lockStore())
 	}
 
 	expectsDrains := ts.batch.expectsDrainedNodes(table, out)

@@ -133,7 +133,20 @@ type clusterView struct {
 	nodesErr, tableErr error
 }
 
-func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clusterView) {
+func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) clusterView {
+	v := s.viewKubeNodes(ctx, nodes)
+	if !s.HasLocks() {
+		return v
+	}
+	v.tableErr = callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		v.table, err = disruption.Read(ctx, s.lockStore())
+		v.locks = describeLockTable(v.table)
+		return err
+	})
+	return v
+}
+
+func (s *Site) viewKubeNodes(ctx context.Context, nodes []lifecycle.Node) (v clusterView) {
 	if s.requireTransports(viaKube) != nil {
 		return v
 	}
@@ -149,11 +162,6 @@ func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clust
 		for _, n := range all {
 			v.nodes[n.Name] = n
 		}
-		return err
-	})
-	v.tableErr = callWithTimeout(ctx, func(ctx context.Context) (err error) {
-		v.table, err = disruption.Read(ctx, s.Kube)
-		v.locks = describeLockTable(v.table)
 		return err
 	})
 	return v
@@ -180,7 +188,7 @@ func (v clusterView) describe(o *nodeObservation) {
 
 	known, isKnown := v.nodes[state.Node]
 	switch {
-	case v.nodes == nil || state.Role == lifecycle.Storage:
+	case v.nodes == nil || !state.Role.InKubernetes():
 	case v.nodesErr != nil:
 		o.addError("kubernetes", v.nodesErr)
 	case !isKnown:

@@ -309,7 +309,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 func (p *planner) readForRestart(ctx context.Context) (err error) {
 	f, op := &p.facts, p.spec.Op
 	switch {
-	case !op.servicesNode() || f.Node.Role == lifecycle.Storage:
+	case !op.servicesNode() || !f.Node.Role.InKubernetes():
 	case op != OpReboot || f.drainsForReboot():
 		f.Kube, err = p.target().readKube(ctx)
 		if err != nil {

@@ -145,7 +145,7 @@ func (s *Site) layoutOf(node lifecycle.Node) Layout {
 	}
 	cephLinks := []backup.Option{backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")}
 	switch node.Role {
-	case lifecycle.Master, lifecycle.Worker:
+	case lifecycle.Master, lifecycle.Worker, lifecycle.Standalone:
 		return Layout{Paths: []string{"root/.ssh"}, BackupOptions: []backup.Option{backup.AllowEmpty()}}
 	case lifecycle.Storage:
 		paths := []string{"etc/ceph", "var/lib/ceph"}

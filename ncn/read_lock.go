@@ -24,7 +24,7 @@ func (t target) readLock(ctx context.Context, c *requester, need disruption.Need
 	const attemptsBeforeRepair = 3
 	attempts := 0
 	err = t.retryRead(ctx, "the lock table", func(within context.Context) error {
-		table, err := disruption.Read(within, t.site.Kube)
+		table, err := disruption.Read(within, t.site.lockStore())
 		found.Lock, found.LockTableUID = table.Lock(t.node.Name), table.UID
 		attempts++
 		mayBeBrief := lifecycle.KindOf(err) == lifecycle.Unavailable && attempts < attemptsBeforeRepair
@@ -117,7 +117,7 @@ func (t target) findUnknownPending(ctx context.Context, spec Spec, isTableUnread
 	takesNodeOut := t.op.has(takesOut) && t.op != OpDrain
 	writesLock := t.op.has(returnsToService) || takesNodeOut
 	isRecorded := writesLock && spec.Force == "" && t.site.needOf(spec, t.node.Role) != ""
-	if !isRecorded || t.lock != nil || t.node.Role == lifecycle.Storage {
+	if !isRecorded || t.lock != nil || !t.node.Role.InKubernetes() {
 		return false, nil
 	}
 

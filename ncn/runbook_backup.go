@@ -75,7 +75,7 @@ func (p *procedure) mayBeOutOfService(ctx context.Context) bool {
 	}
 	node, isOut := p.facts.Node, false
 	err := callWithTimeout(ctx, func(ctx context.Context) error {
-		table, err := disruption.Read(ctx, p.site.Kube)
+		table, err := disruption.Read(ctx, p.site.lockStore())
 		if err != nil {
 			return err
 		}

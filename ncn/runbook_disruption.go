@@ -61,7 +61,7 @@ func (n nodeComponents) addSafeToStopWait(r *runbook, disruption gate.Disruption
 // restart the node, so the gate is rechecked before each action, and the node must be up again
 // after it.
 func (n nodeComponents) addDrainedPhase(r *runbook, mayGoDown ...step.Check) {
-	if r.requiresTaint() && n.machine.Node.Role != lifecycle.Storage {
+	if r.requiresTaint() && n.machine.Node.Role.InKubernetes() {
 		r.addNonModifyingSteps(r.newService().TaintStep())
 	}
 	recheck := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
@@ -145,7 +145,7 @@ func beginVerification(r *runbook) {
 	f := r.facts
 	inheritsTaint := f.isUnverified() && f.Lock.NeedsTaint
 	needsTaint := r.requiresTaint() || inheritsTaint
-	if r.verifyFrom == 0 && needsTaint && f.Node.Role != lifecycle.Storage {
+	if r.verifyFrom == 0 && needsTaint && f.Node.Role.InKubernetes() {
 		r.addNonModifyingSteps(r.newService().UntaintStep())
 		r.verifyFrom = len(r.steps)
 	}

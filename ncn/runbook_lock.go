@@ -377,7 +377,7 @@ func (s *reservation) endLock(ctx context.Context) error {
 		return failure
 	}
 
-	if table, err := disruption.Read(ctx, c.site.Kube); err == nil && table.Lock(c.node.Name) == nil {
+	if table, err := disruption.Read(ctx, c.site.lockStore()); err == nil && table.Lock(c.node.Name) == nil {
 		return nil
 	}
 	return failure

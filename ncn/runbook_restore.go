@@ -14,7 +14,7 @@ import (
 // checkRestorePreservesPods keeps [Restore] from replacing files under a running application. A
 // continued rebuild needs the check too, because somebody may have uncordoned the node meanwhile.
 func (p *procedure) checkRestorePreservesPods(ctx context.Context) error {
-	mayHavePods := !isNil(p.site.Kube) && p.facts.Node.Role != lifecycle.Storage
+	mayHavePods := !isNil(p.site.Kube) && p.facts.Node.Role.InKubernetes()
 	isDrainedByPlan := p.spec.Op != OpRestore && !p.facts.Finishes
 	if isDrainedByPlan || !mayHavePods || p.spec.consent().accepts(lossInUse) {
 		return nil

@@ -45,7 +45,7 @@ func (s scope) validate() error {
 	}
 	for _, role := range s.roles {
 		if !slices.Contains(allRoles(), role) {
-			return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker or storage", role)
+			return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or standalone", role)
 		}
 	}
 	return nil

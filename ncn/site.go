@@ -39,6 +39,10 @@ type Site struct {
 	Etcd      etcd.Cluster        // the masters' etcd cluster
 	Backups   backup.Store        // stores backups and permits to erase
 
+	// LockFile stores the lock table at a site without Kube, whose nodes must all be [Standalone].
+	// All programs of the site must use the same file, on a local file system.
+	LockFile string
+
 	// ControllerExec runs the commands for the [Controller]: scripts, maintenance plug-ins and the
 	// commands of package cmdinstall. Its input and errors are those of [lifecycle.Runner]. Package
 	// fakes sets it, so that a test starts no process. Default: a process on this machine.
@@ -244,6 +248,7 @@ const (
 	viaPower     = "Power"
 	viaInstaller = "Installer"
 	viaKube      = "Kube"
+	viaLockFile  = "LockFile"
 	viaEtcd      = "Etcd"
 	viaBackups   = "Backups"
 	viaJournal   = "Journal"
@@ -260,7 +265,7 @@ func (s *Site) requireTransports(fields ...string) error {
 	}
 	values := map[string]any{
 		viaInventory: s.Inventory, viaExec: s.Exec, viaPower: s.Power, viaKube: s.Kube, viaEtcd: s.Etcd,
-		viaBackups: s.Backups, viaJournal: s.Journal, viaInstaller: s.Installer,
+		viaBackups: s.Backups, viaJournal: s.Journal, viaInstaller: s.Installer, viaLockFile: s.LockFile,
 		viaBoot: s.Platform.Boot, viaEtcdPeers: s.Platform.EtcdPeers, viaTests: s.Platform.Tests,
 	}
 	var missing []string
@@ -295,13 +300,16 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 		return lifecycle.Node{}, err
 	}
 	node, err := s.Inventory.Node(ctx, name)
+	if err == nil {
+		err = s.checkLockFileFits(node)
+	}
 	return node, lifecycle.Wrap(err, name)
 }
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or missing from
 // Kubernetes, whatever the cause.
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Disruption, error) {
-	if err := s.requireTransports(viaInventory, viaKube); err != nil {
+	if err := s.requireTransports(viaInventory, s.viaLocks()); err != nil || isNil(s.Kube) {
 		return nil, lifecycle.Wrap(err, "")
 	}
 	out, err := s.listDisruptions(ctx)
@@ -325,6 +333,9 @@ func (s *Site) listDisruptions(ctx context.Context) ([]lifecycle.Disruption, err
 // listUnavailableAmong is UnavailableNodes for some nodes. It may return a partial result with an
 // error.
 func (s *Site) listUnavailableAmong(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
+	if isNil(s.Kube) {
+		return nil, nil
+	}
 	known, err := nodelist.Named(ctx, s.Kube, hosts)
 	if err != nil {
 		return describeUnavailable(nil, known), err
@@ -347,7 +358,7 @@ func describeUnavailable(all []lifecycle.Node, known []kube.Node) (out []lifecyc
 		}
 	}
 	for _, n := range all {
-		if n.Role != lifecycle.Storage && !inKube[n.Name] {
+		if n.Role.InKubernetes() && !inKube[n.Name] {
 			out = append(out, lifecycle.Disruption{Host: n.Name, Reason: notInKubernetes})
 		}
 	}

@@ -31,7 +31,7 @@ func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 	if role == lifecycle.Master && s.Platform.EtcdPeers != nil {
 		return []string{viaExec, viaKube, viaEtcd}
 	}
-	return []string{viaExec, viaKube}
+	return []string{viaExec, s.viaLocks()}
 }
 
 // newSafetyGates returns the safety gates. s must come from newFencedSite, and drain may be nil.
@@ -50,6 +50,7 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 			return gate.Machine{
 				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
 				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped", Hostname: id.Hostname,
+				HasKubelet: id.HasKubelet,
 			}, err
 		}
 	}
@@ -161,7 +162,7 @@ func callWithTimeout(ctx context.Context, call func(context.Context) error) erro
 
 // keepsPodFiles reports whether the node's backups include its static pod files.
 func (s *Site) keepsPodFiles(node lifecycle.Node) bool {
-	return !s.Platform.SuppliesStaticPods && node.Role != lifecycle.Storage
+	return !s.Platform.SuppliesStaticPods && node.Role.InKubernetes()
 }
 
 // newScanScope returns the site's settings for the unsaved-file scan. The scan is disabled at a
@@ -197,7 +198,7 @@ func (s *Site) tryReadRebuild(ctx context.Context, m machine.Machine) (installat
 		return "", ""
 	}
 	_ = callWithTimeout(ctx, func(ctx context.Context) error {
-		table, err := disruption.Read(ctx, s.Kube)
+		table, err := disruption.Read(ctx, s.lockStore())
 		if lock := table.Lock(m.Node.Name); lock != nil {
 			installation, source = lock.OldInstallation, lock.Backup
 		}

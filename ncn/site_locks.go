@@ -13,7 +13,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/kube"
 )
 
 // UnverifiedTaint is the key of the NoSchedule taint that keeps pods off a changed node until its
@@ -89,11 +88,42 @@ func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.Stat
 //
 // Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
 func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {
-	if err := s.requireTransports(viaKube); err != nil {
+	if err := s.requireTransports(s.viaLocks()); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	table, err := disruption.Read(ctx, s.Kube)
+	table, err := disruption.Read(ctx, s.lockStore())
 	return describeLockTable(table), lifecycle.Wrap(err, "")
+}
+
+// HasLocks reports whether the site has a lock table, in Kubernetes or in LockFile.
+func (s *Site) HasLocks() bool { return !isNil(s.lockStore()) }
+
+// lockStore returns nil at a site without a lock table.
+func (s *Site) lockStore() disruption.Store {
+	if s.LockFile != "" {
+		return disruption.File(s.LockFile)
+	}
+	return s.Kube
+}
+
+// viaLocks returns the name of the field that provides the lock table.
+func (s *Site) viaLocks() string {
+	if s != nil && s.LockFile != "" {
+		return viaLockFile
+	}
+	return viaKube
+}
+
+// checkLockFileFits keeps the nodes of a cluster from being locked anywhere but in that cluster.
+func (s *Site) checkLockFileFits(node lifecycle.Node) error {
+	switch {
+	case s.LockFile == "":
+	case !isNil(s.Kube):
+		return lifecycle.Invalid.Errorf("Kubernetes stores the locks of this site; remove Site.LockFile")
+	case node.Role != lifecycle.Standalone:
+		return s.requireTransports(viaKube)
+	}
+	return nil
 }
 
 func describeLockTable(table disruption.Table) []MaintenanceLock {
@@ -205,7 +235,7 @@ func newDisruptionLimitError(v disruption.Verdict) *DisruptionLimitError {
 // is an upper bound, since the plan may turn out to need less.
 func (s *Site) needOf(spec Spec, role lifecycle.Role) disruption.Need {
 	switch op := spec.Op; {
-	case isNil(s.Kube) || op.has(needsNoLock):
+	case !s.HasLocks() || op.has(needsNoLock):
 		return ""
 	case spec.Force != "" && op != OpUnlock:
 		return ""
@@ -238,7 +268,7 @@ func (s *Site) limitsOf(spec Spec, group string) disruption.Limits {
 
 // readGroup returns the node's cabinet, or else its zone, or "".
 func (s *Site) readGroup(ctx context.Context, node lifecycle.Node) (group string, err error) {
-	if node.XName != "" || node.Role == lifecycle.Storage {
+	if node.XName != "" || !node.Role.InKubernetes() {
 		return cabinetOf(node.XName), nil
 	}
 	err = callWithTimeout(ctx, func(ctx context.Context) error {
@@ -262,17 +292,17 @@ func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xn
 // withLockedNodes returns the site to use for an operation. For an unlock, its inventory also finds
 // nodes that were removed from the inventory but still have a lock.
 func (s *Site) withLockedNodes(op Op) *Site {
-	if op != OpUnlock || s.requireTransports(viaInventory, viaKube) != nil {
+	if op != OpUnlock || s.requireTransports(viaInventory, s.viaLocks()) != nil {
 		return s
 	}
 	site := *s
-	site.Inventory = inventoryWithLocks{s.Inventory, s.Kube}
+	site.Inventory = inventoryWithLocks{s.Inventory, s.lockStore()}
 	return &site
 }
 
 type inventoryWithLocks struct {
 	lifecycle.Inventory
-	api kube.API
+	api disruption.Store
 }
 
 func (i inventoryWithLocks) Node(ctx context.Context, name string) (lifecycle.Node, error) {

@@ -28,7 +28,7 @@ type requester struct {
 
 func newRequester(site *Site, spec Spec, job string) *requester {
 	subject := disruption.Subject{Job: job, Op: string(spec.Op), Since: site.currentTime().Truncate(time.Second)}
-	return &requester{site: site, spec: spec, hold: disruption.NewHold(site.Kube), subject: subject}
+	return &requester{site: site, spec: spec, hold: disruption.NewHold(site.lockStore()), subject: subject}
 }
 
 func (c *requester) setNode(node lifecycle.Node) {
@@ -106,7 +106,7 @@ func (c *requester) mayUncordonWithoutReservation(ctx context.Context) bool {
 	if !c.spec.Op.isOneOf(OpUncordon, OpUnlock) || c.spec.Force != "" {
 		return false
 	}
-	table, err := disruption.Read(ctx, c.site.Kube)
+	table, err := disruption.Read(ctx, c.site.lockStore())
 	if err != nil {
 		return false
 	}
@@ -182,6 +182,9 @@ func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHeal
 
 // isUpInCluster reports whether Kubernetes or Ceph lists the node as up.
 func (s *Site) isUpInCluster(ctx context.Context, node lifecycle.Node) (isUp bool, err error) {
+	if node.Role == lifecycle.Standalone { // It may be serving, even if it is unreachable.
+		return true, nil
+	}
 	err = callWithTimeout(ctx, func(ctx context.Context) error {
 		if node.Role == lifecycle.Storage {
 			status, err := s.newCephClient().HostStatus(ctx, node.Name)

@@ -129,7 +129,7 @@ func isFieldSet(field reflect.Value) bool {
 func (s Spec) checkValues() error {
 	hasActionsOrChecks := len(s.Actions)+len(s.Checks)+len(s.Waive) > 0 || s.Validate != nil
 	switch {
-	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage}, s.Role):
+	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage, Standalone}, s.Role):
 		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
 	case s.Role == "" && s.Op.Erases():
 		return lifecycle.Invalid.Errorf("the operation %s erases disks; specify the role that you expect the nodes "+
@@ -336,10 +336,12 @@ const (
 	Master  = lifecycle.Master
 	Worker  = lifecycle.Worker
 	Storage = lifecycle.Storage
+	// Standalone is a server outside Kubernetes and Ceph.
+	Standalone = lifecycle.Standalone
 	// AnyRole accepts any role.
 	AnyRole lifecycle.Role = "any"
 )
 
 func allRoles() []lifecycle.Role {
-	return []lifecycle.Role{lifecycle.Master, lifecycle.Storage, lifecycle.Worker}
+	return []lifecycle.Role{lifecycle.Master, lifecycle.Storage, lifecycle.Worker, lifecycle.Standalone}
 }

@@ -99,7 +99,7 @@ func (pr prober) probe(ctx context.Context) (seen observation) {
 
 // mayGetWork reports whether Ceph runs on the node, or Kubernetes may schedule pods on it.
 func (pr prober) mayGetWork(ctx context.Context, id machine.Identity) bool {
-	if pr.node.Role == lifecycle.Storage || isNil(pr.site.Kube) {
+	if !pr.node.Role.InKubernetes() || isNil(pr.site.Kube) {
 		return id.Ceph != ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
@@ -130,7 +130,10 @@ func (pr prober) readInstallStatus(ctx context.Context) (InstallStatus, error) {
 // kubelet has created does not count until a rebuild has completed it. recorded is the Node in the
 // newest backup, or zero.
 func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapshot) (bool, error) {
-	if pr.node.Role == lifecycle.Storage {
+	switch pr.node.Role {
+	case lifecycle.Standalone:
+		return false, nil
+	case lifecycle.Storage:
 		return machine.QueryWithTimeout(ctx, func(ctx context.Context) (bool, error) {
 			status, err := pr.site.newCephClient().HostStatus(ctx, pr.node.Name)
 			return status.Up && status.OSDs > 0, err

@@ -125,7 +125,7 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 
 // previewUnlocks returns a [TimerBlockedError] unless Run could unlock all failed nodes.
 func (c *timerCall) previewUnlocks(ctx context.Context) error {
-	table, err := disruption.Read(ctx, c.Site.Kube)
+	table, err := disruption.Read(ctx, c.Site.lockStore())
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 	if t.Spec.Op == OpReboot {
 		t.Spec.If = cmp.Or(t.Spec.If, RebootRequired)
 	}
-	if err := cmp.Or(t.Site.requireTransports(viaInventory, viaExec, viaKube, viaJournal), t.check()); err != nil {
+	if err := cmp.Or(t.Site.requireTransports(viaInventory, viaExec, t.Site.viaLocks(), viaJournal), t.check()); err != nil {
 		return nil, err
 	}
 

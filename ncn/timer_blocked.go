@@ -104,7 +104,7 @@ func waitsOnlyForOperator(s job.Status) bool {
 func (c *timerCall) checkNodesAreVerified(
 	ctx context.Context, autoUnlock func(context.Context, disruption.Lock, Waivers) error,
 ) error {
-	table, err := disruption.Read(ctx, c.Site.Kube)
+	table, err := disruption.Read(ctx, c.Site.lockStore())
 	if err != nil {
 		return err
 	}
@@ -147,6 +147,9 @@ func (c *timerCall) checkConditionHasEnded(ctx context.Context, e disruption.Loc
 // checkNoLockIsLost detects a failed node by its cordon or taint, in case somebody has deleted the
 // lock table.
 func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Table) error {
+	if isNil(c.Site.Kube) {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	nodes, err := c.Site.Kube.Nodes(ctx)
@@ -154,7 +157,7 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 		if !kubenode.HasCordonOrTaintOfRun(n) || before.Lock(n.Name) != nil {
 			continue
 		}
-		switch now, err := disruption.Read(ctx, c.Site.Kube); {
+		switch now, err := disruption.Read(ctx, c.Site.lockStore()); {
 		case err != nil:
 			return err
 		case now.Lock(n.Name) == nil:
@@ -242,6 +245,9 @@ func (c *timerCall) checkNodeOfLastJob(ctx context.Context, b batch, h scheduler
 // isWorkerTakenOut reports whether an operator has cordoned or drained a worker, for example to
 // power it off. It returns false if the Node cannot be read.
 func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
+	if isNil(c.Site.Kube) {
+		return false
+	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	node, err := c.Site.Kube.Node(ctx, name)

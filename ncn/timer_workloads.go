@@ -35,7 +35,7 @@ func (c *timerCall) findBrokenWorkloads(
 	}
 
 	for _, e := range table.Locks {
-		if e.Stage != disruption.Returned || !c.Site.isAbandonedUnverified(ctx, table, e) {
+		if e.Stage != disruption.Returned || !e.Role.InKubernetes() || !c.Site.isAbandonedUnverified(ctx, table, e) {
 			continue
 		}
 		unrecovered, err := c.listUnrecoveredOfLock(ctx, e)
@@ -61,7 +61,7 @@ func (c *timerCall) findBrokenWorkloads(
 // recordBrokenWorkloads sets c.broken and stores it in the cluster, because a failing pod may
 // move before the next call. Changes by other timers are kept.
 func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
-	before, err := disruption.Read(ctx, c.Site.Kube)
+	before, err := disruption.Read(ctx, c.Site.lockStore())
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 		return nil
 	}
 
-	_, err = disruption.Update(ctx, c.Site.Kube, c.Name, func(r *disruption.Table) error {
+	_, err = disruption.Update(ctx, c.Site.lockStore(), c.Name, func(r *disruption.Table) error {
 		wasChecked := func(b disruption.BrokenWorkload) bool {
 			return containsWorkload(before.BrokenWorkloads, b.Workload) || containsWorkload(c.broken, b.Workload)
 		}

@@ -152,7 +152,7 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 		kong.NamedMapper("role", kong.MapperFunc(decodeRole)),
 		kong.Vars{
 			"steps":    strings.Join(stepSubcommandNames(), ","),
-			"roles":    ",master,control-plane,worker,storage",
+			"roles":    ",master,control-plane,worker,storage,standalone",
 			"roleHelp": "master (or control-plane), worker or storage.",
 			"siteHelp": "Site file. Default: $NCNCTL_SITE, ./site.yaml or /etc/ncnctl/site.yaml, in this order.",
 		},

@@ -36,7 +36,7 @@ func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, h
 // is none, if that is unknown, or if the located job is open. The journal alone does not show that
 // a node is still out of service after a failed action.
 func (a *app) findJobWithLock(ctx context.Context, jobs *job.Service, node, located string) string {
-	if status, _ := jobs.Get(ctx, located); status.State == lifecycle.StateOpen || a.site.NCN.Kube == nil {
+	if status, _ := jobs.Get(ctx, located); status.State == lifecycle.StateOpen || !a.site.NCN.HasLocks() {
 		return ""
 	}
 	const timeout = 5 * time.Second // show and logs must work while the API server is down

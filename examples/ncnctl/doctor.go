@@ -361,6 +361,9 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 			})
 		}
 		add(gateHealthy, func(ctx context.Context) error {
+			if !n.Role.InKubernetes() {
+				return ncn.CheckHealthy(ctx, h, withoutTests)
+			}
 			if known, _ := s.Kube.Node(ctx, n.Name); known.Unschedulable { // the prerequisites exempt such a node
 				return ncn.CheckHealthy(ctx, h, ncn.Spec{Waive: upgrade.Waive})
 			}

@@ -72,7 +72,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 // includes nodes that have left the inventory.
 func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.NodeState) ([]ncn.MaintenanceLock, error) {
 	selected := []ncn.MaintenanceLock{}
-	if s.Kube == nil {
+	if !s.HasLocks() {
 		return selected, nil
 	}
 	locks, err := s.MaintenanceLocks(ctx)

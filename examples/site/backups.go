@@ -112,7 +112,7 @@ func validateLiteralPaths(wrong *fieldErrors, key string, paths []string) {
 }
 
 func validateRoleName(wrong *fieldErrors, key string, role lifecycle.Role) {
-	if role != lifecycle.Master && role != lifecycle.Worker && role != lifecycle.Storage {
+	if role != lifecycle.Master && role != lifecycle.Worker && role != lifecycle.Storage && role != lifecycle.Standalone {
 		wrong.add("%s is not a role: use master, worker or storage", key)
 	}
 }

@@ -38,10 +38,21 @@ func (f *File) validateInventorySettings(wrong *fieldErrors) {
 		case n.Role != "" && f.Gateway != "":
 			wrong.add("nodes.%s.role is set, but the gateway lists the roles: remove role", name)
 		case n.Role == "" && f.Inventory != FromFile:
+		case n.Role == lifecycle.Standalone && f.Inventory == FromFile:
 		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker:
 			wrong.add("nodes.%s.role must be master or worker", name)
 		}
 	}
+}
+
+// isStandalone reports whether the site can keep its locks in the journal directory.
+func (f *File) isStandalone() bool {
+	for _, n := range f.Nodes {
+		if n.Role != lifecycle.Standalone {
+			return false
+		}
+	}
+	return f.Inventory == FromFile && f.Journal != ""
 }
 
 // newInventory returns the inventory of a site without a gateway.

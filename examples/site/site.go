@@ -225,7 +225,7 @@ func (f *File) validate() fieldErrors {
 		wrong.add("cluster is missing: name the cluster, as in cluster: lab")
 	}
 	f.validateJournalSettings(&wrong)
-	if !f.HasKubernetes() && !f.isComputeOnly() {
+	if !f.HasKubernetes() && !f.isComputeOnly() && !f.isStandalone() {
 		wrong.add("kubeconfig is missing: give a file such as ~/.kube/config, or set inCluster: true")
 	}
 	if f.InCluster && f.Kubeconfig+f.KubeContext != "" {
@@ -305,6 +305,8 @@ func (f File) buildSite() (*Site, error) {
 	}
 	if f.HasKubernetes() {
 		s.NCN.Kube = api
+	} else if f.isStandalone() {
+		s.NCN.LockFile = filepath.Join(f.Journal, "maintenance-locks.json")
 	}
 
 	s.configureBackupStore(secrets)

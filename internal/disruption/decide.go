@@ -5,8 +5,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-
-	"github.com/ncnkit/lifecycle"
 )
 
 // Limits are the policy limits that apply to a reservation. Each includes the reservation's own
@@ -154,7 +152,7 @@ func (t *tally) idleLocksAgainst(c Reservation) []Lock {
 // ensure that nodes that are already out of service can be repaired, no matter what else is out of
 // service.
 func (t *tally) countsAgainst(e Lock, c Reservation) bool {
-	isPeer := e.Role == c.Role && e.Role != lifecycle.Worker
+	isPeer := e.Role == c.Role && e.Role.HasQuorum()
 	isBetweenOps := e.Rebuilds && e.End == HandedOver
 	isAlreadyOut := c.Degraded || !t.queues(c)
 	switch {
@@ -187,7 +185,7 @@ func (r *brokenRule) String() string { return r.text + ": " + describe(r.nodes) 
 func (c Reservation) findBrokenRule(out []Subject) *brokenRule {
 	var ofRole, inZone, elsewhere []Subject
 	for _, s := range out {
-		if s.Role == c.Role && s.Role != lifecycle.Worker {
+		if s.Role == c.Role && s.Role.HasQuorum() {
 			ofRole = append(ofRole, s)
 		}
 		if s.Zone == c.Zone {

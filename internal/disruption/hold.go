@@ -35,7 +35,7 @@ type Run struct {
 // Hold manages one owner's reservation. It sends heartbeats from the first reservation until Leave,
 // and is safe for concurrent use.
 type Hold struct {
-	api      kube.API
+	api      Store
 	lastKeep atomic.Pointer[attempt] // nil before the first Keep
 	mutex    chan struct{}           // a send locks the fields below, a receive unlocks them
 
@@ -50,7 +50,7 @@ type Hold struct {
 }
 
 // NewHold returns a Hold with a new random owner ID. It does no I/O.
-func NewHold(api kube.API) *Hold {
+func NewHold(api Store) *Hold {
 	return &Hold{api: api, mutex: make(chan struct{}, 1), reservation: Reservation{Owner: rand.Text()[:16]}}
 }
 
@@ -96,8 +96,8 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 			return nil
 		}
 		c.Need, c.Erases, c.Degraded, c.Limits = req.Need, req.Erases, req.Degraded, req.Limits
-		if c.Need == Capacity {
-			if err := r.RemoveEndedDrains(ctx, h.api); err != nil {
+		if nodes, hasNodes := h.api.(kube.Nodes); hasNodes && c.Need == Capacity {
+			if err := r.RemoveEndedDrains(ctx, nodes); err != nil {
 				return err
 			}
 		}

@@ -25,6 +25,13 @@ const (
 	dataKey   = "locks.json"
 )
 
+// Store keeps the lock table. It is the Kubernetes API, or a [File].
+type Store interface {
+	kube.Objects
+	CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error
+	UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error
+}
+
 // callTimeout limits each read or update, so that a hung server cannot use up the caller's whole
 // wait.
 const callTimeout = 20 * time.Second
@@ -66,7 +73,7 @@ func read(ctx context.Context, api kube.Objects) (Table, kube.Object, error) {
 // writers spread out.
 //
 // Errors: any error from change, [Read] or the API; Unavailable if no attempt succeeded in time.
-func Update(ctx context.Context, api kube.API, writer string, change func(*Table) error) (Table, error) {
+func Update(ctx context.Context, api Store, writer string, change func(*Table) error) (Table, error) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ReservationKey{}, writer), callTimeout)
 	defer cancel()
 	endTurn := jobscope.SharedValue[writeQueue](ctx).awaitTurn(ctx)
@@ -137,7 +144,7 @@ func jitter(key string, ceiling time.Duration) time.Duration {
 	return time.Duration(crc32.ChecksumIEEE([]byte(key))) % ceiling
 }
 
-func write(ctx context.Context, api kube.ObjectWriter, old kube.Object, r Table) error {
+func write(ctx context.Context, api Store, old kube.Object, r Table) error {
 	entries, err := encode(r, old.JSON)
 	if err != nil {
 		return err

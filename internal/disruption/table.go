@@ -151,7 +151,7 @@ func (e Lock) severity() int {
 // action may still be running on it; it is treated like a node that is unavailable for other
 // reasons.
 func (e Lock) Counts() bool {
-	return e.End != Skipped || e.Role != lifecycle.Worker || e.MayRunAction()
+	return e.End != Skipped || e.Role.HasQuorum() || e.MayRunAction()
 }
 
 // Need is what a reservation requires from the cluster.

@@ -15,7 +15,7 @@ type LockList struct {
 
 func (s *Server) listLocks(c *apiCall, _ none) (LockList, error) {
 	list := LockList{Locks: []ncn.MaintenanceLock{}}
-	if s.Site.Kube == nil {
+	if !s.Site.HasLocks() {
 		return list, nil
 	}
 	locks, err := s.Site.MaintenanceLocks(c.Context())

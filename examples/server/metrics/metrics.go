@@ -126,7 +126,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 	if c.site.Installer != nil {
 		readers["nodes_armed"] = c.countArmedNodes
 	}
-	if c.site.Kube != nil {
+	if c.site.HasLocks() {
 		readers["locks"] = c.listLocks
 		readers["timers"] = c.listWaitingNodes
 	}

@@ -57,6 +57,7 @@ type Machine struct {
 	Stopping    bool // a shutdown has started, or is scheduled
 	Wiped       bool // the running system has lost its disks
 	RunsCeph    bool
+	HasKubelet  bool
 	EtcdRuns    bool // an etcd systemd unit is running
 	EtcdStopped bool // an etcd systemd unit exists, but is not running
 }

@@ -197,7 +197,7 @@ func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 // Node, because draining that Node would leave the machine's pods running. An unreachable or wiped
 // machine passes, since it runs no pods.
 func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle.Node) error {
-	if c.Inspect == nil || node.Role == lifecycle.Storage {
+	if c.Inspect == nil || !node.Role.InKubernetes() {
 		return nil
 	}
 	m, err := c.Inspect(ctx, node)

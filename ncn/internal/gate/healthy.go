@@ -50,7 +50,7 @@ func (c Cluster) CheckStillHealthy(ctx context.Context, node lifecycle.Node, up 
 	if err := c.checkHealthyOnBoot(ctx, node, up); err != nil {
 		return err
 	}
-	if node.Role == lifecycle.Storage {
+	if !node.Role.InKubernetes() {
 		return nil
 	}
 
@@ -184,7 +184,10 @@ func (b *bootWatch) checkMinUptime(steady time.Duration) error {
 }
 
 func (c Cluster) checkNodeHealthy(ctx context.Context, node lifecycle.Node, m Machine) error {
-	if node.Role == lifecycle.Storage {
+	switch node.Role {
+	case lifecycle.Standalone:
+		return nil
+	case lifecycle.Storage:
 		return c.checkCephHealthy(ctx, node)
 	}
 	return c.checkKubeNodeReady(ctx, node, m)

@@ -44,7 +44,10 @@ func (c Cluster) CanTolerateLoss(ctx context.Context, node lifecycle.Node) error
 }
 
 func (c Cluster) canTolerateLoss(ctx context.Context, node lifecycle.Node) error {
-	if node.Role == lifecycle.Worker {
+	switch node.Role {
+	case lifecycle.Standalone: // only the site's checks know its peers
+		return nil
+	case lifecycle.Worker:
 		return c.findSpareWorker(ctx, node)
 	}
 	peers, err := c.listSameRolePeers(ctx, node)
@@ -345,8 +348,11 @@ func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.No
 // checkNodeDrained requires that the node runs no evictable pods, and that their volumes are
 // detached.
 func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) error {
-	if node.Role == lifecycle.Storage {
+	switch node.Role {
+	case lifecycle.Storage:
 		return nil
+	case lifecycle.Standalone:
+		return c.checkIsStandalone(ctx, node)
 	}
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
@@ -404,6 +410,16 @@ func awaitsGarbageCollection(p kube.Pod) bool {
 	return p.Deleting.IsZero() && !p.IsMirror() && !p.IsFinished() && !isReplacedInPlace
 }
 
+// checkIsStandalone asks the machine itself, so that a wrong role or address cannot bypass a drain.
+// An unreachable machine does not pass.
+func (c Cluster) checkIsStandalone(ctx context.Context, node lifecycle.Node) error {
+	m, err := c.Inspect(ctx, node)
+	if m.HasKubelet {
+		return newBlocker("the machine is a Kubernetes node; set its role to master or worker in the inventory")
+	}
+	return err
+}
+
 func (c Cluster) isWiped(ctx context.Context, node lifecycle.Node) bool {
 	if c.Inspect == nil {
 		return false
@@ -423,6 +439,9 @@ func joinFirstFive(names []string) string {
 // CheckEvictable returns a [Blocker] if a drain could not evict one of the node's pods, or if a
 // PodDisruptionBudget currently allows no eviction.
 func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error {
+	if node.Role == lifecycle.Standalone {
+		return c.checkIsStandalone(ctx, node)
+	}
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil

@@ -79,7 +79,7 @@ func (s Service) change(
 	timeout time.Duration,
 	apply func(context.Context, kube.Node) error,
 ) error {
-	if s.Node.Machine.Node.Role == lifecycle.Storage {
+	if !s.Node.Machine.Node.Role.InKubernetes() {
 		return nil
 	}
 	return lifecycle.Wait(ctx, "Kubernetes", s.Node.Machine.PollInterval(), timeout,
@@ -251,7 +251,7 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 		Help:         "Check Kubernetes, then continue the job. A cordon that an operator requested is kept.",
 		Precondition: before,
 		Do: func(ctx context.Context) error {
-			isMissing := s.Node.Machine.Node.Role != lifecycle.Storage
+			isMissing := s.Node.Machine.Node.Role.InKubernetes()
 			err := s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
 				isMissing = false
 				return s.returnVerified(ctx, now)

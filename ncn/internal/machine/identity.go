@@ -35,6 +35,7 @@ type Identity struct {
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
 
 	Unprivileged bool // commands do not run as root
+	HasKubelet   bool // the machine has joined a Kubernetes cluster
 
 	// These fields describe the connection that carried the report.
 	HostKey   string // in authorized_keys form
@@ -172,12 +173,12 @@ func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, 
 }
 
 func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
-	var system, mark, root, user string
+	var system, mark, root, user, kubelet string
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &cmdline,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
 		"system": &system, "user": &user, "hostname": &id.Hostname,
-		"etcd": &id.Etcd, "files": &mark,
+		"etcd": &id.Etcd, "files": &mark, "kubelet": &kubelet,
 		"root": &root, "born": &id.Born, "order": &id.Order,
 		"image-path": &id.Booted.Image.Path, "image-version": &id.Booted.Image.Version,
 	}
@@ -193,6 +194,7 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	id.Mark.Stage, mark, _ = strings.Cut(mark, " ")
 	id.Mark.Source, id.Mark.Image, _ = strings.Cut(mark, " ")
 	id.Unprivileged = user == "unprivileged"
+	id.HasKubelet = kubelet != ""
 	id.Stopping = system == "stopping"
 
 	for _, value := range []string{

@@ -83,3 +83,10 @@ fi
 if systemctl is-active --quiet 'ceph-*@*.service' 2>/dev/null; then # a pattern matches running units
   printf 'ceph running\n'
 fi
+# These remain while the kubelet is stopped. The cgroups cover distributions that move its directory.
+for path in /etc/kubernetes/kubelet.conf /var/lib/kubelet/pods /sys/fs/cgroup/kubepods* /sys/fs/cgroup/cpu/kubepods*; do
+  if [ -e "$path" ]; then
+    printf 'kubelet present\n'
+    break
+  fi
+done
