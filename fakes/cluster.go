@@ -26,6 +26,10 @@ import (
 // Layout configures a cluster's nodes and timings. The zero Layout has no nodes.
 type Layout struct {
 	Masters, Workers, Storage int
+	// Standalone is the number of Debian servers outside Kubernetes, named host1, host2 and so on. It
+	// implies Kubeadm. Without masters and workers, [Cluster.Site] has no Kube, and its LockFile is a
+	// temporary file, which [NewCluster] removes when the test ends.
+	Standalone int
 	// Compute is the number of diskless compute nodes: see [Cluster.Compute].
 	Compute int
 
@@ -71,9 +75,10 @@ type Layout struct {
 // boot parameters, and stored objects. Its masters and workers are nodes of a Kubernetes cluster. A
 // Cluster is safe for concurrent use.
 type Cluster struct {
-	layout  Layout
-	hooks   callHooks
-	journal *journal.Memory
+	layout   Layout
+	hooks    callHooks
+	journal  *journal.Memory
+	lockFile string // "" unless all nodes are standalone
 
 	mu                 sync.Mutex
 	machines           map[string]*Machine // by node name
@@ -146,6 +151,7 @@ func New(layout Layout) *Cluster {
 	def(&layout.Boot, 4*time.Minute)
 	def(&layout.Erase, 2*time.Second)
 	def(&layout.PowerDelay, 3*time.Second)
+	layout.Kubeadm = layout.Kubeadm || layout.Standalone > 0
 	layout.Release = cmp.Or(layout.Release, CSM16)
 	if layout.Pace == 0 {
 		layout.Pace = max(1, float64(4*time.Minute)/float64(layout.Boot))
@@ -186,6 +192,7 @@ func New(layout Layout) *Cluster {
 	c.bss = membss.New(c.clock.Now)
 	if layout.Kubeadm {
 		c.initKubeadmSite()
+		c.lockFile = c.chooseLockFile()
 		return c
 	}
 	nodes := slices.Clone(layout.Nodes)
@@ -235,6 +242,7 @@ func NewCluster(tb TB, layout Layout) *Cluster {
 	c := New(layout)
 	tb.Cleanup(func() {
 		tb.Helper()
+		defer c.removeLockFile()
 		c.ServeBoot(nil)
 		for _, b := range c.Check() {
 			tb.Errorf("%s", b)
@@ -355,9 +363,12 @@ func (c *Cluster) Site() *ncn.Site {
 	if c.layout.Fast {
 		site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond
 	}
-	if c.layout.Kubeadm {
+	switch {
+	case c.lockFile != "":
+		c.configureStandaloneSite(site)
+	case c.layout.Kubeadm:
 		c.configureKubeadmSite(site)
-	} else {
+	default:
 		csm.Configure(site, c.CSM())
 	}
 	return site

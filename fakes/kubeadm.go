@@ -46,11 +46,16 @@ func (c *Cluster) initKubeadmSite() {
 	c.kubeadmVersion = kubeadmKubernetes
 	nodes := slices.Clone(c.layout.Nodes)
 	for _, group := range []struct {
-		role  lifecycle.Role
-		count int
-	}{{lifecycle.Master, c.layout.Masters}, {lifecycle.Worker, c.layout.Workers}} {
+		prefix string
+		role   lifecycle.Role
+		count  int
+	}{
+		{"master", lifecycle.Master, c.layout.Masters},
+		{"worker", lifecycle.Worker, c.layout.Workers},
+		{"host", lifecycle.Standalone, c.layout.Standalone},
+	} {
 		for i := range group.count {
-			n := lifecycle.Node{Name: fmt.Sprint(group.role, i+1), Role: group.role}
+			n := lifecycle.Node{Name: fmt.Sprint(group.prefix, i+1), Role: group.role}
 			n.Addr = fmt.Sprintf("10.77.%d.%d", len(nodes)/200, 11+len(nodes)%200)
 			if !c.layout.NoBMC {
 				n.BMC = n.Name + "-bmc"
