@@ -172,6 +172,8 @@ func (c *Cluster) simulateScript(
 		m.printUnsavedFiles(cmd.Args[1:], stdout)
 	case "ncn.services":
 		return m.runServicesScript(cmd.Args, stdout, stderr)
+	case "ncn.service-states":
+		m.printServiceStates(strings.Fields(cmd.Args[0]), stdout)
 	case "ncn.file-users":
 		m.printFileUsers(cmd.Args[1:], stdout)
 	case "ncn.mount":

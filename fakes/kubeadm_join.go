@@ -75,6 +75,9 @@ func (m machineInternals) RunKubeadmScript(
 	case "ncn.unsaved":
 		m.printUnsavedFiles(list, stdout)
 		return 0
+	case "ncn.service-states":
+		m.printServiceStates(strings.Fields(string(input)), stdout)
+		return 0
 	case "ncn.file-users":
 		m.printFileUsers(list, stdout)
 		return 0

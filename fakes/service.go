@@ -25,6 +25,8 @@ type Service struct {
 	generation  int  // the last installation that has the unit
 	isInImage   bool // new installations get the unit
 	isRunning   bool
+	hasFailed   bool // the last start has failed
+	starts      int
 	startedAt   time.Time
 	data        string
 	isSuspended bool // services.sh has stopped it in this boot
@@ -104,6 +106,9 @@ func (s *Service) start() error {
 	if !s.m.up || !s.isInstalled() {
 		return lifecycle.Precondition.Errorf("%s is not available on %s", s.unit, s.m.node.Name)
 	}
+
+	s.starts++
+	defer func() { s.hasFailed = !s.isRunning }()
 	if dir := s.m.files[s.dir]; dir == nil || dir.UID != s.uid() {
 		return lifecycle.Precondition.Errorf("%s cannot open %s", s.unit, s.dir)
 	}

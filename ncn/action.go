@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/process"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
@@ -204,6 +205,7 @@ type Task struct {
 
 	// For the built-in checks.
 	work         workload.Baseline
+	services     *disruption.Services // see ownFacts.ServiceBaseline
 	stability    *workload.Stability
 	waitingSince time.Time    // start of the wait for the check, if InRun
 	uptime       *gate.Uptime // nil in CheckSafeToDisrupt, CheckHealthy and the other standalone gates

@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/workload"
@@ -28,18 +27,4 @@ func (s *Site) newPodsCheck() Check {
 	}
 }
 
-func (s Spec) requestsNewPods() bool { return slices.ContainsFunc(s.Checks, isNewPods) }
-
 func isNewPods(use Use) bool { return use.Name == checkNewPods }
-
-// checkMayRequestNewPods returns an error unless the operation returns a master or worker to
-// service.
-func checkMayRequestNewPods(op Op, roles ...lifecycle.Role) error {
-	switch {
-	case !op.has(returnsToService):
-		return lifecycle.Invalid.Errorf("the check %s is not for the operation %s; omit it", checkNewPods, op)
-	case !slices.Contains(roles, lifecycle.Master) && !slices.Contains(roles, lifecycle.Worker):
-		return lifecycle.Invalid.Errorf("the check %s is only for masters and workers; omit it", checkNewPods)
-	}
-	return nil
-}

@@ -56,6 +56,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Help: "Remove kured, as docs/guides/migrate-from-kured.md describes. " +
 			"If kured cannot reboot a node now, waive this check.",
 	}, Disruption)
+	add(hasGates, clusterDaemonsCheck(), Planning, Shutdown)
 	etcdWaiver := Waivable
 	if s.databasesAreClusterWide() {
 		etcdWaiver = Mandatory
@@ -93,6 +94,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Summary: "the pods that ran on the node are replaced, and ready", Help: helpForPods,
 	}, NextNode)
 	add(!isNil(s.Exec), s.hostServicesCheck(), Return)
+	add(!isNil(s.Exec), s.servicesCheck(), Return)
 	add(hasTests, Check{
 		Name: checkValidate, Waiver: Waivable, Timeout: s.testTimeout(), Run: nodePassesTests,
 		Summary: "the node passes its tests", Help: helpForTests,

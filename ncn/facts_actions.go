@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/journal"
@@ -29,6 +30,8 @@ type ownFacts struct {
 	NotNeeded bool `json:"notNeeded,omitempty"`
 
 	workload.Baseline
+	// ServiceBaseline is the baseline of the check services, if the run inherits one.
+	ServiceBaseline *disruption.Services `json:"serviceBaseline,omitempty"`
 }
 
 // plannedAction is an action in one run.

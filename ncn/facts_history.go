@@ -2,12 +2,14 @@ package ncn
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -101,6 +103,18 @@ func (h history) hasChangedNode() bool {
 	return slices.ContainsFunc(h, func(run pastRun) bool {
 		return slices.ContainsFunc(run.facts.Changes, history{run}.wasAttempted)
 	})
+}
+
+// firstServiceBaseline returns the baseline of the first run that has changed the node, or nil.
+func (h history) firstServiceBaseline() *disruption.Services {
+	for _, run := range h {
+		own := history{run}
+		baseline := cmp.Or(run.facts.ServiceBaseline, decodeBaseline(own.lastAttempt(stepid.RecordServices).Data))
+		if baseline != nil && own.hasChangedNode() {
+			return baseline
+		}
+	}
+	return nil
 }
 
 // hasRestartedNode reports whether the run has turned its node off, or has told it to reboot.

@@ -52,7 +52,7 @@ func (b batch) newWaveHealthCheck() func(context.Context) error {
 func (b batch) checkNodeAfterWave(ctx context.Context, h scheduler.DoneHost) error {
 	var runs history
 	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
-		runs, err = b.site.loadRuns(ctx, h.Run)
+		runs, err = b.site.loadRunsForWaveCheck(ctx, h)
 		return err
 	})
 	if err != nil {
@@ -63,6 +63,22 @@ func (b batch) checkNodeAfterWave(ctx context.Context, h scheduler.DoneHost) err
 		return err
 	}
 	return lifecycle.Wrap(b.checkSoak(ctx, h), h.Host)
+}
+
+// loadRunsForWaveCheck returns the node's run, after any earlier runs whose services it must keep
+// running.
+func (s *Site) loadRunsForWaveCheck(ctx context.Context, h scheduler.DoneHost) (history, error) {
+	runs, err := s.loadRuns(ctx, h.Run)
+	if err != nil {
+		return nil, err
+	}
+	if !h.IsCanary || runs.firstServiceBaseline() == nil {
+		return runs, nil
+	}
+
+	earlier, err := s.listFailedSoaks(ctx, h)
+	slices.Reverse(earlier)
+	return slices.Concat(earlier, runs), err
 }
 
 // listDoneNodes returns the nodes that the job has finished, according to Site.Journal.
@@ -173,8 +189,12 @@ func (b batch) checkPodRestarts(
 	ctx context.Context, h scheduler.DoneHost, baseline workload.Baseline, before workload.RestartCounts,
 ) error {
 	if len(baseline.UnstablePods) > 0 {
-		if err := b.site.inheritFromFailedSoaks(ctx, h, &baseline); err != nil {
+		earlier, err := b.site.listFailedSoaks(ctx, h)
+		if err != nil {
 			return err
+		}
+		for _, run := range earlier {
+			baseline.Inherit(run.facts.Baseline)
 		}
 	}
 
@@ -191,12 +211,12 @@ func (b batch) checkPodRestarts(
 	return err
 }
 
-// inheritFromFailedSoaks merges in the baselines of the preceding jobs that stopped during this
-// canary's soak. Otherwise a repeated job would ignore the crash loop that its update has caused.
-func (s *Site) inheritFromFailedSoaks(ctx context.Context, h scheduler.DoneHost, baseline *workload.Baseline) error {
+// listFailedSoaks returns the canary's runs in the preceding jobs that stopped during its soak,
+// newest first. Without their baselines, a repeated job would ignore what its update has broken.
+func (s *Site) listFailedSoaks(ctx context.Context, h scheduler.DoneHost) (failed []pastRun, err error) {
 	newestFirst, err := s.Journal.Find(ctx, journal.Query{Target: h.Host})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, head := range newestFirst {
 		op := opOfKind(head.Kind)
@@ -206,14 +226,14 @@ func (s *Site) inheritFromFailedSoaks(ctx context.Context, h scheduler.DoneHost,
 
 		runs, err := s.loadRuns(ctx, head.Run)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if len(runs) == 0 || !s.hasStoppedInSoak(ctx, runs[0].facts.Job, h.Host) {
-			return nil
+			break
 		}
-		baseline.Inherit(runs[0].facts.Baseline)
+		failed = append(failed, runs[0])
 	}
-	return nil
+	return failed, nil
 }
 
 // hasStoppedInSoak reports whether a job has halted or was canceled during a canary's soak.

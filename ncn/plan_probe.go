@@ -17,14 +17,14 @@ import (
 func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
 	f := &p.facts
 	hasReturned := f.Lock != nil && f.Lock.Stage == disruption.Returned && !draft.isDisruption
-	needsNoProbe := hasReturned && !f.hasPendingProbe() && !p.spec.requestsNewPods()
+	needsNoProbe := hasReturned && !f.hasPendingProbe() && !p.spec.requestsCheck(checkNewPods)
 	if !draft.returns || needsNoProbe {
 		f.PlatformChecks = slices.DeleteFunc(f.PlatformChecks, func(c selected) bool { return isNewPods(c.Use) })
 	}
 	if p.spec.Waive.hasWaiver(checkNewPods) || !f.Node.Role.InKubernetes() {
 		return nil
 	}
-	if draft.returnsLater && p.spec.requestsNewPods() {
+	if draft.returnsLater && p.spec.requestsCheck(checkNewPods) {
 		return lifecycle.Precondition.Errorf("the check %s cannot run, because a later operation returns the node "+
 			"to service; request it there", checkNewPods)
 	}

@@ -57,6 +57,7 @@ func (p *planner) readFacts(ctx context.Context) error {
 	if err := p.readLock(ctx); err != nil {
 		return err
 	}
+	p.inheritServiceBaseline()
 	if err := p.readForOp(ctx); err != nil {
 		return err
 	}
@@ -75,6 +76,16 @@ func (p *planner) readFacts(ctx context.Context) error {
 		return err
 	}
 	return p.planPowerSwitch(ctx, p.writeRunbook(p.listSteps))
+}
+
+// inheritServiceBaseline takes over the first baseline of the node's disruption. A new one would
+// omit the services that the update has broken.
+func (p *planner) inheritServiceBaseline() {
+	f := &p.facts
+	f.ServiceBaseline = p.earlier.firstServiceBaseline()
+	if f.Lock != nil {
+		f.ServiceBaseline = cmp.Or(f.Lock.Services, f.ServiceBaseline)
+	}
 }
 
 // readForOp reads the facts that the operation's runbook needs. For an operation without its own

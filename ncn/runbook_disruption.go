@@ -22,6 +22,7 @@ func (n nodeComponents) wasReachable() bool { return n.machine.BootID != "" }
 func prepareDisruption(r *runbook) {
 	r.addChecksBefore(Disruption)
 	r.addPhase(BeforeDisruption, nil, nil)
+	r.addSteps(r.recordServicesSteps()...)
 
 	// The steps so far run while the node is in service, so they do not count as changes after
 	// which it must be verified.

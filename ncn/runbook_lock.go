@@ -96,6 +96,7 @@ func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	if s.work != nil {
 		e.Work = s.work
 	}
+	e.Services = cmp.Or(e.Services, baselineOfRun(ctx, f.ServiceBaseline))
 	return e
 }
 

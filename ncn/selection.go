@@ -77,8 +77,8 @@ func (s scope) selected() selected {
 }
 
 // Check returns Invalid if the site's actions, checks, conditions, paths, services or HostKeys are
-// malformed. It does no I/O. Operations validate the settings that they use, so calling it is
-// optional.
+// malformed, or if it has both Kube and LockFile. It does no I/O. Operations validate the settings
+// that they use, so calling it is optional.
 func (s *Site) Check() error {
 	for _, role := range allRoles() {
 		if err := checkBackupPaths(s.BackupPaths[role]); err != nil {
@@ -216,12 +216,12 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	spec.Actions = slices.DeleteFunc(slices.Clone(spec.Actions), isMissingAndWaived)
 	spec.Checks = slices.DeleteFunc(slices.Clone(spec.Checks), isMissingAndWaived)
 
-	if spec.requestsNewPods() { // selectPlatformParts adds it to each run
-		if err := checkMayRequestNewPods(spec.Op, roles...); err != nil {
+	for _, use := range spec.Checks {
+		if err := checkMayRequestBuiltIn(use, spec.Op, roles...); err != nil {
 			return selection{}, err
 		}
-		spec.Checks = slices.DeleteFunc(spec.Checks, isNewPods)
 	}
+	spec.Checks = slices.DeleteFunc(spec.Checks, isOptionalBuiltIn) // selectPlatformParts adds them to each run
 
 	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
 	for _, use := range spec.Checks {
@@ -237,6 +237,30 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	}
 	checks, badCheck := selectEntries("check", mapScopes(s.Checks), spec.Checks, spec.Op, roles)
 	return selection{actions, checks, s.selectPlatformParts(spec.Op, roles...)}, cmp.Or(badAction, badCheck)
+}
+
+// isOptionalBuiltIn reports whether a spec may request the built-in check for operations or roles
+// that do not have it by default.
+func isOptionalBuiltIn(use Use) bool { return use.Name == checkNewPods || use.Name == checkServices }
+
+func (s Spec) requestsCheck(name string) bool {
+	return slices.ContainsFunc(s.Checks, func(use Use) bool { return use.Name == name })
+}
+
+// checkMayRequestBuiltIn returns an error if an optional built-in check would never run.
+func checkMayRequestBuiltIn(use Use, op Op, roles ...lifecycle.Role) error {
+	validatesServices := use.Name == checkServices && op == OpValidate
+	switch {
+	case !isOptionalBuiltIn(use):
+		return nil
+	case len(use.Params) > 0:
+		return lifecycle.Invalid.Errorf("the check %s has no parameters; omit them", use.Name)
+	case !op.has(returnsToService) && !validatesServices:
+		return lifecycle.Invalid.Errorf("the check %s is not for the operation %s; omit it", use.Name, op)
+	case isNewPods(use) && !slices.ContainsFunc(roles, lifecycle.Role.InKubernetes):
+		return lifecycle.Invalid.Errorf("the check %s is only for masters and workers; omit it", use.Name)
+	}
+	return nil
 }
 
 func mapScopes[T interface{ scope() scope }](entries []T) (all []scope) {
@@ -345,15 +369,18 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []selected) {
 	checks := slices.Concat(s.builtInChecks(), s.Platform.Checks)
 	hasCondition := s.request != nil && s.request.If != ""
-	requestsNewPods := s.request != nil && s.request.requestsNewPods()
 	for _, entry := range slices.Concat(mapScopes(s.Platform.Actions), mapScopes(checks)) {
 		part := entry.selected()
 		part.Platform = true
 		part.Mandatory = entry.waiver != Waivable
 		isRequestedCondition := entry.name == checkCondition && hasCondition
 		applies := entry.applies == Always || isRequestedCondition
-		isRequestedProbe := entry.name == checkNewPods && requestsNewPods
-		fitsOp := entry.fitsOp(op) || isRequestedProbe
+
+		isRequested := s.request != nil && s.request.requestsCheck(entry.name)
+		if isRequested && entry.name == checkServices {
+			part.Roles = nil
+		}
+		fitsOp := entry.fitsOp(op) || isRequested
 		if applies && fitsOp && slices.ContainsFunc(roles, part.fitsRole) {
 			parts = append(parts, part)
 		}

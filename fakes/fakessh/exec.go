@@ -123,6 +123,7 @@ func (x *execRequest) run(text string) int {
 	simulated, core := kubeadm.Scripts(), ncn.Scripts()
 	for _, name := range []string{
 		"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes", "ncn.unsaved", "ncn.services", "ncn.file-users",
+		"ncn.service-states",
 	} {
 		simulated[name] = core[name]
 	}

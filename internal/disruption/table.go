@@ -1,5 +1,6 @@
 // Package disruption maintains a cluster's lock table: a single ConfigMap that all programs update
-// by compare-and-swap, so that the limits on unavailable nodes hold across programs (I22).
+// by compare-and-swap, so that the limits on unavailable nodes hold across programs (I22). A site
+// without Kubernetes keeps the table in a [File].
 //
 // A [Lock] marks a node that a run has taken out of service, and never expires. A [Reservation]
 // belongs to an owner that is working on a node or waiting for its turn, and expires without
@@ -102,6 +103,14 @@ type Lock struct {
 	Backup          string `json:"backup,omitempty"`
 
 	Work []byte `json:"work,omitempty"` // the pods from before the disruption: see workload.Baseline.Pack
+
+	Services *Services `json:"services,omitempty"` // nil unless the check services has a baseline
+}
+
+// Services are the systemd services that a node started at boot before its disruption.
+type Services struct {
+	Running []string `json:"running,omitempty"`
+	Others  []string `json:"others,omitempty"` // not running, so their failure is not the update's fault
 }
 
 // PendingItem is an action or a check that must succeed before a lock can be released.

@@ -52,6 +52,7 @@ const (
 	StopForRestore = "stop-for-restore"
 	StopForMounts  = "stop-for-mounts"
 	Restore        = "restore"
+	RecordServices = "record-services"
 )
 
 // Ceph steps.

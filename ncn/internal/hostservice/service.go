@@ -1,5 +1,6 @@
 // Package hostservice queries, stops and starts the systemd services that keep data outside
-// Kubernetes, so that their directories are neither saved nor restored while they are in use.
+// Kubernetes, so that their directories are neither saved nor restored while they are in use. It
+// also compares all of a node's services with a [Baseline].
 package hostservice
 
 import (

@@ -1,0 +1,38 @@
+package ncn
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
+)
+
+// recordServicesSteps returns the step that records the baseline of the check services, if the plan
+// needs one. Unlike a fact, it is read after the BeforeDisruption actions, because a service that
+// they stop is started only after the checks.
+func (p *procedure) recordServicesSteps() []lifecycle.Step {
+	f := p.facts
+	// A power operation leaves the check to a later unlock.
+	isChecked := f.Node.Role == lifecycle.Standalone || p.spec.requestsCheck(checkServices)
+	if !isChecked || p.spec.Waive.hasWaiver(checkServices) || f.ServiceBaseline != nil || !f.wasReachable() {
+		return nil
+	}
+
+	return []lifecycle.Step{{
+		ID: stepid.RecordServices, Effect: lifecycle.Read,
+		Summary: "record which services are running on " + f.Node.Name,
+		Help:    "Check systemctl on the node. If it does not use systemd, waive the check " + checkServices + ".",
+		Do: func(ctx context.Context) error {
+			baseline, err := hostservice.ReadBaseline(ctx, f.newMachine(p.site))
+			if err != nil {
+				return p.site.servicesCheck().failure(err)
+			}
+			data, err := json.Marshal(baseline)
+			engine.SetStepData(ctx, data)
+			return err
+		},
+	}}
+}
