@@ -30,7 +30,7 @@ func (s Spec) isBackupOfSeveralNodes() bool { return s.Op == OpBackup && len(s.H
 
 // nameJobHoldingLock adds to a refusal which job has left the node out of service, if any has.
 func (s *Site) nameJobHoldingLock(ctx context.Context, host string, refusal error) error {
-	if isNil(s.Kube) {
+	if !s.HasLocks() {
 		return refusal
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
@@ -83,7 +83,7 @@ func (b batch) blameUnchanged(
 ) rollout.Blame {
 	isUnverified, err := b.site.isStillUnverified(ctx, m)
 	if err != nil {
-		return rollout.BlameCluster // Kubernetes has failed
+		return rollout.BlameCluster // the lock table is unreadable
 	}
 	if obstacle.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage {
 		return rollout.BlameCluster // Ceph has failed

@@ -30,7 +30,7 @@ func (n nodeComponents) planBackup(r *runbook) {
 // during the previous backup still is.
 func (p *procedure) readPodDirs(ctx context.Context) (dirs []string, err error) {
 	f := p.facts
-	if isNil(p.site.Kube) || f.Node.Role == lifecycle.Storage {
+	if isNil(p.site.Kube) || !f.Node.Role.InKubernetes() {
 		return nil, nil
 	}
 	if f.Kube.WasRead {
@@ -70,7 +70,7 @@ func (p *procedure) applyRetention(ctx context.Context) error {
 // mayBeOutOfService reports whether the node is cordoned or has a maintenance lock. It also
 // returns true if the API server cannot be queried.
 func (p *procedure) mayBeOutOfService(ctx context.Context) bool {
-	if isNil(p.site.Kube) {
+	if !p.site.HasLocks() {
 		return false
 	}
 	node, isOut := p.facts.Node, false
@@ -80,7 +80,7 @@ func (p *procedure) mayBeOutOfService(ctx context.Context) bool {
 			return err
 		}
 		isOut = table.Lock(node.Name) != nil
-		if isOut || node.Role == lifecycle.Storage {
+		if isOut || !node.Role.InKubernetes() {
 			return nil
 		}
 		now, err := p.site.Kube.Node(ctx, node.Name)

@@ -86,7 +86,7 @@ func (s *Site) Check() error {
 		}
 	}
 	return cmp.Or(s.checkEntries(), s.HostKeys.validate(), unsaved.CheckPatterns(s.DisposablePaths),
-		hostservice.CheckDeclared(s.BackupServices))
+		hostservice.CheckDeclared(s.BackupServices), s.checkHasOneLockTable())
 }
 
 // checkEntries checks the actions, checks and conditions.

@@ -29,7 +29,7 @@ import (
 //
 // On plain Kubernetes, [Reboot] and [Maintain] need only Inventory, Exec and Kube. Without Etcd,
 // every master is assumed to be an etcd member, and an unhealthy member outside a static pod goes
-// unnoticed.
+// unnoticed. Servers outside Kubernetes need LockFile instead of Kube.
 type Site struct {
 	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
@@ -40,7 +40,8 @@ type Site struct {
 	Backups   backup.Store        // stores backups and permits to erase
 
 	// LockFile stores the lock table at a site without Kube, whose nodes must all be [Standalone].
-	// All programs of the site must use the same file, on a local file system.
+	// All of the site's programs must run on one machine and use the same file, on a local file
+	// system. The first lock creates the file and its directory.
 	LockFile string
 
 	// ControllerExec runs the commands for the [Controller]: scripts, maintenance plug-ins and the
@@ -265,9 +266,13 @@ func (s *Site) requireTransports(fields ...string) error {
 	}
 	values := map[string]any{
 		viaInventory: s.Inventory, viaExec: s.Exec, viaPower: s.Power, viaKube: s.Kube, viaEtcd: s.Etcd,
-		viaBackups: s.Backups, viaJournal: s.Journal, viaInstaller: s.Installer, viaLockFile: s.LockFile,
+		viaBackups: s.Backups, viaJournal: s.Journal, viaInstaller: s.Installer,
 		viaBoot: s.Platform.Boot, viaEtcdPeers: s.Platform.EtcdPeers, viaTests: s.Platform.Tests,
 	}
+	if s.LockFile != "" {
+		values[viaLockFile] = s.LockFile
+	}
+
 	var missing []string
 	for _, field := range fields {
 		if name := "Site." + field; isNil(values[field]) && !slices.Contains(missing, name) {
@@ -307,10 +312,13 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 }
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or missing from
-// Kubernetes, whatever the cause.
+// Kubernetes, whatever the cause. It does not probe standalone hosts.
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Disruption, error) {
-	if err := s.requireTransports(viaInventory, s.viaLocks()); err != nil || isNil(s.Kube) {
+	if err := cmp.Or(s.requireTransports(viaInventory), s.requireLocks()); err != nil {
 		return nil, lifecycle.Wrap(err, "")
+	}
+	if isNil(s.Kube) {
+		return nil, nil
 	}
 	out, err := s.listDisruptions(ctx)
 	return out, lifecycle.Wrap(err, "")
@@ -452,11 +460,11 @@ type Timeouts struct {
 	Drain time.Duration
 	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
 	Capacity time.Duration
-	// Services limits each wait for Ceph, databases, pods and platform services. Default: 20
-	// minutes, or 15 for platform services and Postgres switchovers.
+	// Services limits each wait for Ceph, databases, pods, and systemd and platform services.
+	// Default: 20 minutes, or 15 for platform services and Postgres switchovers.
 	Services time.Duration
-	// MinReady is how long DaemonSet pods and static pods must stay ready to pass their checks.
-	// Default: 12 times [Site].SettleTime, or 60 seconds.
+	// MinReady is how long DaemonSet pods and static pods must stay ready, and systemd services
+	// must keep running, to pass their checks. Default: 12 times [Site].SettleTime, or 60 seconds.
 	MinReady time.Duration
 	// Configuration limits each wait for configuration management, such as CFS. Default: 4 hours.
 	Configuration time.Duration

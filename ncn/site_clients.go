@@ -31,7 +31,7 @@ func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 	if role == lifecycle.Master && s.Platform.EtcdPeers != nil {
 		return []string{viaExec, viaKube, viaEtcd}
 	}
-	return []string{viaExec, s.viaLocks()}
+	return []string{viaExec, s.viaLocks(role)}
 }
 
 // newSafetyGates returns the safety gates. s must come from newFencedSite, and drain may be nil.

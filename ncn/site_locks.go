@@ -88,7 +88,7 @@ func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.Stat
 //
 // Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
 func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {
-	if err := s.requireTransports(s.viaLocks()); err != nil {
+	if err := s.requireLocks(); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
 	table, err := disruption.Read(ctx, s.lockStore())
@@ -96,7 +96,7 @@ func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) 
 }
 
 // HasLocks reports whether the site has a lock table, in Kubernetes or in LockFile.
-func (s *Site) HasLocks() bool { return !isNil(s.lockStore()) }
+func (s *Site) HasLocks() bool { return s != nil && !isNil(s.lockStore()) }
 
 // lockStore returns nil at a site without a lock table.
 func (s *Site) lockStore() disruption.Store {
@@ -106,24 +106,36 @@ func (s *Site) lockStore() disruption.Store {
 	return s.Kube
 }
 
-// viaLocks returns the name of the field that provides the lock table.
-func (s *Site) viaLocks() string {
-	if s != nil && s.LockFile != "" {
+// viaLocks returns the name of the field that must provide the lock table for a role.
+func (s *Site) viaLocks(role lifecycle.Role) string {
+	if role == lifecycle.Standalone && isNil(s.Kube) {
 		return viaLockFile
 	}
 	return viaKube
 }
 
-// checkLockFileFits keeps the nodes of a cluster from being locked anywhere but in that cluster.
-func (s *Site) checkLockFileFits(node lifecycle.Node) error {
-	switch {
-	case s.LockFile == "":
-	case !isNil(s.Kube):
+// requireLocks returns Invalid unless the site has exactly one lock table.
+func (s *Site) requireLocks() error {
+	if s.HasLocks() {
+		return s.checkHasOneLockTable()
+	}
+	return fmt.Errorf("%w (a site without Kubernetes needs a lock file instead)", s.requireTransports(viaKube))
+}
+
+func (s *Site) checkHasOneLockTable() error {
+	if s.LockFile != "" && !isNil(s.Kube) {
 		return lifecycle.Invalid.Errorf("Kubernetes stores the locks of this site; remove Site.LockFile")
-	case node.Role != lifecycle.Standalone:
-		return s.requireTransports(viaKube)
 	}
 	return nil
+}
+
+// checkLockFileFits keeps the nodes of a cluster from being locked anywhere but in that cluster.
+func (s *Site) checkLockFileFits(node lifecycle.Node) error {
+	if s.LockFile != "" && node.Role != lifecycle.Standalone {
+		return lifecycle.Invalid.Errorf("the node has the role %.50q, but a lock file is only for standalone hosts; "+
+			"correct the role, or replace Site.LockFile with Site.Kube", node.Role)
+	}
+	return s.checkHasOneLockTable()
 }
 
 func describeLockTable(table disruption.Table) []MaintenanceLock {
@@ -142,15 +154,19 @@ func describeLockTable(table disruption.Table) []MaintenanceLock {
 	return append(held, waiting...)
 }
 
-// CheckLockPermissions verifies that the site has the RBAC permissions to use the lock table and,
-// with an Installer, to create Nodes. It changes nothing.
+// CheckLockPermissions verifies that the site can read and write its lock table and, with Kube and
+// an Installer, create Nodes. It changes nothing.
 //
 // Errors: Denied, and those of [Site.MaintenanceLocks].
 func (s *Site) CheckLockPermissions(ctx context.Context) error {
-	err := s.requireTransports(viaKube)
-	if err == nil {
-		err = disruption.CheckPermissions(ctx, s.Kube)
+	if err := s.requireLocks(); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
+	if s.LockFile != "" {
+		return lifecycle.Wrap(disruption.File(s.LockFile).CheckPermissions(), "")
+	}
+
+	err := disruption.CheckPermissions(ctx, s.Kube)
 	if err == nil && !isNil(s.Installer) {
 		err = disruption.CheckMayCreateNodes(ctx, s.Kube)
 	}
@@ -292,7 +308,7 @@ func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xn
 // withLockedNodes returns the site to use for an operation. For an unlock, its inventory also finds
 // nodes that were removed from the inventory but still have a lock.
 func (s *Site) withLockedNodes(op Op) *Site {
-	if op != OpUnlock || s.requireTransports(viaInventory, s.viaLocks()) != nil {
+	if op != OpUnlock || !s.HasLocks() || isNil(s.Inventory) {
 		return s
 	}
 	site := *s

@@ -28,7 +28,7 @@ type requester struct {
 
 func newRequester(site *Site, spec Spec, job string) *requester {
 	subject := disruption.Subject{Job: job, Op: string(spec.Op), Since: site.currentTime().Truncate(time.Second)}
-	return &requester{site: site, spec: spec, hold: disruption.NewHold(site.lockStore()), subject: subject}
+	return &requester{site: site, spec: spec, hold: disruption.NewHold(site.lockStore(), site.Kube), subject: subject}
 }
 
 func (c *requester) setNode(node lifecycle.Node) {

@@ -156,7 +156,8 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 	if t.Spec.Op == OpReboot {
 		t.Spec.If = cmp.Or(t.Spec.If, RebootRequired)
 	}
-	if err := cmp.Or(t.Site.requireTransports(viaInventory, viaExec, t.Site.viaLocks(), viaJournal), t.check()); err != nil {
+	missing := t.Site.requireTransports(viaInventory, viaExec, viaJournal)
+	if err := cmp.Or(missing, t.Site.requireLocks(), t.check()); err != nil {
 		return nil, err
 	}
 

@@ -13,7 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// File is a [Store] at a path on a local file system. It has the same format as the ConfigMap.
+// File is a [Store] at a path on a local file system, for sites without Kubernetes. It holds the
+// same manifest as the ConfigMap. The first write creates the file and its directory.
 type File string
 
 type fileManifest struct {
@@ -24,6 +25,18 @@ type fileManifest struct {
 	contents
 }
 
+// Objects implements [Store].
+func (f File) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) {
+	object, err := f.load()
+	if err != nil {
+		return nil, err
+	}
+	if object.UID == "" {
+		return nil, lifecycle.NotFound
+	}
+	return []kube.Object{object}, nil
+}
+
 // load returns the zero Object if the file does not exist.
 func (f File) load() (kube.Object, error) {
 	text, err := os.ReadFile(string(f))
@@ -31,22 +44,20 @@ func (f File) load() (kube.Object, error) {
 		return kube.Object{}, nil
 	}
 	if err != nil {
-		return kube.Object{}, lifecycle.Unavailable.Errorf("%w", err)
+		return kube.Object{}, classifyFileError(err)
+	}
+
+	_, badTable := Decode(text)
+	if errors.Is(badTable, ErrNewerFormat) {
+		return kube.Object{}, badTable
 	}
 	var m fileManifest
-	if json.Unmarshal(text, &m) != nil || m.Metadata.UID == "" {
-		return kube.Object{}, lifecycle.Precondition.Errorf("%s is damaged; check all nodes, then delete it", f)
+	isValid := badTable == nil && json.Unmarshal(text, &m) == nil && m.Metadata.UID != ""
+	if !isValid {
+		return kube.Object{}, lifecycle.Precondition.Errorf(
+			"%s is damaged, or is not a lock file; if the path is right, check all nodes and delete the file", f)
 	}
 	return kube.Object{Meta: kube.Meta{UID: m.Metadata.UID, Version: m.Metadata.Version}, JSON: text}, nil
-}
-
-// Objects implements [Store].
-func (f File) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) {
-	object, err := f.load()
-	if err == nil && object.UID == "" {
-		return nil, lifecycle.NotFound
-	}
-	return []kube.Object{object}, err
 }
 
 // CreateObject implements [Store]. A new manifest has no version, and neither has a missing file.
@@ -60,6 +71,7 @@ func (f File) UpdateObject(_ context.Context, _ kube.ObjectQuery, manifest json.
 	if err := json.Unmarshal(manifest, &m); err != nil {
 		return err
 	}
+
 	return f.replace(func() ([]byte, error) {
 		old, err := f.load()
 		if err != nil {
@@ -71,4 +83,23 @@ func (f File) UpdateObject(_ context.Context, _ kube.ObjectQuery, manifest json.
 		m.Metadata.UID, m.Metadata.Version = cmp.Or(old.UID, rand.Text()), rand.Text()
 		return json.Marshal(m)
 	})
+}
+
+// CheckPermissions returns an error unless this process can read and replace the file. It changes
+// nothing.
+func (f File) CheckPermissions() error {
+	if _, err := f.load(); err != nil {
+		return err
+	}
+	return f.checkMayReplace()
+}
+
+func classifyFileError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, fs.ErrPermission):
+		return lifecycle.Denied.Errorf("%w; use the account that owns the lock file's directory", err)
+	}
+	return lifecycle.Unavailable.Errorf("%w", err)
 }

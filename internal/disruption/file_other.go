@@ -4,6 +4,8 @@ package disruption
 
 import "github.com/ncnkit/lifecycle"
 
-func (File) replace(func() ([]byte, error)) error {
+func (f File) replace(func() ([]byte, error)) error { return f.checkMayReplace() }
+
+func (File) checkMayReplace() error {
 	return lifecycle.Invalid.Errorf("a lock file needs a Unix system")
 }

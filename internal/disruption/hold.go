@@ -35,7 +35,8 @@ type Run struct {
 // Hold manages one owner's reservation. It sends heartbeats from the first reservation until Leave,
 // and is safe for concurrent use.
 type Hold struct {
-	api      Store
+	store    Store
+	nodes    kube.Nodes
 	lastKeep atomic.Pointer[attempt] // nil before the first Keep
 	mutex    chan struct{}           // a send locks the fields below, a receive unlocks them
 
@@ -49,9 +50,12 @@ type Hold struct {
 	stopBeats   func() // nil without heartbeats
 }
 
-// NewHold returns a Hold with a new random owner ID. It does no I/O.
-func NewHold(api Store) *Hold {
-	return &Hold{api: api, mutex: make(chan struct{}, 1), reservation: Reservation{Owner: rand.Text()[:16]}}
+// NewHold returns a Hold with a new random owner ID. It does no I/O. nodes is used only for a
+// [Drain], so it may be nil at a site without Kubernetes.
+func NewHold(store Store, nodes kube.Nodes) *Hold {
+	return &Hold{
+		store: store, nodes: nodes, mutex: make(chan struct{}, 1), reservation: Reservation{Owner: rand.Text()[:16]},
+	}
 }
 
 func (h *Hold) enter() (unlock func()) {
@@ -96,8 +100,8 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 			return nil
 		}
 		c.Need, c.Erases, c.Degraded, c.Limits = req.Need, req.Erases, req.Degraded, req.Limits
-		if nodes, hasNodes := h.api.(kube.Nodes); hasNodes && c.Need == Capacity {
-			if err := r.RemoveEndedDrains(ctx, nodes); err != nil {
+		if c.Need == Capacity {
+			if err := r.RemoveEndedDrains(ctx, h.nodes); err != nil {
 				return err
 			}
 		}
@@ -262,7 +266,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 		return nil
 	}
 	for range 3 {
-		if _, err := Update(ctx, h.api, h.reservation.Node, leave); !errors.Is(err, lifecycle.Unavailable) {
+		if _, err := Update(ctx, h.store, h.reservation.Node, leave); !errors.Is(err, lifecycle.Unavailable) {
 			break
 		}
 	}
@@ -275,7 +279,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 // IsRecorded reads the lock table and reports whether this owner holds the node.
 func (h *Hold) IsRecorded(ctx context.Context) bool {
 	defer h.enter()()
-	r, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.api)
+	r, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.store)
 	if err != nil {
 		return false
 	}
@@ -304,7 +308,7 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	began := time.Now()
 	isBeatDue := !h.isFresh() || began.Sub(h.renewed) >= BeatInterval
 	var reservation Reservation
-	r, err := Update(ctx, h.api, h.reservation.Node, func(r *Table) error {
+	r, err := Update(ctx, h.store, h.reservation.Node, func(r *Table) error {
 		h.lapses.removeLapsedReservations(r, h.reservation.Owner, time.Now())
 		h.takeOverReservation(r)
 		if h.hasJoined && h.run.LockTableUID != "" && r.UID != h.run.LockTableUID {

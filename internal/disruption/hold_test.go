@@ -76,7 +76,7 @@ func (w world) newOwner(job, node string) *owner {
 		link: link{API: w.Kube()}, w: w, request: disruption.Request{Subject: s, Need: disruption.Capacity},
 		lock: &disruption.Lock{Subject: s, Stamp: job, Stage: disruption.Changed},
 	}
-	d.Hold = disruption.NewHold(&d.link)
+	d.Hold = disruption.NewHold(&d.link, &d.link)
 	run := disruption.Run{
 		Stamp:        job,
 		Need:         disruption.Capacity,

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
 	"reflect"
 	"slices"
 	"sync"
@@ -170,7 +171,8 @@ func write(ctx context.Context, api Store, old kube.Object, r Table) error {
 	default:
 		err = api.UpdateObject(ctx, Query(), manifest)
 	}
-	if errors.Is(err, lifecycle.Denied) {
+	isDeniedByRBAC := errors.Is(err, lifecycle.Denied) && !errors.Is(err, fs.ErrPermission)
+	if isDeniedByRBAC {
 		return lifecycle.Denied.Errorf("the account needs the Role %s in %s: %w", Name, Namespace, err)
 	}
 	return err
