@@ -56,10 +56,10 @@ const (
 	// Booted runs when the node is up again but still cordoned. New DaemonSet pods cannot start
 	// before this phase.
 	Booted Phase = "booted"
-	// Returned runs whenever the node goes back into service: after the [Return] checks have passed,
-	// including in [Unlock], or when a run ends without changing the node. Use it to undo a
-	// BeforeDisruption action, for example to rejoin a load balancer. Its steps must be idempotent.
-	// The node stays locked until they succeed.
+	// Returned runs whenever the node goes back into service: after the [Return] checks have
+	// passed, also in [Unlock], and when a run gives up on a healthy node that it has not changed.
+	// Use it to undo a BeforeDisruption action, for example to rejoin a load balancer. Both actions
+	// must be idempotent. The node stays locked until it succeeds; a forced unlock skips it.
 	Returned Phase = "returned"
 	// Upgraded runs once after the storage nodes of an [Upgrade], and once after its masters and
 	// workers. The task's node is the first storage node or master.
@@ -351,8 +351,8 @@ func (a Action) validate() error {
 		return lifecycle.Invalid.Errorf("Applies is not set; use %s or %s", Always, OnRequest)
 	case isNil(a.Do):
 		return lifecycle.Invalid.Errorf("Do is not set")
-	case a.Phase == Join && slices.Contains(a.Roles, lifecycle.Storage):
-		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; omit that role", Join)
+	case a.Phase == Join && slices.ContainsFunc(a.Roles, func(r lifecycle.Role) bool { return !r.InKubernetes() }):
+		return lifecycle.Invalid.Errorf("only masters and workers have the phase %s; omit the other roles", Join)
 	case a.Losses != nil && erasesNoNode:
 		return lifecycle.Invalid.Errorf("no node is erased in the run of the phase %s; omit Losses", a.Phase)
 	case a.Phase.runsOncePerJob() && len(a.Roles) > 0:

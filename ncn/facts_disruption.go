@@ -37,6 +37,16 @@ func (f disruptionFacts) pendingItems() []disruption.PendingItem {
 	return f.Lock.Pending
 }
 
+// pendingReturnedActions returns the node's pending actions of the Returned phase.
+func (f disruptionFacts) pendingReturnedActions() (all []selected) {
+	for _, d := range f.pendingItems() {
+		if Phase(d.Phase) == Returned {
+			all = append(all, selectedOf(d))
+		}
+	}
+	return all
+}
+
 // isUnverified reports whether a run has changed the node without returning it to service.
 func (f disruptionFacts) isUnverified() bool {
 	return f.Lock != nil && f.Lock.Stage == disruption.Changed
@@ -66,7 +76,7 @@ func selectedOf(d disruption.PendingItem) selected {
 func (f planFacts) covers(d disruption.PendingItem) bool {
 	if d.IsAction() {
 		return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
-			hasParams := a.Named || d.Params == nil
+			hasParams := a.Named || d.Params == nil || a.Phase == Returned // see withPendingReturnedActions
 			return a.Name == d.Name && hasParams
 		})
 	}

@@ -184,6 +184,7 @@ func (v clusterView) describe(o *nodeObservation) {
 			}
 		}
 		o.isInRebuild = e.Rebuilds
+		o.returnedActions = disruptionFacts{Lock: e}.pendingReturnedActions()
 	}
 
 	known, isKnown := v.nodes[state.Node]
@@ -237,27 +238,31 @@ func (o nodeObservation) listDisruptionProblems() []Problem {
 	case !o.isDrained && !o.hasCordonOfRun:
 		p = Problem{Description: "it has not passed its checks since its disruption", Repair: OpUnlock}
 	}
-	if o.isAbandoned && len(lock.Actions) > 0 {
-		p.Job, p.Action = lock.Job, lock.Actions[0]
+	if o.isAbandoned {
+		needsItsJob := func(action string) bool { return indexByName(o.returnedActions, action) < 0 }
+		if i := slices.IndexFunc(lock.Actions, needsItsJob); i >= 0 {
+			p.Job, p.Action = lock.Job, lock.Actions[i]
+		}
 	}
 	return []Problem{p}
 }
 
 // nodeObservation is the state of a node, with the evidence for its problems.
 type nodeObservation struct {
-	state          NodeState
-	id             machine.Identity // zero if the node is unreachable
-	resetsSystem   bool
-	hasCordonOfRun bool
-	isDrained      bool // cordoned at the request of an operator
-	isAbandoned    bool // the node is locked, and the owner appears to be dead
-	isInRebuild    bool // according to the lock table
-	hasLeftPeers   bool
-	isUnrecorded   bool // a run has left the node out of service without a lock
-	isMissing      bool // no kubelet has registered in Kubernetes
-	files          files.State
-	permit         permit.State
-	lateForJob     string // a continuable job that did not see its installation finish
+	state           NodeState
+	id              machine.Identity // zero if the node is unreachable
+	resetsSystem    bool
+	hasCordonOfRun  bool
+	isDrained       bool // cordoned at the request of an operator
+	isAbandoned     bool // the node is locked, and the owner appears to be dead
+	isInRebuild     bool // according to the lock table
+	hasLeftPeers    bool
+	isUnrecorded    bool       // a run has left the node out of service without a lock
+	isMissing       bool       // no kubelet has registered in Kubernetes
+	returnedActions []selected // pending, but any unlock runs them
+	files           files.State
+	permit          permit.State
+	lateForJob      string // a continuable job that did not see its installation finish
 }
 
 func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore func() error) nodeObservation {

@@ -116,7 +116,7 @@ func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
 	for _, s := range then {
 		r.addGuardedStep(s)
 	}
-	r.addNonModifyingSteps(r.newReturnedSteps(r.recheckIfResumed)...)
+	r.addReturnedPhase()
 	r.addChecksBefore(NextNode)
 }
 

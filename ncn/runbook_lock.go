@@ -311,7 +311,7 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
 		Summary: "unlock " + name + " if it is healthy or unchanged; otherwise record its pending work",
-		Help:    "Check Kubernetes, then continue the job. The node stays locked.",
+		Help:    service.Help() + " The node stays locked.",
 		Do: func(ctx context.Context) error {
 			err := s.settle(ctx, service)
 			if errors.Is(err, disruption.ErrDisplaced) || errors.Is(err, disruption.ErrEnded) {
@@ -349,6 +349,9 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 		e = s.lockBefore(ctx, "")
 	}
 
+	if isDone && e.Role == lifecycle.Standalone { // No cordon reminds the operator.
+		lifecycle.SetStepWarning(ctx, e.Node+" stays out of service; unlock it once it is up again")
+	}
 	if e.Stage == disruption.Changed && e.NeedsTaint {
 		if !isDone {
 			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service until its checks pass; continue the job")
@@ -410,10 +413,14 @@ func (n nodeComponents) planForcedUnlock(r *runbook) {
 	r.addSteps(lifecycle.Step{
 		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
 		Summary: "remove " + n.machine.Node.Name + " from the lock table; forced: " + r.spec.Force,
-		Help:    "Check Kubernetes, then continue the job.",
+		Help:    r.newService().Help(),
 		Do: func(ctx context.Context) error {
 			if err := r.newService().HandOverToOperator(ctx); err != nil {
 				return err
+			}
+			if skipped := r.facts.pendingReturnedActions(); len(skipped) > 0 {
+				lifecycle.SetStepWarning(ctx, "the "+string(Returned)+" actions have not run, starting with "+
+					skipped[0].Name+"; do their work by hand once the node is healthy")
 			}
 			return r.reservation.requester.hold.End(ctx)
 		},

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -15,6 +16,16 @@ import (
 
 // abandonedPrefix starts the step IDs of the second copy.
 const abandonedPrefix = "final-"
+
+// addReturnedPhase adds the first copy.
+func (r *runbook) addReturnedPhase() {
+	for _, a := range r.facts.Actions {
+		if a.Phase == Returned && a.LeftOut != "" {
+			r.addSteps(leftOutStep(a))
+		}
+	}
+	r.addNonModifyingSteps(r.newReturnedSteps(r.recheckIfResumed)...)
+}
 
 func (r *runbook) newReturnedSteps(gate step.Check) (all []lifecycle.Step) {
 	r.placed = append(r.placed, string(Returned))
@@ -27,31 +38,57 @@ func (r *runbook) newReturnedSteps(gate step.Check) (all []lifecycle.Step) {
 	return withGate(all, step.ChainChecks(step.SkipRestInDryRun, gate))
 }
 
-// recheckIfResumed repeats the Return checks, whose results may be hours old in a resumed run.
+// recheckIfResumed repeats the Return checks if an earlier owner of the run has made them, because
+// their results may be hours old.
 func (r *runbook) recheckIfResumed(ctx context.Context) error {
-	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed {
+	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || r.hasVerified.Load() {
 		return nil
 	}
-	return r.runChecks(ctx, Return)
+	err := r.runChecks(ctx, Return)
+	r.hasVerified.Store(err == nil)
+	return err
 }
 
 // addFinalReturnedPhase adds the second copy. It does not run the site's checks, because they may
 // test for a change that was never made.
 func (r *runbook) addFinalReturnedPhase() {
 	isHealthy := func(ctx context.Context) error { return r.site.newSafetyGates(nil).CheckHealthy(ctx, r.facts.Node) }
+	var earlier []string
 	for _, s := range r.newReturnedSteps(isHealthy) {
 		s.ID, s.Guards = abandonedPrefix+s.ID, ""
 		s.Summary = "if the run ends without changing the node, " + s.Summary
+		s.Precondition = step.ChainChecks(step.SkipRestInDryRun, requireSuccessOf(earlier), s.Precondition)
+		if s.Do != nil {
+			s.Effect = lifecycle.Idempotent
+			s.Do = step.ChainChecks(r.newService().Undo, s.Do) // This copy follows the uncordon too.
+		}
 		r.addFinalUnlock(skipUnless(s, r.isAbandonedUnchanged))
+		earlier = append(earlier, s.ID)
 	}
 }
 
-// isAbandonedUnchanged reports whether the run is ending early, with a node that is at most drained.
+// requireSuccessOf keeps a node from rejoining its load balancer after the action that starts its
+// service has failed. Final steps would otherwise continue after a failure.
+func requireSuccessOf(ids []string) step.Check {
+	return func(ctx context.Context) error {
+		for _, id := range ids {
+			if !step.Succeeded(ctx, id) {
+				return lifecycle.Precondition.Errorf("the step %s has to succeed first", id)
+			}
+		}
+		return nil
+	}
+}
+
+// isAbandonedUnchanged reports whether the run is ending early, with a node that it has at most
+// drained and that no earlier run has left unverified.
 func (r *runbook) isAbandonedUnchanged(ctx context.Context) bool {
 	if step.Succeeded(ctx, stepid.Uncordon) || step.Succeeded(ctx, r.steps[len(r.steps)-1].ID) {
 		return false
 	}
-	return !r.facts.isUnverified() && !r.needsVerification(ctx)
+	f := r.facts
+	hasFailedToReturn := len(f.pendingReturnedActions()) > 0 && f.Lock.Stage != disruption.Unchanged
+	return !f.isUnverified() && !hasFailedToReturn && !r.needsVerification(ctx)
 }
 
 // hasCompletedReturned reports whether either copy of a Returned action has succeeded.
@@ -69,5 +106,7 @@ func (r pastRun) hasReturnedUnchanged() bool {
 		last := history{r}.lastAttempt(abandonedPrefix + s.ID)
 		return last.ID != "" && last.Outcome != lifecycle.OutcomeUnchanged
 	}
-	return slices.ContainsFunc(r.facts.Actions, func(a plannedAction) bool { return slices.ContainsFunc(a.Steps, hasRun) })
+	return slices.ContainsFunc(r.facts.Actions, func(a plannedAction) bool {
+		return slices.ContainsFunc(a.Steps, hasRun)
+	})
 }

@@ -131,6 +131,10 @@ func (p Platform) checkEntries() error {
 			return lifecycle.Invalid.Errorf("%.100q of the platform must set Applies to Always and run on a node; "+
 				"otherwise register it with the site", entry.name)
 		}
+		if entry.phase == Returned {
+			return lifecycle.Invalid.Errorf("a platform has no phase %s; register %.100q with the site",
+				Returned, entry.name)
+		}
 	}
 	for _, c := range p.Checks {
 		if len(c.Ops) > 0 && c.OpsReason == "" {

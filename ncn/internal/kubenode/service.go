@@ -72,6 +72,14 @@ type Service struct {
 
 func (s Service) name() string { return s.Node.Machine.Node.Name }
 
+// Help returns the help of a step that changes only the Node and the lock table.
+func (s Service) Help() string {
+	if s.Node.API == nil {
+		return "Check the lock file, then continue the job."
+	}
+	return "Check Kubernetes, then continue the job."
+}
+
 // change calls apply with the current Node and retries after temporary errors. Canceling the run
 // ends the wait.
 func (s Service) change(
@@ -245,10 +253,15 @@ func (s Service) keepCordoned(ctx context.Context, now kube.Node) error {
 // ReturnStep returns the node to service. The step must follow all actions and checks, so that a
 // run reaches it only if all of them have succeeded. A missing Node is an error.
 func (s Service) ReturnStep(before step.Check) lifecycle.Step {
+	help := s.Help()
+	if s.Node.Machine.Node.Role != lifecycle.Standalone {
+		help += " A cordon that an operator requested is kept."
+	}
+
 	return lifecycle.Step{
 		ID: stepid.Uncordon, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
 		Summary:      "put " + s.name() + " back into service",
-		Help:         "Check Kubernetes, then continue the job. A cordon that an operator requested is kept.",
+		Help:         help,
 		Precondition: before,
 		Do: func(ctx context.Context) error {
 			isMissing := s.Node.Machine.Node.Role.InKubernetes()
