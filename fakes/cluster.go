@@ -26,9 +26,9 @@ import (
 // Layout configures a cluster's nodes and timings. The zero Layout has no nodes.
 type Layout struct {
 	Masters, Workers, Storage int
-	// Standalone is the number of Debian servers outside Kubernetes, named host1, host2 and so on. It
-	// implies Kubeadm. Without masters and workers, [Cluster.Site] has no Kube, and its LockFile is a
-	// temporary file, which [NewCluster] removes when the test ends.
+	// Standalone is the number of Debian servers outside Kubernetes, named host1, host2 and so on.
+	// It implies Kubeadm. Without masters and workers, [Cluster.Site] has no Kube, and its LockFile
+	// is a temporary file, which [NewCluster] removes when the test ends.
 	Standalone int
 	// Compute is the number of diskless compute nodes: see [Cluster.Compute].
 	Compute int

@@ -327,6 +327,8 @@ func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {
 		fmt.Fprintln(w, "ceph running")
 	}
 	if m.files[kubeletConf] != nil {
-		fmt.Fprintln(w, "kubelet present")
+		fmt.Fprintln(w, "kubelet", kubeletConf)
+	} else if m.hasPods && m.node.Role.InKubernetes() {
+		fmt.Fprintln(w, "kubelet /sys/fs/cgroup/kubepods.slice")
 	}
 }

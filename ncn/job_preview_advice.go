@@ -19,6 +19,8 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodePreview) (all []jo
 		switch refusal, needsConsent := errors.AsType[*ConsentError](n.Err); {
 		case errors.Is(n.Err, ErrBootRisksOSDs):
 			all = append(all, b.adviseForcedPowerOn(ctx, n.Node))
+		case errors.Is(n.Err, errNeedsForce):
+			all = append(all, b.adviseForcedPowerSwitch(n.Node))
 		case !needsConsent:
 		case first == nil:
 			first = refusal

@@ -114,10 +114,10 @@ func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table
 	return e.Counts()
 }
 
-// isPoweredOffWorker reports whether an operator has turned a worker off, and nothing else has
-// changed it. Such a node is unavailable, but has not failed.
+// isPoweredOffWorker reports whether an operator has turned a worker or standalone host off, and
+// nothing else has changed it. Such a node is unavailable, but has not failed.
 func isPoweredOffWorker(e disruption.Lock) bool {
-	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.NeedsTaint
+	return !e.Role.HasQuorum() && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.NeedsTaint
 }
 
 // resolveTimerJob plans each node once and keeps those that may need the work. last is the timer's

@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -235,7 +236,9 @@ func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive 
 	}
 
 	stages := []CheckStage{Return}
-	if e.Stage == disruption.Returned || e.Unfit || e.Role == lifecycle.Storage {
+	mayPassNextNode := e.Stage == disruption.Returned || e.Unfit || !e.Role.InKubernetes()
+	// A NextNode check may need a Returned action, such as the one that rejoins a load balancer.
+	if mayPassNextNode && len(p.facts.pendingReturnedActions()) == 0 {
 		stages = append(stages, NextNode)
 	}
 	p.uptime = nil
@@ -301,9 +304,16 @@ func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]li
 
 // listUnreachable probes the job's standalone nodes among hosts, because no cluster tracks them.
 func (ts *turns) listUnreachable(ctx context.Context, hosts []string) []lifecycle.Disruption {
-	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return ts.byHost[host].Role != Standalone })
+	isInCluster := func(host string) bool { return ts.byHost[host].Role != lifecycle.Standalone }
+	hosts = slices.DeleteFunc(slices.Clone(hosts), isInCluster)
+
+	site := ts.batch.site
 	return slices.Concat(mapParallel(hosts, func(host string) []lifecycle.Disruption {
-		if CheckLogin(ctx, ts.batch.site.Host(host)) == nil {
+		node, err := site.findNode(ctx, host)
+		if errors.Is(err, lifecycle.NotFound) { // retired
+			return nil
+		}
+		if err == nil && site.acceptsLogin(ctx, node) {
 			return nil
 		}
 		return []lifecycle.Disruption{{Host: host, Reason: "unreachable"}}

@@ -140,6 +140,7 @@ func (o Op) isOneOf(ops ...Op) bool { return slices.Contains(ops, o) }
 // switchesPower reports whether the operation's own steps turn the node off or restart it.
 func (o Op) switchesPower() bool { return slices.Contains(o.phases(), Off) }
 
+// fitsStandalone reports whether the operation works on a server outside Kubernetes and Ceph.
 func (o Op) fitsStandalone() bool {
 	return o.has(restarts) || o.isOneOf(OpValidate, OpUnlock, OpBackup)
 }

@@ -140,7 +140,7 @@ type ImageTraits struct {
 
 // layoutOf returns the layout of the platform, or the default.
 func (s *Site) layoutOf(node lifecycle.Node) Layout {
-	if s.Platform.Layout != nil {
+	if s.Platform.Layout != nil && node.Role != lifecycle.Standalone {
 		return s.Platform.Layout(node)
 	}
 	cephLinks := []backup.Option{backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")}
@@ -215,6 +215,9 @@ func (s *Site) allScopes() []scope {
 // node needs an installer, and a platform without an IdentityFile, because that file identifies
 // nodes by their XName.
 func (s *Site) mayReinstall(node lifecycle.Node) bool {
+	if node.Role == lifecycle.Standalone {
+		return false
+	}
 	if node.XName != "" {
 		return true
 	}
@@ -225,4 +228,12 @@ func (s *Site) mayReinstall(node lifecycle.Node) bool {
 // default is.
 func (s *Site) keepsRunningImage() bool {
 	return isNil(s.Platform.Boot) && s.Platform.IdentityFile == ""
+}
+
+// dropPlatformIfStandalone changes a planner's copy of the site. The platform and the installer
+// belong to the cluster, and know nothing about a server next to it.
+func (s *Site) dropPlatformIfStandalone(node lifecycle.Node) {
+	if node.Role == lifecycle.Standalone {
+		s.Platform, s.Installer = Platform{}, nil
+	}
 }

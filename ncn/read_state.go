@@ -45,10 +45,30 @@ func (t target) checkReachability(spec Spec, demand nodeDemand, seen observation
 		return nil
 	case demand != mayBeDown || !seen.hasNoReply():
 		return seen.nodeErr
+	case t.node.Role == lifecycle.Standalone && !seen.state().isOff():
+		return t.refuseUninspectedHost(spec.Op, seen.nodeErr)
 	case !spec.Op.switchesPower(): // An action may repair the node from outside.
 		return nil
 	case t.method.NoBMC:
 		return seen.nodeErr
 	}
 	return seen.powerErr
+}
+
+// errNeedsForce is the cause of the refusal to power off a standalone host that is unreachable.
+const errNeedsForce = lifecycle.Sentinel("if it hangs, switch its power by force")
+
+// refuseUninspectedHost returns the error for an unreachable standalone host. It may still be
+// serving, and only the machine itself can show that it needs no drain.
+func (t target) refuseUninspectedHost(op Op, loginErr error) error {
+	if t.method.NoBMC || !op.switchesPower() {
+		return loginErr
+	}
+
+	refusal := lifecycle.Precondition.Errorf("the node may be running, but cannot be inspected (%s); %w",
+		lifecycle.CauseText(loginErr), errNeedsForce)
+	if op == OpReboot {
+		return refusal
+	}
+	return lifecycle.WrapOption(refusal, "Spec.Force")
 }

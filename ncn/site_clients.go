@@ -50,7 +50,7 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 			return gate.Machine{
 				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
 				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped", Hostname: id.Hostname,
-				HasKubelet: id.HasKubelet,
+				KubeletPath: id.KubeletPath,
 			}, err
 		}
 	}

@@ -130,7 +130,7 @@ func (s Spec) checkValues() error {
 	hasActionsOrChecks := len(s.Actions)+len(s.Checks)+len(s.Waive) > 0 || s.Validate != nil
 	switch {
 	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage, Standalone}, s.Role):
-		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
+		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage, standalone or any", s.Role)
 	case s.Role == "" && s.Op.Erases():
 		return lifecycle.Invalid.Errorf("the operation %s erases disks; specify the role that you expect the nodes "+
 			"to have: master, worker, storage or any", s.Op)

@@ -33,7 +33,7 @@ const (
 type KubeState string
 
 // The values of KubeState. A node has the first one that applies. The zero value means that
-// Kubernetes was not queried or did not respond, or that the node is a storage node.
+// Kubernetes was not queried or did not respond, or that the node is not a master or worker.
 const (
 	KubeMissing    KubeState = "missing"    // there is no Node object
 	KubeNotReady   KubeState = "not-ready"  // the Ready condition is not true; the node may also be cordoned

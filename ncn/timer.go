@@ -184,7 +184,7 @@ func (t Timer) check() error {
 		return lifecycle.Invalid.Errorf("a timer cannot run the operation %.50q; use reboot or maintain", spec.Op)
 	case len(spec.Actions) == 0 && spec.If == "":
 		return lifecycle.Invalid.Errorf(
-			"the timer would drain every node at every call; specify an action or a condition",
+			"the timer would disrupt every node at every call; specify an action or a condition",
 		)
 	case len(spec.Consent) > 0:
 		return lifecycle.Invalid.Errorf("a timer does not accept per-node consent; leave consent out")

@@ -57,9 +57,9 @@ type Machine struct {
 	Stopping    bool // a shutdown has started, or is scheduled
 	Wiped       bool // the running system has lost its disks
 	RunsCeph    bool
-	HasKubelet  bool
-	EtcdRuns    bool // an etcd systemd unit is running
-	EtcdStopped bool // an etcd systemd unit exists, but is not running
+	KubeletPath string // a file or cgroup that shows that it has joined a cluster, or ""
+	EtcdRuns    bool   // an etcd systemd unit is running
+	EtcdStopped bool   // an etcd systemd unit exists, but is not running
 }
 
 // Blocker is the reason why a gate is closed. Its kind is Precondition.

@@ -128,7 +128,7 @@ func (o Disruption) WaitCanTolerateLossStep() lifecycle.Step {
 	if o.Node.Role == lifecycle.Worker {
 		timeout = o.Cluster.Timeouts.ForCapacity()
 	}
-	return lifecycle.Step{
+	return o.wordForRole(lifecycle.Step{
 		ID: stepid.WaitCapacity, Effect: lifecycle.Read, Timeout: timeout + time.Minute,
 		Summary: "wait until the cluster can tolerate the loss of " + o.Node.Name,
 		Help:    "Bring back the node named in the error.",
@@ -142,7 +142,7 @@ func (o Disruption) WaitCanTolerateLossStep() lifecycle.Step {
 			return o.waitForGate(ctx, "the cluster to tolerate the loss of "+o.Node.Name, timeout,
 				o.Cluster.CheckCanStartMaintenance)
 		},
-	}
+	})
 }
 
 // ErrSafeToStopTimedOut is wrapped by the error of a WaitSafeToDisruptStep whose time ran out.
@@ -151,7 +151,7 @@ const ErrSafeToStopTimedOut = lifecycle.Sentinel("the drained node did not becom
 
 // WaitSafeToDisruptStep runs the checks in before, and then waits for CheckSafeToDisrupt to pass.
 func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
-	return lifecycle.Step{
+	return o.wordForRole(lifecycle.Step{
 		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
 		Summary:      "wait until " + o.Node.Name + " has no pods or volumes, and can safely go down",
 		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
@@ -164,7 +164,7 @@ func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 			}
 			return err
 		},
-	}
+	})
 }
 
 // ErrRecheckFailed is wrapped by the error of RecheckSafeToDisrupt if it has found a [Blocker].
@@ -216,12 +216,12 @@ func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 
 // WaitBackInServiceStep waits until the node is healthy and has stayed up for the minimum uptime.
 func (o Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
-	return lifecycle.Step{
+	return o.wordForRole(lifecycle.Step{
 		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
 		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
 		Help:    "The node stays cordoned. Repair it, then continue the job.",
 		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, up, o.BackTimeout) },
-	}
+	})
 }
 
 // WaitStablyUpStep waits for a node that an action may have restarted. A wiped node counts as up,
@@ -251,4 +251,23 @@ func (o Disruption) WaitEtcdMemberHealthyStep() lifecycle.Step {
 			return o.Cluster.WaitEtcdMemberHealthy(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
 		},
 	}
+}
+
+// wordForRole replaces the texts of a step for a standalone host, which has no cluster and no pods.
+func (o Disruption) wordForRole(s lifecycle.Step) lifecycle.Step {
+	if o.Node.Role != lifecycle.Standalone {
+		return s
+	}
+
+	s.Help = "Check the node's address and role in the inventory, then continue the job."
+	switch s.ID {
+	case stepid.WaitCapacity:
+		s.Summary = "verify that " + o.Node.Name + " is a standalone server"
+	case stepid.SafeToStop:
+		s.Summary = "verify that " + o.Node.Name + " is still reachable and standalone"
+	case stepid.WaitHealthy:
+		s.Summary = "wait until " + o.Node.Name + " is up, and stays up"
+		s.Help = "The node stays out of service. Repair it, then continue the job."
+	}
+	return s
 }

@@ -46,7 +46,7 @@ func (c Cluster) CanTolerateLoss(ctx context.Context, node lifecycle.Node) error
 func (c Cluster) canTolerateLoss(ctx context.Context, node lifecycle.Node) error {
 	switch node.Role {
 	case lifecycle.Standalone: // only the site's checks know its peers
-		return nil
+		return c.checkIsStandalone(ctx, node)
 	case lifecycle.Worker:
 		return c.findSpareWorker(ctx, node)
 	}
@@ -348,11 +348,8 @@ func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.No
 // checkNodeDrained requires that the node runs no evictable pods, and that their volumes are
 // detached.
 func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) error {
-	switch node.Role {
-	case lifecycle.Storage:
+	if !node.Role.InKubernetes() {
 		return nil
-	case lifecycle.Standalone:
-		return c.checkIsStandalone(ctx, node)
 	}
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
@@ -414,10 +411,14 @@ func awaitsGarbageCollection(p kube.Pod) bool {
 // An unreachable machine does not pass.
 func (c Cluster) checkIsStandalone(ctx context.Context, node lifecycle.Node) error {
 	m, err := c.Inspect(ctx, node)
-	if m.HasKubelet {
-		return newBlocker("the machine is a Kubernetes node; set its role to master or worker in the inventory")
+	if err != nil {
+		return err
 	}
-	return err
+	if m.KubeletPath != "" {
+		return newBlocker("the machine is a Kubernetes node (it has %.100q); give it the role master or worker, "+
+			"or remove that path if it has left its cluster", m.KubeletPath)
+	}
+	return nil
 }
 
 func (c Cluster) isWiped(ctx context.Context, node lifecycle.Node) bool {
@@ -440,7 +441,7 @@ func joinFirstFive(names []string) string {
 // PodDisruptionBudget currently allows no eviction.
 func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Standalone {
-		return c.checkIsStandalone(ctx, node)
+		return nil
 	}
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) {

@@ -101,7 +101,7 @@ func (u *Uptime) record(boot bootWatch) {
 
 // observePods ignores errors: without an observation, the checks of the pods only take longer.
 func (u *Uptime) observePods(ctx context.Context, c Cluster, node lifecycle.Node) {
-	if u.Pods == nil || c.Kube == nil || node.Role == lifecycle.Storage {
+	if u.Pods == nil || c.Kube == nil || !node.Role.InKubernetes() {
 		return
 	}
 	const timeout = 5 * time.Second // the API server may run on this node, and still be starting

@@ -34,8 +34,8 @@ type Identity struct {
 	Ceph      string // "running" if any Ceph daemon is running; else empty
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
 
-	Unprivileged bool // commands do not run as root
-	HasKubelet   bool // the machine has joined a Kubernetes cluster
+	Unprivileged bool   // commands do not run as root
+	KubeletPath  string // a file or cgroup that shows that it has joined a cluster, or ""
 
 	// These fields describe the connection that carried the report.
 	HostKey   string // in authorized_keys form
@@ -173,12 +173,12 @@ func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, 
 }
 
 func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
-	var system, mark, root, user, kubelet string
+	var system, mark, root, user string
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &cmdline,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
 		"system": &system, "user": &user, "hostname": &id.Hostname,
-		"etcd": &id.Etcd, "files": &mark, "kubelet": &kubelet,
+		"etcd": &id.Etcd, "files": &mark, "kubelet": &id.KubeletPath,
 		"root": &root, "born": &id.Born, "order": &id.Order,
 		"image-path": &id.Booted.Image.Path, "image-version": &id.Booted.Image.Version,
 	}
@@ -194,7 +194,6 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	id.Mark.Stage, mark, _ = strings.Cut(mark, " ")
 	id.Mark.Source, id.Mark.Image, _ = strings.Cut(mark, " ")
 	id.Unprivileged = user == "unprivileged"
-	id.HasKubelet = kubelet != ""
 	id.Stopping = system == "stopping"
 
 	for _, value := range []string{

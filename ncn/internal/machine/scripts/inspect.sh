@@ -86,7 +86,7 @@ fi
 # These remain while the kubelet is stopped. The cgroups cover distributions that move its directory.
 for path in /etc/kubernetes/kubelet.conf /var/lib/kubelet/pods /sys/fs/cgroup/kubepods* /sys/fs/cgroup/cpu/kubepods*; do
   if [ -e "$path" ]; then
-    printf 'kubelet present\n'
+    printf 'kubelet %s\n' "$path"
     break
   fi
 done
