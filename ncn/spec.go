@@ -204,6 +204,9 @@ func (s Spec) checkNodeRole(node lifecycle.Node) error {
 		return lifecycle.Precondition.Errorf(
 			"the node has the role %s in the inventory, not %s: use that role, or another node",
 			node.Role, s.Role)
+	case node.Role == lifecycle.Standalone && !s.Op.fitsStandalone():
+		return lifecycle.Precondition.Errorf("the operation %s is not for standalone hosts, which support only "+
+			"reboot, maintain, power, validate, unlock and backup", s.Op)
 	case s.Op == OpPowerOn && s.Force != "" && node.Role != lifecycle.Storage:
 		return lifecycle.Invalid.Errorf("only a storage node is turned on by force; leave force out")
 	}
