@@ -1,0 +1,100 @@
+package disruption_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+)
+
+func addLockToFile(ctx context.Context, path, node string) error {
+	_, err := disruption.Update(ctx, disruption.File(path), node, func(table *disruption.Table) error {
+		if table.Lock(node) == nil {
+			table.Locks = append(table.Locks, disruption.Lock{Subject: disruption.Subject{Node: node}})
+		}
+		return nil
+	})
+	return err
+}
+
+func TestConcurrentWritersOfAFileLoseNoLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "new", "locks")
+
+		errs := make([]error, 20)
+		var writers sync.WaitGroup
+		for i := range errs {
+			writers.Go(func() { errs[i] = addLockToFile(t.Context(), path, fmt.Sprint("host", i)) })
+		}
+		writers.Wait()
+
+		require.NoError(t, errors.Join(errs...))
+		table, err := disruption.Read(t.Context(), disruption.File(path))
+		require.NoError(t, err)
+		require.Len(t, table.Locks, len(errs))
+	})
+}
+
+func TestUnreadableFileIsNeverOverwritten(t *testing.T) {
+	for name, text := range map[string]string{
+		"another file":  "cluster: web\n",
+		"empty":         "",
+		"damaged table": `{"metadata":{"uid":"1"},"data":{"locks.json":"{"}}`,
+		"newer format":  `{"metadata":{"uid":"1"},"data":{"locks.json":"{\"version\":2}"}}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "locks")
+			require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+
+			err := addLockToFile(t.Context(), path, "host1")
+
+			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.NotContains(t, err.Error(), "kubectl")
+			require.Error(t, disruption.File(path).CheckPermissions())
+			kept, _ := os.ReadFile(path)
+			require.Equal(t, text, string(kept))
+		})
+	}
+}
+
+func TestFileThatRootWritesBelongsToTheOperators(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("needs root")
+	}
+	const user, group = 1234, 5678
+	dir := t.TempDir()
+	require.NoError(t, errors.Join(os.Chown(dir, user, group), os.Chmod(dir, 0o775)))
+	path := filepath.Join(dir, "locks")
+
+	require.NoError(t, addLockToFile(t.Context(), path, "host1"))
+	require.NoError(t, addLockToFile(t.Context(), path, "host2"))
+
+	var stat syscall.Stat_t
+	require.NoError(t, syscall.Stat(path, &stat))
+	require.Equal(t, []uint32{user, group, 0o660}, []uint32{stat.Uid, stat.Gid, stat.Mode & 0o777})
+}
+
+func TestSymbolicLinkIsNotReplaced(t *testing.T) {
+	shared, link := filepath.Join(t.TempDir(), "locks"), filepath.Join(t.TempDir(), "link")
+	require.NoError(t, os.Symlink(shared, link))
+
+	require.ErrorIs(t, addLockToFile(t.Context(), link, "host1"), lifecycle.Invalid)
+}
+
+func TestCheckingPermissionsCreatesNothing(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "new")
+
+	require.NoError(t, disruption.File(filepath.Join(dir, "locks")).CheckPermissions())
+
+	require.NoDirExists(t, dir)
+}

@@ -1,0 +1,85 @@
+package hostservice
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// sampleWith returns a sample in which app.service starts at boot, and has the given properties,
+// which are separated by spaces.
+func sampleWith(t *testing.T, b Baseline, properties string) Sample {
+	t.Helper()
+	paragraph := "\n" + strings.ReplaceAll(properties, " ", "\n") + "\n"
+	s, err := parseSample(b, "app.service \n"+strings.Repeat(paragraph, 1+len(b.Running)))
+	require.NoError(t, err)
+	return s
+}
+
+func TestSampleCheck(t *testing.T) {
+	ranBefore, wasDown, isNew := Baseline{Running: []string{"app.service"}}, Baseline{Others: []string{"app.service"}}, Baseline{}
+	const (
+		first  = "SubState=running InvocationID=1"
+		second = "SubState=running InvocationID=2"
+		exited = "SubState=dead TriggeredBy=app.socket ExecMainStartTimestampMonotonic=5"
+		unused = "SubState=dead TriggeredBy=app.socket ExecMainStartTimestampMonotonic=0"
+	)
+	for name, c := range map[string]struct {
+		baseline  Baseline
+		then, now string
+		want      error
+	}{
+		"still running":            {ranBefore, first, first, nil},
+		"reloading":                {ranBefore, first, "SubState=reload InvocationID=1", nil},
+		"exited when idle":         {ranBefore, first, exited, nil},
+		"started by its socket":    {ranBefore, exited, second, nil},
+		"removed":                  {ranBefore, first, "LoadState=not-found SubState=dead", nil},
+		"restarted":                {ranBefore, first, second, lifecycle.Precondition},
+		"failed":                   {ranBefore, first, "SubState=failed", lifecycle.Precondition},
+		"stopped":                  {ranBefore, first, "SubState=dead TriggeredBy=", lifecycle.Precondition},
+		"masked":                   {ranBefore, first, "LoadState=masked SubState=dead", lifecycle.Precondition},
+		"init script without PID":  {ranBefore, first, "SubState=exited", lifecycle.Precondition},
+		"its dependency failed":    {ranBefore, unused, unused, lifecycle.Precondition},
+		"failed before the update": {wasDown, "SubState=failed", "SubState=failed", nil},
+		"new and finished":         {isNew, first, "SubState=exited", nil},
+		"new and failed":           {isNew, first, "SubState=failed", lifecycle.Precondition},
+		"new and about to restart": {isNew, first, "SubState=auto-restart", lifecycle.Precondition},
+		"new and restarted":        {isNew, first, second, lifecycle.Precondition},
+	} {
+		t.Run(name, func(t *testing.T) {
+			then, now := sampleWith(t, c.baseline, c.then), sampleWith(t, c.baseline, c.now)
+
+			require.ErrorIs(t, now.Check(then), c.want)
+		})
+	}
+}
+
+func TestIncompleteSampleIsRejected(t *testing.T) {
+	for name, listing := range map[string]string{
+		"empty":                 "",
+		"a unit is missing":     "a.service b.service\n\nSubState=running\n",
+		"a state is missing":    "a.service\n\nLoadState=loaded\n",
+		"a name has an escape":  "\x1b[2J.service\n\nSubState=running\n",
+		"the list is very long": strings.Repeat("a.service ", 7000) + strings.Repeat("\n\nSubState=dead", 7000),
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := parseSample(Baseline{}, listing)
+
+			require.ErrorIs(t, err, lifecycle.Precondition)
+		})
+	}
+}
+
+func FuzzParseSample(f *testing.F) {
+	f.Add("a.service\n\nSubState=running\n\nSubState=failed\n")
+	f.Fuzz(func(t *testing.T, listing string) {
+		s, err := parseSample(Baseline{Running: []string{"app.service"}}, listing)
+
+		if err == nil && s.Check(s) == nil {
+			require.Regexp(t, "running|reload|dead|not-found", listing, "a service passed without evidence")
+		}
+	})
+}

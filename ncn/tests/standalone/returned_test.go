@@ -1,0 +1,260 @@
+package standalone_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// onEachRole runs a subtest for one node of each role.
+func onEachRole(t *testing.T, test func(t *testing.T, f *rig.Fixture, node string)) {
+	for node, layout := range map[string]fakes.Layout{
+		"host1": sshOnly(2), "worker1": rig.PlainLayout(), "master2": rig.PlainLayout(), "ncn-s002": rig.SmallestCSM(),
+	} {
+		rig.QuickSubtest(t, node, layout, func(t *testing.T, f *rig.Fixture) { test(t, f, node) })
+	}
+}
+
+func TestHealthyNodeRejoins(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		b := addBalancer(f.Site)
+
+		require.NoError(t, f.Reboot(node))
+
+		require.Equal(t, 1, b.leaves)
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestRebuiltNodeRejoins(t *testing.T) {
+	for _, node := range []string{"worker1", "ncn-w002", "ncn-s002"} {
+		rig.QuickSubtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			b := addBalancer(f.Site)
+
+			require.NoError(t, f.Run(ncn.OpRebuild, node))
+
+			require.Equal(t, 1, b.leaves)
+			requireAllInService(t, f, b)
+		})
+	}
+}
+
+func TestNodeRejoinsAfterAStepByStepRebuild(t *testing.T) {
+	for _, node := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
+		rig.QuickSubtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			b := addBalancer(f.Site)
+
+			f.RunAll(node, f.FlowOf(node)...)
+
+			require.Positive(t, b.leaves)
+			requireAllInService(t, f, b)
+		})
+	}
+}
+
+func TestUnhealthyNodeStaysOutUntilItIsUnlocked(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		b := addBalancer(f.Site)
+		b.unhealthy = node
+
+		require.Error(t, f.Reboot(node))
+		require.Error(t, f.Run(ncn.OpUnlock, node))
+		require.True(t, b.out[node])
+
+		b.unhealthy = ""
+		require.NoError(t, f.Run(ncn.OpUnlock, node))
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestForcedUnlockLeavesTheNodeOutAndSaysSo(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		b := addBalancer(f.Site)
+		b.unhealthy = node
+		require.Error(t, f.Reboot(node))
+		warnings := collectWarnings(f.Site)
+
+		err := ncn.Unlock(t.Context(), f.Site.Host(node), ncn.Force("retired"))
+
+		require.NoError(t, err)
+		require.Empty(t, f.Disruptions())
+		require.True(t, b.out[node])
+		require.Contains(t, strings.Join(*warnings, "\n"), "rejoin")
+	})
+}
+
+func TestAbandonedNodeRejoinsAndLeavesAgain(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		b := addBalancer(f.Site)
+		b.busy = node
+
+		require.Error(t, f.Reboot(node, ncn.WithID("patch")))
+		requireAllInService(t, f, b)
+
+		b.busy = ""
+		require.NoError(t, f.Reboot(node, ncn.WithID("patch")))
+		require.Equal(t, 2, b.leaves)
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestNodeRejoinsIfItsJobIsCanceledBeforeTheReboot(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		b := addBalancer(f.Site)
+		require.Error(t, f.InterruptAfter("action-leave", ncn.OpReboot, node))
+		require.True(t, b.out[node])
+
+		require.NoError(t, f.Jobs().Cancel(t.Context(), "j", "not tonight"))
+		require.ErrorIs(t, f.Jobs().Execute(t.Context(), "j"), lifecycle.Canceled)
+
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestFailedRejoinIsRetriedWithoutAReboot(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		b := addBalancer(f.Site)
+		b.isDown = true
+		require.Error(t, f.Reboot(node, ncn.WithID("patch")))
+		require.Len(t, f.Disruptions(), 1)
+		boot := f.Machine(node).BootID()
+
+		b.isDown = false
+		require.NoError(t, f.Reboot(node, ncn.WithID("patch")))
+
+		require.Equal(t, boot, f.Machine(node).BootID())
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestProgramWithoutTheActionCannotUnlockTheNode(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		b := addBalancer(f.Site)
+		b.busy, b.isDown = node, true
+		require.Error(t, f.Reboot(node))
+		b.isDown = false
+		otherProgram := f.Elsewhere()
+		otherProgram.Actions = nil
+
+		require.Error(t, ncn.Unlock(t.Context(), otherProgram.Host(node)))
+		require.Len(t, f.Disruptions(), 1)
+
+		require.NoError(t, f.Run(ncn.OpUnlock, node))
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestUnlockRunsAnActionThatOnlyTheFailedJobRequested(t *testing.T) {
+	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
+		var pools []any
+		f.Site.Actions = []ncn.Action{{
+			Name: "rejoin", Phase: ncn.Returned, Applies: ncn.OnRequest, Ops: []ncn.Op{ncn.OpReboot},
+			Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
+				pools = append(pools, task.Params["pool"])
+				return nil
+			}),
+		}}
+		repair := f.AddFailingCheck(ncn.Return, node)
+		require.Error(t, f.Reboot(node, ncn.WithAction("rejoin", map[string]any{"pool": "web"})))
+		repair()
+
+		require.NoError(t, f.Run(ncn.OpUnlock, node))
+
+		require.Equal(t, []any{"web"}, pools)
+	})
+}
+
+func TestAbandonedNodeStaysOutIfAnEarlierReturnedActionFails(t *testing.T) {
+	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		start := func(context.Context, ncn.Task) error { return errors.New("the service does not start") }
+		f.Site.Actions = []ncn.Action{rig.AlwaysAction("start", ncn.Returned, ncn.Func(start))}
+		b := addBalancer(f.Site)
+		b.busy = "host1"
+
+		require.Error(t, f.Reboot("host1"))
+
+		require.True(t, b.out["host1"])
+		require.Equal(t, []string{"start", "rejoin"}, f.Disruptions()[0].Actions)
+	})
+}
+
+func TestAbandonedRepairLeavesAnUnhealthyNodeOut(t *testing.T) {
+	for name, failFirstJob := range map[string]func(*balancer){
+		"the first job failed a check":   func(b *balancer) { b.unhealthy = "host1" },
+		"the first job failed to rejoin": func(b *balancer) { b.isDown = true },
+	} {
+		rig.Subtest(t, name, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+			b := addBalancer(f.Site)
+			failFirstJob(b)
+			require.Error(t, f.Reboot("host1"))
+			b.unhealthy, b.busy, b.isDown = "host1", "host1", false
+
+			require.Error(t, f.Reboot("host1"))
+
+			require.True(t, b.out["host1"])
+			require.Len(t, f.Disruptions(), 1)
+		})
+	}
+}
+
+func TestWorkerIsUncordonedBeforeItRejoinsAfterAnAbandonedDrain(t *testing.T) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.AddFailingCheck(ncn.Shutdown, "worker1")
+		tookPods := false
+		rejoin := f.AddAction("rejoin", ncn.Returned, func(context.Context, ncn.Task) error {
+			tookPods = f.TakesPods("worker1")
+			return nil
+		})
+
+		require.Error(t, f.Reboot("worker1", rejoin))
+
+		require.True(t, tookPods)
+		require.Empty(t, f.Disruptions())
+	})
+}
+
+func TestScriptRunsAlthoughItsCheckPassedAtPlanning(t *testing.T) {
+	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		b := addBalancer(f.Site)
+		f.Site.Actions[1].Do = ncn.Script{Run: "lb add", Check: "lb has"}
+		f.HandleCommand("action.rejoin", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+			clear(b.out)
+			return nil
+		})
+		f.HandleCommand("action.rejoin.check", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+			if b.out["host1"] {
+				return &lifecycle.ExitError{Status: 1}
+			}
+			return nil
+		})
+
+		b.busy = "host1"
+		require.Error(t, f.Reboot("host1", ncn.WithID("patch")))
+		requireAllInService(t, f, b)
+
+		b.busy = ""
+		require.NoError(t, f.Reboot("host1", ncn.WithID("patch")))
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestOneShotStepIsRejected(t *testing.T) {
+	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+		oneShot := lifecycle.Step{Effect: lifecycle.OneShot, Do: func(context.Context) error { return nil }}
+		work := rig.OwnFixedSteps([]lifecycle.Step{oneShot})
+		f.Site.Actions = []ncn.Action{rig.AlwaysAction("rejoin", ncn.Returned, work)}
+
+		require.ErrorIs(t, f.Reboot("host1"), lifecycle.Invalid)
+
+		require.Empty(t, f.Calls())
+	})
+}

@@ -1,0 +1,221 @@
+package standalone_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestRolloutStopsAtAnUnhealthyHost(t *testing.T) {
+	rig.Run(t, sshOnly(3), func(t *testing.T, f *rig.Fixture) {
+		b := addBalancer(f.Site)
+		b.unhealthy = "host2"
+
+		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2", "host3"))
+		require.ErrorAs(t, f.Reboot("host3"), new(*ncn.DisruptionLimitError))
+		require.Equal(t, map[string]bool{"host2": true}, b.out)
+
+		b.unhealthy = ""
+		require.NoError(t, runRollout(t.Context(), f.Site, "host1", "host2", "host3"))
+		require.Equal(t, []string{"host1", "host2", "host3"}, listRebooted(f))
+		require.Equal(t, 1, b.maxOut)
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestRolloutKillEnumeration(t *testing.T) {
+	stride := 1
+	if testing.Short() {
+		stride = 11
+	}
+	for _, fault := range []string{"none", "unhealthy", "busy"} {
+		for record, wasKilled := 0, true; wasKilled; record += stride {
+			wasKilled = false
+			rig.Subtest(t, fmt.Sprintf("%s/record %d", fault, record), sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+				b := addBalancer(f.Site)
+				if fault == "busy" {
+					b.busy = "host1"
+				}
+				wasKilled = runRolloutUntilKilled(f, record, "host1", "host2")
+
+				if fault == "unhealthy" && b.out["host1"] {
+					b.unhealthy = "host1"
+					require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"))
+					require.True(t, b.out["host1"])
+				}
+				b.unhealthy, b.busy = "", ""
+				err := runRollout(t.Context(), f.Site, "host1", "host2")
+				if fault == "busy" && errors.Is(err, lifecycle.Deferred) {
+					err = runRollout(t.Context(), f.Site, "host1", "host2")
+				}
+
+				require.NoError(t, err)
+				require.ElementsMatch(t, []string{"host1", "host2"}, listRebooted(f))
+				require.Equal(t, 1, b.maxOut)
+				requireAllInService(t, f, b)
+			})
+		}
+	}
+}
+
+// runRolloutUntilKilled kills the rollout's process after the given number of journal writes.
+func runRolloutUntilKilled(f *rig.Fixture, writes int, hosts ...string) (wasKilled bool) {
+	ctx, cancel := context.WithCancel(f.T.Context())
+	defer cancel()
+	site, process := *f.Site, f.Journal().Process("first")
+	site.Journal = process
+
+	var count atomic.Int64
+	f.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error {
+		if count.Add(1) <= int64(writes) {
+			return nil
+		}
+		process.Kill()
+		cancel()
+		return errors.New("killed")
+	})
+	defer f.Journal().OnAppend(nil)
+
+	_ = runRollout(ctx, &site, hosts...)
+	return ctx.Err() != nil
+}
+
+func TestProgramsWithSeparateJournalsShareTheLimit(t *testing.T) {
+	hosts := []string{"host1", "host2", "host3", "host4"}
+	for _, limit := range []int{1, 2} {
+		rig.Subtest(t, fmt.Sprint("limit ", limit), sshOnly(4), func(t *testing.T, f *rig.Fixture) {
+			f.Site.Limits.MaxUnavailable = limit
+			b := addBalancer(f.Site)
+
+			errs := make([]error, len(hosts))
+			var programs sync.WaitGroup
+			for i, host := range hosts {
+				site := f.Elsewhere()
+				programs.Go(func() { errs[i] = ncn.Reboot(t.Context(), site.Host(host)) })
+			}
+			programs.Wait()
+
+			require.NoError(t, errors.Join(errs...))
+			require.ElementsMatch(t, hosts, listRebooted(f))
+			require.Equal(t, limit, b.maxOut)
+		})
+	}
+}
+
+func TestDeadHostCountsAgainstTheLimit(t *testing.T) {
+	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Limits.DisruptionDeadline = time.Hour
+		f.Machine("host2").PowerOff()
+		f.Wait(time.Minute)
+
+		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"))
+
+		require.Empty(t, listRebooted(f))
+	})
+}
+
+func TestRolloutCanMixStandaloneHostsAndClusterNodes(t *testing.T) {
+	rig.Run(t, fakes.Layout{Standalone: 1, Masters: 3, Workers: 2}, func(t *testing.T, f *rig.Fixture) {
+		b := addBalancer(f.Site)
+
+		require.NoError(t, runRollout(t.Context(), f.Site, "host1", "worker1", "master1"))
+
+		require.Equal(t, 3, b.leaves)
+		require.Equal(t, 1, b.maxOut)
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestPlatformDoesNotApplyToStandaloneHosts(t *testing.T) {
+	rig.Run(t, fakes.Layout{Standalone: 1, Masters: 1, Workers: 2}, func(t *testing.T, f *rig.Fixture) {
+		f.Site.Platform.Checks = []ncn.Check{{
+			Name: "agent", Before: ncn.Planning,
+			Run: func(context.Context, ncn.Task) error { return errors.New("the platform's agent is missing") },
+		}}
+
+		rig.RequireFailedCheck(t, f.Reboot("worker1"), "agent")
+		require.NoError(t, f.Reboot("host1"))
+	})
+}
+
+func TestFailedHostBlocksTheTimerUntilItRecovers(t *testing.T) {
+	rig.Run(t, sshOnly(3), func(t *testing.T, f *rig.Fixture) {
+		b, service := addBalancer(f.Site), addRedis(f, "host2")
+		f.After("record-services", service.damage)
+		rig.PutFile(t, f.Cluster, "host2", "/run/reboot-required", "")
+		rig.PutFile(t, f.Cluster, "host3", "/run/reboot-required", "")
+		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"host1", "host2", "host3"}}}
+
+		_, err := timer.Run(t.Context())
+		rig.RequireFailedCheck(t, err, "services")
+
+		f.Wait(24 * time.Hour)
+		_, err = timer.Run(t.Context())
+		require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
+		require.Equal(t, []string{"host2"}, listRebooted(f))
+
+		service.repair()
+		_, err = timer.Run(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []string{"host2", "host3"}, listRebooted(f))
+		requireAllInService(t, f, b)
+	})
+}
+
+func TestTimerDefersDeadAndRetiredHosts(t *testing.T) {
+	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		f.Machine("host2").PowerOff()
+		f.Wait(time.Minute)
+		rig.PutFile(t, f.Cluster, "host1", "/run/reboot-required", "")
+		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"host1", "host2", "retired"}}}
+
+		_, err := timer.Run(t.Context())
+		require.Error(t, err)
+		require.Empty(t, listRebooted(f), "the dead host uses up the limit")
+
+		timer.Spec.Policy.MaxUnavailable.Count = 2
+		_, err = timer.Run(t.Context())
+		require.ErrorIs(t, err, lifecycle.Deferred)
+		require.Equal(t, []string{"host1"}, listRebooted(f))
+	})
+}
+
+func TestSSHCommandsPerHost(t *testing.T) {
+	sizes := []int{20, 200}
+	if testing.Short() {
+		sizes = sizes[:1]
+	}
+	for _, size := range sizes {
+		rig.Subtest(t, fmt.Sprint(size, " hosts"), sshOnly(size), func(t *testing.T, f *rig.Fixture) {
+			var hosts []string
+			for i := range size {
+				hosts = append(hosts, fmt.Sprint("host", i+1))
+			}
+			var commands atomic.Int64
+			f.OnCall(func(call fakes.Call) error {
+				if call.Op == fakes.Exec {
+					commands.Add(1)
+				}
+				return nil
+			}, nil)
+
+			require.NoError(t, runRollout(t.Context(), f.Site, hosts...))
+
+			perHost := int(commands.Load()) / size
+			t.Log(perHost, "commands per host")
+			require.Less(t, perHost, 70+size, "besides its own run, a host is probed once for each other host")
+		})
+	}
+}
