@@ -1,5 +1,6 @@
 // Package ncn reboots, maintains, rebuilds and upgrades the nodes of a cluster without losing
-// quorum or data. An NCN (non-compute node) is a master, worker or storage node.
+// quorum or data. An NCN (non-compute node) is a master, worker or storage node. Other
+// servers are [Standalone].
 //
 // Describe your cluster with a [Site], then call an operation on one of its nodes. For example,
 // this drains a worker, reboots it, waits until it is healthy, and uncordons it:

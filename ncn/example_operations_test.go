@@ -31,6 +31,39 @@ func ExampleReboot() {
 	// Output: rebooted: true
 }
 
+// A server outside Kubernetes needs only SSH and a lock file. Two actions take it out of its load
+// balancer, and put it back once its services are running again.
+func ExampleReboot_standalone() {
+	dir, err := os.MkdirTemp("", "example")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	tellBalancer := func(command string) ncn.Func {
+		return func(_ context.Context, task ncn.Task) error {
+			fmt.Println(command, task.Node.Name)
+			return nil
+		}
+	}
+	site := &ncn.Site{
+		Inventory: lifecycle.StaticInventory{{Name: "host1", Role: ncn.Standalone}},
+		Exec:      fakes.New(fakes.Layout{Standalone: 1, Fast: true}).Exec(), // or sshrun.New
+		LockFile:  filepath.Join(dir, "locks.json"),
+		Actions: []ncn.Action{
+			{Name: "leave", Phase: ncn.BeforeDisruption, Applies: ncn.Always, Do: tellBalancer("disable")},
+			{Name: "rejoin", Phase: ncn.Returned, Applies: ncn.Always, Do: tellBalancer("enable")},
+		},
+		SettleTime: time.Millisecond, PollInterval: time.Millisecond, // only for the fake
+	}
+
+	fmt.Println("error:", ncn.Reboot(context.Background(), site.Host("host1")))
+	// Output:
+	// disable host1
+	// enable host1
+	// error: <nil>
+}
+
 // With an ID, a repeated call does not reinstall the node again.
 func ExampleRebuild() {
 	ctx := context.Background()

@@ -117,9 +117,9 @@ func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Unlock checks a node that a run left locked, returns it to service, and releases its lock: see
-// [Site.MaintenanceLocks]. A cordon set by an operator or by [Drain] is kept. A pending action
-// blocks the unlock unless you [Waive] it. Unlock also lets a rollout proceed if the node, or one
-// of its pods, has restarted during a soak.
+// [Site.MaintenanceLocks]. A cordon set by an operator or by [Drain] is kept. Unlock runs the
+// [Returned] actions; any other pending action blocks it unless you [Waive] that action. Unlock
+// also lets a rollout proceed if the node, or one of its pods, has restarted during a soak.
 //
 // With [Force], Unlock checks nothing and drops all pending actions and checks. A node that is out
 // of service then stays cordoned.
@@ -242,7 +242,8 @@ func PowerOn(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // PowerOff shuts a node down, and cuts its power if it is still on after 5 minutes. Without
-// [Force], the node must be drained and the cluster must be able to tolerate losing it. Errors are
+// [Force], the node must be drained and the cluster must be able to tolerate losing it. A
+// [Standalone] host must be reachable instead, and stays out of service until [Unlock]. Errors are
 // those of [PowerOn].
 func PowerOff(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpPowerOff, opts)
