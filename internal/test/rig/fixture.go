@@ -41,6 +41,9 @@ func SmallestCSM() fakes.Layout { return fakes.Layout{Masters: 3, Workers: 3, St
 func PlainLayout() fakes.Layout { return fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3} }
 
 func LayoutWith(node string) fakes.Layout {
+	if strings.HasPrefix(node, "host") {
+		return fakes.Layout{Standalone: 3}
+	}
 	if strings.HasPrefix(node, "ncn-") {
 		return SmallestCSM()
 	}
@@ -112,6 +115,7 @@ func (f *Fixture) FlowOf(node string) []ncn.Op {
 func (f *Fixture) PrepareFor(op ncn.Op, nodes ...string) {
 	f.T.Helper()
 	switch first := nodes[0]; {
+	case f.RoleOf(first) == ncn.Standalone:
 	case op == ncn.OpRollback:
 		if !f.HasCSM { // the first system does not name its image
 			require.NoError(f.T, f.Run(ncn.OpRebuild, nodes...))

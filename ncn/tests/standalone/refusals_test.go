@@ -217,7 +217,7 @@ func TestNothingPanicsWithoutKubernetes(t *testing.T) {
 		for _, lockFile := range []string{"", "locks"} {
 			layout := rig.LayoutWith(node)
 			if node == "host1" {
-				layout.Standalone = 1
+				layout.Masters = 1 // for a site with an installer
 			}
 			rig.QuickSubtest(t, node+"/lock file="+lockFile, layout, func(t *testing.T, f *rig.Fixture) {
 				f.Site.Kube = nil
