@@ -56,7 +56,8 @@ func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 		return nil, err
 	}
 	runsLater := t.Broken && t.ChangesFirst
-	if s.On != Controller && !runsLater {
+	followsHealthCheck := t.Phase == Returned && s.On == ""
+	if s.On != Controller && !runsLater && !followsHealthCheck {
 		if err := work.CheckReachable(ctx); err != nil {
 			if t.hostOn(s.On).Name == t.Node.Name && t.Broken && t.Phase == BeforeDisruption && ctx.Err() == nil {
 				return nil, NotNeeded
