@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -90,6 +91,23 @@ func runRolloutUntilKilled(f *rig.Fixture, writes int, hosts ...string) (wasKill
 
 	_ = runRollout(ctx, &site, hosts...)
 	return ctx.Err() != nil
+}
+
+func TestHostThatRejoinedDuringAnInterruptionLeavesAgain(t *testing.T) {
+	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+		b := addBalancer(f.Site)
+		require.Error(t, f.InterruptAfter("safe-to-stop", ncn.OpReboot, "host1"))
+		clear(b.out) // An operator puts the host back, and it gets connections.
+		b.busy = "host1"
+
+		rig.RequireFailedCheck(t, f.Jobs().Execute(t.Context(), "j"), "connections")
+		require.Empty(t, listRebooted(f))
+
+		b.busy = ""
+		require.NoError(t, f.Jobs().Run(t.Context(), f.NewSpec(ncn.OpReboot, "host1"), job.WithID("j")))
+		require.Equal(t, 2, b.leaves)
+		requireAllInService(t, f, b)
+	})
 }
 
 func TestProgramsWithSeparateJournalsShareTheLimit(t *testing.T) {
