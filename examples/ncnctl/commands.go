@@ -29,7 +29,7 @@ type globalFlags struct {
 type commands struct {
 	globalFlags
 
-	Init      initCmd      `cmd:"" group:"Set up and inspect:" help:"Write a site file for CSM, Kubernetes or Slurm."`
+	Init      initCmd      `cmd:"" group:"Set up and inspect:" help:"Write a site file for a cluster or a list of hosts."`
 	InitStore initStoreCmd `cmd:"" group:"Set up and inspect:" help:"Initialize the backup store of a new site."`
 	Doctor    doctorCmd    `cmd:"" group:"Set up and inspect:" help:"Check services, logins, BMCs and nodes."`
 	Nodes     nodesCmd     `cmd:"" group:"Set up and inspect:" help:"List the nodes, their states and their jobs."`
@@ -153,7 +153,7 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 		kong.Vars{
 			"steps":    strings.Join(stepSubcommandNames(), ","),
 			"roles":    ",master,control-plane,worker,storage,standalone",
-			"roleHelp": "master (or control-plane), worker or storage.",
+			"roleHelp": "master (or control-plane), worker, storage or standalone.",
 			"siteHelp": "Site file. Default: $NCNCTL_SITE, ./site.yaml or /etc/ncnctl/site.yaml, in this order.",
 		},
 	)...)

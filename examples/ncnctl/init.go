@@ -20,7 +20,9 @@ import (
 const rootKnownHosts = "/root/.ssh/known_hosts"
 
 type initCmd struct {
-	Kind       string `arg:"" optional:"" enum:"csm,kubernetes,netboot,slurm" default:"csm" help:"One of ${enum}."`
+	Kind  string   `arg:"" optional:"" enum:"csm,kubernetes,netboot,slurm,ssh" default:"csm" help:"One of ${enum}."`
+	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"For ssh: [USER@]HOST[:PORT], or ranges."`
+
 	Cluster    string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
 	KnownHosts string `placeholder:"FILE" help:"For csm: the host keys to copy. Default: /root/.ssh/known_hosts."`
 }
@@ -28,14 +30,16 @@ type initCmd struct {
 // Help shows examples.
 func (*initCmd) Help() string {
 	return "Writes the file that --site or NCNCTL_SITE names, or else ./site.yaml. " +
-		"The default kind is csm; netboot is Kubernetes with an installer. " +
-		"The file records the kubeconfig that kubectl uses ($KUBECONFIG, or else ~/.kube/config), its current " +
-		"context and the identity of that cluster. No other cluster is then accepted. " +
+		"The default kind is csm; netboot is Kubernetes with an installer; ssh is a list of standalone hosts. " +
+		"With Kubernetes, the file records the kubeconfig that kubectl uses ($KUBECONFIG, or else ~/.kube/config), " +
+		"its current context and the identity of that cluster. No other cluster is then accepted. " +
 		"For csm, a known_hosts file next to it gets a copy of root's host keys, " +
 		"because CSM's scripts empty root's file. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
 		"init netboot --cluster lab",
 		"init slurm --site /etc/ncnctl/site.yaml",
+		"init ssh web1 web2 web3 --cluster web",
+		"init ssh 'ops@db[1-3].example.org'",
 	)
 }
 
@@ -90,7 +94,7 @@ func (c *initCmd) writeFiles(a *app, file string) error {
 		if c.KnownHosts != "" {
 			return lifecycle.Invalid.Errorf("--known-hosts is only for csm; set ssh.knownHosts in the site file")
 		}
-		return site.WriteTemplateFile(file, c.Kind, cluster)
+		return site.WriteTemplateFile(file, c.Kind, cluster, c.Hosts...)
 	}
 
 	own := filepath.Join(filepath.Dir(file), "known_hosts") // as the template names it
@@ -103,14 +107,14 @@ func (c *initCmd) writeFiles(a *app, file string) error {
 			return lifecycle.Conflict.Errorf("%s exists and may have newer keys; omit --known-hosts to keep it", own)
 		}
 		a.stderr.printf("keeping the existing %s", own)
-		return site.WriteTemplateFile(file, c.Kind, cluster)
+		return site.WriteTemplateFile(file, c.Kind, cluster, c.Hosts...)
 	}
 
 	keys, err := c.readHostKeys(source)
 	if err != nil {
 		return err
 	}
-	if err := site.WriteTemplateFile(file, c.Kind, cluster); err != nil {
+	if err := site.WriteTemplateFile(file, c.Kind, cluster, c.Hosts...); err != nil {
 		return err
 	}
 	if err := renameio.WriteFile(own, keys, 0o600); err != nil {

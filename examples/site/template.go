@@ -23,18 +23,32 @@ var templates embed.FS
 var clusterName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 // Template returns a commented site file with the defaults of a kind of cluster: "csm",
-// "kubernetes", "netboot" (Kubernetes with an installer) or "slurm". Another kind, or a cluster's
-// name that is not one word, is Invalid.
-func Template(kind, cluster string) ([]byte, error) {
+// "kubernetes", "netboot" (Kubernetes with an installer), "slurm" or "ssh" (standalone hosts).
+//
+// Only "ssh" takes hosts, and it needs at least one. Each is [USER@]HOST[:PORT], and may contain
+// the ranges of [lifecycle.ExpandHosts]. All must have the same user.
+//
+// Another kind, a cluster's name that is not one word, and a malformed or repeated host are
+// Invalid.
+func Template(kind, cluster string, hosts ...string) ([]byte, error) {
 	text, err := templates.ReadFile("templates/" + kind + ".yaml")
 	if err != nil {
-		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: use csm, kubernetes, netboot or slurm", kind)
+		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: use csm, kubernetes, netboot, slurm or ssh",
+			kind)
 	}
 	if !clusterName.MatchString(cluster) {
 		return nil, lifecycle.Invalid.Errorf("%q is not a valid cluster name: use letters, digits, '.', '_' and '-'",
 			cluster)
 	}
-	return bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1), nil
+	text = bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1)
+
+	if kind == "ssh" {
+		return recordHosts(text, hosts)
+	}
+	if len(hosts) > 0 {
+		return nil, lifecycle.Invalid.Errorf("the kind %s takes no hosts: leave them out, or use the kind ssh", kind)
+	}
+	return text, nil
 }
 
 // WriteTemplateFile writes a [Template] to a new file and creates its directory. An existing file
@@ -42,8 +56,8 @@ func Template(kind, cluster string) ([]byte, error) {
 //
 // If the kind has a kubeconfig, the file names the cluster that kubectl uses now: its kubeconfig,
 // its context and its identity. Without a kubeconfig, those keys keep the template's defaults.
-func WriteTemplateFile(path, kind, cluster string) error {
-	text, err := Template(kind, cluster)
+func WriteTemplateFile(path, kind, cluster string, hosts ...string) error {
+	text, err := Template(kind, cluster, hosts...)
 	if err != nil {
 		return err
 	}

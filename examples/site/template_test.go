@@ -21,8 +21,10 @@ func TestTemplatesLoad(t *testing.T) {
 	t.Setenv("HOME", t.TempDir()) // the developer's kubeconfig may have several contexts
 	l := startSecuredLab(t)
 	optional := regexp.MustCompile(`(?m)^(?:( *)#([^ \n])|#(  ))`)
-	for _, kind := range []string{"csm", "kubernetes", "netboot", "slurm"} {
-		text, err := site.Template(kind, "007")
+	for kind, hosts := range map[string][]string{
+		"csm": nil, "kubernetes": nil, "netboot": nil, "slurm": nil, "ssh": {"web1"},
+	} {
+		text, err := site.Template(kind, "007", hosts...)
 		require.NoError(t, err)
 		all := optional.ReplaceAll(text, []byte("$1$2$3"))
 		require.NotEqual(t, text, all)
