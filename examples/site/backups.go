@@ -1,6 +1,7 @@
 package site
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -112,8 +113,9 @@ func validateLiteralPaths(wrong *fieldErrors, key string, paths []string) {
 }
 
 func validateRoleName(wrong *fieldErrors, key string, role lifecycle.Role) {
-	if role != lifecycle.Master && role != lifecycle.Worker && role != lifecycle.Storage && role != lifecycle.Standalone {
-		wrong.add("%s is not a role: use master, worker or storage", key)
+	roles := []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage, lifecycle.Standalone}
+	if !slices.Contains(roles, role) {
+		wrong.add("%s is not a role: use master, worker, storage or standalone", key)
 	}
 }
 

@@ -30,6 +30,15 @@ func (f *fieldErrors) addNegative(section string, durations map[string]lifecycle
 	}
 }
 
+// addIfSet adds the same problem for each key that is set.
+func (f *fieldErrors) addIfSet(problem string, isSet map[string]bool) {
+	for _, key := range slices.Sorted(maps.Keys(isSet)) {
+		if isSet[key] {
+			f.add("%s %s", key, problem)
+		}
+	}
+}
+
 func joinPath(section, key string) string {
 	if section == "" {
 		return key

@@ -76,7 +76,7 @@ func (in *Installer) resolvePrograms(dir string) error {
 func (f *File) validateInstaller(wrong *fieldErrors) {
 	in := f.Installer
 	switch {
-	case in == nil:
+	case in == nil, f.isStandalone(): // see validateWithoutKubernetes
 		return
 	case f.Gateway != "":
 		wrong.add("installer is set, but CSM installs the nodes behind a gateway: remove installer")

@@ -13,12 +13,14 @@ type Inventory string
 
 // The sources of nodes.
 const (
-	FromKubernetes Inventory = "kubernetes" // see [kube.Inventory]; [File.Nodes] has overrides
+	FromKubernetes Inventory = "kubernetes" // see [kube.Inventory]; [File.Nodes] has overrides and standalone hosts
 	FromFile       Inventory = "file"       // [File.Nodes] lists all nodes, with their roles
 )
 
 func (f *File) validateInventorySettings(wrong *fieldErrors) {
 	switch {
+	case f.Inventory == "" && f.Gateway == "" && f.hasRole(lifecycle.Standalone):
+		wrong.add("inventory is missing: set inventory: %s for the hosts in nodes", FromFile)
 	case f.isComputeOnly(): // nodes has only BMCs, by the names in Slurm
 		return
 	case f.Inventory == "" && f.Gateway == "": // without BSS, nothing would notice an armed CSM node
@@ -38,39 +40,45 @@ func (f *File) validateInventorySettings(wrong *fieldErrors) {
 		case n.Role != "" && f.Gateway != "":
 			wrong.add("nodes.%s.role is set, but the gateway lists the roles: remove role", name)
 		case n.Role == "" && f.Inventory != FromFile:
-		case n.Role == lifecycle.Standalone && f.Inventory == FromFile:
-		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker:
-			wrong.add("nodes.%s.role must be master or worker", name)
+		case n.Role == "" && f.isOnlyForSlurm(name):
+		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker && n.Role != lifecycle.Standalone:
+			wrong.add("nodes.%s.role must be master or worker, or standalone for a host outside Kubernetes", name)
 		}
 	}
 }
 
-// isStandalone reports whether the site can keep its locks in the journal directory.
-func (f *File) isStandalone() bool {
-	for _, n := range f.Nodes {
-		if n.Role != lifecycle.Standalone {
-			return false
-		}
-	}
-	return f.Inventory == FromFile && f.Journal != ""
+// isOnlyForSlurm reports whether an entry of nodes has a use without a role, at a Slurm site that
+// also lists standalone hosts: it has the address of the head node, or the BMC of a compute node.
+func (f *File) isOnlyForSlurm(name string) bool {
+	isComputeNode := f.Compute.Power && f.Nodes[name].BMC != ""
+	return (name == f.Slurm || isComputeNode) && f.isStandalone()
 }
 
 // newInventory returns the inventory of a site without a gateway.
 func (f *File) newInventory(api kube.Nodes) lifecycle.Inventory {
-	var list lifecycle.StaticInventory
-	if f.isComputeOnly() {
-		return list
-	}
-	byName := map[string]lifecycle.Node{}
+	var members, hosts lifecycle.StaticInventory
+	overrides := map[string]lifecycle.Node{}
 	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
 		n := f.Nodes[name]
-		byName[name] = lifecycle.Node{Name: name, Role: n.Role, Addr: n.Addr, BMC: n.BMC}
-		list = append(list, byName[name])
+		node := lifecycle.Node{Name: name, Role: n.Role, Addr: n.Addr, BMC: n.BMC}
+		if n.Role == lifecycle.Standalone {
+			hosts = append(hosts, node)
+		} else {
+			members, overrides[name] = append(members, node), node
+		}
 	}
-	if f.Inventory == FromFile {
-		return list
+	if f.isComputeOnly() || f.isStandalone() {
+		return hosts
 	}
-	return kube.Inventory{API: api, Overrides: byName}
+
+	var cluster lifecycle.Inventory = members
+	if f.Inventory == FromKubernetes {
+		cluster = kube.Inventory{API: api, Overrides: overrides}
+	}
+	if len(hosts) == 0 {
+		return cluster
+	}
+	return mixedInventory{cluster: cluster, hosts: hosts, api: api}
 }
 
 func (f *File) hasBMCs() bool {

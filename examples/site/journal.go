@@ -37,6 +37,9 @@ func (f *File) validateJournalSettings(wrong *fieldErrors) {
 	case f.JournalEtcd == nil:
 	case f.Journal != "":
 		wrong.add("journalEtcd conflicts with journal: set either journal or journalEtcd")
+	case f.isStandalone():
+		wrong.add("journalEtcd is for several controllers, but the locks of standalone hosts are in a file on one " +
+			"machine: give these hosts a site file with journal: DIRECTORY")
 	default:
 		if err := f.journalEtcdConfig(nil).Check(); err != nil {
 			wrong.add("journalEtcd: %v", err)

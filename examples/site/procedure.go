@@ -142,14 +142,11 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 		}
 	}
 
-	isSet := map[string]bool{
-		"timeouts": t != Timeouts{}, "actions": len(f.Actions) > 0, "checks": len(f.Checks) > 0,
-		"conditions": len(f.Conditions) > 0,
-	}
-	for _, key := range slices.Sorted(maps.Keys(isSet)) {
-		if isSet[key] && f.isComputeOnly() {
-			wrong.add("%s is only for management nodes: use the keys of compute", key)
-		}
+	if f.isComputeOnly() {
+		wrong.addIfSet("is only for management nodes: use the keys of compute", map[string]bool{
+			"timeouts": t != Timeouts{}, "actions": len(f.Actions) > 0, "checks": len(f.Checks) > 0,
+			"conditions": len(f.Conditions) > 0,
+		})
 	}
 
 	before := len(*wrong)

@@ -34,7 +34,8 @@ import (
 // paths start at the directory of the site file, and paths that begin with ~/ at the user's home
 // directory. A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and
 // journal. To reinstall its nodes, it also needs nodes, installer and backups. A Slurm cluster
-// without management nodes needs only cluster, journal and compute.
+// without management nodes needs only cluster, journal and compute. Standalone hosts need only
+// cluster, inventory, nodes, ssh and journal.
 type File struct {
 	Cluster string `json:"cluster"` // shown before anything is changed
 	Gateway string `json:"gateway"` // base URL of the API gateway of Cray services
@@ -101,7 +102,7 @@ type File struct {
 
 // Node overrides the inventory's data for one node.
 type Node struct {
-	Role lifecycle.Role `json:"role,omitempty"` // master or worker; not with gateway
+	Role lifecycle.Role `json:"role,omitempty"` // master, worker or standalone; not with gateway
 	Addr string         `json:"addr,omitempty"` // for SSH
 	BMC  string         `json:"bmc,omitempty"`
 }
@@ -225,8 +226,8 @@ func (f *File) validate() fieldErrors {
 		wrong.add("cluster is missing: name the cluster, as in cluster: lab")
 	}
 	f.validateJournalSettings(&wrong)
-	if !f.HasKubernetes() && !f.isComputeOnly() && !f.isStandalone() {
-		wrong.add("kubeconfig is missing: give a file such as ~/.kube/config, or set inCluster: true")
+	if !f.HasKubernetes() {
+		f.validateWithoutKubernetes(&wrong)
 	}
 	if f.InCluster && f.Kubeconfig+f.KubeContext != "" {
 		wrong.add("inCluster uses the pod's service account: remove kubeconfig and kubeContext")
@@ -306,7 +307,7 @@ func (f File) buildSite() (*Site, error) {
 	if f.HasKubernetes() {
 		s.NCN.Kube = api
 	} else if f.isStandalone() {
-		s.NCN.LockFile = filepath.Join(f.Journal, "maintenance-locks.json")
+		s.NCN.LockFile = filepath.Join(f.Journal, lockFileName)
 	}
 
 	s.configureBackupStore(secrets)
