@@ -93,6 +93,9 @@ func handleJSON[T any](example string, apply func(T) error) http.HandlerFunc {
 var intOrPercentPattern = regexp.MustCompile(`^[0-9]{1,6}%?$`)
 
 func (l *Lab) addDisruptionBudget(b Budget) error {
+	if !l.cfg.hasKubernetes() {
+		return lifecycle.Invalid.Errorf("only a lab with Kubernetes has PodDisruptionBudgets")
+	}
 	hasValidLimit := intOrPercentPattern.MatchString(b.MaxUnavailable + b.MinAvailable)
 	hasBothLimits := b.MaxUnavailable != "" && b.MinAvailable != ""
 	if b.Name == "" || !hasValidLimit || hasBothLimits {
@@ -135,7 +138,7 @@ func (l *Lab) checkKubernetesNodeExists(node string) error {
 }
 
 func (l *Lab) lockBMC(k Lock) error {
-	if l.cfg.Kubeadm {
+	if !l.cfg.hasCSM() {
 		return lifecycle.Invalid.Errorf("only a lab with CSM has locks")
 	}
 	if l.cluster.Machine(k.Node) == nil {

@@ -22,6 +22,11 @@ func (c *Config) setDefaultsAndValidate() error {
 	if c.Speed == 0 {
 		c.Speed = 100
 	}
+	if c.Standalone != 0 {
+		if err := c.validateStandalone(); err != nil {
+			return err
+		}
+	}
 	if c.Kubeadm {
 		if err := c.validateKubeadm(); err != nil {
 			return err
@@ -32,7 +37,7 @@ func (c *Config) setDefaultsAndValidate() error {
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Invalid.Errorf(format, args...)
 	}
-	counted := c.Masters != 0 || c.Workers != 0 || c.Storage != 0 || len(c.Nodes) > 0
+	counted := c.Masters != 0 || c.Workers != 0 || c.Storage != 0 || c.Standalone != 0 || len(c.Nodes) > 0
 	switch {
 	case c.Dir == "":
 		return invalid("Config.Dir is empty: name a directory for the lab's files")
@@ -40,7 +45,7 @@ func (c *Config) setDefaultsAndValidate() error {
 		return invalid("invalid speed %v: must be a factor relative to real machines, such as 100", c.Speed)
 	case !slices.Contains([]fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17}, c.Release):
 		return invalid("unknown release %q: must be 1.2, 1.4, 1.6 or 1.7", c.Release)
-	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0:
+	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0 || c.Standalone < 0:
 		return invalid("the number of nodes must not be negative")
 	case c.BSS != "" && c.SLS == "":
 		return invalid("a BSS dump identifies nodes by xname: also provide the matching SLS dump")
@@ -66,6 +71,9 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 		POST: l.cfg.divideBySpeed(90 * time.Second), Boot: l.cfg.divideBySpeed(4 * time.Minute),
 		Erase: l.cfg.divideBySpeed(2 * time.Second), PowerDelay: l.cfg.divideBySpeed(3 * time.Second),
 		Pace: l.cfg.Speed,
+	}
+	if l.cfg.Standalone > 0 {
+		return nil, l.createStandaloneHosts(layout)
 	}
 	if l.cfg.Kubeadm {
 		return nil, l.createKubeadmCluster(layout)

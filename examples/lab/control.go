@@ -197,7 +197,9 @@ func (l *Lab) validateFault(f Fault) error {
 	switch {
 	case !slices.Contains(networkOps, f.Op):
 		return invalid("unknown operation %q: must be one of %q", f.Op, networkOps)
-	case l.cfg.Kubeadm && slices.Contains(csmOps, f.Op):
+	case !l.cfg.hasKubernetes() && strings.HasPrefix(string(f.Op), "kube."):
+		return invalid("the operation %s is only for a lab with Kubernetes", f.Op)
+	case !l.cfg.hasCSM() && slices.Contains(csmOps, f.Op):
 		return invalid("the operation %s is only for a lab with CSM", f.Op)
 	case f.Host != "" && !known:
 		return invalid("there is no node %q in the lab", f.Host)

@@ -18,7 +18,7 @@
 //	fmt.Println(l.Violations())                      // the violated invariants, if any
 //
 // With [Config.Kubeadm], the cluster has no CSM, and its machines boot from the program's own boot
-// server.
+// server. With [Config.Standalone], there are only servers with SSH and BMCs.
 //
 // # The directory
 //

@@ -152,18 +152,25 @@ func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
 		return err
 	}
 	var text []byte
-	if l.cfg.Kubeadm {
+	switch {
+	case l.cfg.Standalone > 0:
+		text, err = l.writeStandaloneFilesAndRenderSite()
+	case l.cfg.Kubeadm:
 		text, err = l.writeKubeadmFilesAndRenderSite()
-	} else {
+	default:
 		text, err = l.writeCSMFilesAndRenderSite(f, known)
 	}
 	if err != nil {
 		return err
 	}
+	if l.cfg.hasKubernetes() {
+		if err := writeFileIfChanged(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig); err != nil {
+			return err
+		}
+	}
 	return errors.Join(
 		writeFileIfChanged(filepath.Join(l.dir, knownHostsFile), known),
 		writeFileIfChanged(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
-		writeFileIfChanged(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig),
 		writeFileIfChanged(filepath.Join(l.dir, controlFile), []byte(f.gateway+"\n")),
 		writeFileIfChanged(l.ServerConfigPath(), f.issuer.renderServerConfig()),
 		writeFileIfChanged(l.SiteFile(), append([]byte(siteFileHeading), text...)),

@@ -37,6 +37,8 @@ func (l *Lab) replaceBoardOrDisks(r Replacement) error {
 func (l *Lab) makeImageUnbootable(b BrokenImage) error {
 	isInS3 := strings.HasPrefix(b.Image, "ncn-images/") || strings.HasPrefix(b.Image, "boot-images/")
 	switch {
+	case l.cfg.Standalone > 0:
+		return lifecycle.Invalid.Errorf("a lab of standalone hosts has no images")
 	case l.cfg.Kubeadm && !slices.Contains(kubeadmImages, b.Image):
 		return lifecycle.Invalid.Errorf("unknown image %q: must be one of %q", b.Image, kubeadmImages)
 	case !l.cfg.Kubeadm && !isInS3:

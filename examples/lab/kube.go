@@ -13,11 +13,15 @@ import (
 // serveKube serves the Kubernetes API on a separate address, because some of its paths collide with
 // the gateway's. It uses TLS, because client-go does not send tokens over plain HTTP.
 func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
+	if !l.cfg.hasKubernetes() {
+		return nil
+	}
 	ca, err := newCertificateAuthority("kubernetes")
 	if err != nil {
 		return err
 	}
 	f.kubeToken = lifecycle.NewSecret(randomHex(16))
+	l.cluster.RegisterSecret(f.kubeToken.Reveal())
 	api := fakekube.New(fakekube.Config{
 		Cluster: l.cluster, Token: f.kubeToken, NodeAddrs: f.ssh, OnEvent: l.wire.recordKubeRequest,
 	})

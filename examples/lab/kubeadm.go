@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -37,7 +36,7 @@ const (
 // kubeadmImages are the images in the boot directory. The first is the site's default.
 var kubeadmImages = []string{"debian/12", "debian/13", "debian/14"}
 
-func (c *Config) validateKubeadm() error {
+func (c *Config) checkHasNoCSMOptions(layout string) error {
 	for _, option := range []struct {
 		name  string
 		isSet bool
@@ -46,8 +45,16 @@ func (c *Config) validateKubeadm() error {
 		{"sls", c.SLS != ""}, {"bss", c.BSS != ""}, {"nodes", len(c.Nodes) > 0}, {"samples", c.Samples},
 	} {
 		if option.isSet {
-			return lifecycle.Invalid.Errorf("the option %s is only for CSM: remove it, or remove kubeadm", option.name)
+			return lifecycle.Invalid.Errorf("the option %s is only for CSM: remove it, or remove %s",
+				option.name, layout)
 		}
+	}
+	return nil
+}
+
+func (c *Config) validateKubeadm() error {
+	if err := c.checkHasNoCSMOptions("kubeadm"); err != nil {
+		return err
 	}
 	if c.Masters == 0 && c.Workers != 0 {
 		return lifecycle.Invalid.Errorf("a kubeadm cluster needs a master: set the number of masters")
@@ -89,12 +96,17 @@ func (l *Lab) createKubeadmCluster(layout fakes.Layout) (err error) {
 		})
 		m := l.cluster.Machine(n.Name)
 		m.PutNetworkFirst()
-		if err := m.PutFile("/etc/site/name", fakes.File{Data: []byte(n.Name + "\n"), Mode: 0o644}); err != nil {
+		if err := putSiteName(m); err != nil {
 			return err
 		}
 	}
 	l.nodes, err = l.cluster.Nodes(l.base)
 	return err
+}
+
+// putSiteName gives a machine a file to back up.
+func putSiteName(m *fakes.Machine) error {
+	return m.PutFile("/etc/site/name", fakes.File{Data: []byte(m.Name() + "\n"), Mode: 0o644})
 }
 
 func (l *Lab) checkLoopbackHas(ip string) error {
@@ -183,11 +195,9 @@ func (l *Lab) queryBootServer(fromIP string, r *http.Request) (status int, body 
 // writeKubeadmFilesAndRenderSite writes the files that only this lab needs and returns the
 // site file that has an installer.
 func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
-	pace := fmt.Sprintf("\n# Only for the lab's fast machines.\nsettle: %v\npoll: %v\n",
-		l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second))
 	err := errors.Join(
 		l.fillBootDir(),
-		writeFileIfChanged(filepath.Join(l.dir, plainSiteFile), []byte(siteFileHeading+plainSite+pace)),
+		writeFileIfChanged(filepath.Join(l.dir, plainSiteFile), []byte(siteFileHeading+plainSite+l.renderPace())),
 		writeFileIfChanged(filepath.Join(l.dir, envFile), l.access.issuer.renderShellVariables()),
 	)
 	if err != nil {
@@ -195,21 +205,34 @@ func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
 	}
 
 	f := l.access
-	var b bytes.Buffer
-	fmt.Fprintf(&b, netbootSite, f.storeID, strings.Join(f.etcd, `", "`), f.bootServerAddr(), kubeadmImages[0])
+	text := fmt.Sprintf(netbootSite, f.storeID, strings.Join(f.etcd, `", "`), f.bootServerAddr(), kubeadmImages[0])
 	if l.cfg.Redfish {
-		b.WriteString("  protocols: [redfish, ipmi]\n  pins:\n")
-		for _, n := range l.nodes {
-			bmc := f.bmcs[n.Name]
-			fmt.Fprintf(&b, "    %q: [%q]\n", bmc, f.pins[bmc][0])
-		}
+		text += l.renderRedfishKeys()
 	}
-	b.WriteString("inventory: file\nnodes:\n")
+	return []byte(text + l.renderInventory() + l.renderPace()), nil
+}
+
+// renderRedfishKeys returns keys for the section bmcs.
+func (l *Lab) renderRedfishKeys() string {
+	text := []byte("  protocols: [redfish, ipmi]\n  pins:\n")
 	for _, n := range l.nodes {
-		fmt.Fprintf(&b, "  %s: {role: %s, addr: %q, bmc: %q}\n", n.Name, n.Role, f.ssh[n.Name], f.bmcs[n.Name])
+		bmc := l.access.bmcs[n.Name]
+		text = fmt.Appendf(text, "    %q: [%q]\n", bmc, l.access.pins[bmc][0])
 	}
-	b.WriteString(pace)
-	return b.Bytes(), nil
+	return string(text)
+}
+
+func (l *Lab) renderInventory() string {
+	f, text := l.access, []byte("inventory: file\nnodes:\n")
+	for _, n := range l.nodes {
+		text = fmt.Appendf(text, "  %s: {role: %s, addr: %q, bmc: %q}\n", n.Name, n.Role, f.ssh[n.Name], f.bmcs[n.Name])
+	}
+	return string(text)
+}
+
+func (l *Lab) renderPace() string {
+	return fmt.Sprintf("\n# Only for the lab's fast machines.\nsettle: %v\npoll: %v\n",
+		l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second))
 }
 
 // plainSite is the site file of docs/guides/kubernetes-reboots.md.

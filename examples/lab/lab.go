@@ -40,6 +40,10 @@ type Config struct {
 	// not be set.
 	Kubeadm bool
 
+	// Standalone, if positive, simulates that many Debian servers without Kubernetes, named host1,
+	// host2 and so on. It can be combined only with Redfish, Speed and Log.
+	Standalone int
+
 	// SLS and BSS are paths of a real site's dumps: the responses to GET
 	// …/search/hardware?extra_properties.Role=Management and to GET /boot/v1/bootparameters. BSS
 	// needs SLS. Both may be empty.
@@ -154,7 +158,6 @@ func (l *Lab) start(ctx context.Context) error {
 	for _, s := range f.secrets {
 		l.cluster.RegisterSecret(s.Password)
 	}
-	l.cluster.RegisterSecret(f.kubeToken.Reveal())
 
 	if err := l.writeSiteAndAccessFiles(*f); err != nil {
 		return err
@@ -283,7 +286,7 @@ func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 	}
 
 	name := n.BMC
-	if l.cfg.Kubeadm { // without xnames, programs know a BMC by its address
+	if !l.cfg.hasCSM() { // without xnames, programs know a BMC by its address
 		name = ipmi.Addr()
 	}
 	if l.cfg.Redfish {
@@ -304,6 +307,9 @@ func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 }
 
 func (l *Lab) serveEtcd(f *accessInfo) error {
+	if !l.cfg.hasKubernetes() {
+		return nil
+	}
 	serve := fakeetcd.Serve
 	if l.cfg.Secured {
 		serve = f.serveSecureEtcd
@@ -322,7 +328,7 @@ func (l *Lab) serveEtcd(f *accessInfo) error {
 func (l *Lab) serveAPIGateway(ctx context.Context, f *accessInfo, sls []byte) error {
 	cred := credential{Username: "admin-client", Password: randomHex(16)}
 	services := http.NotFoundHandler()
-	if !l.cfg.Kubeadm {
+	if l.cfg.hasCSM() {
 		services = fakehttp.New(fakehttp.Config{
 			Cluster: l.cluster, SLS: sls, OnEvent: l.wire.recordHTTPRequest,
 			ClientID: cred.Username, ClientSecret: lifecycle.NewSecret(cred.Password), RequireToken: true,

@@ -28,7 +28,9 @@ const (
 // downloads from the lab.
 const sampleSiteKeys = `
 maintenance: {directory: downloads, from: [127.0.0.1], private: [127.0.0.1/32]}
-actions:
+` + sampleActions
+
+const sampleActions = `actions:
   - {name: prepare, phase: before-job, applies: on-request, host: controller, run: echo prepared}
   - {name: flash_bios, phase: drained, applies: on-request, run: cat >/etc/flash_bios}
   - {name: patch_os, phase: drained, applies: on-request, run: cat >/etc/patch_os}

@@ -3,6 +3,7 @@
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
 //	go run ./lab/cmd/lab --dir /tmp/kubelab --kubeadm
+//	go run ./lab/cmd/lab --dir /tmp/hostlab --standalone 3
 //	go run ./lab/cmd/lab check --dir /tmp/lab    # check for invariant violations
 package main
 
@@ -26,19 +27,20 @@ import (
 )
 
 type serveFlags struct {
-	Dir       string        `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
-	Kubeadm   bool          `help:"Simulate a cluster without CSM: Debian, kubeadm and network boot."`
-	BSS       string        `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
-	SLS       string        `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
-	Masters   *int          `help:"Number of masters. Default: 3." placeholder:"N"`
-	Workers   *int          `help:"Number of workers. Default: 3." placeholder:"N"`
-	Storage   *int          `help:"Number of CSM storage nodes. Default: 3." placeholder:"N"`
-	Redfish   bool          `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
-	Release   fakes.Release `help:"CSM release: 1.2, 1.4, 1.6 or 1.7. Default: 1.6." placeholder:"VERSION"`
-	Secured   bool          `help:"Restrict access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
-	Speed     float64       `help:"Speed of the lab's machines, compared with real ones." default:"100"`
-	ReadyFile string        `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
-	Verbose   bool          `help:"Log machine state changes." short:"v"`
+	Dir        string        `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
+	Kubeadm    bool          `help:"Simulate a cluster without CSM: Debian, kubeadm and network boot."`
+	Standalone *int          `help:"Simulate N servers without Kubernetes instead of a cluster." placeholder:"N"`
+	BSS        string        `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
+	SLS        string        `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
+	Masters    *int          `help:"Number of masters. Default: 3." placeholder:"N"`
+	Workers    *int          `help:"Number of workers. Default: 3." placeholder:"N"`
+	Storage    *int          `help:"Number of CSM storage nodes. Default: 3." placeholder:"N"`
+	Redfish    bool          `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
+	Release    fakes.Release `help:"CSM release: 1.2, 1.4, 1.6 or 1.7. Default: 1.6." placeholder:"VERSION"`
+	Secured    bool          `help:"Restrict access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
+	Speed      float64       `help:"Speed of the lab's machines, compared with real ones." default:"100"`
+	ReadyFile  string        `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
+	Verbose    bool          `help:"Log machine state changes." short:"v"`
 }
 
 func main() {
@@ -106,23 +108,39 @@ func (f *serveFlags) buildConfig() (lab.Config, error) {
 		switch {
 		case flag != nil:
 			return *flag
-		case hasRole && f.SLS == "":
+		case hasRole && f.SLS == "" && f.Standalone == nil:
 			return 3
 		}
 		return 0
 	}
 	cfg := lab.Config{
-		Dir: f.Dir, Kubeadm: f.Kubeadm, BSS: f.BSS, SLS: f.SLS,
+		Dir: f.Dir, Kubeadm: f.Kubeadm, Standalone: count(f.Standalone, false), BSS: f.BSS, SLS: f.SLS,
 		Masters: count(f.Masters, true), Workers: count(f.Workers, true), Storage: count(f.Storage, !f.Kubeadm),
-		Release: f.Release, Secured: f.Secured, Redfish: f.Redfish, Speed: f.Speed, Samples: !f.Kubeadm,
+		Release: f.Release, Secured: f.Secured, Redfish: f.Redfish, Speed: f.Speed,
+		Samples: !f.Kubeadm && f.Standalone == nil,
 	}
-	if f.SLS == "" && cfg.Masters == 0 && cfg.Workers == 0 && cfg.Storage == 0 {
-		return cfg, errors.New("the lab would have no nodes: increase --masters or --workers")
+	if f.SLS == "" && cfg.Masters == 0 && cfg.Workers == 0 && cfg.Storage == 0 && cfg.Standalone == 0 {
+		return cfg, errors.New("the lab would have no nodes: increase --masters, --workers or --standalone")
 	}
 	return cfg, nil
 }
 
 func (f *serveFlags) printFirstCommands(out io.Writer, l *lab.Lab) {
+	fmt.Fprintln(out, "The lab is up. In another terminal:")
+	for _, command := range f.listFirstCommands(l) {
+		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
+	}
+	if f.Standalone == nil {
+		kubeconfig := filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig")
+		fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\n", kubeconfig)
+	}
+	fmt.Fprintln(out, "Press Ctrl-C to stop the lab.")
+}
+
+func (f *serveFlags) listFirstCommands(l *lab.Lab) []string {
+	if f.Standalone != nil {
+		return []string{"doctor", "nodes", "reboot --all --dry-run", "reboot --all", "jobs", "logs host1"}
+	}
 	node, images := "worker1", "--image debian/13"
 	if !f.Kubeadm {
 		kubernetes, storage := l.Cluster().Release().NextImages()
@@ -130,12 +148,7 @@ func (f *serveFlags) printFirstCommands(out io.Writer, l *lab.Lab) {
 		images = fmt.Sprintf("--image %s:%s --storage-image %s:%s",
 			kubernetes.Path, kubernetes.Version, storage.Path, storage.Version)
 	}
-	fmt.Fprintf(out, "The lab is up. In another terminal:\n")
-	for _, command := range []string{
+	return []string{
 		"nodes", "rebuild " + node + " --dry-run", "rebuild " + node, "jobs", "logs " + node, "upgrade --all " + images,
-	} {
-		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
 	}
-	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nPress Ctrl-C to stop the lab.\n",
-		filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
 }
