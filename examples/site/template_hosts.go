@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -41,12 +41,19 @@ func recordHosts(text []byte, lists []string) ([]byte, error) {
 // sshHost is a parsed [USER@]HOST[:PORT].
 type sshHost struct{ user, name, port string }
 
-var sshHostPattern = regexp.MustCompile(`^(?:(\w[\w.-]*)@)?([^:]+)(?::([1-9]\d*))?$`)
+var (
+	ipv6Pattern    = regexp.MustCompile(`:[[:xdigit:]]*:`)
+	sshHostPattern = regexp.MustCompile(`^(?:(\w[\w.-]*)@)?([^:]+)(?::([1-9]\d*))?$`)
+)
 
 // parseSSHHosts returns at least one host. All hosts have the same user and different names.
 func parseSSHHosts(lists []string) (hosts []sshHost, err error) {
 	if len(lists) == 0 {
 		return nil, lifecycle.Invalid.Errorf("the kind ssh needs a list of hosts, such as web1 web2")
+	}
+	if i := slices.IndexFunc(lists, ipv6Pattern.MatchString); i >= 0 { // its brackets would pass for a range
+		return nil, lifecycle.Invalid.Errorf("%q cannot be the name of a host: for an IPv6 address, "+
+			"choose a name, and then set nodes.NAME.addr in the site file", lists[i])
 	}
 	words, err := lifecycle.ExpandHosts(lists...)
 	if err != nil {
@@ -72,10 +79,6 @@ func parseSSHHosts(lists []string) (hosts []sshHost, err error) {
 
 func parseSSHHost(word string) (sshHost, error) {
 	match := sshHostPattern.FindStringSubmatch(word)
-	if match == nil && strings.Count(word, ":") > 1 && !strings.Contains(word, "/") {
-		return sshHost{}, lifecycle.Invalid.Errorf("%q cannot be the name of a host: for an IPv6 address, "+
-			"choose a name, and then set nodes.NAME.addr in the site file", word)
-	}
 	if match == nil || lifecycle.CheckName(match[2]) != nil {
 		return sshHost{}, lifecycle.Invalid.Errorf("%q is not a valid host: use [USER@]HOST[:PORT], "+
 			"where HOST is a lowercase DNS name or an IPv4 address", word)
