@@ -157,6 +157,10 @@ func (a *app) listActionOrCheckNames(flag string) []string {
 	for _, check := range s.NCN.Checks {
 		names["check"] = append(names["check"], check.Name)
 	}
+	names["check"] = append(names["check"], "services")
+	if s.NCN.Kube != nil {
+		names["check"] = append(names["check"], "new-pods")
+	}
 	return names[flag]
 }
 

@@ -95,6 +95,11 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err := upgrade.Check(); err != nil {
 		return err
 	}
+	namesUpgrade := cmp.Or(upgrade.Image, upgrade.WorkerImage, upgrade.StorageImage) != nil ||
+		c.Configuration+c.StorageConfiguration != ""
+	if namesUpgrade && s.NCN.Installer == nil {
+		return lifecycle.Invalid.Errorf("the site has no installer for an upgrade; leave out images and configurations")
+	}
 	if checkSpec := s.NCN.Platform.CheckSpec; checkSpec != nil {
 		if err := checkSpec(upgrade); err != nil {
 			return err
@@ -111,7 +116,9 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 	inventory := doctorCheck{Name: "inventory", Field: gatewayKeys}
 	inventory.run = func(context.Context) error { return inventoryErr }
-	if s.File.Gateway == "" {
+	if s.NCN.Kube == nil {
+		inventory.Field = "nodes"
+	} else if s.File.Gateway == "" {
 		inventory.Field = "kubeconfig, nodes"
 	}
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
@@ -162,7 +169,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 	if len(unhealthy) == 0 {
-		return a.missingPrerequisitesError(gates, len(nodes))
+		return a.missingPrerequisitesError(gates, nodes)
 	}
 	err = fmt.Errorf("%d of %d nodes are unhealthy: %s", len(unhealthy), len(nodes), joinFirstNames(unhealthy))
 	const maxAdvised = 3
@@ -171,10 +178,14 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 // missingPrerequisitesError returns an error if a node is missing a prerequisite, or if that is
 // unknown.
-func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
+func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes []lifecycle.Node) error {
 	var affected []string
 	for _, g := range gates {
-		isOnlyIndispensable := g.Name == gateSafeToDisrupt && g.Status == "no" &&
+		// No quorum needs a standalone host, so a "no" means that something is wrong with it.
+		isStandalone := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
+			return n.Name == g.Node && n.Role == lifecycle.Standalone
+		})
+		isOnlyIndispensable := g.Name == gateSafeToDisrupt && g.Status == "no" && !isStandalone &&
 			!errors.As(g.err, new(*ncn.CheckError))
 		if g.Status != "yes" && !isOnlyIndispensable && !slices.Contains(affected, g.Node) {
 			affected = append(affected, g.Node)
@@ -183,7 +194,7 @@ func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	if len(affected) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d nodes are missing a prerequisite: %s", len(affected), nodes,
+	err := fmt.Errorf("%d of %d nodes are missing a prerequisite: %s", len(affected), len(nodes),
 		joinFirstNames(affected))
 	return &commandError{err: err, help: advice.NextRetry(a.formatOriginalCommand(), afterFixingCause)}
 }
@@ -266,6 +277,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return discardValue(n.Kube.Nodes(ctx))
 	})
 	add(n.Kube != nil, "locks", "kubeconfig", n.CheckLockPermissions)
+	add(n.LockFile != "", "locks", "journal", n.CheckLockPermissions)
 	add(n.Kube != nil, "probe pod", "kubeconfig", func(ctx context.Context) error {
 		return checkProbePod(ctx, n, nodes)
 	})
@@ -337,8 +349,8 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 	return checks
 }
 
-// listNodeGateChecks returns the same gates for each node. Only a site with an installer can be
-// upgraded.
+// listNodeGateChecks returns the gates of each node. Only a site with an installer can be
+// upgraded, and never its standalone hosts.
 func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []doctorCheck) {
 	withoutTests := ncn.Spec{Waive: ncn.Waivers{}}
 	maps.Copy(withoutTests.Waive, upgrade.Waive)
@@ -352,7 +364,7 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 			gates = append(gates, doctorCheck{Name: what, Node: n.Name, run: run})
 		}
 		add(gateSafeToDisrupt, func(ctx context.Context) error { return ncn.CheckSafeToDisrupt(ctx, h, withoutTests) })
-		if s.Installer != nil {
+		if s.Installer != nil && n.Role != lifecycle.Standalone {
 			image := ncn.Spec{Image: upgrade.ImageFor(n.Role)}
 			rest := ncn.Spec{Configuration: upgrade.ConfigurationFor(n.Role), Waive: upgrade.Waive}
 			add(gateBootable, func(ctx context.Context) error { return ncn.CheckBootable(ctx, h, image) })
@@ -413,14 +425,20 @@ func (a *app) printGateTable(gates []doctorCheck) {
 	if len(gates) == 0 {
 		return
 	}
+	names := slices.DeleteFunc([]string{gateSafeToDisrupt, gateBootable, gatePrerequisites, gateHealthy},
+		func(name string) bool {
+			return !slices.ContainsFunc(gates, func(g doctorCheck) bool { return g.Name == name })
+		})
 	rows := [][]string{{"NODE"}}
+	for _, name := range names {
+		rows[0] = append(rows[0], strings.ToUpper(name))
+	}
 	for _, nodeGates := range groupInOrder(gates, func(g doctorCheck) string { return g.Node }) {
-		head, row := []string{"NODE"}, []string{nodeGates[0].Node}
+		statuses := make([]string, len(names))
 		for _, g := range nodeGates {
-			head, row = append(head, strings.ToUpper(g.Name)), append(row, g.Status)
+			statuses[slices.Index(names, g.Name)] = g.Status
 		}
-		rows[0] = head
-		rows = append(rows, row)
+		rows = append(rows, append([]string{nodeGates[0].Node}, statuses...))
 	}
 	a.stdout.printBlankLine()
 	a.printListing(rows)

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle/ncn"
@@ -10,7 +11,7 @@ import (
 
 type unlockCmd struct {
 	nodeJob
-	Force string `placeholder:"REASON" help:"Drop all pending checks and actions. The nodes stay cordoned."`
+	Force string `placeholder:"REASON" help:"Drop all pending checks and actions. Nodes stay out of service."`
 }
 
 // Help shows examples.
@@ -41,7 +42,11 @@ func printDroppedItems(w *console, details *ncn.PreviewDetails) {
 		}
 	}
 	w.printf("WARNING: --force drops all pending actions and checks, and lets jobs take other nodes down.")
-	w.printf("A cordoned node stays cordoned until you uncordon it.")
+	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Role.InKubernetes() }) {
+		w.printf("A cordoned node stays cordoned until you uncordon it.")
+	} else {
+		w.printf("If an action has taken a node out of service, you must put it back yourself.")
+	}
 }
 
 func describeLock(e ncn.MaintenanceLock) string {

@@ -250,7 +250,8 @@ type powerCmd struct {
 
 // Help shows examples.
 func (*powerCmd) Help() string {
-	return "Drain a node before turning it off. status changes nothing, and lists all nodes by default.\n\n" +
+	return "Drain a Kubernetes node before turning it off. After off or cycle, a standalone host stays locked " +
+		"until you unlock it. status changes nothing, and lists all nodes by default.\n\n" +
 		formatExamples(
 			"power status",
 			"power off ncn-w001",

@@ -53,15 +53,24 @@ func (a *app) printPreviewDetails(w *console, spec ncn.Spec, details *ncn.Previe
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.DisksNotScanned }) {
 		w.printf("WARNING: the disks are not scanned for unsaved files, such as hostPath data.")
 	}
-	if spec.Force != "" && spec.Op == ncn.OpPowerOn {
-		w.printf("WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
-	} else if spec.Force != "" {
-		w.printf("WARNING: --force skips the safety checks. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+	if spec.Force != "" {
+		w.printf("WARNING: %s", describeRiskOfForce(spec.Op, details.Nodes))
 	}
 	printWaivers(w, "all nodes of the job", spec.Waive)
 	printWaiversOfNodes(w, spec)
 	printFaultTolerance(w, "Master failures that etcd can tolerate", details.Etcd)
 	printFaultTolerance(w, "Storage node failures that Ceph can tolerate", details.Ceph)
+}
+
+func describeRiskOfForce(op ncn.Op, nodes []ncn.NodePreview) string {
+	isInCluster := slices.ContainsFunc(nodes, func(n ncn.NodePreview) bool { return n.Role != lifecycle.Standalone })
+	switch {
+	case op == ncn.OpPowerOn:
+		return "if a system disk is missing, this boot may install the system onto OSDs."
+	case isInCluster:
+		return "--force skips the safety checks. Pods end uncleanly, and etcd or Ceph may lose its quorum."
+	}
+	return "--force skips the safety checks. Whatever runs on the machine may end uncleanly."
 }
 
 func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodePreview) []ncn.NodePreview {

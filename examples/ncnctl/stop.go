@@ -51,11 +51,19 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	}
 }
 
+// nameUnsafeStates lists the states in which a job that stops does not leave a node.
+func (a *app) nameUnsafeStates() string {
+	if a.site != nil && a.site.NCN.Kube == nil {
+		return "off"
+	}
+	return "erased, off or outside etcd"
+}
+
 // announceStop prints how the jobs of this process stop and closes terminate after a SIGTERM.
 func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
 	if a.executing.Load() && !isClosed(sigterm) {
-		a.stderr.printParagraph("Stopping at the next safe point. A node that is erased, off or outside etcd is " +
-			"finished first, unless you cancel the job. Press Ctrl-C again to exit immediately.")
+		a.stderr.printParagraph("Stopping at the next safe point. A node that is %s is "+
+			"finished first, unless you cancel the job. Press Ctrl-C again to exit immediately.", a.nameUnsafeStates())
 	}
 	select {
 	case <-sigterm:

@@ -20,6 +20,8 @@ var siteKeys = map[string]string{
 	"Node.BMC":                   "nodes.NAME.bmc",
 	"Site.Backups":               "backups",
 	"Site.BackupServices":        "archive.services",
+	"Site.Kube":                  "kubeconfig",
+	"Site.LockFile":              "journal",
 	"Site.Etcd":                  "etcd",
 	"Site.ExternalEtcd":          "datastore: external",
 	"Site.NetworkFirst":          "bmcs.networkFirst",
