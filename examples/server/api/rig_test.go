@@ -42,7 +42,7 @@ type serverFixture struct {
 
 func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	cfg.Dir, cfg.Speed = filepath.Join(t.TempDir(), "lab"), 1000
-	if !cfg.Kubeadm {
+	if !cfg.Kubeadm && cfg.Standalone == 0 {
 		cfg.Release = fakes.CSM12 // the rows name its images
 	}
 	l, err := lab.Start(t.Context(), cfg)

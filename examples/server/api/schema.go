@@ -97,7 +97,7 @@ var fieldEnums = map[string][]any{
 	"MaintenanceAction.type":            {maintenance.ActionPre, maintenance.ActionHost, maintenance.ActionPost},
 	"JobStatus.activity":                activities,
 	"JobSummary.activity":               activities,
-	"NcnSpec.role":                      {ncn.Master, ncn.Worker, ncn.Storage, ncn.AnyRole},
+	"NcnSpec.role":                      {ncn.Master, ncn.Worker, ncn.Storage, ncn.Standalone, ncn.AnyRole},
 	"SessionState.state":                sessionStates,
 	"SessionDetail.state":               sessionStates,
 }
