@@ -27,3 +27,18 @@ func TestReboot(t *testing.T) {
 	require.Empty(t, l.Violations())
 	require.NoError(t, runOrResumeRebootJob(t.Context(), l.SiteFile(), nil), "nothing is left to be continued")
 }
+
+func TestRebootOfStandaloneHosts(t *testing.T) {
+	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Standalone: 2, Redfish: true, Speed: 1000})
+	require.NoError(t, err)
+	defer l.Close()
+	before := l.Nodes()
+
+	err = runOrResumeRebootJob(t.Context(), l.SiteFile(), []string{"host1", "host2"})
+
+	require.NoError(t, err)
+	for i, n := range l.Nodes() {
+		require.NotEqual(t, before[i].BootID, n.BootID, n.Name)
+	}
+	require.Empty(t, l.Violations())
+}

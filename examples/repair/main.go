@@ -42,10 +42,8 @@ func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Contro
 		mux.HandleFunc(method+" /repair/{node}", func(w http.ResponseWriter, r *http.Request) {
 			node, err := nodes.Node(r.Context(), r.PathValue("node"))
 			if err == nil && node.Role != lifecycle.Worker {
-				err = lifecycle.Invalid.Errorf(
-					"%s is not a worker, and a quorum may need it; use ncnctl power",
-					node.Name,
-				)
+				err = lifecycle.Invalid.Errorf("%s is not a worker; use ncnctl power, which has its safety checks",
+					node.Name)
 			}
 			if err == nil {
 				err = do(r.Context(), node.Name, power.BMCOf(node))

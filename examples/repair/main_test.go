@@ -44,3 +44,14 @@ func TestRepair(t *testing.T) {
 		}
 	})
 }
+
+func TestRepairRefusesAStandaloneHost(t *testing.T) {
+	cluster := fakes.NewCluster(t, fakes.Layout{Standalone: 1})
+	s, reply := cluster.Site(), httptest.NewRecorder()
+	handler := newRepairHandler(s.Inventory, s.Kube, s.Power)
+
+	handler.ServeHTTP(reply, httptest.NewRequest(http.MethodPut, "/repair/host1", nil))
+
+	require.Equal(t, http.StatusBadRequest, reply.Code)
+	require.Empty(t, cluster.Calls())
+}

@@ -269,3 +269,14 @@ func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
 	}
 	require.Empty(t, l.Violations())
 }
+
+func TestUpgradeOfStandaloneHosts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := addFirmware(fakes.NewCluster(t, fakes.Layout{Standalone: 3}))
+
+		err := upgrade(t.Context(), newJobService(h.Site()), jobID, version, []string{"host1", "host2", "host3"})
+
+		require.NoError(t, err)
+		require.Equal(t, map[string]int{"host1": 1, "host2": 1, "host3": 1}, h.flashes)
+	})
+}
