@@ -78,7 +78,7 @@ func (f *File) newInventory(api kube.Nodes) lifecycle.Inventory {
 	if len(hosts) == 0 {
 		return cluster
 	}
-	return mixedInventory{cluster: cluster, hosts: hosts, api: api}
+	return mixedInventory{cluster: cluster, source: f.Inventory, hosts: hosts, api: api}
 }
 
 func (f *File) hasBMCs() bool {

@@ -91,6 +91,7 @@ func (f *File) findKeysForOtherRoles() map[string]bool {
 // inspects the machine for a kubelet.
 type mixedInventory struct {
 	cluster lifecycle.Inventory
+	source  Inventory // of cluster
 	hosts   lifecycle.StaticInventory
 	api     kube.Nodes
 }
@@ -120,7 +121,7 @@ func (m mixedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	}
 
 	listed := nodes
-	if _, isFromFile := m.cluster.(lifecycle.StaticInventory); isFromFile {
+	if m.source == FromFile {
 		ctx, cancel := context.WithTimeout(ctx, nodeLookupTimeout)
 		defer cancel()
 		listed, _ = kube.Inventory{API: m.api}.Nodes(ctx)
