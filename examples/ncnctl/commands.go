@@ -29,7 +29,7 @@ type globalFlags struct {
 type commands struct {
 	globalFlags
 
-	Init      initCmd      `cmd:"" group:"Set up and inspect:" help:"Write a site file for a cluster or a list of hosts."`
+	Init      initCmd      `cmd:"" group:"Set up and inspect:" help:"Write a site file for a cluster or SSH hosts."`
 	InitStore initStoreCmd `cmd:"" group:"Set up and inspect:" help:"Initialize the backup store of a new site."`
 	Doctor    doctorCmd    `cmd:"" group:"Set up and inspect:" help:"Check services, logins, BMCs and nodes."`
 	Nodes     nodesCmd     `cmd:"" group:"Set up and inspect:" help:"List the nodes, their states and their jobs."`
