@@ -20,14 +20,14 @@ export DEBIAN_FRONTEND=noninteractive LC_ALL=C
 unset TMPDIR # a chroot does not have that directory
 
 # begin_build ends the script if the directory $images exists. Otherwise it installs the host's programs,
-# and makes the directory $work/images.
+# and makes the directory $work/images. A script that needs no Kubernetes empties $kubernetes first.
 begin_build() {
   if [ -e "$images" ] && has_host_packages; then
     echo "$images"
     exit 0
   fi
-  if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null || ! command -v micromamba >/dev/null; then
-    echo 'the test cluster cannot be built: run as root on Debian 12, with micromamba in PATH' >&2
+  if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null; then
+    echo 'the test cluster cannot be built: run as root on Debian 12' >&2
     exit 1
   fi
   mkdir -p "$cache"
@@ -38,12 +38,20 @@ begin_build() {
     retry "${apt[@]}" update >&2
     retry "${apt[@]}" install --yes --no-install-recommends --no-upgrade "${host[@]}" >/dev/null
   fi
+  mkdir "$work/images"
+  [ -z "$kubernetes" ] || install_kubernetes
+}
+
+install_kubernetes() {
   if [ ! -e "$kubernetes/complete" ]; then
+    if ! command -v micromamba >/dev/null; then
+      echo 'Kubernetes cannot be installed: put micromamba in PATH' >&2
+      exit 1
+    fi
     rm -rf "$kubernetes"
     retry micromamba create --quiet --yes --prefix "$kubernetes" --override-channels --channel conda-forge "${conda[@]}" >&2
     touch "$kubernetes/complete"
   fi
-  mkdir "$work/images"
   ln -s "$kubernetes/bin" "$work/images/bin"
 }
 
@@ -75,15 +83,33 @@ check_versions() {
   done
 }
 
+# make_container DIR installs Debian without its documentation, and adds the user ops, who may use sudo.
+make_container() {
+  if [ ! -e "$debian" ]; then
+    retry bootstrap_debian "$work/debian" --dpkgopt='path-exclude=/usr/share/'{doc,man,locale}'/*'
+    check_versions "$work/debian" "${pins[@]}"
+    mv "$work/debian" "$debian"
+  fi
+  cp -a "$debian" "$1"
+  chroot "$1" useradd --create-home ops
+  echo 'ops ALL=(ALL) NOPASSWD:ALL' >"$1/etc/sudoers.d/ops"
+  chmod 440 "$1/etc/sudoers.d/ops"
+}
+
+# remove_identity DIR
+remove_identity() {
+  rm -f "$1"/etc/ssh/ssh_host_* "$1/etc/hostname"
+  : >"$1/etc/machine-id"
+  : >"$1/etc/resolv.conf"
+}
+
 # make_node DIR SETTINGS turns a Debian tree into the image of a Kubernetes node without an identity.
 make_node() {
   local root=$1
   cp -r --no-preserve=mode "$2/." "$root/etc/"
   install -D -m 644 containerd.toml "$root/etc/containerd/config.toml"
   cp -L "$kubernetes/bin/kubelet" "$root/usr/bin/"
-  rm -f "$root"/etc/ssh/ssh_host_* "$root/etc/hostname"
-  : >"$root/etc/machine-id"
-  : >"$root/etc/resolv.conf"
+  remove_identity "$root"
   chroot "$root" systemctl --quiet enable kubelet systemd-networkd
 
   # The only container image is Debian's busybox, in the format of `docker save`.

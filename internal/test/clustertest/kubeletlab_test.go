@@ -18,7 +18,7 @@ import (
 // permissions of its own node.
 func startKubelets(t *testing.T) *cluster {
 	c := newCluster(t, "kubelets")
-	c.startContainers(t)
+	c.startContainers(t, "n", c.configureKubelet)
 
 	c.writeFile(t, "audit-policy.yaml", readFile(t, "testdata/audit-policy.yaml"))
 	c.startControlPlane(t, append(c.startEtcd(t),
@@ -33,48 +33,67 @@ func startKubelets(t *testing.T) *cluster {
 	return c
 }
 
-// startContainers boots n1, n2 and n3.
-func (c *cluster) startContainers(t *testing.T) {
+// startContainers boots three guests, whose names are the prefix and a number. configure can add
+// files to a guest before it boots.
+func (c *cluster) startContainers(t *testing.T, prefix string, configure ...func(*testing.T, guest)) {
+	script, err := filepath.Abs("worker.sh")
+	require.NoError(t, err)
 	private, public := newSSHKey(t)
 	c.writeFile(t, "id", private)
-	c.writeFile(t, "known_hosts", c.startWorker(t, 1, public)+c.startWorker(t, 2, public)+c.startWorker(t, 3, public))
+
+	var knownHosts []string
+	for n := 1; n <= 3; n++ {
+		g := newGuest(n, " running in system mode ")
+		g.Name = fmt.Sprint(prefix, n)
+		knownHosts = append(knownHosts, c.installContainer(t, g, n, public))
+		for _, addFiles := range configure {
+			addFiles(t, g)
+		}
+		g.machine = c.startProcess(t, script, g.Name)
+		c.guests = append(c.guests, g)
+	}
+
+	c.writeFile(t, "known_hosts", strings.Join(knownHosts, ""))
 	c.connectAsOps(t)
 }
 
-// startWorker boots worker number n, and returns its line for known_hosts.
-func (c *cluster) startWorker(t *testing.T, n int, loginKey string) string {
-	g := newGuest(n, " running in system mode ")
+// installContainer creates the file system of guest number n, and returns its line for known_hosts.
+func (c *cluster) installContainer(t *testing.T, g guest, n int, loginKey string) string {
 	c.runProgram(t, "", "cp", "--archive", *images+"/root", g.Name)
 
 	private, public := newSSHKey(t)
 	c.writeFile(t, g.Name+"/etc/ssh/ssh_host_ed25519_key", private)
 	network := fmt.Sprintf("[Match]\nName=host0\n[Network]\nAddress=%s/24\nGateway=%s\n", g.Addr, hostIP)
-	for name, text := range map[string]string{
+	c.writeGuestFiles(t, g, map[string]string{
 		"etc/hostname":                         g.Name + "\n",
 		"etc/hosts":                            "127.0.0.1 localhost\n" + g.Addr + " " + g.Name + "\n",
 		"etc/machine-id":                       fmt.Sprintf("%032x\n", n),
 		"etc/systemd/network/10-host0.network": network,
-		"etc/kubeconfig":                       renderKubeconfig(g.Name),
-		"etc/kubernetes/manifests/agent.yaml":  readFile(t, "testdata/static-pod.yaml"),
 		"home/ops/.ssh/authorized_keys":        loginKey + "\n",
-	} {
-		// Unlike writeFile, this lets systemd-networkd and the user read the files.
-		path := c.filePath(g.Name + "/" + name)
-		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
-		require.NoError(t, os.WriteFile(path, []byte(text), 0o644))
-	}
+	})
+	return g.Addr + " " + public + "\n"
+}
 
-	script, err := filepath.Abs("worker.sh")
-	require.NoError(t, err)
-	g.machine = c.startProcess(t, script, g.Name)
+func (c *cluster) configureKubelet(t *testing.T, g guest) {
+	c.writeGuestFiles(t, g, map[string]string{
+		"etc/kubeconfig":                      renderKubeconfig(g.Name),
+		"etc/kubernetes/manifests/agent.yaml": readFile(t, "testdata/static-pod.yaml"),
+	})
 	t.Cleanup(func() {
 		if t.Failed() {
 			log, _ := os.ReadFile(c.filePath(g.Name + "/var/log/kubelet.log")) // is missing if the boot has failed
 			t.Logf("kubelet of %s:\n%s", g.Name, log[max(0, len(log)-3000):])
 		}
 	})
-	c.guests = append(c.guests, g)
-	return g.Addr + " " + public + "\n"
+}
+
+// writeGuestFiles, unlike writeFile, lets systemd-networkd and the user read the files.
+func (c *cluster) writeGuestFiles(t *testing.T, g guest, files map[string]string) {
+	for name, text := range files {
+		path := c.filePath(g.Name + "/" + name)
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o644))
+	}
 }
 
 // cutPower returns when the kernel has removed the worker's network port, which it does only after

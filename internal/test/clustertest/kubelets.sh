@@ -13,18 +13,10 @@ images=$cache/kubelets-$(digest_files kubelets.sh containerd.toml kubelets-etc)
 debian=$cache/kubelets-debian-$(digest <<<"${pins[*]} ${guest[*]}")
 begin_build
 
-if [ ! -e "$debian" ]; then
-  retry bootstrap_debian "$work/debian" --dpkgopt='path-exclude=/usr/share/'{doc,man,locale}'/*'
-  check_versions "$work/debian" "${pins[@]}"
-  mv "$work/debian" "$debian"
-fi
-
 root=$work/images/root
-cp -a "$debian" "$root"
+make_container "$root"
 make_node "$root" kubelets-etc
-chroot "$root" useradd --create-home ops
 chmod 755 "$root/etc/containerd/runc"
-chmod 440 "$root/etc/sudoers.d/ops"
 # A worker may not limit resources or lower OOM scores. The template gets the Node's pod CIDR.
 cat >>"$root/etc/containerd/config.toml" <<END
 disable_cgroup = true

@@ -20,7 +20,7 @@ const adminConf = "/etc/kubernetes/admin.conf"
 // no load balancer: ncnctl and the test use the API server of n1, and each kubelet uses its own.
 func startMasters(t *testing.T) *cluster {
 	c := newCluster(t, "masters")
-	c.startContainers(t)
+	c.startContainers(t, "n", c.configureKubelet)
 	n1 := c.guests[0]
 
 	c.runKubeadm(t, n1, "init --upload-certs",
