@@ -28,6 +28,11 @@
 // is a worker with UEFI, or a third master with kubeadm's own static pods. In TestDatabases, the
 // worker runs Debian's PostgreSQL and Redis as host services.
 //
+//	make standalone
+//
+// needs neither Kubernetes nor micromamba. It patches and reboots three containers that run nginx
+// behind HAProxy, with the recipe in docs/guides/standalone.md, while clients send requests.
+//
 // The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. The scripts in this
 // directory install the rest. A test is the first process of new network and PID namespaces, so
 // no process outlives it. The containers also need cgroup v2, alone or beside v1. A wait fails when
