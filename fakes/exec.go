@@ -328,7 +328,5 @@ func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {
 	}
 	if m.files[kubeletConf] != nil {
 		fmt.Fprintln(w, "kubelet", kubeletConf)
-	} else if m.hasPods && m.node.Role.InKubernetes() {
-		fmt.Fprintln(w, "kubelet /sys/fs/cgroup/kubepods.slice")
 	}
 }

@@ -32,6 +32,9 @@ const (
 // services of storage nodes (docs-csm, ceph-services-stage2.sh).
 func (m *Machine) writeServiceFiles() {
 	const kubeconfig = "kind: Config\nusers: [{name: kubernetes-admin}]\n"
+	if m.node.Role.InKubernetes() { // CSM's first boot runs kubeadm join.
+		m.putFile(kubeletConf, "kind: Config\n", 0o600)
+	}
 	switch m.node.Role {
 	case lifecycle.Master:
 		m.putFile(adminConf, kubeconfig, 0o600)

@@ -103,6 +103,17 @@ func TestSlurmNodeNeedsAWaiver(t *testing.T) {
 	}
 }
 
+func TestMislabeledCSMWorkerIsRefused(t *testing.T) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Inventory = lifecycle.StaticInventory{{Name: "ncn-w002", Role: ncn.Standalone}}
+
+		err := f.Reboot("ncn-w002", ncn.Waive("cluster-daemons", "this does not cover Kubernetes"))
+
+		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.Empty(t, listRebooted(f))
+	})
+}
+
 func TestMislabeledStorageNodeIsRefused(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Inventory = lifecycle.StaticInventory{{Name: "ncn-s002", Role: ncn.Standalone}}
