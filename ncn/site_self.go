@@ -94,16 +94,29 @@ func shortHostname(host string) string {
 // off or erase [Site.LocalNode]. It does no I/O. A job processes its other nodes first, then stops
 // with this error and stays open.
 func (s *Site) CheckNotLocal(op Op, node string) error {
-	if !op.has(stopsNode) {
+	if !op.has(stopsNode) || !s.isLocal(node) {
 		return nil
 	}
+	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
+}
+
+func (s *Site) isLocal(node string) bool {
+	if ip, err := netip.ParseAddr(node); err == nil { // Standalone hosts are often named by their addresses.
+		return node == s.LocalNode || isOwnAddress(ip)
+	}
+
 	local := s.LocalNode
 	if local == "" {
 		local, _ = os.Hostname()
 	}
-	local, _, _ = strings.Cut(local, ".")
-	if short, _, _ := strings.Cut(node, "."); !strings.EqualFold(local, short) {
-		return nil
-	}
-	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
+	return shortHostname(local) == shortHostname(node)
+}
+
+// isOwnAddress ignores loopback addresses, which usually lead to a forwarded port.
+func isOwnAddress(ip netip.Addr) bool {
+	addrs, _ := net.InterfaceAddrs() // Site.LocalNode covers a machine that hides them.
+	return !ip.IsLoopback() && slices.ContainsFunc(addrs, func(addr net.Addr) bool {
+		prefix, err := netip.ParsePrefix(addr.String())
+		return err == nil && prefix.Addr() == ip
+	})
 }

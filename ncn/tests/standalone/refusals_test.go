@@ -3,6 +3,7 @@ package standalone_test
 import (
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -209,6 +210,21 @@ func TestAdviceAfterAPowerCycleReturnsTheHost(t *testing.T) {
 
 		requireAllInService(t, f, b)
 	})
+}
+
+func TestControllerIsRecognizedByItsAddress(t *testing.T) {
+	site := &ncn.Site{LocalNode: "203.0.113.5"}
+	require.Error(t, site.CheckNotLocal(ncn.OpReboot, "203.0.113.5"))
+	require.NoError(t, site.CheckNotLocal(ncn.OpReboot, "203.0.113.6"))
+
+	addrs, err := net.InterfaceAddrs()
+	require.NoError(t, err)
+	for _, addr := range addrs {
+		ip, _, err := net.ParseCIDR(addr.String())
+		require.NoError(t, err)
+		isRefused := new(ncn.Site).CheckNotLocal(ncn.OpReboot, ip.String()) != nil
+		require.Equal(t, !ip.IsLoopback(), isRefused, ip)
+	}
 }
 
 func TestSiteWithoutALockTableIsToldToSetALockFile(t *testing.T) {
