@@ -333,6 +333,9 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	if isDone && r.returns {
 		return s.endLock(ctx)
 	}
+	if node := r.facts.Node; isDone && node.Role == lifecycle.Standalone { // No cordon reminds the operator.
+		lifecycle.SetStepWarning(ctx, node.Name+" stays out of service; unlock it once it is up again")
+	}
 
 	var e *disruption.Lock
 	if err := s.write(ctx, func(ctx context.Context) error {
@@ -349,9 +352,6 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 		e = s.lockBefore(ctx, "")
 	}
 
-	if isDone && e.Role == lifecycle.Standalone { // No cordon reminds the operator.
-		lifecycle.SetStepWarning(ctx, e.Node+" stays out of service; unlock it once it is up again")
-	}
 	if e.Stage == disruption.Changed && e.NeedsTaint {
 		if !isDone {
 			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service until its checks pass; continue the job")
