@@ -11,7 +11,7 @@ import (
 // Role is the purpose of a node. The inventory decides the role, not the node's name.
 type Role string
 
-// The roles of management nodes.
+// The roles of nodes.
 const (
 	Master  Role = "master"
 	Worker  Role = "worker"
@@ -21,11 +21,11 @@ const (
 	Standalone Role = "standalone"
 )
 
-// InKubernetes reports whether nodes of the role run pods. An unknown role is assumed to.
+// InKubernetes reports whether nodes of the role run pods. It is true for an unknown role.
 func (r Role) InKubernetes() bool { return r != Storage && r != Standalone }
 
-// HasQuorum reports whether only one node of the role may be out of service at a time. That is
-// assumed for an unknown role.
+// HasQuorum reports whether only one node of the role may be out of service at a time. It is true
+// for an unknown role.
 func (r Role) HasQuorum() bool { return r != Worker && r != Standalone }
 
 // NodeOption lets a role be passed as an option to the single-node operations of package ncn. The

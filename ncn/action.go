@@ -59,7 +59,8 @@ const (
 	// Returned runs whenever the node goes back into service: after the [Return] checks have
 	// passed, also in [Unlock], and when a run gives up on a healthy node that it has not changed.
 	// Use it to undo a BeforeDisruption action, for example to rejoin a load balancer. Both actions
-	// must be idempotent. The node stays locked until it succeeds; a forced unlock skips it.
+	// must be idempotent. The node stays locked until this phase succeeds. A forced unlock skips
+	// the phase.
 	Returned Phase = "returned"
 	// Upgraded runs once after the storage nodes of an [Upgrade], and once after its masters and
 	// workers. The task's node is the first storage node or master.

@@ -8,8 +8,8 @@ import (
 )
 
 // clusterDaemonsCheck returns the check that a standalone host belongs to neither Ceph nor Slurm.
-// It can be waived, because a site's own actions may take care of those. The same test for
-// Kubernetes is a gate.
+// It can be waived, because a site's own actions may take the host out of those clusters. The test
+// for a kubelet cannot be waived, so it is in package gate.
 func clusterDaemonsCheck() Check {
 	return Check{
 		Name: "cluster-daemons", Roles: []lifecycle.Role{lifecycle.Standalone}, Waiver: Waivable,

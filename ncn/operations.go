@@ -110,8 +110,8 @@ func Drain(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Uncordon checks a node that this module left cordoned, for example after [Drain], and returns it
-// to service. It works like [Unlock], but rejects storage nodes, [Force], and a cordon set by an
-// operator (Precondition).
+// to service. It works like [Unlock], but rejects storage nodes, standalone hosts, [Force], and a
+// cordon set by an operator (Precondition).
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpUncordon, opts)
 }

@@ -11,8 +11,8 @@ import (
 )
 
 // recordServicesSteps returns the step that records the baseline of the check services, if the plan
-// needs one. Unlike a fact, it is read after the BeforeDisruption actions, because a service that
-// they stop is started only after the checks.
+// needs one. The baseline is read after the BeforeDisruption actions, not during planning. A
+// service that they stop must not be in it, because Returned restarts it only after the checks.
 func (p *procedure) recordServicesSteps() []lifecycle.Step {
 	f := p.facts
 	// A power operation leaves the check to a later unlock.

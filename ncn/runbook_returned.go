@@ -38,7 +38,7 @@ func (r *runbook) newReturnedSteps(gate step.Check) (all []lifecycle.Step) {
 	return withGate(all, step.ChainChecks(step.SkipRestInDryRun, gate))
 }
 
-// recheckIfResumed repeats the Return checks if an earlier owner of the run has made them, because
+// recheckIfResumed repeats the Return checks if an earlier owner of the run has run them, because
 // their results may be hours old.
 func (r *runbook) recheckIfResumed(ctx context.Context) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || r.hasVerified.Load() {

@@ -80,13 +80,13 @@ type MaintenanceLock struct {
 func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.State != LockWaiting }
 
 // MaintenanceLocks returns the held locks, followed by the waiting requests in order. All programs
-// share them through the ConfigMap kube-system/lifecycle-maintenance-locks.
+// share them through the ConfigMap kube-system/lifecycle-maintenance-locks, or [Site].LockFile.
 //
 // A run locks its node before the first change. The lock never expires: it is released when nothing
 // is pending for the node, when the run ends without changing the node, or by [Unlock]. See
 // docs/design/locking.md.
 //
-// Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
+// Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes or the file.
 func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {
 	if err := s.requireLocks(); err != nil {
 		return nil, lifecycle.Wrap(err, "")

@@ -91,8 +91,8 @@ func shortHostname(host string) string {
 }
 
 // CheckNotLocal returns a Precondition error with a [SelfTargetError] if the operation would turn
-// off or erase [Site.LocalNode]. It does no I/O. A job processes its other nodes first, then stops
-// with this error and stays open.
+// off or erase [Site.LocalNode]. It contacts no other machine. A job processes its other nodes
+// first, then stops with this error and stays open.
 func (s *Site) CheckNotLocal(op Op, node string) error {
 	if !op.has(stopsNode) || !s.isLocal(node) {
 		return nil

@@ -60,7 +60,8 @@ func (f File) load() (kube.Object, error) {
 	return kube.Object{Meta: kube.Meta{UID: m.Metadata.UID, Version: m.Metadata.Version}, JSON: text}, nil
 }
 
-// CreateObject implements [Store]. A new manifest has no version, and neither has a missing file.
+// CreateObject implements [Store]. It is an update from the empty version, which matches only a
+// missing file.
 func (f File) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	return f.UpdateObject(ctx, q, manifest)
 }

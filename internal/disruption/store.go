@@ -42,7 +42,7 @@ func Query() kube.ObjectQuery {
 	return kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: Namespace, Name: Name}
 }
 
-// Read returns the lock table, which is empty if the ConfigMap does not exist.
+// Read returns the lock table, which is empty if the ConfigMap or file does not exist.
 //
 // Errors: Precondition if the table is damaged or has a newer format ([ErrNewerFormat]), and any
 // error from the API.
