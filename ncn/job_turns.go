@@ -304,8 +304,11 @@ func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]li
 
 // listUnreachable probes the job's standalone nodes among hosts, because no cluster tracks them.
 func (ts *turns) listUnreachable(ctx context.Context, hosts []string) []lifecycle.Disruption {
-	isInCluster := func(host string) bool { return ts.byHost[host].Role != lifecycle.Standalone }
-	hosts = slices.DeleteFunc(slices.Clone(hosts), isInCluster)
+	isStandalone := map[string]bool{}
+	for _, m := range ts.batch.members {
+		isStandalone[m.Host] = m.Role == lifecycle.Standalone
+	}
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !isStandalone[host] })
 
 	site := ts.batch.site
 	return slices.Concat(mapParallel(hosts, func(host string) []lifecycle.Disruption {
@@ -357,7 +360,11 @@ func (ts *turns) mergeWithLockTable(
 		listed, isListed[o.Host] = append(listed, o), true
 	}
 	for _, e := range table.Locks {
-		if ts.hasIdleLock(table, e.Node) && e.Counts() && !isListed[e.Node] {
+		isOwn := ts.hasIdleLock(table, e.Node) && e.Counts()
+		// A skipped worker counts by its cordon. A standalone host has only its lock.
+		isSkippedHost := e.Role == lifecycle.Standalone && !table.Counts(e.Node) && !site.isRetired(ctx, e.Node)
+		isOut := isOwn || isSkippedHost
+		if isOut && !isListed[e.Node] {
 			listed = append(listed, ts.batch.describeOwnLock(e))
 		}
 	}

@@ -144,6 +144,24 @@ func TestDeadHostCountsAgainstTheLimit(t *testing.T) {
 	})
 }
 
+func TestSkippedHostStillCountsForOtherJobs(t *testing.T) {
+	rig.Run(t, sshOnly(3), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Limits.DisruptionDeadline = time.Hour
+		b := addBalancer(f.Site)
+		b.unhealthy = "host1"
+		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"))
+		require.NoError(t, f.Jobs().Skip(t.Context(), "rollout", "host1", "bad disk"))
+		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"), "host1 is still broken")
+		require.Contains(t, listRebooted(f), "host2", "the skip lets its own job proceed")
+
+		require.Error(t, f.Run(ncn.OpReboot, "host3", "host2"))
+		require.NotContains(t, listRebooted(f), "host3")
+
+		f.Spec.Policy.MaxUnavailable.Count = 2
+		require.NoError(t, f.Run(ncn.OpReboot, "host3", "host2"))
+	})
+}
+
 func TestRolloutCanMixStandaloneHostsAndClusterNodes(t *testing.T) {
 	rig.Run(t, fakes.Layout{Standalone: 1, Masters: 3, Workers: 2}, func(t *testing.T, f *rig.Fixture) {
 		b := addBalancer(f.Site)
@@ -199,8 +217,10 @@ func TestTimerDefersDeadAndRetiredHosts(t *testing.T) {
 		rig.PutFile(t, f.Cluster, "host1", "/run/reboot-required", "")
 		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"host1", "host2", "retired"}}}
 
+		began := time.Now()
 		_, err := timer.Run(t.Context())
-		require.Error(t, err)
+		require.ErrorIs(t, err, lifecycle.Deferred)
+		require.Less(t, time.Since(began), time.Hour, "the timer does not wait for the dead host")
 		require.Empty(t, listRebooted(f), "the dead host uses up the limit")
 
 		timer.Spec.Policy.MaxUnavailable.Count = 2
