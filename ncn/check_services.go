@@ -97,7 +97,7 @@ func warnOfFailedServices(ctx context.Context, m machine.Machine) error {
 		return err
 	}
 	if failed := sample.ListNewFailed(); len(failed) > 0 {
-		lifecycle.SetStepWarning(ctx, "failed services, of which no earlier state is known: "+strings.Join(failed, ", "))
+		lifecycle.SetStepWarning(ctx, "failed services (no baseline to compare with): "+strings.Join(failed, ", "))
 	}
 	return nil
 }

@@ -154,7 +154,7 @@ func (s *Site) isStillUnverified(ctx context.Context, m batchMember) (bool, erro
 		return false, err
 	}
 	if lock := table.Lock(m.Host); lock != nil {
-		return lock.Counts() && !isPoweredOffWorker(*lock), nil
+		return lock.Counts() && !isPoweredOffByOperator(*lock), nil
 	}
 	if !m.Role.InKubernetes() {
 		return false, nil

@@ -105,7 +105,7 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table, e disruption.Lock) bool {
 	holder := table.Holder(e.Node)
 	isOwned := holder != nil && !disruption.SeemsDead(holder.Renewed)
-	if e.IsIntact() || isOwned || isPoweredOffWorker(e) {
+	if e.IsIntact() || isOwned || isPoweredOffByOperator(e) {
 		return false
 	}
 	if s.isSkippedInJob(ctx, e) {
@@ -114,9 +114,9 @@ func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table
 	return e.Counts()
 }
 
-// isPoweredOffWorker reports whether an operator has turned a worker or standalone host off, and
-// nothing else has changed it. Such a node is unavailable, but has not failed.
-func isPoweredOffWorker(e disruption.Lock) bool {
+// isPoweredOffByOperator reports whether an operator has turned a worker or standalone host off,
+// and nothing else has changed it. Such a node is unavailable, but has not failed.
+func isPoweredOffByOperator(e disruption.Lock) bool {
 	return !e.Role.HasQuorum() && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.NeedsTaint
 }
 
@@ -275,7 +275,7 @@ func (b batch) listLastingDisruptions(ctx context.Context) ([]lifecycle.Disrupti
 	}
 	table, err := disruption.Read(ctx, b.site.lockStore())
 	for _, e := range table.Locks {
-		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
+		if isPoweredOffByOperator(e) && table.Holder(e.Node) == nil {
 			out = append(out, lifecycle.Disruption{Host: e.Node, Reason: "powered off"})
 		}
 	}

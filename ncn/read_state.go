@@ -56,7 +56,7 @@ func (t target) checkReachability(spec Spec, demand nodeDemand, seen observation
 }
 
 // errNeedsForce is the cause of the refusal to power off a standalone host that is unreachable.
-const errNeedsForce = lifecycle.Sentinel("if it hangs, switch its power by force")
+const errNeedsForce = lifecycle.Sentinel("if it hangs, force a power cycle or power-off")
 
 // refuseUninspectedHost returns the error for an unreachable standalone host. It may still be
 // serving, and only the machine itself can show that it needs no drain.

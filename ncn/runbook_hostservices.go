@@ -166,9 +166,9 @@ func (n nodeComponents) startServicesSteps() []lifecycle.Step {
 	}}
 }
 
-// addsServicesCheck reports whether the runbook has a place for the check host-services. A separate
-// restore has one, unless its services have to wait for the kept disks.
-func (r *runbook) addsServicesCheck() bool {
+// addsHostServicesCheck reports whether the runbook has a place for the check host-services. A
+// separate restore has one, unless its services have to wait for the kept disks.
+func (r *runbook) addsHostServicesCheck() bool {
 	if r.spec.Op == OpRestore {
 		return !r.servicesAwaitMounts()
 	}

@@ -86,6 +86,8 @@ func (r *runbook) isAbandonedUnchanged(ctx context.Context) bool {
 	if step.Succeeded(ctx, stepid.Uncordon) || step.Succeeded(ctx, r.steps[len(r.steps)-1].ID) {
 		return false
 	}
+
+	// A node whose Returned actions failed after a change may have broken since its checks.
 	f := r.facts
 	hasFailedToReturn := len(f.pendingReturnedActions()) > 0 && f.Lock.Stage != disruption.Unchanged
 	return !f.isUnverified() && !hasFailedToReturn && !r.needsVerification(ctx)

@@ -257,8 +257,6 @@ func checkMayRequestBuiltIn(use Use, op Op, roles ...lifecycle.Role) error {
 	switch {
 	case !isOptionalBuiltIn(use):
 		return nil
-	case len(use.Params) > 0:
-		return lifecycle.Invalid.Errorf("the check %s has no parameters; omit them", use.Name)
 	case !op.has(returnsToService) && !validatesServices:
 		return lifecycle.Invalid.Errorf("the check %s is not for the operation %s; omit it", use.Name, op)
 	case isNewPods(use) && !slices.ContainsFunc(roles, lifecycle.Role.InKubernetes):

@@ -109,7 +109,7 @@ func (c *timerCall) checkNodesAreVerified(
 		return err
 	}
 	for _, e := range table.Locks {
-		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
+		if isPoweredOffByOperator(e) && table.Holder(e.Node) == nil {
 			_ = autoUnlock(ctx, e, nil) // if this fails, the node only counts against the limit
 		}
 		if !c.Site.isAbandonedUnverified(ctx, table, e) {
@@ -225,7 +225,7 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 
 func (c *timerCall) checkNodeOfLastJob(ctx context.Context, b batch, h scheduler.DoneHost) error {
 	// After a halt the worker is checked anyway, because the update may be why it was cordoned.
-	if c.last.Halted == "" && c.isWorkerTakenOut(ctx, h.Host) {
+	if c.last.Halted == "" && c.isTakenOutByOperator(ctx, h.Host) {
 		return nil
 	}
 	if err := b.checkIsStillHealthy(ctx, findHost(c.last.Hosts, h.Host)); err != nil {
@@ -242,12 +242,17 @@ func (c *timerCall) checkNodeOfLastJob(ctx context.Context, b batch, h scheduler
 	return nil
 }
 
-// isWorkerTakenOut reports whether an operator has cordoned or drained a worker, for example to
-// power it off. It returns false if the Node cannot be read.
-func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
+// isTakenOutByOperator reports whether an operator has cordoned or drained a worker, for example to
+// power it off, or has powered off a standalone host. It returns false if that cannot be read.
+func (c *timerCall) isTakenOutByOperator(ctx context.Context, name string) bool {
+	table, _ := disruption.Read(ctx, c.Site.lockStore())
+	if lock := table.Lock(name); lock != nil && isPoweredOffByOperator(*lock) {
+		return true
+	}
 	if isNil(c.Site.Kube) {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	node, err := c.Site.Kube.Node(ctx, name)

@@ -15,7 +15,7 @@ type actionFlag struct {
 
 // checkFlags holds the flags that add, configure and skip the site's checks.
 type checkFlags struct {
-	Check []string          `placeholder:"NAME" help:"Check from the site file, services or new-pods. Repeatable."`
+	Check []string          `placeholder:"NAME" help:"Check to add: services, new-pods or one from the site file."`
 	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter for all named actions and checks."`
 	Waive reasonsFlag       `placeholder:"[NODE:]CHECK=REASON" help:"Skip a check or an action by name."`
 }

@@ -18,7 +18,7 @@ type unlockCmd struct {
 func (*unlockCmd) Help() string {
 	return "A node that a job has left out of service keeps other nodes waiting. " +
 		"ncnctl nodes shows its pending checks. " +
-		"This command repeats those checks, and returns the node to service. " +
+		"This command repeats those checks, returns the node to service, and runs its returned actions. " +
 		"It also lets a rollout proceed after the node has failed its soak.\n\n" + formatExamples(
 		"unlock ncn-w001",
 		"unlock ncn-w001 --force 'waiting for a new mainboard'",
