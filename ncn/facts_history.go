@@ -93,9 +93,12 @@ func (h history) hasCompletedAll(steps []journal.StepRecord) bool {
 }
 
 func (h history) hasBegunAnyAction() bool {
-	return slices.ContainsFunc(h, func(run pastRun) bool {
-		return slices.ContainsFunc(run.facts.Actions, func(a plannedAction) bool { return h.hasBegunAny(a.Steps) })
-	})
+	return h.hasAction(func(a plannedAction) bool { return h.hasBegunAny(a.Steps) })
+}
+
+// hasAction reports whether any of the runs has planned a matching action.
+func (h history) hasAction(matches func(plannedAction) bool) bool {
+	return slices.ContainsFunc(h, func(run pastRun) bool { return slices.ContainsFunc(run.facts.Actions, matches) })
 }
 
 // hasChangedNode reports whether any of the runs has done more than drain its node.

@@ -107,6 +107,31 @@ func TestAbandonedNodeRejoinsAndLeavesAgain(t *testing.T) {
 	})
 }
 
+func TestContinuedJobTakesOutANodeThatAnUnlockHasReturned(t *testing.T) {
+	for _, phase := range []ncn.Phase{ncn.Drained, ncn.Booted} {
+		for _, node := range []string{"host1", "worker1"} {
+			rig.QuickSubtest(t, node+"/"+string(phase), rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+				if node == "worker1" {
+					f.RunAll(node, ncn.OpDrain) // This cordon outlasts the unlock.
+				}
+				b, failure, wasOut := addBalancer(f.Site), errors.New("no mirror"), false
+				patch := f.AddAction("patch", phase, func(context.Context, ncn.Task) error {
+					wasOut = b.out[node]
+					return failure
+				})
+				require.Error(t, f.Reboot(node, patch, ncn.WithID("j")))
+				require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host(node), ncn.Waive("patch", "tomorrow")))
+				failure, wasOut = nil, false
+
+				require.NoError(t, f.Reboot(node, patch, ncn.WithID("j")))
+
+				require.True(t, wasOut)
+				require.Empty(t, b.out)
+			})
+		}
+	}
+}
+
 func TestNodeRejoinsIfItsJobIsCanceledBeforeTheReboot(t *testing.T) {
 	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
 		b := addBalancer(f.Site)
