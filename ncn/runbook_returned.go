@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -49,12 +50,10 @@ func (r *runbook) recheckIfResumed(ctx context.Context) error {
 	return err
 }
 
-// addFinalReturnedPhase adds the second copy. It does not run the site's checks, because they may
-// test for a change that was never made.
+// addFinalReturnedPhase adds the second copy.
 func (r *runbook) addFinalReturnedPhase() {
-	isHealthy := func(ctx context.Context) error { return r.site.newSafetyGates(nil).CheckHealthy(ctx, r.facts.Node) }
 	var earlier []string
-	for _, s := range r.newReturnedSteps(isHealthy) {
+	for _, s := range r.newReturnedSteps(r.checkUnchangedNodeIsHealthy) {
 		s.ID, s.Guards = abandonedPrefix+s.ID, ""
 		s.Summary = "if the run ends without changing the node, " + s.Summary
 		s.Precondition = step.ChainChecks(step.SkipRestInDryRun, requireSuccessOf(earlier), s.Precondition)
@@ -65,6 +64,25 @@ func (r *runbook) addFinalReturnedPhase() {
 		r.addFinalUnlock(skipUnless(s, r.isAbandonedUnchanged))
 		earlier = append(earlier, s.ID)
 	}
+}
+
+// checkUnchangedNodeIsHealthy does not run the site's checks, because they may test for a change
+// that was never made.
+func (r *runbook) checkUnchangedNodeIsHealthy(ctx context.Context) error {
+	node := r.facts.Node
+	if err := r.site.newSafetyGates(nil).CheckHealthy(ctx, node); err != nil {
+		return err
+	}
+
+	baseline := baselineOfRun(ctx, r.facts.ServiceBaseline)
+	if baseline == nil || r.spec.Waive.hasWaiver(checkServices) {
+		return nil
+	}
+	sample, err := hostservice.ReadSample(ctx, r.site.newMachine(node), *baseline)
+	if err != nil {
+		return err
+	}
+	return sample.Check(hostservice.Sample{})
 }
 
 // requireSuccessOf keeps a node from rejoining its load balancer after the action that starts its

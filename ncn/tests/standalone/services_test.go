@@ -120,6 +120,22 @@ func TestResumedRunKeepsItsBaseline(t *testing.T) {
 	}
 }
 
+func TestAbandonedHostStaysOutIfAServiceHasDied(t *testing.T) {
+	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+		b, service := addBalancer(f.Site), addRedis(f, "host1")
+		b.busy = "host1"
+		f.After("record-services", service.damage)
+
+		require.Error(t, f.Reboot("host1"))
+		rig.RequireFailedCheck(t, f.Run(ncn.OpUnlock, "host1"), "services")
+		require.True(t, b.out["host1"])
+
+		service.repair()
+		require.NoError(t, f.Run(ncn.OpUnlock, "host1"))
+		requireAllInService(t, f, b)
+	})
+}
+
 func TestUnlockAfterAPowerCycleChecksTheServices(t *testing.T) {
 	rig.Run(t, fakes.Layout{Standalone: 1}, func(t *testing.T, f *rig.Fixture) {
 		service := addRedis(f, "host1")
