@@ -65,3 +65,9 @@ const ErrLossChanged = lifecycle.Sentinel("the loss has changed since it was sho
 // ErrNodeDown means that [CheckLogin] failed because of the node's state rather than the site's
 // settings. The kind is Unavailable.
 const ErrNodeDown = lifecycle.Sentinel("the node is down")
+
+const errNotRoot = lifecycle.Sentinel("commands do not run as root")
+
+func newNotRootError() error {
+	return lifecycle.Denied.Errorf("%w", &lifecycle.OptionError{Options: []string{"Config.Sudo"}, Err: errNotRoot})
+}

@@ -34,8 +34,6 @@ func (h Host) findNodeFor(ctx context.Context, needed string) (lifecycle.Node, e
 	return h.site.findNode(ctx, h.Name)
 }
 
-const errNotRoot = lifecycle.Sentinel("commands do not run as root")
-
 func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 	m := s.newMachine(node)
 	id, err := m.Inspect(ctx)
@@ -43,7 +41,7 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 	case err != nil:
 		return err
 	case id.Unprivileged:
-		return lifecycle.Denied.Errorf("%w", &lifecycle.OptionError{Options: []string{"Config.Sudo"}, Err: errNotRoot})
+		return newNotRootError()
 	case m.HasXName() || isNil(s.Kube) || !node.Role.InKubernetes():
 		return m.CheckXNameAndUUID(id)
 	}

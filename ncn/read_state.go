@@ -41,6 +41,8 @@ func (t target) checkReachability(spec Spec, demand nodeDemand, seen observation
 		return nil
 	case step.IsRunnerFailure(seen.nodeErr):
 		return seen.nodeErr
+	case t.node.Role == lifecycle.Standalone && seen.id.Unprivileged && spec.Op.switchesPower():
+		return newNotRootError()
 	case demand == mayBeDead && !seen.isForeign:
 		return nil
 	case demand != mayBeDown || !seen.hasNoReply():

@@ -1,6 +1,7 @@
 package standalone_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -209,6 +210,25 @@ func TestAdviceAfterAPowerCycleReturnsTheHost(t *testing.T) {
 		require.NoError(t, f.Jobs().Run(t.Context(), advised[0]))
 
 		requireAllInService(t, f, b)
+	})
+}
+
+func TestLoginWithoutRootIsRefusedBeforeAnyChange(t *testing.T) {
+	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+		b := addBalancer(f.Site)
+		withoutSudo := func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+			result, err := f.Exec().Run(ctx, node, cmd)
+			if cmd.Name == "ncn.inspect" {
+				result.Stdout = append(result.Stdout, "user unprivileged\n"...)
+			}
+			return result, err
+		}
+		f.Site.Exec = rig.ExecFunc(withoutSudo)
+
+		require.ErrorIs(t, f.Reboot("host1"), lifecycle.Denied)
+
+		require.Zero(t, b.leaves)
+		require.Empty(t, f.Disruptions())
 	})
 }
 
