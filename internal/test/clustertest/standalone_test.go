@@ -262,4 +262,18 @@ func (p webPool) stopAtBrokenServices(t *testing.T) {
 			p.runNcnctl(t, "unlock host1")
 		})
 	}
+
+	t.Run("socket", func(t *testing.T) {
+		p.runAsRoot(t, p.guests[0], defineAdd+`
+			printf '[Socket]\nListenStream=/run/app.sock\n' >app.socket
+			add app 'ExecStart=sleep infinity' Sockets=app.socket`)
+		p.writeSite(t, "systemctl stop app.socket app.service") // The service alone would pass as idle.
+
+		out := p.failAtCheck(t, "services", "maintain --action patch"+onlyHost1)
+
+		require.Contains(t, out, "app.socket")
+
+		p.runAsRoot(t, p.guests[0], "systemctl start app.socket app.service")
+		p.runNcnctl(t, "unlock host1")
+	})
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Baseline lists the services that systemd started at boot before a node's disruption.
+// Baseline lists the services and sockets that systemd started at boot before a node's disruption.
 type Baseline = disruption.Services
 
 // Sample is the state of a node's services at one moment.
@@ -28,7 +28,8 @@ type properties map[string]string
 func (p properties) isRemoved() bool { return p["LoadState"] == "not-found" }
 
 func (p properties) isRunning() bool {
-	return p["SubState"] == "running" || strings.HasPrefix(p["SubState"], "reload")
+	state := p["SubState"]
+	return state == "running" || state == "listening" || strings.HasPrefix(state, "reload")
 }
 
 // isIdle reports whether the service has exited cleanly, and its socket or timer can start it

@@ -20,7 +20,11 @@ func sampleWith(t *testing.T, b Baseline, properties string) Sample {
 }
 
 func TestSampleCheck(t *testing.T) {
-	ranBefore, wasDown, isNew := Baseline{Running: []string{"app.service"}}, Baseline{Others: []string{"app.service"}}, Baseline{}
+	var (
+		ranBefore = Baseline{Running: []string{"app.service"}}
+		wasDown   = Baseline{Others: []string{"app.service"}}
+		isNew     = Baseline{}
+	)
 	const (
 		first  = "SubState=running InvocationID=1"
 		second = "SubState=running InvocationID=2"
@@ -33,6 +37,7 @@ func TestSampleCheck(t *testing.T) {
 		want      error
 	}{
 		"still running":            {ranBefore, first, first, nil},
+		"a listening socket":       {ranBefore, first, "SubState=listening InvocationID=1", nil},
 		"reloading":                {ranBefore, first, "SubState=reload InvocationID=1", nil},
 		"exited when idle":         {ranBefore, first, exited, nil},
 		"started by its socket":    {ranBefore, exited, second, nil},
@@ -79,7 +84,7 @@ func FuzzParseSample(f *testing.F) {
 		s, err := parseSample(Baseline{Running: []string{"app.service"}}, listing)
 
 		if err == nil && s.Check(s) == nil {
-			require.Regexp(t, "running|reload|dead|not-found", listing, "a service passed without evidence")
+			require.Regexp(t, "running|listening|reload|dead|not-found", listing, "a service passed without evidence")
 		}
 	})
 }
