@@ -39,7 +39,10 @@ ssh:
 #  - name: patch
 #    phase: drained
 #    applies: on-request
-#    run: apt-get update && DEBIAN_FRONTEND=noninteractive apt-get upgrade -y --with-new-pkgs
+#    run: |
+#      export DEBIAN_FRONTEND=noninteractive
+#      apt-get update --error-on=any
+#      apt-get -y --with-new-pkgs -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold upgrade
 
 # A host returns to service only when its services are running again, and these scripts pass on it.
 #checks:
