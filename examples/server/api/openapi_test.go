@@ -142,7 +142,11 @@ func TestOpenAPIDescribesEveryFieldOfASpec(t *testing.T) {
 	for name, field := range fields("NcnSpec") {
 		assert.NotEmpty(t, field.Value.Description, name)
 	}
-	assert.ElementsMatch(t, []any{"master", "worker", "storage", "standalone", "any"}, fields("NcnSpec")["role"].Value.Enum)
+	assert.ElementsMatch(
+		t,
+		[]any{"master", "worker", "storage", "standalone", "any"},
+		fields("NcnSpec")["role"].Value.Enum,
+	)
 	for _, schema := range []string{"JobStatus", "JobSummary"} {
 		assert.Contains(t, fields(schema)["activity"].Value.Enum, "paused", schema)
 	}
