@@ -118,8 +118,8 @@ func TestCommandsOnStandaloneHosts(t *testing.T) {
 				before := o.listBootIDs()
 
 				for command := range strings.SplitSeq(commands, "; ") {
-					if strings.Contains(command, "JOB") {
-						command = strings.Replace(command, "JOB", o.newestJob().ID, 1)
+					if verb, rest, needsID := strings.Cut(command, "JOB"); needsID {
+						command = verb + o.newestJob().ID + rest
 					}
 					o.enter(exitOK, command)
 					time.Sleep(time.Hour) // power commands do not wait for the boot
