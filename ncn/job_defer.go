@@ -83,7 +83,7 @@ func (b batch) blameUnchanged(
 ) rollout.Blame {
 	isUnverified, err := b.site.isStillUnverified(ctx, m)
 	if err != nil {
-		return rollout.BlameCluster // the lock table is unreadable
+		return rollout.BlameCluster // Kubernetes or the lock file has failed
 	}
 	if obstacle.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage {
 		return rollout.BlameCluster // Ceph has failed

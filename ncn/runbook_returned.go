@@ -25,7 +25,7 @@ func (r *runbook) addReturnedPhase() {
 			r.addSteps(leftOutStep(a))
 		}
 	}
-	r.addNonModifyingSteps(r.newReturnedSteps(r.recheckIfResumed)...)
+	r.addNonModifyingSteps(r.newReturnedSteps(r.newRecheckIfResumed(Return, &r.hasVerified))...)
 }
 
 func (r *runbook) newReturnedSteps(gate step.Check) (all []lifecycle.Step) {
@@ -37,17 +37,6 @@ func (r *runbook) newReturnedSteps(gate step.Check) (all []lifecycle.Step) {
 		}
 	}
 	return withGate(all, step.ChainChecks(step.SkipRestInDryRun, gate))
-}
-
-// recheckIfResumed repeats the Return checks if an earlier owner of the run has run them, because
-// their results may be hours old.
-func (r *runbook) recheckIfResumed(ctx context.Context) error {
-	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || r.hasVerified.Load() {
-		return nil
-	}
-	err := r.runChecks(ctx, Return)
-	r.hasVerified.Store(err == nil)
-	return err
 }
 
 // addFinalReturnedPhase adds the second copy.

@@ -51,7 +51,8 @@ func (f *File) validateInventorySettings(wrong *fieldErrors) {
 // also lists standalone hosts: it has the address of the head node, or the BMC of a compute node.
 func (f *File) isOnlyForSlurm(name string) bool {
 	isComputeNode := f.Compute.Power && f.Nodes[name].BMC != ""
-	return (name == f.Slurm || isComputeNode) && f.isStandalone()
+	isSlurmNode := name == f.Slurm || isComputeNode
+	return isSlurmNode && f.isStandalone()
 }
 
 // newInventory returns the inventory of a site without a gateway.
