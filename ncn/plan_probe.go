@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/workload"
@@ -23,10 +22,6 @@ func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
 	}
 	if p.spec.Waive.hasWaiver(checkNewPods) || !f.Node.Role.InKubernetes() {
 		return nil
-	}
-	if draft.returnsLater && p.spec.requestsCheck(checkNewPods) {
-		return lifecycle.Precondition.Errorf("the check %s cannot run, because a later operation returns the node "+
-			"to service; request it there", checkNewPods)
 	}
 	if f.hasNewPodsCheck() {
 		// Other errors must not block the repair of a node that the API server depends on.

@@ -238,6 +238,20 @@ func TestEachRoleCanRequestTheServicesCheck(t *testing.T) {
 	})
 }
 
+func TestRebootOfAWipedNodeRejectsTheServicesCheck(t *testing.T) {
+	for _, node := range []string{"ncn-w002", "ncn-s002"} {
+		rig.QuickSubtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			f.PrepareFor(ncn.OpWipe, node)
+			f.RunAll(node, ncn.OpWipe)
+
+			err := f.Reboot(node, ncn.Spec{Checks: []ncn.Use{{Name: "services"}}})
+
+			require.ErrorIs(t, err, lifecycle.Precondition, "this reboot runs no Return checks")
+			require.NoError(t, f.Reboot(node))
+		})
+	}
+}
+
 func TestWorkerHasNoServicesCheckByDefault(t *testing.T) {
 	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		require.NoError(t, f.Reboot("worker1", addUpdate(f, addRedis(f, "worker1").damage)))
