@@ -34,7 +34,7 @@ func (m *Machine) printUnsavedFiles(patterns []string, w io.Writer) {
 
 // isPruned reports whether find skips the file or one of its parent directories.
 func isPruned(patterns []string, name string) bool {
-	if name == "/" {
+	if name == path.Dir(name) {
 		return false
 	}
 	if isPruned(patterns, path.Dir(name)) || strings.HasPrefix(path.Base(name), ".lifecycle-restore-") {
