@@ -87,6 +87,9 @@ type HostStatus struct {
 	Attempts  int            `json:"attempts,omitempty"`
 	Started   time.Time      `json:"started,omitzero"`
 	Ended     time.Time      `json:"ended,omitzero"`
+	// Idle is true if the host is [HostDone] because it needed no work, such as a node that did not
+	// meet the job's condition. Show it as skipped.
+	Idle bool `json:"idle,omitempty"`
 	// EarlierRuns are the IDs of the host's failed runs before Run, oldest first.
 	EarlierRuns []string `json:"earlierRuns,omitempty"`
 	// FailedStep is the first step of Run that failed, even while the host is still running its
@@ -202,7 +205,7 @@ func statusFromRollout(j scheduler.Status) Status {
 		s.Hosts[i] = HostStatus{
 			Name: h.Host, Group: h.Group, State: hostStateOf(h), ErrorKind: h.Kind, Message: cmp.Or(h.Message, h.Held),
 			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended, Run: h.Run, EarlierRuns: h.EarlierRuns,
-			Causes: h.Causes,
+			Causes: h.Causes, Idle: h.Idle,
 		}
 	}
 	s.Activity = s.describeActivity()

@@ -93,11 +93,10 @@ func (n nodeComponents) planUnlock(r *runbook) {
 
 func noDisruptionStep(f planFacts) lifecycle.Step {
 	idle := noOpStep(stepid.Uncordon, f.Node.Name+" has no maintenance lock to release")
-	if f.Kube.Cordoned {
-		idle.Do = func(ctx context.Context) error {
-			lifecycle.SetStepWarning(ctx, f.Node.Name+" stays cordoned at an operator's request; uncordon it")
-			return nil
-		}
+	idle.Done = func(context.Context) (bool, error) { return !f.Kube.Cordoned, nil }
+	idle.Do = func(ctx context.Context) error {
+		lifecycle.SetStepWarning(ctx, f.Node.Name+" stays cordoned at an operator's request; uncordon it")
+		return nil
 	}
 	return idle
 }

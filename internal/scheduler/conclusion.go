@@ -25,8 +25,11 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 	return res
 }
 
-// idleHostData is the data of a host's result for [rollout.Conclusion].Idle.
-const idleHostData = `"idle"`
+// The data of a host's result for [rollout.Conclusion].Idle, without and with Verified.
+const (
+	idleHostData     = `"idle"`
+	verifiedHostData = `"verified"`
+)
 
 // applyConclusion completes the result record of a host and reports whether to write the record.
 func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
@@ -53,6 +56,9 @@ func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 	}
 	if c.Idle && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Data = json.RawMessage(idleHostData)
+		if c.Verified {
+			rec.Data = json.RawMessage(verifiedHostData)
+		}
 	}
 	if c.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped

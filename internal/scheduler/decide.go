@@ -59,6 +59,7 @@ type HostState struct {
 	Blocker      string                // recorded: why the run of a started host cannot begin or continue
 	Held         string                // by whom and why the host is held; empty when not held
 	Disruption   *lifecycle.Disruption // nil when the host is available
+	Idle         bool                  // the host is done, and needed no change
 	NotYet       bool                  // [Rollout.Admit] does not let the host start now
 
 	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
@@ -72,8 +73,8 @@ type HostState struct {
 	wasOvertaken bool // a later host was changed while this one was deferred
 	needsNewRun  bool // the next attempt needs a new run, even if the last run is done
 
-	isIdle    bool // the host is done, and needed no change
-	hasSoaked bool // a health gate has passed since the host was done
+	lacksChange bool // the host is idle and not verified, so it has not tested the change
+	hasSoaked   bool // a health gate has passed since the host was done
 
 	hasFailedBefore bool // the result before the last reset was a failure other than a cancellation
 }

@@ -40,7 +40,7 @@ func (h *HostState) mayDefer() bool { return h.isWaiting() && h.Held == "" && !h
 
 // wasPassedOver reports whether the host did not get the change when its turn came.
 func (h *HostState) wasPassedOver() bool {
-	return h.isDeferred() || h.wasOvertaken || h.isIdle || h.Outcome == lifecycle.OutcomeSkipped
+	return h.isDeferred() || h.wasOvertaken || h.lacksChange || h.Outcome == lifecycle.OutcomeSkipped
 }
 
 // replaceCanaries widens the first wave by one host for each canary that was passed over.

@@ -73,7 +73,7 @@ func (s Status) ListDoneHosts() (done []DoneHost, err error) {
 
 	for i, h := range s.Hosts.Hosts {
 		if h.Outcome == lifecycle.OutcomeDone {
-			isSoaking := !h.hasSoaked && !h.isIdle
+			isSoaking := !h.hasSoaked && !h.lacksChange
 			done = append(done, DoneHost{HostState: h, IsCanary: rules.isCanary(i), IsSoaking: isSoaking})
 		}
 	}

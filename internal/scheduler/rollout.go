@@ -866,6 +866,9 @@ func (d *coordinator) announceHostEnd(i int, rec journal.Record) {
 		Type: lifecycle.EventHostEnd, Node: h.Host, Run: h.Run, Index: i + 1, Outcome: rec.Outcome, State: rec.State,
 		ErrorKind: rec.Kind, Detail: rec.Message,
 	}
+	if h.endsIdle(rec) {
+		end.Outcome = lifecycle.OutcomeUnchanged
+	}
 	if h.isRunning() {
 		end.Duration = lifecycle.Duration(d.Now().Sub(h.Started))
 	}
@@ -899,8 +902,16 @@ func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 	h.Attempts++
 }
 
+// endsIdle reports whether the result leaves the host done without any change. An idle run is not
+// enough, because an earlier attempt may have done the work.
+func (h *HostState) endsIdle(result journal.Record) bool {
+	isIdleRun := string(result.Data) == idleHostData || string(result.Data) == verifiedHostData
+	return isIdleRun && !h.MayBeChanged
+}
+
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
-	h.isIdle = string(rec.Data) == idleHostData && !h.MayBeChanged // an earlier attempt may have done the work
+	h.Idle = h.endsIdle(rec)
+	h.lacksChange = h.Idle && string(rec.Data) == idleHostData
 	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {
 		h.MayBeChanged = true
 		h.isUnfinished = rec.Outcome == lifecycle.OutcomeFailed
@@ -983,9 +994,12 @@ func (d *coordinator) formatSummary() string {
 		if h.Outcome == lifecycle.OutcomeFailed {
 			failures.addName(h.describeFailure())
 		}
-		if h.State == lifecycle.StateCanceled && d.state.Canceled != "" { // else only its run was canceled
+		switch {
+		case h.State == lifecycle.StateCanceled && d.state.Canceled != "": // else only its run was canceled
 			counts["canceled"]++
-		} else {
+		case h.Idle:
+			counts["skipped"]++
+		default:
 			counts[cmp.Or(string(h.Outcome), "left")]++
 		}
 	}

@@ -5,6 +5,7 @@ package stepid
 
 // Steps before the disruption.
 const (
+	UpToDate     = "up-to-date"
 	BMCCheck     = "bmc-check"
 	BMCRecheck   = "bmc-recheck"
 	Drain        = "drain"

@@ -187,6 +187,9 @@ type Conclusion struct {
 	// Idle is true if the host needed no change; ignored for a failed run. An idle canary has not
 	// tested the change, so the next host replaces it.
 	Idle bool
+	// Verified is true if an Idle host already had the change, and has passed its checks. It still
+	// counts as a canary.
+	Verified bool
 	// Permanent is true if no retry can fix the run's failure. Its error is then not temporary.
 	Permanent bool
 }

@@ -18,7 +18,7 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 	var all []time.Duration
 	byGroup := map[string][]time.Duration{}
 	for _, h := range nodes {
-		if h.State == job.HostDone {
+		if h.State == job.HostDone && !h.Idle {
 			took := h.Ended.Sub(h.Started)
 			all, byGroup[h.Group] = append(all, took), append(byGroup[h.Group], took)
 		}

@@ -91,6 +91,9 @@ func (s *Server) listJobSummaries(c *apiCall, _ none) (JobSummaries, error) {
 			summary.Nodes++
 		}
 		for _, h := range j.Hosts {
+			if h.Idle {
+				h.State = job.HostSkipped
+			}
 			summary.Counts[h.State]++
 		}
 		reply.Jobs = append(reply.Jobs, summary)

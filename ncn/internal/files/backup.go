@@ -253,6 +253,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 			paths := f.backupPaths()
 			if !f.Machine.WasReachable() {
 				paths = nil
+				lifecycle.SetStepWarning(ctx, "no files were saved, because the node is unreachable")
 			}
 			return f.createAndVerify(ctx, paths)
 		},

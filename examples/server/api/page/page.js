@@ -198,7 +198,7 @@ function jobRow(job) {
 async function viewJob(place) {
   const progress = await get(`jobs/${encodeURIComponent(place.job)}`);
   const { job } = progress;
-  for (const host of job.hosts) host.state = labelState(job, host.state);
+  for (const host of job.hosts) host.state = host.idle ? 'skipped' : labelState(job, host.state);
   const counts = countStates(job.hosts.map((host) => host.state));
   const selected = job.hosts.filter((host) => !place.state || host.state === place.state);
   const page = choosePage(selected, place);
