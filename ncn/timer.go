@@ -40,6 +40,8 @@ type Timer struct {
 type TimerResult struct {
 	// WindowClosed means that the policy allows no node to start now.
 	WindowClosed bool `json:"windowClosed,omitempty"`
+	// Unlocked lists the failed nodes that now pass their checks, and were returned to service.
+	Unlocked []string `json:"unlocked,omitempty"`
 	// Jobs lists the jobs that the call ran: an interrupted one first, then a new one.
 	Jobs []job.Status `json:"jobs,omitempty"`
 	// Waiting lists the nodes that still need the work.
@@ -81,7 +83,7 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 // something. A refusal promises that nothing was changed, and a temporary error that repeating the
 // call is harmless.
 func (c *timerCall) incompleteIfChanged(err error) error {
-	hasChanged := c.hasUnlocked ||
+	hasChanged := len(c.result.Unlocked) > 0 ||
 		slices.ContainsFunc(c.result.Jobs, func(s job.Status) bool { return s.MayHaveChanged })
 	switch state, kind := lifecycle.StateOf(err), lifecycle.KindOf(err); {
 	case err == nil:
@@ -147,8 +149,7 @@ type timerCall struct {
 	result TimerResult
 	broken []disruption.BrokenWorkload
 
-	settings    runenv.Settings
-	hasUnlocked bool
+	settings runenv.Settings
 }
 
 func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall, error) {
@@ -286,9 +287,11 @@ func (c *timerCall) run(ctx context.Context) error {
 }
 
 func (c *timerCall) unlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
-	err := c.Site.autoUnlock(ctx, e, waive)
-	c.hasUnlocked = c.hasUnlocked || err == nil
-	return err
+	if err := c.Site.autoUnlock(ctx, e, waive); err != nil {
+		return err
+	}
+	c.result.Unlocked = append(c.result.Unlocked, e.Node)
+	return nil
 }
 
 func (c *timerCall) checkNotStopped() error {

@@ -62,16 +62,6 @@ func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
 	}
 }
 
-// formatWait returns how long a node has waited, such as "3d4h" or "0h20m".
-func formatWait(w ncn.WaitingNode) string {
-	wait := max(time.Since(w.Since), 0).Round(time.Minute)
-	hours := int(wait.Hours())
-	if hours >= 24 {
-		return fmt.Sprintf("%dd%dh", hours/24, hours%24)
-	}
-	return fmt.Sprintf("%dh%dm", hours, int(wait.Minutes())%60)
-}
-
 // hasFailed is false for a call that has only deferred nodes.
 func (c TimerCall) hasFailed() bool {
 	return c.Err != nil && lifecycle.KindOf(c.Err) != lifecycle.Deferred
@@ -183,7 +173,7 @@ func (c TimerCall) lastJob() job.Status {
 func (c TimerCall) listDoneNodes() (nodes []string) {
 	for _, s := range c.Result.Jobs {
 		for _, h := range s.Hosts {
-			if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) {
+			if h.State == job.HostDone && !h.Idle && !rollout.IsJobPhase(h.Name) {
 				nodes = append(nodes, h.Name)
 			}
 		}
@@ -227,7 +217,6 @@ func identifyCauses(causes []journal.Cause) string {
 	return strings.Join(slices.Compact(names), " ")
 }
 
-// newNotification puts the most urgent part first, because a long message is cut.
 func (c TimerCall) newNotification(done []string) notification {
 	n := notification{
 		Job:            c.lastJob().ID,
@@ -238,7 +227,6 @@ func (c TimerCall) newNotification(done []string) notification {
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
 		n.Job = blocked.Job
 	}
-	var parts []string
 	switch {
 	case c.Err == nil:
 	case len(c.Result.Jobs) > 0, len(done) > 0:
@@ -246,20 +234,6 @@ func (c TimerCall) newNotification(done []string) notification {
 	default:
 		n.State = cmp.Or(lifecycle.StateOf(c.Err), lifecycle.StateRefused)
 	}
-	if c.hasFailed() {
-		parts = append(parts, c.Err.Error())
-	}
-	byAge := func(a, b ncn.WaitingNode) int { return a.Since.Compare(b.Since) }
-	for _, w := range slices.SortedStableFunc(slices.Values(c.Result.Waiting), byAge) {
-		parts = append(parts, fmt.Sprintf("%s has waited %s (%.300s)", w.Node, formatWait(w),
-			cmp.Or(w.Reason, string(w.State))))
-	}
-	if len(parts) == 0 {
-		parts = append(parts, "no node is waiting")
-	}
-	if len(done) > 0 {
-		parts = append(parts, "up to date: "+strings.Join(done, ", "))
-	}
-	n.Message = strings.Join(parts, "; ")
+	n.Message = c.formatMessage(done)
 	return n
 }
