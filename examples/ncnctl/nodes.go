@@ -3,11 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -17,6 +17,16 @@ import (
 type nodesCmd struct {
 	Hosts []string `arg:"" optional:"" name:"node" sep:"none" help:"Nodes, or ranges. Default: all."`
 	Role  string   `type:"role" enum:"${roles}" default:"" placeholder:"ROLE" help:"${roleHelp}"`
+
+	Selector *string `short:"l" placeholder:"LABELS" help:"Select nodes by Kubernetes labels, such as pool=gpu,!spare."`
+}
+
+// Validate rejects two selections. Package kong calls it.
+func (c *nodesCmd) Validate() error {
+	if c.Selector != nil && len(c.Hosts) > 0 {
+		return errors.New("specify either node names or --selector, but not both")
+	}
+	return nil
 }
 
 // nodeView is a node's state and the open job that includes the node.
@@ -27,7 +37,7 @@ type nodeView struct {
 
 // Run lists the nodes. If a data source is unreachable, a note below the table names it.
 func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
-	hosts, err := lifecycle.ExpandHosts(c.Hosts...)
+	hosts, err := (&hostSelector{Hosts: c.Hosts, Selector: c.Selector}).resolveHosts(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -79,9 +89,10 @@ func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.Node
 	if err != nil {
 		return nil, err
 	}
+	selectsAll := len(c.Hosts) == 0 && c.Selector == nil
 	for _, e := range locks {
 		isNamed := slices.ContainsFunc(states, func(n ncn.NodeState) bool { return n.Node == e.Node })
-		matchesName := len(c.Hosts) == 0 || isNamed
+		matchesName := selectsAll || isNamed
 		matchesRole := c.Role == "" || c.Role == string(e.Role)
 		if matchesName && matchesRole {
 			selected = append(selected, e)
@@ -135,8 +146,7 @@ func shortenImage(image string) string {
 	return strings.Join(elements[max(0, len(elements)-2):], "/")
 }
 
-// formatNodeStatus lists what is unusual about a node, such as "off, cordoned, armed". A node
-// counts as healthy only if every source has responded.
+// formatNodeStatus lists what is unusual about a node, such as "off, cordoned, armed".
 func formatNodeStatus(n ncn.NodeState) string {
 	var unusual []string
 	add := func(applies bool, word string) {
@@ -160,10 +170,21 @@ func formatNodeStatus(n ncn.NodeState) string {
 		return strings.Join(unusual, ", ")
 	case len(n.Problems) > 0:
 		return "needs-attention"
-	case len(n.Errors) > 0:
+	case isHealthUnknown(n):
 		return "unknown"
 	}
 	return cmp.Or(summarizeKubernetes(n), string(n.Reachability), "unknown")
+}
+
+// isHealthUnknown reports whether a source that could reveal a problem has not responded. The BMC
+// has nothing to add about a node that responds itself.
+func isHealthUnknown(n ncn.NodeState) bool {
+	for source := range n.Errors {
+		if source != "power" || n.Reachability != ncn.NodeReachable {
+			return true
+		}
+	}
+	return false
 }
 
 // printNodeNotes prints the problems of the nodes. A note that applies to several nodes appears

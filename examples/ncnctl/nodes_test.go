@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -79,4 +80,29 @@ func TestDoctorPrintsASharedReasonOnceAndKeepsItsCommandWhole(t *testing.T) {
 	(&app{stdout: newTerminal(&shown, 80, 24)}).printCheckReasons(checks)
 	require.Equal(t, 1, strings.Count(shown.String(), " "+command+"\n"))
 	require.Contains(t, shown.String(), "worker1, worker2")
+}
+
+func TestHealthyNodeWithABrokenBMCIsListedAsReady(t *testing.T) {
+	onCluster(t, sixNodes, func(o operator) {
+		o.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.PowerState {
+				return lifecycle.Denied.Errorf("injected")
+			}
+			return nil
+		}, nil)
+
+		out, _ := o.expect(exitOK, "nodes worker1")
+
+		require.Regexp(o.t, `worker1 +worker +ready\n`, out)
+		require.Contains(o.t, out, "BMC")
+	})
+}
+
+func TestNodesCanBeListedByLabel(t *testing.T) {
+	onCluster(t, sixNodes, func(o operator) {
+		out, _ := o.expect(exitOK, "nodes -l kubernetes.io/hostname=worker2")
+
+		require.Contains(o.t, out, "worker2")
+		require.NotContains(o.t, out, "worker1")
+	})
 }
