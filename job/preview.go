@@ -66,9 +66,9 @@ type PreviewOption func(*previewer)
 // SkipSteps plans the hosts, but neither checks nor lists their steps.
 func SkipSteps() PreviewOption { return func(v *previewer) { v.skipsSteps = true } }
 
-// SkipSchedule leaves the schedule empty. [Preview.Err] then accepts a job that has to wait for
-// hosts that are out of service.
-func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule = true } }
+// AllowWaiting makes [Preview.Err] accept a job that has to wait for hosts that are out of service.
+// The schedule still lists the hosts that would not start. It is empty if it cannot be computed.
+func AllowWaiting() PreviewOption { return func(v *previewer) { v.allowsWaiting = true } }
 
 // Preview plans each host of a spec once, and changes nothing. Check [Preview.Err], show the
 // preview to an operator, and submit its Spec. The job plans each host again when its turn comes.
@@ -118,7 +118,7 @@ func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Prev
 type previewer struct {
 	service       *Service
 	skipsSteps    bool
-	skipsSchedule bool
+	allowsWaiting bool
 
 	prediction Prediction
 	pauses     map[string]string
@@ -139,8 +139,8 @@ func (v *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error
 	}
 	err = guard.Call("the preview", func() (err error) {
 		p.Schedule, err = v.simulateSchedule(ctx, r)
-		if v.skipsSchedule {
-			p.markDeferredHosts(r.PreviewTakenHosts(ctx))
+		if v.allowsWaiting { // the job waits until it can tell which hosts are out of service
+			err = nil
 		}
 		p.markDeferredHosts(r.Deferred)
 		p.refusal = v.findRefusal(p)
@@ -173,7 +173,7 @@ func (v *previewer) findRefusal(p Preview) error {
 	if err := judge(p.Job); err != nil {
 		return err
 	}
-	if v.skipsSchedule {
+	if v.allowsWaiting {
 		return nil
 	}
 
@@ -231,8 +231,6 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 func (v *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout) (_ rollout.Schedule, err error) {
 	var out []lifecycle.Disruption
 	switch {
-	case v.skipsSchedule:
-		return rollout.Schedule{}, nil
 	case v.prediction.Schedule != nil:
 		return *v.prediction.Schedule, nil
 	case r.Unavailable != nil:

@@ -45,5 +45,5 @@ func TestPreviewReportsTheFirstRefusalThatWasAskedFor(t *testing.T) {
 	blocked := refusal(job.SkipSteps())
 	require.ErrorIs(t, blocked, lifecycle.Precondition)
 	require.ErrorContains(t, blocked, "would not start n1, n2")
-	require.NoError(t, refusal(job.SkipSteps(), job.SkipSchedule()))
+	require.NoError(t, refusal(job.SkipSteps(), job.AllowWaiting()))
 }

@@ -21,6 +21,9 @@ import (
 type PreviewDetails struct {
 	Op    Op            `json:"op"`
 	Nodes []NodePreview `json:"nodes"` // in the order of their runs
+	// Idle is true if the job could start now, and no node needs work. A job that is submitted
+	// anyway skips all its nodes.
+	Idle bool `json:"idle,omitempty"`
 	// Actions are the names of the actions that run once for the job.
 	Actions []string   `json:"actions,omitempty"`
 	Etcd    *Tolerance `json:"etcd,omitempty"`
@@ -81,6 +84,7 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
 	}
 
+	details.Idle = b.hasNoWork(details.Nodes)
 	if b.shouldDropIdleNodes(ctx) {
 		b.members, b.isIdle = b.withoutIdleNodes(details.Nodes)
 	}

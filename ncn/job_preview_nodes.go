@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
@@ -48,6 +49,9 @@ type NodePreview struct {
 	// ReducesRedundancy is true if Ceph cannot move the OSDs' data first, so one copy is missing
 	// until the backfill ends.
 	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
+	// LeavesEtcd is true if the node's etcd member is replaced. A snapshot of etcd, which includes
+	// all Secrets, is saved to the backup store first.
+	LeavesEtcd bool `json:"leavesEtcd,omitempty"`
 	// Armed is true if the node is already armed, so a reboot erases all its disks.
 	Armed bool `json:"armed,omitempty"`
 	// UpToDate is true if the node already runs the upgrade's image, and is only validated.
@@ -176,6 +180,8 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		dryRunErr = lifecycle.Precondition.Errorf("%w", preview.stuckDrain) // the real run would wait for the PDB first
 	}
 
+	leavesEtcd := func(s lifecycle.Step) bool { return s.ID == stepid.EtcdLeave }
+	preview.LeavesEtcd = plan != nil && slices.ContainsFunc(plan.Steps, leavesEtcd)
 	preview.PowerNotVerified = facts.Switch.Unverified
 	preview.ProbeRefusal = facts.ProbeRefusal
 	preview.MissingBackupPaths = facts.MissingPaths

@@ -95,7 +95,7 @@ func TestInterrupt(t *testing.T) {
 	require.Contains(t, said.String(), "stopped, and can be continued")
 	require.Contains(t, out.String(), "rebuild paused")
 	require.Regexp(t, `^--site \S+ continue \S+$`, parseFailure(t, said.String()).nextText())
-	require.Regexp(t, `ncn-w001 +stopped +boot-script: .*\nncn-w002 +waiting `, out.String())
+	require.Regexp(t, `ncn-w001 +stopped +boot-script: `, out.String())
 
 	require.NoError(t, l.InjectFault(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
 	var out2, said2 syncBuffer

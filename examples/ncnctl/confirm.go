@@ -16,10 +16,19 @@ type confirmFlag struct {
 	Confirm []string `sep:"none" placeholder:"NODES" help:"Skip the prompt. Give all node names, or CLUSTER:COUNT."`
 }
 
+// confirmRequest asks about the nodes that the job may change. A script cannot know which nodes
+// will be skipped, so --confirm may also name or count the whole selection.
+func (a *app) confirmRequest(ctx context.Context, flag confirmFlag, r jobReview) error {
+	if a.isConfirmation(flag.Confirm, r.hosts) {
+		return nil
+	}
+	return a.askConfirmation(ctx, flag, a.describeRequest(r), r.affectedNodes())
+}
+
 // askConfirmation returns an error unless the user confirms with all node names or with
 // CLUSTER:COUNT. request completes "About to", and names the operation, the nodes and the cluster.
 func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, request string, hosts []string) error {
-	total := fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
+	total := a.formatClusterAndCount(hosts)
 	prompt, wanted := "the cluster's name and the node count (CLUSTER:COUNT)", total
 	if len(hosts) == 1 {
 		prompt, wanted = "the node's name", hosts[0]
@@ -40,13 +49,21 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, request str
 		answers = []string{typed}
 	}
 
-	named, _ := lifecycle.ExpandHosts(answers...) // a malformed list names no host
-	if slices.Equal(answers, []string{total}) || sameNames(named, hosts) {
+	if a.isConfirmation(answers, hosts) {
 		return nil
 	}
 	err := lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
 		strings.Join(answers, ","), joinFirstNames(hosts), total)
 	return &commandError{err: err, help: advice.NextRetry(a.formatCommandWithout(nil), "after checking the nodes")}
+}
+
+func (a *app) isConfirmation(answers, hosts []string) bool {
+	named, _ := lifecycle.ExpandHosts(answers...) // a malformed list names no host
+	return slices.Equal(answers, []string{a.formatClusterAndCount(hosts)}) || sameNames(named, hosts)
+}
+
+func (a *app) formatClusterAndCount(hosts []string) string {
+	return fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
 }
 
 func sameNames(a, b []string) bool {

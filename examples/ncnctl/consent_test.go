@@ -200,7 +200,6 @@ func TestRollbackShowsTheNodesThatItLeaves(t *testing.T) {
 		o.requireCode(exitOK, "rebuild ncn-w001 --image ncn-images/k8s:0.1.110")
 		code, out, _ := o.run("rollback", "ncn-w001", "ncn-w002", "--dry-run")
 		require.Equal(o.t, exitOK, code)
-		require.Regexp(o.t, `(?m)^ncn-w002 .*\n  Skipped: .*\n\S`, out)
-		require.Equal(o.t, 1, strings.Count(out, "Skipped: "))
+		require.Regexp(o.t, `(?m)^Skipped .*: ncn-w002$`, out)
 	})
 }

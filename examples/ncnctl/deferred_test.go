@@ -35,7 +35,6 @@ func TestCordonedNodeIsDeferredAndContinued(t *testing.T) {
 
 		out, said := o.expect(exitDeferred, "rebuild"+nodes+" --confirm lab:2 --quiet")
 		require.Regexp(o.t, line, said)
-		require.Regexp(o.t, `(?m)^ncn-w001 +deferred\b`, out)
 		require.Contains(o.t, out, "rebuild deferred (1 deferred, 1 done)")
 		failure := parseFailure(o.t, said)
 		require.Regexp(o.t, `^ncn-w001: .*cordoned by`, failure.cause)

@@ -31,6 +31,12 @@ func (a *app) printDryRun(r jobReview) error {
 // printDryRunSummary prints a dry run as text. verdict is the error with which the command ends.
 func (a *app) printDryRunSummary(r jobReview, verdict error) {
 	w := a.stdout
+	if r.skipsAllNodes() && verdict == nil {
+		w.printf("%s", describeNoWork(r.Job.Operation))
+		return
+	}
+
+	r.isDryRun = true
 	w.printf("Dry run: %s", a.describeRequest(r))
 	w.printBlankLine()
 	printJobPreview(w, r, verdict)

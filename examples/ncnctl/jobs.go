@@ -57,7 +57,7 @@ func (a *app) printJobTable(list []job.Status) {
 			nodes = strings.Join(jobHostNames(j), ",")
 		}
 		rows = append(rows, []string{
-			j.ID, j.Operation, j.Activity, formatAge(j.Began), formatTime(j.Began), j.Actor, j.Owner,
+			j.ID, j.Operation, labelJobState(j), formatAge(j.Began), formatTime(j.Began), j.Actor, j.Owner,
 			strings.Join(labels, ","), formatHostStateCounts(j), nodes,
 		})
 	}
@@ -73,7 +73,8 @@ func summarizeJobNodes(j job.Status) string {
 	} else if len(names) > 1 {
 		text = fmt.Sprintf("%s +%d", names[0], len(names)-1)
 	}
-	if slices.ContainsFunc(j.Hosts, func(h job.HostStatus) bool { return labelHostState(j, h.State) != j.Activity }) {
+	state := labelJobState(j)
+	if slices.ContainsFunc(j.Hosts, func(h job.HostStatus) bool { return labelHost(j, h) != state }) {
 		return joinNonEmpty(" ", text, "("+formatHostStateCounts(j)+")")
 	}
 	return text

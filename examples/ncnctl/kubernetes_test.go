@@ -154,7 +154,7 @@ func TestPreviewCountsOnlyNodesThatNeedTheReboot(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
 		o.requestReboots("ncn-w001", "ncn-w002")
 		out, _ := o.expectNoChange(exitOK, "reboot --all --if reboot-required --dry-run")
-		require.Contains(o.t, out, "2 of 4 nodes")
+		require.Contains(o.t, out, "reboot 2 nodes")
 	})
 }
 

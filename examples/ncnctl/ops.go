@@ -99,9 +99,9 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 func (a *app) newNodeReview(p job.Preview, isDryRun bool) jobReview {
 	spec, _ := p.Spec.(ncn.Spec)
 	details := ncn.PreviewDetailsOf(p)
-	r := jobReview{Preview: p}
+	r := jobReview{Preview: p, skipped: listSkippedNodes(p)}
 	r.describe = func(w *console) {
-		a.printPreviewDetails(w, spec, details, isDryRun)
+		a.printPreviewDetails(w, spec, details, r.skipped, isDryRun)
 		printJobsToPause(w, p)
 		warnOfUnevictablePods(w, p, isDryRun)
 		warnOfStuckPods(w, p, isDryRun)

@@ -2,12 +2,15 @@ package main
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // quickPhase is the time within which a minor phase is not worth a line.
@@ -15,13 +18,16 @@ const quickPhase = 5 * time.Second
 
 const cleanupTitle = "Cleanup"
 
+// drainStep cordons the node, and evicts the pods that the job's policy selects.
+const drainStep = "drain"
+
 // phaseTitles has the steps that begin a phase. Any other step belongs to the phase before it, so a
 // new step needs no entry.
 var phaseTitles = map[string]string{
 	"identify":         "Preflight checks",
 	"wait-capacity":    "Preflight checks",
 	"record":           "Preflight checks",
-	"drain":            "Drain",
+	drainStep:          "Drain",
 	"osds-drain":       "Drain OSDs",
 	"ceph-noout":       "Stop Ceph",
 	"stop-for-backup":  "Backup",
@@ -46,6 +52,19 @@ var phaseTitles = map[string]string{
 	"resume":           "Return to service",
 }
 
+// phaseTitlesOf returns the phase titles for a job. With --no-drain, the drain step only cordons.
+func phaseTitlesOf(s job.Status) map[string]string {
+	titles := maps.Clone(phaseTitles)
+	if spec, err := job.SpecOf[ncn.Spec](s); err == nil && !evictsPods(spec) {
+		titles[drainStep] = "Cordon"
+	}
+	return titles
+}
+
+func evictsPods(spec ncn.Spec) bool {
+	return spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
+}
+
 // cleanupSteps has the cleanup steps that cannot be recognized by their names.
 var cleanupSteps = []string{"cfs-enable", unlockStep}
 
@@ -59,6 +78,7 @@ var armingSteps = []string{"arm", "arm-system", "disarm", "final-disarm", "wipe"
 type stepProgress struct {
 	id, summary string
 	start, end  time.Time
+	isMain      bool // its phase is named after it; set by groupIntoPhases
 
 	outcome   lifecycle.Outcome
 	errorKind lifecycle.Kind
@@ -75,10 +95,10 @@ type phase struct {
 }
 
 // groupIntoPhases folds the steps of a run, in the order in which they ran, into phases.
-func groupIntoPhases(steps []stepProgress) (phases []phase) {
+func groupIntoPhases(steps []stepProgress, titles map[string]string) (phases []phase) {
 	current, hasFailed := "", false
 	for _, step := range steps {
-		title, isMinor := cmp.Or(phaseTitles[step.id], current), false
+		title, isMinor := cmp.Or(titles[step.id], current), false
 		action, isAction := strings.CutPrefix(step.id, "action-")
 		switch {
 		case hasFailed, isCleanupStep(step.id):
@@ -98,6 +118,7 @@ func groupIntoPhases(steps []stepProgress) (phases []phase) {
 			phases = append(phases, phase{title: title, isMinor: isMinor})
 		}
 		last := &phases[len(phases)-1]
+		step.isMain = titles[step.id] == title
 		last.steps = append(last.steps, step)
 		hasFailed = hasFailed || step.outcome == lifecycle.OutcomeFailed
 	}
@@ -117,13 +138,17 @@ func (p phase) duration(now time.Time) time.Duration {
 	return max(0, end.Sub(p.steps[0].start))
 }
 
-// outcome returns failed, interrupted or done for a phase that has ended.
+// outcome returns failed, interrupted, unchanged or done for a phase that has ended.
 func (p phase) outcome() lifecycle.Outcome {
 	if _, hasFailed := p.failedStep(); hasFailed {
 		return lifecycle.OutcomeFailed
 	}
 	if last := p.steps[len(p.steps)-1].outcome; last == "" || last == lifecycle.OutcomeInterrupted {
 		return lifecycle.OutcomeInterrupted
+	}
+	hasRun := func(s stepProgress) bool { return s.outcome == lifecycle.OutcomeDone }
+	if !p.isMinor && !slices.ContainsFunc(p.steps, hasRun) {
+		return lifecycle.OutcomeUnchanged
 	}
 	return lifecycle.OutcomeDone
 }
@@ -138,7 +163,15 @@ func (p phase) failedStep() (_ stepProgress, ok bool) {
 
 // isWorthShowing reports whether a phase that has ended deserves a line.
 func (p phase) isWorthShowing() bool {
-	return !p.isMinor || p.outcome() != lifecycle.OutcomeDone || p.duration(time.Time{}) >= quickPhase
+	// A warning, such as that no files were saved, takes the place of the check mark.
+	hasWarning := slices.ContainsFunc(p.steps, func(s stepProgress) bool { return s.isMain && s.isWarning })
+	switch {
+	case p.outcome() != lifecycle.OutcomeDone:
+		return true
+	case hasWarning:
+		return false
+	}
+	return !p.isMinor || p.duration(time.Time{}) >= quickPhase
 }
 
 // describeEnd returns a text such as "2s" or "timed out after 15m". The cause of a failure is left
@@ -148,6 +181,8 @@ func (p phase) describeEnd() string {
 	switch {
 	case p.outcome() == lifecycle.OutcomeInterrupted:
 		return "interrupted"
+	case p.outcome() == lifecycle.OutcomeUnchanged:
+		return "nothing to do"
 	case !hasFailed:
 		return formatDuration(p.duration(time.Time{}))
 	}
@@ -160,7 +195,7 @@ func (p phase) describeEnd() string {
 		text = "canceled"
 	}
 	text += " after " + formatDuration(max(0, step.end.Sub(step.start)))
-	if phaseTitles[step.id] != p.title && len(p.steps) > 1 {
+	if !step.isMain && len(p.steps) > 1 {
 		text += " (step " + step.id + ")"
 	}
 	return text

@@ -16,7 +16,7 @@ func (a *app) describeRequest(r jobReview) string {
 	if spec, ok := r.Spec.(ncn.Spec); ok {
 		verb = verbOfOperation(spec.Op)
 	}
-	return verb + " " + a.describeTargets(r.hosts)
+	return verb + " " + a.describeTargets(r.affectedNodes())
 }
 
 func verbOfOperation(op ncn.Op) string {
@@ -44,29 +44,18 @@ func printJobPreview(w *console, r jobReview, verdict error) {
 	r.describe(w)
 	if spec, isForNodes := r.Spec.(ncn.Spec); isForNodes {
 		printRollout(w, r, spec)
-	} else { // describe has printed the limits
+	} else if r.isDryRun { // describe has printed the limits
 		printOrder(w, r.Schedule.Hosts)
 	}
 	printBlockers(w, r, verdict)
 }
 
 func printRollout(w *console, r jobReview, spec ncn.Spec) {
-	var hosts []string
-	isInJob := map[string]bool{}
-	for _, h := range r.Job.Hosts {
-		if !rollout.IsJobPhase(h.Name) {
-			hosts = append(hosts, h.Name)
-			isInJob[h.Name] = true
-		}
-	}
-	isOmitted := func(node string) bool { return !isInJob[node] }
-	if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isOmitted); len(inJob) < len(r.hosts) && len(hosts) > 0 {
-		w.printf("The job includes %d of %d nodes.", len(inJob), len(r.hosts))
-	}
-
-	if len(r.Schedule.Hosts) > 0 {
-		printOrder(w, r.Schedule.Hosts)
-	} else if len(hosts) > 1 { // a prompt has no schedule
+	hosts := withoutNames(slices.DeleteFunc(jobHostNames(r.Job), rollout.IsJobPhase), r.skipped)
+	if r.isDryRun && len(r.Schedule.Hosts) > 0 {
+		isSkipped := func(s rollout.Slot) bool { return slices.Contains(r.skipped, s.Host) }
+		printOrder(w, slices.DeleteFunc(slices.Clone(r.Schedule.Hosts), isSkipped))
+	} else if len(hosts) > 1 {
 		w.printField("Order", joinFirstNames(hosts))
 	}
 

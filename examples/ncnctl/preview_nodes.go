@@ -21,11 +21,22 @@ const maxNodesInFull = 3
 
 // printPreviewDetails prints what a request does to each node, and which data is lost. Similar
 // nodes share one entry, and only the site's own checks are listed, unless --verbose is set.
-func (a *app) printPreviewDetails(w *console, spec ncn.Spec, details *ncn.PreviewDetails, isDryRun bool) {
-	s, nodes := a.site.NCN, details.Nodes
+func (a *app) printPreviewDetails(
+	w *console, spec ncn.Spec, details *ncn.PreviewDetails, skipped []string, isDryRun bool,
+) {
+	s := a.site.NCN
+	nodes := slices.DeleteFunc(slices.Clone(details.Nodes), func(n ncn.NodePreview) bool {
+		return slices.Contains(skipped, n.Node)
+	})
 	if !a.Verbose {
 		nodes = withOnlySiteChecks(s, nodes)
 	}
+	for i, n := range nodes {
+		if n.NextImage == n.RunningImage && !spec.Op.Erases() { // not shown, so it must not split a group
+			nodes[i].RunningImage, nodes[i].NextImage = "", ""
+		}
+	}
+
 	listsDisks := isDryRun || len(nodes) <= maxNodesInFull
 	keepApart := func(n ncn.NodePreview) bool {
 		if a.Verbose || isUnusual(n) {
@@ -43,6 +54,11 @@ func (a *app) printPreviewDetails(w *console, spec ncn.Spec, details *ncn.Previe
 		fmt.Fprint(w, entry.String())
 	}
 
+	if spec.Op == ncn.OpRollback {
+		w.printField("Skipped (not affected by the change)", strings.Join(skipped, ", "))
+	} else {
+		w.printField("Skipped (nothing to do)", strings.Join(skipped, ", "))
+	}
 	w.printField("Actions that run once for the job", strings.Join(details.Actions, ", "))
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
@@ -52,6 +68,11 @@ func (a *app) printPreviewDetails(w *console, spec ncn.Spec, details *ncn.Previe
 	}
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.DisksNotScanned }) {
 		w.printf("WARNING: the disks are not scanned for unsaved files, such as hostPath data.")
+	}
+	savesSnapshot := slices.ContainsFunc(nodes, func(n ncn.NodePreview) bool { return n.LeavesEtcd })
+	if savesSnapshot && a.site.File.Encrypt == nil {
+		w.printf("WARNING: the etcd snapshot contains all Secrets, and will be stored unencrypted. " +
+			"To encrypt it, set encrypt in the site file.")
 	}
 	if spec.Force != "" {
 		w.printf("WARNING: %s", describeRiskOfForce(spec.Op, details.Nodes))
@@ -139,10 +160,6 @@ func printEntry(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview)
 	if len(group) > 1 {
 		n.Node = "each node"
 	}
-	if isLeftAlone(n) && spec.Op == ncn.OpRollback {
-		w.printf("  Skipped: not affected by the change that is being rolled back.")
-		return
-	}
 
 	printImage(w, spec, n)
 	printWork(w, spec, n)
@@ -213,10 +230,12 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 		w.printf("  Already up to date; will only be validated.")
 	}
 	if isLeftAlone(n) {
-		w.printf("  Skipped: nothing to do.")
+		w.printf("  Nothing to do now; will be checked again when its turn comes.")
 	}
-	isDrained := spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
-	if n.PodsCannotMove && isDrained {
+	if n.LeavesEtcd {
+		w.printf("  Its etcd member will be removed and added again, after an etcd snapshot.")
+	}
+	if n.PodsCannotMove && evictsPods(spec) {
 		w.printf("  WARNING: no other node can run the evicted pods, unless they tolerate its taints. "+
 			"They stay pending until %s returns; --no-drain leaves them in place.", n.Node)
 	}

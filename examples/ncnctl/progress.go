@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -16,12 +17,12 @@ const refreshInterval = 250 * time.Millisecond
 // progressDisplay shows the events of jobs. It keeps track of the running jobs and nodes, and
 // leaves the layout to a progressView. A progressDisplay is safe for concurrent use.
 type progressDisplay struct {
-	app        *app
-	view       progressView
-	countEnded func(id string) int // returns how many hosts of a job have ended already
-	heading    string              // printed when the job begins; default: its ID and operation
-	quit       chan struct{}
-	wg         sync.WaitGroup
+	app     *app
+	view    progressView
+	readJob func(id string) job.Status // returns the state of a job before its first event
+	heading string                     // printed when the job begins; default: its ID and operation
+	quit    chan struct{}
+	wg      sync.WaitGroup
 
 	mu   sync.Mutex
 	jobs []*jobProgress
@@ -41,11 +42,35 @@ type progressView interface {
 
 // jobProgress is a running job.
 type jobProgress struct {
-	id           string
-	ended, total int // hosts
-	wait         notice
-	nodes        []*nodeProgress // that are running
-	failures     []*nodeProgress // that have failed, even if their cleanup is still running
+	id                   string
+	titles               map[string]string // of the phases
+	done, skipped, total int               // hosts
+	wait                 notice
+	nodes                []*nodeProgress // that are running
+	lastDeferral         string          // its reason
+	failures             []*nodeProgress // that have failed, even if their cleanup is still running
+}
+
+func newJobProgress(begin lifecycle.Event, s job.Status) *jobProgress {
+	j := &jobProgress{id: begin.Job, titles: phaseTitlesOf(s), total: begin.Total}
+	for _, h := range s.Hosts {
+		switch {
+		case h.Idle, h.State == job.HostSkipped:
+			j.skipped++
+		case h.State == job.HostDone:
+			j.done++
+		}
+	}
+	return j
+}
+
+// describeCounts returns a text such as "2 of 6 done, 3 skipped".
+func (j *jobProgress) describeCounts() string {
+	text := fmt.Sprintf("%d of %d done", j.done, j.total)
+	if j.skipped > 0 {
+		text += fmt.Sprintf(", %d skipped", j.skipped)
+	}
+	return text
 }
 
 func (j *jobProgress) hasOneNode() bool { return j.total <= 1 }
@@ -54,6 +79,7 @@ func (j *jobProgress) hasOneNode() bool { return j.total <= 1 }
 type nodeProgress struct {
 	name, run   string
 	start       time.Time
+	titles      map[string]string // of the phases
 	steps       []stepProgress
 	shownPhases int
 	wait        notice
@@ -86,9 +112,9 @@ func (n *notice) hasLasted(d time.Duration, now time.Time) bool {
 // wait for a safe point until close is called.
 func (a *app) startProgressDisplay(ctx context.Context, jobs *job.Service) *progressDisplay {
 	p := a.startDisplay()
-	p.countEnded = func(id string) int {
-		status, _ := jobs.Get(ctx, id) // after an error, the count begins at 0
-		return countHostsInState(status, job.HostDone) + countHostsInState(status, job.HostSkipped)
+	p.readJob = func(id string) job.Status {
+		status, _ := jobs.Get(ctx, id) // after an error, the counts begin at 0
+		return status
 	}
 	a.executing.Store(true)
 	return p
@@ -96,7 +122,7 @@ func (a *app) startProgressDisplay(ctx context.Context, jobs *job.Service) *prog
 
 func (a *app) startDisplay() *progressDisplay {
 	p := &progressDisplay{app: a, view: a.newProgressView(), quit: make(chan struct{})}
-	p.countEnded = func(string) int { return 0 }
+	p.readJob = func(string) job.Status { return job.Status{} }
 	p.wg.Go(p.refreshPeriodically)
 	return p
 }
@@ -148,11 +174,11 @@ func (p *progressDisplay) applyJobEvent(e lifecycle.Event) {
 	j := p.findJob(e.Job)
 	switch {
 	case e.Type == lifecycle.EventJob:
-		p.jobs = append(p.jobs, &jobProgress{id: e.Job, ended: p.countEnded(e.Job), total: e.Total})
+		p.jobs = append(p.jobs, newJobProgress(e, p.readJob(e.Job)))
 		p.view.message(e.Time, cmp.Or(p.heading, "Running job "+e.Job+" ("+e.Operation+")"))
 	case e.Type == lifecycle.EventJobEnd:
 		p.jobs = slices.DeleteFunc(p.jobs, func(other *jobProgress) bool { return other == j })
-		if p.heading == "" { // otherwise the command reports the result
+		if p.app.name == "serve" { // any other command reports the result itself
 			p.view.message(e.Time, "Job "+e.Job+": "+describeEndState(e.State))
 		}
 	case e.Type == lifecycle.EventWait && j != nil:
@@ -205,15 +231,22 @@ func (p *progressDisplay) endNode(j *jobProgress, n *nodeProgress, e lifecycle.E
 	switch e.Outcome {
 	case lifecycle.OutcomeFailed:
 		j.noteFailure(n, e.Detail, e.Time)
-	case lifecycle.OutcomeDone, lifecycle.OutcomeSkipped:
-		j.ended++
+	case lifecycle.OutcomeDone:
+		j.done++
+	case lifecycle.OutcomeSkipped, lifecycle.OutcomeUnchanged:
+		j.skipped++
+	case lifecycle.OutcomeDeferred:
+		if e.Detail == j.lastDeferral { // a closing window defers all remaining nodes at once
+			return
+		}
+		j.lastDeferral = e.Detail
 	}
 	p.view.nodeEnded(j, n, e)
 }
 
 // showEndedPhases passes the phases that have ended since the last call to the view.
 func (p *progressDisplay) showEndedPhases(j *jobProgress, n *nodeProgress, hasNodeEnded bool) {
-	ended := groupIntoPhases(n.steps)
+	ended := groupIntoPhases(n.steps, n.titles)
 	if !hasNodeEnded {
 		ended = ended[:len(ended)-1]
 	}
@@ -232,7 +265,7 @@ func (p *progressDisplay) findJob(id string) *jobProgress {
 func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeProgress) {
 	j := p.findJob(e.Job)
 	if j == nil {
-		j = &jobProgress{id: e.Job}
+		j = &jobProgress{id: e.Job, titles: phaseTitles}
 		p.jobs = append(p.jobs, j)
 	}
 	// A run's target differs from the host's name in a post-upgrade, so either identifies the node.
@@ -243,7 +276,7 @@ func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeP
 	if i := slices.IndexFunc(j.nodes, isSame); i >= 0 {
 		return j, j.nodes[i]
 	}
-	n := &nodeProgress{name: e.Node, run: e.Run, start: e.Time}
+	n := &nodeProgress{name: e.Node, run: e.Run, start: e.Time, titles: j.titles}
 	j.nodes = append(j.nodes, n)
 	return j, n
 }
@@ -276,7 +309,7 @@ func (n *nodeProgress) isAtStep(id string) bool {
 
 // currentPhase returns the node's last phase. Before the first step, the node is being planned.
 func (n *nodeProgress) currentPhase() phase {
-	phases := groupIntoPhases(n.steps)
+	phases := groupIntoPhases(n.steps, n.titles)
 	if len(phases) == 0 {
 		return phase{title: "Planning", steps: []stepProgress{{start: n.start}}}
 	}
@@ -289,8 +322,10 @@ func (n *nodeProgress) describeEnd(end lifecycle.Event) string {
 	switch end.Outcome {
 	case lifecycle.OutcomeDone:
 		return "done in " + formatDuration(time.Duration(end.Duration))
+	case lifecycle.OutcomeUnchanged:
+		return "skipped: nothing to do"
 	case lifecycle.OutcomeFailed:
-		for _, p := range groupIntoPhases(n.steps) {
+		for _, p := range groupIntoPhases(n.steps, n.titles) {
 			if p.outcome() == lifecycle.OutcomeFailed {
 				return p.title + " " + p.describeEnd()
 			}

@@ -42,7 +42,7 @@ func (v *checklistView) refresh(jobs []*jobProgress, now time.Time) {
 	var lines []string
 	for _, j := range jobs {
 		if !j.hasOneNode() {
-			lines = append(lines, fmt.Sprintf("  %d of %d done", j.ended, j.total))
+			lines = append(lines, "  "+j.describeCounts())
 		}
 		if j.wait.hasLasted(minVisibleWait, now) {
 			lines = append(lines, v.formatText("  ", j.wait.text)...)

@@ -140,7 +140,7 @@ func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
 		steps = append(steps, stepProgress{id: id})
 	}
 	var titles []string
-	for _, p := range groupIntoPhases(steps) {
+	for _, p := range groupIntoPhases(steps, phaseTitles) {
 		titles = append(titles, p.title)
 	}
 	require.Equal(t, []string{"Drain", "Action bios", "Checks", "networking", "Cleanup"}, titles)

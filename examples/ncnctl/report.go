@@ -25,17 +25,23 @@ var activityOfOperation = map[string]string{
 }
 
 // formatHeading returns a text such as "Rebooting worker1 in cluster lab (job ID)".
-func (a *app) formatHeading(s job.Status) string {
+func (a *app) formatHeading(s job.Status, skipped ...string) string {
 	activity := cmp.Or(activityOfOperation[s.Operation], "Running "+s.Operation+" on")
 	if s.Canceled != "" {
 		activity = "Canceling the " + s.Operation + " of"
 	}
-	return fmt.Sprintf("%s %s (job %s)", activity, a.describeTargets(jobNodeNames(s)), s.ID)
+	nodes := withoutNames(jobNodeNames(s), skipped)
+	return fmt.Sprintf("%s %s (job %s)", activity, a.describeTargets(nodes), s.ID)
 }
 
 // printJobResult prints how a command has left a job. The error report that follows gives the cause
 // for the node named reported, so it is left out here.
 func (a *app) printJobResult(s job.Status, reported string) {
+	hasSucceeded := s.State == lifecycle.StateDone && s.Err() == nil
+	if hasSucceeded && a.Quiet {
+		return
+	}
+
 	out := a.stdout
 	if len(s.Hosts) == 1 {
 		h := s.Hosts[0]
@@ -48,14 +54,18 @@ func (a *app) printJobResult(s job.Status, reported string) {
 		return
 	}
 
-	hosts := s.Hosts
-	if out.width() > 0 && !a.Quiet { // leave out the rows that would only repeat the progress above
+	isTerminal := out.width() > 0
+	if isTerminal && !a.Quiet {
 		out.printBlankLine()
-		hosts = slices.DeleteFunc(slices.Clone(hosts), func(h job.HostStatus) bool {
-			isSimplyDone := h.State == job.HostDone && h.Message == ""
-			return isSimplyDone || h.Name == reported
-		})
 	}
+	hosts := slices.DeleteFunc(mergeEqualDeferrals(s.Hosts, reported), func(h job.HostStatus) bool {
+		isUntouched := h.State == job.HostWaiting && h.Attempts == 0
+		isSimplyDone := h.State == job.HostDone && h.Message == ""
+		if isSimplyDone || h.Name == reported { // the row would repeat the checklist or the error
+			return isTerminal || a.Quiet
+		}
+		return isUntouched
+	})
 	out.printf("%s", formatJobSummary(s))
 	printWhyJobStopped(out, s)
 	if len(hosts) > 0 {
@@ -68,13 +78,46 @@ func (a *app) printJobResult(s job.Status, reported string) {
 	}
 }
 
+// mergeEqualDeferrals replaces the nodes that were deferred for the same reason, such as a closed
+// window, with one entry.
+func mergeEqualDeferrals(hosts []job.HostStatus, reported string) (merged []job.HostStatus) {
+	type key struct{ host, reason string }
+	keyOf := func(h job.HostStatus) key {
+		if h.State == job.HostDeferred {
+			return key{reason: h.Message}
+		}
+		return key{host: h.Name}
+	}
+
+	for _, group := range groupInOrder(hosts, keyOf) {
+		entry := group[0]
+		if len(group) > 1 {
+			if entry.Name == reported {
+				entry.Message = "see below"
+			}
+			entry.Name = fmt.Sprintf("%s +%d", entry.Name, len(group)-1)
+		}
+		merged = append(merged, entry)
+	}
+	return merged
+}
+
 // formatJobSummary returns a text such as "Job ID: upgrade failed (2 done, 1 failed)".
 func formatJobSummary(s job.Status) string {
 	nodes := formatHostStateCounts(s)
 	if len(s.Hosts) == 1 {
 		nodes = s.Hosts[0].Name
 	}
-	return fmt.Sprintf("Job %s: %s %s (%s)", s.ID, s.Operation, s.Activity, nodes)
+	return fmt.Sprintf("Job %s: %s %s (%s)", s.ID, s.Operation, labelJobState(s), nodes)
+}
+
+// labelJobState returns the job's activity, or "skipped" if it has ended without working on a node.
+func labelJobState(s job.Status) string {
+	wasWorkedOn := func(h job.HostStatus) bool { return !h.Idle && h.State != job.HostSkipped }
+	if s.State == lifecycle.StateDone && !slices.ContainsFunc(s.Hosts, wasWorkedOn) {
+		return string(job.HostSkipped)
+	}
+	return s.Activity
 }
 
 func printWhyJobStopped(out *console, s job.Status) {
@@ -113,7 +156,7 @@ func printHostTable(out *console, s job.Status, hosts []job.HostStatus, reported
 		if h.Name != reported {
 			message = describeHostProgress(h)
 		}
-		rows = append(rows, []string{h.Name, labelHostState(s, h.State), tries, elapsed, message})
+		rows = append(rows, []string{h.Name, labelHost(s, h), tries, elapsed, message})
 	}
 	out.printTable(rows)
 }
@@ -123,6 +166,14 @@ func durationOfHost(h job.HostStatus) time.Duration {
 		return 0
 	}
 	return h.Ended.Sub(h.Started)
+}
+
+// labelHost is like labelHostState, but does not call a node done if it needed no work.
+func labelHost(s job.Status, h job.HostStatus) string {
+	if h.Idle {
+		return string(job.HostSkipped)
+	}
+	return labelHostState(s, h.State)
 }
 
 // labelHostState returns the label for a node's state, which depends on the state of its job.
@@ -147,9 +198,11 @@ func jobHostNames(s job.Status) (names []string) {
 
 // jobNodeNames is like jobHostNames, but omits post-upgrades and the phases that run once per job.
 func jobNodeNames(s job.Status) []string {
-	return slices.DeleteFunc(jobHostNames(s), func(host string) bool {
-		return rollout.IsJobPhase(host) || host == ncn.PostStorage || host == ncn.PostKubernetes
-	})
+	return slices.DeleteFunc(jobHostNames(s), runsOncePerJob)
+}
+
+func runsOncePerJob(host string) bool {
+	return rollout.IsJobPhase(host) || host == ncn.PostStorage || host == ncn.PostKubernetes
 }
 
 func countHostsInState(s job.Status, state job.HostState) (n int) {
@@ -161,15 +214,12 @@ func countHostsInState(s job.Status, state job.HostState) (n int) {
 	return n
 }
 
-// formatHostStateCounts returns a text such as "2 done, 1 waiting".
+// formatHostStateCounts counts a job's nodes, in a text such as "2 done, 1 waiting".
 func formatHostStateCounts(s job.Status) string {
-	var states []job.HostState
+	nodes := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return runsOncePerJob(h.Name) })
 	var parts []string
-	for _, h := range s.Hosts {
-		if !slices.Contains(states, h.State) {
-			states = append(states, h.State)
-			parts = append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", labelHostState(s, h.State)))
-		}
+	for _, group := range groupInOrder(nodes, func(h job.HostStatus) string { return labelHost(s, h) }) {
+		parts = append(parts, fmt.Sprint(len(group), " ", labelHost(s, group[0])))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -178,6 +228,9 @@ func formatHostStateCounts(s job.Status) string {
 // is shown immediately, even while the cleanup steps are still running.
 func describeHostProgress(h job.HostStatus) string {
 	message := firstLine(h.Message)
+	if h.Idle {
+		return "nothing to do"
+	}
 	if h.State != job.HostRunning {
 		return message
 	}

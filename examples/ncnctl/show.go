@@ -142,7 +142,7 @@ func (a *app) printJob(s job.Status, host string) {
 // printHostProgress prints a node's state, its phases or with --verbose its steps, and its message.
 func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 	out := a.stdout
-	out.printf("%s: %s", h.Name, labelHostState(s, h.State))
+	out.printf("%s: %s", h.Name, labelHost(s, h))
 	if a.Verbose {
 		printSteps(out, s, h)
 	} else {
@@ -155,6 +155,8 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 		printCause(out, stuck)
 	case h.State.IsFailure() || h.FailedStep != "":
 		printCause(out, splitCause(h.Message))
+	case h.Idle:
+		out.printParagraph("  %s", describeHostProgress(h))
 	case message != "":
 		out.printParagraph("  %s", message)
 	}
@@ -163,7 +165,7 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 func printPhases(out *console, s job.Status, h job.HostStatus) {
 	checklist := checklistView{out: out}
 	isRunning := h.State == job.HostRunning && s.Owner != ""
-	for _, p := range groupIntoPhases(listBegunSteps(h)) {
+	for _, p := range groupIntoPhases(listBegunSteps(h), phaseTitlesOf(s)) {
 		last := p.steps[len(p.steps)-1]
 		switch {
 		case isRunning && last.outcome == "":

@@ -20,20 +20,22 @@ type jobFlags struct {
 	Label  map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
 }
 
-// previewOptions returns the options for the preview. Only a dry run evaluates the steps and the
-// schedule; a real run leaves them to the job.
+// previewOptions returns the options for the preview. A real run leaves the checks of the steps to
+// the job, which can also wait for other nodes.
 func (f jobFlags) previewOptions() []job.PreviewOption {
 	if f.DryRun {
 		return nil
 	}
-	return []job.PreviewOption{job.SkipSteps(), job.SkipSchedule()}
+	return []job.PreviewOption{job.SkipSteps(), job.AllowWaiting()}
 }
 
 // jobReview is what the user sees of a request before the request becomes a job.
 type jobReview struct {
 	job.Preview
-	hosts    []string       // the nodes to confirm; if empty, there is no prompt
+	hosts    []string       // the selected nodes; if empty, there is no prompt
+	skipped  []string       // the selected nodes that the job will not touch
 	describe func(*console) // prints the consequences
+	isDryRun bool
 }
 
 // runRequest takes a request through preview, confirmation, submission and execution.
@@ -43,29 +45,40 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 		return err
 	}
 	r, err := review(jobs)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	if len(r.skipped) > 0 && repeatsOpenJob(ctx, jobs, r) {
+		r.skipped = nil
+	}
+
+	switch {
 	case flags.DryRun:
 		return a.printDryRun(r)
 	case r.Err() != nil:
 		return a.refusalWithAdvice(r.Preview)
+	case r.skipsAllNodes():
+		return a.reportNoWork(ctx, r)
 	case len(r.hosts) > 0:
 		printJobPreview(a.stderr, r, nil)
-		if err := a.askConfirmation(ctx, flags.confirmFlag, a.describeRequest(r), r.hosts); err != nil {
+		if err := a.confirmRequest(ctx, flags.confirmFlag, r); err != nil {
 			return err
 		}
 	}
 
 	submit := func() (string, error) {
 		a.finishInterruptedBackups(ctx, jobs, r.Spec)
-		return jobs.Submit(ctx, r.Spec, job.WithLabels(flags.Label), job.Confirmed())
+		id, err := jobs.Submit(ctx, r.Spec, job.WithLabels(flags.Label), job.Confirmed())
+		if err != nil {
+			return id, err
+		}
+		return id, skipUnconfirmedNodes(ctx, jobs, id, r)
 	}
 	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
 		if flags.Detach {
 			return func() error { return a.printDetachedJobID(id) }
 		}
-		err := a.executeWithProgress(ctx, jobs, id)
+		err := a.executeWithProgress(ctx, jobs, id, r.skipped...)
 		if isOwnedElsewhere(err, id) { // a server picked up the job first
 			return a.watchJob(ctx, jobs, id)
 		}
@@ -100,12 +113,12 @@ func (a *app) printDetachedJobID(id string) error {
 }
 
 // executeWithProgress runs a job in this process, with live progress, until the job ends or the
-// user stops it.
-func (a *app) executeWithProgress(ctx context.Context, jobs *job.Service, id string) error {
+// user stops it. The heading does not count the skipped nodes.
+func (a *app) executeWithProgress(ctx context.Context, jobs *job.Service, id string, skipped ...string) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
 	if status, err := jobs.Get(ctx, id); err == nil { // Execute reports the error
-		p.heading = a.formatHeading(status)
+		p.heading = a.formatHeading(status, skipped...)
 	}
 	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Execute(ctx, id)
 }

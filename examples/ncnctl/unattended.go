@@ -46,7 +46,7 @@ func (c *unattendedCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		s.ReportTimer(ctx, site.TimerCall{Name: c.Name, Operation: c.Op, Result: result, Err: err})
 	}
 	failure := a.timerErrorWithAdvice(ctx, result, err)
-	printErr := a.printInOutputFormat(result, func() { a.printTimerResult(result, failure) })
+	printErr := a.printInOutputFormat(result, func() { a.printTimerResult(c.Op, result, failure) })
 	if failure != nil {
 		return failure
 	}
@@ -91,7 +91,7 @@ func (c *unattendedCmd) preview(ctx context.Context, a *app) error {
 	case err != nil:
 		return a.timerErrorWithAdvice(ctx, ncn.TimerResult{}, err)
 	case len(p.Job.Hosts) == 0:
-		return a.printInOutputFormat(p, func() { a.stderr.printf("nothing to do") })
+		return a.printInOutputFormat(p, func() { a.stdout.printf("%s", describeNoWork(c.Op)) })
 	}
 	return a.printDryRun(a.newNodeReview(p, true))
 }
@@ -117,7 +117,10 @@ func (c *unattendedCmd) call(ctx context.Context, a *app) (ncn.TimerResult, erro
 		lifecycle.WithWindDown(a.stop), lifecycle.WithStop(a.terminate))
 }
 
-func (a *app) printTimerResult(r ncn.TimerResult, err error) {
+func (a *app) printTimerResult(operation string, r ncn.TimerResult, err error) {
+	for _, node := range r.Unlocked {
+		a.printNotice(node + " passes its checks again, and was returned to service.")
+	}
 	for i, s := range r.Jobs {
 		reported := ""
 		if i == len(r.Jobs)-1 { // the error is about the last job
@@ -127,20 +130,14 @@ func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 	}
 	if err == nil && len(r.Jobs) == 0 {
 		if r.WindowClosed {
-			a.stderr.printf("the window is closed; nothing was done")
+			a.printNotice("Nothing was done, because the window is closed.")
 		} else {
-			a.stderr.printf("nothing to do")
+			a.printNotice(describeNoWork(operation))
 		}
 	}
-	if len(r.Waiting) == 0 {
-		return
+	if waiting := site.DescribeWaiting(r.Waiting); waiting != "" {
+		a.printNotice(waiting)
 	}
-	rows := [][]string{{"WAITING", "AGE", "SINCE", "STATE", "REASON"}}
-	for _, w := range r.Waiting {
-		rows = append(rows, []string{w.Node, formatAge(w.Since), formatTime(w.Since), string(w.State), w.Reason})
-	}
-	a.stdout.printBlankLine()
-	a.printListing(rows, "SINCE")
 }
 
 func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err error) error {

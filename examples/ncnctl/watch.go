@@ -37,6 +37,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 			return fail(err)
 		}
 		display.heading = a.formatHeading(status)
+		display.readJob = func(string) job.Status { return job.Status{Kind: status.Kind, Spec: status.Spec} }
 		for _, e := range listEventsBetween(shown, status) {
 			display.handleEvent(e)
 		}
@@ -133,6 +134,9 @@ func listHostEvents(before, now job.HostStatus, isOnlyHost bool) (events []lifec
 	end := lifecycle.Event{
 		Type: lifecycle.EventHostEnd, Time: cmp.Or(now.Ended, time.Now()), Detail: now.Message,
 		Outcome: lifecycle.Outcome(now.State), Duration: lifecycle.Duration(durationOfHost(now)),
+	}
+	if now.Idle {
+		end.Outcome = lifecycle.OutcomeUnchanged
 	}
 	if now.State.IsFailure() {
 		end.Outcome, end.State = lifecycle.OutcomeFailed, lifecycle.State(now.State)

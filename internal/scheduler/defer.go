@@ -183,22 +183,6 @@ func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 	return taken
 }
 
-// PreviewTakenHosts returns the reason for each host that would be deferred at its turn, because
-// someone else has taken it out of service.
-func (r *Rollout) PreviewTakenHosts(ctx context.Context) map[string]error {
-	if r.Unavailable == nil {
-		return nil
-	}
-	out, _ := r.Unavailable(ctx) // the job waits while this call fails
-	taken := map[string]error{}
-	for _, o := range out {
-		if isTakenOut(&o) {
-			taken[o.Host] = newTakenOutError(o)
-		}
-	}
-	return taken
-}
-
 func isTakenOut(o *lifecycle.Disruption) bool { return o != nil && o.By != "" }
 
 // newTakenOutError returns the reason to defer a host that someone else has taken out of service.

@@ -134,7 +134,7 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 		}
 
 		if in.DryRun {
-			preview, err := s.Jobs.Preview(c.Context(), spec, job.SkipSchedule())
+			preview, err := s.Jobs.Preview(c.Context(), spec, job.AllowWaiting())
 			if err == nil {
 				err = cmp.Or(maskAuthErrorAsInternal(preview.Err()), advice.CheckNoneDeferred(preview))
 			}

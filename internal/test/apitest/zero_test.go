@@ -67,7 +67,7 @@ func listFunctions() []any {
 		etcd.AddMemberIfAbsent, etcd.CheckCanLeave, etcd.FaultTolerance, etcd.FindMember, etcd.PredictTolerance,
 		etcd.RemoveMemberSafely, etcd.VerifySnapshotChecksum,
 		etcdv3.New,
-		job.Confirmed, job.JoinLate, job.New, job.SkipSchedule, job.SkipSteps, job.SubmitAdvice, job.WithID,
+		job.Confirmed, job.JoinLate, job.New, job.AllowWaiting, job.SkipSteps, job.SubmitAdvice, job.WithID,
 		job.WithLabels,
 		rollout.IsJobPhase, rollout.ParseIntOrPercent, rollout.RunID,
 		journal.CausesOf, journal.IsJob, journal.JobOfRun, journal.LastRecord, journal.NewDir, journal.NewMemory,

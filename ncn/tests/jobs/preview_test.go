@@ -129,7 +129,7 @@ func TestAwaitPreviewWaitsForTheDisruptionOfARunningJob(t *testing.T) {
 		var cause string
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-m003"}, Role: ncn.AnyRole}
 		p, err := f.Site.AwaitPreview(t.Context(), f.Jobs(), spec, func(n ncn.NodePreview) { cause = n.WaitReason },
-			job.SkipSteps(), job.SkipSchedule())
+			job.SkipSteps(), job.AllowWaiting())
 		require.NoError(t, <-first)
 		require.NoError(t, err)
 		require.NoError(t, p.Err())

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestPromptNamesTheDeadNodeThatWillBlockTheJob(t *testing.T) {
+	onPlainCluster(t, sixNodes, func(o operator) {
+		o.kill("worker2")
+
+		s := o.watchScreen(exitRefused, "reboot worker1 worker3", "no")
+
+		preview, _, hasAsked := strings.Cut(s.text(), "to continue:")
+		require.True(o.t, hasAsked, "the job can wait for the node, so it is not refused")
+		require.Contains(o.t, preview, "worker2")
+	})
+}
+
+func TestDryRunOfAMasterRebuildMentionsEtcd(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		requireGolden(o.t, "rebuild-master-dry-run", o.watchScreen(exitOK, "rebuild master2 --dry-run", ""))
+	})
+}
+
+func TestWorkThatWasNotDoneGetsNoCheckMark(t *testing.T) {
+	for command, row := range map[string]string{
+		"reboot worker1 --no-drain": "✓ Drain",
+		"power on worker1":          "✓ Power on",
+		"unlock worker1":            "✓ Return to service",
+	} {
+		t.Run(command, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				progress := o.watchScreen(exitOK, command, "worker1")
+				shown := o.watchScreen(exitOK, "show worker1", "")
+
+				require.NotContains(o.t, progress.text(), row)
+				require.NotContains(o.t, shown.text(), row)
+			})
+		})
+	}
+}
+
+func TestUnreachableNodeGetsNoCheckMarkForItsBackup(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		systemDisk, _ := o.diskIDs("worker1")
+		o.expect(exitOK, "step backup worker1")
+		o.kill("worker1")
+
+		s := o.watchScreen(exitOK, "rebuild worker1 --unreachable worker1 --disk "+systemDisk, "worker1")
+
+		require.NotContains(o.t, s.text(), "✓ Backup")
+		require.Contains(o.t, s.text(), "✓ Restore")
+	})
+}
+
+func TestQuietCommandPrintsNothingOnSuccess(t *testing.T) {
+	for _, command := range []string{
+		"step backup --all", "step backup worker1", "unattended reboot --all", "reboot --all --if reboot-required",
+	} {
+		t.Run(command, func(t *testing.T) {
+			onCluster(t, sixNodes, func(o operator) {
+				out, said := o.expect(exitOK, "--quiet "+command)
+
+				require.Empty(o.t, out+said)
+			})
+		})
+	}
+}
+
+func TestNightlyFailureNamesItsCauseOnce(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 9}, func(o operator) {
+		for i := range 9 {
+			o.requestReboots(fmt.Sprint("worker", i+1))
+		}
+		fail := func(context.Context, ncn.Task) error { return errors.New("MARKER") }
+		o.site.Checks = []ncn.Check{{Name: "driver", Before: ncn.Return, Run: fail}}
+
+		out, said := o.expect(exitFailed, "unattended reboot --all --max-unavailable 2 --canary 1")
+
+		require.Equal(o.t, 1, strings.Count(out+said, "Error:"))
+		require.NotContains(o.t, out, "MARKER")
+		require.NotContains(o.t, out+said, "worker9", "untouched nodes are only counted")
+	})
+}
+
+func TestNodesThatMissTheWindowShareOneRow(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		o.requestReboots("master1", "master2", "master3", "worker1", "worker2", "worker3")
+
+		s := o.watchScreen(exitDeferred, "unattended reboot --all --window 00:00-00:02", "")
+
+		requireGolden(o.t, "window-closed", s)
+	})
+}
