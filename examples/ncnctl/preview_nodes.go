@@ -233,7 +233,7 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 		w.printf("  Nothing to do now; will be checked again when its turn comes.")
 	}
 	if n.LeavesEtcd {
-		w.printf("  Its etcd member will be removed and added again, after an etcd snapshot.")
+		w.printf("  The etcd member will be removed and added again, after an etcd snapshot.")
 	}
 	if n.PodsCannotMove && evictsPods(spec) {
 		w.printf("  WARNING: no other node can run the evicted pods, unless they tolerate its taints. "+
