@@ -2,7 +2,10 @@ package scheduler_test
 
 import (
 	"context"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -72,4 +75,39 @@ func TestDeferredHostDoesNotTakeTheRunOfAnotherHost(t *testing.T) {
 		require.NoError(t, scheduler.Reopen(t.Context(), old, scheduler.Reopening{}, admit, engine.WithJournal(j)))
 	}
 	require.Equal(t, map[string]int{"gpu": 3, "gpu_2": 1}, runs)
+}
+
+func TestIdleHostIsACanaryOnlyIfItWasVerified(t *testing.T) {
+	for name, c := range map[string]struct {
+		first          rollout.Conclusion
+		wantBeforeSoak int // number of hosts
+	}{
+		"idle":     {rollout.Conclusion{Idle: true}, 2},
+		"verified": {rollout.Conclusion{Idle: true, Verified: true}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var starts []time.Time
+				r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"a", "b", "c"}}}
+				r.Policy.Canary, r.Policy.Waves.Soak = 1, lifecycle.Duration(time.Hour)
+				r.Conclude = func(_ rollout.Progress, run journal.Status) rollout.Conclusion {
+					return map[string]rollout.Conclusion{"a": c.first}[run.Target]
+				}
+				r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
+					work := func(context.Context) error { starts = append(starts, time.Now()); return nil }
+					steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: work}}
+					return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
+				}
+				j := journal.NewMemory()
+
+				require.NoError(t, r.Run(t.Context(), engine.WithJournal(j)))
+
+				followsSoak := func(start time.Time) bool { return start.Sub(starts[0]) >= time.Hour }
+				require.Equal(t, c.wantBeforeSoak, slices.IndexFunc(starts, followsSoak))
+				status, err := scheduler.Load(t.Context(), j, r.ID)
+				require.NoError(t, err)
+				require.True(t, status.Hosts.Hosts[0].Idle)
+			})
+		})
+	}
 }
