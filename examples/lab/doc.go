@@ -27,8 +27,7 @@
 //
 // Every call to Start creates a new cluster with new addresses, new passwords and freshly installed
 // nodes. Starting again in the same directory rewrites the files that are missing or outdated, and
-// truncates wire.jsonl. The client key, journal/ and backups/ are kept, so a run that was open
-// stays open even though its node is new.
+// truncates wire.jsonl. The client key is kept, and journal/ and backups/ are moved into old/.
 //
 // # A secured site
 //

@@ -2,44 +2,40 @@ package lab
 
 import (
 	"context"
-	"slices"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// labJournal is a read-only view of the journal in the lab's directory. The fake cluster needs it
-// to check invariants: for example, a node may be armed while it has an open run. Runs that ended
-// before the lab started are hidden, because they belong to an earlier cluster.
-type labJournal struct {
-	*journal.Dir
-	endedRuns []string
-}
-
-func openJournal(ctx context.Context, dir string) *labJournal {
-	j := &labJournal{Dir: journal.NewDir(dir)}
-	heads, _ := j.Dir.Find(ctx, journal.Query{}) // Lab.Violations reports read errors
-	for _, h := range heads {
-		if h.State != lifecycle.StateOpen {
-			j.endedRuns = append(j.endedRuns, h.Run)
+// moveOldState moves the journal and the backups of an earlier cluster into a new directory. They
+// would make the new cluster's nodes look partially rebuilt.
+func (l *Lab) moveOldState() error {
+	old := filepath.Join(l.dir, "old", time.Now().UTC().Format("20060102t150405-")+randomHex(2))
+	for _, name := range []string{journalDir, backupsDir} {
+		path := filepath.Join(l.dir, name)
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+			continue
 		}
+		if err := os.MkdirAll(old, 0o700); err != nil {
+			return wrapWriteError(err)
+		}
+		if err := os.Rename(path, filepath.Join(old, name)); err != nil {
+			return wrapWriteError(err)
+		}
+		l.cfg.Log.Info("moved the previous cluster's "+name, "to", old)
 	}
-	return j
-}
-
-// Find implements [journal.Journal].
-func (j *labJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
-	heads, err := j.Dir.Find(ctx, q)
-	return slices.DeleteFunc(heads, func(h journal.RunSummary) bool {
-		return slices.Contains(j.endedRuns, h.Run)
-	}), err
+	return nil
 }
 
 // unreadableRunViolations returns a violation for each run whose records cannot be read, because
 // every effect must have a durable record (I14).
-func (j *labJournal) unreadableRunViolations(ctx context.Context) []fakes.Violation {
-	heads, err := j.Find(ctx, journal.Query{})
+func (l *Lab) unreadableRunViolations(ctx context.Context) []fakes.Violation {
+	heads, err := l.journal.Find(ctx, journal.Query{})
 	if err != nil {
 		return []fakes.Violation{newJournalViolation(err)}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
@@ -79,7 +80,7 @@ type Lab struct {
 	cluster *fakes.Cluster
 	nodes   []lifecycle.Node
 	wire    *eventRecorder
-	journal *labJournal
+	journal *journal.Dir
 	access  accessInfo
 
 	base     context.Context // canceled by Close; the parent of all request contexts
@@ -124,7 +125,10 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 
-	l.journal = openJournal(ctx, filepath.Join(l.dir, journalDir))
+	if err := l.moveOldState(); err != nil {
+		return err
+	}
+	l.journal = journal.NewDir(filepath.Join(l.dir, journalDir))
 	store := dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)})
 	storeID, err := backup.InitStore(ctx, store)
 	if err != nil {
@@ -208,7 +212,7 @@ func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 // durable record (I14). Invariants that cannot be checked from outside a program are omitted: see
 // [fakes.Cluster.SetStoresForChecks].
 func (l *Lab) Violations() []fakes.Violation {
-	return slices.Concat(l.journal.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(),
+	return slices.Concat(l.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(),
 		l.cluster.Check())
 }
 

@@ -753,7 +753,7 @@ func TestViolationsWithDamagedJournal(t *testing.T) {
 	require.Contains(t, found[0].Detail, "r1.jsonl")
 }
 
-// A second lab in the same directory is a new cluster; what programs keep there stays.
+// A second lab in the same directory is a new cluster; the first one's state is moved aside.
 func TestRestartInSameDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "lab")
 	first, s := startLab(t, lab.Config{Dir: dir, Workers: 1, Speed: 1000})
@@ -773,10 +773,15 @@ func TestRestartInSameDirectory(t *testing.T) {
 	second, s := startLab(t, lab.Config{Dir: dir, Workers: 2, Speed: 1000})
 	require.Empty(t, second.Violations(), "what ended is about another cluster")
 	now := readTree(t, dir)
+	old, err := filepath.Glob(filepath.Join(dir, "old", "*"))
+	require.NoError(t, err)
+	require.Len(t, old, 1)
+	moved := readTree(t, old[0])
 	for name, text := range kept {
 		switch {
-		case name == "id_ed25519", name == "docs-csm-latest.noarch.rpm", strings.HasPrefix(name, "journal/"),
-			strings.HasPrefix(name, "backups/"):
+		case strings.HasPrefix(name, "journal/"), strings.HasPrefix(name, "backups/"):
+			require.Equal(t, text, moved[name], name)
+		case name == "id_ed25519", name == "docs-csm-latest.noarch.rpm":
 			require.Equal(t, text, now[name], name)
 		case name == "known_hosts.lock":
 		default:
