@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/user"
 	"slices"
 	"strings"
 
@@ -32,11 +33,34 @@ func (id *identity) closeAgentConn() {
 	}
 }
 
+// LoginUser returns the login name for a node, without connecting to it or consulting
+// Config.Credentials. The error is [lifecycle.Invalid] if the node's address, or its settings in
+// Config.ConfigFile, are unusable.
+func (r *Runner) LoginUser(node lifecycle.Node) (string, error) {
+	p, err := r.peerFromNode(node)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(r.cfg.User, p.settings.user, r.defaultUser()), nil
+}
+
+// defaultUser follows OpenSSH if there is a config file, whose author relies on that default.
+func (r *Runner) defaultUser() string {
+	if r.cfg.ConfigFile == "" {
+		return "root"
+	}
+	local, err := user.Current()
+	if err != nil {
+		return "root"
+	}
+	return local.Username
+}
+
 // loadIdentity fills in id. It re-reads the keys for each connection, because keys are rotated. The
 // caller must call id.closeAgentConn, even after an error.
 func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	user := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
-	id.user, id.signers = cmp.Or(user, "root"), slices.Clone(r.cfg.Signers)
+	id.user, id.signers = cmp.Or(user, r.defaultUser()), slices.Clone(r.cfg.Signers)
 	agentKeys, agentErr := id.listAgentKeys(ctx, r.cfg.AgentSocket)
 
 	if r.cfg.KeyFile != "" {
@@ -55,7 +79,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		if err != nil {
 			return p.errorf(lifecycle.Invalid, "credential %q: %w", r.cfg.Credential, err)
 		}
-		id.user, id.signers = cmp.Or(user, cred.Username, "root"), append(id.signers, signer)
+		id.user, id.signers = cmp.Or(user, cred.Username, r.defaultUser()), append(id.signers, signer)
 	}
 
 	// Like OpenSSH, skip an IdentityFile that is unusable.

@@ -5,6 +5,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"net"
+	"os/user"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -22,6 +23,8 @@ func TestConfigFile(t *testing.T) {
 	block, err := ssh.MarshalPrivateKey(key, "")
 	require.NoError(t, err)
 	public, err := ssh.NewPublicKey(key.Public())
+	require.NoError(t, err)
+	local, err := user.Current()
 	require.NoError(t, err)
 	home := t.TempDir()
 	t.Setenv("HOME", home)
@@ -43,6 +46,11 @@ func TestConfigFile(t *testing.T) {
 		"Config goes first": {file: "Host n1\n" + route + common, user: "admin", nodeUser: "admin"},
 		"jump host": {
 			file: gate + "Host n1\n  ProxyJump gate\n" + route + common, user: "admin", nodeUser: "admin", gateUser: "guard",
+		},
+		"no user": {file: route + "IdentityFile ~/key\n", nodeUser: local.Username},
+		"jump host without a user": {
+			file: "IdentityFile ~/key\nHost n1\n  ProxyJump 127.0.0.1:GATEPORT\n" + route,
+			user: "admin", nodeUser: "admin", gateUser: local.Username,
 		},
 		"loop of jump hosts": {file: gate + common + "  ProxyJump gate\n", kind: lifecycle.Invalid},
 		"proxy command":      {file: "Host n1\n  ProxyCommand nc %h %p\n" + route + common, kind: lifecycle.Invalid},

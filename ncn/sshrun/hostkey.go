@@ -187,8 +187,20 @@ func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 		remedy = fmt.Sprintf("add it to %s, as with `ssh-keyscan -t %s -p %s %s >>%s`",
 			t.file, shortKeyType(key), t.peer.port, quoteIfNeeded(t.peer.host), quoteIfNeeded(t.file))
 	}
-	return t.newDeniedError(key, "the host is unknown; %s, then %s", adviseComparison(key), remedy)
+	unknown := &UnknownHostError{Key: formatAuthorizedKey(key), Fingerprint: ssh.FingerprintSHA256(key)}
+	return t.newDeniedError(key, "%w; %s, then %s", unknown, adviseComparison(key), remedy)
 }
+
+// UnknownHostError is the cause of a [lifecycle.Denied] error for a node that has no known host
+// key. It is never returned for a changed or revoked key. After a person has verified the
+// fingerprint, pass the key to [Runner.SetHostKeys].
+type UnknownHostError struct {
+	Key         string // that the host has sent, in authorized_keys format
+	Fingerprint string // as ssh-keygen -l prints it
+}
+
+// Error implements error.
+func (*UnknownHostError) Error() string { return "the host is unknown" }
 
 func adviseComparison(key ssh.PublicKey) string {
 	return fmt.Sprintf("compare this with `ssh-keygen -lf /etc/ssh/ssh_host_%s_key.pub` on the node's console",

@@ -37,7 +37,9 @@ func (r *Runner) newJumpHost(route string) *jumpHost {
 	j := &jumpHost{Runner: New(cfg), node: lifecycle.Node{Name: "jump", Addr: address}}
 	j.file = r.file
 	j.jumpDepth = r.jumpDepth + 1
-	j.jumpUser = cmp.Or(r.cfg.User, r.jumpUser)
+	if r.cfg.ProxyJump != "" { // in OpenSSH, a node's user does not apply to a config file's jump host
+		j.jumpUser = cmp.Or(r.cfg.User, r.jumpUser)
+	}
 
 	var err error
 	j.peer, err = j.peerFromNode(j.node)

@@ -22,7 +22,8 @@ type Config struct {
 	// includes a port, take precedence over them. ProxyCommand and HostKeyAlias are rejected, and
 	// other keywords are ignored. Default: none.
 	ConfigFile string
-	// User is the login name. Default: the user name from Credentials, or root.
+	// User is the login name. Default: the user name from Credentials, or else root. With
+	// ConfigFile, the local user replaces root, as in OpenSSH.
 	User string
 	// Sudo runs each script as root, with `sudo -n -H sh -c ...`. The user needs a NOPASSWD rule
 	// without requiretty. A refusal by sudo is [lifecycle.Unauthenticated], with sudo's message.
