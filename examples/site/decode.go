@@ -30,7 +30,7 @@ func (f *File) decodeYAML(text []byte) (keyLines, error) {
 	}
 	value, err := yaml.YAMLToJSONStrict(text)
 	if err != nil {
-		return nil, explainSyntaxError(err)
+		return nil, explainSyntaxError(text, err)
 	}
 	if json.Unmarshal(value, new(map[string]json.RawMessage)) != nil {
 		return nil, errors.New(`the file has no keys: write one per line, such as "cluster: lab"`)

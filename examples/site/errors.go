@@ -1,6 +1,7 @@
 package site
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -53,7 +54,7 @@ type keyLines map[string]int
 func readKeyLines(text []byte) (keyLines, error) {
 	var document yaml.Node
 	if err := yaml.Unmarshal(text, &document); err != nil {
-		return nil, explainSyntaxError(err)
+		return nil, explainSyntaxError(text, err)
 	}
 	lines := keyLines{}
 	if len(document.Content) == 0 {
@@ -126,15 +127,26 @@ func (l keyLines) locate(wrong fieldErrors) error {
 	return errors.New(strings.Join(messages, "; "))
 }
 
-var syntaxErrorPattern = regexp.MustCompile(`^yaml: (line \d+: )(.*)$`)
+var syntaxErrorPattern = regexp.MustCompile(`^yaml: line \d+: (.*)$`)
 
 // explainSyntaxError rewords an error of a YAML parser. Only the errors with a line are fixed
 // texts. The others may quote a value, and are left out.
-func explainSyntaxError(err error) error {
+func explainSyntaxError(text []byte, err error) error {
 	if m := syntaxErrorPattern.FindStringSubmatch(err.Error()); m != nil {
-		return fmt.Errorf("%sinvalid YAML (%s): check the indentation, quotes and brackets from this line on",
-			m[1], m[2])
+		return fmt.Errorf("line %d: invalid YAML (%s): check the indentation, quotes and brackets near this line",
+			findInvalidLine(text), m[1])
 	}
 	return errors.New(`invalid YAML: check the first line, aliases and merged keys, ` +
 		`and quote values that begin with "*", "!" or "@"`)
+}
+
+// findInvalidLine returns the line after the longest prefix that is valid YAML. The parser reports
+// the start of the enclosing block instead, which for a wrong indent is often line 1.
+func findInvalidLine(text []byte) int {
+	lines := slices.Collect(bytes.Lines(text))
+	line := len(lines)
+	for line > 1 && yaml.Unmarshal(bytes.Join(lines[:line-1], nil), new(yaml.Node)) != nil {
+		line--
+	}
+	return line
 }

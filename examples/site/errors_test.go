@@ -56,7 +56,10 @@ var mistakes = []struct {
 	{"archive:\n  paths:\n    worker: [/a, '/b/*']", 9, "archive.paths.worker[1]", "directory"},
 	{"archive:\n  services: {redis: var/lib/redis}", 8, "archive.services", "absolute"},
 	{"ca: none.pem", 7, "ca", "PEM"},
-	{"poll: 1s\n\tkeep: 1h", 7, "", "indentation"},
+	{"poll: 1s\n\tkeep: 1h", 8, "", "indentation"},
+	{"nodes:\n  n1: {}\n  n2: {}\n n3: {}\npoll: 1s", 10, "", "indentation"},
+	{"etcd: [\n  a,\n  b]\nnodes:\n  n1: {}\n    n2: {}", 12, "", "indentation"},
+	{"etcd: [a\npoll: 1s\nkeep: 1h", 7, "", "brackets"},
 	{"poll: {{ poll }}", 7, "poll", "quote"},
 }
 
@@ -158,4 +161,21 @@ func FuzzSiteFile(f *testing.F) {
 		strict.DisallowUnknownFields()
 		require.NoError(t, strict.Decode(new(File)))
 	})
+}
+
+func TestControlPlaneIsTheRoleMaster(t *testing.T) {
+	const keys = `nodes: {n1: {role: ROLE}}
+checks: [{name: a, run: b, roles: [ROLE]}]
+actions: [{name: c, run: d, phase: drained, applies: always, roles: [worker, ROLE]}]
+backups: backups
+archive: {paths: {ROLE: [/etc/site]}}
+`
+	dir := t.TempDir()
+	want, err := parseSite([]byte(sixLines+strings.ReplaceAll(keys, "ROLE", "master")), dir)
+	require.NoError(t, err)
+
+	got, err := parseSite([]byte(sixLines+strings.ReplaceAll(keys, "ROLE", "control-plane")), dir)
+
+	require.NoError(t, err)
+	require.Equal(t, want.File, got.File)
 }

@@ -17,6 +17,34 @@ const (
 	FromFile       Inventory = "file"       // [File.Nodes] lists all nodes, with their roles
 )
 
+// renameControlPlaneRole accepts Kubernetes' name for the role master, as --role does.
+func (f *File) renameControlPlaneRole() {
+	const controlPlane = "control-plane"
+	for name, n := range f.Nodes {
+		if n.Role == controlPlane {
+			n.Role = lifecycle.Master
+			f.Nodes[name] = n
+		}
+	}
+
+	rename := func(roles []lifecycle.Role) {
+		if i := slices.Index(roles, controlPlane); i >= 0 {
+			roles[i] = lifecycle.Master
+		}
+	}
+	for _, a := range f.Actions {
+		rename(a.Roles)
+	}
+	for _, c := range f.Checks {
+		rename(c.Roles)
+	}
+
+	if paths, ok := f.Archive.Paths[controlPlane]; ok {
+		f.Archive.Paths[lifecycle.Master] = append(f.Archive.Paths[lifecycle.Master], paths...)
+		delete(f.Archive.Paths, controlPlane)
+	}
+}
+
 func (f *File) validateInventorySettings(wrong *fieldErrors) {
 	switch {
 	case f.Inventory == "" && f.Gateway == "" && f.hasRole(lifecycle.Standalone):

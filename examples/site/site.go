@@ -173,6 +173,7 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	if err != nil {
 		return nil, err
 	}
+	f.renameControlPlaneRole()
 	if err := lines.locate(f.validate()); err != nil {
 		return nil, err
 	}
@@ -180,13 +181,10 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	paths := f.LocalPathFields()
 	paths["metrics"] = &f.MetricsDir // belongs to an exporter, and is not moved
 	for _, p := range paths {
-		if rest, isInHome := strings.CutPrefix(*p, "~/"); isInHome {
-			home, err := os.UserHomeDir()
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", *p, err)
-			}
-			*p = filepath.Join(home, rest)
-		} else if *p != "" && !filepath.IsAbs(*p) {
+		if *p, err = expandHome(*p); err != nil {
+			return nil, err
+		}
+		if *p != "" && !filepath.IsAbs(*p) {
 			*p = filepath.Join(dir, *p)
 		}
 	}
@@ -199,6 +197,19 @@ func parseSite(text []byte, dir string) (*Site, error) {
 		return nil, lines.locate(fieldErrors{err.Error()})
 	}
 	return s, nil
+}
+
+// expandHome replaces a leading ~/ with the user's home directory.
+func expandHome(path string) (string, error) {
+	rest, isInHome := strings.CutPrefix(path, "~/")
+	if !isInHome {
+		return path, nil
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return filepath.Join(home, rest), nil
 }
 
 // LocalPathFields returns the fields that name local files and directories, keyed by the file name
