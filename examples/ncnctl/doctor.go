@@ -51,12 +51,14 @@ func (w doctorWarning) Error() string { return string(w) }
 type doctorCmd struct {
 	Write bool `help:"Also write, read and delete a small object in the backup store."`
 
+	TrustHostKeys string `placeholder:"DIGEST" help:"Save the unknown host keys that doctor listed with this digest."`
+
 	Image        imageFlag `placeholder:"PATH:VERSION" help:"Check the prerequisites of an upgrade to this image."`
 	WorkerImage  imageFlag `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
-	StorageImage imageFlag `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
+	StorageImage imageFlag `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image does not apply."`
 
 	Configuration        string `placeholder:"NAME" help:"CFS configuration of that upgrade."`
-	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
+	StorageConfiguration string `placeholder:"NAME" help:"Overrides --configuration for storage nodes."`
 
 	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check by name, as a job would."`
 }
@@ -80,8 +82,8 @@ func (c doctorCheck) hasFailed() bool {
 
 // Help says what the exit code means.
 func (*doctorCmd) Help() string {
-	return "The exit code is 1 if a check fails, or a node is unhealthy or could not return. The checks are those " +
-		"of a dry run of reboot, maintain and upgrade. " +
+	return "The exit code is 1 if a check fails, a node is unhealthy, or a node could not be reinstalled. " +
+		"The checks are the same as in a dry run of reboot, maintain and upgrade. " +
 		"A node whose loss the cluster cannot tolerate, such as one of two masters, is not a failure."
 }
 
@@ -114,6 +116,12 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 
+	if c.TrustHostKeys != "" && inventoryErr == nil {
+		if err := c.trustHostKeys(ctx, a, s, nodes); err != nil {
+			return err
+		}
+	}
+
 	inventory := doctorCheck{Name: "inventory", Field: gatewayKeys}
 	inventory.run = func(context.Context) error { return inventoryErr }
 	if s.NCN.Kube == nil {
@@ -127,9 +135,13 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}
 
+	unknownHosts, otherChecks := splitUnknownHosts(checks)
+	trusted := slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
+		return slices.ContainsFunc(unknownHosts, func(h unknownHost) bool { return h.node == n.Name })
+	})
 	gates := []doctorCheck{}
 	if slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.Name == "ssh" && c.Status == "good" }) {
-		gates = listNodeGateChecks(s.NCN, nodes, upgrade) // without a login, each gate would blame the nodes
+		gates = listNodeGateChecks(s.NCN, trusted, upgrade) // without a login, each gate would blame the nodes
 	}
 	runChecksConcurrently(ctx, gates, func(kind lifecycle.Kind) string {
 		return cmp.Or(map[lifecycle.Kind]string{"": "yes", lifecycle.Precondition: "no"}[kind], "unknown")
@@ -144,7 +156,8 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	err := a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
 		a.printCheckTable(checks)
 		a.printGateTable(gates)
-		a.printCheckReasons(slices.Concat(gates, checks)) // failed checks come last, so that they stay on the screen
+		a.printCheckReasons(slices.Concat(gates, otherChecks)) // failed checks come last, to stay on the screen
+		a.printUnknownHosts(unknownHosts, s.File.SSH.KnownHosts)
 	})
 	if err != nil {
 		return err
@@ -152,7 +165,10 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 	if failures > 0 {
 		err = fmt.Errorf("%d of %d checks failed", failures, len(checks))
-		help := advice.NextRetry(a.formatOriginalCommand(), afterFixingCause)
+		help := advice.NextRetry(a.formatCommandWithout([]string{trustFlag}), afterFixingCause)
+		if len(unknownHosts) > 0 {
+			help = a.suggestTrustingHosts(unknownHosts)
+		}
 		if slices.ContainsFunc(checks, func(c doctorCheck) bool { return errors.Is(c.err, ncn.ErrNewBackupStore) }) {
 			help.Next = slices.Insert(help.Next, 0, a.suggestInitStore())
 		}
@@ -274,7 +290,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return discardValue(s.CSM.CFS.Component(ctx, nodes[worker].XName))
 	})
 	add(s.File.HasKubernetes(), "kubernetes", "kubeconfig", func(ctx context.Context) error {
-		return discardValue(n.Kube.Nodes(ctx))
+		return checkKubernetesNodes(ctx, s)
 	})
 	add(n.Kube != nil, "locks", "kubeconfig", n.CheckLockPermissions)
 	add(n.LockFile != "", "locks", "journal", n.CheckLockPermissions)
@@ -305,6 +321,25 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return err
 	})
 	return checks
+}
+
+// checkKubernetesNodes lists the Nodes, and warns of those that a static inventory omits.
+func checkKubernetesNodes(ctx context.Context, s *site.Site) error {
+	registered, err := s.NCN.Kube.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	var missing []string
+	for _, n := range registered {
+		if _, isListed := s.File.Nodes[n.Name]; !isListed && s.File.Inventory == site.FromFile {
+			missing = append(missing, n.Name)
+		}
+	}
+	if len(missing) > 0 {
+		return doctorWarning("--all leaves out these Kubernetes nodes until you add them to the site file: " +
+			strings.Join(missing, ", "))
+	}
+	return nil
 }
 
 // checkBackupKey encrypts an empty archive in memory, and checks that the private key decrypts it.
@@ -459,12 +494,14 @@ func (a *app) printCheckReasons(checks []doctorCheck) {
 				nodes = append(nodes, c.Node)
 			}
 			a.stdout.printf("%s", joinNonEmpty(" for ", c.Name+": "+c.labelStatus(), strings.Join(nodes, ", ")))
-			if c.hasFailed() && !slices.Contains(keys, c.Field) {
-				keys = append(keys, c.Field)
+			for key := range strings.SplitSeq(c.Field, ", ") {
+				if c.hasFailed() && !slices.Contains(keys, key) {
+					keys = append(keys, key)
+				}
 			}
 		}
 		printReasonWithCommands(a.stdout, sameReason[0].Reason)
-		a.stdout.printField("  Site file keys to check", strings.Join(keys, "; "))
+		a.stdout.printField("  Site file keys to check", strings.Join(keys, ", "))
 	}
 }
 

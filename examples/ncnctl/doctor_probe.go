@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"regexp"
 	"slices"
 
@@ -32,6 +33,10 @@ func checkProbePod(ctx context.Context, s *ncn.Site, nodes []lifecycle.Node) err
 	refusals := []lifecycle.Kind{lifecycle.Denied, lifecycle.Invalid, lifecycle.NotFound}
 	if !slices.Contains(refusals, lifecycle.KindOf(err)) {
 		return err
+	}
+	if errors.Is(err, lifecycle.NotFound) { // RBAC is checked first, so no binding is missing
+		return doctorWarning("Reboots do not need the probe pod. To let maintain check that a node can start pods, " +
+			"create its namespace with `kubectl apply -f deploy/clusterrole.yaml`")
 	}
 	user := "USER"
 	if match := deniedUser.FindStringSubmatch(err.Error()); match != nil {

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -14,44 +15,75 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
 // rootKnownHosts is emptied by CSM's Ceph health check (csm-testing, ceph-service-status.sh).
 const rootKnownHosts = "/root/.ssh/known_hosts"
 
 type initCmd struct {
-	Kind  string   `arg:"" optional:"" enum:"csm,kubernetes,netboot,slurm,ssh" default:"csm" help:"One of ${enum}."`
+	Kind  string   `arg:"" enum:"kubernetes,ssh,netboot,csm,slurm" help:"One of ${enum}."`
 	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"For ssh: [USER@]HOST[:PORT], or ranges."`
 
-	Cluster    string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
-	KnownHosts string `placeholder:"FILE" help:"For csm: the host keys to copy. Default: /root/.ssh/known_hosts."`
+	Cluster    string `placeholder:"NAME" help:"Name of the cluster. Default: from kubectl's context, or the kind."`
+	SSHUser    string `placeholder:"USER" help:"User to log in as. Default: from ~/.ssh/config, or your own name."`
+	SSHKey     string `placeholder:"FILE" type:"existingfile" help:"Key to log in with, as for ssh -i."`
+	KnownHosts string `placeholder:"FILE" type:"path" help:"Host keys. Default: ~/.ssh/known_hosts; for csm, root's."`
 }
 
 // Help shows examples.
 func (*initCmd) Help() string {
-	return "Writes the file that --site or NCNCTL_SITE names, or else ./site.yaml. " +
-		"The default kind is csm; netboot is Kubernetes with an installer; ssh is a list of standalone hosts. " +
-		"With Kubernetes, the file records the kubeconfig that kubectl uses ($KUBECONFIG, or else ~/.kube/config), " +
-		"its current context and the identity of that cluster. No other cluster is then accepted. " +
-		"For csm, a known_hosts file next to it gets a copy of root's host keys, " +
-		"because CSM's scripts empty root's file. An existing file is never replaced.\n\n" + formatExamples(
-		"init csm --cluster eniac",
-		"init netboot --cluster lab",
-		"init slurm --site /etc/ncnctl/site.yaml",
-		"init ssh web1 web2 web3 --cluster web",
-		"init ssh 'ops@db[1-3].example.org'",
-	)
+	return "Writes ./site.yaml, or the file that --site or NCNCTL_SITE names. An existing file is never replaced. " +
+		"Use the kind kubernetes to reboot nodes, netboot to also reinstall them over the network, " +
+		"and ssh for servers without Kubernetes.\n\n" +
+		"The file records kubectl's current cluster, and ncnctl then refuses any other. " +
+		"Except for csm and slurm, init also finds your SSH settings and tests them on a node whose host key " +
+		"is known. For csm, it copies the host keys, because CSM's scripts empty root's known_hosts.\n\n" +
+		formatExamples(
+			"init kubernetes",
+			"init kubernetes --cluster prod --ssh-user ubuntu",
+			"init ssh web1 web2 web3 --cluster web",
+			"init ssh 'ops@db[1-3].example.org'",
+			"init csm --cluster eniac --site /etc/ncnctl/site.yaml",
+		)
+}
+
+// Validate lists the kinds, which the parser's own error for a missing argument does not.
+func (c *initCmd) Validate() error {
+	if c.Kind == "" {
+		return errors.New("name the kind of site: kubernetes, ssh, netboot, csm or slurm")
+	}
+	return nil
 }
 
 // Run writes the site file.
-func (c *initCmd) Run(a *app) error {
+func (c *initCmd) Run(ctx context.Context, a *app) error {
+	findsLogin := c.Kind != "csm" && c.Kind != "slurm"
+	if !findsLogin && c.SSHUser+c.SSHKey != "" {
+		return lifecycle.Invalid.Errorf("--ssh-user and --ssh-key are not for %s; set ssh in the site file", c.Kind)
+	}
+	if c.Kind == "slurm" && c.KnownHosts != "" {
+		return lifecycle.Invalid.Errorf("--known-hosts is not for slurm; set ssh.knownHosts in the site file")
+	}
+
 	file := cmp.Or(a.Site, localSite)
 	if err := c.writeFiles(a, file); err != nil {
-		return errorWithAdvice(err, a.formatNcnctlCommand("init", "--help"))
-	}
-	a.stderr.printf("wrote %s; read its comments", file)
-	if err := printKubeCluster(a, file); err != nil {
 		return err
+	}
+	var login site.Login
+	if findsLogin {
+		var err error
+		if login, err = c.recordLogin(ctx, a, file); err != nil {
+			_ = os.Remove(file) // so that the command can be repeated
+			return err
+		}
+	}
+
+	if err := printCluster(a, file); err != nil {
+		return err
+	}
+	if findsLogin {
+		printLogin(a, login)
 	}
 
 	var next []string
@@ -66,9 +98,59 @@ func (c *initCmd) Run(a *app) error {
 	return nil
 }
 
-// printKubeCluster prints the cluster that a new site file names, because kubectl's current context
-// may not be the one that the operator had in mind.
-func printKubeCluster(a *app, file string) error {
+// recordLogin fails if the nodes refuse the login, because other flags can fix that. A netboot site
+// file has to be edited anyway.
+func (c *initCmd) recordLogin(ctx context.Context, a *app, file string) (site.Login, error) {
+	given := site.LoginOverrides{User: c.SSHUser, Key: c.SSHKey, KnownHosts: c.KnownHosts}
+	login, err := site.RecordLogin(ctx, file, given)
+	if err != nil {
+		return login, err
+	}
+	if login.ConfigErr != nil {
+		a.stderr.printf("Warning: ignoring your SSH configuration: %s", lifecycle.CauseText(login.ConfigErr))
+	}
+	isRefused := login.Node == "" && errors.Is(login.Err, lifecycle.Unauthenticated)
+	if isRefused && c.Kind != "netboot" {
+		retry := a.formatCommandWithout([]string{"--ssh-user"}, "--ssh-user", "USER")
+		help := advice.NextRetry(retry, "if you log in as another user")
+		help.Hints = []string{"No site file was written. To use another key, run ssh-add or pass --ssh-key."}
+		return login, &commandError{err: errors.New(formatCause(login.Err, "")), help: help}
+	}
+	return login, nil
+}
+
+func printLogin(a *app, l site.Login) {
+	user, keys := cmp.Or(l.User, "from the SSH config"), l.Key
+	if l.Sudo {
+		user += ", with sudo"
+	}
+	if l.Agent {
+		keys = joinNonEmpty(", ", keys, "ssh-agent")
+	}
+	a.stderr.printField("  SSH config", l.Config)
+	a.stderr.printField("  SSH user", user)
+	a.stderr.printField("  SSH keys", keys)
+	a.stderr.printField("  Host keys", l.KnownHosts)
+
+	switch {
+	case l.Err == nil:
+		a.stderr.printf("The login works on %s.", l.Node)
+	case l.Node != "" && errors.Is(l.Err, lifecycle.Unauthenticated):
+		a.stderr.printf("Warning: sudo failed on %s", formatCause(l.Err, ""))
+		a.stderr.printf("Hint: Add this sudoers rule on each node: %s ALL=(ALL) NOPASSWD:ALL", cmp.Or(l.User, "USER"))
+	case errors.As(l.Err, new(*sshrun.UnknownHostError)):
+		a.stderr.printf("Warning: the login is untested, because the host key of %s is unknown.", hostOfError(l.Err))
+	default:
+		a.stderr.printf("Warning: could not log in: %s", formatCause(l.Err, ""))
+	}
+	if l.Node == "" {
+		a.stderr.printf("Hint: If the user or key is wrong, delete the file and pass --ssh-user or --ssh-key.")
+	}
+}
+
+// printCluster prints the cluster that a new site file names, because kubectl's current context may
+// not be the one that the operator had in mind.
+func printCluster(a *app, file string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -78,23 +160,18 @@ func printKubeCluster(a *app, file string) error {
 		return err
 	}
 
-	switch {
-	case f.KubeIdentity != "":
-		a.stderr.printf("the cluster %s uses the context %s in %s", f.Cluster, f.KubeContext, f.Kubeconfig)
-	case f.HasKubernetes():
-		a.stderr.printf("found no cluster in %s; when it is ready, set kubeIdentity as the site file describes",
-			f.Kubeconfig)
+	a.stderr.printf("Wrote %s:", file)
+	a.stderr.printField("  Cluster", f.Cluster)
+	a.stderr.printField("  Kubeconfig", f.Kubeconfig)
+	if f.HasKubernetes() {
+		a.stderr.printField("  Context", cmp.Or(f.KubeContext, "none found; set kubeIdentity as the file describes"))
 	}
 	return nil
 }
 
 func (c *initCmd) writeFiles(a *app, file string) error {
-	cluster := cmp.Or(c.Cluster, c.Kind)
 	if c.Kind != "csm" {
-		if c.KnownHosts != "" {
-			return lifecycle.Invalid.Errorf("--known-hosts is only for csm; set ssh.knownHosts in the site file")
-		}
-		return site.WriteTemplateFile(file, c.Kind, cluster, c.Hosts...)
+		return site.WriteTemplateFile(file, c.Kind, c.Cluster, c.Hosts...)
 	}
 
 	own := filepath.Join(filepath.Dir(file), "known_hosts") // as the template names it
@@ -106,21 +183,21 @@ func (c *initCmd) writeFiles(a *app, file string) error {
 		if c.KnownHosts != "" {
 			return lifecycle.Conflict.Errorf("%s exists and may have newer keys; omit --known-hosts to keep it", own)
 		}
-		a.stderr.printf("keeping the existing %s", own)
-		return site.WriteTemplateFile(file, c.Kind, cluster, c.Hosts...)
+		a.stderr.printf("Keeping the existing %s", own)
+		return site.WriteTemplateFile(file, c.Kind, c.Cluster, c.Hosts...)
 	}
 
 	keys, err := c.readHostKeys(source)
 	if err != nil {
 		return err
 	}
-	if err := site.WriteTemplateFile(file, c.Kind, cluster, c.Hosts...); err != nil {
+	if err := site.WriteTemplateFile(file, c.Kind, c.Cluster, c.Hosts...); err != nil {
 		return err
 	}
 	if err := renameio.WriteFile(own, keys, 0o600); err != nil {
 		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(file)))
 	}
-	a.stderr.printf("wrote %s with the %d lines of %s; doctor names each node whose key is missing",
+	a.stderr.printf("Wrote %s with the %d lines of %s; doctor names each node whose key is missing",
 		own, bytes.Count(keys, []byte("\n")), source)
 	return nil
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -13,7 +14,7 @@ import (
 )
 
 func runInit(t *testing.T, args ...string) (file string, code int, output string) {
-	file = filepath.Join(t.TempDir(), "site.yaml")
+	file = filepath.Join(useEmptyHome(t), "site.yaml")
 	var out bytes.Buffer
 	code = run(t.Context(), append([]string{"--site", file, "init"}, args...), strings.NewReader(""), &out, &out, noEnv)
 	return file, code, out.String()
@@ -25,7 +26,6 @@ func TestInitSSHListsTheHosts(t *testing.T) {
 	for hosts, want := range map[string]struct {
 		nodes nodes
 		user  string
-		sudo  bool
 	}{
 		"web1 web2":                 {nodes: nodes{"web1": host, "web2": host}},
 		"web[01-02],db":             {nodes: nodes{"web01": host, "web02": host, "db": host}},
@@ -33,7 +33,7 @@ func TestInitSSHListsTheHosts(t *testing.T) {
 		"no 010 null":               {nodes: nodes{"no": host, "010": host, "null": host}},
 		"web1:2222":                 {nodes: nodes{"web1": {Role: lifecycle.Standalone, Addr: "web1:2222"}}},
 		"root@web1":                 {nodes: nodes{"web1": host}, user: "root"},
-		"deploy@web[1-2]":           {nodes: nodes{"web1": host, "web2": host}, user: "deploy", sudo: true},
+		"deploy@web[1-2]":           {nodes: nodes{"web1": host, "web2": host}, user: "deploy"},
 	} {
 		t.Run(hosts, func(t *testing.T) {
 			file, code, output := runInit(t, strings.Fields("ssh "+hosts)...)
@@ -43,8 +43,8 @@ func TestInitSSHListsTheHosts(t *testing.T) {
 			require.NoError(t, err)
 			defer s.Close()
 			require.Equal(t, want.nodes, s.File.Nodes)
-			require.Equal(t, want.user, s.File.SSH.User)
-			require.Equal(t, want.sudo, s.File.SSH.Sudo)
+			require.Equal(t, cmp.Or(want.user, osUser()), s.File.SSH.User)
+			require.Equal(t, s.File.SSH.User != "root", s.File.SSH.Sudo)
 			require.Nil(t, s.NCN.Kube)
 			require.Equal(t, filepath.Join(filepath.Dir(file), "journal", "maintenance-locks.json"), s.NCN.LockFile)
 		})
@@ -53,6 +53,8 @@ func TestInitSSHListsTheHosts(t *testing.T) {
 
 func TestInitRefusesBadHosts(t *testing.T) {
 	for name, args := range map[string][]string{
+		"a second user":        {"ssh", "a@web1", "--ssh-user", "b"},
+		"a user for Slurm":     {"slurm", "--ssh-user", "b"},
 		"no hosts":             {"ssh"},
 		"an unset variable":    {"ssh", "web1", ""},
 		"a duplicate":          {"ssh", "web[1-3]", "web2"},
@@ -76,4 +78,12 @@ func TestInitRefusesBadHosts(t *testing.T) {
 			require.NoFileExists(t, file)
 		})
 	}
+}
+
+func TestInitRequiresTheKind(t *testing.T) {
+	file, code, output := runInit(t)
+
+	require.Equal(t, exitUsage, code, output)
+	require.Contains(t, output, "kubernetes")
+	require.NoFileExists(t, file)
 }

@@ -30,7 +30,7 @@ func initSecuredLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	for _, name := range []string{"site.yaml", "credentials.json", "id_ed25519", "known_hosts", "kubeconfig"} {
 		require.NoError(t, os.Remove(filepath.Join(filepath.Dir(l.SiteFile()), name)))
 	}
-	nextSteps := requireExit(t, l, exitOK, "init", "--cluster", "eniac", "--known-hosts", rootKnownHostsOf(l))
+	nextSteps := requireExit(t, l, exitOK, "init", "csm", "--cluster", "eniac", "--known-hosts", rootKnownHostsOf(l))
 	require.Contains(t, nextSteps, "init-store")
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
@@ -192,10 +192,8 @@ func TestSwitchPasswordIsReported(t *testing.T) {
 }
 
 func TestDayOneOnPlainKubernetes(t *testing.T) {
-	l, home := startLab(t, lab.Config{Masters: 1, Workers: 2}), t.TempDir()
+	l, home := startLab(t, lab.Config{Masters: 1, Workers: 2}), useEmptyHome(t)
 	f := loadSite(t, l).File
-	t.Setenv("HOME", home)
-	t.Setenv("KUBECONFIG", "")
 	for path, file := range map[string]string{
 		".kube/config": f.Kubeconfig, ".ssh/id_ed25519": f.SSH.Key, ".ssh/known_hosts": f.SSH.KnownHosts,
 	} {
@@ -203,7 +201,7 @@ func TestDayOneOnPlainKubernetes(t *testing.T) {
 		require.NoError(t, os.Rename(file, filepath.Join(home, path)))
 	}
 	require.NoError(t, os.Remove(l.SiteFile()))
-	requireExit(t, l, exitOK, "init", "kubernetes")
+	requireExit(t, l, exitOK, "init", "kubernetes", "--ssh-user", "root")
 	addresses := fmt.Sprintf("\nsettle: %v\npoll: %v\nnodes:\n", f.Settle, f.Poll)
 	for name, n := range f.Nodes {
 		addresses += fmt.Sprintf("  %s: {addr: %q}\n", name, n.Addr)

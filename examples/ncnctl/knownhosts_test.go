@@ -45,13 +45,13 @@ func TestKnownHosts(t *testing.T) {
 
 // A rebuild is no remedy for a refused login. For a host key, the advised commands are one.
 func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
-	advisedCommand := regexp.MustCompile("`(ssh-keyscan [^`]+|ssh-keygen -R [^`]+)`")
+	advisedCommand := regexp.MustCompile("`(ssh-keygen -R [^`]+)`")
 	cases := map[string]struct {
 		pattern, with string
-		repairs       int
+		removals      int
 	}{
-		"unknown key": {`.*ncn-w002.*\n`, "", 1},
-		"changed key": {`.*ncn-w001\S+ (.*)\n(.*ncn-w002\S+) .*`, "$2 $1", 2},
+		"unknown key": {`.*ncn-w002.*\n`, "", 0},
+		"changed key": {`.*ncn-w001\S+ (.*)\n(.*ncn-w002\S+) .*`, "$2 $1", 1},
 	}
 	for name, c := range sample.Named(t, cases, "changed key") {
 		t.Run(name, func(t *testing.T) {
@@ -69,16 +69,17 @@ func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
 			}
 			require.Empty(t, l.Cluster().Calls())
 
-			if _, err := exec.LookPath("ssh-keyscan"); err != nil {
+			if _, err := exec.LookPath("ssh-keygen"); err != nil {
 				t.Skip("OpenSSH is not installed")
 			}
-			for range c.repairs {
+			for range c.removals {
 				advice := requireExit(t, l, exitFailed, "doctor")
 				command := advisedCommand.FindStringSubmatch(strings.Join(strings.Fields(advice), " "))
 				require.NotNil(t, command, advice)
 				out, err := exec.CommandContext(t.Context(), "sh", "-c", command[1]).CombinedOutput()
 				require.NoError(t, err, "%s: %s", command[1], out)
 			}
+			runOn(l, strings.Fields(trustCommand.FindString(requireExit(t, l, exitFailed, "doctor")))...)
 			requireExit(t, l, exitOK, "rebuild", "ncn-w002", "--dry-run")
 		})
 	}

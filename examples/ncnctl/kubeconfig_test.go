@@ -22,9 +22,7 @@ type twoClusters struct {
 // newTwoClusters runs in an empty home directory, which trusts the host keys of both clusters.
 func newTwoClusters(t *testing.T) twoClusters {
 	cfg := lab.Config{Kubeadm: true, Masters: 1, Workers: 2}
-	c := twoClusters{staging: startLab(t, cfg), production: startLab(t, cfg), home: t.TempDir()}
-	t.Setenv("HOME", c.home)
-	t.Setenv("KUBECONFIG", "")
+	c := twoClusters{staging: startLab(t, cfg), production: startLab(t, cfg), home: useEmptyHome(t)}
 	c.writeFile(t, ".ssh/known_hosts",
 		readLabFile(t, c.staging, "known_hosts")+readLabFile(t, c.production, "known_hosts"))
 	return c
@@ -58,7 +56,7 @@ func (c twoClusters) writeKubeconfig(t *testing.T, current string, labs map[stri
 // initStaging replaces the site file of staging with a generated one that waits less.
 func (c twoClusters) initStaging(t *testing.T) {
 	require.NoError(t, os.Remove(c.staging.SiteFile()))
-	requireExit(t, c.staging, exitOK, "init", "kubernetes", "--cluster", "staging")
+	requireExit(t, c.staging, exitOK, "init", "kubernetes", "--cluster", "staging", "--ssh-user", "root")
 	editSiteFile(t, c.staging, "\njournal:", "\nsettle: 10ms\npoll: 20ms\njournal:")
 }
 

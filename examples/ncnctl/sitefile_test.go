@@ -54,6 +54,7 @@ func TestSiteFileLookup(t *testing.T) {
 
 func TestInitWritesTheSystemSiteOnlyIfItIsNamed(t *testing.T) {
 	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	useEmptyHome(t)
 	args := []string{"init", "kubernetes"}
 	require.Equal(t, exitOK, run(t.Context(), args, nil, io.Discard, io.Discard, noEnv))
 	require.FileExists(t, localSite)

@@ -104,6 +104,10 @@ func findKubectlConfig(siteName string) (path, context string, err error) {
 		return "", "", lifecycle.Invalid.Errorf("%w; set KUBECONFIG to the kubeconfig of the cluster", err)
 	}
 	current := merged.Contexts[merged.CurrentContext]
+	if current == nil && len(merged.Contexts) > 1 {
+		return "", "", lifecycle.Invalid.Errorf("kubectl has no current context: " +
+			"select the cluster with `kubectl config use-context NAME`")
+	}
 	if current == nil {
 		return path, "", nil
 	}

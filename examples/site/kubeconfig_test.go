@@ -222,3 +222,21 @@ func TestSeveralContextsRequireKubeContext(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, corrected.Close())
 }
+
+func TestClusterIsNamedAfterTheContextByDefault(t *testing.T) {
+	for context, want := range map[string]string{
+		"prod": "prod", "admin@prod": "prod", "arn:aws:eks:eu-west-1:1:cluster/prod": "prod", "my lab": "kubernetes",
+	} {
+		t.Run(context, func(t *testing.T) {
+			useEmptyHome(t)
+			writeText(t, ".kube/config", formatKubeconfig(firstServer, context))
+
+			require.NoError(t, site.WriteTemplateFile("site.yaml", "kubernetes", ""))
+
+			s, err := site.Load("site.yaml")
+			require.NoError(t, err)
+			defer s.Close()
+			require.Equal(t, want, s.File.Cluster)
+		})
+	}
+}

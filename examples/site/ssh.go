@@ -13,7 +13,7 @@ import (
 // SSH says how programs log in on nodes. Set at least one of Key, Agent, Credential and Config.
 type SSH struct {
 	Config      string             `json:"config,omitempty"`      // such as ~/.ssh/config: see sshrun.Config.ConfigFile
-	User        string             `json:"user"`                  // Default: the user name of Credential, or root
+	User        string             `json:"user"`                  // Default: see sshrun.Config.User
 	Sudo        bool               `json:"sudo,omitempty"`        // run all commands under sudo -n
 	Key         string             `json:"key"`                   // private key file
 	Certificate string             `json:"certificate,omitempty"` // of Key. Default: Key + "-cert.pub", if that exists

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
@@ -56,7 +57,12 @@ func Template(kind, cluster string, hosts ...string) ([]byte, error) {
 //
 // If the kind has a kubeconfig, the file names the cluster that kubectl uses now: its kubeconfig,
 // its context and its identity. Without a kubeconfig, those keys keep the template's defaults.
+//
+// An empty cluster defaults to the name in kubectl's context, or else to the kind.
 func WriteTemplateFile(path, kind, cluster string, hosts ...string) error {
+	if cluster == "" {
+		cluster = suggestClusterName(kind)
+	}
 	text, err := Template(kind, cluster, hosts...)
 	if err != nil {
 		return err
@@ -80,6 +86,16 @@ func WriteTemplateFile(path, kind, cluster string, hosts ...string) error {
 		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(path)))
 	}
 	return nil
+}
+
+// suggestClusterName returns "prod" for contexts such as admin@prod and arn:aws:eks:…:cluster/prod.
+func suggestClusterName(kind string) string {
+	_, context, _ := findKubectlConfig("") // recordKubeCluster reports the error
+	name := context[strings.LastIndexAny(context, "@/")+1:]
+	if usesKubectl := kind == "kubernetes" || kind == "netboot"; usesKubectl && clusterName.MatchString(name) {
+		return name
+	}
+	return kind
 }
 
 var kubeconfigLine = regexp.MustCompile(`(?m)^kubeconfig: (.*)$`)

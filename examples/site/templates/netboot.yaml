@@ -23,7 +23,12 @@ kubeconfig: ~/.kube/config
 #kubeIdentity: unknown
 
 # A new system lets this key in as root. A rebuild writes the new host key into knownHosts.
-ssh: {key: ~/.ssh/id_ed25519, knownHosts: ~/.ssh/known_hosts}
+ssh:
+  user: root
+  key: ~/.ssh/id_ed25519
+  knownHosts: ~/.ssh/known_hosts
+  #config: ~/.ssh/config
+  #agent: true
 
 # List all nodes, because a rebuild replaces the Node in Kubernetes. The installer knows a node by addr.
 inventory: file
@@ -37,7 +42,12 @@ nodes:
 
 installer:
   # url is this machine, as the nodes reach it. DHCP sends them to URL/boot/ipxe.
-  netboot: {url: "http://192.0.2.1:8080", root: boot, image: debian/12}
+  netboot:
+    url: "http://192.0.2.1:8080"
+    root: boot
+    image: debian/12
+    # The public keys that can log in to a new system. Required without ssh.key.
+    #authorizedKeys: []
   # Or self, if a new system joins by itself. Or action, for your own action of the phase join.
   join: kubeadm
 

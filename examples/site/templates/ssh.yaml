@@ -15,12 +15,12 @@ $NODES
 ssh:
   key: ~/.ssh/id_ed25519
   knownHosts: ~/.ssh/known_hosts
-  # Takes addresses, users, keys and jump hosts from this file. With its keys, remove key.
+  # Takes addresses, users, keys and jump hosts from this file.
   #config: ~/.ssh/config
-  # Default: root. Another user needs sudo without a password.
+  # A user other than root needs sudo without a password.
   #user: ops
   #sudo: true
-  # For a key with a passphrase, use the agent, and remove key. A systemd timer has no agent.
+  # Also uses the keys of ssh-agent. A systemd timer has no agent.
   #agent: true
   #proxyJump: ops@bastion.example.org
 

@@ -1,0 +1,257 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"encoding/pem"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/agent"
+	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+func useEmptyHome(t *testing.T) string {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("KUBECONFIG", "")
+	t.Setenv("SSH_AUTH_SOCK", "")
+	return home
+}
+
+// workstation has $KUBECONFIG and the host keys of a lab, but no SSH key and no site file.
+type workstation struct {
+	*lab.Lab
+	t             *testing.T
+	sshDir        string
+	key, otherKey any // the nodes accept only the first
+}
+
+func newWorkstation(t *testing.T) workstation {
+	l := startLab(t, lab.Config{Kubeadm: true, Masters: 1, Workers: 2})
+	key, err := ssh.ParseRawPrivateKey([]byte(readLabFile(t, l, "id_ed25519")))
+	require.NoError(t, err)
+	w := workstation{Lab: l, t: t, sshDir: filepath.Join(useEmptyHome(t), ".ssh"), key: key}
+	w.otherKey = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+
+	t.Setenv("KUBECONFIG", loadSite(t, l).File.Kubeconfig)
+	require.NoError(t, os.Remove(l.SiteFile()))
+	require.NoError(t, os.Mkdir(w.sshDir, 0o700))
+	w.write("known_hosts", readLabFile(t, l, "known_hosts"))
+	return w
+}
+
+func (w workstation) write(name, text string) {
+	require.NoError(w.t, os.WriteFile(filepath.Join(w.sshDir, name), []byte(text), 0o600))
+}
+
+func (w workstation) writeKey(name string, key any) {
+	block, err := ssh.MarshalPrivateKey(key, "")
+	require.NoError(w.t, err)
+	w.write(name, string(pem.EncodeToMemory(block)))
+}
+
+func (w workstation) writeEncryptedKey(name string, key any) {
+	block, err := ssh.MarshalPrivateKeyWithPassphrase(key, "", []byte("example"))
+	require.NoError(w.t, err)
+	w.write(name, string(pem.EncodeToMemory(block)))
+}
+
+func (w workstation) startAgent(keys ...any) {
+	keyring := agent.NewKeyring()
+	for _, key := range keys {
+		require.NoError(w.t, keyring.Add(agent.AddedKey{PrivateKey: key}))
+	}
+	w.t.Chdir(w.t.TempDir()) // an absolute path may be too long for a socket
+	w.t.Setenv("SSH_AUTH_SOCK", "agent")
+	listener, err := net.Listen("unix", "agent")
+	require.NoError(w.t, err)
+	w.t.Cleanup(func() { listener.Close() })
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			go func() { _ = agent.ServeAgent(keyring, conn); conn.Close() }()
+		}
+	}()
+}
+
+func (w workstation) run(want int, command string) string {
+	w.t.Helper()
+	return requireExit(w.t, w.Lab, want, strings.Fields(command)...)
+}
+
+// readLogin returns the site file's SSH settings, with paths that are relative to ~/.ssh.
+func (w workstation) readLogin() site.SSH {
+	s := loadSite(w.t, w.Lab).File.SSH
+	shorten := func(path string) string { return strings.TrimPrefix(path, w.sshDir+"/") }
+	return site.SSH{User: s.User, Sudo: s.Sudo, Agent: s.Agent, Key: shorten(s.Key), Config: shorten(s.Config)}
+}
+
+// Every user of the lab's nodes has root's privileges. `make kubelets` covers sudo.
+func TestInitRecordsTheLoginThatWorks(t *testing.T) {
+	me := osUser()
+	for name, c := range map[string]struct {
+		setUp func(workstation)
+		want  site.SSH
+	}{
+		"the second of two keys": {func(w workstation) {
+			w.writeKey("id_ed25519", w.otherKey)
+			w.writeKey("id_rsa", w.key)
+		}, site.SSH{User: me, Key: "id_rsa"}},
+		"an encrypted key in the agent": {func(w workstation) {
+			w.writeEncryptedKey("id_ecdsa", w.key)
+			w.startAgent(w.key)
+		}, site.SSH{User: me, Key: "id_ecdsa", Agent: true}},
+		"the agent, and an unrelated encrypted key": {func(w workstation) {
+			w.writeEncryptedKey("id_ed25519", w.otherKey)
+			w.startAgent(w.key)
+		}, site.SSH{User: me, Agent: true}},
+		"an empty agent": {func(w workstation) {
+			w.writeKey("id_rsa", w.key)
+			w.startAgent()
+		}, site.SSH{User: me, Key: "id_rsa"}},
+		"a stale agent socket": {func(w workstation) {
+			w.writeKey("id_rsa", w.key)
+			w.t.Setenv("SSH_AUTH_SOCK", "/nonexistent")
+		}, site.SSH{User: me, Key: "id_rsa"}},
+		"a config for the nodes": {func(w workstation) {
+			w.writeKey("cluster", w.key)
+			w.write("config", "Host master* worker*\n User ubuntu\n IdentityFile ~/.ssh/cluster\n")
+		}, site.SSH{User: "ubuntu", Config: "config"}},
+		"a config with two users": {func(w workstation) {
+			w.startAgent(w.key)
+			w.write("config", "Host master*\n User admin\nHost worker*\n User ubuntu\n")
+		}, site.SSH{Config: "config", Agent: true}},
+		"a config for other hosts": {func(w workstation) {
+			w.startAgent(w.key)
+			w.write("config", "Host github.com\n User git\n")
+		}, site.SSH{User: me, Config: "config", Agent: true}},
+		"an unsupported config": {func(w workstation) {
+			w.startAgent(w.key)
+			w.write("config", "Match exec false\n User git\n")
+		}, site.SSH{User: me, Agent: true}},
+		"host keys under hashed node names": {func(w workstation) {
+			w.startAgent(w.key)
+			var lines string
+			for _, n := range w.Nodes() {
+				key, err := ssh.NewPublicKey(w.Cluster().Machine(n.Name).HostKey().Public())
+				require.NoError(w.t, err)
+				lines += knownhosts.HashHostname(n.Name) + " " + string(ssh.MarshalAuthorizedKey(key))
+			}
+			w.write("known_hosts", lines)
+		}, site.SSH{User: me, Agent: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorkstation(t)
+			c.setUp(w)
+
+			w.run(exitOK, "init kubernetes")
+
+			require.Equal(t, c.want, w.readLogin())
+			w.run(exitOK, "doctor")
+		})
+	}
+}
+
+func TestInitTestsTheLoginWhileANodeIsDown(t *testing.T) {
+	w := newWorkstation(t)
+	w.writeKey("id_ed25519", w.otherKey)
+	w.writeKey("id_rsa", w.key)
+	w.Cluster().Machine("master1").Crash()
+	t.Setenv("KUBECONFIG", "")
+	var config string
+	for _, m := range regexp.MustCompile(`\[(\w+)\]:\d+,\[(.*)\]:(\d+)`).
+		FindAllStringSubmatch(readLabFile(t, w.Lab, "known_hosts"), -1) {
+		config += "Host " + m[1] + "\n HostName " + m[2] + "\n Port " + m[3] + "\n"
+	}
+	w.write("config", config)
+
+	w.run(exitOK, "init ssh master1 worker1")
+
+	require.Equal(t, "id_rsa", w.readLogin().Key)
+}
+
+func TestInitCanBeRepeatedAfterARefusedLogin(t *testing.T) {
+	w := newWorkstation(t)
+	w.writeKey("id_ed25519", w.otherKey)
+	w.writeKey("cloud.pem", w.key)
+
+	refusal := w.run(exitFailed, "init kubernetes")
+	w.run(exitOK, "init kubernetes --ssh-user ubuntu --ssh-key "+filepath.Join(w.sshDir, "cloud.pem"))
+
+	require.Contains(t, refusal, "--ssh-user")
+	require.Equal(t, site.SSH{User: "ubuntu", Key: "cloud.pem"}, w.readLogin())
+}
+
+func TestKeyCanBeAddedToTheAgentAfterInit(t *testing.T) {
+	w := newWorkstation(t)
+	w.writeEncryptedKey("id_rsa", w.key)
+	w.run(exitOK, "init kubernetes --ssh-user root")
+
+	w.startAgent(w.key)
+
+	w.run(exitOK, "doctor")
+}
+
+func TestInitNetbootRecordsALoginThatSurvivesAReinstallation(t *testing.T) {
+	w := newWorkstation(t)
+	w.startAgent(w.key)
+	w.write("config", "User ubuntu\n")
+
+	w.run(exitRefused, "init netboot --ssh-user ubuntu")
+	w.run(exitOK, "init netboot")
+
+	require.Equal(t, site.SSH{User: "root", Config: "config", Agent: true}, w.readLogin())
+	require.Len(t, loadSite(t, w.Lab).File.Installer.Netboot.AuthorizedKeys, 1)
+}
+
+var trustCommand = regexp.MustCompile(`doctor --trust-host-keys \w+`)
+
+func TestUnknownHostKeysAreTrustedOnlyOnRequest(t *testing.T) {
+	w := newWorkstation(t)
+	w.startAgent(w.key)
+	require.NoError(t, os.RemoveAll(w.sshDir))
+
+	w.run(exitOK, "init kubernetes --ssh-user root")
+	report := w.run(exitFailed, "doctor")
+	w.run(exitFailed, "doctor --trust-host-keys 0123")
+
+	require.NoDirExists(t, w.sshDir)
+	require.NotContains(t, readText(t, w.EventsFile()), `"auth"`, "a key was offered to an unverified host")
+	require.Equal(t, 3, strings.Count(report, "SHA256:"), "one fingerprint for each node")
+
+	w.run(exitOK, trustCommand.FindString(report))
+
+	w.run(exitOK, "doctor")
+	require.Contains(t, readText(t, w.EventsFile()), `"auth"`)
+}
+
+func TestHostKeysThatWereNotShownAreNotTrusted(t *testing.T) {
+	w := newWorkstation(t)
+	w.startAgent(w.key)
+	w.run(exitOK, "init kubernetes")
+	file := filepath.Join(w.sshDir, "known_hosts")
+	replaceInFile(t, file, `.*worker1.*\n`, "")
+	command := trustCommand.FindString(w.run(exitFailed, "doctor"))
+	replaceInFile(t, file, `.*worker2.*\n`, "")
+
+	w.run(exitFailed, command)
+
+	require.NotContains(t, readText(t, file), "worker")
+}
+
+func TestDoctorNamesANodeThatTheSiteFileOmits(t *testing.T) {
+	l := startLab(t, lab.Config{Kubeadm: true, Masters: 1, Workers: 3})
+	replaceInFile(t, l.SiteFile(), `  worker3: .*\n`, "")
+
+	_, out, _ := runOn(l, "doctor")
+
+	require.Contains(t, out, "worker3")
+}
