@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/test/stall"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
@@ -84,6 +85,7 @@ func startCluster(t *testing.T) *cluster {
 	c.writeFile(t, "known_hosts", c.startGuest(t, 1, public)+c.startGuest(t, 2, public))
 	c.connectAsOps(t)
 	c.startControlPlane(t, c.startEtcd(t), nil)
+	c.applyManifests(t)
 	for _, g := range c.guests {
 		c.waitUntilReady(t, g)
 		c.runOn(t, g, "until [ -e /run/cloud-init/result.json ]; do sleep 1; done")
@@ -190,6 +192,10 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 	common := []string{"--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0"}
 	c.startProcess(t, bin+"kube-controller-manager", append(managerFlags, common...)...)
 	c.startProcess(t, bin+"kube-scheduler", common...)
+}
+
+// applyManifests creates the shipped roles and the probe namespace, for the user ncnctl.
+func (c *cluster) applyManifests(t *testing.T) {
 	roles := strings.Split(readFile(t, "../../../kube/kubeclient/clusterrole.yaml"), "\n---\n")
 	bindings := strings.Split(readFile(t, "testdata/binding.yaml"), "\n---\n")
 	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", roles[3]))
@@ -201,6 +207,15 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 		url := "/apis/rbac.authorization.k8s.io/v1/" + collection
 		require.NoError(t, callAPI(t.Context(), http.MethodPost, url, object))
 	}
+
+	// The authorizer has a cache. Impersonation keeps early denials out of ncnctl's audit log.
+	c.writeFile(t, "as-ncnctl.conf", strings.Replace(renderKubeconfig("admin"), "{token:", "{as: ncnctl, token:", 1))
+	api := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("as-ncnctl.conf")})
+	c.waitFor(t, "the roles to take effect", func() bool {
+		_, nodesErr := api.Nodes(c.ctx)
+		_, locksErr := disruption.Read(c.ctx, api)
+		return nodesErr == nil && locksErr == nil
+	})
 }
 
 func renderKubeconfig(token string) string {

@@ -21,6 +21,10 @@ func TestKubelets(t *testing.T) {
 	c.deployApp(t, "agent", "daemonsets", "testdata/daemonset.yaml", len(c.guests))
 	c.waitForReadyPods(t, "kube-public", len(c.guests)) // the static pods
 
+	c.runScene(t, "first", web, []string{"n2"}, c.rebootAsANewUser)
+
+	c.applyManifests(t)
+	c.runNcnctl(t, "nodes") // the audit log needs a request, whichever scenes are selected
 	c.runScene(t, "rolling", web, []string{"n1", "n2", "n3"}, c.rebootAllWithAwkwardPods)
 	c.runScene(t, "script", web, []string{"n1", "n2"}, c.runScriptThatReboots)
 	c.runScene(t, "killed", web, []string{"n1", "n2"}, c.rebootKilledAndResumed)

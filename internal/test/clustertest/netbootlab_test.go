@@ -145,6 +145,7 @@ func (l *netbootLab) initCluster(t *testing.T, apiFlags []string) {
 		"--controllers=*,bootstrapsigner,tokencleaner", "--root-ca-file=" + pki + "ca.crt",
 		"--cluster-signing-cert-file=" + pki + "ca.crt", "--cluster-signing-key-file=" + pki + "ca.key",
 	})
+	l.applyManifests(t)
 	l.runPhase(t, "m1", "upload-config all")
 	l.runPhase(t, "m1", "bootstrap-token")
 }

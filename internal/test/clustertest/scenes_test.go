@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -90,7 +91,7 @@ func (c *cluster) waitForFailure(t *testing.T, p *process) string {
 
 // waitForEnd logs and returns the output of ncnctl.
 func (c *cluster) waitForEnd(t *testing.T, p *process) string {
-	command := "ncnctl " + strings.Join(p.cmd.Args[1:], " ")
+	command := filepath.Base(p.cmd.Path) + " " + strings.Join(p.cmd.Args[1:], " ")
 	c.waitFor(t, command, p.hasEnded)
 	out := readFile(t, p.log)
 	t.Logf("%s\n%s", command, out)
