@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -13,9 +14,18 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// terminalFormatting matches colors, the request to clear a line, and carriage returns at the end
+// of a line.
+var terminalFormatting = regexp.MustCompile(`(?m)\x1b\[[0-9;]*[mK]|\r+$`)
+
 // sanitizeLine makes s safe to print as one line. The text may come from a node or a service, so
-// every character that could control a terminal is replaced.
+// its colors are dropped, and every other character that could control a terminal is replaced.
 func sanitizeLine(s string) string {
+	return replaceControls(strings.ReplaceAll(terminalFormatting.ReplaceAllString(s, ""), "\r", " "))
+}
+
+// replaceControls is like sanitizeLine, but drops nothing, so that a name cannot turn into another.
+func replaceControls(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':

@@ -2,6 +2,7 @@
 package printable
 
 import (
+	"regexp"
 	"strings"
 	"unicode"
 )
@@ -25,15 +26,23 @@ func SanitizeLine(text string, limit int) string {
 	return string(line)
 }
 
+// formatting matches what programs such as apt and kubeadm add to their output for a terminal:
+// colors, the request to clear a line, and carriage returns at the end of a line.
+var formatting = regexp.MustCompile(`(?m)\x1b\[[0-9;]*[mK]|\r+$`)
+
 // ReplaceControls returns text with U+FFFD in place of each character that could control a
-// terminal. Newlines and tabs stay, and the carriage return of a CRLF is dropped.
+// terminal. Newlines and tabs stay, colors are dropped, and a carriage return within a line becomes
+// a space.
 func ReplaceControls(text string) string {
+	if strings.ContainsAny(text, "\x1b\r") {
+		text = strings.ReplaceAll(formatting.ReplaceAllString(text, ""), "\r", " ")
+	}
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' || unicode.IsGraphic(r) {
 			return r
 		}
 		return unicode.ReplacementChar
-	}, strings.ReplaceAll(text, "\r\n", "\n"))
+	}, text)
 }
 
 func isSeparator(r rune) bool { return r == ' ' || r == unicode.ReplacementChar || !unicode.IsPrint(r) }

@@ -21,3 +21,9 @@ func TestLine(t *testing.T) {
 		require.Equal(t, want, printable.SanitizeLine(text, 10), "%q", text)
 	}
 }
+
+func TestReplaceControlsDropsOnlyFormatting(t *testing.T) {
+	const output = "\x1b[31merror\x1b[0m\r\r\n5%\r100%\x1b[2J\r"
+
+	require.Equal(t, "error\n5% 100%\uFFFD[2J", printable.ReplaceControls(output))
+}
