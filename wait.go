@@ -73,7 +73,7 @@ func waitTimeoutOrCancelError(ctx context.Context, what, last string, took time.
 		host = e.Target
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return Wrap(Timeout.Errorf("timed out after %v waiting for %s; last seen: %s", took, what, last), host)
+		return Wrap(Timeout.Errorf("timed out after %v waiting for %s: %s", took, what, last), host)
 	}
 	return Wrap(Canceled.Errorf("stopped while waiting for %s: %w", what, ctx.Err()), host)
 }

@@ -40,9 +40,8 @@ func decryptArchive(ctx context.Context, store Store, src *hashingContextReader,
 	}
 	sealer := store.Sealer()
 	if sealer == nil {
-		return nil, missingKeyError{
-			errors.New("the store cannot open sealed archives: use the store of package agecrypt"),
-		}
+		err := errors.New("no encryption keys are configured")
+		return nil, missingKeyError{lifecycle.WrapOption(err, "Store.Sealer")}
 	}
 	r, err := sealer.Open(ctx, src, *m.Sealed)
 	if errors.Is(err, lifecycle.NotFound) {

@@ -24,7 +24,7 @@ func (n *nodeRun) reconcileUntilStable(
 			since = time.Time{}
 			return waitReason, err
 		case waitReason != "" && waited >= n.ReadyTimeout:
-			return "", permanentErrorf(lifecycle.Timeout, "timed out after %v waiting for %s; last seen: %s",
+			return "", permanentErrorf(lifecycle.Timeout, "timed out after %v waiting for %s: %s",
 				n.ReadyTimeout, what, waitReason)
 		case waitReason != "":
 			since = time.Time{}

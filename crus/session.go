@@ -289,7 +289,7 @@ func adviseCancel(_ context.Context, s job.Status, _ Spec, _ Selection) []job.Ad
 	if s.State != lifecycle.StateOpen || !slices.ContainsFunc(s.Hosts, isRunning) {
 		return s.Advice
 	}
-	const reason = "returns the drained nodes to service"
+	const reason = "to end the job and return the drained nodes to service"
 	return append(s.Advice, job.Advice{Remedy: job.RemedyCancel, Reason: reason, Alternative: true})
 }
 

@@ -127,11 +127,7 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 			continue
 		}
 
-		locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
-		if s.Hosts.Canceled != "" {
-			return lifecycle.Conflict.Errorf("%w, which is being canceled; run that job to its end", locked)
-		}
-		return w.newConflict(ctx, locked, "job")
+		return w.newJobConflict(ctx, other.claims[i], s)
 	}
 
 	if d.start.After(now) {
@@ -145,15 +141,17 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 		if isOwn || run.ReadOnly || !isWanted {
 			continue
 		}
-		locked := &lifecycle.LockedError{Resource: run.Target, Run: run.Run, Owner: run.Owner}
 		holdsByThisRun := func(s scheduler.Status) bool { // such a job has no claim that would name it
 			return s.Job.DefersClaimedHosts && isRunOfJob(s.Run, run.Run, run.Target)
 		}
 		if i := slices.IndexFunc(w.jobs, holdsByThisRun); i >= 0 {
-			locked.Run, locked.Owner = w.jobs[i].Run, w.jobs[i].Actor
-			return w.newConflict(ctx, locked, "job")
+			return w.newJobConflict(ctx, run.Target, w.jobs[i])
 		}
-		return w.newConflict(ctx, locked, "run")
+		locked := &lifecycle.LockedError{Resource: run.Target, Run: run.Run, Owner: run.Owner}
+		if w.hasNoOwner(ctx, run.Run) {
+			return lifecycle.Conflict.Errorf("%w, which was interrupted; continue that run, or cancel it", locked)
+		}
+		return lifecycle.Conflict.Errorf("%w; wait for that run, or cancel it", locked)
 	}
 	return nil
 }
@@ -194,14 +192,33 @@ func (w openWork) checkNewJob(ctx context.Context, r *scheduler.Rollout, now tim
 	return claimed, nil
 }
 
-// newConflict returns the Conflict error for a lock held by a "job" or a "run". It suggests waiting
-// only if a process may be running the holder.
-func (w openWork) newConflict(ctx context.Context, locked *lifecycle.LockedError, holder string) error {
-	if owner, err := w.journal.Owner(ctx, locked.Run); err == nil && owner == "" {
-		return lifecycle.Conflict.Errorf("%w, which no process is running; continue that %s, or cancel it",
-			locked, holder)
+// newJobConflict returns the Conflict error for a resource that job s has claimed. It suggests
+// waiting only if the job may be making progress.
+func (w openWork) newJobConflict(ctx context.Context, resource string, s scheduler.Status) error {
+	state, next := "queued", "continue that job, or cancel it"
+	switch {
+	case s.Hosts.Canceled != "":
+		state, next = "canceled", "run that job to its end"
+	case s.Hosts.Paused != "":
+		state = "paused"
+	case !w.hasNoOwner(ctx, s.Run):
+		state, next = "running", "wait for that job, or cancel it"
+	case s.Hosts.WasOwned:
+		state = ActivityInterrupted
 	}
-	return lifecycle.Conflict.Errorf("%w; wait for that %s, or cancel it", locked, holder)
+
+	holder := state + " job " + s.Run
+	if s.Actor != "" {
+		holder += ", started by " + s.Actor
+	}
+	locked := &lifecycle.LockedError{Resource: resource, Run: s.Run, Owner: s.Actor}
+	return lifecycle.Conflict.Errorf("%s belongs to %s%.0w; %s", resource, holder, locked, next)
+}
+
+// hasNoOwner reports whether it is certain that no process is running a job or run.
+func (w openWork) hasNoOwner(ctx context.Context, id string) bool {
+	owner, err := w.journal.Owner(ctx, id)
+	return err == nil && owner == ""
 }
 
 // isRunOfJob reports whether a run on host belongs to the job.

@@ -113,17 +113,14 @@ func adviseOptions(status Status) (all []Advice) {
 	return all
 }
 
-// adviseOnFailedHosts returns the help text of each failed step, followed by advice to read the
-// first few failed runs.
+// adviseOnFailedHosts returns each distinct help text of the failed steps, followed by advice to
+// read the first few failed runs.
 func adviseOnFailedHosts(status Status) []Advice {
 	var checks, runs []Advice
 	for _, h := range status.Hosts {
 		for _, step := range h.Steps {
 			check := Advice{Remedy: RemedyCheck, Step: step.ID, Reason: step.Help}
-			isNew := !slices.ContainsFunc(
-				checks,
-				func(a Advice) bool { return a.Step == step.ID && a.Reason == step.Help },
-			)
+			isNew := !slices.ContainsFunc(checks, func(a Advice) bool { return a.Reason == step.Help })
 			if step.Outcome == lifecycle.OutcomeFailed && step.Help != "" && isNew {
 				checks = append(checks, check)
 			}
@@ -157,7 +154,7 @@ func (s *Service) adviseHowToContinue(status Status) []Advice {
 		return []Advice{{Remedy: RemedyCheck, Reason: "the job's deadline has passed; submit a new job for the rest"}}
 	case status.Canceled != "":
 		hasUnfinishedHost := slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return h.State.IsFailure() })
-		const reason = "undoes the cancel and finishes all nodes of the job; only if the cancel is obsolete"
+		const reason = "to resume the canceled job on all its nodes"
 		return []Advice{{Remedy: RemedyContinue, Reason: reason, Conditional: true, Alternative: !hasUnfinishedHost}}
 	}
 	return []Advice{{Remedy: RemedyContinue, Reason: "after fixing the cause", Conditional: true}}

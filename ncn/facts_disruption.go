@@ -88,13 +88,12 @@ func (f planFacts) covers(d disruption.PendingItem) bool {
 // checks.
 func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
 	pending := selectedOf(d)
-	problem := "has not succeeded since"
+	problem := "has not succeeded"
 	if d.Succeeded {
 		problem = "must run after each boot"
 	}
 	return pending.nameWaiver(lifecycle.Precondition.Errorf(
-		"job %s has changed the node, and %s %s; continue that job with the program that submitted it",
-		e.Job, pending, problem))
+		"%s %s; continue job %s with the program that submitted it", pending, problem, e.Job))
 }
 
 // newLostLockError returns the error for a node whose lock is lost. owner is the owner of the

@@ -203,7 +203,7 @@ func (b batch) adviseOverview(ctx context.Context, s job.Status) []job.Advice {
 	if s.State != lifecycle.StateOpen && b.hasNodeThatCannotContinue(ctx, s) {
 		return withoutContinue(s.Advice) // the job's detailed advice has the repair
 	}
-	return s.Advice
+	return b.adviseOnClosedWindow(s)
 }
 
 // hasNodeThatCannotContinue reports whether a failed node is retired, or has not booted its new
@@ -248,8 +248,8 @@ func (b batch) adviseOnOpenJobImage(ctx context.Context, s job.Status) []job.Adv
 		}
 		node, p, err := b.site.readPermit(ctx, h.Name)
 		if err == nil && awaitsNewImage(p) && b.site.hasFailedToBoot(ctx, node, p.Order()) {
-			cancel := adviseCancel(s, h.Name+" has not recovered")[0]
-			cancel = withCondition(cancel, "only if its console shows no boot in progress")
+			condition := "if the console of " + h.Name + " shows no boot in progress"
+			cancel := withCondition(job.Advice{Remedy: job.RemedyCancel}, condition)
 			return append([]job.Advice{cancel}, demoteContinue(s.Advice, nil)...)
 		}
 	}
@@ -287,7 +287,7 @@ func adviseCancel(s job.Status, reason string) []job.Advice {
 	if s.Canceled != "" {
 		return nil
 	}
-	return []job.Advice{{Remedy: job.RemedyCancel, Reason: reason + ", so no further node should get the job's image"}}
+	return []job.Advice{{Remedy: job.RemedyCancel, Reason: "to stop the rollout because " + reason}}
 }
 
 // adviseSkips returns a skip for each reverted node at which the continued job would halt.
@@ -311,8 +311,8 @@ func demoteContinue(list, skips []job.Advice) []job.Advice {
 		return list
 	}
 	resume := list[i]
-	resume.Reason, resume.Alternative = "installs the image on the remaining nodes", false
-	resume = withCondition(resume, "only if the image is good")
+	resume.Reason = "if the image is good and the remaining nodes should get it"
+	resume.Conditional, resume.Alternative = true, false
 	alternative := append(slices.Clone(skips), resume)
 	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(alternative)...)
 }

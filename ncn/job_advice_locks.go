@@ -92,7 +92,7 @@ func (b batch) adviseOnRetiredNodesOfOpenJob(ctx context.Context, s job.Status) 
 	if s.Owner == "" && s.Canceled == "" && !hasRemedy(s.Advice, job.RemedyCancel) {
 		retired := b.listRetiredNodes(ctx, s)
 		if i := slices.IndexFunc(retired, isRunning); i >= 0 {
-			reason := retired[i] + " has left the inventory, so its run cannot finish"
+			reason := "to end the job because " + retired[i] + " has left the inventory"
 			return append(withoutContinue(s.Advice), job.Advice{Remedy: job.RemedyCancel, Reason: reason})
 		}
 	}

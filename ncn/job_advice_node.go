@@ -77,10 +77,7 @@ func (s *Site) hasJob(ctx context.Context, id string) bool {
 // HeldBy returns the ID of the job that keeps the node out of service, or "". The job may have
 // ended, or be in another program's journal.
 func (n NodeState) HeldBy() (id string) {
-	run := cmp.Or(kubenode.RunOfRequest(n.CordonedBy), n.CordonedBy)
-	if owner, belongsToJob := journal.JobOfRun(run, n.Node); belongsToJob {
-		id = owner
-	}
+	id = n.jobOfCordon()
 	if n.Lock != nil && n.Lock.State != LockWaiting {
 		id = n.Lock.Job
 	}
@@ -90,9 +87,18 @@ func (n NodeState) HeldBy() (id string) {
 	return id
 }
 
+// jobOfCordon returns the ID of the job that has cordoned the node, or "".
+func (n NodeState) jobOfCordon() string {
+	run := cmp.Or(kubenode.RunOfRequest(n.CordonedBy), n.CordonedBy)
+	if id, belongsToJob := journal.JobOfRun(run, n.Node); belongsToJob {
+		return id
+	}
+	return ""
+}
+
 // NodesToErase returns the nodes that a job may still erase if it is continued: all that it has not
-// finished, skipped or installed. consent comes from the job's updated spec, and is nil without an
-// update.
+// finished, skipped or installed, and that no later job has rebuilt. consent comes from the job's
+// updated spec, and is nil without an update.
 func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[string]Consent) (nodes []string) {
 	spec, err := job.SpecOf[Spec](status)
 	if err != nil {
@@ -110,6 +116,9 @@ func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[
 		if h.State == job.HostDone || h.State == job.HostSkipped || !slices.Contains(spec.Hosts, h.Name) {
 			continue
 		}
+		if consent == nil && s.isRebuiltByOtherJob(ctx, status.ID, members, h.Name) {
+			continue // only new consent lets the job erase the node
+		}
 		isRenewed := slices.ContainsFunc(members, func(m batchMember) bool {
 			return m.Host == h.Name && m.HasLaterConsent
 		})
@@ -120,6 +129,15 @@ func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[
 		}
 	}
 	return nodes
+}
+
+// isRebuiltByOtherJob reports whether checkNotRebuiltByOtherJob would keep job id from erasing the
+// node. It returns false if that cannot be determined.
+func (s *Site) isRebuiltByOtherJob(ctx context.Context, id string, members []batchMember, host string) bool {
+	_, permit, err := s.readPermit(ctx, host)
+	return err == nil && slices.ContainsFunc(members, func(m batchMember) bool {
+		return m.Host == host && m.wasRebuiltByOtherJob(id, permit)
+	})
 }
 
 // isInstalledBy reports whether checkNotInstalledByThisJob would keep job id from erasing the node

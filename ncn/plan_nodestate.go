@@ -222,7 +222,10 @@ func (o *nodeObservation) setKubeState(n kube.Node) {
 // listDisruptionProblems returns what keeps an otherwise intact node out of service.
 func (o nodeObservation) listDisruptionProblems() []Problem {
 	lock := o.state.Lock
-	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
+	p := Problem{Description: "cordoned by an earlier job", Repair: OpUncordon}
+	if id := o.state.jobOfCordon(); id != "" {
+		p.Description = "cordoned by job " + id
+	}
 	switch {
 	case o.isUnrecorded:
 		const what = "a run has left it out of service, and the lock table is missing its pending work"

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -102,11 +103,17 @@ func noDisruptionStep(f planFacts) lifecycle.Step {
 }
 
 func (n nodeComponents) checkNodeHealthy(ctx context.Context) error {
-	if err := n.disruption.Cluster.CheckHealthy(ctx, n.machine.Node); err != nil {
-		refusal := fmt.Errorf("the node is not healthy: %w; repair it, or unlock it by force", err)
-		return lifecycle.WrapOption(refusal, "OpUnlock")
+	err := n.disruption.Cluster.CheckHealthy(ctx, n.machine.Node)
+	if err == nil {
+		return nil
 	}
-	return nil
+	// A forced unlock drops the pending checks, so do not suggest it for a node that may recover.
+	if blocker, ok := errors.AsType[*gate.Blocker](err); ok && blocker.Temporary {
+		return fmt.Errorf("the node is not healthy: %w; wait if it is still booting, or else repair it; "+
+			"force the unlock only if it will stay down", err)
+	}
+	refusal := fmt.Errorf("the node is not healthy: %w; repair it, or unlock it by force", err)
+	return lifecycle.WrapOption(refusal, "OpUnlock")
 }
 
 func planPostUpgrade(r *runbook) {

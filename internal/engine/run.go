@@ -569,7 +569,7 @@ func (d *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 				return lifecycle.StateOpen, chainErrors(all, err)
 			}
 			if err != nil {
-				all, state = chainErrors(all, err), lifecycle.StateNeedsAttention
+				all, state = chainErrors(all, d.withoutRepeatedCause(s, err)), lifecycle.StateNeedsAttention
 			}
 		}
 	}
@@ -585,6 +585,16 @@ func (d *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 		return lifecycle.StateOpen, chainErrors(all, err)
 	}
 	return state, all
+}
+
+// withoutRepeatedCause shortens the message of a Finally step's error if the run's first failure
+// has the same text, as when a broken BMC rejects both attempts to turn a node on.
+func (d *executor) withoutRepeatedCause(s lifecycle.Step, err error) error {
+	first := d.firstFailedStep()
+	if first == "" || d.results[first].Message != d.results[s.ID].Message {
+		return err
+	}
+	return fmt.Errorf("%s failed for the same reason%.0w", s.ID, err)
 }
 
 // recordEarlyEndCause records that the run is ending early. A resumed run then starts no further

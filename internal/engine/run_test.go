@@ -485,7 +485,7 @@ func TestWait(t *testing.T) {
 		require.ErrorContains(
 			t,
 			err,
-			"timed out after 1m0s waiting for the node to respond; last seen: unavailable here",
+			"timed out after 1m0s waiting for the node to respond: unavailable here",
 		)
 		require.Equal(t, []string{
 			"b: the node to respond: it is booting", "b: the node to respond: unavailable here",
@@ -503,7 +503,7 @@ func TestWaitHonorsCallerDeadline(t *testing.T) {
 				return false, "it is booting", nil
 			})
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "timed out after 2s waiting for the node to respond; last seen: it is booting")
+		require.ErrorContains(t, err, "timed out after 2s waiting for the node to respond: it is booting")
 	})
 }
 

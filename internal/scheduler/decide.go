@@ -466,10 +466,14 @@ func (r *decider) haltReason(s *State) string {
 	if s.keepsGoing && c.waiting+c.running > 0 {
 		return ""
 	}
-	if over := r.describeFailureBudgetExcess(r.Budget.Total, c.all); over != "" {
-		return "too many nodes failed: " + over + formatFailedHosts(s)
+	excess := r.describeFailureBudgetExcess(r.Budget.Total, c.all)
+	switch {
+	case excess == "":
+		return ""
+	case r.Budget.Total == rollout.IntOrPercent{}:
+		return formatFailedHosts(s) + " failed"
 	}
-	return ""
+	return formatFailedHosts(s) + " failed: " + excess
 }
 
 // describeFailureBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
@@ -492,10 +496,7 @@ func formatFailedHosts(s *State) string {
 			names.addName(h.Host)
 		}
 	}
-	if names.n == 0 {
-		return ""
-	}
-	return ": " + names.String()
+	return cmp.Or(names.String(), "too many nodes")
 }
 
 // decideHostsToStart chooses the hosts to start and adds the reasons when there are none.
@@ -737,7 +738,7 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 		switch h := &s.Hosts[i]; {
 		case !h.isWaiting():
 		case h.Held != "":
-			held.addName(fmt.Sprintf("%s (held %s)", h.Host, h.Held))
+			held.addName(fmt.Sprintf("%s is paused (%s)", h.Host, h.Held))
 		case h.ownerErr != nil:
 			d.addBlockReason(BlockReason{Rule: "owner", Detail: h.ownerErr.Error()})
 		case h.isBlockedFromStarting():
@@ -753,7 +754,7 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 	}
 	if held.n > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "held", Detail: fmt.Sprintf("%d held, to unhold or skip: %s", held.n, held.String()),
+			Rule: "held", Detail: held.String(),
 		})
 	}
 	if out.n > 0 {

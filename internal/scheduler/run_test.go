@@ -200,7 +200,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 6, f.countStartedHosts())
-		require.True(t, f.hasEventText("1 held, to unhold or skip: w003 (held by ops: its DIMM is replaced)"))
+		require.True(t, f.hasEventText("w003 is paused (by ops: its DIMM is replaced)"))
 		loaded, err := scheduler.Load(ctx, j, "r1")
 		p, state := loaded.Policy, loaded.Hosts
 		require.NoError(t, err)
@@ -252,14 +252,14 @@ func TestRolloutBudget(t *testing.T) {
 		says   string
 	}{
 		"none accepted": {
-			fail: []int{2}, begun: 2, says: "too many nodes failed: 1 of 1 (the failure budget is 0): w002",
+			fail: []int{2}, begun: 2, says: "halted: w002 failed",
 		},
 		"within": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}, fail: []int{2, 5}, begun: 10,
 		},
 		"a count": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 1}}, fail: []int{2, 5}, begun: 6,
-			says: "2 of 5 (the failure budget is 1): w002, w005",
+			says: "w002, w005 failed: 2 of 5 (the failure budget is 1)",
 		},
 		"a share": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}, fail: []int{3}, begun: 4,
@@ -315,7 +315,7 @@ func TestRolloutStaysHalted(t *testing.T) {
 			lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, engine.WithJournal(first))))
 		err := f.startRollout(t, f.newRollout(p, hostNames(8)), engine.WithJournal(j))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-		require.ErrorContains(t, err, "1 of 1 (the failure budget is 30%): w001")
+		require.ErrorContains(t, err, "w001 failed: 1 of 1 (the failure budget is 30%)")
 		require.Equal(t, 4, f.countStartedHosts())
 	})
 }

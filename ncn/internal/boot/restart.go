@@ -237,12 +237,14 @@ func (r *Restart) isReachable(ctx context.Context) (bool, error) {
 	return err == nil && id.UUID == uuid, nil
 }
 
+const powerOnHelp = "The node may be off. Check its BMC."
+
 // PowerOnStep turns the node on.
 func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.PowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary:      "turn " + r.Machine.Node.Name + " on, and check that it is on",
-		Help:         "The node may be off. Check its BMC.",
+		Help:         powerOnHelp,
 		Done:         func(ctx context.Context) (bool, error) { return r.BMC.HasPowerState(ctx, power.On) },
 		Precondition: before,
 		Do:           r.BMC.turnOn,
@@ -391,7 +393,7 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.FinalPowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "turn " + r.Machine.Node.Name + " on, if this run has left it off",
-		Help:    "The node may be off. Correct what the reason names, then run the operation power-on.",
+		Help:    powerOnHelp,
 		Done: func(ctx context.Context) (bool, error) {
 			if !step.WasAttempted(ctx, stepid.PowerOff) || step.Succeeded(ctx, stepid.PowerOn) {
 				return true, nil

@@ -155,7 +155,7 @@ func (r *Restart) mayHaveInstalled(ctx context.Context) bool {
 func (r *Restart) waitForNewBoot(
 	ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error,
 ) error {
-	what := r.Machine.Node.Name + " to be up on a new boot"
+	what := r.Machine.Node.Name + " to come back"
 	return lifecycle.Wait(ctx, what, r.Machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
 			id, why, err := r.inspectNewBoot(ctx)
@@ -202,7 +202,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	case errors.Is(err, lifecycle.Unauthenticated):
 		return id, "login not possible yet", nil
 	case errors.Is(err, lifecycle.Unavailable), errors.Is(err, lifecycle.Unknown):
-		return id, "no response", nil
+		return id, "SSH is not responding", nil
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return id, "not ready for commands", nil
 	case err != nil:

@@ -42,7 +42,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 
 	return lifecycle.Step{
 		ID: stepid.Wipe, Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary, Disrupts: true,
-		Help: "Fix the cause that the error names, and continue the job.",
+		Help: "Check the node's disks with lsblk and dmesg.",
 		Done: w.isWiped, Precondition: before, Do: w.wipeDisks,
 	}
 }

@@ -603,7 +603,9 @@ func TestAdviceOffersARollbackOfAnImageThatDoesNotBoot(t *testing.T) {
 		playIncident(t, "upgrade", node, func(in *incident) {
 			in.failWithBadImage(in.upgradeSpec())
 			for range 3 {
-				for _, list := range [][]job.Advice{in.adviceOn("j"), adviceForNode(in.T, in.Site, node)} {
+				onJob := in.adviceOn("j")
+				require.Equal(in.T, job.RemedyCancel, onJob[0].Remedy)
+				for _, list := range [][]job.Advice{onJob[1:], adviceForNode(in.T, in.Site, node)} {
 					first, _ := firstRecommendation(list)
 					require.Contains(in.T, string(first.Spec), `"op":"rollback"`)
 					require.True(in.T, first.Conditional, "the node may only be slow")

@@ -57,7 +57,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 			require.Equal(t, spec.Waive, advised.Waive)
 			require.Equal(t, rig.Unreachable(spec.Hosts[0]), advised.Consent)
 		}
-		require.Equal(t, []ncn.Op{ncn.OpRollback, ncn.OpRebuild}, ops)
+		require.Equal(t, []ncn.Op{ncn.OpRollback}, ops, "a rebuild would install the bad image again")
 		require.Empty(t, listAdvisedSpecs(t, cluster.Site()), "a program without the actions")
 	})
 }
