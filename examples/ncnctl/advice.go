@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -69,26 +70,37 @@ func (f *commandError) selectReportedHost(s job.Status) {
 		f.state = "The reboot of " + h.Name + " has started, but its upgrade is not finished."
 	case s.Kind == (crus.Spec{}).JobKind() && h.Attempts <= 1:
 		f.state = h.Name + " was not rebooted."
-	case !endedBeforeDisruption(h):
-	case ncn.Op(s.Operation) == ncn.OpReboot:
-		f.spared = "rebooted"
-	case ncn.Op(s.Operation).Erases():
-		f.spared = "erased"
+	default:
+		f.spared = describeSpared(s, h)
 	}
 }
 
-// endedBeforeDisruption reports whether the host's only attempt has steps that erase or stop the
-// node, and has begun none of them. After a retry, the steps no longer show what was begun.
-func endedBeforeDisruption(h job.HostStatus) bool {
-	isPlanned := false
-	for _, step := range h.Steps {
-		hasBegun := step.Begun || step.Running || step.Outcome != ""
-		if step.Disrupts && hasBegun {
-			return false
-		}
-		isPlanned = isPlanned || step.Disrupts
+// describeSpared returns what the job has provably not done to a node: "rebooted", "erased" or "".
+func describeSpared(s job.Status, h job.HostStatus) string {
+	switch op := ncn.Op(s.Operation); {
+	case !endedBeforeDisruption(h):
+	case op == ncn.OpReboot:
+		return "rebooted"
+	case op.Erases():
+		return "erased"
 	}
-	return isPlanned && len(h.EarlierRuns) == 0 && h.Attempts <= 1
+	return ""
+}
+
+// endedBeforeDisruption reports whether the host's only attempt has steps that erase or stop the
+// node, and has begun none of them.
+func endedBeforeDisruption(h job.HostStatus) bool {
+	isPlanned := slices.ContainsFunc(h.Steps, func(step journal.StepStatus) bool { return step.Disrupts })
+	return isPlanned && !mayBeDisrupted(h)
+}
+
+// mayBeDisrupted reports whether the job may have begun to erase or stop the node. After a retry,
+// the steps no longer show what was begun.
+func mayBeDisrupted(h job.HostStatus) bool {
+	isRetry := len(h.EarlierRuns) > 0 || h.Attempts > 1
+	return isRetry || slices.ContainsFunc(h.Steps, func(step journal.StepStatus) bool {
+		return step.Disrupts && (step.Begun || step.Running || step.Outcome != "")
+	})
 }
 
 // reportedHostOf returns the node whose cause printFailure prints for err, or "".
@@ -113,6 +125,9 @@ func hasRemedy(s job.Status, remedy job.Remedy) bool {
 
 // renderAdvice returns a job's advice as hints and commands for this site.
 func (a *app) renderAdvice(s job.Status) advice.Text {
+	if hasRemedy(s, job.RemedyContinue) {
+		s = withCancelAdvice(s)
+	}
 	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil
 	return advice.Render(s, movesJournal, a.formatNcnctlCommand)
 }
@@ -126,8 +141,10 @@ func printAdvice(out *console, help advice.Text) {
 		out.printLines([]string{"Details: " + sanitizeLine(c.Line)})
 	}
 	printCommands(out, help.Next, false)
-	for _, commands := range help.Alternatives {
-		printCommands(out, commands, true)
+	for i, commands := range help.Alternatives {
+		// A clause marks the command as optional, so it needs no "Or" if nothing precedes it.
+		standsAlone := i == 0 && len(help.Next) == 0 && len(commands) > 0 && commands[0].HasClause
+		printCommands(out, commands, !standsAlone)
 	}
 }
 
@@ -152,13 +169,15 @@ func printCommands(out *console, commands []advice.Command, isAlternative bool) 
 // alternative always starts with "Or".
 func formatCommandHeading(c advice.Command, isAlternative bool) string {
 	switch {
+	case isAlternative && c.Remark != "" && c.HasClause:
+		return "Or, " + c.Remark + ", run"
 	case isAlternative && c.Remark != "":
 		return "Or (" + c.Remark + ")"
 	case isAlternative:
 		return "Or run"
 	case c.Remark == "":
 		return "Next, run"
-	case c.IsRetry:
+	case c.HasClause:
 		return capitalize(c.Remark) + ", run"
 	}
 	return "Next (" + c.Remark + ")"

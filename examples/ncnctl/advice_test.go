@@ -186,13 +186,11 @@ func TestAdviceWarnsThatContinueRepeatsAnActionWithAnUnknownOutcome(t *testing.T
 		o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Unknown.Errorf("the connection broke"))
 		out, _ := o.expect(exitOK, "show ncn-w001")
 		require.Regexp(o.t, `(?m)^ncn-w001: action-fw: .*`+warning, parseAdvice(out).hintText())
-		require.NotContains(o.t, out, "then continue the job")
 	})
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Internal)
 		out, _ := o.expect(exitOK, "show ncn-w001")
 		require.NotRegexp(o.t, warning, out)
-		require.Contains(o.t, out, "then continue the job")
 	})
 }
 
@@ -205,8 +203,8 @@ func TestAdviceRollsBackABadImageAndCancelsTheUpgrade(t *testing.T) {
 		_, next := o.runCommand("continue worker1")
 		next = slices.DeleteFunc(next, func(line string) bool { return strings.HasPrefix(line, "logs ") })
 
-		require.Equal(o.t, "rollback worker1 --unreachable worker1", next[0])
-		require.Regexp(o.t, "^cancel ", next[1])
+		require.Equal(o.t, "rollback worker1 --unreachable worker1", next[1])
+		require.Regexp(o.t, "^cancel ", next[0])
 		o.requireCode(exitOK, next[0])
 		o.requireCode(exitOK, next[1])
 		require.NoError(o.t, ncn.CheckHealthy(o.t.Context(), o.site.Host("worker1")))

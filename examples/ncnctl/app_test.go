@@ -92,10 +92,9 @@ func TestInterrupt(t *testing.T) {
 	require.Equal(t, exitFailed, <-code, said.String())
 	require.Contains(t, said.String(), "power-on: done", "the step in progress is brought to its end")
 	require.NotContains(t, said.String(), "ncn-w001: boot-script: ")
-	require.Contains(t, said.String(), "stopped, and can be continued")
-	require.Contains(t, out.String(), "rebuild paused")
+	require.Contains(t, said.String(), " is paused")
 	require.Regexp(t, `^--site \S+ continue \S+$`, parseFailure(t, said.String()).nextText())
-	require.Regexp(t, `ncn-w001 +stopped +boot-script: `, out.String())
+	require.Contains(t, said.String(), "1 unfinished, 1 waiting")
 
 	require.NoError(t, l.InjectFault(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
 	var out2, said2 syncBuffer
@@ -104,7 +103,7 @@ func TestInterrupt(t *testing.T) {
 		"the restore was not started")
 	sendInterrupt(t)
 	said2.waitForText(t, "Ctrl-C again")
-	require.NotContains(t, said2.String(), "can be continued")
+	require.NotContains(t, said2.String(), " is paused")
 	for ended := false; !ended; { // a signal within the first second belongs to the first
 		select {
 		case got := <-code:
@@ -114,9 +113,8 @@ func TestInterrupt(t *testing.T) {
 			sendInterrupt(t)
 		}
 	}
-	require.Regexp(t, `ncn-w001 +stopped +restore: `, out2.String(), "the step was interrupted")
 	require.Contains(t, said2.String(),
-		"ncn-w001 is UNFINISHED after wipe, power-off, power-on; last change: restore (interrupted)")
+		"ncn-w001 was left UNFINISHED after wipe, power-off, power-on; last change: restore (interrupted)")
 	require.Regexp(t, `^--site \S+ continue \S+$`, parseFailure(t, said2.String()).nextText())
 
 	var out3, said3 syncBuffer
@@ -166,7 +164,7 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
 	require.Equal(t, exitRefused, a.printFailure(t.Context(), lifecycle.Wrap(refusal, "ncn-w001")))
 	require.Equal(t, "Error: ncn-w001: wipe: a disk is mounted\n  | nobody responds\uFFFD[2J\n"+
-		"\nNothing was changed.\nNext, run:\n  ncnctl show ncn-w001\n", said.String())
+		"\nNothing was changed.\n", said.String())
 }
 
 func TestTextFormatting(t *testing.T) {
@@ -175,5 +173,5 @@ func TestTextFormatting(t *testing.T) {
 		a.formatNcnctlCommand("cancel", "r-1", "--reason", "it's late"))
 	a.Site = ""
 	require.Equal(t, "ncnctl jobs", a.formatNcnctlCommand("jobs"))
-	require.Equal(t, "a\uFFFD[31mred b", sanitizeLine("a\x1b[31mred\nb"))
+	require.Equal(t, "ared b", sanitizeLine("a\x1b[31mred\nb"))
 }

@@ -167,7 +167,7 @@ func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *site.Site) err
 	}
 	written, err := backup.Extract(ctx, s.NCN.Backups, prefix, c.Unpack, nodeBackupOptions(ctx, s, c.Host)...)
 	if err != nil {
-		return errorWithAdvice(err, "ncnctl backups --help")
+		return err
 	}
 
 	rows := [][]string{{"MODE", "BYTES", "PATH"}}

@@ -191,7 +191,7 @@ func (*bootServeCmd) Help() string {
 
 // Run serves until the program is interrupted, and then waits for in-flight requests to finish.
 func (c *bootServeCmd) Run(ctx context.Context, a *app) error {
-	return errorWithAdvice(c.serve(ctx, a), "ncnctl bootsrv serve --help")
+	return c.serve(ctx, a)
 }
 
 func (c *bootServeCmd) serve(ctx context.Context, a *app) error {

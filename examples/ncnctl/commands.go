@@ -185,7 +185,10 @@ func explainUsageError(err error, parsed *kong.Context) (cause, next string) {
 		return `there is no command "cordon"; "drain" cordons nodes and evicts their pods`, "ncnctl drain --help"
 	case next == "ncnctl continue --help" && strings.HasPrefix(cause, "unknown flag --max-"):
 		return cause + "; a job's limits cannot be changed: cancel the job, and start a new one with that flag. " +
-			"For a job that is waiting at its limit, show prints both commands", "ncnctl show JOB"
+			"For a job that is waiting at its limit, show prints both commands", "ncnctl jobs"
+	case next == "ncnctl continue --help" && strings.HasPrefix(cause, "unknown flag --drain-"):
+		return cause + "; a job's drain settings cannot be changed: cancel the job, and start a new one with " +
+			"that flag", "ncnctl jobs"
 	case next == "ncnctl --help" && slices.Contains(stepSubcommandNames(), word):
 		return fmt.Sprintf("%s, did you mean %q?", cause, "step "+word), "ncnctl step --help"
 	}

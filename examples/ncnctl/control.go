@@ -171,7 +171,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	}
 	return a.runOwnJob(ctx, jobs, unblock, func(string) jobEnding {
 		if c.Detach {
-			return func() error { return a.printDetachedJobID(id) }
+			return func() error { return a.reportDetachedJob(ctx, jobs, id) }
 		}
 		err := a.executeWithProgress(ctx, jobs, id)
 		return func() error { return a.reportContinuedJob(ctx, jobs, before, err) }
@@ -246,6 +246,11 @@ func (a *app) printReopening(ctx context.Context, s job.Status, consent map[stri
 // running.
 func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before job.Status, runErr error) error {
 	id := before.ID
+	if now, err := jobs.Get(ctx, id, job.WithSteps); err == nil && isRepairedAfterWindow(before, now) {
+		err := a.printInOutputFormat(now, func() { a.printJobResult(now, "") })
+		a.stderr.printParagraph("The remaining nodes follow in the next window.")
+		return err
+	}
 	if !isOwnedElsewhere(runErr, id) {
 		return a.reportJobResult(ctx, jobs, id, runErr)
 	}
@@ -260,9 +265,22 @@ func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before 
 	return &commandError{err: err, code: exitLocked, help: advice.Next(watch)}
 }
 
+// isRepairedAfterWindow reports whether continuing a timer's job has finished all nodes that had
+// failed or were interrupted, and has left the others to the timer because the window has closed.
+func isRepairedAfterWindow(before, now job.Status) bool {
+	end := now.Policy.NotAfter
+	isWindowClosed := now.Labels[ncn.TimerLabel] != "" && !end.IsZero() && !time.Now().Before(end)
+	if !isWindowClosed || now.State != lifecycle.StateDeferred {
+		return false
+	}
+	unfinished := len(listFailedHosts(before)) + countHostsInState(before, job.HostRunning)
+	finished := countHostsInState(now, job.HostDone) - countHostsInState(before, job.HostDone)
+	return unfinished > 0 && finished >= unfinished
+}
+
 // reasonFlag is the flag with the reason of a request.
 type reasonFlag struct {
-	Reason string `required:"" placeholder:"TEXT" help:"Reason to record in the journal."`
+	Reason string `default:"no reason given" placeholder:"TEXT" help:"Reason to record in the journal."`
 }
 
 type pauseCmd struct {

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -58,7 +59,15 @@ const afterFixingCause = "after fixing the cause"
 // formatCause is like formatFullCause, but returns one line that ends with the error's option hint.
 func formatCause(err error, known string) string {
 	line := strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(formatFullCause(err, known))
-	return joinNonEmpty("; ", line, optionHintOf(err))
+	return joinNonEmpty("; ", trimWaiverNotes(line, err), optionHintOf(err))
+}
+
+// trimWaiverNotes returns the text of err for a place that also shows the error's option hint.
+func trimWaiverNotes(text string, err error) string {
+	if optionErr, ok := errors.AsType[*lifecycle.OptionError](err); ok {
+		return advice.TrimWaiverNotes(text, optionErr.Options)
+	}
+	return text
 }
 
 // optionHintOf names the flag or site file key that may resolve an error, or returns "".
@@ -137,10 +146,9 @@ func describeExitCode(code int) string {
 	return ""
 }
 
-// suggestCommandForError returns the most useful next command for an error that has no advice of
-// its own.
-func (a *app) suggestCommandForError(err error) advice.Command {
-	var locked *lifecycle.LockedError
+// suggestCommandForError returns the next command for an error that has no advice of its own, or
+// zero if no command would help. n is the state of the error's node, or zero.
+func (a *app) suggestCommandForError(err error, n ncn.NodeState) advice.Command {
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
 	needsDecision := needsConsent && !refusal.NeedsAccessRepair()
 	isAboutNodeState := errors.Is(err, lifecycle.Precondition) || errors.Is(err, lifecycle.Incomplete)
@@ -157,25 +165,32 @@ func (a *app) suggestCommandForError(err error) advice.Command {
 		return a.suggestNoDrain()
 	case needsDecision || errors.As(err, new(*ncn.CheckError)):
 		return advice.Retry(a.formatCommandWithout(nil), afterFixingCause)
-	case errors.As(err, &locked) && locked.Run != "":
-		return a.suggest("show", locked.Run)
-	case isAboutNodeState && hostOfError(err) != "":
-		return a.suggest("show", hostOfError(err))
+	case isAboutNodeState && len(n.Problems) > 0: // show prints the repairs
+		return a.suggest("show", n.Node)
+	case errors.As(err, new(*fs.PathError)): // a local file, which the error names
+		return advice.Command{}
 	}
-	switch lifecycle.KindOf(err) {
-	case lifecycle.Invalid:
-		return advice.Command{Line: fmt.Sprintf("ncnctl %s --help", a.name)}
-	case lifecycle.NotFound, lifecycle.Conflict, lifecycle.Deferred:
-		return a.suggest("nodes")
-	case lifecycle.Canceled:
+
+	switch kind := lifecycle.KindOf(err); {
+	case kind == lifecycle.Canceled:
 		return advice.Command{Line: a.formatOriginalCommand()}
+	case a.site == nil:
+	case kind == lifecycle.NotFound && hostOfError(err) != "" && n.Node == "": // a mistyped name
+		return a.suggest("nodes")
+	case kind == lifecycle.Unauthenticated, kind == lifecycle.Denied, kind == lifecycle.Unavailable:
+		return a.suggest("doctor")
 	}
-	return a.suggest("doctor")
+	return advice.Command{}
 }
 
 // suggest is like formatNcnctlCommand, but returns a command for an [advice.Text].
 func (a *app) suggest(args ...string) advice.Command {
 	return advice.Command{Line: a.formatNcnctlCommand(args...)}
+}
+
+// suggestFor is like suggest, with a purpose such as "to cancel the job".
+func (a *app) suggestFor(purpose string, args ...string) advice.Command {
+	return advice.Command{Line: a.formatNcnctlCommand(args...), Remark: purpose, HasClause: true}
 }
 
 // formatNcnctlCommand returns an ncnctl command line with the given arguments, for the same site.
@@ -215,7 +230,7 @@ func (a *app) formatCommandWithout(valueFlags []string, more ...string) string {
 }
 
 // shellJoin joins words to one printable line that can be copied into a shell.
-func shellJoin(list []string) string { return sanitizeLine(advice.ShellJoin(list)) }
+func shellJoin(list []string) string { return replaceControls(advice.ShellJoin(list)) }
 
 // limitFlagHints names the flag that lets a node start while another one is drained.
 func limitFlagHints(err error) []string {

@@ -36,15 +36,21 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 			printLosses(out, "", n.Node, n.Losses)
 		}
 	}
-	out.printBlankLine()
 
-	help := f.help.WithNext(a.suggestCommandForError(f.err))
-	help.Hints = slices.Concat(help.Hints, limitFlagHints(f.err))
-	if n, ok := a.readStateOfFailedNode(ctx, f); ok {
+	help := a.addAdviceOnOtherJobs(ctx, f.help, f.err)
+	n, hasState := a.readStateOfFailedNode(ctx, f)
+	if hasState {
 		f.state = describeNodeAfterFailure(n, f.spared)
 		help = withoutProblemsOf(n, help)
 	}
-	if outcome := joinNonEmpty(" ", cmp.Or(f.result, describeExitCode(code)), f.state); outcome != "" {
+	help = help.WithNext(a.suggestCommandForError(f.err, n))
+	help.Hints = slices.Concat(help.Hints, limitFlagHints(f.err))
+
+	outcome := joinNonEmpty(" ", cmp.Or(f.result, describeExitCode(code)), f.state)
+	if outcome != "" || !help.IsEmpty() {
+		out.printBlankLine()
+	}
+	if outcome != "" {
 		out.printParagraph("%s", outcome)
 	}
 	printAdvice(out, help)
@@ -69,11 +75,17 @@ func (f *commandError) listCauses() []string {
 	}
 
 	text := cmp.Or(f.cause, formatFullCause(f.err, ""))
+	hint := optionHintOf(f.err)
+	isHintListed := slices.Contains(f.help.Hints, hint)
+	if f.cause == "" || isHintListed {
+		text = trimWaiverNotes(text, f.err)
+	}
+
 	lines := f.listConsentReasons(text)
 	if lines == nil {
 		lines = splitCause(withLimitFlag(text, f.suggestedLimit))
 	}
-	if hint := optionHintOf(f.err); f.cause == "" && !slices.Contains(f.help.Hints, hint) {
+	if f.cause == "" && !isHintListed {
 		lines[len(lines)-1] = joinNonEmpty("; ", lines[len(lines)-1], hint)
 	}
 	return lines

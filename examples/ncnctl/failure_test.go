@@ -118,7 +118,7 @@ func listFailureScenes() []failureScene {
 			"canceled", func(o operator) func() {
 				o.expect(exitOK, "cancel "+o.detach("reboot"+one)+" --reason mistake")
 				return nil
-			}, "show ncn-w001 --watch", "canceled by", "^$", "show ", "continue .*undoes the cancel",
+			}, "show ncn-w001 --watch", "canceled by", "^$", "show ", "continue .*resume the canceled job",
 		},
 	}
 }

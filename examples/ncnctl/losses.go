@@ -76,8 +76,6 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	}
 	if len(p.Schedule.NotStarted) > 0 {
 		e.help = e.help.WithNext(a.suggest("nodes"))
-		e.help.Hints = append(e.help.Hints,
-			"return the nodes that are out of service, or count them in --max-unavailable")
 	}
 	return e
 }

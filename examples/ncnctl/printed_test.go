@@ -82,15 +82,14 @@ type printedFailure struct {
 	printedAdvice
 }
 
-// parseFailure requires that the output ends with one error, which has a next command.
+// parseFailure requires that the output ends with one error.
 func parseFailure(t *testing.T, output string) printedFailure {
 	t.Helper()
 	parts := strings.Split("\n"+output, "\nError: ")
 	require.Len(t, parts, 2, output)
 	cause, rest, _ := strings.Cut(parts[1], "\n\n")
 	f := printedFailure{cause: cause, printedAdvice: parseAdvice(rest)}
-	require.NotEmpty(t, f.next, output)
-	if len(f.otherLines) > 0 {
+	if rest != "" && len(f.otherLines) > 0 {
 		f.outcome, _, _ = strings.Cut(rest, "\n")
 		require.Equal(t, []string{f.outcome}, f.otherLines, "only the outcome may precede the advice")
 	}

@@ -190,7 +190,7 @@ func (p *progressDisplay) applyJobEvent(e lifecycle.Event) {
 
 func describeEndState(state lifecycle.State) string {
 	if state == lifecycle.StateOpen {
-		return "stopped"
+		return "interrupted"
 	}
 	return string(state)
 }

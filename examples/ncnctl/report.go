@@ -182,7 +182,7 @@ func labelHostState(s job.Status, state job.HostState) string {
 	case state == job.HostRunning && s.Activity == job.ActivityInterrupted:
 		return s.Activity
 	case state == job.HostRunning && s.Stopped && s.Owner == "":
-		return "stopped"
+		return "unfinished"
 	case state == job.HostWaiting && s.State != lifecycle.StateOpen:
 		return "not started"
 	}

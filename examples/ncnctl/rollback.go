@@ -19,7 +19,7 @@ func printJobsToPause(w *console, p job.Preview) {
 func (a *app) printPause(id, reason string) {
 	a.stderr.printParagraph("Job %s is paused, because %s. Its running nodes continue. To end that job, run:",
 		id, reason)
-	a.stderr.printCommand(a.formatNcnctlCommand("cancel", id, "--reason", "TEXT"))
+	a.stderr.printCommand(a.formatNcnctlCommand("cancel", id))
 	a.stderr.printParagraph("To let it start more nodes, run:")
 	a.stderr.printCommand(a.formatNcnctlCommand("continue", id))
 }

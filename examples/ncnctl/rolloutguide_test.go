@@ -52,7 +52,7 @@ func TestRolloutGuideUpgradesEachNodeOnce(t *testing.T) {
 			if tc.namesOwnNode {
 				expectExit(6, strings.Replace(first, "upgrade", "upgrade ncn-m001", 1)+" --confirm lab:7")
 				expectExit(5, second)
-				expectExit(0, "ncnctl cancel ncn-m001 --reason TEXT")
+				expectExit(0, "ncnctl cancel ncn-m001")
 			} else {
 				expectExit(0, first+" --confirm lab:6")
 			}

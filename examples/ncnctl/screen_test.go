@@ -19,7 +19,10 @@ import (
 )
 
 // screen is a terminal of 80 columns.
-type screen struct{ syncBuffer }
+type screen struct {
+	syncBuffer
+	interrupt func() // has the effect of Ctrl-C; a real signal cannot enter a bubble
+}
 
 func (s *screen) rows() []string { return termtest.Render(s.String(), defaultWidth) }
 
@@ -31,6 +34,7 @@ func (s *screen) attach(a *app) {
 	size := func() (int, int) { return defaultWidth, defaultHeight }
 	a.stdout, a.stderr = &console{w: s, size: size}, &console{w: s, size: size}
 	a.isInteractive, a.canAsk = true, true
+	s.interrupt = func() { a.pipeClosed <- struct{}{} }
 }
 
 // echo is a keyboard whose input appears on the screen when the program reads it.

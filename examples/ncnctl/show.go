@@ -88,9 +88,7 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	if node != nil {
 		help = withoutProblemsOf(*node, help)
 	}
-	if len(help.Details)+len(help.Alternatives) > 0 {
-		help = help.WithNext(a.suggest("nodes"))
-	}
+	help = help.WithNext(advice.Command{})
 	help.Next = append([]advice.Command{}, help.Next...) // encode as [] rather than null
 	return help
 }
@@ -154,7 +152,7 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 	case stuck != nil:
 		printCause(out, stuck)
 	case h.State.IsFailure() || h.FailedStep != "":
-		printCause(out, splitCause(h.Message))
+		printCause(out, splitCause(trimWaiverNotes(h.Message, h.Err())))
 	case h.Idle:
 		out.printParagraph("  %s", describeHostProgress(h))
 	case message != "":

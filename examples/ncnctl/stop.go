@@ -51,19 +51,14 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// nameUnsafeStates lists the states in which a job that stops does not leave a node.
-func (a *app) nameUnsafeStates() string {
-	if a.site != nil && a.site.NCN.Kube == nil {
-		return "off"
-	}
-	return "erased, off or outside etcd"
-}
+// completesFirst explains why a job may take a long time to stop.
+const completesFirst = "A reboot or reinstall that is already under way will complete first."
 
 // announceStop prints how the jobs of this process stop and closes terminate after a SIGTERM.
 func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
 	if a.executing.Load() && !isClosed(sigterm) {
-		a.stderr.printParagraph("Stopping at the next safe point. A node that is %s is "+
-			"finished first, unless you cancel the job. Press Ctrl-C again to exit immediately.", a.nameUnsafeStates())
+		a.stderr.printParagraph("Stopping at the next safe point. %s Press Ctrl-C again to exit immediately.",
+			completesFirst)
 	}
 	select {
 	case <-sigterm:
@@ -148,17 +143,20 @@ func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
 func (a *app) printStatesOfRunningHosts(s job.Status) {
 	isNotRunning := func(h job.HostStatus) bool { return h.State != job.HostRunning }
 	running := slices.DeleteFunc(slices.Clone(s.Hosts), isNotRunning)
-	for _, group := range groupInOrder(running, describeInterruptedHost) {
-		verb := "is"
+	describe := func(h job.HostStatus) string { return describeInterruptedHost(s, h) }
+	for _, group := range groupInOrder(running, describe) {
+		verb := "was"
 		if len(group) > 1 {
-			verb = "are"
+			verb = "were"
 		}
 		names := strings.Join(jobHostNames(job.Status{Hosts: group}), ", ")
-		a.stderr.printf("%s %s %s", names, verb, describeInterruptedHost(group[0]))
+		a.stderr.printf("%s %s %s.", names, verb, describe(group[0]))
 	}
 }
 
-func describeInterruptedHost(h job.HostStatus) string {
+// describeInterruptedHost completes a sentence that starts with "worker1 was".
+func describeInterruptedHost(s job.Status, h job.HostStatus) string {
+	hasChanged := false
 	var disruptions []string
 	last := "none"
 	for _, step := range h.Steps {
@@ -168,24 +166,32 @@ func describeInterruptedHost(h job.HostStatus) string {
 		if step.Effect != lifecycle.Read {
 			last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
 		}
+		hasChanged = hasChanged || (step.Effect != lifecycle.Read && step.Outcome == lifecycle.OutcomeDone)
 		if step.Disrupts {
 			disruptions = append(disruptions, step.ID)
 		}
 	}
 
-	if len(disruptions) == 0 {
-		return "neither erased nor turned off by this run; last change: " + last
+	text := "left unfinished; last change: " + last
+	switch spared := describeSpared(s, h); {
+	case len(disruptions) > 0:
+		text = "left UNFINISHED after " + strings.Join(disruptions, ", ") + "; last change: " + last
+	case spared != "" && hasChanged:
+		text = "not " + spared + ", but may still be out of service"
+	case spared != "":
+		text = "not " + spared
 	}
-	text := "UNFINISHED after " + strings.Join(disruptions, ", ") + "; last change: " + last
-	if mayArmNode(h) {
+	if mayBeArmed(h) {
 		text += "; the node may be armed: see ncnctl nodes"
 	}
 	return text
 }
 
-// mayArmNode reports whether a run can leave its node armed. A plain reboot cannot.
-func mayArmNode(h job.HostStatus) bool {
-	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool { return slices.Contains(armingSteps, s.ID) })
+// mayBeArmed reports whether a run may have left its node armed. A plain reboot never does.
+func mayBeArmed(h job.HostStatus) bool {
+	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool {
+		return slices.Contains(armingSteps, s.ID) && (s.Begun || s.Outcome != "" || mayBeDisrupted(h))
+	})
 }
 
 // jobEnding prints how a command has left its job and returns the command's error.
@@ -216,8 +222,11 @@ func (a *app) confirmStop(ctx context.Context, jobs *job.Service, id string, pau
 			fmt.Errorf("the pause was recorded, but may not have taken effect: %w", err),
 		}
 	}
-	return lifecycle.Canceled.Errorf("interrupted; the job is paused")
+	return lifecycle.Canceled.Errorf("%w", errInterrupted)
 }
+
+// errInterrupted ends a command whose job is known to have stopped after a signal.
+const errInterrupted = lifecycle.Sentinel("the command was interrupted")
 
 // unconfirmedStopError is returned if a job may still be running although the user has stopped its
 // command.
@@ -230,8 +239,12 @@ func describeOpenJob(s job.Status, err error) string {
 	switch {
 	case errors.As(err, new(*unconfirmedStopError)):
 		return "Job " + s.ID + " is NOT known to be stopped: another process may continue it."
-	case s.Stopped && s.Canceled == "", s.NeedsHandover:
-		return "Job " + s.ID + " is stopped, and can be continued."
+	case s.Stopped && s.Canceled == "" && len(s.Hosts) > 1:
+		return "Job " + s.ID + " is paused (" + formatHostStateCounts(s) + ")."
+	case s.Stopped && s.Canceled == "":
+		return "Job " + s.ID + " is paused."
+	case s.NeedsHandover:
+		return "Job " + s.ID + " has to continue on another node."
 	}
 	return "Job " + s.ID + " is still open and not paused, so a server may continue it."
 }

@@ -61,7 +61,7 @@ func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
 	said.waitForText(t, "Stopping at the next safe point")
 	release()
 	require.Equal(t, exitFailed, <-code, said.String())
-	require.Contains(t, said.String(), "stopped, and can be continued")
+	require.Contains(t, said.String(), " is paused")
 
 	server := loadSite(t, l).Jobs()
 	id, _, err := server.Locate(t.Context(), "ncn-w001")
@@ -154,7 +154,7 @@ func (o operator) newestJob() job.Status {
 // requireStoppedForGood lets a server look at the job for an hour, and then continues the job.
 func (o operator) requireStoppedForGood(c *backgroundCommand) {
 	require.Equal(o.t, exitFailed, <-c.code, &c.said)
-	require.Contains(o.t, c.said.String(), "stopped, and can be continued")
+	require.Contains(o.t, c.said.String(), " is paused")
 	changes := len(o.Calls())
 	o.serve()
 	time.Sleep(time.Hour)
@@ -253,7 +253,7 @@ func TestUnrecordedPauseIsNotCalledStopped(t *testing.T) {
 		require.Equal(o.t, exitFailed, <-c.code, &c.said)
 		require.Regexp(o.t, "the pause could not be recorded: .*the disk is full", c.said.String())
 		require.Contains(o.t, c.said.String(), "NOT known to be stopped")
-		require.NotContains(o.t, c.said.String(), "can be continued")
+		require.NotContains(o.t, c.said.String(), " is paused")
 		require.Equal(o.t, 1, o.Machine("ncn-w001").Generation(), "this process has stopped anyway")
 	})
 }

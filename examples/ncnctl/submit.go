@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -76,7 +79,7 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	}
 	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
 		if flags.Detach {
-			return func() error { return a.printDetachedJobID(id) }
+			return func() error { return a.reportDetachedJob(ctx, jobs, id) }
 		}
 		err := a.executeWithProgress(ctx, jobs, id, r.skipped...)
 		if isOwnedElsewhere(err, id) { // a server picked up the job first
@@ -105,11 +108,27 @@ func (a *app) finishInterruptedBackups(ctx context.Context, jobs *job.Service, r
 	}
 }
 
-// printDetachedJobID prints the ID of a job that is left to a server.
-func (a *app) printDetachedJobID(id string) error {
-	a.stderr.printParagraph("The job is queued for ncnctl serve or the REST server. To follow it, run:")
-	a.stderr.printCommand(a.formatNcnctlCommand("show", id, "--watch"))
-	return a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
+// reportDetachedJob prints the ID of a job that is left to a server, and warns if none takes it.
+// Servers do not announce themselves, so it has to wait for their next look at the journal.
+func (a *app) reportDetachedJob(ctx context.Context, jobs *job.Service, id string) error {
+	if err := a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) }); err != nil {
+		return err
+	}
+
+	const usualPoll = rollout.DefaultPollInterval
+	timeout := min(cmp.Or(jobs.PollInterval, usualPoll), usualPoll) + 2*time.Second
+	err := lifecycle.Wait(ctx, "a server", time.Second/5, timeout, func(ctx context.Context) (bool, string, error) {
+		s, err := jobs.Get(ctx, id)
+		return s.Owner != "" || s.State != lifecycle.StateOpen, "", err
+	})
+	if err == nil {
+		a.stderr.printParagraph("A server has taken the job. To follow it, run:")
+		a.stderr.printCommand(a.formatNcnctlCommand("show", id, "--watch"))
+	} else {
+		a.stderr.printParagraph("WARNING: the job is queued, but no server has taken it. To start a server, run:")
+		a.stderr.printCommand(a.formatNcnctlCommand("serve"))
+	}
+	return nil
 }
 
 // executeWithProgress runs a job in this process, with live progress, until the job ends or the
@@ -140,7 +159,13 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	}
 
 	failure := a.jobErrorWithAdvice(status, runErr)
-	printErr := a.printInOutputFormat(status, func() { a.printJobResult(status, reportedHostOf(failure)) })
+	printErr := a.printInOutputFormat(status, func() {
+		hasProblems := len(listFailedHosts(status))+countHostsInState(status, job.HostDeferred) > 0
+		isOnlyPaused := errors.Is(failure, errInterrupted) && !hasProblems // the error report says so
+		if !isOnlyPaused {
+			a.printJobResult(status, reportedHostOf(failure))
+		}
+	})
 	if printErr != nil && runErr == nil {
 		return printErr
 	}
@@ -148,7 +173,20 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 		a.printStatesOfRunningHosts(status)
 	}
 	if failure == nil { // a successful drain, for example, still leaves the node out of service
+		a.printDrainedNodes(status)
 		printAdvice(a.stderr, a.renderAdvice(status))
 	}
 	return failure
+}
+
+// printDrainedNodes prints the result of a drain job, and nothing for other jobs.
+func (a *app) printDrainedNodes(s job.Status) {
+	s.Hosts = slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return h.State != job.HostDone })
+	switch nodes := jobNodeNames(s); {
+	case ncn.Op(s.Operation) != ncn.OpDrain || a.Quiet:
+	case len(nodes) == 1:
+		a.stderr.printf("%s is drained.", nodes[0])
+	case len(nodes) > 1:
+		a.stderr.printf("%s are drained.", joinFirstNames(nodes))
+	}
 }

@@ -56,8 +56,8 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		select {
 		case <-a.stop:
 			if a.pauseOwnJob.Load() != nil {
-				a.stderr.printParagraph("Waiting for the process that runs the job to reach a safe point. It first "+
-					"finishes the nodes that are %s. Press Ctrl-C again to stop waiting.", a.nameUnsafeStates())
+				a.stderr.printParagraph("Waiting for the process that runs the job to reach a safe point. %s "+
+					"Press Ctrl-C again to stop waiting.", completesFirst)
 			}
 			return fail(lifecycle.Canceled.Errorf(watchStopped, id))
 		case <-ctx.Done():

@@ -41,7 +41,7 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		case job.RemedySkip:
 			args, remark = []string{"skip", id, a.Host, "--reason", a.Reason}, ""
 		case job.RemedyCancel:
-			args = []string{"cancel", id, "--reason", "TEXT"}
+			args = []string{"cancel", id}
 		case job.RemedyHandOver:
 			args = []string{"move", cmp.Or(a.Host, "NODE")}
 			if !movesJournal {
@@ -71,7 +71,8 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		if args != nil && !lacksJob {
 			command = Command{Line: format(args...), Remark: remark}
 			// The remarks of other steps also say what they erase or undo.
-			command.IsRetry = a.Remedy == job.RemedyContinue && a.Conditional && s.Canceled == ""
+			isRetry := a.Remedy == job.RemedyContinue && a.Conditional
+			command.HasClause = isRetry || a.Remedy == job.RemedyCancel
 		}
 		t.add(a, command)
 	}

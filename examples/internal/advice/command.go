@@ -9,13 +9,13 @@ import (
 type Command struct {
 	Line   string // quoted for a shell
 	Remark string // a condition to meet first, or what the command gives up; may be empty
-	// IsRetry is true if the command repeats what has failed, and Remark only says when to run it.
-	IsRetry bool
+	// HasClause is true if Remark says when or why to run the command, and can precede ", run".
+	HasClause bool
 }
 
 // Retry returns a command that repeats what has failed. when is a clause such as "after fixing the
 // cause".
-func Retry(line, when string) Command { return Command{Line: line, Remark: when, IsRetry: true} }
+func Retry(line, when string) Command { return Command{Line: line, Remark: when, HasClause: true} }
 
 // String returns the command line, followed by the remark as a shell comment.
 func (c Command) String() string { return join("   # ", c.Line, c.Comment()) }

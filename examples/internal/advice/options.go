@@ -20,6 +20,7 @@ var siteKeys = map[string]string{
 	"Node.BMC":                   "nodes.NAME.bmc",
 	"Site.Backups":               "backups",
 	"Site.BackupServices":        "archive.services",
+	"Store.Sealer":               "encrypt",
 	"Site.Kube":                  "kubeconfig",
 	"Site.LockFile":              "journal",
 	"Site.Etcd":                  "etcd",
@@ -53,7 +54,7 @@ var optionHints = map[string]string{
 	"OpPreRebuild":        "to promote another master, run ncnctl step pre-rebuild NODE",
 	"OpPrepareEtcd":       "to prepare etcd, run ncnctl step etcd-prepare NODE",
 	"OpRestore":           "to restore the node's files, run ncnctl step restore NODE",
-	"OpUnlock":            "to unlock the node, run ncnctl unlock NODE --force REASON",
+	"OpUnlock":            "to force the unlock, run ncnctl unlock NODE --force REASON",
 }
 
 // keyedHints maps a setting that has a key, such as "Spec.Waive[postgres]", to the start of its
@@ -73,6 +74,16 @@ func NameSiteKeys(options []string) string {
 		}
 	}
 	return strings.Join(names, " and ") + " in the site file"
+}
+
+// TrimWaiverNotes removes from an error's text the notes that [OptionHint] would repeat.
+func TrimWaiverNotes(text string, options []string) string {
+	for _, option := range options {
+		if name, isWaiver := strings.CutPrefix(strings.TrimSuffix(option, "]"), "Spec.Waive["); isWaiver {
+			text = strings.ReplaceAll(text, " ("+name+" can be waived)", "")
+		}
+	}
+	return text
 }
 
 // OptionHint returns a hint that names the flags, commands or site file keys for the given

@@ -43,14 +43,14 @@ func (t *Text) add(a job.Advice, command Command) {
 	}
 }
 
-// WithNext ensures that the advice has a next command. If it has none, the first detail is
-// promoted, or else fallback is used.
+// WithNext gives the advice a next command if it has none: its first detail, or else fallback,
+// which may be zero.
 func (t Text) WithNext(fallback Command) Text {
 	switch {
 	case len(t.Next) > 0:
 	case len(t.Details) > 0:
 		t.Next, t.Details = t.Details[:1:1], t.Details[1:]
-	default:
+	case fallback.Line != "":
 		t.Next = []Command{fallback}
 	}
 	return t
