@@ -139,7 +139,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		return c.finishCanceling(ctx, a, jobs, id)
 	}
 	if len(before.Advice) > 0 && before.Advice[0].Remedy == job.RemedyCancel {
-		a.stderr.printf("WARNING: %s.", before.Advice[0].Reason)
+		a.stderr.printf("WARNING: cancel this job instead, %s.", before.Advice[0].Reason)
 	}
 
 	var updated job.Spec

@@ -153,7 +153,9 @@ func TestCommandsThatRefuseStandaloneHosts(t *testing.T) {
 
 				failure := parseFailure(o.t, said)
 				require.NotRegexp(o.t, `Site\.|\bnil\b`, failure.cause)
-				o.expectNoChange(exitOK, failure.next[0])
+				for _, next := range failure.next {
+					o.expectNoChange(exitOK, next)
+				}
 			})
 		})
 	}
