@@ -9,7 +9,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -85,15 +84,6 @@ func (n NodeState) HeldBy() (id string) {
 		id = cmp.Or(p.Job, id)
 	}
 	return id
-}
-
-// jobOfCordon returns the ID of the job that has cordoned the node, or "".
-func (n NodeState) jobOfCordon() string {
-	run := cmp.Or(kubenode.RunOfRequest(n.CordonedBy), n.CordonedBy)
-	if id, belongsToJob := journal.JobOfRun(run, n.Node); belongsToJob {
-		return id
-	}
-	return ""
 }
 
 // NodesToErase returns the nodes that a job may still erase if it is continued: all that it has not

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -248,6 +249,15 @@ func (o nodeObservation) listDisruptionProblems() []Problem {
 		}
 	}
 	return []Problem{p}
+}
+
+// jobOfCordon returns the ID of the job that has cordoned the node, or "".
+func (n NodeState) jobOfCordon() string {
+	run := cmp.Or(kubenode.RunOfRequest(n.CordonedBy), n.CordonedBy)
+	if id, belongsToJob := journal.JobOfRun(run, n.Node); belongsToJob {
+		return id
+	}
+	return ""
 }
 
 // nodeObservation is the state of a node, with the evidence for its problems.
