@@ -311,7 +311,7 @@ func demoteContinue(list, skips []job.Advice) []job.Advice {
 		return list
 	}
 	resume := list[i]
-	resume.Reason = "if the image is good and the remaining nodes should get it"
+	resume.Reason = "only if the image is good and the remaining nodes should get it"
 	resume.Conditional, resume.Alternative = true, false
 	alternative := append(slices.Clone(skips), resume)
 	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(alternative)...)

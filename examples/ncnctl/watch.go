@@ -57,7 +57,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		case <-a.stop:
 			if a.pauseOwnJob.Load() != nil {
 				a.stderr.printParagraph("Waiting for the process that runs the job to reach a safe point. %s "+
-					"Press Ctrl-C again to stop waiting.", completesFirst)
+					"Press Ctrl-C again to stop waiting.", a.describeSafePoint())
 			}
 			return fail(lifecycle.Canceled.Errorf(watchStopped, id))
 		case <-ctx.Done():
