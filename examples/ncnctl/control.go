@@ -100,7 +100,7 @@ type continueCmd struct {
 	jobArg
 	hostArgs
 	confirmFlag
-	Detach bool `help:"Return at once. The job runs in ncnctl serve."`
+	Detach bool `help:"Print the job's ID and return. The job runs in ncnctl serve."`
 
 	Recovery recoveryFlags `embed:""`
 	Waive    reasonsFlag   `placeholder:"[NODE:]CHECK=REASON" help:"Skip a check on failed nodes."`

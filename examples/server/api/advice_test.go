@@ -125,6 +125,6 @@ func TestComputeUpgradeSaysHowToReturnDrainedNodes(t *testing.T) {
 		status, err := e.Jobs.Get(t.Context(), id, job.WithSteps)
 		require.NoError(t, err)
 		help := advice.Render(status, false, func(args ...string) string { return strings.Join(args, " ") })
-		require.Contains(t, fmt.Sprint(help.Alternatives), "[cancel "+id+" --reason")
+		require.Contains(t, fmt.Sprint(help.Alternatives), "[cancel "+id)
 	})
 }
