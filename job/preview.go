@@ -137,8 +137,8 @@ func (v *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error
 	if v.prediction.Spec != nil {
 		p.Spec = v.prediction.Spec
 	}
-	err = guard.Call("the preview", func() (err error) {
-		p.Schedule, err = v.simulateSchedule(ctx, r)
+	err = guard.Call("the preview", func() error {
+		err := v.simulateSchedule(ctx, r, &p)
 		if v.allowsWaiting { // the job waits until it can tell which hosts are out of service
 			err = nil
 		}
@@ -227,18 +227,24 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	return r, err
 }
 
-// simulateSchedule simulates the job, with the same decisions that a real job would make.
-func (v *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout) (_ rollout.Schedule, err error) {
+// simulateSchedule sets the preview's schedule, with the same decisions that a real job would make.
+func (v *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout, p *Preview) (err error) {
 	var out []lifecycle.Disruption
 	switch {
 	case v.prediction.Schedule != nil:
-		return *v.prediction.Schedule, nil
+		p.Schedule = *v.prediction.Schedule
+		return nil
 	case r.Unavailable != nil:
 		if out, err = r.Unavailable(ctx); err != nil {
-			return rollout.Schedule{}, err
+			return err
 		}
 	}
-	return r.Preview(out...)
+
+	if v.allowsWaiting { // the simulation ends at the first wait, and may not reach these hosts
+		p.markDeferredHosts(scheduler.TakenHosts(out))
+	}
+	p.Schedule, err = r.Preview(out...)
+	return err
 }
 
 // maxPlanners is the number of hosts that a preview plans at once.

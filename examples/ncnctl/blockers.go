@@ -89,7 +89,8 @@ func listBlockers(p job.Preview, verdict error) (all blockerList) {
 	}
 
 	cause := withLimitFlag(p.Schedule.Reason, p.Schedule.SuggestedLimit)
-	for _, node := range p.Schedule.NotStarted {
+	deferred := jobHostNames(job.Status{Hosts: advice.DeferredHosts(p.Job)})
+	for _, node := range withoutNames(p.Schedule.NotStarted, deferred) {
 		all.add(wouldNotStart, node, cause).markVerdictIf(verdict != nil && isRefusedBySchedule(p))
 	}
 	return all

@@ -136,7 +136,7 @@ func (a *app) printTimerResult(operation string, r ncn.TimerResult, err error) {
 		}
 	}
 	if waiting := site.DescribeWaiting(r.Waiting); waiting != "" {
-		a.printNotice(waiting)
+		a.stdout.printParagraph("%s", waiting)
 	}
 }
 

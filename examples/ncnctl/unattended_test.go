@@ -147,7 +147,7 @@ func TestUnattendedSaysHowLongANodeHasWaited(t *testing.T) {
 		o.passNight(nightly)
 		time.Sleep(90 * time.Minute)
 		out, _ := o.expect(exitDeferred, nightly)
-		require.Regexp(o.t, `ncn-w001 +25h .*cordoned`, out)
+		require.Contains(o.t, out, "ncn-w001 (for 1d)")
 
 		out, _ = o.expect(exitDeferred, nightly+" -o json")
 		var result ncn.TimerResult

@@ -183,6 +183,17 @@ func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 	return taken
 }
 
+// TakenHosts returns the reason to defer each host that someone else has taken out of service.
+func TakenHosts(out []lifecycle.Disruption) map[string]error {
+	taken := map[string]error{}
+	for _, o := range out {
+		if isTakenOut(&o) {
+			taken[o.Host] = newTakenOutError(o)
+		}
+	}
+	return taken
+}
+
 func isTakenOut(o *lifecycle.Disruption) bool { return o != nil && o.By != "" }
 
 // newTakenOutError returns the reason to defer a host that someone else has taken out of service.
