@@ -103,3 +103,40 @@ func TestErrorOfFindMakesTheReportIncomplete(t *testing.T) {
 	require.False(t, report.Complete)
 	require.Len(t, report.Locations, 1)
 }
+
+func TestDirectoryThatVanishesDuringTheScanIsIgnored(t *testing.T) {
+	root := newLocalRoot(t, "")
+	root.write(t, "/srv/build/object", "x")
+	root.write(t, "/srv/db/table", "x")
+	// Remove the directory after find has listed it, but before find opens it.
+	root.roots = `. '(' ! -name build -o -exec rm -r {} ';' ')'`
+
+	report := scan(t, root, unsaved.Scope{})
+
+	require.True(t, report.Complete)
+	require.Equal(t, []unsaved.Location{{Path: "/srv/db", Files: 1, Bytes: 1, Largest: "table"}}, report.Locations)
+}
+
+func TestVanishedDirectoryHidesNoOtherFailure(t *testing.T) {
+	const vanished = "find: '/srv/build': No such file or directory\n"
+	for name, find := range map[string]struct{ stderr, end string }{
+		"I/O error":         {vanished + "find: '/srv/db': Input/output error\n", "exit 1"},
+		"permission denied": {"find: '/srv/db': Permission denied\n" + vanished, "exit 1"},
+		"killed":            {vanished, "kill -PIPE $$"},
+		"no message":        {"", "exit 1"},
+		"traversal aborted": {
+			"find: failed to read file names from file system at or below '/': No such file or directory\n", "exit 1",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bin := t.TempDir()
+			script := "#!/bin/sh\ncat >&2 <<EOF\n" + find.stderr + "EOF\n" + find.end
+			require.NoError(t, os.WriteFile(bin+"/find", []byte(script), 0o700))
+			t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+
+			report := scan(t, newLocalRoot(t, ""), unsaved.Scope{})
+
+			require.False(t, report.Complete)
+		})
+	}
+}

@@ -3,7 +3,7 @@
 # -xdev would also skip btrfs subvolumes.
 # Prints one line per location, with control characters in names replaced by question marks:
 #   FILES BYTES LOCATION<TAB>LARGEST_FILE
-# The last line is "complete", unless a directory could not be read.
+# The last line is "complete", unless a directory that still exists could not be read.
 set -eu
 export LC_ALL=C
 
@@ -14,6 +14,12 @@ diskless=$(awk '
   $1 !~ "^/dev/" || $1 ~ "^/dev/((loop|nbd|rbd|sr|zram)[0-9]|fuse$)" { print $2 }' /proc/self/mounts)
 diskless=$(printf '%s\n' "$diskless" | sed 's/\\040/ /g; s/[][*?\\]/\\&/g')
 
+# only_vanished STATUS STDERR succeeds if find failed only because paths were deleted while it ran. Despite
+# -ignore_readdir_race, find reports a directory that is gone when it tries to open it.
+only_vanished() {
+  [ "$1" = 1 ] && printf '%s\n' "$2" | awk "!/^find: '.*': No such file or directory\$/ { exit 1 }"
+}
+
 IFS= read -r count
 { head -n "$count" && printf '%s\n' "$diskless"; } | {
   set -- -name '.lifecycle-restore-*'
@@ -23,8 +29,11 @@ IFS= read -r count
     while [ "${rest#*/}" != "$rest" ]; do rest=${rest#*/} deeper="$deeper/*"; done
     set -- "$@" -o -path "$pattern" ! -path "$deeper"
   done
-  find / -ignore_readdir_race '(' "$@" ')' -prune -o -type f -size +0 -printf '%s %p\0' && printf 'complete\0'
-} | tr '\0\1-\37' '\n[?*]' | awk '
+  if errors=$(find / -ignore_readdir_race '(' "$@" ')' -prune -o -type f -size +0 -printf '%s %p\0' 2>&1 >&3) ||
+    only_vanished "$?" "$errors"; then
+    printf 'complete\0'
+  fi
+} 3>&1 | tr '\0\1-\37' '\n[?*]' | awk '
   BEGIN { shared = "^(/(home|media|mnt|opt|srv|usr(/local)?|var(/(lib(/private)?|local|opt|snap|spool))?))?$" }
   $0 == "complete" { complete = 1; next }
   {
