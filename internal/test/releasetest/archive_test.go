@@ -42,7 +42,10 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 		"README.md", "CHANGELOG.md", "SECURITY.md", "CONTRIBUTING.md", "LICENSE", "THIRD_PARTY_LICENSES",
 		"deploy/ncnctl-nightly.service", "deploy/ncnctl-nightly.timer", "deploy/lifecycle.service",
 		"deploy/clusterrole.yaml", "deploy/kubernetes.yaml", "deploy/Containerfile",
-		"ncn/internal/unsaved/disposable.txt",
+		"ncn/internal/unsaved/disposable.txt", "internal/test/clustertest/reinstall.sh",
+		"internal/test/clustertest/common.sh", "internal/test/clustertest/guest.sh",
+		"examples/reboot/main.go", "examples/repair/main.go", "examples/upgrade/main.go",
+		"examples/reboot/main_test.go", "examples/repair/main_test.go", "examples/upgrade/main_test.go",
 	}, docs...)
 	require.ElementsMatch(t, want, strings.Fields(u.run("find * -type f")))
 
