@@ -45,7 +45,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 	// An earlier attempt may have broken the node. Deferring it as dead would hide the failure.
 	isRetry := lifecycle.StepBegan(ctx, stepReboot)
 	var busyFrom, unreachableFrom time.Duration
-	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
+	return n.pollUntil(ctx, "a free boot slot", func(ctx context.Context, waited time.Duration) (string, error) {
 		isPaused, stopErr := n.scheduler.pauseAndStopState()
 		if stopErr != nil {
 			return "", permanentError{stopErr}
@@ -71,7 +71,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 			return "the session is paused", n.returnToService(ctx, state)
 		case !n.scheduler.mayKeepDrained(state, n.hasOurDrain(ctx, state)):
 			busyFrom = waited
-			return "in service until it can boot soon", n.returnToService(ctx, state)
+			return "staying in service until a boot slot is about to be free", n.returnToService(ctx, state)
 		case state.isUnreachable() && !isRetry: // the workload manager will soon know if it is dead
 			return "no response: " + state.describe(), nil
 		}

@@ -120,15 +120,15 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 		Steps: []lifecycle.Step{
 			step(stepRecord, lifecycle.Read, n.recordFirstState, "record the node's state"),
 			step(stepDrain, lifecycle.Idempotent, n.drainAndAwaitTurn,
-				"drain, and wait for jobs to end and for a turn to boot"),
+				"drain the node, then wait for its jobs to end and for a free boot slot"),
 			step(stepReboot, lifecycle.Idempotent, n.ensureRebootRequested, "request the reboot"),
 			step(stepBoot, lifecycle.Idempotent, n.awaitBoot, "wait until the node has booted and registered"),
-			step(stepVerify, lifecycle.Idempotent, n.verifyImageAndHealth, "check image and health"),
+			step(stepVerify, lifecycle.Idempotent, n.verifyImageAndHealth, "check the node's image and health"),
 			step(stepResume, lifecycle.Idempotent, n.resumeUnlessPreviouslyOut, "return the node to service"),
 		},
 		Finally: []lifecycle.Step{
 			step(stepCleanUp, lifecycle.Idempotent, n.restoreStateAndGroups,
-				"withdraw an unfinished reboot, and update the groups"),
+				"cancel any pending reboot request and update the groups"),
 		},
 	}
 }

@@ -220,7 +220,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s",
 				n.ReadyTimeout, n.describeBootingNode(state))
 		}
-		return "not registered after a new boot yet", nil
+		return "the node has not registered since its reboot", nil
 	})
 }
 
@@ -267,7 +267,7 @@ func (n *nodeRun) drainAgain(ctx context.Context, state Node) error {
 		return n.drainInWLM(ctx, n.reasonOfDrain(ctx, state))
 	}
 	if !n.wasInService {
-		lifecycle.NotifyWaiting(ctx, "the boot", raceWarning)
+		lifecycle.NotifyWaiting(ctx, "the node to boot", raceWarning)
 	}
 	n.wasInService = true
 	return n.drainInWLM(ctx, n.reasonToKeep(ctx))
@@ -290,20 +290,21 @@ func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) 
 		settle = withdrawalSettles * n.SettleTime
 	}
 
-	err = n.reconcileUntilStable(ctx, "the reboot to be withdrawn", settle, func(ctx context.Context) (string, error) {
-		err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
-			return n.Boot.Cancel(ctx, id, nodes)
-		})
-		if err != nil {
+	err = n.reconcileUntilStable(ctx, "the reboot request to be canceled",
+		settle, func(ctx context.Context) (string, error) {
+			err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
+				return n.Boot.Cancel(ctx, id, nodes)
+			})
+			if err != nil {
+				return "", err
+			}
+			status, err := n.readBootStatus(ctx)
+			if status.State == BootRunning {
+				return "boot service: " + status.Message, nil
+			}
+			isTouched = isTouched || status.State == BootDone || status.State == BootFailed
 			return "", err
-		}
-		status, err := n.readBootStatus(ctx)
-		if status.State == BootRunning {
-			return "boot service: " + status.Message, nil
-		}
-		isTouched = isTouched || status.State == BootDone || status.State == BootFailed
-		return "", err
-	})
+		})
 	if err != nil {
 		return true, lifecycle.KindOf(err).Errorf("the node may still be rebooted; withdraw the request %s "+
 			"before you resume the node: %w", id, err)

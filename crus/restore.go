@@ -46,7 +46,7 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 	recorded := n.recordedReason(ctx)
 	hadFailed := isFailureMark(recorded) // this upgrade is the repair
 	staysOut := recorded != "" && !hadFailed
-	return n.reconcileUntilStable(ctx, "the node to take jobs", n.SettleTime,
+	return n.reconcileUntilStable(ctx, "the node to accept jobs", n.SettleTime,
 		func(ctx context.Context) (string, error) {
 			state, err := n.readWLMState(ctx)
 			if err != nil {

@@ -29,7 +29,7 @@ func AddMemberIfAbsent(ctx context.Context, c Cluster, peer string, old uint64) 
 }
 
 func addMember(ctx context.Context, c Cluster, peer string, old uint64) (joined Member, err error) {
-	err = retryWithCurrentMembers(ctx, c, "the etcd cluster to take a member",
+	err = retryWithCurrentMembers(ctx, c, "etcd to accept the new member",
 		func(ctx context.Context, members []Member) (bool, error, error) {
 			if old != 0 && hasMemberID(members, old) {
 				return false, nil, lifecycle.Conflict.Errorf(

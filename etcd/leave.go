@@ -28,7 +28,7 @@ func RemoveMemberSafely(ctx context.Context, c Cluster, m Member) error {
 }
 
 func removeMember(ctx context.Context, c Cluster, m Member) error {
-	return retryWithCurrentMembers(ctx, c, "the etcd cluster to let a member go",
+	return retryWithCurrentMembers(ctx, c, "etcd to allow the member's removal",
 		func(ctx context.Context, members []Member) (bool, error, error) {
 			if !hasMemberID(members, m.ID) {
 				return true, nil, nil

@@ -22,7 +22,7 @@ func (s *Site) hostServicesCheck() Check {
 		Name: checkHostServices, Applies: OnRequest, Waiver: Waivable,
 		Ops: []Op{OpRebuild}, OpsReason: "only a rebuild replaces their data",
 		Timeout: s.Timeouts.stepTimeouts().ForServices() + s.minReady(), Run: hostServicesAreBack,
-		Summary: "the declared services that ran before are running",
+		Summary: "the declared services are running again",
 		Help:    "The files are restored. Repair and start the service, then continue the job.",
 	}
 }

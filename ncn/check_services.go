@@ -24,7 +24,7 @@ func (s *Site) servicesCheck() Check {
 	return Check{
 		Name: checkServices, Roles: []lifecycle.Role{lifecycle.Standalone}, Waiver: Waivable,
 		Timeout: s.Timeouts.stepTimeouts().ForServices() + s.minReady(), Run: servicesAreStable,
-		Summary: "the services that ran before are running and stable",
+		Summary: "the previously running services are up and stable",
 		Help:    "Repair and start the service, then continue the job. If it is no longer needed, waive this check.",
 	}
 }
@@ -108,6 +108,6 @@ func (s *Site) waitMinReady(ctx context.Context) error {
 	began, length := time.Now(), s.minReady()
 	return lifecycle.Wait(ctx, "the services to be stable", min(s.pollInterval(), length), 2*length+time.Minute,
 		func(context.Context) (bool, string, error) {
-			return time.Since(began) >= length, "they must keep running for " + length.String(), nil
+			return time.Since(began) >= length, "they must stay up for " + length.String(), nil
 		})
 }

@@ -52,7 +52,7 @@ func (s *Site) builtInChecks() (table []Check) {
 	}
 	add(hasKube, Check{
 		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent, ClusterWide: true,
-		Summary: "the cluster does not run kured",
+		Summary: "kured is not running in the cluster",
 		Help: "Remove kured, as docs/guides/migrate-from-kured.md describes. " +
 			"If kured cannot reboot a node now, waive this check.",
 	}, Disruption)
@@ -65,19 +65,19 @@ func (s *Site) builtInChecks() (table []Check) {
 		Name: checkEtcdPods, Roles: inKubernetes, Waiver: etcdWaiver, Timeout: services,
 		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanLoseNode(database.CheckEtcdPods),
-		Summary:     "the etcd clusters in pods are complete",
+		Summary:     "the in-cluster etcd clusters have all their pods",
 		Help:        "Repair the listed pod. If its node is dead, repair or remove that node first.",
 	}, Disruption)
 	add(hasKube, Check{
 		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
 		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanLoseNode(database.CheckPostgres),
-		Summary:     "the Postgres clusters are healthy: their leaders, members and lag",
+		Summary:     "the Postgres clusters have a leader and healthy, up-to-date replicas",
 		Help:        "Inspect the listed cluster with patronictl list.",
 	}, Disruption)
 	add(hasTests && hasGates, Check{
 		Name: "validate-before", Waiver: Waivable, Timeout: s.testTimeout(), Run: healthyNodePassesTests,
-		Summary: "the node passes its tests, unless it is out of service already",
+		Summary: "the node passes its tests, unless it is already out of service",
 		Help:    "The node is intact. " + helpForTests + " If the job is that repair, waive this check.",
 	}, Disruption)
 	add(hasKube, Check{
@@ -91,7 +91,7 @@ func (s *Site) builtInChecks() (table []Check) {
 	add(hasKube, s.newPodsCheck(), Return, NextNode)
 	add(hasKube, Check{
 		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: workloadsAreBack,
-		Summary: "the pods that ran on the node are replaced, and ready", Help: helpForPods,
+		Summary: "the node's pods have ready replacements", Help: helpForPods,
 	}, NextNode)
 	add(!isNil(s.Exec), s.hostServicesCheck(), Return)
 	add(!isNil(s.Exec), s.servicesCheck(), Return)
@@ -101,17 +101,17 @@ func (s *Site) builtInChecks() (table []Check) {
 	}, Return)
 	add(hasTests, Check{
 		Name: checkValidate, Roles: inKubernetes, Waiver: Waivable, Timeout: s.testTimeout(), Run: nodePassesTests,
-		Summary: "the node also passes the tests that need pods on it", Help: helpForTests,
+		Summary: "the node passes the tests that need running pods", Help: helpForTests,
 	}, NextNode)
 	add(hasGates, Check{
 		Name: checkCondition, Applies: OnRequest, Waiver: Waivable, Run: conditionHasEnded,
 		Ops: []Op{OpReboot}, OpsReason: "a timer would repeat a reboot whose condition still holds",
-		Summary: "the node needs no further reboot",
+		Summary: "the node no longer needs a reboot",
 		Help:    "Clear the cause of the condition or fix its script, then continue the job.",
 	}, NextNode)
 	add(hasGates, Check{
 		Name: checkHealthy, Waiver: Mandatory, Timeout: s.bootTimeout(), Run: nodeIsHealthy,
-		Summary: "the node is healthy, by evidence that is newer than the other checks",
+		Summary: "the node is still healthy after the other checks",
 		Help:    "Repair the node, then continue the job.",
 	}, Return, NextNode)
 	return table

@@ -31,10 +31,10 @@ type orderSteps struct {
 // describeArming makes the summary of the "arm" step describe what the next boot does.
 func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
 	if !o.site.installerAsks() {
-		arm.Summary += "; disks are not enforced"
+		arm.Summary += "; the installer chooses which disks to erase"
 		return arm
 	}
-	arm.Summary = "arm " + o.node.Name + ": its next boot starts the installer, which asks before it writes"
+	arm.Summary = "arm " + o.node.Name + ": its next boot starts the installer, which waits for permission to erase"
 	arm.Help = "Check the installer. Nothing is erased before the admit step."
 	return arm
 }
@@ -109,7 +109,7 @@ func (o orderSteps) waitFor(
 func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Reboot, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout,
-		Summary: "reboot " + o.node.Name + " with a reboot command",
+		Summary: "run the reboot command on " + o.node.Name,
 		Help:    "Check the node's console. Without a BMC, a hung shutdown cannot be forced.",
 		Done: func(ctx context.Context) (bool, error) {
 			if !lifecycle.StepBegan(ctx, stepid.Reboot) {
@@ -199,7 +199,7 @@ func (o orderSteps) waitForRequestStep() lifecycle.Step {
 	hasAsked := o.hasReached(InstallAsking, InstallBegun, InstallDone)
 	return lifecycle.Step{
 		ID: stepid.InstallRequest, Effect: lifecycle.Read, Timeout: o.bootTimeout + time.Minute,
-		Summary: "wait until the installer on " + o.node.Name + " has reported the planned board and disks",
+		Summary: "wait until the installer on " + o.node.Name + " reports the expected mainboard and disks",
 		Help: "Check the node's console. Firmware, installer and system must get the same address: " +
 			"reserve it by MAC address, and ignore the DHCP client ID.",
 		Do: func(ctx context.Context) error {
@@ -249,11 +249,11 @@ func (o orderSteps) removeNodeStep(node kubenode.Node, before ...step.Check) lif
 // unmounted lists the mount points of preserved disks that the new installation will not mount.
 func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycle.Step {
 	hasBegun := o.hasReached(InstallBegun, InstallDone)
-	summary := "let the installer erase " + describeDisks(o.order.Erase)
+	summary := "allow the installer to erase " + describeDisks(o.order.Erase)
 	if o.order.Mirror > 0 {
-		summary += fmt.Sprintf(", and mirror the system on the first %d", o.order.Mirror)
+		summary += fmt.Sprintf(", and mirror the system on the first %d disks", o.order.Mirror)
 	} else if len(o.order.Erase) > 1 {
-		summary += ", and install on the first"
+		summary += ", and install on the first disk"
 	}
 	if len(o.order.Keep) > 0 {
 		summary += "; keep " + describeDisks(o.order.Keep)
@@ -294,7 +294,7 @@ func (o orderSteps) admit(ctx context.Context) error {
 func (o orderSteps) waitForEndStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Install, Effect: lifecycle.Read, Timeout: o.installTimeout + time.Minute,
-		Summary: "wait until the installer on " + o.node.Name + " has finished, and announced the new host key",
+		Summary: "wait until the installer on " + o.node.Name + " finishes and reports the new host key",
 		Help:    "Check the node's console. If the installation hangs, rebuild the node from its backup.",
 		Do: func(ctx context.Context) error {
 			return o.waitFor(ctx, "the installation of "+o.node.Name, "in progress", o.installTimeout,
@@ -327,8 +327,8 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 	const advice = "restart the node: its disks are intact, and it boots its old system"
 	return lifecycle.Step{
 		ID: "final-old-system", Effect: lifecycle.Idempotent, Timeout: o.bootTimeout + step.PowerTimeout,
-		Summary: "if nothing was erased, wait until the old system of " + o.node.Name +
-			" is up; another cancel ends this wait",
+		Summary: "if nothing was erased, wait until " + o.node.Name + " boots its old system; " +
+			"cancel again to stop waiting",
 		Help: "Check the node's console, and " + advice + ".",
 		Do: func(ctx context.Context) error {
 			isUp := func(ctx context.Context) (bool, error) {

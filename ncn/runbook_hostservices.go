@@ -62,7 +62,7 @@ func (n nodeComponents) finallyStartServicesIf(r *runbook, isDue func(context.Co
 	}
 	r.addFinally(skipUnless(lifecycle.Step{
 		ID: stepid.FinalServices, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary:      "if the job ends before it has changed their data, start " + joinUnits(services) + " again",
+		Summary:      "if the job ends early, restart " + joinUnits(services) + " unless their data was changed",
 		Help:         "Check the service's log on the node, and start the service.",
 		Precondition: n.machine.CheckIdentity,
 		Do:           func(ctx context.Context) error { return hostservice.Start(ctx, n.machine, services) },

@@ -310,7 +310,7 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	name := s.requester.node.Name
 	return lifecycle.Step{
 		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
-		Summary: "unlock " + name + " if it is healthy or unchanged; otherwise record its pending work",
+		Summary: "unlock " + name + " if it is healthy or unchanged; otherwise record its pending checks and actions",
 		Help:    service.Help() + " The node stays locked.",
 		Do: func(ctx context.Context) error {
 			err := s.settle(ctx, service)

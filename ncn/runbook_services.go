@@ -72,7 +72,7 @@ func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
 // awaitServices waits until all services respond again and reports whether they do. Canceling the
 // run ends the wait; in a Finally step, that takes a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
-	err := w.outage.wait(ctx, "the end of an outage", 6*w.site.pollInterval(),
+	err := w.outage.wait(ctx, "a service outage to end", 6*w.site.pollInterval(),
 		func(ctx context.Context) (bool, string, error) {
 			if err := lifecycle.SafePoint(ctx); err != nil {
 				return false, "", err

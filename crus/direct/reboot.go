@@ -59,13 +59,13 @@ func (c *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *life
 	if c.cfg.BSS != nil {
 		image := c.cfg.Images[a.Template]
 		p.Steps = append(p.Steps, lifecycle.Step{
-			ID: "boot-parameters", Summary: "boot " + image.Kernel + " next", Effect: lifecycle.Idempotent,
+			ID: "boot-parameters", Summary: "set the next boot's kernel to " + image.Kernel, Effect: lifecycle.Idempotent,
 			Do: func(ctx context.Context) error { return c.setBootImageInBSS(ctx, a.Node, image) },
 		})
 	}
 	if c.cfg.Command != nil {
 		p.Steps = append(p.Steps, lifecycle.Step{
-			ID: stepCommand, Summary: "run the site's command", Effect: lifecycle.OneShot,
+			ID: stepCommand, Summary: "run the configured reboot command", Effect: lifecycle.OneShot,
 			Timeout: idleTimeout + commandTimeout,
 			// Wait before the intent is journaled. Do repeats the check, because writing the
 			// journal may be slow.
@@ -99,7 +99,7 @@ func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
 	var steps []lifecycle.Step
 	if device := c.bootDevice(); device != power.DeviceNone {
 		steps = append(steps, lifecycle.Step{
-			ID: "boot-device", Summary: "boot from " + string(device) + ", once", Effect: lifecycle.Idempotent,
+			ID: "boot-device", Summary: "set a one-time boot from " + string(device), Effect: lifecycle.Idempotent,
 			Do: withBMC(c.setBootDevice),
 		})
 	}

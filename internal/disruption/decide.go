@@ -67,7 +67,7 @@ func (r Table) Decide(c Reservation) Verdict {
 // yieldTo returns the verdict that makes a reservation wait for an earlier one, so that jobs with
 // higher limits cannot starve it.
 func yieldTo(earlier Reservation) Verdict {
-	return Verdict{Reason: "an earlier request goes first: " + earlier.String()}
+	return Verdict{Reason: "an earlier request is ahead in the queue: " + earlier.String()}
 }
 
 // tally groups the nodes in a lock table by whether an owner is working on them (owned) or not

@@ -198,7 +198,7 @@ func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
 	return wait{"CFS", adviceForCFS(t.Node), servicesTimeout(site)}.step(site,
 		lifecycle.Step{
 			Effect:  lifecycle.Idempotent,
-			Summary: "disable " + t.Node.Name + " in CFS, so that only its next boot enables it",
+			Summary: "disable " + t.Node.Name + " in CFS until its next boot",
 			Help:    "Check CFS. To continue without CFS, waive configured.",
 		},
 		func(ctx context.Context) (bool, string, error) {
@@ -247,7 +247,7 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 	steps[0].Temporary = true
 	return steps, []lifecycle.Step{{
 		ID: "cfs-enable", Effect: lifecycle.Idempotent,
-		Summary: "enable " + t.Node.Name + " in CFS again, if it was neither erased nor rebooted",
+		Summary: "re-enable " + t.Node.Name + " in CFS if it was not erased or rebooted",
 		Help:    "Run " + enable + ".",
 		Done: func(ctx context.Context) (bool, error) {
 			isDone := func(id string) bool { return journal.LastRecord(ctx, id).Outcome == lifecycle.OutcomeDone }

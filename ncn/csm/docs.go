@@ -111,7 +111,7 @@ func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 	if f.FromMaster {
 		return []lifecycle.Step{{
 			Effect: lifecycle.Idempotent, Timeout: docsTimeout,
-			Summary: "install docs-csm on " + m.Name + ", from a master that has the package",
+			Summary: "install docs-csm on " + m.Name + " from a master that has the package",
 			Help:    "Run the operation post-rebuild with the package (docs).",
 			Do:      func(ctx context.Context) error { return ensureDocsInstalled(ctx, t, m) },
 		}}

@@ -22,7 +22,7 @@ func (p *plugin) renewJoinCommand(t ncn.Task) []lifecycle.Step {
 	}
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Timeout: settleTimeout,
-		Summary: "renew the command with which " + t.Node.Name + " joins Kubernetes, on the first master",
+		Summary: "renew the Kubernetes join command for " + t.Node.Name + " on the first master",
 		Help:    "Run promote-initial-master.sh of docs-csm on the first master, and repair what fails.",
 		Do: func(ctx context.Context) error {
 			select { // concurrent renewals would see each other's empty files

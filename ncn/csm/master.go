@@ -74,7 +74,7 @@ func (p *plugin) promoteFirstCandidate(ctx context.Context, t ncn.Task) error {
 	for _, master := range candidates {
 		err := p.checkPromotionCandidate(ctx, master)
 		if err == nil {
-			lifecycle.NotifyWaiting(ctx, "the promotion of "+master.Name, "it becomes the first master")
+			lifecycle.NotifyWaiting(ctx, "the promotion of "+master.Name, "it is becoming the first master")
 			err = promote(ctx, t, master)
 		}
 		if err == nil {
@@ -166,7 +166,7 @@ func restartAPIServer(t ncn.Task) []lifecycle.Step {
 	m := machineOf(t)
 	return []lifecycle.Step{{
 		ID: "api-server", Effect: lifecycle.Idempotent, Timeout: settleTimeout,
-		Summary: "restart the API server of " + m.Name + " unless it can read secrets",
+		Summary: "restart the API server on " + m.Name + " if it cannot read Secrets",
 		Help:    "Compare /" + encryptionDir + " with that of another master.",
 		Done: func(ctx context.Context) (bool, error) {
 			if t.Op == ncn.OpRestore {
@@ -202,7 +202,7 @@ func addIstioAudience(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 	return []lifecycle.Step{{
-		Effect: lifecycle.Idempotent, Summary: "let the API server of " + t.Node.Name + " accept Istio's tokens",
+		Effect: lifecycle.Idempotent, Summary: "configure the API server on " + t.Node.Name + " to accept Istio tokens",
 		Help:         "Check the kube-apiserver manifest on the node, then run the operation post-rebuild-kube.",
 		Precondition: afterBoot(t.CheckIdentity),
 		Do:           func(ctx context.Context) error { return machineOf(t).runScript(ctx, "csm.api-audiences") },

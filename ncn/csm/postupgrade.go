@@ -255,7 +255,7 @@ func (p *plugin) finishStorageRelease(t ncn.Task) []lifecycle.Step {
 		},
 		{
 			ID: stepid.PreloadImages, Effect: lifecycle.Idempotent, Timeout: settleTimeout,
-			Summary: "make storage nodes load Ceph's images when they are rebuilt", Help: "Check BSS.",
+			Summary: "configure storage nodes to load the Ceph images when they are rebuilt", Help: "Check BSS.",
 			Do: func(ctx context.Context) error {
 				nodes, err := m.listRole(ctx, lifecycle.Storage)
 				for _, n := range nodes {

@@ -84,7 +84,7 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 	w := wait{"the projector on " + node, "see cray cps deployment list --nodes " + node, servicesTimeout(site)}
 	return w.step(site,
 		lifecycle.Step{
-			Effect: lifecycle.Idempotent, Summary: "let " + node + " project content again",
+			Effect: lifecycle.Idempotent, Summary: "re-enable content projection on " + node,
 			Help: "Check the CPS pods, then continue the job.",
 		},
 		func(ctx context.Context) (bool, string, error) {

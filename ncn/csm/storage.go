@@ -78,7 +78,8 @@ func (p *plugin) disableClusterBootstrap(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 	return []lifecycle.Step{{
-		Effect: lifecycle.Idempotent, Summary: "let " + t.Node.Name + " join the existing Ceph cluster when it boots",
+		Effect: lifecycle.Idempotent, Summary: "configure " + t.Node.Name + " to join the existing Ceph cluster when " +
+			"it boots",
 		Help: "Check BSS.",
 		Do: func(ctx context.Context) error {
 			if err := p.setGlobalData(ctx, map[string]any{wipeOSDsKey: "no"}); err != nil {

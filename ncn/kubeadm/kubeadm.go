@@ -304,7 +304,7 @@ func (s state) describe() string {
 	case s.stage == stageForeign && s.hasNode:
 		return "the system has a Node and an older kubelet.conf; start its kubelet, or delete the Node for a new join"
 	case s.hasNode:
-		return "the Node shows another boot"
+		return "the Node reports a different boot ID"
 	}
 	return "no kubelet has reported to Kubernetes"
 }

@@ -200,7 +200,7 @@ func (b BMC) VerifyBelongsToNode(
 func (b BMC) IdentifyUnreachableNodeStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
-		Summary: "check that " + b.Machine.Node.Name + " is unreachable, and that its BMC belongs to no other node",
+		Summary: "check that " + b.Machine.Node.Name + " is unreachable and that its BMC is not another node's",
 		Help:    "Check the BMC's address in the inventory.",
 		Do: step.ChainChecks(b.Machine.CheckUnreachable, func(ctx context.Context) error {
 			_, err := b.VerifyBelongsToNode(ctx, inventory, known)

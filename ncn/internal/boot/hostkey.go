@@ -77,7 +77,7 @@ func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Co
 			return cmd, "", err
 		}
 		if !fetched {
-			return cmd, "a new host key, but the node has not fetched its boot script", nil
+			return cmd, "the host key has changed, but the node has not fetched its boot script", nil
 		}
 	}
 
@@ -88,10 +88,10 @@ func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Co
 	case HostKeyAnnounced:
 		cmd.HostKeys, err = r.Installer.AnnouncedKeys(ctx)
 		if len(cmd.HostKeys) == 0 {
-			why = "no announced host key yet"
+			why = "the node has not reported its host key yet"
 		}
 	default:
-		why = "no host certificate of a trusted CA yet"
+		why = "the node has no host certificate from a trusted CA yet"
 	}
 	return cmd, why, err
 }

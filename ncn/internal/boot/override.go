@@ -96,7 +96,7 @@ func (b BMC) restoreOverride(ctx context.Context, earlier power.Boot) error {
 func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary:      "check that the BMC of " + b.Machine.Node.Name + " accepts a network boot, and undo that",
+		Summary:      "test that the BMC of " + b.Machine.Node.Name + " accepts a network boot override",
 		Help:         "If the reason names the BMC, check that its account may control the machine.",
 		Precondition: before,
 		Do:           b.tryBootOverride,
@@ -108,7 +108,7 @@ func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
 // Redfish.
 func (b BMC) tryBootOverride(ctx context.Context) error {
 	if b.NetworkFirst {
-		lifecycle.SetStepMessage(ctx, "not tried: the node tries the network first")
+		lifecycle.SetStepMessage(ctx, "skipped: the node boots from the network by default")
 		return nil
 	}
 	earlier, err := b.ReadOverride(ctx)
@@ -132,7 +132,7 @@ func (b BMC) tryBootOverride(ctx context.Context) error {
 func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.BootDevice, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary:      "boot " + b.Machine.Node.Name + " from the network, once",
+		Summary:      "set a one-time network boot for " + b.Machine.Node.Name,
 		Help:         "Check that the BMC responds, and that its account may control the machine.",
 		Done:         b.isSetToBootFromNetwork,
 		Precondition: before,
@@ -146,7 +146,7 @@ func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
 func (b BMC) ClearBootOverrideStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.BMCCleanup, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary: "if this run has left a boot override on the BMC, restore the earlier setting",
+		Summary: "restore the BMC's previous boot setting if the override is still set",
 		Help:    "Check the boot override of the node's BMC, and restore it by hand.",
 		Done: func(ctx context.Context) (bool, error) {
 			if !b.mayHaveLeftOverride(ctx) {

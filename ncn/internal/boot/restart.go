@@ -88,7 +88,7 @@ type preShutdownState struct {
 // ShutdownStep asks the system to shut down and cuts the power after 5 minutes.
 func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s := r.CutPowerStep(before...)
-	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes" +
+	s.Summary = "shut down " + r.Machine.Node.Name + ", cutting its power if it is still on after 5 minutes" +
 		r.describeWiring()
 	s.Do = func(ctx context.Context) error {
 		timeout := shutdownTimeout + 3*machine.ProbeTimeout // for the check, and for the cut
@@ -179,7 +179,7 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.PowerOff, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: shutdownTimeout + step.PowerTimeout,
-		Summary:      "turn " + r.Machine.Node.Name + " off, and check that it is off" + r.describeWiring(),
+		Summary:      "power off " + r.Machine.Node.Name + " and verify that it is off" + r.describeWiring(),
 		Help:         "Check the node's power state and console, and the address of its BMC.",
 		Done:         r.BMC.IsOff,
 		Precondition: step.ChainChecks(before...),
@@ -243,7 +243,7 @@ const powerOnHelp = "The node may be off. Check its BMC."
 func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.PowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary:      "turn " + r.Machine.Node.Name + " on, and check that it is on",
+		Summary:      "power on " + r.Machine.Node.Name + " and verify that it is on",
 		Help:         powerOnHelp,
 		Done:         func(ctx context.Context) (bool, error) { return r.BMC.HasPowerState(ctx, power.On) },
 		Precondition: before,
@@ -284,7 +284,7 @@ func (r *Restart) SetPXEAndPowerOnStep(before step.Check) lifecycle.Step {
 // PowerOnFromDiskStep is like PowerOnStep, but boots the node from its disks.
 func (r *Restart) PowerOnFromDiskStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
-	s.Summary += "; it boots from its disks, as it did last time"
+	s.Summary += "; boot from disk, like the previous boot"
 	s.Do = func(ctx context.Context) error {
 		if err := r.BMC.setOneTimeBootDevice(ctx, power.Disk); err != nil {
 			return err
@@ -356,7 +356,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 		},
 		{
 			ID: stepid.Reboot, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: r.Timeout + step.PowerTimeout,
-			Summary: "reboot " + node.Name + " by a command",
+			Summary: "run the reboot command on " + node.Name,
 			Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
 			Done: func(ctx context.Context) (bool, error) {
 				if lifecycle.InDryRun(ctx) {
@@ -392,7 +392,7 @@ func recordedBootID(ctx context.Context) string {
 func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.FinalPowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary: "turn " + r.Machine.Node.Name + " on, if this run has left it off",
+		Summary: "power on " + r.Machine.Node.Name + " if this run left it off",
 		Help:    powerOnHelp,
 		Done: func(ctx context.Context) (bool, error) {
 			if !step.WasAttempted(ctx, stepid.PowerOff) || step.Succeeded(ctx, stepid.PowerOn) {

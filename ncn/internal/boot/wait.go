@@ -18,7 +18,7 @@ import (
 func (r *Restart) WaitBootScriptFetchStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.BootScript, Effect: lifecycle.Idempotent, Timeout: r.Timeout,
-		Summary: "wait until " + r.Machine.Node.Name + " has fetched its boot script, and keep it on",
+		Summary: "wait until " + r.Machine.Node.Name + " fetches its boot script; power it on again if it turns off",
 		Help:    "Check the network boot on the node's console, and the boot order.",
 		Done:    r.hasFetchedBootScript,
 		Do:      r.waitBootScriptFetch,
@@ -87,7 +87,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	}
 	boot := lifecycle.Step{
 		ID: stepid.Boot, Effect: lifecycle.Read, Timeout: timeout,
-		Summary: "wait until " + node + " is up on a new boot",
+		Summary: "wait until " + node + " has booted",
 		Help:    strings.TrimSpace("Check the node's console. " + r.BootHelp),
 		Do: func(ctx context.Context) error {
 			err := r.waitForNewBoot(ctx, timeout, r.checkBootedPlannedSystem)
@@ -101,11 +101,11 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 		return []lifecycle.Step{boot}
 	}
 	if r.InstallTimeout == 0 { // a system without CSM need not have cloud-init
-		boot.Summary += ", and cloud-init has finished"
+		boot.Summary += " and cloud-init has finished"
 	}
 	return []lifecycle.Step{boot, {
 		ID: stepid.HostKey, Effect: lifecycle.Idempotent,
-		Summary: "identify " + node + ", and store its new host key",
+		Summary: "verify the identity of " + node + " and store its new host key",
 		Help:    "Compare the host key with the node's console.",
 		Do:      func(ctx context.Context) error { return r.waitForNewBoot(ctx, r.Timeout, r.storeHostKey) },
 	}}
@@ -120,8 +120,8 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 	timeout := 2*r.Timeout + r.InstallTimeout // for the boot script, and for the boot
 	return []lifecycle.Step{{
 		ID: "final-host-key", Effect: lifecycle.Idempotent, Timeout: timeout,
-		Summary: "if " + r.Machine.Node.Name +
-			" is still booting, wait for it, and store its host key; another cancel ends this wait",
+		Summary: "if " + r.Machine.Node.Name + " is still booting, wait to store its host key; " +
+			"cancel again to stop waiting",
 		Help: "Check the node's console. Without its new host key, the node counts as unreachable.",
 		Do: func(ctx context.Context) error {
 			if step.Succeeded(ctx, stepid.HostKey) || !r.mayHaveInstalled(ctx) {
@@ -200,7 +200,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	case errors.Is(err, lifecycle.Denied) && r.HostKey.Source == HostKeyAnnounced:
 		return id, "the host key is not the announced one", nil
 	case errors.Is(err, lifecycle.Unauthenticated):
-		return id, "login not possible yet", nil
+		return id, "SSH login is not possible yet", nil
 	case errors.Is(err, lifecycle.Unavailable), errors.Is(err, lifecycle.Unknown):
 		return id, "SSH is not responding", nil
 	case errors.As(err, new(*lifecycle.ExitError)):
@@ -208,7 +208,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	case err != nil:
 		return id, "", err
 	case id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBootID(ctx):
-		return id, "still on the old boot", nil
+		return id, "the node has not restarted yet", nil
 	case r.HostKey != nil && r.Machine.IdentityFile == "" && id.Installed == "":
 		return id, "a live system is running, such as the installer", nil
 	}

@@ -31,7 +31,8 @@ type Host struct {
 func (h Host) SetNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
-		ID: stepid.CephNoOut, Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
+		ID: stepid.CephNoOut, Effect: lifecycle.Idempotent, Summary: "set noout so that Ceph does not rebalance " +
+			"while " + node + " is down",
 		Help: "Check that the other storage nodes are reachable, and run ceph health detail.",
 		Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
 	}
@@ -105,7 +106,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 	steps := []lifecycle.Step{
 		{
 			ID: stepid.CephReturn, Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
-			Summary: "add " + node + " to Ceph again, and deploy its daemons",
+			Summary: "add " + node + " back to Ceph and deploy its daemons",
 			Help:    "Run ceph orch ps and ceph health detail, then the post-rebuild operation.",
 			Done: func(ctx context.Context) (bool, error) {
 				if h.Reinstalls && !step.WasBegunWithoutResult(ctx) {
@@ -149,7 +150,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 func (h Host) clearNoOutStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.CephNoOutClear, Effect: lifecycle.Idempotent,
-		Summary: "let Ceph replace the OSDs of " + h.Machine.Node.Name + " when they are missing",
+		Summary: "unset noout for the OSDs of " + h.Machine.Node.Name,
 		Help:    "Run ceph osd unset-group noout for the node.",
 		Done:    h.newStatusCheck(func(status HostStatus) bool { return !status.NoOut }),
 		Do: func(ctx context.Context) error {
@@ -165,7 +166,7 @@ func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "ceph-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary: "start Ceph on " + node + " if it was not erased, and let Ceph replace missing OSDs",
+		Summary: "start Ceph on " + node + " if it was not erased, and unset noout",
 		Help:    "The node's OSDs are down. The error explains how to start them.",
 		Do: func(ctx context.Context) error {
 			if !step.WasAttempted(ctx, stepid.CephNoOut) || step.Succeeded(ctx, stepid.CephNoOutClear) {

@@ -224,7 +224,7 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.EtcdLeave, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout,
-		Summary: fmt.Sprintf("take %s out of etcd, which tolerates %d more failures now, and %d until the node is back",
+		Summary: fmt.Sprintf("remove %s from etcd (failure tolerance: %d now, %d until the node is back)",
 			e.Machine.Node.Name, e.Member.Tolerance, e.Member.Lowest),
 		Done: func(ctx context.Context) (bool, error) {
 			if e.Member.ID == "" {
@@ -348,7 +348,7 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 	node := e.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary: "if " + node + " has left etcd and was not erased, add it again",
+		Summary: "add " + node + " back to etcd if it was removed but not erased",
 		Help:    "Rebuild the node. No other master may fail until then.",
 		Do: func(ctx context.Context) error {
 			if !step.WasAttempted(ctx, stepid.EtcdLeave) {

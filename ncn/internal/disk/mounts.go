@@ -267,7 +267,7 @@ func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifec
 			ID:      "mounts",
 			Effect:  lifecycle.Idempotent,
 			Timeout: step.SettleTimeout,
-			Summary: "mount " + targets + " from the kept disks again, and add missing fstab entries",
+			Summary: "remount " + targets + " from the kept disks and add missing fstab entries",
 			Help: "Make the file system available, for example by installing LVM or unlocking it, " +
 				"then continue the job.",
 			Precondition: m.CheckIdentity,

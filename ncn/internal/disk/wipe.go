@@ -34,10 +34,10 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	}
 	summary := "erase " + strings.Join(names, ", ")
 	if w.Machine.Node.Role == lifecycle.Storage {
-		summary = "remove the volumes of " + w.Machine.Node.Name + "'s own installation, and keep its OSDs"
+		summary = "remove the system volumes of " + w.Machine.Node.Name + " but keep its OSDs"
 	}
 	if w.ErasesTables {
-		summary += "; erase the partition tables of the system's disks"
+		summary += "; erase the partition tables of the system disks"
 	}
 
 	return lifecycle.Step{

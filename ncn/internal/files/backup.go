@@ -229,7 +229,7 @@ func isEncryptedAndUnread(m backup.Manifest) bool { return m.Sealed != nil && le
 // BackupStep returns the step that creates the backup and reads it back, once the checks in before
 // have passed.
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
-	summary := "copy " + strings.Join(f.backupPaths(), ", ") + " to " + f.Prefix + ", and read it back"
+	summary := "back up " + strings.Join(f.backupPaths(), ", ") + " to " + f.Prefix + " and verify the backup"
 	check := f.Machine.CheckSameBoot
 	if !f.Machine.WasReachable() {
 		summary = "record the labels and the image of " + f.Machine.Node.Name + " in " + f.Prefix

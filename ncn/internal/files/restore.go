@@ -64,7 +64,7 @@ func (f Backup) RestoreStep() lifecycle.Step {
 		summary += ", except for those on the kept disks"
 	}
 	if !f.RestoresFromArchive() {
-		summary = "keep the files that " + f.Machine.Node.Name + " has"
+		summary = "keep the current files of " + f.Machine.Node.Name
 	}
 	return lifecycle.Step{
 		ID: stepid.Restore, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,

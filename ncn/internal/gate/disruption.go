@@ -153,11 +153,11 @@ const ErrSafeToStopTimedOut = lifecycle.Sentinel("the drained node did not becom
 func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 	return o.wordForRole(lifecycle.Step{
 		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
-		Summary:      "wait until " + o.Node.Name + " has no pods or volumes, and can safely go down",
+		Summary:      "wait until " + o.Node.Name + " has no pods or volumes and is safe to shut down",
 		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			err := o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout,
+			err := o.waitForGate(ctx, o.Node.Name+" to be safe to shut down", detachTimeout,
 				o.Cluster.CheckSafeToDisrupt)
 			if lifecycle.KindOf(err) == lifecycle.Timeout {
 				return fmt.Errorf("%w%.0w", err, ErrSafeToStopTimedOut)
@@ -189,7 +189,7 @@ func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 	}
 
 	var last error
-	err := cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
+	err := cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be safe to shut down", recheckTimeout,
 		func(ctx context.Context) error {
 			// The gate comes second, so that it sees a silent master that has just become NotReady.
 			var err error
@@ -218,7 +218,7 @@ func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 func (o Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
 	return o.wordForRole(lifecycle.Step{
 		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
-		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
+		Summary: "wait until " + o.Node.Name + " is up and healthy in the cluster",
 		Help:    "The node stays cordoned. Repair it, then continue the job.",
 		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, up, o.BackTimeout) },
 	})
@@ -266,7 +266,7 @@ func (o Disruption) wordForRole(s lifecycle.Step) lifecycle.Step {
 	case stepid.SafeToStop:
 		s.Summary = "verify that " + o.Node.Name + " is still reachable and standalone"
 	case stepid.WaitHealthy:
-		s.Summary = "wait until " + o.Node.Name + " is up, and stays up"
+		s.Summary = "wait until " + o.Node.Name + " is up and stays up"
 		s.Help = "The node stays out of service. Repair it, then continue the job."
 	}
 	return s

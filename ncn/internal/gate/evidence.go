@@ -178,7 +178,7 @@ func (c Cluster) observeOtherMasters(ctx context.Context, node lifecycle.Node, f
 		}
 	}
 	if len(silent) > 0 {
-		return newTemporaryBlocker("no new heartbeat from %s yet; if that lasts, check etcd and the kubelet there",
+		return newTemporaryBlocker("no new heartbeat from %s yet; if this persists, check etcd and the kubelet there",
 			joinFirstFive(silent))
 	}
 	return nil
@@ -190,7 +190,7 @@ func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 	if i := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); i >= 0 {
 		return members[i]
 	}
-	return etcd.Member{Reason: "no started member has its name"}
+	return etcd.Member{Reason: "no started etcd member has the node's name"}
 }
 
 // checkMachineMatchesKubeNode blocks a master or worker whose machine is not the one behind its
@@ -230,7 +230,7 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 		return newOtherNodeBlocker(all[i])
 	}
 	if ready, _ := own.Ready(); ready {
-		return newTemporaryBlocker("%s; if that lasts, the address or the kubeconfig is wrong", staleKubelet)
+		return newTemporaryBlocker("%s; if this persists, the address or the kubeconfig is wrong", staleKubelet)
 	}
 	return c.checkKubeMatchesInventory(ctx, all)
 }

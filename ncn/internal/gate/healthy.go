@@ -178,7 +178,7 @@ func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.N
 
 func (b *bootWatch) checkMinUptime(steady time.Duration) error {
 	if time.Since(b.since) < steady {
-		return newTemporaryBlocker("the node responds, and must stay up for %v", steady.Round(time.Millisecond))
+		return newTemporaryBlocker("the node is up and must stay up for %v", steady.Round(time.Millisecond))
 	}
 	return nil
 }

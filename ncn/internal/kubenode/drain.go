@@ -51,7 +51,7 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Drain, Effect: lifecycle.Idempotent,
 		Timeout: 3*limits.ForServices() + limits.ForCapacity() + d.Timeout + time.Minute,
-		Summary: "cordon " + d.Disruption.Node.Name + ", and evict its pods",
+		Summary: "cordon " + d.Disruption.Node.Name + " and evict its pods",
 		Help:    "Check the pods and PodDisruptionBudgets named in the error.",
 		Done: func(ctx context.Context) (bool, error) {
 			done, err := d.predictionSatisfies(ctx, func(p *kube.Prediction) bool {

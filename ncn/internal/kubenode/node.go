@@ -262,7 +262,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{
 		ID: stepid.Rejoin, Effect: lifecycle.Idempotent, Timeout: step.BootTimeout,
-		Summary: "wait until " + node + " is back in Kubernetes and ready, and restore its labels and taints",
+		Summary: "wait until " + node + " is Ready in Kubernetes, then restore its labels and taints",
 		Help:    "Check the node's kubelet, then continue the job.",
 		Done: func(ctx context.Context) (bool, error) {
 			if lifecycle.InDryRun(ctx) {

@@ -158,7 +158,7 @@ func (s Service) cordonAndUntaint(ctx context.Context, now kube.Node) error {
 func (s Service) TaintStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Taint, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
-		Summary: "taint " + s.name() + ", so that it receives no pods if somebody uncordons it",
+		Summary: "taint " + s.name() + " to keep pods off it even if it is uncordoned",
 		Help:    "Check Kubernetes, then continue the job.",
 		Do:      func(ctx context.Context) error { return s.change(ctx, step.SettleTimeout, s.taint) },
 	}
@@ -166,7 +166,7 @@ func (s Service) TaintStep() lifecycle.Step {
 
 // TryTaintStep cordons and taints a node that is down.
 func (s Service) TryTaintStep() lifecycle.Step {
-	return s.tryStep(stepid.Taint, "cordon and taint "+s.name()+", if Kubernetes responds", s.cordonAndTaint)
+	return s.tryStep(stepid.Taint, "cordon and taint "+s.name()+" if Kubernetes is reachable", s.cordonAndTaint)
 }
 
 // UntaintStep removes the taint so that DaemonSet pods can start, which the node needs to pass
@@ -174,7 +174,7 @@ func (s Service) TryTaintStep() lifecycle.Step {
 func (s Service) UntaintStep() lifecycle.Step {
 	return s.tryStep(
 		stepid.Untaint,
-		"keep "+s.name()+" cordoned, and remove its taint for DaemonSet pods",
+		"keep "+s.name()+" cordoned, but remove its taint so that DaemonSet pods can start",
 		s.cordonAndUntaint,
 	)
 }
@@ -260,7 +260,7 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 
 	return lifecycle.Step{
 		ID: stepid.Uncordon, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
-		Summary:      "put " + s.name() + " back into service",
+		Summary:      "return " + s.name() + " to service",
 		Help:         help,
 		Precondition: before,
 		Do: func(ctx context.Context) error {

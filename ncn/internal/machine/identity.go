@@ -268,8 +268,8 @@ func (m Machine) CheckSameBoot(ctx context.Context) error {
 func (m Machine) VerifyIdentityStep(further ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
-		Summary: "check that the machine that responds is " + cmp.Or(m.Node.XName, m.Node.Name) +
-			", as it was when the plan was made",
+		Summary: "verify that " + cmp.Or(m.Node.XName, m.Node.Name) + " is the same machine as when the job was " +
+			"planned",
 		Help: "If another machine responds, look for a swapped cable or a reused address.",
 		Do:   step.ChainChecks(m.CheckSameBoot, step.ChainChecks(further...)),
 	}

@@ -17,7 +17,7 @@ const storeHelp = "Check the backup store, then continue the job."
 func (g *Guard) GrantStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Permit, Effect: lifecycle.Idempotent, Help: storeHelp,
-		Summary:      "record the authorization to replace this installation of " + g.Machine.Node.Name,
+		Summary:      "record the authorization to reinstall " + g.Machine.Node.Name,
 		Done:         g.doneAfterRefresh(g.holdsPermit),
 		Precondition: step.ChainChecks(g.ConfirmStore, g.checkConsentHolds),
 		Do: func(ctx context.Context) error {
@@ -31,9 +31,9 @@ func (g *Guard) GrantStep() lifecycle.Step {
 
 // RecordStep records that the run's permit has reached the stage Erased or Armed.
 func (g *Guard) RecordStep(stage Stage) lifecycle.Step {
-	summary := "record that the installation of " + g.Machine.Node.Name + " is erased"
+	summary := "record that " + g.Machine.Node.Name + " has been erased"
 	if stage == Armed {
-		summary = "record that the next boot of " + g.Machine.Node.Name + " replaces its installation"
+		summary = "record that the next boot reinstalls " + g.Machine.Node.Name
 	}
 	return lifecycle.Step{
 		ID: "record-" + string(stage), Effect: lifecycle.Idempotent, Summary: summary, Help: storeHelp,
@@ -101,7 +101,7 @@ func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
 func (g *Guard) SpendStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "spend-permit", Effect: lifecycle.Idempotent, Help: storeHelp,
-		Summary: "record the new installation of " + g.Machine.Node.Name,
+		Summary: "record that " + g.Machine.Node.Name + " has been reinstalled",
 		Done:    g.doneAfterRefresh(func() bool { return g.newest.Stage == Spent }),
 		Do: func(ctx context.Context) error {
 			id, err := g.Machine.ReadVerifiedIdentity(ctx)
@@ -130,8 +130,8 @@ func (g *Guard) AdoptSteps() []lifecycle.Step {
 	}
 	return []lifecycle.Step{{
 		ID: "earlier-host-key", Effect: lifecycle.Idempotent,
-		Summary: "store the host key " + boot.SSHKeyFingerprint(g.NewKey) + " of the system that run " + g.AdoptedRun +
-			" has installed",
+		Summary: "store the host key " + boot.SSHKeyFingerprint(g.NewKey) + " of the system installed by run " +
+			g.AdoptedRun,
 		Help: "Compare the host key with the node's console.",
 		Do:   func(ctx context.Context) error { return boot.KeepHostKey(ctx, g.Machine, g.NewKey) },
 	}, spend}
