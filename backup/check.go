@@ -316,9 +316,9 @@ func checkEntryConsistency(h *tar.Header, e Entry) error {
 	for key := range h.PAXRecords {
 		switch {
 		case strings.HasPrefix(key, "GNU.sparse."):
-			return preconditionErrorf("%q is a sparse file: make the archive without --sparse", e.Path)
+			return preconditionErrorf("%q is a sparse file: create the archive without --sparse", e.Path)
 		case key == "SCHILY.xattr.security.capability":
-			return preconditionErrorf("%q has file capabilities: make the archive without them", e.Path)
+			return preconditionErrorf("%q has file capabilities: create the archive without them", e.Path)
 		}
 	}
 	return nil

@@ -188,7 +188,7 @@ func ExampleLatest() {
 	fmt.Println(err)
 	// Output:
 	// rebuild-7 2026-03-04 05:06:07 +0000 UTC <nil>
-	// ncn-w002: there is no complete backup of ncn-w002: make one
+	// ncn-w002: there is no complete backup of ncn-w002: take a backup first
 }
 
 // Old backups are removed by a policy.

@@ -29,7 +29,7 @@ func List(ctx context.Context, store Store, host string) ([]Summary, error) {
 func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 	all, err := listBackups(ctx, store, host)
 	if err == nil && len(all) == 0 {
-		err = lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", host)
+		err = lifecycle.NotFound.Errorf("there is no complete backup of %s: take a backup first", host)
 	}
 	if err != nil {
 		return Summary{}, lifecycle.Wrap(err, host)

@@ -219,7 +219,7 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 			m.Version, manifestVersion)
 	}
 	if m.Sealed != nil && len(outer.Entries) > 0 {
-		return Manifest{}, errors.New("it lists entries, and says that the archive is sealed")
+		return Manifest{}, errors.New("it lists entries, and says that the archive is encrypted")
 	}
 	var err error
 	if m.Entries, err = decodeEntries(outer.Entries, limit); err != nil {
@@ -231,7 +231,7 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 		return Manifest{}, err
 	}
 	if !bytes.Equal(again, data) {
-		return Manifest{}, corruptionError{errors.New("it was changed after it was written: its sum differs")}
+		return Manifest{}, corruptionError{errors.New("it was modified after it was written: checksum mismatch")}
 	}
 	return m, nil
 }

@@ -50,8 +50,8 @@ func parsePrefix(prefix string) (parsedPrefix, error) {
 			return parsedPrefix{parts[1], t, run}, nil
 		}
 	}
-	return parsedPrefix{}, lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: want "+
-		"%s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, rootPrefix)
+	return parsedPrefix{}, lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: "+
+		"expected %s/<host>/<time>-<run>, as returned by backup.Prefix", prefix, rootPrefix)
 }
 
 // checkStoreAndParsePrefix checks the arguments that all functions have, and parses the prefix.

@@ -30,7 +30,7 @@ func Restore(ctx context.Context, store Store, prefix string,
 ) (Manifest, error) {
 	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err == nil && sink == nil {
-		err = lifecycle.Invalid.Errorf("sink is nil: give a function that unpacks the files")
+		err = lifecycle.Invalid.Errorf("sink is nil: specify a function that unpacks the files")
 	}
 	if err != nil {
 		return Manifest{}, lifecycle.Wrap(err, at.host)

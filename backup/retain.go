@@ -95,7 +95,7 @@ func applyRetention(
 			return toRetentionResults(all), nil
 		}
 		return toRetentionResults(all), preconditionErrorf(
-			"no backup of the host is good, so none was removed: make one now; the newest, %s, is %s: %s",
+			"the node has no usable backup, so none was removed: take one now; the newest, %s, is %s: %s",
 			all[0].Prefix, all[0].Condition, all[0].Reason)
 	}
 	markForRemoval(all, keep, o.now)

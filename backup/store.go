@@ -56,8 +56,8 @@ func CheckKey(key string) error {
 	}
 	if bad {
 		return lifecycle.Invalid.Errorf(
-			"%.100q is not a key: want parts of letters, digits, '.', '_', '-' between slashes, none "+
-				"beginning with a dot",
+			"%.100q is not a key: expected parts of letters, digits, '.', '_', '-' between slashes, "+
+				"none beginning with a dot",
 			key,
 		)
 	}

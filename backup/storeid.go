@@ -63,5 +63,5 @@ func readStoreID(ctx context.Context, store Store) (string, error) {
 }
 
 func errNilStore() error {
-	return lifecycle.Invalid.Errorf("the backup.Store is nil: set one, such as dirstore.New(…)")
+	return lifecycle.Invalid.Errorf("no backup store (backup.Store is nil): create one, for example with dirstore.New")
 }

@@ -98,4 +98,4 @@ func (t *countingWriter) Write(p []byte) (int, error) {
 func hexDigest(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }
 
 // errReaderStopped is the error of a pipe's writer when the reader ended early.
-var errReaderStopped = errors.New("the reader stopped before the end")
+var errReaderStopped = errors.New("the archive was not read to the end")

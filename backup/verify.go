@@ -39,7 +39,8 @@ func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Ma
 func verifyBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, o options) (Manifest, error) {
 	m, err := loadManifest(ctx, store, prefix, at, o)
 	if errors.Is(err, lifecycle.NotFound) {
-		return Manifest{}, preconditionErrorf("there is no complete backup under %s: %w; make one, or name another",
+		return Manifest{}, preconditionErrorf(
+			"there is no complete backup under %s: %w; take a backup or select another one",
 			prefix, err)
 	}
 	if err != nil {
@@ -125,9 +126,9 @@ func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tar
 	switch {
 	case nobody && differs == nil:
 		return missingKeyError{preconditionErrorf(
-			"the archive %s is stored as the manifest says, but it is sealed for %s and cannot be opened "+
-				"here: %w; it may be impossible to restore: provide a matching private key "+
-				"(Go programs can accept the risk with backup.AcceptSealed)",
+			"the archive %s matches its manifest, but it is encrypted for %s and cannot be decrypted here: %w; "+
+				"it may be impossible to restore: provide a matching private key (Go programs can accept the risk "+
+				"with backup.AcceptSealed)",
 			key, strings.Join(m.Sealed.Recipients, ", "), err)}
 	case nobody || err == nil:
 		return differs

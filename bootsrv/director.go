@@ -47,7 +47,7 @@ func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 		return nil, ErrRetryLater
 	}
 	if len(sent) > maxBootRequestBytes {
-		return nil, lifecycle.Invalid.Errorf("the request has more than %d bytes: shorten it", maxBootRequestBytes)
+		return nil, lifecycle.Invalid.Errorf("the request exceeds the size limit of %d bytes", maxBootRequestBytes)
 	}
 	body, node, err := s.cfg.Director.Respond(
 		ctx,

@@ -53,7 +53,8 @@ func (e Egress) checkHostInAllowlist(host string) error {
 		allowed, ok := canonicalHost(suffix)
 		switch {
 		case !ok:
-			return lifecycle.Invalid.Errorf("Egress.Hosts has %.100q: want a host, an address, or .example.com", entry)
+			return lifecycle.Invalid.Errorf(
+				"Egress.Hosts has %.100q: expected a host, an address, or .example.com", entry)
 		case !below && name == allowed, below && strings.HasSuffix(name, "."+allowed):
 			return nil
 		}

@@ -151,7 +151,7 @@ func (s *Server) readAndCacheFile(
 	}
 	if open.Size > most {
 		if isTemplate {
-			return nil, lifecycle.Precondition.Errorf("the template of %s has more than %d bytes: make it shorter",
+			return nil, lifecycle.Precondition.Errorf("the template of %s exceeds the size limit of %d bytes",
 				key.name, most)
 		}
 		return nil, nil

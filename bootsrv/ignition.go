@@ -90,7 +90,7 @@ func (s *Server) loadLocalIgnitionFile(ctx context.Context, name string) (*cache
 	f, err := s.getCachedFile(ctx, "kickstarts/"+name, most)
 	if f == nil && err == nil {
 		err = lifecycle.Precondition.Errorf(
-			"the Ignition config %s has more than %d bytes: make it shorter, or raise Limits.RenderBytes", name, most)
+			"the Ignition config %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes", name, most)
 	}
 	return f, err
 }

@@ -54,7 +54,7 @@ func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	}
 	if p.file != nil {
 		_ = p.file.Body.Close()
-		return nil, lifecycle.Precondition.Errorf("%s has more than %d bytes: make it shorter", repositoryFile,
+		return nil, lifecycle.Precondition.Errorf("%s exceeds the size limit of %d bytes", repositoryFile,
 			maxCachedFileBytes)
 	}
 	data, _, err := redactRepoConfig(p.body.data) // Lint reports the removed keys

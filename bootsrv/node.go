@@ -117,7 +117,7 @@ func checkAttributes(attrs map[string]string) error {
 	for name, value := range attrs {
 		switch {
 		case !isIdentifier(name):
-			return lifecycle.Invalid.Errorf("attribute name %.80q: want a letter or _, then letters, digits and _",
+			return lifecycle.Invalid.Errorf("attribute name %.80q: expected a letter or _, then letters, digits and _",
 				name)
 		case len(value) > maxAttributeBytes:
 			return lifecycle.Invalid.Errorf("attribute %s has %d bytes, more than the limit of %d: put long "+

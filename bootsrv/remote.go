@@ -177,7 +177,7 @@ func (c *remoteConfigCache) fetchAndValidate(ctx context.Context, t remoteConfig
 		err = lifecycle.Precondition.Errorf("the file is empty")
 	case int64(len(data)) > most:
 		err = lifecycle.Precondition.Errorf(
-			"the file is larger than %d bytes: make it smaller, or raise Limits.RenderBytes", most)
+			"the file exceeds %d bytes: reduce its size or raise Limits.RenderBytes", most)
 	case t.pin != "" && digest != t.pin:
 		err = lifecycle.Precondition.Errorf("its SHA-256 is %s, which differs from the digest in the URL: "+
 			"find out who changed the file, then correct the file or the URL", digest)

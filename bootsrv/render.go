@@ -135,7 +135,7 @@ func (s *Server) runIgnitionCompiler(name string, b *cachedBody) (*cachedBody, e
 		return nil, lifecycle.Precondition.Errorf("%s: %w", name, err)
 	case int64(len(data)) > s.cfg.Limits.RenderBytes:
 		return nil, lifecycle.Precondition.Errorf(
-			"%s makes more than %d bytes: make it shorter, or raise Limits.RenderBytes",
+			"the output of %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes",
 			name, s.cfg.Limits.RenderBytes)
 	case !bytes.Equal(data, b.data):
 		return newCachedBody(data), nil // a translation, which must be made again each time

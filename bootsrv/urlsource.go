@@ -59,7 +59,7 @@ func (s *URLSource) Fetch(ctx context.Context, rawURL string, limit int64) (name
 
 func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (string, []byte, error) {
 	if limit <= 0 {
-		return "", nil, lifecycle.Invalid.Errorf("the limit is %d bytes: want more than 0", limit)
+		return "", nil, lifecycle.Invalid.Errorf("the limit is %d bytes: must be positive", limit)
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -237,7 +237,8 @@ func checkBodyComplete(ctx context.Context, resp *http.Response, n, limit int64,
 		// noticed the closed connection.
 		return classifyNetworkError(ctx, ctx.Err())
 	case n > limit || resp.ContentLength > limit:
-		return lifecycle.Unavailable.Errorf("%s responds with more than %d bytes: make it smaller, or raise the limit",
+		return lifecycle.Unavailable.Errorf(
+			"the response from %s exceeds the limit of %d bytes: reduce the file's size or raise the limit",
 			resp.Request.URL.Host, limit)
 	case err != nil:
 		return classifyNetworkError(ctx, err)

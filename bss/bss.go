@@ -93,7 +93,7 @@ func CheckHostName(host string) error {
 	if hostNamePattern.MatchString(host) {
 		return nil
 	}
-	return lifecycle.Invalid.Errorf("%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s",
+	return lifecycle.Invalid.Errorf("%q is not the name of an entry: expected an xname such as x3000c0s7b0n0, or %s",
 		host, Global)
 }
 

@@ -117,7 +117,7 @@ func (c *client) Put(ctx context.Context, e Entry) error {
 func (c *client) putEntry(ctx context.Context, e Entry) error {
 	// For an entry without hosts, the service returns 200 and stores nothing.
 	if len(e.Hosts) != 1 {
-		return lifecycle.Invalid.Errorf("the entry has %d hosts: give exactly one", len(e.Hosts))
+		return lifecycle.Invalid.Errorf("the entry has %d hosts: specify exactly one", len(e.Hosts))
 	}
 	if err := CheckHostName(e.Hosts[0]); err != nil {
 		return err
@@ -144,7 +144,8 @@ func (c *client) readLastFetchTime(ctx context.Context, host, endpoint string) (
 	}
 	// For any other endpoint, the service returns [], which would mean "never".
 	if endpoint != BootScript && endpoint != UserData {
-		return 0, lifecycle.Invalid.Errorf("%q is not recorded by BSS: want %s or %s", endpoint, BootScript, UserData)
+		return 0, lifecycle.Invalid.Errorf(
+			"%q is not recorded by BSS: must be %s or %s", endpoint, BootScript, UserData)
 	}
 	var history []struct {
 		Name     string `json:"name"`

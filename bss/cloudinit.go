@@ -55,7 +55,7 @@ func splitDottedKey(dotted string) ([]string, error) {
 	for _, part := range parts {
 		if part == "" || len(parts) > maxDepth {
 			return nil, lifecycle.Invalid.Errorf(
-				"%q is not a dotted key: want 1 to %d names with single dots between them", dotted, maxDepth)
+				"%q is not a dotted key: expected 1 to %d names with single dots between them", dotted, maxDepth)
 		}
 	}
 	return parts, nil
@@ -84,7 +84,7 @@ func setDottedKey(root *map[string]any, dotted string, value any) error {
 	}
 	if hasNull(value) {
 		return lifecycle.Invalid.Errorf(
-			"the value of %s is or contains null, which BSS does not store: leave the null out, or delete the key",
+			"the value of %s is or contains null, which BSS does not store: remove the null, or delete the key",
 			dotted)
 	}
 	last := len(parts) - 1

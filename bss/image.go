@@ -50,9 +50,10 @@ func (i Image) Check() error {
 		return lifecycle.Invalid.Errorf(
 			"the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
 	case older:
-		return lifecycle.Invalid.Errorf("%q is not an image version: want one such as 0.1.110", i.Version)
+		return lifecycle.Invalid.Errorf("%q is not an image version: expected a version such as 0.1.110", i.Version)
 	default:
-		return lifecycle.Invalid.Errorf("%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images",
+		return lifecycle.Invalid.Errorf(
+			"%q is not an image path: must be %s, or k8s or ceph in ncn-images or boot-images",
 			i.Path, imsPath)
 	}
 	return nil
@@ -97,10 +98,10 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	case lifecycle.Storage:
 		want = "ceph"
 	default:
-		return lifecycle.Invalid.Errorf("there are no images for the role %q: want master, worker or storage", role)
+		return lifecycle.Invalid.Errorf("there are no images for the role %q: must be master, worker or storage", role)
 	}
 	if family, older := imageFamilies[img.Path]; older && family != want {
-		return lifecycle.Invalid.Errorf("%s is not for a %s node: want %s/%s", img.Path,
+		return lifecycle.Invalid.Errorf("%s is not for a %s node: use %s/%s", img.Path,
 			role, path.Dir(img.Path), want)
 	}
 	p := ParseParams(e.Params)

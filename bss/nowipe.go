@@ -49,7 +49,7 @@ func DisarmDiskWipe(ctx context.Context, api API, xname string) error {
 
 func setNoWipe(ctx context.Context, api API, xname, value string) error {
 	if !nodeXNamePattern.MatchString(xname) {
-		return lifecycle.Invalid.Errorf("%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
+		return lifecycle.Invalid.Errorf("%q is not the xname of a node: expected an xname such as x3000c0s7b0n0", xname)
 	}
 	err := Update(ctx, api, xname, func(e *Entry) error {
 		p := ParseParams(e.Params)

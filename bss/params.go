@@ -167,7 +167,7 @@ func (p *Params) validateParam(key, value string) error {
 	switch {
 	case !paramKeyPattern.MatchString(key):
 		return lifecycle.Invalid.Errorf(
-			"%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
+			"%q cannot be a key on a kernel command line: use letters, digits and _.:,@/+-", key)
 	case !isValidParamValue(value):
 		return lifecycle.Invalid.Errorf(
 			"the value of %s does not fit on a kernel command line: no control characters, and blanks only inside "+

@@ -336,7 +336,7 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 		}
 	}
 	if len(unknown) > 0 {
-		problems.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out",
+		problems.addProblem(field, fmt.Sprintf("the workload manager does not know %s: remove them from the selection",
 			abbreviateList(unknown)))
 	}
 

@@ -40,7 +40,7 @@ func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, try at
 	case kind != lifecycle.Timeout && kind != lifecycle.Canceled:
 		return err
 	case lost != nil:
-		return lifecycle.Unknown.Errorf("the request was sent and may have had its effect; call again to find out: %w",
+		return lifecycle.Unknown.Errorf("the request may or may not have been applied; it is safe to retry: %w",
 			lost)
 	case kind == lifecycle.Timeout && last != nil && ctx.Err() == nil:
 		return lifecycle.KindOf(last).Errorf("waited %v: %w", waitTimeout, last)
@@ -71,10 +71,11 @@ func isTemporary(err error) bool {
 func validateArgs(c Cluster, name, peer string) error {
 	switch {
 	case c == nil:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the etcd.Cluster is nil: set one, such as etcdv3.New(…)"), name)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"no etcd client (etcd.Cluster is nil): create one with etcdv3.New"), name)
 	case peer == "":
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
-			"the member has no peer URL: give one, such as https://10.252.1.9:2380"), name)
+			"the member has no peer URL: specify one, such as https://10.252.1.9:2380"), name)
 	}
 	return nil
 }

@@ -197,7 +197,7 @@ func (s *Service) buildUpdatedRollout(
 	case req.kind != old.Job.Kind:
 		return nil, lifecycle.Invalid.Errorf("job %s is of the kind %q, not %q", id, old.Job.Kind, req.kind)
 	case old.State == lifecycle.StateOpen:
-		return nil, lifecycle.Conflict.Errorf("job %s has not ended; wait for its end, or cancel it", id)
+		return nil, lifecycle.Conflict.Errorf("job %s has not ended; wait for it to finish, or cancel it", id)
 	case old.State == lifecycle.StateDone:
 		return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
 	}

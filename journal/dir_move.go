@@ -79,7 +79,7 @@ func (j *Dir) markMovedAndTransfer(
 	}
 	door, err := j.fs.OpenLocked(j.targetFilePath(lockTarget, "door"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
-		return lifecycle.Conflict.Errorf("another program is moving the journal; wait for its end")
+		return lifecycle.Conflict.Errorf("another program is moving the journal; wait for it to finish")
 	}
 	if err != nil {
 		return j.wrapIOError("nothing was moved", err)

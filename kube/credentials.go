@@ -65,7 +65,8 @@ func (s *secretCredentials) readCredential(ctx context.Context, name string) (no
 	ref, ok := s.refs[name]
 	switch {
 	case s.api == nil:
-		return none, lifecycle.Invalid.Errorf("the kube.Objects is nil: set one, such as kubeclient.New(…)")
+		return none, lifecycle.Invalid.Errorf(
+			"no Kubernetes client (kube.Objects is nil): create one with kubeclient.New")
 	case !ok:
 		return none, lifecycle.NotFound.Errorf("no Secret is configured for the credential %.100q: add a SecretRef",
 			name)

@@ -45,7 +45,7 @@ func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error
 // Nodes returns all nodes, sorted by name.
 func (i Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	if i.API == nil {
-		return nil, lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)")
+		return nil, lifecycle.Invalid.Errorf("no Kubernetes client (kube.API is nil): create one with kubeclient.New")
 	}
 	all, err := i.API.Nodes(ctx)
 	if err != nil {

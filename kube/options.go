@@ -133,7 +133,8 @@ func AnyOwner() Option { return func(o *options) { o.anyOwner = true } }
 // validateArgs rejects a nil API, a node name that is not a DNS subdomain, and negative durations.
 func validateArgs(api any, node string, opts []Option) error {
 	if api == nil {
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)"), node)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
+			"no Kubernetes client (kube.API is nil): create one with kubeclient.New"), node)
 	}
 	if lifecycle.CheckName(node) != nil {
 		return lifecycle.Invalid.Errorf("%q is not a valid node name: must be a DNS name such as ncn-w001", node)

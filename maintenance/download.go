@@ -213,7 +213,8 @@ func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 		}
 		if d.sha256 == "" {
 			return "", lifecycle.Precondition.Errorf(
-				"Site.Journal has no SHA-256 of the first download; pin it in the URL")
+				"cannot verify the download, because the journal has no checksum for it; " +
+					"append #sha256=CHECKSUM to its URL")
 		}
 		return d.sha256, nil
 	})

@@ -208,7 +208,8 @@ func (c Config) translateSession(ctx context.Context, m *Session) (f sessionFact
 	role := c.Workflows[m.Workflow].Role
 	for _, n := range nodes {
 		if role != "" && role != ncn.AnyRole && role != n.Role {
-			return f, lifecycle.Invalid.Errorf("%s is a %s, but the workflow %s is for the role %s; omit the node",
+			return f, lifecycle.Invalid.Errorf(
+				"%s is a %s, but the workflow %s is for the role %s; remove the node from the session",
 				n.Name, n.Role, m.Workflow, role)
 		}
 		m.Hosts = append(m.Hosts, n.Name)

@@ -353,11 +353,12 @@ func (a Action) validate() error {
 	case isNil(a.Do):
 		return lifecycle.Invalid.Errorf("Do is not set")
 	case a.Phase == Join && slices.ContainsFunc(a.Roles, func(r lifecycle.Role) bool { return !r.InKubernetes() }):
-		return lifecycle.Invalid.Errorf("only masters and workers have the phase %s; omit the other roles", Join)
+		return lifecycle.Invalid.Errorf(
+			"the %s phase applies only to masters and workers; remove the other roles", Join)
 	case a.Losses != nil && erasesNoNode:
-		return lifecycle.Invalid.Errorf("no node is erased in the run of the phase %s; omit Losses", a.Phase)
+		return lifecycle.Invalid.Errorf("the %s phase does not erase nodes; remove Losses", a.Phase)
 	case a.Phase.runsOncePerJob() && len(a.Roles) > 0:
-		return lifecycle.Invalid.Errorf("the phase %s has no node; omit the roles", a.Phase)
+		return lifecycle.Invalid.Errorf("the %s phase does not run on a node; remove the roles", a.Phase)
 	}
 	if script, ok := a.Do.(Script); ok {
 		return script.validate(a.Phase)

@@ -167,9 +167,9 @@ func (c Check) validate() error {
 	case c.Before != "" && !slices.Contains(allStages(), c.Before):
 		return lifecycle.Invalid.Errorf("unknown stage %.50q; use one of %v", c.Before, allStages())
 	case hasScript == (c.Run != nil):
-		return lifecycle.Invalid.Errorf("give either a script or a function")
+		return lifecycle.Invalid.Errorf("specify either a script or a function")
 	case !hasScript && c.On != "":
-		return lifecycle.Invalid.Errorf("a function always runs on the controller; leave On out")
+		return lifecycle.Invalid.Errorf("a function always runs on the controller; remove On")
 	case c.Timeout < 0:
 		return lifecycle.Invalid.Errorf("the timeout is %v; it must be positive", c.Timeout)
 	}

@@ -76,7 +76,7 @@ func (c Consent) validate(op Op) error {
 
 func checkDiskIDs(ids []string) error {
 	if ids != nil && len(ids) == 0 {
-		return lifecycle.Invalid.Errorf("disks has an empty list; name a disk, or leave disks out")
+		return lifecycle.Invalid.Errorf("disks has an empty list; name a disk, or remove the field")
 	}
 	for i, id := range ids {
 		kind, value, _ := strings.Cut(id, "-")
@@ -86,7 +86,7 @@ func checkDiskIDs(ids []string) error {
 			return lifecycle.Invalid.Errorf("%.100q is not the ID of a disk; write wwn-WWN or serial-SERIAL, "+
 				"with the value that lsblk -d -o WWN,SERIAL shows", id)
 		case slices.Contains(ids[:i], id):
-			return lifecycle.Invalid.Errorf("the disk %.100s is named twice; name it once", id)
+			return lifecycle.Invalid.Errorf("the disk %.100s is named twice; remove the duplicate", id)
 		}
 	}
 	return nil
@@ -101,7 +101,7 @@ func (s Spec) checkConsent() error {
 		case host == onlyHost:
 			return lifecycle.Invalid.Errorf("consent is for single nodes; name each node in Spec.Consent")
 		case s.Force != "":
-			return lifecycle.Invalid.Errorf("force does not use consent; leave consent out")
+			return lifecycle.Invalid.Errorf("consent cannot be combined with force; remove consent")
 		}
 	}
 	return nil

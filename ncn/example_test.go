@@ -29,7 +29,7 @@ func ExampleKind() {
 	fmt.Println(jobs.Run(ctx, spec))
 	// Output:
 	// <nil>
-	// refused, nothing was changed: the operation backup does not use unreachable; omit it
+	// refused, nothing was changed: the operation backup does not use unreachable; remove it from the request
 }
 
 // After a repair, any process can continue a failed job.

@@ -52,7 +52,8 @@ func (b *batch) takeExpectedLosses() error {
 	b.spec.ExpectedLosses = nil
 	for _, host := range slices.Sorted(maps.Keys(b.expectedLosses)) {
 		if !slices.Contains(b.spec.Hosts, host) {
-			return lifecycle.Invalid.Errorf("expectedLosses names %.100q, which is not in hosts; omit it", host)
+			return lifecycle.Invalid.Errorf(
+				"expectedLosses names %.100q, which is not in hosts; remove that entry", host)
 		}
 	}
 	return nil

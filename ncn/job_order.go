@@ -99,11 +99,12 @@ func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	case has[lifecycle.Storage] && s.StorageImage == nil:
 		return refuse("Spec.StorageImage", "storage nodes would keep their image: specify a storage image too")
 	case !usesImage && s.Image != nil:
-		return refuse("Spec.Image", "no node gets the image of masters and workers: omit it")
+		return refuse("Spec.Image", "no selected node would use the image for masters and workers: "+
+			"remove it from the request")
 	case !has[lifecycle.Worker] && s.WorkerImage != nil:
-		return refuse("Spec.WorkerImage", "no worker is upgraded: omit the worker image")
+		return refuse("Spec.WorkerImage", "no worker is selected: remove the worker image")
 	case !has[lifecycle.Storage] && s.StorageImage != nil:
-		return refuse("Spec.StorageImage", "no storage node is upgraded: omit the storage image")
+		return refuse("Spec.StorageImage", "no storage node is selected: remove the storage image")
 	}
 	return nil
 }

@@ -64,7 +64,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	case f.Lock != nil:
 		return lifecycle.Precondition.Errorf("job %s %w; unlock it once it is healthy", f.Lock.Job, errNotReturned)
 	case f.State.isBroken():
-		return lifecycle.Precondition.Errorf("%w; bring it back", errNodeIsDown)
+		return lifecycle.Precondition.Errorf("%w; power it on or repair it", errNodeIsDown)
 	case !f.Node.Role.InKubernetes():
 		return b.checkNotLocal(f.Node.Name)
 	}

@@ -65,7 +65,7 @@ func (o *options) addFields(spec Spec) error {
 			continue
 		}
 		if isFieldSet(to.Field(i)) {
-			return lifecycle.Invalid.Errorf("two options set Spec.%s; leave one out", from.Type().Field(i).Name)
+			return lifecycle.Invalid.Errorf("two options set Spec.%s; remove one of them", from.Type().Field(i).Name)
 		}
 		to.Field(i).Set(from.Field(i))
 	}
@@ -96,7 +96,7 @@ func newLimitedSpec(opts []Option, fields string, unset func(*Spec)) (Spec, erro
 	spec := o.spec
 	unset(&o.spec)
 	if err == nil && !reflect.ValueOf(o).IsZero() {
-		err = lifecycle.Invalid.Errorf("this call takes only %s; leave the other options out", fields)
+		err = lifecycle.Invalid.Errorf("this call takes only %s; remove the other options", fields)
 	}
 	return spec, err
 }

@@ -55,7 +55,7 @@ func (p *planner) checkUpgradeHasImage() error {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("the upgrade has no image, and the boot parameters show no new one; " +
-		"give an image, or use the operation rebuild")
+		"specify an image, or use the operation rebuild")
 }
 
 // checkInstallerFitsNode returns an error if the site cannot erase the node in the way that the
@@ -79,7 +79,7 @@ func (p *planner) checkInstallerFitsNode() error {
 	case !f.InstallerErases:
 		return nil
 	case len(s.diskLayoutOf(f.Node).SystemMounts) > 0:
-		return refuse("an installer that asks before it writes needs no wipe; remove Disks from the layout")
+		return refuse("this installer erases the disks itself; remove Disks from the layout")
 	case p.spec.Op == OpWipe:
 		return refuse("at this site, only the installer erases nodes; use the operation rebuild, " +
 			"which also returns a drained node to service")

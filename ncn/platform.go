@@ -182,7 +182,7 @@ func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 		return s.Platform.CheckSpec(spec)
 	case hasPlatformField:
 		return lifecycle.Invalid.Errorf(
-			"the site has no platform that applies a configuration, global data or docs; omit them")
+			"this site's platform does not support a configuration, global data or docs; remove them from the request")
 	}
 	return nil
 }

@@ -48,8 +48,8 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 	case err != nil:
 		return "", err
 	case status.Order != o.order.ID:
-		return "", lifecycle.Precondition.Errorf("the installer does not have this run's order; " +
-			"continue the job to plan the node again")
+		return "", lifecycle.Precondition.Errorf(
+			"the installer has no record of this installation; continue the job to plan the node again")
 	case status.Stage == InstallRefused:
 		const refusal = "the installer was refused, and has written nothing: %s; %s, then continue the job"
 		if !o.order.Unreachable {

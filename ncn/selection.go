@@ -40,7 +40,8 @@ func (s scope) validate() error {
 	}
 	for _, op := range s.ops {
 		if !s.hasPlaceIn(op) {
-			return lifecycle.Invalid.Errorf("the operation %.50q has no %s; omit it", op, s.describePlace())
+			return lifecycle.Invalid.Errorf(
+				"the operation %.50q has no %s; remove that operation", op, s.describePlace())
 		}
 	}
 	for _, role := range s.roles {
@@ -234,7 +235,7 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 			func(c Check) bool { return c.Name == use.Name },
 		) {
 			return selection{}, lifecycle.Invalid.Errorf(
-				"the check %s is built in and needs no request; omit it",
+				"the check %s is built in and runs automatically; remove it from the request",
 				use.Name,
 			)
 		}
@@ -258,9 +259,11 @@ func checkMayRequestBuiltIn(use Use, op Op, roles ...lifecycle.Role) error {
 	case !isOptionalBuiltIn(use):
 		return nil
 	case !op.has(returnsToService) && !validatesServices:
-		return lifecycle.Invalid.Errorf("the check %s is not for the operation %s; omit it", use.Name, op)
+		return lifecycle.Invalid.Errorf(
+			"the check %s does not apply to the operation %s; remove it from the request", use.Name, op)
 	case isNewPods(use) && !slices.ContainsFunc(roles, lifecycle.Role.InKubernetes):
-		return lifecycle.Invalid.Errorf("the check %s is only for masters and workers; omit it", use.Name)
+		return lifecycle.Invalid.Errorf(
+			"the check %s applies only to masters and workers; remove it from the request", use.Name)
 	}
 	return nil
 }
@@ -289,16 +292,18 @@ func selectEntries(what string, registered []scope, named []Use, op Op, roles []
 		entry.Use = use
 		entry.Named = true
 		if !registered[index].fitsOp(op) {
-			return nil, lifecycle.Invalid.Errorf("%s is not for the operation %s; omit it", entry, op)
+			return nil, lifecycle.Invalid.Errorf(
+				"%s does not apply to the operation %s; remove it from the request", entry, op)
 		}
 		if !slices.ContainsFunc(roles, entry.fitsRole) && entry.Phase != Upgraded {
-			return nil, lifecycle.Invalid.Errorf("%s is only for the roles %v; omit it", entry, entry.Roles)
+			return nil, lifecycle.Invalid.Errorf(
+				"%s applies only to the roles %v; remove it from the request", entry, entry.Roles)
 		}
 		switch i := indexByName(all, use.Name); {
 		case i < 0:
 			all = append(all, entry)
 		case all[i].Named:
-			return nil, lifecycle.Invalid.Errorf("%s is named twice; name it once", entry)
+			return nil, lifecycle.Invalid.Errorf("%s is named twice; remove the duplicate", entry)
 		default:
 			all[i] = entry
 		}

@@ -228,7 +228,7 @@ func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node,
 			return nil, err
 		}
 		if other, seen := givenAs[node.Name]; seen {
-			return nil, lifecycle.Invalid.Errorf("%s and %s are the same node; name it once", name, other)
+			return nil, lifecycle.Invalid.Errorf("%s and %s are the same node; remove the duplicate", name, other)
 		}
 		nodes, givenAs[node.Name] = append(nodes, node), name
 	}

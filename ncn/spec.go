@@ -102,7 +102,7 @@ func (s Spec) Check() error {
 func (o Op) checkUsesFields(request any) error {
 	for _, name := range listSetFields(request) {
 		if !o.UsesField(name) {
-			return lifecycle.Invalid.Errorf("the operation %s does not use %s; omit it", o, name)
+			return lifecycle.Invalid.Errorf("the operation %s does not use %s; remove it from the request", o, name)
 		}
 	}
 	return nil
@@ -140,9 +140,10 @@ func (s Spec) checkValues() error {
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":
 		return lifecycle.Invalid.Errorf("force is blank; specify a reason")
 	case s.Force != "" && s.Drain != nil:
-		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
+		return lifecycle.Invalid.Errorf(
+			"drain options cannot be combined with force, which ignores all pods; remove them")
 	case s.Force != "" && hasActionsOrChecks:
-		return lifecycle.Invalid.Errorf("force runs no actions and no checks; omit them")
+		return lifecycle.Invalid.Errorf("actions and checks cannot be combined with force; remove them")
 	case s.BootTimeout < 0:
 		return lifecycle.Invalid.Errorf("bootTimeout is %v; it must be positive", s.BootTimeout)
 	case s.Drain != nil && s.Drain.Policy.EmptyDir && !s.Drain.policyOrDefault().EmptyDir:
@@ -192,8 +193,8 @@ func (s Spec) checkPolicy() error {
 	usesGroups := p.Serial || len(p.After) > 0 || p.MaxPerGroup != 0 || len(p.MaxByGroup) > 0
 	if s.Op == OpUpgrade && usesGroups {
 		return lifecycle.Invalid.Errorf(
-			"an upgrade has its own order; leave serial, after, maxPerGroup and maxByGroup " +
-				"out of the policy, and set maxConcurrent")
+			"an upgrade has its own order; remove serial, after, maxPerGroup and maxByGroup from the policy, " +
+				"and use maxConcurrent")
 	}
 	return p.Check()
 }
@@ -209,7 +210,7 @@ func (s Spec) checkNodeRole(node lifecycle.Node) error {
 		return lifecycle.Precondition.Errorf("the operation %s is not for standalone hosts, which support only "+
 			"reboot, maintain, power, validate, unlock and backup", s.Op)
 	case s.Op == OpPowerOn && s.Force != "" && node.Role != lifecycle.Storage:
-		return lifecycle.Invalid.Errorf("only a storage node is turned on by force; leave force out")
+		return lifecycle.Invalid.Errorf("a forced power-on applies only to storage nodes; remove force")
 	}
 	return nil
 }

@@ -185,10 +185,10 @@ func (t Timer) check() error {
 		return lifecycle.Invalid.Errorf("a timer cannot run the operation %.50q; use reboot or maintain", spec.Op)
 	case len(spec.Actions) == 0 && spec.If == "":
 		return lifecycle.Invalid.Errorf(
-			"the timer would disrupt every node at every call; specify an action or a condition",
+			"the timer would disrupt every node every time it runs; specify an action or a condition",
 		)
 	case len(spec.Consent) > 0:
-		return lifecycle.Invalid.Errorf("a timer does not accept per-node consent; leave consent out")
+		return lifecycle.Invalid.Errorf("a timer does not accept per-node consent; remove it")
 	case t.Retention < 0:
 		return lifecycle.Invalid.Errorf("the retention is %v; it must be positive", t.Retention)
 	}
@@ -246,7 +246,8 @@ func (c *timerCall) readJobs(ctx context.Context) (err error) {
 
 func (c *timerCall) checkNoOpenJob() error {
 	if len(c.open) > 0 {
-		return lifecycle.Conflict.Errorf("job %s is open, and the next call finishes it first", c.open[0].ID)
+		return lifecycle.Conflict.Errorf(
+			"job %s is unfinished, and the next scheduled run resumes it first", c.open[0].ID)
 	}
 	return nil
 }

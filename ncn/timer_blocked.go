@@ -267,7 +267,7 @@ func (c *timerCall) checkSoakIsOver() error {
 	for _, h := range slices.Backward(c.last.Hosts) {
 		end := h.Ended.Add(time.Duration(c.Spec.Policy.Waves.Soak))
 		if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) && c.Site.currentTime().Before(end) {
-			return lifecycle.Deferred.Errorf("%s is soaking until %s; a later call continues",
+			return lifecycle.Deferred.Errorf("%s is soaking until %s; a later scheduled run continues the job",
 				h.Name, end.Format(time.RFC3339))
 		}
 	}

@@ -211,7 +211,8 @@ func (g *lockCheckingController) validate(bmc BMC) error {
 	}
 	if g.locks == nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
-			"the power.Locks is nil: set one, such as csm.NewLocks(…), or leave the Guard out"), bmc.String())
+			"no lock service (power.Locks is nil): create one, for example with csm.NewLocks, "+
+				"or remove the Guard"), bmc.String())
 	}
 	return g.err
 }

@@ -140,10 +140,10 @@ type Controller interface {
 func validateArgs(ctl Controller, bmc BMC, opts []Option) error {
 	if ctl == nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
-			"the power.Controller is nil: set one, such as ipmi.New(…)"), bmc.String())
+			"no BMC client (power.Controller is nil): create one, for example with ipmi.New"), bmc.String())
 	}
 	if bmc.Host == "" {
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC has no Host: give its address"), bmc.Name)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC has no Host: specify its address"), bmc.Name)
 	}
 	return lifecycle.Wrap(newOptions(opts).checkDurations(), bmc.String())
 }

@@ -40,7 +40,8 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 			case w.lastErr != nil:
 				return lifecycle.Wrap(w.lastErr, bmc.String())
 			}
-			lost := lifecycle.Unavailable.Errorf("asked the BMC for %q, it keeps %q after %d writes%s: %w",
+			lost := lifecycle.Unavailable.Errorf(
+				"cannot set the boot override to %q: the BMC still reports %q after %d attempts%s: %w",
 				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept), adviceForLostOverride(b, kept))
 			return lifecycle.Wrap(lost, bmc.String())
 		}
@@ -57,7 +58,7 @@ func (o options) acceptsOverride(kept, asked Boot) bool {
 
 func adviceForLostOverride(asked, kept Boot) error {
 	if kept.Device == asked.Device && !kept.FirmwareUnknown && kept.EFI != asked.EFI {
-		advice := errors.New("ask for the firmware that the BMC keeps, if the machine boots with that setting")
+		advice := errors.New("request the firmware mode that the BMC reports, if the machine can boot in that mode")
 		return lifecycle.WrapOption(advice, "Boot.EFI")
 	}
 	return errors.New("set the boot device in the firmware's setup, or choose an override that the BMC supports")

@@ -34,7 +34,8 @@ func turnOffAndSettle(ctx context.Context, ctl Controller, bmc BMC, o options, d
 		}
 	}
 	return lifecycle.Wrap(lifecycle.Conflict.Errorf(
-		"the machine was off %d times, and on again each time within %v: find out who else turns it on", maxSends,
+		"the machine was powered off %d times, but came back on within %v each time: find out what is powering it on",
+		maxSends,
 		d), bmc.String())
 }
 

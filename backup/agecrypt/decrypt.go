@@ -27,8 +27,8 @@ func (s *sealer) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) 
 
 func (s *sealer) newDecryptingReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	if sealing.Algorithm != algorithm {
-		return nil, lifecycle.Precondition.Errorf("the archive is sealed with %.100q, but this store supports only "+
-			"%s: use the store that made it", sealing.Algorithm, algorithm)
+		return nil, lifecycle.Precondition.Errorf("the archive is encrypted with %.100q, "+
+			"but this store supports only %s: use the store that created it", sealing.Algorithm, algorithm)
 	}
 	identities, err := s.loadIdentities(ctx)
 	if err != nil {
@@ -37,11 +37,11 @@ func (s *sealer) newDecryptingReader(ctx context.Context, r io.Reader, sealing b
 	plain, err := age.Decrypt(r, identities...)
 	if none := new(age.NoIdentityMatchError); errors.As(err, &none) {
 		return nil, lifecycle.Precondition.Errorf("none of the %d identities in the credential %q decrypts the "+
-			"archive, which is sealed for %s: add a matching private key",
+			"archive, which is encrypted for %s: add a matching private key",
 			len(identities), credentialName, strings.Join(sealing.Recipients, ", "))
 	}
 	if err != nil {
-		return nil, lifecycle.Precondition.Errorf("the archive is not sealed as the manifest says: %w", err)
+		return nil, lifecycle.Precondition.Errorf("the archive is not encrypted as the manifest says: %w", err)
 	}
 	return plain, nil
 }
@@ -57,7 +57,7 @@ func (s *sealer) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	all, err := age.ParseIdentities(strings.NewReader(c.Password.Reveal()))
 	if err != nil { // do not include err, which might quote a part of the key
 		return nil, lifecycle.Invalid.Errorf(
-			`the password of the credential %q is not an age identity: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
+			`the password of the credential %q is not an age identity: expected a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
 			credentialName,
 		)
 	}

@@ -44,7 +44,7 @@ func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, erro
 	sealing := backup.Sealing{Algorithm: algorithm}
 	if len(recipients) == 0 {
 		return nil, sealing, lifecycle.Invalid.Errorf(
-			"Recipients is empty: add the public keys that may open the backup")
+			"Recipients is empty: add the public keys that may decrypt the backup")
 	}
 	var all []age.Recipient
 	for i, text := range recipients {
@@ -53,7 +53,7 @@ func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, erro
 			// Show neither the text nor age's error, because the text may be a private key by
 			// mistake.
 			return nil, sealing, lifecycle.Invalid.Errorf(
-				`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
+				`Recipients[%d] is not an age public key: expected "age1…" or "age1pq1…", as age-keygen prints it`, i)
 		}
 		all = append(all, parsed...)
 		sealing.Recipients = append(sealing.Recipients, recipientFingerprint(text))

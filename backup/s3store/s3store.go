@@ -110,18 +110,18 @@ func (cfg Config) validate() error {
 	switch {
 	case cfg.Prefix != "" && backup.CheckKey(cfg.Prefix) != nil:
 		return fmt.Errorf(
-			"Prefix %.100q is not a valid key prefix: want parts of letters, digits, '.', '_', '-' between slashes",
+			"Prefix %.100q is not a valid key prefix: expected parts of letters, digits, '.', '_', '-' between slashes",
 			cfg.Prefix)
 	case (cfg.Credentials == nil) == (cfg.WebIdentity == nil):
 		return fmt.Errorf("set either Credentials or WebIdentity, not both")
 	case cfg.WebIdentity != nil && (cfg.WebIdentity.Tokens == nil || cfg.WebIdentity.RoleARN == ""):
 		return fmt.Errorf("WebIdentity is missing Tokens or RoleARN")
 	case cfg.PartSize < minPartSize || cfg.PartSize > maxPartSize:
-		return fmt.Errorf("PartSize is %d: want %d to %d bytes", cfg.PartSize, minPartSize, maxPartSize)
+		return fmt.Errorf("PartSize is %d: must be %d to %d bytes", cfg.PartSize, minPartSize, maxPartSize)
 	case cfg.Concurrency < 1 || cfg.Concurrency > 64:
-		return fmt.Errorf("Concurrency is %d: want 1 to 64", cfg.Concurrency)
+		return fmt.Errorf("Concurrency is %d: must be 1 to 64", cfg.Concurrency)
 	case cfg.MaxObjectSize < 0 || cfg.MaxObjectSize > cfg.PartSize*maxParts:
-		return fmt.Errorf("MaxObjectSize is %d: want 0 to %d parts of %d bytes; raise PartSize", cfg.MaxObjectSize,
+		return fmt.Errorf("MaxObjectSize is %d: must be 0 to %d parts of %d bytes; raise PartSize", cfg.MaxObjectSize,
 			maxParts, cfg.PartSize)
 	case cfg.WebIdentity != nil:
 		return s3client.CheckURL("WebIdentity.Endpoint", cfg.WebIdentity.Endpoint, cfg.PlainHTTP)

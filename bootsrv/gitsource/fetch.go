@@ -38,7 +38,7 @@ func (s *source) Fetch(ctx context.Context, url string, limit int64) (name strin
 
 func (s *source) fetchFile(ctx context.Context, url string, limit int64) (string, []byte, error) {
 	if limit <= 0 {
-		return "", nil, invalidErrorf("the limit is %d bytes: want more than 0", limit)
+		return "", nil, invalidErrorf("the limit is %d bytes: must be positive", limit)
 	}
 	at, err := parseGitFileURL(url)
 	if err != nil {

@@ -27,8 +27,8 @@ func (s *source) openUploadPackConn(ctx context.Context, at gitFileURL) (uploadP
 	case at.scheme == "ssh":
 		return s.openSSH(ctx, at)
 	case at.scheme == "http" && !s.cfg.AllowHTTP:
-		return nil, invalidErrorf("the URL is git+http://, which anybody on the way can read and change: use " +
-			"git+https://, or set Config.AllowHTTP")
+		return nil, invalidErrorf("the URL is git+http://, which can be read and changed in transit: " +
+			"use git+https://, or set Config.AllowHTTP")
 	}
 	w := &httpConn{s: s, base: at.scheme + "://" + hostPort(at, "") + at.repo, host: at.host}
 	if s.cfg.Credentials == nil {

@@ -201,7 +201,7 @@ func (o *objectStore) readBlob(hash plumbing.Hash, shown string, limit int64) ([
 	case blob == nil || blob.kind == plumbing.BlobObject && int64(len(blob.data)) > limit:
 		// The request's filter makes the server leave out files above the limit.
 		return nil, lifecycle.Unavailable.Errorf(
-			"%q is larger than %d bytes, or missing from the pack: make the file smaller, or raise the limit",
+			"%q is larger than %d bytes, or missing from the pack: reduce its size or raise the limit",
 			shown, limit)
 	case blob.kind != plumbing.BlobObject:
 		return nil, corruptPackErrorf("%q is not a blob", shown)

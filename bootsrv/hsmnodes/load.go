@@ -48,8 +48,8 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 		}
 	}
 	if len(nodes) == 0 {
-		return lifecycle.Precondition.Errorf("none of the %d nodes of HSM boots from this server: check that HSM "+
-			"still has the nodes, or correct Overlay", len(components.Components))
+		return lifecycle.Precondition.Errorf("no nodes to serve: HSM returned %d nodes, and none was selected; "+
+			"check HSM and the Config.Overlay filter", len(components.Components))
 	}
 	nodes, err := bootsrv.ResolveGroups(nodes, n.cfg.Groups)
 	if err != nil {

@@ -67,7 +67,7 @@ func (c *Compiler) compileWithWarnings(name string, data []byte) ([]byte, []stri
 		return lifecycle.Invalid.Errorf("%s is refused: %w", sanitizeMessage(path.Base(name)), err)
 	}
 	if c == nil || c.cfg.MaxBytes == 0 {
-		return nil, nil, lifecycle.Invalid.Errorf("make a Compiler with ignconf.New")
+		return nil, nil, lifecycle.Invalid.Errorf("create a Compiler with ignconf.New")
 	}
 	if len(data) > c.cfg.MaxBytes {
 		return nil, nil, invalid(c.sizeLimitError(len(data)))

@@ -31,13 +31,13 @@ type passwordHash interface {
 func parseHash(text string) (passwordHash, error) {
 	switch {
 	case text == "":
-		return nil, invalidHashErrorf("is empty: make one with passhash.Hash")
+		return nil, invalidHashErrorf("is empty: create one with passhash.Hash")
 	case strings.HasPrefix(text, "$argon2id$"):
 		return parseArgon2(text)
 	case strings.HasPrefix(text, "$2a$"), strings.HasPrefix(text, "$2b$"), strings.HasPrefix(text, "$2y$"):
 		return parseBcrypt(text)
 	}
-	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: make one with passhash.Hash")
+	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: create one with passhash.Hash")
 }
 
 func invalidHashErrorf(format string, args ...any) error {

@@ -75,7 +75,7 @@ func (d *nodeDir) statYAMLFiles() ([]fileStamp, error) {
 			return nil, err
 		}
 		if total += info.Size(); total > d.cfg.MaxTotalBytes || len(files) == maxFiles {
-			return nil, lifecycle.Invalid.Errorf("the files in %s are more than %d, or have more than %d bytes: "+
+			return nil, lifecycle.Invalid.Errorf("the directory %s exceeds the limit of %d files or %d bytes: "+
 				"check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.MaxTotalBytes)
 		}
 		files = append(files, fileStamp{name, info})
@@ -152,7 +152,7 @@ func classifyFileError(err error) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return lifecycle.NotFound.Errorf("%w: create it, or remove the link to it", err)
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Denied.Errorf("%w: let this program read it", err)
+		return lifecycle.Denied.Errorf("%w: grant this program read access", err)
 	case errors.As(err, &p) && strings.Contains(p.Err.Error(), "escapes"):
 		return lifecycle.Invalid.Errorf("%w: replace the link with the file", err)
 	}

@@ -18,7 +18,8 @@ import (
 func (c *cluster) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
 	urls := strings.Split(peer, ",")
 	if _, err := types.NewURLs(urls); err != nil {
-		return added, lifecycle.Invalid.Errorf("%q is not a peer URL: want one such as https://10.252.1.9:2380: %w",
+		return added, lifecycle.Invalid.Errorf(
+			"%q is not a peer URL: expected a URL such as https://10.252.1.9:2380: %w",
 			peer, err)
 	}
 	err = c.changeMembership(ctx, 0, func(ctx context.Context, client *clientv3.Client) error {

@@ -36,7 +36,7 @@ func (g *SingleFlight[K, V]) Do(
 ) (none V, err error) {
 	f := g.joinOrStartFetch(ctx, key, fetch)
 	if f == nil {
-		return none, lifecycle.Unavailable.Errorf("%d other files are being read or made: ask again", g.Limit)
+		return none, lifecycle.Unavailable.Errorf("%d other files are being read or generated: try again", g.Limit)
 	}
 	select {
 	case <-f.done:

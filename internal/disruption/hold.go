@@ -156,7 +156,8 @@ func (h *Hold) keep(ctx context.Context, e *Lock) error {
 			return err
 		}
 		if c.Need == Capacity && c.Stamp == "" && r.Holder(c.Node) == nil {
-			return lifecycle.Conflict.Errorf("%w, or was: the reservation expired before the first change", ErrBusy)
+			return lifecycle.Conflict.Errorf(
+				"this job's lock on the node expired before it made any change, and it is possible that %w", ErrBusy)
 		}
 		c.Granted, c.Stamp, c.Need = true, h.run.Stamp, cmp.Or(c.Need, h.run.Need)
 

@@ -51,7 +51,8 @@ func (d *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journ
 	is := planRecord(d.plan)
 	switch {
 	case was.Kind != is.Kind:
-		return nil, lifecycle.Conflict.Errorf("the run is a %s, the planner makes a %s", was.Kind, is.Kind)
+		return nil, lifecycle.Conflict.Errorf(
+			"the run has the kind %s, but the planner returned the kind %s", was.Kind, is.Kind)
 	case slices.EqualFunc(d.plan.Steps, was.Steps, matchesRecord) &&
 		slices.EqualFunc(d.plan.Finally, was.Finally, matchesRecord):
 		return nil, nil
@@ -100,7 +101,7 @@ func (d *executor) followRecordedSteps(recorded []journal.StepRecord) {
 	steps, lostOneShot := d.implementRecordedSteps(recorded)
 	cause := cmp.Or(
 		lostOneShot,
-		lifecycle.Conflict.Errorf("%w; continue the job to plan the rest again", errStepsDiffer),
+		lifecycle.Conflict.Errorf("%w; continue the job to replan its remaining steps", errStepsDiffer),
 	)
 	isIntact := !d.hasBegunAny(steps, "", disrupts)
 	d.plan.Steps = nil

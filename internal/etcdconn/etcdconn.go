@@ -48,7 +48,7 @@ func (l Login) LoadTLSConfig(ctx context.Context, endpoints []string) (*tls.Conf
 			secure++
 		case !strings.HasPrefix(endpoint, "http://"):
 			return nil, lifecycle.Invalid.Errorf(
-				"the endpoint %q is not a URL: want one such as https://ncn-m001.nmn:2379", endpoint)
+				"the endpoint %q is not a URL: expected a URL such as https://ncn-m001.nmn:2379", endpoint)
 		}
 	}
 	if secure == 0 {

@@ -216,7 +216,7 @@ func decodeJSON(body []byte, out any) error {
 		return fmt.Errorf("the body is not the JSON that was expected: %s", describeJSONError(err))
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("the body continues after its JSON value")
+		return errors.New("the body has unexpected data after the JSON value")
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ var (
 	leadMagic   = []byte{0xed, 0xab, 0xee, 0xdb}
 	headerMagic = []byte{0x8e, 0xad, 0xe8, 0x01}
 
-	errNoPackage = errors.New("it is no rpm package, or ends early")
+	errNoPackage = errors.New("it is not an RPM package, or it is truncated")
 
 	// ErrTooLarge is in the error chain if a header exceeds the size limit.
 	ErrTooLarge = errors.New("a header is too large")

@@ -65,8 +65,8 @@ func CheckURL(field, text string, plainHTTP bool) error {
 		u.RawQuery+u.Fragment != "":
 		return fmt.Errorf("%s is not of the form https://host[:port]", field)
 	case u.Scheme == "http" && !plainHTTP:
-		return fmt.Errorf("%s is http://, over which objects can be read and changed on the way: "+
-			"use https://, or accept it with PlainHTTP", field)
+		return fmt.Errorf("%s is http://, over which objects can be read and changed in transit: use https://, "+
+			"or accept it with PlainHTTP", field)
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func (c *Client) fetchStaticKeys(ctx context.Context, refused bool) (none aws.Cr
 	}
 	if got.Username == "" || got.Password.IsZero() {
 		return none, lifecycle.Unauthenticated.Errorf(
-			"the credentials %q lack the access key ID (user name) or the secret key (password): put them in",
+			"the credentials %q are missing the access key ID (user name) or the secret key (password)",
 			credentialName)
 	}
 	return aws.Credentials{AccessKeyID: got.Username, SecretAccessKey: got.Password.Reveal()}, nil

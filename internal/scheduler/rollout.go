@@ -295,7 +295,7 @@ func (d *coordinator) acquireAndRestoreState(ctx context.Context) error {
 
 func (d *coordinator) replayRecords(records []journal.Record) error {
 	if end := records[len(records)-1]; end.Type == journal.RecordEnd {
-		return lifecycle.Precondition.Errorf("rollout %s has ended %s: make a new one, with another ID",
+		return lifecycle.Precondition.Errorf("rollout %s has ended %s: create a new one, with another ID",
 			d.rollout.ID, end.State)
 	}
 	a, err := decodePlanArgs(records)

@@ -25,14 +25,14 @@ func (w Window) parseWindow() (parsedWindow, error) {
 	var err error
 	if out.zone, err = time.LoadLocation(w.Location); err != nil || w.Location == "Local" {
 		return out, lifecycle.Invalid.Errorf(
-			"%q is not a known time zone: want an IANA name such as Europe/Zurich, and "+
-				"the zone data installed (or the program built with the package time/tzdata)",
+			"%q is not a known time zone: expected an IANA name such as Europe/Zurich, "+
+				"and the zone data installed (or the program built with the package time/tzdata)",
 			w.Location,
 		)
 	}
 	for _, d := range w.Days {
 		if d < time.Sunday || d > time.Saturday {
-			return out, lifecycle.Invalid.Errorf("day %d: want 0 (Sunday) to 6", d)
+			return out, lifecycle.Invalid.Errorf("invalid weekday %d: must be between 0 (Sunday) and 6", d)
 		}
 		out.days[d] = true
 	}
@@ -50,7 +50,7 @@ func (w Window) parseWindow() (parsedWindow, error) {
 func parseTimeOfDay(text string) (int, error) {
 	clock, err := time.Parse("15:04", text)
 	if err != nil {
-		return 0, lifecycle.Invalid.Errorf("%q is not a time of day: want 22:00", text)
+		return 0, lifecycle.Invalid.Errorf("invalid time of day %q: use HH:MM, such as 22:00", text)
 	}
 	return clock.Hour()*60 + clock.Minute(), nil
 }

@@ -75,8 +75,9 @@ func (i *installer) Check(ctx context.Context, order ncn.InstallOrder) error {
 	case order.Image == nil || *order.Image == shown:
 		return nil
 	case shown == ncn.ImageRef{}:
-		return lifecycle.Precondition.Errorf("the status command reports no image for %s, so %s could not be "+
-			"verified; omit the image, or let the command report it", order.Node.Name, order.Image)
+		return lifecycle.Precondition.Errorf("the status command reports no image for %s, "+
+			"so %s could not be verified; omit the image, or change the command to report "+
+			"it", order.Node.Name, order.Image)
 	case !canSetImage:
 		return lifecycle.Precondition.Errorf("%s is set to install %s, but no check command has printed "+
 			"can-set-image; set %s in the provisioning system first", order.Node.Name, shown, order.Image)
@@ -90,7 +91,8 @@ func checkSupported(order ncn.InstallOrder) error {
 		return lifecycle.Precondition.Errorf("the site's commands cannot guarantee that the OSDs of %s survive; "+
 			"use another installer for this node", order.Node.Name)
 	case order.Configuration != "" || len(order.GlobalData) > 0:
-		return lifecycle.Invalid.Errorf("the site's commands apply no configuration or global data; omit them")
+		return lifecycle.Invalid.Errorf(
+			"the installer commands do not support a configuration or global data; remove them from the request")
 	}
 	return nil
 }
@@ -172,8 +174,8 @@ func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.Instal
 	}
 	var ok bool
 	if status, ok = parseStatus(out); !ok {
-		return status, lifecycle.Internal.Errorf(`the status command prints %.100q for %s; let it print "armed", `+
-			`"disarmed", or the JSON of docs/reference/installers.md`, bytes.TrimSpace(out), node.Name)
+		return status, lifecycle.Internal.Errorf("the status command prints %.100q for %s; it must print \"armed\", "+
+			"\"disarmed\", or the JSON of docs/reference/installers.md", bytes.TrimSpace(out), node.Name)
 	}
 	return status, nil
 }

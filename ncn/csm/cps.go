@@ -75,7 +75,7 @@ func filterProjectors(response []cpsWorkerEntry, nodes []string) ([]Projector, e
 		}
 		if w.Node == "" {
 			return nil, lifecycle.Internal.Errorf(
-				"CPS lists the pod %.64q on no node: see `cray cps deployment list`", w.Pod)
+				"CPS reports no node for the pod %.64q: see `cray cps deployment list`", w.Pod)
 		}
 		list = append(list, Projector{Node: w.Node, Pod: w.Pod, State: w.podState()})
 	}

@@ -300,7 +300,7 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 		if !ok {
 			return cmp.Or(
 				ctx.Err(),
-				lifecycle.Precondition.Errorf("a first boot copies files from %s, which %s: bring that node back first",
+				lifecycle.Precondition.Errorf("a first boot copies files from %s, which %s: repair that node first",
 					n.Name, reason),
 			)
 		}

@@ -344,7 +344,7 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 			return nil, nil
 		}
 		return nil, lifecycle.Unavailable.Errorf(
-			"no other worker can take Nexus while %s is away (%s); bring one back first", w.Name,
+			"no other worker can take Nexus while %s is down (%s); return one to service first", w.Name,
 			cmp.Or(joinReasons(unschedulable), "none is in Kubernetes"))
 	}
 	if len(unschedulable) > 0 {

@@ -148,7 +148,7 @@ func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 	}
 	if len(ofJob) == 1 {
 		return ncn.NotNeeded.Errorf(
-			"the job that upgrades the last node runs it (%s)", strings.Join(kinds, ", "))
+			"postponed until the remaining nodes have been upgraded (%s)", strings.Join(kinds, ", "))
 	}
 	return lifecycle.Precondition.Errorf("the nodes run different releases: %s; upgrade the others first",
 		strings.Join(kinds, ", "))

@@ -90,8 +90,8 @@ func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
 	}
 	if next < now {
 		return lifecycle.Precondition.Errorf(
-			"the image %s is from an older release than CSM 1.%d, which is installed; "+
-				"give a newer image, or undo an upgrade with rollback",
+			"the image %s is from an older release than CSM 1.%d, which is installed; specify a newer image, "+
+				"or undo an upgrade with rollback",
 			t.Outline.To,
 			now,
 		)

@@ -24,7 +24,7 @@ const (
 // cannot correct. next is the image that the node will boot.
 func checkOrderKeepsOSDs(o ncn.InstallOrder, next ncn.ImageRef) error {
 	if erase, isSet := o.GlobalData[wipeOSDsKey]; isSet && erase != "no" {
-		return lifecycle.Precondition.Errorf("the global data would set %s to %v: omit it", wipeOSDsKey, erase)
+		return lifecycle.Precondition.Errorf("the global data would set %s to %v: remove that key", wipeOSDsKey, erase)
 	}
 	// The image's generation determines how it is installed.
 	if !isOldImage(next) && !strings.HasPrefix(next.String(), newImages+"/") {

@@ -186,7 +186,7 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 		Secrets:    []lifecycle.Secret{jwt},
 	}, &response)
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, end, lifecycle.Unauthenticated.Errorf("Vault refuses the service account for its role %.100q; "+
+		return none, end, lifecycle.Unauthenticated.Errorf("Vault rejected the service account for its role %.100q; "+
 			"bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
 	}
 	if err != nil {

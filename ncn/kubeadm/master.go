@@ -44,9 +44,9 @@ func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, pro
 	}
 	if len(reasons) == 0 {
 		return lifecycle.Precondition.Errorf(
-			"the inventory has no other master that could let %s join again; list the masters there", t.Node.Name)
+			"%s needs another master to rejoin the cluster; add the other masters to the inventory", t.Node.Name)
 	}
-	return kind.Errorf("no master can let %s join again (%s); repair one of them",
+	return kind.Errorf("%s cannot rejoin the cluster, because no other master is usable (%s); repair one of them",
 		t.Node.Name, strings.Join(reasons, "; "))
 }
 

@@ -117,7 +117,7 @@ func (d *director) Identify(ctx context.Context, from netip.Addr) (*bootsrv.Node
 		return nil, asServerError(err)
 	}
 	if !o.isLive() {
-		return nil, lifecycle.Denied.Errorf("no installation is ordered for the address %s", from)
+		return nil, lifecycle.Denied.Errorf("no installation is pending for the address %s", from)
 	}
 	node, err := templateNode(ctx, d.files.Nodes, o.terms)
 	return node, asServerError(err)
@@ -271,7 +271,7 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	case o.stage == ncn.InstallAsking:
 		return "", bootsrv.ErrRetryLater
 	case !o.mayWrite():
-		return "", lifecycle.Denied.Errorf("the order is used up")
+		return "", lifecycle.Denied.Errorf("the permission to install this node is no longer valid")
 	}
 
 	var b strings.Builder
@@ -352,7 +352,7 @@ func (d *director) handleDone(ctx context.Context, o *order, m message) (_ strin
 		}
 	}
 	if o.stage != ncn.InstallDone || !slices.Equal(o.hostKeys, keys) {
-		return "", lifecycle.Denied.Errorf("the order is %s and does not accept host keys", o.stage)
+		return "", lifecycle.Denied.Errorf("cannot accept host keys: the installation is in the stage %s", o.stage)
 	}
 	return "ok\n", nil
 }
@@ -365,7 +365,8 @@ func (d *director) handleFailed(ctx context.Context, o *order, m message) (_ str
 		}
 	}
 	if o.stage != ncn.InstallFailed {
-		return "", lifecycle.Denied.Errorf("the order is %s and does not accept a failure report", o.stage)
+		return "", lifecycle.Denied.Errorf(
+			"cannot accept a failure report: the installation is in the stage %s", o.stage)
 	}
 	return "ok\n", nil
 }

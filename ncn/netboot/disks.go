@@ -89,7 +89,7 @@ func selectDevices(t terms, uuid string, diskLines []string) ([]string, error) {
 		}
 		d, problem := matchDisk(id, disk.Size, seen)
 		if problem == "" && slices.Contains(paths, d.path) {
-			problem = "is " + d.path + ", which the order names twice"
+			problem = "is " + d.path + ", which is selected twice"
 		}
 		if problem != "" {
 			return nil, fmt.Errorf("disk %s %s: check the node's disks; the installer sees %v", disk.ID, problem, seen)

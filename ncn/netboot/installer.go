@@ -261,7 +261,7 @@ func checkRequest(o ncn.InstallOrder) error {
 			return lifecycle.Invalid.Errorf("the disk ID %q is not valid: use wwn-WWN or serial-SERIAL", disk.ID)
 		}
 		if seen[disk.ID] {
-			return lifecycle.Precondition.Errorf("the order has the disk %s twice: give each disk its own ID", disk.ID)
+			return lifecycle.Precondition.Errorf("the disk %s is selected twice: give each disk its own ID", disk.ID)
 		}
 		seen[disk.ID] = true
 	}
@@ -445,7 +445,8 @@ func explainMissingRun(err error, run string) error {
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return err
 	}
-	return lifecycle.Precondition.Errorf("the installer's journal has no run %s: give the installer the site's journal",
+	return lifecycle.Precondition.Errorf(
+		"run %s is not in the installer's journal: configure the installer and the site with the same journal",
 		run)
 }
 
@@ -466,7 +467,7 @@ func (i *Installer) admit(ctx context.Context, o ncn.InstallOrder) error {
 	}
 	i.listener.tryToListen(ctx)
 	if current.ID != o.ID {
-		return lifecycle.Precondition.Errorf("the order %s is not armed: arm the node first", o.ID)
+		return lifecycle.Precondition.Errorf("the installation %s is not armed: arm the node first", o.ID)
 	}
 
 	isFresh := current.isAdmitted(time.Now().Add(admissionLifetime / 2))
@@ -480,7 +481,8 @@ func (i *Installer) admit(ctx context.Context, o ncn.InstallOrder) error {
 	}
 
 	if current.stage == ncn.InstallArmed {
-		return lifecycle.Precondition.Errorf("the installer has not asked yet: wait for its request")
+		return lifecycle.Precondition.Errorf(
+			"the installer has not requested permission to erase yet: wait for its request")
 	}
 	if current.stage == ncn.InstallRefused {
 		return lifecycle.Precondition.Errorf("the installer was refused: %s", current.reason)

@@ -166,8 +166,9 @@ func checkMirrors(ctx context.Context, cfg bootsrv.Config, t terms, installs []s
 	}
 	ignoresMirror := func(text string) bool { return !raid1.MatchString(text) || slices.Contains(plain.installs, text) }
 	if slices.ContainsFunc(installs, ignoresMirror) {
-		return lifecycle.Precondition.Errorf("%w with the image %s: let its install template make a RAID1 root on "+
-			"{{.attr._mirror}} disks, as the shipped templates do", ncn.ErrCannotMirror, t.Image)
+		return lifecycle.Precondition.Errorf("%w with the image %s: "+
+			"change its install template to create a RAID1 root on {{.attr._mirror}} disks, "+
+			"as the shipped templates do", ncn.ErrCannotMirror, t.Image)
 	}
 	return nil
 }
@@ -444,9 +445,10 @@ func (l *linter) lintInstallTemplate(ctx context.Context, script string, paths [
 		l.report(script, "names no install template that can be checked for the guard: put the template into "+
 			"kickstarts/ as a text file, and name it on the kernel line")
 	case !strings.Contains(all, "/boot/guard.sh") || !guardBegin.MatchString(all):
-		l.report(template, "would erase a disk without asking: fetch /boot/guard.sh, and run \"guard.sh begin\" first")
+		l.report(template, "would erase a disk without permission: fetch /boot/guard.sh, "+
+			"and run \"guard.sh begin\" first")
 	case !guardDone.MatchString(all):
-		l.report(template, "never reports its end: run \"guard.sh done ROOT\" last")
+		l.report(template, "never reports completion: run \"guard.sh done ROOT\" last")
 	}
 }
 

@@ -125,7 +125,8 @@ func (o *order) apply(e event) {
 	case e.Type == eventFetched && o.stage == ncn.InstallArmed:
 		o.fetches, o.ticket = o.fetches+1, e.Ticket
 		if o.fetches > maxFetches {
-			o.refuse(fmt.Sprintf("the installer was booted %d times and never asked: read the console", maxFetches))
+			o.refuse(fmt.Sprintf("the installer was booted %d times and never requested permission to erase: "+
+				"check the console", maxFetches))
 		}
 	case e.Type == eventAsked && o.stage == ncn.InstallArmed && e.Ticket == o.ticket:
 		o.stage, o.secret, o.devices = ncn.InstallAsking, e.Secret, e.Devices

@@ -342,8 +342,8 @@ func (r *Runner) classifyHandshakeError(
 			p.dialAddress(), id.user, len(id.signers), lifecycle.WrapOption(err, "Config.KeyFile"))
 	case hostAccepted && loginRejected:
 		return p.errorf(lifecycle.Unauthenticated,
-			"%s refuses the login as %s, nothing was run: %w; add our public key to that "+
-				"user's authorized_keys there", p.dialAddress(), id.user, err)
+			"%s rejected the login as %s, nothing was run: %w; add our public key to that user's authorized_keys there",
+			p.dialAddress(), id.user, err)
 	case ctx.Err() != nil:
 		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.dialAddress(),
 			r.cfg.Timeout)

@@ -131,7 +131,7 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 			return nil, errConnFull
 		case isRefused:
 			return nil, p.errorf(lifecycle.Unavailable,
-				"the SSH server refuses a new session: %w; nothing was run: see MaxSessions in its sshd_config", err)
+				"the SSH server rejected a new session: %w; nothing was run: see MaxSessions in its sshd_config", err)
 		case ctx.Err() != nil:
 			return nil, p.contextError(ctx, "opening a session")
 		case opening.Err() != nil:

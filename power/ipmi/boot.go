@@ -134,7 +134,7 @@ func encodeBootFlags(b power.Boot) ([]byte, error) {
 			return validBootFlags(selector, b), nil
 		}
 	}
-	return nil, fmt.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
+	return nil, fmt.Errorf("unsupported boot device %q: must be none, pxe or disk", string(b.Device))
 }
 
 func validBootFlags(selector byte, b power.Boot) []byte {

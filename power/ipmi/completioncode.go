@@ -60,7 +60,7 @@ func wrapQueryError(bmc power.BMC, what string, ended, err error) error {
 	case err == nil:
 		return nil
 	case ok:
-		return lifecycle.Wrap(code.errorKind(false).Errorf("the BMC refuses to %s: %s", what, code), bmc.String())
+		return lifecycle.Wrap(code.errorKind(false).Errorf("the BMC refused to %s: %s", what, code), bmc.String())
 	case ended != nil:
 		return lifecycle.Wrap(
 			lifecycle.KindOf(ended).Errorf("stopped before the BMC responded: %w", ended),
@@ -79,9 +79,9 @@ func wrapCommandError(bmc power.BMC, what string, sent bool, err error) error {
 		return nil
 	case ok && code.errorKind(true) == lifecycle.Unknown:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
-			"the BMC does not say whether it did %s: %s; check the machine before retrying", what, code), bmc.String())
+			"the BMC did not confirm %s: %s; check the machine before retrying", what, code), bmc.String())
 	case ok:
-		return lifecycle.Wrap(code.errorKind(true).Errorf("the BMC refuses %s: %s", what, code), bmc.String())
+		return lifecycle.Wrap(code.errorKind(true).Errorf("the BMC rejected %s: %s", what, code), bmc.String())
 	case sent:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
 			"%s was sent and got no response; check the machine before retrying: %w", what, err), bmc.String())

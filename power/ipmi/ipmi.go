@@ -94,19 +94,19 @@ func New(cfg Config) power.Controller {
 
 func (cfg Config) validate() error {
 	if cfg.Credentials == nil {
-		return lifecycle.Invalid.Errorf("Config.Credentials is nil: give the source of the BMCs' passwords")
+		return lifecycle.Invalid.Errorf("Config.Credentials is nil: specify the source of the BMCs' passwords")
 	}
 	for _, id := range cfg.CipherSuites {
 		if id != 17 && id != 3 {
 			return lifecycle.Invalid.Errorf(
-				"cipher suite %d is not supported: without good authentication, integrity and encryption anyone can "+
-					"control the BMC; want 17 or 3",
+				"cipher suite %d is not supported: without good authentication, "+
+					"integrity and encryption anyone can control the BMC; use 17 or 3",
 				id,
 			)
 		}
 	}
 	if _, ok := privileges[cfg.Privilege]; !ok {
-		return lifecycle.Invalid.Errorf("unknown privilege level %q: want user, operator or administrator",
+		return lifecycle.Invalid.Errorf("unknown privilege level %q: must be user, operator or administrator",
 			string(cfg.Privilege))
 	}
 	if cfg.Timeout < 0 || cfg.Timeout > maxTimeout {

@@ -160,7 +160,7 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 //	has no such target, or 501                nothing: Invalid, so that power.Fallback continues
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	if _, ok := bootTargets[b.Device]; !ok {
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk",
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unsupported boot device %q: must be none, pxe or disk",
 			string(b.Device)), bmc.String())
 	}
 	return c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {

@@ -18,8 +18,8 @@ func checkTargetName(target string) error {
 	if strings.Trim(target, ".") != "" && len(target) <= 200 && !strings.ContainsFunc(target, bad) {
 		return nil
 	}
-	return lifecycle.Invalid.Errorf("%q is not the name of a target: want 1 to 200 bytes without slashes and control "+
-		"characters, and not only dots", target)
+	return lifecycle.Invalid.Errorf("%q is not the name of a target: "+
+		"expected 1 to 200 bytes without slashes and control characters, and not only dots", target)
 }
 
 // TargetNameIfValid returns the Host of an error about target, or "" for a target that would garble
@@ -40,7 +40,7 @@ func ValidateAcquireArgs(ctx context.Context, target, run, owner string) error {
 		return err
 	}
 	if owner == "" {
-		return lifecycle.Invalid.Errorf("a lease needs an owner: DefaultOwner gives one")
+		return lifecycle.Invalid.Errorf("a lease needs an owner: use DefaultOwner")
 	}
 	return ctx.Err()
 }

@@ -235,7 +235,8 @@ func (r *Restart) checkBootedPlannedSystem(ctx context.Context, id machine.Ident
 	}
 	if r.MustErase && !id.Booted.Installs {
 		return lifecycle.Precondition.Errorf(
-			"the node booted with parameters that keep its old system; rebuild it again")
+			"the node was not reinstalled, because its boot parameters did not request an installation; " +
+				"rebuild it again")
 	}
 	if image := id.Booted.Image; r.Image.Path != "" && image != r.Image {
 		return lifecycle.Precondition.Errorf(

@@ -231,7 +231,8 @@ func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 			case status.state == "done":
 				return true, "", nil
 			case status.state == "refused":
-				return false, "", lifecycle.Precondition.Errorf("the node refused and erased nothing: %s",
+				return false, "", lifecycle.Precondition.Errorf(
+					"a safety check on the node stopped the wipe, and nothing was erased: %s",
 					status.detail)
 			case status.state == "failed":
 				return false, "", lifecycle.Internal.Errorf("the wipe stopped: %s; %s; see %s on the node",

@@ -183,7 +183,7 @@ func (c Cluster) canLoseWorker(
 	if c.isWiped(ctx, node) {
 		return nil
 	}
-	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(reasons))
+	return newTemporaryBlocker("no other worker can take its pods (%s); return one to service", joinFirstFive(reasons))
 }
 
 // whyCannotTakePods returns the reason why a worker cannot take evicted pods now, or "".
@@ -255,12 +255,14 @@ func (c Cluster) canLoseMaster(
 			_, reason = c.probeNode(ctx, peer)
 		}
 		if reason != "" {
-			return newBlocker("the master %s is not in service (%s), and etcd needs the others; bring it back first",
+			return newBlocker(
+				"the master %s is not in service (%s), and etcd needs the others; return it to service first",
 				peer.Name, reason)
 		}
 		if m := findEtcdMember(members, peer.Name); m.Name == "" && c.Etcd != nil && !areUnnamed {
 			return newBlocker(
-				"the master %s is not an etcd member, or its member has not started; bring it back first", peer.Name)
+				"the master %s is not an etcd member, or its member has not started; return it to service first",
+				peer.Name)
 		}
 	}
 
@@ -299,7 +301,7 @@ func (c Cluster) canLoseStorageNode(ctx context.Context, node lifecycle.Node, pe
 	}
 	for _, peer := range peers {
 		if _, reason := c.probeNode(ctx, peer); reason != "" && status.Up {
-			return newTemporaryBlocker("the storage node %s is not in service (%s); bring it back first",
+			return newTemporaryBlocker("the storage node %s is not in service (%s); return it to service first",
 				peer.Name, reason)
 		}
 	}

@@ -209,7 +209,7 @@ func (n Node) replace(ctx context.Context) error {
 	case err != nil:
 		return err
 	case now.UID == "" || n.isPlanned(now):
-		return lifecycle.Unavailable.Errorf("Kubernetes shows no new Node")
+		return lifecycle.Unavailable.Errorf("the replacement Node object has not appeared in Kubernetes")
 	case now.Unschedulable:
 		return nil
 	}

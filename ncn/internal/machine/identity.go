@@ -201,8 +201,8 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 		strings.TrimPrefix(id.Installed, "-"), strings.TrimPrefix(id.Born, "-"), // a file's time may be before 1970
 	} {
 		if !IsSafeValue(value) {
-			return Identity{}, "", lifecycle.Precondition.Errorf("the machine reports the malformed ID %.100q; "+
-				"correct its identity file or its files in /var/lib/lifecycle, unless it is compromised", value)
+			return Identity{}, "", lifecycle.Precondition.Errorf("the node reported an invalid ID %.100q and may be "+
+				"compromised; inspect its identity file and the files in /var/lib/lifecycle", value)
 		}
 	}
 	if id.Boot == "" {
@@ -225,8 +225,8 @@ func (m Machine) CheckXNameAndUUID(id Identity) error {
 			m.IdentityFile)
 	case m.HasXName() && id.XName != m.Node.XName:
 		return lifecycle.Precondition.Errorf(
-			"the machine that responds as %s says that it is %s, but the inventory has %s; look for a swapped cable "+
-				"or a reused address",
+			"the machine that responds as %s identifies itself as %s, but the inventory has %s; "+
+				"look for a swapped cable or a reused address",
 			m.Node.Name, id.XName, m.Node.XName)
 	case m.UUID != "" && id.UUID != m.UUID:
 		return lifecycle.Precondition.Errorf(

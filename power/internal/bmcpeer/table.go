@@ -47,7 +47,7 @@ func (t *PeerTable[S]) Acquire(ctx context.Context, bmc power.BMC, port int) (*P
 	}
 	if t.closed.Load() {
 		p.Release()
-		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("the controller is closed: make a new one"), bmc.String())
+		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("the controller is closed: create a new one"), bmc.String())
 	}
 	return p, nil
 }
