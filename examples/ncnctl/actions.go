@@ -16,7 +16,7 @@ type actionFlag struct {
 // checkFlags holds the flags that add, configure and skip the site's checks.
 type checkFlags struct {
 	Check []string          `placeholder:"NAME" help:"Check to add: services, new-pods or one from the site file."`
-	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter for all named actions and checks."`
+	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter to pass to each --action and --check."`
 	Waive reasonsFlag       `placeholder:"[NODE:]CHECK=REASON" help:"Skip a check or an action by name."`
 }
 

@@ -16,17 +16,18 @@ import (
 // backupsCmd also works for nodes that are no longer in the inventory.
 type backupsCmd struct {
 	Host   string `arg:"" name:"node" help:"Name of the node."`
-	From   string `placeholder:"BACKUP" help:"Only this backup. Default: all; for --unpack, the one with its files."`
-	Verify bool   `xor:"action" help:"Read the backups completely, and check them."`
-	Unpack string `xor:"action" type:"path" placeholder:"DIR" help:"Rehearse a restore into an empty directory."`
+	From   string `placeholder:"BACKUP" help:"Backup to use. Default: all, or the default backup with --unpack."`
+	Verify bool   `xor:"action" help:"Read each backup and verify its checksums."`
+	Unpack string `xor:"action" type:"path" placeholder:"DIR" help:"Extract a backup into this empty directory."`
 }
 
 // Help shows examples.
 func (*backupsCmd) Help() string {
-	return "A restore uses the backup that is marked as the default. A partial backup is missing some of the node's " +
-		"files, and an empty one is only a record. Retention counts neither. " +
+	return "A restore uses the backup marked as the default. A partial backup is missing some of the node's files. " +
+		"An empty backup has no files, only metadata such as the node's labels and image. " +
+		"Neither counts toward the number of backups to keep.\n\n" +
 		"The directories under IN USE were copied while a service or a pod was using them, and may be inconsistent. " +
-		"-o wide shows the full names, which --from takes.\n\n" +
+		"-o wide shows the full backup names to use with --from.\n\n" +
 		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }
 

@@ -33,10 +33,10 @@ import (
 )
 
 type bootsrvCmd struct {
-	Init  bootInitCmd  `cmd:"" help:"Write a small example to serve, or the templates of an installer."`
+	Init  bootInitCmd  `cmd:"" help:"Create an example boot directory or installer templates."`
 	Serve bootServeCmd `cmd:"" help:"Serve booting nodes until Ctrl-C."`
 	Lint  bootLintCmd  `cmd:"" help:"Check the files and configs of all nodes, or show those of one node."`
-	Hash  bootHashCmd  `cmd:"" help:"Print the hash of the password on standard input, for --password-hash."`
+	Hash  bootHashCmd  `cmd:"" help:"Hash a password from standard input for --password-hash."`
 }
 
 //go:embed bootsrv_example
@@ -90,11 +90,11 @@ func (c *bootInitCmd) writeInstallTemplates(a *app) error {
 type bootContent struct {
 	Root    string `required:"" placeholder:"DIR" help:"Files to serve: a directory, or s3://BUCKET[/PREFIX]."`
 	Nodes   string `type:"existingdir" xor:"nodes" placeholder:"DIR" help:"YAML files with nodes and groups."`
-	HSM     bool   `name:"hsm" xor:"nodes" help:"Take the nodes from HSM, as hsmNodes in the site file selects them."`
+	HSM     bool   `name:"hsm" xor:"nodes" help:"Read nodes from HSM, filtered by hsmNodes in the site file."`
 	BaseURL string `name:"base-url" placeholder:"URL" help:"URL of this server. Default: from the node's request."`
 
-	Sources []string       `name:"source" placeholder:"HOST" help:"Host that configs may come from, or .DOMAIN."`
-	Private []netip.Prefix `name:"source-private" placeholder:"CIDR" help:"Private network that configs may come from."`
+	Sources []string       `name:"source" placeholder:"HOST" help:"Host or .DOMAIN to allow remote configs from."`
+	Private []netip.Prefix `name:"source-private" placeholder:"CIDR" help:"Private network to allow remote configs from."`
 }
 
 // buildBootServerConfig returns the boot server's configuration with its nodes loaded, and a
@@ -162,31 +162,30 @@ type bootServeCmd struct {
 	Listen string `default:"127.0.0.1:8080" help:"Address such as :80. Nodes cannot reach the default, ${default}."`
 
 	TLSCert string `name:"tls-cert" type:"existingfile" and:"tls" placeholder:"FILE" help:"Certificate chain."`
-	TLSKey  string `name:"tls-key" type:"existingfile" and:"tls" placeholder:"FILE" help:"Key of the certificate."`
+	TLSKey  string `name:"tls-key" type:"existingfile" and:"tls" placeholder:"FILE" help:"Private key for --tls-cert."`
 
-	Allow []netip.Prefix `placeholder:"CIDR" help:"Network whose clients are served. May be repeated. Default: all."`
+	Allow []netip.Prefix `placeholder:"CIDR" help:"Client network to allow. May be repeated. Default: all."`
 	Proxy []netip.Prefix `placeholder:"CIDR" help:"Network of proxies whose X-Forwarded-For header is trusted."`
 
-	TrustHeaders bool `help:"Identify an unknown address by the MAC or serial in its headers, which can be forged."`
+	TrustHeaders bool `help:"Identify unknown clients by their MAC or serial number headers, which can be forged."`
 
-	PasswordHash string `type:"existingfile" placeholder:"FILE" help:"From ncnctl bootsrv hash, for /install/password."`
+	PasswordHash string `type:"existingfile" placeholder:"FILE" help:"Password hash for /install/password; see ncnctl bootsrv hash."`
 	Concurrent   int    `placeholder:"N" help:"Maximum number of requests at a time. Further requests get 503."`
-	Audit        string `type:"path" placeholder:"FILE" help:"File that receives each request as a line of JSON."`
-	ReadyFile    string `type:"path" placeholder:"FILE" help:"File that receives the server's URL once it is ready."`
+	Audit        string `type:"path" placeholder:"FILE" help:"Log each request to this file as a line of JSON."`
+	ReadyFile    string `type:"path" placeholder:"FILE" help:"Write the server's URL to this file once it is ready."`
 }
 
 // Help shows what a file with nodes looks like.
 func (*bootServeCmd) Help() string {
 	nodes, _ := bootExample.ReadFile("bootsrv_example/nodes/nodes.yaml")
-	return "--root has the directories kickstarts/, clientpkgs/, ignition/ and install/. Without nodes, only files that " +
-		"are the same for all nodes are served.\n\n" +
-		"Nodes are described in YAML files, which are read again when they change:\n\n    " +
+	return "The --root directory contains kickstarts/, clientpkgs/, ignition/ and install/. " +
+		"Without --nodes or --hsm, only files that are the same for all nodes are served.\n\n" +
+		"Nodes are described in YAML files, which are reloaded when they change:\n\n    " +
 		strings.ReplaceAll(
 			strings.TrimSpace(string(nodes)),
 			"\n",
 			"\n    ",
-		) +
-		"\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
+		) + "\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
 }
 
 // Run serves until the program is interrupted, and then waits for in-flight requests to finish.

@@ -19,7 +19,7 @@ import (
 type globalFlags struct {
 	Site    string        `help:"${siteHelp}" placeholder:"FILE"`
 	Output  string        `help:"Format: table, wide, json or yaml." short:"o" enum:"table,wide,json,yaml" default:"table"`
-	Actor   string        `help:"Your name in the journal. Default: your login." placeholder:"NAME"`
+	Actor   string        `help:"User name to record in the journal. Default: your login." placeholder:"NAME"`
 	Quiet   bool          `help:"Print only failures and long waits." short:"q" xor:"verbosity"`
 	Verbose bool          `help:"Show every step, instead of a summary." short:"v" xor:"verbosity"`
 	Timeout time.Duration `help:"Interrupt the command after this time. Its job is not paused." placeholder:"TIME"`
@@ -37,22 +37,22 @@ type commands struct {
 
 	Rebuild  rebuildCmd  `cmd:"" group:"Start a job:" help:"Erase and reinstall nodes, and restore their files."`
 	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
-	Upgrade  upgradeCmd  `cmd:"" group:"Start a job:" help:"Rebuild nodes of all roles with new images, in order."`
-	Rollback rollbackCmd `cmd:"" group:"Start a job:" help:"Rebuild nodes with the images that they ran before."`
+	Upgrade  upgradeCmd  `cmd:"" group:"Start a job:" help:"Rebuild nodes with new images, one role at a time."`
+	Rollback rollbackCmd `cmd:"" group:"Start a job:" help:"Rebuild nodes with their previous images."`
 	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run actions, and return them to service."`
 	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
 
-	Unattended unattendedCmd `cmd:"" group:"Start a job:" help:"For a timer: reboot or maintain nodes that need it."`
+	Unattended unattendedCmd `cmd:"" group:"Start a job:" help:"Reboot or maintain nodes from cron or a systemd timer."`
 
 	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
 	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a node, and what to do next."`
-	Logs     logsCmd     `cmd:"" group:"Follow and control jobs:" help:"Show times, outcomes and output of steps."`
-	Continue continueCmd `cmd:"" group:"Follow and control jobs:" help:"Continue after a stop, a pause or a failure."`
-	Pause    pauseCmd    `cmd:"" group:"Follow and control jobs:" help:"Pause a job, or hold some of its nodes."`
-	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave nodes out of a job."`
+	Logs     logsCmd     `cmd:"" group:"Follow and control jobs:" help:"Show the timing, result and output of each step."`
+	Continue continueCmd `cmd:"" group:"Follow and control jobs:" help:"Resume a paused job, or retry a failed one."`
+	Pause    pauseCmd    `cmd:"" group:"Follow and control jobs:" help:"Pause a job or some of its nodes."`
+	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Exclude nodes from a job."`
 	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
-	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
-	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move journal and backups to another node."`
+	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run queued and interrupted jobs until stopped."`
+	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move the journal and backups to another node."`
 
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
@@ -67,9 +67,9 @@ type commands struct {
 	Status statusCmd   `cmd:"" group:"Other:" hidden:"" help:"The same as show, or as nodes without an argument."`
 	Resume continueCmd `cmd:"" group:"Other:" hidden:"" help:"The same as continue."`
 
-	Help       helpCmd       `cmd:"" group:"Other:" help:"Show the help of a command."`
+	Help       helpCmd       `cmd:"" group:"Other:" help:"Show help for a command."`
 	Version    versionCmd    `cmd:"" group:"Other:" help:"Print the version."`
-	Completion completionCmd `cmd:"" group:"Other:" help:"Print a shell's completion script."`
+	Completion completionCmd `cmd:"" group:"Other:" help:"Print a shell completion script."`
 	Complete   completeCmd   `cmd:"" group:"Other:" hidden:""`
 }
 
@@ -143,9 +143,9 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 	return kong.New(grammar, append(opts,
 		kong.Name("ncnctl"),
-		kong.Description("Takes the nodes of a cluster through maintenance.\n\n"+
-			"Start with init and doctor. Try each job with --dry-run first.\n\n"+
-			"See also: ncnctl help exit-codes, signals or environment."),
+		kong.Description("Safely reboot, reinstall and upgrade the nodes of a cluster.\n\n"+
+			"Start with init and doctor. Try each job with --dry-run first.\n\nSee also: ncnctl help exit-codes, "+
+			"signals or environment."),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true, NoExpandSubcommands: true}),
 		kong.Help(printHelp),
 		kong.PostBuild(removeZoneFlagsOfUpgrade),
@@ -211,6 +211,9 @@ func formatExamples(lines ...string) string {
 	return "Examples:\n\n    ncnctl " + strings.Join(lines, "\n    ncnctl ")
 }
 
-// stopHelp ends the help of every command that runs a job.
-const stopHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To resume: ncnctl continue JOB" +
-	"\n\nA node that is erased, off or outside etcd is finished first."
+const (
+	// pauseHelp ends the help of a command that runs a job.
+	pauseHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To resume: ncnctl continue JOB"
+	// stopHelp replaces pauseHelp if the job can reboot or reinstall nodes.
+	stopHelp = pauseHelp + "\n\nA reboot or reinstall that is already under way will complete first."
+)

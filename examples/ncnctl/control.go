@@ -108,16 +108,17 @@ type continueCmd struct {
 
 // Help says what the command does in each state.
 func (*continueCmd) Help() string {
-	return "A failed, deferred or canceled job is reopened, a pause ends, and held nodes are released. " +
-		"If you name nodes, only those are released. A failed or deferred node is planned again; " +
-		"one that has been repaired is only validated. " +
-		"The job then runs here, unless another process runs it. A job is refused if the site file is missing one of " +
-		"its actions or checks. All flags but --confirm and --detach are for a job that has ended. " +
-		"They replace its earlier --unreachable and --from NODE=current, and need a confirmation. " +
-		"So does reopening a job that erases nodes, or that you did not select by its full ID.\n\n" +
-		"--waive CHECK=REASON applies only to the nodes that have failed, or else were tried and deferred. " +
-		"For other nodes, put a node or a range " +
-		"before CHECK. --accept-shown applies to refused nodes, and to those that have not started.\n\n" +
+	return "Resumes a paused or interrupted job, or retries a failed, deferred or canceled one. " +
+		"To resume only some paused nodes, name them after the job. Failed and deferred nodes are planned again; " +
+		"a node that has already been repaired is only checked. " +
+		"The job runs in this process unless another one is already running it. " +
+		"The site file must still define the job's actions and checks.\n\n" +
+		"The recovery and safety flags apply only to a job that has ended. If you use any of them, " +
+		"repeat any earlier --unreachable or --from NODE=current that you still need. " +
+		"You are asked to confirm when you use these flags, retry a job that erases nodes, " +
+		"or retry a job without giving its full ID.\n\n--waive CHECK=REASON applies to the failed nodes. " +
+		"If none failed, it applies to the nodes that the job tried to start but deferred. For other nodes, " +
+		"use --waive NODE:CHECK=REASON. --accept-shown applies to nodes that were refused or have not started.\n\n" +
 		formatExamples(
 			"continue ncn-w001", "continue ID --detach", "continue ID --unreachable ncn-w001",
 			"continue ID --accept 'n1:volume:pv-7=a replica'",
@@ -292,7 +293,7 @@ type pauseCmd struct {
 // Help shows examples.
 func (*pauseCmd) Help() string {
 	return "The whole job pauses, even if you select it by node name. Nodes in progress run to completion. " +
-		"If you name nodes after the job, only those are held.\n\n" +
+		"To pause only some nodes, name them after the job.\n\n" +
 		formatExamples(
 			"pause ID --reason 'a storm'",
 			"pause ID ncn-w004 --reason 'in use until noon'",
@@ -326,7 +327,8 @@ type skipCmd struct {
 
 // Help shows examples.
 func (*skipCmd) Help() string {
-	return "The nodes must be waiting, held, deferred or failed. A failed node stays as it is.\n\n" +
+	return "You can skip nodes that are waiting, held (paused), deferred or failed. " +
+		"Skipping a failed node does not return it to service.\n\n" +
 		formatExamples("skip ncn-w003 --reason 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --reason 'in use'")
 }
 
@@ -359,9 +361,9 @@ type cancelCmd struct {
 
 // Help says what a cancellation leaves.
 func (*cancelCmd) Help() string {
-	return "The whole job ends, even if you name a node. The final steps of running nodes still run, for example " +
-		"to cancel an installation. Other steps are not undone.\n\n" +
-		formatExamples("cancel ID --reason 'wrong rack'")
+	return "Cancels the whole job, even if you select it by node name. " +
+		"Nodes in progress still run their cleanup steps, such as canceling a pending reinstall. " +
+		"Other changes are not undone.\n\n" + formatExamples("cancel ID --reason 'wrong rack'")
 }
 
 // Run cancels the job and ends it here unless another process runs it.

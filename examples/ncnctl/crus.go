@@ -22,14 +22,14 @@ type crusCmd struct {
 	Partition     string `placeholder:"NAME" help:"Slurm partition to upgrade."`
 	StartingLabel string `placeholder:"GROUP" help:"HSM group to upgrade."`
 
-	UpgradingLabel string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that boot."`
-	FailedLabel    string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that fail."`
+	UpgradingLabel string `placeholder:"GROUP" help:"With --starting-label: empty group that tracks booting nodes."`
+	FailedLabel    string `placeholder:"GROUP" help:"With --starting-label: empty group that collects failed nodes."`
 
 	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"Image, or BOS template, to boot."`
-	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Nodes that boot at a time."`
-	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for jobs at a time. Default: grows with time."`
+	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Maximum number of nodes booting at once."`
+	MaxDraining int    `placeholder:"N" help:"Maximum number of nodes waiting for their Slurm jobs to end. By default, the limit rises over time."`
 	MaxFailed   int    `placeholder:"N" help:"Halt at this many failed nodes. Default: --max-booting."`
-	Order       string `enum:"as-free,steps" default:"as-free" help:"Boot each node when it is free, or in steps."`
+	Order       string `enum:"as-free,steps" default:"as-free" help:"as-free reboots each node once it is idle; steps reboots fixed batches."`
 
 	RebootCurrent bool `help:"Also reboot the nodes that already run the image."`
 	jobFlags
@@ -37,12 +37,11 @@ type crusCmd struct {
 
 // Help shows examples.
 func (*crusCmd) Help() string {
-	return "Name the nodes, or select them with --partition or --starting-label.\n\n" + formatExamples(
-		"crus 'cn[001-128]' --max-booting 30",
-		"crus --partition batch --max-booting 30",
-		"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") +
-		stopHelp + "\n\nA stopped job leaves its nodes drained. To return them to service: ncnctl cancel" +
-		"\n\nThe site file needs the key compute, or a gateway and the key slurm. See docs/guides/slurm.md."
+	return "Name the nodes, or select them with --partition or --starting-label.\n\n" +
+		formatExamples(
+			"crus 'cn[001-128]' --max-booting 30",
+			"crus --partition batch --max-booting 30",
+			"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") + stopHelp + "\n\nDrained nodes stay drained after Ctrl-C. To return them to service, cancel the job.\n\nThe site file must set either \"compute\", or both \"gateway\" and \"slurm\". See docs/guides/slurm.md."
 }
 
 // Validate requires exactly one way of selecting nodes. Package kong calls it.

@@ -19,11 +19,11 @@ import (
 // drainFlags has the flags that say how a node is drained.
 type drainFlags struct {
 	GracePeriod  *int64            `placeholder:"SECONDS" help:"Grace period for all pods. Default: each pod's own."`
-	KeepEmptyDir bool              `help:"Refuse pods with data in emptyDir volumes. Default: that data is lost."`
-	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict the pods of this namespace."`
-	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Evict pods without a controller, which are lost."`
-	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Bypass PodDisruptionBudgets."`
-	MustFinish   []string          `placeholder:"SELECTOR" sep:"none" help:"Leave a node alone while such pods run."`
+	KeepEmptyDir bool              `help:"Do not drain a node if that would delete emptyDir data. By default, the data is deleted."`
+	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict pods in these namespaces."`
+	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Also evict pods without a controller. They are not recreated."`
+	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete this namespace's pods, bypassing PodDisruptionBudgets."`
+	MustFinish   []string          `placeholder:"SELECTOR" sep:"none" help:"Do not drain a node while pods with these labels run on it."`
 }
 
 // suggestNoDrain returns the user's command with --no-drain in place of the drain flags that
@@ -85,10 +85,11 @@ type drainCmd struct {
 // Help shows examples.
 func (*drainCmd) Help() string {
 	return "--dry-run shows which pods would be evicted, and which would block the drain. " +
-		"timeouts.drain in the site file limits the wait; default: 15m.\n\n" + formatExamples(
-		"drain ncn-w001 --dry-run",
-		"drain ncn-w001 --delete 'ci=the builds start again'",
-	) + stopHelp
+		"A drain times out after 15 minutes, unless the site file sets timeouts.drain.\n\n" +
+		formatExamples(
+			"drain ncn-w001 --dry-run",
+			"drain ncn-w001 --delete 'ci=the builds start again'",
+		) + pauseHelp
 }
 
 // Run drains the nodes, or predicts the result.

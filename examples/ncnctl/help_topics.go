@@ -20,23 +20,24 @@ A dry run exits with 3, 6 or 7 if it predicts that outcome.
 `,
 
 	"signals": `The first Ctrl-C (SIGINT) pauses the job that the command has started or
-continued, even if a server is running that job. Nodes that are still intact
-stop before their next change. A node that is already erased, powered off or
-removed from etcd is finished first, unless you cancel the job. The exit code is
-never 0. To resume, run "ncnctl continue JOB".
+continued, even if a server is running that job. A reboot or reinstall that is
+already under way will complete first, unless you cancel the job. This applies
+once a node has been erased, powered off or removed from etcd; other nodes stop
+before their next change. The exit code is never 0. To resume, run
+"ncnctl continue JOB".
 
 SIGHUP, which ncnctl receives when your SSH session drops, has the same effect.
 So does a closed pipe, as in "ncnctl rebuild worker1 | head".
 
-SIGTERM also pauses the job, but ncnctl does not finish any node: each one stops
-between two steps, even if it is erased or powered off.
+SIGTERM also pauses the job, but does not wait for reboots or reinstalls. Each
+node stops between two steps, even if it is erased or powered off.
 
 A second SIGINT or SIGTERM interrupts the running steps immediately, and ncnctl
 prints the state of each node. No other process takes over the job until you
 continue or cancel it.
 
-If a server is running the job, these two only make ncnctl exit sooner. The
-server still finishes the nodes that are erased, off or outside etcd.
+If a server is running the job, SIGTERM and a second signal only make ncnctl
+exit sooner. The server still completes any reboot or reinstall in progress.
 
 A job is not paused if ncnctl crashes, is killed with SIGKILL, or reaches its
 --timeout. If a server shares the journal, it takes over such a job. The serve,

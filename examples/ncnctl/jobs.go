@@ -17,7 +17,7 @@ import (
 )
 
 type jobsCmd struct {
-	Open  bool              `help:"Only jobs that have not ended."`
+	Open  bool              `help:"Only unfinished jobs."`
 	Kind  string            `help:"Only this kind: ncn, crus, maintenance, or an operation such as rebuild."`
 	Node  string            `placeholder:"NODE" help:"Only jobs that include this node."`
 	Label map[string]string `placeholder:"KEY=VALUE" help:"Only jobs with this label. May be repeated."`
@@ -98,9 +98,10 @@ type serveCmd struct{}
 
 // Help says what stops the server.
 func (*serveCmd) Help() string {
-	return "Ctrl-C or a closed pipe (| head) stops the jobs, but first finishes the nodes that are erased or off. " +
-		"The next server continues them: they are not paused. " +
-		"With installer.netboot, the server also serves booting nodes."
+	return "Ctrl-C or a closed pipe (| head) stops the server. " +
+		"A reboot or reinstall that is already under way will complete first. Jobs are not paused, " +
+		"so they resume when a server starts again.\n\nIf the site file sets installer.netboot, " +
+		"this command also runs the boot server."
 }
 
 // Run runs all jobs, including those that other programs made, until the user stops the program.

@@ -11,18 +11,20 @@ import (
 
 type unlockCmd struct {
 	nodeJob
-	Force string `placeholder:"REASON" help:"Drop all pending checks and actions. Nodes stay out of service."`
+	Force string `placeholder:"REASON" help:"Unlock without checks or actions. Nodes stay out of service."`
 }
 
 // Help shows examples.
 func (*unlockCmd) Help() string {
-	return "A node that a job has left out of service keeps other nodes waiting. " +
-		"ncnctl nodes shows its pending checks. " +
-		"This command repeats those checks, returns the node to service, and runs its returned actions. " +
-		"It also lets a rollout proceed after the node has failed its soak.\n\n" + formatExamples(
-		"unlock ncn-w001",
-		"unlock ncn-w001 --force 'waiting for a new mainboard'",
-	)
+	return "When a job leaves a node out of service, the node stays locked, " +
+		"which can block maintenance on other nodes. \"ncnctl nodes\" shows its pending checks. " +
+		"After you repair the node, this command repeats those checks, returns the node to service, " +
+		"and runs the actions of the \"returned\" phase. It also unblocks a rollout if the node failed its checks " +
+		"during the --soak period.\n\n" +
+		formatExamples(
+			"unlock ncn-w001",
+			"unlock ncn-w001 --force 'waiting for a new mainboard'",
+		)
 }
 
 // Run unlocks the nodes.

@@ -14,14 +14,14 @@ import (
 )
 
 type moveCmd struct {
-	Node string `arg:"" help:"Node on which ncnctl runs from now on."`
+	Node string `arg:"" help:"Node to run ncnctl on from now on."`
 	Dir  string `placeholder:"PATH" help:"New directory on that node. Default: /var/lib/ncnctl/CLUSTER."`
 }
 
 // Help says what is moved.
 func (*moveCmd) Help() string {
-	return "The journal with its jobs, the known hosts, a local backup store, credentials and keys are copied and " +
-		"verified. The copy on this node then refuses to run. The other node needs ncnctl.\n\n" +
+	return "Copies the journal, known hosts, credentials, keys and any local backup store to another node, " +
+		"and verifies the copy. Afterward, jobs can run only from that node, so ncnctl must be installed there.\n\n" +
 		formatExamples("move ncn-m002")
 }
 

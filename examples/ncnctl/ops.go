@@ -142,7 +142,7 @@ func (c *rollingJob) submitRestartSpec(ctx context.Context, a *app, spec ncn.Spe
 
 // installFlags has the flags of the commands that install nodes.
 type installFlags struct {
-	Image imageFlag `placeholder:"PATH:VERSION" help:"Image to install, also as PATH/VERSION. Default: the node's own."`
+	Image imageFlag `placeholder:"PATH:VERSION" help:"Image to install; PATH/VERSION also works. Default: unchanged."`
 	Docs  string    `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
 
 	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
@@ -180,16 +180,18 @@ func (c *rebuildCmd) Run(ctx context.Context, a *app) error {
 type upgradeCmd struct {
 	rollingJob
 	installFlags
-	StorageImage imageFlag `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
+	StorageImage imageFlag `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image does not apply to them."`
 	WorkerImage  imageFlag `placeholder:"PATH:VERSION" help:"Image for workers. Default: same as --image."`
 
-	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
+	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: same as --configuration."`
 }
 
 // Help shows examples.
 func (*upgradeCmd) Help() string {
-	return "An upgrade rolls out images, after checking their prerequisites. It is not CSM's release upgrade.\n" +
-		"Storage nodes come first, then masters, one at a time. --max-concurrent is for the workers.\n\n" +
+	return "Checks the prerequisites of the new images, then rebuilds the storage nodes, " +
+		"the masters and the workers, in that order. --max-concurrent applies only to workers; " +
+		"other nodes are rebuilt one at a time. On CSM, this command replaces only the node images, " +
+		"not the rest of the release.\n\n" +
 		formatExamples(
 			"upgrade --all --image boot-images:ID --storage-image boot-images:ID",
 			"upgrade --all --role worker --image debian/13",
@@ -220,11 +222,13 @@ type rebootCmd struct {
 
 // Help shows examples.
 func (*rebootCmd) Help() string {
-	return "A node that is off or wiped is only booted.\n\n" + formatExamples(
-		"reboot 'ncn-w[001-003]'",
-		"reboot -l pool=gpu --if reboot-required --soak 10m",
-		"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
-	) + stopHelp
+	return "A node that is powered off is powered on. If a node was erased with \"ncnctl step wipe\", " +
+		"booting it reinstalls it.\n\n" +
+		formatExamples(
+			"reboot 'ncn-w[001-003]'",
+			"reboot -l pool=gpu --if reboot-required --soak 10m",
+			"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
+		) + stopHelp
 }
 
 // Run reboots the nodes.
@@ -245,13 +249,14 @@ type powerCmd struct {
 	nodeJob
 	actionFlag
 	acceptFlags
-	Force string `placeholder:"REASON" help:"Skip the safety checks, such as for quorum or a storage node's disks."`
+	Force string `placeholder:"REASON" help:"Skip the safety checks, including those that protect quorum and Ceph disks."`
 }
 
 // Help shows examples.
 func (*powerCmd) Help() string {
-	return "Drain a Kubernetes node before turning it off. After off or cycle, a standalone host stays locked " +
-		"until you unlock it. status changes nothing, and lists all nodes by default.\n\n" +
+	return "Drain a Kubernetes node before turning it off. After \"power off\" or \"power cycle\", " +
+		"a standalone host stays locked until you run \"ncnctl unlock\". " +
+		"\"power status\" is read-only and lists all nodes by default.\n\n" +
 		formatExamples(
 			"power status",
 			"power off ncn-w001",
@@ -304,7 +309,7 @@ type stepCmd struct {
 	actionFlag
 	acceptFlags
 	Path   []string          `help:"backup, wipe: additional path to back up, relative to /. May be repeated."`
-	From   backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: a backup, current or none."`
+	From   backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: backup to restore, 'current' or 'none'."`
 	Image  imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
 	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: global BSS meta-data."`
 	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`

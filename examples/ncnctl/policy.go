@@ -15,16 +15,16 @@ import (
 // policyFlags has the common fields of a [rollout.Policy]. Programs can set the others.
 type policyFlags struct {
 	MaxConcurrent  int                  `placeholder:"N" help:"Nodes to work on at once. Default: 1."`
-	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes down in total. Default: --max-concurrent."`
+	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Limit on nodes out of service. Default: --max-concurrent."`
 	Canary         int                  `placeholder:"N" help:"Nodes that must succeed before the others start."`
 	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of each wave. Default: no waves."`
 	Soak           time.Duration        `placeholder:"TIME" help:"Pause between nodes, or between canaries and waves."`
-	MaxPerZone     int                  `placeholder:"N" help:"Nodes of one zone or cabinet to work on at once."`
+	MaxPerZone     int                  `placeholder:"N" help:"Nodes to work on at once per zone or cabinet."`
 	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
-	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail without a halt. Default: 0."`
-	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
+	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Failed nodes to tolerate before halting. Default: 0."`
+	Window         []windowFlag         `sep:"none" help:"Maintenance window: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
 	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
-	NotAfter       time.Time            `placeholder:"TIME" help:"Start no node after this time."`
+	NotAfter       time.Time            `placeholder:"TIME" help:"Do not start any more nodes after this time."`
 }
 
 // removeZoneFlagsOfUpgrade removes the flags that an upgrade rejects, because it has its own order.

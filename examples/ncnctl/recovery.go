@@ -16,9 +16,9 @@ import (
 // recoveryFlags has the flags for recovering a broken node. Each flag names the nodes it applies
 // to.
 type recoveryFlags struct {
-	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it is unreachable. It gets its last backup."`
-	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Backup to restore, current or none. Default: newest."`
-	Disk        disksFlag   `placeholder:"NODE=ID" help:"A disk for netboot to erase. Default: those under /."`
+	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node even if it is unreachable, and restore its last backup."`
+	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Backup to restore; 'current' for the node's current files, or 'none'. Default: newest."`
+	Disk        disksFlag   `placeholder:"NODE=ID" help:"Disk to erase (netboot only). Default: the root file system's disks."`
 	acceptFlags
 }
 
@@ -278,12 +278,13 @@ type rollbackCmd struct {
 
 // Help shows examples.
 func (*rollbackCmd) Help() string {
-	return "A node gets the image that it ran before its last change of image. With several nodes, those that the " +
-		"newest change has not reached are skipped. An open upgrade that installs the rejected image is paused " +
-		"first.\n\n" + formatExamples(
-		"rollback ncn-w001 --dry-run",
-		"rollback ncn-w001 --unreachable ncn-w001",
-	) + stopHelp
+	return "Reinstalls each node with its previous image. If you select several nodes, " +
+		"only the most recent job that changed their images is undone, and nodes that it did not change are skipped. " +
+		"Any unfinished job that is still rolling out the newer image is paused first.\n\n" +
+		formatExamples(
+			"rollback ncn-w001 --dry-run",
+			"rollback ncn-w001 --unreachable ncn-w001",
+		) + stopHelp
 }
 
 // Run rebuilds the nodes with their earlier images.

@@ -21,7 +21,7 @@ type showCmd struct {
 
 // Help shows examples.
 func (*showCmd) Help() string {
-	return "For a node, its current state is shown too. --verbose lists every step.\n\n" +
+	return "If you name a node, shows its current state and its job. --verbose lists every step.\n\n" +
 		formatExamples("show ncn-w001", "show ID --watch")
 }
 

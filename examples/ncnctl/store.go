@@ -14,9 +14,10 @@ type initStoreCmd struct{}
 
 // Help says when to run the command.
 func (*initStoreCmd) Help() string {
-	return "Run this once for a new site, with the store mounted. No node is erased or restored with an empty or " +
-		"a foreign store. A store that has an ID keeps it. An empty store is refused if the site file or the " +
-		"journal names another store.\n\n" + formatExamples("init-store")
+	return "Run this once for a new site, with the backup store mounted. It writes an ID to the store. " +
+		"Jobs check that ID before they erase or restore a node, so that they notice an unmounted or wrong store.\n\n" +
+		"An existing ID is never changed. The command fails if the store is empty but the site file or the journal " +
+		"already has a store ID.\n\n" + formatExamples("init-store")
 }
 
 // Run gives the store its ID, unless the site is known to have another store.

@@ -20,7 +20,7 @@ type jobFlags struct {
 	confirmFlag
 	DryRun bool              `xor:"detach" help:"Show what would happen, and change nothing."`
 	Detach bool              `xor:"detach" help:"Print the job's ID and return. The job runs in ncnctl serve."`
-	Label  map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
+	Label  map[string]string `placeholder:"KEY=VALUE" help:"Label to add to the job. May be repeated."`
 }
 
 // previewOptions returns the options for the preview. A real run leaves the checks of the steps to

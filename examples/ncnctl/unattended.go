@@ -17,7 +17,7 @@ type unattendedCmd struct {
 	actionFlag
 	checkFlags
 	restartFlags
-	Name   string      `default:"nightly" help:"Name by which the command finds its own jobs."`
+	Name   string      `default:"nightly" help:"Name of this schedule. Give each timer its own."`
 	DryRun bool        `help:"Show what would happen, and change nothing."`
 	Drain  drainFlags  `embed:"" prefix:"drain-"`
 	Policy policyFlags `embed:""`
@@ -25,15 +25,17 @@ type unattendedCmd struct {
 
 // Help says what each call does.
 func (*unattendedCmd) Help() string {
-	return "For a timer. The command asks for no confirmation, and never erases. A reboot always has a condition; " +
-		"default: reboot-required.\n\n" +
-		"Each call finishes the node of an interrupted call, and then runs a new job for the nodes that need one. " +
-		"A node that cannot start is deferred to the next call (exit code 7). No node starts outside --window. " +
-		"No node starts (exit code 4) while its job is paused, or while a node that a job has changed fails its " +
-		"checks. A signal stops the command, and does not pause the job.\n\n" + formatExamples(
-		"unattended reboot --all --max-unavailable 2 --window '02:00-05:00 Europe/Zurich'",
-		"unattended maintain -l pool=gpu --action patch --name gpu",
-	)
+	return "This command never prompts and never erases a node. " +
+		"It reboots only the nodes that meet the --if condition, which defaults to reboot-required.\n\n" +
+		"If the previous run was interrupted, the command first finishes the nodes that were in progress. " +
+		"It then starts a new job for the nodes that need work, but only within --window. " +
+		"Nodes that cannot start yet are deferred to the next run (exit code 7).\n\nIf the previous job is paused, " +
+		"or a node is still failing its checks after maintenance, the command starts nothing and exits with 4. " +
+		"A signal stops the command without pausing the job.\n\n" +
+		formatExamples(
+			"unattended reboot --all --max-unavailable 2 --window '02:00-05:00 Europe/Zurich'",
+			"unattended maintain -l pool=gpu --action patch --name gpu",
+		)
 }
 
 // Run makes one call of a timer.

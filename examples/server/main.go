@@ -119,8 +119,9 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	web.work.Go(func() {
 		select {
 		case <-interrupts.WindDown:
-			logs.Info("stopping at the next safe point of each job; unless the signal was SIGTERM, erased " +
-				"or powered-off nodes are finished first; a second signal interrupts the running steps")
+			logs.Info("stopping at the next safe point of each job; unless the signal was SIGTERM, " +
+				"reboots and reinstalls that are under way will complete first; " +
+				"a second signal interrupts the running steps")
 		case <-ctx.Done():
 		}
 	})

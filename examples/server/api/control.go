@@ -26,7 +26,7 @@ func (s *Server) jobsContract() contract {
 		Routes: []route{
 			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first",
 				handle(s.listJobSummaries).withParameters(
-					parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
+					parameter{"open", "Only unfinished jobs.", object{"type": "boolean"}},
 					parameter{"limit", "The maximum number of jobs.", limit})},
 			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", handle(s.getJobProgress)},
 			{"getJobDetail", "GET", "/jobs/{id}/detail", readScopes, ok,

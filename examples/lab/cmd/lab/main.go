@@ -30,16 +30,16 @@ type serveFlags struct {
 	Dir        string        `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
 	Kubeadm    bool          `help:"Simulate a cluster without CSM: Debian, kubeadm and network boot."`
 	Standalone *int          `help:"Simulate N servers without Kubernetes instead of a cluster." placeholder:"N"`
-	BSS        string        `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
-	SLS        string        `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
+	BSS        string        `name:"bss" help:"BSS dump with a CSM site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
+	SLS        string        `name:"sls" help:"SLS dump with a CSM site's management nodes." type:"existingfile" placeholder:"FILE"`
 	Masters    *int          `help:"Number of masters. Default: 3." placeholder:"N"`
 	Workers    *int          `help:"Number of workers. Default: 3." placeholder:"N"`
 	Storage    *int          `help:"Number of CSM storage nodes. Default: 3." placeholder:"N"`
 	Redfish    bool          `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
 	Release    fakes.Release `help:"CSM release: 1.2, 1.4, 1.6 or 1.7. Default: 1.6." placeholder:"VERSION"`
 	Secured    bool          `help:"Restrict access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
-	Speed      float64       `help:"Speed of the lab's machines, compared with real ones." default:"100"`
-	ReadyFile  string        `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
+	Speed      float64       `help:"How many times faster than real machines the lab runs." default:"100"`
+	ReadyFile  string        `help:"Write the site file's path to this file once the lab is ready." type:"path" placeholder:"FILE"`
 	Verbose    bool          `help:"Log machine state changes." short:"v"`
 }
 
@@ -48,11 +48,11 @@ func main() {
 		Version kong.VersionFlag `help:"Print the version and exit."`
 
 		Serve      serveFlags   `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
-		Check      controlFlags `cmd:"" help:"Check a running lab for violations of the library's invariants."`
+		Check      controlFlags `cmd:"" help:"Check a running lab for safety violations, such as lost etcd quorum."`
 		NeedReboot nodeFlags    `cmd:"" help:"Mark nodes in a running lab as needing a reboot, as a kernel update does."`
 		Crash      nodeFlags    `cmd:"" help:"Cut the power to nodes in a running lab."`
 	}
-	parsed := kong.Parse(&commands, kong.Description("Runs a fake cluster on loopback for experiments."),
+	parsed := kong.Parse(&commands, kong.Description("Run a simulated cluster on this machine to try out ncnctl."),
 		kong.Vars{"version": "lab " + buildinfo.Version()})
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
