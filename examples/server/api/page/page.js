@@ -5,6 +5,7 @@ const ROWS_PER_PAGE = 25;
 const NEWEST_JOBS = 50;
 const MAX_SUMMARY = 80; // characters
 const JOB_INTERVAL = 2000; // milliseconds
+const IDLE_JOB_INTERVAL = 30000; // the advice for a halted job reads the backup store
 const LIST_INTERVAL = 5000;
 const REQUEST_TIMEOUT = 45000;
 const TOKEN_KEY = `token ${location.pathname}`;
@@ -195,10 +196,12 @@ function jobRow(job) {
 
 // One job
 
-async function viewJob(place) {
+// viewJob also adapts polling.interval to the job's activity.
+async function viewJob(place, polling) {
   const progress = await get(`jobs/${encodeURIComponent(place.job)}`);
   const { job } = progress;
   for (const host of job.hosts) host.state = host.idle ? 'skipped' : labelState(job, host.state);
+  polling.interval = isRunning(job) ? JOB_INTERVAL : IDLE_JOB_INTERVAL;
   const counts = countStates(job.hosts.map((host) => host.state));
   const selected = job.hosts.filter((host) => !place.state || host.state === place.state);
   const page = choosePage(selected, place);
@@ -214,6 +217,9 @@ async function viewJob(place) {
     hostTable({ ...place, page: isLarge && page }, hosts, runs, now),
   ];
 }
+
+// isRunning includes a paused or canceled job whose nodes are still finishing.
+const isRunning = (job) => job.hosts.some((host) => labelState(job, host.state) === 'running');
 
 // choosePage returns the page of the first running or failed node, unless the user chose a page or a node.
 function choosePage(hosts, place) {
@@ -245,8 +251,7 @@ function jobSummary({ cluster, job, operation, timeLeft }, counts, now) {
 
 function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = [] }) {
   const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
-    el('p', el('a', linkTo({ job: job.id, host: host.name }), host.name), ` ${host.state}: `, firstLine(host.message),
-      describeCauses(host)));
+    el('p', el('a', linkTo({ job: job.id, host: host.name }), host.name), ` ${host.state}: `, firstLine(host.message)));
   const commands = [
     ...next.map((command, i) => [el('b', i === 0 ? 'Next' : 'Then'), el('code', command)]),
     ...alternatives.map((command, i) => [el('b', i + next.length === 0 ? 'Optional' : 'Or'), el('code', command)]),
@@ -273,11 +278,6 @@ function describeResult(job) {
 function lossItem({ id, description, remedy, accepted }) {
   const remark = accepted ? `accepted: ${accepted}` : remedy;
   return el('li', el('b', id), `: ${description}`, remark && el('span.detail', ` (${remark})`));
-}
-
-function describeCauses({ causes = [] }) {
-  const types = new Set(causes.map((cause) => cause.type).filter((type) => !/^lifecycle\.(Kind|Sentinel)$/.test(type)));
-  return types.size > 0 && el('span.detail', ` (${[...types].join(', ')})`);
 }
 
 const firstLine = (text = '') => text.split('\n')[0];
@@ -419,15 +419,16 @@ async function viewTolerance() {
 
 // follow keeps an element up to date until the signal is aborted. After an error, old content is dimmed.
 async function follow(element, view, interval, signal, report) {
+  const polling = { interval };
   while (!signal.aborted) {
     if (!document.hidden) {
-      const [content, error] = await view().then((nodes) => [nodes], (reason) => [null, reason]);
+      const [content, error] = await view(polling).then((nodes) => [nodes], (reason) => [null, reason]);
       if (signal.aborted) return;
       if (content) patch(element, el('div', content));
       element.classList.toggle('stale', !content);
       report?.(error);
     }
-    await new Promise((resolve) => setTimeout(resolve, interval));
+    await new Promise((resolve) => setTimeout(resolve, polling.interval));
   }
 }
 
@@ -450,7 +451,7 @@ function navigate() {
   following = new AbortController();
   document.title = place.job ? `${place.job} - lifecycle` : 'lifecycle';
   const [view, interval] = place.job ? [viewJob, JOB_INTERVAL] : [viewJobs, LIST_INTERVAL];
-  follow(byId('view'), () => view(place), interval, following.signal, showProblem);
+  follow(byId('view'), (polling) => view(place, polling), interval, following.signal, showProblem);
   byId('locks').hidden = Boolean(place.job);
   if (!place.job) follow(byId('locks'), viewLocks, LIST_INTERVAL, following.signal);
   follow(byId('tolerance'), viewTolerance, LIST_INTERVAL, following.signal);

@@ -28,6 +28,17 @@ await withPage(ORIGIN, async (page) => {
     await page.click('#login button');
   };
 
+  // Record the page's long polling intervals instead of waiting for them.
+  await page.addInitScript(() => {
+    const { setTimeout } = window;
+    window.longDelays = [];
+    window.setTimeout = (callback, delay) => {
+      if (delay > 5000) window.longDelays.push(delay);
+      return setTimeout(callback, Math.min(delay, 2000));
+    };
+  });
+  const takeLongDelays = () => page.evaluate(() => [...new Set(window.longDelays.splice(0))]);
+
   // The page shows nothing without the scope read.
   await play('wipe is refused');
   await play('master boots');
@@ -49,6 +60,7 @@ await withPage(ORIGIN, async (page) => {
   await see('.axis', /^08:..:.. UTC/);
   await see(`${row('ncn-w005')} .badge`, 'waiting');
   await shoot('running');
+  assert.deepEqual(await takeLongDelays(), [], 'a running job is polled often');
 
   // Nothing is shown as running in a job whose process has died.
   await page.route(/\/jobs\b/, async (route) => {
@@ -66,8 +78,11 @@ await withPage(ORIGIN, async (page) => {
   await page.evaluate(() => getSelection().selectAllChildren(document.querySelector('h1 small')));
 
   // The upgrade fails.
+  await takeLongDelays();
   await play('upgrade ends');
   await see('h1 .badge', 'failed');
+  assert.deepEqual(await takeLongDelays(), [30_000], 'a halted job is polled rarely');
+  assert.doesNotMatch(await page.innerText('#view'), /\(\w+\.\w+Error/, 'no Go type is shown');
   const id = await page.innerText('h1 small');
   assert.equal(await page.evaluate(() => getSelection().toString()), id, 'an update keeps the selection');
   await page.evaluate(() => getSelection().empty());
