@@ -424,7 +424,7 @@ func (nonReadingStore) Put(context.Context, string, io.Reader) error { return ni
 func TestStoreThatDoesNotRead(t *testing.T) {
 	_, err := backup.Create(t.Context(), nonReadingStore{newMemoryStore()}, prefix, info,
 		newWriteFunc(buildTar(t, home...)))
-	require.ErrorContains(t, err, "stopped before the end")
+	require.ErrorContains(t, err, "not read to the end")
 }
 
 // I12: after a crash at any call, the next Create gives the same result as an uninterrupted one.

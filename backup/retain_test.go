@@ -170,7 +170,7 @@ func TestRetainWithoutGoodBackup(t *testing.T) {
 		keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 		all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
 		requireKind(t, lifecycle.Precondition, err)
-		require.ErrorContains(t, err, "no backup of the host is good")
+		require.ErrorContains(t, err, "no usable backup")
 		require.Len(t, all, len(letters))
 		require.Equal(t, strings.ToLower(formatRetentionResults(all)), formatRetentionResults(all))
 		require.Empty(t, cmp.Diff(before, s.objects))

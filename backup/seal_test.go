@@ -113,7 +113,7 @@ func TestSealedWithoutIdentity(t *testing.T) {
 	} {
 		_, err := backup.Verify(t.Context(), store, prefix)
 		requireKind(t, lifecycle.Precondition, err)
-		require.ErrorContains(t, err, "is stored as the manifest says, but it is sealed for me", what)
+		require.ErrorContains(t, err, "matches its manifest, but it is encrypted for me", what)
 		require.ErrorContains(t, err, "it may be impossible to restore")
 
 		m, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
@@ -144,7 +144,7 @@ func TestSealedDamage(t *testing.T) {
 				mem.objects[mem.archiveKey(prefix)] = bad
 				_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
 				requireKind(t, lifecycle.Precondition, err)
-				require.NotContains(t, err.Error(), "is stored as the manifest says")
+				require.NotContains(t, err.Error(), "matches its manifest")
 			}
 		}
 		mem.objects[mem.archiveKey(prefix)] = good

@@ -314,7 +314,7 @@ func TestTurnOffDuringAnothersRestart(t *testing.T) {
 		}
 		err := power.TurnOff(t.Context(), m, node)
 		require.ErrorIs(t, err, lifecycle.Conflict)
-		require.ErrorContains(t, err, "find out who else turns it on")
+		require.ErrorContains(t, err, "find out what is powering it on")
 	})
 }
 

@@ -57,7 +57,8 @@ func (s *sealer) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	all, err := age.ParseIdentities(strings.NewReader(c.Password.Reveal()))
 	if err != nil { // do not include err, which might quote a part of the key
 		return nil, lifecycle.Invalid.Errorf(
-			`the password of the credential %q is not an age identity: expected a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
+			`the password of the credential %q is not an age identity: `+
+				`expected a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
 			credentialName,
 		)
 	}

@@ -59,7 +59,7 @@ func (c *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *life
 	if c.cfg.BSS != nil {
 		image := c.cfg.Images[a.Template]
 		p.Steps = append(p.Steps, lifecycle.Step{
-			ID: "boot-parameters", Summary: "set the next boot's kernel to " + image.Kernel, Effect: lifecycle.Idempotent,
+			ID: "boot-parameters", Summary: "set the boot kernel to " + image.Kernel, Effect: lifecycle.Idempotent,
 			Do: func(ctx context.Context) error { return c.setBootImageInBSS(ctx, a.Node, image) },
 		})
 	}

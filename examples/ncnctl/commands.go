@@ -144,8 +144,8 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 	return kong.New(grammar, append(opts,
 		kong.Name("ncnctl"),
 		kong.Description("Safely reboot, reinstall and upgrade the nodes of a cluster.\n\n"+
-			"Start with init and doctor. Try each job with --dry-run first.\n\nSee also: ncnctl help exit-codes, "+
-			"signals or environment."),
+			"Start with init and doctor. Try each job with --dry-run first.\n\n"+
+			"See also: ncnctl help exit-codes, signals or environment."),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true, NoExpandSubcommands: true}),
 		kong.Help(printHelp),
 		kong.PostBuild(removeZoneFlagsOfUpgrade),
@@ -214,6 +214,6 @@ func formatExamples(lines ...string) string {
 const (
 	// pauseHelp ends the help of a command that runs a job.
 	pauseHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To resume: ncnctl continue JOB"
-	// stopHelp replaces pauseHelp if the job can reboot or reinstall nodes.
+	// stopHelp replaces pauseHelp if the job finishes a reboot or reinstall before it stops.
 	stopHelp = pauseHelp + "\n\nA reboot or reinstall that is already under way will complete first."
 )

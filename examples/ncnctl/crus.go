@@ -37,11 +37,12 @@ type crusCmd struct {
 
 // Help shows examples.
 func (*crusCmd) Help() string {
-	return "Name the nodes, or select them with --partition or --starting-label.\n\n" +
-		formatExamples(
-			"crus 'cn[001-128]' --max-booting 30",
-			"crus --partition batch --max-booting 30",
-			"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") + stopHelp + "\n\nDrained nodes stay drained after Ctrl-C. To return them to service, cancel the job.\n\nThe site file must set either \"compute\", or both \"gateway\" and \"slurm\". See docs/guides/slurm.md."
+	return "Name the nodes, or select them with --partition or --starting-label.\n\n" + formatExamples(
+		"crus 'cn[001-128]' --max-booting 30",
+		"crus --partition batch --max-booting 30",
+		"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") +
+		pauseHelp + "\n\nDrained nodes stay drained after Ctrl-C. To return them to service, cancel the job." +
+		"\n\nThe site file must set either \"compute\", or both \"gateway\" and \"slurm\". See docs/guides/slurm.md."
 }
 
 // Validate requires exactly one way of selecting nodes. Package kong calls it.

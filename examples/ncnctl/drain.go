@@ -85,11 +85,10 @@ type drainCmd struct {
 // Help shows examples.
 func (*drainCmd) Help() string {
 	return "--dry-run shows which pods would be evicted, and which would block the drain. " +
-		"A drain times out after 15 minutes, unless the site file sets timeouts.drain.\n\n" +
-		formatExamples(
-			"drain ncn-w001 --dry-run",
-			"drain ncn-w001 --delete 'ci=the builds start again'",
-		) + pauseHelp
+		"A drain times out after 15 minutes, unless the site file sets timeouts.drain.\n\n" + formatExamples(
+		"drain ncn-w001 --dry-run",
+		"drain ncn-w001 --delete 'ci=the builds start again'",
+	) + pauseHelp
 }
 
 // Run drains the nodes, or predicts the result.

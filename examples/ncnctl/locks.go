@@ -20,11 +20,10 @@ func (*unlockCmd) Help() string {
 		"which can block maintenance on other nodes. \"ncnctl nodes\" shows its pending checks. " +
 		"After you repair the node, this command repeats those checks, returns the node to service, " +
 		"and runs the actions of the \"returned\" phase. It also unblocks a rollout if the node failed its checks " +
-		"during the --soak period.\n\n" +
-		formatExamples(
-			"unlock ncn-w001",
-			"unlock ncn-w001 --force 'waiting for a new mainboard'",
-		)
+		"during the --soak period.\n\n" + formatExamples(
+		"unlock ncn-w001",
+		"unlock ncn-w001 --force 'waiting for a new mainboard'",
+	)
 }
 
 // Run unlocks the nodes.

@@ -222,13 +222,12 @@ type rebootCmd struct {
 
 // Help shows examples.
 func (*rebootCmd) Help() string {
-	return "A node that is powered off is powered on. If a node was erased with \"ncnctl step wipe\", " +
-		"booting it reinstalls it.\n\n" +
-		formatExamples(
-			"reboot 'ncn-w[001-003]'",
-			"reboot -l pool=gpu --if reboot-required --soak 10m",
-			"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
-		) + stopHelp
+	return "If a node is off, this command powers it on. If a node was erased with \"ncnctl step wipe\", " +
+		"booting it reinstalls it.\n\n" + formatExamples(
+		"reboot 'ncn-w[001-003]'",
+		"reboot -l pool=gpu --if reboot-required --soak 10m",
+		"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
+	) + stopHelp
 }
 
 // Run reboots the nodes.

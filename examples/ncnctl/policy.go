@@ -22,7 +22,7 @@ type policyFlags struct {
 	MaxPerZone     int                  `placeholder:"N" help:"Nodes to work on at once per zone or cabinet."`
 	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
 	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Failed nodes to tolerate before halting. Default: 0."`
-	Window         []windowFlag         `sep:"none" help:"Maintenance window: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
+	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
 	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
 	NotAfter       time.Time            `placeholder:"TIME" help:"Do not start any more nodes after this time."`
 }

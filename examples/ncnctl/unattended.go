@@ -26,16 +26,15 @@ type unattendedCmd struct {
 // Help says what each call does.
 func (*unattendedCmd) Help() string {
 	return "This command never prompts and never erases a node. " +
-		"It reboots only the nodes that meet the --if condition, which defaults to reboot-required.\n\n" +
+		"For a reboot, --if defaults to reboot-required, so only the nodes that need one are rebooted.\n\n" +
 		"If the previous run was interrupted, the command first finishes the nodes that were in progress. " +
 		"It then starts a new job for the nodes that need work, but only within --window. " +
 		"Nodes that cannot start yet are deferred to the next run (exit code 7).\n\nIf the previous job is paused, " +
 		"or a node is still failing its checks after maintenance, the command starts nothing and exits with 4. " +
-		"A signal stops the command without pausing the job.\n\n" +
-		formatExamples(
-			"unattended reboot --all --max-unavailable 2 --window '02:00-05:00 Europe/Zurich'",
-			"unattended maintain -l pool=gpu --action patch --name gpu",
-		)
+		"A signal stops the command without pausing the job.\n\n" + formatExamples(
+		"unattended reboot --all --max-unavailable 2 --window '02:00-05:00 Europe/Zurich'",
+		"unattended maintain -l pool=gpu --action patch --name gpu",
+	)
 }
 
 // Run makes one call of a timer.

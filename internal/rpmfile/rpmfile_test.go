@@ -73,7 +73,7 @@ func TestReadRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := rpmfile.Read(bytes.NewReader(data))
-			require.ErrorContains(t, err, "no rpm package")
+			require.ErrorContains(t, err, "not an RPM package")
 		})
 	}
 }

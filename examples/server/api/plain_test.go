@@ -44,7 +44,7 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 		words := strings.SplitN(request, " ", 3)
 		got := r.sendRequest(r.admin, words[0], "/apis/nls/v1"+words[1], words[2])
 		assert.Equal(t, http.StatusBadRequest, got.code, "%s: %s", request, got.body)
-		assert.Regexp(t, "(is|are) nil|set gateway|has no platform", got.body, request)
+		assert.Regexp(t, "(is|are) nil|set gateway|platform does not support", got.body, request)
 	}
 	require.Equal(t, http.StatusNotFound, r.sendRequest(r.admin, "GET", "/apis/crus/session", "").code)
 	boot := l.Cluster().Machine("ncn-w001").BootID()

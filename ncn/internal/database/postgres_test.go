@@ -188,7 +188,7 @@ func TestPostgres(t *testing.T) {
 		"unknown position": {
 			publishes(1, map[string]any{"xlog_location": nil}), "cray-sls-postgres-1 does not report its WAL position",
 		},
-		"negative position": {publishes(1, map[string]any{"xlog_location": -1}), "a position is negative"},
+		"negative position": {publishes(1, map[string]any{"xlog_location": -1}), "negative WAL position"},
 		"old timeline": {
 			publishes(1, map[string]any{"timeline": 6}), "cray-sls-postgres-1 is on timeline 6, but the leader is on 7",
 		},

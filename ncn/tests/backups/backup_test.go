@@ -285,7 +285,7 @@ func TestSealedBackups(t *testing.T) {
 		require.NoError(t, m.Remove("/root/.ssh/authorized_keys"))
 		err = ncn.Restore(t.Context(), host)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
-		require.ErrorContains(t, err, "cannot be opened")
+		require.ErrorContains(t, err, "cannot be decrypted")
 
 		sealing.Identities = lifecycle.StaticCredentials{"age": {Password: lifecycle.NewSecret(key.String())}}
 		site.Backups, site.BackupOptions = agecrypt.New(cluster.Backups(), sealing), nil

@@ -422,7 +422,7 @@ func TestImageMustFitTheWipe(t *testing.T) {
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "has kept the partition tables")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "still has partition tables")
 	})
 }
 
