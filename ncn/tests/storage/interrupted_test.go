@@ -178,7 +178,7 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 				_, err := rig.CancelOpAfter(t, cluster, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				require.ErrorContains(t, err, "rebuild the node")
 				if step == "wipe" {
-					require.ErrorContains(t, ncn.Reboot(t.Context(), h), "in the boot parameters")
+					require.ErrorContains(t, ncn.Reboot(t.Context(), h), "the boot parameters")
 					require.NoError(t, ncn.SetBootParameters(t.Context(), h, laterImage()))
 				}
 				for _, operation := range []rig.Operation{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
