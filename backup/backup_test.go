@@ -162,7 +162,7 @@ func TestPrefix(t *testing.T) {
 	} {
 		_, err := backup.Verify(t.Context(), newMemoryStore(), bad)
 		requireKind(t, lifecycle.Invalid, err)
-		require.ErrorContains(t, err, "want ncn-backups/<host>/<time>-<run>")
+		require.ErrorContains(t, err, "expected ncn-backups/<host>/<time>-<run>")
 	}
 }
 

@@ -239,7 +239,7 @@ func TestOpenErrors(t *testing.T) {
 	require.NoError(t, err)
 	_, err = store.Sealer().Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
 	requireKind(t, lifecycle.Precondition, err)
-	require.ErrorContains(t, err, `sealed with "gpg"`)
+	require.ErrorContains(t, err, `encrypted with "gpg"`)
 }
 
 func TestInvalidConfig(t *testing.T) {

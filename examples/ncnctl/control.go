@@ -108,7 +108,7 @@ type continueCmd struct {
 
 // Help says what the command does in each state.
 func (*continueCmd) Help() string {
-	return "Resumes a paused or interrupted job, or retries a failed, deferred or canceled one. " +
+	return "This also works for interrupted, deferred and canceled jobs. " +
 		"To resume only some paused nodes, name them after the job. Failed and deferred nodes are planned again; " +
 		"a node that has already been repaired is only checked. " +
 		"The job runs in this process unless another one is already running it. " +

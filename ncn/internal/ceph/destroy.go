@@ -85,8 +85,8 @@ func (d OSDDestroyer) DrainStep() lifecycle.Step {
 	if d.Host.Destroyed.ReducesRedundancy {
 		return lifecycle.Step{
 			ID: "osds-lost", Effect: lifecycle.Read,
-			Summary: "check that other nodes have a copy of all data on " + d.Host.Destroyed.String() + "; " +
-				"redundancy is reduced until the backfill ends",
+			Summary: "check that other nodes have a copy of all data on " + d.Host.Destroyed.String() +
+				"; redundancy is reduced until the backfill ends",
 			Help:         "Run ceph health detail. Keep the disks of the OSDs until all placement groups are active.",
 			Precondition: d.CheckNoUnplannedOSDs,
 			Do:           d.checkLostOSDsNotNeeded,
