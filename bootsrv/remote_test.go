@@ -264,7 +264,7 @@ func TestRemoteLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: strings.Repeat("x", 101)}
 		get := newRemoteGetter(s, bootsrv.Limits{RenderBytes: 100, RemoteTimeout: 10 * time.Second})
-		require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Precondition), "larger than 100 bytes")
+		require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Precondition), "exceeds 100 bytes")
 		s.setResponse("x", nil, time.Hour)
 		began := time.Now()
 		get.requireFailure(t, remoteURL+"?slow", lifecycle.Timeout)
