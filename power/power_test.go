@@ -399,7 +399,7 @@ func TestSetBoot(t *testing.T) {
 			keep: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} }},
 		{name: "UEFI is lost", want: pxe, writes: 3, kind: lifecycle.Unavailable,
 			keep:    func(b power.Boot) power.Boot { b.EFI = false; return b },
-			message: `asked the BMC for "pxe, UEFI, next boot only", it keeps "pxe, legacy, next boot only" after 3 writes`},
+			message: `override to "pxe, UEFI, next boot only": the BMC still reports "pxe, legacy, next boot only" after 3 attempts`},
 		{name: "persistence is lost", want: power.Boot{
 			Device: power.Disk, Persistent: true,
 		}, writes: 3, kind: lifecycle.Unavailable,
@@ -468,7 +468,7 @@ func TestSetBootClearsUnaskedPersistence(t *testing.T) {
 		m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.Persistent = true; return b }}
 		err := power.SetBoot(t.Context(), m, node, power.Boot{Device: power.PXE, EFI: true})
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.ErrorContains(t, err, `it keeps "pxe, UEFI, persistent" after 3 writes and was told to clear it`)
+		require.ErrorContains(t, err, `still reports "pxe, UEFI, persistent" after 3 attempts and was told to clear it`)
 		kept, err := m.BootOverride(t.Context(), node)
 		require.NoError(t, err)
 		require.Equal(t, power.DeviceNone, kept.Device)

@@ -683,7 +683,7 @@ func TestBootFlagsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.PXE, EFI: true})
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.ErrorContains(t, err, `it keeps "pxe, legacy, next boot only" after 3 writes`)
+		require.ErrorContains(t, err, `still reports "pxe, legacy, next boot only" after 3 attempts`)
 	})
 }
 

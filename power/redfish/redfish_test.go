@@ -354,7 +354,7 @@ func TestPersonality(t *testing.T) {
 		},
 		{
 			name: "ignores writes, boot", personality: redfishserver.Personality{IgnoresWrites: true}, machine: on(),
-			do: setBoot, kind: lifecycle.Unavailable, message: `it keeps "no override" after 3 writes`,
+			do: setBoot, kind: lifecycle.Unavailable, message: `still reports "no override" after 3 attempts`,
 		},
 		{
 			name: "lies that it is on, off", personality: redfishserver.Personality{FixedPowerState: power.On}, machine: on(),
@@ -405,7 +405,7 @@ func TestPersonality(t *testing.T) {
 		{
 			name: "Once is Continuous, boot", personality: redfishserver.Personality{OnceIsContinuous: true}, machine: on(),
 			do: setBoot, kind: lifecycle.Unavailable,
-			message: `asked the BMC for "pxe, UEFI, next boot only", it keeps "pxe, UEFI, persistent" after 3 writes`,
+			message: `override to "pxe, UEFI, next boot only": the BMC still reports "pxe, UEFI, persistent" after 3 attempts`,
 		},
 		{name: "If-Match, boot", personality: redfishserver.Personality{WantsIfMatch: true}, machine: on(), do: setBoot},
 		{
@@ -414,7 +414,7 @@ func TestPersonality(t *testing.T) {
 		},
 		{name: "no mode, boot", personality: redfishserver.Personality{RejectsMode: true}, machine: on(), do: setBoot},
 		{name: "no mode, legacy boot", personality: redfishserver.Personality{RejectsMode: true}, machine: on(),
-			kind: lifecycle.Unavailable, message: `it keeps "pxe, UEFI, next boot only"`,
+			kind: lifecycle.Unavailable, message: `still reports "pxe, UEFI, next boot only"`,
 			do: func(ctx context.Context, c power.Controller, b power.BMC, o ...power.Option) error {
 				return power.SetBoot(ctx, c, b, power.Boot{Device: power.PXE}, o...)
 			}},

@@ -118,7 +118,7 @@ func TestTemplateRefuses(t *testing.T) {
 		{"{{sh}}", "line 1: the action fails"},
 		{"{{nosuch .name}}", "invalid template"},
 		{"{{", "invalid template"},
-		{"{{range 100}}1234567890+{{end}}", "makes more than 1000 bytes"},
+		{"{{range 100}}1234567890+{{end}}", "exceeds 1000 bytes"},
 	} {
 		_, err := parseAndRender("f", tt.text, newTestNode(), "10.0.0.7", templateBase, 1000)
 		require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err), "%s: %v", tt.text, err)

@@ -269,7 +269,7 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 		before := rig.SignaturesOf(cluster)
 		err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
-		require.ErrorContains(t, err, "erased nothing: this machine's xname is x9000c0s1b0n0")
+		require.ErrorContains(t, err, "nothing was erased: this machine's xname is x9000c0s1b0n0")
 		require.Equal(t, before, rig.SignaturesOf(cluster))
 		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 	})
