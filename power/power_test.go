@@ -399,7 +399,7 @@ func TestSetBoot(t *testing.T) {
 			keep: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} }},
 		{name: "UEFI is lost", want: pxe, writes: 3, kind: lifecycle.Unavailable,
 			keep:    func(b power.Boot) power.Boot { b.EFI = false; return b },
-			message: `override to "pxe, UEFI, next boot only": the BMC still reports "pxe, legacy, next boot only" after 3 attempts`},
+			message: `"pxe, UEFI, next boot only": the BMC still reports "pxe, legacy, next boot only" after 3 attempts`},
 		{name: "persistence is lost", want: power.Boot{
 			Device: power.Disk, Persistent: true,
 		}, writes: 3, kind: lifecycle.Unavailable,

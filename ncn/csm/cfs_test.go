@@ -181,7 +181,7 @@ func TestComponentAnswers(t *testing.T) {
 		},
 		{name: "a list", v2: "[" + v2Body + "]", v3: "[" + v3Body + "]", kind: lifecycle.Invalid},
 		{name: "null alone", v2: "null", kind: lifecycle.Internal},
-		{name: "two", v2: v2Body + v2Body, v3: v3Body + v3Body, kind: lifecycle.Invalid, words: "continues"},
+		{name: "two", v2: v2Body + v2Body, v3: v3Body + v3Body, kind: lifecycle.Invalid, words: "data after"},
 		{name: "half", v2: v2Body[:40], v3: v3Body[:40], kind: lifecycle.Invalid},
 		{name: "empty", v2: "", kind: lifecycle.Invalid},
 		{name: "a page", v2: htmlPage, kind: lifecycle.Invalid, words: "check that its URL leads to the service"},

@@ -405,7 +405,7 @@ func TestPersonality(t *testing.T) {
 		{
 			name: "Once is Continuous, boot", personality: redfishserver.Personality{OnceIsContinuous: true}, machine: on(),
 			do: setBoot, kind: lifecycle.Unavailable,
-			message: `override to "pxe, UEFI, next boot only": the BMC still reports "pxe, UEFI, persistent" after 3 attempts`,
+			message: `"pxe, UEFI, next boot only": the BMC still reports "pxe, UEFI, persistent" after 3 attempts`,
 		},
 		{name: "If-Match, boot", personality: redfishserver.Personality{WantsIfMatch: true}, machine: on(), do: setBoot},
 		{

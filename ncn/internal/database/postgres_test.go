@@ -154,7 +154,7 @@ func TestPostgres(t *testing.T) {
 		},
 		"leader's status": {
 			pod(0, func(p *kube.Pod) { p.Annotations["status"] = "[" }),
-			"the state of its leader is unknown: cray-sls-postgres-0: its status annotation cannot be read",
+			"the state of its leader is unknown: cray-sls-postgres-0: its status annotation is not valid",
 		},
 		"streaming":        {publishes(1, map[string]any{"state": "streaming"}), ""},
 		"a member missing": {pod(2, func(p *kube.Pod) { p.Labels = nil }), "2 of 3 members are running"},
@@ -164,7 +164,7 @@ func TestPostgres(t *testing.T) {
 		},
 		"status is no JSON": {
 			pod(1, func(p *kube.Pod) { p.Annotations["status"] = "running" }),
-			"cray-sls-postgres-1: its status annotation cannot be read",
+			"cray-sls-postgres-1: its status annotation is not valid",
 		},
 		"nothing published": {
 			pod(1, func(p *kube.Pod) { p.Annotations = nil }), "cray-sls-postgres-1: its status annotation is missing",
