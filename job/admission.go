@@ -212,6 +212,7 @@ func (w openWork) newJobConflict(ctx context.Context, resource string, s schedul
 		holder += ", started by " + s.Actor
 	}
 	locked := &lifecycle.LockedError{Resource: resource, Run: s.Run, Owner: s.Actor}
+	// %.0w wraps the error without printing its text.
 	return lifecycle.Conflict.Errorf("%s belongs to %s%.0w; %s", resource, holder, locked, next)
 }
 

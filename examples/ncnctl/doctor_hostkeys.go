@@ -22,7 +22,7 @@ type unknownHost struct {
 	*sshrun.UnknownHostError
 }
 
-// splitUnknownHosts separates the checks that failed at an unknown host key from the others.
+// splitUnknownHosts separates the checks that failed on an unknown host key from the others.
 func splitUnknownHosts(checks []doctorCheck) (hosts []unknownHost, others []doctorCheck) {
 	for _, c := range checks {
 		if unknown, ok := errors.AsType[*sshrun.UnknownHostError](c.err); ok && c.Name == "ssh" {

@@ -98,8 +98,8 @@ func (c *initCmd) Run(ctx context.Context, a *app) error {
 	return nil
 }
 
-// recordLogin fails if the nodes refuse the login, because other flags can fix that. A netboot site
-// file has to be edited anyway.
+// recordLogin writes the user's SSH settings into the site file. A rejected login is an error, so
+// that the user retries with other flags, except for netboot, whose file needs editing anyway.
 func (c *initCmd) recordLogin(ctx context.Context, a *app, file string) (site.Login, error) {
 	given := site.LoginOverrides{User: c.SSHUser, Key: c.SSHKey, KnownHosts: c.KnownHosts}
 	login, err := site.RecordLogin(ctx, file, given)

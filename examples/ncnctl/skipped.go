@@ -48,7 +48,8 @@ func repeatsOpenJob(ctx context.Context, jobs *job.Service, r jobReview) bool {
 	})
 }
 
-// skipUnconfirmedNodes skips the nodes that have come to need work since the preview left them out.
+// skipUnconfirmedNodes skips the nodes that were idle in the preview but need work now, because the
+// user has not confirmed them.
 func skipUnconfirmedNodes(ctx context.Context, jobs *job.Service, id string, r jobReview) error {
 	leftOut := withoutNames(r.skipped, jobHostNames(r.Job))
 	if len(leftOut) == 0 {

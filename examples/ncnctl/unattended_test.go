@@ -173,7 +173,7 @@ func TestUnattendedLeavesItsOwnNodeOut(t *testing.T) {
 		o.Machine("ncn-m001").Reboot()
 		time.Sleep(time.Hour)
 		out, _ := o.expect(exitOK, nightly)
-		require.NotContains(o.t, out, "WAITING")
+		require.NotContains(o.t, out, "still waiting")
 		o.expectNoChange(exitOK, nightly)
 	})
 }

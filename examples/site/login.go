@@ -34,7 +34,7 @@ const (
 // LoginOverrides are settings that [RecordLogin] uses instead of searching for them.
 type LoginOverrides struct{ User, Key, KnownHosts string }
 
-// Login is what [RecordLogin] has written.
+// Login holds the SSH settings that [RecordLogin] wrote, and the result of testing them.
 type Login struct {
 	SSH
 	Node      string // accepted the login; empty if no node did
@@ -85,7 +85,8 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 	if err != nil {
 		return Login{}, err
 	}
-	if l.Key == "" && len(agentKeys) == 1 { // for netboot; of several keys, most must not become root's
+	// netboot authorizes this key for root on new systems, so do not guess among several keys.
+	if l.Key == "" && len(agentKeys) == 1 {
 		line := fmt.Appendf(nil, "authorizedKeys: [%q]", bytes.TrimSpace(ssh.MarshalAuthorizedKey(agentKeys[0])))
 		text = bytes.Replace(text, []byte("#authorizedKeys: []"), line, 1)
 	}
@@ -149,7 +150,7 @@ func (l *Login) test(ctx context.Context, nodes []lifecycle.Node, keys, users []
 		return
 	}
 
-	// Root's privileges on one node prove nothing about the users of the others.
+	// Even if the tested node logs in as root, the nodes with other users still need sudo.
 	hasOtherUsers := len(users) > 1 && slices.Contains(users, "root")
 	l.Key, l.Sudo = attempt.Key, needsSudo(l.Err) || hasOtherUsers
 	if l.Sudo {

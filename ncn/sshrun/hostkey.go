@@ -195,7 +195,7 @@ func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 // key. It is never returned for a changed or revoked key. After a person has verified the
 // fingerprint, pass the key to [Runner.SetHostKeys].
 type UnknownHostError struct {
-	Key         string // that the host has sent, in authorized_keys format
+	Key         string // the key that the host sent, in authorized_keys format
 	Fingerprint string // as ssh-keygen -l prints it
 }
 

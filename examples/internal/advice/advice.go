@@ -70,7 +70,7 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		lacksJob := len(args) > 1 && args[1] == "" // as in a dry run, or in the advice on a node
 		if args != nil && !lacksJob {
 			command = Command{Line: format(args...), Remark: remark}
-			// The remarks of other steps also say what they erase or undo.
+			// Only the reasons of these remedies can precede ", run", as "to cancel the job" can.
 			isRetry := a.Remedy == job.RemedyContinue && a.Conditional
 			command.HasClause = isRetry || a.Remedy == job.RemedyCancel
 		}

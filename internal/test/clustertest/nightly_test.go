@@ -59,7 +59,7 @@ func (c *cluster) deferCordonedGuest(t *testing.T, command string, g guest) {
 	c.markRebootRequired(t, g)
 	require.NoError(t, kube.Cordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
 	p := c.startNcnctl(t, command)
-	require.Regexp(t, `WAITING.*\n`+g.Name, c.waitForEnd(t, p))
+	require.Contains(t, c.waitForEnd(t, p), "still waiting: "+g.Name)
 	require.Equal(t, exitDeferred, p.cmd.ProcessState.ExitCode())
 	require.NoError(t, kube.Uncordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
 }
