@@ -217,7 +217,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			n.recordBoot(ctx, state)
 			return "", nil
 		case waited-doneFrom >= n.ReadyTimeout:
-			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s",
+			return "", permanentErrorf(lifecycle.Timeout, "the node did not register within %v of its reboot: %s",
 				n.ReadyTimeout, n.describeBootingNode(state))
 		}
 		return "the node has not registered since its reboot", nil

@@ -14,6 +14,9 @@ import (
 // Advice is one action that an operator can take on a job. A program presents it in its own form,
 // such as a command line or a button. A list of advice starts with the steps of the recommended
 // procedure, in order, followed by the alternatives.
+//
+// The Reason of a cancel or of a conditional continue is a clause that can precede an instruction,
+// such as "after fixing the cause" or "to end the job".
 type Advice struct {
 	Remedy Remedy `json:"remedy"`
 	Host   string `json:"host,omitempty"`   // empty for the whole job
@@ -25,8 +28,8 @@ type Advice struct {
 	// Alternative. An alternative may lose data or undo a decision, so only an operator should
 	// choose it.
 	Alternative bool `json:"alternative,omitempty"`
-	// Conditional is true if Reason states a condition, which an operator has to meet or verify
-	// before this step. The step may fail or do harm otherwise.
+	// Conditional is true if Reason states a condition or a purpose, which an operator has to
+	// confirm before this step. The step may fail or do harm otherwise.
 	Conditional bool `json:"conditional,omitempty"`
 	// Options are the settings of RemedySetOption: see [lifecycle.OptionError].
 	Options []string `json:"options,omitempty"`

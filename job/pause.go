@@ -91,7 +91,9 @@ func (s *Service) addPausedJobs(ctx context.Context, status Status) Status {
 	}
 	var cancels, continues []Advice
 	for _, id := range slices.Sorted(maps.Keys(reasons)) {
-		cancels = append(cancels, Advice{Remedy: RemedyCancel, Job: id, Reason: "paused, because " + reasons[id]})
+		cancels = append(cancels, Advice{
+			Remedy: RemedyCancel, Job: id, Reason: "to end the job that was paused because " + reasons[id],
+		})
 		continues = append(continues, Advice{
 			Remedy: RemedyContinue, Job: id, Alternative: true, Conditional: true,
 			Reason: "only if that job's remaining work is still wanted",

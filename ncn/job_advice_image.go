@@ -92,7 +92,7 @@ func (b batch) specForRollback(
 		return b.job == "" || b.job == id || isWanted
 	}
 	if change := p.LastImageChange(machine.Identity{}); change != nil {
-		reason = "rolls back to " + change.From.String()
+		reason = "erases the node and installs " + change.From.String()
 		return b.specForRepair(OpRollback, n), reason, belongsToJob(change.Job, change.To)
 	}
 

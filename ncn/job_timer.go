@@ -251,7 +251,7 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refus
 		}
 		if limit := b.site.limitsOf(b.spec, "").Total; len(out) >= limit {
 			full = lifecycle.Precondition.Errorf(
-				"%w (%d) is used up by %v; return those nodes, or raise maxUnavailable",
+				"%w (%d) is used up by %v; repair those nodes, or raise maxUnavailable",
 				errLimitIsUsedUp, limit, out[:min(len(out), maxAdvisedNodes)])
 		}
 	}

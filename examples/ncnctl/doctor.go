@@ -82,7 +82,7 @@ func (c doctorCheck) hasFailed() bool {
 
 // Help says what the exit code means.
 func (*doctorCmd) Help() string {
-	return "The exit code is 1 if a check fails, a node is unhealthy, or a node could not be reinstalled. " +
+	return "The exit code is 1 if a check fails, a node is unhealthy, or a node is not ready for a reinstall. " +
 		"The checks are the same as in a dry run of reboot, maintain and upgrade. " +
 		"A node whose loss the cluster cannot tolerate, such as one of two masters, is not a failure."
 }

@@ -19,7 +19,7 @@ import (
 // drainFlags has the flags that say how a node is drained.
 type drainFlags struct {
 	GracePeriod  *int64            `placeholder:"SECONDS" help:"Grace period for all pods. Default: each pod's own."`
-	KeepEmptyDir bool              `help:"Do not drain a node if that would delete emptyDir data. By default, the data is deleted."`
+	KeepEmptyDir bool              `help:"Do not drain a node whose pods use emptyDir volumes. By default, their data is deleted."`
 	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict pods in these namespaces."`
 	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Also evict pods without a controller. They are not recreated."`
 	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete this namespace's pods, bypassing PodDisruptionBudgets."`

@@ -60,10 +60,10 @@ func (c *initCmd) Validate() error {
 func (c *initCmd) Run(ctx context.Context, a *app) error {
 	findsLogin := c.Kind != "csm" && c.Kind != "slurm"
 	if !findsLogin && c.SSHUser+c.SSHKey != "" {
-		return lifecycle.Invalid.Errorf("--ssh-user and --ssh-key are not for %s; set ssh in the site file", c.Kind)
+		return lifecycle.Invalid.Errorf("--ssh-user and --ssh-key do not apply to %s; edit the site file", c.Kind)
 	}
 	if c.Kind == "slurm" && c.KnownHosts != "" {
-		return lifecycle.Invalid.Errorf("--known-hosts is not for slurm; set ssh.knownHosts in the site file")
+		return lifecycle.Invalid.Errorf("--known-hosts does not apply to slurm; set ssh.knownHosts in the site file")
 	}
 
 	file := cmp.Or(a.Site, localSite)

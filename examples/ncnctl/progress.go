@@ -47,7 +47,6 @@ type jobProgress struct {
 	done, skipped, total int               // hosts
 	wait                 notice
 	nodes                []*nodeProgress // that are running
-	lastDeferral         string          // its reason
 	failures             []*nodeProgress // that have failed, even if their cleanup is still running
 }
 
@@ -127,8 +126,10 @@ func (a *app) startDisplay() *progressDisplay {
 	return p
 }
 
+func (a *app) isServer() bool { return a.name == "serve" }
+
 func (a *app) newProgressView() progressView {
-	isServer := a.name == "serve"
+	isServer := a.isServer()
 	if a.isInteractive && !a.Quiet && !a.Verbose && !isServer {
 		return &checklistView{out: a.stderr}
 	}
@@ -178,7 +179,7 @@ func (p *progressDisplay) applyJobEvent(e lifecycle.Event) {
 		p.view.message(e.Time, cmp.Or(p.heading, "Running job "+e.Job+" ("+e.Operation+")"))
 	case e.Type == lifecycle.EventJobEnd:
 		p.jobs = slices.DeleteFunc(p.jobs, func(other *jobProgress) bool { return other == j })
-		if p.app.name == "serve" { // any other command reports the result itself
+		if p.app.isServer() { // any other command reports the result itself
 			p.view.message(e.Time, "Job "+e.Job+": "+describeEndState(e.State))
 		}
 	case e.Type == lifecycle.EventWait && j != nil:
@@ -236,10 +237,10 @@ func (p *progressDisplay) endNode(j *jobProgress, n *nodeProgress, e lifecycle.E
 	case lifecycle.OutcomeSkipped, lifecycle.OutcomeUnchanged:
 		j.skipped++
 	case lifecycle.OutcomeDeferred:
-		if e.Detail == j.lastDeferral { // a closing window defers all remaining nodes at once
+		// A closing window defers all remaining nodes at once. The job's result summarizes them.
+		if len(n.steps) == 0 && !p.app.isServer() {
 			return
 		}
-		j.lastDeferral = e.Detail
 	}
 	p.view.nodeEnded(j, n, e)
 }

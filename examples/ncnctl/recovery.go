@@ -16,7 +16,7 @@ import (
 // recoveryFlags has the flags for recovering a broken node. Each flag names the nodes it applies
 // to.
 type recoveryFlags struct {
-	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node even if it is unreachable, and restore its last backup."`
+	Unreachable nodesFlag   `placeholder:"NODE" help:"If this node is unreachable, erase it anyway and restore its last backup."`
 	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Backup to restore; 'current' for the node's current files, or 'none'. Default: newest."`
 	Disk        disksFlag   `placeholder:"NODE=ID" help:"Disk to erase (netboot only). Default: the root file system's disks."`
 	acceptFlags

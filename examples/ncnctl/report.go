@@ -93,7 +93,7 @@ func mergeEqualDeferrals(hosts []job.HostStatus, reported string) (merged []job.
 		entry := group[0]
 		if len(group) > 1 {
 			if entry.Name == reported {
-				entry.Message = "see below"
+				entry.Message = "see the error below"
 			}
 			entry.Name = fmt.Sprintf("%s +%d", entry.Name, len(group)-1)
 		}

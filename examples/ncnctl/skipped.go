@@ -15,8 +15,9 @@ import (
 func listSkippedNodes(p job.Preview) (skipped []string) {
 	details, inJob := ncn.PreviewDetailsOf(p), jobHostNames(p.Job)
 	for _, n := range details.Nodes {
-		isDecided := details.Idle || !slices.Contains(inJob, n.Node)
-		if isLeftAlone(n) && (isDecided || details.Op == ncn.OpRollback) {
+		// A rollback keeps its idle nodes in the job, but does not check them again.
+		isDecided := details.Idle || !slices.Contains(inJob, n.Node) || details.Op == ncn.OpRollback
+		if isLeftAlone(n) && isDecided {
 			skipped = append(skipped, n.Node)
 		}
 	}

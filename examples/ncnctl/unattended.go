@@ -161,7 +161,7 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 	last := r.Jobs[len(r.Jobs)-1]
 	if lifecycle.StateOf(err) == lifecycle.StateDeferred {
 		f := &commandError{
-			err: err, result: "The next call tries again.",
+			err: err, result: "The next scheduled run will try again.",
 			code: exitDeferred, help: advice.Next(a.formatNcnctlCommand("show", last.ID)),
 		}
 		f.selectReportedHost(last)

@@ -53,7 +53,7 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 	}
 	defer s.Close()
 	if user := s.File.SSH.User; user != "" && given.User != "" && given.User != user {
-		return Login{}, lifecycle.Invalid.Errorf("the SSH user of these nodes is %s: leave out the user %s",
+		return Login{}, lifecycle.Invalid.Errorf("the SSH user of these nodes is %s, so it cannot be set to %s",
 			user, given.User)
 	}
 

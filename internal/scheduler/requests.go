@@ -143,7 +143,7 @@ func (d *coordinator) windDown(ctx context.Context, cause error) {
 		return
 	}
 	d.reportBlockReasons([]BlockReason{{
-		Rule: "paused", Detail: "stopping: intact nodes stop at a safe point, and the others are finished",
+		Rule: "paused", Detail: "stopping: reboots and reinstalls that are under way will complete first",
 	}})
 	d.waitForEvent(ctx, time.Time{})
 }

@@ -76,8 +76,8 @@ func (i *installer) Check(ctx context.Context, order ncn.InstallOrder) error {
 		return nil
 	case shown == ncn.ImageRef{}:
 		return lifecycle.Precondition.Errorf("the status command reports no image for %s, "+
-			"so %s could not be verified; omit the image, or change the command to report "+
-			"it", order.Node.Name, order.Image)
+			"so %s could not be verified; omit the image, or change the command to report it",
+			order.Node.Name, order.Image)
 	case !canSetImage:
 		return lifecycle.Precondition.Errorf("%s is set to install %s, but no check command has printed "+
 			"can-set-image; set %s in the provisioning system first", order.Node.Name, shown, order.Image)

@@ -78,9 +78,9 @@ func (p *plugin) disableClusterBootstrap(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 	return []lifecycle.Step{{
-		Effect: lifecycle.Idempotent, Summary: "configure " + t.Node.Name + " to join the existing Ceph cluster when " +
-			"it boots",
-		Help: "Check BSS.",
+		Effect:  lifecycle.Idempotent,
+		Summary: "configure " + t.Node.Name + " to join the existing Ceph cluster when it boots",
+		Help:    "Check BSS.",
 		Do: func(ctx context.Context) error {
 			if err := p.setGlobalData(ctx, map[string]any{wipeOSDsKey: "no"}); err != nil {
 				return err

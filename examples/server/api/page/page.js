@@ -5,7 +5,7 @@ const ROWS_PER_PAGE = 25;
 const NEWEST_JOBS = 50;
 const MAX_SUMMARY = 80; // characters
 const JOB_INTERVAL = 2000; // milliseconds
-const IDLE_JOB_INTERVAL = 30000; // the advice for a halted job reads the backup store
+const INACTIVE_JOB_INTERVAL = 30000; // the advice for a halted job reads the backup store
 const LIST_INTERVAL = 5000;
 const REQUEST_TIMEOUT = 45000;
 const TOKEN_KEY = `token ${location.pathname}`;
@@ -201,7 +201,7 @@ async function viewJob(place, polling) {
   const progress = await get(`jobs/${encodeURIComponent(place.job)}`);
   const { job } = progress;
   for (const host of job.hosts) host.state = host.idle ? 'skipped' : labelState(job, host.state);
-  polling.interval = isRunning(job) ? JOB_INTERVAL : IDLE_JOB_INTERVAL;
+  polling.interval = isRunning(job) ? JOB_INTERVAL : INACTIVE_JOB_INTERVAL;
   const counts = countStates(job.hosts.map((host) => host.state));
   const selected = job.hosts.filter((host) => !place.state || host.state === place.state);
   const page = choosePage(selected, place);
