@@ -410,7 +410,7 @@ func TestHeader(t *testing.T) {
 		want string
 	}{
 		"tags": {intro + 8, 1 << 31, "2147483648 tags"}, "size": {intro + 12, 1 << 31, "Config.MaxHeaderBytes"},
-		"larger than the file": {intro + 12, 60 << 20, "ends early"},
+		"larger than the file": {intro + 12, 60 << 20, "truncated"},
 		"names outside":        {names + 8, 1 << 30, "outside"}, "names behind all": {names + 8, 1<<32 - 1, "outside"},
 		"many names":            {names + 12, 1 << 31, "Config.MaxEntries"},
 		"more names than bytes": {names + 12, 100_000, "wrong type or number"},

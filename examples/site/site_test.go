@@ -104,7 +104,7 @@ func TestFieldErrors(t *testing.T) {
 		"retains nothing":     {"poll: 5s", "retain: {last: 0}", "retain needs"},
 		"retain, negative":    {"poll: 5s", "retain: {last: 2, within: -1h}", "retain needs"},
 		"no recipients":       {"poll: 5s", "encrypt: {}", "encrypt.recipients"},
-		"bad recipient":       {"poll: 5s", "encrypt: {recipients: [age1]}", "is not an age public key"},
+		"bad recipient":       {"poll: 5s", "encrypt: {recipients: [age1]}", "is not a public key"},
 		"no HSM roles":        {"poll: 5s", "hsmNodes: {}", "at least one role"},
 		"bad HSM role":        {"poll: 5s", "hsmNodes: {Compute/: {}}", "hsmNodes.Compute/ is not"},
 		"unknown BMC speech":  {"poll: 5s", "bmcs: {protocols: [telnet]}", "bmcs.protocols"},

@@ -281,7 +281,8 @@ func testResume(t *testing.T, s scenario, archive string) {
 	// renamed key.
 	written := collectJSONKeys(t, fresh)
 	for key := range collectJSONKeys(t, stored) {
-		if !written[key] {
+		isOnlyDisplayed := strings.HasSuffix(key, ".steps.help") // optional, and never needed to resume
+		if !written[key] && !isOnlyDisplayed {
 			t.Errorf("%s has the JSON key %s, which this version does not write", archive, key)
 		}
 	}

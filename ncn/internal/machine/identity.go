@@ -269,7 +269,7 @@ func (m Machine) VerifyIdentityStep(further ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
 		Summary: "verify that " + cmp.Or(m.Node.XName, m.Node.Name) + " is the machine that this run was planned for",
-		Help: "If another machine responds, look for a swapped cable or a reused address.",
-		Do:   step.ChainChecks(m.CheckSameBoot, step.ChainChecks(further...)),
+		Help:    "If another machine responds, look for a swapped cable or a reused address.",
+		Do:      step.ChainChecks(m.CheckSameBoot, step.ChainChecks(further...)),
 	}
 }
