@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -20,6 +21,9 @@ func (l *Lab) moveOldState() error {
 		path := filepath.Join(l.dir, name)
 		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 			continue
+		}
+		if _, err := os.Stat(filepath.Join(l.dir, wireFile)); err != nil {
+			return lifecycle.Conflict.Errorf("%s was not created by a lab: choose another directory", path)
 		}
 		if err := os.MkdirAll(old, 0o700); err != nil {
 			return wrapWriteError(err)

@@ -116,6 +116,9 @@ func (l *Lab) start(ctx context.Context) error {
 	if err := l.createDirUnlessInUse(ctx); err != nil {
 		return err
 	}
+	if err := l.moveOldState(); err != nil {
+		return err
+	}
 	sls, err := l.createFakeCluster()
 	if err != nil {
 		return err
@@ -125,9 +128,6 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 
-	if err := l.moveOldState(); err != nil {
-		return err
-	}
 	l.journal = journal.NewDir(filepath.Join(l.dir, journalDir))
 	store := dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)})
 	storeID, err := backup.InitStore(ctx, store)

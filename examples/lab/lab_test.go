@@ -888,3 +888,13 @@ func FuzzReadWire(f *testing.F) {
 		require.Len(t, events, bytes.Count(text, []byte("\n")))
 	})
 }
+
+func TestLabLeavesTheJournalOfARealSiteAlone(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, "journal", "runs"), 0o700))
+
+	_, err := lab.Start(t.Context(), lab.Config{Dir: dir})
+
+	require.ErrorIs(t, err, lifecycle.Conflict)
+	require.DirExists(t, filepath.Join(dir, "journal", "runs"))
+}
