@@ -47,7 +47,8 @@ const errInstallFailed = lifecycle.Sentinel("the installation has failed")
 var ErrNewBackupStore = permit.ErrNewStore
 
 func errNoEarlierImage() error {
-	return lifecycle.Precondition.Errorf("no earlier image is recorded; rebuild with the image that you want")
+	return lifecycle.Precondition.Errorf(
+		"no earlier image is recorded; instead of rolling this node back, rebuild it with the image that you want")
 }
 
 // ErrPodsCannotMove means that a drain could never finish, because a PodDisruptionBudget protects

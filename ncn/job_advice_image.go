@@ -109,7 +109,7 @@ func (b batch) specForRollback(
 	}
 	spec := b.specForRepair(OpRebuild, n)
 	spec.Image = &fallback
-	return spec, "installs the installer's default image, because the earlier one is not recorded", true
+	return spec, "erases the node and installs the default image (the earlier one is unknown)", true
 }
 
 // completeConsent returns the advice to submit spec, adding any consent that its node still needs.
