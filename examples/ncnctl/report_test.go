@@ -99,5 +99,6 @@ func TestNodesThatMissTheWindowShareOneRow(t *testing.T) {
 		s := o.watchScreen(exitDeferred, "unattended reboot --all --window 00:00-00:02", "")
 
 		requireGolden(o.t, "window-closed", s)
+		require.Equal(o.t, 1, strings.Count(o.newestJob().Message, "window"), "as sent in notifications")
 	})
 }

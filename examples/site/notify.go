@@ -79,11 +79,12 @@ func (s *Site) warn(err error) {
 func withoutNUL(text string) string { return strings.ReplaceAll(text, "\x00", "") }
 
 // notifyOfEvent is a [lifecycle.Observer]. A job that was stopped on request is not reported. A
-// host that has failed is reported at once, because its job may continue for hours.
+// host that has failed is reported at once if its job has other hosts, which may take hours.
 func (s *Site) notifyOfEvent(e lifecycle.Event) {
 	n := notification{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
+	hasFailed := e.Outcome == lifecycle.OutcomeFailed && e.ErrorKind != lifecycle.Canceled
 	switch {
-	case e.Type == lifecycle.EventHostEnd && e.Outcome == lifecycle.OutcomeFailed && e.ErrorKind != lifecycle.Canceled:
+	case e.Type == lifecycle.EventHostEnd && hasFailed && e.Total > 1:
 		n.Message = e.Node + ": " + e.Detail
 		n.NeedsAttention = true
 	case e.Type != lifecycle.EventJobEnd:

@@ -229,6 +229,8 @@ func (c TimerCall) newNotification(done []string) notification {
 	}
 	switch {
 	case c.Err == nil:
+	case !c.hasFailed():
+		n.State = lifecycle.StateDeferred
 	case len(c.Result.Jobs) > 0, len(done) > 0:
 		n.State = cmp.Or(lifecycle.StateOf(c.Err), lifecycle.StateFailed)
 	default:

@@ -2,6 +2,7 @@ package site
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -26,24 +28,35 @@ func (c TimerCall) describeProblem() string {
 	last := c.lastJob()
 	for _, h := range last.Hosts {
 		if h.State.IsFailure() && h.State != job.HostCanceled {
-			return h.Name + " failed: " + h.Message
+			return h.Name + " failed: " + describeCause(h)
 		}
 	}
 	switch {
+	case c.Err == nil:
+		return ""
 	case last.Halted != "":
 		return "The job halted: " + last.Halted
-	case c.hasFailed():
+	case c.hasFailed(), lifecycle.StateOf(c.Err) == "": // an error without a state is not about a job
 		return c.Err.Error()
 	}
 
-	deferred := slices.DeleteFunc(slices.Clone(c.Result.Waiting), func(w ncn.WaitingNode) bool {
-		return w.State != job.HostDeferred
-	})
-	if len(deferred) == 0 {
-		return lifecycle.CauseText(c.Err)
+	newestFirst := func(a, b ncn.WaitingNode) int { return b.Since.Compare(a.Since) }
+	for _, w := range slices.SortedStableFunc(slices.Values(c.Result.Waiting), newestFirst) {
+		isDeferred := func(h job.HostStatus) bool { return h.Name == w.Node && h.State == job.HostDeferred }
+		if i := slices.IndexFunc(last.Hosts, isDeferred); i >= 0 {
+			return w.Node + " was deferred: " + describeCause(last.Hosts[i])
+		}
 	}
-	newest := slices.MaxFunc(deferred, compareWaitStart)
-	return newest.Node + " was deferred: " + newest.Reason
+	return lifecycle.CauseText(c.Err)
+}
+
+// describeCause returns a host's message. For a blocked drain, it puts the reason before the pod's
+// long name, so that shortening keeps the reason.
+func describeCause(h job.HostStatus) string {
+	if stuck, ok := errors.AsType[*kube.StuckError](h.Err()); ok && len(stuck.Blockers) > 0 {
+		return fmt.Sprintf("%s; cannot evict %s", stuck.Blockers[0].Reason, stuck.Blockers[0].Pod)
+	}
+	return h.Message
 }
 
 func (c TimerCall) describeWork(done []string) string {
@@ -69,7 +82,7 @@ func DescribeWaiting(nodes []ncn.WaitingNode) string {
 		return ""
 	}
 
-	slices.SortStableFunc(nodes, compareWaitStart)
+	slices.SortStableFunc(nodes, func(a, b ncn.WaitingNode) int { return a.Since.Compare(b.Since) })
 	var names []string
 	for _, w := range nodes {
 		names = append(names, w.Node)
@@ -83,8 +96,6 @@ func DescribeWaiting(nodes []ncn.WaitingNode) string {
 	}
 	return fmt.Sprintf("%d nodes are still waiting: %s.", len(nodes), abbreviateNodes(names))
 }
-
-func compareWaitStart(a, b ncn.WaitingNode) int { return a.Since.Compare(b.Since) }
 
 func abbreviateNodes(names []string) string {
 	const maxNames = 3

@@ -234,3 +234,34 @@ func TestDeferredNightIsNotReportedAsFailed(t *testing.T) {
 		})
 	}
 }
+
+func TestNightThatWaitsForAnInterruptedSoakIsReportedAsDeferred(t *testing.T) {
+	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
+		r.requestReboots()
+		r.spec.Policy.Canary, r.spec.Policy.Waves.Soak = 1, lifecycle.Duration(2*time.Hour)
+		untilMidSoak, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		_, err := r.site.Timer("nightly", r.spec).Run(untilMidSoak)
+		require.Error(t, err)
+
+		message := r.call()
+
+		require.Contains(t, message, "needs-attention deferred ncn-w001 is soaking")
+	})
+}
+
+func TestShortenedNotificationNamesTheBudgetThatBlocksTheDrain(t *testing.T) {
+	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
+		r.spec.Hosts, _ = lifecycle.ExpandHosts("ncn-w[001-004]")
+		r.requestReboots()
+		r.Kubernetes().RemoveBudget("services", "cray-bss")
+		r.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+			Meta: kube.Meta{Namespace: "services", Name: "never"}, MaxUnavailable: "0",
+			Selector: &kube.Selector{MatchLabels: map[string]string{"app.kubernetes.io/name": "cray-bss"}},
+		})
+
+		message := r.call()
+
+		require.Contains(t, message, "PodDisruptionBudget services/never")
+	})
+}

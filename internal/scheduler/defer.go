@@ -125,12 +125,12 @@ func (r *decider) checkNotClosed(s *State, now time.Time) error {
 		return nil
 	case s.lastWait != "":
 		return fmt.Errorf(
-			"no node may start after %s; until then: %s",
+			"the window for starting nodes closed at %s; until then: %s",
 			r.NotAfter.Format(time.RFC3339),
 			s.lastWait,
 		)
 	}
-	return fmt.Errorf("no node may start after %s", r.NotAfter.Format(time.RFC3339))
+	return fmt.Errorf("the window for starting nodes closed at %s", r.NotAfter.Format(time.RFC3339))
 }
 
 // findDeferredByGroup returns the first deferred host of each group, if any group needs another.

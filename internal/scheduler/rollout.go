@@ -985,15 +985,39 @@ func (d *coordinator) firstHostErrorKind() lifecycle.Kind {
 	return lifecycle.Precondition
 }
 
+// listFailures describes the failures, and then the deferrals. Hosts that were deferred for the
+// same reason, such as a closed window, share one entry.
+func (s *State) listFailures() (failures nameList) {
+	deferredFor := map[string]int{}
+	for i := range s.Hosts {
+		switch h := &s.Hosts[i]; {
+		case h.Outcome == lifecycle.OutcomeFailed:
+			failures.addName(h.describeFailure())
+		case h.isDeferred():
+			deferredFor[h.Message]++
+		}
+	}
+
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
+		if !h.isDeferred() {
+			continue
+		}
+		if count := deferredFor[h.Message]; count == 1 {
+			failures.addName(h.describeFailure())
+		} else if count > 1 {
+			failures.addName(fmt.Sprintf("%s and %d more: %s", h.Host, count-1, h.Message))
+		}
+		delete(deferredFor, h.Message)
+	}
+	return failures
+}
+
 // formatSummary describes the first failures and deferrals, and counts the hosts by outcome.
 func (d *coordinator) formatSummary() string {
 	counts := map[string]int{}
-	var failures nameList
 	for i := range d.state.Hosts {
 		h := &d.state.Hosts[i]
-		if h.Outcome == lifecycle.OutcomeFailed {
-			failures.addName(h.describeFailure())
-		}
 		switch {
 		case h.State == lifecycle.StateCanceled && d.state.Canceled != "": // else only its run was canceled
 			counts["canceled"]++
@@ -1003,11 +1027,7 @@ func (d *coordinator) formatSummary() string {
 			counts[cmp.Or(string(h.Outcome), "left")]++
 		}
 	}
-	for i := range d.state.Hosts {
-		if h := &d.state.Hosts[i]; h.isDeferred() {
-			failures.addName(h.describeFailure())
-		}
-	}
+
 	var parts []string
 	for _, outcome := range []string{"done", "failed", "canceled", "deferred", "skipped", "left"} {
 		if n := counts[outcome]; n > 0 {
@@ -1015,6 +1035,8 @@ func (d *coordinator) formatSummary() string {
 		}
 	}
 	text := "hosts: " + strings.Join(parts, ", ")
+
+	failures := d.state.listFailures()
 	switch {
 	case failures.n == 0:
 		return text
