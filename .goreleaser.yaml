@@ -41,6 +41,8 @@ archives:
       - {src: docs, info: *text}
       - {src: ncn/internal/unsaved/disposable.txt, info: *text} # the docs link to this list of erased paths
       - {src: "internal/test/clustertest/{reinstall,common,guest}.sh", info: *text} # the recipe for an FAI image
+      - {src: "internal/test/clustertest/{kernel-parameters,containerd.toml}", info: *text}
+      - {src: internal/test/clustertest/reinstall-etc, info: *text}
       - {src: "examples/{reboot,repair,upgrade}/main*.go", info: *text} # the programs that the SDK guides explain
       - {src: "examples/{ncnctl,server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
       - {src: kube/kubeclient/clusterrole.yaml, dst: deploy, strip_parent: true, info: *text}
