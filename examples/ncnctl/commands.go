@@ -192,7 +192,8 @@ func explainUsageError(err error, parsed *kong.Context) (cause, next string) {
 	case next == "ncnctl --help" && slices.Contains(stepSubcommandNames(), word):
 		return fmt.Sprintf("%s, did you mean %q?", cause, "step "+word), "ncnctl step --help"
 	}
-	return err.Error(), next
+	// For a map flag without a separator, kong prints an invalid character in its place.
+	return strings.ReplaceAll(err.Error(), "\uFFFD...", ""), next
 }
 
 // helpCommandForError returns the --help command line for the command that failed to parse.

@@ -155,15 +155,14 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 
 	unblock := func() (string, error) {
 		if updated != nil {
-			err := jobs.ContinueWith(ctx, id, updated)
-			return id, errorWithAdvice(err, a.formatNcnctlCommand("show", id))
+			return id, a.adviseOnRefusedContinue(jobs.ContinueWith(ctx, id, updated), id)
 		}
 		if len(c.Hosts) > 0 {
 			unhold := func(h string) error { return jobs.Unhold(ctx, id, h) }
 			return id, a.sendRequestPerHost(id, c.prependHost(host), unhold)
 		}
 		if err := jobs.Continue(ctx, id); err != nil {
-			return id, errorWithAdvice(err, a.formatNcnctlCommand("show", id))
+			return id, a.adviseOnRefusedContinue(err, id)
 		}
 		if before.Paused != "" {
 			a.stderr.printf("Ended the pause that was requested %s", before.Paused)
@@ -177,6 +176,15 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		err := a.executeWithProgress(ctx, jobs, id)
 		return func() error { return a.reportContinuedJob(ctx, jobs, before, err) }
 	})
+}
+
+// adviseOnRefusedContinue points to the job, unless another job is in the way. printFailure has the
+// advice for that.
+func (a *app) adviseOnRefusedContinue(err error, id string) error {
+	if errors.As(err, new(*lifecycle.LockedError)) {
+		return err
+	}
+	return errorWithAdvice(err, a.formatNcnctlCommand("show", id))
 }
 
 // finishCanceling completes the cancellation of a job that has lost its owner. It does not reopen

@@ -78,6 +78,12 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, c.consent.AcceptShown)
 		p, err = preview() // an acceptance can change the plan
 	}
+	if errors.As(err, new(*lifecycle.LockedError)) && needsNoJob(p) {
+		// Another job that has not started on these nodes is not in the way of doing nothing.
+		if locked, readErr := a.listLockedNodes(ctx, spec.Hosts); readErr == nil && len(locked) == 0 {
+			p, err = job.Preview{Spec: spec, Details: p.Details, Job: job.Status{Operation: string(spec.Op)}}, nil
+		}
+	}
 	if errors.As(err, new(*ncn.ConsentError)) {
 		err = a.refusalWithAdvice(p)
 	}

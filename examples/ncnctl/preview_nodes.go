@@ -63,7 +63,7 @@ func (a *app) printPreviewDetails(
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
-	if spec.Op.Erases() {
+	if spec.Op.Erases() && slices.ContainsFunc(nodes, func(n ncn.NodePreview) bool { return !n.UpToDate }) {
 		w.printf("Files on erased disks are lost unless backed up, including /etc and /var/log.")
 	}
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.DisksNotScanned }) {

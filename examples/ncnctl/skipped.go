@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"slices"
 
@@ -21,10 +22,16 @@ func listSkippedNodes(p job.Preview) (skipped []string) {
 			skipped = append(skipped, n.Node)
 		}
 	}
-	if len(skipped) == len(details.Nodes) && !details.Idle { // the job has other work
+	if len(skipped) == len(details.Nodes) && !needsNoJob(p) {
 		return nil
 	}
 	return skipped
+}
+
+// needsNoJob reports whether a request has nothing to do, not even another job to pause.
+func needsNoJob(p job.Preview) bool {
+	details := ncn.PreviewDetailsOf(p)
+	return details != nil && details.Idle && len(p.Job.Pauses) == 0
 }
 
 // affectedNodes returns the selected nodes that the job may change.
@@ -36,16 +43,19 @@ func withoutNames(names, omitted []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(omitted, name) })
 }
 
-// repeatsOpenJob reports whether the request may continue or pause an open job. The preview then
-// does not show all the work: a node that has rebooted looks idle, but may still be cordoned.
+// repeatsOpenJob reports whether the request may continue an open job. The preview then does not
+// show all the work: a node that has rebooted looks idle, but may still be cordoned.
 func repeatsOpenJob(ctx context.Context, jobs *job.Service, r jobReview) bool {
 	open, err := jobs.List(ctx, job.Filter{Open: true})
 	if err != nil {
 		return true // Submit reports the error
 	}
+	isUnfinished := func(h job.HostStatus) bool {
+		return h.State == job.HostRunning && slices.Contains(r.skipped, h.Name)
+	}
 	return slices.ContainsFunc(open, func(s job.Status) bool {
-		isRelated := s.Operation == r.Job.Operation || r.skipsAllNodes()
-		return isRelated && len(withoutNames(r.skipped, jobHostNames(s))) < len(r.skipped)
+		// The spec of an open job may have been updated, for example with a waiver.
+		return bytes.Equal(s.Spec, r.Job.Spec) || slices.ContainsFunc(s.Hosts, isUnfinished)
 	})
 }
 
@@ -71,17 +81,35 @@ func skipUnconfirmedNodes(ctx context.Context, jobs *job.Service, id string, r j
 	return nil
 }
 
-// reportNoWork ends a command that creates no job. A node that a failed job has left out of service
-// needs no further reboot either, so it gets a warning.
-func (a *app) reportNoWork(ctx context.Context, r jobReview) error {
-	locks, _ := a.site.NCN.MaintenanceLocks(ctx) // a site need not have locks
+// listLockedNodes returns those of the nodes that have a maintenance lock.
+func (a *app) listLockedNodes(ctx context.Context, nodes []string) (locked []string, _ error) {
+	if len(nodes) == 0 || !a.site.NCN.HasLocks() {
+		return nil, nil
+	}
+	locks, err := a.site.NCN.MaintenanceLocks(ctx)
 	for _, lock := range locks {
-		if slices.Contains(r.hosts, lock.Node) {
-			a.stderr.printf("WARNING: %s is still locked for maintenance. For details, run:", lock.Node)
-			a.stderr.printCommand(a.formatNcnctlCommand("show", lock.Node))
+		if lock.State != ncn.LockWaiting && slices.Contains(nodes, lock.Node) {
+			locked = append(locked, lock.Node)
 		}
 	}
+	return locked, err
+}
 
+// warnOfLockedNodes names the skipped nodes that another job has not returned to service. Such a
+// node needs no further reboot, but may be broken.
+func (a *app) warnOfLockedNodes(ctx context.Context, skipped []string) {
+	locked, err := a.listLockedNodes(ctx, skipped)
+	if err != nil {
+		a.stderr.printf("WARNING: the locks could not be read: %s", formatCause(err, ""))
+	}
+	for _, node := range locked {
+		a.stderr.printf("WARNING: %s is still locked for maintenance. For details, run:", node)
+		a.stderr.printCommand(a.formatNcnctlCommand("show", node))
+	}
+}
+
+// reportNoWork ends a command that creates no job.
+func (a *app) reportNoWork(r jobReview) error {
 	data := map[string]any{"cluster": a.site.File.Cluster, "skipped": r.skipped}
 	return a.printInOutputFormat(data, func() { a.printNotice(describeNoWork(r.Job.Operation)) })
 }

@@ -161,8 +161,10 @@ func TestResultWithoutAJobNamesANodeThatIsStillLocked(t *testing.T) {
 		o.refuseNode("worker1", ncn.Return)
 		o.expect(exitFailed, "reboot worker1 --confirm worker1")
 
+		_, saidInDryRun := o.expect(exitOK, "reboot --all --if reboot-required --dry-run")
 		_, said := o.expect(exitOK, "reboot --all --if reboot-required")
 
+		require.Contains(o.t, saidInDryRun, "ncnctl show worker1")
 		require.Contains(o.t, said, "ncnctl show worker1")
 	})
 }
@@ -177,5 +179,29 @@ func TestUpgradeAndRollbackReportUnchangedNodesAsSkipped(t *testing.T) {
 
 		require.Contains(o.t, upgrade.text(), "(1 skipped, 1 done)")
 		require.Contains(o.t, rollback.text(), "(1 done, 1 skipped)")
+	})
+}
+
+func TestRollbackDoesNotSkipAnUpgradedNodeWhoseOldImageIsUnknown(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		o.watchScreen(exitOK, "rebuild worker1 --image debian/12", "worker1") // records only this node's image
+		o.watchScreen(exitOK, "upgrade worker1 worker2 --image debian/13", "lab:2")
+
+		code, _, said := o.run("rollback", "worker1", "worker2", "--confirm", "lab:2")
+
+		require.Equal(o.t, exitRefused, code)
+		require.Contains(o.t, said, "Error: worker2")
+	})
+}
+
+func TestQueuedJobOnAnIdleNodeDoesNotAffectTheCommand(t *testing.T) {
+	onPlainCluster(t, sixNodes, func(o operator) {
+		o.detach("reboot worker3 --confirm worker3 --window 22:00-23:00")
+
+		o.expectNoChange(exitOK, "reboot --all --if reboot-required")
+		o.requestReboots("worker1", "worker2")
+		o.expect(exitOK, "reboot --all --if reboot-required --confirm lab:2")
+
+		require.Equal(o.t, []string{"worker1", "worker2"}, o.listRebooted())
 	})
 }

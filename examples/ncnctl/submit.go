@@ -54,6 +54,7 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	if len(r.skipped) > 0 && repeatsOpenJob(ctx, jobs, r) {
 		r.skipped = nil
 	}
+	a.warnOfLockedNodes(ctx, r.skipped)
 
 	switch {
 	case flags.DryRun:
@@ -61,7 +62,7 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	case r.Err() != nil:
 		return a.refusalWithAdvice(r.Preview)
 	case r.skipsAllNodes():
-		return a.reportNoWork(ctx, r)
+		return a.reportNoWork(r)
 	case len(r.hosts) > 0:
 		printJobPreview(a.stderr, r, nil)
 		if err := a.confirmRequest(ctx, flags.confirmFlag, r); err != nil {

@@ -225,3 +225,16 @@ func TestSanitizeLine(t *testing.T) {
 		})
 	}
 }
+
+func TestContinueThatAnotherJobBlocksOffersToCancelThatJob(t *testing.T) {
+	onPlainCluster(t, sixNodes, func(o operator) {
+		o.refuseNode("worker1", ncn.Return)
+		o.expect(exitFailed, "reboot worker1 worker2 --confirm lab:2")
+		failed := o.newestJob().ID
+		other := o.detach("reboot worker2 --confirm worker2 --max-unavailable 2")
+
+		_, said := o.expect(exitLocked, "continue "+failed)
+
+		require.Contains(o.t, said, "ncnctl cancel "+other)
+	})
+}
