@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-var errEncrypted = errors.New("the key is encrypted: set Config.Passphrase, or add the key to the SSH agent")
+var errEncrypted = errors.New("the key is encrypted with a passphrase")
 
 // identity holds the user name and keys for one login.
 type identity struct {
@@ -104,7 +104,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	}
 	if len(id.signers) == 0 {
 		return p.errorf(lifecycle.Invalid, "no key to log in with: %w",
-			cmp.Or(agentErr, errors.New("set Config.Signers, KeyFile, Credentials or AgentSocket")))
+			cmp.Or(agentErr, errors.New("configure a key file, or an SSH agent (SSH_AUTH_SOCK)")))
 	}
 
 	// Like OpenSSH, ignore an unusable certificate unless it was configured explicitly.
@@ -162,6 +162,9 @@ func (r *Runner) signerFromKeyFile(name string, agentKeys []ssh.Signer) (ssh.Sig
 	if signer := findSigner(agentKeys, public); signer != nil {
 		return signer, nil
 	}
+	if errors.Is(err, errEncrypted) {
+		return nil, fmt.Errorf("%w: run `ssh-add %s`", err, quoteIfNeeded(name))
+	}
 	return nil, err
 }
 
@@ -176,7 +179,7 @@ func (r *Runner) parsePrivateKey(pem []byte) (ssh.Signer, error) {
 		signer, err = ssh.ParsePrivateKeyWithPassphrase(pem, []byte(r.cfg.Passphrase.Reveal()))
 	}
 	if err != nil {
-		return nil, errors.New("not a private key in PEM form, or Config.Passphrase is wrong")
+		return nil, errors.New("not a private key in PEM form, or the passphrase is wrong")
 	}
 	return signer, nil
 }

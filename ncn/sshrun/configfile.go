@@ -21,12 +21,8 @@ type hostSettings struct {
 	hostName, port, user, proxyJump string
 	identityFiles                   []string
 	identitiesOnly                  bool
-	unsupported                     string // a keyword that would change routing or host key verification
+	unsupported                     string // a setting that can be neither applied nor ignored
 }
-
-// lateMatchPattern matches a "Match host" that follows a HostName. In that case OpenSSH matches
-// against the HostName, whereas package ssh_config matches against the alias.
-var lateMatchPattern = regexp.MustCompile(`(?ims)^\s*HostName\b.*^\s*Match\b[^\n]*\shost\b`)
 
 // configFile returns the parsed Config.ConfigFile, or nil if none is configured.
 type configFile func() (*sshconfig.Config, error)
@@ -36,15 +32,98 @@ func newConfigFile(path string) configFile {
 		if path == "" {
 			return nil, nil
 		}
-		text, err := os.ReadFile(path)
-		if err != nil {
+		var flat flatConfig
+		if err := flat.addFile(path, configBlock{hosts: "*"}, 0); err != nil {
 			return nil, err
 		}
-		if lateMatchPattern.Match(text) {
-			return nil, errors.New("a Match host after a HostName is not supported; write Host instead")
-		}
-		return sshconfig.DecodeBytes(text)
+		return sshconfig.DecodeBytes(flat.text)
 	})
+}
+
+const maxIncludeDepth = 16 // as in OpenSSH
+
+var (
+	configLinePattern = regexp.MustCompile(`(?m)^[ \t]*(\w+)[ \t=]+(.*?)(?:[ \t]#.*)?\r?$`)
+	argumentPattern   = regexp.MustCompile(`(?:"[^"]*"|[^\s"])+`)
+)
+
+// flatConfig rewrites the settings that we read as plain Host blocks, because package ssh_config
+// silently misreads many Host, Match and Include lines.
+type flatConfig struct {
+	text        []byte
+	hasHostName bool
+}
+
+// configBlock is a Host or Match line. If it is unsupported, hosts covers all that it might match.
+type configBlock struct{ hosts, unsupported string }
+
+func (c *flatConfig) addFile(path string, outer configBlock, depth int) error {
+	if depth > maxIncludeDepth {
+		return fmt.Errorf("the Include lines form a loop at %s", path)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+
+	block := outer
+	for _, line := range configLinePattern.FindAllStringSubmatch(string(text), -1) {
+		keyword, args := strings.ToLower(line[1]), argumentPattern.FindAllString(line[2], -1)
+		for i := range args {
+			args[i] = strings.ReplaceAll(args[i], `"`, "")
+		}
+		switch keyword {
+		case "host", "match":
+			block = c.parseBlock(keyword, args, outer)
+		case "include":
+			if err := c.include(args, block, depth+1); err != nil {
+				return err
+			}
+		case "hostname", "port", "user", "proxyjump", "identityfile", "identitiesonly", "proxycommand", "hostkeyalias":
+			c.hasHostName = c.hasHostName || keyword == "hostname"
+			c.text = fmt.Appendf(c.text, "Host %s\n%s %s\n", block.hosts, keyword, line[2])
+			if block.unsupported != "" {
+				c.text = fmt.Appendf(c.text, "Unsupported %s under %s\n", line[1], block.unsupported)
+			}
+		}
+	}
+	return nil
+}
+
+func (c *flatConfig) parseBlock(keyword string, args []string, outer configBlock) configBlock {
+	value := strings.Join(args, " ")
+	switch {
+	case value == "*", keyword == "match" && strings.EqualFold(value, "all"):
+		return outer
+	case outer != configBlock{hosts: "*"}:
+		return configBlock{outer.hosts, "a Host or Match line in a conditional Include"}
+	case keyword == "host":
+		return configBlock{hosts: value}
+	case len(args) != 2 || !strings.EqualFold(args[0], "host"):
+		return configBlock{"*", "`Match " + value + "`"}
+	case c.hasHostName: // OpenSSH would match against the HostName instead of the alias
+		return configBlock{"*", "a Match host after a HostName"}
+	}
+	return configBlock{hosts: strings.ToLower(strings.ReplaceAll(args[1], ",", " "))}
+}
+
+func (c *flatConfig) include(patterns []string, block configBlock, depth int) error {
+	for _, pattern := range patterns {
+		if !filepath.IsAbs(pattern) && !strings.HasPrefix(pattern, "~/") {
+			pattern = "~/.ssh/" + pattern
+		}
+		pattern, err := expandPath(pattern)
+		if err != nil {
+			return err
+		}
+		paths, _ := filepath.Glob(pattern) // a malformed pattern matches nothing
+		for _, path := range paths {
+			if err := c.addFile(path, block, depth); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // lookUp returns the settings for the first alias whose settings differ from those of an unknown
@@ -65,12 +144,15 @@ func (f configFile) lookUp(aliases ...string) (hostSettings, error) {
 	}
 
 	s := readHostSettings(file, alias)
+	if s.unsupported == "ProxyCommand" {
+		return s, fmt.Errorf("ProxyCommand is not supported; replace it with ProxyJump for %s", alias)
+	}
 	if s.unsupported != "" {
 		return s, fmt.Errorf("%s is not supported; remove it for %s, or use a file without it", s.unsupported, alias)
 	}
 	s.hostName = strings.ReplaceAll(s.hostName, "%h", alias)
 	for i, name := range s.identityFiles {
-		if s.identityFiles[i], err = expandIdentityFile(name, cmp.Or(s.hostName, alias)); err != nil {
+		if s.identityFiles[i], err = expandPath(strings.ReplaceAll(name, "%h", cmp.Or(s.hostName, alias))); err != nil {
 			return s, err
 		}
 	}
@@ -87,7 +169,7 @@ func readHostSettings(file *sshconfig.Config, alias string) hostSettings {
 	}
 	s := hostSettings{
 		hostName: get("HostName"), port: get("Port"), user: get("User"), proxyJump: get("ProxyJump"),
-		identitiesOnly: strings.EqualFold(get("IdentitiesOnly"), "yes"),
+		identitiesOnly: strings.EqualFold(get("IdentitiesOnly"), "yes"), unsupported: get("Unsupported"),
 	}
 	s.identityFiles, _ = file.GetAll(alias, "IdentityFile")
 	for _, keyword := range []string{"ProxyCommand", "HostKeyAlias"} {
@@ -98,9 +180,8 @@ func readHostSettings(file *sshconfig.Config, alias string) hostSettings {
 	return s
 }
 
-// expandIdentityFile replaces ~ and the tokens %d and %h (ssh_config(5), TOKENS).
-func expandIdentityFile(name, host string) (string, error) {
-	name = strings.ReplaceAll(name, "%h", host)
+// expandPath replaces ~ and the token %d (ssh_config(5), TOKENS).
+func expandPath(name string) (string, error) {
 	for _, prefix := range []string{"~/", "%d/"} {
 		if rest, isInHome := strings.CutPrefix(name, prefix); isInHome {
 			home, err := os.UserHomeDir()
@@ -111,7 +192,7 @@ func expandIdentityFile(name, host string) (string, error) {
 		}
 	}
 	if strings.Contains(name, "%") || strings.Contains(name, "${") {
-		return "", fmt.Errorf("IdentityFile %s has a token that is not supported; use the full path", name)
+		return "", fmt.Errorf("%s has a token that is not supported; use the full path", name)
 	}
 	return name, nil
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/pem"
 	"fmt"
 	"net"
+	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
 	"strings"
@@ -76,6 +78,55 @@ func TestConfigFile(t *testing.T) {
 	}
 	missing := sshrun.Config{ConfigFile: filepath.Join(home, "none")}
 	require.ErrorIs(t, runOnce(t, missing, lifecycle.Node{Name: "n1"}), lifecycle.Invalid)
+}
+
+func TestConfigFileAgreesWithOpenSSHOrIsRejected(t *testing.T) {
+	const rejected = ""
+	for name, tt := range map[string]struct{ file, included, user string }{
+		"further criteria":     {file: "Match host * exec \"false\"\nUser a", user: rejected},
+		"a user criterion":     {file: "Match user git\nPort 2", user: rejected},
+		"a pattern list":       {file: "Match host m*,N*\nUser a", user: "a"},
+		"a negated pattern":    {file: "Match host n*,!n1\nUser a", user: "fallback"},
+		"a tab":                {file: "Host m1\tn1\nUser a", user: "a"},
+		"quotes and equals":    {file: "Host = \"n1\"\r\nUser=\"a\" # b", user: "a"},
+		"a comment":            {file: "Host m1 # n1\nUser a", user: "fallback"},
+		"an unrelated block":   {file: "Match user git\nForwardAgent no\nMatch all\nUser a", user: "a"},
+		"Fedora":               {file: "Match final all\nInclude a*", included: "Compression no", user: "fallback"},
+		"a quoted Include":     {file: `Include missing "~/.ssh/a b"`, included: "Host m1\tn1\nUser a", user: "a"},
+		"included criteria":    {file: "Include a*", included: "Match host * exec false\nUser a", user: rejected},
+		"Include under Match":  {file: "Match user git\nInclude a*", included: "Host *\nUser a", user: rejected},
+		"Include under Host":   {file: "Host n1\nInclude a*", included: "User a", user: "a"},
+		"Include for others":   {file: "Host m1\nInclude a*", included: "Host n1\nUser a", user: "fallback"},
+		"nested Host blocks":   {file: "Host n*\nInclude a*", included: "Host n2\nUser a", user: rejected},
+		"lines after Include":  {file: "Include a*\nUser b", included: "Host m1\nUser a", user: "b"},
+		"an included HostName": {file: "Include a*\nMatch host n1\nUser a", included: "HostName x", user: rejected},
+		"an Include loop":      {file: "Include a*", included: "Include a*", user: rejected},
+		"Include with a token": {file: "Include %h.conf", user: rejected},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), ".ssh")
+			t.Setenv("HOME", filepath.Dir(dir))
+			require.NoError(t, os.Mkdir(dir, 0o700))
+			writeFile(t, dir, "a b", tt.included)
+			file := writeFile(t, dir, "config", tt.file+"\nHost *\nUser fallback\n")
+			r := sshrun.New(sshrun.Config{ConfigFile: file})
+			defer r.Close()
+
+			got, err := r.LoginUser(lifecycle.Node{Name: "n1"})
+
+			if tt.user == rejected {
+				require.ErrorIs(t, err, lifecycle.Invalid)
+				return
+			}
+			require.NoError(t, err)
+			require.Equal(t, tt.user, got)
+			if _, err := exec.LookPath("ssh"); err == nil {
+				out, err := exec.CommandContext(t.Context(), "ssh", "-G", "-F", file, "n1").Output()
+				require.NoError(t, err)
+				require.Contains(t, strings.Split(string(out), "\n"), "user "+got)
+			}
+		})
+	}
 }
 
 func (s *testServer) lastUser() string {

@@ -19,8 +19,9 @@ type Config struct {
 	// ConfigFile is the path of an ssh_config(5) file such as ~/.ssh/config, which is read once. A
 	// node is looked up by name, then by address. The supported keywords are HostName, Port, User,
 	// ProxyJump, IdentityFile and IdentitiesOnly; the other Config fields, and a node address that
-	// includes a port, take precedence over them. ProxyCommand and HostKeyAlias are rejected, and
-	// other keywords are ignored. Default: none.
+	// includes a port, take precedence over them. ProxyCommand and HostKeyAlias are rejected, as
+	// is a supported keyword under a Match other than "all" or "host PATTERNS". Other keywords are
+	// ignored. Default: none.
 	ConfigFile string
 	// User is the login name. Default: the user name from Credentials, or else root. With
 	// ConfigFile, the local user replaces root, as in OpenSSH.
