@@ -97,7 +97,10 @@ func (a *app) openSite() (*site.Site, error) {
 	}
 	if err != nil {
 		help := advice.NextRetry(a.formatOriginalCommand(), "after correcting the file")
-		if _, statErr := os.Stat(path); statErr != nil {
+		if pathErr, ok := errors.AsType[*os.PathError](err); ok && pathErr.Path == path && os.IsPermission(pathErr) {
+			help = advice.Next("sudo " + a.formatOriginalCommand())
+			help.Hints = []string{"To use a site file of your own, pass --site FILE."}
+		} else if _, statErr := os.Stat(path); statErr != nil {
 			help = advice.Next("ncnctl init --help")
 			help.Alternatives = [][]advice.Command{
 				{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/reference/lab.md"}},

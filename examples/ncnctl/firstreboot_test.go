@@ -108,7 +108,29 @@ func TestInitRecordsTheLoginThatWorks(t *testing.T) {
 		"an encrypted key in the agent": {func(w workstation) {
 			w.writeEncryptedKey("id_ecdsa", w.key)
 			w.startAgent(w.key)
-		}, site.SSH{User: me, Key: "id_ecdsa", Agent: true}},
+		}, site.SSH{User: me, Agent: true}},
+		"the sixth key of the agent, and an unrelated key": {func(w workstation) {
+			w.writeKey("id_ed25519", w.otherKey)
+			var keys []any
+			for i := range byte(5) {
+				keys = append(keys, ed25519.NewKeyFromSeed(append(make([]byte, ed25519.SeedSize-1), i+1)))
+			}
+			w.startAgent(append(keys, w.key)...)
+		}, site.SSH{User: me, Agent: true}},
+		"an IdentityFile, and an unrelated key": {func(w workstation) {
+			w.writeKey("id_ed25519", w.otherKey)
+			w.writeKey("cluster", w.key)
+			w.write("config", "IdentityFile ~/.ssh/cluster\n")
+		}, site.SSH{User: me, Config: "config"}},
+		"an IdentityFile for only some nodes": {func(w workstation) {
+			w.writeKey("id_rsa", w.key)
+			w.writeKey("cluster", w.key)
+			w.write("config", "Host master*\n IdentityFile ~/.ssh/cluster\n")
+		}, site.SSH{User: me, Config: "config", Key: "id_rsa"}},
+		"an unrelated agent": {func(w workstation) {
+			w.writeKey("id_rsa", w.key)
+			w.startAgent(w.otherKey)
+		}, site.SSH{User: me, Key: "id_rsa", Agent: true}},
 		"the agent, and an unrelated encrypted key": {func(w workstation) {
 			w.writeEncryptedKey("id_ed25519", w.otherKey)
 			w.startAgent(w.key)
@@ -188,6 +210,45 @@ func TestInitCanBeRepeatedAfterARefusedLogin(t *testing.T) {
 
 	require.Contains(t, refusal, "--ssh-user")
 	require.Equal(t, site.SSH{User: "ubuntu", Key: "cloud.pem"}, w.readLogin())
+}
+
+func TestInitNamesTheRemedy(t *testing.T) {
+	for name, c := range map[string]struct {
+		setUp          func(workstation)
+		code           int
+		want, unwanted string
+	}{
+		"an encrypted IdentityFile": {func(w workstation) {
+			w.writeEncryptedKey("cluster", w.key)
+			w.write("config", "IdentityFile ~/.ssh/cluster\n")
+			w.startAgent()
+		}, exitOK, `ssh-add \S+/cluster`, "Config."},
+		"IdentityAgent": {func(w workstation) {
+			w.write("config", "IdentityAgent ~/agent\n")
+		}, exitOK, `(?s)SSH_AUTH_SOCK.*delete \S+site.yaml`, "Config."},
+		"no Kubernetes": {func(w workstation) {
+			w.t.Setenv("KUBECONFIG", "")
+		}, exitOK, "cannot list the nodes", "--ssh-user"},
+		"ProxyCommand": {func(w workstation) {
+			w.writeKey("id_rsa", w.otherKey)
+			w.write("config", "ProxyCommand ssh -W %h:%p bastion\n")
+		}, exitRefused, "ProxyJump", "authorized_keys"},
+		"UserKnownHostsFile": {func(w workstation) {
+			w.writeKey("id_rsa", w.key)
+			w.write("known_hosts", "")
+			w.write("config", "UserKnownHostsFile ~/.ssh/cluster_hosts\n")
+		}, exitOK, "--known-hosts", "Config."},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorkstation(t)
+			c.setUp(w)
+
+			output := w.run(c.code, "init kubernetes")
+
+			require.Regexp(t, c.want, output)
+			require.NotContains(t, output, c.unwanted)
+		})
+	}
 }
 
 func TestKeyCanBeAddedToTheAgentAfterInit(t *testing.T) {

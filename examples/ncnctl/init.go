@@ -83,7 +83,7 @@ func (c *initCmd) Run(ctx context.Context, a *app) error {
 		return err
 	}
 	if findsLogin {
-		printLogin(a, login)
+		printLogin(a, login, file)
 	}
 
 	var next []string
@@ -107,6 +107,14 @@ func (c *initCmd) recordLogin(ctx context.Context, a *app, file string) (site.Lo
 		return login, err
 	}
 	if login.ConfigErr != nil {
+		hasFailed := login.Node == "" && !errors.As(login.Err, new(*sshrun.UnknownHostError))
+		if hasFailed && c.Kind != "netboot" {
+			help := advice.NextRetry(a.formatOriginalCommand(), "after correcting your SSH configuration")
+			help.Hints = []string{"A login without that file failed. If only the user or key was wrong, " +
+				"pass --ssh-user or --ssh-key."}
+			err := lifecycle.Invalid.Errorf("%s", lifecycle.CauseText(login.ConfigErr))
+			return login, &commandError{err: err, help: help}
+		}
 		a.stderr.printf("Warning: ignoring your SSH configuration: %s", lifecycle.CauseText(login.ConfigErr))
 	}
 	isRefused := login.Node == "" && errors.Is(login.Err, lifecycle.Unauthenticated)
@@ -119,7 +127,7 @@ func (c *initCmd) recordLogin(ctx context.Context, a *app, file string) (site.Lo
 	return login, nil
 }
 
-func printLogin(a *app, l site.Login) {
+func printLogin(a *app, l site.Login, file string) {
 	user, keys := cmp.Or(l.User, "from the SSH config"), l.Key
 	if l.Sudo {
 		user += ", with sudo"
@@ -140,11 +148,13 @@ func printLogin(a *app, l site.Login) {
 		a.stderr.printf("Hint: Add this sudoers rule on each node: %s ALL=(ALL) NOPASSWD:ALL", cmp.Or(l.User, "USER"))
 	case errors.As(l.Err, new(*sshrun.UnknownHostError)):
 		a.stderr.printf("Warning: the login is untested, because the host key of %s is unknown.", hostOfError(l.Err))
+		a.stderr.printf("Hint: If ssh uses a UserKnownHostsFile, delete %s and rerun init with --known-hosts.", file)
 	default:
 		a.stderr.printf("Warning: could not log in: %s", formatCause(l.Err, ""))
 	}
-	if l.Node == "" {
-		a.stderr.printf("Hint: If the user or key is wrong, delete the file and pass --ssh-user or --ssh-key.")
+	isAboutSSH := hostOfError(l.Err) != "" || errors.Is(l.Err, lifecycle.Invalid) // not about listing the nodes
+	if l.Node == "" && isAboutSSH {
+		a.stderr.printf("Hint: To change the user or key, delete %s and rerun init with --ssh-user or --ssh-key.", file)
 	}
 }
 

@@ -52,6 +52,20 @@ func TestSiteFileLookup(t *testing.T) {
 	expect(exitOK, "missing.yaml", "jobs", "--site", good)
 }
 
+func TestUnreadableSiteFileSuggestsSudo(t *testing.T) {
+	if os.Geteuid() == 0 {
+		t.Skip("root can read every file")
+	}
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	require.NoError(t, os.WriteFile(systemSite, nil, 0))
+	var out strings.Builder
+
+	code := run(t.Context(), []string{"jobs"}, nil, &out, &out, noEnv)
+
+	require.Equal(t, exitRefused, code)
+	require.Contains(t, out.String(), "sudo ncnctl")
+}
+
 func TestInitWritesTheSystemSiteOnlyIfItIsNamed(t *testing.T) {
 	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
 	useEmptyHome(t)

@@ -70,6 +70,10 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 	}
 	l.Key, l.Agent, l.Err = keys[0], len(agentKeys) > 0, listErr
 
+	// A login with an unrelated default key would also succeed, through the agent or IdentityFile.
+	if given.Key == "" && l.Key != "" && (l.Agent || l.Config != "") {
+		keys = slices.Insert(keys, 0, "")
+	}
 	if listErr == nil {
 		l.test(ctx, nodes, keys, users)
 	}
@@ -142,7 +146,9 @@ func (l *Login) test(ctx context.Context, nodes []lifecycle.Node, keys, users []
 	attempt := l.SSH
 	attempt.Sudo = false
 	for _, attempt.Key = range keys {
-		if l.Node, l.Err = attempt.logInToAny(ctx, nodes); !errors.Is(l.Err, lifecycle.Unauthenticated) {
+		l.Node, l.Err = attempt.logInToAny(ctx, nodes)
+		needsOtherKey := errors.Is(l.Err, lifecycle.Unauthenticated) || errors.Is(l.Err, lifecycle.Invalid)
+		if l.Node != "" || !needsOtherKey {
 			break
 		}
 	}
@@ -191,6 +197,11 @@ func (s SSH) logInToAny(ctx context.Context, nodes []lifecycle.Node) (node strin
 	}
 	logins.Wait()
 
+	// An IdentityFile may apply to only some of the nodes.
+	lacksKey := func(err error) bool { return s.Key == "" && !isAccepted(err) && errors.Is(err, lifecycle.Invalid) }
+	if i := slices.IndexFunc(errs, lacksKey); i >= 0 {
+		return "", errs[i]
+	}
 	if i := slices.IndexFunc(errs, isAccepted); i >= 0 {
 		return nodes[i].Name, errs[i]
 	}
