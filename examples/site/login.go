@@ -71,7 +71,10 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 	l.Key, l.Agent, l.Err = keys[0], len(agentKeys) > 0, listErr
 
 	// A login with an unrelated default key would also succeed, through the agent or IdentityFile.
-	if given.Key == "" && l.Key != "" && (l.Agent || l.Config != "") {
+	// An installer needs a key file in any case, to authorize it on the new system.
+	isKeyOptional := given.Key == "" && s.File.Installer == nil
+	hasOtherKeys := l.Agent || l.Config != ""
+	if l.Key != "" && isKeyOptional && hasOtherKeys {
 		keys = slices.Insert(keys, 0, "")
 	}
 	if listErr == nil {
