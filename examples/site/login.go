@@ -119,7 +119,7 @@ func (s *Site) listNodesToTest(ctx context.Context) ([]lifecycle.Node, error) {
 func (l *Login) chooseUser(nodes []lifecycle.Node) (users []string) {
 	l.Config = findFirstFile([]string{userSSHConfig})
 	runner := l.newRunner()
-	defer runner.Close()
+	defer func() { _ = runner.Close() }()
 	for _, n := range nodes {
 		name, err := runner.LoginUser(n)
 		if err != nil {
@@ -183,7 +183,7 @@ func (l *Login) expectKeyLater() {
 // root there. If there is none, a refused login takes precedence over other errors.
 func (s SSH) logInToAny(ctx context.Context, nodes []lifecycle.Node) (node string, err error) {
 	runner := s.newRunner()
-	defer runner.Close()
+	defer func() { _ = runner.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 
@@ -247,7 +247,7 @@ func listAgentKeys(ctx context.Context) []*agent.Key {
 	if err != nil {
 		return nil
 	}
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(discoveryTimeout))
 	keys, _ := agent.NewClient(conn).List()
 	return keys
