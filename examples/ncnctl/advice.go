@@ -99,7 +99,8 @@ func endedBeforeDisruption(h job.HostStatus) bool {
 func mayBeDisrupted(h job.HostStatus) bool {
 	isRetry := len(h.EarlierRuns) > 0 || h.Attempts > 1
 	return isRetry || slices.ContainsFunc(h.Steps, func(step journal.StepStatus) bool {
-		return step.Disrupts && (step.Begun || step.Running || step.Outcome != "")
+		hasBegun := step.Begun || step.Running || step.Outcome != ""
+		return step.Disrupts && hasBegun
 	})
 }
 

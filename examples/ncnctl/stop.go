@@ -171,7 +171,9 @@ func describeInterruptedHost(s job.Status, h job.HostStatus) string {
 		if step.Effect != lifecycle.Read {
 			last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
 		}
-		hasChanged = hasChanged || (step.Effect != lifecycle.Read && step.Outcome == lifecycle.OutcomeDone)
+		if step.Effect != lifecycle.Read && step.Outcome == lifecycle.OutcomeDone {
+			hasChanged = true
+		}
 		if step.Disrupts {
 			disruptions = append(disruptions, step.ID)
 		}
@@ -195,7 +197,8 @@ func describeInterruptedHost(s job.Status, h job.HostStatus) string {
 // mayBeArmed reports whether a run may have left its node armed. A plain reboot never does.
 func mayBeArmed(h job.HostStatus) bool {
 	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool {
-		return slices.Contains(armingSteps, s.ID) && (s.Begun || s.Outcome != "" || mayBeDisrupted(h))
+		mayHaveRun := s.Begun || s.Outcome != "" || mayBeDisrupted(h)
+		return slices.Contains(armingSteps, s.ID) && mayHaveRun
 	})
 }
 

@@ -92,7 +92,8 @@ func WriteTemplateFile(path, kind, cluster string, hosts ...string) error {
 func suggestClusterName(kind string) string {
 	_, context, _ := findKubectlConfig("") // recordKubeCluster reports the error
 	name := context[strings.LastIndexAny(context, "@/")+1:]
-	if usesKubectl := kind == "kubernetes" || kind == "netboot"; usesKubectl && clusterName.MatchString(name) {
+	usesKubectl := kind == "kubernetes" || kind == "netboot"
+	if usesKubectl && clusterName.MatchString(name) {
 		return name
 	}
 	return kind
