@@ -184,9 +184,9 @@ type LockedError struct {
 func (*LockedError) ErrorType() string { return "lifecycle.LockedError" }
 
 // Error names the resource, the owner and the run.
-func (h *LockedError) Error() string {
-	if h.Owner == "" {
-		return fmt.Sprintf("%s is held for run %s", h.Resource, h.Run)
+func (e *LockedError) Error() string {
+	if e.Owner == "" {
+		return fmt.Sprintf("%s is held for run %s", e.Resource, e.Run)
 	}
-	return fmt.Sprintf("%s is held by %s for run %s", h.Resource, h.Owner, h.Run)
+	return fmt.Sprintf("%s is held by %s for run %s", e.Resource, e.Owner, e.Run)
 }

@@ -105,10 +105,10 @@ type Disruption struct {
 }
 
 // String returns the host, the reason, and the name of the person or program.
-func (o Disruption) String() string {
-	reason := cmp.Or(o.Reason, "out")
-	if o.By != "" {
-		reason += " by " + o.By
+func (d Disruption) String() string {
+	reason := cmp.Or(d.Reason, "out")
+	if d.By != "" {
+		reason += " by " + d.By
 	}
-	return fmt.Sprintf("%s (%s)", o.Host, reason)
+	return fmt.Sprintf("%s (%s)", d.Host, reason)
 }

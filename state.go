@@ -92,11 +92,11 @@ func (e *StateError) Unwrap() error {
 
 type withoutPrecondition struct{ error }
 
-func (e withoutPrecondition) Is(target error) bool {
-	return target != Precondition && errors.Is(e.error, target)
+func (p withoutPrecondition) Is(target error) bool {
+	return target != Precondition && errors.Is(p.error, target)
 }
 
-func (e withoutPrecondition) As(target any) bool { return errors.As(e.error, target) }
+func (p withoutPrecondition) As(target any) bool { return errors.As(p.error, target) }
 
 // CauseText returns the text of err for a place that already shows its host and its run. It omits
 // the host of the outermost [Error], and the run's ID and state, which [StateError] adds. If the

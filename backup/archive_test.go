@@ -144,8 +144,8 @@ func (s *pausingStore) Get(ctx context.Context, key string) (io.ReadCloser, erro
 
 type callbackReader struct{ do func() }
 
-func (p *callbackReader) Read([]byte) (int, error) {
-	p.do()
+func (r *callbackReader) Read([]byte) (int, error) {
+	r.do()
 	return 0, io.EOF
 }
 

@@ -86,20 +86,20 @@ func newTarValidator(o options, out io.Writer) *tarValidator {
 
 // expectManifest makes the validator refuse everything that differs from the manifest. The manifest
 // of a sealed backup lists entries only after the backup was decrypted.
-func (j *tarValidator) expectManifest(m Manifest) *tarValidator {
-	j.wantEntries, j.compareEntries = m.Entries, m.Sealed == nil || len(m.Entries) > 0
-	j.limits.MaxBytes = m.Bytes
+func (v *tarValidator) expectManifest(m Manifest) *tarValidator {
+	v.wantEntries, v.compareEntries = m.Entries, m.Sealed == nil || len(m.Entries) > 0
+	v.limits.MaxBytes = m.Bytes
 	// Create has checked the links' targets. Unpacking is safe with any target, because no entry
 	// can lie beneath a link.
-	j.allowsLink = func(Entry) bool { return true }
+	v.allowsLink = func(Entry) bool { return true }
 	if m.SHA256 != "" {
-		j.tarHash = sha256.New()
+		v.tarHash = sha256.New()
 	}
-	return j
+	return v
 }
 
-func (j *tarValidator) validateTar(r io.Reader) error {
-	in := &limitedReader{r: r, limit: j.limits.MaxBytes, hash: j.tarHash}
+func (v *tarValidator) validateTar(r io.Reader) error {
+	in := &limitedReader{r: r, limit: v.limits.MaxBytes, hash: v.tarHash}
 	tr := tar.NewReader(in)
 	var end int64 // offset at which the previous entry ends
 	for {
@@ -108,22 +108,22 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 			break
 		}
 		if err != nil {
-			return j.pickRootCause(in, err)
+			return v.pickRootCause(in, err)
 		}
-		e, err := j.validateEntry(h)
+		e, err := v.validateEntry(h)
 		if err != nil {
 			return err
 		}
 		end = in.n + roundUpToBlock(e.Size)
-		if err := j.copyEntry(h, e, tr); err != nil {
-			return j.pickRootCause(in, err)
+		if err := v.copyEntry(h, e, tr); err != nil {
+			return v.pickRootCause(in, err)
 		}
 	}
 	if in.n < end+2*blockSize {
 		return preconditionErrorf("the tar is truncated: it ends after %d entries without its end marker",
-			len(j.entries))
+			len(v.entries))
 	}
-	if err := j.checkTrailingZeros(in); err != nil {
+	if err := v.checkTrailingZeros(in); err != nil {
 		return err
 	}
 	// Text that is inserted into the last file damages no header, but it changes the length.
@@ -131,29 +131,29 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 		return preconditionErrorf("the tar has stray bytes (its length is not a multiple of %d); check that "+
 			"nothing else writes to its stream, such as a background job of the login shell", blockSize)
 	}
-	j.tarBytes = in.n
-	return j.checkCompletenessAndSymlinks()
+	v.tarBytes = in.n
+	return v.checkCompletenessAndSymlinks()
 }
 
 // pickRootCause returns the error that came first: that of the reader, of the sink or of the tar.
-func (j *tarValidator) pickRootCause(in *limitedReader, err error) error {
+func (v *tarValidator) pickRootCause(in *limitedReader, err error) error {
 	switch {
 	case in.err != nil:
 		return in.err
-	case j.sink.err != nil:
-		return j.sink.err
+	case v.sink.err != nil:
+		return v.sink.err
 	case lifecycle.KindOf(err) == lifecycle.Precondition:
 		return err
 	}
-	return preconditionErrorf("the tar cannot be read after %d entries: %w", len(j.entries), err)
+	return preconditionErrorf("the tar cannot be read after %d entries: %w", len(v.entries), err)
 }
 
 // checkTrailingZeros reads the data after the end marker, which must be zeros: tar pads its last
 // record.
-func (j *tarValidator) checkTrailingZeros(in *limitedReader) error {
+func (v *tarValidator) checkTrailingZeros(in *limitedReader) error {
 	for {
-		n, err := in.Read(j.buf)
-		for _, b := range j.buf[:n] {
+		n, err := in.Read(v.buf)
+		for _, b := range v.buf[:n] {
 			if b != 0 {
 				return preconditionErrorf("the tar has data after its end marker")
 			}
@@ -168,40 +168,40 @@ func (j *tarValidator) checkTrailingZeros(in *limitedReader) error {
 }
 
 // copyEntry copies an accepted entry to the output, and records it.
-func (j *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) error {
-	if err := j.out.WriteHeader(sanitizeHeader(h, e)); err != nil {
+func (v *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) error {
+	if err := v.out.WriteHeader(sanitizeHeader(h, e)); err != nil {
 		return err
 	}
 	if e.Type == File {
-		digest, err := j.copyAndHashContent(content, e)
+		digest, err := v.copyAndHashContent(content, e)
 		if err != nil {
 			return err
 		}
 		e.SHA256 = digest
-		j.fileCount++
+		v.fileCount++
 	}
-	if j.compareEntries {
-		if want := j.wantEntries[len(j.entries)]; e.SHA256 != want.SHA256 {
+	if v.compareEntries {
+		if want := v.wantEntries[len(v.entries)]; e.SHA256 != want.SHA256 {
 			return preconditionErrorf("the content of %q differs from the manifest", e.Path)
 		}
 	}
-	j.entries = append(j.entries, e)
+	v.entries = append(v.entries, e)
 	return nil
 }
 
-func (j *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) {
+func (v *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) {
 	digest := sha256.New()
-	if !j.skipFileHashes {
+	if !v.skipFileHashes {
 		r = io.TeeReader(r, digest)
 	}
-	n, err := io.CopyBuffer(j.out, r, j.buf)
+	n, err := io.CopyBuffer(v.out, r, v.buf)
 	if err != nil {
 		return "", err
 	}
 	if n != e.Size {
 		return "", preconditionErrorf("%q has %d bytes, its header says %d", e.Path, n, e.Size)
 	}
-	if j.skipFileHashes {
+	if v.skipFileHashes {
 		return "", nil
 	}
 	return hexDigest(digest), nil
@@ -246,32 +246,32 @@ func clampModTime(t time.Time) time.Time {
 	return t
 }
 
-func (j *tarValidator) writeEndMarker() error { return j.out.Close() }
+func (v *tarValidator) writeEndMarker() error { return v.out.Close() }
 
 // validateEntry checks an entry before anything of it is written.
-func (j *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
-	e, err := j.parseEntry(h)
+func (v *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
+	e, err := v.parseEntry(h)
 	if err != nil {
 		return Entry{}, err
 	}
-	if len(j.entries) == j.limits.MaxEntries {
-		return Entry{}, preconditionErrorf("there are more than %d entries; %s", j.limits.MaxEntries, limitRemedy)
+	if len(v.entries) == v.limits.MaxEntries {
+		return Entry{}, preconditionErrorf("there are more than %d entries; %s", v.limits.MaxEntries, limitRemedy)
 	}
-	if !j.isRequested(e) {
+	if !v.isRequested(e) {
 		return Entry{}, preconditionErrorf("%.200q is outside the requested paths; find out why the node sent it",
 			e.Path)
 	}
-	if err := j.addToIndex(e); err != nil {
+	if err := v.addToIndex(e); err != nil {
 		return Entry{}, err
 	}
-	if j.compareEntries {
-		return e, j.compareWithManifest(e)
+	if v.compareEntries {
+		return e, v.compareWithManifest(e)
 	}
 	return e, nil
 }
 
-func (j *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
-	name, err := j.validateAndCleanPath(h.Name)
+func (v *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
+	name, err := v.validateAndCleanPath(h.Name)
 	if err != nil {
 		return Entry{}, err
 	}
@@ -287,7 +287,7 @@ func (j *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 		e.Type = Symlink
 	case tar.TypeLink:
 		e.Type = Hardlink
-		if e.Link, err = j.validateAndCleanPath(h.Linkname); err != nil {
+		if e.Link, err = v.validateAndCleanPath(h.Linkname); err != nil {
 			return Entry{}, err
 		}
 	default:
@@ -337,7 +337,7 @@ func describeUnsupportedTarType(flag byte) string {
 }
 
 // validateAndCleanPath returns a name as the manifest stores it, or refuses the name.
-func (j *tarValidator) validateAndCleanPath(name string) (string, error) {
+func (v *tarValidator) validateAndCleanPath(name string) (string, error) {
 	switch {
 	case name == "" || len(name) > maxPathLen:
 		return "", preconditionErrorf("%.100q is empty or longer than %d bytes", name, maxPathLen)
@@ -355,9 +355,9 @@ func (j *tarValidator) validateAndCleanPath(name string) (string, error) {
 			return "", preconditionErrorf("%.100q leads out of the archive", name)
 		case len(part) > maxNameLen:
 			return "", preconditionErrorf("%.100q holds a name longer than %d bytes", name, maxNameLen)
-		case depth > j.limits.MaxDepth:
+		case depth > v.limits.MaxDepth:
 			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more",
-				name, j.limits.MaxDepth)
+				name, v.limits.MaxDepth)
 		}
 	}
 	return path.Clean(name), nil
@@ -373,44 +373,44 @@ func isOneLine(name string) bool {
 }
 
 // addToIndex adds an entry to the tree, and refuses duplicates.
-func (j *tarValidator) addToIndex(e Entry) error {
-	if at, ok := j.index[e.Path]; ok && (at != impliedDir || e.Type != Dir) {
+func (v *tarValidator) addToIndex(e Entry) error {
+	if at, ok := v.index[e.Path]; ok && (at != impliedDir || e.Type != Dir) {
 		return preconditionErrorf("%q is a duplicate, or is also a directory", e.Path)
 	}
 	if e.Type == Hardlink {
-		at, ok := j.index[e.Link]
+		at, ok := v.index[e.Link]
 		isEarlier := ok && at != impliedDir
-		if !isEarlier || !j.entries[at].Type.canBeHardLinked() {
+		if !isEarlier || !v.entries[at].Type.canBeHardLinked() {
 			return preconditionErrorf("%q is a hard link to %.100q, which is not an earlier file in the archive",
 				e.Path, e.Link)
 		}
 	}
 	for dir := path.Dir(e.Path); dir != "."; dir = path.Dir(dir) {
-		at, ok := j.index[dir]
-		if ok && at != impliedDir && j.entries[at].Type != Dir {
-			return preconditionErrorf("%q lies beneath %q, which is a %s", e.Path, dir, j.entries[at].Type)
+		at, ok := v.index[dir]
+		if ok && at != impliedDir && v.entries[at].Type != Dir {
+			return preconditionErrorf("%q lies beneath %q, which is a %s", e.Path, dir, v.entries[at].Type)
 		}
 		if ok {
 			break
 		}
-		j.index[dir] = impliedDir
-		j.nameMemory += 64 + int64(len(dir))
+		v.index[dir] = impliedDir
+		v.nameMemory += 64 + int64(len(dir))
 	}
-	j.index[e.Path] = len(j.entries)
-	j.nameMemory += 64 + int64(len(e.Path)+len(e.Link))
-	if j.nameMemory > maxNameMemory {
+	v.index[e.Path] = len(v.entries)
+	v.nameMemory += 64 + int64(len(e.Path)+len(e.Link))
+	if v.nameMemory > maxNameMemory {
 		return preconditionErrorf("the names of the entries take more than %d bytes", maxNameMemory)
 	}
 	return nil
 }
 
 // compareWithManifest refuses an entry that is not the next entry of the manifest.
-func (j *tarValidator) compareWithManifest(got Entry) error {
-	n := len(j.entries)
-	if n == len(j.wantEntries) {
+func (v *tarValidator) compareWithManifest(got Entry) error {
+	n := len(v.entries)
+	if n == len(v.wantEntries) {
 		return preconditionErrorf("the archive contains %q, but the manifest ends after %d entries", got.Path, n)
 	}
-	want := j.wantEntries[n]
+	want := v.wantEntries[n]
 	got.SHA256 = want.SHA256 // known only after the content was read
 	if got != want {
 		return preconditionErrorf("entry %d is %s, but the manifest has %s", n+1, describeEntry(got),
@@ -431,20 +431,20 @@ func describeEntry(e Entry) string {
 }
 
 // checkCompletenessAndSymlinks makes the checks that need all entries.
-func (j *tarValidator) checkCompletenessAndSymlinks() error {
-	if j.compareEntries && len(j.entries) < len(j.wantEntries) {
+func (v *tarValidator) checkCompletenessAndSymlinks() error {
+	if v.compareEntries && len(v.entries) < len(v.wantEntries) {
 		return preconditionErrorf("the archive ends after %d entries, the manifest lists %d: %q is missing",
-			len(j.entries), len(j.wantEntries), j.wantEntries[len(j.entries)].Path)
+			len(v.entries), len(v.wantEntries), v.wantEntries[len(v.entries)].Path)
 	}
-	for _, e := range j.entries {
-		if e.Type != Symlink || j.allowsLink(e) {
+	for _, e := range v.entries {
+		if e.Type != Symlink || v.allowsLink(e) {
 			continue
 		}
-		inside, err := j.resolvesInsideArchive(e)
+		inside, err := v.resolvesInsideArchive(e)
 		if err != nil {
 			return err
 		}
-		if !inside && !j.isLinkTargetAllowed(e) {
+		if !inside && !v.isLinkTargetAllowed(e) {
 			refusal := preconditionErrorf("%q is a symbolic link to %.200q, which is not in the archive; "+
 				"back up its target too, or allow it with backup.AllowLinksTo", e.Path, e.Link)
 			return lifecycle.WrapOption(refusal, "backup.AllowLinksTo")
@@ -455,10 +455,10 @@ func (j *tarValidator) checkCompletenessAndSymlinks() error {
 
 // resolvesInsideArchive follows a symbolic link as the kernel would if the archive were the root
 // directory, and reports whether it leads to an entry of the archive.
-func (j *tarValidator) resolvesInsideArchive(e Entry) (bool, error) {
+func (v *tarValidator) resolvesInsideArchive(e Entry) (bool, error) {
 	at, todo := splitSymlinkTarget(e)
 	for hops := 0; len(todo) > 0; {
-		if j.symlinkLookups++; j.symlinkLookups > maxSymlinkLookups {
+		if v.symlinkLookups++; v.symlinkLookups > maxSymlinkLookups {
 			return false, preconditionErrorf("the symbolic links of the archive take too long to follow")
 		}
 		part := todo[0]
@@ -473,19 +473,19 @@ func (j *tarValidator) resolvesInsideArchive(e Entry) (bool, error) {
 		if at == "." {
 			continue
 		}
-		i, ok := j.index[at]
+		i, ok := v.index[at]
 		if !ok {
 			return false, nil
 		}
-		if i == impliedDir || j.entries[i].Type == Dir || len(todo) == 0 {
+		if i == impliedDir || v.entries[i].Type == Dir || len(todo) == 0 {
 			continue
 		}
 		hops++
-		if j.entries[i].Type != Symlink || hops > maxSymlinkHops {
+		if v.entries[i].Type != Symlink || hops > maxSymlinkHops {
 			return false, nil
 		}
 		var first []string
-		at, first = splitSymlinkTarget(j.entries[i])
+		at, first = splitSymlinkTarget(v.entries[i])
 		todo = append(first, todo...)
 	}
 	return at != "." || !path.IsAbs(e.Link), nil // "/" is the node's whole file system
@@ -503,7 +503,7 @@ func splitSymlinkTarget(e Entry) (from string, names []string) {
 // isLinkTargetAllowed reports whether AllowLinksTo permits the link's target. The target is
 // compared as text, because files outside the archive are unknown: a target with ".." after another
 // name is not allowed.
-func (j *tarValidator) isLinkTargetAllowed(e Entry) bool {
+func (v *tarValidator) isLinkTargetAllowed(e Entry) bool {
 	target := e.Link
 	if !path.IsAbs(target) {
 		target = "/" + path.Join(path.Dir(e.Path), target)
@@ -515,7 +515,7 @@ func (j *tarValidator) isLinkTargetAllowed(e Entry) bool {
 		}
 	}
 	target = path.Clean(target)
-	for _, dir := range j.linksTo {
+	for _, dir := range v.linksTo {
 		if target == dir || strings.HasPrefix(target, strings.TrimSuffix(dir, "/")+"/") {
 			return true
 		}

@@ -252,12 +252,12 @@ func (o options) checkRequiredPaths(absent []string) error {
 
 // findEmptyRequiredDir returns a required directory without files, such as the mount point of a
 // volume that is not mounted.
-func (j *tarValidator) findEmptyRequiredDir() (dir string, ok bool) {
-	for _, p := range j.required {
-		if at, ok := j.index[p]; !ok || at == impliedDir || j.entries[at].Type != Dir {
+func (v *tarValidator) findEmptyRequiredDir() (dir string, ok bool) {
+	for _, p := range v.required {
+		if at, ok := v.index[p]; !ok || at == impliedDir || v.entries[at].Type != Dir {
 			continue
 		}
-		if !slices.ContainsFunc(j.entries, func(e Entry) bool {
+		if !slices.ContainsFunc(v.entries, func(e Entry) bool {
 			return e.Type != Dir && (p == "." || strings.HasPrefix(e.Path, p+"/"))
 		}) {
 			return p, true

@@ -93,7 +93,7 @@ type extractor struct {
 	written []Entry
 }
 
-func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
+func (ex *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 	tree := newTarValidator(o, io.Discard).indexValidatedEntries(m.Entries)
 	tr := tar.NewReader(r)
 	for i := 0; ; i++ {
@@ -111,7 +111,7 @@ func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 		if e.Type == Hardlink && tree.entries[tree.index[e.Link]].Type == Symlink {
 			continue
 		}
-		if err := x.writeEntry(e, tr); err != nil {
+		if err := ex.writeEntry(e, tr); err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}
 	}
@@ -122,25 +122,25 @@ func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 		if inside, err := tree.resolvesInsideArchive(e); err != nil || !inside {
 			continue
 		}
-		if err := x.root.Symlink(e.Link, e.Path); err != nil {
+		if err := ex.root.Symlink(e.Link, e.Path); err != nil {
 			return newUnwritableError(err)
 		}
-		x.written = append(x.written, e)
+		ex.written = append(ex.written, e)
 	}
 	return nil
 }
 
 // indexValidatedEntries adds entries that were validated before to the index.
-func (j *tarValidator) indexValidatedEntries(entries []Entry) *tarValidator {
+func (v *tarValidator) indexValidatedEntries(entries []Entry) *tarValidator {
 	for _, e := range entries {
-		_ = j.addToIndex(e)
-		j.entries = append(j.entries, e)
+		_ = v.addToIndex(e)
+		v.entries = append(v.entries, e)
 	}
-	return j
+	return v
 }
 
-func (x *extractor) writeEntry(e Entry, content io.Reader) error {
-	err := x.makeDirs(path.Dir(e.Path))
+func (ex *extractor) writeEntry(e Entry, content io.Reader) error {
+	err := ex.makeDirs(path.Dir(e.Path))
 	if err != nil {
 		return newUnwritableError(err)
 	}
@@ -148,23 +148,23 @@ func (x *extractor) writeEntry(e Entry, content io.Reader) error {
 	case Symlink, FIFO:
 		return nil
 	case Dir:
-		err = x.makeDirs(e.Path)
+		err = ex.makeDirs(e.Path)
 	case Hardlink:
-		err = x.root.Link(e.Link, e.Path)
+		err = ex.root.Link(e.Link, e.Path)
 	case File:
-		err = x.writeFile(e, content)
+		err = ex.writeFile(e, content)
 	}
 	if err != nil {
 		return newUnwritableError(err)
 	}
-	x.written = append(x.written, e)
+	ex.written = append(ex.written, e)
 	return nil
 }
 
-func (x *extractor) makeDirs(dir string) error { return x.root.MkdirAll(dir, 0o700) }
+func (ex *extractor) makeDirs(dir string) error { return ex.root.MkdirAll(dir, 0o700) }
 
-func (x *extractor) writeFile(e Entry, content io.Reader) (err error) {
-	f, err := x.root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fs.FileMode(e.Mode)&0o700)
+func (ex *extractor) writeFile(e Entry, content io.Reader) (err error) {
+	f, err := ex.root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fs.FileMode(e.Mode)&0o700)
 	if err != nil {
 		return err
 	}

@@ -241,7 +241,7 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 // newer program wrote it, it is encrypted for other keys, or the options refuse it.
 type corruptionError struct{ error }
 
-func (d corruptionError) Unwrap() error { return d.error }
+func (e corruptionError) Unwrap() error { return e.error }
 
 func decodeEntries(data []byte, limit int) ([]Entry, error) {
 	if len(data) == 0 {

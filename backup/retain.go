@@ -109,15 +109,15 @@ func hasCondition(all []storedBackup, c Condition) bool {
 	return slices.ContainsFunc(all, func(f storedBackup) bool { return f.Condition == c })
 }
 
-func (k RetentionPolicy) validate(host string) error {
-	if k.KeepLast < 0 || k.KeepWithin < 0 {
+func (p RetentionPolicy) validate(host string) error {
+	if p.KeepLast < 0 || p.KeepWithin < 0 {
 		return lifecycle.Invalid.Errorf("the retention policy has a negative KeepLast or KeepWithin")
 	}
-	if k.KeepLast == 0 && k.KeepWithin == 0 && !k.DropDamaged && !k.DropUnfinished {
+	if p.KeepLast == 0 && p.KeepWithin == 0 && !p.DropDamaged && !p.DropUnfinished {
 		return lifecycle.Invalid.Errorf(
 			"the retention policy selects nothing: set KeepLast, KeepWithin, DropDamaged or DropUnfinished")
 	}
-	for _, prefix := range k.Prefixes {
+	for _, prefix := range p.Prefixes {
 		at, err := parsePrefix(prefix)
 		if err != nil {
 			return err
@@ -141,12 +141,12 @@ type storedBackup struct {
 }
 
 // isConsistent reports whether the backup is good, and no directory was in use while it was taken.
-func (f storedBackup) isConsistent() bool { return f.Condition == Good && !f.hadDirsInUse }
+func (b storedBackup) isConsistent() bool { return b.Condition == Good && !b.hadDirsInUse }
 
 // lastModified returns the time of the latest archive, or that of the prefix, whichever is later.
-func (f storedBackup) lastModified() time.Time {
-	t := f.time
-	for _, o := range f.archives {
+func (b storedBackup) lastModified() time.Time {
+	t := b.time
+	for _, o := range b.archives {
 		if o.Modified.After(t) {
 			t = o.Modified
 		}
@@ -262,32 +262,32 @@ func groupByBackup(objects []Object) []storedBackup {
 
 // setCondition sets the condition of a backup that has a manifest, and returns the archives that
 // the manifest does not name. Errors that do not concern the backup itself are returned.
-func (f *storedBackup) setCondition(
+func (b *storedBackup) setCondition(
 	ctx context.Context, store Store, o options, needsVerifying func(Manifest) bool,
 ) (strays []Object, err error) {
-	m, err := loadManifest(ctx, store, f.Prefix, f.parsedPrefix, o)
+	m, err := loadManifest(ctx, store, b.Prefix, b.parsedPrefix, o)
 	if err == nil { // without a readable manifest, any of the archives may be the valid one
-		key := f.Prefix + "/" + m.archiveName()
-		strays = slices.DeleteFunc(f.archives, func(a Object) bool { return a.Key == key })
-		f.archives = []Object{{Key: key}} // the listing may be older than the archive
-		f.hadDirsInUse = len(m.InUse) > 0
+		key := b.Prefix + "/" + m.archiveName()
+		strays = slices.DeleteFunc(b.archives, func(a Object) bool { return a.Key == key })
+		b.archives = []Object{{Key: key}} // the listing may be older than the archive
+		b.hadDirsInUse = len(m.InUse) > 0
 		if !needsVerifying(m) {
-			f.Condition, f.Reason = Unverified, "the retention policy keeps it in any condition"
+			b.Condition, b.Reason = Unverified, "the retention policy keeps it in any condition"
 			return strays, nil
 		}
-		m, err = verifyArchive(ctx, store, f.Prefix, m, o)
+		m, err = verifyArchive(ctx, store, b.Prefix, m, o)
 	}
 	switch {
 	case err == nil && (m.Partial || m.IsEmpty()):
-		f.Condition, f.Reason = Partial, "it is missing some of the host's files"
-		f.base = m.Base
+		b.Condition, b.Reason = Partial, "it is missing some of the host's files"
+		b.base = m.Base
 	case err == nil:
-		f.Condition = Good
+		b.Condition = Good
 	case errors.As(err, new(corruptionError)):
-		f.Condition, f.Reason = Damaged, err.Error()
+		b.Condition, b.Reason = Damaged, err.Error()
 	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound):
 		// NotFound: the backup was removed in the meantime
-		f.Condition, f.Reason = Unverified, err.Error()
+		b.Condition, b.Reason = Unverified, err.Error()
 	default:
 		return nil, err
 	}
@@ -325,31 +325,31 @@ func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
 // shouldRemove reports whether to remove a backup, and why. good is its rank among the good
 // backups; the newest is 1. age is relative to the newest good backup, so that a wrong clock does
 // not make backups look old.
-func (k RetentionPolicy) shouldRemove(
+func (p RetentionPolicy) shouldRemove(
 	f storedBackup, good int, age time.Duration, now time.Time,
 ) (removed bool, why string) {
 	switch {
-	case slices.Contains(k.Prefixes, f.Prefix):
+	case slices.Contains(p.Prefixes, f.Prefix):
 		return false, joinReasons("listed in the retention policy", f.Reason)
 	case f.Condition == Unverified:
 		return false, f.Reason
 	case f.Condition == Damaged:
-		return k.DropDamaged, f.Reason
+		return p.DropDamaged, f.Reason
 	case f.Condition == Unfinished && now.Sub(f.lastModified()) <= unfinishedAge:
 		return false, joinReasons(f.Reason, "the backup may still be in progress")
 	case f.Condition == Unfinished:
-		return k.DropUnfinished, f.Reason
+		return p.DropUnfinished, f.Reason
 	case f.Time.After(now):
 		return false, "the time is in the future, because a clock is or was wrong: remove the backup by hand"
 	case good == 1 && f.Condition == Partial:
 		return false, joinReasons(f.Reason, "no good backup is newer")
 	case good == 1:
 		return false, "newest good backup"
-	case k.KeepLast == 0 && k.KeepWithin == 0:
+	case p.KeepLast == 0 && p.KeepWithin == 0:
 		return false, "the retention policy has no limit on number or age"
-	case good <= k.KeepLast:
+	case good <= p.KeepLast:
 		return false, "among the newest backups to keep"
-	case k.KeepWithin > 0 && age <= k.KeepWithin:
+	case p.KeepWithin > 0 && age <= p.KeepWithin:
 		return false, "within the retention period"
 	}
 	return true, "newer good backups exist"

@@ -70,11 +70,11 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 
 // describeRemaining returns one character per backup: "+" if it exists, "-" if it is gone, "?" if a
 // part is left.
-func (s *retentionFixture) describeRemaining() string {
+func (f *retentionFixture) describeRemaining() string {
 	var b strings.Builder
-	for _, p := range s.made {
-		_, archive := s.objects[s.archiveKey(p)]
-		_, manifest := s.objects[p+manifestKey]
+	for _, p := range f.made {
+		_, archive := f.objects[f.archiveKey(p)]
+		_, manifest := f.objects[p+manifestKey]
 		switch {
 		case archive && manifest:
 			b.WriteByte('+')

@@ -31,7 +31,7 @@ type Sealing struct {
 // the available keys.
 type missingKeyError struct{ error }
 
-func (u missingKeyError) Unwrap() error { return u.error }
+func (e missingKeyError) Unwrap() error { return e.error }
 
 // decryptArchive returns the compressed archive in src, and decrypts it if necessary.
 func decryptArchive(ctx context.Context, store Store, src *hashingContextReader, m Manifest) (io.Reader, error) {

@@ -26,18 +26,18 @@ type fakeSealerStore struct {
 
 const xorMask = 0xa5 // what every byte is changed with; the end mark is a byte of its own
 
-func (b *fakeSealerStore) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
-	return &xorWriter{w}, backup.Sealing{Algorithm: "box", Recipients: []string{"me"}}, b.noReader
+func (fss *fakeSealerStore) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
+	return &xorWriter{w}, backup.Sealing{Algorithm: "box", Recipients: []string{"me"}}, fss.noReader
 }
 
-func (b *fakeSealerStore) Sealer() backup.Sealer { return b }
+func (fss *fakeSealerStore) Sealer() backup.Sealer { return fss }
 
-func (b *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reader, error) {
+func (fss *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reader, error) {
 	if s.Algorithm != "box" {
 		return nil, lifecycle.Precondition.Errorf("not a box")
 	}
-	if b.locked != nil {
-		return nil, b.locked
+	if fss.locked != nil {
+		return nil, fss.locked
 	}
 	data, err := io.ReadAll(r)
 	if err != nil {
@@ -55,16 +55,16 @@ func (b *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing)
 
 type xorWriter struct{ w io.Writer }
 
-func (b *xorWriter) Write(p []byte) (int, error) {
+func (w *xorWriter) Write(p []byte) (int, error) {
 	q := bytes.Clone(p)
 	for i := range q {
 		q[i] ^= xorMask
 	}
-	return b.w.Write(q)
+	return w.w.Write(q)
 }
 
-func (b *xorWriter) Close() error {
-	_, err := io.WriteString(b.w, "END")
+func (w *xorWriter) Close() error {
+	_, err := io.WriteString(w.w, "END")
 	return err
 }
 

@@ -21,23 +21,23 @@ type hashingContextReader struct {
 	err  error     // the first error other than io.EOF
 }
 
-func (s *hashingContextReader) Read(p []byte) (int, error) {
-	if s.err == nil {
-		s.err = s.ctx.Err()
+func (r *hashingContextReader) Read(p []byte) (int, error) {
+	if r.err == nil {
+		r.err = r.ctx.Err()
 	}
-	if s.err != nil {
-		return 0, s.err
+	if r.err != nil {
+		return 0, r.err
 	}
-	n, err := s.r.Read(p)
-	s.n += int64(n)
+	n, err := r.r.Read(p)
+	r.n += int64(n)
 	if n > 0 || err == io.EOF {
-		deadline.ReportProgress(s.ctx)
+		deadline.ReportProgress(r.ctx)
 	}
-	if s.hash != nil {
-		s.hash.Write(p[:n])
+	if r.hash != nil {
+		r.hash.Write(p[:n])
 	}
 	if err != nil && err != io.EOF {
-		s.err = err
+		r.err = err
 	}
 	return n, err
 }
@@ -61,20 +61,20 @@ type limitedReader struct {
 	err   error
 }
 
-func (m *limitedReader) Read(p []byte) (int, error) {
-	if m.err != nil {
-		return 0, m.err
+func (r *limitedReader) Read(p []byte) (int, error) {
+	if r.err != nil {
+		return 0, r.err
 	}
-	n, err := m.r.Read(p)
-	m.n += int64(n)
-	if m.hash != nil {
-		m.hash.Write(p[:n])
+	n, err := r.r.Read(p)
+	r.n += int64(n)
+	if r.hash != nil {
+		r.hash.Write(p[:n])
 	}
-	if m.n > m.limit {
-		err = preconditionErrorf("the tar is larger than the permitted %d bytes", m.limit)
+	if r.n > r.limit {
+		err = preconditionErrorf("the tar is larger than the permitted %d bytes", r.limit)
 	}
 	if err != nil && err != io.EOF {
-		m.err = err
+		r.err = err
 	}
 	return n, err
 }
@@ -86,11 +86,11 @@ type countingWriter struct {
 	err error
 }
 
-func (t *countingWriter) Write(p []byte) (int, error) {
-	n, err := t.w.Write(p)
-	t.n += int64(n)
-	if t.err == nil {
-		t.err = err
+func (w *countingWriter) Write(p []byte) (int, error) {
+	n, err := w.w.Write(p)
+	w.n += int64(n)
+	if w.err == nil {
+		w.err = err
 	}
 	return n, err
 }

@@ -111,9 +111,9 @@ type disconnectingWriter struct {
 	leave func()
 }
 
-func (h disconnectingWriter) Write(p []byte) (int, error) {
-	defer h.leave()
-	return h.ResponseRecorder.Write(p)
+func (w disconnectingWriter) Write(p []byte) (int, error) {
+	defer w.leave()
+	return w.ResponseRecorder.Write(p)
 }
 
 // The audit has the status of a refusal that was sent, even when the client hangs up right after

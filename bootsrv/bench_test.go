@@ -75,15 +75,15 @@ func BenchmarkHandler(b *testing.B) {
 
 type discardWriter struct{ h http.Header }
 
-func (s *discardWriter) Header() http.Header { return s.h }
+func (w *discardWriter) Header() http.Header { return w.h }
 
-func (s *discardWriter) Write(p []byte) (int, error) { return len(p), nil }
+func (w *discardWriter) Write(p []byte) (int, error) { return len(p), nil }
 
-func (s *discardWriter) WriteHeader(int) {}
+func (w *discardWriter) WriteHeader(int) {}
 
-func (s *discardWriter) FlushError() error { return nil }
+func (w *discardWriter) FlushError() error { return nil }
 
-func (s *discardWriter) SetWriteDeadline(time.Time) error { return nil }
+func (w *discardWriter) SetWriteDeadline(time.Time) error { return nil }
 
 func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	text := strings.Repeat("# a line of a config that takes some room, for whoever reads it\n", 120) +
@@ -163,18 +163,18 @@ func newLoadGenerator(b *testing.B, h http.Handler, uids []string) *loadGenerato
 }
 
 // sendRequests sends n requests and returns how long that took.
-func (m *loadGenerator) sendRequests(b *testing.B, n int) time.Duration {
+func (g *loadGenerator) sendRequests(b *testing.B, n int) time.Duration {
 	began := time.Now()
 	var all sync.WaitGroup
-	stop := m.next.Load() + int64(n)
-	for i, conn := range m.conns {
+	stop := g.next.Load() + int64(n)
+	for i, conn := range g.conns {
 		all.Go(func() {
 			for {
-				at := m.next.Add(1)
+				at := g.next.Add(1)
 				if at > stop {
 					return
 				}
-				if err := sendRawRequest(conn, m.ins[i], m.asks[at%int64(len(m.asks))]); err != nil {
+				if err := sendRawRequest(conn, g.ins[i], g.asks[at%int64(len(g.asks))]); err != nil {
 					b.Error(err)
 					return
 				}

@@ -173,19 +173,19 @@ type nodeIdentifier struct {
 //
 // Headers that are malformed or name an unknown node are ignored, because some machines send "Not
 // Specified". Unavailable means that the list of nodes is not loaded yet.
-func (e nodeIdentifier) identifyNode(ctx context.Context, from netip.Addr, h http.Header) (*Node, error) {
+func (i nodeIdentifier) identifyNode(ctx context.Context, from netip.Addr, h http.Header) (*Node, error) {
 	addr := nodekey.NormalizeAddr(from).String()
-	byAddr, err := e.findNodeOrNil(ctx, ByAddr, addr)
+	byAddr, err := i.findNodeOrNil(ctx, ByAddr, addr)
 	if err != nil {
 		return nil, err
 	}
-	named, err := e.nodeFromHeaders(ctx, h, byAddr)
+	named, err := i.nodeFromHeaders(ctx, h, byAddr)
 	switch {
 	case err != nil:
 		return nil, err
 	case byAddr != nil:
 		return byAddr, nil
-	case named != nil && e.trustHeaders:
+	case named != nil && i.trustHeaders:
 		return named, nil
 	case named != nil:
 		return nil, lifecycle.NotFound.Errorf(
@@ -196,8 +196,8 @@ func (e nodeIdentifier) identifyNode(ctx context.Context, from netip.Addr, h htt
 }
 
 // findNodeOrNil calls Find, and returns nil without an error for NotFound.
-func (e nodeIdentifier) findNodeOrNil(ctx context.Context, kind KeyKind, key string) (*Node, error) {
-	n, err := e.nodes.Find(ctx, kind, key)
+func (i nodeIdentifier) findNodeOrNil(ctx context.Context, kind KeyKind, key string) (*Node, error) {
+	n, err := i.nodes.Find(ctx, kind, key)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil // an unknown key is not an error here
 	}
@@ -206,10 +206,10 @@ func (e nodeIdentifier) findNodeOrNil(ctx context.Context, kind KeyKind, key str
 
 // nodeFromHeaders returns the node that the headers name, or nil. Headers that name different nodes
 // are a Denied error, and so is a header that names another node than byAddr.
-func (e nodeIdentifier) nodeFromHeaders(ctx context.Context, h http.Header, byAddr *Node) (*Node, error) {
+func (i nodeIdentifier) nodeFromHeaders(ctx context.Context, h http.Header, byAddr *Node) (*Node, error) {
 	var named *Node
 	err := forEachIdentityHeader(h, func(header string, kind KeyKind, key string) error {
-		n, err := e.findNodeOrNil(ctx, kind, key)
+		n, err := i.findNodeOrNil(ctx, kind, key)
 		switch {
 		case n == nil || err != nil:
 			return err

@@ -125,7 +125,7 @@ type blockedWriter struct {
 	gate chan struct{}
 }
 
-func (h blockedWriter) Write(p []byte) (int, error) { <-h.gate; return len(p), nil }
+func (w blockedWriter) Write(p []byte) (int, error) { <-w.gate; return len(p), nil }
 
 // A host with its own IPv6 network cannot use up the slots of other clients. Known nodes, which may
 // share a network, are counted separately.

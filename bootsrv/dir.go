@@ -254,14 +254,14 @@ type errorRecordingWriter struct {
 	err error
 }
 
-func (k *errorRecordingWriter) Write(p []byte) (int, error) {
-	if k.err == nil {
-		k.err = k.ctx.Err()
+func (w *errorRecordingWriter) Write(p []byte) (int, error) {
+	if w.err == nil {
+		w.err = w.ctx.Err()
 	}
-	if k.err != nil {
-		return 0, k.err
+	if w.err != nil {
+		return 0, w.err
 	}
-	n, err := k.f.Write(p)
-	k.err = err
+	n, err := w.f.Write(p)
+	w.err = err
 	return n, err
 }

@@ -309,11 +309,11 @@ type panickingLister struct {
 	on bool
 }
 
-func (b *panickingLister) List(ctx context.Context, dir string) ([]string, error) {
-	if b.on {
+func (l *panickingLister) List(ctx context.Context, dir string) ([]string, error) {
+	if l.on {
 		panic("a bug in the store")
 	}
-	return b.memContent.List(ctx, dir)
+	return l.memContent.List(ctx, dir)
 }
 
 // After a listing has panicked, the next request lists again.

@@ -43,13 +43,13 @@ type DigestSet struct{ k *digestSet }
 func NewDigestSet(size int) DigestSet { return DigestSet{&digestSet{size: size}} }
 
 // Add adds a digest.
-func (k DigestSet) Add(d [32]byte) { k.k.add(d) }
+func (s DigestSet) Add(d [32]byte) { s.k.add(d) }
 
 // Has reports whether the set contains a digest.
-func (k DigestSet) Has(d [32]byte) bool { return k.k.contains(d) }
+func (s DigestSet) Has(d [32]byte) bool { return s.k.contains(d) }
 
 // Len returns the number of digests.
-func (k DigestSet) Len() int { return len(k.k.recent) + len(k.k.old) }
+func (s DigestSet) Len() int { return len(s.k.recent) + len(s.k.old) }
 
 // BreakDisk makes further writes to w, the writer of [Dir.Store], fail with a disk error.
 func BreakDisk(w io.Writer) error {

@@ -190,9 +190,9 @@ type truncatingContent struct {
 	on bool
 }
 
-func (f *truncatingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	open, err := f.memFiles.Open(ctx, name)
-	if err == nil && f.on {
+func (c *truncatingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+	open, err := c.memFiles.Open(ctx, name)
+	if err == nil && c.on {
 		open.Size++
 	}
 	return open, err
@@ -220,9 +220,9 @@ type slowOpenContent struct {
 	gate chan struct{}
 }
 
-func (f *slowOpenContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	<-f.gate
-	return f.memFiles.Open(ctx, name)
+func (c *slowOpenContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+	<-c.gate
+	return c.memFiles.Open(ctx, name)
 }
 
 // A result with a smaller size limit is not used for a larger limit.
@@ -258,12 +258,12 @@ type hangingContent struct {
 	on   bool
 }
 
-func (f *hangingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	if f.on {
-		<-f.hang
+func (c *hangingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+	if c.on {
+		<-c.hang
 		return nil, errors.New("input/output error")
 	}
-	return f.memFiles.Open(ctx, name)
+	return c.memFiles.Open(ctx, name)
 }
 
 // Nodes still boot from cached files while the disk hangs.
@@ -305,11 +305,11 @@ type panickingContent struct {
 	files []*bootsrv.File
 }
 
-func (f *panickingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	if f.on {
-		return f.files[len(f.files)], nil
+func (c *panickingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+	if c.on {
+		return c.files[len(c.files)], nil
 	}
-	return f.memFiles.Open(ctx, name)
+	return c.memFiles.Open(ctx, name)
 }
 
 // A panic of the store while a cached file is checked is logged, and does not end the server.

@@ -75,18 +75,18 @@ type resolvedGroup struct {
 	depth      int // groups on the way to the last ancestor, itself included
 }
 
-func (f *groupResolver) addGroup(g Group) error {
+func (r *groupResolver) addGroup(g Group) error {
 	if !isValidGroupName(g.Name) {
 		return lifecycle.Invalid.Errorf("invalid group name %.80q: use only letters, digits and ._-, at most "+
 			"%d characters", g.Name, nodekey.MaxBytes)
 	}
-	if _, twice := f.groups[g.Name]; twice {
+	if _, twice := r.groups[g.Name]; twice {
 		return lifecycle.Invalid.Errorf("group %s is defined twice: merge the definitions", g.Name)
 	}
 	if err := checkAttributes(g.Attributes); err != nil {
 		return lifecycle.Invalid.Errorf("group %s: %w", g.Name, err)
 	}
-	f.groups[g.Name] = g
+	r.groups[g.Name] = g
 	return nil
 }
 
@@ -104,11 +104,11 @@ func isValidGroupName(s string) bool {
 
 // resolveGroupAttributes returns a group with its inherited attributes. line has the groups that
 // led here, the first descendant first.
-func (f *groupResolver) resolveGroupAttributes(name string, line []string) (resolvedGroup, error) {
-	if done, ok := f.resolved[name]; ok {
+func (r *groupResolver) resolveGroupAttributes(name string, line []string) (resolvedGroup, error) {
+	if done, ok := r.resolved[name]; ok {
 		return done, nil
 	}
-	g, ok := f.groups[name]
+	g, ok := r.groups[name]
 	switch {
 	case !ok:
 		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s inherits from the unknown group %.80q: define "+
@@ -124,7 +124,7 @@ func (f *groupResolver) resolveGroupAttributes(name string, line []string) (reso
 	layers := make([]map[string]string, 0, len(g.Groups)+1)
 	depth := 0
 	for _, parent := range g.Groups {
-		above, err := f.resolveGroupAttributes(parent, line)
+		above, err := r.resolveGroupAttributes(parent, line)
 		if err != nil {
 			return resolvedGroup{}, err
 		}
@@ -134,12 +134,12 @@ func (f *groupResolver) resolveGroupAttributes(name string, line []string) (reso
 	if depth == maxGroupDepth {
 		return resolvedGroup{}, groupDepthError(name)
 	}
-	attrs, err := f.mergeAttributes(append(layers, g.Attributes))
+	attrs, err := r.mergeAttributes(append(layers, g.Attributes))
 	if err != nil {
 		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s: %w", name, err)
 	}
-	f.resolved[name] = resolvedGroup{attributes: attrs, depth: depth + 1}
-	return f.resolved[name], nil
+	r.resolved[name] = resolvedGroup{attributes: attrs, depth: depth + 1}
+	return r.resolved[name], nil
 }
 
 func groupDepthError(name string) error {
@@ -149,13 +149,13 @@ func groupDepthError(name string) error {
 
 // resolveNodeAttributes returns the attributes of a node, including inherited ones. Call
 // resolveNode after resolveGroupAttributes was called for all groups.
-func (f *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error) {
+func (r *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error) {
 	if len(n.Groups) == 0 {
 		return n.Attributes, nil
 	}
 	layers := make([]map[string]string, len(n.Groups))
 	for i, name := range n.Groups {
-		g, ok := f.resolved[name]
+		g, ok := r.resolved[name]
 		if !ok {
 			return nil, lifecycle.Invalid.Errorf("there is no group %.80q: define the group or remove the node from it",
 				name)
@@ -163,21 +163,21 @@ func (f *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error
 		layers[i] = g.attributes
 	}
 	names := strings.Join(n.Groups, " ")
-	inherited, ok := f.byGroupList[names]
+	inherited, ok := r.byGroupList[names]
 	if !ok {
 		var err error
-		if inherited, err = f.mergeAttributes(layers); err != nil {
+		if inherited, err = r.mergeAttributes(layers); err != nil {
 			return nil, err
 		}
-		f.byGroupList[names] = inherited
+		r.byGroupList[names] = inherited
 	}
-	return f.mergeAttributes([]map[string]string{inherited, n.Attributes})
+	return r.mergeAttributes([]map[string]string{inherited, n.Attributes})
 }
 
 // mergeAttributes returns the union of layers, in which later maps override earlier ones. A single
 // non-empty map is returned without copying. mergeAttributes counts copied attributes, because a
 // short file could expand to a huge number of them.
-func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]string, error) {
+func (r *groupResolver) mergeAttributes(layers []map[string]string) (map[string]string, error) {
 	layers = slices.DeleteFunc(layers, func(m map[string]string) bool { return len(m) == 0 })
 	if len(layers) == 0 {
 		return nil, nil
@@ -186,9 +186,9 @@ func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 		return layers[0], nil
 	}
 	for _, layer := range layers {
-		f.copied += len(layer)
+		r.copied += len(layer)
 	}
-	if f.copied > maxTotalAttributes {
+	if r.copied > maxTotalAttributes {
 		return nil, lifecycle.Invalid.Errorf(
 			"more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
 	}

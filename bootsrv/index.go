@@ -48,18 +48,18 @@ func NewIndex(nodes []Node) (*Index, error) {
 // does not copy attributes and groups: do not change them afterwards.
 //
 // An unchanged node keeps its pointer, so that cached results for the node stay valid.
-func (x *Index) Replace(nodes []Node) error {
-	l, err := newNodeList(nodes, x.list.Load())
+func (idx *Index) Replace(nodes []Node) error {
+	l, err := newNodeList(nodes, idx.list.Load())
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	x.list.Store(l)
+	idx.list.Store(l)
 	return nil
 }
 
 // Find returns the node with that key. Find does no I/O and ignores ctx.
-func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error) {
-	l := x.list.Load()
+func (idx *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error) {
+	l := idx.list.Load()
 	if l == nil {
 		return nil, lifecycle.Unavailable.Errorf("the nodes are not loaded yet: retry later")
 	}
@@ -75,8 +75,8 @@ func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error)
 
 // All calls yield for each node, sorted by name, until yield returns false. All returns an error
 // only when ctx ends first, or before the first Replace.
-func (x *Index) All(ctx context.Context, yield func(*Node) bool) error {
-	l := x.list.Load()
+func (idx *Index) All(ctx context.Context, yield func(*Node) bool) error {
+	l := idx.list.Load()
 	if l == nil {
 		return lifecycle.Unavailable.Errorf("the nodes are not loaded yet: retry later")
 	}

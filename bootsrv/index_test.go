@@ -34,10 +34,10 @@ type recordingTB struct {
 	said []string
 }
 
-func (c *recordingTB) Errorf(format string, args ...any) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.said = append(c.said, fmt.Sprintf(format, args...))
+func (rt *recordingTB) Errorf(format string, args ...any) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	rt.said = append(rt.said, fmt.Sprintf(format, args...))
 }
 
 // The suite detects an implementation that returns other nodes than it was given.

@@ -56,41 +56,41 @@ func newShellSandbox(t *testing.T, release string, stubs ...string) *shellSandbo
 }
 
 // stubCommand makes a command that logs its arguments, and the content of those that are files.
-func (b *shellSandbox) stubCommand(t *testing.T, name, text string) {
+func (s *shellSandbox) stubCommand(t *testing.T, name, text string) {
 	t.Helper()
 	script := "#!/bin/sh\n{ printf '%s' " + name + "; for a in \"$@\"; do if [ -f \"$a\" ]; then printf ' (%s)' " +
 		"\"$(cat \"$a\")\"; else printf ' %s' \"$a\"; fi; done; echo; } >>'" +
-		b.log + "'\n" + text + "\n"
-	require.NoError(t, os.WriteFile(filepath.Join(b.bin, name), []byte(script), 0o755))
+		s.log + "'\n" + text + "\n"
+	require.NoError(t, os.WriteFile(filepath.Join(s.bin, name), []byte(script), 0o755))
 }
 
 // linkRealCommand makes a real command available in the sandbox.
-func (b *shellSandbox) linkRealCommand(t *testing.T, name string) {
+func (s *shellSandbox) linkRealCommand(t *testing.T, name string) {
 	t.Helper()
 	path := mustFindCommand(t, name)
-	require.NoError(t, os.Symlink(path, filepath.Join(b.bin, name)))
+	require.NoError(t, os.Symlink(path, filepath.Join(s.bin, name)))
 }
 
 // runScript runs a script as `curl … | sh` does, and returns what it printed on both outputs.
-func (b *shellSandbox) runScript(t *testing.T, script string, env ...string) (string, error) {
+func (s *shellSandbox) runScript(t *testing.T, script string, env ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), filepath.Join(b.bin, b.shell))
+	cmd := exec.CommandContext(t.Context(), filepath.Join(s.bin, s.shell))
 	cmd.Stdin = strings.NewReader(script)
-	cmd.Env = append([]string{"PATH=" + b.bin, "TMPDIR=" + t.TempDir()}, env...)
+	cmd.Env = append([]string{"PATH=" + s.bin, "TMPDIR=" + t.TempDir()}, env...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
 
 // commandLog returns what was logged, without the stub of uname and sleep.
-func (b *shellSandbox) commandLog(t *testing.T) string {
+func (s *shellSandbox) commandLog(t *testing.T) string {
 	t.Helper()
-	data, err := os.ReadFile(b.log)
+	data, err := os.ReadFile(s.log)
 	if os.IsNotExist(err) {
 		return ""
 	}
 	require.NoError(t, err)
 	var lines []string
-	for line := range strings.Lines(strings.ReplaceAll(string(data), b.root, "ROOT")) {
+	for line := range strings.Lines(strings.ReplaceAll(string(data), s.root, "ROOT")) {
 		if !strings.HasPrefix(line, "uname") && !strings.HasPrefix(line, "sleep") && !strings.HasPrefix(line, "id ") {
 			lines = append(lines, line)
 		}

@@ -235,12 +235,12 @@ func (c *remoteConfigCache) parseConfigURL(raw string) (remoteConfigURL, error) 
 
 // redactAndClassifyError returns an error of a source without the URL's secrets. Kinds that would
 // end a boot become Precondition.
-func (t remoteConfigURL) redactAndClassifyError(err error) error {
+func (u remoteConfigURL) redactAndClassifyError(err error) error {
 	kind := lifecycle.KindOf(err)
 	switch kind {
 	case lifecycle.NotFound, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Internal:
 	default:
 		kind = lifecycle.Precondition
 	}
-	return kind.Errorf("the config %s: %w", t.redacted, redact.Error(err, t.secret))
+	return kind.Errorf("the config %s: %w", u.redacted, redact.Error(err, u.secret))
 }

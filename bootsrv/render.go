@@ -157,28 +157,28 @@ type digestSet struct {
 
 type digest [32]byte
 
-func (k *digestSet) contains(d digest) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if _, ok := k.recent[d]; ok {
+func (s *digestSet) contains(d digest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, ok := s.recent[d]; ok {
 		return true
 	}
-	_, ok := k.old[d]
+	_, ok := s.old[d]
 	if ok {
-		k.addLocked(d)
+		s.addLocked(d)
 	}
 	return ok
 }
 
-func (k *digestSet) add(d digest) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.addLocked(d)
+func (s *digestSet) add(d digest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addLocked(d)
 }
 
-func (k *digestSet) addLocked(d digest) {
-	if k.recent == nil || len(k.recent) >= k.size {
-		k.recent, k.old = map[digest]struct{}{}, k.recent
+func (s *digestSet) addLocked(d digest) {
+	if s.recent == nil || len(s.recent) >= s.size {
+		s.recent, s.old = map[digest]struct{}{}, s.recent
 	}
-	k.recent[d] = struct{}{}
+	s.recent[d] = struct{}{}
 }

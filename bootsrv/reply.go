@@ -122,35 +122,35 @@ type countingResponseWriter struct {
 var _ io.ReaderFrom = (*countingResponseWriter)(nil)
 
 // Unwrap is for [http.ResponseController].
-func (t *countingResponseWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+func (w *countingResponseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // WriteHeader sends and records the status.
-func (t *countingResponseWriter) WriteHeader(status int) {
-	t.status = status
-	t.deadline.extendTimeout()
-	t.ResponseWriter.WriteHeader(status)
+func (w *countingResponseWriter) WriteHeader(status int) {
+	w.status = status
+	w.deadline.extendTimeout()
+	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write sends p.
-func (t *countingResponseWriter) Write(p []byte) (int, error) {
-	t.deadline.extendTimeout()
-	n, err := t.ResponseWriter.Write(p)
-	t.written += int64(n)
+func (w *countingResponseWriter) Write(p []byte) (int, error) {
+	w.deadline.extendTimeout()
+	n, err := w.ResponseWriter.Write(p)
+	w.written += int64(n)
 	return n, err
 }
 
 // ReadFrom sends the content of src in chunks.
-func (t *countingResponseWriter) ReadFrom(src io.Reader) (total int64, err error) {
+func (w *countingResponseWriter) ReadFrom(src io.Reader) (total int64, err error) {
 	left := int64(1<<63 - 1)
 	if limited, ok := src.(*io.LimitedReader); ok { // from [http.ServeContent]; two nested ones would hide the file
 		src, left = limited.R, limited.N
 	}
 	for total < left {
-		t.deadline.extendTimeout()
+		w.deadline.extendTimeout()
 		chunk := min(transferChunk, left-total)
-		n, err := io.Copy(t.ResponseWriter, &io.LimitedReader{R: src, N: chunk})
+		n, err := io.Copy(w.ResponseWriter, &io.LimitedReader{R: src, N: chunk})
 		total += n
-		t.written += n
+		w.written += n
 		if err != nil || n < chunk {
 			return total, err
 		}

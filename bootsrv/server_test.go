@@ -109,11 +109,11 @@ type blockingContent struct {
 	in   atomic.Int64
 }
 
-func (h *blockingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	h.in.Add(1)
+func (c *blockingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+	c.in.Add(1)
 	select {
-	case <-h.gate:
-		return h.memFiles.Open(ctx, name)
+	case <-c.gate:
+		return c.memFiles.Open(ctx, name)
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

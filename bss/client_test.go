@@ -31,12 +31,12 @@ type recordingTB struct {
 	said []string
 }
 
-func (f *recordingTB) Errorf(format string, args ...any) {
-	f.said = append(f.said, fmt.Sprintf(format, args...))
+func (rt *recordingTB) Errorf(format string, args ...any) {
+	rt.said = append(rt.said, fmt.Sprintf(format, args...))
 }
 
-func (f *recordingTB) Fatalf(format string, args ...any) {
-	f.Errorf(format, args...)
+func (rt *recordingTB) Fatalf(format string, args ...any) {
+	rt.Errorf(format, args...)
 	runtime.Goexit()
 }
 
@@ -72,9 +72,9 @@ func TestConformanceFindsAWrongFake(t *testing.T) {
 // cloudInitDroppingService drops cloud-init data on PUT, as some versions of OpenCHAMI/bss do.
 type cloudInitDroppingService struct{ *fakeService }
 
-func (f cloudInitDroppingService) Put(ctx context.Context, e bss.Entry) error {
+func (s cloudInitDroppingService) Put(ctx context.Context, e bss.Entry) error {
 	e.CloudInit = bss.CloudInit{}
-	return f.fakeService.Put(ctx, e)
+	return s.fakeService.Put(ctx, e)
 }
 
 func TestConformanceFailsWithoutCloudInitData(t *testing.T) {
@@ -91,17 +91,17 @@ type fixedEntryHandler struct {
 	patches []string
 }
 
-func (v *fixedEntryHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (h *fixedEntryHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json; charset=UTF-8")
 	if r.Method == http.MethodPatch {
 		b, _ := io.ReadAll(r.Body)
-		v.patches = append(v.patches, string(b))
-		v.body = strings.Replace(v.body, `"big"`, `"new":"v","big"`, 1)
+		h.patches = append(h.patches, string(b))
+		h.body = strings.Replace(h.body, `"big"`, `"new":"v","big"`, 1)
 		return
 	}
-	_, _ = io.WriteString(w, "["+v.body+"]\n")
+	_, _ = io.WriteString(w, "["+h.body+"]\n")
 }
 
 type recordingTokenSource struct {

@@ -41,48 +41,48 @@ func newFakeService(entries ...bss.Entry) *fakeService {
 // Lock excludes nobody, as if each caller had its own process.
 func (*fakeService) Lock(context.Context, string) (func(), error) { return func() {}, nil }
 
-func (t *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.gets++
-	e, err := t.API.Get(ctx, host)
-	if err == nil && t.onGet != nil {
-		return t.onGet(t.gets, e)
+func (s *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.gets++
+	e, err := s.API.Get(ctx, host)
+	if err == nil && s.onGet != nil {
+		return s.onGet(s.gets, e)
 	}
 	return e, err
 }
 
-func (t *fakeService) Patch(ctx context.Context, p bss.Patch) error {
-	t.mu.Lock()
-	t.writes = append(t.writes, p)
-	n, lost := len(t.writes), t.lose > 0
-	t.lose--
-	t.mu.Unlock()
+func (s *fakeService) Patch(ctx context.Context, p bss.Patch) error {
+	s.mu.Lock()
+	s.writes = append(s.writes, p)
+	n, lost := len(s.writes), s.lose > 0
+	s.lose--
+	s.mu.Unlock()
 	apply := func() error {
 		if lost {
 			return nil
 		}
-		return t.API.Patch(ctx, p)
+		return s.API.Patch(ctx, p)
 	}
-	if t.onPatch != nil {
-		return t.onPatch(n, apply)
+	if s.onPatch != nil {
+		return s.onPatch(n, apply)
 	}
 	return apply()
 }
 
-func (t *fakeService) storedEntry(host string) bss.Entry {
-	e, _ := t.API.Get(context.Background(), host)
+func (s *fakeService) storedEntry(host string) bss.Entry {
+	e, _ := s.API.Get(context.Background(), host)
 	return e
 }
 
 // newHandler returns the service's HTTP API, whose calls bypass the hooks.
-func (t *fakeService) newHandler() http.Handler {
-	return fakehttp.New(fakehttp.Config{Cluster: t.cluster})
+func (s *fakeService) newHandler() http.Handler {
+	return fakehttp.New(fakehttp.Config{Cluster: s.cluster})
 }
 
 // countPatches returns the number of patches that have reached the cluster.
-func (t *fakeService) countPatches() int {
-	return len(slices.DeleteFunc(t.cluster.Calls(), func(c fakes.Call) bool { return c.Op != fakes.BSSPatch }))
+func (s *fakeService) countPatches() int {
+	return len(slices.DeleteFunc(s.cluster.Calls(), func(c fakes.Call) bool { return c.Op != fakes.BSSPatch }))
 }
 
 func copyEntry(e bss.Entry) bss.Entry {

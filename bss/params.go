@@ -72,8 +72,8 @@ func (p Params) String() string {
 
 // splitKeyValue returns key and value without the quotes around them: a="b c" and "a=b c" mean the
 // same to the kernel.
-func (w kernelParam) splitKeyValue() (key, value string) {
-	text := w.text
+func (p kernelParam) splitKeyValue() (key, value string) {
+	text := p.text
 	if strings.HasPrefix(text, `"`) {
 		text = strings.TrimSuffix(text[1:], `"`)
 	}
@@ -84,8 +84,8 @@ func (w kernelParam) splitKeyValue() (key, value string) {
 	return key, value
 }
 
-func (w kernelParam) hasKey(key string) bool {
-	k, _ := w.splitKeyValue()
+func (p kernelParam) hasKey(key string) bool {
+	k, _ := p.splitKeyValue()
 	return k == key
 }
 

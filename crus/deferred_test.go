@@ -29,13 +29,13 @@ func requireDeferred(t *testing.T, err error, nodes ...string) {
 }
 
 // repairNodes undoes killNodes, with one boot.
-func (c *scenario) repairNodes(nodes ...string) {
+func (s *scenario) repairNodes(nodes ...string) {
 	for _, x := range nodes {
-		c.SetBootFault(x, "")
-		require.NoError(c.t, power.TurnOn(c.t.Context(), c.Power(), c.BMC(x)))
+		s.SetBootFault(x, "")
+		require.NoError(s.t, power.TurnOn(s.t.Context(), s.Power(), s.BMC(x)))
 	}
 	time.Sleep(time.Hour)
-	c.resumeNodes(nodes...)
+	s.resumeNodes(nodes...)
 	time.Sleep(time.Minute)
 }
 

@@ -91,8 +91,8 @@ type nodeRun struct {
 	completingSince time.Time
 }
 
-func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
-	n := &nodeRun{sessionExecutor: d, name: name}
+func (e *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
+	n := &nodeRun{sessionExecutor: e, name: name}
 	help := map[string]string{
 		stepBoot:    "check the node's console and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
@@ -116,7 +116,7 @@ func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
 
 	args, _ := json.Marshal(name) // cannot fail for a string
 	return &lifecycle.Plan{
-		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
+		ID: e.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
 		Steps: []lifecycle.Step{
 			step(stepRecord, lifecycle.Read, n.recordFirstState, "record the node's state"),
 			step(stepDrain, lifecycle.Idempotent, n.drainAndAwaitTurn,

@@ -72,11 +72,11 @@ func formatCheckForReason(message string) string {
 // ourReason returns the reason for this session's drains. It always identifies the session by a
 // UUID, because any other word could have come from an administrator. An ID that is not a UUID is
 // hashed into one.
-func (d *sessionExecutor) ourReason() string {
-	if reason := reasonDrain + d.ID; sessionDrainPattern.MatchString(reason) {
+func (e *sessionExecutor) ourReason() string {
+	if reason := reasonDrain + e.ID; sessionDrainPattern.MatchString(reason) {
 		return reason
 	}
-	b := sha256.Sum256([]byte(d.ID))
+	b := sha256.Sum256([]byte(e.ID))
 	return fmt.Sprintf("%s%x-%x-%x-%x-%x", reasonDrain, b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 

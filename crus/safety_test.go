@@ -71,28 +71,28 @@ func runScenario(t *testing.T, nodes, step int, f func(*testing.T, *scenario)) {
 	}
 }
 
-func (c *scenario) runSession() error { return runSession(c.t, c.w, c.s) }
+func (s *scenario) runSession() error { return runSession(s.t, s.w, s.s) }
 
 // firstNodes returns the nodes that boot first on an idle machine.
-func (c *scenario) firstNodes() []string {
-	if c.s.Order == crus.OrderAsFree {
-		return c.nodes[:1]
+func (s *scenario) firstNodes() []string {
+	if s.s.Order == crus.OrderAsFree {
+		return s.nodes[:1]
 	}
-	return c.nodes[:c.s.UpgradeStepSize]
+	return s.nodes[:s.s.UpgradeStepSize]
 }
 
 // outOfServiceNodes returns the nodes that take no jobs.
-func (c *scenario) outOfServiceNodes() []string {
-	return slices.DeleteFunc(slices.Clone(c.nodes), func(x string) bool {
-		state, _ := c.SlurmState(x)
+func (s *scenario) outOfServiceNodes() []string {
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(x string) bool {
+		state, _ := s.SlurmState(x)
 		return state == "IDLE" || state == "ALLOCATED"
 	})
 }
 
 // afterFirstStart calls f some time after the first request for a reboot.
-func (c *scenario) afterFirstStart(delay time.Duration, f func()) {
+func (s *scenario) afterFirstStart(delay time.Duration, f func()) {
 	var isSeen atomic.Bool
-	c.w.OnCall(nil, func(call fakes.Call) error {
+	s.w.OnCall(nil, func(call fakes.Call) error {
 		if call.Op == fakes.BOSStart && !isSeen.Swap(true) {
 			time.AfterFunc(delay, f)
 		}
@@ -100,21 +100,21 @@ func (c *scenario) afterFirstStart(delay time.Duration, f func()) {
 	})
 }
 
-func (c *scenario) resumeNodes(nodes ...string) {
-	require.NoError(c.t, c.s.WLM.Resume(context.Background(), nodes))
+func (s *scenario) resumeNodes(nodes ...string) {
+	require.NoError(s.t, s.s.WLM.Resume(context.Background(), nodes))
 }
 
-func (c *scenario) requireNoJobKilled() {
+func (s *scenario) requireNoJobKilled() {
 	time.Sleep(6 * time.Hour)
-	require.Empty(c.t, c.KilledJobs())
+	require.Empty(s.t, s.KilledJobs())
 }
 
 // submitToService submits the session to a service that runs until the test ends.
-func (c *scenario) submitToService() (*job.Service, string) {
-	jobs := job.New(c.w.Journal(), crus.Kind(c.s))
-	go func() { _ = jobs.Serve(c.t.Context()) }()
-	id, err := jobs.Submit(c.t.Context(), c.s.Spec)
-	require.NoError(c.t, err)
+func (s *scenario) submitToService() (*job.Service, string) {
+	jobs := job.New(s.w.Journal(), crus.Kind(s.s))
+	go func() { _ = jobs.Serve(s.t.Context()) }()
+	id, err := jobs.Submit(s.t.Context(), s.s.Spec)
+	require.NoError(s.t, err)
 	return jobs, id
 }
 

@@ -320,16 +320,16 @@ type sessionExecutor struct {
 
 // pollInterval returns Session.PollInterval or its default. Polling delays each node by about one
 // interval: half when its jobs end, and half when it has booted.
-func (d *sessionExecutor) pollInterval() time.Duration {
-	boot := time.Duration(d.firstBoot.Load())
-	if d.PollInterval > 0 || boot == 0 {
-		return cmp.Or(d.PollInterval, rollout.DefaultPollInterval)
+func (e *sessionExecutor) pollInterval() time.Duration {
+	boot := time.Duration(e.firstBoot.Load())
+	if e.PollInterval > 0 || boot == 0 {
+		return cmp.Or(e.PollInterval, rollout.DefaultPollInterval)
 	}
 	return min(max(minPollInterval, (boot/pollsPerBoot).Truncate(time.Second)), rollout.DefaultPollInterval)
 }
 
 // linger returns how long a service call waits for other nodes to join its batch.
-func (d *sessionExecutor) linger() time.Duration { return min(d.pollInterval()/10, maxLinger) }
+func (e *sessionExecutor) linger() time.Duration { return min(e.pollInterval()/10, maxLinger) }
 
 func (s Session) newExecutor(selection Selection) *sessionExecutor {
 	s.DrainTimeout = cmp.Or(s.DrainTimeout, defaultDrainTimeout)

@@ -37,27 +37,27 @@ func runWithBMCs(t *testing.T, nodes, booting int, f func(*testing.T, *scenario)
 }
 
 // useScontrolReboot boots the nodes as docs/guides/slurm.md says.
-func (c *scenario) useScontrolReboot(cfg memcompute.SlurmConfig) {
-	c.ConfigureSlurm(cfg)
-	c.s.Boot = direct.New(direct.Config{WLM: c.s.WLM, Command: c.ScontrolReboot, CommandUsesWLM: true})
+func (s *scenario) useScontrolReboot(cfg memcompute.SlurmConfig) {
+	s.ConfigureSlurm(cfg)
+	s.s.Boot = direct.New(direct.Config{WLM: s.s.WLM, Command: s.ScontrolReboot, CommandUsesWLM: true})
 }
 
 var slurmForReboots = memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: 20 * time.Minute}
 
-func (c *scenario) killNodes(nodes ...string) {
+func (s *scenario) killNodes(nodes ...string) {
 	for _, x := range nodes {
-		c.SetBootFault(x, memcompute.NeverBoots)
-		c.PowerOff(x)
+		s.SetBootFault(x, memcompute.NeverBoots)
+		s.PowerOff(x)
 	}
 }
 
 // runJob returns the session when it has ended.
-func (c *scenario) runJob() job.Status {
-	jobs, id := c.submitToService()
-	_, err := jobs.Wait(c.t.Context(), id)
-	require.NoError(c.t, err)
-	status, err := jobs.Get(c.t.Context(), id, job.WithSteps)
-	require.NoError(c.t, err)
+func (s *scenario) runJob() job.Status {
+	jobs, id := s.submitToService()
+	_, err := jobs.Wait(s.t.Context(), id)
+	require.NoError(s.t, err)
+	status, err := jobs.Get(s.t.Context(), id, job.WithSteps)
+	require.NoError(s.t, err)
 	return status
 }
 
@@ -65,16 +65,16 @@ func hostNamed(status job.Status, name string) job.HostStatus {
 	return status.Hosts[slices.IndexFunc(status.Hosts, func(h job.HostStatus) bool { return h.Name == name })]
 }
 
-func (c *scenario) requireBoots(want int, nodes ...string) {
-	c.t.Helper()
+func (s *scenario) requireBoots(want int, nodes ...string) {
+	s.t.Helper()
 	for _, x := range nodes {
-		require.Equal(c.t, want, c.BootCount(x), x)
+		require.Equal(s.t, want, s.BootCount(x), x)
 	}
 }
 
 // watchEmptyNodes samples the drained nodes without a job, until the function is called. The result
 // is the most that two samples in a row have seen, because a session needs one poll to notice.
-func (c *scenario) watchEmptyNodes() func() int {
+func (s *scenario) watchEmptyNodes() func() int {
 	stop, result := make(chan struct{}), make(chan int)
 	go func() {
 		most, last := 0, 0
@@ -86,8 +86,8 @@ func (c *scenario) watchEmptyNodes() func() int {
 			case <-time.After(15 * time.Second):
 			}
 			now := 0
-			for _, x := range c.nodes {
-				if state, _ := c.SlurmState(x); strings.Contains(state, "+DRAIN") && !strings.Contains(state, "ALLOC") {
+			for _, x := range s.nodes {
+				if state, _ := s.SlurmState(x); strings.Contains(state, "+DRAIN") && !strings.Contains(state, "ALLOC") {
 					now++
 				}
 			}
@@ -304,8 +304,8 @@ func TestBootLongerThanResumeTimeout(t *testing.T) {
 // returnsToService is a Slurm with ReturnToService=2.
 type returnsToService struct{ crus.WLM }
 
-func (w returnsToService) Settings(ctx context.Context) (crus.WLMSettings, error) {
-	settings, err := w.WLM.Settings(ctx)
+func (s returnsToService) Settings(ctx context.Context) (crus.WLMSettings, error) {
+	settings, err := s.WLM.Settings(ctx)
 	settings.ResumesBootedNodes = true
 	return settings, err
 }

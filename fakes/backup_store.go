@@ -48,7 +48,7 @@ func stripRandomArchiveSuffix(key string) string {
 	return dir + name
 }
 
-func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
+func (s objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
@@ -56,24 +56,24 @@ func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	return f.c.runCallUnderLock(ctx, Call{
+	return s.c.runCallUnderLock(ctx, Call{
 		Op: StorePut, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key),
 	}, func(*Call) error {
-		if _, ok := f.c.objects[key]; ok {
+		if _, ok := s.c.objects[key]; ok {
 			return lifecycle.Conflict.Errorf("%s exists", key)
 		}
-		f.c.objects[key] = storedObject{data, f.c.clock.Now()}
+		s.c.objects[key] = storedObject{data, s.c.clock.Now()}
 		return nil
 	})
 }
 
-func (f objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+func (s objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	if err := backup.CheckKey(key); err != nil {
 		return nil, err
 	}
 	var data []byte
-	err := f.c.runCallUnderLock(ctx, Call{Op: StoreGet, Host: hostOfBackupKey(key)}, func(*Call) error {
-		o, ok := f.c.objects[key]
+	err := s.c.runCallUnderLock(ctx, Call{Op: StoreGet, Host: hostOfBackupKey(key)}, func(*Call) error {
+		o, ok := s.c.objects[key]
 		if !ok {
 			return lifecycle.NotFound.Errorf("there is no object %s", key)
 		}
@@ -86,10 +86,10 @@ func (f objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error)
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-func (f objectStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (s objectStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	var list []backup.Object
-	err := f.c.runCallUnderLock(ctx, Call{Op: StoreList, Host: hostOfBackupKey(prefix)}, func(*Call) error {
-		for key, o := range f.c.objects {
+	err := s.c.runCallUnderLock(ctx, Call{Op: StoreList, Host: hostOfBackupKey(prefix)}, func(*Call) error {
+		for key, o := range s.c.objects {
 			if strings.HasPrefix(key, prefix) {
 				list = append(list, backup.Object{Key: key, Size: int64(len(o.data)), Modified: o.modified})
 			}
@@ -100,14 +100,14 @@ func (f objectStore) List(ctx context.Context, prefix string) ([]backup.Object, 
 	return list, err
 }
 
-func (f objectStore) Delete(ctx context.Context, key string) error {
+func (s objectStore) Delete(ctx context.Context, key string) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
-	return f.c.runCallUnderLock(ctx, Call{
+	return s.c.runCallUnderLock(ctx, Call{
 		Op: StoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key),
 	}, func(*Call) error {
-		delete(f.c.objects, key)
+		delete(s.c.objects, key)
 		return nil
 	})
 }

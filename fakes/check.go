@@ -20,7 +20,7 @@ type Violation struct {
 	Detail    string
 }
 
-func (b Violation) String() string { return b.Invariant + " broken: " + b.Detail }
+func (v Violation) String() string { return v.Invariant + " broken: " + v.Detail }
 
 func (c *Cluster) addViolation(invariant, format string, args ...any) {
 	b := Violation{invariant, fmt.Sprintf(format, args...)}

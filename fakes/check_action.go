@@ -33,20 +33,20 @@ type siteHooks struct {
 	Checks  []siteHook `json:"checks"`
 }
 
-func (e siteHook) precedesDisruption() bool {
-	return e.Phase == ncn.BeforeDisruption || e.Phase == ncn.Drained || e.Before == ncn.Disruption ||
-		e.Before == ncn.Shutdown
+func (h siteHook) precedesDisruption() bool {
+	return h.Phase == ncn.BeforeDisruption || h.Phase == ncn.Drained || h.Before == ncn.Disruption ||
+		h.Before == ncn.Shutdown
 }
 
 // ownsStep reports whether the step belongs to the action or check.
-func (e siteHook) ownsStep(id string) bool {
+func (h siteHook) ownsStep(id string) bool {
 	switch {
-	case e.Phase != "":
-		return id == stepid.ActionPrefix+e.Name || strings.HasPrefix(id, stepid.ActionPrefix+e.Name+"/")
-	case e.Before == ncn.NextNode:
-		return id == stepid.SettlePrefix+e.Name
+	case h.Phase != "":
+		return id == stepid.ActionPrefix+h.Name || strings.HasPrefix(id, stepid.ActionPrefix+h.Name+"/")
+	case h.Before == ncn.NextNode:
+		return id == stepid.SettlePrefix+h.Name
 	}
-	return id == stepid.CheckPrefix+e.Name
+	return id == stepid.CheckPrefix+h.Name
 }
 
 // nodeRun is a run of package ncn, with the parts of its plan that I19 and I20 need.

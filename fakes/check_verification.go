@@ -81,22 +81,22 @@ type executorID struct {
 
 func executorOf(by lifecycle.Execution) executorID { return executorID{by.Run, by.Epoch} }
 
-func (e siteHook) command() string {
-	if e.Phase != "" {
-		return "action." + e.Name
+func (h siteHook) command() string {
+	if h.Phase != "" {
+		return "action." + h.Name
 	}
-	return "check." + e.Name
+	return "check." + h.Name
 }
 
 // changesNode reports whether the hook is an action that runs while the node is out of service.
-func (e siteHook) changesNode() bool {
-	return e.Phase != "" && e.Phase != ncn.BeforeDisruption && e.Phase != ncn.Returned
+func (h siteHook) changesNode() bool {
+	return h.Phase != "" && h.Phase != ncn.BeforeDisruption && h.Phase != ncn.Returned
 }
 
 // listPending returns the commands that must still succeed before the given stage.
-func (p *verification) listPending(before ncn.CheckStage) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
-		d := p.scripts[command]
+func (v *verification) listPending(before ncn.CheckStage) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(v.scripts)), func(command string) bool {
+		d := v.scripts[command]
 		isDueLater := d.Before == ncn.NextNode && before == ncn.Return
 		return d.hasSucceeded || isDueLater
 	})

@@ -26,16 +26,16 @@ type fakeTB struct {
 	cleanup []func()
 }
 
-func (r *fakeTB) Helper() {}
+func (ft *fakeTB) Helper() {}
 
-func (r *fakeTB) Cleanup(f func()) { r.cleanup = append(r.cleanup, f) }
+func (ft *fakeTB) Cleanup(f func()) { ft.cleanup = append(ft.cleanup, f) }
 
-func (r *fakeTB) Errorf(format string, args ...any) {
-	r.errors = append(r.errors, format)
+func (ft *fakeTB) Errorf(format string, args ...any) {
+	ft.errors = append(ft.errors, format)
 }
 
-func (r *fakeTB) runCleanups() {
-	for _, f := range r.cleanup {
+func (ft *fakeTB) runCleanups() {
+	for _, f := range ft.cleanup {
 		f()
 	}
 }

@@ -25,19 +25,19 @@ type bssClient struct {
 	c *Cluster
 }
 
-func (f *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
+func (c *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
 	if err := bss.CheckHostName(host); err != nil {
 		return bss.Entry{}, lifecycle.Wrap(err, "")
 	}
 	var entry bss.Entry
-	err := f.c.runCallUnderLock(ctx, Call{Op: BSSGet, Host: f.c.nodeNameOrXName(host)}, func(call *Call) (err error) {
-		entry, err = f.c.bss.Entry(host, call.fault.stale)
+	err := c.c.runCallUnderLock(ctx, Call{Op: BSSGet, Host: c.c.nodeNameOrXName(host)}, func(call *Call) (err error) {
+		entry, err = c.c.bss.Entry(host, call.fault.stale)
 		return err
 	})
 	return entry, lifecycle.Wrap(err, host)
 }
 
-func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
+func (c *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 	if err := bss.CheckHostName(p.Host); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
@@ -47,12 +47,12 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 			return lifecycle.Wrap(lifecycle.Invalid.Errorf("the cloud-init data are not JSON: %w", err), p.Host)
 		}
 	}
-	err := f.c.runCallUnderLock(ctx, Call{
-		Op: BSSPatch, Host: f.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params,
+	err := c.c.runCallUnderLock(ctx, Call{
+		Op: BSSPatch, Host: c.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params,
 	}, func(*Call) error {
-		store, err := f.c.bss.PrepareHostPatch(p.Host, change)
+		store, err := c.c.bss.PrepareHostPatch(p.Host, change)
 		if err == nil {
-			f.c.clock.ScheduleAfter(bssWriteDelay, store)
+			c.c.clock.ScheduleAfter(bssWriteDelay, store)
 		}
 		return err
 	})
@@ -62,7 +62,7 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 	return lifecycle.Wrap(err, p.Host)
 }
 
-func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
+func (c *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
 		return lifecycle.Invalid.Errorf("an entry is put for exactly one host; got %d", len(e.Hosts))
 	}
@@ -78,15 +78,15 @@ func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if err != nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the entry cannot be written as JSON: %w", err), host)
 	}
-	err = f.c.runCallUnderLock(ctx, Call{Op: BSSPut, Host: f.c.nodeNameOrXName(host), Writes: true, Detail: e.Params},
+	err = c.c.runCallUnderLock(ctx, Call{Op: BSSPut, Host: c.c.nodeNameOrXName(host), Writes: true, Detail: e.Params},
 		func(*Call) error {
-			f.c.bss.Put(host, p, f.c.bss.NewReferralToken())
+			c.c.bss.Put(host, p, c.c.bss.NewReferralToken())
 			return nil
 		})
 	return lifecycle.Wrap(err, host)
 }
 
-func (f *bssClient) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
+func (c *bssClient) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
 	if err := bss.CheckHostName(host); err != nil {
 		return 0, lifecycle.Wrap(err, "")
 	}
@@ -95,8 +95,8 @@ func (f *bssClient) LastFetchTime(ctx context.Context, host, endpoint string) (i
 			endpoint, bss.BootScript, bss.UserData), host)
 	}
 	var epoch int64
-	err := f.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: f.c.nodeNameOrXName(host)}, func(*Call) error {
-		epoch = f.c.bss.LastFetch(host, endpoint)
+	err := c.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: c.c.nodeNameOrXName(host)}, func(*Call) error {
+		epoch = c.c.bss.LastFetch(host, endpoint)
 		return nil
 	})
 	return epoch, lifecycle.Wrap(err, host)

@@ -53,11 +53,11 @@ func (c *Cluster) CFS() csm.Configuration { return cfsClient{c} }
 type cfsClient struct{ c *Cluster }
 
 // Component implements [csm.Configuration].
-func (f cfsClient) Component(ctx context.Context, xname string) (csm.Component, error) {
+func (c cfsClient) Component(ctx context.Context, xname string) (csm.Component, error) {
 	var found csm.Component
-	host := f.c.nodeNameOfXName(xname)
-	err := f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
-		comp := f.c.components[xname]
+	host := c.c.nodeNameOfXName(xname)
+	err := c.c.runCallUnderLock(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
+		comp := c.c.components[xname]
 		if comp == nil {
 			return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
 		}
@@ -70,9 +70,9 @@ func (f cfsClient) Component(ctx context.Context, xname string) (csm.Component, 
 }
 
 // CheckConfiguration implements [csm.Configuration].
-func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
-	return f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
-		if !slices.Contains(f.c.configurations, name) {
+func (c cfsClient) CheckConfiguration(ctx context.Context, name string) error {
+	return c.c.runCallUnderLock(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
+		if !slices.Contains(c.c.configurations, name) {
 			return lifecycle.NotFound.Errorf("Configuration %s could not be found", name)
 		}
 		return nil
@@ -80,11 +80,11 @@ func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 }
 
 // SetDesired implements [csm.Configuration]. Like CFS, it accepts an unknown configuration.
-func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
-	host := f.c.nodeNameOfXName(xname)
-	return f.c.runCallUnderLock(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true},
+func (c cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
+	host := c.c.nodeNameOfXName(xname)
+	return c.c.runCallUnderLock(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true},
 		func(*Call) error {
-			comp := f.c.components[xname]
+			comp := c.c.components[xname]
 			if comp == nil {
 				return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
 			}
@@ -93,7 +93,7 @@ func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled b
 				status = csm.Configuring
 			}
 			comp.setState(csm.Component{Status: status, Desired: name, Enabled: enabled})
-			if m := f.c.byXName[xname]; m != nil {
+			if m := c.c.byXName[xname]; m != nil {
 				m.startCFSSession()
 			}
 			return nil

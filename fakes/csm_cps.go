@@ -44,10 +44,10 @@ func (c *Cluster) addInitialCPSPod() {
 	}
 }
 
-func (p *cpsState) addPod(node, state string) *csm.Projector {
-	p.started++
-	pod := &csm.Projector{Node: node, Pod: "cray-cps-cm-pm-" + stableid.PodSuffix(node, p.started), State: state}
-	p.pods[node] = pod
+func (s *cpsState) addPod(node, state string) *csm.Projector {
+	s.started++
+	pod := &csm.Projector{Node: node, Pod: "cray-cps-cm-pm-" + stableid.PodSuffix(node, s.started), State: state}
+	s.pods[node] = pod
 	return pod
 }
 
@@ -62,8 +62,8 @@ func (c *Cluster) CPS() csm.Projection { return cpsClient{c} }
 type cpsClient struct{ c *Cluster }
 
 // Projectors implements [csm.Projection].
-func (f cpsClient) Projectors(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
-	all, err := clusterInternals{f.c}.ListCPSWorkers(ctx, nodes...)
+func (cc cpsClient) Projectors(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
+	all, err := clusterInternals{cc.c}.ListCPSWorkers(ctx, nodes...)
 	return slices.DeleteFunc(all, func(p csm.Projector) bool { return p.Pod == "" }), err
 }
 
@@ -99,8 +99,8 @@ func (c clusterInternals) ListCPSWorkers(ctx context.Context, nodes ...string) (
 }
 
 // Project implements [csm.Projection].
-func (f cpsClient) Project(ctx context.Context, node string) error {
-	c := f.c
+func (cc cpsClient) Project(ctx context.Context, node string) error {
+	c := cc.c
 	return c.runCallUnderLock(ctx, Call{Op: CPSDeploy, Host: node, Writes: true}, func(*Call) error {
 		m := c.machines[node]
 		switch {

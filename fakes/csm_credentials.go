@@ -58,11 +58,11 @@ func (c *Cluster) Credentials() lifecycle.Credentials { return credentialStore{c
 type credentialStore struct{ c *Cluster }
 
 // Credential implements [lifecycle.Credentials].
-func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (s credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	if !ok {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf(
 			"unknown credential %.64q: only names of the form bmc/XNAME exist", name)
 	}
-	return clusterInternals{f.c}.BMCCredential(ctx, xname)
+	return clusterInternals{s.c}.BMCCredential(ctx, xname)
 }

@@ -165,13 +165,13 @@ type locksClient struct {
 }
 
 // LookupLock implements [power.Locks].
-func (f locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+func (c locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if bmc.Name == "" {
 		return power.Lock{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"the BMC has no name: HSM needs its xname"), bmc.String())
 	}
 	xnames := []string{bmc.Name, bmc.Name + "n0", bmc.Name + "n1", bmc.Name + "n2", bmc.Name + "n3"}
-	all, err := clusterInternals{f.c}.ComponentLocks(ctx, xnames, f.keys...)
+	all, err := clusterInternals{c.c}.ComponentLocks(ctx, xnames, c.keys...)
 	if err == nil && len(all) == 0 {
 		err = lifecycle.Wrap(lifecycle.NotFound.Errorf("HSM knows neither the BMC nor any of its nodes"), bmc.Name)
 	}

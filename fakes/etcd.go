@@ -29,44 +29,44 @@ func (c *Cluster) Etcd() etcd.Cluster { return etcdClient{c} }
 type etcdClient struct{ c *Cluster }
 
 // Members implements [etcd.Cluster].
-func (f etcdClient) Members(ctx context.Context) (members []etcd.Member, err error) {
-	err = f.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
-		members, err = f.c.etcd.Members(ctx)
+func (c etcdClient) Members(ctx context.Context) (members []etcd.Member, err error) {
+	err = c.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
+		members, err = c.c.etcd.Members(ctx)
 		return err
 	})
 	return members, err
 }
 
 // Add implements [etcd.Cluster].
-func (f etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
-	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
-	err = f.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true},
+func (c etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
+	host := c.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
+	err = c.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true},
 		func(*Call) error {
-			m, err = f.c.etcd.Add(ctx, peer)
+			m, err = c.c.etcd.Add(ctx, peer)
 			return err
 		})
 	return m, err
 }
 
 // Remove implements [etcd.Cluster].
-func (f etcdClient) Remove(ctx context.Context, id uint64) error {
-	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
-	return f.c.runCallUnderLock(ctx, Call{
+func (c etcdClient) Remove(ctx context.Context, id uint64) error {
+	host := c.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
+	return c.c.runCallUnderLock(ctx, Call{
 		Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true,
 	}, func(*Call) error {
-		before := f.c.etcdMembersAfterPendingStops()
-		if err := f.c.etcd.Remove(ctx, id); err != nil {
+		before := c.c.etcdMembersAfterPendingStops()
+		if err := c.c.etcd.Remove(ctx, id); err != nil {
 			return err
 		}
-		f.c.checkEtcdRemoval(ctx, before, id)
+		c.c.checkEtcdRemoval(ctx, before, id)
 		return nil
 	})
 }
 
 // Snapshot implements [etcd.Cluster].
-func (f etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
-	return f.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error {
-		return f.c.etcd.Snapshot(ctx, w)
+func (c etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
+	return c.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error {
+		return c.c.etcd.Snapshot(ctx, w)
 	})
 }
 

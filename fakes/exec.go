@@ -43,12 +43,12 @@ func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 type commandRunner struct{ c *Cluster }
 
 // SetHostKeys implements [lifecycle.Runner].
-func (f commandRunner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	if m := f.c.machineOnRealHardware(node.Name); m != nil {
+func (r commandRunner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
+	if m := r.c.machineOnRealHardware(node.Name); m != nil {
 		return m.keepHostKeysOnHardware(ctx, node, keys)
 	}
-	return f.c.runCallUnderLock(ctx, Call{Op: SetHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
-		f.c.machines[node.Name].knownHostKeys = slices.Clone(keys)
+	return r.c.runCallUnderLock(ctx, Call{Op: SetHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
+		r.c.machines[node.Name].knownHostKeys = slices.Clone(keys)
 		return nil
 	})
 }
@@ -57,11 +57,11 @@ func (f commandRunner) SetHostKeys(ctx context.Context, node lifecycle.Node, key
 func (commandRunner) JumpHostBootIDs(context.Context) []string { return nil }
 
 // Run implements [lifecycle.Runner].
-func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, err
 	}
-	if m := f.c.machineOnRealHardware(node.Name); m != nil {
+	if m := r.c.machineOnRealHardware(node.Name); m != nil {
 		return m.runOnHardware(ctx, node, cmd)
 	}
 	var stdin []byte
@@ -76,19 +76,19 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	var stderr output.Tail
 	var hostKey string
 	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.ReadOnly && isWriteCommand(cmd.Name)}
-	err := f.c.runCallUnderLock(ctx, call, func(call *Call) error {
-		m := f.c.machineAtAddress(node.Name)
+	err := r.c.runCallUnderLock(ctx, call, func(call *Call) error {
+		m := r.c.machineAtAddress(node.Name)
 		if m == nil || !m.up {
 			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s is unreachable", node.Name), node.Name)
 		}
-		if err := f.checkHostKey(m, node, cmd); err != nil {
+		if err := r.checkHostKey(m, node, cmd); err != nil {
 			return err
 		}
 		hostKey = m.cachedPublicHostKey()
 		if m.pendingPower == power.On {
 			m.pendingPower = "" // a response shows that the machine is on
 		}
-		return f.c.simulateScript(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
+		return r.c.simulateScript(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
 	})
 	result := lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes(), HostKey: hostKey}
 	if err == nil && cmd.Stdout != nil {
@@ -108,10 +108,10 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	return result, err
 }
 
-func (f commandRunner) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecycle.Command) error {
+func (r commandRunner) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecycle.Command) error {
 	accepted := cmd.HostKeys
 	if len(accepted) == 0 {
-		accepted = f.c.machines[node.Name].knownHostKeys
+		accepted = r.c.machines[node.Name].knownHostKeys
 	}
 	if !cmd.AcceptUnknownHost && !slices.Contains(accepted, m.cachedPublicHostKey()) {
 		return lifecycle.Wrap(lifecycle.Denied.Errorf("the host key of %s is not the expected one; nothing was run",

@@ -118,11 +118,11 @@ type bootDir struct{ templates fs.FS }
 
 var kubeadmImageFile = regexp.MustCompile(`^kickstarts/debian-1[234]\.(linux|initrd|squashfs|base\.tar\.zst)$`)
 
-func (f bootDir) Open(name string) (fs.File, error) {
+func (d bootDir) Open(name string) (fs.File, error) {
 	if kubeadmImageFile.MatchString(name) {
 		return imageFile{strings.NewReader("\x00 binary"), path.Base(name)}, nil
 	}
-	return f.templates.Open(name)
+	return d.templates.Open(name)
 }
 
 // imageFile is a file, and its own [fs.FileInfo]. Only tests may link testing/fstest.

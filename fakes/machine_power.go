@@ -27,12 +27,12 @@ func (c *Cluster) machineOfBMC(b power.BMC) (*Machine, string) {
 	return nil, b.Name
 }
 
-func (f powerController) withMachine(
+func (c powerController) withMachine(
 	ctx context.Context, b power.BMC, call Call, effect func(*Machine, *Call) error,
 ) error {
-	m, name := f.c.machineOfBMC(b)
+	m, name := c.c.machineOfBMC(b)
 	call.Host = name
-	return f.c.runCallUnderLock(ctx, call, func(call *Call) error {
+	return c.c.runCallUnderLock(ctx, call, func(call *Call) error {
 		if m == nil {
 			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC responds at %q", b.Host), b.Name)
 		}
@@ -40,30 +40,30 @@ func (f powerController) withMachine(
 	})
 }
 
-func (f powerController) State(ctx context.Context, b power.BMC) (power.State, error) {
+func (c powerController) State(ctx context.Context, b power.BMC) (power.State, error) {
 	var state power.State
-	err := f.withMachine(ctx, b, Call{Op: PowerState}, func(m *Machine, call *Call) error {
+	err := c.withMachine(ctx, b, Call{Op: PowerState}, func(m *Machine, call *Call) error {
 		state = m.power
 		if call.fault.lie {
 			state = m.misreportPowerState()
 			return nil
 		}
-		f.c.notePowerStateRead(m)
+		c.c.notePowerStateRead(m)
 		return nil
 	})
 	return state, err
 }
 
-func (f powerController) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
+func (c powerController) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
 	var id string
-	err := f.withMachine(ctx, b, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
+	err := c.withMachine(ctx, b, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
 		id = m.uuid
 		return nil
 	})
 	return id, err
 }
 
-func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
+func (c powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
 	switch a {
 	case power.ActionOn, power.ActionOff, power.ActionSoftOff, power.ActionCycle, power.ActionReset:
 	default:
@@ -72,14 +72,14 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 	if err := lifecycle.CheckLease(ctx); err != nil { // as packages ipmi and redfish do
 		return err
 	}
-	return f.withMachine(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
+	return c.withMachine(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
 		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
 			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the chassis is off (completion code 0xd5)"), b.Name)
 		}
 		if a != power.ActionOn {
 			m.noteStopAccepted()
 		}
-		m.schedule(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
+		m.schedule(c.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
 		return nil
 	})
 }
@@ -189,22 +189,22 @@ func (m *Machine) applyPowerAction(action power.Action) {
 	}
 }
 
-func (f powerController) BootOverride(ctx context.Context, b power.BMC) (power.Boot, error) {
+func (c powerController) BootOverride(ctx context.Context, b power.BMC) (power.Boot, error) {
 	var boot power.Boot
-	err := f.withMachine(ctx, b, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
+	err := c.withMachine(ctx, b, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
 		boot = m.boot
 		return nil
 	})
 	return boot, err
 }
 
-func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+func (c powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
 	switch boot.Device {
 	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
 	default:
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no boot device %q", boot.Device), b.Name)
 	}
-	return f.withMachine(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)},
+	return c.withMachine(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)},
 		func(m *Machine, _ *Call) error {
 			m.boot = boot
 			return nil

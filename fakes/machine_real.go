@@ -101,32 +101,32 @@ func (m *Machine) keepHostKeysOnHardware(ctx context.Context, node lifecycle.Nod
 // hardwarePower uses the BMCs of connected hardware, and the simulated ones of all other machines.
 type hardwarePower struct{ powerController }
 
-func (f hardwarePower) machineOnRealHardware(b power.BMC) *Machine {
-	_, name := f.c.machineOfBMC(b)
-	return f.c.machineOnRealHardware(name)
+func (p hardwarePower) machineOnRealHardware(b power.BMC) *Machine {
+	_, name := p.c.machineOfBMC(b)
+	return p.c.machineOnRealHardware(name)
 }
 
-func (f hardwarePower) State(ctx context.Context, b power.BMC) (state power.State, err error) {
-	m := f.machineOnRealHardware(b)
+func (p hardwarePower) State(ctx context.Context, b power.BMC) (state power.State, err error) {
+	m := p.machineOnRealHardware(b)
 	if m == nil {
-		return f.powerController.State(ctx, b)
+		return p.powerController.State(ctx, b)
 	}
 	err = m.callHardware(ctx, Call{Op: PowerState}, func() (err error) {
 		if state, err = m.hardware.Power.State(ctx, b); err == nil {
-			f.c.mu.Lock()
-			defer f.c.mu.Unlock()
+			p.c.mu.Lock()
+			defer p.c.mu.Unlock()
 			m.power = state
-			f.c.notePowerStateRead(m)
+			p.c.notePowerStateRead(m)
 		}
 		return err
 	})
 	return state, err
 }
 
-func (f hardwarePower) SystemUUID(ctx context.Context, b power.BMC) (id string, err error) {
-	m := f.machineOnRealHardware(b)
+func (p hardwarePower) SystemUUID(ctx context.Context, b power.BMC) (id string, err error) {
+	m := p.machineOnRealHardware(b)
 	if m == nil {
-		return f.powerController.SystemUUID(ctx, b)
+		return p.powerController.SystemUUID(ctx, b)
 	}
 	err = m.callHardware(ctx, Call{Op: PowerUUID}, func() (err error) {
 		id, err = power.SystemUUID(ctx, m.hardware.Power, b)
@@ -135,20 +135,20 @@ func (f hardwarePower) SystemUUID(ctx context.Context, b power.BMC) (id string, 
 	return id, err
 }
 
-func (f hardwarePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	m := f.machineOnRealHardware(b)
+func (p hardwarePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
+	m := p.machineOnRealHardware(b)
 	if m == nil {
-		return f.powerController.Do(ctx, b, a)
+		return p.powerController.Do(ctx, b, a)
 	}
 	return m.callHardware(ctx, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func() error {
 		return m.hardware.Power.Do(ctx, b, a)
 	})
 }
 
-func (f hardwarePower) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
-	m := f.machineOnRealHardware(b)
+func (p hardwarePower) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+	m := p.machineOnRealHardware(b)
 	if m == nil {
-		return f.powerController.BootOverride(ctx, b)
+		return p.powerController.BootOverride(ctx, b)
 	}
 	err = m.callHardware(ctx, Call{Op: PowerBoot}, func() (err error) {
 		boot, err = m.hardware.Power.BootOverride(ctx, b)
@@ -157,10 +157,10 @@ func (f hardwarePower) BootOverride(ctx context.Context, b power.BMC) (boot powe
 	return boot, err
 }
 
-func (f hardwarePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	m := f.machineOnRealHardware(b)
+func (p hardwarePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+	m := p.machineOnRealHardware(b)
 	if m == nil {
-		return f.powerController.SetBoot(ctx, b, boot)
+		return p.powerController.SetBoot(ctx, b, boot)
 	}
 	return m.callHardware(ctx, Call{Op: PowerSetBoot, Writes: true}, func() error {
 		return m.hardware.Power.SetBoot(ctx, b, boot)

@@ -125,25 +125,25 @@ type previewer struct {
 	reported   sync.Map // a HostStatus for each host that the kind has planned
 }
 
-func (v *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error) {
-	r, err := v.admitRollout(ctx, spec)
+func (pv *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error) {
+	r, err := pv.admitRollout(ctx, spec)
 	if err != nil {
 		return Preview{}, err
 	}
-	if len(v.prediction.Deferred) > 0 {
-		r.Deferred = v.prediction.Deferred
+	if len(pv.prediction.Deferred) > 0 {
+		r.Deferred = pv.prediction.Deferred
 	}
-	p := Preview{Spec: spec, Details: v.prediction.Details, Job: v.dryRunJob(ctx, r)}
-	if v.prediction.Spec != nil {
-		p.Spec = v.prediction.Spec
+	p := Preview{Spec: spec, Details: pv.prediction.Details, Job: pv.dryRunJob(ctx, r)}
+	if pv.prediction.Spec != nil {
+		p.Spec = pv.prediction.Spec
 	}
 	err = guard.Call("the preview", func() error {
-		err := v.simulateSchedule(ctx, r, &p)
-		if v.allowsWaiting { // the job waits until it can tell which hosts are out of service
+		err := pv.simulateSchedule(ctx, r, &p)
+		if pv.allowsWaiting { // the job waits until it can tell which hosts are out of service
 			err = nil
 		}
 		p.markDeferredHosts(r.Deferred)
-		p.refusal = v.findRefusal(p)
+		p.refusal = pv.findRefusal(p)
 		return err
 	})
 	return p, err
@@ -165,21 +165,21 @@ func (p *Preview) markDeferredHosts(byKind map[string]error) {
 }
 
 // findRefusal returns the value of [Preview.Err].
-func (v *previewer) findRefusal(p Preview) error {
-	judge := v.prediction.Judge
+func (pv *previewer) findRefusal(p Preview) error {
+	judge := pv.prediction.Judge
 	if judge == nil {
 		judge = Status.Err
 	}
 	if err := judge(p.Job); err != nil {
 		return err
 	}
-	if v.allowsWaiting {
+	if pv.allowsWaiting {
 		return nil
 	}
 
 	left := p.Schedule.NotStarted
 	if len(left) == 0 {
-		return v.prediction.Blocker
+		return pv.prediction.Blocker
 	}
 	return lifecycle.Precondition.Errorf("the job would not start %s: %s", abbreviateNames(left), p.Schedule.Reason)
 }
@@ -194,13 +194,13 @@ func abbreviateNames(all []string) string {
 }
 
 // admitRollout returns the rollout that Submit would record, or the refusal of Submit.
-func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rollout, error) {
-	s := v.service
+func (pv *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rollout, error) {
+	s := pv.service
 	req, err := newSubmitRequest(spec, nil)
 	if err != nil {
 		return nil, err
 	}
-	req.previewer = v
+	req.previewer = pv
 	r, err := s.buildRolloutForRequest(ctx, req)
 	if err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	v.pauses, err = s.listJobsToPause(ctx, r.Job)
+	pv.pauses, err = s.listJobsToPause(ctx, r.Job)
 	if err != nil {
 		return nil, err
 	}
@@ -228,11 +228,11 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 }
 
 // simulateSchedule sets the preview's schedule, with the same decisions that a real job would make.
-func (v *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout, p *Preview) (err error) {
+func (pv *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout, p *Preview) (err error) {
 	var out []lifecycle.Disruption
 	switch {
-	case v.prediction.Schedule != nil:
-		p.Schedule = *v.prediction.Schedule
+	case pv.prediction.Schedule != nil:
+		p.Schedule = *pv.prediction.Schedule
 		return nil
 	case r.Unavailable != nil:
 		if out, err = r.Unavailable(ctx); err != nil {
@@ -240,7 +240,7 @@ func (v *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout, 
 		}
 	}
 
-	if v.allowsWaiting { // the simulation ends at the first wait, and may not reach these hosts
+	if pv.allowsWaiting { // the simulation ends at the first wait, and may not reach these hosts
 		p.markDeferredHosts(scheduler.TakenHosts(out))
 	}
 	p.Schedule, err = r.Preview(out...)
@@ -250,16 +250,16 @@ func (v *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout, 
 // maxPlanners is the number of hosts that a preview plans at once.
 const maxPlanners = 8
 
-func (v *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status {
+func (pv *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status {
 	status := Status{
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
-		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)), Pauses: v.pauses,
+		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)), Pauses: pv.pauses,
 	}
 	var planners sync.WaitGroup
 	for first := range maxPlanners {
 		planners.Go(func() {
 			for i := first; i < len(r.Hosts) && ctx.Err() == nil; i += maxPlanners {
-				status.Hosts[i] = v.dryRunHost(ctx, r, r.Hosts[i])
+				status.Hosts[i] = pv.dryRunHost(ctx, r, r.Hosts[i])
 			}
 		})
 	}
@@ -268,8 +268,8 @@ func (v *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status 
 }
 
 // dryRunHost plans a host, unless the kind has done so.
-func (v *previewer) dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStatus {
-	reported, _ := v.reported.Load(name)
+func (pv *previewer) dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStatus {
+	reported, _ := pv.reported.Load(name)
 	h, isPlanned := reported.(HostStatus)
 	var group string
 	var plan *lifecycle.Plan
@@ -283,24 +283,24 @@ func (v *previewer) dryRunHost(ctx context.Context, r *scheduler.Rollout, name s
 		return err
 	})
 	if !isPlanned || err != nil {
-		h = v.dryRunPlan(ctx, name, plan, err)
+		h = pv.dryRunPlan(ctx, name, plan, err)
 	}
 	h.Group = group
 	return h
 }
 
-func (v *previewer) newPlanReporter(ctx context.Context) ReportPlan {
+func (pv *previewer) newPlanReporter(ctx context.Context) ReportPlan {
 	return func(host string, plan *lifecycle.Plan, refusal error) HostStatus {
-		h := v.dryRunPlan(ctx, host, plan, refusal)
-		v.reported.Store(host, h)
+		h := pv.dryRunPlan(ctx, host, plan, refusal)
+		pv.reported.Store(host, h)
 		return h
 	}
 }
 
-func (v *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle.Plan, refusal error) HostStatus {
+func (pv *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle.Plan, refusal error) HostStatus {
 	h := HostStatus{Name: name, State: HostWaiting}
 	var previews []engine.StepPreview
-	if refusal == nil && !v.skipsSteps {
+	if refusal == nil && !pv.skipsSteps {
 		refusal = guard.Call("the planning", func() (err error) {
 			if plan == nil {
 				return lifecycle.Invalid.Errorf("Rollout.Plan returned no plan")

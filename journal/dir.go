@@ -105,22 +105,22 @@ type ownerInfo struct {
 }
 
 // Acquire implements [Journal]. The epoch is durable when Acquire returns.
-func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
-	lease, err := j.acquireLease(ctx, target, run, owner)
+func (d *Dir) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
+	lease, err := d.acquireLease(ctx, target, run, owner)
 	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 }
 
-func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ Lease, err error) {
-	if err := cmp.Or(j.checkPathIsSet(), contract.ValidateAcquireArgs(ctx, target, run, owner)); err != nil {
+func (d *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ Lease, err error) {
+	if err := cmp.Or(d.checkPathIsSet(), contract.ValidateAcquireArgs(ctx, target, run, owner)); err != nil {
 		return Lease{}, err
 	}
-	if err := j.prepareDirs(target); err != nil {
+	if err := d.prepareDirs(target); err != nil {
 		return Lease{}, err
 	}
-	if err := j.ensureIndex(ctx); err != nil {
+	if err := d.ensureIndex(ctx); err != nil {
 		return Lease{}, err
 	}
-	door, err := j.lockAcquireGate(ctx, target)
+	door, err := d.lockAcquireGate(ctx, target)
 	if err != nil {
 		return Lease{}, err
 	}
@@ -131,64 +131,64 @@ func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ Le
 			_ = l.close()
 		}
 	}()
-	last, err := j.readLastOwner(target)
+	last, err := d.readLastOwner(target)
 	if err != nil {
 		return Lease{}, err
 	}
-	if err := j.lockTarget(l, last); err != nil {
+	if err := d.lockTarget(l, last); err != nil {
 		return Lease{}, err
 	}
-	if err := j.CheckNotMoved(); err != nil { // with the lock held: Move sees the lock, or this call sees the mark
+	if err := d.CheckNotMoved(); err != nil { // with the lock held: Move sees the lock, or this call sees the mark
 		return Lease{}, err
 	}
-	if err := j.checkLastRunFinished(l, last); err != nil {
+	if err := d.checkLastRunFinished(l, last); err != nil {
 		return Lease{}, err
 	}
-	if err := j.openAndRepairRunFile(l, last); err != nil {
+	if err := d.openAndRepairRunFile(l, last); err != nil {
 		return Lease{}, err
 	}
-	if err := j.incrementEpoch(l, last); err != nil {
+	if err := d.incrementEpoch(l, last); err != nil {
 		return Lease{}, err
 	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.held == nil {
-		j.held = make(map[string]*dirLease)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.held == nil {
+		d.held = make(map[string]*dirLease)
 	}
-	j.held[run] = l
+	d.held[run] = l
 	return l.Lease, nil
 }
 
 // prepareDirs creates the directories that a lease of target needs. prepareDirs fails if the
 // journal's directory was replaced since the first lease: a run in the old directory would start a
 // second time in the new one.
-func (j *Dir) prepareDirs(target string) error {
-	j.mu.Lock()
-	home := j.rootDir
-	j.mu.Unlock()
+func (d *Dir) prepareDirs(target string) error {
+	d.mu.Lock()
+	home := d.rootDir
+	d.mu.Unlock()
 	if home != nil && !home.IsStillAtPath() {
-		return j.errDirReplaced(j.path)
+		return d.errDirReplaced(d.path)
 	}
-	if err := j.makeDirs("runs", filepath.Join("targets", target)); err != nil || home != nil {
+	if err := d.makeDirs("runs", filepath.Join("targets", target)); err != nil || home != nil {
 		return err
 	}
-	home, err := j.fs.Open(j.path, os.O_RDONLY)
+	home, err := d.fs.Open(d.path, os.O_RDONLY)
 	if err != nil {
-		return j.wrapIOError("nothing was started", err)
+		return d.wrapIOError("nothing was started", err)
 	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.rootDir == nil {
-		j.rootDir = home
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.rootDir == nil {
+		d.rootDir = home
 		return nil
 	}
 	return home.Close()
 }
 
-func (j *Dir) errDirReplaced(name string) error {
+func (d *Dir) errDirReplaced(name string) error {
 	return lifecycle.Precondition.Errorf(
 		"nothing was written: %s was removed or replaced while this program was using it: put the "+
-			"directory %s back and resume, or look at the node yourself and start this program again", name, j.path)
+			"directory %s back and resume, or look at the node yourself and start this program again", name, d.path)
 }
 
 // acquireTimeout limits the wait for other processes that acquire the same target at the same time.
@@ -198,22 +198,22 @@ const acquireTimeout = time.Second
 // Only the process that has this gate tries the target's lock. So if the target's lock is taken,
 // its holder is the owner named in the owner file, and not another attempt that is about to be
 // refused.
-func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
-	name := j.targetFilePath(target, "door")
-	door, err := j.openAndLockFile(ctx, name, os.O_RDWR, acquireTimeout)
+func (d *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
+	name := d.targetFilePath(target, "door")
+	door, err := d.openAndLockFile(ctx, name, os.O_RDWR, acquireTimeout)
 	if errors.Is(err, errFileLocked) {
 		return nil, lifecycle.Unavailable.Errorf(
 			"nothing was started: other processes have been trying to lock the target for %v: try "+
 				"again, and if that does not help, find them with fuser %s", acquireTimeout, name)
 	}
-	return door, j.wrapIOError("nothing was started", err)
+	return door, d.wrapIOError("nothing was started", err)
 }
 
 // openAndLockFile is OpenLocked that waits up to timeout for the lock.
-func (j *Dir) openAndLockFile(ctx context.Context, name string, flag int, timeout time.Duration) (file, error) {
+func (d *Dir) openAndLockFile(ctx context.Context, name string, flag int, timeout time.Duration) (file, error) {
 	deadline := time.Now().Add(timeout)
 	for {
-		file, err := j.fs.OpenLocked(name, flag)
+		file, err := d.fs.OpenLocked(name, flag)
 		if !errors.Is(err, errFileLocked) || time.Now().After(deadline) {
 			return file, err
 		}
@@ -224,13 +224,13 @@ func (j *Dir) openAndLockFile(ctx context.Context, name string, flag int, timeou
 }
 
 // lockTarget takes the target's lock, or returns an error that names the holder.
-func (j *Dir) lockTarget(l *dirLease, last ownerInfo) error {
-	file, err := j.fs.OpenLocked(j.targetFilePath(l.Target, "lock"), os.O_RDWR)
+func (d *Dir) lockTarget(l *dirLease, last ownerInfo) error {
+	file, err := d.fs.OpenLocked(d.targetFilePath(l.Target, "lock"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
 		return contract.LockedByOwnerError(l.Target, last.Run, last.Owner)
 	}
 	if err != nil {
-		return j.wrapIOError("nothing was started", err)
+		return d.wrapIOError("nothing was started", err)
 	}
 	l.lock = file
 	return nil
@@ -238,11 +238,11 @@ func (j *Dir) lockTarget(l *dirLease, last ownerInfo) error {
 
 // checkLastRunFinished refuses a target whose last run is unfinished, because that run may have
 // left the target half changed.
-func (j *Dir) checkLastRunFinished(l *dirLease, last ownerInfo) error {
+func (d *Dir) checkLastRunFinished(l *dirLease, last ownerInfo) error {
 	if last.Run == "" || last.Run == l.Run {
 		return nil
 	}
-	recs, _, err := j.readRunFile(last.Run)
+	recs, _, err := d.readRunFile(last.Run)
 	if err != nil {
 		return err
 	}
@@ -254,9 +254,9 @@ func (j *Dir) checkLastRunFinished(l *dirLease, last ownerInfo) error {
 
 // openAndRepairRunFile opens the run's file for appending, removes a torn last line, and syncs the
 // rest to disk.
-func (j *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
-	name := j.runFilePath(l.Run)
-	file, err := j.fs.OpenLocked(name, os.O_RDWR|os.O_APPEND)
+func (d *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
+	name := d.runFilePath(l.Run)
+	file, err := d.fs.OpenLocked(name, os.O_RDWR|os.O_APPEND)
 	if errors.Is(err, errFileLocked) { // held for another target, or somebody removed the target's lock file
 		owner := "another process"
 		if last.Run == l.Run {
@@ -265,12 +265,12 @@ func (j *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
 		return contract.LockedByOwnerError("run "+l.Run, l.Run, owner)
 	}
 	if err != nil {
-		return j.wrapIOError("nothing was started", err)
+		return d.wrapIOError("nothing was started", err)
 	}
 	l.file = file
 	data, err := io.ReadAll(file)
 	if err != nil {
-		return j.wrapIOError("nothing was started", err)
+		return d.wrapIOError("nothing was started", err)
 	}
 	recs, size, err := parseRecords(name, l.Run, data)
 	if err != nil {
@@ -284,42 +284,42 @@ func (j *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
 	}
 	if size < int64(len(data)) {
 		if err := file.Truncate(size); err != nil {
-			return j.wrapIOError("nothing was started", err)
+			return d.wrapIOError("nothing was started", err)
 		}
 	}
 	l.size, l.rev = size, int64(len(recs))
-	return j.wrapIOError("nothing was started", cmp.Or(file.Sync(), j.syncDir(filepath.Dir(name))))
+	return d.wrapIOError("nothing was started", cmp.Or(file.Sync(), d.syncDir(filepath.Dir(name))))
 }
 
 // incrementEpoch gives the lease the target's next epoch, durably.
-func (j *Dir) incrementEpoch(l *dirLease, last ownerInfo) error {
+func (d *Dir) incrementEpoch(l *dirLease, last ownerInfo) error {
 	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	err := j.publishOwner(l)
+	err := d.publishOwner(l)
 	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
-		err = j.syncDir(filepath.Join(j.path, "targets"))
+		err = d.syncDir(filepath.Join(d.path, "targets"))
 	}
-	return j.wrapIOError("nothing was started", err)
+	return d.wrapIOError("nothing was started", err)
 }
 
 // writeJSONAtomically makes v the JSON of a file, durably. A new file is renamed over the old one,
 // so that a crash never leaves half a file.
-func (j *Dir) writeJSONAtomically(name string, v any) error {
-	err := j.writeJSON(name+".tmp", v)
+func (d *Dir) writeJSONAtomically(name string, v any) error {
+	err := d.writeJSON(name+".tmp", v)
 	if err == nil {
-		err = j.fs.Rename(name+".tmp", name)
+		err = d.fs.Rename(name+".tmp", name)
 	}
 	if err == nil {
-		err = j.syncDir(filepath.Dir(name))
+		err = d.syncDir(filepath.Dir(name))
 	}
 	return err
 }
 
-func (j *Dir) writeJSON(name string, v any) error {
+func (d *Dir) writeJSON(name string, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	file, err := j.fs.Open(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
+	file, err := d.fs.Open(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
 	if err != nil {
 		return err
 	}
@@ -331,14 +331,14 @@ func (j *Dir) writeJSON(name string, v any) error {
 }
 
 // readLastOwner returns the last owner of target, or the zero ownerInfo when there was none.
-func (j *Dir) readLastOwner(target string) (who ownerInfo, err error) {
-	name := j.targetFilePath(target, "owner")
-	data, err := j.readFile(name)
+func (d *Dir) readLastOwner(target string) (who ownerInfo, err error) {
+	name := d.targetFilePath(target, "owner")
+	data, err := d.readFile(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return ownerInfo{}, nil
 	case err != nil:
-		return ownerInfo{}, j.wrapIOError("nothing was written", err)
+		return ownerInfo{}, d.wrapIOError("nothing was written", err)
 	}
 	return parseOwnerFile(name, target, data)
 }
@@ -359,41 +359,41 @@ func parseOwnerFile(name, target string, data []byte) (who ownerInfo, err error)
 // and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is
 // [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume
 // the run.
-func (j *Dir) Append(ctx context.Context, lease Lease, rec Record) error {
-	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
+func (d *Dir) Append(ctx context.Context, lease Lease, rec Record) error {
+	return lifecycle.Wrap(d.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
-func (j *Dir) appendRecord(ctx context.Context, lease Lease, rec Record) error {
-	return j.withValidLease(ctx, lease, func(l *dirLease) error {
+func (d *Dir) appendRecord(ctx context.Context, lease Lease, rec Record) error {
+	return d.withValidLease(ctx, lease, func(l *dirLease) error {
 		rec, line, err := encodeRecord(lease, l.rev+1, rec)
 		if err != nil {
 			return err
 		}
-		if err := j.updateIndexForRecord(l, rec); err != nil {
-			return j.wrapIOError(fmt.Sprintf("the %s record was not written", rec.Type), err)
+		if err := d.updateIndexForRecord(l, rec); err != nil {
+			return d.wrapIOError(fmt.Sprintf("the %s record was not written", rec.Type), err)
 		}
-		if err := j.writeRecordLine(l, rec, line); err != nil {
+		if err := d.writeRecordLine(l, rec, line); err != nil {
 			return err
 		}
 		if !l.listedOpen {
-			_ = j.fs.Remove(j.openRunMarkerPath(l.Run)) // readers skip a stale entry
+			_ = d.fs.Remove(d.openRunMarkerPath(l.Run)) // readers skip a stale entry
 		}
 		return nil
 	})
 }
 
 // CheckLease implements [Journal].
-func (j *Dir) CheckLease(ctx context.Context, lease Lease) error {
-	err := j.withValidLease(ctx, lease, func(*dirLease) error { return nil })
+func (d *Dir) CheckLease(ctx context.Context, lease Lease) error {
+	err := d.withValidLease(ctx, lease, func(*dirLease) error { return nil })
 	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 }
 
 // withValidLease calls f if the lease is valid. The lease cannot be released during the call.
-func (j *Dir) withValidLease(ctx context.Context, lease Lease, f func(*dirLease) error) error {
-	if err := cmp.Or(j.checkPathIsSet(), ctx.Err()); err != nil {
+func (d *Dir) withValidLease(ctx context.Context, lease Lease, f func(*dirLease) error) error {
+	if err := cmp.Or(d.checkPathIsSet(), ctx.Err()); err != nil {
 		return err
 	}
-	l := j.findHeldLease(lease)
+	l := d.findHeldLease(lease)
 	if l == nil {
 		return contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
@@ -405,12 +405,12 @@ func (j *Dir) withValidLease(ctx context.Context, lease Lease, f func(*dirLease)
 	if l.broken != nil {
 		return lifecycle.Unavailable.Errorf(
 			"nothing was written, because an earlier record of run %s may be incomplete (%v): "+
-				"check the file system of %s and resume the run", lease.Run, l.broken, j.path)
+				"check the file system of %s and resume the run", lease.Run, l.broken, d.path)
 	}
 	if !l.file.IsStillAtPath() {
-		return j.errDirReplaced(j.runFilePath(lease.Run))
+		return d.errDirReplaced(d.runFilePath(lease.Run))
 	}
-	if err := j.checkLeaseNotSuperseded(lease); err != nil {
+	if err := d.checkLeaseNotSuperseded(lease); err != nil {
 		return err
 	}
 	return f(l)
@@ -418,8 +418,8 @@ func (j *Dir) withValidLease(ctx context.Context, lease Lease, f func(*dirLease)
 
 // checkLeaseNotSuperseded reads the owner file again, and so detects another owner even if
 // somebody has removed the lock files.
-func (j *Dir) checkLeaseNotSuperseded(lease Lease) error {
-	who, err := j.readLastOwner(lease.Target)
+func (d *Dir) checkLeaseNotSuperseded(lease Lease) error {
+	who, err := d.readLastOwner(lease.Target)
 	if err != nil {
 		return err
 	}
@@ -429,15 +429,15 @@ func (j *Dir) checkLeaseNotSuperseded(lease Lease) error {
 	return nil
 }
 
-func (j *Dir) writeRecordLine(l *dirLease, rec Record, line []byte) error {
+func (d *Dir) writeRecordLine(l *dirLease, rec Record, line []byte) error {
 	if err := writeAll(l.file, line); err != nil {
-		return j.truncatePartialRecord(l, rec, err)
+		return d.truncatePartialRecord(l, rec, err)
 	}
 	if err := l.syncFile(); err != nil {
 		// After a failed fsync the kernel's copy of the file may differ from the disk, and a second
 		// fsync would not report that.
 		_ = l.file.Truncate(l.size)
-		return j.markLeaseBroken(l, rec, err)
+		return d.markLeaseBroken(l, rec, err)
 	}
 	l.size += int64(len(line))
 	l.rev = rec.Rev
@@ -449,40 +449,40 @@ func (l *dirLease) syncFile() error {
 }
 
 // truncatePartialRecord removes the partial record that a failed write left.
-func (j *Dir) truncatePartialRecord(l *dirLease, rec Record, cause error) error {
+func (d *Dir) truncatePartialRecord(l *dirLease, rec Record, cause error) error {
 	err := l.file.Truncate(l.size)
 	if err == nil {
 		err = l.file.Sync()
 	}
 	if err != nil {
-		return j.markLeaseBroken(l, rec, fmt.Errorf("%w, and removing the partial record failed: %w", cause, err))
+		return d.markLeaseBroken(l, rec, fmt.Errorf("%w, and removing the partial record failed: %w", cause, err))
 	}
 	what := fmt.Sprintf("the %s record was not written", rec.Type)
 	if rec.Type == RecordIntent {
 		what = "the step was not started"
 	}
-	return j.wrapIOError(what, cause)
+	return d.wrapIOError(what, cause)
 }
 
-func (j *Dir) markLeaseBroken(l *dirLease, rec Record, cause error) error {
+func (d *Dir) markLeaseBroken(l *dirLease, rec Record, cause error) error {
 	l.broken = cause
 	return lifecycle.Unknown.Errorf("the %s record may or may not be in %s: check the file system and resume the run, "+
-		"which checks the node: %w", rec.Type, j.runFilePath(l.Run), cause)
+		"which checks the node: %w", rec.Type, d.runFilePath(l.Run), cause)
 }
 
 // Release releases the target, even when ctx is canceled, so that a program that is being stopped
 // can release its targets.
-func (j *Dir) Release(_ context.Context, lease Lease) error {
-	j.mu.Lock()
-	l := j.held[lease.Run]
+func (d *Dir) Release(_ context.Context, lease Lease) error {
+	d.mu.Lock()
+	l := d.held[lease.Run]
 	if l == nil || l.Lease != lease {
-		j.mu.Unlock()
+		d.mu.Unlock()
 		return nil
 	}
-	delete(j.held, lease.Run)
-	j.mu.Unlock()
+	delete(d.held, lease.Run)
+	d.mu.Unlock()
 	return lifecycle.Wrap(
-		j.wrapIOError("the lock ends with this process", l.close()),
+		d.wrapIOError("the lock ends with this process", l.close()),
 		contract.TargetNameIfValid(lease.Target),
 	)
 }
@@ -508,26 +508,26 @@ func (l *dirLease) close() error {
 	return err
 }
 
-func (j *Dir) findHeldLease(lease Lease) *dirLease {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if l := j.held[lease.Run]; l != nil && l.Lease == lease {
+func (d *Dir) findHeldLease(lease Lease) *dirLease {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if l := d.held[lease.Run]; l != nil && l.Lease == lease {
 		return l
 	}
 	return nil
 }
 
 // Records implements [Journal].
-func (j *Dir) Records(ctx context.Context, run string) ([]Record, error) {
-	recs, err := j.readRecords(ctx, run)
+func (d *Dir) Records(ctx context.Context, run string) ([]Record, error) {
+	recs, err := d.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "")
 }
 
-func (j *Dir) readRecords(ctx context.Context, run string) ([]Record, error) {
-	if err := cmp.Or(j.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+func (d *Dir) readRecords(ctx context.Context, run string) ([]Record, error) {
+	if err := cmp.Or(d.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
-	recs, _, err := j.readRunFile(run)
+	recs, _, err := d.readRunFile(run)
 	if err == nil && len(recs) == 0 {
 		err = contract.RunNotFoundError(run)
 	}
@@ -536,21 +536,21 @@ func (j *Dir) readRecords(ctx context.Context, run string) ([]Record, error) {
 
 // readRunFile returns the records of a run. A run that never began has none. For a corrupt run, the
 // intact records come with the error.
-func (j *Dir) readRunFile(run string) ([]Record, int64, error) {
-	data, err := j.readFile(j.runFilePath(run))
+func (d *Dir) readRunFile(run string) ([]Record, int64, error) {
+	data, err := d.readFile(d.runFilePath(run))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, nil
 	}
 	if err != nil {
-		return nil, 0, j.wrapIOError("the records cannot be read", err)
+		return nil, 0, d.wrapIOError("the records cannot be read", err)
 	}
-	return parseRecords(j.runFilePath(run), run, data)
+	return parseRecords(d.runFilePath(run), run, data)
 }
 
-func (j *Dir) listRunIDs() ([]string, error) {
-	names, err := j.fs.ReadDir(filepath.Join(j.path, "runs"))
+func (d *Dir) listRunIDs() ([]string, error) {
+	names, err := d.fs.ReadDir(filepath.Join(d.path, "runs"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, j.wrapIOError("the runs cannot be read", err)
+		return nil, d.wrapIOError("the runs cannot be read", err)
 	}
 	var runs []string
 	for _, name := range names {
@@ -561,42 +561,42 @@ func (j *Dir) listRunIDs() ([]string, error) {
 	return runs, nil
 }
 
-func (j *Dir) checkPathIsSet() error {
-	if j == nil || j.path == "" || j.fs == nil {
+func (d *Dir) checkPathIsSet() error {
+	if d == nil || d.path == "" || d.fs == nil {
 		return lifecycle.Invalid.Errorf("the path of the journal's directory is empty: give NewDir a path")
 	}
 	return nil
 }
 
-func (j *Dir) runFilePath(run string) string { return filepath.Join(j.path, "runs", run+".jsonl") }
+func (d *Dir) runFilePath(run string) string { return filepath.Join(d.path, "runs", run+".jsonl") }
 
-func (j *Dir) targetFilePath(target, name string) string {
-	return filepath.Join(j.path, "targets", target, name)
+func (d *Dir) targetFilePath(target, name string) string {
+	return filepath.Join(d.path, "targets", target, name)
 }
 
-func (j *Dir) requestFilePath(run string) string {
-	return filepath.Join(j.path, "requests", run+".jsonl")
+func (d *Dir) requestFilePath(run string) string {
+	return filepath.Join(d.path, "requests", run+".jsonl")
 }
 
 // makeDirs creates missing directories, durably.
-func (j *Dir) makeDirs(names ...string) error {
+func (d *Dir) makeDirs(names ...string) error {
 	for _, name := range names {
-		if err := j.mkdirAll(filepath.Join(j.path, name)); err != nil {
-			return j.wrapIOError("nothing was written", err)
+		if err := d.mkdirAll(filepath.Join(d.path, name)); err != nil {
+			return d.wrapIOError("nothing was written", err)
 		}
 	}
 	// Sync existing directories too: the process that made them may have died before it did.
-	return j.wrapIOError("nothing was written", j.syncDir(j.path))
+	return d.wrapIOError("nothing was written", d.syncDir(d.path))
 }
 
-func (j *Dir) mkdirAll(name string) error {
-	err := j.fs.Mkdir(name)
+func (d *Dir) mkdirAll(name string) error {
+	err := d.fs.Mkdir(name)
 	parent := filepath.Dir(name)
 	if errors.Is(err, fs.ErrNotExist) && parent != name {
-		if err := j.mkdirAll(parent); err != nil {
+		if err := d.mkdirAll(parent); err != nil {
 			return err
 		}
-		err = j.fs.Mkdir(name)
+		err = d.fs.Mkdir(name)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return nil
@@ -604,19 +604,19 @@ func (j *Dir) mkdirAll(name string) error {
 	if err != nil {
 		return err
 	}
-	return j.syncDir(parent)
+	return d.syncDir(parent)
 }
 
-func (j *Dir) syncDir(name string) error {
-	dir, err := j.fs.Open(name, os.O_RDONLY)
+func (d *Dir) syncDir(name string) error {
+	dir, err := d.fs.Open(name, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
 	return cmp.Or(dir.Sync(), dir.Close())
 }
 
-func (j *Dir) readFile(name string) ([]byte, error) {
-	file, err := j.fs.Open(name, os.O_RDONLY)
+func (d *Dir) readFile(name string) ([]byte, error) {
+	file, err := d.fs.Open(name, os.O_RDONLY)
 	if err != nil {
 		return nil, err
 	}
@@ -634,7 +634,7 @@ func writeAll(w io.Writer, data []byte) error {
 
 // wrapIOError adds the outcome, a kind and the next thing to do to an error of the file system.
 // Errors that have a kind, and nil, are returned unchanged.
-func (j *Dir) wrapIOError(outcome string, err error) error {
+func (d *Dir) wrapIOError(outcome string, err error) error {
 	var known *lifecycle.Error
 	switch {
 	case err == nil:
@@ -642,11 +642,11 @@ func (j *Dir) wrapIOError(outcome string, err error) error {
 	case errors.As(err, &known):
 		return err
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Denied.Errorf("%s: check the owner and mode of %s: %w", outcome, j.path, err)
+		return lifecycle.Denied.Errorf("%s: check the owner and mode of %s: %w", outcome, d.path, err)
 	case isDiskFull(err) || errors.Is(err, io.ErrShortWrite):
-		return lifecycle.Unavailable.Errorf("%s: free space in %s and resume: %w", outcome, j.path, err)
+		return lifecycle.Unavailable.Errorf("%s: free space in %s and resume: %w", outcome, d.path, err)
 	}
-	return lifecycle.Unavailable.Errorf("%s: check the file system of %s and resume: %w", outcome, j.path, err)
+	return lifecycle.Unavailable.Errorf("%s: check the file system of %s and resume: %w", outcome, d.path, err)
 }
 
 // Members returns no members, even for a directory on a network file system.

@@ -33,17 +33,17 @@ func (e *MovedError) Error() string {
 }
 
 // CheckNotMoved returns an error with a [MovedError] if the journal was moved.
-func (j *Dir) CheckNotMoved() error {
-	if err := j.checkPathIsSet(); err != nil {
+func (d *Dir) CheckNotMoved() error {
+	if err := d.checkPathIsSet(); err != nil {
 		return err
 	}
-	name := filepath.Join(j.path, MovedFile)
-	text, err := j.readFile(name)
+	name := filepath.Join(d.path, MovedFile)
+	text, err := d.readFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return j.wrapIOError("nothing was written", err)
+		return d.wrapIOError("nothing was written", err)
 	}
 	var moved MovedError
 	if err := json.Unmarshal(text, &moved); err != nil {
@@ -63,43 +63,43 @@ func (j *Dir) CheckNotMoved() error {
 //
 // Errors: Conflict (a program is executing a run or moving the journal), Precondition (the journal
 // was moved to a different location), and those of transfer.
-func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
-	return lifecycle.Wrap(j.markMovedAndTransfer(ctx, to, transfer), "")
+func (d *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
+	return lifecycle.Wrap(d.markMovedAndTransfer(ctx, to, transfer), "")
 }
 
-func (j *Dir) markMovedAndTransfer(
+func (d *Dir) markMovedAndTransfer(
 	ctx context.Context, to string, transfer func(context.Context, time.Time) error,
 ) error {
-	if err := cmp.Or(j.checkPathIsSet(), ctx.Err()); err != nil {
+	if err := cmp.Or(d.checkPathIsSet(), ctx.Err()); err != nil {
 		return err
 	}
 	const lockTarget = "journal_move" // cannot collide: host names have no underscore
-	if err := j.makeDirs(filepath.Join("targets", lockTarget)); err != nil {
+	if err := d.makeDirs(filepath.Join("targets", lockTarget)); err != nil {
 		return err
 	}
-	door, err := j.fs.OpenLocked(j.targetFilePath(lockTarget, "door"), os.O_RDWR)
+	door, err := d.fs.OpenLocked(d.targetFilePath(lockTarget, "door"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
 		return lifecycle.Conflict.Errorf("another program is moving the journal; wait for it to finish")
 	}
 	if err != nil {
-		return j.wrapIOError("nothing was moved", err)
+		return d.wrapIOError("nothing was moved", err)
 	}
 	defer door.Close()
 
-	name := filepath.Join(j.path, MovedFile)
-	err = j.CheckNotMoved()
+	name := filepath.Join(d.path, MovedFile)
+	err = d.CheckNotMoved()
 	mark, isRepeated := errors.AsType[*MovedError](err)
 	switch {
 	case err == nil:
 		mark = &MovedError{To: to, Time: time.Now().UTC()}
-		err = j.wrapIOError("nothing was moved", j.writeJSONAtomically(name, mark))
+		err = d.wrapIOError("nothing was moved", d.writeJSONAtomically(name, mark))
 	case isRepeated && mark.To == to:
 		err = nil
 	default:
 		return err
 	}
 	if err == nil {
-		err = j.checkNoTargetLocked(ctx, lockTarget)
+		err = d.checkNoTargetLocked(ctx, lockTarget)
 	}
 	if err == nil {
 		err = transfer(ctx, mark.Time)
@@ -111,37 +111,37 @@ func (j *Dir) markMovedAndTransfer(
 		return lifecycle.Unknown.Errorf("%w; the copy may exist: move the journal to the same place again, "+
 			"or make sure that there is no copy, and remove %s", err, name)
 	}
-	if undo := j.fs.Remove(name); !errors.Is(undo, fs.ErrNotExist) {
-		err = errors.Join(err, j.wrapIOError("the journal stays marked as moved", cmp.Or(undo, j.syncDir(j.path))))
+	if undo := d.fs.Remove(name); !errors.Is(undo, fs.ErrNotExist) {
+		err = errors.Join(err, d.wrapIOError("the journal stays marked as moved", cmp.Or(undo, d.syncDir(d.path))))
 	}
 	return err
 }
 
 // checkNoTargetLocked refuses a journal in which a program holds a target, except for the named
 // one.
-func (j *Dir) checkNoTargetLocked(ctx context.Context, except string) error {
-	targets, err := j.fs.ReadDir(filepath.Join(j.path, "targets"))
+func (d *Dir) checkNoTargetLocked(ctx context.Context, except string) error {
+	targets, err := d.fs.ReadDir(filepath.Join(d.path, "targets"))
 	if err != nil {
-		return j.wrapIOError("nothing was moved", err)
+		return d.wrapIOError("nothing was moved", err)
 	}
 	for _, target := range targets {
 		if target == except {
 			continue
 		}
-		if err := j.checkTargetNotLocked(ctx, target); err != nil {
+		if err := d.checkTargetNotLocked(ctx, target); err != nil {
 			return fmt.Errorf("%w; stop that program first", err)
 		}
 	}
 	return nil
 }
 
-func (j *Dir) checkTargetNotLocked(ctx context.Context, target string) error {
-	door, err := j.lockAcquireGate(ctx, target)
+func (d *Dir) checkTargetNotLocked(ctx context.Context, target string) error {
+	door, err := d.lockAcquireGate(ctx, target)
 	if err != nil {
 		return err
 	}
 	defer door.Close()
-	last, _ := j.readLastOwner(target) // only for the error's text
+	last, _ := d.readLastOwner(target) // only for the error's text
 	probe := &dirLease{Lease: Lease{Target: target}}
-	return cmp.Or(j.lockTarget(probe, last), probe.close())
+	return cmp.Or(d.lockTarget(probe, last), probe.close())
 }

@@ -15,42 +15,42 @@ import (
 
 // publishOwner replaces the target's owner file, durably. The new file is locked before it gets
 // its name, so a reader that tests the lock never competes with an owner.
-func (j *Dir) publishOwner(l *dirLease) error {
-	name := j.targetFilePath(l.Target, "owner")
-	if err := j.writeJSON(name+".tmp", ownerInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()}); err != nil {
+func (d *Dir) publishOwner(l *dirLease) error {
+	name := d.targetFilePath(l.Target, "owner")
+	if err := d.writeJSON(name+".tmp", ownerInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()}); err != nil {
 		return err
 	}
-	locked, err := j.fs.OpenLocked(name+".tmp", os.O_RDWR)
+	locked, err := d.fs.OpenLocked(name+".tmp", os.O_RDWR)
 	if err != nil {
 		return err
 	}
 	l.owner = locked
-	if err := j.fs.Rename(name+".tmp", name); err != nil {
+	if err := d.fs.Rename(name+".tmp", name); err != nil {
 		return err
 	}
-	return j.syncDir(filepath.Dir(name))
+	return d.syncDir(filepath.Dir(name))
 }
 
 // Owner implements [Journal]. It detects a dead process immediately.
-func (j *Dir) Owner(ctx context.Context, run string) (owner string, err error) {
-	recs, err := j.readRecords(ctx, run)
+func (d *Dir) Owner(ctx context.Context, run string) (owner string, err error) {
+	recs, err := d.readRecords(ctx, run)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return "", lifecycle.Wrap(err, "")
 	}
 	if isFinished(recs) || recs[0].Plan == nil {
 		return "", nil
 	}
-	who, err := j.readLiveOwner(recs[0].Plan.LeaseTarget())
+	who, err := d.readLiveOwner(recs[0].Plan.LeaseTarget())
 	if err != nil || who.Run != run {
-		return "", lifecycle.Wrap(j.wrapIOError("the owner cannot be read", err), "")
+		return "", lifecycle.Wrap(d.wrapIOError("the owner cannot be read", err), "")
 	}
 	return who.Owner, nil
 }
 
 // readLiveOwner returns the zero ownerInfo if no process runs the target.
-func (j *Dir) readLiveOwner(target string) (ownerInfo, error) {
-	name := j.targetFilePath(target, "owner")
-	file, err := j.fs.Open(name, os.O_RDONLY)
+func (d *Dir) readLiveOwner(target string) (ownerInfo, error) {
+	name := d.targetFilePath(target, "owner")
+	file, err := d.fs.Open(name, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
 		return ownerInfo{}, nil
 	}

@@ -22,17 +22,17 @@ const (
 
 // Wait implements [Journal]. It polls every 100 ms without reading any run. It returns after at
 // most 5 seconds, because no file changes when an owner dies.
-func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	now, err := j.waitForChange(ctx, run, seen)
+func (d *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+	now, err := d.waitForChange(ctx, run, seen)
 	return now, lifecycle.Wrap(err, "")
 }
 
-func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {
-	if err := cmp.Or(j.checkPathIsSet(), contract.ValidateWaitArgs(ctx, run)); err != nil {
+func (d *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {
+	if err := cmp.Or(d.checkPathIsSet(), contract.ValidateWaitArgs(ctx, run)); err != nil {
 		return seen, err
 	}
 	for range waitLimit / waitInterval {
-		now, err := j.readChangeToken(run)
+		now, err := d.readChangeToken(run)
 		if err != nil {
 			return seen, err
 		}
@@ -47,17 +47,17 @@ func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64,
 }
 
 // readChangeToken returns the size of a run's files, or a checksum of the open runs' names for "".
-func (j *Dir) readChangeToken(run string) (version int64, err error) {
+func (d *Dir) readChangeToken(run string) (version int64, err error) {
 	if run == "" {
-		names, err := j.listIndex("open", ".")
+		names, err := d.listIndex("open", ".")
 		return int64(crc32.ChecksumIEEE([]byte(strings.Join(names, "/")))), err
 	}
-	for _, name := range []string{j.runFilePath(run), j.requestFilePath(run)} {
+	for _, name := range []string{d.runFilePath(run), d.requestFilePath(run)} {
 		info, err := os.Stat(name)
 		if err == nil {
 			version += info.Size()
 		} else if !errors.Is(err, fs.ErrNotExist) {
-			return 0, j.wrapIOError("the run cannot be read", err)
+			return 0, d.wrapIOError("the run cannot be read", err)
 		}
 	}
 	return version, nil

@@ -12,18 +12,18 @@ func OSFS() FS { return osFS{} }
 // NewDirOn returns a journal on another file system.
 func NewDirOn(fs FS, path string) *Dir { return &Dir{path: path, fs: fs} }
 
-// Die does what the kernel does when the process of j dies.
-func (j *Dir) Die() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for run, l := range j.held {
+// Die does what the kernel does when the process of d dies.
+func (d *Dir) Die() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for run, l := range d.held {
 		l.mu.Lock()
 		_ = l.file.Close()
 		_ = l.lock.Close()
 		_ = l.owner.Close()
 		l.file, l.lock, l.owner = nil, nil, nil
 		l.mu.Unlock()
-		delete(j.held, run)
+		delete(d.held, run)
 	}
 }
 

@@ -79,42 +79,42 @@ func (m *Memory) OnAppend(f func(before bool, lease Lease, rec Record) error) {
 }
 
 // Kill simulates the death of the process: its locks are released immediately, and every later call
-// of c fails with [lifecycle.Unavailable].
-func (c *Process) Kill() {
-	c.store.mu.Lock()
-	defer c.store.mu.Unlock()
-	c.dead = true
-	c.dropLocks()
+// of p fails with [lifecycle.Unavailable].
+func (p *Process) Kill() {
+	p.store.mu.Lock()
+	defer p.store.mu.Unlock()
+	p.dead = true
+	p.dropLocks()
 }
 
-// ExpireLeases ends c's leases without killing c, as a long pause of the process would. The next
-// Append of c fails with [lifecycle.Conflict].
-func (c *Process) ExpireLeases() {
-	c.store.mu.Lock()
-	defer c.store.mu.Unlock()
-	c.dropLocks()
+// ExpireLeases ends p's leases without killing p, as a long pause of the process would. The next
+// Append of p fails with [lifecycle.Conflict].
+func (p *Process) ExpireLeases() {
+	p.store.mu.Lock()
+	defer p.store.mu.Unlock()
+	p.dropLocks()
 }
 
-func (c *Process) dropLocks() {
-	for name, t := range c.store.targets {
-		if t.owner == c {
-			c.store.targets[name] = memTarget{last: t.last}
-			c.store.wakeWaiters("")
+func (p *Process) dropLocks() {
+	for name, t := range p.store.targets {
+		if t.owner == p {
+			p.store.targets[name] = memTarget{last: t.last}
+			p.store.wakeWaiters("")
 		}
 	}
 }
 
 // Acquire implements [Journal].
-func (c *Process) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
-	lease, err := c.acquireLease(ctx, target, run, cmp.Or(owner, c.owner))
+func (p *Process) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
+	lease, err := p.acquireLease(ctx, target, run, cmp.Or(owner, p.owner))
 	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
 }
 
-func (c *Process) acquireLease(ctx context.Context, target, run, owner string) (Lease, error) {
+func (p *Process) acquireLease(ctx context.Context, target, run, owner string) (Lease, error) {
 	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
 		return Lease{}, err
 	}
-	m, err := c.lockStore()
+	m, err := p.lockStore()
 	if err != nil {
 		return Lease{}, err
 	}
@@ -135,18 +135,18 @@ func (c *Process) acquireLease(ctx context.Context, target, run, owner string) (
 		return Lease{}, contract.TargetMismatchError(run, r.target, target)
 	}
 	lease := Lease{Target: target, Run: run, Owner: owner, Epoch: t.last.Epoch + 1}
-	m.targets[target] = memTarget{c, lease}
+	m.targets[target] = memTarget{p, lease}
 	return lease, nil
 }
 
-// lockStore locks the store for a call of c.
-func (c *Process) lockStore() (*Memory, error) {
-	m := c.store
+// lockStore locks the store for a call of p.
+func (p *Process) lockStore() (*Memory, error) {
+	m := p.store
 	if m == nil {
 		return nil, lifecycle.Invalid.Errorf("the process has no journal: get one from Memory.Process")
 	}
 	m.mu.Lock()
-	if c.dead {
+	if p.dead {
 		m.mu.Unlock()
 		return nil, lifecycle.Unavailable.Errorf("this process was killed: use another process")
 	}
@@ -158,22 +158,22 @@ func (c *Process) lockStore() (*Memory, error) {
 }
 
 // Append implements [Journal].
-func (c *Process) Append(ctx context.Context, lease Lease, rec Record) error {
-	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
+func (p *Process) Append(ctx context.Context, lease Lease, rec Record) error {
+	return lifecycle.Wrap(p.appendRecord(ctx, lease, rec), contract.TargetNameIfValid(lease.Target))
 }
 
-func (c *Process) appendRecord(ctx context.Context, lease Lease, rec Record) error {
+func (p *Process) appendRecord(ctx context.Context, lease Lease, rec Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := c.callAppendHook(true, lease, rec); err != nil {
+	if err := p.callAppendHook(true, lease, rec); err != nil {
 		return err
 	}
-	rec, err := c.storeRecord(lease, rec)
+	rec, err := p.storeRecord(lease, rec)
 	if err != nil {
 		return err
 	}
-	if err := c.callAppendHook(false, lease, rec); err != nil {
+	if err := p.callAppendHook(false, lease, rec); err != nil {
 		return lifecycle.Unknown.Errorf("the %s record was written, and the reply was lost: %w", rec.Type, err)
 	}
 	return nil
@@ -181,8 +181,8 @@ func (c *Process) appendRecord(ctx context.Context, lease Lease, rec Record) err
 
 // callAppendHook calls the hook without the store's lock, so that the hook can use the journal.
 // Before the write, callAppendHook checks the lease, and completes the record for the hook.
-func (c *Process) callAppendHook(before bool, lease Lease, rec Record) error {
-	m, err := c.lockStore()
+func (p *Process) callAppendHook(before bool, lease Lease, rec Record) error {
+	m, err := p.lockStore()
 	if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (c *Process) callAppendHook(before bool, lease Lease, rec Record) error {
 		hook = nil
 	}
 	if before && hook != nil {
-		rec, _, err = c.encodeNextRecord(lease, rec)
+		rec, _, err = p.encodeNextRecord(lease, rec)
 	}
 	m.mu.Unlock()
 	if err != nil || hook == nil {
@@ -200,19 +200,19 @@ func (c *Process) callAppendHook(before bool, lease Lease, rec Record) error {
 	if err := hook(before, lease, rec); err != nil {
 		return err
 	}
-	if m, err = c.lockStore(); err == nil { // the hook may have killed c
+	if m, err = p.lockStore(); err == nil { // the hook may have killed p
 		m.mu.Unlock()
 	}
 	return err
 }
 
-func (c *Process) storeRecord(lease Lease, rec Record) (Record, error) {
-	m, err := c.lockStore()
+func (p *Process) storeRecord(lease Lease, rec Record) (Record, error) {
+	m, err := p.lockStore()
 	if err != nil {
 		return rec, err
 	}
 	defer m.mu.Unlock()
-	rec, line, err := c.encodeNextRecord(lease, rec)
+	rec, line, err := p.encodeNextRecord(lease, rec)
 	if err != nil {
 		return rec, err
 	}
@@ -237,21 +237,21 @@ func (c *Process) storeRecord(lease Lease, rec Record) (Record, error) {
 
 // encodeNextRecord checks the lease and returns rec with its line. The caller holds the store's
 // lock.
-func (c *Process) encodeNextRecord(lease Lease, rec Record) (Record, []byte, error) {
-	if c.store.targets[lease.Target] != (memTarget{c, lease}) {
+func (p *Process) encodeNextRecord(lease Lease, rec Record) (Record, []byte, error) {
+	if p.store.targets[lease.Target] != (memTarget{p, lease}) {
 		return rec, nil, contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
-	return encodeRecord(lease, c.store.runs[lease.Run].rev+1, rec)
+	return encodeRecord(lease, p.store.runs[lease.Run].rev+1, rec)
 }
 
 // Release releases the target, even when ctx is canceled.
-func (c *Process) Release(_ context.Context, lease Lease) error {
-	m, err := c.lockStore()
+func (p *Process) Release(_ context.Context, lease Lease) error {
+	m, err := p.lockStore()
 	if err != nil {
 		return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 	}
 	defer m.mu.Unlock()
-	if m.targets[lease.Target] == (memTarget{c, lease}) {
+	if m.targets[lease.Target] == (memTarget{p, lease}) {
 		m.targets[lease.Target] = memTarget{last: lease}
 		if !isFinished(m.runs[lease.Run].records) {
 			m.wakeWaiters("")
@@ -261,13 +261,13 @@ func (c *Process) Release(_ context.Context, lease Lease) error {
 }
 
 // Records implements [Journal].
-func (c *Process) Records(ctx context.Context, run string) ([]Record, error) {
-	recs, err := c.readRecords(ctx, run)
+func (p *Process) Records(ctx context.Context, run string) ([]Record, error) {
+	recs, err := p.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "")
 }
 
-func (c *Process) readRecords(ctx context.Context, run string) ([]Record, error) {
-	r, err := c.copyRun(ctx, run)
+func (p *Process) readRecords(ctx context.Context, run string) ([]Record, error) {
+	r, err := p.copyRun(ctx, run)
 	if err != nil {
 		return nil, err
 	}
@@ -275,11 +275,11 @@ func (c *Process) readRecords(ctx context.Context, run string) ([]Record, error)
 }
 
 // copyRun returns a copy of a run that has records.
-func (c *Process) copyRun(ctx context.Context, run string) (memRun, error) {
+func (p *Process) copyRun(ctx context.Context, run string) (memRun, error) {
 	if err := cmp.Or(lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return memRun{}, err
 	}
-	m, err := c.lockStore()
+	m, err := p.lockStore()
 	if err != nil {
 		return memRun{}, err
 	}
@@ -292,9 +292,9 @@ func (c *Process) copyRun(ctx context.Context, run string) (memRun, error) {
 }
 
 // CheckLease implements [Journal].
-func (c *Process) CheckLease(ctx context.Context, lease Lease) error {
-	err := c.withLockedStore(ctx.Err(), func(m *Memory) error {
-		if m.targets[lease.Target] != (memTarget{c, lease}) {
+func (p *Process) CheckLease(ctx context.Context, lease Lease) error {
+	err := p.withLockedStore(ctx.Err(), func(m *Memory) error {
+		if m.targets[lease.Target] != (memTarget{p, lease}) {
 			return contract.LeaseLostError(lease.Run, lease.Epoch)
 		}
 		return nil
@@ -303,8 +303,8 @@ func (c *Process) CheckLease(ctx context.Context, lease Lease) error {
 }
 
 // Owner implements [Journal].
-func (c *Process) Owner(ctx context.Context, run string) (owner string, err error) {
-	err = c.withLockedStore(cmp.Or(lifecycle.CheckRunID(run), ctx.Err()), func(m *Memory) error {
+func (p *Process) Owner(ctx context.Context, run string) (owner string, err error) {
+	err = p.withLockedStore(cmp.Or(lifecycle.CheckRunID(run), ctx.Err()), func(m *Memory) error {
 		if r := m.runs[run]; r != nil && !isFinished(r.records) && m.targets[r.target].owner != nil {
 			owner = m.targets[r.target].last.Owner
 		}
@@ -314,11 +314,11 @@ func (c *Process) Owner(ctx context.Context, run string) (owner string, err erro
 }
 
 // withLockedStore calls f with the store locked. A refusal that is not nil is returned instead.
-func (c *Process) withLockedStore(refusal error, f func(*Memory) error) error {
+func (p *Process) withLockedStore(refusal error, f func(*Memory) error) error {
 	if refusal != nil {
 		return refusal
 	}
-	m, err := c.lockStore()
+	m, err := p.lockStore()
 	if err != nil {
 		return err
 	}
@@ -327,8 +327,8 @@ func (c *Process) withLockedStore(refusal error, f func(*Memory) error) error {
 }
 
 // Find implements [Journal].
-func (c *Process) Find(ctx context.Context, q Query) (heads []RunSummary, err error) {
-	err = c.withLockedStore(cmp.Or(q.Check(), ctx.Err()), func(m *Memory) error {
+func (p *Process) Find(ctx context.Context, q Query) (heads []RunSummary, err error) {
+	err = p.withLockedStore(cmp.Or(q.Check(), ctx.Err()), func(m *Memory) error {
 		var matches []RunSummary
 		var after RunSummary
 		for run, r := range m.runs {
@@ -357,8 +357,8 @@ func (c *Process) Find(ctx context.Context, q Query) (heads []RunSummary, err er
 }
 
 // Remove implements [Journal].
-func (c *Process) Remove(ctx context.Context, h RunSummary) error {
-	err := c.withLockedStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
+func (p *Process) Remove(ctx context.Context, h RunSummary) error {
+	err := p.withLockedStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
 		r := m.runs[h.Run]
 		if r == nil {
 			return contract.RunNotFoundError(h.Run)
@@ -378,9 +378,9 @@ func (c *Process) Remove(ctx context.Context, h RunSummary) error {
 }
 
 // Wait implements [Journal] without polling.
-func (c *Process) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+func (p *Process) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, changed := seen, make(chan struct{})
-	err := c.withLockedStore(contract.ValidateWaitArgs(ctx, run), func(m *Memory) error {
+	err := p.withLockedStore(contract.ValidateWaitArgs(ctx, run), func(m *Memory) error {
 		if m.versions[run] == seen {
 			m.waiters[changed] = run
 			m.mu.Unlock()
@@ -409,19 +409,19 @@ func (m *Memory) wakeWaiters(run string) {
 }
 
 // Signal implements [Journal].
-func (c *Process) Signal(ctx context.Context, run string, req Request) error {
-	return lifecycle.Wrap(c.appendRequest(ctx, run, req), "")
+func (p *Process) Signal(ctx context.Context, run string, req Request) error {
+	return lifecycle.Wrap(p.appendRequest(ctx, run, req), "")
 }
 
-func (c *Process) appendRequest(ctx context.Context, run string, req Request) error {
+func (p *Process) appendRequest(ctx context.Context, run string, req Request) error {
 	line, err := encodeRequest(run, req)
 	if err != nil {
 		return err
 	}
-	if _, err := c.copyRun(ctx, run); err != nil {
+	if _, err := p.copyRun(ctx, run); err != nil {
 		return err
 	}
-	m, err := c.lockStore()
+	m, err := p.lockStore()
 	if err != nil {
 		return err
 	}
@@ -436,16 +436,16 @@ func (c *Process) appendRequest(ctx context.Context, run string, req Request) er
 }
 
 // Signals implements [Journal].
-func (c *Process) Signals(ctx context.Context, run string) ([]Request, error) {
-	reqs, err := c.readRequests(ctx, run)
+func (p *Process) Signals(ctx context.Context, run string) ([]Request, error) {
+	reqs, err := p.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "")
 }
 
 // Members returns no members.
 func (*Process) Members(context.Context) ([]Member, error) { return nil, nil }
 
-func (c *Process) readRequests(ctx context.Context, run string) ([]Request, error) {
-	r, err := c.copyRun(ctx, run)
+func (p *Process) readRequests(ctx context.Context, run string) ([]Request, error) {
+	r, err := p.copyRun(ctx, run)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil
 	}

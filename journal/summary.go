@@ -62,13 +62,13 @@ func sortByEpoch(heads []RunSummary) {
 }
 
 // CheckRemovable returns the error that [Journal.Remove] must return for a run that has changed
-// since h was read, or is open. now is the run's current summary.
-func (h RunSummary) CheckRemovable(now RunSummary) error {
-	if now.Rev != h.Rev || now.Epoch != h.Epoch || !now.Began.Equal(h.Began) {
-		return lifecycle.Conflict.Errorf("run %s has changed, and was kept: read it again", h.Run)
+// since s was read, or is open. now is the run's current summary.
+func (s RunSummary) CheckRemovable(now RunSummary) error {
+	if now.Rev != s.Rev || now.Epoch != s.Epoch || !now.Began.Equal(s.Began) {
+		return lifecycle.Conflict.Errorf("run %s has changed, and was kept: read it again", s.Run)
 	}
 	if now.State == lifecycle.StateOpen {
-		return lifecycle.Precondition.Errorf("run %s is open: resume or cancel it first", h.Run)
+		return lifecycle.Precondition.Errorf("run %s is open: resume or cancel it first", s.Run)
 	}
 	return nil
 }

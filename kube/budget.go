@@ -124,12 +124,12 @@ func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options)
 	})
 }
 
-func (x budgetIndex) findRarestLabel(s *Selector) (rarest [2]string) {
+func (idx budgetIndex) findRarestLabel(s *Selector) (rarest [2]string) {
 	if s == nil {
 		return rarest
 	}
 	for key, value := range s.MatchLabels {
-		if label := [2]string{key, value}; rarest[0] == "" || len(x.byLabel[label]) < len(x.byLabel[rarest]) {
+		if label := [2]string{key, value}; rarest[0] == "" || len(idx.byLabel[label]) < len(idx.byLabel[rarest]) {
 			rarest = label
 		}
 	}
@@ -137,14 +137,14 @@ func (x budgetIndex) findRarestLabel(s *Selector) (rarest [2]string) {
 }
 
 // listCandidates returns the budgets that may cover the pod, in the server's order.
-func (x budgetIndex) listCandidates(pod Pod) (budgets []PodDisruptionBudget) {
-	found := slices.Clone(x.byLabel[[2]string{}])
+func (idx budgetIndex) listCandidates(pod Pod) (budgets []PodDisruptionBudget) {
+	found := slices.Clone(idx.byLabel[[2]string{}])
 	for key, value := range pod.Labels {
-		found = append(found, x.byLabel[[2]string{key, value}]...)
+		found = append(found, idx.byLabel[[2]string{key, value}]...)
 	}
 	slices.Sort(found)
 	for _, i := range found {
-		budgets = append(budgets, x.all[i])
+		budgets = append(budgets, idx.all[i])
 	}
 	return budgets
 }

@@ -99,27 +99,27 @@ func (d *drainer) trackPod(p Pod) {
 
 // applyPodChange updates the tracked pod. A waiting pod is retried immediately, because the change
 // may have unblocked its eviction.
-func (t *podEviction) applyPodChange(p Pod) {
-	changed := t.pod.Version != p.Version
-	t.pod = p
+func (e *podEviction) applyPodChange(p Pod) {
+	changed := e.pod.Version != p.Version
+	e.pod = p
 	// An API server that was restored from a backup may have forgotten the deletion.
-	t.terminating = t.terminating && !p.Deleting.IsZero()
-	if !p.Deleting.IsZero() && !t.terminating {
-		t.terminating, t.since = true, time.Now()
+	e.terminating = e.terminating && !p.Deleting.IsZero()
+	if !p.Deleting.IsZero() && !e.terminating {
+		e.terminating, e.since = true, time.Now()
 		// If another client deleted the pod, its grace period started at the server's timestamp.
-		if !t.requested && t.state != stateInFlight && p.Deleting.Before(t.since) {
-			t.since = p.Deleting
+		if !e.requested && e.state != stateInFlight && p.Deleting.Before(e.since) {
+			e.since = p.Deleting
 		}
-		if t.state == stateWaiting || t.state == stateRefused {
-			t.state = stateTerminating
+		if e.state == stateWaiting || e.state == stateRefused {
+			e.state = stateTerminating
 		}
 	}
 
-	if t.state == stateRefused && p.IsFinished() {
-		t.state, t.lastErr = stateWaiting, nil
+	if e.state == stateRefused && p.IsFinished() {
+		e.state, e.lastErr = stateWaiting, nil
 	}
-	if changed && t.state == stateWaiting {
-		t.nextAttempt = time.Time{}
+	if changed && e.state == stateWaiting {
+		e.nextAttempt = time.Time{}
 	}
 }
 
@@ -206,23 +206,23 @@ func (d *drainer) applyEvictionResult(t *podEviction, r evictionResult) error {
 	return nil
 }
 
-func (t *podEviction) markAccepted() {
-	t.state, t.lastErr, t.requested = stateTerminating, nil, true
-	if !t.terminating {
-		t.since = time.Now()
+func (e *podEviction) markAccepted() {
+	e.state, e.lastErr, e.requested = stateTerminating, nil, true
+	if !e.terminating {
+		e.since = time.Now()
 	}
 }
 
 // scheduleRetry schedules the next attempt.
-func (t *podEviction) scheduleRetry(err error, after time.Duration) {
-	if t.terminating { // no eviction is needed, and a forced deletion needs a new power check
-		t.state, t.method, t.lastErr = stateTerminating, methodEvict, err
+func (e *podEviction) scheduleRetry(err error, after time.Duration) {
+	if e.terminating { // no eviction is needed, and a forced deletion needs a new power check
+		e.state, e.method, e.lastErr = stateTerminating, methodEvict, err
 		return
 	}
-	if t.lastErr == nil {
-		t.since = time.Now()
+	if e.lastErr == nil {
+		e.since = time.Now()
 	}
-	t.state, t.lastErr, t.nextAttempt = stateWaiting, err, time.Now().Add(after)
+	e.state, e.lastErr, e.nextAttempt = stateWaiting, err, time.Now().Add(after)
 }
 
 func (d *drainer) handleBlockedEviction(t *podEviction, err *BlockedError) {

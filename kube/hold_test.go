@@ -21,12 +21,12 @@ func newBlockedNode() *stubAPI {
 func ownBudget(c *stubAPI)     { c.budgets[0].Owners = []kube.Owner{{Kind: "CephCluster"}} }
 func exhaustBudget(c *stubAPI) { c.budgets[0] = newTestBudget("db", "db", 0, 2, 2, 3) }
 
-func (c *stubAPI) changeAfter(d time.Duration, f func()) { time.AfterFunc(d, func() { c.withLock(f) }) }
+func (a *stubAPI) changeAfter(d time.Duration, f func()) { time.AfterFunc(d, func() { a.withLock(f) }) }
 
-func (c *stubAPI) liftBudgetsAtEvictionOf(name string) {
-	c.onEvict = func(p *kube.Pod) bool {
+func (a *stubAPI) liftBudgetsAtEvictionOf(name string) {
+	a.onEvict = func(p *kube.Pod) bool {
 		if p.Name == name {
-			c.budgets = nil
+			a.budgets = nil
 		}
 		return false
 	}

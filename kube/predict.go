@@ -169,32 +169,32 @@ func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods [
 	return nil
 }
 
-func (f *PodPrediction) markIfBudgetBlocked(
+func (p *PodPrediction) markIfBudgetBlocked(
 	pod Pod,
 	covering []PodDisruptionBudget,
 	evictions map[string]int,
 	policy Policy,
 ) {
-	f.Budgets = toBudgetStatuses(covering)
-	if f.Action != BehaviorEvict {
+	p.Budgets = toBudgetStatuses(covering)
+	if p.Action != BehaviorEvict {
 		return
 	}
 	switch {
 	case len(covering) > 1:
-		f.Blocked, f.Reason = true, describeOverlappingBudgets(f.Budgets)
+		p.Blocked, p.Reason = true, describeOverlappingBudgets(p.Budgets)
 	case len(covering) == 1 && covering[0].evictionCountsAgainstBudget(pod):
 		if n := evictions[pod.Namespace+"/"+covering[0].Name]; covering[0].Allowed < n {
-			f.Blocked, f.Reason = true, f.Budgets[0].describeWithAdvice()
+			p.Blocked, p.Reason = true, p.Budgets[0].describeWithAdvice()
 			if n > 1 {
-				f.Reason = fmt.Sprintf("%d pods on this node share one budget: %s", n, f.Reason)
+				p.Reason = fmt.Sprintf("%d pods on this node share one budget: %s", n, p.Reason)
 			}
 		}
 	}
 
-	if rule := policy.ruleForNamespace(pod.Namespace); f.Blocked && rule.Action == Delete {
-		f.Action, f.Blocked = BehaviorDelete, false
-		f.Reason += "; the drain policy deletes the pod anyway: " + rule.Reason
+	if rule := policy.ruleForNamespace(pod.Namespace); p.Blocked && rule.Action == Delete {
+		p.Action, p.Blocked = BehaviorDelete, false
+		p.Reason += "; the drain policy deletes the pod anyway: " + rule.Reason
 	}
-	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) &&
+	p.NeedsAttention = p.Blocked && !hasCustomOwner(pod) &&
 		slices.ContainsFunc(covering, PodDisruptionBudget.blocksPermanently)
 }

@@ -106,63 +106,63 @@ func newTestBudget(name, app string, allowed, healthy, desired, expected int) ku
 }
 
 // addPods puts pods onto the cluster.
-func (c *stubAPI) addPods(pods ...kube.Pod) *stubAPI {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (a *stubAPI) addPods(pods ...kube.Pod) *stubAPI {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	for _, p := range pods {
-		c.storePod(p)
+		a.storePod(p)
 	}
-	return c
+	return a
 }
 
 // withLock changes the state under the lock.
-func (c *stubAPI) withLock(f func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (a *stubAPI) withLock(f func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	f()
 }
 
 // storePod stores a pod and notifies the watches. The caller holds mu.
-func (c *stubAPI) storePod(p kube.Pod) {
-	c.version++
-	p.Version = strconv.Itoa(c.version)
-	c.pods[p.Ref().String()] = &p
-	c.notifyWatchers(kube.PodChange{Pod: p})
+func (a *stubAPI) storePod(p kube.Pod) {
+	a.version++
+	p.Version = strconv.Itoa(a.version)
+	a.pods[p.Ref().String()] = &p
+	a.notifyWatchers(kube.PodChange{Pod: p})
 }
 
-func (c *stubAPI) notifyWatchers(ch kube.PodChange) {
-	c.history = append(c.history, stubChange{c.version, ch})
-	close(c.wake)
-	c.wake = make(chan struct{})
+func (a *stubAPI) notifyWatchers(ch kube.PodChange) {
+	a.history = append(a.history, stubChange{a.version, ch})
+	close(a.wake)
+	a.wake = make(chan struct{})
 }
 
 // removePod removes a pod. mu is held.
-func (c *stubAPI) removePod(p *kube.Pod) {
-	if c.pods[p.Ref().String()] != p {
+func (a *stubAPI) removePod(p *kube.Pod) {
+	if a.pods[p.Ref().String()] != p {
 		return
 	}
-	c.version++
-	delete(c.pods, p.Ref().String())
-	c.notifyWatchers(kube.PodChange{Deleted: true, Pod: *p})
+	a.version++
+	delete(a.pods, p.Ref().String())
+	a.notifyWatchers(kube.PodChange{Deleted: true, Pod: *p})
 }
 
 // closeWatches ends all watches.
-func (c *stubAPI) closeWatches() {
-	c.withLock(func() { close(c.cut); c.cut = make(chan struct{}) })
+func (a *stubAPI) closeWatches() {
+	a.withLock(func() { close(a.cut); a.cut = make(chan struct{}) })
 }
 
 // remainingPodNames names the pods that are left.
-func (c *stubAPI) remainingPodNames() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Sorted(maps.Keys(c.pods))
+func (a *stubAPI) remainingPodNames() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Sorted(maps.Keys(a.pods))
 }
 
 // countCalls counts the recorded calls that start with prefix.
-func (c *stubAPI) countCalls(prefix string) (n int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, call := range c.calls {
+func (a *stubAPI) countCalls(prefix string) (n int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, call := range a.calls {
 		if strings.HasPrefix(call, prefix) {
 			n++
 		}
@@ -170,18 +170,18 @@ func (c *stubAPI) countCalls(prefix string) (n int) {
 	return n
 }
 
-func (c *stubAPI) getNode(name string) kube.Node {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return *c.nodes[name]
+func (a *stubAPI) getNode(name string) kube.Node {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return *a.nodes[name]
 }
 
 // beginCall records a call and returns the injected error.
-func (c *stubAPI) beginCall(ctx context.Context, verb, name string) error {
-	c.mu.Lock()
-	c.calls = append(c.calls, strings.TrimSpace(verb+" "+name))
-	before := c.before
-	c.mu.Unlock()
+func (a *stubAPI) beginCall(ctx context.Context, verb, name string) error {
+	a.mu.Lock()
+	a.calls = append(a.calls, strings.TrimSpace(verb+" "+name))
+	before := a.before
+	a.mu.Unlock()
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
@@ -191,10 +191,10 @@ func (c *stubAPI) beginCall(ctx context.Context, verb, name string) error {
 	return nil
 }
 
-func (c *stubAPI) endCall(verb, name string) error {
-	c.mu.Lock()
-	after := c.after
-	c.mu.Unlock()
+func (a *stubAPI) endCall(verb, name string) error {
+	a.mu.Lock()
+	after := a.after
+	a.mu.Unlock()
 	if after != nil {
 		return after(verb, name)
 	}
@@ -205,46 +205,46 @@ func notFoundError(name string) error {
 	return lifecycle.NotFound.Errorf("%s is not there", name)
 }
 
-func (c *stubAPI) Node(ctx context.Context, name string) (kube.Node, error) {
-	if err := c.beginCall(ctx, "node", name); err != nil {
+func (a *stubAPI) Node(ctx context.Context, name string) (kube.Node, error) {
+	if err := a.beginCall(ctx, "node", name); err != nil {
 		return kube.Node{}, err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if n := c.nodes[name]; n != nil {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if n := a.nodes[name]; n != nil {
 		return *n, nil
 	}
 	return kube.Node{}, notFoundError(name)
 }
 
-func (c *stubAPI) Nodes(ctx context.Context) ([]kube.Node, error) {
-	if err := c.beginCall(ctx, "nodes", ""); err != nil {
+func (a *stubAPI) Nodes(ctx context.Context) ([]kube.Node, error) {
+	if err := a.beginCall(ctx, "nodes", ""); err != nil {
 		return nil, err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	var list []kube.Node
-	for _, name := range slices.Sorted(maps.Keys(c.nodes)) {
-		list = append(list, *c.nodes[name])
+	for _, name := range slices.Sorted(maps.Keys(a.nodes)) {
+		list = append(list, *a.nodes[name])
 	}
 	return list, nil
 }
 
-func (c *stubAPI) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
-	if err := c.beginCall(ctx, "patch", name); err != nil {
+func (a *stubAPI) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+	if err := a.beginCall(ctx, "patch", name); err != nil {
 		return kube.Node{}, err
 	}
-	n, err := c.applyNodePatch(name, p)
+	n, err := a.applyNodePatch(name, p)
 	if err == nil {
-		err = c.endCall("patch", name)
+		err = a.endCall("patch", name)
 	}
 	return n, err
 }
 
-func (c *stubAPI) applyNodePatch(name string, p kube.NodePatch) (kube.Node, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	old := c.nodes[name]
+func (a *stubAPI) applyNodePatch(name string, p kube.NodePatch) (kube.Node, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	old := a.nodes[name]
 	switch {
 	case old == nil:
 		return kube.Node{}, notFoundError(name)
@@ -261,7 +261,7 @@ func (c *stubAPI) applyNodePatch(name string, p kube.NodePatch) (kube.Node, erro
 	}
 	version, _ := strconv.Atoi(n.Version)
 	n.Version = strconv.Itoa(version + 1)
-	c.nodes[name] = &n
+	a.nodes[name] = &n
 	return n, nil
 }
 
@@ -280,59 +280,59 @@ func applyMergePatch(m map[string]string, patch map[string]*string) map[string]s
 
 func (*stubAPI) CreateNode(context.Context, kube.Node) error { return errors.ErrUnsupported }
 
-func (c *stubAPI) DeleteNode(ctx context.Context, name, uid string) error {
-	if err := c.beginCall(ctx, "delete-node", name); err != nil {
+func (a *stubAPI) DeleteNode(ctx context.Context, name, uid string) error {
+	if err := a.beginCall(ctx, "delete-node", name); err != nil {
 		return err
 	}
-	c.mu.Lock()
-	switch n := c.nodes[name]; {
+	a.mu.Lock()
+	switch n := a.nodes[name]; {
 	case n == nil:
-		c.mu.Unlock()
+		a.mu.Unlock()
 		return notFoundError(name)
 	case n.UID != uid:
-		c.mu.Unlock()
+		a.mu.Unlock()
 		return lifecycle.Wrap(lifecycle.Conflict.Errorf("it has another UID"), name)
 	}
-	delete(c.nodes, name)
-	c.mu.Unlock()
-	return c.endCall("delete-node", name)
+	delete(a.nodes, name)
+	a.mu.Unlock()
+	return a.endCall("delete-node", name)
 }
 
-func (c *stubAPI) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	if err := c.beginCall(ctx, "pods", q.Node); err != nil {
+func (a *stubAPI) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	if err := a.beginCall(ctx, "pods", q.Node); err != nil {
 		return kube.PodList{}, err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	list := kube.PodList{Version: strconv.Itoa(c.version)}
-	for _, name := range slices.Sorted(maps.Keys(c.pods)) {
-		if p := c.pods[name]; q.Node == "" || q.Node == p.Node {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	list := kube.PodList{Version: strconv.Itoa(a.version)}
+	for _, name := range slices.Sorted(maps.Keys(a.pods)) {
+		if p := a.pods[name]; q.Node == "" || q.Node == p.Node {
 			list.Pods = append(list.Pods, *p)
 		}
 	}
 	return list, nil
 }
 
-func (c *stubAPI) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
-	if err := c.beginCall(ctx, "watch", q.Node); err != nil {
+func (a *stubAPI) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+	if err := a.beginCall(ctx, "watch", q.Node); err != nil {
 		return err
 	}
 	from, _ := strconv.Atoi(version)
 	for {
-		c.mu.Lock()
-		if from < c.oldest {
-			c.mu.Unlock()
+		a.mu.Lock()
+		if from < a.oldest {
+			a.mu.Unlock()
 			return &kube.GoneError{Version: version}
 		}
 		var list []kube.PodChange
-		for _, h := range c.history {
-			if h.version > from && h.change.Pod.Node == q.Node && !c.deaf {
+		for _, h := range a.history {
+			if h.version > from && h.change.Pod.Node == q.Node && !a.deaf {
 				list = append(list, h.change)
 			}
 		}
-		from = c.version
-		wake, cut := c.wake, c.cut
-		c.mu.Unlock()
+		from = a.version
+		wake, cut := a.wake, a.cut
+		a.mu.Unlock()
 		for _, ch := range list {
 			if err := on(ch); err != nil {
 				return err
@@ -348,36 +348,36 @@ func (c *stubAPI) WatchPods(ctx context.Context, q kube.PodQuery, version string
 	}
 }
 
-func (c *stubAPI) Evict(ctx context.Context, r kube.PodRef, grace *time.Duration) error {
-	if err := c.beginCall(ctx, "evict", r.String()); err != nil {
+func (a *stubAPI) Evict(ctx context.Context, r kube.PodRef, grace *time.Duration) error {
+	if err := a.beginCall(ctx, "evict", r.String()); err != nil {
 		return err
 	}
-	c.withLock(func() { c.flying++; c.most = max(c.most, c.flying) })
-	defer c.withLock(func() { c.flying-- })
-	if c.latency > 0 {
+	a.withLock(func() { a.flying++; a.most = max(a.most, a.flying) })
+	defer a.withLock(func() { a.flying-- })
+	if a.latency > 0 {
 		select {
-		case <-time.After(c.latency):
+		case <-time.After(a.latency):
 		case <-ctx.Done():
 			return lifecycle.Wrap(ctx.Err(), "")
 		}
 	}
-	if err := c.evictPod(r); err != nil {
+	if err := a.evictPod(r); err != nil {
 		return err
 	}
-	return c.endCall("evict", r.String())
+	return a.endCall("evict", r.String())
 }
 
-func (c *stubAPI) evictPod(r kube.PodRef) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	p, err := c.findPod(r)
-	if err != nil || c.onEvict != nil && c.onEvict(p) {
+func (a *stubAPI) evictPod(r kube.PodRef) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	p, err := a.findPod(r)
+	if err != nil || a.onEvict != nil && a.onEvict(p) {
 		return err
 	}
 	var cover []*kube.PodDisruptionBudget
-	for i, b := range c.budgets {
+	for i, b := range a.budgets {
 		if p.Phase == kube.Running && b.Namespace == p.Namespace && b.Selector.Matches(p.Labels) {
-			cover = append(cover, &c.budgets[i])
+			cover = append(cover, &a.budgets[i])
 		}
 	}
 	switch {
@@ -389,38 +389,38 @@ func (c *stubAPI) evictPod(r kube.PodRef) error {
 		cover[0].Allowed--
 		cover[0].Healthy--
 	}
-	c.terminatePod(p)
+	a.terminatePod(p)
 	return nil
 }
 
-func (c *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Duration) error {
-	if err := c.beginCall(ctx, "delete", r.String()); err != nil {
+func (a *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Duration) error {
+	if err := a.beginCall(ctx, "delete", r.String()); err != nil {
 		return err
 	}
-	c.mu.Lock()
-	p, err := c.findPod(r)
+	a.mu.Lock()
+	p, err := a.findPod(r)
 	switch {
 	case err == nil && grace != nil && *grace == 0:
-		c.zero = append(c.zero, r.String())
+		a.zero = append(a.zero, r.String())
 		if len(p.Finalizers) == 0 {
-			c.removePod(p)
+			a.removePod(p)
 		}
 	case err == nil:
-		c.terminatePod(p)
+		a.terminatePod(p)
 	}
-	c.mu.Unlock()
+	a.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	return c.endCall("delete", r.String())
+	return a.endCall("delete", r.String())
 }
 
 func (*stubAPI) DryRun() kube.DryRunner { return nil }
 
 func (*stubAPI) EvictionLimiter() kube.EvictionLimiter { return kube.EvictionLimiter{} }
 
-func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
-	p := c.pods[r.String()]
+func (a *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
+	p := a.pods[r.String()]
 	switch {
 	case p == nil:
 		return nil, notFoundError(r.String())
@@ -431,31 +431,31 @@ func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
 }
 
 // terminatePod starts the termination of a pod. The caller holds mu.
-func (c *stubAPI) terminatePod(p *kube.Pod) {
+func (a *stubAPI) terminatePod(p *kube.Pod) {
 	if !p.Deleting.IsZero() {
 		return
 	}
 	next := *p
 	next.Deleting = time.Now()
-	c.storePod(next)
-	now := c.pods[p.Ref().String()]
-	time.AfterFunc(c.ends, func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if !c.dead && len(now.Finalizers) == 0 {
-			c.removePod(now)
+	a.storePod(next)
+	now := a.pods[p.Ref().String()]
+	time.AfterFunc(a.ends, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if !a.dead && len(now.Finalizers) == 0 {
+			a.removePod(now)
 		}
 	})
 }
 
-func (c *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
-	if err := c.beginCall(ctx, "budgets", namespace); err != nil {
+func (a *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
+	if err := a.beginCall(ctx, "budgets", namespace); err != nil {
 		return nil, err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	var list []kube.PodDisruptionBudget
-	for _, b := range c.budgets {
+	for _, b := range a.budgets {
 		if namespace == "" || b.Namespace == namespace {
 			list = append(list, b)
 		}
@@ -463,7 +463,7 @@ func (c *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.PodDisr
 	return list, nil
 }
 
-func (c *stubAPI) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }
+func (a *stubAPI) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }
 
 // limitedAPI is a stubAPI whose drains share a limit.
 type limitedAPI struct{ *stubAPI }

@@ -42,26 +42,26 @@ func (d download) isPinnedArchive() bool {
 func (a Action) nameInArchive() string { return a.Plugin + "." + a.Type }
 
 // archiveActions returns the actions for the plug-ins that the session's archives supply.
-func (t sessionRun) archiveActions() (actions []ncn.Action) {
-	for _, a := range t.Session.Actions {
-		if _, known := t.findAction(a.Plugin); known || !t.allowsArchivePlugin(t.Session, a.Plugin) {
+func (r sessionRun) archiveActions() (actions []ncn.Action) {
+	for _, a := range r.Session.Actions {
+		if _, known := r.findAction(a.Plugin); known || !r.allowsArchivePlugin(r.Session, a.Plugin) {
 			continue
 		}
 		actions = append(actions, ncn.Action{
 			Name: a.nameInArchive(), Phase: phaseOfType(a.Type), Applies: ncn.OnRequest,
-			Do: program{command: []string{filepath.Join(t.sessionDir(t.ID), programsDir, a.Plugin)}, plugin: a.Plugin},
+			Do: program{command: []string{filepath.Join(r.sessionDir(r.ID), programsDir, a.Plugin)}, plugin: a.Plugin},
 		})
 	}
 	return actions
 }
 
 // unpackPlugins extracts the programs that the session's actions need from its archives.
-func (t sessionRun) unpackPlugins() error {
-	for _, a := range t.Session.Actions {
-		if _, known := t.findAction(a.Plugin); known {
+func (r sessionRun) unpackPlugins() error {
+	for _, a := range r.Session.Actions {
+		if _, known := r.findAction(a.Plugin); known {
 			continue
 		}
-		if err := t.extractPluginFromArchives(a.Plugin); err != nil {
+		if err := r.extractPluginFromArchives(a.Plugin); err != nil {
 			return lifecycle.KindOf(err).Errorf("cannot extract the plug-in %s from the session's archives: %w",
 				a.Plugin, err)
 		}
@@ -69,8 +69,8 @@ func (t sessionRun) unpackPlugins() error {
 	return nil
 }
 
-func (t sessionRun) extractPluginFromArchives(name string) error {
-	for _, text := range t.Session.Download {
+func (r sessionRun) extractPluginFromArchives(name string) error {
+	for _, text := range r.Session.Download {
 		d, err := parseDownload(text)
 		if err != nil {
 			continue
@@ -79,7 +79,7 @@ func (t sessionRun) extractPluginFromArchives(name string) error {
 			continue
 		}
 
-		dir := t.sessionDir(t.ID)
+		dir := r.sessionDir(r.ID)
 		err = extractExecutable(filepath.Join(dir, d.name), name, filepath.Join(dir, programsDir))
 		if err == nil {
 			return nil

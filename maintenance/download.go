@@ -115,13 +115,13 @@ const downloadActionName = "session-download"
 
 // downloadAction returns the action that fetches the downloads before all other actions. It records
 // their checksums as its step's message.
-func (t sessionRun) downloadAction() ncn.Action {
+func (r sessionRun) downloadAction() ncn.Action {
 	fetch := lifecycle.Step{
 		Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch the session's downloads",
 		Do: func(ctx context.Context) error {
-			sums, err := t.fetchAllDownloads(ctx, func(d download) (string, error) { return d.sha256, nil })
+			sums, err := r.fetchAllDownloads(ctx, func(d download) (string, error) { return d.sha256, nil })
 			lifecycle.SetStepMessage(ctx, sums)
-			t.local.isComplete = err == nil // no lock needed: no other session step is running yet
+			r.local.isComplete = err == nil // no lock needed: no other session step is running yet
 			return err
 		},
 	}
@@ -139,33 +139,33 @@ type downloadState struct {
 
 // fetchAllDownloads fetches the missing files, and returns all checksums as "name#sha256=hex",
 // separated by spaces. wantSum returns the SHA-256 that a file must have, or "" for any.
-func (t sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download) (string, error)) (string, error) {
+func (r sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download) (string, error)) (string, error) {
 	var sums []string
-	for _, text := range t.Session.Download {
+	for _, text := range r.Session.Download {
 		d, err := parseDownload(text)
 		if err == nil {
 			d.sha256, err = wantSum(d)
 		}
 		if err == nil {
-			d.sha256, err = t.fetchDownload(ctx, d)
+			d.sha256, err = r.fetchDownload(ctx, d)
 		}
 		if err != nil {
 			return "", lifecycle.KindOf(err).Errorf("%s: %w", d.name, err)
 		}
 		sums = append(sums, d.checksumEntryPrefix()+d.sha256)
 	}
-	return strings.Join(sums, " "), t.unpackPlugins()
+	return strings.Join(sums, " "), r.unpackPlugins()
 }
 
 func (d download) checksumEntryPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
 
 // wrapStepToFetchDownloads makes a step fetch missing downloads first, because another controller
 // may have run the download step.
-func (t sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
+func (r sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 	timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
 	wrap := func(f func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
-			if err := t.fetchMissingDownloads(ctx); err != nil {
+			if err := r.fetchMissingDownloads(ctx); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -191,21 +191,21 @@ func (t sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 
 // fetchMissingDownloads fetches the files that this process does not have and verifies them
 // against the checksums that the download step recorded.
-func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
+func (r sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	select {
-	case t.local.fetching <- struct{}{}:
-		defer func() { <-t.local.fetching }()
+	case r.local.fetching <- struct{}{}:
+		defer func() { <-r.local.fetching }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if t.local.isComplete || lifecycle.InDryRun(ctx) {
+	if r.local.isComplete || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	recorded, err := t.readRecordedChecksums(ctx)
+	recorded, err := r.readRecordedChecksums(ctx)
 	if err != nil {
 		return err
 	}
-	_, err = t.fetchAllDownloads(ctx, func(d download) (string, error) {
+	_, err = r.fetchAllDownloads(ctx, func(d download) (string, error) {
 		for _, entry := range recorded {
 			if sum, ok := strings.CutPrefix(entry, d.checksumEntryPrefix()); ok {
 				return sum, nil
@@ -218,16 +218,16 @@ func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 		}
 		return d.sha256, nil
 	})
-	t.local.isComplete = err == nil
+	r.local.isComplete = err == nil
 	return err
 }
 
 // readRecordedChecksums returns the checksums that the session's download step recorded.
-func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error) {
-	if t.Site.Journal == nil {
+func (r sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error) {
+	if r.Site.Journal == nil {
 		return nil, nil
 	}
-	session, err := job.New(t.Site.Journal).Get(ctx, t.ID)
+	session, err := job.New(r.Site.Journal).Get(ctx, r.ID)
 	if errors.Is(err, lifecycle.NotFound) { // a dry run
 		return nil, nil
 	}
@@ -239,7 +239,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 		if id == "" {
 			continue
 		}
-		run, err := journal.ReadStatus(ctx, t.Site.Journal, id)
+		run, err := journal.ReadStatus(ctx, r.Site.Journal, id)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}
@@ -253,9 +253,9 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 }
 
 // fetchDownload atomically writes a file into the session's directory and returns its SHA-256.
-func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, error) {
+func (r sessionRun) fetchDownload(ctx context.Context, d download) (string, error) {
 	defer lifecycle.NotifyWaitEnded(ctx, "the download of "+d.name)
-	dir := t.sessionDir(t.ID)
+	dir := r.sessionDir(r.ID)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
@@ -271,7 +271,7 @@ func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, erro
 	defer func() { _ = f.Cleanup() }()
 
 	sum := sha256.New()
-	if err := t.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), maxDownloadBytes); err != nil {
+	if err := r.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), maxDownloadBytes); err != nil {
 		return "", err
 	}
 	got := hex.EncodeToString(sum.Sum(nil))

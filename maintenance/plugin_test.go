@@ -185,8 +185,8 @@ func (a pluginArchive) toTarGz(t *testing.T) []byte {
 
 type fixedSource []byte
 
-func (p fixedSource) Copy(_ context.Context, _ string, w io.Writer, _ int64) error {
-	_, err := w.Write(p)
+func (s fixedSource) Copy(_ context.Context, _ string, w io.Writer, _ int64) error {
+	_, err := w.Write(s)
 	return err
 }
 

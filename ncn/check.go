@@ -39,7 +39,7 @@ const (
 
 func allStages() []CheckStage { return []CheckStage{Planning, Disruption, Shutdown, Return, NextNode} }
 
-func (m CheckStage) followsDisruption() bool { return m == Return || m == NextNode }
+func (s CheckStage) followsDisruption() bool { return s == Return || s == NextNode }
 
 // Check is a read-only health check that a run waits for. Register it in [Site.Checks].
 // docs/reference/checks.md lists the built-in checks.

@@ -32,20 +32,20 @@ func (r *runbook) writesLock() bool {
 // lockBefore returns the lock that must be in the table in case the owner dies during the step
 // next, or nil if the run writes no lock. If next is "", it returns the lock for the run's current
 // state.
-func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.Lock {
-	r, p := s.runbook, s.runbook.procedure
+func (res *reservation) lockBefore(ctx context.Context, next string) *disruption.Lock {
+	r, p := res.runbook, res.runbook.procedure
 	if !r.writesLock() {
 		return nil
 	}
 
-	e := s.firstLock(ctx)
+	e := res.firstLock(ctx)
 	hasChanged := false
 	if r.isDisruption {
 		isAboutToChange := slices.ContainsFunc(r.changes, func(c change) bool { return c.id == next })
 		hasChanged = isAboutToChange || r.needsVerification(ctx)
 	}
 	if hasChanged {
-		e.Job, e.Op, e.Actor = s.requester.subject.Job, s.requester.subject.Op, s.requester.subject.Actor
+		e.Job, e.Op, e.Actor = res.requester.subject.Job, res.requester.subject.Op, res.requester.subject.Actor
 		inheritsTaint := e.NeedsTaint && e.Stage == disruption.Changed
 		e.NeedsTaint = r.requiresTaint() || inheritsTaint
 		e.Stage = disruption.Changed
@@ -56,7 +56,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 		}
 	}
 
-	startsDisruption := s.inherited == nil && r.isDisruption
+	startsDisruption := res.inherited == nil && r.isDisruption
 	switch {
 	case r.isUnfitAfterUncordon(ctx):
 		e.Stage, e.NeedsTaint, e.Unfit = disruption.Changed, true, true
@@ -68,19 +68,19 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 		e.Unfinished = r.describeUnfinishedWork(ctx, next)
 	}
 	e.Unfinished = cmp.Or(e.Unfinished, r.describeOpenFinalSteps(ctx))
-	e.Pending = s.listPendingItems(ctx, e.Pending, next, hasChanged)
+	e.Pending = res.listPendingItems(ctx, e.Pending, next, hasChanged)
 	return &e
 }
 
 // firstLock returns the lock as it is before the run's first change.
-func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
-	f := s.runbook.facts
-	e := disruption.Lock{Subject: s.requester.subject, Stage: disruption.Unchanged}
+func (res *reservation) firstLock(ctx context.Context) disruption.Lock {
+	f := res.runbook.facts
+	e := disruption.Lock{Subject: res.requester.subject, Stage: disruption.Unchanged}
 	e.Since = f.Planned.Truncate(time.Second)
 	switch {
-	case s.inherited != nil:
-		e = *s.inherited
-	case !s.runbook.isDisruption:
+	case res.inherited != nil:
+		e = *res.inherited
+	case !res.runbook.isDisruption:
 		e.Stage = disruption.Returned
 	}
 
@@ -88,13 +88,13 @@ func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 		e.Runs = []string{f.Kube.CordonedByRun} // only this earlier run still owns a cordon
 	}
 	e.Runs = append(slices.Clip(e.Runs), step.RunID(ctx))
-	e.Stamp, e.End = s.describeRun().Stamp, ""
+	e.Stamp, e.End = res.describeRun().Stamp, ""
 
-	if s.work == nil {
-		s.work = f.Pack()
+	if res.work == nil {
+		res.work = f.Pack()
 	}
-	if s.work != nil {
-		e.Work = s.work
+	if res.work != nil {
+		e.Work = res.work
 	}
 	e.Services = cmp.Or(e.Services, baselineOfRun(ctx, f.ServiceBaseline))
 	return e
@@ -102,13 +102,13 @@ func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 
 // listPendingItems returns the inherited pending items that the run has not completed, and the
 // run's own.
-func (s *reservation) listPendingItems(
+func (res *reservation) listPendingItems(
 	ctx context.Context,
 	inherited []disruption.PendingItem,
 	next string,
 	hasChanged bool,
 ) []disruption.PendingItem {
-	p := s.runbook.procedure
+	p := res.runbook.procedure
 	hasReturned := step.Succeeded(ctx, stepid.Uncordon)
 	pendingItems := slices.DeleteFunc(slices.Clone(inherited), func(d disruption.PendingItem) bool {
 		if selectedOf(d).isWaivedBy(p.spec.Waive) {
@@ -128,12 +128,12 @@ func (s *reservation) listPendingItems(
 	for _, a := range p.facts.Actions {
 		if a.Phase == Returned {
 			remove(a.asPendingItem())
-			if !s.runbook.hasCompletedReturned(ctx, a) {
+			if !res.runbook.hasCompletedReturned(ctx, a) {
 				pendingItems = append(pendingItems, a.asPendingItem())
 			}
 			continue
 		}
-		d := s.pendingItemOfAction(ctx, a, next)
+		d := res.pendingItemOfAction(ctx, a, next)
 		succeededInThisRun := d.Succeeded && a.isPending()
 		if !hasChanged && !d.MayRun && !succeededInThisRun {
 			continue
@@ -152,21 +152,21 @@ func (s *reservation) listPendingItems(
 	for _, c := range slices.Concat(p.facts.allChecks(), p.facts.LaterChecks) {
 		isPending := c.Before.followsDisruption() && c.Name != checkCondition && !c.isWaivedBy(p.spec.Waive)
 		wasDisrupted := c.Name == checkWorkloads && hasUnrecoveredWorkloads(ctx)
-		isDue := hasChanged || wasDisrupted || !s.runbook.isDisruption
+		isDue := hasChanged || wasDisrupted || !res.runbook.isDisruption
 		if isPending && isDue {
 			remove(c.asPendingItem())
 			pendingItems = append(pendingItems, pendingItemOfCheck(ctx, c))
 		}
 		// A node that is back in service is not probed again.
-		if isNewPods(c.Use) && hasReturned && s.runbook.hasProbed.Load() {
+		if isNewPods(c.Use) && hasReturned && res.runbook.hasProbed.Load() {
 			remove(c.asPendingItem())
 		}
 	}
 	return pendingItems
 }
 
-func (s *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, next string) disruption.PendingItem {
-	p, d := s.runbook.procedure, a.asPendingItem()
+func (res *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, next string) disruption.PendingItem {
+	p, d := res.runbook.procedure, a.asPendingItem()
 	d.Succeeded = !a.hasOpenStep(ctx)
 	d.MayRun = !d.Succeeded && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
 		if r.Effect == lifecycle.Read {
@@ -175,7 +175,7 @@ func (s *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, 
 		return r.ID == next || mayStillRun(ctx, r.ID)
 	})
 
-	d.Boot = s.boots[a.Name]
+	d.Boot = res.boots[a.Name]
 	if a.Phase == Booted && a.Complete && !p.bootsNode() {
 		d.Boot = p.facts.Boot
 	}
@@ -198,18 +198,18 @@ func mayStillRun(ctx context.Context, id string) bool {
 
 // recordActionBoots records the ID of the boot in which each action of the Booted phase begins. If
 // the node is unreachable, it is queried again before later steps.
-func (s *reservation) recordActionBoots(ctx context.Context, next string) {
-	p := s.runbook.procedure
+func (res *reservation) recordActionBoots(ctx context.Context, next string) {
+	p := res.runbook.procedure
 	isNext := func(r journal.StepRecord) bool { return r.ID == next }
 	wasAttempted := func(r journal.StepRecord) bool { return step.WasAttempted(ctx, r.ID) }
 	for _, a := range p.facts.Actions {
 		isDue := slices.ContainsFunc(a.Steps, isNext)
 		if hasBegun := slices.ContainsFunc(a.Steps, wasAttempted); hasBegun {
-			isDue = s.boots[a.Name] == ""
+			isDue = res.boots[a.Name] == ""
 		}
 		if a.Phase == Booted && isDue {
 			id, _ := p.facts.newMachine(p.site).Inspect(ctx)
-			s.boots[a.Name] = id.Boot
+			res.boots[a.Name] = id.Boot
 		}
 	}
 }
@@ -306,14 +306,14 @@ func (r *runbook) ownsCordon(ctx context.Context, owner string) bool {
 }
 
 // finalStep returns the last final step of every run that writes a lock.
-func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
-	name := s.requester.node.Name
+func (res *reservation) finalStep(service kubenode.Service) lifecycle.Step {
+	name := res.requester.node.Name
 	return lifecycle.Step{
 		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
 		Summary: "unlock " + name + " if it is healthy or unchanged; otherwise record its pending checks and actions",
 		Help:    service.Help() + " The node stays locked.",
 		Do: func(ctx context.Context) error {
-			err := s.settle(ctx, service)
+			err := res.settle(ctx, service)
 			if errors.Is(err, disruption.ErrDisplaced) || errors.Is(err, disruption.ErrEnded) {
 				lifecycle.SetStepMessage(ctx, "this run no longer holds the node's lock")
 				return nil
@@ -324,22 +324,22 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 }
 
 // settle brings the node and its lock into the state in which the run should leave them.
-func (s *reservation) settle(ctx context.Context, service kubenode.Service) error {
-	r, hold := s.runbook, s.requester.hold
+func (res *reservation) settle(ctx context.Context, service kubenode.Service) error {
+	r, hold := res.runbook, res.requester.hold
 	hasFinished := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
 	isCleanedUp := r.describeOpenFinalSteps(ctx) == ""
 	isDone := hasFinished && isCleanedUp
-	s.isVerifying = false
+	res.isVerifying = false
 	if isDone && r.returns {
-		return s.endLock(ctx)
+		return res.endLock(ctx)
 	}
 	if node := r.facts.Node; isDone && node.Role == lifecycle.Standalone { // No cordon reminds the operator.
 		lifecycle.SetStepWarning(ctx, node.Name+" stays out of service; unlock it once it is up again")
 	}
 
 	var e *disruption.Lock
-	if err := s.write(ctx, func(ctx context.Context) error {
-		e = s.lockBefore(ctx, "")
+	if err := res.write(ctx, func(ctx context.Context) error {
+		e = res.lockBefore(ctx, "")
 		e.End = disruption.Failed
 		if isDone {
 			e.End = disruption.HandedOver
@@ -349,7 +349,7 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 		return err
 	}
 	if e == nil { // the lock table is unreadable
-		e = s.lockBefore(ctx, "")
+		e = res.lockBefore(ctx, "")
 	}
 
 	if e.Stage == disruption.Changed && e.NeedsTaint {
@@ -366,14 +366,14 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	if keepsLock {
 		return nil
 	}
-	return s.write(ctx, hold.End)
+	return res.write(ctx, hold.End)
 }
 
 // endLock removes the node's lock. A failure is ignored if the node has no lock, which happens when
 // the run was never able to write one.
-func (s *reservation) endLock(ctx context.Context) error {
-	c := s.requester
-	failure := s.write(ctx, c.hold.End)
+func (res *reservation) endLock(ctx context.Context) error {
+	c := res.requester
+	failure := res.write(ctx, c.hold.End)
 	if failure == nil {
 		return nil
 	}
@@ -389,12 +389,12 @@ func (s *reservation) endLock(ctx context.Context) error {
 
 // write updates the lock table from within a step. A damaged lock table only causes a warning, so
 // that it cannot prevent the repair of a node.
-func (s *reservation) write(ctx context.Context, change func(context.Context) error) error {
-	return lifecycle.Wait(ctx, "the lock table", s.requester.site.pollInterval(), step.SettleTimeout,
+func (res *reservation) write(ctx context.Context, change func(context.Context) error) error {
+	return lifecycle.Wait(ctx, "the lock table", res.requester.site.pollInterval(), step.SettleTimeout,
 		func(ctx context.Context) (bool, string, error) {
-			err := step.ChainChecks(s.bind, lifecycle.CheckLease, change)(ctx)
+			err := step.ChainChecks(res.bind, lifecycle.CheckLease, change)(ctx)
 			kind := lifecycle.KindOf(err)
-			isUnbound := err != nil && !s.isBound
+			isUnbound := err != nil && !res.isBound
 			switch {
 			case errors.Is(err, disruption.ErrBusy) || kind.Temporary():
 				return false, err.Error(), step.CheckInterrupted(ctx)

@@ -77,7 +77,7 @@ type MaintenanceLock struct {
 	Checks  []string `json:"checks,omitempty"`
 }
 
-func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.State != LockWaiting }
+func (l MaintenanceLock) isIdle() bool { return l.State != LockRunning && l.State != LockWaiting }
 
 // MaintenanceLocks returns the held locks, followed by the waiting requests in order. All programs
 // share them through the ConfigMap kube-system/lifecycle-maintenance-locks, or [Site].LockFile.

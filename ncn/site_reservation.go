@@ -31,21 +31,21 @@ func newRequester(site *Site, spec Spec, job string) *requester {
 	return &requester{site: site, spec: spec, hold: disruption.NewHold(site.lockStore(), site.Kube), subject: subject}
 }
 
-func (c *requester) setNode(node lifecycle.Node) {
-	c.node, c.subject.Node, c.subject.Role = node, node.Name, node.Role
+func (r *requester) setNode(node lifecycle.Node) {
+	r.node, r.subject.Node, r.subject.Role = node, node.Name, node.Role
 }
 
 // try makes one attempt to reserve the node. If the node would have to wait, try probes its health,
 // because a node that is already down needs no capacity, and a degraded one only has to wait for
 // work in progress.
-func (c *requester) try(ctx context.Context, need disruption.Need, unavailable []string) (disruption.Verdict, error) {
-	req, err := c.newRequest(ctx, need)
+func (r *requester) try(ctx context.Context, need disruption.Need, unavailable []string) (disruption.Verdict, error) {
+	req, err := r.newRequest(ctx, need)
 	if err != nil {
 		return disruption.Verdict{}, err
 	}
 	req.Unavailable = unavailable
-	req.Degraded = c.health == nodeDegraded && c.probeHealth(ctx) == nodeDegraded
-	v, err := c.hold.Try(ctx, req)
+	req.Degraded = r.health == nodeDegraded && r.probeHealth(ctx) == nodeDegraded
+	v, err := r.hold.Try(ctx, req)
 	if err != nil {
 		return v, err
 	}
@@ -54,10 +54,10 @@ func (c *requester) try(ctx context.Context, need disruption.Need, unavailable [
 		return v, nil
 	}
 
-	if c.health == nodeUnknown { // The API has recovered, so probe again before the node is refused.
-		c.probedAt = time.Time{}
+	if r.health == nodeUnknown { // The API has recovered, so probe again before the node is refused.
+		r.probedAt = time.Time{}
 	}
-	switch c.probeHealth(ctx) {
+	switch r.probeHealth(ctx) {
 	case nodeDown:
 		req.Need = disruption.Repair
 	case nodeDegraded:
@@ -65,74 +65,74 @@ func (c *requester) try(ctx context.Context, need disruption.Need, unavailable [
 	default:
 		return v, nil
 	}
-	return c.hold.Try(ctx, req)
+	return r.hold.Try(ctx, req)
 }
 
-func (c *requester) newRequest(ctx context.Context, need disruption.Need) (disruption.Request, error) {
-	if !c.hasGroup {
-		zone, err := c.site.readGroup(ctx, c.node)
-		c.subject.Zone = zone
+func (r *requester) newRequest(ctx context.Context, need disruption.Need) (disruption.Request, error) {
+	if !r.hasGroup {
+		zone, err := r.site.readGroup(ctx, r.node)
+		r.subject.Zone = zone
 		if err != nil {
 			return disruption.Request{}, err
 		}
-		c.hasGroup = true
+		r.hasGroup = true
 	}
-	limits := c.site.limitsOf(c.spec, c.subject.Zone)
-	return disruption.Request{Subject: c.subject, Need: need, Erases: c.spec.Op.Erases(), Limits: limits}, nil
+	limits := r.site.limitsOf(r.spec, r.subject.Zone)
+	return disruption.Request{Subject: r.subject, Need: need, Erases: r.spec.Op.Erases(), Limits: limits}, nil
 }
 
 // mayBypassTable reports whether the work may begin although the lock table has failed with err.
-func (c *requester) mayBypassTable(ctx context.Context, need disruption.Need, err error) bool {
-	return !errors.Is(err, disruption.ErrNewerFormat) && c.worksWithoutLock(ctx, need)
+func (r *requester) mayBypassTable(ctx context.Context, need disruption.Need, err error) bool {
+	return !errors.Is(err, disruption.ErrNewerFormat) && r.worksWithoutLock(ctx, need)
 }
 
 // worksWithoutLock reports whether the work may start while the lock table is unavailable. Repairs
 // must be possible then, because the Kubernetes API may itself depend on the broken node.
-func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) bool {
+func (r *requester) worksWithoutLock(ctx context.Context, need disruption.Need) bool {
 	switch need {
 	case disruption.Capacity:
-		return c.probeHealth(ctx) == nodeDown
+		return r.probeHealth(ctx) == nodeDown
 	case disruption.Repair:
 		return true
 	}
-	return !c.spec.Op.has(returnsToService)
+	return !r.spec.Op.has(returnsToService)
 }
 
 // mayUncordonWithoutReservation reports whether an uncordon may continue while the lock table is
 // read-only, for example because a ConfigMap webhook needs the cordoned node. A run updates its
 // lock before each change, so a node that the table shows as unchanged is safe to return to
 // service.
-func (c *requester) mayUncordonWithoutReservation(ctx context.Context) bool {
-	if !c.spec.Op.isOneOf(OpUncordon, OpUnlock) || c.spec.Force != "" {
+func (r *requester) mayUncordonWithoutReservation(ctx context.Context) bool {
+	if !r.spec.Op.isOneOf(OpUncordon, OpUnlock) || r.spec.Force != "" {
 		return false
 	}
-	table, err := disruption.Read(ctx, c.site.lockStore())
+	table, err := disruption.Read(ctx, r.site.lockStore())
 	if err != nil {
 		return false
 	}
-	lock, holder := table.Lock(c.node.Name), table.Holder(c.node.Name)
+	lock, holder := table.Lock(r.node.Name), table.Holder(r.node.Name)
 	isIntact := lock == nil || lock.IsIntact()
-	isFree := holder == nil || holder.Job == c.subject.Job || disruption.SeemsDead(holder.Renewed)
+	isFree := holder == nil || holder.Job == r.subject.Job || disruption.SeemsDead(holder.Renewed)
 	return isIntact && isFree
 }
 
 // hasStalled reports whether a stalled wait has exceeded its grace period. The grace period gives a
 // restarting program, or the next operation of a step-by-step rebuild, time to take over its lock.
-func (c *requester) hasStalled() bool { return c.hasStalledFor(24 * c.site.pollInterval()) }
+func (r *requester) hasStalled() bool { return r.hasStalledFor(24 * r.site.pollInterval()) }
 
-func (c *requester) hasStalledFor(limit time.Duration) bool {
-	c.stalledSince = cmp.Or(c.stalledSince, time.Now())
-	return time.Since(c.stalledSince) >= limit
+func (r *requester) hasStalledFor(limit time.Duration) bool {
+	r.stalledSince = cmp.Or(r.stalledSince, time.Now())
+	return time.Since(r.stalledSince) >= limit
 }
 
 // trackWait records how long the wait has been stalled on locks that no controller is working on.
 // It returns an error once waiting is pointless.
-func (c *requester) trackWait(v disruption.Verdict) error {
+func (r *requester) trackWait(v disruption.Verdict) error {
 	hasFailed := func(e disruption.Lock) bool { return e.End == disruption.Failed || e.End == disruption.Skipped }
 	switch {
 	case v.Stuck == nil:
-		c.stalledSince = time.Time{}
-	case slices.ContainsFunc(v.Stuck, hasFailed) || c.hasStalled():
+		r.stalledSince = time.Time{}
+	case slices.ContainsFunc(v.Stuck, hasFailed) || r.hasStalled():
 		return newDisruptionLimitError(v)
 	}
 	return nil
@@ -150,16 +150,16 @@ const (
 
 // probeHealth returns the node's health. A result that bypasses a limit is cached for only one
 // polling interval, and other results for several minutes.
-func (c *requester) probeHealth(ctx context.Context) nodeHealth {
-	lifetime := c.site.pollInterval()
-	if c.health == nodeInService || c.health == nodeUnknown {
+func (r *requester) probeHealth(ctx context.Context) nodeHealth {
+	lifetime := r.site.pollInterval()
+	if r.health == nodeInService || r.health == nodeUnknown {
 		lifetime *= 60
 	}
-	if time.Since(c.probedAt) >= lifetime {
-		c.health = newFencedSite(c.site).readNodeHealth(ctx, c.node)
-		c.probedAt = time.Now()
+	if time.Since(r.probedAt) >= lifetime {
+		r.health = newFencedSite(r.site).readNodeHealth(ctx, r.node)
+		r.probedAt = time.Now()
 	}
-	return c.health
+	return r.health
 }
 
 // readNodeHealth queries the node, its BMC and the cluster. Probing the node alone is not enough,

@@ -155,69 +155,69 @@ func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsh
 	return isReady && counts, err
 }
 
-func (s *observation) identify(ctx context.Context, m machine.Machine) error {
+func (o *observation) identify(ctx context.Context, m machine.Machine) error {
 	id, err := m.Inspect(ctx)
 	if err != nil {
 		return err
 	}
 	if err := m.CheckXNameAndUUID(id); err != nil {
-		s.isForeign = id.XName != "" // A system whose first boot failed has no xname.
+		o.isForeign = id.XName != "" // A system whose first boot failed has no xname.
 		return err
 	}
-	s.id = id
+	o.id = id
 	return nil
 }
 
 // hasNoReply reports whether nothing at all has responded at the node's address.
-func (s observation) hasNoReply() bool {
-	return errors.Is(s.nodeErr, lifecycle.Unavailable) || lifecycle.KindOf(s.nodeErr) == lifecycle.Timeout
+func (o observation) hasNoReply() bool {
+	return errors.Is(o.nodeErr, lifecycle.Unavailable) || lifecycle.KindOf(o.nodeErr) == lifecycle.Timeout
 }
 
 // filesOrOnNode returns where the node's files are. If the store was not read, they are
 // assumed to be on the node.
-func (s observation) filesOrOnNode() files.State { return *cmp.Or(s.files, &files.State{OnNode: true}) }
+func (o observation) filesOrOnNode() files.State { return *cmp.Or(o.files, &files.State{OnNode: true}) }
 
 // state classifies the observation. It does no I/O.
-func (s observation) state() state {
-	return state{Reachability: s.reach(), System: s.system(), Armed: s.next.Armed, InUse: s.isInUse}
+func (o observation) state() state {
+	return state{Reachability: o.reach(), System: o.system(), Armed: o.next.Armed, InUse: o.isInUse}
 }
 
-func (s observation) reach() Reachability {
-	isOff := s.powerErr == nil && s.power == power.Off
+func (o observation) reach() Reachability {
+	isOff := o.powerErr == nil && o.power == power.Off
 	switch {
-	case s.id.Boot != "":
+	case o.id.Boot != "":
 		return NodeReachable
-	case s.nodeErr == nil, step.IsRunnerFailure(s.nodeErr):
+	case o.nodeErr == nil, step.IsRunnerFailure(o.nodeErr):
 		return ""
-	case s.isForeign:
+	case o.isForeign:
 		return NodeForeign
-	case isOff && s.isListed:
+	case isOff && o.isListed:
 		return NodeReportedOff
 	case isOff:
 		return NodeOff
-	case s.isListed:
+	case o.isListed:
 		return NodeAlive
-	case isAccessRefused(s.nodeErr):
+	case isAccessRefused(o.nodeErr):
 		return NodeDenied
 	}
 	return NodeUnreachable
 }
 
-func (s observation) system() System {
-	stage := s.id.Mark.Stage
-	isMissingFiles := s.files != nil && !s.files.OnNode
+func (o observation) system() System {
+	stage := o.id.Mark.Stage
+	isMissingFiles := o.files != nil && !o.files.OnNode
 	switch {
-	case s.id.Boot == "":
+	case o.id.Boot == "":
 		return ""
-	case s.id.Wiped != "" && s.id.Ceph != "":
+	case o.id.Wiped != "" && o.id.Ceph != "":
 		return SystemWipedInUse
-	case s.id.Wiped != "":
+	case o.id.Wiped != "":
 		return SystemWiped
 	case stage == files.Restoring || isMissingFiles:
 		return SystemAwaitingRestore
 	case stage == files.Returning:
 		return SystemRestored
-	case stage == files.Restored || s.files != nil:
+	case stage == files.Restored || o.files != nil:
 		return SystemOK
 	}
 	return ""

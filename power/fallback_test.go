@@ -34,18 +34,18 @@ type hookedController struct {
 	count   map[powertest.Op]int
 }
 
-func (s *hookedController) callWithHook(ctx context.Context, c powertest.Call, do func() error) (err error) {
+func (hc *hookedController) callWithHook(ctx context.Context, c powertest.Call, do func() error) (err error) {
 	defer func() {
 		what := string(c.Op)
 		if c.Op == powertest.Do {
 			what = string(c.Action)
 		}
-		s.fixture.said = append(s.fixture.said, fmt.Sprintf("%s by %d: %s", what, s.number, lifecycle.KindOf(err)))
+		hc.fixture.said = append(hc.fixture.said, fmt.Sprintf("%s by %d: %s", what, hc.number, lifecycle.KindOf(err)))
 	}()
-	s.count[c.Op]++
-	c.N = s.count[c.Op]
-	if s.hook != nil {
-		effect, err := s.hook(ctx, c)
+	hc.count[c.Op]++
+	c.N = hc.count[c.Op]
+	if hc.hook != nil {
+		effect, err := hc.hook(ctx, c)
 		if effect && err != nil {
 			_ = do()
 		}
@@ -56,31 +56,31 @@ func (s *hookedController) callWithHook(ctx context.Context, c powertest.Call, d
 	return do()
 }
 
-func (s *hookedController) State(ctx context.Context, bmc power.BMC) (state power.State, err error) {
-	err = s.callWithHook(ctx, powertest.Call{Op: powertest.State}, func() (err error) {
-		state, err = s.Machine.State(ctx, bmc)
+func (hc *hookedController) State(ctx context.Context, bmc power.BMC) (state power.State, err error) {
+	err = hc.callWithHook(ctx, powertest.Call{Op: powertest.State}, func() (err error) {
+		state, err = hc.Machine.State(ctx, bmc)
 		return err
 	})
 	return state, err
 }
 
-func (s *hookedController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	return s.callWithHook(ctx, powertest.Call{Op: powertest.Do, Action: a}, func() error {
-		return s.Machine.Do(ctx, bmc, a)
+func (hc *hookedController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	return hc.callWithHook(ctx, powertest.Call{Op: powertest.Do, Action: a}, func() error {
+		return hc.Machine.Do(ctx, bmc, a)
 	})
 }
 
-func (s *hookedController) BootOverride(ctx context.Context, bmc power.BMC) (b power.Boot, err error) {
-	err = s.callWithHook(ctx, powertest.Call{Op: powertest.Boot}, func() (err error) {
-		b, err = s.Machine.BootOverride(ctx, bmc)
+func (hc *hookedController) BootOverride(ctx context.Context, bmc power.BMC) (b power.Boot, err error) {
+	err = hc.callWithHook(ctx, powertest.Call{Op: powertest.Boot}, func() (err error) {
+		b, err = hc.Machine.BootOverride(ctx, bmc)
 		return err
 	})
 	return b, err
 }
 
-func (s *hookedController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	return s.callWithHook(ctx, powertest.Call{Op: powertest.SetBoot, Boot: b}, func() error {
-		return s.Machine.SetBoot(ctx, bmc, b)
+func (hc *hookedController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
+	return hc.callWithHook(ctx, powertest.Call{Op: powertest.SetBoot, Boot: b}, func() error {
+		return hc.Machine.SetBoot(ctx, bmc, b)
 	})
 }
 

@@ -174,65 +174,65 @@ type lockCheckingController struct {
 }
 
 // State asks the BMC.
-func (g *lockCheckingController) State(ctx context.Context, bmc BMC) (State, error) {
-	if err := g.validate(bmc); err != nil {
+func (c *lockCheckingController) State(ctx context.Context, bmc BMC) (State, error) {
+	if err := c.validate(bmc); err != nil {
 		return "", err
 	}
-	return g.ctl.State(ctx, bmc)
+	return c.ctl.State(ctx, bmc)
 }
 
 // BootOverride asks the BMC.
-func (g *lockCheckingController) BootOverride(ctx context.Context, bmc BMC) (Boot, error) {
-	if err := g.validate(bmc); err != nil {
+func (c *lockCheckingController) BootOverride(ctx context.Context, bmc BMC) (Boot, error) {
+	if err := c.validate(bmc); err != nil {
 		return Boot{}, err
 	}
-	return g.ctl.BootOverride(ctx, bmc)
+	return c.ctl.BootOverride(ctx, bmc)
 }
 
 // Do sends the command if the lock permits.
-func (g *lockCheckingController) Do(ctx context.Context, bmc BMC, a Action) error {
-	if err := g.authorizeWrite(ctx, bmc, string(a)); err != nil {
+func (c *lockCheckingController) Do(ctx context.Context, bmc BMC, a Action) error {
+	if err := c.authorizeWrite(ctx, bmc, string(a)); err != nil {
 		return err
 	}
-	return g.ctl.Do(ctx, bmc, a)
+	return c.ctl.Do(ctx, bmc, a)
 }
 
 // SetBoot writes the boot override if the lock permits.
-func (g *lockCheckingController) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
-	if err := g.authorizeWrite(ctx, bmc, "boot from "+b.String()); err != nil {
+func (c *lockCheckingController) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
+	if err := c.authorizeWrite(ctx, bmc, "boot from "+b.String()); err != nil {
 		return err
 	}
-	return g.ctl.SetBoot(ctx, bmc, b)
+	return c.ctl.SetBoot(ctx, bmc, b)
 }
 
-func (g *lockCheckingController) validate(bmc BMC) error {
-	if err := validateArgs(g.ctl, bmc, nil); err != nil {
+func (c *lockCheckingController) validate(bmc BMC) error {
+	if err := validateArgs(c.ctl, bmc, nil); err != nil {
 		return err
 	}
-	if g.locks == nil {
+	if c.locks == nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"no lock service (power.Locks is nil): create one, for example with csm.NewLocks, "+
 				"or remove the Guard"), bmc.String())
 	}
-	return g.err
+	return c.err
 }
 
 // CheckWritePermitted implements [Controller].
-func (g *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BMC) error {
-	if _, _, err := g.lookUpAndCheckLock(ctx, bmc, "a command"); err != nil {
+func (c *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BMC) error {
+	if _, _, err := c.lookUpAndCheckLock(ctx, bmc, "a command"); err != nil {
 		return err
 	}
-	return g.ctl.CheckWritePermitted(ctx, bmc)
+	return c.ctl.CheckWritePermitted(ctx, bmc)
 }
 
 // authorizeWrite returns an error if a write is refused. The error's kind tells the caller that
 // nothing was sent.
-func (g *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
-	against, because, err := g.lookUpAndCheckLock(ctx, bmc, write)
-	if err != nil || against == "" || g.record == nil {
+func (c *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
+	against, because, err := c.lookUpAndCheckLock(ctx, bmc, write)
+	if err != nil || against == "" || c.record == nil {
 		return err
 	}
-	if err := g.record(ctx, Override{BMC: bmc, Write: write, Refusal: against, Reason: because}); err != nil {
+	if err := c.record(ctx, Override{BMC: bmc, Write: write, Refusal: against, Reason: because}); err != nil {
 		return lifecycle.Wrap(lifecycle.Unavailable.Errorf(
 			"%q was not sent, because the override (%s) could not be recorded: %w", write, against, err), bmc.String())
 	}
@@ -241,27 +241,27 @@ func (g *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, wr
 
 // lookUpAndCheckLock looks up the lock. For a permitted write it returns the overridden objection
 // and the reason, if any; else the refusal.
-func (g *lockCheckingController) lookUpAndCheckLock(
+func (c *lockCheckingController) lookUpAndCheckLock(
 	ctx context.Context, bmc BMC, write string,
 ) (against, because string, err error) {
-	if err := g.validate(bmc); err != nil {
+	if err := c.validate(bmc); err != nil {
 		return "", "", err
 	}
 	asked, cancel := context.WithTimeout(ctx, lockTimeout)
-	lock, err := g.locks.LookupLock(asked, bmc)
+	lock, err := c.locks.LookupLock(asked, bmc)
 	cancel()
 	if ended := ctx.Err(); ended != nil {
 		return "", "", lifecycle.Wrap(lifecycle.Unavailable.Errorf(
 			"%q was not sent: stopped while its lock was looked up: %w", write, ended), bmc.String())
 	}
 	if err != nil {
-		return g.allowOrRefuseUnknownLock(bmc, write, err)
+		return c.allowOrRefuseUnknownLock(bmc, write, err)
 	}
-	return g.checkLockAllowsWrite(bmc, write, lock)
+	return c.checkLockAllowsWrite(bmc, write, lock)
 }
 
 // checkLockAllowsWrite decides about a write after the lock was looked up.
-func (g *lockCheckingController) checkLockAllowsWrite(
+func (c *lockCheckingController) checkLockAllowsWrite(
 	bmc BMC, write string, lock Lock,
 ) (against, because string, err error) {
 	free := func(how string) string {
@@ -281,8 +281,8 @@ func (g *lockCheckingController) checkLockAllowsWrite(
 		return "", "", refuse(free("wait for the end of that work, or have the reservation removed"))
 	case lock.Disabled:
 		return "", "", refuse(free("find out why, and have reservations enabled again"))
-	case lock.Locked && g.allowLockedReason != "":
-		return lock.String(), g.allowLockedReason, nil
+	case lock.Locked && c.allowLockedReason != "":
+		return lock.String(), c.allowLockedReason, nil
 	case lock.Locked:
 		err := refuse(free("have it unlocked") + ", or work under a reservation of your own; a site that keeps all " +
 			"its nodes locked can use power.AllowLocked")
@@ -292,19 +292,19 @@ func (g *lockCheckingController) checkLockAllowsWrite(
 }
 
 // allowOrRefuseUnknownLock decides about a write after the lookup of the lock failed.
-func (g *lockCheckingController) allowOrRefuseUnknownLock(
+func (c *lockCheckingController) allowOrRefuseUnknownLock(
 	bmc BMC, write string, cause error,
 ) (against, because string, err error) {
 	kind, advice := lifecycle.KindOf(cause), "make sure that the lock can be looked up"
 	switch {
-	case kind == lifecycle.NotFound && g.allowUnlistedReason != "" && slices.Contains(g.unlistedNames, bmc.String()):
-		return "the lock is unknown: " + cause.Error(), g.allowUnlistedReason, nil
+	case kind == lifecycle.NotFound && c.allowUnlistedReason != "" && slices.Contains(c.unlistedNames, bmc.String()):
+		return "the lock is unknown: " + cause.Error(), c.allowUnlistedReason, nil
 	case kind == lifecycle.NotFound:
 		advice = "check the BMC's name, or permit this BMC with power.AllowUnlisted"
 		cause = lifecycle.WrapOption(cause, "power.AllowUnlisted")
 	case kind == lifecycle.Unavailable || kind == lifecycle.Timeout:
-		if g.serviceDownReason != "" {
-			return "the lock cannot be looked up: " + cause.Error(), g.serviceDownReason, nil
+		if c.serviceDownReason != "" {
+			return "the lock cannot be looked up: " + cause.Error(), c.serviceDownReason, nil
 		}
 		advice = "retry later, or use power.AllowLockServiceDown if nobody else can be working on the node"
 		cause = lifecycle.WrapOption(cause, "power.AllowLockServiceDown")

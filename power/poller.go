@@ -37,85 +37,85 @@ func runWithPoller(
 	return f(ctx, w)
 }
 
-// pollState reads the state once. A temporary failure is stored in w.lastErr, and the state is "".
-func (w *poller) pollState(ctx context.Context) (State, error) {
+// pollState reads the state once. A temporary failure is stored in p.lastErr, and the state is "".
+func (p *poller) pollState(ctx context.Context) (State, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	s, err := w.ctl.State(ctx, w.bmc)
-	w.lastErr = err
+	s, err := p.ctl.State(ctx, p.bmc)
+	p.lastErr = err
 	if err == nil {
-		w.lastState = s
+		p.lastState = s
 		return s, nil
 	}
 	if isPermanent(err) {
-		return "", lifecycle.Wrap(err, w.bmc.String())
+		return "", lifecycle.Wrap(err, p.bmc.String())
 	}
 	return "", nil
 }
 
 // sendCommand sends one command, and reports whether the BMC may have received it. After false and
 // a nil error, the command can be sent again at the next poll.
-func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error) {
+func (p *poller) sendCommand(ctx context.Context, a Action) (had bool, err error) {
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err = w.ctl.Do(call, w.bmc, a)
-	w.lastCommandErr = err
+	err = p.ctl.Do(call, p.bmc, a)
+	p.lastCommandErr = err
 	lacksSoftOff := a == ActionSoftOff && lifecycle.KindOf(err) == lifecycle.Invalid
 	switch {
-	case lacksSoftOff && w.o.shutdownFallback != nil:
-		w.lastCommandErr = nil
-		if err := w.o.shutdownFallback(ctx); err != nil {
+	case lacksSoftOff && p.o.shutdownFallback != nil:
+		p.lastCommandErr = nil
+		if err := p.o.shutdownFallback(ctx); err != nil {
 			return false, err
 		}
 	case isPermanent(err), lifecycle.KindOf(err) == lifecycle.Canceled && call.Err() == nil: // canceled by a wrapper
-		return false, lifecycle.Wrap(err, w.bmc.String())
+		return false, lifecycle.Wrap(err, p.bmc.String())
 	case isTemporaryRefusal(err):
 		return false, nil
 	}
-	w.sends++
+	p.sends++
 	return true, nil
 }
 
 // waitForNextPoll waits until the next poll and reports progress. When the wait is over, it returns
 // an error.
-func (w *poller) waitForNextPoll(ctx context.Context, want string) error {
-	w.o.progress(w.bmc.String()+" "+want, w.describeProgress())
-	interval := w.interval
-	w.interval = min(2*w.interval, max(w.o.maxPoll, w.o.initialPoll))
+func (p *poller) waitForNextPoll(ctx context.Context, want string) error {
+	p.o.progress(p.bmc.String()+" "+want, p.describeProgress())
+	interval := p.interval
+	p.interval = min(2*p.interval, max(p.o.maxPoll, p.o.initialPoll))
 	if clock.Sleep(ctx, interval) != nil {
-		return w.timeoutError(want)
+		return p.timeoutError(want)
 	}
 	return nil
 }
 
 // timeoutError returns the error for a wait that has ended, with the last observations.
-func (w *poller) timeoutError(want string) error {
-	kind, how := lifecycle.Timeout, fmt.Sprintf("waited %v", time.Since(w.start).Round(time.Millisecond))
-	cause := cmp.Or(w.lastErr, w.lastCommandErr)
-	if err := w.caller.Err(); err != nil {
+func (p *poller) timeoutError(want string) error {
+	kind, how := lifecycle.Timeout, fmt.Sprintf("waited %v", time.Since(p.start).Round(time.Millisecond))
+	cause := cmp.Or(p.lastErr, p.lastCommandErr)
+	if err := p.caller.Err(); err != nil {
 		kind, how, cause = lifecycle.KindOf(err), "stopped waiting", err
 	}
 	if cause == nil {
 		cause = errors.New("look at the machine's console and at the BMC's event log")
 	}
 	return lifecycle.Wrap(kind.Errorf("%s for the machine of the BMC at %s %s; %s: %w",
-		how, w.bmc.Host, want, w.describeLastState(), cause), w.bmc.String())
+		how, p.bmc.Host, want, p.describeLastState(), cause), p.bmc.String())
 }
 
-func (w *poller) describeProgress() string {
-	s := w.describeLastState()
-	if err := cmp.Or(w.lastErr, w.lastCommandErr); err != nil {
+func (p *poller) describeProgress() string {
+	s := p.describeLastState()
+	if err := cmp.Or(p.lastErr, p.lastCommandErr); err != nil {
 		s += ": " + err.Error()
 	}
 	return s
 }
 
-func (w *poller) describeLastState() string {
+func (p *poller) describeLastState() string {
 	state := "it never reported its state"
-	if w.lastState != "" {
-		state = "last seen " + string(w.lastState)
+	if p.lastState != "" {
+		state = "last seen " + string(p.lastState)
 	}
-	return fmt.Sprintf("%s, commands sent: %d", state, w.sends)
+	return fmt.Sprintf("%s, commands sent: %d", state, p.sends)
 }
 
 // isPermanent reports whether a retry is useless.

@@ -618,30 +618,30 @@ type singleCallerController struct {
 	busy atomic.Bool
 }
 
-func (j *singleCallerController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
-	if !j.busy.CompareAndSwap(false, true) {
+func (c *singleCallerController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
+	if !c.busy.CompareAndSwap(false, true) {
 		return "", lifecycle.Unavailable.Errorf("no session left")
 	}
-	defer j.busy.Store(false)
+	defer c.busy.Store(false)
 	time.Sleep(time.Millisecond)
-	return j.Machine.State(ctx, bmc)
+	return c.Machine.State(ctx, bmc)
 }
 
 // cycleTurnsOnController turns a machine on when asked to cycle it.
 type cycleTurnsOnController struct{ *powertest.Machine }
 
-func (e cycleTurnsOnController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+func (c cycleTurnsOnController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	if a == power.ActionCycle {
 		a = power.ActionOn
 	}
-	return e.Machine.Do(ctx, bmc, a)
+	return c.Machine.Do(ctx, bmc, a)
 }
 
 // contextIgnoringController ignores its context.
 type contextIgnoringController struct{ *powertest.Machine }
 
-func (s contextIgnoringController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	return s.Machine.Do(context.WithoutCancel(ctx), bmc, a)
+func (c contextIgnoringController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	return c.Machine.Do(context.WithoutCancel(ctx), bmc, a)
 }
 
 // newPowerStrip returns a device that can only switch on and off.

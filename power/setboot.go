@@ -66,13 +66,13 @@ func adviceForLostOverride(asked, kept Boot) error {
 
 // clearUnwantedPersistentOverride removes a one-time override that the BMC made persistent, and
 // returns a note for the error.
-func (w *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kept Boot) string {
+func (p *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kept Boot) string {
 	if asked.Persistent || !kept.Persistent || kept.Device == DeviceNone {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
-	if err := w.ctl.SetBoot(ctx, w.bmc, Boot{Device: DeviceNone}); err != nil {
+	if err := p.ctl.SetBoot(ctx, p.bmc, Boot{Device: DeviceNone}); err != nil {
 		return fmt.Sprintf(", and refused to clear it (%v)", err)
 	}
 	return " and was told to clear it"
@@ -80,42 +80,42 @@ func (w *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kep
 
 // writeAndVerifyBootOverride writes the override once, and reads it back until it matches or the
 // retry interval is over.
-func (w *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept Boot, err error) {
+func (p *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept Boot, err error) {
 	want := "to keep the boot override " + b.String()
 	call, cancel := context.WithTimeout(ctx, callTimeout)
-	err = w.ctl.SetBoot(call, w.bmc, b)
+	err = p.ctl.SetBoot(call, p.bmc, b)
 	cancel()
-	w.lastErr = err
+	p.lastErr = err
 	switch {
 	case err != nil && isPermanent(err):
-		return kept, lifecycle.Wrap(err, w.bmc.String())
+		return kept, lifecycle.Wrap(err, p.bmc.String())
 	case isTemporaryRefusal(err):
-		return kept, w.waitForNextPoll(ctx, want) // nothing was written, so reading back would prove nothing
+		return kept, p.waitForNextPoll(ctx, want) // nothing was written, so reading back would prove nothing
 	}
-	w.sends++
-	w.interval = w.o.initialPoll
-	for end := time.Now().Add(w.o.retryIntervalOr(bootRetryInterval)); ; {
-		kept, err = w.readBootOverride(ctx)
-		if err != nil || w.o.acceptsOverride(kept, b) || !time.Now().Before(end) {
+	p.sends++
+	p.interval = p.o.initialPoll
+	for end := time.Now().Add(p.o.retryIntervalOr(bootRetryInterval)); ; {
+		kept, err = p.readBootOverride(ctx)
+		if err != nil || p.o.acceptsOverride(kept, b) || !time.Now().Before(end) {
 			return kept, err
 		}
-		if err := w.waitForNextPoll(ctx, want); err != nil {
+		if err := p.waitForNextPoll(ctx, want); err != nil {
 			return kept, err
 		}
 	}
 }
 
-// readBootOverride reads the override. A temporary failure is stored in w.lastErr.
-func (w *poller) readBootOverride(ctx context.Context) (Boot, error) {
+// readBootOverride reads the override. A temporary failure is stored in p.lastErr.
+func (p *poller) readBootOverride(ctx context.Context) (Boot, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	kept, err := w.ctl.BootOverride(ctx, w.bmc)
-	w.lastErr = err
+	kept, err := p.ctl.BootOverride(ctx, p.bmc)
+	p.lastErr = err
 	switch {
 	case err == nil:
 		return kept, nil
 	case isPermanent(err):
-		return Boot{}, lifecycle.Wrap(err, w.bmc.String())
+		return Boot{}, lifecycle.Wrap(err, p.bmc.String())
 	}
 	return Boot{}, nil
 }

@@ -48,11 +48,11 @@ func SameUUID(a, b string) bool {
 }
 
 // SystemUUID implements [Controller]. A read needs no lookup of the lock.
-func (g *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
-	if err := g.validate(bmc); err != nil {
+func (c *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
+	if err := c.validate(bmc); err != nil {
 		return "", err
 	}
-	return SystemUUID(ctx, g.ctl, bmc)
+	return SystemUUID(ctx, c.ctl, bmc)
 }
 
 // SystemUUID implements [Controller]. When a Controller has no UUID, the next one is tried.

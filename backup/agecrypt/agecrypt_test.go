@@ -42,11 +42,11 @@ type stubCredentials struct {
 	err  error
 }
 
-func (w *stubCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
-	if w.err != nil {
-		return lifecycle.Credential{}, w.err
+func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+	if c.err != nil {
+		return lifecycle.Credential{}, c.err
 	}
-	key, ok := w.keys[name]
+	key, ok := c.keys[name]
 	if !ok {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no credential %q", name)
 	}
@@ -307,7 +307,7 @@ func TestWrappedStoreNeverStoresPlaintext(t *testing.T) {
 
 type errorReader struct{ err error }
 
-func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
+func (r errorReader) Read([]byte) (int, error) { return 0, r.err }
 
 // Open refuses archives that were changed, cut off or extended, without help of the manifest.
 func TestOpenAuthenticates(t *testing.T) {
@@ -358,8 +358,8 @@ func TestConfigIsSafeToPrint(t *testing.T) {
 
 type keyCredentials struct{ Key lifecycle.Secret }
 
-func (v keyCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
-	return lifecycle.Credential{Password: v.Key}, nil
+func (c keyCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
+	return lifecycle.Credential{Password: c.Key}, nil
 }
 
 // FuzzOpen gives Open any bytes.

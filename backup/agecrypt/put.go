@@ -38,14 +38,14 @@ type encryptedOnlyReader struct {
 	err  error
 }
 
-func (g *encryptedOnlyReader) Read(p []byte) (int, error) {
-	if g.rest == nil {
-		g.rest, g.err = requireAgeHeader(g.r)
+func (r *encryptedOnlyReader) Read(p []byte) (int, error) {
+	if r.rest == nil {
+		r.rest, r.err = requireAgeHeader(r.r)
 	}
-	if g.err != nil {
-		return 0, g.err
+	if r.err != nil {
+		return 0, r.err
 	}
-	return g.rest.Read(p)
+	return r.rest.Read(p)
 }
 
 func requireAgeHeader(r io.Reader) (io.Reader, error) {

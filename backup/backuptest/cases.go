@@ -117,13 +117,13 @@ type failingReader struct {
 	err error
 }
 
-func (b *failingReader) Read(p []byte) (int, error) {
-	if b.n == 0 {
-		return 0, b.err
+func (r *failingReader) Read(p []byte) (int, error) {
+	if r.n == 0 {
+		return 0, r.err
 	}
-	n := min(b.n, len(p))
+	n := min(r.n, len(p))
 	clear(p[:n])
-	b.n -= n
+	r.n -= n
 	return n, nil
 }
 

@@ -24,8 +24,8 @@ type recordingTB struct {
 }
 
 func (*recordingTB) Helper() {}
-func (f *recordingTB) Errorf(format string, args ...any) {
-	f.all = append(f.all, fmt.Sprintf(format, args...))
+func (rt *recordingTB) Errorf(format string, args ...any) {
+	rt.all = append(rt.all, fmt.Sprintf(format, args...))
 }
 
 // faultyStore is a store with one fault.
@@ -35,17 +35,17 @@ type faultyStore struct {
 	list func(objects []backup.Object) []backup.Object
 }
 
-func (b faultyStore) Put(ctx context.Context, key string, r io.Reader) error {
-	if b.put != nil {
-		return b.put(b.Store, ctx, key, r)
+func (s faultyStore) Put(ctx context.Context, key string, r io.Reader) error {
+	if s.put != nil {
+		return s.put(s.Store, ctx, key, r)
 	}
-	return b.Store.Put(ctx, key, r)
+	return s.Store.Put(ctx, key, r)
 }
 
-func (b faultyStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	objects, err := b.Store.List(ctx, prefix)
-	if b.list != nil {
-		objects = b.list(objects)
+func (s faultyStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+	objects, err := s.Store.List(ctx, prefix)
+	if s.list != nil {
+		objects = s.list(objects)
 	}
 	return objects, err
 }
@@ -53,8 +53,8 @@ func (b faultyStore) List(ctx context.Context, prefix string) ([]backup.Object, 
 // earlyEOFReader mistakes a read of zero bytes for the end of the stream.
 type earlyEOFReader struct{ r io.Reader }
 
-func (i earlyEOFReader) Read(p []byte) (int, error) {
-	n, err := i.r.Read(p)
+func (e earlyEOFReader) Read(p []byte) (int, error) {
+	n, err := e.r.Read(p)
 	if n == 0 && err == nil {
 		err = io.EOF
 	}

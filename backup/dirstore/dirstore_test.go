@@ -135,7 +135,7 @@ func TestReaderFails(t *testing.T) {
 
 type errorReader struct{ err error }
 
-func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
+func (r errorReader) Read([]byte) (int, error) { return 0, r.err }
 
 func TestStaleTempFilesAreRemoved(t *testing.T) {
 	dir := t.TempDir()

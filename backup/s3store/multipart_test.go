@@ -94,7 +94,7 @@ func (e *earlyEOFReader) Read(p []byte) (int, error) {
 
 type errorReader struct{ err error }
 
-func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
+func (r errorReader) Read([]byte) (int, error) { return 0, r.err }
 
 // The reader's error comes out with its kind; nothing is stored, and no upload is left.
 func TestReaderFails(t *testing.T) {

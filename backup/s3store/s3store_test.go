@@ -32,13 +32,13 @@ type rotatingCredentials struct {
 	asked   atomic.Int32
 }
 
-func (k *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
-	k.asked.Add(1)
+func (rc *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+	rc.asked.Add(1)
 	if name != "s3" {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", name)
 	}
 	c := lifecycle.Credential{Username: "old", Password: lifecycle.NewSecret(canary)}
-	if k.rotated.Load() {
+	if rc.rotated.Load() {
 		c.Username = "new"
 	}
 	return c, nil
@@ -447,7 +447,7 @@ func TestCredentialsRotateInUpload(t *testing.T) {
 // callbackReader is called when it is read.
 type callbackReader func()
 
-func (h callbackReader) Read([]byte) (int, error) { h(); return 0, io.EOF }
+func (r callbackReader) Read([]byte) (int, error) { r(); return 0, io.EOF }
 
 func TestNoCredentials(t *testing.T) {
 	srv := newFakeS3(t, dialect{}, false)

@@ -29,30 +29,30 @@ type faultyContent struct {
 	puts  map[string]int
 }
 
-func (m *faultyContent) putFile(_ context.Context, name string, data []byte) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.files[name] = slices.Clone(data)
-	m.puts[name]++
+func (c *faultyContent) putFile(_ context.Context, name string, data []byte) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.files[name] = slices.Clone(data)
+	c.puts[name]++
 	return nil
 }
 
-func (m *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	if err := ctx.Err(); err != nil && m.fault != "says Internal" {
+func (c *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+	if err := ctx.Err(); err != nil && c.fault != "says Internal" {
 		return nil, err
 	} else if err != nil {
 		return nil, fmt.Errorf("%s", err)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.fault == "cleans names" {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.fault == "cleans names" {
 		name = strings.TrimSuffix(strings.ReplaceAll(name, "//", "/"), "/")
 	}
-	if m.fault == "folds case" {
+	if c.fault == "folds case" {
 		name = strings.ToLower(name)
 	}
-	data, ok := m.files[name]
-	if !ok && m.fault == "has no kinds" {
+	data, ok := c.files[name]
+	if !ok && c.fault == "has no kinds" {
 		return nil, fs.ErrNotExist
 	}
 	if !ok {
@@ -60,9 +60,9 @@ func (m *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, e
 	}
 	f := &bootsrv.File{
 		Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: time.Unix(1, 0),
-		Version: fmt.Sprint(m.puts[name]),
+		Version: fmt.Sprint(c.puts[name]),
 	}
-	switch m.fault {
+	switch c.fault {
 	case "version of the size":
 		f.Version = fmt.Sprint(len(data))
 	case "version of the read":
@@ -79,54 +79,54 @@ type memoryBody struct{ *bytes.Reader }
 
 func (memoryBody) Close() error { return nil }
 
-func (m *faultyContent) List(_ context.Context, dir string) ([]string, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (c *faultyContent) List(_ context.Context, dir string) ([]string, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var names []string
-	for name := range m.files {
+	for name := range c.files {
 		rest, ok := strings.CutPrefix(name, dir+"/")
-		if ok && (m.fault == "lists deep" || !strings.Contains(rest, "/")) {
+		if ok && (c.fault == "lists deep" || !strings.Contains(rest, "/")) {
 			names = append(names, rest)
 		}
 	}
 	slices.Sort(names)
-	if m.fault == "lists backwards" {
+	if c.fault == "lists backwards" {
 		slices.Reverse(names)
 	}
 	return names, nil
 }
 
-func (m *faultyContent) Store(ctx context.Context, name string, write func(io.Writer) error) error {
+func (c *faultyContent) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	if !fs.ValidPath(name) || name == "." || strings.Contains(name, "\x00") || len(name) > 1000 {
 		return lifecycle.NotFound.Errorf("no name")
 	}
-	m.mu.Lock()
-	_, before := m.files[name]
-	m.mu.Unlock()
+	c.mu.Lock()
+	_, before := c.files[name]
+	c.mu.Unlock()
 	var b bytes.Buffer
-	if m.fault == "shows parts" {
-		_ = m.putFile(ctx, name, nil)
+	if c.fault == "shows parts" {
+		_ = c.putFile(ctx, name, nil)
 	}
 	err := write(&b)
-	if err != nil && m.fault == "keeps parts" {
-		_ = m.putFile(ctx, name, b.Bytes())
+	if err != nil && c.fault == "keeps parts" {
+		_ = c.putFile(ctx, name, b.Bytes())
 	}
-	if err != nil && m.fault == "forgets why" {
+	if err != nil && c.fault == "forgets why" {
 		return io.ErrShortWrite
 	}
 	if err != nil {
 		return err
 	}
-	m.mu.Lock()
-	_, there := m.files[name]
-	m.mu.Unlock()
-	if m.fault == "looks once" {
+	c.mu.Lock()
+	_, there := c.files[name]
+	c.mu.Unlock()
+	if c.fault == "looks once" {
 		there = before
 	}
-	if there && m.fault != "replaces" {
+	if there && c.fault != "replaces" {
 		return nil
 	}
-	return m.putFile(ctx, name, b.Bytes())
+	return c.putFile(ctx, name, b.Bytes())
 }
 
 // recordingTB records the failures that the suite reports.
@@ -135,12 +135,12 @@ type recordingTB struct {
 	all []string
 }
 
-func (*recordingTB) Helper()                    {}
-func (f *recordingTB) Context() context.Context { return f.ctx }
-func (f *recordingTB) Errorf(format string, args ...any) {
-	f.all = append(f.all, fmt.Sprintf(format, args...))
+func (*recordingTB) Helper()                     {}
+func (rt *recordingTB) Context() context.Context { return rt.ctx }
+func (rt *recordingTB) Errorf(format string, args ...any) {
+	rt.all = append(rt.all, fmt.Sprintf(format, args...))
 }
-func (f *recordingTB) Fatalf(format string, args ...any) { f.Errorf(format, args...) }
+func (rt *recordingTB) Fatalf(format string, args ...any) { rt.Errorf(format, args...) }
 
 // The suite reports each injected fault, and passes a correct content.
 func TestRunContentDetectsFaults(t *testing.T) {

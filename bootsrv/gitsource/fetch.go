@@ -179,25 +179,25 @@ type limitedReader struct {
 	limitErr error
 }
 
-func (c *limitedReader) Read(p []byte) (int, error) {
-	if c.limitErr != nil {
-		return 0, c.limitErr
+func (r *limitedReader) Read(p []byte) (int, error) {
+	if r.limitErr != nil {
+		return 0, r.limitErr
 	}
-	n, err := c.r.Read(p[:min(int64(len(p)), c.left+1)])
-	if c.left -= int64(n); c.left < 0 {
-		c.limitErr = lifecycle.Unavailable.Errorf(
-			"%s is too large: use a smaller repository, or raise Config.MaxPackBytes", c.what)
-		return 0, c.limitErr
+	n, err := r.r.Read(p[:min(int64(len(p)), r.left+1)])
+	if r.left -= int64(n); r.left < 0 {
+		r.limitErr = lifecycle.Unavailable.Errorf(
+			"%s is too large: use a smaller repository, or raise Config.MaxPackBytes", r.what)
+		return 0, r.limitErr
 	}
 	return n, err
 }
 
 // classifyDecodeError returns the cause of a decoder's error err.
-func (c *limitedReader) classifyDecodeError(err error) error {
+func (r *limitedReader) classifyDecodeError(err error) error {
 	var told *pktline.ErrorLine
 	switch {
-	case c.limitErr != nil:
-		return c.limitErr
+	case r.limitErr != nil:
+		return r.limitErr
 	case errors.As(err, &told) && !strings.Contains(told.Text, "not our ref"): // "maintenance", "access denied", …
 		return lifecycle.Unavailable.Errorf("the server says %.200q: check the server", told.Text)
 	case told != nil:

@@ -57,20 +57,20 @@ func hostPort(at gitFileURL, port string) string {
 
 const uploadPackService = "git-upload-pack"
 
-func (w *httpConn) listRefs(ctx context.Context) (io.Reader, error) {
-	return w.sendRequest(ctx, http.MethodGet, "/info/refs?service="+uploadPackService, nil, "advertisement")
+func (hc *httpConn) listRefs(ctx context.Context) (io.Reader, error) {
+	return hc.sendRequest(ctx, http.MethodGet, "/info/refs?service="+uploadPackService, nil, "advertisement")
 }
 
-func (w *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader, error) {
-	return w.sendRequest(ctx, http.MethodPost, "/"+uploadPackService, request, "result")
+func (hc *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader, error) {
+	return hc.sendRequest(ctx, http.MethodPost, "/"+uploadPackService, request, "result")
 }
 
 // sendRequest makes a request. sendRequest does not follow redirects, because the credentials and
 // the check of the host are only for this host.
-func (w *httpConn) sendRequest(
+func (hc *httpConn) sendRequest(
 	ctx context.Context, method, path string, body []byte, response string,
 ) (io.Reader, error) {
-	req, err := http.NewRequestWithContext(ctx, method, w.base+path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, hc.base+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, invalidErrorf("the URL is not valid in an HTTP request")
 	}
@@ -80,14 +80,14 @@ func (w *httpConn) sendRequest(
 	if body != nil {
 		req.Header.Set("Content-Type", "application/x-"+uploadPackService+"-request")
 	}
-	if w.auth.Username != "" || !w.auth.Password.IsZero() {
-		req.SetBasicAuth(w.auth.Username, w.auth.Password.Reveal())
+	if hc.auth.Username != "" || !hc.auth.Password.IsZero() {
+		req.SetBasicAuth(hc.auth.Username, hc.auth.Password.Reveal())
 	}
-	resp, err := w.s.transport.RoundTrip(req) //nolint:bodyclose // closed by w.close
+	resp, err := hc.s.transport.RoundTrip(req) //nolint:bodyclose // closed by hc.close
 	if err != nil {
 		return nil, classifyNetworkError(err)
 	}
-	w.bodies = append(w.bodies, resp.Body)
+	hc.bodies = append(hc.bodies, resp.Body)
 	if err := checkHTTPStatusOK(resp); err != nil {
 		return nil, err
 	}
@@ -116,8 +116,8 @@ func checkHTTPStatusOK(resp *http.Response) error {
 	return said(lifecycle.Unavailable, "check the server")
 }
 
-func (w *httpConn) close() {
-	for _, c := range w.bodies {
+func (hc *httpConn) close() {
+	for _, c := range hc.bodies {
 		_ = c.Close()
 	}
 }

@@ -40,11 +40,11 @@ func (s *source) openSSH(ctx context.Context, at gitFileURL) (uploadPackConn, er
 	return w, nil
 }
 
-func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
+func (sc *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
 	if at.user != "" {
 		cfg.User = at.user
 	}
-	c, channels, requests, err := ssh.NewClientConn(w.conn, hostPort(at, "22"), &cfg)
+	c, channels, requests, err := ssh.NewClientConn(sc.conn, hostPort(at, "22"), &cfg)
 	if err != nil {
 		// Package ssh returns similar errors for an unknown host key and for a refused login.
 		return lifecycle.Denied.Errorf(
@@ -62,7 +62,7 @@ func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
 	if err != nil {
 		return err
 	}
-	w.in, w.out = in, out
+	sc.in, sc.out = in, out
 	repo := at.repo
 	if strings.HasPrefix(repo, "/~") {
 		repo = repo[1:]
@@ -70,18 +70,18 @@ func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
 	return session.Start(uploadPackService + " '" + repo + "'") // isSafeRepoPath has no quotes
 }
 
-func (w *sshConn) listRefs(context.Context) (io.Reader, error) { return w.out, nil }
+func (sc *sshConn) listRefs(context.Context) (io.Reader, error) { return sc.out, nil }
 
-func (w *sshConn) requestPack(_ context.Context, request []byte) (io.Reader, error) {
-	if _, err := w.in.Write(request); err != nil {
+func (sc *sshConn) requestPack(_ context.Context, request []byte) (io.Reader, error) {
+	if _, err := sc.in.Write(request); err != nil {
 		return nil, err
 	}
-	return w.out, w.in.Close()
+	return sc.out, sc.in.Close()
 }
 
-func (w *sshConn) close() {
-	w.stop()
-	_ = w.conn.Close()
+func (sc *sshConn) close() {
+	sc.stop()
+	_ = sc.conn.Close()
 }
 
 // classifyNetworkError returns a network error with a kind.

@@ -82,37 +82,37 @@ type yamlSizer struct {
 type yamlSize struct{ nodes, depth int }
 
 // measureNode returns the extent of n. at is the depth of n in the document.
-func (m *yamlSizer) measureNode(n *yaml.Node, at int) (yamlSize, error) {
+func (s *yamlSizer) measureNode(n *yaml.Node, at int) (yamlSize, error) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	if known, ok := m.known[n]; ok && known == nil {
+	if known, ok := s.known[n]; ok && known == nil {
 		return yamlSize{}, fmt.Errorf("line %d: an alias refers to a node that contains it", n.Line)
 	} else if ok {
-		return *known, m.checkLimits(*known, at)
+		return *known, s.checkLimits(*known, at)
 	}
 	if n.Anchor != "" {
-		m.known[n] = nil
+		s.known[n] = nil
 	}
 	total := yamlSize{nodes: 1}
 	for _, child := range n.Content {
-		if err := m.checkLimits(total, at+1); err != nil {
+		if err := s.checkLimits(total, at+1); err != nil {
 			return yamlSize{}, err
 		}
-		e, err := m.measureNode(child, at+1)
+		e, err := s.measureNode(child, at+1)
 		if err != nil {
 			return yamlSize{}, err
 		}
 		total.nodes, total.depth = total.nodes+e.nodes, max(total.depth, e.depth+1)
 	}
 	if n.Anchor != "" {
-		m.known[n] = &total
+		s.known[n] = &total
 	}
-	return total, m.checkLimits(total, at)
+	return total, s.checkLimits(total, at)
 }
 
-func (m *yamlSizer) checkLimits(e yamlSize, at int) error {
-	switch c := m.cfg; {
+func (s *yamlSizer) checkLimits(e yamlSize, at int) error {
+	switch c := s.cfg; {
 	case e.nodes > c.cfg.MaxNodes:
 		return c.tooManyValuesError()
 	case at+e.depth > maxDepth:

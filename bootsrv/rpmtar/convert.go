@@ -71,21 +71,21 @@ type tarBuilder struct {
 	seen    []bool // files that the payload had
 }
 
-func (p *tarBuilder) copyPayload(in *trackingReader, r *bufio.Reader) error {
+func (tb *tarBuilder) copyPayload(in *trackingReader, r *bufio.Reader) error {
 	plain, stop, err := newDecompressor(r)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	b := &limitedPayloadReader{r: plain, in: in, cfg: p.cfg, left: p.cfg.MaxBytes + p.listing.maxPayloadOverhead()}
-	a := &cpioReader{r: b, maxNameBytes: p.cfg.MaxNameBytes}
+	b := &limitedPayloadReader{r: plain, in: in, cfg: tb.cfg, left: tb.cfg.MaxBytes + tb.listing.maxPayloadOverhead()}
+	a := &cpioReader{r: b, maxNameBytes: tb.cfg.MaxNameBytes}
 	for {
 		it, err := a.nextEntry()
 		if err == io.EOF {
 			break
 		}
 		if err == nil {
-			err = p.writeEntry(a, it)
+			err = tb.writeEntry(a, it)
 		}
 		if err != nil {
 			return err
@@ -94,20 +94,20 @@ func (p *tarBuilder) copyPayload(in *trackingReader, r *bufio.Reader) error {
 	if _, err := io.Copy(io.Discard, b); err != nil { // read to the end, where the compression has its checksum
 		return err
 	}
-	return p.checkNoFilesMissing()
+	return tb.checkNoFilesMissing()
 }
 
 // writeEntry writes one entry of the payload.
-func (p *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
-	i, err := p.findFileIndex(it)
+func (tb *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
+	i, err := tb.findFileIndex(it)
 	if err != nil {
 		return err
 	}
-	if p.seen[i] {
-		return fmt.Errorf("its payload has %q twice", p.listing.files[i].name)
+	if tb.seen[i] {
+		return fmt.Errorf("its payload has %q twice", tb.listing.files[i].name)
 	}
-	p.seen[i] = true
-	f := &p.listing.files[i]
+	tb.seen[i] = true
+	f := &tb.listing.files[i]
 	if it.bare {
 		it.size = f.size
 		if f.links != nil && f.links.last != i {
@@ -120,17 +120,17 @@ func (p *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
 	}
 	switch f.mode & modeType {
 	case modeDir:
-		return p.writeHeader(f, tar.TypeDir)
+		return tb.writeHeader(f, tar.TypeDir)
 	case modeLink:
-		return p.writeSymlink(a, it, f)
+		return tb.writeSymlink(a, it, f)
 	}
-	return p.writeRegularFile(a, it, i)
+	return tb.writeRegularFile(a, it, i)
 }
 
 // findFileIndex returns the index of an entry's file.
-func (p *tarBuilder) findFileIndex(it cpioEntry) (int, error) {
+func (tb *tarBuilder) findFileIndex(it cpioEntry) (int, error) {
 	if it.bare {
-		if it.number >= int64(len(p.listing.files)) {
+		if it.number >= int64(len(tb.listing.files)) {
 			return 0, fmt.Errorf("its payload has a file %d that its header does not have", it.number)
 		}
 		return int(it.number), nil
@@ -139,14 +139,14 @@ func (p *tarBuilder) findFileIndex(it cpioEntry) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	i, ok := p.listing.byName[name]
+	i, ok := tb.listing.byName[name]
 	if !ok {
 		return 0, fmt.Errorf("its payload has a file %q that its header does not have", it.name)
 	}
 	return i, nil
 }
 
-func (p *tarBuilder) writeSymlink(a *cpioReader, it cpioEntry, f *file) error {
+func (tb *tarBuilder) writeSymlink(a *cpioReader, it cpioEntry, f *file) error {
 	if it.size != f.size {
 		return fmt.Errorf("%q links elsewhere than its header says", f.name)
 	}
@@ -157,55 +157,55 @@ func (p *tarBuilder) writeSymlink(a *cpioReader, it cpioEntry, f *file) error {
 	if string(target) != f.link {
 		return fmt.Errorf("%q links elsewhere than its header says", f.name)
 	}
-	return p.writeHeader(f, tar.TypeSymlink)
+	return tb.writeHeader(f, tar.TypeSymlink)
 }
 
 // writeRegularFile writes a file. For a file with hard links, the payload has the content with only
 // one of the names, usually the last. In the tar, the first name must have the content.
-func (p *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error {
-	f := &p.listing.files[i]
+func (tb *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error {
+	f := &tb.listing.files[i]
 	switch {
 	case it.size != f.size && (it.size != 0 || f.links == nil):
 		return fmt.Errorf("%q has %d bytes, and its header says %d", f.name, it.size, f.size)
 	case f.links == nil:
-		return p.writeAndVerifyContent(a, f, f)
+		return tb.writeAndVerifyContent(a, f, f)
 	case it.size != f.size && f.links.written == "":
 		f.links.waiting = append(f.links.waiting, i)
 		return nil
 	case it.size != f.size || f.size == 0 && f.links.written != "":
-		return p.writeHardLink(f)
+		return tb.writeHardLink(f)
 	case f.links.written != "":
-		return p.writeAndVerifyContent(a, f, f) // has its own copy of the content
+		return tb.writeAndVerifyContent(a, f, f) // has its own copy of the content
 	}
 	f.links.waiting = append(f.links.waiting, i)
-	first := &p.listing.files[f.links.waiting[0]]
-	if err := p.writeAndVerifyContent(a, first, f); err != nil {
+	first := &tb.listing.files[f.links.waiting[0]]
+	if err := tb.writeAndVerifyContent(a, first, f); err != nil {
 		return err
 	}
 	f.links.written = first.name
 	for _, k := range f.links.waiting[1:] {
-		if err := p.writeHardLink(&p.listing.files[k]); err != nil {
+		if err := tb.writeHardLink(&tb.listing.files[k]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *tarBuilder) writeHardLink(f *file) error {
-	return p.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: f.name, Linkname: f.links.written,
+func (tb *tarBuilder) writeHardLink(f *file) error {
+	return tb.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: f.name, Linkname: f.links.written,
 		Mode:    f.mode & modePerm,
 		ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group})
 }
 
 // writeAndVerifyContent writes f with the payload's content of from, and checks the digest.
-func (p *tarBuilder) writeAndVerifyContent(a *cpioReader, f, from *file) error {
-	if err := p.writeHeader(f, tar.TypeReg); err != nil {
+func (tb *tarBuilder) writeAndVerifyContent(a *cpioReader, f, from *file) error {
+	if err := tb.writeHeader(f, tar.TypeReg); err != nil {
 		return err
 	}
-	sum := newDigestHash(p.listing.algo)
-	w := io.Writer(p.tar)
+	sum := newDigestHash(tb.listing.algo)
+	w := io.Writer(tb.tar)
 	if sum != nil {
-		w = io.MultiWriter(p.tar, sum)
+		w = io.MultiWriter(tb.tar, sum)
 	}
 	if _, err := io.Copy(w, a); err != nil {
 		return err
@@ -216,7 +216,7 @@ func (p *tarBuilder) writeAndVerifyContent(a *cpioReader, f, from *file) error {
 	return nil
 }
 
-func (p *tarBuilder) writeHeader(f *file, kind byte) error {
+func (tb *tarBuilder) writeHeader(f *file, kind byte) error {
 	h := &tar.Header{
 		Typeflag: kind, Name: f.name, Mode: f.mode & modePerm, ModTime: time.Unix(f.mtime, 0), Uname: f.user,
 		Gname: f.group,
@@ -241,16 +241,16 @@ func (p *tarBuilder) writeHeader(f *file, kind byte) error {
 			}
 		}
 	}
-	return p.tar.WriteHeader(h)
+	return tb.tar.WriteHeader(h)
 }
 
 // checkNoFilesMissing returns an error if the payload is missing files that the header lists.
-func (p *tarBuilder) checkNoFilesMissing() error {
-	for i := range p.listing.files {
-		f := &p.listing.files[i]
+func (tb *tarBuilder) checkNoFilesMissing() error {
+	for i := range tb.listing.files {
+		f := &tb.listing.files[i]
 		switch {
-		case f.ghost || f.optional && !p.seen[i]:
-		case !p.seen[i]:
+		case f.ghost || f.optional && !tb.seen[i]:
+		case !tb.seen[i]:
 			return fmt.Errorf("its payload is missing %q", f.name)
 		case f.links != nil && f.links.written == "":
 			return fmt.Errorf("its payload is missing the content of %q", f.name)

@@ -39,36 +39,36 @@ type cpioEntry struct {
 }
 
 // nextEntry returns the next entry, or io.EOF after the last.
-func (a *cpioReader) nextEntry() (cpioEntry, error) {
-	if err := a.skipRestOfEntry(); err != nil {
+func (r *cpioReader) nextEntry() (cpioEntry, error) {
+	if err := r.skipRestOfEntry(); err != nil {
 		return cpioEntry{}, err
 	}
 	magic := make([]byte, len(newcMagic))
-	if _, err := io.ReadFull(a.r, magic); err != nil {
+	if _, err := io.ReadFull(r.r, magic); err != nil {
 		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
 	switch {
 	case bytes.Equal(magic, rpmMagic):
 		var text [8]byte
-		if _, err := io.ReadFull(a.r, text[:]); err != nil {
+		if _, err := io.ReadFull(r.r, text[:]); err != nil {
 			return cpioEntry{}, mapEOFToPayloadError(err)
 		}
 		n, ok := parseHex(text[:])
 		if !ok {
 			return cpioEntry{}, errPayload
 		}
-		a.setSizeAndPadding(0, int64(len(magic)+len(text)))
-		return cpioEntry{number: n, bare: true}, a.skipRestOfEntry()
+		r.setSizeAndPadding(0, int64(len(magic)+len(text)))
+		return cpioEntry{number: n, bare: true}, r.skipRestOfEntry()
 	case bytes.Equal(magic, newcMagic):
-		return a.readNewcHeader()
+		return r.readNewcHeader()
 	}
 	return cpioEntry{}, errPayload
 }
 
 // readNewcHeader reads the rest of an entry's header after the magic, and the name.
-func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
+func (r *cpioReader) readNewcHeader() (cpioEntry, error) {
 	var fields [newcSize - 6]byte
-	if _, err := io.ReadFull(a.r, fields[:]); err != nil {
+	if _, err := io.ReadFull(r.r, fields[:]); err != nil {
 		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
 	size, ok1 := parseHex(fields[48:56])
@@ -76,49 +76,49 @@ func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
 	if !ok1 || !ok2 || length < 1 {
 		return cpioEntry{}, errPayload
 	}
-	if length > int64(a.maxNameBytes)+3 { // rpm writes "./" before it
+	if length > int64(r.maxNameBytes)+3 { // rpm writes "./" before it
 		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.MaxNameBytes",
-			length, a.maxNameBytes)
+			length, r.maxNameBytes)
 	}
 	name := make([]byte, length)
-	if _, err := io.ReadFull(a.r, name); err != nil {
+	if _, err := io.ReadFull(r.r, name); err != nil {
 		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
-	a.setSizeAndPadding(0, newcSize+length)
-	if err := a.skipRestOfEntry(); err != nil {
+	r.setSizeAndPadding(0, newcSize+length)
+	if err := r.skipRestOfEntry(); err != nil {
 		return cpioEntry{}, err
 	}
 	if name = name[:length-1]; string(name) == trailer {
 		return cpioEntry{}, io.EOF
 	}
-	a.setSizeAndPadding(size, size)
+	r.setSizeAndPadding(size, size)
 	return cpioEntry{name: string(name), size: size}, nil
 }
 
 // setSizeAndPadding starts a part of size bytes. The padding after the part rounds align up to a
 // multiple of 4.
-func (a *cpioReader) setSizeAndPadding(size, align int64) {
-	a.left, a.pad = size, (4-align%4)%4
+func (r *cpioReader) setSizeAndPadding(size, align int64) {
+	r.left, r.pad = size, (4-align%4)%4
 }
 
 // Read reads from the current entry.
-func (a *cpioReader) Read(p []byte) (int, error) {
-	if a.left == 0 {
+func (r *cpioReader) Read(p []byte) (int, error) {
+	if r.left == 0 {
 		return 0, io.EOF
 	}
-	n, err := a.r.Read(p[:min(int64(len(p)), a.left)])
-	a.left -= int64(n)
-	if err == io.EOF && a.left > 0 {
+	n, err := r.r.Read(p[:min(int64(len(p)), r.left)])
+	r.left -= int64(n)
+	if err == io.EOF && r.left > 0 {
 		err = errPayload
 	}
 	return n, err
 }
 
 // skipRestOfEntry skips the rest of the current entry, and the padding.
-func (a *cpioReader) skipRestOfEntry() error {
-	rest := a.left + a.pad
-	a.left, a.pad = 0, 0
-	if _, err := io.CopyN(io.Discard, a.r, rest); err != nil {
+func (r *cpioReader) skipRestOfEntry() error {
+	rest := r.left + r.pad
+	r.left, r.pad = 0, 0
+	if _, err := io.CopyN(io.Discard, r.r, rest); err != nil {
 		return mapEOFToPayloadError(err)
 	}
 	return nil

@@ -63,19 +63,19 @@ type limitedPayloadReader struct {
 	read int64
 }
 
-func (b *limitedPayloadReader) Read(p []byte) (int, error) {
-	if err := b.in.ctx.Err(); err != nil {
+func (r *limitedPayloadReader) Read(p []byte) (int, error) {
+	if err := r.in.ctx.Err(); err != nil {
 		return 0, err
 	}
-	n, err := b.r.Read(p)
-	b.left -= int64(n)
-	b.read += int64(n)
-	if b.left < 0 {
-		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.MaxBytes", b.cfg.MaxBytes)
+	n, err := r.r.Read(p)
+	r.left -= int64(n)
+	r.read += int64(n)
+	if r.left < 0 {
+		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.MaxBytes", r.cfg.MaxBytes)
 	}
-	if b.read > ratioCheckThreshold && b.read/b.cfg.MaxRatio > b.in.read {
+	if r.read > ratioCheckThreshold && r.read/r.cfg.MaxRatio > r.in.read {
 		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, the limit in Config.MaxRatio",
-			b.cfg.MaxRatio)
+			r.cfg.MaxRatio)
 	}
 	return n, err
 }

@@ -37,9 +37,9 @@ type tarEntry struct {
 	Caps        string
 }
 
-func (l tarEntry) modifiedCopy(change func(*tarEntry)) tarEntry {
-	change(&l)
-	return l
+func (e tarEntry) modifiedCopy(change func(*tarEntry)) tarEntry {
+	change(&e)
+	return e
 }
 
 // readTarEntries reads a tar.gz to its end.

@@ -34,13 +34,13 @@ const canary = "canary-of-a-secret"
 // rotatingCredentials are credentials that rotate when they are forgotten.
 type rotatingCredentials struct{ forgotten atomic.Int32 }
 
-func (k *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (c *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{
-		Username: fmt.Sprintf("%s-key-%d", name, k.forgotten.Load()), Password: lifecycle.NewSecret(canary),
+		Username: fmt.Sprintf("%s-key-%d", name, c.forgotten.Load()), Password: lifecycle.NewSecret(canary),
 	}, nil
 }
 
-func (k *rotatingCredentials) Invalidate(string) { k.forgotten.Add(1) }
+func (c *rotatingCredentials) Invalidate(string) { c.forgotten.Add(1) }
 
 func startServer(t *testing.T, h http.Handler) s3content.Config {
 	t.Helper()

@@ -43,15 +43,15 @@ func newTTLCache[T any](
 }
 
 // getOrFetch returns the cached response if it is recent enough, and otherwise queries the store.
-func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err error) {
+func (c *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
-	a := m.entries.Get(name)
-	if time.Since(a.at) >= m.cfg.CacheTTL {
-		r := flightKey{name, m.writes.Load()}
-		a, err = m.flights.Do(ctx, r, func(ctx context.Context) (cacheEntry[T], error) {
-			return m.refreshEntry(ctx, r), nil
+	a := c.entries.Get(name)
+	if time.Since(a.at) >= c.cfg.CacheTTL {
+		r := flightKey{name, c.writes.Load()}
+		a, err = c.flights.Do(ctx, r, func(ctx context.Context) (cacheEntry[T], error) {
+			return c.refreshEntry(ctx, r), nil
 		})
 		if err != nil {
 			return none, err
@@ -62,17 +62,17 @@ func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err 
 
 // refreshEntry queries the store, and caches the response. The time limit includes the wait for a
 // free slot.
-func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
-	last := m.entries.Get(r.name)
-	if time.Since(last.at) < m.cfg.CacheTTL { // another request has just ended
+func (c *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
+	last := c.entries.Get(r.name)
+	if time.Since(last.at) < c.cfg.CacheTTL { // another request has just ended
 		return last
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	select {
-	case m.slots <- struct{}{}:
-		defer func() { <-m.slots }()
-		a.value, a.err = m.fetch(ctx, r.name, last.value)
+	case c.slots <- struct{}{}:
+		defer func() { <-c.slots }()
+		a.value, a.err = c.fetch(ctx, r.name, last.value)
 	case <-ctx.Done():
 		a.err = lifecycle.Unavailable.Errorf(
 			"timed out waiting for other requests to the store: check the store and the number of clients")
@@ -81,15 +81,15 @@ func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEnt
 		a.value = last.value // so that an unchanged value need not be fetched again
 	}
 	a.at = time.Now()
-	m.entries.Put(r.name, a, m.size(a.value)+int64(len(r.name)))
-	if m.writes.Load() != r.writes {
-		m.entries.Remove(r.name)
+	c.entries.Put(r.name, a, c.size(a.value)+int64(len(r.name)))
+	if c.writes.Load() != r.writes {
+		c.entries.Remove(r.name)
 	}
 	return a
 }
 
 // invalidateEntry removes the response for a name, so that the next get queries the store.
-func (m *ttlCache[T]) invalidateEntry(name string) {
-	m.writes.Add(1)
-	m.entries.Remove(name)
+func (c *ttlCache[T]) invalidateEntry(name string) {
+	c.writes.Add(1)
+	c.entries.Remove(name)
 }

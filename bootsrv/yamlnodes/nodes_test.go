@@ -416,9 +416,9 @@ type hookContext struct {
 	do func()
 }
 
-func (m hookContext) Err() error {
-	m.do()
-	return m.Context.Err()
+func (c hookContext) Err() error {
+	c.do()
+	return c.Context.Err()
 }
 
 // A mix of old and new files is not loaded.

@@ -118,31 +118,31 @@ func New(cfg Config) crus.Boot {
 var scontrolReboot = regexp.MustCompile(`(?m)^[^#\n]*\bscontrol[ \t]+(-\S+[ \t]+)*reboot`)
 
 // Traits implements [crus.Boot]. Without Power, Command is assumed to need a running node.
-func (c *booter) Traits() crus.BootTraits {
-	hasCommandFunc := c.cfg.Command != nil && c.cfg.Script == ""
-	commandGetsImage := hasCommandFunc || strings.Contains(c.cfg.Script, "IMAGE")
+func (b *booter) Traits() crus.BootTraits {
+	hasCommandFunc := b.cfg.Command != nil && b.cfg.Script == ""
+	commandGetsImage := hasCommandFunc || strings.Contains(b.cfg.Script, "IMAGE")
 	traits := crus.BootTraits{
-		PowersOn:        c.cfg.Power != nil,
-		UsesWLM:         c.cfg.CommandUsesWLM || scontrolReboot.MatchString(c.cfg.Script),
-		IgnoresTemplate: c.cfg.BSS == nil && !commandGetsImage,
+		PowersOn:        b.cfg.Power != nil,
+		UsesWLM:         b.cfg.CommandUsesWLM || scontrolReboot.MatchString(b.cfg.Script),
+		IgnoresTemplate: b.cfg.BSS == nil && !commandGetsImage,
 	}
-	if c.cfg.Command != nil {
-		traits.StartLimiter = c.starts
+	if b.cfg.Command != nil {
+		traits.StartLimiter = b.starts
 	}
 	return traits
 }
 
 // CheckCanBoot implements [crus.Boot]. Without BSS, any template is accepted.
-func (c *booter) CheckCanBoot(ctx context.Context, template string, nodes []string) error {
-	if err := c.checkConfig(template); err != nil {
+func (b *booter) CheckCanBoot(ctx context.Context, template string, nodes []string) error {
+	if err := b.checkConfig(template); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	if c.cfg.Power == nil {
+	if b.cfg.Power == nil {
 		return nil
 	}
 
 	for _, node := range nodes {
-		_, err := c.cfg.BMC(ctx, node)
+		_, err := b.cfg.BMC(ctx, node)
 		if errors.Is(err, lifecycle.NotFound) {
 			err = lifecycle.Invalid.Errorf("%s has no BMC: %w", node, err)
 		}
@@ -153,25 +153,25 @@ func (c *booter) CheckCanBoot(ctx context.Context, template string, nodes []stri
 	return nil
 }
 
-func (c *booter) checkConfig(template string) error {
-	image, ok := c.cfg.Images[template]
-	hasBMCAndWLM := c.cfg.BMC != nil && c.cfg.WLM != nil
+func (b *booter) checkConfig(template string) error {
+	image, ok := b.cfg.Images[template]
+	hasBMCAndWLM := b.cfg.BMC != nil && b.cfg.WLM != nil
 	switch {
-	case c.invalid != nil:
-		return c.invalid
-	case c.cfg.Command == nil && c.cfg.Power == nil:
+	case b.invalid != nil:
+		return b.invalid
+	case b.cfg.Command == nil && b.cfg.Power == nil:
 		return lifecycle.Invalid.Errorf("no way to reboot a node is configured: set Script, Command or Power")
-	case c.cfg.Power != nil && !hasBMCAndWLM:
+	case b.cfg.Power != nil && !hasBMCAndWLM:
 		return lifecycle.Invalid.Errorf("Power needs BMC and WLM: set them")
-	case !slices.Contains([]power.Device{power.DeviceNone, power.PXE, power.Disk}, c.bootDevice()):
-		return lifecycle.Invalid.Errorf("BootDevice is %q: must be none, pxe or disk", c.cfg.BootDevice)
-	case c.cfg.BootDevice != "" && c.cfg.Power == nil:
+	case !slices.Contains([]power.Device{power.DeviceNone, power.PXE, power.Disk}, b.bootDevice()):
+		return lifecycle.Invalid.Errorf("BootDevice is %q: must be none, pxe or disk", b.cfg.BootDevice)
+	case b.cfg.BootDevice != "" && b.cfg.Power == nil:
 		return lifecycle.Invalid.Errorf("BootDevice needs a BMC: set Power")
-	case c.cfg.BootDevice == power.Disk && c.cfg.BSS != nil:
+	case b.cfg.BootDevice == power.Disk && b.cfg.BSS != nil:
 		return lifecycle.Invalid.Errorf("a node that boots from its disk gets no image from BSS: remove BootDevice")
-	case c.cfg.BSS == nil && len(c.cfg.Images) > 0:
+	case b.cfg.BSS == nil && len(b.cfg.Images) > 0:
 		return lifecycle.Invalid.Errorf("Images need a boot script service: set BSS")
-	case c.cfg.BSS == nil:
+	case b.cfg.BSS == nil:
 		return nil
 	case !ok:
 		return lifecycle.NotFound.Errorf("there is no image %q: add it to Images", template)
@@ -185,22 +185,22 @@ func (c *booter) checkConfig(template string) error {
 }
 
 // bootDevice returns Config.BootDevice or its default.
-func (c *booter) bootDevice() power.Device {
-	if c.cfg.BSS != nil {
-		return cmp.Or(c.cfg.BootDevice, power.PXE)
+func (b *booter) bootDevice() power.Device {
+	if b.cfg.BSS != nil {
+		return cmp.Or(b.cfg.BootDevice, power.PXE)
 	}
-	return cmp.Or(c.cfg.BootDevice, power.DeviceNone)
+	return cmp.Or(b.cfg.BootDevice, power.DeviceNone)
 }
 
 func runID(id, node string) string { return id + "-" + node }
 
 // Start implements [crus.Boot]. It returns once the commands have run and the nodes are powered on
 // again. Status reports which nodes failed. If slurmctld is down, the error is Unavailable.
-func (c *booter) Start(ctx context.Context, id, template string, nodes []string) error {
+func (b *booter) Start(ctx context.Context, id, template string, nodes []string) error {
 	if len(nodes) == 0 {
 		return lifecycle.Invalid.Errorf("no nodes are selected")
 	}
-	if err := c.checkConfig(template); err != nil {
+	if err := b.checkConfig(template); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
 
@@ -208,7 +208,7 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 	var runs guard.Group
 	for i, node := range nodes {
 		runs.Go(func() {
-			err := c.runOrResumeReboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
+			err := b.runOrResumeReboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
 			state := lifecycle.StateOf(err)
 			if state == "" || state == lifecycle.StateOpen || isOutage(err) {
 				errs[i] = lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), node)
@@ -221,8 +221,8 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 
 // runOrResumeReboot starts a node's reboot run, or resumes it if it was interrupted, or retries it
 // after an outage of slurmctld.
-func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
-	records, err := c.cfg.Journal.Records(ctx, run)
+func (b *booter) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
+	records, err := b.cfg.Journal.Records(ctx, run)
 	var status journal.Status
 	if err == nil {
 		status = journal.StatusOf(records)
@@ -232,10 +232,10 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 		return err
 	}
 
-	opts := []lifecycle.Option{engine.WithJournal(c.cfg.Journal)}
+	opts := []lifecycle.Option{engine.WithJournal(b.cfg.Journal)}
 	hasStarted := isOpen && slices.ContainsFunc(status.Steps, stepMayHaveRebooted)
-	if c.cfg.Command != nil && !hasStarted {
-		release, err := c.commands.Take(ctx, pollInterval, lifecycle.SafePoint) // before any intent or timeout
+	if b.cfg.Command != nil && !hasStarted {
+		release, err := b.commands.Take(ctx, pollInterval, lifecycle.SafePoint) // before any intent or timeout
 		if err != nil {
 			return err
 		}
@@ -248,7 +248,7 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 		}))
 	}
 
-	planner := c.newPlanner(findFailedCommand(records))
+	planner := b.newPlanner(findFailedCommand(records))
 	if isOpen {
 		return engine.Resume(ctx, run, planner, opts...)
 	}
@@ -256,29 +256,29 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 		return engine.Retry(ctx, run, planner, opts...)
 	}
 
-	if c.cfg.BSS != nil {
-		args.LastFetch, err = c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
+	if b.cfg.BSS != nil {
+		args.LastFetch, err = b.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return err
 		}
 		args.HasHistory = err == nil
 	}
-	plan := c.buildRebootPlan(args, nil)
+	plan := b.buildRebootPlan(args, nil)
 	plan.ID = run
 	return engine.Run(ctx, plan, opts...)
 }
 
 // Status implements [crus.Boot]. An interrupted reboot is [crus.BootNone], or [crus.BootPartial] if
 // it may have reached the node. Start resumes it in both cases.
-func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
+func (b *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
 	all := make([]crus.BootStatus, len(nodes))
 	for i, node := range nodes {
-		records, err := c.cfg.Journal.Records(ctx, runID(id, node))
+		records, err := b.cfg.Journal.Records(ctx, runID(id, node))
 		if errors.Is(err, lifecycle.NotFound) { // the reboot was never started
 			continue
 		}
 		if err == nil {
-			all[i], err = c.bootStatusFromRecords(ctx, records)
+			all[i], err = b.bootStatusFromRecords(ctx, records)
 		}
 		if err != nil {
 			return nil, lifecycle.Wrap(err, node)
@@ -288,7 +288,7 @@ func (c *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.
 }
 
 // bootStatusFromRecords derives a node's boot status from its reboot run.
-func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
+func (b *booter) bootStatusFromRecords(ctx context.Context, records []journal.Record) (crus.BootStatus, error) {
 	var args rebootArgs
 	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil {
 		return crus.BootStatus{}, err
@@ -302,7 +302,7 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 	case run.State == lifecycle.StateOpen:
 		return crus.BootStatus{Message: "the reboot was interrupted"}, nil
 	case hasEndedInOutage(records):
-		status, err := c.readStatusAfterOutage(ctx, args.Node, records)
+		status, err := b.readStatusAfterOutage(ctx, args.Node, records)
 		if err != nil {
 			return crus.BootStatus{}, err
 		}
@@ -317,7 +317,7 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 		return crus.BootStatus{State: crus.BootFailed, Message: run.Message}, nil
 	}
 
-	isConfirmed, err := c.isBootConfirmed(ctx, args, run.Began)
+	isConfirmed, err := b.isBootConfirmed(ctx, args, run.Began)
 	if err != nil {
 		return crus.BootStatus{}, err
 	}
@@ -325,7 +325,7 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 		return crus.BootStatus{State: crus.BootDone}, nil
 	}
 
-	requests, _ := c.cfg.Journal.Signals(ctx, run.Run) // after an error, the next poll reads them again
+	requests, _ := b.cfg.Journal.Signals(ctx, run.Run) // after an error, the next poll reads them again
 	if slices.ContainsFunc(requests, func(r journal.Request) bool { return r.Action == journal.ActionCancel }) {
 		return crus.BootStatus{State: crus.BootFailed, Message: "canceled before the boot script was fetched"}, nil
 	}
@@ -334,11 +334,11 @@ func (c *booter) bootStatusFromRecords(ctx context.Context, records []journal.Re
 
 // isBootConfirmed reports whether the node has fetched its boot script since its reboot began. It
 // also returns true if no BSS records fetches.
-func (c *booter) isBootConfirmed(ctx context.Context, args rebootArgs, began time.Time) (bool, error) {
-	if c.cfg.BSS == nil {
+func (b *booter) isBootConfirmed(ctx context.Context, args rebootArgs, began time.Time) (bool, error) {
+	if b.cfg.BSS == nil {
 		return true, nil
 	}
-	fetched, err := c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
+	fetched, err := b.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 	isMissing := errors.Is(err, lifecycle.NotFound)
 	switch {
 	case isMissing && !args.HasHistory:
@@ -361,11 +361,11 @@ func stepMayHaveRebooted(s journal.StepStatus) bool {
 
 // Cancel implements [crus.Boot]. It ends interrupted reboots, which are the only ones that can be
 // pending.
-func (c *booter) Cancel(ctx context.Context, id string, nodes []string) error {
+func (b *booter) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
-		err := engine.Cancel(ctx, runID(id, node), c.newPlanner(nil), "withdrawn", engine.WithJournal(c.cfg.Journal))
+		err := engine.Cancel(ctx, runID(id, node), b.newPlanner(nil), "withdrawn", engine.WithJournal(b.cfg.Journal))
 		if errors.Is(err, lifecycle.Precondition) { // the run has ended, but Status may still be waiting
-			err = c.cfg.Journal.Signal(ctx, runID(id, node), journal.Request{Action: journal.ActionCancel})
+			err = b.cfg.Journal.Signal(ctx, runID(id, node), journal.Request{Action: journal.ActionCancel})
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return lifecycle.Wrap(err, node)

@@ -88,7 +88,7 @@ func findFailedCommand(records []journal.Record) *stateBeforeCommand {
 }
 
 // readStatusAfterOutage returns the status of a reboot that ended with an [outageError].
-func (c *booter) readStatusAfterOutage(
+func (b *booter) readStatusAfterOutage(
 	ctx context.Context, node string, records []journal.Record,
 ) (crus.BootStatus, error) {
 	mayRepeat := crus.BootStatus{Message: "the reboot was not requested, because slurmctld was unreachable"}
@@ -97,7 +97,7 @@ func (c *booter) readStatusAfterOutage(
 		return mayRepeat, nil
 	}
 
-	nodes, err := c.readWLMState(ctx, node)
+	nodes, err := b.readWLMState(ctx, node)
 	if err != nil {
 		return crus.BootStatus{}, err
 	}
@@ -109,7 +109,7 @@ func (c *booter) readStatusAfterOutage(
 	case !isKnown || !before.hasRebooted(nodes[0]):
 		const message = "slurmctld was unreachable; waiting to see whether the node is rebooting"
 		return crus.BootStatus{State: crus.BootRunning, Message: message}, nil
-	case c.cfg.Power != nil: // the command only selects the image, and it has not finished
+	case b.cfg.Power != nil: // the command only selects the image, and it has not finished
 		return crus.BootStatus{State: crus.BootFailed, Message: "someone else has rebooted the node"}, nil
 	}
 	return crus.BootStatus{State: crus.BootDone}, nil
@@ -117,8 +117,8 @@ func (c *booter) readStatusAfterOutage(
 
 // readWLMStateOrEndRun is like readWLMState, but an outage ends the run. Waiting in the command's
 // step would time out sooner than the session does, and a crash there would fail the node.
-func (c *booter) readWLMStateOrEndRun(ctx context.Context, node string) ([]crus.Node, error) {
-	nodes, err := c.readWLMState(ctx, node)
+func (b *booter) readWLMStateOrEndRun(ctx context.Context, node string) ([]crus.Node, error) {
+	nodes, err := b.readWLMState(ctx, node)
 	if lifecycle.KindOf(err) == lifecycle.Unavailable {
 		return nil, newOutageError(nil, err)
 	}

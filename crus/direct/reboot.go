@@ -40,56 +40,56 @@ type rebootArgs struct {
 
 // newPlanner returns a planner that restores a journaled reboot. It passes failed to
 // buildRebootPlan.
-func (c *booter) newPlanner(failed *stateBeforeCommand) lifecycle.Planner {
+func (b *booter) newPlanner(failed *stateBeforeCommand) lifecycle.Planner {
 	return func(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
 		var args rebootArgs
 		if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
 			return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not a reboot of a compute node", kind)
 		}
-		return c.buildRebootPlan(args, failed), nil
+		return b.buildRebootPlan(args, failed), nil
 	}
 }
 
 // buildRebootPlan returns the plan for a reboot. It uses a target other than the node's name,
 // because the session's run already holds the lock on that. failed is the node's state before an
 // earlier command that could not reach slurmctld, or nil.
-func (c *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *lifecycle.Plan {
+func (b *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // cannot fail for strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
-	if c.cfg.BSS != nil {
-		image := c.cfg.Images[a.Template]
+	if b.cfg.BSS != nil {
+		image := b.cfg.Images[a.Template]
 		p.Steps = append(p.Steps, lifecycle.Step{
 			ID: "boot-parameters", Summary: "set the boot kernel to " + image.Kernel, Effect: lifecycle.Idempotent,
-			Do: func(ctx context.Context) error { return c.setBootImageInBSS(ctx, a.Node, image) },
+			Do: func(ctx context.Context) error { return b.setBootImageInBSS(ctx, a.Node, image) },
 		})
 	}
-	if c.cfg.Command != nil {
+	if b.cfg.Command != nil {
 		p.Steps = append(p.Steps, lifecycle.Step{
 			ID: stepCommand, Summary: "run the configured reboot command", Effect: lifecycle.OneShot,
 			Timeout: idleTimeout + commandTimeout,
 			// Wait before the intent is journaled. Do repeats the check, because writing the
 			// journal may be slow.
 			Precondition: func(ctx context.Context) error {
-				_, err := c.awaitDrainedAndIdle(ctx, a.Node, c.readWLMStateOrEndRun)
+				_, err := b.awaitDrainedAndIdle(ctx, a.Node, b.readWLMStateOrEndRun)
 				return err
 			},
 			Do: func(ctx context.Context) error {
 				ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 				defer cancel()
-				return c.runSiteRebootCommand(ctx, a, failed)
+				return b.runSiteRebootCommand(ctx, a, failed)
 			},
 		})
 	}
-	if c.cfg.Power != nil {
-		p.Steps = append(p.Steps, c.powerCycleSteps(a.Node)...)
+	if b.cfg.Power != nil {
+		p.Steps = append(p.Steps, b.powerCycleSteps(a.Node)...)
 	}
 	return p
 }
 
-func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
+func (b *booter) powerCycleSteps(node string) []lifecycle.Step {
 	withBMC := func(f func(context.Context, power.BMC) error) func(context.Context) error {
 		return func(ctx context.Context) error {
-			bmc, err := c.cfg.BMC(ctx, node)
+			bmc, err := b.cfg.BMC(ctx, node)
 			if err != nil {
 				return err
 			}
@@ -97,41 +97,41 @@ func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
 		}
 	}
 	var steps []lifecycle.Step
-	if device := c.bootDevice(); device != power.DeviceNone {
+	if device := b.bootDevice(); device != power.DeviceNone {
 		steps = append(steps, lifecycle.Step{
 			ID: "boot-device", Summary: "set a one-time boot from " + string(device), Effect: lifecycle.Idempotent,
-			Do: withBMC(c.setBootDevice),
+			Do: withBMC(b.setBootDevice),
 		})
 	}
 	return append(steps, []lifecycle.Step{
 		{ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
 			Timeout: idleTimeout + lifecycle.DefaultStepTimeout,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
-				if _, err := c.awaitDrainedAndIdle(ctx, node, c.readWLMState); err != nil {
+				if _, err := b.awaitDrainedAndIdle(ctx, node, b.readWLMState); err != nil {
 					return err
 				}
-				return power.TurnOff(ctx, c.cfg.Power, bmc, power.WithSoftShutdownFirst(shutdownTime))
+				return power.TurnOff(ctx, b.cfg.Power, bmc, power.WithSoftShutdownFirst(shutdownTime))
 			})},
 		{ID: "power-on", Summary: "turn the node on", Effect: lifecycle.Idempotent,
-			Do: withBMC(func(ctx context.Context, bmc power.BMC) error { return power.TurnOn(ctx, c.cfg.Power, bmc) })},
+			Do: withBMC(func(ctx context.Context, bmc power.BMC) error { return power.TurnOn(ctx, b.cfg.Power, bmc) })},
 	}...)
 }
 
 // setBootDevice sets the boot override. A BMC that does not support overrides is tolerated, unless
 // the site configured a device explicitly.
-func (c *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
-	if _, err := c.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) && c.cfg.BootDevice == "" {
+func (b *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
+	if _, err := b.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) && b.cfg.BootDevice == "" {
 		lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so the node uses its own boot order")
 		return nil
 	}
-	return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: c.bootDevice(), EFI: !c.cfg.LegacyBoot})
+	return power.SetBoot(ctx, b.cfg.Power, bmc, power.Boot{Device: b.bootDevice(), EFI: !b.cfg.LegacyBoot})
 }
 
 // runSiteRebootCommand runs the site's command and fails if the command replaces the session's
 // drain reason. The session would mistake the new reason for an administrator's drain, and leave
 // every node out of service without reporting an error.
-func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed *stateBeforeCommand) error {
-	before, err := c.awaitDrainedAndIdle(ctx, a.Node, c.readWLMStateOrEndRun)
+func (b *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed *stateBeforeCommand) error {
+	before, err := b.awaitDrainedAndIdle(ctx, a.Node, b.readWLMStateOrEndRun)
 	if err != nil {
 		return err
 	}
@@ -139,8 +139,8 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed 
 		return newOutageError(nil, errors.New("the command is not repeated, because it may have rebooted the node"))
 	}
 
-	err = c.cfg.Command(ctx, a.Node, a.Template)
-	if isConnectFailure(err) && c.cfg.WLM != nil {
+	err = b.cfg.Command(ctx, a.Node, a.Template)
+	if isConnectFailure(err) && b.cfg.WLM != nil {
 		return newOutageError(&stateBeforeCommand{Booted: before.Booted, Responding: before.Responding}, err)
 	}
 	if err != nil {
@@ -150,7 +150,7 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed 
 		return nil
 	}
 
-	after, _ := c.readWLMState(ctx, a.Node) // an outage is not the node's fault
+	after, _ := b.readWLMState(ctx, a.Node) // an outage is not the node's fault
 	if len(after) == 1 && after[0].Drained && after[0].GivenReason() != "" && !after[0].IsDrainedBySession() {
 		return lifecycle.Precondition.Errorf("the drain reason changed to %q while the command ran: "+
 			"the command must not set a reason; resume the node manually", after[0].Reason)
@@ -160,10 +160,10 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed 
 
 // awaitDrainedAndIdle waits until the node is idle and returns its state. It fails if someone has
 // resumed the node since the session last checked.
-func (c *booter) awaitDrainedAndIdle(
+func (b *booter) awaitDrainedAndIdle(
 	ctx context.Context, node string, read func(context.Context, string) ([]crus.Node, error),
 ) (state crus.Node, err error) {
-	if c.cfg.WLM == nil {
+	if b.cfg.WLM == nil {
 		return state, nil
 	}
 	const what = "the node to be drained and idle"
@@ -186,11 +186,11 @@ func (c *booter) awaitDrainedAndIdle(
 	return state, lifecycle.CheckLease(ctx)
 }
 
-func (c *booter) readWLMState(ctx context.Context, node string) ([]crus.Node, error) {
+func (b *booter) readWLMState(ctx context.Context, node string) ([]crus.Node, error) {
 	select {
-	case c.wlmCalls <- struct{}{}:
-		defer func() { <-c.wlmCalls }()
-		return c.cfg.WLM.NodeStates(ctx, []string{node})
+	case b.wlmCalls <- struct{}{}:
+		defer func() { <-b.wlmCalls }()
+		return b.cfg.WLM.NodeStates(ctx, []string{node})
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -198,9 +198,9 @@ func (c *booter) readWLMState(ctx context.Context, node string) ([]crus.Node, er
 
 // setBootImageInBSS sets the node's image in BSS. It returns an error for management nodes, because
 // their boot parameters control what happens to their disks.
-func (c *booter) setBootImageInBSS(ctx context.Context, xname string, image Image) error {
+func (b *booter) setBootImageInBSS(ctx context.Context, xname string, image Image) error {
 	update := func() error {
-		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {
+		return bss.Update(ctx, b.cfg.BSS, xname, func(e *bss.Entry) error {
 			if strings.Contains(e.Params, "metal.") {
 				return lifecycle.Wrap(lifecycle.Precondition.Errorf(
 					"its boot parameters show that this is a management node: remove it from the group"), xname)
@@ -219,7 +219,7 @@ func (c *booter) setBootImageInBSS(ctx context.Context, xname string, image Imag
 
 	// The node has no entry yet, so create one.
 	entry := bss.Entry{Hosts: []string{xname}, Kernel: image.Kernel, Initrd: image.Initrd, Params: image.Params}
-	if err := c.cfg.BSS.Put(ctx, entry); err != nil {
+	if err := b.cfg.BSS.Put(ctx, entry); err != nil {
 		return err
 	}
 	return update()

@@ -15,16 +15,16 @@ const probeNode = "lifecycle-permission-probe"
 
 // Settings implements [crus.WLM]. To test the user's permissions, it tries to update a node that
 // does not exist. slurmctld checks the user before the node name and logs the attempt.
-func (c *wlm) Settings(ctx context.Context) (crus.WLMSettings, error) {
-	settings, err := c.readSettings(ctx)
+func (w *wlm) Settings(ctx context.Context) (crus.WLMSettings, error) {
+	settings, err := w.readSettings(ctx)
 	return settings, lifecycle.Wrap(err, "")
 }
 
-func (c *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) {
-	if err := c.checkMinSlurmVersion(ctx); err != nil {
+func (w *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) {
+	if err := w.checkMinSlurmVersion(ctx); err != nil {
 		return s, err
 	}
-	out, err := c.runScontrolOrSqueue(ctx, showCommand, "show", "config")
+	out, err := w.runScontrolOrSqueue(ctx, showCommand, "show", "config")
 	if err != nil {
 		return s, err
 	}
@@ -32,7 +32,7 @@ func (c *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) 
 		return s, err
 	}
 
-	_, err = c.runScontrolOrSqueue(ctx, showCommand, "update", "NodeName="+probeNode, "State=UNDRAIN")
+	_, err = w.runScontrolOrSqueue(ctx, showCommand, "update", "NodeName="+probeNode, "State=UNDRAIN")
 	isExitError := errors.As(err, new(*lifecycle.ExitError))
 	kind := lifecycle.KindOf(err)
 	passedUserCheck := isExitError && kind == lifecycle.NotFound

@@ -89,21 +89,21 @@ const callTimeout = time.Minute
 const maxListBytes = 100_000
 
 // NodeStates implements [crus.WLM].
-func (c *wlm) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
-	nodes, err := c.readNodes(ctx, xnames)
+func (w *wlm) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
+	nodes, err := w.readNodes(ctx, xnames)
 	return nodes, lifecycle.Wrap(err, "")
 }
 
-func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) {
-	names, err := c.slurmNames(ctx, ids)
+func (w *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) {
+	names, err := w.slurmNames(ctx, ids)
 	if err != nil {
 		return nil, err
 	}
 	found := map[string]crus.Node{}
 	for _, list := range chunkNodeLists(names) {
-		out, err := c.scontrolShowNodes(ctx, list)
+		out, err := w.scontrolShowNodes(ctx, list)
 		if err != nil && strings.Contains(out+err.Error(), " not found") { // some versions stop at an unknown node
-			out, err = c.scontrolShowNodes(ctx)
+			out, err = w.scontrolShowNodes(ctx)
 		}
 		if err != nil {
 			return nil, err
@@ -118,7 +118,7 @@ func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) 
 	needsNoJobs := func(name string) bool {
 		return !found[name].Idle && !strings.Contains(found[name].State, completing)
 	}
-	jobs, err := c.readJobs(ctx, slices.DeleteFunc(slices.Clone(names), needsNoJobs))
+	jobs, err := w.readJobs(ctx, slices.DeleteFunc(slices.Clone(names), needsNoJobs))
 	if err != nil {
 		return nil, err
 	}
@@ -137,11 +137,11 @@ func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) 
 
 // scontrolShowNodes returns one line for each node in the list or, without a list, for all nodes,
 // including those in hidden partitions.
-func (c *wlm) scontrolShowNodes(ctx context.Context, list ...string) (string, error) {
-	if err := c.checkMinSlurmVersion(ctx); err != nil {
+func (w *wlm) scontrolShowNodes(ctx context.Context, list ...string) (string, error) {
+	if err := w.checkMinSlurmVersion(ctx); err != nil {
 		return "", err
 	}
-	return c.runScontrolOrSqueue(ctx, showCommand, append([]string{"-a", "-o", "show", "node"}, list...)...)
+	return w.runScontrolOrSqueue(ctx, showCommand, append([]string{"-a", "-o", "show", "node"}, list...)...)
 }
 
 // completing is the state of a job that has ended but still has processes, and of its nodes.
@@ -155,10 +155,10 @@ type nodeJobs struct {
 
 // readJobs returns the jobs on each node. The node's state is not enough, because a node with a
 // suspended job is reported as IDLE.
-func (c *wlm) readJobs(ctx context.Context, names []string) (map[string]nodeJobs, error) {
+func (w *wlm) readJobs(ctx context.Context, names []string) (map[string]nodeJobs, error) {
 	jobs := map[string]nodeJobs{}
 	for _, list := range chunkNodeLists(names) {
-		out, err := c.runScontrolOrSqueue(ctx, jobsCommand, list)
+		out, err := w.runScontrolOrSqueue(ctx, jobsCommand, list)
 		if err != nil {
 			return nil, err
 		}
@@ -189,11 +189,11 @@ const oldestVersion = "22.05"
 
 var versionField = regexp.MustCompile(`\b\d\d\.\d\d\b`)
 
-func (c *wlm) checkMinSlurmVersion(ctx context.Context) error {
-	if c.isSupported.Load() {
+func (w *wlm) checkMinSlurmVersion(ctx context.Context) error {
+	if w.isSupported.Load() {
 		return nil
 	}
-	out, err := c.runScontrolOrSqueue(ctx, showCommand, "--version")
+	out, err := w.runScontrolOrSqueue(ctx, showCommand, "--version")
 	if err != nil {
 		return err
 	}
@@ -201,16 +201,16 @@ func (c *wlm) checkMinSlurmVersion(ctx context.Context) error {
 		return lifecycle.Invalid.Errorf("%.60q is not supported: upgrade to Slurm %s or later", strings.TrimSpace(out),
 			oldestVersion)
 	}
-	c.isSupported.Store(true)
+	w.isSupported.Store(true)
 	return nil
 }
 
 // PartitionNodes implements [crus.WLM]. It returns Invalid if Config.Names is set.
-func (c *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []string, err error) {
-	if c.cfg.Names != nil {
+func (w *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []string, err error) {
+	if w.cfg.Names != nil {
 		return nil, lifecycle.Invalid.Errorf("this site names nodes by xnames: select them by a group")
 	}
-	out, err := c.scontrolShowNodes(ctx)
+	out, err := w.scontrolShowNodes(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
@@ -231,10 +231,10 @@ func (c *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []str
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 // slurmNames returns the nodes' names in Slurm.
-func (c *wlm) slurmNames(ctx context.Context, xnames []string) (names []string, err error) {
+func (w *wlm) slurmNames(ctx context.Context, xnames []string) (names []string, err error) {
 	names = xnames
-	if c.cfg.Names != nil {
-		if names, err = c.cfg.Names.NodeNames(ctx, xnames); err != nil {
+	if w.cfg.Names != nil {
+		if names, err = w.cfg.Names.NodeNames(ctx, xnames); err != nil {
 			return nil, err
 		}
 	}
@@ -274,32 +274,32 @@ func chunkNodeLists(names []string) []string {
 }
 
 // Drain implements [crus.WLM].
-func (c *wlm) Drain(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "")
+func (w *wlm) Drain(ctx context.Context, xnames []string, reason string) error {
+	return lifecycle.Wrap(w.scontrolUpdateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "")
 }
 
 // Undrain implements [crus.WLM].
-func (c *wlm) Undrain(ctx context.Context, xnames []string) error {
-	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=UNDRAIN"), "")
+func (w *wlm) Undrain(ctx context.Context, xnames []string) error {
+	return lifecycle.Wrap(w.scontrolUpdateNodes(ctx, xnames, "State=UNDRAIN"), "")
 }
 
 // Fail implements [crus.WLM].
-func (c *wlm) Fail(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "")
+func (w *wlm) Fail(ctx context.Context, xnames []string, reason string) error {
+	return lifecycle.Wrap(w.scontrolUpdateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "")
 }
 
 // Wake implements [crus.WLM].
-func (c *wlm) Wake(ctx context.Context, xnames []string) error {
-	return lifecycle.Wrap(c.scontrolUpdateNodes(ctx, xnames, "State=POWER_UP"), "")
+func (w *wlm) Wake(ctx context.Context, xnames []string) error {
+	return lifecycle.Wrap(w.scontrolUpdateNodes(ctx, xnames, "State=POWER_UP"), "")
 }
 
 // Resume implements [crus.WLM].
-func (c *wlm) Resume(ctx context.Context, xnames []string) error {
-	err := c.scontrolUpdateNodes(ctx, xnames, "State=RESUME")
+func (w *wlm) Resume(ctx context.Context, xnames []string) error {
+	err := w.scontrolUpdateNodes(ctx, xnames, "State=RESUME")
 	var exit *lifecycle.ExitError
 	// scontrol fails if some nodes were already in service, but still resumes the others.
 	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") {
-		nodes, readErr := c.readNodes(ctx, xnames)
+		nodes, readErr := w.readNodes(ctx, xnames)
 		if readErr == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return n.Drained }) {
 			err = nil
 		}
@@ -307,8 +307,8 @@ func (c *wlm) Resume(ctx context.Context, xnames []string) error {
 	return lifecycle.Wrap(err, "")
 }
 
-func (c *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change ...string) error {
-	names, err := c.slurmNames(ctx, xnames)
+func (w *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change ...string) error {
+	names, err := w.slurmNames(ctx, xnames)
 	if err != nil {
 		return err
 	}
@@ -316,7 +316,7 @@ func (c *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change .
 		return lifecycle.NotFound.Errorf("%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
 	for _, list := range chunkNodeLists(names) {
-		if _, err := c.runScontrolOrSqueue(ctx, updateCommand,
+		if _, err := w.runScontrolOrSqueue(ctx, updateCommand,
 			append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
 			return err
 		}
@@ -324,11 +324,11 @@ func (c *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change .
 	return nil
 }
 
-func (c *wlm) runScontrolOrSqueue(ctx context.Context, name string, args ...string) (string, error) {
+func (w *wlm) runScontrolOrSqueue(ctx context.Context, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-		return c.cfg.Runner.Run(ctx, c.cfg.Node, cmd)
+		return w.cfg.Runner.Run(ctx, w.cfg.Node, cmd)
 	}
 	out, err := output.Collect(ctx, run, lifecycle.Command{
 		Name: name, Script: Scripts()[name], Args: args, ReadOnly: name != updateCommand,

@@ -24,23 +24,23 @@ type cannedRunner struct {
 	asked         [][]string
 }
 
-func (s *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	switch {
 	case cmd.Args[0] == "--version":
-		_, _ = io.WriteString(cmd.Stdout, cmp.Or(s.version, "slurm-wlm 22.05.8"))
+		_, _ = io.WriteString(cmd.Stdout, cmp.Or(r.version, "slurm-wlm 22.05.8"))
 		return lifecycle.Result{}, nil
 	case cmd.Args[0] == "show":
-		_, _ = io.WriteString(cmd.Stdout, s.config)
+		_, _ = io.WriteString(cmd.Stdout, r.config)
 		return lifecycle.Result{}, nil
 	case cmd.Name == "slurm.jobs":
-		_, _ = io.WriteString(cmd.Stdout, s.jobs)
+		_, _ = io.WriteString(cmd.Stdout, r.jobs)
 		return lifecycle.Result{}, nil
 	}
-	s.asked = append(s.asked, cmd.Args)
-	_, _ = io.WriteString(cmd.Stdout, s.out)
-	if s.err != "" {
+	r.asked = append(r.asked, cmd.Args)
+	_, _ = io.WriteString(cmd.Stdout, r.out)
+	if r.err != "" {
 		return lifecycle.Result{}, &lifecycle.Error{
-			Kind: lifecycle.Internal, Err: &lifecycle.ExitError{Command: cmd.Name, Status: 1, Stderr: s.err},
+			Kind: lifecycle.Internal, Err: &lifecycle.ExitError{Command: cmd.Name, Status: 1, Stderr: r.err},
 		}
 	}
 	return lifecycle.Result{}, nil

@@ -67,62 +67,62 @@ func newGRPCCluster(t *testing.T) *grpcCluster {
 	return w
 }
 
-func (w *grpcCluster) clientURLs() []string {
+func (c *grpcCluster) clientURLs() []string {
 	var urls []string
-	for _, s := range w.servers {
+	for _, s := range c.servers {
 		urls = append(urls, "http://"+s.addr)
 	}
 	return urls
 }
 
 // newClient returns a client with the default timeout.
-func (w *grpcCluster) newClient(endpoints ...string) etcd.Cluster {
-	return etcdv3.NewWithDialer(etcdv3.Config{Endpoints: endpoints}, w.dial)
+func (c *grpcCluster) newClient(endpoints ...string) etcd.Cluster {
+	return etcdv3.NewWithDialer(etcdv3.Config{Endpoints: endpoints}, c.dial)
 }
 
-func (w *grpcCluster) dial(ctx context.Context, addr string) (net.Conn, error) {
-	s := w.memberByName(strings.TrimSuffix(addr, ":2379"))
+func (c *grpcCluster) dial(ctx context.Context, addr string) (net.Conn, error) {
+	s := c.memberByName(strings.TrimSuffix(addr, ":2379"))
 	s.mu.Lock()
 	listener := s.listener
 	s.mu.Unlock()
 	return listener.DialContext(ctx)
 }
 
-func (w *grpcCluster) memberByName(name string) *grpcMember {
-	if i := slices.IndexFunc(w.servers, func(s *grpcMember) bool { return s.name == name }); i >= 0 {
-		return w.servers[i]
+func (c *grpcCluster) memberByName(name string) *grpcMember {
+	if i := slices.IndexFunc(c.servers, func(s *grpcMember) bool { return s.name == name }); i >= 0 {
+		return c.servers[i]
 	}
 	return nil
 }
 
-func (w *grpcCluster) Start(name string) error {
-	err := w.Cluster.Start(name)
+func (c *grpcCluster) Start(name string) error {
+	err := c.Cluster.Start(name)
 	if err == nil {
-		w.memberByName(name).startServing()
+		c.memberByName(name).startServing()
 	}
 	return err
 }
 
-func (w *grpcCluster) Stop(name string) error {
-	w.memberByName(name).stopServing()
-	return w.Cluster.Stop(name)
+func (c *grpcCluster) Stop(name string) error {
+	c.memberByName(name).stopServing()
+	return c.Cluster.Stop(name)
 }
 
-func (w *grpcCluster) Erase(name string) error {
-	w.memberByName(name).stopServing()
-	return w.Cluster.Erase(name)
+func (c *grpcCluster) Erase(name string) error {
+	c.memberByName(name).stopServing()
+	return c.Cluster.Erase(name)
 }
 
-func (w *grpcCluster) Pause(name string) error {
-	s := w.memberByName(name)
+func (c *grpcCluster) Pause(name string) error {
+	s := c.memberByName(name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.paused = make(chan struct{})
 	return nil
 }
 
-func (w *grpcCluster) Resume(name string) error {
-	s := w.memberByName(name)
+func (c *grpcCluster) Resume(name string) error {
+	s := c.memberByName(name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(s.paused)
@@ -130,13 +130,13 @@ func (w *grpcCluster) Resume(name string) error {
 	return nil
 }
 
-func (s *grpcMember) startServing() {
+func (gm *grpcMember) startServing() {
 	l := bufconn.Listen(64 << 10)
 	g := grpc.NewServer(grpc.UnaryInterceptor(
 		func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-			s.mu.Lock()
-			paused := s.paused
-			s.mu.Unlock()
+			gm.mu.Lock()
+			paused := gm.paused
+			gm.mu.Unlock()
 			if paused != nil {
 				select {
 				case <-paused:
@@ -145,93 +145,93 @@ func (s *grpcMember) startServing() {
 			}
 			return handle(ctx, req)
 		}))
-	pb.RegisterKVServer(g, s)
-	pb.RegisterClusterServer(g, s)
-	pb.RegisterMaintenanceServer(g, s)
-	s.mu.Lock()
-	s.listener = l
-	s.grpc = g
-	s.id = 0
-	s.mu.Unlock()
+	pb.RegisterKVServer(g, gm)
+	pb.RegisterClusterServer(g, gm)
+	pb.RegisterMaintenanceServer(g, gm)
+	gm.mu.Lock()
+	gm.listener = l
+	gm.grpc = g
+	gm.id = 0
+	gm.mu.Unlock()
 	go func() { _ = g.Serve(l) }()
 }
 
-func (s *grpcMember) stopServing() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.grpc.Stop()
+func (gm *grpcMember) stopServing() {
+	gm.mu.Lock()
+	defer gm.mu.Unlock()
+	gm.grpc.Stop()
 }
 
 // responseHeader identifies the responding member, by its ID in the first response with a quorum.
-func (s *grpcMember) responseHeader(members []etcd.Member) *pb.ResponseHeader {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (gm *grpcMember) responseHeader(members []etcd.Member) *pb.ResponseHeader {
+	gm.mu.Lock()
+	defer gm.mu.Unlock()
 	for _, m := range members {
-		if m.Name == s.name {
-			s.id = m.ID
+		if m.Name == gm.name {
+			gm.id = m.ID
 		}
 	}
-	return &pb.ResponseHeader{ClusterId: s.cluster + 1, MemberId: s.id}
+	return &pb.ResponseHeader{ClusterId: gm.cluster + 1, MemberId: gm.id}
 }
 
-func (s *grpcMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	members, _ := s.w.Members(ctx)
-	return &pb.StatusResponse{Header: s.responseHeader(members), Errors: s.alarms, Leader: s.w.leader.Load()}, nil
+func (gm *grpcMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
+	members, _ := gm.w.Members(ctx)
+	return &pb.StatusResponse{Header: gm.responseHeader(members), Errors: gm.alarms, Leader: gm.w.leader.Load()}, nil
 }
 
 // MoveLeader works only on the leader (etcd, server/etcdserver/api/v3rpc/maintenance.go).
-func (s *grpcMember) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
-	if s.handover != nil {
-		return nil, s.handover(ctx)
+func (gm *grpcMember) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
+	if gm.handover != nil {
+		return nil, gm.handover(ctx)
 	}
-	if !s.w.leader.CompareAndSwap(s.responseHeader(nil).MemberId, r.TargetID) {
+	if !gm.w.leader.CompareAndSwap(gm.responseHeader(nil).MemberId, r.TargetID) {
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	return &pb.MoveLeaderResponse{}, nil
 }
 
-func (s *grpcMember) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if s.read != nil {
-		s.read(ctx)
+func (gm *grpcMember) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if gm.read != nil {
+		gm.read(ctx)
 	}
-	members, err := s.w.Members(ctx)
-	if err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == s.name }) {
+	members, err := gm.w.Members(ctx)
+	if err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == gm.name }) {
 		return nil, rpctypes.ErrGRPCStopped // a removed member ends
 	}
-	return &pb.RangeResponse{Header: s.responseHeader(members)}, toGRPCError(err)
+	return &pb.RangeResponse{Header: gm.responseHeader(members)}, toGRPCError(err)
 }
 
-func (s *grpcMember) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	members, err := s.w.Members(ctx)
-	list := &pb.MemberListResponse{Header: s.responseHeader(members)}
+func (gm *grpcMember) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
+	members, err := gm.w.Members(ctx)
+	list := &pb.MemberListResponse{Header: gm.responseHeader(members)}
 	for _, m := range members {
 		member := &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{m.Peer}}
 		if m.Name != "" {
-			member.ClientURLs = []string{"http://" + s.w.memberByName(m.Name).addr}
+			member.ClientURLs = []string{"http://" + gm.w.memberByName(m.Name).addr}
 		}
 		list.Members = append(list.Members, member)
 	}
 	return list, toGRPCError(err)
 }
 
-func (s *grpcMember) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
-	m, err := s.w.Add(ctx, r.PeerURLs[0])
+func (gm *grpcMember) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
+	m, err := gm.w.Add(ctx, r.PeerURLs[0])
 	return &pb.MemberAddResponse{Member: &pb.Member{ID: m.ID, PeerURLs: r.PeerURLs}}, toGRPCError(err)
 }
 
-func (s *grpcMember) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	s.w.leaderAtRemoval.Store(s.w.leader.Load())
-	return &pb.MemberRemoveResponse{}, toGRPCError(s.w.Remove(ctx, r.ID))
+func (gm *grpcMember) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+	gm.w.leaderAtRemoval.Store(gm.w.leader.Load())
+	return &pb.MemberRemoveResponse{}, toGRPCError(gm.w.Remove(ctx, r.ID))
 }
 
-func (s *grpcMember) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
+func (gm *grpcMember) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
 	var b bytes.Buffer
-	if err := s.w.Cluster.Snapshot(out.Context(), &b); err != nil {
+	if err := gm.w.Cluster.Snapshot(out.Context(), &b); err != nil {
 		return toGRPCError(err)
 	}
 	whole := b.Bytes()
-	if s.snapshot != nil {
-		whole = s.snapshot(whole)
+	if gm.snapshot != nil {
+		whole = gm.snapshot(whole)
 	}
 	for part := range slices.Chunk(whole, 1000) {
 		if err := out.Send(&pb.SnapshotResponse{Blob: part}); err != nil {

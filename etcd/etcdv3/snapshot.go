@@ -51,8 +51,8 @@ type idleTimeoutReader struct {
 	limit time.Duration
 }
 
-func (a *idleTimeoutReader) Read(p []byte) (int, error) {
-	a.timer.Reset(a.limit)
-	defer a.timer.Stop()
-	return a.r.Read(p)
+func (r *idleTimeoutReader) Read(p []byte) (int, error) {
+	r.timer.Reset(r.limit)
+	defer r.timer.Stop()
+	return r.r.Read(p)
 }

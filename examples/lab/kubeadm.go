@@ -119,20 +119,20 @@ func (l *Lab) checkLoopbackHas(ip string) error {
 }
 
 // serveKubeadmEtcd serves etcd as kubeadm sets it up: only to clients with a certificate.
-func (f *accessInfo) serveKubeadmEtcd(cluster *fakes.Cluster) (*fakeetcd.Server, error) {
+func (i *accessInfo) serveKubeadmEtcd(cluster *fakes.Cluster) (*fakeetcd.Server, error) {
 	ca, err := newCertificateAuthority("etcd")
 	if err != nil {
 		return nil, err
 	}
-	f.secrets[etcdv3.ClientCredential] = credential{Username: ca.leafPEM, Password: ca.keyPEM}
-	f.secrets[etcdv3.CACredential] = credential{Password: ca.rootPEM}
+	i.secrets[etcdv3.ClientCredential] = credential{Username: ca.leafPEM, Password: ca.keyPEM}
+	i.secrets[etcdv3.CACredential] = credential{Password: ca.rootPEM}
 	return serveEtcdForClientsOf(ca, cluster)
 }
 
 // bootServerAddr returns the address on which a program must run its boot server. It reuses the
 // control endpoint's port number, so that it cannot collide with another lab's.
-func (f *accessInfo) bootServerAddr() string {
-	return bootServerIP + f.gateway[strings.LastIndexByte(f.gateway, ':'):]
+func (i *accessInfo) bootServerAddr() string {
+	return bootServerIP + i.gateway[strings.LastIndexByte(i.gateway, ':'):]
 }
 
 // connectBootNetwork lets the machines reach the boot server of another process.

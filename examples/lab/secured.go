@@ -35,7 +35,7 @@ type securedServices struct {
 }
 
 // serveSecureEtcd serves etcd with a CA of its own, as kubeadm sets it up.
-func (f *accessInfo) serveSecureEtcd(cluster *fakes.Cluster) (*fakeetcd.Server, error) {
+func (i *accessInfo) serveSecureEtcd(cluster *fakes.Cluster) (*fakeetcd.Server, error) {
 	ca, err := newCertificateAuthority("etcd")
 	if err != nil {
 		return nil, err

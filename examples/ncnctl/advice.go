@@ -51,27 +51,27 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 
 // selectReportedHost selects the node that a job's error reports on. The job's table shows the
 // causes for the other nodes.
-func (f *commandError) selectReportedHost(s job.Status) {
-	f.host = hostOfError(f.err)
+func (e *commandError) selectReportedHost(s job.Status) {
+	e.host = hostOfError(e.err)
 	deferred := advice.DeferredHosts(s)
-	if lifecycle.StateOf(f.err) == lifecycle.StateDeferred && len(deferred) > 0 {
-		f.host = deferred[0].Name
-		f.cause = f.host + ": " + describeHostProgress(deferred[0])
+	if lifecycle.StateOf(e.err) == lifecycle.StateDeferred && len(deferred) > 0 {
+		e.host = deferred[0].Name
+		e.cause = e.host + ": " + describeHostProgress(deferred[0])
 	}
-	i := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == f.host })
+	i := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == e.host })
 	if i < 0 {
 		return
 	}
 
 	h := s.Hosts[i]
-	f.nodes = []ncn.NodePreview{{Node: h.Name, Losses: advice.Losses(h)}}
+	e.nodes = []ncn.NodePreview{{Node: h.Name, Losses: advice.Losses(h)}}
 	switch {
 	case s.Kind == (crus.Spec{}).JobKind() && crus.HasBegunReboot(h):
-		f.state = "The reboot of " + h.Name + " has started, but its upgrade is not finished."
+		e.state = "The reboot of " + h.Name + " has started, but its upgrade is not finished."
 	case s.Kind == (crus.Spec{}).JobKind() && h.Attempts <= 1:
-		f.state = h.Name + " was not rebooted."
+		e.state = h.Name + " was not rebooted."
 	default:
-		f.spared = describeSpared(s, h)
+		e.spared = describeSpared(s, h)
 	}
 }
 

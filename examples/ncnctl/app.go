@@ -74,11 +74,11 @@ type brokenPipeNotifier struct {
 	pipeClosed chan<- struct{}
 }
 
-func (o brokenPipeNotifier) Write(p []byte) (int, error) {
-	n, err := o.Writer.Write(p)
+func (b brokenPipeNotifier) Write(p []byte) (int, error) {
+	n, err := b.Writer.Write(p)
 	if errors.Is(err, syscall.EPIPE) {
 		select {
-		case o.pipeClosed <- struct{}{}:
+		case b.pipeClosed <- struct{}{}:
 		default:
 		}
 	}

@@ -26,22 +26,22 @@ type syncBuffer struct {
 	buf bytes.Buffer
 }
 
-func (w *syncBuffer) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.buf.Write(p)
+func (b *syncBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.buf.Write(p)
 }
 
-func (w *syncBuffer) String() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.buf.String()
+func (b *syncBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.buf.String()
 }
 
-func (w *syncBuffer) waitForText(t *testing.T, text string) {
+func (b *syncBuffer) waitForText(t *testing.T, text string) {
 	t.Helper()
-	for end := time.Now().Add(patience); !strings.Contains(w.String(), text); time.Sleep(time.Millisecond) {
-		require.True(t, time.Now().Before(end), "%q was not said: %s", text, w)
+	for end := time.Now().Add(patience); !strings.Contains(b.String(), text); time.Sleep(time.Millisecond) {
+		require.True(t, time.Now().Before(end), "%q was not said: %s", text, b)
 	}
 }
 

@@ -40,9 +40,9 @@ type commandError struct {
 	hasShownLosses bool // a dry run has listed the losses of nodes already
 }
 
-func (f *commandError) Error() string { return f.err.Error() }
+func (e *commandError) Error() string { return e.err.Error() }
 
-func (f *commandError) Unwrap() error { return f.err }
+func (e *commandError) Unwrap() error { return e.err }
 
 // errorWithAdvice annotates err with the commands to run next. It returns nil if
 // err is nil.

@@ -69,23 +69,23 @@ func printCause(out *console, cause []string) {
 }
 
 // listCauses returns the headline of an error, followed by its details and further causes.
-func (f *commandError) listCauses() []string {
-	if lines := describeStuckDrain(f.err); lines != nil && f.cause == "" {
+func (e *commandError) listCauses() []string {
+	if lines := describeStuckDrain(e.err); lines != nil && e.cause == "" {
 		return lines
 	}
 
-	text := cmp.Or(f.cause, formatFullCause(f.err, ""))
-	hint := optionHintOf(f.err)
-	isHintListed := slices.Contains(f.help.Hints, hint)
-	if f.cause == "" || isHintListed {
-		text = trimWaiverNotes(text, f.err)
+	text := cmp.Or(e.cause, formatFullCause(e.err, ""))
+	hint := optionHintOf(e.err)
+	isHintListed := slices.Contains(e.help.Hints, hint)
+	if e.cause == "" || isHintListed {
+		text = trimWaiverNotes(text, e.err)
 	}
 
-	lines := f.listConsentReasons(text)
+	lines := e.listConsentReasons(text)
 	if lines == nil {
-		lines = splitCause(withLimitFlag(text, f.suggestedLimit))
+		lines = splitCause(withLimitFlag(text, e.suggestedLimit))
 	}
-	if f.cause == "" && !isHintListed {
+	if e.cause == "" && !isHintListed {
 		lines[len(lines)-1] = joinNonEmpty("; ", lines[len(lines)-1], hint)
 	}
 	return lines
@@ -95,9 +95,9 @@ func (f *commandError) listCauses() []string {
 // the list that follows. It returns nil if the error is not a ConsentError, no list follows, or a
 // consent has expired. text is the full message; the parts before and after the ConsentError are
 // kept.
-func (f *commandError) listConsentReasons(text string) []string {
-	refusal, needsConsent := errors.AsType[*ncn.ConsentError](f.err)
-	if !needsConsent || len(f.nodes) == 0 || len(refusal.Expired) > 0 {
+func (e *commandError) listConsentReasons(text string) []string {
+	refusal, needsConsent := errors.AsType[*ncn.ConsentError](e.err)
+	if !needsConsent || len(e.nodes) == 0 || len(refusal.Expired) > 0 {
 		return nil
 	}
 	before, after, isShown := strings.Cut(text, lifecycle.CauseText(lifecycle.Wrap(refusal, refusal.Node)))

@@ -52,47 +52,47 @@ func newKillFixture(t *testing.T) *killFixture {
 
 // captureWipeState reads, before the node's power goes, what the erasing has said on it: it is lost
 // with the power.
-func (r *killFixture) captureWipeState(c fakes.Call) error {
+func (kf *killFixture) captureWipeState(c fakes.Call) error {
 	if c.Op != fakes.PowerSet {
 		return nil
 	}
-	m := r.lab.Cluster().Machine(victim)
+	m := kf.lab.Cluster().Machine(victim)
 	for _, name := range m.ListPathsUnder("/run/lifecycle/wipe") {
 		if text, err := m.ReadFile(name); err == nil && filepath.Base(name) == "state" {
-			r.mu.Lock()
-			r.states[m.BootID()+"\n"+string(text)] = true
-			r.mu.Unlock()
+			kf.mu.Lock()
+			kf.states[m.BootID()+"\n"+string(text)] = true
+			kf.mu.Unlock()
 		}
 	}
 	return nil
 }
 
 // holdCalls makes the matching calls wait for release, so that the run cannot overtake the test.
-func (r *killFixture) holdCalls(matches func(fakes.Call) bool) (isHeld func() bool, release func()) {
+func (kf *killFixture) holdCalls(matches func(fakes.Call) bool) (isHeld func() bool, release func()) {
 	var held atomic.Bool
 	released := make(chan struct{})
-	r.lab.Cluster().OnCall(func(c fakes.Call) error {
+	kf.lab.Cluster().OnCall(func(c fakes.Call) error {
 		if matches(c) {
 			held.Store(true)
 			<-released
 		}
-		return r.captureWipeState(c)
+		return kf.captureWipeState(c)
 	}, nil)
 	release = sync.OnceFunc(func() { close(released) })
-	r.Cleanup(release)
+	kf.Cleanup(release)
 	return held.Load, release
 }
 
 // startProcess starts a child process.
-func (r *killFixture) startProcess(args ...string) (*exec.Cmd, *bytes.Buffer) {
-	cmd, out := r.newCommand(args...)
-	require.NoError(r, cmd.Start())
+func (kf *killFixture) startProcess(args ...string) (*exec.Cmd, *bytes.Buffer) {
+	cmd, out := kf.newCommand(args...)
+	require.NoError(kf, cmd.Start())
 	return cmd, out
 }
 
 // newCommand is a child process: this test binary, as ncnctl (see TestMain).
-func (r *killFixture) newCommand(args ...string) (*exec.Cmd, *bytes.Buffer) {
-	cmd := exec.CommandContext(r.Context(), "ncnctl", append([]string{"--site", r.lab.SiteFile()}, args...)...)
+func (kf *killFixture) newCommand(args ...string) (*exec.Cmd, *bytes.Buffer) {
+	cmd := exec.CommandContext(kf.Context(), "ncnctl", append([]string{"--site", kf.lab.SiteFile()}, args...)...)
 	cmd.Env = append(os.Environ(), hurry)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -100,14 +100,14 @@ func (r *killFixture) newCommand(args ...string) (*exec.Cmd, *bytes.Buffer) {
 }
 
 // runNcnctl runs a child process to its end, which must be exit code 0.
-func (r *killFixture) runNcnctl(args ...string) string {
-	cmd, out := r.startProcess(args...)
-	require.NoError(r, cmd.Wait(), out)
+func (kf *killFixture) runNcnctl(args ...string) string {
+	cmd, out := kf.startProcess(args...)
+	require.NoError(kf, cmd.Wait(), out)
 	return out.String()
 }
 
-func (r *killFixture) countRecords() int {
-	files, _ := filepath.Glob(filepath.Join(r.dir, "journal", "runs", "*.jsonl"))
+func (kf *killFixture) countRecords() int {
+	files, _ := filepath.Glob(filepath.Join(kf.dir, "journal", "runs", "*.jsonl"))
 	n := 0
 	for _, f := range files {
 		n += countLines(f)
@@ -115,9 +115,9 @@ func (r *killFixture) countRecords() int {
 	return n
 }
 
-func (r *killFixture) isReinstalled() bool { return r.lab.Cluster().Machine(victim).Generation() > 1 }
+func (kf *killFixture) isReinstalled() bool { return kf.lab.Cluster().Machine(victim).Generation() > 1 }
 
-func (r *killFixture) countEvents() int { return countLines(r.lab.EventsFile()) }
+func (kf *killFixture) countEvents() int { return countLines(kf.lab.EventsFile()) }
 
 func countLines(file string) int {
 	text, _ := os.ReadFile(file)
@@ -127,7 +127,7 @@ func countLines(file string) int {
 // killPoint is when to kill: there are so many records in the journal, and events on the wire.
 type killPoint struct{ records, events int }
 
-func (m killPoint) String() string { return fmt.Sprintf("%d records, %d events", m.records, m.events) }
+func (p killPoint) String() string { return fmt.Sprintf("%d records, %d events", p.records, p.events) }
 
 // spreadKillPoints spreads n of them over a run of so many records and events. Records are fine
 // where steps are short, events where they are long.
@@ -165,45 +165,45 @@ func TestKillAndResume(t *testing.T) {
 }
 
 // killAndResume kills a rebuild at the point, or at the latest when it reads BSS for the last time.
-func (r *killFixture) killAndResume(at killPoint) {
+func (kf *killFixture) killAndResume(at killPoint) {
 	var isValidated atomic.Bool
-	isAtEnd, release := r.holdCalls(func(c fakes.Call) bool {
-		if c.Name == "csm.validate" && r.isReinstalled() { // the tests also run before the disruption
+	isAtEnd, release := kf.holdCalls(func(c fakes.Call) bool {
+		if c.Name == "csm.validate" && kf.isReinstalled() { // the tests also run before the disruption
 			isValidated.Store(true)
 		}
 		return c.Op == fakes.BSSGet && isValidated.Load()
 	})
-	cmd, out := r.startProcess("rebuild", victim, "--confirm", victim)
+	cmd, out := kf.startProcess("rebuild", victim, "--confirm", victim)
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	isDue := func() bool { return isAtEnd() || r.countRecords() >= at.records && r.countEvents() >= at.events }
+	isDue := func() bool { return isAtEnd() || kf.countRecords() >= at.records && kf.countEvents() >= at.events }
 	for end := time.Now().Add(patience); !isDue(); {
-		require.True(r, time.Now().Before(end), "the moment did not come: %s", out)
+		require.True(kf, time.Now().Before(end), "the moment did not come: %s", out)
 		select {
 		case err := <-ended:
-			require.Fail(r, "the rebuild ended before the kill", "%v: %s", err, out)
+			require.Fail(kf, "the rebuild ended before the kill", "%v: %s", err, out)
 		case <-time.After(500 * time.Microsecond):
 		}
 	}
 	if isAtEnd() {
-		require.True(r, r.isReinstalled(), "the rebuild was held before its end")
+		require.True(kf, kf.isReinstalled(), "the rebuild was held before its end")
 	}
-	require.NoError(r, cmd.Process.Kill())
-	require.Error(r, <-ended)
+	require.NoError(kf, cmd.Process.Kill())
+	require.Error(kf, <-ended)
 	release()
 
-	require.Equal(r, lifecycle.StateOpen, r.jobState())
-	before := r.runStatus()
+	require.Equal(kf, lifecycle.StateOpen, kf.jobState())
+	before := kf.runStatus()
 	require.Regexp(
-		r,
+		kf,
 		`(?m)^Job \S+: rebuild done \(\S+\)$`,
-		r.runNcnctl("continue", victim),
+		kf.runNcnctl("continue", victim),
 		"continue says what it did",
 	)
 	if before.State == lifecycle.StateOpen {
-		require.Greater(r, r.runStatus().Epoch, before.Epoch)
+		require.Greater(kf, kf.runStatus().Epoch, before.Epoch)
 	}
-	r.checkEnd()
+	kf.checkEnd()
 }
 
 // A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed.
@@ -258,17 +258,17 @@ func TestClosedOutputAndHangup(t *testing.T) {
 // rebuildAndHangUp rebuilds the victim in a child process and returns its exit code. It calls
 // hangUp during the first change to the Kubernetes node, and holds that change until hangUp has
 // returned. A stop does not interrupt a change, so the process cannot end in the meantime.
-func (r *killFixture) rebuildAndHangUp(hangUp func(ncnctl *os.Process, output *os.File)) int {
-	isHeld, release := r.holdCalls(func(c fakes.Call) bool { return c.Op == fakes.KubePatchNode })
+func (kf *killFixture) rebuildAndHangUp(hangUp func(ncnctl *os.Process, output *os.File)) int {
+	isHeld, release := kf.holdCalls(func(c fakes.Call) bool { return c.Op == fakes.KubePatchNode })
 	reader, writer, err := os.Pipe()
-	require.NoError(r, err)
+	require.NoError(kf, err)
 	defer reader.Close()
 
-	cmd, _ := r.newCommand("rebuild", victim, "--confirm", victim, "--verbose") // each step writes to the pipe
+	cmd, _ := kf.newCommand("rebuild", victim, "--confirm", victim, "--verbose") // each step writes to the pipe
 	cmd.Stdout, cmd.Stderr = writer, writer
-	require.NoError(r, cmd.Start())
-	require.NoError(r, writer.Close())
-	require.Eventually(r, isHeld, patience, time.Millisecond, "the node was not cordoned")
+	require.NoError(kf, cmd.Start())
+	require.NoError(kf, writer.Close())
+	require.Eventually(kf, isHeld, patience, time.Millisecond, "the node was not cordoned")
 
 	hangUp(cmd.Process, reader)
 	release()
@@ -279,11 +279,11 @@ func (r *killFixture) rebuildAndHangUp(hangUp func(ncnctl *os.Process, output *o
 
 // checkStoppedAtSafePoint checks that the victim's run is open, and that it was stopped between two
 // steps or during the drain.
-func (r *killFixture) checkStoppedAtSafePoint() {
-	status := r.runStatus()
-	require.Equal(r, lifecycle.StateOpen, status.State)
+func (kf *killFixture) checkStoppedAtSafePoint() {
+	status := kf.runStatus()
+	require.Equal(kf, lifecycle.StateOpen, status.State)
 	for _, s := range status.Steps {
-		require.False(r, s.Begun && s.ID != "drain", "step %s was interrupted", s.ID)
+		require.False(kf, s.Begun && s.ID != "drain", "step %s was interrupted", s.ID)
 	}
 }
 
@@ -296,67 +296,67 @@ func readUntil(t *testing.T, r io.Reader, text string) {
 }
 
 // runStatus returns the state of the victim's run, or the zero Status before its first record.
-func (r *killFixture) runStatus() journal.Status {
-	j := journal.NewDir(filepath.Join(r.dir, "journal"))
-	runs, err := j.Find(r.Context(), journal.Query{Target: victim})
-	require.NoError(r, err)
+func (kf *killFixture) runStatus() journal.Status {
+	j := journal.NewDir(filepath.Join(kf.dir, "journal"))
+	runs, err := j.Find(kf.Context(), journal.Query{Target: victim})
+	require.NoError(kf, err)
 	if len(runs) == 0 {
 		return journal.Status{}
 	}
-	require.Len(r, runs, 1)
-	s, err := journal.ReadStatus(r.Context(), j, runs[0].Run)
-	require.NoError(r, err)
+	require.Len(kf, runs, 1)
+	s, err := journal.ReadStatus(kf.Context(), j, runs[0].Run)
+	require.NoError(kf, err)
 	return s
 }
 
-func (r *killFixture) jobState() lifecycle.State {
-	jobs, err := job.New(journal.NewDir(filepath.Join(r.dir, "journal"))).List(r.Context(), job.Filter{})
-	require.NoError(r, err)
-	require.Len(r, jobs, 1)
+func (kf *killFixture) jobState() lifecycle.State {
+	jobs, err := job.New(journal.NewDir(filepath.Join(kf.dir, "journal"))).List(kf.Context(), job.Filter{})
+	require.NoError(kf, err)
+	require.Len(kf, jobs, 1)
 	return jobs[0].State
 }
 
 // checkEnd checks that the node was rebuilt, once, and that no invariant was broken.
-func (r *killFixture) checkEnd() {
-	require.Equal(r, lifecycle.StateDone, r.runStatus().State)
-	for _, n := range r.lab.Nodes() {
+func (kf *killFixture) checkEnd() {
+	require.Equal(kf, lifecycle.StateDone, kf.runStatus().State)
+	for _, n := range kf.lab.Nodes() {
 		want := 1
 		if n.Name == victim {
 			want = 2
 		}
-		require.Equal(r, want, n.Generation, n.Name)
-		require.False(r, n.Armed, n.Name)
-		require.True(r, n.Finished, n.Name)
+		require.Equal(kf, want, n.Generation, n.Name)
+		require.False(kf, n.Armed, n.Name)
+		require.True(kf, n.Finished, n.Name)
 	}
-	r.checkOneErase()
-	require.Equal(r, lifecycle.StateDone, r.jobState())
-	require.Empty(r, r.lab.Violations())
+	kf.checkOneErase()
+	require.Equal(kf, lifecycle.StateDone, kf.jobState())
+	require.Empty(kf, kf.lab.Violations())
 }
 
 // checkOneErase looks at what the erasing has said on the node, and at what came over the wire.
-func (r *killFixture) checkOneErase() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	require.NotEmpty(r, r.states, "nobody saw the erasing")
+func (kf *killFixture) checkOneErase() {
+	kf.mu.Lock()
+	defer kf.mu.Unlock()
+	require.NotEmpty(kf, kf.states, "nobody saw the erasing")
 	boots := map[string]bool{}
-	for state := range r.states {
+	for state := range kf.states {
 		boot, said, _ := strings.Cut(state, "\n")
 		boots[boot] = true
-		require.Equal(r, 1, strings.Count(said, "erasing\n"), said)
-		require.Equal(r, 1, strings.Count(said, "done\n"), said)
+		require.Equal(kf, 1, strings.Count(said, "erasing\n"), said)
+		require.Equal(kf, 1, strings.Count(said, "done\n"), said)
 	}
-	require.Len(r, boots, 1, "it was erased on more than one boot")
+	require.Len(kf, boots, 1, "it was erased on more than one boot")
 
-	events, err := lab.ReadEvents(r.lab.EventsFile())
-	require.NoError(r, err)
+	events, err := lab.ReadEvents(kf.lab.EventsFile())
+	require.NoError(kf, err)
 	installed := 0
 	for _, e := range events {
 		switch {
 		case e.Source == lab.World && e.What == lab.Installed && e.Node == victim:
 			installed++
 		case e.Source == lab.SSH && e.SSH.Command == "ncn.wipe-start":
-			require.Equal(r, victim, e.Node)
+			require.Equal(kf, victim, e.Node)
 		}
 	}
-	require.Equal(r, 1, installed)
+	require.Equal(kf, 1, installed)
 }

@@ -23,59 +23,59 @@ type nodeJob struct {
 }
 
 // submitSpec completes a spec with the selected nodes and submits it.
-func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
+func (j *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	s, err := a.openSite()
 	if err != nil {
 		return err
 	}
 
-	spec.Hosts, err = c.resolveHosts(ctx, s)
+	spec.Hosts, err = j.resolveHosts(ctx, s)
 	if err != nil {
 		return err
 	}
-	if err := a.checkCanShowLosses(c.consent.acceptFlags, c.confirmFlag); err != nil && !c.DryRun {
+	if err := a.checkCanShowLosses(j.consent.acceptFlags, j.confirmFlag); err != nil && !j.DryRun {
 		return err
 	}
-	spec.Consent, err = c.consent.toConsent(ctx, s.NCN, spec.Hosts, c.Waive)
+	spec.Consent, err = j.consent.toConsent(ctx, s.NCN, spec.Hosts, j.Waive)
 	if err != nil {
 		return err
 	}
-	if err := c.checkFlags.addToSpec(&spec); err != nil {
+	if err := j.checkFlags.addToSpec(&spec); err != nil {
 		return err
 	}
-	spec.Role = lifecycle.Role(c.Role)
-	if c.Role == "" && spec.Op.Erases() {
+	spec.Role = lifecycle.Role(j.Role)
+	if j.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
 
-	review := func(jobs *job.Service) (jobReview, error) { return c.review(ctx, a, jobs, spec) }
-	return a.runRequest(ctx, c.jobFlags, review)
+	review := func(jobs *job.Service) (jobReview, error) { return j.review(ctx, a, jobs, spec) }
+	return a.runRequest(ctx, j.jobFlags, review)
 }
 
 // review returns what the user must see before spec is submitted. It changes nothing, except
 // that a rollback that cannot start yet pauses its upgrade.
-func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
-	s, acceptsShown := a.site.NCN, c.consent.AcceptShown != ""
-	if !spec.Op.Disrupts() && !dropsPending(spec) && !c.DryRun && !acceptsShown {
+func (j *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
+	s, acceptsShown := a.site.NCN, j.consent.AcceptShown != ""
+	if !spec.Op.Disrupts() && !dropsPending(spec) && !j.DryRun && !acceptsShown {
 		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}
 
 	printWait := func(n ncn.NodePreview) {
 		a.stderr.printf("%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitReason)
 		if spec.Op == ncn.OpRollback {
-			p, _ := jobs.Preview(ctx, spec, c.previewOptions()...) // the next preview reports the error
+			p, _ := jobs.Preview(ctx, spec, j.previewOptions()...) // the next preview reports the error
 			a.pauseJobsInTheWay(ctx, jobs, p)
 		}
 	}
 	preview := func() (job.Preview, error) {
-		if c.DryRun {
-			return jobs.Preview(ctx, spec, c.previewOptions()...)
+		if j.DryRun {
+			return jobs.Preview(ctx, spec, j.previewOptions()...)
 		}
-		return s.AwaitPreview(ctx, jobs, spec, printWait, c.previewOptions()...)
+		return s.AwaitPreview(ctx, jobs, spec, printWait, j.previewOptions()...)
 	}
 	p, err := preview()
 	if err == nil && acceptsShown {
-		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, c.consent.AcceptShown)
+		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, j.consent.AcceptShown)
 		p, err = preview() // an acceptance can change the plan
 	}
 	if errors.As(err, new(*lifecycle.LockedError)) && needsNoJob(p) {
@@ -87,7 +87,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	if errors.As(err, new(*ncn.ConsentError)) {
 		err = a.refusalWithAdvice(p)
 	}
-	if errors.As(err, new(*lifecycle.LockedError)) && len(p.Job.Pauses) > 0 && !c.DryRun {
+	if errors.As(err, new(*lifecycle.LockedError)) && len(p.Job.Pauses) > 0 && !j.DryRun {
 		a.pauseJobsInTheWay(ctx, jobs, p)
 		err = &commandError{err: err, result: "No node was rolled back."}
 	}
@@ -95,7 +95,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 		return jobReview{}, err
 	}
 
-	r := a.newNodeReview(p, c.DryRun)
+	r := a.newNodeReview(p, j.DryRun)
 	if dropsPending(spec) {
 		r.describe = func(w *console) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
 	}
@@ -129,21 +129,21 @@ type rollingJob struct {
 	Policy policyFlags `embed:""`
 }
 
-func (c *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spec) error {
-	return c.submitRestartSpec(ctx, a, spec, restartFlags{})
+func (j *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spec) error {
+	return j.submitRestartSpec(ctx, a, spec, restartFlags{})
 }
 
-func (c *rollingJob) submitRestartSpec(ctx context.Context, a *app, spec ncn.Spec, more restartFlags) (err error) {
-	spec.Drain, err = c.Drain.toDrainArgs()
+func (j *rollingJob) submitRestartSpec(ctx context.Context, a *app, spec ncn.Spec, more restartFlags) (err error) {
+	spec.Drain, err = j.Drain.toDrainArgs()
 	if err != nil {
 		return err
 	}
 	if err := more.addToSpec(&spec); err != nil {
 		return err
 	}
-	spec.Policy = c.Policy.toPolicy()
-	spec.Actions = usesOf(c.Action)
-	return c.nodeJob.submitSpec(ctx, a, spec)
+	spec.Policy = j.Policy.toPolicy()
+	spec.Actions = usesOf(j.Action)
+	return j.nodeJob.submitSpec(ctx, a, spec)
 }
 
 // installFlags has the flags of the commands that install nodes.

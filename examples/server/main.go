@@ -173,13 +173,13 @@ type httpServerGroup struct {
 
 // shutdownAndWait gives in-flight requests 10 seconds to finish. A request that is waiting for a
 // job returns immediately, with the URL at which the client can poll the job.
-func (l *httpServerGroup) shutdownAndWait() {
-	l.end(nil)
-	l.work.Wait()
+func (g *httpServerGroup) shutdownAndWait() {
+	g.end(nil)
+	g.work.Wait()
 }
 
-func (l *httpServerGroup) startServer(srv *http.Server) error {
-	listener, err := new(net.ListenConfig).Listen(l.ctx, "tcp", srv.Addr)
+func (g *httpServerGroup) startServer(srv *http.Server) error {
+	listener, err := new(net.ListenConfig).Listen(g.ctx, "tcp", srv.Addr)
 	if err != nil {
 		return lifecycle.Unavailable.Errorf("listen on %s: %w", srv.Addr, err)
 	}
@@ -188,39 +188,39 @@ func (l *httpServerGroup) startServer(srv *http.Server) error {
 		scheme, listener = "https", tls.NewListener(listener, srv.TLSConfig)
 	}
 
-	srv.ErrorLog = slog.NewLogLogger(l.log.Handler(), slog.LevelInfo)
-	srv.BaseContext = func(net.Listener) context.Context { return l.ctx }
-	l.work.Go(func() {
+	srv.ErrorLog = slog.NewLogLogger(g.log.Handler(), slog.LevelInfo)
+	srv.BaseContext = func(net.Listener) context.Context { return g.ctx }
+	g.work.Go(func() {
 		if err := srv.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			l.end(err)
+			g.end(err)
 		}
 	})
-	l.onShutdown(srv.Shutdown)
-	l.log.Info("serving", "url", scheme+"://"+listener.Addr().String())
+	g.onShutdown(srv.Shutdown)
+	g.log.Info("serving", "url", scheme+"://"+listener.Addr().String())
 	return nil
 }
 
-func (l *httpServerGroup) onShutdown(f func(context.Context) error) {
-	l.work.Go(func() {
-		<-l.ctx.Done()
-		grace, done := context.WithTimeout(context.WithoutCancel(l.ctx), 10*time.Second)
+func (g *httpServerGroup) onShutdown(f func(context.Context) error) {
+	g.work.Go(func() {
+		<-g.ctx.Done()
+		grace, done := context.WithTimeout(context.WithoutCancel(g.ctx), 10*time.Second)
 		defer done()
 		if err := f(grace); err != nil {
-			l.log.Warn("graceful shutdown failed", "error", err)
+			g.log.Warn("graceful shutdown failed", "error", err)
 		}
 	})
 }
 
-func (l *httpServerGroup) startBootServer(b site.Boot) error {
-	cfg, nodes, err := b.BuildServerConfig(l.ctx, l.log)
+func (g *httpServerGroup) startBootServer(b site.Boot) error {
+	cfg, nodes, err := b.BuildServerConfig(g.ctx, g.log)
 	if err != nil {
 		return err
 	}
-	if err := nodes.Load(l.ctx); err != nil {
+	if err := nodes.Load(g.ctx); err != nil {
 		return err
 	}
-	l.work.Go(func() { _ = nodes.Run(l.ctx, 2*time.Second) }) // reloads changed files until ctx ends
+	g.work.Go(func() { _ = nodes.Run(g.ctx, 2*time.Second) }) // reloads changed files until ctx ends
 	server := bootsrv.New(cfg)
-	l.onShutdown(server.Close)
-	return l.startServer(server.HTTPServer(b.Listen))
+	g.onShutdown(server.Close)
+	return g.startServer(server.HTTPServer(b.Listen))
 }

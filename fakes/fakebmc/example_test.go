@@ -14,8 +14,8 @@ import (
 // fixedCredentials is Credentials with one fixed result.
 type fixedCredentials lifecycle.Credential
 
-func (s fixedCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
-	return lifecycle.Credential(s), nil
+func (c fixedCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
+	return lifecycle.Credential(c), nil
 }
 
 func ExampleServe() {

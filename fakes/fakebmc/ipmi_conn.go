@@ -44,68 +44,68 @@ func hasPayloadType(p []byte, t byte) bool {
 }
 
 // ReadFrom reads a packet, and records the session that a client is opening.
-func (w *packetConn) ReadFrom(buf []byte) (int, net.Addr, error) {
-	n, addr, err := w.PacketConn.ReadFrom(buf)
-	for err == nil && w.s.cfg.SuiteZero && requestsCipherSuiteZero(buf[:n]) {
-		if _, err = w.PacketConn.WriteTo(cipherSuiteZeroResponse(buf[:n]), addr); err == nil {
-			n, addr, err = w.PacketConn.ReadFrom(buf)
+func (c *packetConn) ReadFrom(buf []byte) (int, net.Addr, error) {
+	n, addr, err := c.PacketConn.ReadFrom(buf)
+	for err == nil && c.s.cfg.SuiteZero && requestsCipherSuiteZero(buf[:n]) {
+		if _, err = c.PacketConn.WriteTo(cipherSuiteZeroResponse(buf[:n]), addr); err == nil {
+			n, addr, err = c.PacketConn.ReadFrom(buf)
 		}
 	}
 	if err == nil && hasPayloadType(buf[:n], rakpMessage3) {
-		w.mu.Lock()
-		w.opening[addr.String()] = binary.LittleEndian.Uint32(buf[offData+4:])
-		w.mu.Unlock()
+		c.mu.Lock()
+		c.opening[addr.String()] = binary.LittleEndian.Uint32(buf[offData+4:])
+		c.mu.Unlock()
 	}
 	return n, addr, err
 }
 
 // WriteTo sends a response, unless the response is to be lost, and reports new sessions.
-func (w *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
+func (c *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if hasPayloadType(p, rakpMessage4) && p[offData+rakpStatus] == 0 {
-		w.reportSessionOpened(addr.String())
+		c.reportSessionOpened(addr.String())
 	}
 	if len(p) >= offData && p[offAuthType] == rmcpPlus && binary.LittleEndian.Uint32(p[offSession:]) != 0 {
-		w.mu.Lock()
-		lost := w.lose[addr.String()]
-		delete(w.lose, addr.String())
-		w.mu.Unlock()
+		c.mu.Lock()
+		lost := c.lose[addr.String()]
+		delete(c.lose, addr.String())
+		c.mu.Unlock()
 		if lost {
 			return len(p), nil
 		}
 	}
-	return w.PacketConn.WriteTo(p, addr)
+	return c.PacketConn.WriteTo(p, addr)
 }
 
 // dropNextResponse drops the next response to addr within its session. The server handles a
 // session's requests one by one, so this is the response to the current request.
-func (w *packetConn) dropNextResponse(addr net.Addr) {
+func (c *packetConn) dropNextResponse(addr net.Addr) {
 	if addr == nil {
 		return
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.lose[addr.String()] = true
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lose[addr.String()] = true
 }
 
-func (w *packetConn) reportSessionOpened(addr string) {
-	w.mu.Lock()
-	id, ok := w.opening[addr]
-	delete(w.opening, addr)
-	w.mu.Unlock()
+func (c *packetConn) reportSessionOpened(addr string) {
+	c.mu.Lock()
+	id, ok := c.opening[addr]
+	delete(c.opening, addr)
+	c.mu.Unlock()
 	if !ok {
 		return
 	}
-	sess, err := w.s.bmc.Sessions.Get(id)
+	sess, err := c.s.bmc.Sessions.Get(id)
 	if err != nil {
 		return
 	}
 	sess.ProcMu.Lock()
-	e := Event{BMC: w.s.cfg.BMC, Type: SessionOpened, Suite: cipherSuiteOf(sess.AuthAlg)}
+	e := Event{BMC: c.s.cfg.BMC, Type: SessionOpened, Suite: cipherSuiteOf(sess.AuthAlg)}
 	if sess.User != nil {
 		e.User = sess.User.Name
 	}
 	sess.ProcMu.Unlock()
-	w.s.cfg.OnEvent(e)
+	c.s.cfg.OnEvent(e)
 }
 
 // requestsCipherSuiteZero reports whether a packet asks for a session without any algorithm.

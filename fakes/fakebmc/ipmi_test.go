@@ -46,16 +46,16 @@ type eventRecorder struct {
 	events []fakebmc.Event
 }
 
-func (s *eventRecorder) recordEvent(e fakebmc.Event) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.events = append(s.events, e)
+func (r *eventRecorder) recordEvent(e fakebmc.Event) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.events = append(r.events, e)
 }
 
-func (s *eventRecorder) recordedEvents() []fakebmc.Event {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return append([]fakebmc.Event(nil), s.events...)
+func (r *eventRecorder) recordedEvents() []fakebmc.Event {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return append([]fakebmc.Event(nil), r.events...)
 }
 
 // manualTimers fire only when the test says so.
@@ -65,26 +65,26 @@ type manualTimers struct {
 	fire    []func()
 }
 
-func (c *manualTimers) afterFunc(d time.Duration, f func()) func() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.started = append(c.started, d)
-	c.fire = append(c.fire, f)
+func (mt *manualTimers) afterFunc(d time.Duration, f func()) func() bool {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	mt.started = append(mt.started, d)
+	mt.fire = append(mt.fire, f)
 	return func() bool { return true }
 }
 
 // startedDurations returns the duration of each started timer.
-func (c *manualTimers) startedDurations() []time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return append([]time.Duration(nil), c.started...)
+func (mt *manualTimers) startedDurations() []time.Duration {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	return append([]time.Duration(nil), mt.started...)
 }
 
 // fireFirst fires the first timer, whether or not it was stopped.
-func (c *manualTimers) fireFirst() {
-	c.mu.Lock()
-	f := c.fire[0]
-	c.mu.Unlock()
+func (mt *manualTimers) fireFirst() {
+	mt.mu.Lock()
+	f := mt.fire[0]
+	mt.mu.Unlock()
 	f()
 }
 

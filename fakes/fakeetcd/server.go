@@ -102,12 +102,12 @@ func (s *Server) Close() error {
 }
 
 // listMembersIfHealthy returns the members, or an error unless the node runs a healthy member.
-func (n *memberServer) listMembersIfHealthy(ctx context.Context) ([]etcd.Member, *pb.ResponseHeader, error) {
-	members, err := n.s.cluster.Members(ctx)
+func (s *memberServer) listMembersIfHealthy(ctx context.Context) ([]etcd.Member, *pb.ResponseHeader, error) {
+	members, err := s.s.cluster.Members(ctx)
 	if err != nil {
 		return nil, nil, status.Error(codes.Unavailable, err.Error())
 	}
-	i := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == n.name && m.Healthy })
+	i := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == s.name && m.Healthy })
 	if i < 0 {
 		return nil, nil, status.Error(codes.Unavailable, "connection refused")
 	}
@@ -115,24 +115,24 @@ func (n *memberServer) listMembersIfHealthy(ctx context.Context) ([]etcd.Member,
 }
 
 // Status implements the service Maintenance.
-func (n *memberServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	_, header, err := n.listMembersIfHealthy(ctx)
+func (s *memberServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
+	_, header, err := s.listMembersIfHealthy(ctx)
 	return &pb.StatusResponse{Header: header}, err
 }
 
 // Range implements the service KV. There are no keys.
-func (n *memberServer) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
-	_, header, err := n.listMembersIfHealthy(ctx)
+func (s *memberServer) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
+	_, header, err := s.listMembersIfHealthy(ctx)
 	return &pb.RangeResponse{Header: header}, err
 }
 
 // MemberList implements the service Cluster.
-func (n *memberServer) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	members, header, err := n.listMembersIfHealthy(ctx)
+func (s *memberServer) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
+	members, header, err := s.listMembersIfHealthy(ctx)
 	list := &pb.MemberListResponse{Header: header}
 	for _, m := range members {
 		member := &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{m.Peer}}
-		for _, other := range n.s.nodes {
+		for _, other := range s.s.nodes {
 			if other.name == m.Name {
 				member.ClientURLs = []string{other.url}
 			}
@@ -143,23 +143,23 @@ func (n *memberServer) MemberList(ctx context.Context, _ *pb.MemberListRequest) 
 }
 
 // MemberAdd implements the service Cluster.
-func (n *memberServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
+func (s *memberServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	if len(r.PeerURLs) != 1 {
 		return nil, rpctypes.ErrGRPCMemberBadURLs
 	}
-	m, err := n.s.cluster.Add(ctx, r.PeerURLs[0])
+	m, err := s.s.cluster.Add(ctx, r.PeerURLs[0])
 	return &pb.MemberAddResponse{Member: &pb.Member{ID: m.ID, PeerURLs: r.PeerURLs}}, toGRPCError(err)
 }
 
 // MemberRemove implements the service Cluster.
-func (n *memberServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	return &pb.MemberRemoveResponse{}, toGRPCError(n.s.cluster.Remove(ctx, r.ID))
+func (s *memberServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+	return &pb.MemberRemoveResponse{}, toGRPCError(s.s.cluster.Remove(ctx, r.ID))
 }
 
 // Snapshot implements the service Maintenance.
-func (n *memberServer) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
+func (s *memberServer) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
 	var whole bytes.Buffer
-	if err := n.s.cluster.Snapshot(out.Context(), &whole); err != nil {
+	if err := s.s.cluster.Snapshot(out.Context(), &whole); err != nil {
 		return toGRPCError(err)
 	}
 	return out.Send(&pb.SnapshotResponse{Blob: whole.Bytes()})

@@ -70,23 +70,23 @@ func parseIntOrDefault(values []string, otherwise int64) int64 {
 
 // resolveComponent sets the caller's component and boot data: the component's own entry, that of
 // its role, or the default.
-func (c *bootRequest) resolveComponent(v membss.NodeView) {
-	key := c.name
+func (r *bootRequest) resolveComponent(v membss.NodeView) {
+	key := r.name
 	switch {
-	case c.mac != "":
-		c.comp, _ = v.ComponentByMAC(c.mac)
-		key, c.descr = c.mac, "MAC "+c.mac
-	case c.name != "":
-		c.comp, _ = v.ComponentByXName(c.name)
-		c.descr = c.name
+	case r.mac != "":
+		r.comp, _ = v.ComponentByMAC(r.mac)
+		key, r.descr = r.mac, "MAC "+r.mac
+	case r.name != "":
+		r.comp, _ = v.ComponentByXName(r.name)
+		r.descr = r.name
 	default:
-		c.comp, _ = v.ComponentByNID(c.nid)
-		key, c.descr = fmt.Sprintf("nid%d", c.nid), fmt.Sprintf("NID %d", c.nid)
+		r.comp, _ = v.ComponentByNID(r.nid)
+		key, r.descr = fmt.Sprintf("nid%d", r.nid), fmt.Sprintf("NID %d", r.nid)
 	}
-	if c.comp.ID != "" && c.comp.ID != c.name {
-		c.descr += " (" + c.comp.ID + ")"
+	if r.comp.ID != "" && r.comp.ID != r.name {
+		r.descr += " (" + r.comp.ID + ")"
 	}
-	c.data = v.FirstBootData(cmp.Or(c.comp.ID, key), key, c.comp.Role, "Default")
+	r.data = v.FirstBootData(cmp.Or(r.comp.ID, key), key, r.comp.Role, "Default")
 }
 
 // selectBootScript returns the script for the caller. booting is false for a script that only

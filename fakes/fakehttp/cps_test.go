@@ -22,12 +22,12 @@ import (
 // advance.
 type handlerTransport struct{ h http.Handler }
 
-func (s handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (ht handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
 	w := httptest.NewRecorder()
-	s.h.ServeHTTP(w, r)
+	ht.h.ServeHTTP(w, r)
 	return w.Result(), nil
 }
 

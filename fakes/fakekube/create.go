@@ -84,8 +84,8 @@ func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
 	return err
 }
 
-func (q *request) objectQuery() kube.ObjectQuery {
+func (r *request) objectQuery() kube.ObjectQuery {
 	return kube.ObjectQuery{
-		Group: q.kind.Group, Version: q.kind.Version, Resource: q.kind.Resource, Namespace: q.namespace, Name: q.name,
+		Group: r.kind.Group, Version: r.kind.Version, Resource: r.kind.Resource, Namespace: r.namespace, Name: r.name,
 	}
 }

@@ -23,8 +23,8 @@ type requestBody interface {
 }
 
 // decodeBody reads the request's body, and checks that it is of that kind.
-func (q *request) decodeBody(into requestBody, want schema.GroupVersionKind) error {
-	if err := q.unmarshalBody(into, want.Kind); err != nil {
+func (r *request) decodeBody(into requestBody, want schema.GroupVersionKind) error {
+	if err := r.unmarshalBody(into, want.Kind); err != nil {
 		return err
 	}
 	if got := into.GetObjectKind().GroupVersionKind(); got != want {
@@ -34,9 +34,9 @@ func (q *request) decodeBody(into requestBody, want schema.GroupVersionKind) err
 }
 
 // decodeDeleteOptions reads DeleteOptions, whose apiVersion may have any value or be missing.
-func (q *request) decodeDeleteOptions(into *metav1.DeleteOptions) error {
+func (r *request) decodeDeleteOptions(into *metav1.DeleteOptions) error {
 	const kind = "DeleteOptions"
-	if err := q.unmarshalBody(into, kind); err != nil {
+	if err := r.unmarshalBody(into, kind); err != nil {
 		return err
 	}
 	if got := into.GroupVersionKind(); got.Kind != "" && got.Kind != kind {
@@ -50,15 +50,15 @@ func unknownKindError(got schema.GroupVersionKind) error {
 		got.GroupVersion()))
 }
 
-func (q *request) unmarshalBody(into requestBody, kind string) error {
-	media, err := checkContentType(q, mediaJSON, mediaProto)
+func (r *request) unmarshalBody(into requestBody, kind string) error {
+	media, err := checkContentType(r, mediaJSON, mediaProto)
 	if err != nil {
 		return err
 	}
 	if media == mediaProto {
-		err = unmarshalProto(q.body, into)
+		err = unmarshalProto(r.body, into)
 	} else {
-		err = json.Unmarshal(q.body, into)
+		err = json.Unmarshal(r.body, into)
 	}
 	if err != nil {
 		return badRequestError(fmt.Sprintf("%s in version %q cannot be handled as a %s: %v", kind, "v1", kind, err))

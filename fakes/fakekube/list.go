@@ -189,11 +189,11 @@ type continueToken struct {
 	key     sortKey
 }
 
-func (p continueToken) String() string {
+func (t continueToken) String() string {
 	b, _ := json.Marshal(struct {
 		V, Namespace, Name string
 		RV                 int64
-	}{"meta.k8s.io/v1", p.key.Namespace, p.key.Name, p.version})
+	}{"meta.k8s.io/v1", t.key.Namespace, t.key.Name, t.version})
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
@@ -229,26 +229,26 @@ type listCache struct {
 
 const maxCachedLists = 8
 
-func (p *listCache) storeList(name listKey, list []kubemodel.AnyObject) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.lists == nil {
-		p.lists = map[listKey][]kubemodel.AnyObject{}
+func (c *listCache) storeList(name listKey, list []kubemodel.AnyObject) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.lists == nil {
+		c.lists = map[listKey][]kubemodel.AnyObject{}
 	}
-	if _, kept := p.lists[name]; kept {
+	if _, kept := c.lists[name]; kept {
 		return
 	}
-	if len(p.order) == maxCachedLists {
-		delete(p.lists, p.order[0])
-		p.order = p.order[1:]
+	if len(c.order) == maxCachedLists {
+		delete(c.lists, c.order[0])
+		c.order = c.order[1:]
 	}
-	p.order = append(p.order, name)
-	p.lists[name] = list
+	c.order = append(c.order, name)
+	c.lists[name] = list
 }
 
-func (p *listCache) loadList(name listKey) ([]kubemodel.AnyObject, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	list, ok := p.lists[name]
+func (c *listCache) loadList(name listKey) ([]kubemodel.AnyObject, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	list, ok := c.lists[name]
 	return list, ok
 }

@@ -31,55 +31,55 @@ type request struct {
 }
 
 // groupResource names the resource in errors.
-func (q *request) groupResource() schema.GroupResource {
-	return schema.GroupResource{Group: q.kind.Group, Resource: q.kind.Resource}
+func (r *request) groupResource() schema.GroupResource {
+	return schema.GroupResource{Group: r.kind.Group, Resource: r.kind.Resource}
 }
 
 // qualifiedResource returns the resource with its subresource: "pods/eviction".
-func (q *request) qualifiedResource() string {
-	if q.subresource == "" {
-		return q.kind.Resource
+func (r *request) qualifiedResource() string {
+	if r.subresource == "" {
+		return r.kind.Resource
 	}
-	return q.kind.Resource + "/" + q.subresource
+	return r.kind.Resource + "/" + r.subresource
 }
 
-func (q *request) isDryRun() bool { return slices.Contains(q.query["dryRun"], "All") }
+func (r *request) isDryRun() bool { return slices.Contains(r.query["dryRun"], "All") }
 
 // parsePath parses the path, and returns false if it is not the path of a resource (Kubernetes API
 // concepts, "Resource URIs").
-func (q *request) parsePath(served []kubemodel.APIResource) bool {
-	group, version, rest, ok := splitGroupVersionPath(q.http.URL.Path)
+func (r *request) parsePath(served []kubemodel.APIResource) bool {
+	group, version, rest, ok := splitGroupVersionPath(r.http.URL.Path)
 	if !ok || len(rest) == 0 {
 		return false
 	}
 	if slices.Contains(rest, "") {
 		return false
 	}
-	q.query = q.http.URL.Query()
+	r.query = r.http.URL.Query()
 	if len(rest) > 2 && rest[0] == "namespaces" && rest[2] != "status" && rest[2] != "finalize" {
-		q.namespace, rest = rest[1], rest[2:]
+		r.namespace, rest = rest[1], rest[2:]
 	}
 	if len(rest) > 3 {
 		return false
 	}
-	at := slices.IndexFunc(served, func(r kubemodel.APIResource) bool {
-		return r.Group == group && r.Version == version && r.Resource == rest[0]
+	at := slices.IndexFunc(served, func(resource kubemodel.APIResource) bool {
+		return resource.Group == group && resource.Version == version && resource.Resource == rest[0]
 	})
 	if at < 0 {
 		return false
 	}
-	q.kind = served[at]
+	r.kind = served[at]
 	if len(rest) > 1 {
-		q.name = rest[1]
+		r.name = rest[1]
 	}
 	if len(rest) > 2 {
-		q.subresource = rest[2]
+		r.subresource = rest[2]
 	}
-	if !q.kind.Namespaced && q.namespace != "" || q.kind.Namespaced && q.name != "" && q.namespace == "" {
+	if !r.kind.Namespaced && r.namespace != "" || r.kind.Namespaced && r.name != "" && r.namespace == "" {
 		return false
 	}
-	q.verb = requestVerb(q.http.Method, q.name != "", q.query)
-	return q.verb != ""
+	r.verb = requestVerb(r.http.Method, r.name != "", r.query)
+	return r.verb != ""
 }
 
 // splitGroupVersionPath splits a path into API group, version, and what follows.

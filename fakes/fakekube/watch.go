@@ -144,66 +144,66 @@ type watchStream struct {
 }
 
 // sendInitialEvents sends the first objects of the watch.
-func (o *watchStream) sendInitialEvents(from watchStart) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (s *watchStream) sendInitialEvents(from watchStart) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, object := range from.objects {
-		if err := o.writeObjectEvent("ADDED", object); err != nil {
+		if err := s.writeObjectEvent("ADDED", object); err != nil {
 			return err
 		}
 	}
 	if from.listed {
-		if err := o.sendBookmark(true); err != nil {
+		if err := s.sendBookmark(true); err != nil {
 			return err
 		}
 	}
-	return o.flush.Flush()
+	return s.flush.Flush()
 }
 
 // sendChange sends a change if it concerns the selection. Objects that begin to match are sent as
 // ADDED, and those that no longer match as DELETED.
-func (o *watchStream) sendChange(c kubemodel.Change) error {
-	before, now := o.s.matchesObject(c.Old), o.s.matchesObject(c.New)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.version = c.Version
+func (s *watchStream) sendChange(c kubemodel.Change) error {
+	before, now := s.s.matchesObject(c.Old), s.s.matchesObject(c.New)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.version = c.Version
 	if !before && !now {
 		return nil
 	}
 	var err error
 	switch {
 	case !before:
-		err = o.writeObjectEvent("ADDED", *c.New)
+		err = s.writeObjectEvent("ADDED", *c.New)
 	case now:
-		err = o.writeObjectEvent("MODIFIED", *c.New)
+		err = s.writeObjectEvent("MODIFIED", *c.New)
 	default:
-		err = o.writeObjectEvent("DELETED", withResourceVersion(*c.Old, c.Version))
+		err = s.writeObjectEvent("DELETED", withResourceVersion(*c.Old, c.Version))
 	}
 	if err != nil {
 		return err
 	}
-	return o.flush.Flush()
+	return s.flush.Flush()
 }
 
 // writeObjectEvent writes one event. The encoded object usually comes from the codec's cache.
-func (o *watchStream) writeObjectEvent(kind string, object kubemodel.AnyObject) error {
+func (s *watchStream) writeObjectEvent(kind string, object kubemodel.AnyObject) error {
 	var encoded []byte
 	var err error
-	if o.q.table {
-		encoded, err = o.h.codec.encodeTableRow(o.q, object, !o.table)
-		o.table = true
+	if s.q.table {
+		encoded, err = s.h.codec.encodeTableRow(s.q, object, !s.table)
+		s.table = true
 	} else {
-		encoded, err = o.h.codec.encodeObject(object)
+		encoded, err = s.h.codec.encodeObject(object)
 	}
 	if err != nil {
 		return err
 	}
-	return o.writeRawEvent(kind, encoded)
+	return s.writeRawEvent(kind, encoded)
 }
 
-func (o *watchStream) writeRawEvent(kind string, encoded []byte) error {
+func (s *watchStream) writeRawEvent(kind string, encoded []byte) error {
 	for _, part := range [][]byte{[]byte(`{"type":"` + kind + `","object":`), encoded, []byte("}\n")} {
-		if _, err := o.w.Write(part); err != nil {
+		if _, err := s.w.Write(part); err != nil {
 			return err
 		}
 	}
@@ -211,7 +211,7 @@ func (o *watchStream) writeRawEvent(kind string, encoded []byte) error {
 }
 
 // startPeriodicBookmarks sends periodic bookmarks, and returns a function that stops them.
-func (o *watchStream) startPeriodicBookmarks() (stop func()) {
+func (s *watchStream) startPeriodicBookmarks() (stop func()) {
 	ticker := time.NewTicker(bookmarkInterval)
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -219,11 +219,11 @@ func (o *watchStream) startPeriodicBookmarks() (stop func()) {
 		for {
 			select {
 			case <-ticker.C:
-				o.mu.Lock()
-				if o.sendBookmark(false) == nil {
-					_ = o.flush.Flush()
+				s.mu.Lock()
+				if s.sendBookmark(false) == nil {
+					_ = s.flush.Flush()
 				}
-				o.mu.Unlock()
+				s.mu.Unlock()
 			case <-done:
 				return
 			}
@@ -233,29 +233,29 @@ func (o *watchStream) startPeriodicBookmarks() (stop func()) {
 }
 
 // sendBookmark sends the current version. listed marks the end of the first objects.
-func (o *watchStream) sendBookmark(listed bool) error {
+func (s *watchStream) sendBookmark(listed bool) error {
 	annotations := ""
 	if listed {
 		annotations = fmt.Sprintf(`,"annotations":{%q:"true"}`, metav1.InitialEventsAnnotationKey)
 	}
-	return o.writeRawEvent("BOOKMARK",
+	return s.writeRawEvent("BOOKMARK",
 		fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"resourceVersion":%q,"creationTimestamp":null%s}}`,
-			o.q.kind.Kind, apiVersion(o.q.kind), strconv.FormatInt(o.version, 10), annotations))
+			s.q.kind.Kind, apiVersion(s.q.kind), strconv.FormatInt(s.version, 10), annotations))
 }
 
 // sendFinalError sends the error that ends a watch early.
-func (o *watchStream) sendFinalError(err error) {
-	if err == nil || o.q.http.Context().Err() != nil {
+func (s *watchStream) sendFinalError(err error) {
+	if err == nil || s.q.http.Context().Err() != nil {
 		return
 	}
-	status := toStatusError(o.q, err)
+	status := toStatusError(s.q, err)
 	if status == nil {
 		return
 	}
 	status.ErrStatus.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if encoded, err := marshalJSON(status.ErrStatus); err == nil && o.writeRawEvent("ERROR", encoded) == nil {
-		_ = o.flush.Flush()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if encoded, err := marshalJSON(status.ErrStatus); err == nil && s.writeRawEvent("ERROR", encoded) == nil {
+		_ = s.flush.Flush()
 	}
 }

@@ -138,12 +138,12 @@ func runPvs(c *invocation) int {
 	return 0
 }
 
-func (c *invocation) argsStartWith(args ...string) bool {
-	if len(c.args) < len(args) {
+func (inv *invocation) argsStartWith(args ...string) bool {
+	if len(inv.args) < len(args) {
 		return false
 	}
 	for i, arg := range args {
-		if c.args[i] != arg {
+		if inv.args[i] != arg {
 			return false
 		}
 	}
@@ -152,8 +152,8 @@ func (c *invocation) argsStartWith(args ...string) bool {
 
 // failWithError writes the error of a machine's operation, which has the text of the real command,
 // and returns status.
-func (c *invocation) failWithError(status int, err error) int {
-	_, _ = c.err.Write([]byte(err.Error() + "\n"))
+func (inv *invocation) failWithError(status int, err error) int {
+	_, _ = inv.err.Write([]byte(err.Error() + "\n"))
 	return status
 }
 

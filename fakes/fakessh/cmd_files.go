@@ -140,14 +140,14 @@ func runChown(c *invocation) int {
 	return c.updateFileMetadata(c.args[1], func(f *fakes.File) { f.UID, f.GID = uid, gid })
 }
 
-func (c *invocation) updateFileMetadata(name string, do func(*fakes.File)) int {
-	f, err := fakeaccess.MachineOf(c.sh.m).Lstat(c.absPath(name))
+func (inv *invocation) updateFileMetadata(name string, do func(*fakes.File)) int {
+	f, err := fakeaccess.MachineOf(inv.sh.m).Lstat(inv.absPath(name))
 	if err == nil {
 		do(&f)
-		err = c.sh.m.PutFile(c.absPath(name), f)
+		err = inv.sh.m.PutFile(inv.absPath(name), f)
 	}
 	if err != nil {
-		return c.failWithMessage(1, "cannot access '%s': %s", name, errnoText(err))
+		return inv.failWithMessage(1, "cannot access '%s': %s", name, errnoText(err))
 	}
 	return 0
 }

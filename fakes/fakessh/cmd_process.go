@@ -38,20 +38,20 @@ func runSh(c *invocation) int {
 }
 
 // runInChildShell runs a program in a new shell.
-func (c *invocation) runInChildShell(p program) int {
-	release, ok := c.sh.s.holdOpenUntilReleased()
+func (inv *invocation) runInChildShell(p program) int {
+	release, ok := inv.sh.s.holdOpenUntilReleased()
 	if !ok {
 		return 128 + 15
 	}
 	defer release()
-	for name, v := range interp.HandlerCtx(c.ctx).Env.Each {
+	for name, v := range interp.HandlerCtx(inv.ctx).Env.Each {
 		if v.Exported && v.IsSet() {
 			p.env = append(p.env, name+"="+v.String())
 		}
 	}
-	child := c.sh.newChildShell()
+	child := inv.sh.newChildShell()
 	defer child.unregisterProcess()
-	return child.runProgram(p, streams{in: c.stdin, out: c.out, err: c.err})
+	return child.runProgram(p, streams{in: inv.stdin, out: inv.out, err: inv.err})
 }
 
 // runKill simulates `kill -0 PID`.

@@ -40,35 +40,35 @@ func runTar(c *invocation) int {
 	return c.failUnsupportedArgs()
 }
 
-func (c *invocation) tarCreate(paths []string) int {
+func (inv *invocation) tarCreate(paths []string) int {
 	status := 0
-	w := tar.NewWriter(c.out)
+	w := tar.NewWriter(inv.out)
 	for _, arg := range paths {
 		if strings.HasPrefix(arg, "/") || path.Clean(arg) != arg || strings.HasPrefix(arg, "..") {
-			return c.failUnsupportedArgs()
+			return inv.failUnsupportedArgs()
 		}
-		names := listTree(c.sh.m, "/"+arg)
+		names := listTree(inv.sh.m, "/"+arg)
 		if len(names) == 0 {
-			status = c.failWithMessage(2, "%s: Cannot stat: No such file or directory", arg)
+			status = inv.failWithMessage(2, "%s: Cannot stat: No such file or directory", arg)
 		}
 		for _, name := range names {
-			if c.ctx.Err() != nil {
+			if inv.ctx.Err() != nil {
 				return 2
 			}
-			f, err := fakeaccess.MachineOf(c.sh.m).Lstat(name)
+			f, err := fakeaccess.MachineOf(inv.sh.m).Lstat(name)
 			if err != nil {
 				continue // deleted since the listing
 			}
 			if err := writeTarMember(w, name, f); err != nil {
-				return c.failWithMessage(2, "-: Cannot write: Broken pipe")
+				return inv.failWithMessage(2, "-: Cannot write: Broken pipe")
 			}
 		}
 	}
 	if err := w.Close(); err != nil {
-		return c.failWithMessage(2, "-: Cannot write: Broken pipe")
+		return inv.failWithMessage(2, "-: Cannot write: Broken pipe")
 	}
 	if status != 0 {
-		_ = c.failWithMessage(status, "Exiting with failure status due to previous errors")
+		_ = inv.failWithMessage(status, "Exiting with failure status due to previous errors")
 	}
 	return status
 }
@@ -110,31 +110,31 @@ func specialModeBits(m fs.FileMode) int64 {
 	return bits
 }
 
-func (c *invocation) tarExtract() int {
+func (inv *invocation) tarExtract() int {
 	status := 0
-	r := tar.NewReader(c.in)
+	r := tar.NewReader(inv.in)
 	for {
 		h, err := r.Next()
 		if errors.Is(err, io.EOF) {
-			_, _ = io.Copy(io.Discard, c.in) // padding
+			_, _ = io.Copy(io.Discard, inv.in) // padding
 			return status
 		}
 		if err == nil {
-			err = c.ctx.Err()
+			err = inv.ctx.Err()
 		}
 		if err == nil {
-			err = c.extractTarMember(r, h, &status)
+			err = inv.extractTarMember(r, h, &status)
 		}
 		if err != nil {
-			_ = c.failWithMessage(2, "Unexpected EOF in archive")
-			return c.failWithMessage(2, "Error is not recoverable: exiting now")
+			_ = inv.failWithMessage(2, "Unexpected EOF in archive")
+			return inv.failWithMessage(2, "Error is not recoverable: exiting now")
 		}
 	}
 }
 
-func (c *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int) error {
+func (inv *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int) error {
 	if slices.Contains(strings.Split(h.Name, "/"), "..") {
-		*status = c.failWithMessage(2, "%s: Member name contains '..'", h.Name)
+		*status = inv.failWithMessage(2, "%s: Member name contains '..'", h.Name)
 		return nil
 	}
 	name := path.Clean("/" + h.Name)
@@ -150,11 +150,11 @@ func (c *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int) e
 		}
 		f.Data = data
 	default:
-		*status = c.failWithMessage(64, "%s: fakessh does not imitate members of type %q", h.Name, h.Typeflag)
+		*status = inv.failWithMessage(64, "%s: fakessh does not imitate members of type %q", h.Name, h.Typeflag)
 		return nil
 	}
-	if err := c.sh.m.PutFile(name, f); err != nil {
-		*status = c.failWithMessage(2, "%s: Cannot open: %s", h.Name, errnoText(err))
+	if err := inv.sh.m.PutFile(name, f); err != nil {
+		*status = inv.failWithMessage(2, "%s: Cannot open: %s", h.Name, errnoText(err))
 	}
 	return nil
 }

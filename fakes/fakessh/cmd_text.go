@@ -32,8 +32,8 @@ func runCat(c *invocation) int {
 }
 
 // readStdinLines reads all of standard input as lines without their ends.
-func (c *invocation) readStdinLines() []string {
-	data, _ := io.ReadAll(c.in)
+func (inv *invocation) readStdinLines() []string {
+	data, _ := io.ReadAll(inv.in)
 	return splitLines(data)
 }
 
@@ -152,18 +152,18 @@ options:
 	return 1
 }
 
-func (c *invocation) readGrepInput(files []string) ([]string, int) {
+func (inv *invocation) readGrepInput(files []string) ([]string, int) {
 	switch len(files) {
 	case 0:
-		return c.readStdinLines(), 0
+		return inv.readStdinLines(), 0
 	case 1:
-		data, err := c.sh.m.ReadFile(c.absPath(files[0]))
+		data, err := inv.sh.m.ReadFile(inv.absPath(files[0]))
 		if err != nil {
-			return nil, c.failWithMessage(2, "%s: %s", files[0], errnoText(err))
+			return nil, inv.failWithMessage(2, "%s: %s", files[0], errnoText(err))
 		}
 		return splitLines(data), 0
 	}
-	return nil, c.failUnsupportedArgs()
+	return nil, inv.failUnsupportedArgs()
 }
 
 // compileBasicRegexp translates a basic regular expression (POSIX, XBD 9.3) without groups,

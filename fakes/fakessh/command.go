@@ -161,23 +161,25 @@ func lookupCommand(name string) func(*invocation) int {
 	return nil
 }
 
-func (c *invocation) printf(format string, args ...any) { _, _ = fmt.Fprintf(c.out, format, args...) }
+func (inv *invocation) printf(format string, args ...any) {
+	_, _ = fmt.Fprintf(inv.out, format, args...)
+}
 
 // failWithMessage writes an error message after the command's name, and returns status.
-func (c *invocation) failWithMessage(status int, format string, args ...any) int {
-	_, _ = fmt.Fprintf(c.err, c.name+": "+format+"\n", args...)
+func (inv *invocation) failWithMessage(status int, format string, args ...any) int {
+	_, _ = fmt.Fprintf(inv.err, inv.name+": "+format+"\n", args...)
 	return status
 }
 
 // failUnsupportedArgs fails a command with unsupported arguments.
-func (c *invocation) failUnsupportedArgs() int {
-	return c.failWithMessage(64, "fakessh does not imitate these arguments: %q", c.args)
+func (inv *invocation) failUnsupportedArgs() int {
+	return inv.failWithMessage(64, "fakessh does not imitate these arguments: %q", inv.args)
 }
 
 // argsEqual reports whether the arguments are exactly these.
-func (c *invocation) argsEqual(args ...string) bool { return slices.Equal(c.args, args) }
+func (inv *invocation) argsEqual(args ...string) bool { return slices.Equal(inv.args, args) }
 
-func (c *invocation) absPath(name string) string { return resolvePath(c.dir, name) }
+func (inv *invocation) absPath(name string) string { return resolvePath(inv.dir, name) }
 
 // errnoText returns the text of strerror(3).
 func errnoText(err error) string {
@@ -200,8 +202,8 @@ func errnoText(err error) string {
 }
 
 // parseFlags parses the leading options. ok is false for an option that is not allowed.
-func (c *invocation) parseFlags(allowed ...string) (set map[string]bool, rest []string, ok bool) {
-	set, rest = map[string]bool{}, c.args
+func (inv *invocation) parseFlags(allowed ...string) (set map[string]bool, rest []string, ok bool) {
+	set, rest = map[string]bool{}, inv.args
 	for len(rest) > 0 && strings.HasPrefix(rest[0], "-") && rest[0] != "-" {
 		flag := rest[0]
 		rest = rest[1:]

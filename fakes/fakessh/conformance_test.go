@@ -380,16 +380,16 @@ type addressedInventory struct {
 	l *sshFixture
 }
 
-func (k addressedInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
-	n, err := k.Inventory.Node(ctx, name)
-	n.Addr = k.l.server.Addrs()[name]
+func (ai addressedInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+	n, err := ai.Inventory.Node(ctx, name)
+	n.Addr = ai.l.server.Addrs()[name]
 	return n, err
 }
 
-func (k addressedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
-	nodes, err := k.Inventory.Nodes(ctx)
+func (ai addressedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
+	nodes, err := ai.Inventory.Nodes(ctx)
 	for i := range nodes {
-		nodes[i].Addr = k.l.server.Addrs()[nodes[i].Name]
+		nodes[i].Addr = ai.l.server.Addrs()[nodes[i].Name]
 	}
 	return nodes, err
 }

@@ -102,24 +102,24 @@ type execRequest struct {
 
 // start accepts the request. It simulates the wrapper that sshrun puts around a script, so that
 // events and faults refer to the script itself. The tests of sshrun run it in real shells.
-func (x *execRequest) start() {
-	_ = x.req.Reply(true, nil)
-	if x.hasEnvelope {
-		x.id, _ = envelope.ReadHeader(x.ch) // fails only if the client has gone
+func (r *execRequest) start() {
+	_ = r.req.Reply(true, nil)
+	if r.hasEnvelope {
+		r.id, _ = envelope.ReadHeader(r.ch) // fails only if the client has gone
 	}
-	x.printEnvelope(x.id.Marker())
+	r.printEnvelope(r.id.Marker())
 }
 
-func (x *execRequest) printEnvelope(text string) {
-	if x.hasEnvelope {
-		_, _ = io.WriteString(x.ch, text)
-		_, _ = io.WriteString(x.ch.Stderr(), text)
+func (r *execRequest) printEnvelope(text string) {
+	if r.hasEnvelope {
+		_, _ = io.WriteString(r.ch, text)
+		_, _ = io.WriteString(r.ch.Stderr(), text)
 	}
 }
 
 // run simulates the scripts of kubeadm, pods, mounts, volumes, scans and services, and interprets
 // all others.
-func (x *execRequest) run(text string) int {
+func (r *execRequest) run(text string) int {
 	simulated, core := kubeadm.Scripts(), ncn.Scripts()
 	for _, name := range []string{
 		"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes", "ncn.unsaved", "ncn.services", "ncn.file-users",
@@ -129,31 +129,31 @@ func (x *execRequest) run(text string) int {
 	}
 	for name, script := range simulated {
 		if text == script {
-			return fakeaccess.MachineOf(x.c.machine).RunKubeadmScript(x.c.boot.ctx, name, x.ch, x.ch, x.ch.Stderr())
+			return fakeaccess.MachineOf(r.c.machine).RunKubeadmScript(r.c.boot.ctx, name, r.ch, r.ch, r.ch.Stderr())
 		}
 	}
-	return x.runInNewShell(text)
+	return r.runInNewShell(text)
 }
 
 // runInNewShell runs the text, and returns its exit status. After the end of the boot, the status
 // is meaningless.
-func (x *execRequest) runInNewShell(text string) int {
+func (r *execRequest) runInNewShell(text string) int {
 	stdin, feed, err := os.Pipe()
 	if err != nil {
-		_, _ = fmt.Fprintf(x.ch.Stderr(), "sh: %v\n", err)
+		_, _ = fmt.Fprintf(r.ch.Stderr(), "sh: %v\n", err)
 		return 255
 	}
-	x.c.s.wg.Go(func() {
+	r.c.s.wg.Go(func() {
 		defer func() { _ = feed.Close() }()
-		_, _ = io.Copy(feed, &countingReader{r: x.ch, n: &x.in})
+		_, _ = io.Copy(feed, &countingReader{r: r.ch, n: &r.in})
 	})
 	defer func() { _ = stdin.Close() }()
-	sh := x.c.s.newShell(x.c.boot.ctx, x.c.machine)
+	sh := r.c.s.newShell(r.c.boot.ctx, r.c.machine)
 	defer sh.unregisterProcess()
 	return sh.runProgram(program{name: "sh", text: text}, streams{
 		in:  stdin,
-		out: &outputPipe{w: x.ch, n: &x.out},
-		err: &outputPipe{w: x.ch.Stderr(), n: &x.err},
+		out: &outputPipe{w: r.ch, n: &r.out},
+		err: &outputPipe{w: r.ch.Stderr(), n: &r.err},
 	})
 }
 

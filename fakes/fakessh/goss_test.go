@@ -17,11 +17,11 @@ import (
 )
 
 // runNCNScript runs a script of package ncn or csm on a node with the given Runner.
-func (l *sshFixture) runNCNScript(
+func (f *sshFixture) runNCNScript(
 	t *testing.T, r lifecycle.Runner, node, name string, stdin []byte, args ...string,
 ) commandResult {
 	t.Helper()
-	res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node),
+	res, err := r.Run(contextWithTimeout(t), f.lookupNode(t, node),
 		lifecycle.Command{Name: name, Script: allScripts()[name], Args: args, Stdin: bytes.NewReader(stdin)})
 	return commandResult{
 		Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err),

@@ -34,21 +34,21 @@ type sshFixture struct {
 	events []fakessh.Event
 }
 
-func (l *sshFixture) lookupNode(t *testing.T, name string) lifecycle.Node {
+func (f *sshFixture) lookupNode(t *testing.T, name string) lifecycle.Node {
 	t.Helper()
-	return lifecycle.Node{Name: name, Addr: l.server.Addrs()[name]}
+	return lifecycle.Node{Name: name, Addr: f.server.Addrs()[name]}
 }
 
-func (l *sshFixture) recordedEvents() []fakessh.Event {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return append([]fakessh.Event(nil), l.events...)
+func (f *sshFixture) recordedEvents() []fakessh.Event {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return append([]fakessh.Event(nil), f.events...)
 }
 
 // runScript runs a script on ncn-w001.
-func (l *sshFixture) runScript(t *testing.T, script string, args ...string) (lifecycle.Result, error) {
+func (f *sshFixture) runScript(t *testing.T, script string, args ...string) (lifecycle.Result, error) {
 	t.Helper()
-	return l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"),
+	return f.exec.Run(contextWithTimeout(t), f.lookupNode(t, "ncn-w001"),
 		lifecycle.Command{Name: "test", Script: script, Args: args})
 }
 

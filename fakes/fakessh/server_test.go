@@ -184,7 +184,7 @@ func eventTypes(l *sshFixture) (all []fakessh.EventType) {
 // blockingReader is an input that does not end before its context.
 type blockingReader struct{ ctx context.Context }
 
-func (f blockingReader) Read([]byte) (int, error) { <-f.ctx.Done(); return 0, io.EOF }
+func (r blockingReader) Read([]byte) (int, error) { <-r.ctx.Done(); return 0, io.EOF }
 
 // signalWriter closes the channel on the first write.
 func signalWriter(ch chan struct{}) io.Writer { return &onceWriter{ch: ch} }

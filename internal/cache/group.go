@@ -31,12 +31,12 @@ type flight[V any] struct {
 // Do starts fetch, or joins the running fetch of key, and waits for the result or the end of ctx.
 // The fetch continues when ctx ends, because other callers may wait. Errors: those of fetch and
 // ctx; Unavailable at the limit; Internal if fetch panics.
-func (g *SingleFlight[K, V]) Do(
+func (sf *SingleFlight[K, V]) Do(
 	ctx context.Context, key K, fetch func(context.Context) (V, error),
 ) (none V, err error) {
-	f := g.joinOrStartFetch(ctx, key, fetch)
+	f := sf.joinOrStartFetch(ctx, key, fetch)
 	if f == nil {
-		return none, lifecycle.Unavailable.Errorf("%d other files are being read or generated: try again", g.Limit)
+		return none, lifecycle.Unavailable.Errorf("%d other files are being read or generated: try again", sf.Limit)
 	}
 	select {
 	case <-f.done:
@@ -47,41 +47,41 @@ func (g *SingleFlight[K, V]) Do(
 }
 
 // joinOrStartFetch returns nil at the limit.
-func (g *SingleFlight[K, V]) joinOrStartFetch(
+func (sf *SingleFlight[K, V]) joinOrStartFetch(
 	ctx context.Context, key K, fetch func(context.Context) (V, error),
 ) *flight[V] {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if f := g.flights[key]; f != nil || g.Limit > 0 && len(g.flights) >= g.Limit {
+	sf.mu.Lock()
+	defer sf.mu.Unlock()
+	if f := sf.flights[key]; f != nil || sf.Limit > 0 && len(sf.flights) >= sf.Limit {
 		return f
 	}
-	if g.flights == nil {
-		g.flights = map[K]*flight[V]{}
+	if sf.flights == nil {
+		sf.flights = map[K]*flight[V]{}
 	}
 	f := &flight[V]{done: make(chan struct{})}
-	g.flights[key] = f
+	sf.flights[key] = f
 	guard.Go(ctx, "a fetch", func() (err error) {
 		f.value, err = fetch(context.WithoutCancel(ctx))
 		return err
 	}, func(err error) {
 		f.err = err
-		g.mu.Lock()
-		delete(g.flights, key)
-		g.mu.Unlock()
+		sf.mu.Lock()
+		delete(sf.flights, key)
+		sf.mu.Unlock()
 		close(f.done)
 	})
 	return f
 }
 
 // Wait waits until no fetch runs, or returns the error of ctx.
-func (g *SingleFlight[K, V]) Wait(ctx context.Context) error {
+func (sf *SingleFlight[K, V]) Wait(ctx context.Context) error {
 	for {
 		var running *flight[V]
-		g.mu.Lock()
-		for _, running = range g.flights {
+		sf.mu.Lock()
+		for _, running = range sf.flights {
 			break
 		}
-		g.mu.Unlock()
+		sf.mu.Unlock()
 		if running == nil {
 			return nil
 		}

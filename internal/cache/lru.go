@@ -35,10 +35,10 @@ func NewLRU[K comparable, V any](limit int64) *LRU[K, V] {
 }
 
 // Get returns the value under key, or the zero V.
-func (c *LRU[K, V]) Get(key K) (value V) {
-	c.mu.RLock()
-	it := c.items[key]
-	c.mu.RUnlock()
+func (l *LRU[K, V]) Get(key K) (value V) {
+	l.mu.RLock()
+	it := l.items[key]
+	l.mu.RUnlock()
 	if it == nil {
 		return value
 	}
@@ -50,48 +50,48 @@ func (c *LRU[K, V]) Get(key K) (value V) {
 
 // Put stores a value of the given size under key, and replaces an existing value. A value larger
 // than the whole cache is not stored.
-func (c *LRU[K, V]) Put(key K, value V, bytes int64) {
+func (l *LRU[K, V]) Put(key K, value V, bytes int64) {
 	it := &item[K, V]{key: key, value: value, cost: bytes + ItemOverhead}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if old := c.items[key]; old != nil {
-		c.removeItem(old)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if old := l.items[key]; old != nil {
+		l.removeItem(old)
 	}
-	if it.cost > c.max {
+	if it.cost > l.max {
 		return
 	}
-	for c.bytes+it.cost > c.max {
-		c.evictOne()
+	for l.bytes+it.cost > l.max {
+		l.evictOne()
 	}
-	it.place = c.queue.PushBack(it)
-	c.items[key] = it
-	c.bytes += it.cost
+	it.place = l.queue.PushBack(it)
+	l.items[key] = it
+	l.bytes += it.cost
 }
 
 // Remove removes the value under key.
-func (c *LRU[K, V]) Remove(key K) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if it := c.items[key]; it != nil {
-		c.removeItem(it)
+func (l *LRU[K, V]) Remove(key K) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if it := l.items[key]; it != nil {
+		l.removeItem(it)
 	}
 }
 
 // evictOne removes one item. The loop ends, because evictOne clears the mark of each item that it
 // skips.
-func (c *LRU[K, V]) evictOne() {
+func (l *LRU[K, V]) evictOne() {
 	for {
-		it := c.queue.Front().Value.(*item[K, V])
+		it := l.queue.Front().Value.(*item[K, V])
 		if !it.used.Swap(false) {
-			c.removeItem(it)
+			l.removeItem(it)
 			return
 		}
-		c.queue.MoveToBack(it.place)
+		l.queue.MoveToBack(it.place)
 	}
 }
 
-func (c *LRU[K, V]) removeItem(it *item[K, V]) {
-	c.queue.Remove(it.place)
-	delete(c.items, it.key)
-	c.bytes -= it.cost
+func (l *LRU[K, V]) removeItem(it *item[K, V]) {
+	l.queue.Remove(it.place)
+	delete(l.items, it.key)
+	l.bytes -= it.cost
 }

@@ -23,12 +23,12 @@ type prefixedTB struct {
 	name string
 }
 
-func (n prefixedTB) Errorf(format string, args ...any) {
-	n.Helper()
-	n.TB.Errorf("%s: %s", n.name, fmt.Sprintf(format, args...))
+func (t prefixedTB) Errorf(format string, args ...any) {
+	t.Helper()
+	t.TB.Errorf("%s: %s", t.name, fmt.Sprintf(format, args...))
 }
 
-func (n prefixedTB) Fatalf(format string, args ...any) {
-	n.Helper()
-	n.TB.Fatalf("%s: %s", n.name, fmt.Sprintf(format, args...))
+func (t prefixedTB) Fatalf(format string, args ...any) {
+	t.Helper()
+	t.TB.Fatalf("%s: %s", t.name, fmt.Sprintf(format, args...))
 }

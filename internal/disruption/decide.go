@@ -30,35 +30,35 @@ type Verdict struct {
 
 // Decide determines whether a reservation can be granted now. A reservation that is not in the
 // table yet is treated as last in the queue. Decide is a pure function.
-func (r Table) Decide(c Reservation) Verdict {
-	t := r.tallyWithout(c.Owner)
-	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
+func (t Table) Decide(c Reservation) Verdict {
+	counts := t.tallyWithout(c.Owner)
+	if v := counts.judge(c); v.Reason != "" || !counts.queues(c) {
 		return v
 	}
 
 	var yields Verdict
-	for _, earlier := range r.Reservations {
+	for _, earlier := range t.Reservations {
 		if earlier.Owner == c.Owner {
 			break
 		}
-		if earlier.Granted || !t.queues(earlier) {
+		if earlier.Granted || !counts.queues(earlier) {
 			continue
 		}
-		switch v := t.judge(earlier); {
+		switch v := counts.judge(earlier); {
 		case v.Reason == "":
 			// The earlier reservation is granted only when its owner next polls, so granting this
 			// one must leave room for it.
-			out := slices.Concat(t.owned, subjectsOf(t.idleLocksAgainst(earlier)), []Subject{c.Subject})
+			out := slices.Concat(counts.owned, subjectsOf(counts.idleLocksAgainst(earlier)), []Subject{c.Subject})
 			if earlier.findBrokenRule(out) != nil {
 				yields = yieldTo(earlier)
 			}
-			t.grant(earlier)
-		case v.Holder == nil && v.Stuck == nil && len(t.all()) >= earlier.Limits.total():
+			counts.grant(earlier)
+		case v.Holder == nil && v.Stuck == nil && len(counts.all()) >= earlier.Limits.total():
 			return yieldTo(earlier)
 		}
 	}
 
-	if v := t.judge(c); v.Reason != "" {
+	if v := counts.judge(c); v.Reason != "" {
 		return v
 	}
 	return yields
@@ -79,24 +79,24 @@ type tally struct {
 	idle    []Lock
 }
 
-func (r Table) tallyWithout(owner string) *tally {
-	t := &tally{table: r, holders: map[string]Reservation{}}
-	for _, c := range r.Reservations {
+func (t Table) tallyWithout(owner string) *tally {
+	counts := &tally{table: t, holders: map[string]Reservation{}}
+	for _, c := range t.Reservations {
 		if c.Granted && c.Owner != owner {
-			t.grant(c)
+			counts.grant(c)
 		}
 	}
-	for _, e := range r.Locks {
-		if _, isOwned := t.holders[e.Node]; !isOwned && e.Counts() {
-			t.idle = append(t.idle, e)
+	for _, e := range t.Locks {
+		if _, isOwned := counts.holders[e.Node]; !isOwned && e.Counts() {
+			counts.idle = append(counts.idle, e)
 		}
 	}
-	for _, d := range r.Drains {
-		if _, isOwned := t.holders[d.Node]; !isOwned && !t.hasCountedLock(d.Node) {
-			t.idle = append(t.idle, Lock{Subject: d.Subject, Stage: Unchanged, End: Drained})
+	for _, d := range t.Drains {
+		if _, isOwned := counts.holders[d.Node]; !isOwned && !counts.hasCountedLock(d.Node) {
+			counts.idle = append(counts.idle, Lock{Subject: d.Subject, Stage: Unchanged, End: Drained})
 		}
 	}
-	return t
+	return counts
 }
 
 func (t *tally) grant(c Reservation) {
@@ -182,31 +182,31 @@ func (r *brokenRule) String() string { return r.text + ": " + describe(r.nodes) 
 
 // findBrokenRule returns the first rule that the reservation would break while the given nodes are
 // out of service, or nil.
-func (c Reservation) findBrokenRule(out []Subject) *brokenRule {
+func (r Reservation) findBrokenRule(out []Subject) *brokenRule {
 	var ofRole, inZone, elsewhere []Subject
 	for _, s := range out {
-		if s.Role == c.Role && s.Role.HasQuorum() {
+		if s.Role == r.Role && s.Role.HasQuorum() {
 			ofRole = append(ofRole, s)
 		}
-		if s.Zone == c.Zone {
+		if s.Zone == r.Zone {
 			inZone = append(inZone, s)
 		} else {
 			elsewhere = append(elsewhere, s)
 		}
 	}
 
-	isErasingRepair := c.Need == Repair && c.Erases
-	needsPeersInService := c.Need == Capacity || isErasingRepair
-	limits := c.Limits
+	isErasingRepair := r.Need == Repair && r.Erases
+	needsPeersInService := r.Need == Capacity || isErasingRepair
+	limits := r.Limits
 	switch {
 	case len(ofRole) > 0 && needsPeersInService:
-		return &brokenRule{text: fmt.Sprintf("only one %s node may be out of service", c.Role), nodes: ofRole}
-	case c.Need != Capacity:
+		return &brokenRule{text: fmt.Sprintf("only one %s node may be out of service", r.Role), nodes: ofRole}
+	case r.Need != Capacity:
 	case len(out) >= limits.total():
 		text := fmt.Sprintf("the limit of unavailable nodes (%d) has been reached", limits.total())
 		return &brokenRule{text: text, nodes: out, setting: "MaxUnavailable"}
 	case limits.InZone > 0 && len(inZone) >= limits.InZone:
-		text := fmt.Sprintf("the limit for the group %q is %d", c.Zone, limits.InZone)
+		text := fmt.Sprintf("the limit for the group %q is %d", r.Zone, limits.InZone)
 		return &brokenRule{text: text, nodes: inZone, setting: "MaxPerGroup"}
 	case limits.OneZone && len(elsewhere) > 0:
 		return &brokenRule{text: "only one group may have nodes out of service", nodes: elsewhere}

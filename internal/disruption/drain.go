@@ -23,14 +23,14 @@ type Drain struct {
 }
 
 // Drain returns the drain of a node, or nil.
-func (r Table) Drain(node string) *Drain {
-	return find(r.Drains, func(d Drain) bool { return d.Node == node })
+func (t Table) Drain(node string) *Drain {
+	return find(t.Drains, func(d Drain) bool { return d.Node == node })
 }
 
 // RemoveEndedDrains reads each drained Node and removes the drains whose cordon is gone.
-func (r *Table) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
+func (t *Table) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
 	var names []string
-	for _, d := range r.Drains {
+	for _, d := range t.Drains {
 		names = append(names, d.Node)
 	}
 	nodes, err := nodelist.Named(ctx, api, names)
@@ -38,8 +38,8 @@ func (r *Table) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
 		return err
 	}
 
-	r.Drains = slices.DeleteFunc(r.Drains, func(d Drain) bool {
-		if holder := r.Holder(d.Node); holder != nil && holder.Op == d.Op {
+	t.Drains = slices.DeleteFunc(t.Drains, func(d Drain) bool {
+		if holder := t.Holder(d.Node); holder != nil && holder.Op == d.Op {
 			return false // the drain may be about to cordon the node
 		}
 		node := find(nodes, func(n kube.Node) bool { return n.Name == d.Node })

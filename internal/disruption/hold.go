@@ -124,9 +124,9 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 }
 
 // countUnrecorded returns how many of nodes, other than own, [Table.Decide] does not count.
-func (r Table) countUnrecorded(nodes []string, own string) (count int) {
+func (t Table) countUnrecorded(nodes []string, own string) (count int) {
 	for _, node := range nodes {
-		if node != own && !r.Counts(node) && r.Drain(node) == nil {
+		if node != own && !t.Counts(node) && t.Drain(node) == nil {
 			count++
 		}
 	}

@@ -88,8 +88,8 @@ func (w world) newOwner(job, node string) *owner {
 	return d
 }
 
-func (d *owner) try() string {
-	v, err := d.Try(d.w.t.Context(), d.request)
+func (o *owner) try() string {
+	v, err := o.Try(o.w.t.Context(), o.request)
 	if err != nil {
 		return string(lifecycle.KindOf(err))
 	}
@@ -97,18 +97,18 @@ func (d *owner) try() string {
 }
 
 // wait returns the time until the grant, or the limit.
-func (d *owner) wait(limit time.Duration) time.Duration {
+func (o *owner) wait(limit time.Duration) time.Duration {
 	began := time.Now()
-	for d.try() != "granted" && time.Since(began) < limit {
+	for o.try() != "granted" && time.Since(began) < limit {
 		time.Sleep(poll)
 	}
 	return time.Since(began)
 }
 
-func (d *owner) takeOut() *owner {
-	require.Equal(d.w.t, "granted", d.try())
-	require.NoError(d.w.t, d.Keep(d.w.t.Context(), d.lock))
-	return d
+func (o *owner) takeOut() *owner {
+	require.Equal(o.w.t, "granted", o.try())
+	require.NoError(o.w.t, o.Keep(o.w.t.Context(), o.lock))
+	return o
 }
 
 func TestLiveOwnerKeepsItsNodeUntilItLeaves(t *testing.T) {

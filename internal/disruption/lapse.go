@@ -55,8 +55,8 @@ func SeemsDead(renewed time.Time) bool { return time.Since(renewed) >= LapseAfte
 // removeDeadWaiters removes apparently dead reservations from a node's queue, because a short job
 // does not run long enough to see them expire. This is safe: an owner that is still alive simply
 // queues again.
-func (r *Table) removeDeadWaiters(node string) {
-	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool {
+func (t *Table) removeDeadWaiters(node string) {
+	t.Reservations = slices.DeleteFunc(t.Reservations, func(c Reservation) bool {
 		return c.Node == node && !c.Granted && SeemsDead(c.Renewed)
 	})
 }

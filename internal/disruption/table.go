@@ -132,25 +132,25 @@ type PendingItem struct {
 }
 
 // IsAction reports whether the item is an action rather than a check.
-func (d PendingItem) IsAction() bool { return d.Phase != "" }
+func (i PendingItem) IsAction() bool { return i.Phase != "" }
 
 // IsDueOn reports whether the item still has to run in the given boot. "" means an unknown boot.
-func (d PendingItem) IsDueOn(boot string) bool { return !d.Succeeded || boot == "" || boot != d.Boot }
+func (i PendingItem) IsDueOn(boot string) bool { return !i.Succeeded || boot == "" || boot != i.Boot }
 
 // MayRunAction reports whether an action may still be running on the node.
-func (e Lock) MayRunAction() bool {
-	return slices.ContainsFunc(e.Pending, func(d PendingItem) bool { return d.MayRun })
+func (l Lock) MayRunAction() bool {
+	return slices.ContainsFunc(l.Pending, func(d PendingItem) bool { return d.MayRun })
 }
 
 // IsIntact reports whether the node is at most drained, and has no pending actions or checks.
-func (e Lock) IsIntact() bool { return e.Stage == Unchanged && len(e.Pending) == 0 }
+func (l Lock) IsIntact() bool { return l.Stage == Unchanged && len(l.Pending) == 0 }
 
 // severity ranks a lock by how likely its node is to be out of service.
-func (e Lock) severity() int {
+func (l Lock) severity() int {
 	switch {
-	case e.Stage == Returned:
+	case l.Stage == Returned:
 		return 0
-	case !e.NeedsTaint && !e.Rebuilds:
+	case !l.NeedsTaint && !l.Rebuilds:
 		return 1
 	}
 	return 2
@@ -159,8 +159,8 @@ func (e Lock) severity() int {
 // Counts reports whether the lock counts against the limits. A skipped worker does not, unless an
 // action may still be running on it; it is treated like a node that is unavailable for other
 // reasons.
-func (e Lock) Counts() bool {
-	return e.End != Skipped || e.Role.HasQuorum() || e.MayRunAction()
+func (l Lock) Counts() bool {
+	return l.End != Skipped || l.Role.HasQuorum() || l.MayRunAction()
 }
 
 // Need is what a reservation requires from the cluster.
@@ -191,27 +191,27 @@ type Reservation struct {
 }
 
 // Lock returns the lock of a node, or nil.
-func (r Table) Lock(node string) *Lock {
-	return find(r.Locks, func(e Lock) bool { return e.Node == node })
+func (t Table) Lock(node string) *Lock {
+	return find(t.Locks, func(e Lock) bool { return e.Node == node })
 }
 
 // Holder returns the granted reservation on a node, or nil.
-func (r Table) Holder(node string) *Reservation {
-	return find(r.Reservations, func(c Reservation) bool { return c.Granted && c.Node == node })
+func (t Table) Holder(node string) *Reservation {
+	return find(t.Reservations, func(c Reservation) bool { return c.Granted && c.Node == node })
 }
 
 // Counts reports whether the node counts against a reservation's limits.
-func (r Table) Counts(node string) bool {
-	if lock := r.Lock(node); lock != nil && lock.Counts() {
+func (t Table) Counts(node string) bool {
+	if lock := t.Lock(node); lock != nil && lock.Counts() {
 		return true
 	}
-	holder := r.Holder(node)
+	holder := t.Holder(node)
 	return holder != nil && holder.Need != NodeOnly
 }
 
 // GrantedBefore returns the nodes whose disruptions were granted before the given node's.
-func (r Table) GrantedBefore(node string) (nodes []string) {
-	for _, c := range r.Reservations {
+func (t Table) GrantedBefore(node string) (nodes []string) {
+	for _, c := range t.Reservations {
 		if c.Granted && c.Node == node {
 			break
 		}
@@ -223,31 +223,31 @@ func (r Table) GrantedBefore(node string) (nodes []string) {
 }
 
 // SetLock replaces a node's lock, or removes it if e is nil.
-func (r *Table) SetLock(node string, e *Lock) {
-	switch old := r.Lock(node); {
+func (t *Table) SetLock(node string, e *Lock) {
+	switch old := t.Lock(node); {
 	case e == nil:
-		r.Locks = slices.DeleteFunc(r.Locks, func(e Lock) bool { return e.Node == node })
+		t.Locks = slices.DeleteFunc(t.Locks, func(e Lock) bool { return e.Node == node })
 	case old == nil:
-		r.Locks = append(r.Locks, *e)
+		t.Locks = append(t.Locks, *e)
 	default:
 		*old = *e
 	}
 }
 
-func (r Table) reservationOf(owner string) *Reservation {
-	return find(r.Reservations, func(c Reservation) bool { return c.Owner == owner })
+func (t Table) reservationOf(owner string) *Reservation {
+	return find(t.Reservations, func(c Reservation) bool { return c.Owner == owner })
 }
 
-func (r *Table) setReservation(c Reservation) {
-	if old := r.reservationOf(c.Owner); old != nil {
+func (t *Table) setReservation(c Reservation) {
+	if old := t.reservationOf(c.Owner); old != nil {
 		*old = c
 	} else {
-		r.Reservations = append(r.Reservations, c)
+		t.Reservations = append(t.Reservations, c)
 	}
 }
 
-func (r *Table) removeReservation(owner string) {
-	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool { return c.Owner == owner })
+func (t *Table) removeReservation(owner string) {
+	t.Reservations = slices.DeleteFunc(t.Reservations, func(c Reservation) bool { return c.Owner == owner })
 }
 
 func find[T any](list []T, matches func(T) bool) *T {

@@ -50,8 +50,8 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 	return out, nil
 }
 
-func (d *executor) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
-	ctx, cancel := d.stepContextWithTimeout(parent, s)
+func (e *executor) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+	ctx, cancel := e.stepContextWithTimeout(parent, s)
 	defer cancel()
 	if s.Done != nil {
 		done, err := s.Done(ctx)

@@ -38,18 +38,18 @@ func (e notBegunError) Unwrap() error { return e.error }
 // checkRequests returns an error if a recorded request stops or ends the run here. withoutEffect
 // names a step, or is "": that step's intent is recorded but has had no effect yet, so it does not
 // count as started.
-func (d *executor) checkRequests(ctx context.Context, withoutEffect string) error {
-	if d.hasBegunAny(d.plan.Steps, withoutEffect, commits) {
+func (e *executor) checkRequests(ctx context.Context, withoutEffect string) error {
+	if e.hasBegunAny(e.plan.Steps, withoutEffect, commits) {
 		return nil
 	}
-	isIntact := !d.hasBegunAny(d.plan.Steps, withoutEffect, disrupts)
-	requests, err := d.readRequests(ctx)
+	isIntact := !e.hasBegunAny(e.plan.Steps, withoutEffect, disrupts)
+	requests, err := e.readRequests(ctx)
 	switch {
 	case err != nil:
 		return stopError{err}
-	case len(requests.Cancels) > d.oldRequests:
-		return CancelError(requests.Cancels[d.oldRequests])
-	case isIntact && requests.Excluded != nil && !d.isInFinally():
+	case len(requests.Cancels) > e.oldRequests:
+		return CancelError(requests.Cancels[e.oldRequests])
+	case isIntact && requests.Excluded != nil && !e.isInFinally():
 		return requests.Excluded
 	case isIntact && requests.Stopped != nil:
 		return stopError{requests.Stopped}
@@ -62,9 +62,9 @@ func disrupts(s lifecycle.Step) bool { return s.Disrupts || s.Commits }
 
 // hasBegunAny reports whether any step for which matches is true, other than except, may have
 // changed the target.
-func (d *executor) hasBegunAny(steps []lifecycle.Step, except string, matches func(lifecycle.Step) bool) bool {
+func (e *executor) hasBegunAny(steps []lifecycle.Step, except string, matches func(lifecycle.Step) bool) bool {
 	return slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
-		return matches(s) && s.ID != except && d.mayHaveActed(s.ID)
+		return matches(s) && s.ID != except && e.mayHaveActed(s.ID)
 	})
 }
 
@@ -74,10 +74,10 @@ func CancelError(r journal.Request) error {
 }
 
 // readRequests returns the job's requests, with the run's own cancellations first.
-func (d *executor) readRequests(ctx context.Context) (requests JobRequests, err error) {
-	own, err := cancelRequests(ctx, d.Journal, d.plan.ID)
-	if err == nil && d.readJobRequests != nil {
-		requests, err = d.readJobRequests(ctx)
+func (e *executor) readRequests(ctx context.Context) (requests JobRequests, err error) {
+	own, err := cancelRequests(ctx, e.Journal, e.plan.ID)
+	if err == nil && e.readJobRequests != nil {
+		requests, err = e.readJobRequests(ctx)
 	}
 	requests.Cancels = slices.Concat(own, requests.Cancels)
 	return requests, err
@@ -85,23 +85,23 @@ func (d *executor) readRequests(ctx context.Context) (requests JobRequests, err 
 
 // mayHaveActed reports whether a step may have changed the target. It is false for a step that was
 // found already done without an intent, and for a step that a retry has yet to repeat.
-func (d *executor) mayHaveActed(step string) bool {
-	outcome := d.results[step].Outcome
-	endedAfterIntent := outcome != "" && d.begun[step]
-	return d.intents[step] || outcome == lifecycle.OutcomeDone || endedAfterIntent
+func (e *executor) mayHaveActed(step string) bool {
+	outcome := e.results[step].Outcome
+	endedAfterIntent := outcome != "" && e.begun[step]
+	return e.intents[step] || outcome == lifecycle.OutcomeDone || endedAfterIntent
 }
 
-func (d *executor) isInFinally() bool { return d.currentStep > len(d.plan.Steps) }
+func (e *executor) isInFinally() bool { return e.currentStep > len(e.plan.Steps) }
 
 // withInterruptibleWaits calls read with a context in which each poll of [lifecycle.Wait] is a safe
 // point, unless an effect of the step may be in progress. An error from such a safe point overrides
 // the result of read, because a check may ignore a failed wait.
-func (d *executor) withInterruptibleWaits(
+func (e *executor) withInterruptibleWaits(
 	ctx context.Context,
 	s lifecycle.Step,
 	read func(context.Context) error,
 ) error {
-	if d.intents[s.ID] || d.isInFinally() {
+	if e.intents[s.ID] || e.isInFinally() {
 		return read(ctx)
 	}
 	var mu sync.Mutex
@@ -113,7 +113,7 @@ func (d *executor) withInterruptibleWaits(
 		if isOver {
 			return nil
 		}
-		if err := d.SafePoint(ctx); ctx.Err() == nil && errors.Is(err, lifecycle.Canceled) {
+		if err := e.SafePoint(ctx); ctx.Err() == nil && errors.Is(err, lifecycle.Canceled) {
 			interruption = err
 		}
 		return interruption
@@ -126,10 +126,10 @@ func (d *executor) withInterruptibleWaits(
 
 // makeChange records the intent of a step and calls Do. It reads the requests both before the
 // intent and after the intent is durable, so that an intent stands only if no request preceded it.
-func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
-	isRepeated := d.intents[s.ID]
-	if !d.isInFinally() {
-		if err := d.checkRequests(parent, ""); err != nil {
+func (e *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
+	isRepeated := e.intents[s.ID]
+	if !e.isInFinally() {
+		if err := e.checkRequests(parent, ""); err != nil {
 			if isRepeated {
 				return err
 			}
@@ -137,28 +137,28 @@ func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) err
 		}
 	}
 
-	if err := d.appendRecord(parent, journal.Record{Type: journal.RecordIntent, Step: s.ID}); err != nil {
+	if err := e.appendRecord(parent, journal.Record{Type: journal.RecordIntent, Step: s.ID}); err != nil {
 		return stopError{err}
 	}
-	forget := d.noteIntent(s.ID, d.Now().UTC())
-	if d.isInFinally() {
+	forget := e.noteIntent(s.ID, e.Now().UTC())
+	if e.isInFinally() {
 		return s.Do(ctx)
 	}
 
-	e := &effects{checkRequests: func() error { return d.checkRequests(parent, s.ID) }}
+	tracked := &effects{checkRequests: func() error { return e.checkRequests(parent, s.ID) }}
 	if isRepeated { // the earlier intent stands, so the Finally steps will handle a late effect
-		e.attempts = 1
-		return cmp.Or(e.doUnlessRefused(ctx, s))
+		tracked.attempts = 1
+		return cmp.Or(tracked.doUnlessRefused(ctx, s))
 	}
-	refusal := e.checkRequests()
+	refusal := tracked.checkRequests()
 	if refusal == nil {
 		var err error
-		if refusal, err = e.doUnlessRefused(ctx, s); refusal == nil {
+		if refusal, err = tracked.doUnlessRefused(ctx, s); refusal == nil {
 			return err
 		}
 	}
 
-	if err := d.recordWithdrawal(parent, s.ID); err != nil {
+	if err := e.recordWithdrawal(parent, s.ID); err != nil {
 		return stopError{chainErrors(refusal, err)}
 	}
 	forget()
@@ -205,21 +205,21 @@ func (e *effects) Retract() {
 
 // recordWithdrawal records that a step's intent was withdrawn. It writes even if ctx is done,
 // because a one-shot step with only an intent would have an unknown outcome.
-func (d *executor) recordWithdrawal(ctx context.Context, step string) error {
+func (e *executor) recordWithdrawal(ctx context.Context, step string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout)
 	defer cancel()
-	return d.appendRecord(ctx, journal.Record{Type: journal.RecordWithdrawal, Step: step})
+	return e.appendRecord(ctx, journal.Record{Type: journal.RecordWithdrawal, Step: step})
 }
 
 // noteIntent applies a recorded intent to the executor's state. Calling forget undoes that, when
 // the intent is withdrawn.
-func (d *executor) noteIntent(step string, at time.Time) (forget func()) {
-	d.intentTimes[step] = at
-	hadBegun, hadChanged := d.begun[step], d.changed
-	d.intents[step], d.begun[step], d.changed = true, true, true
+func (e *executor) noteIntent(step string, at time.Time) (forget func()) {
+	e.intentTimes[step] = at
+	hadBegun, hadChanged := e.begun[step], e.changed
+	e.intents[step], e.begun[step], e.changed = true, true, true
 	return func() {
-		delete(d.intents, step)
-		d.begun[step], d.changed = hadBegun, hadChanged
+		delete(e.intents, step)
+		e.begun[step], e.changed = hadBegun, hadChanged
 	}
 }
 

@@ -9,35 +9,35 @@ import (
 
 // enterReservation enters the plan's reservation, if any, and returns an error if the step may not
 // begin.
-func (d *executor) enterReservation(ctx context.Context, s lifecycle.Step) error {
-	if d.plan.Reservation == nil {
+func (e *executor) enterReservation(ctx context.Context, s lifecycle.Step) error {
+	if e.plan.Reservation == nil {
 		return nil
 	}
-	blockers := d.newBlockers(ctx)
+	blockers := e.newBlockers(ctx)
 	defer blockers.Close()
-	d.journalUnreachable.Store(false)
+	e.journalUnreachable.Store(false)
 	err := guard.CallContext(ctx, "the reservation", func() error {
-		return d.plan.Reservation.Enter(d.stepContext(blockers.Attach(ctx), s))
+		return e.plan.Reservation.Enter(e.stepContext(blockers.Attach(ctx), s))
 	})
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return stopError{lifecycle.KindOf(ctx.Err()).Errorf("interrupted before step %s: %w", s.ID, err)}
-	case d.journalUnreachable.Load():
+	case e.journalUnreachable.Load():
 		return stopError{err}
-	case d.changed && lifecycle.KindOf(err).Temporary():
+	case e.changed && lifecycle.KindOf(err).Temporary():
 		return stopError{markIfTimedOut(err)}
 	}
 	return err
 }
 
-func (d *executor) leaveReservation(ctx context.Context, state lifecycle.State) {
-	if d.plan.Reservation == nil {
+func (e *executor) leaveReservation(ctx context.Context, state lifecycle.State) {
+	if e.plan.Reservation == nil {
 		return
 	}
 	_ = guard.CallContext(ctx, "the reservation", func() error { // the run's state is recorded already
-		d.plan.Reservation.Leave(ctx, state != lifecycle.StateOpen && !d.changed)
+		e.plan.Reservation.Leave(ctx, state != lifecycle.StateOpen && !e.changed)
 		return nil
 	})
 }

@@ -150,48 +150,48 @@ func checkCanResumeOrRetry(records []journal.Record, isRetry bool) error {
 }
 
 // replayRecords restores the executor's state from the records.
-func (d *executor) replayRecords(records []journal.Record) {
+func (e *executor) replayRecords(records []journal.Record) {
 	forgetIntent := func() {}
 	for _, r := range records {
 		switch r.Type {
 		case journal.RecordWithdrawal:
 			forgetIntent()
 		case journal.RecordIntent:
-			forgetIntent = d.noteIntent(r.Step, r.Time)
-			delete(d.results, r.Step)
+			forgetIntent = e.noteIntent(r.Step, r.Time)
+			delete(e.results, r.Step)
 		case journal.RecordResult:
 			if r.Kind != lifecycle.Unknown { // an unknown outcome stays an open intent, so that the effect is checked
-				delete(d.intents, r.Step)
+				delete(e.intents, r.Step)
 			}
-			d.results[r.Step] = r
-			d.inherited[r.Step] = true
+			e.results[r.Step] = r
+			e.inherited[r.Step] = true
 		case journal.RecordRetry:
 			maps.DeleteFunc(
-				d.results,
+				e.results,
 				func(_ string, r journal.Record) bool { return r.Outcome == lifecycle.OutcomeFailed },
 			)
-			for _, s := range d.plan.Finally {
-				delete(d.results, s.ID)
+			for _, s := range e.plan.Finally {
+				delete(e.results, s.ID)
 			}
-			d.resetTemporarySteps()
-			d.endingCause, d.oldRequests = nil, r.OldRequests
+			e.resetTemporarySteps()
+			e.endingCause, e.oldRequests = nil, r.OldRequests
 		case journal.RecordEnding:
-			d.endingCause = &lifecycle.Error{Kind: r.Kind, Err: r.Err()}
-			d.oldRequests = r.OldRequests
+			e.endingCause = &lifecycle.Error{Kind: r.Kind, Err: r.Err()}
+			e.oldRequests = r.OldRequests
 		}
 	}
 }
 
 // resetTemporarySteps makes the run repeat its Temporary steps, which the Finally steps have
 // undone, if any other step is still to be done.
-func (d *executor) resetTemporarySteps() {
-	left := func(s lifecycle.Step) bool { _, ended := d.results[s.ID]; return !s.Temporary && !ended }
-	if !slices.ContainsFunc(d.plan.Steps, left) {
+func (e *executor) resetTemporarySteps() {
+	left := func(s lifecycle.Step) bool { _, ended := e.results[s.ID]; return !s.Temporary && !ended }
+	if !slices.ContainsFunc(e.plan.Steps, left) {
 		return
 	}
-	for _, s := range d.plan.Steps {
+	for _, s := range e.plan.Steps {
 		if s.Temporary {
-			delete(d.results, s.ID)
+			delete(e.results, s.ID)
 		}
 	}
 }

@@ -129,150 +129,150 @@ func markIfTimedOut(err error) error {
 }
 
 // executePlan executes the remaining steps and releases the target.
-func (d *executor) executePlan(ctx context.Context) error {
-	start := d.Now()
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: d.plan.Kind})
+func (e *executor) executePlan(ctx context.Context) error {
+	start := e.Now()
+	e.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: e.plan.Kind})
 	state := lifecycle.StateOpen
 	err := guard.CallContext(ctx, "the journal", func() error { // the steps have their own guard
-		err := d.runSteps(ctx)
+		err := e.runSteps(ctx)
 		if !errors.As(err, new(stopError)) {
-			state, err = d.runFinallyAndRecordEnd(ctx, err)
+			state, err = e.runFinallyAndRecordEnd(ctx, err)
 		}
 		return err
 	})
-	d.leaveReservation(ctx, state)
-	if releaseErr := d.releaseLease(ctx); releaseErr != nil && err == nil {
+	e.leaveReservation(ctx, state)
+	if releaseErr := e.releaseLease(ctx); releaseErr != nil && err == nil {
 		err = releaseErr
 	}
 
 	end := lifecycle.Event{
 		Type:      lifecycle.EventEnd,
 		State:     state,
-		Duration:  lifecycle.Duration(d.Now().Sub(start)),
+		Duration:  lifecycle.Duration(e.Now().Sub(start)),
 		ErrorKind: lifecycle.KindOf(err),
 	}
 	if err != nil {
-		end.Detail = d.messageOf(err)
+		end.Detail = e.messageOf(err)
 	}
-	d.emitEvent(end)
+	e.emitEvent(end)
 
 	if err == nil {
-		err = d.observers.FirstPanic()
+		err = e.observers.FirstPanic()
 	}
 	if err == nil {
 		return nil
 	}
 	return &lifecycle.Error{
-		Host: d.plan.Target,
+		Host: e.plan.Target,
 		Kind: lifecycle.KindOf(err),
-		Err:  &lifecycle.StateError{Run: d.plan.ID, IsHostRun: true, State: state, Err: err},
+		Err:  &lifecycle.StateError{Run: e.plan.ID, IsHostRun: true, State: state, Err: err},
 	}
 }
 
-func (d *executor) runSteps(ctx context.Context) error {
-	if d.endingCause != nil {
-		return d.endingCause // the run was already ending before a crash
+func (e *executor) runSteps(ctx context.Context) error {
+	if e.endingCause != nil {
+		return e.endingCause // the run was already ending before a crash
 	}
-	for i, s := range d.plan.Steps {
-		d.currentStep = i + 1
-		if r, ok := d.results[s.ID]; ok {
+	for i, s := range e.plan.Steps {
+		e.currentStep = i + 1
+		if r, ok := e.results[s.ID]; ok {
 			if r.Outcome != lifecycle.OutcomeFailed {
 				continue
 			}
 			// The step failed before a crash.
 			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: r.Err()}
 		}
-		err := cmp.Or(d.SafePoint(ctx), d.divergence.checkNotReached(i))
+		err := cmp.Or(e.SafePoint(ctx), e.divergence.checkNotReached(i))
 		if err == nil {
-			err = d.enterReservation(ctx, s)
+			err = e.enterReservation(ctx, s)
 		}
 		if err != nil {
 			var stop stopError
-			if d.intents[s.ID] && !errors.As(err, &stop) {
-				return d.announceStep(s, func() error { return d.recordInterruptedStepOutcome(ctx, s, err) })
+			if e.intents[s.ID] && !errors.As(err, &stop) {
+				return e.announceStep(s, func() error { return e.recordInterruptedStepOutcome(ctx, s, err) })
 			}
 			return err
 		}
-		if err := d.repeatInheritedGuards(ctx, i); err != nil {
+		if err := e.repeatInheritedGuards(ctx, i); err != nil {
 			return err
 		}
-		if err := d.runStep(ctx, s); err != nil {
+		if err := e.runStep(ctx, s); err != nil {
 			return err
 		}
 	}
-	return d.divergence.checkNotReached(len(d.plan.Steps))
+	return e.divergence.checkNotReached(len(e.plan.Steps))
 }
 
 // repeatInheritedGuards repeats the guards of the step at index if an earlier owner ran them,
 // because their results may be days old. If the step is itself a guard, the earlier guards of the
 // same step are repeated before it, to keep their order.
-func (d *executor) repeatInheritedGuards(ctx context.Context, index int) error {
-	guarded := cmp.Or(d.plan.Steps[index].Guards, d.plan.Steps[index].ID)
-	if d.intents[guarded] {
+func (e *executor) repeatInheritedGuards(ctx context.Context, index int) error {
+	guarded := cmp.Or(e.plan.Steps[index].Guards, e.plan.Steps[index].ID)
+	if e.intents[guarded] {
 		return nil
 	}
-	for i, s := range d.plan.Steps[:index] {
-		if s.Guards != guarded || !d.inherited[s.ID] {
+	for i, s := range e.plan.Steps[:index] {
+		if s.Guards != guarded || !e.inherited[s.ID] {
 			continue
 		}
-		d.currentStep = i + 1
-		if err := d.runStep(ctx, s); err != nil {
+		e.currentStep = i + 1
+		if err := e.runStep(ctx, s); err != nil {
 			return err
 		}
 	}
-	d.currentStep = index + 1
+	e.currentStep = index + 1
 	return nil
 }
 
 // SafePoint returns an error if the run must stop or end here.
-func (d *executor) SafePoint(ctx context.Context) error {
+func (e *executor) SafePoint(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return stopError{lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())}
 	}
 	select {
-	case <-d.Stop:
+	case <-e.Stop:
 		return stopError{lifecycle.Canceled.Errorf("asked to stop")}
 	default:
 	}
-	if err := cmp.Or(d.observers.FirstPanic(), guard.Exited(ctx)); err != nil {
+	if err := cmp.Or(e.observers.FirstPanic(), guard.Exited(ctx)); err != nil {
 		return err
 	}
-	return d.checkRequests(ctx, "")
+	return e.checkRequests(ctx, "")
 }
 
 // runStep executes one step and records its result.
-func (d *executor) runStep(ctx context.Context, s lifecycle.Step) error {
-	return d.announceStep(s, func() error { return d.attemptAndRecordResult(ctx, s) })
+func (e *executor) runStep(ctx context.Context, s lifecycle.Step) error {
+	return e.announceStep(s, func() error { return e.attemptAndRecordResult(ctx, s) })
 }
 
 // announceStep emits a step's begin and result events around work, even if work records no result.
-func (d *executor) announceStep(s lifecycle.Step, work func() error) error {
-	d.stepStart, d.isStepAnnounced = d.Now(), true
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
+func (e *executor) announceStep(s lifecycle.Step, work func() error) error {
+	e.stepStart, e.isStepAnnounced = e.Now(), true
+	e.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
 	err := work()
-	if d.isStepAnnounced {
-		d.announceResult(s, journal.Record{Outcome: lifecycle.OutcomeInterrupted, Kind: lifecycle.KindOf(err)})
+	if e.isStepAnnounced {
+		e.announceResult(s, journal.Record{Outcome: lifecycle.OutcomeInterrupted, Kind: lifecycle.KindOf(err)})
 	}
 	return err
 }
 
-func (d *executor) announceResult(s lifecycle.Step, rec journal.Record) {
-	d.isStepAnnounced = false
-	d.emitEvent(lifecycle.Event{
+func (e *executor) announceResult(s lifecycle.Step, rec journal.Record) {
+	e.isStepAnnounced = false
+	e.emitEvent(lifecycle.Event{
 		Type: lifecycle.EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
-		Duration: lifecycle.Duration(d.Now().Sub(d.stepStart)), ErrorKind: rec.Kind, Warning: rec.Warning,
+		Duration: lifecycle.Duration(e.Now().Sub(e.stepStart)), ErrorKind: rec.Kind, Warning: rec.Warning,
 	})
 }
 
-func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step) error {
-	d.journalUnreachable.Store(false)
-	d.stepMessage.Store(stepMessage{})
-	d.stepData.Store(json.RawMessage(nil))
+func (e *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step) error {
+	e.journalUnreachable.Store(false)
+	e.stepMessage.Store(stepMessage{})
+	e.stepData.Store(json.RawMessage(nil))
 	var outcome lifecycle.Outcome
 	err := guard.CallContext(ctx, "the step", func() (err error) {
-		blockers := d.newBlockers(ctx)
+		blockers := e.newBlockers(ctx)
 		defer blockers.Close()
-		outcome, err = d.attemptAndRecover(blockers.Attach(ctx), s)
+		outcome, err = e.attemptAndRecover(blockers.Attach(ctx), s)
 		return err
 	})
 
@@ -282,7 +282,7 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 	if err != nil && ctx.Err() != nil {
 		return stopError{lifecycle.KindOf(ctx.Err()).Errorf("interrupted in step %s: %w", s.ID, err)}
 	}
-	isJournalOutage := d.journalUnreachable.Load() || errors.As(err, new(*journal.OutageError))
+	isJournalOutage := e.journalUnreachable.Load() || errors.As(err, new(*journal.OutageError))
 	if err != nil && isJournalOutage {
 		return stopError{
 			lifecycle.Unavailable.Errorf("the journal did not respond in step %s: %w", s.ID, err),
@@ -292,16 +292,16 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		err = fmt.Errorf("%w; %w", err, lifecycle.ErrNeedsAttention)
 	}
 
-	message := d.stepMessage.Load().(stepMessage)
+	message := e.stepMessage.Load().(stepMessage)
 	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: message.text}
 	rec.Warning = message.isWarning && err == nil
 	if err != nil {
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), d.messageOf(err)
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), e.messageOf(err)
 		rec.Causes = journal.CausesOf(err)
 	} else {
-		rec.Data = d.stepData.Load().(json.RawMessage)
+		rec.Data = e.stepData.Load().(json.RawMessage)
 	}
-	if writeErr := d.recordResult(ctx, s, rec); writeErr != nil {
+	if writeErr := e.recordResult(ctx, s, rec); writeErr != nil {
 		return writeErr
 	}
 	if err != nil {
@@ -311,24 +311,24 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 }
 
 // messageOf returns the text of err for a record or an event, which name the target separately.
-func (d *executor) messageOf(err error) string {
-	return lifecycle.CauseText(lifecycle.Wrap(err, d.plan.Target))
+func (e *executor) messageOf(err error) string {
+	return lifecycle.CauseText(lifecycle.Wrap(err, e.plan.Target))
 }
 
-func (d *executor) newBlockers(ctx context.Context) *Blockers {
+func (e *executor) newBlockers(ctx context.Context) *Blockers {
 	return NewBlockers(func(rec journal.Record) error {
-		return guard.CallContext(ctx, "the journal", func() error { return d.appendRecord(ctx, rec) })
+		return guard.CallContext(ctx, "the journal", func() error { return e.appendRecord(ctx, rec) })
 	})
 }
 
-func (d *executor) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {
-	if err := d.appendRecord(ctx, rec); err != nil {
+func (e *executor) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {
+	if err := e.appendRecord(ctx, rec); err != nil {
 		return stopError{err}
 	}
-	d.results[s.ID] = rec
-	delete(d.intents, s.ID)
-	delete(d.inherited, s.ID)
-	d.announceResult(s, rec)
+	e.results[s.ID] = rec
+	delete(e.intents, s.ID)
+	delete(e.inherited, s.ID)
+	e.announceResult(s, rec)
 	return nil
 }
 
@@ -338,7 +338,7 @@ const maxEffectChecks = 10
 
 // recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is
 // canceled. The target may have completed the change by itself.
-func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.Step, cause error) error {
+func (e *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.Step, cause error) error {
 	rec := journal.Record{
 		Type:    journal.RecordResult,
 		Step:    s.ID,
@@ -349,7 +349,7 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 	done := false
 	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: inspect the target", s.ID)
 	if s.Done != nil {
-		within, cancel := d.stepContextWithTimeout(ctx, s)
+		within, cancel := e.stepContextWithTimeout(ctx, s)
 		checkErr = guard.CallContext(ctx, "the step", func() (err error) {
 			for attempt := 1; ; attempt++ {
 				done, err = s.Done(within)
@@ -375,26 +375,26 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeUnchanged}
 	case checkErr != nil && s.Effect == lifecycle.OneShot:
 		checkErr = fmt.Errorf("%w; %w", checkErr, lifecycle.ErrNeedsAttention)
-		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, d.messageOf(checkErr), journal.CausesOf(checkErr)
+		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, e.messageOf(checkErr), journal.CausesOf(checkErr)
 		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, checkErr)}
 	}
-	if err := d.recordResult(ctx, s, rec); err != nil {
+	if err := e.recordResult(ctx, s, rec); err != nil {
 		return err
 	}
 	return cause
 }
 
 // attemptAndRecover attempts a step until it succeeds, or [lifecycle.Step.Recover] gives up.
-func (d *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+func (e *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	for {
-		outcome, err := d.attemptStep(ctx, s)
+		outcome, err := e.attemptStep(ctx, s)
 		isTemporary := lifecycle.KindOf(err).Temporary() || lifecycle.KindOf(err) == lifecycle.Unknown
-		isStopping := errors.As(err, new(stopError)) || ctx.Err() != nil || d.journalUnreachable.Load()
+		isStopping := errors.As(err, new(stopError)) || ctx.Err() != nil || e.journalUnreachable.Load()
 		if s.Recover == nil || !isTemporary || isStopping {
 			return outcome, err
 		}
 
-		again, recoverErr := s.Recover(d.stepContext(ctx, s), err)
+		again, recoverErr := s.Recover(e.stepContext(ctx, s), err)
 		switch {
 		case lifecycle.KindOf(recoverErr) == lifecycle.Canceled && !errors.As(recoverErr, new(stopError)):
 			return "", chainErrors(err, recoverErr) // the step failed on its own, before the cancellation
@@ -408,15 +408,15 @@ func (d *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lif
 
 // attemptStep skips a step that is already done. Otherwise it checks the precondition, records the
 // intent and makes the change.
-func (d *executor) attemptStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
-	ctx, cancel := d.stepContextWithTimeout(parent, s)
+func (e *executor) attemptStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+	ctx, cancel := e.stepContextWithTimeout(parent, s)
 	defer cancel()
 	var outcome lifecycle.Outcome
-	err := d.withInterruptibleWaits(ctx, s, func(ctx context.Context) (err error) {
-		outcome, err = d.runReadingPart(ctx, s)
+	err := e.withInterruptibleWaits(ctx, s, func(ctx context.Context) (err error) {
+		outcome, err = e.runReadingPart(ctx, s)
 		return err
 	})
-	isUntried := s.Effect != lifecycle.Read && !d.intents[s.ID] && !d.isInFinally()
+	isUntried := s.Effect != lifecycle.Read && !e.intents[s.ID] && !e.isInFinally()
 	if isUntried && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
 		return "", notBegunError{err} // the Finally steps would mistake a result for an attempt
 	}
@@ -427,19 +427,19 @@ func (d *executor) attemptStep(parent context.Context, s lifecycle.Step) (lifecy
 		return outcome, nil
 	}
 
-	if err := d.makeChange(parent, ctx, s); err != nil {
-		return d.checkEffectAfterError(parent, s, err)
+	if err := e.makeChange(parent, ctx, s); err != nil {
+		return e.checkEffectAfterError(parent, s, err)
 	}
 	return lifecycle.OutcomeDone, nil
 }
 
 // runReadingPart calls the functions of a step that change nothing. The outcome is "" if the step
 // has yet to make its change.
-func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
-	begun := d.intents[s.ID]
+func (e *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+	begun := e.intents[s.ID]
 	switch {
 	case s.Done != nil:
-		done, err := d.runCheckWithRetry(ctx, s, s.Done)
+		done, err := e.runCheckWithRetry(ctx, s, s.Done)
 		if err != nil {
 			if begun && s.Effect == lifecycle.OneShot {
 				return "", lifecycle.Unknown.Errorf(
@@ -455,7 +455,7 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 			"step %s had started, but no check can tell whether it took effect: inspect the target", s.ID)
 	}
 	if s.Precondition != nil {
-		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
+		if _, err := e.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
 			return true, s.Precondition(ctx)
 		}); err != nil {
 			return "", err
@@ -469,7 +469,7 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 
 // checkEffectAfterError decides the outcome of a step whose Do failed. If the response was lost,
 // the target is checked, and the change is never repeated (I9).
-func (d *executor) checkEffectAfterError(
+func (e *executor) checkEffectAfterError(
 	parent context.Context,
 	s lifecycle.Step,
 	err error,
@@ -489,9 +489,9 @@ func (d *executor) checkEffectAfterError(
 		}
 		return "", err
 	}
-	ctx, cancel := d.stepContextWithTimeout(parent, s)
+	ctx, cancel := e.stepContextWithTimeout(parent, s)
 	defer cancel()
-	done, checkErr := d.runCheckWithRetry(ctx, s, s.Done)
+	done, checkErr := e.runCheckWithRetry(ctx, s, s.Done)
 	switch {
 	case checkErr != nil && s.Effect == lifecycle.OneShot:
 		return "", lifecycle.Unknown.Errorf("%w; checking whether it took effect failed: %w", err, checkErr)
@@ -509,7 +509,7 @@ const checkInterval = 5 * time.Second
 // runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check
 // are retried until the step times out, because ending the run here would leave the target
 // partially changed.
-func (d *executor) runCheckWithRetry(
+func (e *executor) runCheckWithRetry(
 	ctx context.Context, s lifecycle.Step, check func(context.Context) (bool, error),
 ) (bool, error) {
 	found, err := check(ctx)
@@ -518,7 +518,7 @@ func (d *executor) runCheckWithRetry(
 	if err == nil {
 		return found, nil
 	}
-	if !d.changed || !lifecycle.KindOf(err).Temporary() || hasUsedUpTimeout {
+	if !e.changed || !lifecycle.KindOf(err).Temporary() || hasUsedUpTimeout {
 		return found, err
 	}
 
@@ -532,56 +532,56 @@ func (d *executor) runCheckWithRetry(
 	return found, err
 }
 
-func (d *executor) stepContextWithTimeout(
+func (e *executor) stepContextWithTimeout(
 	parent context.Context,
 	s lifecycle.Step,
 ) (context.Context, context.CancelFunc) {
-	return deadline.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout))
+	return deadline.WithTimeout(e.stepContext(parent, s), cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout))
 }
 
-func (d *executor) stepContext(parent context.Context, s lifecycle.Step) context.Context {
-	ctx := context.WithValue(parent, runenv.ExecutorKey{}, d)
-	ctx = context.WithValue(ctx, runenv.CacheKey{}, &d.cache)
+func (e *executor) stepContext(parent context.Context, s lifecycle.Step) context.Context {
+	ctx := context.WithValue(parent, runenv.ExecutorKey{}, e)
+	ctx = context.WithValue(ctx, runenv.CacheKey{}, &e.cache)
 	ctx = context.WithValue(ctx, runenv.EffectsKey{}, nil) // hide the values of an enclosing run
 	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
 	return context.WithValue(ctx, runenv.ExecutionKey{}, lifecycle.Execution{
-		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor,
-		Request: d.Request,
-		Resumed: d.resumed,
+		Run: e.plan.ID, Target: e.plan.Target, Step: s.ID, Epoch: e.lease.Epoch, Begun: e.intents[s.ID], Actor: e.Actor,
+		Request: e.Request,
+		Resumed: e.resumed,
 	})
 }
 
 // runFinallyAndRecordEnd runs the Finally steps and records the run's state.
-func (d *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifecycle.State, error) {
-	all, state := cause, d.finalState(cause)
-	if err := d.recordEarlyEndCause(ctx, cause); err != nil {
+func (e *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifecycle.State, error) {
+	all, state := cause, e.finalState(cause)
+	if err := e.recordEarlyEndCause(ctx, cause); err != nil {
 		return lifecycle.StateOpen, chainErrors(all, err)
 	}
-	if d.changed {
-		for i, s := range d.plan.Finally {
-			d.currentStep = len(d.plan.Steps) + i + 1
-			if r, ok := d.results[s.ID]; ok && r.Outcome != lifecycle.OutcomeFailed {
+	if e.changed {
+		for i, s := range e.plan.Finally {
+			e.currentStep = len(e.plan.Steps) + i + 1
+			if r, ok := e.results[s.ID]; ok && r.Outcome != lifecycle.OutcomeFailed {
 				continue
 			}
-			err := d.runStep(ctx, s)
+			err := e.runStep(ctx, s)
 			var stop stopError
 			if errors.As(err, &stop) {
 				return lifecycle.StateOpen, chainErrors(all, err)
 			}
 			if err != nil {
-				all, state = chainErrors(all, d.withoutRepeatedCause(s, err)), lifecycle.StateNeedsAttention
+				all, state = chainErrors(all, e.withoutRepeatedCause(s, err)), lifecycle.StateNeedsAttention
 			}
 		}
 	}
-	if d.changed && lifecycle.KindOf(all) == lifecycle.Precondition {
+	if e.changed && lifecycle.KindOf(all) == lifecycle.Precondition {
 		all = &lifecycle.Error{Kind: lifecycle.Incomplete, Err: all}
 	}
 	rec := journal.Record{Type: journal.RecordEnd, State: state}
 	if all != nil {
-		rec.Kind, rec.Message = lifecycle.KindOf(all), d.messageOf(all)
+		rec.Kind, rec.Message = lifecycle.KindOf(all), e.messageOf(all)
 		rec.Causes = journal.CausesOf(all)
 	}
-	if err := d.appendRecord(ctx, rec); err != nil {
+	if err := e.appendRecord(ctx, rec); err != nil {
 		return lifecycle.StateOpen, chainErrors(all, err)
 	}
 	return state, all
@@ -589,9 +589,9 @@ func (d *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 
 // withoutRepeatedCause shortens the message of a Finally step's error if the run's first failure
 // has the same text, as when a broken BMC rejects both attempts to turn a node on.
-func (d *executor) withoutRepeatedCause(s lifecycle.Step, err error) error {
-	first := d.firstFailedStep()
-	if first == "" || d.results[first].Message != d.results[s.ID].Message {
+func (e *executor) withoutRepeatedCause(s lifecycle.Step, err error) error {
+	first := e.firstFailedStep()
+	if first == "" || e.results[first].Message != e.results[s.ID].Message {
 		return err
 	}
 	return fmt.Errorf("%s failed for the same reason%.0w", s.ID, err)
@@ -600,42 +600,42 @@ func (d *executor) withoutRepeatedCause(s lifecycle.Step, err error) error {
 // recordEarlyEndCause records that the run is ending early. A resumed run then starts no further
 // step, because a Finally step may have undone its preconditions. A run whose steps are all done
 // needs no such record.
-func (d *executor) recordEarlyEndCause(ctx context.Context, cause error) error {
-	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
+func (e *executor) recordEarlyEndCause(ctx context.Context, cause error) error {
+	if cause == nil || e.endingCause != nil || !e.changed || len(e.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}
-	requests, err := d.readRequests(ctx)
+	requests, err := e.readRequests(ctx)
 	if err != nil {
 		return err
 	}
 	// Only a further cancellation ends the waits of Finally steps.
-	d.oldRequests = min(d.oldRequests+1, len(requests.Cancels))
-	return d.appendRecord(ctx, journal.Record{
-		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: d.messageOf(cause),
-		OldRequests: d.oldRequests, Causes: journal.CausesOf(cause),
+	e.oldRequests = min(e.oldRequests+1, len(requests.Cancels))
+	return e.appendRecord(ctx, journal.Record{
+		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: e.messageOf(cause),
+		OldRequests: e.oldRequests, Causes: journal.CausesOf(cause),
 	})
 }
 
-func (d *executor) finalState(cause error) lifecycle.State {
+func (e *executor) finalState(cause error) lifecycle.State {
 	switch {
 	case cause == nil:
 		return lifecycle.StateDone
 	case lifecycle.KindOf(cause) == lifecycle.Unknown:
 		return lifecycle.StateUnknown
-	case !d.changed:
+	case !e.changed:
 		if lifecycle.KindOf(cause) == lifecycle.Canceled {
 			return lifecycle.StateCanceled
 		}
 		return lifecycle.StateRefused
-	case lifecycle.KindOf(cause) == lifecycle.Canceled && d.firstFailedStep() == "":
+	case lifecycle.KindOf(cause) == lifecycle.Canceled && e.firstFailedStep() == "":
 		return lifecycle.StateCanceled
 	}
 	return lifecycle.StateFailed
 }
 
-func (d *executor) firstFailedStep() string {
-	for _, s := range d.plan.Steps {
-		if r, ok := d.results[s.ID]; ok && r.Outcome == lifecycle.OutcomeFailed && r.Kind != lifecycle.Canceled {
+func (e *executor) firstFailedStep() string {
+	for _, s := range e.plan.Steps {
+		if r, ok := e.results[s.ID]; ok && r.Outcome == lifecycle.OutcomeFailed && r.Kind != lifecycle.Canceled {
 			return s.ID
 		}
 	}
@@ -650,40 +650,40 @@ func chainErrors(err, next error) error {
 	return fmt.Errorf("%w; and then: %w", err, next)
 }
 
-func (d *executor) appendRecord(ctx context.Context, rec journal.Record) error {
-	rec.Time = d.Now().UTC()
-	rec.Actor, rec.Request = d.Actor, d.Request
-	return d.Journal.Append(ctx, d.lease, rec)
+func (e *executor) appendRecord(ctx context.Context, rec journal.Record) error {
+	rec.Time = e.Now().UTC()
+	rec.Actor, rec.Request = e.Actor, e.Request
+	return e.Journal.Append(ctx, e.lease, rec)
 }
 
 // lastWriteTimeout limits a journal write that outlives the run's context.
 const lastWriteTimeout = 10 * time.Second
 
 // releaseLease releases the target, even when ctx is canceled.
-func (d *executor) releaseLease(ctx context.Context) error {
+func (e *executor) releaseLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout)
 	defer cancel()
-	return d.Journal.Release(ctx, d.lease)
+	return e.Journal.Release(ctx, e.lease)
 }
 
-func (d *executor) emitEvent(e lifecycle.Event) {
-	e.Time = d.Now()
-	e.Run, e.Node, e.Request = d.plan.ID, d.plan.Target, d.Request
-	e.Total = len(d.plan.Steps) + len(d.plan.Finally)
-	if e.Step != "" {
-		e.Index = d.currentStep
+func (e *executor) emitEvent(event lifecycle.Event) {
+	event.Time = e.Now()
+	event.Run, event.Node, event.Request = e.plan.ID, e.plan.Target, e.Request
+	event.Total = len(e.plan.Steps) + len(e.plan.Finally)
+	if event.Step != "" {
+		event.Index = e.currentStep
 	}
-	if e.Type == lifecycle.EventEnd {
-		e.Index = d.stepReached(e.State)
+	if event.Type == lifecycle.EventEnd {
+		event.Index = e.stepReached(event.State)
 	}
-	d.observers.Notify(e)
+	e.observers.Notify(event)
 }
 
 // stepReached returns [journal.Status].Step.
-func (d *executor) stepReached(state lifecycle.State) int {
-	steps := slices.Concat(d.plan.Steps, d.plan.Finally)
+func (e *executor) stepReached(state lifecycle.State) int {
+	steps := slices.Concat(e.plan.Steps, e.plan.Finally)
 	i := slices.IndexFunc(steps, func(s lifecycle.Step) bool {
-		outcome := d.results[s.ID].Outcome
+		outcome := e.results[s.ID].Outcome
 		return outcome == "" || outcome == lifecycle.OutcomeFailed
 	})
 	if i < 0 || state == lifecycle.StateDone {

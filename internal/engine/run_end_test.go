@@ -477,9 +477,9 @@ type withRolloutCancel struct {
 	canceled bool
 }
 
-func (j *withRolloutCancel) Signals(ctx context.Context, run string) ([]journal.Request, error) {
-	requests, err := j.Journal.Signals(ctx, run)
-	if j.canceled {
+func (c *withRolloutCancel) Signals(ctx context.Context, run string) ([]journal.Request, error) {
+	requests, err := c.Journal.Signals(ctx, run)
+	if c.canceled {
 		requests = append(requests, journal.Request{Action: journal.ActionCancel})
 	}
 	return requests, err

@@ -11,36 +11,36 @@ import (
 
 // Steps reach these methods through their context: see runenv.Executor.
 
-func (d *executor) CheckLease(ctx context.Context) error {
-	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.CheckLease(ctx, d.lease) })
+func (e *executor) CheckLease(ctx context.Context) error {
+	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return e.Journal.CheckLease(ctx, e.lease) })
 	// If ctx is done, the journal is not at fault: the step timed out or failed for another reason.
 	if err != nil && lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
-		d.journalUnreachable.Store(true)
+		e.journalUnreachable.Store(true)
 	}
 	if err != nil {
 		return err
 	}
-	if d.plan.Reservation == nil {
+	if e.plan.Reservation == nil {
 		return nil
 	}
-	return d.plan.Reservation.Check(ctx)
+	return e.plan.Reservation.Check(ctx)
 }
 
-func (d *executor) StepBegan(step string) bool { return d.begun[step] }
+func (e *executor) StepBegan(step string) bool { return e.begun[step] }
 
-func (d *executor) LastRecord(step string) journal.Record {
-	if d.intents[step] {
-		return journal.Record{Type: journal.RecordIntent, Run: d.plan.ID, Step: step, Time: d.intentTimes[step]}
+func (e *executor) LastRecord(step string) journal.Record {
+	if e.intents[step] {
+		return journal.Record{Type: journal.RecordIntent, Run: e.plan.ID, Step: step, Time: e.intentTimes[step]}
 	}
-	return d.results[step]
+	return e.results[step]
 }
 
-func (d *executor) NotifyWaiting(step, detail string) {
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Step: step, Detail: detail})
+func (e *executor) NotifyWaiting(step, detail string) {
+	e.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Step: step, Detail: detail})
 }
 
-func (d *executor) SetStepMessage(text string, isWarning bool) {
-	d.stepMessage.Store(stepMessage{text, isWarning})
+func (e *executor) SetStepMessage(text string, isWarning bool) {
+	e.stepMessage.Store(stepMessage{text, isWarning})
 }
 
 // SetStepData sets the [journal.Record].Data of the current step's result. The last call wins.
@@ -57,4 +57,4 @@ type stepMessage struct {
 }
 
 // Plan lets package fakes look up the calling step's plan, whichever journal stores the run.
-func (d *executor) Plan() *lifecycle.Plan { return d.plan }
+func (e *executor) Plan() *lifecycle.Plan { return e.plan }

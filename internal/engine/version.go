@@ -28,11 +28,11 @@ type divergence struct {
 	cause error
 }
 
-func (v *divergence) checkNotReached(index int) error {
-	if v == nil || index < v.index {
+func (d *divergence) checkNotReached(index int) error {
+	if d == nil || index < d.index {
 		return nil
 	}
-	return v.cause
+	return d.cause
 }
 
 func matchesRecord(s lifecycle.Step, r journal.StepRecord) bool {
@@ -41,47 +41,47 @@ func matchesRecord(s lifecycle.Step, r journal.StepRecord) bool {
 
 // reconcilePlan adapts the executor's plan to the replayed records. It returns the plan to record,
 // or nil if the steps match the recorded ones.
-func (d *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journal.PlanRecord, error) {
+func (e *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journal.PlanRecord, error) {
 	var was journal.PlanRecord
 	for _, r := range records {
 		if r.Plan != nil {
 			was = *r.Plan
 		}
 	}
-	is := planRecord(d.plan)
+	is := planRecord(e.plan)
 	switch {
 	case was.Kind != is.Kind:
 		return nil, lifecycle.Conflict.Errorf(
 			"the run has the kind %s, but the planner returned the kind %s", was.Kind, is.Kind)
-	case slices.EqualFunc(d.plan.Steps, was.Steps, matchesRecord) &&
-		slices.EqualFunc(d.plan.Finally, was.Finally, matchesRecord):
+	case slices.EqualFunc(e.plan.Steps, was.Steps, matchesRecord) &&
+		slices.EqualFunc(e.plan.Finally, was.Finally, matchesRecord):
 		return nil, nil
 	case isRetry && was.LeaseTarget() != is.LeaseTarget():
 		return nil, lifecycle.Conflict.Errorf("the steps of this program need another lock; submit a new job")
 	}
-	d.plan = new(*d.plan)
+	e.plan = new(*e.plan)
 	if isRetry {
-		d.plan.Steps = d.withoutPassedNewSteps(was.Steps)
+		e.plan.Steps = e.withoutPassedNewSteps(was.Steps)
 	} else {
-		d.followRecordedSteps(was.Steps)
-		d.keepRecordedFinally(was.Finally)
+		e.followRecordedSteps(was.Steps)
+		e.keepRecordedFinally(was.Finally)
 	}
-	now := planRecord(d.plan)
+	now := planRecord(e.plan)
 	was.Steps, was.Finally = now.Steps, now.Finally
 	return &was, nil
 }
 
-func (d *executor) hasSucceeded(s lifecycle.Step) bool {
-	outcome := d.results[s.ID].Outcome
+func (e *executor) hasSucceeded(s lifecycle.Step) bool {
+	outcome := e.results[s.ID].Outcome
 	return outcome != "" && outcome != lifecycle.OutcomeFailed
 }
 
 // withoutPassedNewSteps returns the program's steps, except for new ones that the run is already
 // past.
-func (d *executor) withoutPassedNewSteps(recorded []journal.StepRecord) (steps []lifecycle.Step) {
-	isReached := func(s lifecycle.Step) bool { return d.intents[s.ID] || d.results[s.ID].Outcome != "" }
-	for i, s := range d.plan.Steps {
-		if isRecorded(recorded, s) || !slices.ContainsFunc(d.plan.Steps[i:], isReached) {
+func (e *executor) withoutPassedNewSteps(recorded []journal.StepRecord) (steps []lifecycle.Step) {
+	isReached := func(s lifecycle.Step) bool { return e.intents[s.ID] || e.results[s.ID].Outcome != "" }
+	for i, s := range e.plan.Steps {
+		if isRecorded(recorded, s) || !slices.ContainsFunc(e.plan.Steps[i:], isReached) {
 			steps = append(steps, s)
 		}
 	}
@@ -96,46 +96,46 @@ func isRecorded(recorded []journal.StepRecord, s lifecycle.Step) bool {
 // If the target is intact, the run finishes only the interrupted step. If the target is disrupted,
 // the run continues, including any added steps, until a step is missing or has moved, because an
 // installation must not stop halfway.
-func (d *executor) followRecordedSteps(recorded []journal.StepRecord) {
-	rest := slices.DeleteFunc(d.withoutPassedNewSteps(recorded), d.hasSucceeded)
-	steps, lostOneShot := d.implementRecordedSteps(recorded)
+func (e *executor) followRecordedSteps(recorded []journal.StepRecord) {
+	rest := slices.DeleteFunc(e.withoutPassedNewSteps(recorded), e.hasSucceeded)
+	steps, lostOneShot := e.implementRecordedSteps(recorded)
 	cause := cmp.Or(
 		lostOneShot,
 		lifecycle.Conflict.Errorf("%w; continue the job to replan its remaining steps", errStepsDiffer),
 	)
-	isIntact := !d.hasBegunAny(steps, "", disrupts)
-	d.plan.Steps = nil
+	isIntact := !e.hasBegunAny(steps, "", disrupts)
+	e.plan.Steps = nil
 	for i, s := range steps {
-		if d.hasSucceeded(s) || d.divergence != nil {
-			d.plan.Steps = append(d.plan.Steps, s)
+		if e.hasSucceeded(s) || e.divergence != nil {
+			e.plan.Steps = append(e.plan.Steps, s)
 			continue
 		}
 
 		added := slices.IndexFunc(rest, func(s lifecycle.Step) bool { return isRecorded(recorded, s) })
 		isNextInPlan := added >= 0 && matchesRecord(rest[added], recorded[i])
-		canEndSafely := isIntact && !d.intents[s.ID]
+		canEndSafely := isIntact && !e.intents[s.ID]
 		mayRepeatEffect := added > 0 && lostOneShot != nil
 		if !isNextInPlan || canEndSafely || mayRepeatEffect {
-			d.divergence = &divergence{len(d.plan.Steps), cause}
+			e.divergence = &divergence{len(e.plan.Steps), cause}
 		} else {
-			d.plan.Steps = append(d.plan.Steps, rest[:added]...)
+			e.plan.Steps = append(e.plan.Steps, rest[:added]...)
 			rest = rest[added+1:]
 		}
-		d.plan.Steps = append(d.plan.Steps, s)
+		e.plan.Steps = append(e.plan.Steps, s)
 	}
-	if len(rest) > 0 && d.divergence == nil {
-		d.divergence = &divergence{len(d.plan.Steps), cause}
+	if len(rest) > 0 && e.divergence == nil {
+		e.divergence = &divergence{len(e.plan.Steps), cause}
 	}
 }
 
 // implementRecordedSteps returns the program's step or a stand-in for each record. lostOneShot is
 // set if a new step could repeat an effect under another name.
-func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps []lifecycle.Step, lostOneShot error) {
+func (e *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps []lifecycle.Step, lostOneShot error) {
 	for _, r := range recorded {
 		s := standInFor(r)
-		if i := slices.IndexFunc(d.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); i >= 0 {
-			s = d.plan.Steps[i]
-		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
+		if i := slices.IndexFunc(e.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); i >= 0 {
+			s = e.plan.Steps[i]
+		} else if r.Effect == lifecycle.OneShot && e.mayHaveActed(r.ID) {
 			lostOneShot = lifecycle.Conflict.Errorf(
 				"this program is missing the step %s, or has it with other arguments, "+
 					"so a new plan may repeat its effect; inspect the target; %w",
@@ -150,10 +150,10 @@ func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps 
 
 // keepRecordedFinally adds a failing step for each recorded Finally step that the program is
 // missing, so that an operator learns what was not undone.
-func (d *executor) keepRecordedFinally(recorded []journal.StepRecord) {
+func (e *executor) keepRecordedFinally(recorded []journal.StepRecord) {
 	for _, r := range recorded {
-		if !slices.ContainsFunc(d.plan.Finally, func(s lifecycle.Step) bool { return s.ID == r.ID }) {
-			d.plan.Finally = append(slices.Clip(d.plan.Finally), standInFor(r))
+		if !slices.ContainsFunc(e.plan.Finally, func(s lifecycle.Step) bool { return s.ID == r.ID }) {
+			e.plan.Finally = append(slices.Clip(e.plan.Finally), standInFor(r))
 		}
 	}
 }

@@ -301,8 +301,8 @@ func TestRedirects(t *testing.T) {
 
 type staticToken string
 
-func (f staticToken) Token(context.Context, bool) (lifecycle.Secret, error) {
-	return lifecycle.NewSecret(string(f)), nil
+func (st staticToken) Token(context.Context, bool) (lifecycle.Secret, error) {
+	return lifecycle.NewSecret(string(st)), nil
 }
 
 type failingTokens struct{}

@@ -34,14 +34,14 @@ type idleTimeoutTransport struct {
 }
 
 // CloseIdleConnections implements the method that [http.Client.CloseIdleConnections] calls.
-func (w *idleTimeoutTransport) CloseIdleConnections() {
-	if c, ok := w.next.(interface{ CloseIdleConnections() }); ok {
+func (t *idleTimeoutTransport) CloseIdleConnections() {
+	if c, ok := t.next.(interface{ CloseIdleConnections() }); ok {
 		c.CloseIdleConnections()
 	}
 }
 
-func (w *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	idle := w.idle
+func (t *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	idle := t.idle
 	if req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
 		// For CompleteMultipartUpload, some servers copy the parts, and send nothing in the
 		// meantime. A retry during that time has destroyed objects (minio/minio issue 17858).
@@ -55,7 +55,7 @@ func (w *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, err
 	if req.Body != nil && req.Body != http.NoBody {
 		req.Body = &idleTimeoutRequestBody{req.Body, timer, idle}
 	}
-	resp, err := w.next.RoundTrip(req)
+	resp, err := t.next.RoundTrip(req)
 	timer.Stop()
 	if err != nil {
 		if cause := context.Cause(ctx); cause == stalled {

@@ -14,10 +14,10 @@ import (
 const waitForStart = "start"
 
 // newBlockers returns the blockers of a host, or of the rollout for "".
-func (d *coordinator) newBlockers(ctx context.Context, host string) *engine.Blockers {
+func (c *coordinator) newBlockers(ctx context.Context, host string) *engine.Blockers {
 	return engine.NewBlockers(func(rec journal.Record) error {
 		rec.Step = host
-		return d.appendRecord(ctx, rec)
+		return c.appendRecord(ctx, rec)
 	})
 }
 
@@ -28,13 +28,13 @@ func (b BlockReason) needsOwner() bool {
 }
 
 // recordBlockReasons records the reasons that other processes cannot derive.
-func (d *coordinator) recordBlockReasons(reasons []BlockReason) {
+func (c *coordinator) recordBlockReasons(reasons []BlockReason) {
 	reasons = slices.DeleteFunc(slices.Clone(reasons), func(b BlockReason) bool { return !b.needsOwner() })
 	if len(reasons) == 0 {
-		d.blockers.End(waitForStart)
+		c.blockers.End(waitForStart)
 		return
 	}
-	d.blockers.SetWithLimit(waitForStart, formatBlockReasons(reasons), SuggestedLimit(reasons))
+	c.blockers.SetWithLimit(waitForStart, formatBlockReasons(reasons), SuggestedLimit(reasons))
 }
 
 // RecordedBlockReasons is like [Rollout.BlockReasons], for a rollout that has an owner. It does no

@@ -32,57 +32,57 @@ const (
 )
 
 // applyConclusion completes the result record of a host and reports whether to write the record.
-func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
+func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
 	if run.Run == "" {
 		return true
 	}
-	var c rollout.Conclusion
+	var conclusion rollout.Conclusion
 	if err := guard.Call(
 		"Conclude",
-		func() error { c = d.rollout.Conclude(d.progress(), run); return nil },
+		func() error { conclusion = c.rollout.Conclude(c.progress(), run); return nil },
 	); err != nil {
-		d.stopRollout(err)
+		c.stopRollout(err)
 		return false
 	}
-	if c.Deferred != "" && rec.Outcome == lifecycle.OutcomeDone {
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeDeferred, lifecycle.Deferred, c.Deferred
+	if conclusion.Deferred != "" && rec.Outcome == lifecycle.OutcomeDone {
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeDeferred, lifecycle.Deferred, conclusion.Deferred
 	}
-	if c.Note != "" && rec.Message != "" {
+	if conclusion.Note != "" && rec.Message != "" {
 		rec.Message += "; "
 	}
-	rec.Message += c.Note
-	if c.Permanent {
+	rec.Message += conclusion.Note
+	if conclusion.Permanent {
 		markPermanent(rec)
 	}
-	if c.Idle && rec.Outcome == lifecycle.OutcomeDone {
+	if conclusion.Idle && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Data = json.RawMessage(idleHostData)
-		if c.Verified {
+		if conclusion.Verified {
 			rec.Data = json.RawMessage(verifiedHostData)
 		}
 	}
-	if c.Skipped && rec.Outcome == lifecycle.OutcomeDone {
+	if conclusion.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped
 	}
-	return c.Halt == "" || d.haltBeforeResult(ctx, c.Halt)
+	return conclusion.Halt == "" || c.haltBeforeResult(ctx, conclusion.Halt)
 }
 
 // progress returns the state for a hook. The result is valid until the next call.
-func (d *coordinator) progress() rollout.Progress {
-	d.hostProgress = d.hostProgress[:0]
-	failedGoFirst := d.state.isRepeatedCall && slices.ContainsFunc(d.state.Hosts, func(h HostState) bool {
+func (c *coordinator) progress() rollout.Progress {
+	c.hostProgress = c.hostProgress[:0]
+	failedGoFirst := c.state.isRepeatedCall && slices.ContainsFunc(c.state.Hosts, func(h HostState) bool {
 		isStartable := h.isWaiting() && h.Held == ""
 		isActive := isStartable || h.isRunning()
 		return h.hasFailedBefore && isActive
 	})
-	for i := range d.state.Hosts {
-		h := &d.state.Hosts[i]
+	for i := range c.state.Hosts {
+		h := &c.state.Hosts[i]
 		waitsForFailedHosts := failedGoFirst && h.isWaiting() && !h.hasFailedBefore
-		d.hostProgress = append(d.hostProgress, rollout.HostProgress{
+		c.hostProgress = append(c.hostProgress, rollout.HostProgress{
 			Host: h.Host, Attempts: h.Attempts, Outcome: h.Outcome, Started: !h.Started.IsZero(),
 			Held: h.Held != "" || waitsForFailedHosts, NotYet: h.NotYet,
 		})
 	}
 	return rollout.Progress{
-		Hosts: d.hostProgress, Paused: d.state.Paused, Canceled: d.state.Canceled, Halted: d.state.Halted,
+		Hosts: c.hostProgress, Paused: c.state.Paused, Canceled: c.state.Canceled, Halted: c.state.Halted,
 	}
 }

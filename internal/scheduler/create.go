@@ -68,15 +68,15 @@ func Reopen(
 	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, how, admit), d.releaseLease(ctx)), "")
 }
 
-func (d *coordinator) reopenRollout(ctx context.Context, old Status, how Reopening, admit func(Status) error) error {
-	records, err := d.Journal.Records(ctx, old.Run)
+func (c *coordinator) reopenRollout(ctx context.Context, old Status, how Reopening, admit func(Status) error) error {
+	records, err := c.Journal.Records(ctx, old.Run)
 	if err != nil {
 		return err
 	}
 	if len(records) != old.rev || old.State == lifecycle.StateOpen {
 		return lifecycle.Conflict.Errorf("job %s was continued by another process", old.Run)
 	}
-	requests, err := engine.Signals(ctx, d.Journal, old.Run)
+	requests, err := engine.Signals(ctx, c.Journal, old.Run)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (d *coordinator) reopenRollout(ctx context.Context, old Status, how Reopeni
 	if err := admit(s); err != nil {
 		return err
 	}
-	return d.appendRecord(ctx, retry)
+	return c.appendRecord(ctx, retry)
 }
 
 // replacementPlanRecord returns the plan record with which r replaces a recorded rollout.

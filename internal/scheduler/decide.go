@@ -244,48 +244,50 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 	return r, nil
 }
 
-func (r *decider) findJobPhases(hosts []HostState) {
+func (dec *decider) findJobPhases(hosts []HostState) {
 	if len(hosts) > 1 && hosts[0].Host == rollout.BeforeJob {
-		r.first++
+		dec.first++
 	}
-	if len(hosts) > r.first+1 && hosts[len(hosts)-1].Host == rollout.AfterJob {
-		r.end--
+	if len(hosts) > dec.first+1 && hosts[len(hosts)-1].Host == rollout.AfterJob {
+		dec.end--
 	}
 }
 
 // assignWavesAroundJobPhases puts BeforeJob into the first wave and AfterJob into the last one,
 // without counting either.
-func (r *decider) assignWavesAroundJobPhases(canaries int) {
-	p := r.Policy
-	p.Canary, r.canaries = canaries, canaries
-	r.wave = append(make([]int, r.first), assignWaves(p, r.end-r.first)...)
-	if r.end < len(r.group) {
-		r.wave = append(r.wave, r.wave[r.end-1])
+func (dec *decider) assignWavesAroundJobPhases(canaries int) {
+	p := dec.Policy
+	p.Canary, dec.canaries = canaries, canaries
+	dec.wave = append(make([]int, dec.first), assignWaves(p, dec.end-dec.first)...)
+	if dec.end < len(dec.group) {
+		dec.wave = append(dec.wave, dec.wave[dec.end-1])
 	}
-	if r.end > 0 {
-		r.waves = r.wave[r.end-1] + 1
+	if dec.end > 0 {
+		dec.waves = dec.wave[dec.end-1] + 1
 	}
 }
 
-func (r *decider) isCanary(i int) bool { return r.Canary > 0 && r.wave[i] == 0 && !r.isJobPhase(i) }
+func (dec *decider) isCanary(i int) bool {
+	return dec.Canary > 0 && dec.wave[i] == 0 && !dec.isJobPhase(i)
+}
 
-func (r *decider) isJobPhase(i int) bool { return i < r.first || i >= r.end }
+func (dec *decider) isJobPhase(i int) bool { return i < dec.first || i >= dec.end }
 
-func (r *decider) decideNext(s *State, now time.Time) Decision {
+func (dec *decider) decideNext(s *State, now time.Time) Decision {
 	var d Decision
-	r.replaceCanaries(s.Hosts)
-	r.countHosts(s)
-	c := &r.counts
+	dec.replaceCanaries(s.Hosts)
+	dec.countHosts(s)
+	c := &dec.counts
 	halted := s.Halted
 	if halted == "" && s.Canceled == "" {
-		d.Halt = r.haltReason(s)
+		d.Halt = dec.haltReason(s)
 		halted = d.Halt
 	}
 
 	startsNoMore := c.waiting == 0 || halted != "" || s.Canceled != ""
 	switch {
 	case c.running == 0 && startsNoMore:
-		d.Done, d.State = true, r.finalState(s, halted)
+		d.Done, d.State = true, dec.finalState(s, halted)
 	case c.waiting == 0:
 	case halted != "":
 		d.addBlockReason(BlockReason{Rule: "halted", Detail: halted})
@@ -294,24 +296,24 @@ func (r *decider) decideNext(s *State, now time.Time) Decision {
 	case s.Paused != "":
 		d.addBlockReason(BlockReason{Rule: "paused", Detail: "paused " + s.Paused})
 	default:
-		d.Defer = r.listHostsToDefer(s, now)
+		d.Defer = dec.listHostsToDefer(s, now)
 		if len(d.Defer) > 0 {
 			break
 		}
-		r.decideHostsToStart(s, now, &d)
-		r.haltIfBlockedTooLong(s, now, &d)
+		dec.decideHostsToStart(s, now, &d)
+		dec.haltIfBlockedTooLong(s, now, &d)
 		haltIfUnfinishedHostIsTaken(s, &d)
 	}
 	return d
 }
 
-func (r *decider) finalState(s *State, halted string) lifecycle.State {
+func (dec *decider) finalState(s *State, halted string) lifecycle.State {
 	switch {
 	case halted != "":
 		return lifecycle.StateFailed
-	case s.Canceled != "" && r.counts.waiting+r.counts.deferred+r.counts.all.failed+r.counts.phaseFail > 0:
+	case s.Canceled != "" && dec.counts.waiting+dec.counts.deferred+dec.counts.all.failed+dec.counts.phaseFail > 0:
 		return lifecycle.StateCanceled
-	case r.counts.deferred > 0:
+	case dec.counts.deferred > 0:
 		return lifecycle.StateDeferred
 	}
 	return lifecycle.StateDone
@@ -321,21 +323,21 @@ func (r *decider) finalState(s *State, halted string) lifecycle.State {
 // [Rollout.Unavailable], which is expensive because it lists the whole cluster. A rollout that is
 // at its concurrency limit, paused or waiting for its start time starts no host anyway. Between
 // waves, the only hosts that can start are those still waiting from an earlier wave.
-func (r *decider) dependsOnDisruptions(s *State, d Decision) bool {
+func (dec *decider) dependsOnDisruptions(s *State, d Decision) bool {
 	if len(d.Start)+len(d.Defer) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
 	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, func(b BlockReason) bool {
 		if b.Rule == "wave" || b.Rule == "soak" {
-			return !r.hasWaitingHostInOpenWave(s)
+			return !dec.hasWaitingHostInOpenWave(s)
 		}
 		return slices.Contains([]string{"max-concurrent", "paused", "halted", "not-before", "window"}, b.Rule)
 	})
 }
 
-func (r *decider) hasWaitingHostInOpenWave(s *State) bool {
+func (dec *decider) hasWaitingHostInOpenWave(s *State) bool {
 	for i := range s.Hosts {
-		if s.Hosts[i].isWaiting() && r.wave[i] <= r.counts.lastOpenedWave {
+		if s.Hosts[i].isWaiting() && dec.wave[i] <= dec.counts.lastOpenedWave {
 			return true
 		}
 	}
@@ -347,15 +349,15 @@ func (d *Decision) addBlockReason(b BlockReason) { d.Reasons = append(d.Reasons,
 func (d *Decision) wakeNoLaterThan(t time.Time) { d.WaitUntil = timewindow.Earlier(d.WaitUntil, t) }
 
 // countHosts counts the hosts by their state.
-func (r *decider) countHosts(s *State) {
-	r.counts = hostCounts{nextWave: r.waves, runningIndex: -1}
-	clear(r.perGroup)
-	r.markHostsAwaitingRepairs(s)
-	r.markGroupsAwaitingOthers(s)
-	c := &r.counts
-	c.awaitsFirst = r.first > 0 && s.Hosts[0].Outcome != lifecycle.OutcomeDone
-	c.awaitsHosts = r.end < len(s.Hosts) &&
-		slices.ContainsFunc(s.Hosts[:r.end], func(h HostState) bool { return h.Outcome == "" })
+func (dec *decider) countHosts(s *State) {
+	dec.counts = hostCounts{nextWave: dec.waves, runningIndex: -1}
+	clear(dec.perGroup)
+	dec.markHostsAwaitingRepairs(s)
+	dec.markGroupsAwaitingOthers(s)
+	c := &dec.counts
+	c.awaitsFirst = dec.first > 0 && s.Hosts[0].Outcome != lifecycle.OutcomeDone
+	c.awaitsHosts = dec.end < len(s.Hosts) &&
+		slices.ContainsFunc(s.Hosts[:dec.end], func(h HostState) bool { return h.Outcome == "" })
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
 		if h.Disruption != nil && !h.isRunning() {
@@ -365,98 +367,98 @@ func (r *decider) countHosts(s *State) {
 		case h.isDeferred():
 			c.deferred++
 		case h.Outcome != "":
-			r.countEndedHost(h, i)
+			dec.countEndedHost(h, i)
 		case h.Started.IsZero():
-			r.countWaitingHost(h, i)
+			dec.countWaitingHost(h, i)
 		default:
-			r.countRunningHost(i)
+			dec.countRunningHost(i)
 		}
 	}
 	c.unavailable += len(s.OtherDisruptions)
 }
 
 // markGroupsAwaitingOthers finds the groups that wait for earlier groups to end.
-func (r *decider) markGroupsAwaitingOthers(s *State) {
-	if r.after == nil {
+func (dec *decider) markGroupsAwaitingOthers(s *State) {
+	if dec.after == nil {
 		return
 	}
-	isGroupOpen := make([]bool, len(r.after))
+	isGroupOpen := make([]bool, len(dec.after))
 	for i := range s.Hosts {
-		if s.Hosts[i].Outcome == "" && !r.awaitsRepair[i] {
-			isGroupOpen[r.group[i]] = true
+		if s.Hosts[i].Outcome == "" && !dec.awaitsRepair[i] {
+			isGroupOpen[dec.group[i]] = true
 		}
 	}
-	for g, others := range r.after {
-		r.waitsForGroup[g] = slices.ContainsFunc(others, func(other int) bool { return isGroupOpen[other] })
+	for g, others := range dec.after {
+		dec.waitsForGroup[g] = slices.ContainsFunc(others, func(other int) bool { return isGroupOpen[other] })
 	}
 }
 
-func (r *decider) waitsForEarlierGroup(i int) bool {
+func (dec *decider) waitsForEarlierGroup(i int) bool {
 	switch {
-	case i >= r.first && r.counts.awaitsFirst, i >= r.end && r.counts.awaitsHosts, r.awaitsRepair[i]:
+	case i >= dec.first && dec.counts.awaitsFirst, i >= dec.end && dec.counts.awaitsHosts, dec.awaitsRepair[i]:
 		return true
 	}
-	return r.after != nil && r.waitsForGroup[r.group[i]]
+	return dec.after != nil && dec.waitsForGroup[dec.group[i]]
 }
 
-func (r *decider) countEndedHost(h *HostState, i int) {
+func (dec *decider) countEndedHost(h *HostState, i int) {
 	if h.Outcome == lifecycle.OutcomeSkipped {
 		return
 	}
-	c, w := &r.counts, r.wave[i]
+	c, w := &dec.counts, dec.wave[i]
 	c.lastOpenedWave = max(c.lastOpenedWave, w)
-	if r.Waves.Soak > 0 && h.Ended.After(c.lastEnd) {
+	if dec.Waves.Soak > 0 && h.Ended.After(c.lastEnd) {
 		c.lastEnd = h.Ended
 	}
-	r.countSuccessOrFailure(i, h.Outcome == lifecycle.OutcomeFailed)
+	dec.countSuccessOrFailure(i, h.Outcome == lifecycle.OutcomeFailed)
 }
 
-func (r *decider) countSuccessOrFailure(i int, failed bool) {
-	if r.isJobPhase(i) {
+func (dec *decider) countSuccessOrFailure(i int, failed bool) {
+	if dec.isJobPhase(i) {
 		if failed {
-			r.counts.phaseFail = i + 1
+			dec.counts.phaseFail = i + 1
 		}
 		return
 	}
-	r.counts.all.hosts++
+	dec.counts.all.hosts++
 	if !failed {
 		return
 	}
-	r.counts.all.failed++
-	if r.isCanary(i) && r.counts.canaryFail == 0 {
-		r.counts.canaryFail = i + 1
+	dec.counts.all.failed++
+	if dec.isCanary(i) && dec.counts.canaryFail == 0 {
+		dec.counts.canaryFail = i + 1
 	}
 }
 
-func (r *decider) countWaitingHost(h *HostState, i int) {
-	c := &r.counts
+func (dec *decider) countWaitingHost(h *HostState, i int) {
+	c := &dec.counts
 	c.waiting++
 	// A canary that is waiting for an earlier group does not hold up the next wave, because that
 	// group may contain a replaced canary, which itself waits for the next wave.
-	if r.isCanary(i) && !r.waitsForEarlierGroup(i) {
+	if dec.isCanary(i) && !dec.waitsForEarlierGroup(i) {
 		c.canaryOpen = true
 	}
 	switch {
-	case !h.isBlockedFromStarting() && !r.waitsForEarlierGroup(i):
-		c.nextWave = min(c.nextWave, r.wave[i])
+	case !h.isBlockedFromStarting() && !dec.waitsForEarlierGroup(i):
+		c.nextWave = min(c.nextWave, dec.wave[i])
 	case h.Held == "":
 		c.blockedWaiting++
 	}
 }
 
-func (r *decider) countRunningHost(i int) {
-	c := &r.counts
+func (dec *decider) countRunningHost(i int) {
+	c := &dec.counts
 	c.running++
 	c.unavailable++
 	c.runningIndex = i
-	c.lastOpenedWave = max(c.lastOpenedWave, r.wave[i])
-	c.canaryOpen = c.canaryOpen || r.isCanary(i)
-	r.perGroup[r.group[i]]++
+	c.lastOpenedWave = max(c.lastOpenedWave, dec.wave[i])
+	c.canaryOpen = c.canaryOpen || dec.isCanary(i)
+	dec.perGroup[dec.group[i]]++
 }
 
 // haltReason returns why the rollout must halt, or "".
-func (r *decider) haltReason(s *State) string {
-	c := &r.counts
+func (dec *decider) haltReason(s *State) string {
+	c := &dec.counts
 	if c.phaseFail > 0 {
 		return s.Hosts[c.phaseFail-1].Host + " failed"
 	}
@@ -466,23 +468,23 @@ func (r *decider) haltReason(s *State) string {
 	if s.keepsGoing && c.waiting+c.running > 0 {
 		return ""
 	}
-	excess := r.describeFailureBudgetExcess(r.Budget.Total, c.all)
+	excess := dec.describeFailureBudgetExcess(dec.Budget.Total, c.all)
 	switch {
 	case excess == "":
 		return ""
-	case r.Budget.Total == rollout.IntOrPercent{}:
+	case dec.Budget.Total == rollout.IntOrPercent{}:
 		return formatFailedHosts(s) + " failed"
 	}
 	return formatFailedHosts(s) + " failed: " + excess
 }
 
 // describeFailureBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
-func (r *decider) describeFailureBudgetExcess(a rollout.IntOrPercent, t attemptCount) string {
+func (dec *decider) describeFailureBudgetExcess(a rollout.IntOrPercent, t attemptCount) string {
 	hasCountLimit := a.Count > 0 || a.Percent == 0
 	if hasCountLimit && t.failed > a.Count {
 		return fmt.Sprintf("%d of %d (the failure budget is %d)", t.failed, t.hosts, a.Count)
 	}
-	enough := t.hosts >= r.Budget.MinTried
+	enough := t.hosts >= dec.Budget.MinTried
 	if a.Percent > 0 && enough && t.failed*100 > a.Percent*t.hosts {
 		return fmt.Sprintf("%d of %d (the failure budget is %d%%)", t.failed, t.hosts, a.Percent)
 	}
@@ -500,43 +502,43 @@ func formatFailedHosts(s *State) string {
 }
 
 // decideHostsToStart chooses the hosts to start and adds the reasons when there are none.
-func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
-	if now.Before(r.NotAfter) {
-		d.wakeNoLaterThan(r.NotAfter)
+func (dec *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
+	if now.Before(dec.NotAfter) {
+		d.wakeNoLaterThan(dec.NotAfter)
 	}
 	if s.DisruptionError != "" {
 		d.addBlockReason(BlockReason{
 			Rule: "out-unknown", Detail: "cannot determine which nodes are out of service: " + s.DisruptionError,
 		})
-		d.Blocked = r.counts.running == 0
+		d.Blocked = dec.counts.running == 0
 		return
 	}
-	later := r.isTooEarlyToStart(now, d)
-	wave, ok := r.lastStartableWave(s, now, d)
-	slots := r.width - r.counts.running
+	later := dec.isTooEarlyToStart(now, d)
+	wave, ok := dec.lastStartableWave(s, now, d)
+	slots := dec.width - dec.counts.running
 	switch {
 	case !ok:
 	case slots <= 0:
-		d.addBlockReason(BlockReason{Rule: "max-concurrent", Current: r.counts.running, Limit: r.width})
+		d.addBlockReason(BlockReason{Rule: "max-concurrent", Current: dec.counts.running, Limit: dec.width})
 	default:
-		r.selectHostsToStart(s, wave, slots, d)
+		dec.selectHostsToStart(s, wave, slots, d)
 	}
 	if later { // the other rules were still evaluated, because their deadlines keep running
 		d.Start = nil
-	} else if taken := r.listTakenHosts(s, d); len(taken) > 0 {
+	} else if taken := dec.listTakenHosts(s, d); len(taken) > 0 {
 		*d = Decision{Defer: taken}
 	}
 }
 
 // isTooEarlyToStart reports whether NotBefore or a window forbids every start now, and adds the
 // reasons.
-func (r *decider) isTooEarlyToStart(now time.Time, d *Decision) (later bool) {
-	if now.Before(r.NotBefore) {
-		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
-		d.wakeNoLaterThan(r.NotBefore)
+func (dec *decider) isTooEarlyToStart(now time.Time, d *Decision) (later bool) {
+	if now.Before(dec.NotBefore) {
+		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: dec.NotBefore})
+		d.wakeNoLaterThan(dec.NotBefore)
 		later = true
 	}
-	if closed, until := r.isOutsideTimeWindows(now); closed {
+	if closed, until := dec.isOutsideTimeWindows(now); closed {
 		d.addBlockReason(BlockReason{Rule: "window", Detail: "the windows are closed", Until: until})
 		d.wakeNoLaterThan(until)
 		later = true
@@ -546,50 +548,50 @@ func (r *decider) isTooEarlyToStart(now time.Time, d *Decision) (later bool) {
 
 // isOutsideTimeWindows reports whether all windows are closed, and until when. The caller has
 // called countHosts.
-func (r *decider) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
-	if len(r.windows) == 0 {
+func (dec *decider) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
+	if len(dec.windows) == 0 {
 		return false, time.Time{}
 	}
-	if r.openFrom.IsZero() || now.Before(r.openFrom) || !now.Before(r.openUntil) {
-		r.isOpen, r.openUntil = r.windows.IsOpenAt(now)
-		r.openFrom = now
+	if dec.openFrom.IsZero() || now.Before(dec.openFrom) || !now.Before(dec.openUntil) {
+		dec.isOpen, dec.openUntil = dec.windows.IsOpenAt(now)
+		dec.openFrom = now
 	}
-	return !r.isOpen, r.openUntil
+	return !dec.isOpen, dec.openUntil
 }
 
 // lastStartableWave returns the last wave whose hosts may be started. If there is none, the reason
 // is added to d.
-func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
-	c := &r.counts
+func (dec *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
+	c := &dec.counts
 	switch {
-	case c.nextWave == r.waves: // every waiting host is held, is out of service, or depends on such a host
-		r.addBlockedHostReasons(s, d)
+	case c.nextWave == dec.waves: // every waiting host is held, is out of service, or depends on such a host
+		dec.addBlockedHostReasons(s, d)
 		return 0, false
-	case c.waiting == 1 && c.deferred > 0 && r.end < len(s.Hosts) && s.Hosts[r.end].isWaiting(): // only AfterJob waits
+	case c.waiting == 1 && c.deferred > 0 && dec.end < len(s.Hosts) && s.Hosts[dec.end].isWaiting(): // only AfterJob waits
 		return c.nextWave, true
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true
 	case c.running > 0:
 		d.addBlockReason(BlockReason{
 			Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d running", c.lastOpenedWave+1,
-				r.waves, c.running),
+				dec.waves, c.running),
 		})
 		return 0, false
 	case c.canaryOpen:
-		r.addBlockedHostReasons(s, d)
+		dec.addBlockedHostReasons(s, d)
 		d.addBlockReason(BlockReason{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
 	}
-	soaked := timewindow.Earlier(c.lastEnd, now).Add(time.Duration(r.Waves.Soak))
+	soaked := timewindow.Earlier(c.lastEnd, now).Add(time.Duration(dec.Waves.Soak))
 	if !c.lastEnd.IsZero() && soaked.After(now) {
 		d.addBlockReason(BlockReason{
-			Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked,
+			Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, dec.waves), Until: soaked,
 		})
 		d.wakeNoLaterThan(soaked)
 		return 0, false
 	}
 	if s.Healthy < c.nextWave {
-		r.requestHealthCheckOrHalt(s, now, d)
+		dec.requestHealthCheckOrHalt(s, now, d)
 		return 0, false
 	}
 	return c.nextWave, true
@@ -598,15 +600,15 @@ func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave 
 // healthDeadline limits the wait for Rollout.Health between two waves, from its first failure.
 const healthDeadline = time.Hour
 
-func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision) {
+func (dec *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision) {
 	since := s.GateSince
 	if since.IsZero() {
 		since = now
 	}
 	deadline := since.Add(healthDeadline)
 	if !now.Before(deadline) {
-		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.counts.nextWave+1,
-			r.waves, healthDeadline,
+		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", dec.counts.nextWave+1,
+			dec.waves, healthDeadline,
 			cmp.Or(s.Unhealthy, "the checks have not run yet"))
 		d.Done, d.State = true, lifecycle.StateFailed // nothing runs between two waves
 		return
@@ -614,24 +616,25 @@ func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision)
 	d.CheckHealth = true
 	d.wakeNoLaterThan(deadline)
 	d.addBlockReason(BlockReason{Rule: "health",
-		Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
-			r.waves, cmp.Or(s.Unhealthy, "the checks have not finished yet"))})
+		Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", dec.counts.nextWave+1,
+			dec.waves, cmp.Or(s.Unhealthy, "the checks have not finished yet"))})
 }
 
 // selectHostsToStart adds the first hosts that no rule blocks to d.Start, up to slots of them.
-func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
-	only := r.currentSerialGroup(s, wave)
-	unavailable := r.counts.unavailable
+func (dec *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
+	only := dec.currentSerialGroup(s, wave)
+	unavailable := dec.counts.unavailable
 	var limited, grouped, serial int // number of hosts that each rule blocks
 	var most int                     // width of the last full group
 	inGroup := nameList{}
 	for i := range s.Hosts {
-		isPastWave := r.wave[i] > wave && !s.Hosts[i].wasOvertaken
+		isPastWave := dec.wave[i] > wave && !s.Hosts[i].wasOvertaken
 		if len(d.Start) == slots || isPastWave {
 			break
 		}
-		h, group := &s.Hosts[i], r.group[i]
-		if !h.isWaiting() || r.wave[i] > wave || h.NotYet || h.isBlockedFromStarting() || r.waitsForEarlierGroup(i) {
+		h, group := &s.Hosts[i], dec.group[i]
+		if !h.isWaiting() || dec.wave[i] > wave || h.NotYet || h.isBlockedFromStarting() ||
+			dec.waitsForEarlierGroup(i) {
 			continue
 		}
 		more := 1
@@ -641,16 +644,16 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 		switch {
 		case only >= 0 && group != only:
 			serial++
-		case r.groupWidth[group] > 0 && r.perGroup[group] >= r.groupWidth[group]:
+		case dec.groupWidth[group] > 0 && dec.perGroup[group] >= dec.groupWidth[group]:
 			grouped++
-			most = r.groupWidth[group]
+			most = dec.groupWidth[group]
 			inGroup.addName(h.Host)
-		case i < r.end && more > 0 && unavailable+more > r.maxUnavailable: // AfterJob disrupts no host
+		case i < dec.end && more > 0 && unavailable+more > dec.maxUnavailable: // AfterJob disrupts no host
 			limited++
 		default:
 			d.Start = append(d.Start, h.Host)
 			unavailable += more
-			r.perGroup[group]++
+			dec.perGroup[group]++
 		}
 	}
 	if len(d.Start) == slots {
@@ -668,33 +671,33 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 		})
 	}
 	if limited > 0 { // last, because this reason may end with advice
-		d.addBlockReason(r.unavailableBlockReason(s, unavailable))
-		d.Blocked = r.counts.running+len(d.Start) == 0
+		d.addBlockReason(dec.unavailableBlockReason(s, unavailable))
+		d.Blocked = dec.counts.running+len(d.Start) == 0
 	}
 }
 
 // currentSerialGroup returns the only group whose hosts may be started; -1 means any group.
-func (r *decider) currentSerialGroup(s *State, wave int) int {
+func (dec *decider) currentSerialGroup(s *State, wave int) int {
 	switch {
-	case !r.Serial:
+	case !dec.Serial:
 		return -1
-	case r.counts.runningIndex >= 0:
-		return r.group[r.counts.runningIndex]
+	case dec.counts.runningIndex >= 0:
+		return dec.group[dec.counts.runningIndex]
 	}
 	last, first := -1, -1
 	if s.LastStarted > 0 && !s.Hosts[s.LastStarted-1].isWaiting() {
-		last = r.group[s.LastStarted-1]
+		last = dec.group[s.LastStarted-1]
 	}
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; r.wave[i] > wave || !h.isWaiting() || h.isBlockedFromStarting() ||
-			r.waitsForEarlierGroup(i) {
+		if h := &s.Hosts[i]; dec.wave[i] > wave || !h.isWaiting() || h.isBlockedFromStarting() ||
+			dec.waitsForEarlierGroup(i) {
 			continue
 		}
-		if r.group[i] == last {
+		if dec.group[i] == last {
 			return last // this group has started but not finished
 		}
 		if first < 0 {
-			first = r.group[i]
+			first = dec.group[i]
 		}
 	}
 	return first
@@ -710,7 +713,7 @@ func SuggestedLimit(reasons []BlockReason) (limit int) {
 
 // unavailableBlockReason names the unavailable hosts, beginning with those that others took out of
 // service.
-func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason {
+func (dec *decider) unavailableBlockReason(s *State, unavailable int) BlockReason {
 	var names nameList
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Disruption != nil && !h.isRunning() {
@@ -721,10 +724,10 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 		names.addName(o.String())
 	}
 
-	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable}
-	reason.Detail = fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
+	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: dec.maxUnavailable}
+	reason.Detail = fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, dec.maxUnavailable,
 		cmp.Or(names.String(), "the running nodes of this job"))
-	if names.n >= r.maxUnavailable { // finishing the running hosts would not free a slot
+	if names.n >= dec.maxUnavailable { // finishing the running hosts would not free a slot
 		reason.Detail += "; return those nodes to service, or replace the job by one with a higher limit"
 		reason.SuggestedLimit = names.n + 1
 	}
@@ -732,7 +735,7 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 }
 
 // addBlockedHostReasons names the hosts that are held or out of service.
-func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
+func (dec *decider) addBlockedHostReasons(s *State, d *Decision) {
 	var held, out, excluded nameList
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
@@ -743,7 +746,7 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 			d.addBlockReason(BlockReason{Rule: "owner", Detail: h.ownerErr.Error()})
 		case h.isBlockedFromStarting():
 			out.addName(h.Disruption.String())
-		case r.waitsForEarlierGroup(i):
+		case dec.waitsForEarlierGroup(i):
 			excluded.addName(h.Host)
 		}
 	}
@@ -761,17 +764,17 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 		d.addBlockReason(BlockReason{
 			Rule: "out", Detail: fmt.Sprintf("%d out of service, to return or skip: %s", out.n, out.String()),
 		})
-		d.Blocked = r.counts.running == 0
+		d.Blocked = dec.counts.running == 0
 	}
 }
 
 // haltIfBlockedTooLong halts a rollout that disruptions have blocked for longer than
 // DisruptionDeadline.
-func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
+func (dec *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
 	}
-	limit := orDefault(time.Duration(r.DisruptionDeadline), rollout.DefaultDisruptionDeadline)
+	limit := orDefault(time.Duration(dec.DisruptionDeadline), rollout.DefaultDisruptionDeadline)
 	since := s.BlockedSince
 	if since.IsZero() {
 		since = now

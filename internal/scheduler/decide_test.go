@@ -42,9 +42,9 @@ type modelHost struct {
 	fails bool
 }
 
-func (f *modelHost) isWaiting() bool  { return f.started == never && f.ended == never }
-func (f *modelHost) isRunning() bool  { return f.started != never && f.ended == never }
-func (f *modelHost) isSetAside() bool { return f.held || f.out && f.by != "" }
+func (h *modelHost) isWaiting() bool  { return h.started == never && h.ended == never }
+func (h *modelHost) isRunning() bool  { return h.started != never && h.ended == never }
+func (h *modelHost) isSetAside() bool { return h.held || h.out && h.by != "" }
 
 type modelEvent struct {
 	at    int64
@@ -245,10 +245,10 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 }
 
 // generateEvents draws the events from the seed.
-func (w *rolloutModel) generateEvents(span, coarse int64) {
-	rng, n := w.rng, len(w.hosts)
+func (m *rolloutModel) generateEvents(span, coarse int64) {
+	rng, n := m.rng, len(m.hosts)
 	at := func() int64 { return rng.Int64N(span+1) / coarse * coarse }
-	add := func(at int64, host int, f func()) { w.events = append(w.events, modelEvent{at, host, f}) }
+	add := func(at int64, host int, f func()) { m.events = append(m.events, modelEvent{at, host, f}) }
 	pair := func(host int, on, off func()) {
 		from := at()
 		add(from, host, on)
@@ -261,7 +261,7 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 			continue
 		}
 		used[i] = true
-		f, s := &w.hosts[i], &w.state.Hosts[i]
+		f, s := &m.hosts[i], &m.state.Hosts[i]
 		hold := func() {
 			if f.isWaiting() {
 				f.held, s.Held = true, "by ops"
@@ -271,9 +271,9 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 		case 0:
 			pair(i, hold, func() { f.held, s.Held = false, "" })
 		case 1:
-			pair(i, hold, func() { w.skipHost(i) })
+			pair(i, hold, func() { m.skipHost(i) })
 		case 2:
-			add(at(), i, func() { w.skipHost(i) })
+			add(at(), i, func() { m.skipHost(i) })
 		default:
 			by := []string{"", "ops"}[rng.IntN(2)]
 			on := func() { f.out, f.by, s.Disruption = true, by, &lifecycle.Disruption{Host: s.Host, By: by} }
@@ -286,35 +286,35 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 		}
 	}
 	if withProbability(rng, 20) {
-		pair(-1, func() { w.others++; w.state.OtherDisruptions = []lifecycle.Disruption{{Host: "x"}} }, func() {
-			w.others--
-			w.state.OtherDisruptions = nil
+		pair(-1, func() { m.others++; m.state.OtherDisruptions = []lifecycle.Disruption{{Host: "x"}} }, func() {
+			m.others--
+			m.state.OtherDisruptions = nil
 		})
 	}
 	if withProbability(rng, 20) {
-		pair(-1, func() { w.paused, w.state.Paused = true, "by ops" }, func() { w.paused, w.state.Paused = false, "" })
+		pair(-1, func() { m.paused, m.state.Paused = true, "by ops" }, func() { m.paused, m.state.Paused = false, "" })
 	}
 	if withProbability(rng, 10) {
-		pair(-1, func() { w.unknown, w.state.DisruptionError = true, "no response" }, func() {
-			w.unknown, w.state.DisruptionError = false, ""
+		pair(-1, func() { m.unknown, m.state.DisruptionError = true, "no response" }, func() {
+			m.unknown, m.state.DisruptionError = false, ""
 		})
 	}
 	if withProbability(rng, 3) {
-		add(at(), -1, func() { w.canceled, w.state.Canceled = true, "by ops" })
+		add(at(), -1, func() { m.canceled, m.state.Canceled = true, "by ops" })
 	}
-	slices.SortStableFunc(w.events, func(a, b modelEvent) int { return int(a.at - b.at) })
+	slices.SortStableFunc(m.events, func(a, b modelEvent) int { return int(a.at - b.at) })
 }
 
-func (w *rolloutModel) skipHost(i int) {
-	if f := &w.hosts[i]; f.isWaiting() {
-		f.skipped, f.ended, f.held = true, w.now, false
-		s := &w.state.Hosts[i]
-		s.Outcome, s.Ended, s.Held = lifecycle.OutcomeSkipped, w.timeAt(w.now), ""
-		w.replaceCanaries()
+func (m *rolloutModel) skipHost(i int) {
+	if f := &m.hosts[i]; f.isWaiting() {
+		f.skipped, f.ended, f.held = true, m.now, false
+		s := &m.state.Hosts[i]
+		s.Outcome, s.Ended, s.Held = lifecycle.OutcomeSkipped, m.timeAt(m.now), ""
+		m.replaceCanaries()
 	}
 }
 
-func (w *rolloutModel) timeAt(at int64) time.Time { return w.base.Add(time.Duration(at) * time.Second) }
+func (m *rolloutModel) timeAt(at int64) time.Time { return m.base.Add(time.Duration(at) * time.Second) }
 
 func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 	out := none
@@ -334,17 +334,17 @@ func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 }
 
 // assignWaves gives every host its wave: canaries, then waves of equal size.
-func (w *rolloutModel) assignWaves() {
-	n, p := len(w.hosts), w.policy
-	p.Canary += w.replacedCanaries
-	w.waves = nil
+func (m *rolloutModel) assignWaves() {
+	n, p := len(m.hosts), m.policy
+	p.Canary += m.replacedCanaries
+	m.waves = nil
 	if p.Waves.Size == (rollout.IntOrPercent{}) && p.Canary == 0 && p.Waves.Soak > 0 {
 		p.Waves.Size.Count = max(1, p.MaxConcurrent)
 	}
 	wave := 0
 	take := func(k int) {
-		for ; k > 0 && len(w.waves) < n; k-- {
-			w.waves = append(w.waves, wave)
+		for ; k > 0 && len(m.waves) < n; k-- {
+			m.waves = append(m.waves, wave)
 		}
 		wave++
 	}
@@ -354,7 +354,7 @@ func (w *rolloutModel) assignWaves() {
 	if p.Waves.Size == (rollout.IntOrPercent{}) {
 		take(n)
 	}
-	for len(w.waves) < n {
+	for len(m.waves) < n {
 		take(expectedHostCount(p.Waves.Size, n, 0))
 	}
 }
@@ -369,10 +369,10 @@ type modelSummary struct {
 	turn                         int  // the only group that may continue; -1 for any
 }
 
-func (w *rolloutModel) summarizeHosts() modelSummary {
-	s := modelSummary{lastEnd: never, openBelow: 1 << 30, turn: -1, unavailable: w.others}
-	for i := range w.hosts {
-		f := &w.hosts[i]
+func (m *rolloutModel) summarizeHosts() modelSummary {
+	s := modelSummary{lastEnd: never, openBelow: 1 << 30, turn: -1, unavailable: m.others}
+	for i := range m.hosts {
+		f := &m.hosts[i]
 		if f.isRunning() {
 			s.running++
 			s.inGroup[f.group]++
@@ -381,48 +381,48 @@ func (w *rolloutModel) summarizeHosts() modelSummary {
 			s.unavailable++
 		}
 		if f.started != never {
-			s.opened = max(s.opened, w.waves[i])
+			s.opened = max(s.opened, m.waves[i])
 			s.lastEnd = max(s.lastEnd, f.ended)
 		}
 		if f.ended == never && (f.isRunning() || !f.isSetAside()) {
-			s.openBelow = min(s.openBelow, w.waves[i])
+			s.openBelow = min(s.openBelow, m.waves[i])
 		}
-		if f.ended == never && i < w.policy.Canary+w.replacedCanaries {
+		if f.ended == never && i < m.policy.Canary+m.replacedCanaries {
 			s.canaryOpen = true
 		}
 	}
 	return s
 }
 
-func (w *rolloutModel) isWindowOpen(at int64) bool {
-	return w.zone < 0 || openMinutes()[w.zone][at/60]
+func (m *rolloutModel) isWindowOpen(at int64) bool {
+	return m.zone < 0 || openMinutes()[m.zone][at/60]
 }
 
 // isWaveOpen reports whether hosts of that wave may be started, without regard to Health.
-func (w *rolloutModel) isWaveOpen(s *modelSummary, wave int) bool {
+func (m *rolloutModel) isWaveOpen(s *modelSummary, wave int) bool {
 	if wave <= s.opened {
 		return true
 	}
-	soaked := s.lastEnd == never || w.now >= s.lastEnd+int64(time.Duration(w.policy.Waves.Soak)/time.Second)
+	soaked := s.lastEnd == never || m.now >= s.lastEnd+int64(time.Duration(m.policy.Waves.Soak)/time.Second)
 	return s.openBelow == wave && s.running == 0 && !s.canaryOpen && soaked
 }
 
 // findCurrentGroup returns the current group when groups run one after the other.
-func (w *rolloutModel) findCurrentGroup(s *modelSummary) {
-	if !w.policy.Serial {
+func (m *rolloutModel) findCurrentGroup(s *modelSummary) {
+	if !m.policy.Serial {
 		return
 	}
 	first := -1
-	for i := range w.hosts {
-		f := &w.hosts[i]
+	for i := range m.hosts {
+		f := &m.hosts[i]
 		if f.isRunning() {
 			s.turn = f.group
 			return
 		}
-		if !f.isWaiting() || f.isSetAside() || !w.isWaveOpen(s, w.waves[i]) {
+		if !f.isWaiting() || f.isSetAside() || !m.isWaveOpen(s, m.waves[i]) {
 			continue
 		}
-		if w.last >= 0 && f.group == w.hosts[w.last].group {
+		if m.last >= 0 && f.group == m.hosts[m.last].group {
 			first = f.group
 			break
 		}
@@ -431,29 +431,29 @@ func (w *rolloutModel) findCurrentGroup(s *modelSummary) {
 		}
 	}
 	s.turn = first
-	for i := range w.hosts { // somebody may run further down
-		if w.hosts[i].isRunning() {
-			s.turn = w.hosts[i].group
+	for i := range m.hosts { // somebody may run further down
+		if m.hosts[i].isRunning() {
+			s.turn = m.hosts[i].group
 		}
 	}
 }
 
 // ruleBlockingHost returns the rule that forbids the start of a waiting host, or "".
-func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
-	f := &w.hosts[i]
-	limit := expectedHostCount(w.policy.MaxUnavailable, len(w.hosts), max(1, w.policy.MaxConcurrent))
+func (m *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
+	f := &m.hosts[i]
+	limit := expectedHostCount(m.policy.MaxUnavailable, len(m.hosts), max(1, m.policy.MaxConcurrent))
 	switch {
-	case !w.isWaveOpen(s, w.waves[i]):
+	case !m.isWaveOpen(s, m.waves[i]):
 		return "waves"
-	case w.waves[i] > max(s.opened, w.healthy):
+	case m.waves[i] > max(s.opened, m.healthy):
 		return "health gate"
-	case !w.isWindowOpen(w.now):
+	case !m.isWindowOpen(m.now):
 		return "windows"
-	case s.running >= max(1, w.policy.MaxConcurrent):
+	case s.running >= max(1, m.policy.MaxConcurrent):
 		return "max-concurrent"
 	case !f.out && s.unavailable >= limit:
 		return fmt.Sprintf("max unavailable: %d are, %d may be", s.unavailable, limit)
-	case w.policy.MaxPerGroup > 0 && s.inGroup[f.group] >= w.policy.MaxPerGroup:
+	case m.policy.MaxPerGroup > 0 && s.inGroup[f.group] >= m.policy.MaxPerGroup:
 		return "per group"
 	case s.turn >= 0 && f.group != s.turn:
 		return "serial groups"
@@ -463,17 +463,17 @@ func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 
 // firstStartableHost returns the first host that may be started now, or -1; and whether Health has
 // to be asked first.
-func (w *rolloutModel) firstStartableHost() (host int, ask bool) {
-	if w.ruleBlockingAllStarts() != "" {
+func (m *rolloutModel) firstStartableHost() (host int, ask bool) {
+	if m.ruleBlockingAllStarts() != "" {
 		return -1, false
 	}
-	s := w.summarizeHosts()
-	w.findCurrentGroup(&s)
-	for i := range w.hosts {
-		if f := &w.hosts[i]; !f.isWaiting() || f.isSetAside() {
+	s := m.summarizeHosts()
+	m.findCurrentGroup(&s)
+	for i := range m.hosts {
+		if f := &m.hosts[i]; !f.isWaiting() || f.isSetAside() {
 			continue
 		}
-		switch w.ruleBlockingHost(&s, i) {
+		switch m.ruleBlockingHost(&s, i) {
 		case "":
 			return i, false
 		case "health gate":
@@ -484,9 +484,9 @@ func (w *rolloutModel) firstStartableHost() (host int, ask bool) {
 }
 
 // ruleBlockingAllStarts returns the rule that forbids every start.
-func (w *rolloutModel) ruleBlockingAllStarts() string {
+func (m *rolloutModel) ruleBlockingAllStarts() string {
 	for why, on := range map[string]bool{
-		"canceled": w.canceled, "halted": w.halted, "paused": w.paused, "nobody knows who is out": w.unknown,
+		"canceled": m.canceled, "halted": m.halted, "paused": m.paused, "nobody knows who is out": m.unknown,
 	} {
 		if on {
 			return why
@@ -496,10 +496,10 @@ func (w *rolloutModel) ruleBlockingAllStarts() string {
 }
 
 // isBudgetExceeded reports whether more hosts failed than the policy accepts.
-func (w *rolloutModel) isBudgetExceeded() bool {
+func (m *rolloutModel) isBudgetExceeded() bool {
 	tried, failed := 0, 0
-	for i, f := range w.hosts {
-		if f.failed && i < w.policy.Canary+w.replacedCanaries {
+	for i, f := range m.hosts {
+		if f.failed && i < m.policy.Canary+m.replacedCanaries {
 			return true
 		}
 		if f.skipped || f.deferred {
@@ -512,249 +512,249 @@ func (w *rolloutModel) isBudgetExceeded() bool {
 			failed++
 		}
 	}
-	a := w.policy.Budget.Total
+	a := m.policy.Budget.Total
 	if (a.Percent == 0 || a.Count > 0) && failed > a.Count {
 		return true
 	}
-	return a.Percent > 0 && tried >= w.policy.Budget.MinTried && tried > 0 &&
+	return a.Percent > 0 && tried >= m.policy.Budget.MinTried && tried > 0 &&
 		float64(failed)/float64(tried) > float64(a.Percent)/100+1e-9
 }
 
-func (w *rolloutModel) reportViolation(format string, args ...any) {
-	if w.problem == "" {
-		w.problem = fmt.Sprintf("at %d s: ", w.now) + fmt.Sprintf(format, args...)
+func (m *rolloutModel) reportViolation(format string, args ...any) {
+	if m.problem == "" {
+		m.problem = fmt.Sprintf("at %d s: ", m.now) + fmt.Sprintf(format, args...)
 	}
 }
 
 // run runs the rollout, checks every decision, and returns the final state.
-func (w *rolloutModel) run() (state lifecycle.State) {
-	decide, err := scheduler.Decider(w.policy, &w.state)
+func (m *rolloutModel) run() (state lifecycle.State) {
+	decide, err := scheduler.Decider(m.policy, &m.state)
 	if err != nil {
-		w.reportViolation("%v", err)
+		m.reportViolation("%v", err)
 		return ""
 	}
-	w.decide = decide
+	m.decide = decide
 	var waitUntil time.Time
 	byTime := false // nothing happened but that time went by
-	for w.problem == "" {
-		before := len(w.starts)
-		d := w.decideAll()
-		if byTime && len(w.starts) > before && (waitUntil.IsZero() || waitUntil.After(w.timeAt(w.now))) {
-			w.reportViolation("a start was possible, but the decision before said to wait until %v", waitUntil)
+	for m.problem == "" {
+		before := len(m.starts)
+		d := m.decideAll()
+		if byTime && len(m.starts) > before && (waitUntil.IsZero() || waitUntil.After(m.timeAt(m.now))) {
+			m.reportViolation("a start was possible, but the decision before said to wait until %v", waitUntil)
 		}
 		if d.Done {
-			w.checkEnd(d)
+			m.checkEnd(d)
 			return d.State
 		}
 		waitUntil = d.WaitUntil
-		if !waitUntil.IsZero() && !waitUntil.After(w.timeAt(w.now)) {
-			w.reportViolation("told to wait until %v, which is not in the future", waitUntil)
+		if !waitUntil.IsZero() && !waitUntil.After(m.timeAt(m.now)) {
+			m.reportViolation("told to wait until %v, which is not in the future", waitUntil)
 		}
-		if byTime = w.advanceClock(waitUntil); w.turns > 100_000 {
-			w.reportViolation("it does not end")
+		if byTime = m.advanceClock(waitUntil); m.turns > 100_000 {
+			m.reportViolation("it does not end")
 		}
 	}
 	return ""
 }
 
 // decideAll calls Decide until nothing is left to be done now.
-func (w *rolloutModel) decideAll() scheduler.Decision {
+func (m *rolloutModel) decideAll() scheduler.Decision {
 	for {
-		w.turns++
-		d := w.decide(w.timeAt(w.now))
-		w.countDecision(d)
+		m.turns++
+		d := m.decide(m.timeAt(m.now))
+		m.countDecision(d)
 		for since, on := range map[*time.Time]bool{
-			&w.state.BlockedSince: d.Blocked, &w.state.GateSince: d.CheckHealth,
+			&m.state.BlockedSince: d.Blocked, &m.state.GateSince: d.CheckHealth,
 		} {
 			if !on {
 				*since = time.Time{}
 			} else if since.IsZero() {
-				*since = w.timeAt(w.now)
+				*since = m.timeAt(m.now)
 			}
 		}
-		w.checkHalt(d)
-		if d.Done || w.problem != "" {
+		m.checkHalt(d)
+		if d.Done || m.problem != "" {
 			return d
 		}
 		for _, name := range d.Start {
-			w.startHost(name)
+			m.startHost(name)
 		}
 		for _, deferral := range d.Defer {
-			w.deferHost(deferral.Host)
+			m.deferHost(deferral.Host)
 		}
 		if len(d.Start)+len(d.Defer) > 0 {
 			continue
 		}
-		host, ask := w.firstStartableHost()
+		host, ask := m.firstStartableHost()
 		switch {
 		case host >= 0:
-			w.reportViolation("%s may be started, and is not: %v", w.state.Hosts[host].Host, d.Reasons)
+			m.reportViolation("%s may be started, and is not: %v", m.state.Hosts[host].Host, d.Reasons)
 			return d
 		case ask != d.CheckHealth:
-			w.reportViolation("asks Health: %v, want %v: %v", d.CheckHealth, ask, d.Reasons)
+			m.reportViolation("asks Health: %v, want %v: %v", d.CheckHealth, ask, d.Reasons)
 			return d
-		case ask && w.isHealthy():
+		case ask && m.isHealthy():
 			next := 1 << 30
-			for i := range w.hosts {
-				if w.hosts[i].isWaiting() && !w.hosts[i].isSetAside() {
-					next = min(next, w.waves[i])
+			for i := range m.hosts {
+				if m.hosts[i].isWaiting() && !m.hosts[i].isSetAside() {
+					next = min(next, m.waves[i])
 				}
 			}
-			w.healthy, w.state.Healthy = next, next
+			m.healthy, m.state.Healthy = next, next
 			continue
-		case len(d.Reasons) == 0 && w.hasWaitingHost():
-			w.reportViolation("hosts wait, and no reason is given")
+		case len(d.Reasons) == 0 && m.hasWaitingHost():
+			m.reportViolation("hosts wait, and no reason is given")
 		}
 		return d
 	}
 }
 
 // countDecision counts the kinds of decisions.
-func (w *rolloutModel) countDecision(d scheduler.Decision) {
-	if w.seen == nil {
+func (m *rolloutModel) countDecision(d scheduler.Decision) {
+	if m.seen == nil {
 		return
 	}
 	for _, b := range d.Reasons {
-		w.seen[b.Rule]++
+		m.seen[b.Rule]++
 	}
 	if d.Halt != "" {
-		w.seen["halt: "+strings.Join(strings.Fields(d.Halt)[:2], " ")]++
+		m.seen["halt: "+strings.Join(strings.Fields(d.Halt)[:2], " ")]++
 	}
 }
 
-func (w *rolloutModel) hasWaitingHost() bool {
-	return slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.isWaiting() })
+func (m *rolloutModel) hasWaitingHost() bool {
+	return slices.ContainsFunc(m.hosts, func(f modelHost) bool { return f.isWaiting() })
 }
 
-func (w *rolloutModel) isHealthy() bool {
-	for _, s := range w.sick {
-		if s[0] <= w.now && w.now < s[1] {
+func (m *rolloutModel) isHealthy() bool {
+	for _, s := range m.sick {
+		if s[0] <= m.now && m.now < s[1] {
 			return false
 		}
 	}
 	return true
 }
 
-func (w *rolloutModel) startHost(name string) {
-	i := slices.IndexFunc(w.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
-	if want, _ := w.firstStartableHost(); want != i {
-		s := w.summarizeHosts()
-		w.findCurrentGroup(&s)
-		w.reportViolation("%s is started, against: %s%s; may be started: %d", name, w.ruleBlockingAllStarts(),
-			w.ruleBlockingHost(&s, i), want)
+func (m *rolloutModel) startHost(name string) {
+	i := slices.IndexFunc(m.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
+	if want, _ := m.firstStartableHost(); want != i {
+		s := m.summarizeHosts()
+		m.findCurrentGroup(&s)
+		m.reportViolation("%s is started, against: %s%s; may be started: %d", name, m.ruleBlockingAllStarts(),
+			m.ruleBlockingHost(&s, i), want)
 		return
 	}
-	f := &w.hosts[i]
-	f.started, w.last = w.now, i
-	w.state.Hosts[i].Started, w.state.LastStarted = w.timeAt(w.now), i+1
-	w.starts = append(w.starts, fmt.Sprintf("%08d %s", w.now, name))
+	f := &m.hosts[i]
+	f.started, m.last = m.now, i
+	m.state.Hosts[i].Started, m.state.LastStarted = m.timeAt(m.now), i+1
+	m.starts = append(m.starts, fmt.Sprintf("%08d %s", m.now, name))
 }
 
-func (w *rolloutModel) checkHalt(d scheduler.Decision) {
-	was := w.halted
-	if !w.canceled && w.isBudgetExceeded() {
-		w.halted = true
+func (m *rolloutModel) checkHalt(d scheduler.Decision) {
+	was := m.halted
+	if !m.canceled && m.isBudgetExceeded() {
+		m.halted = true
 	}
 	gaveUp := d.Halt != "" && (strings.Contains(d.Halt, "health gate") || strings.Contains(d.Halt, "could be started"))
 	switch {
-	case d.Halt == "" && w.halted && !was:
-		w.reportViolation("too many nodes failed, and it continues")
-	case d.Halt != "" && (was || !w.halted && !gaveUp):
-		w.reportViolation("it halts for no reason: %s", d.Halt)
-	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
-		w.reportViolation("it gives up while hosts run")
+	case d.Halt == "" && m.halted && !was:
+		m.reportViolation("too many nodes failed, and it continues")
+	case d.Halt != "" && (was || !m.halted && !gaveUp):
+		m.reportViolation("it halts for no reason: %s", d.Halt)
+	case gaveUp && (!d.Done || m.summarizeHosts().running > 0):
+		m.reportViolation("it gives up while hosts run")
 	case gaveUp &&
-		w.timeAt(w.summarizeHosts().lastEnd).Add(min(time.Duration(w.policy.DisruptionDeadline), time.Hour)).After(
-			w.timeAt(w.now)):
-		w.reportViolation("it gives up too early: %s", d.Halt)
+		m.timeAt(m.summarizeHosts().lastEnd).Add(min(time.Duration(m.policy.DisruptionDeadline), time.Hour)).After(
+			m.timeAt(m.now)):
+		m.reportViolation("it gives up too early: %s", d.Halt)
 	}
 	if d.Halt != "" {
-		w.halted, w.state.Halted = true, d.Halt
+		m.halted, m.state.Halted = true, d.Halt
 	}
 }
 
-func (w *rolloutModel) checkEnd(d scheduler.Decision) {
-	if w.summarizeHosts().running > 0 {
-		w.reportViolation("it ends while hosts run")
+func (m *rolloutModel) checkEnd(d scheduler.Decision) {
+	if m.summarizeHosts().running > 0 {
+		m.reportViolation("it ends while hosts run")
 	}
-	want, waits := lifecycle.StateDone, w.hasWaitingHost()
-	failed := slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.failed })
-	deferred := slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.deferred })
+	want, waits := lifecycle.StateDone, m.hasWaitingHost()
+	failed := slices.ContainsFunc(m.hosts, func(f modelHost) bool { return f.failed })
+	deferred := slices.ContainsFunc(m.hosts, func(f modelHost) bool { return f.deferred })
 	switch {
-	case w.halted:
+	case m.halted:
 		want = lifecycle.StateFailed
-	case w.canceled && (waits || failed || deferred):
+	case m.canceled && (waits || failed || deferred):
 		want = lifecycle.StateCanceled
 	case waits:
-		w.reportViolation("it ends while hosts wait")
+		m.reportViolation("it ends while hosts wait")
 	case deferred:
 		want = lifecycle.StateDeferred
 	}
 	if d.State != want {
-		w.reportViolation("it ends %s, want %s", d.State, want)
+		m.reportViolation("it ends %s, want %s", d.State, want)
 	}
 }
 
 // advanceClock moves the clock to the next event or possible start, and reports whether no event
 // happened.
-func (w *rolloutModel) advanceClock(waitUntil time.Time) (byTime bool) {
+func (m *rolloutModel) advanceClock(waitUntil time.Time) (byTime bool) {
 	next := int64(1) << 40
 	consider := func(at int64) {
-		if at > w.now {
+		if at > m.now {
 			next = min(next, at)
 		}
 	}
-	if len(w.events) > 0 {
-		consider(max(w.events[0].at, w.now+1))
+	if len(m.events) > 0 {
+		consider(max(m.events[0].at, m.now+1))
 	}
-	for i := range w.hosts {
-		if f := &w.hosts[i]; f.isRunning() {
-			consider(max(f.started+f.takes, w.now+1))
+	for i := range m.hosts {
+		if f := &m.hosts[i]; f.isRunning() {
+			consider(max(f.started+f.takes, m.now+1))
 		}
 	}
 	event := next
-	if s := w.summarizeHosts(); s.lastEnd != never && w.policy.Waves.Soak > 0 {
-		consider(s.lastEnd + int64(time.Duration(w.policy.Waves.Soak)/time.Second))
+	if s := m.summarizeHosts(); s.lastEnd != never && m.policy.Waves.Soak > 0 {
+		consider(s.lastEnd + int64(time.Duration(m.policy.Waves.Soak)/time.Second))
 	}
-	for _, s := range w.sick {
+	for _, s := range m.sick {
 		consider(s[1])
 	}
-	if w.zone >= 0 && !w.isWindowOpen(w.now) {
-		m := w.now / 60
-		for ; m < int64(len(openMinutes()[w.zone])) && !openMinutes()[w.zone][m]; m++ {
+	if m.zone >= 0 && !m.isWindowOpen(m.now) {
+		minute := m.now / 60
+		for ; minute < int64(len(openMinutes()[m.zone])) && !openMinutes()[m.zone][minute]; minute++ {
 		}
-		consider(m * 60)
+		consider(minute * 60)
 	}
 	if !waitUntil.IsZero() {
-		consider(int64(waitUntil.Sub(w.base) / time.Second))
+		consider(int64(waitUntil.Sub(m.base) / time.Second))
 	}
 	if next == 1<<40 || next >= windowDays*86400 {
-		w.reportViolation("nothing is to happen any more, and it has not ended")
+		m.reportViolation("nothing is to happen any more, and it has not ended")
 		return false
 	}
-	w.now = next
-	for _, s := range w.sick {
+	m.now = next
+	for _, s := range m.sick {
 		if s[1] == next {
 			event = next // whoever polls Health notices
 		}
 	}
-	w.applyDueEvents()
+	m.applyDueEvents()
 	return next < event
 }
 
 // applyDueEvents applies the events of this moment, in an order from the seed.
-func (w *rolloutModel) applyDueEvents() {
+func (m *rolloutModel) applyDueEvents() {
 	var now []modelEvent
-	for len(w.events) > 0 && w.events[0].at <= w.now {
-		now = append(now, w.events[0])
-		w.events = w.events[1:]
+	for len(m.events) > 0 && m.events[0].at <= m.now {
+		now = append(now, m.events[0])
+		m.events = m.events[1:]
 	}
-	for i := range w.hosts {
-		if f := &w.hosts[i]; f.isRunning() && f.started+f.takes <= w.now {
-			now = append(now, modelEvent{w.now, i, func() { w.endHost(i) }})
+	for i := range m.hosts {
+		if f := &m.hosts[i]; f.isRunning() && f.started+f.takes <= m.now {
+			now = append(now, modelEvent{m.now, i, func() { m.endHost(i) }})
 		}
 	}
-	w.shuffle.Shuffle(len(now), func(i, j int) {
+	m.shuffle.Shuffle(len(now), func(i, j int) {
 		if now[i].host != now[j].host { // what happens to one keeps its order
 			now[i], now[j] = now[j], now[i]
 		}
@@ -770,10 +770,10 @@ func (w *rolloutModel) applyDueEvents() {
 	}
 }
 
-func (w *rolloutModel) endHost(i int) {
-	f, s := &w.hosts[i], &w.state.Hosts[i]
-	f.ended, f.failed = w.now, f.fails
-	s.Ended, s.Outcome = w.timeAt(w.now), lifecycle.OutcomeDone
+func (m *rolloutModel) endHost(i int) {
+	f, s := &m.hosts[i], &m.state.Hosts[i]
+	f.ended, f.failed = m.now, f.fails
+	s.Ended, s.Outcome = m.timeAt(m.now), lifecycle.OutcomeDone
 	if f.failed {
 		s.Outcome = lifecycle.OutcomeFailed
 	}
@@ -833,25 +833,25 @@ func TestDecideOrder(t *testing.T) {
 	}
 }
 
-func (w *rolloutModel) deferHost(name string) {
-	i := slices.IndexFunc(w.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
-	f := &w.hosts[i]
-	if !f.isWaiting() || f.held || !f.isSetAside() || w.halted || w.canceled || !w.isWindowOpen(w.now) {
-		w.reportViolation("%s is deferred for no reason", name)
+func (m *rolloutModel) deferHost(name string) {
+	i := slices.IndexFunc(m.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
+	f := &m.hosts[i]
+	if !f.isWaiting() || f.held || !f.isSetAside() || m.halted || m.canceled || !m.isWindowOpen(m.now) {
+		m.reportViolation("%s is deferred for no reason", name)
 	}
-	f.deferred, f.ended = true, w.now
-	w.state.Hosts[i].Outcome, w.state.Hosts[i].Ended = lifecycle.OutcomeDeferred, w.timeAt(w.now)
-	w.replaceCanaries()
+	f.deferred, f.ended = true, m.now
+	m.state.Hosts[i].Outcome, m.state.Hosts[i].Ended = lifecycle.OutcomeDeferred, m.timeAt(m.now)
+	m.replaceCanaries()
 }
 
-func (w *rolloutModel) replaceCanaries() {
-	w.replacedCanaries = 0
-	for k, canaries := 0, 0; k < len(w.hosts) && canaries < w.policy.Canary; k++ {
-		if w.hosts[k].deferred || w.hosts[k].skipped {
-			w.replacedCanaries++
+func (m *rolloutModel) replaceCanaries() {
+	m.replacedCanaries = 0
+	for k, canaries := 0, 0; k < len(m.hosts) && canaries < m.policy.Canary; k++ {
+		if m.hosts[k].deferred || m.hosts[k].skipped {
+			m.replacedCanaries++
 		} else {
 			canaries++
 		}
 	}
-	w.assignWaves()
+	m.assignWaves()
 }

@@ -44,30 +44,30 @@ func (h *HostState) wasPassedOver() bool {
 }
 
 // replaceCanaries widens the first wave by one host for each canary that was passed over.
-func (r *decider) replaceCanaries(hosts []HostState) {
-	canaries := r.Canary
-	for i := r.first; i < min(r.first+canaries, r.end); i++ {
+func (dec *decider) replaceCanaries(hosts []HostState) {
+	canaries := dec.Canary
+	for i := dec.first; i < min(dec.first+canaries, dec.end); i++ {
 		if hosts[i].wasPassedOver() {
 			canaries++
 		}
 	}
-	if canaries != r.canaries {
-		r.assignWavesAroundJobPhases(canaries)
+	if canaries != dec.canaries {
+		dec.assignWavesAroundJobPhases(canaries)
 	}
-	for i := r.first; i < min(r.first+canaries, r.end); i++ {
+	for i := dec.first; i < min(dec.first+canaries, dec.end); i++ {
 		if hosts[i].wasOvertaken { // the host must wait for the health gate that follows its replacement
-			r.wave[i] = 1
-			r.waves = max(r.waves, 2)
+			dec.wave[i] = 1
+			dec.waves = max(dec.waves, 2)
 		}
 	}
 }
 
 // markHostsAwaitingRepairs makes the other waiting hosts of a continued rollout wait for its failed
 // hosts. Otherwise a host that was deferred before them would get the same bad update.
-func (r *decider) markHostsAwaitingRepairs(s *State) {
-	clear(r.awaitsRepair)
+func (dec *decider) markHostsAwaitingRepairs(s *State) {
+	clear(dec.awaitsRepair)
 	var hasDeferred, hasRepair bool
-	for i := r.first; i < r.end; i++ {
+	for i := dec.first; i < dec.end; i++ {
 		h := &s.Hosts[i]
 		if h.isWaiting() && h.needsNewRun {
 			hasDeferred = true
@@ -79,16 +79,16 @@ func (r *decider) markHostsAwaitingRepairs(s *State) {
 	if !hasDeferred || !hasRepair || s.hasAdmitHook {
 		return
 	}
-	for i := r.first; i < r.end; i++ {
-		r.awaitsRepair[i] = s.Hosts[i].isWaiting() && !s.Hosts[i].isUnfinished
+	for i := dec.first; i < dec.end; i++ {
+		dec.awaitsRepair[i] = s.Hosts[i].isWaiting() && !s.Hosts[i].isUnfinished
 	}
 }
 
 // listHostsToDefer returns the waiting hosts that must be deferred because waiting longer cannot
 // help.
-func (r *decider) listHostsToDefer(s *State, now time.Time) (deferrals []Deferral) {
-	closed := r.checkNotClosed(s, now)
-	deferredIn := r.findDeferredByGroup(s)
+func (dec *decider) listHostsToDefer(s *State, now time.Time) (deferrals []Deferral) {
+	closed := dec.checkNotClosed(s, now)
+	deferredIn := dec.findDeferredByGroup(s)
 	if closed == nil && len(deferredIn) == 0 && len(s.deferrals) == 0 {
 		return nil
 	}
@@ -97,8 +97,8 @@ func (r *decider) listHostsToDefer(s *State, now time.Time) (deferrals []Deferra
 		if !h.mayDefer() {
 			continue
 		}
-		reason := cmp.Or(s.deferrals[h.Host], r.checkNeededGroups(s, h.Group, deferredIn))
-		if !r.isJobPhase(i) || !r.needsJobPhases(s) {
+		reason := cmp.Or(s.deferrals[h.Host], dec.checkNeededGroups(s, h.Group, deferredIn))
+		if !dec.isJobPhase(i) || !dec.needsJobPhases(s) {
 			reason = cmp.Or(reason, closed)
 		}
 		if reason != nil {
@@ -109,33 +109,33 @@ func (r *decider) listHostsToDefer(s *State, now time.Time) (deferrals []Deferra
 }
 
 // needsJobPhases reports whether the job has work that BeforeJob and AfterJob must enclose.
-func (r *decider) needsJobPhases(s *State) bool {
-	if r.first == 0 || !s.Hosts[0].Started.IsZero() {
+func (dec *decider) needsJobPhases(s *State) bool {
+	if dec.first == 0 || !s.Hosts[0].Started.IsZero() {
 		return true
 	}
 	return slices.ContainsFunc(s.Hosts, func(h HostState) bool { return h.isWaiting() && !h.mayDefer() })
 }
 
 // checkNotClosed returns the reason why the rollout will start no more hosts, or nil.
-func (r *decider) checkNotClosed(s *State, now time.Time) error {
+func (dec *decider) checkNotClosed(s *State, now time.Time) error {
 	switch {
 	case s.RestDeferred != "":
 		return errors.New("deferred " + s.RestDeferred)
-	case r.NotAfter.IsZero() || now.Before(r.NotAfter):
+	case dec.NotAfter.IsZero() || now.Before(dec.NotAfter):
 		return nil
 	case s.lastWait != "":
 		return fmt.Errorf(
 			"the window for starting nodes closed at %s; until then: %s",
-			r.NotAfter.Format(time.RFC3339),
+			dec.NotAfter.Format(time.RFC3339),
 			s.lastWait,
 		)
 	}
-	return fmt.Errorf("the window for starting nodes closed at %s", r.NotAfter.Format(time.RFC3339))
+	return fmt.Errorf("the window for starting nodes closed at %s", dec.NotAfter.Format(time.RFC3339))
 }
 
 // findDeferredByGroup returns the first deferred host of each group, if any group needs another.
-func (r *decider) findDeferredByGroup(s *State) map[string]string {
-	if r.counts.deferred == 0 || len(r.neededGroups(s)) == 0 {
+func (dec *decider) findDeferredByGroup(s *State) map[string]string {
+	if dec.counts.deferred == 0 || len(dec.neededGroups(s)) == 0 {
 		return nil
 	}
 	first := map[string]string{}
@@ -147,15 +147,15 @@ func (r *decider) findDeferredByGroup(s *State) map[string]string {
 	return first
 }
 
-func (r *decider) neededGroups(s *State) map[string][]string {
+func (dec *decider) neededGroups(s *State) map[string][]string {
 	if s.needs == nil {
-		return r.After
+		return dec.After
 	}
 	return s.needs
 }
 
-func (r *decider) checkNeededGroups(s *State, group string, deferredIn map[string]string) error {
-	for _, needed := range r.neededGroups(s)[group] {
+func (dec *decider) checkNeededGroups(s *State, group string, deferredIn map[string]string) error {
+	for _, needed := range dec.neededGroups(s)[group] {
 		if host := deferredIn[needed]; host != "" && needed != group {
 			return fmt.Errorf("%s has to go first but is deferred", host)
 		}
@@ -165,10 +165,10 @@ func (r *decider) checkNeededGroups(s *State, group string, deferredIn map[strin
 
 // listTakenHosts returns the hosts that someone else has taken out of service and whose turn has
 // come, meaning that the decision either passes over them or is waiting only for them.
-func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
+func (dec *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 	waitsForThem := slices.ContainsFunc(d.Reasons, func(b BlockReason) bool { return b.Rule == "out" })
 	hasTurnCome := len(d.Start) > 0 || waitsForThem
-	if r.counts.blockedWaiting == 0 || !hasTurnCome {
+	if dec.counts.blockedWaiting == 0 || !hasTurnCome {
 		return nil
 	}
 	for i := range s.Hosts {
@@ -176,7 +176,7 @@ func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 		if len(d.Start) > 0 && h.Host == d.Start[len(d.Start)-1] {
 			break
 		}
-		if h.mayDefer() && isTakenOut(h.Disruption) && !r.waitsForEarlierGroup(i) {
+		if h.mayDefer() && isTakenOut(h.Disruption) && !dec.waitsForEarlierGroup(i) {
 			taken = append(taken, Deferral{h.Host, newTakenOutError(*h.Disruption)})
 		}
 	}
@@ -242,33 +242,33 @@ func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult 
 }
 
 // applyBlame completes the result record of a failed attempt and reports whether to write it.
-func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
+func (c *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
 	switch {
 	case blame == rollout.BlameCluster:
-		return d.haltBeforeResult(ctx, h.Host+" failed, and the cause concerns all nodes")
+		return c.haltBeforeResult(ctx, h.Host+" failed, and the cause concerns all nodes")
 	case blame == rollout.BlameAttempt, h.isUnfinished:
-		return d.haltIfFatal(ctx, h)
+		return c.haltIfFatal(ctx, h)
 	}
 	rec.Outcome, rec.Kind = lifecycle.OutcomeDeferred, lifecycle.Deferred
 	if blame == rollout.BlameUnknown {
-		d.unexplained.addName(h.Host)
+		c.unexplained.addName(h.Host)
 	}
-	hasMoreHosts := slices.ContainsFunc(d.state.Hosts[:d.rules.end], func(h HostState) bool { return h.isWaiting() })
-	if d.unexplained.n < MaxUnexplainedDeferrals || !hasMoreHosts {
+	hasMoreHosts := slices.ContainsFunc(c.state.Hosts[:c.rules.end], func(h HostState) bool { return h.isWaiting() })
+	if c.unexplained.n < MaxUnexplainedDeferrals || !hasMoreHosts {
 		return true
 	}
-	return d.haltBeforeResult(ctx, fmt.Sprintf("%d nodes in a row were deferred, perhaps for one cause: %s",
-		d.unexplained.n, d.unexplained.String()))
+	return c.haltBeforeResult(ctx, fmt.Sprintf("%d nodes in a row were deferred, perhaps for one cause: %s",
+		c.unexplained.n, c.unexplained.String()))
 }
 
 // haltBeforeResult halts the rollout and reports whether the host's result may be recorded. The
 // halt is recorded first, so that a crash cannot lose it.
-func (d *coordinator) haltBeforeResult(ctx context.Context, reason string) bool {
-	if d.state.Halted != "" || d.state.Canceled != "" {
+func (c *coordinator) haltBeforeResult(ctx context.Context, reason string) bool {
+	if c.state.Halted != "" || c.state.Canceled != "" {
 		return true
 	}
-	d.recordHalt(ctx, reason, 0)
-	return d.state.Halted != ""
+	c.recordHalt(ctx, reason, 0)
+	return c.state.Halted != ""
 }
 
 // resetDeferredHosts lets the deferred hosts start again. If AfterJob has already started to undo

@@ -22,21 +22,21 @@ type disruptionReads struct {
 
 // refreshDisruptions reads the disruptions on which a decision depends, and reports whether to
 // decide again.
-func (d *coordinator) refreshDisruptions(ctx context.Context, next Decision) bool {
-	needed := d.extentNeededBy(next)
-	if needed <= d.disruptions.read {
+func (c *coordinator) refreshDisruptions(ctx context.Context, next Decision) bool {
+	needed := c.extentNeededBy(next)
+	if needed <= c.disruptions.read {
 		return false
 	}
-	d.disruptions.read = needed
-	reader := *d.rollout
+	c.disruptions.read = needed
+	reader := *c.rollout
 	if needed == readUnavailableHosts {
 		reader.Unavailable = func(ctx context.Context) ([]lifecycle.Disruption, error) {
-			return d.rollout.StillUnavailable(ctx, d.state.listUnavailableHosts())
+			return c.rollout.StillUnavailable(ctx, c.state.listUnavailableHosts())
 		}
 	}
-	if d.stopCause == nil && d.state.hasWaitingHost() {
-		reader.fetchDisruptions(ctx, d.rules.Policy, &d.state, d.index)
-		d.disruptions.hasListed = d.state.DisruptionError == ""
+	if c.stopCause == nil && c.state.hasWaitingHost() {
+		reader.fetchDisruptions(ctx, c.rules.Policy, &c.state, c.index)
+		c.disruptions.hasListed = c.state.DisruptionError == ""
 	}
 	return true
 }
@@ -44,13 +44,13 @@ func (d *coordinator) refreshDisruptions(ctx context.Context, next Decision) boo
 // extentNeededBy returns which hosts must be read for a decision. A start or a halt needs all
 // hosts. A wait needs only the unavailable ones, because it ends when one of them returns to
 // service.
-func (d *coordinator) extentNeededBy(next Decision) readExtent {
-	if d.rollout.Unavailable == nil || !d.rules.dependsOnDisruptions(&d.state, next) {
+func (c *coordinator) extentNeededBy(next Decision) readExtent {
+	if c.rollout.Unavailable == nil || !c.rules.dependsOnDisruptions(&c.state, next) {
 		return readNoHosts
 	}
-	waitsForTurn := len(next.Start) > 0 && next.Start[0] == d.turn.host && !d.turn.isTaken
+	waitsForTurn := len(next.Start) > 0 && next.Start[0] == c.turn.host && !c.turn.isTaken
 	waits := len(next.Start) == 0 || waitsForTurn
-	if waits && next.Halt == "" && d.disruptions.hasListed && d.rollout.StillUnavailable != nil {
+	if waits && next.Halt == "" && c.disruptions.hasListed && c.rollout.StillUnavailable != nil {
 		return readUnavailableHosts
 	}
 	return readAllHosts

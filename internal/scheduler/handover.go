@@ -38,7 +38,7 @@ func (r *Rollout) markHosts(s *State) {
 
 // checkNeedsOtherOwner returns a host's CheckCanExecute error if this process has nothing left to
 // do or to wait for. next is the last decision.
-func (r *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error) {
+func (dec *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error) {
 	if s.Canceled != "" || next.Done || len(next.Start)+len(next.Defer) > 0 {
 		return nil
 	}
@@ -49,14 +49,14 @@ func (r *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error) 
 		case h.Outcome != "":
 		case h.ownerErr != nil:
 			refusal = h.ownerErr
-			isAwaitedCanary := r.isCanary(i) && waitsForCanary
+			isAwaitedCanary := dec.isCanary(i) && waitsForCanary
 			usesUpLimit := h.Disruption != nil && next.Blocked
 			if h.isRunning() || isAwaitedCanary || usesUpLimit {
 				blocksOthers = true
 			}
 		case h.isRunning():
 			return nil
-		case !r.waitsForEarlierGroup(i):
+		case !dec.waitsForEarlierGroup(i):
 			othersWait = true
 		}
 	}

@@ -14,13 +14,13 @@ import (
 // pollHealthGate calls Health if a call is due, and reports whether to decide again immediately.
 // The gate's deadline counts from the first failure, so that slow checks of a large wave do not use
 // it up.
-func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason) bool {
-	if since := d.Now().Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
+func (c *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason) bool {
+	if since := c.Now().Sub(c.healthAt); since >= 0 && since < c.pollInterval() {
 		return false
 	}
-	hasResponded, err := d.callSlowHook(ctx, "Health", reasons, d.rollout.Health)
-	if d.state.Unhealthy == "" {
-		d.state.GateSince = d.Now()
+	hasResponded, err := c.callSlowHook(ctx, "Health", reasons, c.rollout.Health)
+	if c.state.Unhealthy == "" {
+		c.state.GateSince = c.Now()
 	}
 	if !hasResponded {
 		return true
@@ -29,18 +29,18 @@ func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 	if err != nil {
 		failure = cmp.Or(err.Error(), "Health has failed")
 	} else {
-		d.passHealthGate(ctx)
+		c.passHealthGate(ctx)
 	}
-	changed := failure == "" || failure != d.state.Unhealthy
-	d.healthAt, d.state.Unhealthy = d.Now(), failure
+	changed := failure == "" || failure != c.state.Unhealthy
+	c.healthAt, c.state.Unhealthy = c.Now(), failure
 	return changed
 }
 
 // passHealthGate lets the next wave begin, and records that the finished hosts have passed their
 // soak. A later owner of the job calls Health again, but must not treat those hosts as soaking.
-func (d *coordinator) passHealthGate(ctx context.Context) {
-	if d.appendRecordOrStop(ctx, journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}) {
-		d.state.Healthy = d.rules.counts.nextWave
+func (c *coordinator) passHealthGate(ctx context.Context) {
+	if c.appendRecordOrStop(ctx, journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}) {
+		c.state.Healthy = c.rules.counts.nextWave
 	}
 }
 
@@ -82,7 +82,7 @@ func (s Status) ListDoneHosts() (done []DoneHost, err error) {
 
 // callSlowHook calls a hook that may take a long time. It reports the reasons while the hook is
 // running, and cancels the hook on a stop or a new control request.
-func (d *coordinator) callSlowHook(
+func (c *coordinator) callSlowHook(
 	ctx context.Context, name string, reasons []BlockReason, hook func(context.Context) error,
 ) (hasResponded bool, err error) {
 	var caller sync.WaitGroup
@@ -92,20 +92,20 @@ func (d *coordinator) callSlowHook(
 	response := make(chan error, 1)
 	caller.Go(func() { response <- guard.CallContext(ctx, name, func() error { return hook(call) }) })
 
-	ticker := time.NewTicker(d.pollInterval())
+	ticker := time.NewTicker(c.pollInterval())
 	defer ticker.Stop()
-	for seen := d.handledRequests; seen == d.handledRequests && d.stopCause == nil && d.windDownCause() == nil; {
+	for seen := c.handledRequests; seen == c.handledRequests && c.stopCause == nil && c.windDownCause() == nil; {
 		select {
 		case err := <-response:
 			return true, err
 		case <-ctx.Done():
-			d.stopRollout(errInterrupted(ctx))
-		case <-d.Stop:
-			d.stopRollout(errAskedToStop())
+			c.stopRollout(errInterrupted(ctx))
+		case <-c.Stop:
+			c.stopRollout(errAskedToStop())
 		case <-ticker.C:
-			d.reportBlockReasons(reasons)
-			d.recordBlockReasons(reasons)
-			d.pollControlRequests(ctx)
+			c.reportBlockReasons(reasons)
+			c.recordBlockReasons(reasons)
+			c.pollControlRequests(ctx)
 		}
 	}
 	return false, nil

@@ -51,27 +51,27 @@ type hostResult struct {
 }
 
 // launchHostRun starts or resumes the run of a host.
-func (d *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
-	host := &d.state.Hosts[i]
+func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
+	host := &c.state.Hosts[i]
 	h := &hostRun{
-		d: d, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
-		journal: &hostJournal{Journal: d.Journal, rollout: d.lease},
+		d: c, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
+		journal: &hostJournal{Journal: c.Journal, rollout: c.lease},
 	}
-	if d.turn.host == h.name {
-		h.turn, d.turn = d.turn, turn{}
+	if c.turn.host == h.name {
+		h.turn, c.turn = c.turn, turn{}
 	}
-	d.running[i] = h
-	d.announceHost(i)
+	c.running[i] = h
+	c.announceHost(i)
 
 	res := hostResult{host: i, isOpen: true}
 	guard.Go(ctx, "the journal", func() error { // the hooks have their own guard
 		err, isOpen := h.executeToEnd(ctx, resume)
-		d.unreserve(ctx, h.turn)
+		c.unreserve(ctx, h.turn)
 		res = h.attachRun(ctx, h.callBlameHook(ctx, hostResult{host: i, err: err, isOpen: isOpen}))
 		return res.err
 	}, func(err error) {
 		res.err = err
-		d.results <- res
+		c.results <- res
 	})
 }
 

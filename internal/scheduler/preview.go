@@ -73,57 +73,57 @@ func (r *Rollout) newSimulation(now time.Time, out []lifecycle.Disruption) (*sim
 
 // startHosts starts or defers every host whose turn has come. It returns the started hosts, and the
 // decision to start no more.
-func (p *simulation) startHosts() (started []string, _ Decision) {
+func (s *simulation) startHosts() (started []string, _ Decision) {
 	for {
-		d := p.rules.decideNext(&p.state, p.now)
+		d := s.rules.decideNext(&s.state, s.now)
 		if len(d.Start)+len(d.Defer) == 0 {
 			return started, d
 		}
 		for _, deferral := range d.Defer {
-			p.deferHost(deferral)
+			s.deferHost(deferral)
 		}
 		for _, host := range d.Start {
-			p.startHost(host)
+			s.startHost(host)
 		}
 		started = append(started, d.Start...)
 	}
 }
 
-func (p *simulation) deferHost(d Deferral) {
-	if p.schedule.Deferred == nil {
-		p.schedule.Deferred = map[string]string{}
+func (s *simulation) deferHost(d Deferral) {
+	if s.schedule.Deferred == nil {
+		s.schedule.Deferred = map[string]string{}
 	}
 	rec := d.toRecord()
-	p.schedule.Deferred[d.Host] = rec.Message
-	p.state.Hosts[p.index[d.Host]].markEnded(rec, p.now)
+	s.schedule.Deferred[d.Host] = rec.Message
+	s.state.Hosts[s.index[d.Host]].markEnded(rec, s.now)
 }
 
-func (p *simulation) startHost(host string) {
-	i := p.index[host]
-	h := &p.state.Hosts[i]
-	h.Started, p.state.LastStarted = p.now, i+1
-	p.schedule.Hosts = append(p.schedule.Hosts, rollout.Slot{Host: host, Group: h.Group, Wave: p.rules.wave[i] + 1})
+func (s *simulation) startHost(host string) {
+	i := s.index[host]
+	h := &s.state.Hosts[i]
+	h.Started, s.state.LastStarted = s.now, i+1
+	s.schedule.Hosts = append(s.schedule.Hosts, rollout.Slot{Host: host, Group: h.Group, Wave: s.rules.wave[i] + 1})
 }
 
-func (p *simulation) endHost(host string) {
-	h := &p.state.Hosts[p.index[host]]
-	h.markEnded(journal.Record{Outcome: lifecycle.OutcomeDone}, p.now)
+func (s *simulation) endHost(host string) {
+	h := &s.state.Hosts[s.index[host]]
+	h.markEnded(journal.Record{Outcome: lifecycle.OutcomeDone}, s.now)
 	switch {
-	case p.isOutAfterRun == nil:
-	case p.isOutAfterRun(host):
+	case s.isOutAfterRun == nil:
+	case s.isOutAfterRun(host):
 		h.Disruption = &lifecycle.Disruption{Host: host, Reason: "left out of service by this job"}
 	default:
 		h.Disruption = nil
 	}
 }
 
-func (p *simulation) finishSchedule(last Decision) rollout.Schedule {
-	for i := range p.state.Hosts {
-		if h := &p.state.Hosts[i]; h.isWaiting() {
-			p.schedule.NotStarted = append(p.schedule.NotStarted, h.Host)
+func (s *simulation) finishSchedule(last Decision) rollout.Schedule {
+	for i := range s.state.Hosts {
+		if h := &s.state.Hosts[i]; h.isWaiting() {
+			s.schedule.NotStarted = append(s.schedule.NotStarted, h.Host)
 		}
 	}
-	p.schedule.Reason = formatBlockReasons(last.Reasons)
-	p.schedule.SuggestedLimit = SuggestedLimit(last.Reasons)
-	return p.schedule
+	s.schedule.Reason = formatBlockReasons(last.Reasons)
+	s.schedule.SuggestedLimit = SuggestedLimit(last.Reasons)
+	return s.schedule
 }

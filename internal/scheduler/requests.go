@@ -115,9 +115,9 @@ func (h *hostRun) isWindingDown(ctx context.Context) bool {
 }
 
 // checkWindDown returns an error once the channel of [lifecycle.WithWindDown] is closed.
-func (d *coordinator) checkWindDown() error {
+func (c *coordinator) checkWindDown() error {
 	select {
-	case <-d.WindDown:
+	case <-c.WindDown:
 		return errAskedToStop()
 	default:
 		return nil
@@ -126,10 +126,10 @@ func (d *coordinator) checkWindDown() error {
 
 // windDownCause returns why the rollout is winding down, so that only disrupted hosts continue, or
 // nil. A rollout that is canceled or has no hosts left ends instead of winding down.
-func (d *coordinator) windDownCause() error {
-	cause := cmp.Or(d.state.CheckNotStopped(), d.checkWindDown())
-	if cause == nil || d.state.Canceled != "" ||
-		!slices.ContainsFunc(d.state.Hosts, func(h HostState) bool { return h.Outcome == "" }) {
+func (c *coordinator) windDownCause() error {
+	cause := cmp.Or(c.state.CheckNotStopped(), c.checkWindDown())
+	if cause == nil || c.state.Canceled != "" ||
+		!slices.ContainsFunc(c.state.Hosts, func(h HostState) bool { return h.Outcome == "" }) {
 		return nil
 	}
 	return cause
@@ -137,25 +137,25 @@ func (d *coordinator) windDownCause() error {
 
 // windDown waits for the next event and stops the rollout once no host is running. Until then, a
 // further request can still cancel or resume the rollout.
-func (d *coordinator) windDown(ctx context.Context, cause error) {
-	if len(d.running) == 0 {
-		d.stopRollout(cause)
+func (c *coordinator) windDown(ctx context.Context, cause error) {
+	if len(c.running) == 0 {
+		c.stopRollout(cause)
 		return
 	}
-	d.reportBlockReasons([]BlockReason{{
+	c.reportBlockReasons([]BlockReason{{
 		Rule: "paused", Detail: "stopping: reboots and reinstalls that are under way will complete first",
 	}})
-	d.waitForEvent(ctx, time.Time{})
+	c.waitForEvent(ctx, time.Time{})
 }
 
 // resumeOpenHosts launches the hosts that have started but are not running in this process.
-func (d *coordinator) resumeOpenHosts(ctx context.Context) {
-	d.open = slices.DeleteFunc(d.open, func(i int) bool {
+func (c *coordinator) resumeOpenHosts(ctx context.Context) {
+	c.open = slices.DeleteFunc(c.open, func(i int) bool {
 		// A canceled run has only its Finally steps left, which must not wait for another owner.
-		mayRunHere := d.state.Hosts[i].ownerErr == nil || d.state.Canceled != ""
-		mayRun := d.stopCause == nil && mayRunHere
+		mayRunHere := c.state.Hosts[i].ownerErr == nil || c.state.Canceled != ""
+		mayRun := c.stopCause == nil && mayRunHere
 		if mayRun {
-			d.launchHostRun(ctx, i, true)
+			c.launchHostRun(ctx, i, true)
 		}
 		return mayRun
 	})

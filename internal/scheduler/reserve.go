@@ -21,30 +21,30 @@ type turn struct {
 // reserveNextHost narrows a decision to its first host if Reserve grants that host's turn, and
 // otherwise blocks the decision. It returns false if the decision is stale, because Reserve was
 // slow or has just ended a wait.
-func (d *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
-	if len(next.Start) == 0 || next.Start[0] != d.turn.host || d.hasTurnMissedDisruption() {
-		d.giveUpTurn(ctx)
+func (c *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
+	if len(next.Start) == 0 || next.Start[0] != c.turn.host || c.hasTurnMissedDisruption() {
+		c.giveUpTurn(ctx)
 	}
-	if len(next.Start) == 0 || d.rollout.Reserve == nil {
+	if len(next.Start) == 0 || c.rollout.Reserve == nil {
 		return true
 	}
 	next.Start = next.Start[:1]
-	if d.turn.isTaken {
+	if c.turn.isTaken {
 		return true
 	}
-	d.turn.host = next.Start[0]
+	c.turn.host = next.Start[0]
 	began := time.Now()
-	blocker, hasResponded := d.callReserve(ctx)
+	blocker, hasResponded := c.callReserve(ctx)
 	switch {
 	case !hasResponded:
 		return false
-	case !d.turn.isTaken:
+	case !c.turn.isTaken:
 		next.Start = nil
-		next.Blocked = len(d.running) == 0
-		next.addBlockReason(BlockReason{Rule: "reserved", Detail: d.turn.host + " is waiting for its turn: " + blocker})
-		d.rules.haltIfBlockedTooLong(&d.state, d.Now(), next)
-	case time.Since(began) > d.pollInterval() || d.disruptions.read == readUnavailableHosts:
-		d.drainHostResults(ctx)
+		next.Blocked = len(c.running) == 0
+		next.addBlockReason(BlockReason{Rule: "reserved", Detail: c.turn.host + " is waiting for its turn: " + blocker})
+		c.rules.haltIfBlockedTooLong(&c.state, c.Now(), next)
+	case time.Since(began) > c.pollInterval() || c.disruptions.read == readUnavailableHosts:
+		c.drainHostResults(ctx)
 		return false
 	}
 	return true
@@ -52,49 +52,49 @@ func (d *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCu
 
 // hasTurnMissedDisruption reports whether Reserve has granted the turn without counting a host that
 // is unavailable now.
-func (d *coordinator) hasTurnMissedDisruption() bool {
-	isNew := func(host string) bool { return !slices.Contains(d.turn.counted, host) }
-	return d.turn.isTaken && d.turn.refusal == nil && slices.ContainsFunc(d.state.listUnavailableHosts(), isNew)
+func (c *coordinator) hasTurnMissedDisruption() bool {
+	isNew := func(host string) bool { return !slices.Contains(c.turn.counted, host) }
+	return c.turn.isTaken && c.turn.refusal == nil && slices.ContainsFunc(c.state.listUnavailableHosts(), isNew)
 }
 
-func (d *coordinator) callReserve(ctx context.Context) (blocker string, hasResponded bool) {
-	input := d.describeTurn()
+func (c *coordinator) callReserve(ctx context.Context) (blocker string, hasResponded bool) {
+	input := c.describeTurn()
 	meanwhile := []BlockReason{{Rule: "reserved", Detail: input.Host + " is requesting its turn"}}
-	hasResponded, err := d.callSlowHook(ctx, "Reserve", meanwhile, func(ctx context.Context) (err error) {
-		blocker, err = d.rollout.Reserve(ctx, input)
+	hasResponded, err := c.callSlowHook(ctx, "Reserve", meanwhile, func(ctx context.Context) (err error) {
+		blocker, err = c.rollout.Reserve(ctx, input)
 		return err
 	})
 	if !hasResponded || ctx.Err() != nil {
 		return "", false
 	}
-	d.turn.refusal = err
-	d.turn.counted = input.Unavailable
-	d.turn.isTaken = err != nil || blocker == ""
+	c.turn.refusal = err
+	c.turn.counted = input.Unavailable
+	c.turn.isTaken = err != nil || blocker == ""
 	return blocker, true
 }
 
-func (d *coordinator) describeTurn() rollout.Turn {
-	t := rollout.Turn{Host: d.turn.host, Actor: cmp.Or(d.submitter, d.Actor)}
-	if h := &d.state.Hosts[d.index[t.Host]]; h.Attempts > 0 {
+func (c *coordinator) describeTurn() rollout.Turn {
+	t := rollout.Turn{Host: c.turn.host, Actor: cmp.Or(c.submitter, c.Actor)}
+	if h := &c.state.Hosts[c.index[t.Host]]; h.Attempts > 0 {
 		t.Runs = append(slices.Clone(h.EarlierRuns), h.Run)
 	}
-	t.Unavailable = d.state.listUnavailableHosts()
+	t.Unavailable = c.state.listUnavailableHosts()
 	return t
 }
 
-func (d *coordinator) giveUpTurn(ctx context.Context) {
-	d.unreserve(ctx, d.turn)
-	d.turn = turn{}
+func (c *coordinator) giveUpTurn(ctx context.Context) {
+	c.unreserve(ctx, c.turn)
+	c.turn = turn{}
 }
 
 // unreserve calls [Rollout.Unreserve]. It uses only the coordinator's immutable fields, so host
 // goroutines may call it.
-func (d *coordinator) unreserve(ctx context.Context, t turn) {
+func (c *coordinator) unreserve(ctx context.Context, t turn) {
 	if t.host == "" {
 		return
 	}
 	_ = guard.CallContext(ctx, "Unreserve", func() error { // a panic must not change the host's result
-		d.rollout.Unreserve(ctx, t.host)
+		c.rollout.Unreserve(ctx, t.host)
 		return nil
 	})
 }

@@ -224,79 +224,79 @@ type coordinator struct {
 }
 
 // createRollout records a new rollout.
-func (d *coordinator) createRollout(ctx context.Context) error {
-	a, err := d.rollout.buildPlanArgs()
+func (c *coordinator) createRollout(ctx context.Context) error {
+	a, err := c.rollout.buildPlanArgs()
 	if err != nil {
 		return err
 	}
-	if err := d.initState(a, a.initialState()); err != nil {
+	if err := c.initState(a, a.initialState()); err != nil {
 		return err
 	}
-	plan, err := a.toPlanRecord(d.rollout.ID)
+	plan, err := a.toPlanRecord(c.rollout.ID)
 	if err != nil {
 		return err
 	}
-	plan.ReadOnly = d.rollout.ReadOnly
+	plan.ReadOnly = c.rollout.ReadOnly
 
-	if err := d.acquireLease(ctx, plan); err != nil {
+	if err := c.acquireLease(ctx, plan); err != nil {
 		return err
 	}
-	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
+	if _, err := c.Journal.Records(ctx, c.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
 			err = lifecycle.Conflict.Errorf("another process has started rollout %s: run this one again to resume it",
-				d.rollout.ID)
+				c.rollout.ID)
 		}
-		return errors.Join(err, d.releaseLease(ctx))
+		return errors.Join(err, c.releaseLease(ctx))
 	}
-	if err := d.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: plan}); err != nil {
+	if err := c.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: plan}); err != nil {
 		state := lifecycle.StateRefused
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the rollout is then open
 			state = lifecycle.StateOpen
 		}
 		err = &lifecycle.Error{
 			Kind: lifecycle.KindOf(err),
-			Err:  &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+			Err:  &lifecycle.StateError{Run: c.rollout.ID, State: state, Err: err},
 		}
-		return errors.Join(err, d.releaseLease(ctx))
+		return errors.Join(err, c.releaseLease(ctx))
 	}
 	return nil
 }
 
 // acquireAndRestoreState restores the coordinator's state from the records of the rollout.
-func (d *coordinator) acquireAndRestoreState(ctx context.Context) error {
-	records, err := d.Journal.Records(ctx, d.rollout.ID)
+func (c *coordinator) acquireAndRestoreState(ctx context.Context) error {
+	records, err := c.Journal.Records(ctx, c.rollout.ID)
 	if err != nil {
 		return err
 	}
 	if _, err := decodePlanArgs(records); err != nil {
 		return err
 	}
-	if err := d.acquireLease(ctx, records[0].Plan); err != nil {
+	if err := c.acquireLease(ctx, records[0].Plan); err != nil {
 		return err
 	}
 	// Another process may have run the rollout between the first read and Acquire.
-	if records, err = d.Journal.Records(ctx, d.rollout.ID); err != nil {
-		return errors.Join(err, d.releaseLease(ctx))
+	if records, err = c.Journal.Records(ctx, c.rollout.ID); err != nil {
+		return errors.Join(err, c.releaseLease(ctx))
 	}
-	err = d.replayRecords(records)
+	err = c.replayRecords(records)
 	if err == nil {
-		if err = d.appendRecord(ctx, journal.Record{Type: journal.RecordResume}); err != nil {
+		if err = c.appendRecord(ctx, journal.Record{Type: journal.RecordResume}); err != nil {
 			err = &lifecycle.Error{
 				Kind: lifecycle.KindOf(err),
-				Err:  &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err},
+				Err:  &lifecycle.StateError{Run: c.rollout.ID, State: lifecycle.StateOpen, Err: err},
 			}
 		}
 	}
 	if err != nil {
-		return errors.Join(err, d.releaseLease(ctx))
+		return errors.Join(err, c.releaseLease(ctx))
 	}
 	return nil
 }
 
-func (d *coordinator) replayRecords(records []journal.Record) error {
+func (c *coordinator) replayRecords(records []journal.Record) error {
 	if end := records[len(records)-1]; end.Type == journal.RecordEnd {
 		return lifecycle.Precondition.Errorf("rollout %s has ended %s: create a new one, with another ID",
-			d.rollout.ID, end.State)
+			c.rollout.ID, end.State)
 	}
 	a, err := decodePlanArgs(records)
 	if err != nil {
@@ -304,133 +304,133 @@ func (d *coordinator) replayRecords(records []journal.Record) error {
 	}
 	s := a.initialState()
 	s.replayRecords(records)
-	d.oldRequests = countRequestsBeforeRetry(records)
-	d.submitter = records[0].Actor
+	c.oldRequests = countRequestsBeforeRetry(records)
+	c.submitter = records[0].Actor
 	for _, rec := range records {
 		switch rec.Type {
 		case journal.RecordIntent:
-			d.isConfirmed = true
+			c.isConfirmed = true
 		case journal.RecordRetry:
-			d.isConfirmed = false
+			c.isConfirmed = false
 		}
 	}
 	for i := range s.Hosts {
 		if s.Hosts[i].isRunning() {
-			d.open = append(d.open, i)
+			c.open = append(c.open, i)
 		}
 	}
-	return d.initState(a, s)
+	return c.initState(a, s)
 }
 
-func (d *coordinator) acquireLease(ctx context.Context, plan *journal.PlanRecord) (err error) {
-	d.lease, err = d.Journal.Acquire(ctx, plan.Target, d.rollout.ID, d.Owner)
+func (c *coordinator) acquireLease(ctx context.Context, plan *journal.PlanRecord) (err error) {
+	c.lease, err = c.Journal.Acquire(ctx, plan.Target, c.rollout.ID, c.Owner)
 	return err
 }
 
-func (d *coordinator) initState(a planArgs, s State) (err error) {
-	d.rules, err = newDecider(a.Policy, s.Hosts)
+func (c *coordinator) initState(a planArgs, s State) (err error) {
+	c.rules, err = newDecider(a.Policy, s.Hosts)
 	if err != nil {
 		return err
 	}
-	if d.rollout.Health == nil {
-		s.Healthy = d.rules.waves
+	if c.rollout.Health == nil {
+		s.Healthy = c.rules.waves
 	}
-	d.rollout.markHosts(&s)
-	d.state, d.running, d.index = s, map[int]*hostRun{}, s.indexByHost()
-	d.failures, d.requests = map[int]error{}, newRequestReader(d)
+	c.rollout.markHosts(&s)
+	c.state, c.running, c.index = s, map[int]*hostRun{}, s.indexByHost()
+	c.failures, c.requests = map[int]error{}, newRequestReader(c)
 	return nil
 }
 
 // executeRollout runs the rest of the rollout.
-func (d *coordinator) executeRollout(ctx context.Context) error {
+func (c *coordinator) executeRollout(ctx context.Context) error {
 	ctx = guard.WithOperation(ctx)
-	d.observers.ReportTo(ctx)
-	start := d.Now()
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
+	c.observers.ReportTo(ctx)
+	start := c.Now()
+	c.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
 
 	state := lifecycle.StateOpen
 	err := guard.CallContext(ctx, "the rollout", func() (err error) {
-		state, err = d.runHosts(jobscope.New(ctx))
+		state, err = c.runHosts(jobscope.New(ctx))
 		return err
 	})
 	if state == lifecycle.StateOpen {
-		d.stopRollout(err)
+		c.stopRollout(err)
 	}
-	if d.stopCause == nil {
-		d.recordEnd(ctx, state, err)
+	if c.stopCause == nil {
+		c.recordEnd(ctx, state, err)
 	}
-	if d.stopCause != nil {
-		d.waitForRunningHosts(ctx)
-		state, err = lifecycle.StateOpen, d.stopCause
+	if c.stopCause != nil {
+		c.waitForRunningHosts(ctx)
+		state, err = lifecycle.StateOpen, c.stopCause
 	}
-	for _, i := range slices.Sorted(maps.Keys(d.announced)) { // their results could not be recorded
-		d.announceInterruption(i)
+	for _, i := range slices.Sorted(maps.Keys(c.announced)) { // their results could not be recorded
+		c.announceInterruption(i)
 	}
-	if releaseErr := d.releaseLease(ctx); releaseErr != nil && err == nil {
+	if releaseErr := c.releaseLease(ctx); releaseErr != nil && err == nil {
 		err = releaseErr
 	}
 
 	end := lifecycle.Event{
-		Type: lifecycle.EventJobEnd, State: state, Detail: d.formatSummary(),
-		Duration:  lifecycle.Duration(d.Now().Sub(start)),
+		Type: lifecycle.EventJobEnd, State: state, Detail: c.formatSummary(),
+		Duration:  lifecycle.Duration(c.Now().Sub(start)),
 		ErrorKind: lifecycle.KindOf(err),
 	}
 	if err != nil {
 		end.Detail = err.Error()
 	}
-	d.emitEvent(end)
+	c.emitEvent(end)
 	if err == nil {
-		err = cmp.Or(d.observers.FirstPanic(), guard.Exited(ctx))
+		err = cmp.Or(c.observers.FirstPanic(), guard.Exited(ctx))
 	}
 	if err == nil {
 		return nil
 	}
 	return &lifecycle.Error{
-		Kind: d.state.KindOfFailure(lifecycle.KindOf(err)),
-		Err:  &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+		Kind: c.state.KindOfFailure(lifecycle.KindOf(err)),
+		Err:  &lifecycle.StateError{Run: c.rollout.ID, State: state, Err: err},
 	}
 }
 
 // runHosts runs the hosts to their ends and returns the rollout's final state unless it was
 // stopped.
-func (d *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
-	d.blockers = d.newBlockers(ctx, "")
-	defer d.blockers.Close()
-	defer d.giveUpTurn(ctx)
+func (c *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
+	c.blockers = c.newBlockers(ctx, "")
+	defer c.blockers.Close()
+	defer c.giveUpTurn(ctx)
 	state := lifecycle.StateOpen
-	for state == lifecycle.StateOpen && d.stopCause == nil {
-		if err := guard.Exited(ctx); err != nil && d.state.Halted == "" {
-			d.recordHalt(ctx, err.Error(), 0)
+	for state == lifecycle.StateOpen && c.stopCause == nil {
+		if err := guard.Exited(ctx); err != nil && c.state.Halted == "" {
+			c.recordHalt(ctx, err.Error(), 0)
 			continue
 		}
-		state = d.decideAndWait(ctx)
+		state = c.decideAndWait(ctx)
 	}
 	isComplete := state == lifecycle.StateDone || state == lifecycle.StateDeferred
-	if isComplete && d.stopCause == nil {
-		if reason := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); reason != "" {
-			d.recordHalt(ctx, reason, 0)
+	if isComplete && c.stopCause == nil {
+		if reason := cmp.Or(c.state.describeSkippedRequiredHosts(), c.describeHostsLeftBehind(ctx)); reason != "" {
+			c.recordHalt(ctx, reason, 0)
 			state = lifecycle.StateFailed
 		}
 	}
-	if d.stopCause != nil {
-		return lifecycle.StateOpen, d.stopCause
+	if c.stopCause != nil {
+		return lifecycle.StateOpen, c.stopCause
 	}
-	return state, d.finalError(state)
+	return state, c.finalError(state)
 }
 
 // describeHostsLeftBehind returns the errors of [Rollout.CheckLeftBehind], or "".
-func (d *coordinator) describeHostsLeftBehind(ctx context.Context) string {
-	if d.rollout.CheckLeftBehind == nil {
+func (c *coordinator) describeHostsLeftBehind(ctx context.Context) string {
+	if c.rollout.CheckLeftBehind == nil {
 		return ""
 	}
 	var hosts nameList
-	for i := range d.state.Hosts {
-		h := &d.state.Hosts[i]
+	for i := range c.state.Hosts {
+		h := &c.state.Hosts[i]
 		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone || h.isDeferred() {
 			continue
 		}
 		err := guard.CallContext(ctx, "CheckLeftBehind", func() error {
-			return d.rollout.CheckLeftBehind(ctx, h.Host, append(slices.Clone(h.EarlierRuns), h.Run))
+			return c.rollout.CheckLeftBehind(ctx, h.Host, append(slices.Clone(h.EarlierRuns), h.Run))
 		})
 		if err != nil {
 			hosts.addName(h.Host + ": " + err.Error())
@@ -441,95 +441,95 @@ func (d *coordinator) describeHostsLeftBehind(ctx context.Context) string {
 
 // decideAndWait makes one decision, applies it, and waits for the next event. The result is
 // [lifecycle.StateOpen] until all hosts have ended.
-func (d *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
-	d.pollControlRequests(ctx)
-	if cause := d.windDownCause(); cause != nil && d.stopCause == nil {
-		d.giveUpTurn(ctx)
-		d.windDown(ctx, cause)
+func (c *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
+	c.pollControlRequests(ctx)
+	if cause := c.windDownCause(); cause != nil && c.stopCause == nil {
+		c.giveUpTurn(ctx)
+		c.windDown(ctx, cause)
 		return lifecycle.StateOpen
 	}
-	d.resumeOpenHosts(ctx)
-	d.callAdmitHook(ctx)
-	d.state.clampFutureTimes(d.Now())
+	c.resumeOpenHosts(ctx)
+	c.callAdmitHook(ctx)
+	c.state.clampFutureTimes(c.Now())
 
 	var next Decision
-	d.disruptions.read = readNoHosts
-	for again := true; again && d.stopCause == nil; {
-		if d.windDownCause() != nil {
+	c.disruptions.read = readNoHosts
+	for again := true; again && c.stopCause == nil; {
+		if c.windDownCause() != nil {
 			return lifecycle.StateOpen
 		}
-		next = d.rules.decideNext(&d.state, d.Now())
-		if d.refreshDisruptions(ctx, next) {
-			d.pollControlRequests(ctx) // Unavailable may have been slow
+		next = c.rules.decideNext(&c.state, c.Now())
+		if c.refreshDisruptions(ctx, next) {
+			c.pollControlRequests(ctx) // Unavailable may have been slow
 			continue
 		}
-		if isCurrent := d.reserveNextHost(ctx, &next); !isCurrent {
+		if isCurrent := c.reserveNextHost(ctx, &next); !isCurrent {
 			return lifecycle.StateOpen
 		}
-		again = d.applyDecision(ctx, next)
+		again = c.applyDecision(ctx, next)
 	}
 
 	switch {
-	case d.stopCause != nil:
+	case c.stopCause != nil:
 		return lifecycle.StateOpen
 	case next.Done:
 		return next.State
-	case next.CheckHealth && d.pollHealthGate(ctx, next.Reasons):
+	case next.CheckHealth && c.pollHealthGate(ctx, next.Reasons):
 		return lifecycle.StateOpen // Health may have been slow, so read everything again
 	}
-	if len(d.running) == 0 {
-		if err := d.rules.checkNeedsOtherOwner(&d.state, next); err != nil {
-			d.stopRollout(err)
+	if len(c.running) == 0 {
+		if err := c.rules.checkNeedsOtherOwner(&c.state, next); err != nil {
+			c.stopRollout(err)
 			return lifecycle.StateOpen
 		}
 	}
-	d.reportBlockReasons(next.Reasons)
-	d.recordBlockReasons(next.Reasons)
-	d.waitForEvent(ctx, next.WaitUntil)
+	c.reportBlockReasons(next.Reasons)
+	c.recordBlockReasons(next.Reasons)
+	c.waitForEvent(ctx, next.WaitUntil)
 	return lifecycle.StateOpen
 }
 
-func (d *coordinator) callAdmitHook(ctx context.Context) {
-	if d.rollout.Admit == nil || d.stopCause != nil {
+func (c *coordinator) callAdmitHook(ctx context.Context) {
+	if c.rollout.Admit == nil || c.stopCause != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	progress := d.progress()
-	if err := guard.CallContext(ctx, "Admit", func() error { d.rollout.Admit(ctx, progress); return nil }); err != nil {
-		d.stopRollout(err)
+	progress := c.progress()
+	if err := guard.CallContext(ctx, "Admit", func() error { c.rollout.Admit(ctx, progress); return nil }); err != nil {
+		c.stopRollout(err)
 	}
 	for i := range progress.Hosts {
-		d.state.Hosts[i].NotYet = progress.Hosts[i].NotYet
+		c.state.Hosts[i].NotYet = progress.Hosts[i].NotYet
 	}
 }
 
 // applyDecision carries out a decision and reports whether to decide again immediately.
-func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
-	d.state.updateDeadlineTimers(next, d.Now())
+func (c *coordinator) applyDecision(ctx context.Context, next Decision) bool {
+	c.state.updateDeadlineTimers(next, c.Now())
 	if next.Halt != "" {
-		d.recordHalt(ctx, next.Halt, next.SuggestedLimit)
-		return d.stopCause == nil
+		c.recordHalt(ctx, next.Halt, next.SuggestedLimit)
+		return c.stopCause == nil
 	}
 	for _, deferral := range next.Defer {
-		if d.stopCause == nil {
-			d.recordHostResult(ctx, deferral.toRecord())
+		if c.stopCause == nil {
+			c.recordHostResult(ctx, deferral.toRecord())
 		}
 	}
-	if len(next.Start) > 0 && !d.callConfirmHookOnce(ctx) {
-		return d.stopCause == nil
+	if len(next.Start) > 0 && !c.callConfirmHookOnce(ctx) {
+		return c.stopCause == nil
 	}
 	for _, host := range next.Start {
 		// Recording the earlier starts may have taken long enough for the window to close.
-		if closed, _ := d.rules.isOutsideTimeWindows(d.Now()); closed {
+		if closed, _ := c.rules.isOutsideTimeWindows(c.Now()); closed {
 			return true
 		}
-		seen := d.handledRequests
-		if !d.startHost(ctx, d.index[host]) {
+		seen := c.handledRequests
+		if !c.startHost(ctx, c.index[host]) {
 			return false
 		}
-		if d.handledRequests != seen { // a new request may forbid the other starts
-			return d.stopCause == nil
+		if c.handledRequests != seen { // a new request may forbid the other starts
+			return c.stopCause == nil
 		}
 	}
 	return len(next.Start)+len(next.Defer) > 0
@@ -537,78 +537,78 @@ func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 
 // callConfirmHookOnce calls Confirm unless it has already passed, and reports whether hosts may
 // start.
-func (d *coordinator) callConfirmHookOnce(ctx context.Context) bool {
-	if d.isConfirmed || d.rollout.Confirm == nil {
+func (c *coordinator) callConfirmHookOnce(ctx context.Context) bool {
+	if c.isConfirmed || c.rollout.Confirm == nil {
 		return true
 	}
 
-	err := guard.CallContext(ctx, "Confirm", func() error { return d.rollout.Confirm(ctx) })
+	err := guard.CallContext(ctx, "Confirm", func() error { return c.rollout.Confirm(ctx) })
 	switch {
 	case err == nil:
-		d.isConfirmed = true
+		c.isConfirmed = true
 	case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
-		d.stopRollout(err)
+		c.stopRollout(err)
 	default:
-		d.recordHalt(ctx, err.Error(), 0)
+		c.recordHalt(ctx, err.Error(), 0)
 	}
-	return d.isConfirmed
+	return c.isConfirmed
 }
 
 // recordHalt records that the rollout halted, so that no further host starts after a resume either.
 // suggestedLimit is 0 unless a higher MaxUnavailable would have avoided the halt.
-func (d *coordinator) recordHalt(ctx context.Context, reason string, suggestedLimit int) {
-	if d.appendRecordOrStop(ctx, journal.Record{
+func (c *coordinator) recordHalt(ctx context.Context, reason string, suggestedLimit int) {
+	if c.appendRecordOrStop(ctx, journal.Record{
 		Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: reason,
 		SuggestedLimit: suggestedLimit,
 	}) {
-		d.state.Halted, d.state.SuggestedLimit = reason, suggestedLimit
-		d.emitEvent(lifecycle.Event{
+		c.state.Halted, c.state.SuggestedLimit = reason, suggestedLimit
+		c.emitEvent(lifecycle.Event{
 			Type: lifecycle.EventWait, Detail: "halted: " + reason, SuggestedLimit: suggestedLimit,
 		})
 	}
 }
 
-func (d *coordinator) startHost(ctx context.Context, i int) bool {
-	h := &d.state.Hosts[i]
-	intent := journal.Record{Type: journal.RecordIntent, Run: d.rollout.ID, Step: h.Host}
+func (c *coordinator) startHost(ctx context.Context, i int) bool {
+	h := &c.state.Hosts[i]
+	intent := journal.Record{Type: journal.RecordIntent, Run: c.rollout.ID, Step: h.Host}
 	if h.Attempts > 0 {
-		records, err := d.Journal.Records(ctx, h.Run)
+		records, err := c.Journal.Records(ctx, h.Run)
 		if lifecycle.KindOf(err).Temporary() { // decide again after a poll
-			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Node: h.Host, Detail: err.Error()})
+			c.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Node: h.Host, Detail: err.Error()})
 			return false
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
-			d.stopRollout(err)
+			c.stopRollout(err)
 			return false
 		}
-		if d.rollout.needsNewPlan(h, records) {
-			intent.HostRun = d.nextRunID(h)
+		if c.rollout.needsNewPlan(h, records) {
+			intent.HostRun = c.nextRunID(h)
 		} else {
 			intent.HostRev = int64(len(records))
 		}
 	}
-	if !d.appendRecordOrStop(ctx, intent) {
+	if !c.appendRecordOrStop(ctx, intent) {
 		return false
 	}
 	// Read the requests again: until the intent was durable, a hold or a cancellation could have
 	// released the host to another job.
-	d.pollControlRequests(ctx)
+	c.pollControlRequests(ctx)
 	if h.Outcome != "" { // skipped
 		return true
 	}
-	h.markStarted(intent, d.Now())
-	d.state.LastStarted = i + 1
-	d.launchHostRun(ctx, i, h.Attempts > 1)
+	h.markStarted(intent, c.Now())
+	c.state.LastStarted = i + 1
+	c.launchHostRun(ctx, i, h.Attempts > 1)
 	return true
 }
 
 // nextRunID returns the ID of the host's next run. It skips IDs that belong to other hosts: the
 // second run of "gpu" would otherwise collide with the first run of "gpu_2".
-func (d *coordinator) nextRunID(h *HostState) string {
+func (c *coordinator) nextRunID(h *HostState) string {
 	taken := append(slices.Clip(h.EarlierRuns), h.Run)
 	for {
-		id := rollout.RunID(d.rollout.ID, h.Host, taken...)
-		_, isOtherHost := d.index[strings.TrimPrefix(id, d.rollout.ID+"-")]
+		id := rollout.RunID(c.rollout.ID, h.Host, taken...)
+		_, isOtherHost := c.index[strings.TrimPrefix(id, c.rollout.ID+"-")]
 		if !isOtherHost && !slices.Contains(taken, id) {
 			return id
 		}
@@ -628,19 +628,19 @@ func (r *Rollout) needsNewPlan(h *HostState, records []journal.Record) bool {
 
 // appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
 // resumed.
-func (d *coordinator) appendRecordOrStop(ctx context.Context, rec journal.Record) bool {
-	err := d.appendRecord(ctx, rec)
+func (c *coordinator) appendRecordOrStop(ctx context.Context, rec journal.Record) bool {
+	err := c.appendRecord(ctx, rec)
 	if err != nil {
-		d.stopRollout(err)
+		c.stopRollout(err)
 	}
 	return err == nil
 }
 
 // stopRollout stops the rollout, which can be resumed.
-func (d *coordinator) stopRollout(cause error) {
-	if d.stopCause == nil {
-		d.stopCause = cause
-		close(d.stopHosts)
+func (c *coordinator) stopRollout(cause error) {
+	if c.stopCause == nil {
+		c.stopCause = cause
+		close(c.stopHosts)
 	}
 }
 
@@ -690,32 +690,32 @@ func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *Sta
 	}
 }
 
-func (d *coordinator) pollInterval() time.Duration {
-	return orDefault(d.rollout.PollInterval, rollout.DefaultPollInterval)
+func (c *coordinator) pollInterval() time.Duration {
+	return orDefault(c.rollout.PollInterval, rollout.DefaultPollInterval)
 }
 
 // waitForEvent returns when a new decision may be due.
-func (d *coordinator) waitForEvent(ctx context.Context, until time.Time) {
-	pause := d.pollInterval()
+func (c *coordinator) waitForEvent(ctx context.Context, until time.Time) {
+	pause := c.pollInterval()
 	if !until.IsZero() {
-		pause = max(0, min(pause, until.Sub(d.Now())))
+		pause = max(0, min(pause, until.Sub(c.Now())))
 	}
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
-		d.stopRollout(errInterrupted(ctx))
+		c.stopRollout(errInterrupted(ctx))
 		return
-	case <-d.Stop:
-		d.stopRollout(errAskedToStop())
+	case <-c.Stop:
+		c.stopRollout(errAskedToStop())
 		return
-	case <-d.windDownWake:
-		d.windDownWake = nil
+	case <-c.windDownWake:
+		c.windDownWake = nil
 	case <-timer.C:
-	case res := <-d.results:
-		d.handleHostResult(ctx, res)
+	case res := <-c.results:
+		c.handleHostResult(ctx, res)
 	}
-	d.drainHostResults(ctx)
+	c.drainHostResults(ctx)
 }
 
 func errInterrupted(ctx context.Context) error {
@@ -727,11 +727,11 @@ func errAskedToStop() error {
 }
 
 // drainHostResults handles the results of other hosts that have ended in the meantime.
-func (d *coordinator) drainHostResults(ctx context.Context) {
-	for d.stopCause == nil {
+func (c *coordinator) drainHostResults(ctx context.Context) {
+	for c.stopCause == nil {
 		select {
-		case res := <-d.results:
-			d.handleHostResult(ctx, res)
+		case res := <-c.results:
+			c.handleHostResult(ctx, res)
 		default:
 			return
 		}
@@ -739,50 +739,50 @@ func (d *coordinator) drainHostResults(ctx context.Context) {
 }
 
 // waitForRunningHosts waits until all running hosts have stopped at a safe point.
-func (d *coordinator) waitForRunningHosts(ctx context.Context) {
-	if len(d.running) > 0 {
+func (c *coordinator) waitForRunningHosts(ctx context.Context) {
+	if len(c.running) > 0 {
 		var names nameList
-		for i := range d.state.Hosts {
-			if d.running[i] != nil {
-				names.addName(d.state.Hosts[i].Host)
+		for i := range c.state.Hosts {
+			if c.running[i] != nil {
+				names.addName(c.state.Hosts[i].Host)
 			}
 		}
-		d.emitEvent(lifecycle.Event{
+		c.emitEvent(lifecycle.Event{
 			Type: lifecycle.EventWait, Detail: "stopping: waiting for a safe point of " + names.String(),
 		})
 	}
-	for len(d.running) > 0 {
-		d.handleHostResult(ctx, <-d.results)
+	for len(c.running) > 0 {
+		c.handleHostResult(ctx, <-c.results)
 	}
 }
 
 // handleHostResult handles the end of a host's run. A run that stays open has no result.
-func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
-	delete(d.running, res.host)
-	h := &d.state.Hosts[res.host]
+func (c *coordinator) handleHostResult(ctx context.Context, res hostResult) {
+	delete(c.running, res.host)
+	h := &c.state.Hosts[res.host]
 	if res.isOpen {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) { // a run reports any stop at a safe point as Canceled
-			d.stopRollout(errInterrupted(ctx))
+			c.stopRollout(errInterrupted(ctx))
 		}
 		if res.err != nil {
-			d.stopRollout(lifecycle.Wrap(res.err, h.Host))
+			c.stopRollout(lifecycle.Wrap(res.err, h.Host))
 		}
-		d.open = append(d.open, res.host)
-		d.announceInterruption(res.host)
+		c.open = append(c.open, res.host)
+		c.announceInterruption(res.host)
 		return
 	}
-	if errors.Is(res.err, lifecycle.Canceled) && d.state.Canceled == "" { // the run saw the request first
-		d.pollControlRequests(ctx)
+	if errors.Is(res.err, lifecycle.Canceled) && c.state.Canceled == "" { // the run saw the request first
+		c.pollControlRequests(ctx)
 	}
-	if engine.NeedsOnlyNewSteps(res.err) && d.state.Canceled == "" {
-		d.restartHost(ctx, res.host)
+	if engine.NeedsOnlyNewSteps(res.err) && c.state.Canceled == "" {
+		c.restartHost(ctx, res.host)
 		return
 	}
 
 	rec := journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
-	delete(d.failures, res.host)
+	delete(c.failures, res.host)
 	if err := res.err; err != nil {
-		d.failures[res.host] = err
+		c.failures[res.host] = err
 		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.KindOf(err)
 		rec.Message = lifecycle.CauseText(lifecycle.Wrap(err, h.Host))
 		rec.Causes = journal.CausesOf(err)
@@ -790,52 +790,52 @@ func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 		if rec.State == "" && h.rev == 0 { // the host has no run
 			rec.State = lifecycle.StateRefused
 		}
-		if !d.applyBlame(ctx, h, res.blame, &rec) {
+		if !c.applyBlame(ctx, h, res.blame, &rec) {
 			return
 		}
 	} else {
-		d.unexplained = nameList{}
+		c.unexplained = nameList{}
 	}
-	if d.applyConclusion(ctx, res.run, &rec) {
-		d.recordHostResult(ctx, rec)
+	if c.applyConclusion(ctx, res.run, &rec) {
+		c.recordHostResult(ctx, rec)
 	}
 }
 
 // restartHost gives a running host its next attempt. The host keeps its slot and has not failed.
-func (d *coordinator) restartHost(ctx context.Context, i int) {
-	d.announceInterruption(i)
-	if d.stopCause == nil && !d.startHost(ctx, i) {
-		d.stopRollout(lifecycle.Unavailable.Errorf("the journal is unreachable"))
+func (c *coordinator) restartHost(ctx context.Context, i int) {
+	c.announceInterruption(i)
+	if c.stopCause == nil && !c.startHost(ctx, i) {
+		c.stopRollout(lifecycle.Unavailable.Errorf("the journal is unreachable"))
 	}
 }
 
 // haltIfFatal halts the rollout if [Rollout.IsFatal] says so, and reports whether the host's result
 // may be recorded.
-func (d *coordinator) haltIfFatal(ctx context.Context, h *HostState) bool {
-	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
+func (c *coordinator) haltIfFatal(ctx context.Context, h *HostState) bool {
+	if c.rollout.IsFatal == nil || c.state.Halted != "" || c.state.Canceled != "" {
 		return true
 	}
-	run, err := journal.ReadStatus(ctx, d.Journal, h.Run)
+	run, err := journal.ReadStatus(ctx, c.Journal, h.Run)
 	switch {
 	case errors.Is(err, lifecycle.NotFound): // refused at planning
 		return true
 	case err != nil:
-		d.stopRollout(err)
+		c.stopRollout(err)
 		return false
-	case !d.rollout.IsFatal(run):
+	case !c.rollout.IsFatal(run):
 		return true
 	}
-	return d.haltBeforeResult(ctx, h.Host+" failed")
+	return c.haltBeforeResult(ctx, h.Host+" failed")
 }
 
 // recordHostResult records the result of a host.
-func (d *coordinator) recordHostResult(ctx context.Context, rec journal.Record) {
+func (c *coordinator) recordHostResult(ctx context.Context, rec journal.Record) {
 	isOmitted := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
-	if isOmitted && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(d.rollout.Required, rec.Step) {
+	if isOmitted && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(c.rollout.Required, rec.Step) {
 		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
 	}
-	i := d.index[rec.Step]
-	h := &d.state.Hosts[i]
+	i := c.index[rec.Step]
+	h := &c.state.Hosts[i]
 	mayHaveChanged := h.MayBeChanged || rec.State != lifecycle.StateRefused
 	if rec.Kind == lifecycle.Precondition && mayHaveChanged {
 		rec.Kind = lifecycle.Incomplete
@@ -843,25 +843,25 @@ func (d *coordinator) recordHostResult(ctx context.Context, rec journal.Record) 
 	if NeedsAttention(rec.State, rec.Err()) {
 		markPermanent(&rec)
 	}
-	if err := d.appendRecord(ctx, rec); err != nil {
-		d.stopRollout(err)
+	if err := c.appendRecord(ctx, rec); err != nil {
+		c.stopRollout(err)
 		return
 	}
-	if !d.announced[i] { // deferred or skipped without an attempt
-		d.announceHost(i)
+	if !c.announced[i] { // deferred or skipped without an attempt
+		c.announceHost(i)
 	}
-	d.announceHostEnd(i, rec)
-	h.markEnded(rec, d.Now())
+	c.announceHostEnd(i, rec)
+	h.markEnded(rec, c.Now())
 }
 
-func (d *coordinator) announceHost(i int) {
-	h := &d.state.Hosts[i]
-	d.announced[i] = true
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
+func (c *coordinator) announceHost(i int) {
+	h := &c.state.Hosts[i]
+	c.announced[i] = true
+	c.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
 }
 
-func (d *coordinator) announceHostEnd(i int, rec journal.Record) {
-	h := &d.state.Hosts[i]
+func (c *coordinator) announceHostEnd(i int, rec journal.Record) {
+	h := &c.state.Hosts[i]
 	end := lifecycle.Event{
 		Type: lifecycle.EventHostEnd, Node: h.Host, Run: h.Run, Index: i + 1, Outcome: rec.Outcome, State: rec.State,
 		ErrorKind: rec.Kind, Detail: rec.Message,
@@ -870,15 +870,15 @@ func (d *coordinator) announceHostEnd(i int, rec journal.Record) {
 		end.Outcome = lifecycle.OutcomeUnchanged
 	}
 	if h.isRunning() {
-		end.Duration = lifecycle.Duration(d.Now().Sub(h.Started))
+		end.Duration = lifecycle.Duration(c.Now().Sub(h.Started))
 	}
-	delete(d.announced, i)
-	d.emitEvent(end)
+	delete(c.announced, i)
+	c.emitEvent(end)
 }
 
 // announceInterruption ends the events of a host that has no result yet.
-func (d *coordinator) announceInterruption(i int) {
-	d.announceHostEnd(i, journal.Record{Outcome: lifecycle.OutcomeInterrupted, State: lifecycle.StateOpen})
+func (c *coordinator) announceInterruption(i int) {
+	c.announceHostEnd(i, journal.Record{Outcome: lifecycle.OutcomeInterrupted, State: lifecycle.StateOpen})
 }
 
 // markPermanent changes a temporary error kind to Incomplete. [errors.Is] still finds the original
@@ -920,41 +920,41 @@ func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	h.Causes, h.Blocker = rec.Causes, ""
 }
 
-func (d *coordinator) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
-	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: d.formatSummary()}
+func (c *coordinator) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
+	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: c.formatSummary()}
 	if cause != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
 	}
-	d.appendRecordOrStop(ctx, rec)
+	c.appendRecordOrStop(ctx, rec)
 }
 
 // finalError returns the error of a rollout that has ended.
-func (d *coordinator) finalError(state lifecycle.State) error {
+func (c *coordinator) finalError(state lifecycle.State) error {
 	switch state {
 	case lifecycle.StateDone:
 		return nil
 	case lifecycle.StateDeferred:
-		return &lifecycle.Error{Kind: lifecycle.Deferred, Err: d.newEndError(d.formatSummary())}
+		return &lifecycle.Error{Kind: lifecycle.Deferred, Err: c.newEndError(c.formatSummary())}
 	case lifecycle.StateCanceled:
-		text := fmt.Sprintf("canceled %s; %s", d.state.Canceled, d.formatSummary())
-		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: d.newEndError(text)}
+		text := fmt.Sprintf("canceled %s; %s", c.state.Canceled, c.formatSummary())
+		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: c.newEndError(text)}
 	default:
-		text := d.formatSummary()
-		hasOnlyHostFailed := len(d.state.Hosts) == 1 && d.rules.haltReason(&d.state) != ""
-		if d.state.Halted != "" && !hasOnlyHostFailed {
-			text += "; halted: " + d.state.Halted
+		text := c.formatSummary()
+		hasOnlyHostFailed := len(c.state.Hosts) == 1 && c.rules.haltReason(&c.state) != ""
+		if c.state.Halted != "" && !hasOnlyHostFailed {
+			text += "; halted: " + c.state.Halted
 		}
-		return &lifecycle.Error{Kind: d.state.KindOfFailure(d.firstHostErrorKind()), Err: d.newEndError(text)}
+		return &lifecycle.Error{Kind: c.state.KindOfFailure(c.firstHostErrorKind()), Err: c.newEndError(text)}
 	}
 }
 
 // newEndError returns the rollout's EndError. It prefers this process's original errors to the
 // recorded ones, because they also contain the error types that are not durable.
-func (d *coordinator) newEndError(message string) *rollout.EndError {
+func (c *coordinator) newEndError(message string) *rollout.EndError {
 	e := &rollout.EndError{Message: message}
-	for i := range d.state.Hosts {
-		if recorded := d.state.Hosts[i].Err(); recorded != nil {
-			e.Hosts = append(e.Hosts, cmp.Or(d.failures[i], recorded))
+	for i := range c.state.Hosts {
+		if recorded := c.state.Hosts[i].Err(); recorded != nil {
+			e.Hosts = append(e.Hosts, cmp.Or(c.failures[i], recorded))
 		}
 	}
 	return e
@@ -975,9 +975,9 @@ func (h *HostState) Err() error {
 
 // firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when
 // no host failed.
-func (d *coordinator) firstHostErrorKind() lifecycle.Kind {
-	for i := range d.state.Hosts {
-		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" &&
+func (c *coordinator) firstHostErrorKind() lifecycle.Kind {
+	for i := range c.state.Hosts {
+		if h := &c.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" &&
 			h.Kind != lifecycle.Canceled {
 			return h.Kind
 		}
@@ -1014,12 +1014,12 @@ func (s *State) listFailures() (failures nameList) {
 }
 
 // formatSummary describes the first failures and deferrals, and counts the hosts by outcome.
-func (d *coordinator) formatSummary() string {
+func (c *coordinator) formatSummary() string {
 	counts := map[string]int{}
-	for i := range d.state.Hosts {
-		h := &d.state.Hosts[i]
+	for i := range c.state.Hosts {
+		h := &c.state.Hosts[i]
 		switch {
-		case h.State == lifecycle.StateCanceled && d.state.Canceled != "": // else only its run was canceled
+		case h.State == lifecycle.StateCanceled && c.state.Canceled != "": // else only its run was canceled
 			counts["canceled"]++
 		case h.Idle:
 			counts["skipped"]++
@@ -1036,11 +1036,11 @@ func (d *coordinator) formatSummary() string {
 	}
 	text := "hosts: " + strings.Join(parts, ", ")
 
-	failures := d.state.listFailures()
+	failures := c.state.listFailures()
 	switch {
 	case failures.n == 0:
 		return text
-	case len(d.state.Hosts) == 1:
+	case len(c.state.Hosts) == 1:
 		return failures.String()
 	}
 	return failures.String() + "; " + text
@@ -1053,88 +1053,88 @@ func (h *HostState) describeFailure() string {
 
 // reportBlockReasons reports to the observers why no host is being started, if the reasons have
 // changed. Reaching MaxConcurrent is not reported.
-func (d *coordinator) reportBlockReasons(reasons []BlockReason) {
+func (c *coordinator) reportBlockReasons(reasons []BlockReason) {
 	reasons = slices.DeleteFunc(slices.Clone(reasons), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(reasons)
-	if text != "" && text != d.state.lastWait {
-		d.emitEvent(lifecycle.Event{
+	if text != "" && text != c.state.lastWait {
+		c.emitEvent(lifecycle.Event{
 			Type: lifecycle.EventWait, Detail: "not starting more nodes: " + text,
 			SuggestedLimit: SuggestedLimit(reasons),
 		})
 	}
-	d.state.lastWait = text
+	c.state.lastWait = text
 }
 
-func (d *coordinator) emitEvent(e lifecycle.Event) {
-	e.Time = d.Now()
-	e.Total = len(d.state.Hosts)
-	d.notifyObservers(e)
+func (c *coordinator) emitEvent(e lifecycle.Event) {
+	e.Time = c.Now()
+	e.Total = len(c.state.Hosts)
+	c.notifyObservers(e)
 }
 
 // notifyObservers sends an event of the rollout or one of its runs to the observers, one at a time.
-func (d *coordinator) notifyObservers(e lifecycle.Event) {
-	d.observerMu.Lock()
-	defer d.observerMu.Unlock()
-	e.Job, e.Request = d.rollout.ID, d.Request
-	e.Operation = cmp.Or(d.rollout.Job.Operation, d.rollout.Job.Kind, "rollout")
-	d.observers.Notify(e)
+func (c *coordinator) notifyObservers(e lifecycle.Event) {
+	c.observerMu.Lock()
+	defer c.observerMu.Unlock()
+	e.Job, e.Request = c.rollout.ID, c.Request
+	e.Operation = cmp.Or(c.rollout.Job.Operation, c.rollout.Job.Kind, "rollout")
+	c.observers.Notify(e)
 }
 
 // appendRecord makes the next record of the rollout durable.
-func (d *coordinator) appendRecord(ctx context.Context, rec journal.Record) error {
-	rec.Time, rec.Actor, rec.Request = d.Now().UTC(), d.Actor, d.Request
-	return guard.CallContext(ctx, "the journal", func() error { return d.Journal.Append(ctx, d.lease, rec) })
+func (c *coordinator) appendRecord(ctx context.Context, rec journal.Record) error {
+	rec.Time, rec.Actor, rec.Request = c.Now().UTC(), c.Actor, c.Request
+	return guard.CallContext(ctx, "the journal", func() error { return c.Journal.Append(ctx, c.lease, rec) })
 }
 
 // releaseLease releases the rollout, even when ctx is canceled.
-func (d *coordinator) releaseLease(ctx context.Context) error {
+func (c *coordinator) releaseLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
-	return d.Journal.Release(ctx, d.lease)
+	return c.Journal.Release(ctx, c.lease)
 }
 
 // pollControlRequests handles new requests to the rollout.
-func (d *coordinator) pollControlRequests(ctx context.Context) {
+func (c *coordinator) pollControlRequests(ctx context.Context) {
 	select {
 	case <-ctx.Done():
-		d.stopRollout(errInterrupted(ctx))
+		c.stopRollout(errInterrupted(ctx))
 		return
-	case <-d.Stop:
-		d.stopRollout(errAskedToStop())
+	case <-c.Stop:
+		c.stopRollout(errAskedToStop())
 		return
 	default:
 	}
-	requests, err := engine.Signals(ctx, d.Journal, d.rollout.ID)
+	requests, err := engine.Signals(ctx, c.Journal, c.rollout.ID)
 	if err != nil {
-		d.stopRollout(err)
+		c.stopRollout(err)
 		return
 	}
-	for ; d.handledRequests < len(requests); d.handledRequests++ {
-		if !endsWithRetry(requests[d.handledRequests]) || d.handledRequests >= d.oldRequests {
-			d.applyControlRequest(ctx, requests[d.handledRequests])
+	for ; c.handledRequests < len(requests); c.handledRequests++ {
+		if !endsWithRetry(requests[c.handledRequests]) || c.handledRequests >= c.oldRequests {
+			c.applyControlRequest(ctx, requests[c.handledRequests])
 		}
 	}
 }
 
-func (d *coordinator) applyControlRequest(ctx context.Context, req journal.Request) {
-	s := &d.state
+func (c *coordinator) applyControlRequest(ctx context.Context, req journal.Request) {
+	s := &c.state
 	action, host, _ := strings.Cut(req.Action, " ")
-	i, known := d.index[host]
+	i, known := c.index[host]
 	switch {
-	case s.consumeRecordedSkip(req, d.index):
-	case !s.applyControlRequest(req, d.index):
+	case s.consumeRecordedSkip(req, c.index):
+	case !s.applyControlRequest(req, c.index):
 		// Report the request as ignored, unless it took effect before the host began or the host's
 		// run will obey it.
 		isTooLate := known && req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning()
 		if !known || isTooLate {
-			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
+			c.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
 				Detail: fmt.Sprintf("request %q %s is ignored: the action or node is unknown, or the node has started",
 					req.Action, formatActorAndReason(req))})
 		}
 	case action == ActionUnhold:
-		d.isConfirmed = false
+		c.isConfirmed = false
 	case action == ActionSkip && s.Hosts[i].canSkip():
-		d.recordHostResult(ctx, journal.Record{
+		c.recordHostResult(ctx, journal.Record{
 			Type: journal.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped,
 			Message: "skipped " + formatActorAndReason(req),
 		})

@@ -18,39 +18,39 @@ type IntOrPercent struct {
 
 // HostCount returns the number of hosts that a selects out of n. Percentages are rounded down, but
 // to no less than 1: a limit of 0 would stop the rollout.
-func (a IntOrPercent) HostCount(n int) int {
-	share := max(1, n*a.Percent/100)
+func (p IntOrPercent) HostCount(n int) int {
+	share := max(1, n*p.Percent/100)
 	switch {
-	case a.Percent == 0:
-		return a.Count
-	case a.Count == 0:
+	case p.Percent == 0:
+		return p.Count
+	case p.Count == 0:
 		return share
 	}
-	return min(a.Count, share)
+	return min(p.Count, share)
 }
 
 // String returns the text form, which is empty for the zero value.
-func (a IntOrPercent) String() string {
+func (p IntOrPercent) String() string {
 	var parts []string
-	if a.Count != 0 {
-		parts = append(parts, strconv.Itoa(a.Count))
+	if p.Count != 0 {
+		parts = append(parts, strconv.Itoa(p.Count))
 	}
-	if a.Percent != 0 {
-		parts = append(parts, strconv.Itoa(a.Percent)+"%")
+	if p.Percent != 0 {
+		parts = append(parts, strconv.Itoa(p.Percent)+"%")
 	}
 	return strings.Join(parts, ",")
 }
 
 // MarshalText returns the text form.
-func (a IntOrPercent) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
+func (p IntOrPercent) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
 // UnmarshalText parses the text form. Any other text is [lifecycle.Invalid].
-func (a *IntOrPercent) UnmarshalText(text []byte) error {
+func (p *IntOrPercent) UnmarshalText(text []byte) error {
 	got, err := ParseIntOrPercent(string(text))
 	if err != nil {
 		return err
 	}
-	*a = got
+	*p = got
 	return nil
 }
 
@@ -76,10 +76,10 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 	return a, a.validate("the amount")
 }
 
-func (a IntOrPercent) validate(what string) error {
-	if a.Count < 0 || a.Percent < 0 || a.Percent > 100 {
+func (p IntOrPercent) validate(what string) error {
+	if p.Count < 0 || p.Percent < 0 || p.Percent > 100 {
 		return lifecycle.Invalid.Errorf("%s is %s: the count must be 0 or more, and the percentage 0 to 100", what,
-			fmt.Sprintf("%d hosts and %d percent", a.Count, a.Percent))
+			fmt.Sprintf("%d hosts and %d percent", p.Count, p.Percent))
 	}
 	return nil
 }

@@ -263,16 +263,16 @@ func TestDrainHeldByAFinalizer(t *testing.T) {
 // requestCounter counts the requests.
 type requestCounter struct{ evictions, lists, watches, others atomic.Int32 }
 
-func (w *requestCounter) countRequest(e fakekube.Event) {
+func (c *requestCounter) countRequest(e fakekube.Event) {
 	switch e.Verb + " " + e.Resource {
 	case "create pods/eviction":
-		w.evictions.Add(1)
+		c.evictions.Add(1)
 	case "list pods":
-		w.lists.Add(1)
+		c.lists.Add(1)
 	case "watch pods":
-		w.watches.Add(1)
+		c.watches.Add(1)
 	default:
-		w.others.Add(1)
+		c.others.Add(1)
 	}
 }
 
@@ -415,4 +415,4 @@ type twoAtATime struct {
 	limiter kube.EvictionLimiter
 }
 
-func (c twoAtATime) EvictionLimiter() kube.EvictionLimiter { return c.limiter }
+func (a twoAtATime) EvictionLimiter() kube.EvictionLimiter { return a.limiter }

@@ -177,27 +177,27 @@ type resourceRef struct {
 }
 
 // urlPath returns the path of the URL, or an error that names the invalid part.
-func (t resourceRef) urlPath() (string, error) {
-	if t.resource == "" || t.version == "" {
+func (r resourceRef) urlPath() (string, error) {
+	if r.resource == "" || r.version == "" {
 		return "", errors.New("the resource or its version is empty: set both")
 	}
 	for _, part := range []struct{ what, value string }{
-		{"group", t.group}, {"version", t.version}, {"namespace", t.namespace}, {"resource", t.resource},
-		{"name", t.name},
+		{"group", r.group}, {"version", r.version}, {"namespace", r.namespace}, {"resource", r.resource},
+		{"name", r.name},
 	} {
 		if problems := rest.IsValidPathSegmentName(part.value); len(problems) > 0 {
 			return "", fmt.Errorf("%q is not a valid %s: %s", part.value, part.what, problems[0])
 		}
 	}
 
-	p := path.Join("/apis", t.group, t.version)
-	if t.group == "" {
-		p = path.Join("/api", t.version)
+	p := path.Join("/apis", r.group, r.version)
+	if r.group == "" {
+		p = path.Join("/api", r.version)
 	}
-	if t.namespace != "" {
-		p = path.Join(p, "namespaces", t.namespace)
+	if r.namespace != "" {
+		p = path.Join(p, "namespaces", r.namespace)
 	}
-	return path.Join(p, t.resource, t.name, t.sub), nil
+	return path.Join(p, r.resource, r.name, r.sub), nil
 }
 
 // pageSize limits the number of objects per response in cluster-wide lists, which bounds memory use

@@ -121,33 +121,33 @@ type componentV2 struct {
 }
 
 // toComponent validates a response and converts it.
-func (a componentV3) toComponent(xname string) (Component, error) {
+func (v componentV3) toComponent(xname string) (Component, error) {
 	fail := func(format string, args ...any) (Component, error) {
 		return Component{}, lifecycle.Internal.Errorf("CFS responded for %s "+format,
 			append([]any{xname}, args...)...)
 	}
 	switch {
-	case a.ID != xname:
-		return fail("with the component %.64q: check the proxies between this program and CFS", a.ID)
-	case a.Status == nil:
+	case v.ID != xname:
+		return fail("with the component %.64q: check the proxies between this program and CFS", v.ID)
+	case v.Status == nil:
 		return fail("without a configuration status: see `cray cfs components describe %s`", xname)
-	case a.Enabled == nil:
+	case v.Enabled == nil:
 		return fail("without saying whether it is enabled: see `cray cfs components describe %s`", xname)
-	case a.Errors != nil && *a.Errors < 0:
-		return fail("with %d errors", *a.Errors)
+	case v.Errors != nil && *v.Errors < 0:
+		return fail("with %d errors", *v.Errors)
 	}
-	comp := Component{Status: ComponentStatus(*a.Status), Enabled: *a.Enabled}
+	comp := Component{Status: ComponentStatus(*v.Status), Enabled: *v.Enabled}
 	switch comp.Status {
 	case Unconfigured, Configuring, FailedConfig, FullyConfigured:
 	default:
 		return fail("with the unknown status %.64q: set the component's desired configuration again, or update "+
-			"this program", *a.Status)
+			"this program", *v.Status)
 	}
-	if a.Desired != nil {
-		comp.Desired = *a.Desired
+	if v.Desired != nil {
+		comp.Desired = *v.Desired
 	}
-	if a.Errors != nil {
-		comp.Errors = *a.Errors
+	if v.Errors != nil {
+		comp.Errors = *v.Errors
 	}
 	return comp, nil
 }

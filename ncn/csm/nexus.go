@@ -127,11 +127,11 @@ type nexusPull struct {
 
 // pullWithRetry retries until the pulls succeed, or one fails permanently. The run can be stopped
 // or canceled between two attempts.
-func (w nexusPull) pullWithRetry(ctx context.Context, images []string) error {
-	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*pollInterval(w.site), capacityTimeout(w.site),
+func (p nexusPull) pullWithRetry(ctx context.Context, images []string) error {
+	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*pollInterval(p.site), capacityTimeout(p.site),
 		func(ctx context.Context) (bool, string, error) {
 			began := time.Now()
-			failed, err := w.pullOnOtherWorkers(ctx, images)
+			failed, err := p.pullOnOtherWorkers(ctx, images)
 			switch {
 			case err != nil && lifecycle.KindOf(err).Temporary() && ctx.Err() == nil:
 				return false, err.Error(), lifecycle.SafePoint(ctx)
@@ -141,9 +141,9 @@ func (w nexusPull) pullWithRetry(ctx context.Context, images []string) error {
 				return true, "", nil
 			}
 
-			w.isQuiet = true // progress reports from a retry would hide the failure
+			p.isQuiet = true // progress reports from a retry would hide the failure
 			permanent := slices.DeleteFunc(slices.Clone(failed), func(err error) bool {
-				return w.isTemporary(ctx, err, began)
+				return p.isTemporary(ctx, err, began)
 			})
 			if len(permanent) > 0 {
 				return false, "", multierror.Append(nil, permanent...)
@@ -155,13 +155,13 @@ func (w nexusPull) pullWithRetry(ctx context.Context, images []string) error {
 // isTemporary reports whether a failed pull is worth retrying, because the worker was unreachable
 // or may itself be in a rebuild. A rebuilt worker can be Ready in Kubernetes before its run has
 // stored the new host key. Without such a run, waiting cannot fix a rejected host key.
-func (w nexusPull) isTemporary(ctx context.Context, err error, began time.Time) bool {
+func (p nexusPull) isTemporary(ctx context.Context, err error, began time.Time) bool {
 	kind := lifecycle.KindOf(err)
 	pull, hasHost := errors.AsType[*lifecycle.Error](err)
-	if kind != lifecycle.Denied || !hasHost || w.site.Journal == nil {
+	if kind != lifecycle.Denied || !hasHost || p.site.Journal == nil {
 		return kind.Temporary() || kind == lifecycle.Unknown
 	}
-	runs, err := w.site.Journal.Find(ctx, journal.Query{Target: pull.Host})
+	runs, err := p.site.Journal.Find(ctx, journal.Query{Target: pull.Host})
 	if err != nil {
 		return true
 	}
@@ -172,21 +172,21 @@ func (w nexusPull) isTemporary(ctx context.Context, err error, began time.Time) 
 }
 
 // pullOnOtherWorkers returns an error for each failed pull. A failed pull does not stop the others.
-func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]error, error) {
-	nexus, err := w.site.Kube.Pods(ctx, kube.PodQuery{Namespace: nexusNamespace, Node: w.Name, Labels: "app=nexus"})
+func (p nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]error, error) {
+	nexus, err := p.site.Kube.Pods(ctx, kube.PodQuery{Namespace: nexusNamespace, Node: p.Name, Labels: "app=nexus"})
 	if err != nil {
 		return nil, err
 	}
-	log, isMoving := w.log.ofJob(w.job), len(nexus.Pods) > 0
+	log, isMoving := p.log.ofJob(p.job), len(nexus.Pods) > 0
 	if !isMoving && log.isRecent(images) {
 		return nil, nil
 	}
 
-	nodes, err := w.readNodes(ctx, log, images, isMoving)
+	nodes, err := p.readNodes(ctx, log, images, isMoving)
 	if err != nil {
 		return nil, err
 	}
-	others, err := listOtherSchedulableWorkers(ctx, w, nodes)
+	others, err := listOtherSchedulableWorkers(ctx, p, nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -196,12 +196,12 @@ func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 	})
 	workers := make([]lifecycle.Node, len(others))
 	for i, n := range others {
-		if workers[i], err = w.site.Inventory.Node(ctx, n.Name); err != nil {
+		if workers[i], err = p.site.Inventory.Node(ctx, n.Name); err != nil {
 			return nil, fmt.Errorf("worker %s of the cluster is not in the inventory; add it: %w", n.Name, err)
 		}
 	}
 
-	failed := pullOnAllNodes(ctx, w, workers, images)
+	failed := pullOnAllNodes(ctx, p, workers, images)
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("stopped while pulling Nexus's images: %w", ctx.Err())
 	}
@@ -288,8 +288,8 @@ func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, im
 	return failed
 }
 
-func (w nexusPull) notifyProgress(ctx context.Context, text string) {
-	if !w.isQuiet {
+func (p nexusPull) notifyProgress(ctx context.Context, text string) {
+	if !p.isQuiet {
 		lifecycle.NotifyWaiting(ctx, "the images of Nexus", text)
 	}
 }
@@ -298,12 +298,12 @@ func (w nexusPull) notifyProgress(ctx context.Context, text string) {
 // is known to be schedulable. Otherwise the pulls are only a precaution, so it re-reads just the
 // workers that were unschedulable in the job's last Node listing, or that have not pulled the
 // images.
-func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string, isMoving bool) ([]kube.Node, error) {
+func (p nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string, isMoving bool) ([]kube.Node, error) {
 	hints := nodelist.Hints(ctx)
 	var names []string
 	hasSchedulablePeer := false
 	for _, n := range hints {
-		if n.Name == w.Name || n.IsControlPlane() {
+		if n.Name == p.Name || n.IsControlPlane() {
 			continue
 		}
 		isSchedulable := whyUnschedulable(n) == ""
@@ -313,9 +313,9 @@ func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string
 		}
 	}
 	if isMoving || !hasSchedulablePeer {
-		return nodelist.All(ctx, w.site.Kube)
+		return nodelist.All(ctx, p.site.Kube)
 	}
-	return nodelist.Reread(ctx, w.site.Kube, hints, names)
+	return nodelist.Reread(ctx, p.site.Kube, hints, names)
 }
 
 // listOtherSchedulableWorkers returns the workers that could run Nexus while the node is out of

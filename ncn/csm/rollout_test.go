@@ -66,19 +66,19 @@ type lateReporter struct {
 	report time.Time
 }
 
-func (c *lateReporter) Component(ctx context.Context, xname string) (csm.Component, error) {
-	now, err := c.Configuration.Component(ctx, xname)
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (r *lateReporter) Component(ctx context.Context, xname string) (csm.Component, error) {
+	now, err := r.Configuration.Component(ctx, xname)
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	switch {
-	case c.machine.Generation() == 1:
-		c.last = now
-	case c.report.IsZero():
-		c.report = time.Now().Add(time.Hour)
-	case time.Now().After(c.report):
+	case r.machine.Generation() == 1:
+		r.last = now
+	case r.report.IsZero():
+		r.report = time.Now().Add(time.Hour)
+	case time.Now().After(r.report):
 		return now, err
 	}
-	return c.last, err
+	return r.last, err
 }
 
 // An installation changes nothing in CFS, so the old system's status "configured" is no evidence.

@@ -391,19 +391,19 @@ type countingCredentials struct {
 	hold   chan struct{} // a response waits for it, where there is one
 }
 
-func (a *countingCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
-	a.mu.Lock()
-	a.n++
-	cred, err := a.Credentials.Credential(ctx, name)
-	hold := a.hold
-	a.mu.Unlock()
+func (c *countingCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+	c.mu.Lock()
+	c.n++
+	cred, err := c.Credentials.Credential(ctx, name)
+	hold := c.hold
+	c.mu.Unlock()
 	if hold != nil {
 		<-hold
 	}
 	return cred, err
 }
 
-func (a *countingCredentials) Invalidate(name string) { a.forgot = append(a.forgot, name) }
+func (c *countingCredentials) Invalidate(name string) { c.forgot = append(c.forgot, name) }
 
 func TestChain(t *testing.T) {
 	first, second := &countingCredentials{

@@ -76,8 +76,8 @@ func parseResponse(text string) response {
 }
 
 // last returns the last word of a key, or "".
-func (a response) last(key string) string {
-	if words := a[key]; len(words) > 0 {
+func (r response) last(key string) string {
+	if words := r[key]; len(words) > 0 {
 		return words[len(words)-1]
 	}
 	return ""

@@ -42,17 +42,17 @@ func newAddressIndex(j orderReader) *addressIndex {
 // find returns the live order for an address. It returns the zero order if there is none, or if two
 // nodes share the address. Before concluding that there is no order, it waits for a scan that
 // started after the call.
-func (x *addressIndex) find(ctx context.Context, addr netip.Addr) (_ *order, err error) {
+func (idx *addressIndex) find(ctx context.Context, addr netip.Addr) (_ *order, err error) {
 	var orders []*order
-	for needed := x.started.Load() + 1; ; {
-		scanned := x.last.Load().number
-		if orders, err = x.readLiveOrders(ctx, addr); err != nil {
+	for needed := idx.started.Load() + 1; ; {
+		scanned := idx.last.Load().number
+		if orders, err = idx.readLiveOrders(ctx, addr); err != nil {
 			return nil, err
 		}
 		if len(orders) == 1 || scanned >= needed {
 			break
 		}
-		if err := x.awaitScan(ctx, scanned+1, scanInterval); err != nil {
+		if err := idx.awaitScan(ctx, scanned+1, scanInterval); err != nil {
 			return nil, err
 		}
 	}
@@ -63,10 +63,10 @@ func (x *addressIndex) find(ctx context.Context, addr netip.Addr) (_ *order, err
 }
 
 // readLiveOrders returns the live orders for an address, from the runs that the last scan found.
-func (x *addressIndex) readLiveOrders(ctx context.Context, addr netip.Addr) ([]*order, error) {
+func (idx *addressIndex) readLiveOrders(ctx context.Context, addr netip.Addr) ([]*order, error) {
 	var orders []*order
-	for _, run := range x.last.Load().runs[addr] {
-		o, err := readOrder(ctx, x.journal, run)
+	for _, run := range idx.last.Load().runs[addr] {
+		o, err := readOrder(ctx, idx.journal, run)
 		if lifecycle.KindOf(err) == lifecycle.NotFound { // pruned
 			continue
 		}
@@ -81,39 +81,39 @@ func (x *addressIndex) readLiveOrders(ctx context.Context, addr netip.Addr) ([]*
 }
 
 // refresh waits until the index includes every order that was armed before the call.
-func (x *addressIndex) refresh(ctx context.Context) error {
-	return x.awaitScan(ctx, x.started.Load()+1, 0)
+func (idx *addressIndex) refresh(ctx context.Context) error {
+	return idx.awaitScan(ctx, idx.started.Load()+1, 0)
 }
 
 // awaitScan waits until scan number needed, or a later one, has succeeded. Concurrent calls share
 // one scan, which starts at least interval after the previous one.
-func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval time.Duration) error {
+func (idx *addressIndex) awaitScan(ctx context.Context, needed int64, interval time.Duration) error {
 	select {
-	case x.scanLock <- struct{}{}:
-		defer func() { <-x.scanLock }()
+	case idx.scanLock <- struct{}{}:
+		defer func() { <-idx.scanLock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if x.last.Load().number >= needed {
+	if idx.last.Load().number >= needed {
 		return nil
 	}
 
-	if err := clock.Sleep(ctx, interval-time.Since(x.startedAt)); err != nil {
+	if err := clock.Sleep(ctx, interval-time.Since(idx.startedAt)); err != nil {
 		return err
 	}
-	x.startedAt = time.Now()
-	number := x.started.Add(1)
-	runs, err := x.scan(ctx)
+	idx.startedAt = time.Now()
+	number := idx.started.Add(1)
+	runs, err := idx.scan(ctx)
 	if err != nil {
 		return err
 	}
-	x.last.Store(&scanResult{number, runs})
+	idx.last.Store(&scanResult{number, runs})
 	return nil
 }
 
 // scan indexes the open runs. Ended runs can be skipped, because their orders are served no files.
-func (x *addressIndex) scan(ctx context.Context) (map[netip.Addr][]string, error) {
-	open, err := x.journal.Find(ctx, journal.Query{Open: true})
+func (idx *addressIndex) scan(ctx context.Context) (map[netip.Addr][]string, error) {
+	open, err := idx.journal.Find(ctx, journal.Query{Open: true})
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (x *addressIndex) scan(ctx context.Context) (map[netip.Addr][]string, error
 		if run.ReadOnly || journal.IsJob(run.Kind) || run.Err != nil {
 			continue
 		}
-		o, err := readEvents(ctx, x.journal, run.Run)
+		o, err := readEvents(ctx, idx.journal, run.Run)
 		if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.NotFound {
 			continue // one corrupt run must not stop all nodes; its own Status reports the damage
 		}

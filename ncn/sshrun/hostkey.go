@@ -55,9 +55,9 @@ func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOve
 }
 
 // trustedCAs returns the keys that may certify the peer under an address.
-func (t *hostKeyVerifier) trustedCAs(address string) []ssh.PublicKey {
-	keys := slices.Clone(t.cas)
-	for _, entry := range t.known.findEntries(markerCA, address) {
+func (v *hostKeyVerifier) trustedCAs(address string) []ssh.PublicKey {
+	keys := slices.Clone(v.cas)
+	for _, entry := range v.known.findEntries(markerCA, address) {
 		keys = append(keys, entry.key)
 	}
 	return keys
@@ -81,16 +81,16 @@ func certificateAlgorithms() []string {
 // hostKeyAlgorithms returns the host key algorithms to offer. Those of known keys come first, so
 // that a server with several keys sends a known one. The rest are included so that the handshake
 // with an unknown host gets far enough for the error to name its key.
-func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
+func (v *hostKeyVerifier) hostKeyAlgorithms() []string {
 	var all []string
-	hasCA := func(address string) bool { return len(t.trustedCAs(address)) > 0 }
-	if len(t.pins) == 0 && slices.ContainsFunc(t.peer.hostKeyLookupAddresses(), hasCA) {
+	hasCA := func(address string) bool { return len(v.trustedCAs(address)) > 0 }
+	if len(v.pins) == 0 && slices.ContainsFunc(v.peer.hostKeyLookupAddresses(), hasCA) {
 		all = certificateAlgorithms()
 	}
-	for _, key := range slices.Concat(t.pins, t.shared) {
+	for _, key := range slices.Concat(v.pins, v.shared) {
 		all = append(all, signatureAlgorithmsOf(key)...)
 	}
-	for _, entry := range t.known.keysForPeer(t.peer) {
+	for _, entry := range v.known.keysForPeer(v.peer) {
 		all = append(all, signatureAlgorithmsOf(entry.key)...)
 	}
 	for _, algo := range ssh.SupportedAlgorithms().HostKeys {
@@ -109,48 +109,48 @@ func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 }
 
 // verifyHostKey returns a Denied error unless key is accepted for the peer.
-func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
-	if line := t.known.findRevocationLine(key); line > 0 {
-		return t.newDeniedError(unwrapCertificateKey(key),
-			"%s:%d has revoked the key or its CA; find out who responds there", t.file, line)
+func (v *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
+	if line := v.known.findRevocationLine(key); line > 0 {
+		return v.newDeniedError(unwrapCertificateKey(key),
+			"%s:%d has revoked the key or its CA; find out who responds there", v.file, line)
 	}
-	if t.acceptUnknown {
+	if v.acceptUnknown {
 		return nil
 	}
 
-	if len(t.pins) > 0 {
-		if slices.ContainsFunc(t.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
+	if len(v.pins) > 0 {
+		if slices.ContainsFunc(v.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
 			return nil
 		}
-		return t.newDeniedError(key,
+		return v.newDeniedError(key,
 			"it matches none of the %d keys that the plan accepts for this node: another machine responds there, "+
-				"or the node was reinstalled", len(t.pins))
+				"or the node was reinstalled", len(v.pins))
 	}
 
 	if cert, ok := key.(*ssh.Certificate); ok {
-		err := t.checkCertificate(cert)
+		err := v.checkCertificate(cert)
 		if err == nil {
 			return nil
 		}
 		// Like OpenSSH, accept a known key even if its certificate is not accepted.
-		if t.checkKeyIsKnown(cert.Key) == nil {
+		if v.checkKeyIsKnown(cert.Key) == nil {
 			return nil
 		}
-		return t.newDeniedError(cert.Key, "its certificate is not accepted: %w; have it signed for %q by a trusted CA",
-			err, t.peer.name)
+		return v.newDeniedError(cert.Key, "its certificate is not accepted: %w; have it signed for %q by a trusted CA",
+			err, v.peer.name)
 	}
-	return t.checkKeyIsKnown(key)
+	return v.checkKeyIsKnown(key)
 }
 
 // checkCertificate verifies that cert is a valid host certificate for one of the peer's names,
 // signed by a CA that is trusted for that name.
-func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
+func (v *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	if cert.CertType != ssh.HostCert {
 		return errors.New("it is not a host certificate")
 	}
 	var first error
-	for _, address := range t.peer.hostKeyLookupAddresses() {
-		if !slices.ContainsFunc(t.trustedCAs(address), func(ca ssh.PublicKey) bool {
+	for _, address := range v.peer.hostKeyLookupAddresses() {
+		if !slices.ContainsFunc(v.trustedCAs(address), func(ca ssh.PublicKey) bool {
 			return sameKey(ca, cert.SignatureKey)
 		}) {
 			continue
@@ -169,26 +169,26 @@ func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	return cmp.Or(first, errors.New("no trusted authority signed it"))
 }
 
-func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
-	known := t.known.keysForPeer(t.peer)
+func (v *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
+	known := v.known.keysForPeer(v.peer)
 	switch {
-	case len(t.shared) > 0:
-		return t.checkSharedKey(key)
+	case len(v.shared) > 0:
+		return v.checkSharedKey(key)
 	case known.containsKey(key):
 		return nil
 	case len(known) > 0:
-		return t.newDeniedError(key,
+		return v.newDeniedError(key,
 			"key mismatch: %s:%d has %s; another machine responds there, or the node was reinstalled "+
 				"and its new key was not saved; %s, then remove the old keys with `%s`",
-			t.file, known[0].line, ssh.FingerprintSHA256(known[0].key), adviseComparison(key), t.formatRemoveCommand())
+			v.file, known[0].line, ssh.FingerprintSHA256(known[0].key), adviseComparison(key), v.formatRemoveCommand())
 	}
 	remedy := "add a host certificate"
-	if t.file != "" {
+	if v.file != "" {
 		remedy = fmt.Sprintf("add it to %s, as with `ssh-keyscan -t %s -p %s %s >>%s`",
-			t.file, shortKeyType(key), t.peer.port, quoteIfNeeded(t.peer.host), quoteIfNeeded(t.file))
+			v.file, shortKeyType(key), v.peer.port, quoteIfNeeded(v.peer.host), quoteIfNeeded(v.file))
 	}
 	unknown := &UnknownHostError{Key: formatAuthorizedKey(key), Fingerprint: ssh.FingerprintSHA256(key)}
-	return t.newDeniedError(key, "%w; %s, then %s", unknown, adviseComparison(key), remedy)
+	return v.newDeniedError(key, "%w; %s, then %s", unknown, adviseComparison(key), remedy)
 }
 
 // UnknownHostError is the cause of a [lifecycle.Denied] error for a node that has no known host
@@ -208,12 +208,12 @@ func adviseComparison(key ssh.PublicKey) string {
 }
 
 // formatRemoveCommand returns a command line that removes the peer's keys from the file.
-func (t *hostKeyVerifier) formatRemoveCommand() string {
+func (v *hostKeyVerifier) formatRemoveCommand() string {
 	var commands []string
-	for _, address := range t.peer.hostKeyLookupAddresses() {
-		if len(t.known.findEntries("", address)) > 0 {
+	for _, address := range v.peer.hostKeyLookupAddresses() {
+		if len(v.known.findEntries("", address)) > 0 {
 			name := knownhosts.Normalize(address)
-			commands = append(commands, "ssh-keygen -R "+quoteIfNeeded(name)+" -f "+quoteIfNeeded(t.file))
+			commands = append(commands, "ssh-keygen -R "+quoteIfNeeded(name)+" -f "+quoteIfNeeded(v.file))
 		}
 	}
 	return strings.Join(commands, "; ")
@@ -229,9 +229,9 @@ func quoteIfNeeded(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-func (t *hostKeyVerifier) newDeniedError(key ssh.PublicKey, format string, args ...any) error {
-	return t.peer.errorf(lifecycle.Denied, "host key %s (%s) of %s is refused, nothing was run: %w",
-		ssh.FingerprintSHA256(key), key.Type(), t.peer.dialAddress(), fmt.Errorf(format, args...))
+func (v *hostKeyVerifier) newDeniedError(key ssh.PublicKey, format string, args ...any) error {
+	return v.peer.errorf(lifecycle.Denied, "host key %s (%s) of %s is refused, nothing was run: %w",
+		ssh.FingerprintSHA256(key), key.Type(), v.peer.dialAddress(), fmt.Errorf(format, args...))
 }
 
 func shortKeyType(key ssh.PublicKey) string {

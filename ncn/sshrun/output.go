@@ -27,24 +27,24 @@ func newOutputWriter(w io.Writer) *outputWriter {
 	return s
 }
 
-func (s *outputWriter) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.stopped {
+func (w *outputWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.stopped {
 		return 0, errCallReturned
 	}
-	return s.w.Write(p)
+	return w.w.Write(p)
 }
 
 // rejectFurtherWrites makes later Writes fail and waits for a Write in progress.
-func (s *outputWriter) rejectFurtherWrites() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.stopped = true
+func (w *outputWriter) rejectFurtherWrites() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stopped = true
 }
 
-func (s *outputWriter) bufferedBytes() []byte {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.buffered.Bytes()
+func (w *outputWriter) bufferedBytes() []byte {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.buffered.Bytes()
 }

@@ -263,7 +263,7 @@ type cachingCredentials struct {
 	forgotten int
 }
 
-func (k *cachingCredentials) Invalidate(string) { k.pem, k.forgotten = k.now, k.forgotten+1 }
+func (c *cachingCredentials) Invalidate(string) { c.pem, c.forgotten = c.now, c.forgotten+1 }
 
 func privateKeyPEM(t *testing.T, seed string) string {
 	t.Helper()
@@ -511,9 +511,9 @@ func TestStreamBothWays(t *testing.T) {
 // randomReader is an endless input that does not repeat.
 type randomReader struct{ h hash.Hash }
 
-func (n *randomReader) Read(p []byte) (int, error) {
-	n.h.Write([]byte{1})
-	sum := n.h.Sum(nil)
+func (r *randomReader) Read(p []byte) (int, error) {
+	r.h.Write([]byte{1})
+	sum := r.h.Sum(nil)
 	for i := range p {
 		p[i] = sum[i%len(sum)] ^ byte(i/len(sum))
 	}

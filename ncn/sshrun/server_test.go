@@ -97,18 +97,18 @@ type sessionControl struct {
 }
 
 // sendExitStatus ends the script, and then the login.
-func (r *sessionControl) sendExitStatus(status int) {
-	r.printOnBothStreams(r.id.Trailer(status))
-	r.endLogin(status)
+func (c *sessionControl) sendExitStatus(status int) {
+	c.printOnBothStreams(c.id.Trailer(status))
+	c.endLogin(status)
 }
 
-func (r *sessionControl) printOnBothStreams(text string) {
-	_, _ = io.WriteString(r.ch, text)
-	_, _ = io.WriteString(r.ch.Stderr(), text)
+func (c *sessionControl) printOnBothStreams(text string) {
+	_, _ = io.WriteString(c.ch, text)
+	_, _ = io.WriteString(c.ch.Stderr(), text)
 }
 
-func (r *sessionControl) endLogin(status int) {
-	_, _ = r.ch.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
+func (c *sessionControl) endLogin(status int) {
+	_, _ = c.ch.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
 }
 
 // listenOnLoopback starts the server on loopback.

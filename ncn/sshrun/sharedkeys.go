@@ -57,11 +57,11 @@ func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.Pub
 	return lifecycle.Wrap(err, p.name)
 }
 
-func (t *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {
-	if slices.ContainsFunc(t.shared, func(shared ssh.PublicKey) bool { return sameKey(shared, key) }) {
+func (v *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {
+	if slices.ContainsFunc(v.shared, func(shared ssh.PublicKey) bool { return sameKey(shared, key) }) {
 		return nil
 	}
-	return t.newDeniedError(key,
+	return v.newDeniedError(key,
 		"key mismatch: the shared host keys have %s; either another machine has this address, or the node was "+
-			"reinstalled manually and its shared key must be replaced", ssh.FingerprintSHA256(t.shared[0]))
+			"reinstalled manually and its shared key must be replaced", ssh.FingerprintSHA256(v.shared[0]))
 }

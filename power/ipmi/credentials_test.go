@@ -25,24 +25,24 @@ type cachingCredentials struct {
 	forgot []string
 }
 
-func (m *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if cred, ok := m.kept[what]; ok {
+func (c *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if cred, ok := c.kept[what]; ok {
 		return cred, nil
 	}
-	cred, err := m.source.Credential(ctx, what)
+	cred, err := c.source.Credential(ctx, what)
 	if err == nil {
-		m.kept[what] = cred
+		c.kept[what] = cred
 	}
 	return cred, err
 }
 
-func (m *cachingCredentials) Invalidate(what string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.forgot = append(m.forgot, what)
-	delete(m.kept, what)
+func (c *cachingCredentials) Invalidate(what string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forgot = append(c.forgot, what)
+	delete(c.kept, what)
 }
 
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the
@@ -75,13 +75,13 @@ func TestStalePasswordIsInvalidated(t *testing.T) {
 
 // prepareRotation starts a second BMC with a new password. rotate gives it the address of the first
 // BMC, and stores the password in the vault.
-func (r *bmcFixture) prepareRotation(t *testing.T, password string) (rotate func()) {
+func (f *bmcFixture) prepareRotation(t *testing.T, password string) (rotate func()) {
 	t.Helper()
 	cred := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
-	second := startBMC(t, fakebmc.Config{Backend: r.machine, Username: user, Password: cred.Password})
+	second := startBMC(t, fakebmc.Config{Backend: f.machine, Username: user, Password: cred.Password})
 	return func() {
-		r.net.bmcs[bmcAddr] = second
-		r.vault.respond = func(int) (lifecycle.Credential, error) { return cred, nil }
+		f.net.bmcs[bmcAddr] = second
+		f.vault.respond = func(int) (lifecycle.Credential, error) { return cred, nil }
 	}
 }
 

@@ -21,13 +21,13 @@ import (
 )
 
 // serveRedfish serves the fixture's machine over Redfish too, and returns a Controller for that.
-func (r *bmcFixture) serveRedfish(
+func (f *bmcFixture) serveRedfish(
 	t *testing.T,
 	p redfishserver.Personality,
 ) (*redfishserver.Server, *redfish.Controller) {
 	t.Helper()
 	srv, err := redfishserver.Serve(redfishserver.Config{
-		BMC: r.bmc, Backend: r.machine, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
+		BMC: f.bmc, Backend: f.machine, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
@@ -36,7 +36,7 @@ func (r *bmcFixture) serveRedfish(
 		DisableKeepAlives: true, // an open socket would stop the fake clock
 	}}
 	return srv, redfish.New(redfish.Config{
-		Credentials: r.vault, Roots: srv.RootCAs(), Port: int(netip.MustParseAddrPort(srv.Addr()).Port()),
+		Credentials: f.vault, Roots: srv.RootCAs(), Port: int(netip.MustParseAddrPort(srv.Addr()).Port()),
 		HTTP: noDialTimeout,
 	})
 }

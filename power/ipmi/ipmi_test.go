@@ -48,15 +48,15 @@ type countingCredentials struct {
 	respond func(n int) (lifecycle.Credential, error)
 }
 
-func (v *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.asked++
+func (c *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.asked++
 	if what != "bmc/"+name {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", what)
 	}
-	if v.respond != nil {
-		return v.respond(v.asked)
+	if c.respond != nil {
+		return c.respond(c.asked)
 	}
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
@@ -108,11 +108,11 @@ func startBMC(t *testing.T, conf fakebmc.Config) *fakebmc.Server {
 }
 
 // eventsOfKind returns what the BMC saw, of these kinds.
-func (r *bmcFixture) eventsOfKind(kinds ...fakebmc.EventType) []fakebmc.Event {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (f *bmcFixture) eventsOfKind(kinds ...fakebmc.EventType) []fakebmc.Event {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	var out []fakebmc.Event
-	for _, e := range r.seen {
+	for _, e := range f.seen {
 		for _, k := range kinds {
 			if e.Type == k {
 				out = append(out, e)
@@ -511,9 +511,9 @@ func TestSessionRefused(t *testing.T) {
 }
 
 // refuseSessions makes the network respond to each request for a session, with two bytes.
-func (r *bmcFixture) refuseSessions(status byte) {
-	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict { return ipmirelay.Verdict{Drop: p.Type == openSession} }
-	r.net.forge = func(request ipmirelay.Packet) [][]byte {
+func (f *bmcFixture) refuseSessions(status byte) {
+	f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict { return ipmirelay.Verdict{Drop: p.Type == openSession} }
+	f.net.forge = func(request ipmirelay.Packet) [][]byte {
 		if request.Type != openSession {
 			return nil
 		}

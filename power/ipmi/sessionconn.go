@@ -75,51 +75,51 @@ type sessionConn struct {
 
 // Dial returns the socket to go-ipmi, once. After Close, a client would otherwise open a new socket
 // for each packet.
-func (w *sessionConn) Dial(string, string) (net.Conn, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.dialed {
+func (c *sessionConn) Dial(string, string) (net.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.dialed {
 		return nil, net.ErrClosed
 	}
-	w.dialed = true
-	return w, nil
+	c.dialed = true
+	return c, nil
 }
 
 // Write sends one packet and remembers it.
-func (w *sessionConn) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (c *sessionConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if len(p) < offData || p[offAuthType] != authRMCPPlus {
-		return w.Conn.Write(p)
+		return c.Conn.Write(p)
 	}
 	data := p[offData:]
 	switch t := p[offType] & maskType; {
 	case binary.LittleEndian.Uint32(p[offSession:]) != 0:
 		seq := binary.LittleEndian.Uint32(p[offSeq:])
-		if seq == w.revoked {
+		if seq == c.revoked {
 			return 0, errRevoked
 		}
-		w.seq, w.idle = seq, false
+		c.seq, c.idle = seq, false
 	case t == typeOpen && len(data) >= 8:
-		w.setup, w.expectedType = true, t+1
-		w.consoleSessionID = binary.LittleEndian.Uint32(data[4:])
-		w.algorithms = parseAlgorithms(data, algorithmsInRequest)
-	case w.isOpenRefused: // go-ipmi would continue with any algorithms, even with none
+		c.setup, c.expectedType = true, t+1
+		c.consoleSessionID = binary.LittleEndian.Uint32(data[4:])
+		c.algorithms = parseAlgorithms(data, algorithmsInRequest)
+	case c.isOpenRefused: // go-ipmi would continue with any algorithms, even with none
 		return 0, errOtherAlgorithms
 	case t == typeRAKP1 && len(data) >= 28:
-		w.expectedType = t + 1
-		w.rand, w.role, w.username = append([]byte(nil), data[8:24]...), data[24], string(data[28:])
+		c.expectedType = t + 1
+		c.rand, c.role, c.username = append([]byte(nil), data[8:24]...), data[24], string(data[28:])
 	case t == typeRAKP3: // go-ipmi sends message 3 only after it has verified message 2
-		w.expectedType, w.passwordProved = t+1, true
+		c.expectedType, c.passwordProved = t+1, true
 	}
-	return w.Conn.Write(p)
+	return c.Conn.Write(p)
 }
 
 // Read returns the next valid packet.
-func (w *sessionConn) Read(p []byte) (int, error) {
+func (c *sessionConn) Read(p []byte) (int, error) {
 	for {
-		n, err := w.Conn.Read(p)
-		if err != nil || w.validateIncomingPacket(p[:n]) {
+		n, err := c.Conn.Read(p)
+		if err != nil || c.validateIncomingPacket(p[:n]) {
 			return n, err
 		}
 	}
@@ -127,52 +127,52 @@ func (w *sessionConn) Read(p []byte) (int, error) {
 
 // validateIncomingPacket reports whether a packet is valid, and stores the values that the session
 // needs.
-func (w *sessionConn) validateIncomingPacket(p []byte) bool {
-	if !parsesWithoutPanic(w.parse, p) {
+func (c *sessionConn) validateIncomingPacket(p []byte) bool {
+	if !parsesWithoutPanic(c.parse, p) {
 		return false
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	switch {
 	case len(p) <= offAuthType:
 		return false
 	case p[offAuthType] != authRMCPPlus:
-		return !w.setup // only the capabilities are asked for in IPMI v1.5 format
+		return !c.setup // only the capabilities are asked for in IPMI v1.5 format
 	case len(p) < offData+2:
 		return false
 	}
 	if t := p[offType] & maskType; t == typeCommand {
-		return w.isAuthenticPacket(p)
-	} else if t != w.expectedType {
+		return c.isAuthenticPacket(p)
+	} else if t != c.expectedType {
 		return false // a late response to an earlier request
 	}
 	if p[offType]&flagEncrypted != 0 {
 		return false // the response to a repeated RAKP message 3, whose status cannot be read
 	}
-	w.trackRAKPHandshake(p[offType]&maskType, p[offData:])
+	c.trackRAKPHandshake(p[offType]&maskType, p[offData:])
 	return true
 }
 
 // trackRAKPHandshake follows session setup. It reads the BMC's random number from RAKP message 2,
 // and derives the integrity key when message 4 confirms the session.
-func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
+func (c *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	if data[1] != 0 {
-		w.status, w.isOpenRefused = data[1], t == typeOpenResponse
+		c.status, c.isOpenRefused = data[1], t == typeOpenResponse
 		return
 	}
-	w.expectedType = 0
+	c.expectedType = 0
 	switch {
 	case t == typeOpenResponse:
-		w.isOpenRefused = parseAlgorithms(data, algorithmsInResponse) != w.algorithms
+		c.isOpenRefused = parseAlgorithms(data, algorithmsInResponse) != c.algorithms
 	case t == typeRAKP2 && len(data) >= 24:
-		sik, err := crypto.DeriveSIK(w.auth, w.rand, data[8:24], w.role, w.username,
-			crypto.PadPassword20([]byte(w.password)))
+		sik, err := crypto.DeriveSIK(c.auth, c.rand, data[8:24], c.role, c.username,
+			crypto.PadPassword20([]byte(c.password)))
 		if err == nil {
-			w.rand = sik
+			c.rand = sik
 		}
 	case t == typeRAKP4:
-		if k1, err := crypto.DeriveK1(w.auth, w.rand); err == nil {
-			w.k1 = k1
+		if k1, err := crypto.DeriveK1(c.auth, c.rand); err == nil {
+			c.k1 = k1
 		}
 	}
 }
@@ -190,19 +190,19 @@ func parseAlgorithms(data []byte, offset int) (algorithms [3]byte) {
 
 // isAuthenticPacket checks a packet within the session: session ID, encryption, and integrity code
 // (IPMI v2.0 §13.28.4).
-func (w *sessionConn) isAuthenticPacket(p []byte) bool {
-	if w.k1 == nil || binary.LittleEndian.Uint32(p[offSession:]) != w.consoleSessionID {
+func (c *sessionConn) isAuthenticPacket(p []byte) bool {
+	if c.k1 == nil || binary.LittleEndian.Uint32(p[offSession:]) != c.consoleSessionID {
 		return false
 	}
 	if p[offType]&(flagEncrypted|flagAuthentic) != flagEncrypted|flagAuthentic {
 		return false
 	}
-	size, ok := crypto.IntegrityAuthCodeLen(w.integrity)
+	size, ok := crypto.IntegrityAuthCodeLen(c.integrity)
 	if !ok || len(p) < offData+size {
 		return false
 	}
 	end := len(p) - size
-	want, err := crypto.SessionIntegrityAuthCode(w.integrity, p[integrityBytes:end], w.k1, w.password)
+	want, err := crypto.SessionIntegrityAuthCode(c.integrity, p[integrityBytes:end], c.k1, c.password)
 	return err == nil && crypto.Equal(want, p[end:])
 }
 
@@ -214,64 +214,64 @@ func parsesWithoutPanic(parse func([]byte), p []byte) (ok bool) {
 }
 
 // isSessionOpen reports whether the session is open.
-func (w *sessionConn) isSessionOpen() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.k1 != nil
+func (c *sessionConn) isSessionOpen() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.k1 != nil
 }
 
 // wasSuiteRefused reports whether session setup has ended at Open Session. That message has the
 // cipher suite, and neither user nor password.
-func (w *sessionConn) wasSuiteRefused() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.isOpenRefused
+func (c *sessionConn) wasSuiteRefused() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.isOpenRefused
 }
 
 // handshakeRefusalStatus returns the status with which the BMC refused the session (IPMI v2.0,
 // table 13-15), 0 for none, and whether it had proved before that it knows the password.
-func (w *sessionConn) handshakeRefusalStatus() (status types.RmcpStatusCode, proved bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return types.RmcpStatusCode(w.status), w.passwordProved
+func (c *sessionConn) handshakeRefusalStatus() (status types.RmcpStatusCode, proved bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return types.RmcpStatusCode(c.status), c.passwordProved
 }
 
 // nextSequenceNumber returns the number of the packet that is sent next within the session.
-func (w *sessionConn) nextSequenceNumber() uint32 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.seq + 1
+func (c *sessionConn) nextSequenceNumber() uint32 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.seq + 1
 }
 
 // blockPacketIfUnsent reports whether the packet with that number has been sent, and blocks it from
 // now on. After a canceled exchange, a goroutine of go-ipmi may still be about to send the packet.
-func (w *sessionConn) blockPacketIfUnsent(seq uint32) (sent bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.seq >= seq {
+func (c *sessionConn) blockPacketIfUnsent(seq uint32) (sent bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.seq >= seq {
 		return true
 	}
-	w.revoked = seq
+	c.revoked = seq
 	return false
 }
 
 // abortExchange ends the goroutines of an exchange whose context has ended. They may still be about
 // to send the packet with that number, or be reading while they hold the lock that Close needs.
-func (w *sessionConn) abortExchange(seq uint32) {
-	w.blockPacketIfUnsent(seq)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.idle = true
-	_ = w.Conn.SetReadDeadline(time.Unix(1, 0))
+func (c *sessionConn) abortExchange(seq uint32) {
+	c.blockPacketIfUnsent(seq)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.idle = true
+	_ = c.Conn.SetReadDeadline(time.Unix(1, 0))
 }
 
 // SetReadDeadline is ignored after an exchange was abandoned, until the next exchange sends its
 // packet.
-func (w *sessionConn) SetReadDeadline(t time.Time) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.idle {
+func (c *sessionConn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.idle {
 		return nil
 	}
-	return w.Conn.SetReadDeadline(t)
+	return c.Conn.SetReadDeadline(t)
 }

@@ -21,12 +21,12 @@ func (e suiteRefusedError) Unwrap() error { return e.error }
 
 // sessionSetupError returns the error for a session that could not be opened. The reason comes from
 // the packets, because go-ipmi drops the status code when a BMC sends nothing else.
-func (w *sessionConn) sessionSetupError(bmc power.BMC, addr, user string, suite int, err error) error {
+func (c *sessionConn) sessionSetupError(bmc power.BMC, addr, user string, suite int, err error) error {
 	fail := func(kind lifecycle.Kind, format string, args ...any) error {
 		return lifecycle.Wrap(kind.Errorf("the BMC at "+strings.ReplaceAll(addr, "%", "%%")+" "+format,
 			args...), bmc.String())
 	}
-	status, proved := w.handshakeRefusalStatus()
+	status, proved := c.handshakeRefusalStatus()
 	if proved && staleSessionStatuses[status] {
 		return fail(lifecycle.Unavailable,
 			"accepted the password, but dropped the session during setup (%s), which happens when the network "+
@@ -36,10 +36,10 @@ func (w *sessionConn) sessionSetupError(bmc power.BMC, addr, user string, suite 
 	}
 	switch status {
 	case types.RmcpStatusCodeNoErrors:
-		if w.wasSuiteRefused() {
+		if c.wasSuiteRefused() {
 			return fail(lifecycle.Invalid, "refuses cipher suite %d (%v): %s", suite, errOtherAlgorithms, enableSuite)
 		}
-		return w.setupErrorWithoutStatus(fail, bmc, user, err)
+		return c.setupErrorWithoutStatus(fail, bmc, user, err)
 	case types.RmcpStatusCodeInvalidAuthAlg, types.RmcpStatusCodeInvalidIntegrityAlg,
 		types.RmcpStatusCodeInvalidConfidentAlg,
 		types.RmcpStatusCodeNoMatchingAuthPayload, types.RmcpStatusCodeNoMatchingIntegrityPayload,
@@ -81,7 +81,7 @@ func describeRMCPStatus(status types.RmcpStatusCode) string {
 
 // setupErrorWithoutStatus returns the error for session setup that failed without a status from the
 // BMC.
-func (w *sessionConn) setupErrorWithoutStatus(
+func (c *sessionConn) setupErrorWithoutStatus(
 	fail func(lifecycle.Kind, string, ...any) error, bmc power.BMC, user string, err error,
 ) error {
 	// go-ipmi prints this error into its own instead of wrapping it.
@@ -94,7 +94,7 @@ func (w *sessionConn) setupErrorWithoutStatus(
 	// of Set Session Privilege Level, §22.18
 	level := code >= 0x80 && code <= 0x82 || code.errorKind(false) == lifecycle.Denied
 	switch {
-	case responded && level && w.isSessionOpen():
+	case responded && level && c.isSessionOpen():
 		return fail(lifecycle.Denied,
 			"does not give user %q this privilege level (%s): choose a lower Config.Privilege", user, code)
 	case responded:

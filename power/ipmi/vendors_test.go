@@ -47,8 +47,8 @@ func TestClearedOverrideDoesNotAskForALegacyBoot(t *testing.T) {
 }
 
 // editOpenSession changes the payloads of Open Session. nil leaves a direction as it is.
-func (r *bmcFixture) editOpenSession(request, respond func(payload []byte)) {
-	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+func (f *bmcFixture) editOpenSession(request, respond func(payload []byte)) {
+	f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		switch {
 		case p.Type == openSession && request != nil:
 			request(p.Data[16:])

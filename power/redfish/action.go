@@ -81,21 +81,21 @@ func isAlreadyInState(a power.Action, before power.State) bool {
 
 // findResetAction returns the path for a reset, and the first of words that the BMC supports. If
 // the BMC lists no words, the first is used.
-func (t *session) findResetAction(
+func (s *session) findResetAction(
 	ctx context.Context, m resource, a power.Action, words []string,
 ) (target, word string, err error) {
 	action := m.jsonObject.getObject("Actions").getObject("#ComputerSystem.Reset")
 	link := action.getString("target")
 	if link == "" {
-		return "", "", t.errorf(lifecycle.Invalid,
-			"the BMC at %s offers no reset of the machine: use another transport", t.addr)
+		return "", "", s.errorf(lifecycle.Invalid,
+			"the BMC at %s offers no reset of the machine: use another transport", s.addr)
 	}
-	if target, err = resolveLocalLink(link, t.addr); err != nil {
-		return "", "", t.errorf(lifecycle.Invalid, "%w", err)
+	if target, err = resolveLocalLink(link, s.addr); err != nil {
+		return "", "", s.errorf(lifecycle.Invalid, "%w", err)
 	}
 	listed, known := action.getStrings("ResetType@Redfish.AllowableValues")
 	if info := action.getString("@Redfish.ActionInfo"); !known && info != "" {
-		if listed, known, err = t.readAllowedResetTypes(ctx, info); err != nil {
+		if listed, known, err = s.readAllowedResetTypes(ctx, info); err != nil {
 			return "", "", err
 		}
 	}
@@ -107,15 +107,15 @@ func (t *session) findResetAction(
 			return target, w, nil
 		}
 	}
-	return "", "", t.errorf(lifecycle.Invalid,
+	return "", "", s.errorf(lifecycle.Invalid,
 		"the BMC at %s cannot do %s, which is ResetType %s; it offers %s: use another transport",
-		t.addr, a, strings.Join(words, " or "), sanitizeLine(strings.Join(listed, ", ")))
+		s.addr, a, strings.Join(words, " or "), sanitizeLine(strings.Join(listed, ", ")))
 }
 
 // readAllowedResetTypes reads the supported ResetTypes from the ActionInfo resource, which some
 // BMCs use.
-func (t *session) readAllowedResetTypes(ctx context.Context, link string) (listed []string, known bool, err error) {
-	info, err := t.readLinkedResource(ctx, link)
+func (s *session) readAllowedResetTypes(ctx context.Context, link string) (listed []string, known bool, err error) {
+	info, err := s.readLinkedResource(ctx, link)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, false, nil
 	}
@@ -132,23 +132,23 @@ func (t *session) readAllowedResetTypes(ctx context.Context, link string) (liste
 
 // checkTaskFailsEarly polls the monitor of a task for a short time, and returns an error if the
 // task failed.
-func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) error {
-	path, err := resolveLocalLink(accepted.header.Get("Location"), t.addr)
+func (s *session) checkTaskFailsEarly(ctx context.Context, accepted response) error {
+	path, err := resolveLocalLink(accepted.header.Get("Location"), s.addr)
 	if err != nil {
 		return nil // the command was accepted; the monitor is optional
 	}
 	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
 	for pause := initialBackoff / 4; sleepIfTimeRemains(ctx, pause); pause *= 2 {
-		a, err := t.sendAuthenticated(ctx, request{method: http.MethodGet, path: path})
+		a, err := s.sendAuthenticated(ctx, request{method: http.MethodGet, path: path})
 		switch {
 		case err != nil || a.status == http.StatusNotFound || a.status == http.StatusGone ||
 			a.status == http.StatusForbidden:
 			return nil // as above
 		case a.status > 299 && a.status != http.StatusServiceUnavailable:
-			return t.errorf(lifecycle.Unknown,
-				"the BMC at %s accepted the command and failed with %d%s: check the machine before retrying", t.addr,
-				a.status, t.redactedErrorText(a))
+			return s.errorf(lifecycle.Unknown,
+				"the BMC at %s accepted the command and failed with %d%s: check the machine before retrying", s.addr,
+				a.status, s.redactedErrorText(a))
 		}
 		o, err := parseStrictJSONObject(a.body)
 		if err != nil && a.status == http.StatusAccepted {
@@ -156,9 +156,9 @@ func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) er
 		}
 		switch state := o.getString("TaskState"); state {
 		case "Exception", "Killed", "Cancelled":
-			return t.errorf(lifecycle.Unknown,
+			return s.errorf(lifecycle.Unknown,
 				"the BMC at %s accepted the command, and its task ended as %s: check the machine before retrying",
-				t.addr, state)
+				s.addr, state)
 		case "Completed":
 			return nil
 		}

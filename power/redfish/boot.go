@@ -41,11 +41,11 @@ func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boo
 
 // readBootOverride finds the override for the next boot. The settings object is read first if it
 // has accepted an override before; otherwise only if the System has none.
-func (t *session) readBootOverride(ctx context.Context, m resource) (power.Boot, error) {
+func (s *session) readBootOverride(ctx context.Context, m resource) (power.Boot, error) {
 	shown := m.jsonObject.getObject("Boot")
 	own, _ := decodeBootOverride(shown)
-	if settings := pendingSettingsLink(m); settings != "" && (t.usesSettingsObject || own.Device == power.DeviceNone) {
-		pending, err := t.readLinkedResource(ctx, settings)
+	if settings := pendingSettingsLink(m); settings != "" && (s.usesSettingsObject || own.Device == power.DeviceNone) {
+		pending, err := s.readLinkedResource(ctx, settings)
 		if err != nil && !isResourceMissing(err) {
 			return own, err
 		}
@@ -53,7 +53,7 @@ func (t *session) readBootOverride(ctx context.Context, m resource) (power.Boot,
 	}
 	kept, ok := decodeBootOverride(shown)
 	if !ok {
-		return kept, t.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", t.addr)
+		return kept, s.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", s.addr)
 	}
 	return kept, nil
 }
@@ -107,9 +107,9 @@ func decodeBootOverride(boot jsonObject) (b power.Boot, ok bool) {
 // bootPatch is the body of a PATCH. Missing fields stay unchanged.
 type bootPatch map[string]string
 
-func (o bootPatch) withoutField(name string) bootPatch {
+func (p bootPatch) withoutField(name string) bootPatch {
 	less := bootPatch{}
-	for k, v := range o {
+	for k, v := range p {
 		if k != name {
 			less[k] = v
 		}
@@ -187,32 +187,32 @@ type bootResource struct {
 	settings bool
 }
 
-func (t *session) bootPatchTargets(m resource) []bootResource {
+func (s *session) bootPatchTargets(m resource) []bootResource {
 	all := []bootResource{{path: m.path}}
 	if link := pendingSettingsLink(m); link != "" {
-		if path, err := resolveLocalLink(link, t.addr); err == nil {
+		if path, err := resolveLocalLink(link, s.addr); err == nil {
 			all = append(all, bootResource{path, true})
 		}
 	}
-	if t.usesSettingsObject {
+	if s.usesSettingsObject {
 		slices.Reverse(all) // the settings object worked last time
 	}
 	return all
 }
 
 // tryBootPatches tries the places and forms until the override can be read back.
-func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) error {
+func (s *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) error {
 	var refusals []string
 	accepted := false
-	for _, p := range t.bootPatchTargets(m) {
+	for _, p := range s.bootPatchTargets(m) {
 		shown := m.jsonObject.getObject("Boot")
 		if p.settings && b.Device == power.DeviceNone {
-			if pending, err := t.readResource(ctx, p.path); err == nil { // else the System's mode stands
+			if pending, err := s.readResource(ctx, p.path); err == nil { // else the System's mode stands
 				shown = applyPendingSettings(shown, pending.jsonObject.getObject("Boot"))
 			}
 		}
 		for _, o := range bootPatchVariants(b, shown) {
-			err := t.patchBootOverride(ctx, p.path, o)
+			err := s.patchBootOverride(ctx, p.path, o)
 			switch {
 			case err == nil:
 				accepted = true
@@ -226,8 +226,8 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 			default:
 				return err
 			}
-			if t.bootOverrideWasApplied(ctx, m, p, b) {
-				t.usesSettingsObject = p.settings
+			if s.bootOverrideWasApplied(ctx, m, p, b) {
+				s.usesSettingsObject = p.settings
 				return nil
 			}
 			break // the remaining forms are for BMCs that refuse this one
@@ -236,35 +236,35 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 	if accepted {
 		return nil
 	}
-	return t.errorf(lifecycle.Invalid, "the BMC refuses the boot override in every form, use another transport: %s",
+	return s.errorf(lifecycle.Invalid, "the BMC refuses the boot override in every form, use another transport: %s",
 		strings.Join(refusals, "; "))
 }
 
 // bootOverrideWasApplied reports whether the override can be read back.
-func (t *session) bootOverrideWasApplied(ctx context.Context, m resource, p bootResource, b power.Boot) bool {
-	r, err := t.readResource(ctx, p.path)
+func (s *session) bootOverrideWasApplied(ctx context.Context, m resource, p bootResource, b power.Boot) bool {
+	r, err := s.readResource(ctx, p.path)
 	kept, ok := decodeBootOverride(applyPendingSettings(m.jsonObject.getObject("Boot"), r.jsonObject.getObject("Boot")))
 	return err == nil && ok && kept.Matches(b)
 }
 
 // patchBootOverride writes an override, with an ETag if the BMC requires one (DSP0266, ETags).
-func (t *session) patchBootOverride(ctx context.Context, path string, o bootPatch) error {
+func (s *session) patchBootOverride(ctx context.Context, path string, o bootPatch) error {
 	const what = "the boot override"
 	r := request{method: http.MethodPatch, path: path, body: map[string]any{"Boot": o}}
-	a, err := t.sendCommand(ctx, what, r)
+	a, err := s.sendCommand(ctx, what, r)
 	if !requiresETag(a) {
 		return err
 	}
-	now, readErr := t.readResource(ctx, path)
+	now, readErr := s.readResource(ctx, path)
 	if readErr != nil || now.etag == "" {
 		return err
 	}
 	r.ifMatch = now.etag
-	if a, err = t.sendCommand(ctx, what, r); !requiresETag(a) || !strings.HasPrefix(now.etag, "W/") {
+	if a, err = s.sendCommand(ctx, what, r); !requiresETag(a) || !strings.HasPrefix(now.etag, "W/") {
 		return err
 	}
 	r.ifMatch = strings.TrimPrefix(now.etag, "W/")
-	_, err = t.sendCommand(ctx, what, r)
+	_, err = s.sendCommand(ctx, what, r)
 	return err
 }
 

@@ -25,24 +25,24 @@ type cachingCredentials struct {
 	forgot []string
 }
 
-func (m *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if cred, ok := m.kept[what]; ok {
+func (c *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if cred, ok := c.kept[what]; ok {
 		return cred, nil
 	}
-	cred, err := m.source.Credential(ctx, what)
+	cred, err := c.source.Credential(ctx, what)
 	if err == nil {
-		m.kept[what] = cred
+		c.kept[what] = cred
 	}
 	return cred, err
 }
 
-func (m *cachingCredentials) Invalidate(what string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.forgot = append(m.forgot, what)
-	delete(m.kept, what)
+func (c *cachingCredentials) Invalidate(what string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forgot = append(c.forgot, what)
+	delete(c.kept, what)
 }
 
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the

@@ -102,4 +102,4 @@ type hijackableRecorder struct {
 	conn net.Conn
 }
 
-func (w hijackableRecorder) Hijack() (net.Conn, *bufio.ReadWriter, error) { return w.conn, nil, nil }
+func (r hijackableRecorder) Hijack() (net.Conn, *bufio.ReadWriter, error) { return r.conn, nil, nil }

@@ -45,15 +45,15 @@ type countingCredentials struct {
 	respond func(n int) (lifecycle.Credential, error)
 }
 
-func (v *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.asked++
+func (c *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.asked++
 	if !strings.HasPrefix(what, "bmc/x3000c0s") {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", what)
 	}
-	if v.respond != nil {
-		return v.respond(v.asked)
+	if c.respond != nil {
+		return c.respond(c.asked)
 	}
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
@@ -121,10 +121,10 @@ func newBMCFixture(
 }
 
 // requestsWithMethod returns the requests with one of these methods.
-func (r *bmcFixture) requestsWithMethod(methods ...string) (out []redfishserver.Event) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, e := range r.seen {
+func (f *bmcFixture) requestsWithMethod(methods ...string) (out []redfishserver.Event) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, e := range f.seen {
 		if slices.Contains(methods, e.Method) {
 			out = append(out, e)
 		}
@@ -133,8 +133,8 @@ func (r *bmcFixture) requestsWithMethod(methods ...string) (out []redfishserver.
 }
 
 // receivedResetTypes returns the ResetTypes that arrived.
-func (r *bmcFixture) receivedResetTypes() (out []string) {
-	for _, e := range r.requestsWithMethod("POST") {
+func (f *bmcFixture) receivedResetTypes() (out []string) {
+	for _, e := range f.requestsWithMethod("POST") {
 		if e.Reset != "" {
 			out = append(out, e.Reset)
 		}

@@ -66,17 +66,17 @@ func asTransportError(err error) *transportError {
 }
 
 // sendOnce sends one request without retries. An error is a *transportError.
-func (t *session) sendOnce(ctx context.Context, r request) (response, error) {
+func (s *session) sendOnce(ctx context.Context, r request) (response, error) {
 	var connected, old atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) {
 		connected.Store(true)
 		old.Store(i.Reused)
 	}}
-	req, err := t.buildRequest(httptrace.WithClientTrace(ctx, trace), r)
+	req, err := s.buildRequest(httptrace.WithClientTrace(ctx, trace), r)
 	if err != nil {
 		return response{}, &transportError{err: err}
 	}
-	resp, err := t.client.Do(req)
+	resp, err := s.client.Do(req)
 	if err != nil {
 		for ue := (*url.Error)(nil); errors.As(err, &ue); {
 			err = ue.Err // drop the URL, which the caller's message has already
@@ -84,13 +84,13 @@ func (t *session) sendOnce(ctx context.Context, r request) (response, error) {
 		// A custom RoundTripper may not call the trace hooks: then assume that the request was
 		// sent.
 		return response{}, &transportError{
-			err: err, sent: connected.Load() || t.transport == nil, reusedConn: old.Load(),
+			err: err, sent: connected.Load() || s.transport == nil, reusedConn: old.Load(),
 		}
 	}
 	defer resp.Body.Close()
 	a := response{status: resp.StatusCode, header: resp.Header}
-	a.body, err = io.ReadAll(io.LimitReader(resp.Body, t.cfg.MaxBody+1))
-	if err == nil && int64(len(a.body)) > t.cfg.MaxBody {
+	a.body, err = io.ReadAll(io.LimitReader(resp.Body, s.cfg.MaxBody+1))
+	if err == nil && int64(len(a.body)) > s.cfg.MaxBody {
 		err = errTooLarge
 	}
 	if err != nil && r.method == http.MethodGet {
@@ -99,7 +99,7 @@ func (t *session) sendOnce(ctx context.Context, r request) (response, error) {
 	return a, nil // the status is the response to a command, even without a body
 }
 
-func (t *session) buildRequest(ctx context.Context, r request) (*http.Request, error) {
+func (s *session) buildRequest(ctx context.Context, r request) (*http.Request, error) {
 	var body io.Reader
 	if r.body != nil {
 		data, err := json.Marshal(r.body)
@@ -108,7 +108,7 @@ func (t *session) buildRequest(ctx context.Context, r request) (*http.Request, e
 		}
 		body = bytes.NewReader(data)
 	}
-	req, err := http.NewRequestWithContext(ctx, r.method, "https://"+t.addr+r.path, body)
+	req, err := http.NewRequestWithContext(ctx, r.method, "https://"+s.addr+r.path, body)
 	if err != nil {
 		return nil, errors.New("the request is malformed")
 	}
@@ -122,20 +122,20 @@ func (t *session) buildRequest(ctx context.Context, r request) (*http.Request, e
 	}
 	switch {
 	case r.anonymous:
-	case t.token != "":
-		req.Header.Set("X-Auth-Token", t.token)
+	case s.token != "":
+		req.Header.Set("X-Auth-Token", s.token)
 	default:
-		req.SetBasicAuth(t.cred.Username, t.cred.Password.Reveal())
+		req.SetBasicAuth(s.cred.Username, s.cred.Password.Reveal())
 	}
 	return req, nil
 }
 
 // getJSONObject reads a resource, and retries when the BMC is busy.
-func (t *session) getJSONObject(ctx context.Context, path string) (jsonObject, response, error) {
-	return t.getWithRetry(ctx, request{method: http.MethodGet, path: path}, t.sendAuthenticated)
+func (s *session) getJSONObject(ctx context.Context, path string) (jsonObject, response, error) {
+	return s.getWithRetry(ctx, request{method: http.MethodGet, path: path}, s.sendAuthenticated)
 }
 
-func (t *session) getWithRetry(
+func (s *session) getWithRetry(
 	ctx context.Context, r request, send func(context.Context, request) (response, error),
 ) (o jsonObject, a response, err error) {
 	pause := initialBackoff
@@ -148,19 +148,19 @@ func (t *session) getWithRetry(
 	}
 	switch {
 	case err != nil:
-		return nil, a, t.noResponseError(ctx, "return "+r.path, err)
+		return nil, a, s.noResponseError(ctx, "return "+r.path, err)
 	case a.status < 200 || a.status > 299:
-		return nil, a, t.statusError("return "+r.path, a, false)
+		return nil, a, s.statusError("return "+r.path, a, false)
 	}
 	if media, _, err := mime.ParseMediaType(a.header.Get("Content-Type")); err == nil && media != "application/json" {
-		return nil, a, t.errorf(lifecycle.Invalid,
-			"the BMC at %s responded to %s with %s instead of JSON: check that this is its address", t.addr, r.path,
+		return nil, a, s.errorf(lifecycle.Invalid,
+			"the BMC at %s responded to %s with %s instead of JSON: check that this is its address", s.addr, r.path,
 			sanitizeLine(media))
 	}
 	if o, err = parseStrictJSONObject(a.body); err != nil {
-		return nil, a, t.errorf(lifecycle.Invalid,
+		return nil, a, s.errorf(lifecycle.Invalid,
 			"the BMC at %s, asked for %s: %w: check that this is its address, or upgrade its firmware",
-			t.addr, r.path, err)
+			s.addr, r.path, err)
 	}
 	return o, a, nil
 }
@@ -175,8 +175,8 @@ func shouldRetryRead(a response, err error) bool {
 }
 
 // retryAfter returns the pause that the BMC asks for, up to maxRetryAfter.
-func (a response) retryAfter() time.Duration {
-	s, err := strconv.Atoi(a.header.Get("Retry-After"))
+func (r response) retryAfter() time.Duration {
+	s, err := strconv.Atoi(r.header.Get("Retry-After"))
 	if err != nil || s < 0 {
 		return 0
 	}
@@ -192,20 +192,20 @@ func sleepIfTimeRemains(ctx context.Context, d time.Duration) bool {
 }
 
 // sendCommand sends a command once. If the BMC refuses it, the response is returned with the error.
-func (t *session) sendCommand(ctx context.Context, what string, r request) (response, error) {
-	a, err := t.sendAuthenticated(ctx, r)
+func (s *session) sendCommand(ctx context.Context, what string, r request) (response, error) {
+	a, err := s.sendAuthenticated(ctx, r)
 	l := asTransportError(err)
 	switch {
 	case l != nil && l.sent:
-		return a, t.errorf(lifecycle.Unknown,
+		return a, s.errorf(lifecycle.Unknown,
 			"%s was sent to the BMC at %s and got no response; check the machine before retrying: %w",
-			what, t.addr, l.err)
+			what, s.addr, l.err)
 	case err != nil:
-		return a, t.noResponseError(ctx, "accept "+what, err)
+		return a, s.noResponseError(ctx, "accept "+what, err)
 	case a.status >= 200 && a.status <= 299:
 		return a, nil
 	}
-	return a, t.statusError("accept "+what, a, true)
+	return a, s.statusError("accept "+what, a, true)
 }
 
 // isCertificateError reports whether the BMC's certificate was refused.
@@ -216,37 +216,37 @@ func isCertificateError(err error) bool {
 
 // noResponseError returns the error for a read without a response, or for a request that was not
 // sent.
-func (t *session) noResponseError(ctx context.Context, what string, err error) error {
+func (s *session) noResponseError(ctx context.Context, what string, err error) error {
 	var e *lifecycle.Error
 	switch {
 	case errors.As(err, &e):
 		return err
 	case isCertificateError(err):
-		return t.errorf(lifecycle.Denied,
+		return s.errorf(lifecycle.Denied,
 			"the BMC at %s has an untrusted certificate, nothing was sent: set Config.Roots, or verify its "+
-				"fingerprint and add it to Config.Pins: %w", t.addr, err)
+				"fingerprint and add it to Config.Pins: %w", s.addr, err)
 	case errors.Is(err, errTooLarge):
-		return t.errorf(lifecycle.Invalid, "the BMC at %s was asked to %s: %w: check that this is its address",
-			t.addr, what, err)
+		return s.errorf(lifecycle.Invalid, "the BMC at %s was asked to %s: %w: check that this is its address",
+			s.addr, what, err)
 	case ctx.Err() != nil:
-		return t.errorf(lifecycle.Unavailable,
+		return s.errorf(lifecycle.Unavailable,
 			"the BMC at %s did not %s in time: check its network, and whether Redfish is enabled: %w",
-			t.addr, what, err)
+			s.addr, what, err)
 	}
-	return t.errorf(lifecycle.Unavailable,
+	return s.errorf(lifecycle.Unavailable,
 		"the BMC at %s did not %s: check its address, its network, and whether Redfish is enabled: %w",
-		t.addr, what, err)
+		s.addr, what, err)
 }
 
 // statusError returns the error for a response with an error status.
-func (t *session) statusError(what string, a response, command bool) error {
+func (s *session) statusError(what string, a response, command bool) error {
 	kind := a.errorKind(command)
 	how := "refuses to"
 	if kind == lifecycle.Unknown {
 		how = "does not say whether it did"
 	}
 	status := fmt.Sprintf("%d %s", a.status, http.StatusText(a.status))
-	return t.errorf(kind, "the BMC at %s %s %s: %s%s%s", t.addr, how, what, status, t.redactedErrorText(a),
+	return s.errorf(kind, "the BMC at %s %s %s: %s%s%s", s.addr, how, what, status, s.redactedErrorText(a),
 		adviceForErrorKind(kind))
 }
 
@@ -264,11 +264,11 @@ func adviceForErrorKind(kind lifecycle.Kind) string {
 
 // errorKind returns the error kind of a status, for a read or for a command. Some statuses leave
 // open whether a command was executed.
-func (a response) errorKind(command bool) lifecycle.Kind {
-	if kind := a.temporaryRefusalKind(); kind != "" {
+func (r response) errorKind(command bool) lifecycle.Kind {
+	if kind := r.temporaryRefusalKind(); kind != "" {
 		return kind
 	}
-	switch a.status {
+	switch r.status {
 	case http.StatusUnauthorized:
 		return lifecycle.Unauthenticated
 	case http.StatusForbidden:
@@ -284,15 +284,15 @@ func (a response) errorKind(command bool) lifecycle.Kind {
 	case http.StatusNotImplemented:
 		return lifecycle.Invalid
 	case http.StatusServiceUnavailable:
-		if command && a.header.Get("Retry-After") == "" {
+		if command && r.header.Get("Retry-After") == "" {
 			return lifecycle.Unknown // the backend of the BMC's web server may have executed the command
 		}
 		return lifecycle.Unavailable
 	}
 	switch {
-	case a.status >= 500 && command:
+	case r.status >= 500 && command:
 		return lifecycle.Unknown
-	case a.status >= 500:
+	case r.status >= 500:
 		return lifecycle.Unavailable
 	}
 	return lifecycle.Invalid
@@ -305,8 +305,8 @@ type errorMessage struct{ id, text string }
 func (m errorMessage) shortID() string { return m.id[strings.LastIndex(m.id, ".")+1:] }
 
 // errorMessages returns the messages in a BMC's error response.
-func (a response) errorMessages() (all []errorMessage) {
-	o, err := parseStrictJSONObject(a.body)
+func (r response) errorMessages() (all []errorMessage) {
+	o, err := parseStrictJSONObject(r.body)
 	if err != nil {
 		return nil
 	}
@@ -327,8 +327,8 @@ func (a response) errorMessages() (all []errorMessage) {
 }
 
 // hasMessageID reports whether one of the messages has one of these IDs, in any registry.
-func (a response) hasMessageID(ids ...string) bool {
-	for _, m := range a.errorMessages() {
+func (r response) hasMessageID(ids ...string) bool {
+	for _, m := range r.errorMessages() {
 		if slices.Contains(ids, m.shortID()) {
 			return true
 		}
@@ -337,25 +337,25 @@ func (a response) hasMessageID(ids ...string) bool {
 }
 
 // isSessionLimitReached reports whether the BMC has no free session.
-func (a response) isSessionLimitReached() bool {
-	return a.hasMessageID("SessionLimitExceeded", "CreateLimitReachedForResource")
+func (r response) isSessionLimitReached() bool {
+	return r.hasMessageID("SessionLimitExceeded", "CreateLimitReachedForResource")
 }
 
 // redactedErrorText returns the BMC's own error text, without secrets.
-func (t *session) redactedErrorText(a response) string {
+func (s *session) redactedErrorText(a response) string {
 	var words []string
 	for _, m := range a.errorMessages() {
-		if s := strings.TrimSpace(m.text); s != "" {
-			words = append(words, s)
+		if trimmed := strings.TrimSpace(m.text); trimmed != "" {
+			words = append(words, trimmed)
 		} else if m.id != "" {
 			words = append(words, m.id)
 		}
 	}
 	text := strings.Join(words, " ")
-	basic := base64.StdEncoding.EncodeToString([]byte(t.cred.Username + ":" + t.cred.Password.Reveal()))
-	for _, secret := range []string{basic, t.cred.Password.Reveal(), t.token, a.header.Get("X-Auth-Token")} {
+	basic := base64.StdEncoding.EncodeToString([]byte(s.cred.Username + ":" + s.cred.Password.Reveal()))
+	for _, secret := range []string{basic, s.cred.Password.Reveal(), s.token, a.header.Get("X-Auth-Token")} {
 		if secret != "" {
-			text = strings.ReplaceAll(text, secret, t.cred.Password.String())
+			text = strings.ReplaceAll(text, secret, s.cred.Password.String())
 		}
 	}
 	if text = sanitizeLine(text); text != "" {

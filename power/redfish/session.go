@@ -61,8 +61,8 @@ func (c *Controller) withSession(
 	return err
 }
 
-func (t *session) errorf(kind lifecycle.Kind, format string, args ...any) error {
-	return lifecycle.Wrap(kind.Errorf(format, args...), t.bmc.String())
+func (s *session) errorf(kind lifecycle.Kind, format string, args ...any) error {
+	return lifecycle.Wrap(kind.Errorf(format, args...), s.bmc.String())
 }
 
 func validateUsername(name string, c lifecycle.Credential) error {
@@ -74,57 +74,57 @@ func validateUsername(name string, c lifecycle.Credential) error {
 
 // sendAuthenticated sends a request with authentication. Once the credential has been refused for
 // good, the operation sends nothing more, because further attempts could lock the user out.
-func (t *session) sendAuthenticated(ctx context.Context, r request) (response, error) {
-	if t.refusal != nil {
-		return response{}, t.refusal
+func (s *session) sendAuthenticated(ctx context.Context, r request) (response, error) {
+	if s.refusal != nil {
+		return response{}, s.refusal
 	}
 
-	a, err := t.sendWithLogin(ctx, r)
+	a, err := s.sendWithLogin(ctx, r)
 	if err == nil && a.status == http.StatusUnauthorized {
-		a, err = t.retryAfter401(ctx, r, a)
+		a, err = s.retryAfter401(ctx, r, a)
 	}
 	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-		t.refusal = err
+		s.refusal = err
 	}
 	if err != nil {
 		return response{}, err
 	}
 
 	if a.status >= 200 && a.status <= 299 { // a busy BMC sends other statuses before it authenticates
-		t.cred.MarkAccepted()
-		t.auth = Basic
-		if t.token != "" {
-			t.auth = Session
+		s.cred.MarkAccepted()
+		s.auth = Basic
+		if s.token != "" {
+			s.auth = Session
 		}
 	}
 	return a, nil
 }
 
 // sendWithLogin sends a request, and opens a session for it if the BMC needs one.
-func (t *session) sendWithLogin(ctx context.Context, r request) (response, error) {
-	if t.token != "" {
-		return t.sendOnce(ctx, r)
+func (s *session) sendWithLogin(ctx context.Context, r request) (response, error) {
+	if s.token != "" {
+		return s.sendOnce(ctx, r)
 	}
 
-	if t.authMethod() == Basic {
-		a, err := t.sendOnce(ctx, r)
-		isMethodKnown := t.cfg.Auth != "" || t.auth != ""
+	if s.authMethod() == Basic {
+		a, err := s.sendOnce(ctx, r)
+		isMethodKnown := s.cfg.Auth != "" || s.auth != ""
 		wantsSession := a.status == http.StatusUnauthorized && !offersBasic(a.header)
 		if isMethodKnown || !wantsSession {
 			return a, err
 		}
 	}
 
-	if err := t.loginWithRetry(ctx); err != nil {
+	if err := s.loginWithRetry(ctx); err != nil {
 		return response{}, err
 	}
-	return t.sendOnce(ctx, r)
+	return s.sendOnce(ctx, r)
 }
 
 // retryAfter401 repeats a rejected request once, if that may help. This is safe for commands too: a
 // 401 means that the request was not applied (RFC 9110, section 15.5.2).
-func (t *session) retryAfter401(ctx context.Context, r request, rejection response) (response, error) {
-	if err := t.renewAuthentication(ctx, rejection); err != nil {
+func (s *session) retryAfter401(ctx context.Context, r request, rejection response) (response, error) {
+	if err := s.renewAuthentication(ctx, rejection); err != nil {
 		return response{}, err
 	}
 	if r.method == http.MethodPost { // a reset, for which Do checked the lease before this delay
@@ -133,54 +133,54 @@ func (t *session) retryAfter401(ctx context.Context, r request, rejection respon
 		}
 	}
 
-	a, err := t.sendOnce(ctx, r)
+	a, err := s.sendOnce(ctx, r)
 	if err == nil && a.status == http.StatusUnauthorized {
-		return response{}, t.unauthenticatedError(a)
+		return response{}, s.unauthenticatedError(a)
 	}
 	return a, err
 }
 
 // authMethod returns the authentication method of the next request.
-func (t *session) authMethod() Auth {
+func (s *session) authMethod() Auth {
 	switch {
-	case t.cfg.Auth != "":
-		return t.cfg.Auth
-	case t.auth != "":
-		return t.auth
+	case s.cfg.Auth != "":
+		return s.cfg.Auth
+	case s.auth != "":
+		return s.auth
 	}
 	return Basic
 }
 
 // renewAuthentication prepares the retry of a request that got a 401.
-func (t *session) renewAuthentication(ctx context.Context, a response) error {
-	if t.token == "" {
-		return t.preparePasswordRetry(ctx, t.unauthenticatedError(a))
+func (s *session) renewAuthentication(ctx context.Context, a response) error {
+	if s.token == "" {
+		return s.preparePasswordRetry(ctx, s.unauthenticatedError(a))
 	}
 
 	// The session has probably expired. If the 401 was spurious, the session still uses one of the
 	// BMC's few slots.
-	t.logout(ctx)
-	return t.loginWithRetry(ctx)
+	s.logout(ctx)
+	return s.loginWithRetry(ctx)
 }
 
 // loginWithRetry opens a session, and repeats a refused login once if that may help.
-func (t *session) loginWithRetry(ctx context.Context) error {
-	refused := t.login(ctx)
+func (s *session) loginWithRetry(ctx context.Context) error {
+	refused := s.login(ctx)
 	if lifecycle.KindOf(refused) != lifecycle.Unauthenticated {
 		return refused
 	}
-	if err := t.preparePasswordRetry(ctx, refused); err != nil {
+	if err := s.preparePasswordRetry(ctx, refused); err != nil {
 		return err
 	}
-	return t.login(ctx)
+	return s.login(ctx)
 }
 
 // preparePasswordRetry returns nil if another attempt may succeed, and refused otherwise. It may
 // succeed if there is a newer password, or if the BMC has accepted this one until now: some BMCs
 // occasionally reject a correct password (dell/iDRAC-Redfish-Scripting, issue 383).
-func (t *session) preparePasswordRetry(ctx context.Context, refused error) error {
-	hasWorked := t.cred.WasAccepted()
-	if t.cred.RefetchAfterRejection(ctx) {
+func (s *session) preparePasswordRetry(ctx context.Context, refused error) error {
+	hasWorked := s.cred.WasAccepted()
+	if s.cred.RefetchAfterRejection(ctx) {
 		return nil
 	}
 	if !hasWorked {
@@ -192,19 +192,19 @@ func (t *session) preparePasswordRetry(ctx context.Context, refused error) error
 		pause = min(pause, time.Until(end)/2) // leaves time for the retry
 	}
 	if err := clock.Sleep(ctx, pause); err != nil {
-		return t.errorf(lifecycle.Unavailable,
+		return s.errorf(lifecycle.Unavailable,
 			"the BMC at %s rejected a password that it had accepted, and no time was left to retry: try again: %w",
-			t.addr, err)
+			s.addr, err)
 	}
 	return nil
 }
 
 // unauthenticatedError returns the error for a refused user or password.
-func (t *session) unauthenticatedError(a response) error {
-	t.cred.Invalidate()
-	return t.errorf(lifecycle.Unauthenticated,
+func (s *session) unauthenticatedError(a response) error {
+	s.cred.Invalidate()
+	return s.errorf(lifecycle.Unauthenticated,
 		"the BMC at %s does not know user %q, or not with this password%s: check the credential bmc/%s",
-		t.addr, t.cred.Username, t.redactedErrorText(a), t.bmc)
+		s.addr, s.cred.Username, s.redactedErrorText(a), s.bmc)
 }
 
 // offersBasic reports whether a 401 offers basic authentication.
@@ -218,55 +218,55 @@ func offersBasic(h http.Header) bool {
 }
 
 // login opens a session (DSP0266, Session login).
-func (t *session) login(ctx context.Context) error {
-	path := t.sessionsPath
+func (s *session) login(ctx context.Context) error {
+	path := s.sessionsPath
 	if path == "" {
-		if err := t.discoverServicePaths(ctx); err != nil {
+		if err := s.discoverServicePaths(ctx); err != nil {
 			return err
 		}
-		path = t.sessionsPath
+		path = s.sessionsPath
 	}
 	r := request{method: http.MethodPost, path: path, anonymous: true,
-		body: map[string]string{"UserName": t.cred.Username, "Password": t.cred.Password.Reveal()}}
-	a, err := t.sendOnce(ctx, r)
+		body: map[string]string{"UserName": s.cred.Username, "Password": s.cred.Password.Reveal()}}
+	a, err := s.sendOnce(ctx, r)
 	if l := asTransportError(err); l != nil && l.reusedConn {
-		a, err = t.sendOnce(ctx, r) // the BMC had closed the idle connection; a superfluous session expires
+		a, err = s.sendOnce(ctx, r) // the BMC had closed the idle connection; a superfluous session expires
 	}
 	switch {
 	case err != nil:
-		return t.noResponseError(ctx, "open a session", err)
+		return s.noResponseError(ctx, "open a session", err)
 	case a.status == http.StatusUnauthorized || a.status == http.StatusForbidden ||
 		a.status == http.StatusBadRequest && !a.isSessionLimitReached() && a.temporaryRefusalKind() == "":
-		return t.unauthenticatedError(a)
+		return s.unauthenticatedError(a)
 	case a.status < 200 || a.status > 299 || a.isSessionLimitReached():
-		return t.errorf(lifecycle.Unavailable,
+		return s.errorf(lifecycle.Unavailable,
 			"the BMC at %s refuses a new session (%d)%s: close an unused session, or wait for one to expire",
-			t.addr, a.status, t.redactedErrorText(a))
+			s.addr, a.status, s.redactedErrorText(a))
 	}
 	link := a.header.Get("Location")
 	if o, err := parseStrictJSONObject(a.body); link == "" && err == nil {
 		link = o.getString("@odata.id")
 	}
-	session, err := resolveLocalLink(link, t.addr)
+	session, err := resolveLocalLink(link, s.addr)
 	token := a.header.Get("X-Auth-Token")
 	if err != nil || token == "" {
-		return t.errorf(lifecycle.Invalid,
+		return s.errorf(lifecycle.Invalid,
 			"the BMC at %s opened a session without returning its token or location: use Config.Auth basic, or "+
-				"upgrade its firmware", t.addr)
+				"upgrade its firmware", s.addr)
 	}
-	t.token, t.sessionPath = token, session
-	t.cred.MarkAccepted()
+	s.token, s.sessionPath = token, session
+	s.cred.MarkAccepted()
 	return nil
 }
 
 // logout ends the session, if there is one, even if ctx has ended. A failure is ignored, because
 // the session expires anyway.
-func (t *session) logout(ctx context.Context) {
-	if t.token == "" {
+func (s *session) logout(ctx context.Context) {
+	if s.token == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
-	_, _ = t.sendOnce(ctx, request{method: http.MethodDelete, path: t.sessionPath})
-	t.token, t.sessionPath = "", ""
+	_, _ = s.sendOnce(ctx, request{method: http.MethodDelete, path: s.sessionPath})
+	s.token, s.sessionPath = "", ""
 }

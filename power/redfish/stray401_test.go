@@ -31,8 +31,8 @@ func forEachAuth(t *testing.T, test func(t *testing.T, sessionOnly bool)) {
 }
 
 // count401s returns how many requests the BMC has answered with 401.
-func (r *bmcFixture) count401s() (count int) {
-	for _, e := range r.requestsWithMethod("GET", "POST", "PATCH", "DELETE") {
+func (f *bmcFixture) count401s() (count int) {
+	for _, e := range f.requestsWithMethod("GET", "POST", "PATCH", "DELETE") {
 		if e.Status == http.StatusUnauthorized {
 			count++
 		}

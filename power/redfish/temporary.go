@@ -31,11 +31,11 @@ var temporaryRefusals = map[string]lifecycle.Kind{
 }
 
 // temporaryRefusalKind returns the kind of a response in temporaryRefusals, or "".
-func (a response) temporaryRefusalKind() lifecycle.Kind {
-	if a.status == http.StatusUnauthorized || a.status == http.StatusLocked {
+func (r response) temporaryRefusalKind() lifecycle.Kind {
+	if r.status == http.StatusUnauthorized || r.status == http.StatusLocked {
 		return "" // a retry could lock the user out, and a lock is not temporary
 	}
-	for _, m := range a.errorMessages() {
+	for _, m := range r.errorMessages() {
 		if kind := temporaryRefusals[m.shortID()]; kind != "" {
 			return kind
 		}

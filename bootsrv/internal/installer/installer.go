@@ -81,12 +81,12 @@ func parseOS(asked string) (string, error) {
 	return "", lifecycle.Invalid.Errorf("the os must be one of rhel, debian, cumulus, sonic, with or without a version")
 }
 
-// String returns m in the form of the request's parameters.
-func (m Target) String() string { return "cpu=" + m.CPU + " os=" + m.OS + " pkg=" + m.PackageType }
+// String returns t in the form of the request's parameters.
+func (t Target) String() string { return "cpu=" + t.CPU + " os=" + t.OS + " pkg=" + t.PackageType }
 
 // NativePackageType returns the package type of the machine's system.
-func (m Target) NativePackageType() string {
-	if m.OS == "rhel" {
+func (t Target) NativePackageType() string {
+	if t.OS == "rhel" {
 		return packages.RPM
 	}
 	return packages.Deb

@@ -106,12 +106,12 @@ type redactedError struct {
 	secret []string
 }
 
-func (w *redactedError) Error() string {
-	text := w.err.Error()
-	for _, s := range w.secret {
+func (e *redactedError) Error() string {
+	text := e.err.Error()
+	for _, s := range e.secret {
 		text = lifecycle.NewSecret(s).Redact(text)
 	}
 	return text
 }
 
-func (w *redactedError) Unwrap() error { return w.err }
+func (e *redactedError) Unwrap() error { return e.err }

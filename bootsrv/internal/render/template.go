@@ -314,10 +314,10 @@ type limitedBuffer struct {
 
 var _ io.Writer = (*limitedBuffer)(nil)
 
-func (w *limitedBuffer) Write(p []byte) (int, error) {
-	if w.left -= int64(len(p)); w.left < 0 {
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	if b.left -= int64(len(p)); b.left < 0 {
 		return 0, errTooLarge
 	}
-	w.data = append(w.data, p...)
+	b.data = append(b.data, p...)
 	return len(p), nil
 }

@@ -48,21 +48,21 @@ func decodeCRUSStatus(t require.TestingT, response reply, code int) (s api.CrusS
 
 // runCRUSUpgrade sends crusRequestBody once, and returns the reply and the session when it has
 // ended. One node fails.
-func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended api.CrusStatus) {
-	nodes := r.lab.Cluster().Compute()
+func (sf *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended api.CrusStatus) {
+	nodes := sf.lab.Cluster().Compute()
 	const key = "upgrade"
-	c, ok := r.changes[key]
+	c, ok := sf.changes[key]
 	if !ok {
 		nodes.SetBootFault(nodes.Nodes()[3], memcompute.NotConfigured)
-		c.reply = r.sendRequest(r.admin, "POST", "/apis/crus/session", crusRequestBody)
-		if r.changes == nil {
-			r.changes = map[string]nodeChange{}
+		c.reply = sf.sendRequest(sf.admin, "POST", "/apis/crus/session", crusRequestBody)
+		if sf.changes == nil {
+			sf.changes = map[string]nodeChange{}
 		}
-		r.changes[key] = c
+		sf.changes[key] = c
 	}
 	id := decodeCRUSStatus(t, c.reply, 201).UpgradeID
 	for end := time.Now().Add(time.Minute); !ended.Completed; time.Sleep(20 * time.Millisecond) {
-		ended = decodeCRUSStatus(t, r.sendRequest(r.read, "GET", "/session/"+id, ""), 200)
+		ended = decodeCRUSStatus(t, sf.sendRequest(sf.read, "GET", "/session/"+id, ""), 200)
 		require.True(t, time.Now().Before(end), "the session did not end: %q", ended.Messages)
 	}
 	require.Equal(t, nodes.Nodes()[3:4], nodes.GroupMembers("compute-failed"), "%q", ended.Messages)

@@ -31,36 +31,36 @@ type recordingPlugins struct {
 	broken string
 }
 
-func (n *recordingPlugins) Copy(_ context.Context, url string, w io.Writer, _ int64) error {
+func (p *recordingPlugins) Copy(_ context.Context, url string, w io.Writer, _ int64) error {
 	_, err := io.WriteString(w, url)
 	return err
 }
 
-func (n *recordingPlugins) newAction(name string, phase ncn.Phase) ncn.Action {
+func (p *recordingPlugins) newAction(name string, phase ncn.Phase) ncn.Action {
 	record := func(_ context.Context, t ncn.Task) error {
 		text := strings.TrimSpace(t.Name + " " + t.Node.Name)
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if n.broken == text {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.broken == text {
 			return lifecycle.Precondition.Errorf("%s is broken", text)
 		}
-		n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["campaign"], " ", t.Params["bundle"]))
+		p.did = append(p.did, fmt.Sprint(text, " ", t.Metadata["campaign"], " ", t.Params["bundle"]))
 		return nil
 	}
 	return ncn.Action{Name: name, Phase: phase, Applies: ncn.OnRequest, Do: ncn.Func(record)}
 }
 
-func (n *recordingPlugins) failOn(what string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.broken = what
+func (p *recordingPlugins) failOn(what string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.broken = what
 }
 
 // fenixActions returns the plug-ins in fenixRequestBody.
-func (n *recordingPlugins) fenixActions() []ncn.Action {
+func (p *recordingPlugins) fenixActions() []ncn.Action {
 	return []ncn.Action{
-		n.newAction("prepare", ncn.BeforeJob), n.newAction("patch_os", ncn.Drained),
-		n.newAction("flash_bios", ncn.Drained), n.newAction("finalize", ncn.AfterJob),
+		p.newAction("prepare", ncn.BeforeJob), p.newAction("patch_os", ncn.Drained),
+		p.newAction("flash_bios", ncn.Drained), p.newAction("finalize", ncn.AfterJob),
 	}
 }
 
@@ -115,50 +115,50 @@ const fenixRequestBody = `{
 	]
 }`
 
-func (r *serverFixture) runSessionLifecycle(t require.TestingT) session {
-	if r.lived != nil {
-		require.NotEmpty(t, r.lived.gone.body, "the session did not live through")
-		return *r.lived
+func (sf *serverFixture) runSessionLifecycle(t require.TestingT) session {
+	if sf.lived != nil {
+		require.NotEmpty(t, sf.lived.gone.body, "the session did not live through")
+		return *sf.lived
 	}
 	s := &session{}
-	r.lived = s
-	r.notes.failOn("patch_os " + host2)
-	s.created = r.sendRequest(r.admin, "POST", "/v1/maintenance/", fenixRequestBody)
+	sf.lived = s
+	sf.notes.failOn("patch_os " + host2)
+	s.created = sf.sendRequest(sf.admin, "POST", "/v1/maintenance/", fenixRequestBody)
 	var response struct {
 		ID string `json:"session_id"`
 	}
 	require.NoError(t, json.Unmarshal([]byte(s.created.body), &response), s.created.body)
 	s.id = response.ID
 	path := "/v1/maintenance/" + s.id + "/"
-	s.failed = r.waitForSession(t, s)
-	s.listed = r.sendRequest(r.read, "GET", "/v1/maintenance/", "")
-	r.notes.failOn("finalize")
-	s.updated = r.sendRequest(r.admin, "PUT", path, `{"metadata": {"campaign": "autumn", "version": 1.10}}`)
-	r.waitForSession(t, s)
-	r.notes.failOn("")
-	s.continued = r.sendRequest(r.admin, "PUT", path, `{}`)
-	s.done = r.waitForSession(t, s)
-	files, err := os.ReadDir(r.folder + "/maintenance-" + s.id)
+	s.failed = sf.waitForSession(t, s)
+	s.listed = sf.sendRequest(sf.read, "GET", "/v1/maintenance/", "")
+	sf.notes.failOn("finalize")
+	s.updated = sf.sendRequest(sf.admin, "PUT", path, `{"metadata": {"campaign": "autumn", "version": 1.10}}`)
+	sf.waitForSession(t, s)
+	sf.notes.failOn("")
+	s.continued = sf.sendRequest(sf.admin, "PUT", path, `{}`)
+	s.done = sf.waitForSession(t, s)
+	files, err := os.ReadDir(sf.folder + "/maintenance-" + s.id)
 	require.NoError(t, err)
 	for _, f := range files {
 		s.files = append(s.files, f.Name())
 	}
-	s.did = r.notes.did
-	s.deleted = r.sendRequest(r.admin, "DELETE", path, "")
-	s.gone = r.sendRequest(r.read, "GET", path, "")
+	s.did = sf.notes.did
+	s.deleted = sf.sendRequest(sf.admin, "DELETE", path, "")
+	s.gone = sf.sendRequest(sf.read, "GET", path, "")
 	return *s
 }
 
 // waitForSession waits until the session has ended, and notes its state.
-func (r *serverFixture) waitForSession(t require.TestingT, s *session) (d api.SessionDetail) {
+func (sf *serverFixture) waitForSession(t require.TestingT, s *session) (d api.SessionDetail) {
 	var now struct{ State string }
 	require.Eventually(t, func() bool {
-		got := r.sendRequest(r.read, "GET", "/v1/maintenance/"+s.id, "")
+		got := sf.sendRequest(sf.read, "GET", "/v1/maintenance/"+s.id, "")
 		return json.Unmarshal([]byte(got.body), &now) == nil &&
 			(now.State == "MAINTENANCE_DONE" || now.State == "MAINTENANCE_FAILED")
 	}, time.Minute, 10*time.Millisecond)
 	s.states = append(s.states, now.State)
-	s.detail = r.sendRequest(r.admin, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
+	s.detail = sf.sendRequest(sf.admin, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
 	require.NoError(t, json.Unmarshal([]byte(s.detail), &d))
 	return d
 }

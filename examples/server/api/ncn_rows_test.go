@@ -48,26 +48,30 @@ type nodeChange struct {
 }
 
 // sendNodeRequest sends a request about a node, once, and returns what it changed.
-func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
+func (sf *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 	key := name + " " + host
-	if c, ok := r.changes[key]; ok {
+	if c, ok := sf.changes[key]; ok {
 		return c
 	}
-	ctx, world := context.Background(), r.lab.Cluster()
-	runs, _ := r.site.Journal.Find(ctx, journal.Query{})
-	calls, events := len(world.Calls()), len(r.readWireEvents())
-	c := nodeChange{before: world.DescribeNodeState(host), was: r.findNode(host), steps: map[string]lifecycle.Outcome{}}
+	ctx, world := context.Background(), sf.lab.Cluster()
+	runs, _ := sf.site.Journal.Find(ctx, journal.Query{})
+	calls, events := len(world.Calls()), len(sf.readWireEvents())
+	c := nodeChange{
+		before: world.DescribeNodeState(host),
+		was:    sf.findNode(host),
+		steps:  map[string]lifecycle.Outcome{},
+	}
 	operation, path, _ := strings.Cut(name, " ")
-	c.reply = r.sendRequest(r.admin, operation, strings.ReplaceAll(path, "{hostname}", host), body)
-	c.after, c.is, c.wire = world.DescribeNodeState(host), r.findNode(host), r.readWireEvents()[events:]
+	c.reply = sf.sendRequest(sf.admin, operation, strings.ReplaceAll(path, "{hostname}", host), body)
+	c.after, c.is, c.wire = world.DescribeNodeState(host), sf.findNode(host), sf.readWireEvents()[events:]
 	for _, call := range world.Calls()[calls:] {
 		if call.Host == host {
 			c.calls = append(c.calls, call)
 		}
 	}
-	all, _ := r.site.Journal.Find(ctx, journal.Query{})
+	all, _ := sf.site.Journal.Find(ctx, journal.Query{})
 	for _, h := range slices.Backward(all) {
-		records, err := r.site.Journal.Records(ctx, h.Run)
+		records, err := sf.site.Journal.Records(ctx, h.Run)
 		if err != nil || slices.ContainsFunc(runs, func(old journal.RunSummary) bool { return old.Run == h.Run }) ||
 			records[0].Plan.Target != host {
 			continue
@@ -77,32 +81,32 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 			c.steps[s.ID] = s.Outcome
 		}
 	}
-	if r.changes == nil {
-		r.changes = map[string]nodeChange{}
+	if sf.changes == nil {
+		sf.changes = map[string]nodeChange{}
 	}
-	r.changes[key] = c
+	sf.changes[key] = c
 	return c
 }
 
-func (r *serverFixture) findNode(name string) lab.Node {
-	nodes := r.lab.Nodes()
+func (sf *serverFixture) findNode(name string) lab.Node {
+	nodes := sf.lab.Nodes()
 	return nodes[slices.IndexFunc(nodes, func(n lab.Node) bool { return n.Name == name })]
 }
 
 // runRebuildFlow sends the whole flow to a node, once, and returns what one of its requests
 // changed.
-func (r *serverFixture) runRebuildFlow(host, name string) nodeChange {
+func (sf *serverFixture) runRebuildFlow(host, name string) nodeChange {
 	for _, f := range flow {
 		if host == storage {
 			f.body = strings.ReplaceAll(f.body, "k8s", "ceph")
 		}
-		r.sendNodeRequest(f.name, host, f.body)
+		sf.sendNodeRequest(f.name, host, f.body)
 		if host == master && f.name == flow[0].name { // etcd is missing a member from now on
-			r.sendNodeRequest(flow[0].name, "ncn-m003", "")
-			r.sendNodeRequest(flow[2].name, "ncn-m003", "")
+			sf.sendNodeRequest(flow[0].name, "ncn-m003", "")
+			sf.sendNodeRequest(flow[2].name, "ncn-m003", "")
 		}
 	}
-	return r.sendNodeRequest(name, host, "")
+	return sf.sendNodeRequest(name, host, "")
 }
 
 const worker, master, first, storage = "ncn-w001", "ncn-m002", "ncn-m001", "ncn-s001"
@@ -121,11 +125,11 @@ func expectSteps(host, name string, steps ...string) rowCheck {
 }
 
 // alsoExpect checks a change in the world besides.
-func (f rowCheck) alsoExpect(
+func (rc rowCheck) alsoExpect(
 	host, name string, more func(t require.TestingT, r *serverFixture, c nodeChange),
 ) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
-		f(t, r)
+		rc(t, r)
 		more(t, r, r.runRebuildFlow(host, name))
 	}
 }
@@ -201,11 +205,11 @@ func expectFullRebuild(host string) rowCheck {
 }
 
 // waitForJob waits for the job of a reply, and returns it.
-func (r *serverFixture) waitForJob(t require.TestingT, response reply) job.Status {
+func (sf *serverFixture) waitForJob(t require.TestingT, response reply) job.Status {
 	require.Equal(t, 202, response.code, response.body)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		var status job.Status
-		now := r.sendRequest(r.read, "GET", response.header.Get("Location"), "")
+		now := sf.sendRequest(sf.read, "GET", response.header.Get("Location"), "")
 		require.Equal(t, 200, now.code, now.body)
 		require.NoError(t, json.Unmarshal([]byte(now.body), &status))
 		if status.State != lifecycle.StateOpen {
@@ -216,21 +220,21 @@ func (r *serverFixture) waitForJob(t require.TestingT, response reply) job.Statu
 }
 
 // runJob creates a job for a node, once, and waits for its end.
-func (r *serverFixture) runJob(t require.TestingT, kind, host string) job.Status {
+func (sf *serverFixture) runJob(t require.TestingT, kind, host string) job.Status {
 	key := "job " + kind
-	c, ok := r.changes[key]
+	c, ok := sf.changes[key]
 	if !ok {
-		c = nodeChange{was: r.findNode(host)}
-		c.reply = r.sendRequest(r.admin, "POST", "/ncn/"+kind, `{"hosts":["`+host+
+		c = nodeChange{was: sf.findNode(host)}
+		c.reply = sf.sendRequest(sf.admin, "POST", "/ncn/"+kind, `{"hosts":["`+host+
 			`"],"dryRun":false,"labels":{"for":"test"},"imageId":"","bootTimeoutInSeconds":900,"destroyOSDs":false}`)
-		if r.changes == nil {
-			r.changes = map[string]nodeChange{}
+		if sf.changes == nil {
+			sf.changes = map[string]nodeChange{}
 		}
-		r.changes[key] = c
+		sf.changes[key] = c
 	}
-	status := r.waitForJob(t, c.reply)
+	status := sf.waitForJob(t, c.reply)
 	require.Equal(t, lifecycle.StateDone, status.State, status.Message)
-	require.NotEqual(t, c.was.BootID, r.findNode(host).BootID)
+	require.NotEqual(t, c.was.BootID, sf.findNode(host).BootID)
 	return status
 }
 

@@ -132,8 +132,8 @@ type reply struct {
 }
 
 // sendRequest sends a request with a token. A header is "Name: value".
-func (r *serverFixture) sendRequest(token, method, path, body string, headers ...string) reply {
-	req, err := http.NewRequest(method, r.url+path, strings.NewReader(body))
+func (sf *serverFixture) sendRequest(token, method, path, body string, headers ...string) reply {
+	req, err := http.NewRequest(method, sf.url+path, strings.NewReader(body))
 	if err != nil {
 		return reply{body: err.Error()}
 	}

@@ -48,8 +48,8 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 }
 
 // readWireEvents returns what the lab has seen up to now.
-func (r *serverFixture) readWireEvents() []lab.Event {
-	events, _ := lab.ReadEvents(r.lab.EventsFile()) // a check misses its request then
+func (sf *serverFixture) readWireEvents() []lab.Event {
+	events, _ := lab.ReadEvents(sf.lab.EventsFile()) // a check misses its request then
 	return events
 }
 

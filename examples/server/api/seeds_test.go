@@ -135,8 +135,8 @@ func readLines(t *testing.T, path string) []string {
 // failureRecorder lets a check use require without failing the test.
 type failureRecorder struct{ why error }
 
-func (p *failureRecorder) Errorf(format string, args ...any) { p.why = fmt.Errorf(format, args...) }
-func (p *failureRecorder) FailNow()                          { panic(p) }
+func (r *failureRecorder) Errorf(format string, args ...any) { r.why = fmt.Errorf(format, args...) }
+func (r *failureRecorder) FailNow()                          { panic(r) }
 
 func runCheck(f rowCheck, r *serverFixture) (err error) {
 	if f == nil {
@@ -210,16 +210,16 @@ type document struct {
 	}
 }
 
-func (r *serverFixture) fetchOpenAPI(t require.TestingT) document {
-	response := r.sendRequest("", "GET", "/openapi.json", "")
+func (sf *serverFixture) fetchOpenAPI(t require.TestingT) document {
+	response := sf.sendRequest("", "GET", "/openapi.json", "")
 	var d document
 	require.NoError(t, json.Unmarshal(inlineSchemas(t, response.body), &d))
 	return d
 }
 
-func (r *serverFixture) findOperation(t require.TestingT, name string) operation {
+func (sf *serverFixture) findOperation(t require.TestingT, name string) operation {
 	verb, path, _ := strings.Cut(name, " ")
-	text, ok := r.fetchOpenAPI(t).Paths[path][strings.ToLower(verb)]
+	text, ok := sf.fetchOpenAPI(t).Paths[path][strings.ToLower(verb)]
 	require.True(t, ok, "%s is not in /openapi.json", name)
 	var op operation
 	require.NoError(t, json.Unmarshal(text, &op))

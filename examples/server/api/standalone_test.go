@@ -17,10 +17,10 @@ type createdIDs struct {
 }
 
 // sendLine sends "METHOD PATH [BODY]" as an administrator.
-func (r *serverFixture) sendLine(request string) reply {
+func (sf *serverFixture) sendLine(request string) reply {
 	method, rest, _ := strings.Cut(request, " ")
 	path, body, _ := strings.Cut(rest, " ")
-	return r.sendRequest(r.admin, method, path, body)
+	return sf.sendRequest(sf.admin, method, path, body)
 }
 
 func TestRoutesThatRefuseStandaloneHosts(t *testing.T) {

@@ -265,8 +265,8 @@ type bosClient struct{ c *Cluster }
 func (bosClient) Traits() crus.BootTraits { return crus.BootTraits{PowersOn: true, Queues: true} }
 
 // CheckCanBoot implements [crus.Boot].
-func (f bosClient) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
-	groups, verdict, err := f.c.Store().TemplateGroupsAndValidity(ctx, template)
+func (c bosClient) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
+	groups, verdict, err := c.c.Store().TemplateGroupsAndValidity(ctx, template)
 	if err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (f bosClient) CheckCanBoot(ctx context.Context, template string, xnames []s
 	}
 	covered := map[string]bool{}
 	for _, label := range groups {
-		for _, x := range f.c.Admin().GroupMembers(label) {
+		for _, x := range c.c.Admin().GroupMembers(label) {
 			covered[x] = true
 		}
 	}
@@ -286,11 +286,11 @@ func (f bosClient) CheckCanBoot(ctx context.Context, template string, xnames []s
 }
 
 // Start implements [crus.Boot].
-func (f bosClient) Start(ctx context.Context, id, template string, xnames []string) error {
+func (c bosClient) Start(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
 		return lifecycle.Invalid.Errorf("no nodes are selected")
 	}
-	_, err := f.c.Store().CreateRebootSession(ctx, id+"-"+stableid.UUID(xnames)[:8], template,
+	_, err := c.c.Store().CreateRebootSession(ctx, id+"-"+stableid.UUID(xnames)[:8], template,
 		strings.Join(xnames, ","))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
 		return nil
@@ -309,11 +309,11 @@ func (c *Cluster) findBOSSession(id, xname string) *bosSession {
 }
 
 // Status implements [crus.Boot].
-func (f bosClient) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
+func (c bosClient) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
 	all := make([]crus.BootStatus, len(xnames))
-	return all, f.c.env.RunCall(ctx, simenv.Call{Op: OpBOSRead}, func(*simenv.Call) error {
+	return all, c.c.env.RunCall(ctx, simenv.Call{Op: OpBOSRead}, func(*simenv.Call) error {
 		for i, x := range xnames {
-			all[i].State, all[i].Message = f.c.bootStatus(id, cmp.Or(f.c.byID[x], &computeNode{xname: x}))
+			all[i].State, all[i].Message = c.c.bootStatus(id, cmp.Or(c.c.byID[x], &computeNode{xname: x}))
 		}
 		return nil
 	})
@@ -341,13 +341,13 @@ func (c *Cluster) bootStatus(id string, n *computeNode) (crus.BootState, string)
 }
 
 // Cancel implements [crus.Boot].
-func (f bosClient) Cancel(ctx context.Context, id string, xnames []string) error {
-	return f.c.env.RunCall(ctx, simenv.Call{Op: OpBOSChange, Writes: true}, func(*simenv.Call) error {
+func (c bosClient) Cancel(ctx context.Context, id string, xnames []string) error {
+	return c.c.env.RunCall(ctx, simenv.Call{Op: OpBOSChange, Writes: true}, func(*simenv.Call) error {
 		for _, x := range xnames {
-			if b := f.c.findBOSSession(id, x); b != nil && b.Status.Status == "pending" {
-				delete(f.c.sessions, b.Name)
+			if b := c.c.findBOSSession(id, x); b != nil && b.Status.Status == "pending" {
+				delete(c.c.sessions, b.Name)
 			}
-			if n := f.c.byID[x]; n != nil && n.bos.Enabled && strings.HasPrefix(n.bos.Session, id+"-") {
+			if n := c.c.byID[x]; n != nil && n.bos.Enabled && strings.HasPrefix(n.bos.Session, id+"-") {
 				n.bos.Enabled, n.bos.Error = false, "the reboot was withdrawn"
 			}
 		}

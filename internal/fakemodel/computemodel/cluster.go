@@ -171,19 +171,19 @@ func (n *computeNode) finishBoot(since time.Time) {
 }
 
 // withLockedCluster calls f with the lock held.
-func (w *Admin) withLockedCluster(f func(*Cluster)) {
-	w.c.env.Lock()
-	defer w.c.env.Unlock()
-	w.c.env.RunDueTimers()
-	f(w.c)
+func (a *Admin) withLockedCluster(f func(*Cluster)) {
+	a.c.env.Lock()
+	defer a.c.env.Unlock()
+	a.c.env.RunDueTimers()
+	f(a.c)
 }
 
 // withNode calls f with the node of that xname; fakes.Cluster.Check reports an unknown xname.
-func (w *Admin) withNode(xname string, f func(*computeNode)) {
-	w.withLockedCluster(func(all *Cluster) {
+func (a *Admin) withNode(xname string, f func(*computeNode)) {
+	a.withLockedCluster(func(all *Cluster) {
 		n := all.byID[xname]
 		if n == nil {
-			w.c.env.AddViolation("the test", "there is no compute node %s", xname)
+			a.c.env.AddViolation("the test", "there is no compute node %s", xname)
 			return
 		}
 		f(n)
@@ -191,8 +191,8 @@ func (w *Admin) withNode(xname string, f func(*computeNode)) {
 }
 
 // Nodes implements [memcompute.Admin].
-func (w *Admin) Nodes() (xnames []string) {
-	w.withLockedCluster(func(all *Cluster) {
+func (a *Admin) Nodes() (xnames []string) {
+	a.withLockedCluster(func(all *Cluster) {
 		for _, n := range all.nodes {
 			xnames = append(xnames, n.xname)
 		}
@@ -201,76 +201,76 @@ func (w *Admin) Nodes() (xnames []string) {
 }
 
 // LastBootedImage implements [memcompute.Admin].
-func (w *Admin) LastBootedImage(xname string) (image string) {
-	w.withNode(xname, func(n *computeNode) { image = n.image })
+func (a *Admin) LastBootedImage(xname string) (image string) {
+	a.withNode(xname, func(n *computeNode) { image = n.image })
 	return image
 }
 
 // BootCount implements [memcompute.Admin].
-func (w *Admin) BootCount(xname string) (boots int) {
-	w.withNode(xname, func(n *computeNode) { boots = n.boots })
+func (a *Admin) BootCount(xname string) (boots int) {
+	a.withNode(xname, func(n *computeNode) { boots = n.boots })
 	return boots
 }
 
 // SetBootFault implements [memcompute.Admin].
-func (w *Admin) SetBootFault(xname, how string) {
-	w.withNode(xname, func(n *computeNode) { n.fault = how })
+func (a *Admin) SetBootFault(xname, how string) {
+	a.withNode(xname, func(n *computeNode) { n.fault = how })
 }
 
 // SetBootTime implements [memcompute.Admin].
-func (w *Admin) SetBootTime(xname string, d time.Duration) {
-	w.withNode(xname, func(n *computeNode) { n.bootTime = d })
+func (a *Admin) SetBootTime(xname string, d time.Duration) {
+	a.withNode(xname, func(n *computeNode) { n.bootTime = d })
 }
 
 // DisableInHSM implements [memcompute.Admin].
-func (w *Admin) DisableInHSM(xname string) { w.SetBootFault(xname, disabledInHSM) }
+func (a *Admin) DisableInHSM(xname string) { a.SetBootFault(xname, disabledInHSM) }
 
 // PowerOff implements [memcompute.Admin].
-func (w *Admin) PowerOff(xname string) {
-	w.withNode(xname, func(n *computeNode) { n.turnOff() })
+func (a *Admin) PowerOff(xname string) {
+	a.withNode(xname, func(n *computeNode) { n.turnOff() })
 }
 
 // CreateGroup implements [memcompute.Admin].
-func (w *Admin) CreateGroup(label string, xnames ...string) {
-	w.withLockedCluster(func(all *Cluster) { all.groups[label] = slices.Clone(xnames) })
+func (a *Admin) CreateGroup(label string, xnames ...string) {
+	a.withLockedCluster(func(all *Cluster) { all.groups[label] = slices.Clone(xnames) })
 }
 
 // GroupMembers implements [memcompute.Admin].
-func (w *Admin) GroupMembers(label string) (xnames []string) {
-	w.withLockedCluster(func(all *Cluster) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
+func (a *Admin) GroupMembers(label string) (xnames []string) {
+	a.withLockedCluster(func(all *Cluster) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
 	return xnames
 }
 
 // CreateBOSTemplate implements [memcompute.Admin].
-func (w *Admin) CreateBOSTemplate(name string, groups ...string) {
-	w.withLockedCluster(func(all *Cluster) { all.templates[name] = groups })
+func (a *Admin) CreateBOSTemplate(name string, groups ...string) {
+	a.withLockedCluster(func(all *Cluster) { all.templates[name] = groups })
 }
 
 // MarkTemplateInvalid implements [memcompute.Admin].
-func (w *Admin) MarkTemplateInvalid(name, why string) {
-	w.withLockedCluster(func(all *Cluster) { all.templateErrors[name] = why })
+func (a *Admin) MarkTemplateInvalid(name, why string) {
+	a.withLockedCluster(func(all *Cluster) { all.templateErrors[name] = why })
 }
 
 // StallBOS implements [memcompute.Admin].
-func (w *Admin) StallBOS(d time.Duration) {
-	w.withLockedCluster(func(all *Cluster) { all.bosStalledUntil = w.c.env.Now().Add(d) })
+func (a *Admin) StallBOS(d time.Duration) {
+	a.withLockedCluster(func(all *Cluster) { all.bosStalledUntil = a.c.env.Now().Add(d) })
 }
 
 // BootSessionCount implements [memcompute.Admin].
-func (w *Admin) BootSessionCount() (count int) {
-	w.withLockedCluster(func(all *Cluster) { count = len(all.sessions) })
+func (a *Admin) BootSessionCount() (count int) {
+	a.withLockedCluster(func(all *Cluster) { count = len(all.sessions) })
 	return count
 }
 
 // KilledJobs implements [memcompute.Admin].
-func (w *Admin) KilledJobs() (jobs []string) {
-	w.withLockedCluster(func(all *Cluster) { jobs = slices.Clone(all.killedJobs) })
+func (a *Admin) KilledJobs() (jobs []string) {
+	a.withLockedCluster(func(all *Cluster) { jobs = slices.Clone(all.killedJobs) })
 	return jobs
 }
 
 // PeakDrainedNodes implements [memcompute.Admin].
-func (w *Admin) PeakDrainedNodes() (most int) {
-	w.withLockedCluster(func(all *Cluster) { most = all.maxUnavailable })
+func (a *Admin) PeakDrainedNodes() (most int) {
+	a.withLockedCluster(func(all *Cluster) { most = all.maxUnavailable })
 	return most
 }
 

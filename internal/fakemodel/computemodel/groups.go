@@ -15,10 +15,10 @@ func (c *Cluster) Groups() crus.Groups { return groupsClient{c} }
 type groupsClient struct{ c *Cluster }
 
 // Members implements [crus.Groups].
-func (f groupsClient) Members(ctx context.Context, label string) ([]string, error) {
+func (c groupsClient) Members(ctx context.Context, label string) ([]string, error) {
 	var list []string
-	err := f.c.env.RunCall(ctx, simenv.Call{Op: OpGroupRead, Name: label}, func(*simenv.Call) error {
-		members, ok := f.c.groups[label]
+	err := c.c.env.RunCall(ctx, simenv.Call{Op: OpGroupRead, Name: label}, func(*simenv.Call) error {
+		members, ok := c.c.groups[label]
 		if !ok {
 			return lifecycle.NotFound.Errorf("No such group: %s", label)
 		}
@@ -53,8 +53,8 @@ func (st Store) SetGroupMembership(ctx context.Context, label, xname string, in 
 		})
 }
 
-func (f groupsClient) setMembership(ctx context.Context, label string, xnames []string, in bool) error {
-	is, err := f.Members(ctx, label)
+func (c groupsClient) setMembership(ctx context.Context, label string, xnames []string, in bool) error {
+	is, err := c.Members(ctx, label)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (f groupsClient) setMembership(ctx context.Context, label string, xnames []
 		if slices.Contains(is, x) == in {
 			continue
 		}
-		if err := f.c.Store().SetGroupMembership(ctx, label, x, in); err != nil {
+		if err := c.c.Store().SetGroupMembership(ctx, label, x, in); err != nil {
 			return err
 		}
 	}
@@ -70,11 +70,11 @@ func (f groupsClient) setMembership(ctx context.Context, label string, xnames []
 }
 
 // Add implements [crus.Groups].
-func (f groupsClient) Add(ctx context.Context, label string, xnames []string) error {
-	return f.setMembership(ctx, label, xnames, true)
+func (c groupsClient) Add(ctx context.Context, label string, xnames []string) error {
+	return c.setMembership(ctx, label, xnames, true)
 }
 
 // Remove implements [crus.Groups].
-func (f groupsClient) Remove(ctx context.Context, label string, xnames []string) error {
-	return f.setMembership(ctx, label, xnames, false)
+func (c groupsClient) Remove(ctx context.Context, label string, xnames []string) error {
+	return c.setMembership(ctx, label, xnames, false)
 }

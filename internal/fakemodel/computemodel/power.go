@@ -10,19 +10,19 @@ import (
 )
 
 // BMC implements [memcompute.Admin].
-func (w *Admin) BMC(xname string) power.BMC { return power.BMC{Name: xname, Host: xname + "-bmc"} }
+func (a *Admin) BMC(xname string) power.BMC { return power.BMC{Name: xname, Host: xname + "-bmc"} }
 
 // Power implements [memcompute.Admin].
-func (w *Admin) Power() power.Controller { return powerController{w.c} }
+func (a *Admin) Power() power.Controller { return powerController{a.c} }
 
 type powerController struct{ c *Cluster }
 
-func (f powerController) withNode(
+func (c powerController) withNode(
 	ctx context.Context, b power.BMC, call simenv.Call, effect func(*computeNode) error,
 ) error {
 	call.Host = b.Name
-	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
-		n := f.c.byID[b.Name]
+	return c.c.env.RunCall(ctx, call, func(*simenv.Call) error {
+		n := c.c.byID[b.Name]
 		if n == nil || b.Host != b.Name+"-bmc" {
 			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC responds at %q", b.Host), b.Name)
 		}
@@ -31,8 +31,8 @@ func (f powerController) withNode(
 }
 
 // State implements [power.Controller].
-func (f powerController) State(ctx context.Context, b power.BMC) (state power.State, err error) {
-	err = f.withNode(ctx, b, simenv.Call{Op: OpPowerState}, func(n *computeNode) error {
+func (c powerController) State(ctx context.Context, b power.BMC) (state power.State, err error) {
+	err = c.withNode(ctx, b, simenv.Call{Op: OpPowerState}, func(n *computeNode) error {
 		state = power.Off
 		if n.up || n.booting {
 			state = power.On
@@ -43,19 +43,19 @@ func (f powerController) State(ctx context.Context, b power.BMC) (state power.St
 }
 
 // Do implements [power.Controller].
-func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	return f.withNode(ctx, b, simenv.Call{Op: OpPowerSet, Writes: true, Detail: string(a)}, func(n *computeNode) error {
+func (c powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
+	return c.withNode(ctx, b, simenv.Call{Op: OpPowerSet, Writes: true, Detail: string(a)}, func(n *computeNode) error {
 		switch {
 		case n.fault == memcompute.IgnoresReboot:
 		case a == power.ActionOff, a == power.ActionSoftOff:
-			f.c.env.ScheduleAfter(f.c.cfg.PowerDelay, func() {
+			c.c.env.ScheduleAfter(c.c.cfg.PowerDelay, func() {
 				if n.up || n.booting {
 					n.booting = false
 					n.shutDownAndKillJob()
 				}
 			})
 		case a == power.ActionOn:
-			f.c.env.ScheduleAfter(f.c.cfg.PowerDelay, func() {
+			c.c.env.ScheduleAfter(c.c.cfg.PowerDelay, func() {
 				if !n.up && !n.booting {
 					n.powerOn()
 				}
@@ -92,8 +92,8 @@ func (n *computeNode) powerOn() {
 }
 
 // BootOverride implements [power.Controller].
-func (f powerController) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
-	err = f.withNode(ctx, b, simenv.Call{Op: OpPowerBoot}, func(n *computeNode) error {
+func (c powerController) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+	err = c.withNode(ctx, b, simenv.Call{Op: OpPowerBoot}, func(n *computeNode) error {
 		boot = n.boot
 		return nil
 	})
@@ -101,8 +101,8 @@ func (f powerController) BootOverride(ctx context.Context, b power.BMC) (boot po
 }
 
 // SetBoot implements [power.Controller].
-func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	return f.withNode(ctx, b, simenv.Call{Op: OpPowerSetBoot, Writes: true}, func(n *computeNode) error {
+func (c powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+	return c.withNode(ctx, b, simenv.Call{Op: OpPowerSetBoot, Writes: true}, func(n *computeNode) error {
 		n.boot = boot
 		return nil
 	})

@@ -359,25 +359,25 @@ func (c *Cluster) Slurm() crus.WLM { return slurmClient{c} }
 
 type slurmClient struct{ c *Cluster }
 
-func (f slurmClient) forEachNode(
+func (c slurmClient) forEachNode(
 	ctx context.Context, op string, xnames []string, effect func(*computeNode) string,
 ) error {
 	call := simenv.Call{Op: op, Writes: op == OpSlurmUpdate}
 	if call.Writes {
 		call.Detail = strings.Join(xnames, ",")
 	}
-	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
-		if f.c.env.Now().Before(f.c.slurmDownUntil) {
+	return c.c.env.RunCall(ctx, call, func(*simenv.Call) error {
+		if c.c.env.Now().Before(c.c.slurmDownUntil) {
 			return lifecycle.Unavailable.Errorf("Unable to contact slurm controller (connect failure)")
 		}
-		if call.Writes && f.c.slurmConfig.IsUnprivileged {
+		if call.Writes && c.c.slurmConfig.IsUnprivileged {
 			return deniedError()
 		}
 		var err error
 		for _, x := range xnames {
-			n := f.c.byID[x]
+			n := c.c.byID[x]
 			if n == nil && op == OpSlurmUpdate {
-				err = f.c.unknownNodeError(x)
+				err = c.c.unknownNodeError(x)
 				continue
 			}
 			if n == nil {
@@ -392,20 +392,20 @@ func (f slurmClient) forEachNode(
 }
 
 // PartitionNodes implements [crus.WLM]. All nodes are in the partition batch.
-func (f slurmClient) PartitionNodes(ctx context.Context, name string) ([]string, error) {
-	if err := f.forEachNode(ctx, OpSlurmRead, nil, nil); err != nil {
+func (c slurmClient) PartitionNodes(ctx context.Context, name string) ([]string, error) {
+	if err := c.forEachNode(ctx, OpSlurmRead, nil, nil); err != nil {
 		return nil, err
 	}
 	if name != "batch" {
 		return nil, lifecycle.NotFound.Errorf("no node is in the partition %q", name)
 	}
-	return f.c.Admin().Nodes(), nil
+	return c.c.Admin().Nodes(), nil
 }
 
 // NodeStates implements [crus.WLM].
-func (f slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
+func (c slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes := make([]crus.Node, 0, len(xnames))
-	err := f.forEachNode(ctx, OpSlurmRead, xnames, func(n *computeNode) string {
+	err := c.forEachNode(ctx, OpSlurmRead, xnames, func(n *computeNode) string {
 		s := &n.slurm
 		node := crus.Node{Name: n.xname}
 		if n.name != "" {
@@ -431,15 +431,15 @@ func (f slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.No
 }
 
 // Drain implements [crus.WLM].
-func (f slurmClient) Drain(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+func (c slurmClient) Drain(ctx context.Context, xnames []string, reason string) error {
+	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
 		return n.applyScontrolUpdate("DRAIN", reason)
 	})
 }
 
 // Resume implements [crus.WLM].
-func (f slurmClient) Resume(ctx context.Context, xnames []string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+func (c slurmClient) Resume(ctx context.Context, xnames []string) error {
+	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
 		if n.slurm.drained == "" && !n.slurm.down {
 			return ""
 		}
@@ -448,22 +448,22 @@ func (f slurmClient) Resume(ctx context.Context, xnames []string) error {
 }
 
 // Undrain implements [crus.WLM].
-func (f slurmClient) Undrain(ctx context.Context, xnames []string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+func (c slurmClient) Undrain(ctx context.Context, xnames []string) error {
+	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
 		return n.applyScontrolUpdate("UNDRAIN", "")
 	})
 }
 
 // Fail implements [crus.WLM].
-func (f slurmClient) Fail(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+func (c slurmClient) Fail(ctx context.Context, xnames []string, reason string) error {
+	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
 		return n.applyScontrolUpdate("FAIL", reason)
 	})
 }
 
 // KeepAllNodesBusy implements [memcompute.Admin].
-func (w *Admin) KeepAllNodesBusy(length time.Duration) {
-	w.withLockedCluster(func(all *Cluster) {
+func (a *Admin) KeepAllNodesBusy(length time.Duration) {
+	a.withLockedCluster(func(all *Cluster) {
 		all.jobLength = length
 		for _, n := range all.nodes {
 			n.startNextJob()
@@ -472,38 +472,38 @@ func (w *Admin) KeepAllNodesBusy(length time.Duration) {
 }
 
 // RunJobs implements [memcompute.Admin].
-func (w *Admin) RunJobs(xname string, lengths ...time.Duration) {
-	w.withNode(xname, func(n *computeNode) {
+func (a *Admin) RunJobs(xname string, lengths ...time.Duration) {
+	a.withNode(xname, func(n *computeNode) {
 		n.slurm.queue = lengths
 		n.startNextJob()
 	})
 }
 
 // HangJob implements [memcompute.Admin].
-func (w *Admin) HangJob(xname, id string) {
-	w.withNode(xname, func(n *computeNode) { n.slurm.job, n.slurm.hungJob = id, id })
+func (a *Admin) HangJob(xname, id string) {
+	a.withNode(xname, func(n *computeNode) { n.slurm.job, n.slurm.hungJob = id, id })
 }
 
 // SetDownInSlurm implements [memcompute.Admin].
-func (w *Admin) SetDownInSlurm(xname, reason string) {
-	w.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DOWN", reason) })
+func (a *Admin) SetDownInSlurm(xname, reason string) {
+	a.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DOWN", reason) })
 }
 
 // Drain implements [memcompute.Admin].
-func (w *Admin) Drain(xname, reason string) {
-	w.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DRAIN", reason) })
+func (a *Admin) Drain(xname, reason string) {
+	a.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DRAIN", reason) })
 }
 
 // SlurmState implements [memcompute.Admin].
-func (w *Admin) SlurmState(xname string) (state, reason string) {
-	w.withNode(xname, func(n *computeNode) { state, reason = n.slurm.formatState(), n.slurm.reason })
+func (a *Admin) SlurmState(xname string) (state, reason string) {
+	a.withNode(xname, func(n *computeNode) { state, reason = n.slurm.formatState(), n.slurm.reason })
 	return state, reason
 }
 
 // KillAndRestartSlurmctld implements [memcompute.Admin].
-func (w *Admin) KillAndRestartSlurmctld(away time.Duration) {
-	w.withLockedCluster(func(all *Cluster) {
-		now := w.c.env.Now()
+func (a *Admin) KillAndRestartSlurmctld(away time.Duration) {
+	a.withLockedCluster(func(all *Cluster) {
+		now := a.c.env.Now()
 		all.slurmDownUntil = now.Add(away)
 		for _, n := range all.nodes {
 			s := &n.slurm
@@ -513,7 +513,7 @@ func (w *Admin) KillAndRestartSlurmctld(away time.Duration) {
 			s.unknown = true
 			s.pings++
 			pings := s.pings
-			w.c.env.ScheduleAfter(away+3*time.Second, func() {
+			a.c.env.ScheduleAfter(away+3*time.Second, func() {
 				switch {
 				case s.pings != pings:
 				case n.up && n.fault != memcompute.NeverRegisters:

@@ -18,8 +18,8 @@ func (c *Cluster) resumeTimeout() time.Duration {
 }
 
 // ConfigureSlurm implements [memcompute.Admin].
-func (w *Admin) ConfigureSlurm(cfg memcompute.SlurmConfig) {
-	w.withLockedCluster(func(all *Cluster) { all.slurmConfig = cfg })
+func (a *Admin) ConfigureSlurm(cfg memcompute.SlurmConfig) {
+	a.withLockedCluster(func(all *Cluster) { all.slurmConfig = cfg })
 }
 
 // printSlurmConfig prints the lines of `scontrol show config` that the fake has settings for.
@@ -34,9 +34,9 @@ func (c *Cluster) printSlurmConfig(stdout io.Writer) {
 }
 
 // Settings implements [crus.WLM].
-func (f slurmClient) Settings(ctx context.Context) (s crus.WLMSettings, err error) {
-	err = f.forEachNode(ctx, OpSlurmRead, nil, nil)
-	f.c.Admin().withLockedCluster(func(all *Cluster) {
+func (c slurmClient) Settings(ctx context.Context) (s crus.WLMSettings, err error) {
+	err = c.forEachNode(ctx, OpSlurmRead, nil, nil)
+	c.c.Admin().withLockedCluster(func(all *Cluster) {
 		cfg := all.slurmConfig
 		s = crus.WLMSettings{
 			MayChangeNodes: !cfg.IsUnprivileged, CanReboot: cfg.HasRebootProgram, RebootTimeout: all.resumeTimeout(),
@@ -46,15 +46,15 @@ func (f slurmClient) Settings(ctx context.Context) (s crus.WLMSettings, err erro
 }
 
 // Wake implements [crus.WLM].
-func (f slurmClient) Wake(ctx context.Context, xnames []string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
+func (c slurmClient) Wake(ctx context.Context, xnames []string) error {
+	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
 		return n.applyScontrolUpdate("POWER_UP", "")
 	})
 }
 
 // Suspend implements [memcompute.Admin].
-func (w *Admin) Suspend(xname string) {
-	w.withNode(xname, func(n *computeNode) {
+func (a *Admin) Suspend(xname string) {
+	a.withNode(xname, func(n *computeNode) {
 		s := &n.slurm
 		if s.job != "" || s.power != "" || s.rebootIssued {
 			return
@@ -94,8 +94,8 @@ func (n *computeNode) powerUpBySlurm() {
 }
 
 // ScontrolReboot implements [memcompute.Admin].
-func (w *Admin) ScontrolReboot(ctx context.Context, xname, _ string) error {
-	return slurmClient{w.c}.forEachNode(ctx, OpSlurmUpdate, []string{xname}, func(n *computeNode) string {
+func (a *Admin) ScontrolReboot(ctx context.Context, xname, _ string) error {
+	return slurmClient{a.c}.forEachNode(ctx, OpSlurmUpdate, []string{xname}, func(n *computeNode) string {
 		s := &n.slurm
 		switch {
 		case !n.c.slurmConfig.HasRebootProgram:

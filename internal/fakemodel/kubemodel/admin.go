@@ -15,17 +15,17 @@ import (
 type Admin struct{ k *Cluster }
 
 // withLockedCluster calls f with the lock held, and then runs the controllers.
-func (d Admin) withLockedCluster(f func(k *Cluster)) {
-	d.k.env.Lock()
-	defer d.k.env.Unlock()
-	d.k.env.RunDueTimers()
-	f(d.k)
-	d.k.runControllers()
+func (a Admin) withLockedCluster(f func(k *Cluster)) {
+	a.k.env.Lock()
+	defer a.k.env.Unlock()
+	a.k.env.RunDueTimers()
+	f(a.k)
+	a.k.runControllers()
 }
 
 // withPod calls f for a pod. A ref without UID matches any pod of that name.
-func (d Admin) withPod(p kube.PodRef, f func(k *Cluster, it *item)) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) withPod(p kube.PodRef, f func(k *Cluster, it *item)) {
+	a.withLockedCluster(func(k *Cluster) {
 		if it := k.pods.findItem(p.Namespace, p.Name); it != nil && (p.UID == "" || p.UID == it.rec.Pod.UID) {
 			f(k, it)
 		}
@@ -33,8 +33,8 @@ func (d Admin) withPod(p kube.PodRef, f func(k *Cluster, it *item)) {
 }
 
 // AddPod implements [memkube.Admin].
-func (d Admin) AddPod(p kube.Pod) kube.Pod {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) AddPod(p kube.Pod) kube.Pod {
+	a.withLockedCluster(func(k *Cluster) {
 		p.Namespace = cmp.Or(p.Namespace, "default")
 		it := k.pods.findItem(p.Namespace, p.Name)
 		if it == nil {
@@ -67,23 +67,23 @@ func withPodDefaults(p kube.Pod, now time.Time) kube.Pod {
 }
 
 // AddWorkload implements [memkube.Admin].
-func (d Admin) AddWorkload(w memkube.Workload) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) AddWorkload(w memkube.Workload) {
+	a.withLockedCluster(func(k *Cluster) {
 		k.runWithoutDelays(func() { k.addWorkload(w) })
 	})
 }
 
 // runWithoutDelays runs f and the controllers, with all effects at once.
-func (k *Cluster) runWithoutDelays(f func()) {
-	k.instant = true
+func (c *Cluster) runWithoutDelays(f func()) {
+	c.instant = true
 	f()
-	k.runControllers()
-	k.instant = false
+	c.runControllers()
+	c.instant = false
 }
 
 // AddBudget implements [memkube.Admin].
-func (d Admin) AddBudget(b kube.PodDisruptionBudget) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) AddBudget(b kube.PodDisruptionBudget) {
+	a.withLockedCluster(func(k *Cluster) {
 		b.Namespace = cmp.Or(b.Namespace, "default")
 		if k.budgets.findItem(b.Namespace, b.Name) == nil {
 			k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
@@ -92,8 +92,8 @@ func (d Admin) AddBudget(b kube.PodDisruptionBudget) {
 }
 
 // RemoveBudget implements [memkube.Admin].
-func (d Admin) RemoveBudget(namespace, name string) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) RemoveBudget(namespace, name string) {
+	a.withLockedCluster(func(k *Cluster) {
 		if it := k.budgets.findItem(namespace, name); it != nil {
 			k.removeItem(it)
 		}
@@ -101,8 +101,8 @@ func (d Admin) RemoveBudget(namespace, name string) {
 }
 
 // SetObject implements [memkube.Admin].
-func (d Admin) SetObject(o kube.Object) (err error) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) SetObject(o kube.Object) (err error) {
+	a.withLockedCluster(func(k *Cluster) {
 		t, rec, e := k.parseObject(o)
 		if err = e; err != nil {
 			return
@@ -122,8 +122,8 @@ func (d Admin) SetObject(o kube.Object) (err error) {
 }
 
 // RemoveObjects implements [memkube.Admin].
-func (d Admin) RemoveObjects(q kube.ObjectQuery) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) RemoveObjects(q kube.ObjectQuery) {
+	a.withLockedCluster(func(k *Cluster) {
 		t := k.findTable(q.Group, q.Resource)
 		if t == nil || t == k.pods || t == k.nodes {
 			return
@@ -137,9 +137,9 @@ func (d Admin) RemoveObjects(q kube.ObjectQuery) {
 }
 
 // Pods implements [memkube.Admin].
-func (d Admin) Pods() []kube.Pod {
+func (a Admin) Pods() []kube.Pod {
 	var all []kube.Pod
-	d.withLockedCluster(func(k *Cluster) {
+	a.withLockedCluster(func(k *Cluster) {
 		for _, it := range k.pods.items {
 			all = append(all, *it.rec.Pod)
 		}
@@ -148,8 +148,8 @@ func (d Admin) Pods() []kube.Pod {
 }
 
 // Node implements [memkube.Admin].
-func (d Admin) Node(name string) (node kube.Node, ok bool) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) Node(name string) (node kube.Node, ok bool) {
+	a.withLockedCluster(func(k *Cluster) {
 		if it := k.nodes.findItem("", name); it != nil {
 			node, ok = *it.rec.Node, true
 		}
@@ -158,18 +158,18 @@ func (d Admin) Node(name string) (node kube.Node, ok bool) {
 }
 
 // Cordon implements [memkube.Admin].
-func (d Admin) Cordon(name, by string) {
-	d.withLockedCluster(func(k *Cluster) { k.CordonAsAdmin(name, by) })
+func (a Admin) Cordon(name, by string) {
+	a.withLockedCluster(func(k *Cluster) { k.CordonAsAdmin(name, by) })
 }
 
 // Uncordon implements [memkube.Admin].
-func (d Admin) Uncordon(name string) {
-	d.withLockedCluster(func(k *Cluster) { k.UncordonAsAdmin(name) })
+func (a Admin) Uncordon(name string) {
+	a.withLockedCluster(func(k *Cluster) { k.UncordonAsAdmin(name) })
 }
 
 // ChangeNode implements [memkube.Admin].
-func (d Admin) ChangeNode(name string, change func(*kube.Node)) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) ChangeNode(name string, change func(*kube.Node)) {
+	a.withLockedCluster(func(k *Cluster) {
 		if it := k.nodes.findItem("", name); it != nil {
 			k.updateNode(it, func(n *kube.Node) { *n = cloneNode(*n); change(n) })
 		}
@@ -177,8 +177,8 @@ func (d Admin) ChangeNode(name string, change func(*kube.Node)) {
 }
 
 // RemoveNode implements [memkube.Admin].
-func (d Admin) RemoveNode(name string) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) RemoveNode(name string) {
+	a.withLockedCluster(func(k *Cluster) {
 		if it := k.nodes.findItem("", name); it != nil {
 			k.deleteNode(it)
 		}
@@ -186,8 +186,8 @@ func (d Admin) RemoveNode(name string) {
 }
 
 // ChangePod implements [memkube.Admin].
-func (d Admin) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
-	d.withPod(p, func(k *Cluster, it *item) {
+func (a Admin) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
+	a.withPod(p, func(k *Cluster, it *item) {
 		k.updatePod(it, func(p *kube.Pod) {
 			p.Labels, p.Annotations = maps.Clone(p.Labels), maps.Clone(p.Annotations)
 			p.Conditions, p.Containers = slices.Clone(p.Conditions), slices.Clone(p.Containers)
@@ -197,13 +197,13 @@ func (d Admin) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
 }
 
 // RemovePod implements [memkube.Admin].
-func (d Admin) RemovePod(p kube.PodRef) {
-	d.withPod(p, func(k *Cluster, it *item) { k.deletePod(it, 0) })
+func (a Admin) RemovePod(p kube.PodRef) {
+	a.withPod(p, func(k *Cluster, it *item) { k.deletePod(it, 0) })
 }
 
 // SetFinalizers implements [memkube.Admin].
-func (d Admin) SetFinalizers(p kube.PodRef, finalizers ...string) {
-	d.withPod(p, func(k *Cluster, it *item) {
+func (a Admin) SetFinalizers(p kube.PodRef, finalizers ...string) {
+	a.withPod(p, func(k *Cluster, it *item) {
 		k.updatePod(it, func(p *kube.Pod) { p.Finalizers = slices.Clone(finalizers) })
 		if it.ended && len(finalizers) == 0 {
 			k.removeItem(it)
@@ -212,13 +212,13 @@ func (d Admin) SetFinalizers(p kube.PodRef, finalizers ...string) {
 }
 
 // SetPodStopTime implements [memkube.Admin].
-func (d Admin) SetPodStopTime(p kube.PodRef, takes time.Duration) {
-	d.withPod(p, func(_ *Cluster, it *item) { it.stopTime = takes })
+func (a Admin) SetPodStopTime(p kube.PodRef, takes time.Duration) {
+	a.withPod(p, func(_ *Cluster, it *item) { it.stopTime = takes })
 }
 
 // CompactWatchHistory implements [memkube.Admin].
-func (d Admin) CompactWatchHistory() {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) CompactWatchHistory() {
+	a.withLockedCluster(func(k *Cluster) {
 		k.version++
 		k.log, k.oldest = nil, k.version
 		k.watchEpoch++
@@ -227,16 +227,16 @@ func (d Admin) CompactWatchHistory() {
 }
 
 // EndWatches implements [memkube.Admin].
-func (d Admin) EndWatches() {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) EndWatches() {
+	a.withLockedCluster(func(k *Cluster) {
 		k.watchEpoch++
 		k.WakeWatchers()
 	})
 }
 
 // StopAPIServer implements [memkube.Admin].
-func (d Admin) StopAPIServer(long time.Duration) {
-	d.withLockedCluster(func(k *Cluster) {
+func (a Admin) StopAPIServer(long time.Duration) {
+	a.withLockedCluster(func(k *Cluster) {
 		k.downUntil = k.env.Now().Add(long)
 		k.watchEpoch++
 		k.WakeWatchers()
@@ -244,14 +244,14 @@ func (d Admin) StopAPIServer(long time.Duration) {
 }
 
 // AllowBudgetOverride implements [memkube.Admin].
-func (d Admin) AllowBudgetOverride(namespace string) {
-	d.withLockedCluster(func(k *Cluster) { k.overrides[namespace] = true })
+func (a Admin) AllowBudgetOverride(namespace string) {
+	a.withLockedCluster(func(k *Cluster) { k.overrides[namespace] = true })
 }
 
 // NodeDisruption reports whether a node is out of service in Kubernetes: cordoned by somebody other
 // than a run, or not ready.
-func (k *Cluster) NodeDisruption(name string) (lifecycle.Disruption, bool) {
-	it := k.nodes.findItem("", name)
+func (c *Cluster) NodeDisruption(name string) (lifecycle.Disruption, bool) {
+	it := c.nodes.findItem("", name)
 	if it == nil {
 		return lifecycle.Disruption{}, false
 	}
@@ -260,7 +260,7 @@ func (k *Cluster) NodeDisruption(name string) (lifecycle.Disruption, bool) {
 	case n.Unschedulable && kube.CordonedBy(*n) == "":
 		return lifecycle.Disruption{
 			Host:   name,
-			By:     cmp.Or(k.cordons[name], "an administrator"),
+			By:     cmp.Or(c.cordons[name], "an administrator"),
 			Reason: "cordoned",
 		}, true
 	case !hasReadyCondition(n.Conditions):
@@ -270,21 +270,21 @@ func (k *Cluster) NodeDisruption(name string) (lifecycle.Disruption, bool) {
 }
 
 // NodeLabel returns a label of a node, or "". The caller holds the lock.
-func (k *Cluster) NodeLabel(name, key string) string {
-	if it := k.nodes.findItem("", name); it != nil {
+func (c *Cluster) NodeLabel(name, key string) string {
+	if it := c.nodes.findItem("", name); it != nil {
 		return it.rec.Node.Labels[key]
 	}
 	return ""
 }
 
 // SetNodeLabel labels a node, if the node exists. The caller holds the lock.
-func (k *Cluster) SetNodeLabel(name, key, value string) {
-	if it := k.nodes.findItem("", name); it != nil && it.rec.Node.Labels[key] != value {
-		k.updateNode(it, func(n *kube.Node) { *n = cloneNode(*n); n.Labels[key] = value })
+func (c *Cluster) SetNodeLabel(name, key, value string) {
+	if it := c.nodes.findItem("", name); it != nil && it.rec.Node.Labels[key] != value {
+		c.updateNode(it, func(n *kube.Node) { *n = cloneNode(*n); n.Labels[key] = value })
 	}
 }
 
 // StopKubelet implements [memkube.Admin].
-func (d Admin) StopKubelet(name string) {
-	d.withLockedCluster(func(k *Cluster) { k.HandleKubeletStop(name) })
+func (a Admin) StopKubelet(name string) {
+	a.withLockedCluster(func(k *Cluster) { k.HandleKubeletStop(name) })
 }

@@ -12,12 +12,12 @@ import (
 // updateBudgetStatus simulates the disruption controller, which updates the status of a budget. The
 // controllers run directly after each change, so each eviction sees the effect of the earlier ones,
 // and the status needs no list of disrupted pods.
-func (k *Cluster) updateBudgetStatus(it *item) {
-	if !k.isStored(it) {
+func (c *Cluster) updateBudgetStatus(it *item) {
+	if !c.isStored(it) {
 		return
 	}
 	b := *it.rec.Budget
-	b.Expected, b.Healthy, b.Desired = k.countBudgetPods(&b)
+	b.Expected, b.Healthy, b.Desired = c.countBudgetPods(&b)
 	b.Allowed = max(0, b.Healthy-b.Desired)
 	if b.Expected == 0 {
 		b.Allowed = 0
@@ -26,7 +26,7 @@ func (k *Cluster) updateBudgetStatus(it *item) {
 		b.Allowed == was.Allowed {
 		return
 	}
-	k.storeNewVersion(it, &record{
+	c.storeNewVersion(it, &record{
 		AnyObject: AnyObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b},
 	})
 }
@@ -34,10 +34,10 @@ func (k *Cluster) updateBudgetStatus(it *item) {
 // countBudgetPods returns a budget's numbers of expected, healthy and required pods. Percentages
 // are of the pods that the controllers want, and are rounded up. Pods without a controller are not
 // counted there.
-func (k *Cluster) countBudgetPods(b *kube.PodDisruptionBudget) (expected, healthy, desired int) {
+func (c *Cluster) countBudgetPods(b *kube.PodDisruptionBudget) (expected, healthy, desired int) {
 	pods, wanted := 0, 0
 	var sets []*workload
-	for _, it := range k.pods.inNamespace(b.Namespace) {
+	for _, it := range c.pods.inNamespace(b.Namespace) {
 		p := it.rec.Pod
 		if !labelsel.Matches(b.Selector, p.Labels) {
 			continue
@@ -69,11 +69,11 @@ func containsWorkload(sets []*workload, s *workload) bool {
 	return false
 }
 
-func (s *workload) desiredReplicas() int {
-	if s.isPerNode() {
-		return len(s.pods)
+func (w *workload) desiredReplicas() int {
+	if w.isPerNode() {
+		return len(w.pods)
 	}
-	return s.Replicas
+	return w.Replicas
 }
 
 // parseIntOrPercent parses a number, or a percentage of n.
@@ -96,13 +96,13 @@ const (
 
 // evictionRefusalReason returns why the pod's budgets forbid its eviction, or ""
 // (pkg/registry/core/pod/storage/eviction.go).
-func (k *Cluster) evictionRefusalReason(it *item) string {
+func (c *Cluster) evictionRefusalReason(it *item) string {
 	p := it.rec.Pod
 	if !p.Deleting.IsZero() || p.IsFinished() || p.Phase == kube.Pending {
 		return ""
 	}
 	var found *kube.PodDisruptionBudget
-	for _, b := range k.budgets.inNamespace(it.namespace) {
+	for _, b := range c.budgets.inNamespace(it.namespace) {
 		if !labelsel.Matches(b.rec.Budget.Selector, p.Labels) {
 			continue
 		}

@@ -18,9 +18,9 @@ import (
 type client struct{ s Store }
 
 // Node implements [kube.Nodes].
-func (f client) Node(ctx context.Context, name string) (kube.Node, error) {
+func (c client) Node(ctx context.Context, name string) (kube.Node, error) {
 	var node *kube.Node
-	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name,
+	_, err := c.s.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name,
 		func(_ *Cluster, r *record) { node = r.Node })
 	switch {
 	case err != nil:
@@ -32,16 +32,16 @@ func (f client) Node(ctx context.Context, name string) (kube.Node, error) {
 }
 
 // Nodes implements [kube.Nodes].
-func (f client) Nodes(ctx context.Context) ([]kube.Node, error) {
+func (c client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	var nodes []kube.Node
-	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) {
+	_, err := c.s.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) {
 		nodes = append(nodes, *r.Node)
 	})
 	return nodes, err
 }
 
 // PatchNode implements [kube.Nodes].
-func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+func (c client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	if p.Taints != nil && p.Version == "" {
 		return kube.Node{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"a patch that replaces the taints needs a resource version"), name)
@@ -51,7 +51,7 @@ func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (k
 	if p.Unschedulable == nil {
 		manager += "-settings"
 	}
-	return f.s.updateNode(ctx, name, p.Version, manager, describePatch(p), func(n *kube.Node) error {
+	return c.s.updateNode(ctx, name, p.Version, manager, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
 			n.Unschedulable, n.CordonManager = *p.Unschedulable, ""
 			if n.Unschedulable {
@@ -102,14 +102,14 @@ func describePatch(p kube.NodePatch) string {
 }
 
 // CreateNode implements [kube.Nodes].
-func (f client) CreateNode(ctx context.Context, n kube.Node) error {
-	_, err := f.s.CreateNode(ctx, n, kube.FieldManager)
+func (c client) CreateNode(ctx context.Context, n kube.Node) error {
+	_, err := c.s.CreateNode(ctx, n, kube.FieldManager)
 	return err
 }
 
 // DeleteNode implements [kube.Nodes].
-func (f client) DeleteNode(ctx context.Context, name, uid string) error {
-	return f.s.DeleteNode(ctx, name, uid)
+func (c client) DeleteNode(ctx context.Context, name, uid string) error {
+	return c.s.DeleteNode(ctx, name, uid)
 }
 
 // podFilter is a parsed [kube.PodQuery].
@@ -133,13 +133,13 @@ func (f podFilter) matchesPod(p *kube.Pod) bool {
 }
 
 // Pods implements [kube.Pods].
-func (f client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+func (c client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	filter, err := newPodFilter(q)
 	if err != nil {
 		return kube.PodList{}, err
 	}
 	var list kube.PodList
-	version, err := f.s.forEachObject(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node,
+	version, err := c.s.forEachObject(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node,
 		func(_ *Cluster, r *record) {
 			if filter.matchesPod(r.Pod) {
 				list.Pods = append(list.Pods, *r.Pod)
@@ -150,7 +150,7 @@ func (f client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error)
 }
 
 // WatchPods implements [kube.Pods].
-func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+func (c client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	filter, err := newPodFilter(q)
 	if err != nil {
 		return err
@@ -160,14 +160,14 @@ func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, 
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("invalid resource version %q: use the version of a list",
 			version), q.Node)
 	}
-	return f.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node,
-		func(c Change) error {
+	return c.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node,
+		func(change Change) error {
 			switch {
-			case c.New != nil && filter.matchesPod(c.New.Pod):
-				return on(kube.PodChange{Pod: *c.New.Pod})
-			case c.Old != nil && filter.matchesPod(c.Old.Pod): // the pod is gone, or no longer matches
-				p := *c.Old.Pod
-				p.Version = strconv.FormatInt(c.Version, 10)
+			case change.New != nil && filter.matchesPod(change.New.Pod):
+				return on(kube.PodChange{Pod: *change.New.Pod})
+			case change.Old != nil && filter.matchesPod(change.Old.Pod): // the pod is gone, or no longer matches
+				p := *change.Old.Pod
+				p.Version = strconv.FormatInt(change.Version, 10)
 				return on(kube.PodChange{Deleted: true, Pod: p})
 			}
 			return nil
@@ -175,31 +175,31 @@ func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, 
 }
 
 // Evict implements [kube.Pods].
-func (f client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	return f.s.Evict(ctx, p, grace, false)
+func (c client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	return c.s.Evict(ctx, p, grace, false)
 }
 
 // DeletePod implements [kube.Pods].
-func (f client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	return f.s.DeletePod(ctx, p, grace)
+func (c client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	return c.s.DeletePod(ctx, p, grace)
 }
 
 // DryRun implements [kube.API].
-func (f client) DryRun() kube.DryRunner { return client{f.s.DryRun()} }
+func (c client) DryRun() kube.DryRunner { return client{c.s.DryRun()} }
 
 // EvictionLimiter sets no limit.
 func (client) EvictionLimiter() kube.EvictionLimiter { return kube.EvictionLimiter{} }
 
 // Budgets implements [kube.Pods].
-func (f client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
+func (c client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
 	var budgets []kube.PodDisruptionBudget
 	q := Query{Group: "policy", Resource: "poddisruptionbudgets", Namespace: namespace}
-	_, err := f.s.forEachObject(ctx, q, "", func(_ *Cluster, r *record) { budgets = append(budgets, *r.Budget) })
+	_, err := c.s.forEachObject(ctx, q, "", func(_ *Cluster, r *record) { budgets = append(budgets, *r.Budget) })
 	return budgets, err
 }
 
 // Objects implements [kube.Objects].
-func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+func (c client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Resource == "" {
 		return nil, lifecycle.Invalid.Errorf("the query has no resource")
 	}
@@ -209,10 +209,10 @@ func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 	}
 	var objects []kube.Object
 	query := Query{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
-	if t := f.s.findResource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
+	if t := c.s.findResource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
 		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // an unknown resource makes the call fail
 	}
-	_, err = f.s.forEachObject(ctx, query, "", func(k *Cluster, r *record) {
+	_, err = c.s.forEachObject(ctx, query, "", func(k *Cluster, r *record) {
 		if !labelsel.MatchesAll(labels, r.objectMeta().Labels) {
 			return
 		}
@@ -233,18 +233,18 @@ func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 }
 
 // CreateObject implements [kube.ObjectWriter].
-func (f client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	return f.s.CreateObject(ctx, q, manifest)
+func (c client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	return c.s.CreateObject(ctx, q, manifest)
 }
 
 // UpdateObject implements [kube.ObjectWriter].
-func (f client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	return f.s.UpdateObject(ctx, q, manifest)
+func (c client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	return c.s.UpdateObject(ctx, q, manifest)
 }
 
 // DeleteObject implements [kube.ObjectWriter].
-func (f client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
-	return f.s.DeleteObject(ctx, q, uid)
+func (c client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+	return c.s.DeleteObject(ctx, q, uid)
 }
 
 func (s Store) findResource(group, resource string) APIResource {

@@ -94,38 +94,38 @@ func New(env simenv.Env, cfg Config) *Cluster {
 }
 
 // Admin returns the actions of tests and administrators.
-func (k *Cluster) Admin() Admin { return Admin{k} }
+func (c *Cluster) Admin() Admin { return Admin{c} }
 
 // Store returns the objects, for HTTP servers.
-func (k *Cluster) Store() Store { return Store{k: k} }
+func (c *Cluster) Store() Store { return Store{k: c} }
 
 // API returns a client of the cluster.
-func (k *Cluster) API() kube.API { return client{k.Store()} }
+func (c *Cluster) API() kube.API { return client{c.Store()} }
 
 // scheduleAfter calls run after d, and then runs the controllers.
-func (k *Cluster) scheduleAfter(d time.Duration, run func()) {
-	k.env.ScheduleAfter(d, func() { run(); k.runControllers() })
+func (c *Cluster) scheduleAfter(d time.Duration, run func()) {
+	c.env.ScheduleAfter(d, func() { run(); c.runControllers() })
 }
 
 // scaleByPace returns d, a time of a real cluster, divided by the pace.
-func (k *Cluster) scaleByPace(d time.Duration) time.Duration { return k.env.ScaleByPace(d) }
+func (c *Cluster) scaleByPace(d time.Duration) time.Duration { return c.env.ScaleByPace(d) }
 
 // WakeWatchers wakes all watches, which sleep until the next change or timer.
-func (k *Cluster) WakeWatchers() {
-	if k.changed != nil {
-		close(k.changed)
-		k.changed = nil
+func (c *Cluster) WakeWatchers() {
+	if c.changed != nil {
+		close(c.changed)
+		c.changed = nil
 	}
 }
 
 // checkAPIServerUp returns an error if the API server is down. The API server runs on the masters,
 // if the cluster has any.
-func (k *Cluster) checkAPIServerUp(host string) error {
-	up := len(k.masters) == 0
-	for _, m := range k.masters {
+func (c *Cluster) checkAPIServerUp(host string) error {
+	up := len(c.masters) == 0
+	for _, m := range c.masters {
 		up = up || m.State().Up
 	}
-	if up && !k.env.Now().Before(k.downUntil) {
+	if up && !c.env.Now().Before(c.downUntil) {
 		return nil
 	}
 	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("the API server is unreachable: connection refused"), host)
@@ -133,32 +133,32 @@ func (k *Cluster) checkAPIServerUp(host string) error {
 
 // notifyControllers notifies the controllers of a change. old is nil for an added object, and rec
 // for a removed one.
-func (k *Cluster) notifyControllers(it *item, old, rec *record) {
+func (c *Cluster) notifyControllers(it *item, old, rec *record) {
 	switch it.table {
-	case k.pods:
-		k.updatePodIndexes(it, old, rec)
-	case k.nodes:
-		k.outNodes = slices.DeleteFunc(k.outNodes, func(other *item) bool { return other == it })
-		if rec != nil && k.isStored(it) && (rec.Node.Unschedulable || !hasReadyCondition(rec.Node.Conditions)) {
-			k.outNodes = append(k.outNodes, it)
+	case c.pods:
+		c.updatePodIndexes(it, old, rec)
+	case c.nodes:
+		c.outNodes = slices.DeleteFunc(c.outNodes, func(other *item) bool { return other == it })
+		if rec != nil && c.isStored(it) && (rec.Node.Unschedulable || !hasReadyCondition(rec.Node.Conditions)) {
+			c.outNodes = append(c.outNodes, it)
 		}
-		k.dirty, k.needsScheduling = true, true
-		for _, s := range k.workloads {
+		c.dirty, c.needsScheduling = true, true
+		for _, s := range c.workloads {
 			s.dirty = s.dirty || s.isPerNode()
 		}
 	}
 }
 
-func (k *Cluster) updatePodIndexes(it *item, old, rec *record) {
-	k.dirty = true
+func (c *Cluster) updatePodIndexes(it *item, old, rec *record) {
+	c.dirty = true
 	if old != nil {
 		node := old.Pod.Node
-		k.podsByNode[node] = slices.DeleteFunc(k.podsByNode[node], func(other *item) bool { return other == it })
+		c.podsByNode[node] = slices.DeleteFunc(c.podsByNode[node], func(other *item) bool { return other == it })
 	}
-	if rec != nil && k.isStored(it) {
-		on := table{items: k.podsByNode[rec.Pod.Node]}
+	if rec != nil && c.isStored(it) {
+		on := table{items: c.podsByNode[rec.Pod.Node]}
 		i, _ := on.searchIndex(it.namespace, it.name)
-		k.podsByNode[rec.Pod.Node] = slices.Insert(on.items, i, it)
+		c.podsByNode[rec.Pod.Node] = slices.Insert(on.items, i, it)
 	}
 	if it.workload != nil {
 		it.workload.dirty = true
@@ -166,43 +166,43 @@ func (k *Cluster) updatePodIndexes(it *item, old, rec *record) {
 			it.workload.removePod(it)
 		}
 	}
-	for _, b := range k.budgets.inNamespace(it.namespace) {
+	for _, b := range c.budgets.inNamespace(it.namespace) {
 		if old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels) ||
 			rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels) {
-			k.queueBudgetUpdate(b)
+			c.queueBudgetUpdate(b)
 		}
 	}
 }
 
-func (k *Cluster) queueBudgetUpdate(b *item) {
-	for _, other := range k.dirtyBudgets {
+func (c *Cluster) queueBudgetUpdate(b *item) {
+	for _, other := range c.dirtyBudgets {
 		if other == b {
 			return
 		}
 	}
-	k.dirtyBudgets = append(k.dirtyBudgets, b)
+	c.dirtyBudgets = append(c.dirtyBudgets, b)
 }
 
 // runControllers runs the controllers until none has work to do.
-func (k *Cluster) runControllers() {
-	for k.dirty {
-		k.dirty = false
-		for _, s := range k.workloads {
+func (c *Cluster) runControllers() {
+	for c.dirty {
+		c.dirty = false
+		for _, s := range c.workloads {
 			if s.dirty {
 				s.dirty = false
 				s.createMissingPods()
 			}
 		}
-		k.syncCordonTaints()
-		k.schedulePods()
-		for _, p := range k.patroni {
+		c.syncCordonTaints()
+		c.schedulePods()
+		for _, p := range c.patroni {
 			p.reconcileMembers()
 		}
 	}
-	for _, b := range k.dirtyBudgets {
-		k.updateBudgetStatus(b)
+	for _, b := range c.dirtyBudgets {
+		c.updateBudgetStatus(b)
 	}
-	k.dirtyBudgets = k.dirtyBudgets[:0]
+	c.dirtyBudgets = c.dirtyBudgets[:0]
 }
 
-func (k *Cluster) now() time.Time { return k.env.EventTime() }
+func (c *Cluster) now() time.Time { return c.env.EventTime() }

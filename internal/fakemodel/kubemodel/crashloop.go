@@ -21,8 +21,8 @@ type crashLoop struct {
 }
 
 // SetCrashLoop implements [memkube.Admin].
-func (d Admin) SetCrashLoop(p kube.PodRef, lifetime time.Duration) {
-	d.withPod(p, func(k *Cluster, it *item) {
+func (a Admin) SetCrashLoop(p kube.PodRef, lifetime time.Duration) {
+	a.withPod(p, func(k *Cluster, it *item) {
 		it.crashLoop = nil
 		if lifetime > 0 {
 			it.crashLoop = &crashLoop{lifetime: lifetime}
@@ -34,36 +34,36 @@ func (d Admin) SetCrashLoop(p kube.PodRef, lifetime time.Duration) {
 }
 
 // scheduleCrash lets a pod that has just started crash, if it is in a crash loop.
-func (k *Cluster) scheduleCrash(it *item) {
+func (c *Cluster) scheduleCrash(it *item) {
 	loop, start := it.crashLoop, it.started
 	if loop == nil {
 		return
 	}
 	isRunning := func() bool {
-		return k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero()
+		return c.isStored(it) && it.started == start && c.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero()
 	}
 	restart := func() {
 		if isRunning() {
-			k.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
-			k.markPodReady(it)
+			c.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
+			c.markPodReady(it)
 		}
 	}
 
-	k.scheduleAfter(loop.lifetime, func() {
+	c.scheduleAfter(loop.lifetime, func() {
 		if !isRunning() || it.crashLoop != loop {
 			return
 		}
-		k.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
-		k.scheduleAfter(k.scaleByPace(loop.backOff), restart)
+		c.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
+		c.scheduleAfter(c.scaleByPace(loop.backOff), restart)
 		loop.backOff = min(max(2*loop.backOff, initialBackOff), maxBackOff)
 	})
 }
 
 // noteRebootOfNode counts the restart of a pod's containers. The kubelet keeps its back-off only in
 // memory, and that restart is its first (observed with Kubernetes 1.34).
-func (k *Cluster) noteRebootOfNode(it *item) {
+func (c *Cluster) noteRebootOfNode(it *item) {
 	if it.rec.Pod.Phase == kube.Running {
-		k.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
+		c.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
 	}
 	if it.crashLoop != nil {
 		it.crashLoop.backOff = initialBackOff

@@ -57,7 +57,7 @@ func (s Store) createPod(ctx context.Context, q kube.ObjectQuery, manifest json.
 	})
 }
 
-func (k *Cluster) addClientPod(namespace string, m podManifest) {
+func (c *Cluster) addClientPod(namespace string, m podManifest) {
 	p := kube.Pod{
 		Meta: kube.Meta{Namespace: namespace, Name: m.Metadata.Name, Labels: m.Metadata.Labels},
 		Node: m.Spec.NodeName, Phase: kube.Pending, GracePeriod: 30 * time.Second,
@@ -70,37 +70,37 @@ func (k *Cluster) addClientPod(namespace string, m podManifest) {
 		p.Owners = append(p.Owners, kube.Owner(o))
 	}
 	isImageMissing := false
-	for _, c := range m.Spec.Containers {
-		p.Containers = append(p.Containers, kube.Container{Name: c.Name, Image: c.Image})
-		isImageMissing = isImageMissing || c.ImagePullPolicy == "Never" // nodes have no preloaded images
+	for _, container := range m.Spec.Containers {
+		p.Containers = append(p.Containers, kube.Container{Name: container.Name, Image: container.Image})
+		isImageMissing = isImageMissing || container.ImagePullPolicy == "Never" // nodes have no preloaded images
 	}
-	if k.isFull(p.Node) { // kubernetes, pkg/kubelet/lifecycle/predicate.go
+	if c.isFull(p.Node) { // kubernetes, pkg/kubelet/lifecycle/predicate.go
 		p.Phase, p.Reason = kube.Failed, "OutOfpods"
 	}
 
-	it := k.insertPod(p, nil, 0)
+	it := c.insertPod(p, nil, 0)
 	it.isImageMissing = isImageMissing
-	k.placePod(it)
+	c.placePod(it)
 	if seconds := m.Spec.ActiveDeadlineSeconds; seconds > 0 {
-		k.scheduleAfter(time.Duration(seconds)*time.Second, func() { k.enforceDeadline(it) })
+		c.scheduleAfter(time.Duration(seconds)*time.Second, func() { c.enforceDeadline(it) })
 	}
 }
 
 // isFull reports whether a node has as many unfinished pods as its capacity allows.
-func (k *Cluster) isFull(node string) bool {
-	capacity, err := strconv.Atoi(k.PeekNode(node).Capacity["pods"])
+func (c *Cluster) isFull(node string) bool {
+	capacity, err := strconv.Atoi(c.PeekNode(node).Capacity["pods"])
 	if err != nil {
 		return false
 	}
-	return len(slices.DeleteFunc(k.podsOn(node), func(it *item) bool { return it.rec.Pod.IsFinished() })) >= capacity
+	return len(slices.DeleteFunc(c.podsOn(node), func(it *item) bool { return it.rec.Pod.IsFinished() })) >= capacity
 }
 
 // enforceDeadline fails a pod, whose object remains (kubernetes, pkg/kubelet/active_deadline.go).
-func (k *Cluster) enforceDeadline(it *item) {
-	if !k.isStored(it) || !k.podHasRunningKubelet(it) || it.rec.Pod.IsFinished() {
+func (c *Cluster) enforceDeadline(it *item) {
+	if !c.isStored(it) || !c.podHasRunningKubelet(it) || it.rec.Pod.IsFinished() {
 		return
 	}
 	it.started++
-	k.markPodNotReady(it, "PodFailed", "")
-	k.updatePod(it, func(p *kube.Pod) { p.Phase, p.Reason = kube.Failed, "DeadlineExceeded" })
+	c.markPodNotReady(it, "PodFailed", "")
+	c.updatePod(it, func(p *kube.Pod) { p.Phase, p.Reason = kube.Failed, "DeadlineExceeded" })
 }

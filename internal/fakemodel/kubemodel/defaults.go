@@ -13,56 +13,56 @@ import (
 )
 
 // addDefaultNodesAndWorkloads creates the nodes of the masters and workers, and their pods.
-func (k *Cluster) addDefaultNodesAndWorkloads() {
+func (c *Cluster) addDefaultNodesAndWorkloads() {
 	var workers []*machine
-	for _, m := range k.sortedMachines {
+	for _, m := range c.sortedMachines {
 		switch m.Node.Role {
 		case lifecycle.Master:
-			k.masters = append(k.masters, m)
+			c.masters = append(c.masters, m)
 		case lifecycle.Worker:
 			workers = append(workers, m)
 		}
 	}
-	k.runWithoutDelays(func() {
-		for _, m := range k.sortedMachines {
+	c.runWithoutDelays(func() {
+		for _, m := range c.sortedMachines {
 			if m.isKubernetesNode() {
-				k.addReadyNode(m, len(workers) > 0 && m == workers[0])
+				c.addReadyNode(m, len(workers) > 0 && m == workers[0])
 			}
 		}
-		if k.cfg.Kubeadm {
-			k.addKubeadmWorkloads(len(workers))
+		if c.cfg.Kubeadm {
+			c.addKubeadmWorkloads(len(workers))
 			return
 		}
-		if len(k.nodes.items) > 0 {
-			k.addSystemPods()
+		if len(c.nodes.items) > 0 {
+			c.addSystemPods()
 		}
 		if len(workers) > 0 {
-			k.addSampleWorkloads(min(3, len(workers)))
+			c.addSampleWorkloads(min(3, len(workers)))
 		}
 	})
-	for _, name := range k.cfg.Namespaces {
-		k.addNamespace(name)
+	for _, name := range c.cfg.Namespaces {
+		c.addNamespace(name)
 	}
-	k.log, k.oldest = nil, k.version
+	c.log, c.oldest = nil, c.version
 }
 
 // addReadyNode adds a node with the site's labels. The first worker also gets a taint and an
 // annotation. No kubelet sets these, so they are lost when a deleted node registers again.
-func (k *Cluster) addReadyNode(m *machine, first bool) {
+func (c *Cluster) addReadyNode(m *machine, first bool) {
 	m.kubelet = true
-	k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
-	k.updateNode(k.registerNode(m), func(n *kube.Node) {
+	c.uptimes[m.Node.Name] = kubeletUptime{from: c.now()}
+	c.updateNode(c.registerNode(m), func(n *kube.Node) {
 		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", cmp.Or(m.Node.XName, "rack1"))
 		n.Conditions = []kube.Condition{
 			{
 				Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status",
-				Since: k.now(),
+				Since: c.now(),
 			},
 		}
 		if first {
 			n.Annotations["site.ncnkit.io/contact"] = "hardware team"
 		}
-		if first && k.cfg.CPS {
+		if first && c.cfg.CPS {
 			n.Labels["cps-pm-node"] = "True"
 			n.Taints = append(n.Taints, kube.Taint{Key: "cps-pm-node", Value: "True", Effect: "PreferNoSchedule"})
 		}
@@ -70,25 +70,25 @@ func (k *Cluster) addReadyNode(m *machine, first bool) {
 }
 
 // addSystemPods adds the system's pods on each node.
-func (k *Cluster) addSystemPods() {
+func (c *Cluster) addSystemPods() {
 	const system = "kube-system"
 	network := memkube.Workload{
 		Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"},
 		ToleratesAllTaints: true,
 	}
-	if k.cfg.Cilium {
+	if c.cfg.Cilium {
 		network.Name, network.Labels = "cilium", map[string]string{"k8s-app": "cilium"}
 	}
-	k.addWorkload(network)
-	k.addWorkload(memkube.Workload{
+	c.addWorkload(network)
+	c.addWorkload(memkube.Workload{
 		Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker",
 		Labels: map[string]string{"component": "speaker"},
 	})
-	if len(k.masters) == 0 {
+	if len(c.masters) == 0 {
 		return
 	}
 	for _, name := range []string{"kube-apiserver", "kube-controller-manager"} {
-		k.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{
+		c.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{
 			"component": name, "tier": "control-plane",
 		}})
 	}
@@ -96,20 +96,20 @@ func (k *Cluster) addSystemPods() {
 
 // addKubeadmWorkloads adds the pods of "kubeadm init" and of Flannel, and one service with a
 // budget.
-func (k *Cluster) addKubeadmWorkloads(workers int) {
+func (c *Cluster) addKubeadmWorkloads(workers int) {
 	const system = "kube-system"
 	add := func(w memkube.Workload, image string) {
 		w.Containers = []kube.Container{{Name: w.Name, Image: image}}
-		k.addWorkload(w)
+		c.addWorkload(w)
 	}
 	for _, name := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
 		labels := map[string]string{"component": name, "tier": "control-plane"}
-		k.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: labels})
+		c.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: labels})
 	}
 	add(memkube.Workload{
 		Kind: daemonSet, Namespace: system, Name: "kube-proxy", Labels: map[string]string{"k8s-app": "kube-proxy"},
 		ToleratesAllTaints: true,
-	}, "registry.k8s.io/kube-proxy:"+k.cfg.Version)
+	}, "registry.k8s.io/kube-proxy:"+c.cfg.Version)
 	add(
 		memkube.Workload{Kind: daemonSet, Namespace: "kube-flannel", Name: "flannel", ToleratesAllTaints: true},
 		"ghcr.io/flannel-io/flannel:v0.27.4",
@@ -127,19 +127,19 @@ func (k *Cluster) addKubeadmWorkloads(workers int) {
 			Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}},
 		}
-		k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &budget}}))
+		c.queueBudgetUpdate(c.insertRecord(c.budgets, &record{AnyObject: AnyObject{Budget: &budget}}))
 	}
 }
 
 // addSampleWorkloads adds a few services. They are small enough to drain one node after the other.
-func (k *Cluster) addSampleWorkloads(n int) {
+func (c *Cluster) addSampleWorkloads(n int) {
 	const services = "services"
 	budget := func(b kube.PodDisruptionBudget, name string, labels map[string]string) {
 		b.Meta, b.Selector = kube.Meta{Namespace: services, Name: name}, &kube.Selector{MatchLabels: labels}
-		k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
+		c.queueBudgetUpdate(c.insertRecord(c.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
 	}
 	labels := map[string]string{"app.kubernetes.io/name": "cray-bss"}
-	k.addWorkload(
+	c.addWorkload(
 		memkube.Workload{Kind: deployment, Namespace: services, Name: "cray-bss", Replicas: n, Labels: labels},
 	)
 	if n > 1 {
@@ -147,37 +147,37 @@ func (k *Cluster) addSampleWorkloads(n int) {
 	}
 
 	labels = map[string]string{"app": "etcd", "etcd_cluster": "cray-bos-etcd"}
-	k.addWorkload(
+	c.addWorkload(
 		memkube.Workload{Kind: statefulSet, Namespace: services, Name: "cray-bos-etcd", Replicas: n, Labels: labels,
 			Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"},
 			Containers: []kube.Container{{
 				Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}},
 	)
 	budget(kube.PodDisruptionBudget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
-	if k.cfg.EtcdClusterObjects {
-		k.addObject(k.findTable("etcd.database.coreos.com", "etcdclusters"),
+	if c.cfg.EtcdClusterObjects {
+		c.addObject(c.findTable("etcd.database.coreos.com", "etcdclusters"),
 			kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
 				"spec": json.RawMessage(
 					fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
 				"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
 			})
 	}
-	k.addWorkflowHookObjects()
+	c.addWorkflowHookObjects()
 
-	k.addPatroniCluster(services, "cray-smd-postgres", n)
+	c.addPatroniCluster(services, "cray-smd-postgres", n)
 
-	k.addObject(k.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"},
+	c.addObject(c.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"},
 		map[string]json.RawMessage{"data": json.RawMessage(
 			`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`,
 		)})
 }
 
 // addWorkflowHookObjects adds the objects of Config.Hooks.
-func (k *Cluster) addWorkflowHookObjects() {
-	hooks := k.cfg.Hooks
+func (c *Cluster) addWorkflowHookObjects() {
+	hooks := c.cfg.Hooks
 	for _, name := range slices.Sorted(maps.Keys(hooks)) {
 		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}
-		k.addObject(k.findTable("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
+		c.addObject(c.findTable("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
 			"spec": json.RawMessage(`{"scriptContent":"true","templateRefName":"ssh-template"}`),
 		})
 	}

@@ -11,7 +11,7 @@ import (
 
 // copyObject returns the record for a caller. The caller may change the structs, but not the maps
 // in them.
-func (k *Cluster) copyObject(r *record) AnyObject {
+func (c *Cluster) copyObject(r *record) AnyObject {
 	o := r.AnyObject
 	switch {
 	case o.Node != nil:
@@ -25,15 +25,15 @@ func (k *Cluster) copyObject(r *record) AnyObject {
 		o.Budget = &b
 	default:
 		other := *o.Object
-		other.JSON = k.objectJSON(r, other.Meta)
+		other.JSON = c.objectJSON(r, other.Meta)
 		o.Object = &other
 	}
 	return o
 }
 
 // objectJSON returns an object in the form of the API server.
-func (k *Cluster) objectJSON(r *record, m kube.Meta) json.RawMessage {
-	t := k.findTable(r.Group, r.Resource)
+func (c *Cluster) objectJSON(r *record, m kube.Meta) json.RawMessage {
+	t := c.findTable(r.Group, r.Resource)
 	apiVersion := r.Version
 	if r.Group != "" {
 		apiVersion = r.Group + "/" + r.Version
@@ -79,7 +79,7 @@ func toObjectMetaJSON(m kube.Meta) objectMetaJSON {
 }
 
 // parseObject parses an object's JSON, and merges its metadata with those of o.
-func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
+func (c *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 	var body map[string]json.RawMessage
 	var head struct {
 		APIVersion string         `json:"apiVersion"`
@@ -113,20 +113,20 @@ func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 		delete(body, key)
 	}
 	o.Meta, o.JSON = m, nil
-	return k.getOrAddTable(head.APIVersion, head.Kind), &record{AnyObject: AnyObject{Object: &o}, body: body}, nil
+	return c.getOrAddTable(head.APIVersion, head.Kind), &record{AnyObject: AnyObject{Object: &o}, body: body}, nil
 }
 
 // getOrAddTable returns the table of a kind. For a new kind, getOrAddTable adds a table, like a
 // custom resource definition.
-func (k *Cluster) getOrAddTable(apiVersion, kind string) *table {
+func (c *Cluster) getOrAddTable(apiVersion, kind string) *table {
 	group, version, ok := strings.Cut(apiVersion, "/")
 	if !ok {
 		group, version = "", apiVersion
 	}
-	for _, t := range k.tables {
+	for _, t := range c.tables {
 		if t.Group == group && t.Kind == kind {
 			return t
 		}
 	}
-	return k.addTable(APIResource{group, version, strings.ToLower(kind) + "s", kind, true, nil})
+	return c.addTable(APIResource{group, version, strings.ToLower(kind) + "s", kind, true, nil})
 }

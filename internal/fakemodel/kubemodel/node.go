@@ -31,16 +31,16 @@ const (
 
 // registerNode simulates a kubelet that creates the machine's Node, with only the labels of the
 // kubelet and kubeadm.
-func (k *Cluster) registerNode(m *machine) *item {
+func (c *Cluster) registerNode(m *machine) *item {
 	n := kube.Node{Meta: kube.Meta{Name: m.Node.Name}, Taints: slices.Clone(m.State().KubeletTaints)}
-	k.adoptNode(m, &n)
-	return k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
+	c.adoptNode(m, &n)
+	return c.insertRecord(c.nodes, &record{AnyObject: AnyObject{Node: &n}})
 }
 
 // adoptNode simulates the first report of a kubelet to a Node, and kubeadm's patches. The kubelet
 // sets its default labels, and leaves the cordon and the taints alone (kubernetes,
 // pkg/kubelet/kubelet_node_status.go, tryRegisterWithAPIServer).
-func (k *Cluster) adoptNode(m *machine, n *kube.Node) {
+func (c *Cluster) adoptNode(m *machine, n *kube.Node) {
 	n.Labels = withEntries(n.Labels, map[string]string{
 		"beta.kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux",
 		"kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", "kubernetes.io/hostname": m.Node.Name,
@@ -54,7 +54,7 @@ func (k *Cluster) adoptNode(m *machine, n *kube.Node) {
 	n.Capacity = withEntries(n.Capacity, map[string]string{ // pkg/kubelet/nodestatus, MachineInfo
 		"cpu": "64", "memory": "528Gi", "ephemeral-storage": "200Gi", "pods": "250",
 	})
-	isMarked := !k.cfg.Kubeadm || k.instant // see HandleControlPlaneJoin
+	isMarked := !c.cfg.Kubeadm || c.instant // see HandleControlPlaneJoin
 	if m.Node.Role == lifecycle.Master && isMarked {
 		markControlPlane(n, kube.Taint{Key: controlPlaneRole, Effect: "NoSchedule"})
 	}
@@ -69,7 +69,7 @@ func withEntries(old, more map[string]string) map[string]string {
 // createNode simulates the creation of a Node by a client other than its kubelet. The admission
 // plugin TaintNodesByCondition taints the Node, and the node lifecycle controller later gives up on
 // its status (kubernetes, pkg/controller/nodelifecycle, tryUpdateNodeHealth).
-func (k *Cluster) createNode(from kube.Node, manager string) *item {
+func (c *Cluster) createNode(from kube.Node, manager string) *item {
 	n := kube.Node{
 		Meta:       kube.Meta{Name: from.Name, Labels: from.Labels, Annotations: from.Annotations},
 		Taints:     withTaints(from.Taints, kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"}),
@@ -77,28 +77,28 @@ func (k *Cluster) createNode(from kube.Node, manager string) *item {
 		Capacity:   from.Capacity,
 	}
 	if from.Unschedulable {
-		n.Unschedulable, n.CordonManager, n.CordonedAt = true, manager, k.now()
+		n.Unschedulable, n.CordonManager, n.CordonedAt = true, manager, c.now()
 	}
-	it := k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
+	it := c.insertRecord(c.nodes, &record{AnyObject: AnyObject{Node: &n}})
 	it.wasCordoned = n.Unschedulable
-	k.scheduleAfter(k.scaleByPace(nodeStartupGrace), func() {
-		if k.isStored(it) && k.awaitsKubelet(it.name) {
-			k.setStatusUnknown(it, "NodeStatusNeverUpdated", "Kubelet never posted node status.")
+	c.scheduleAfter(c.scaleByPace(nodeStartupGrace), func() {
+		if c.isStored(it) && c.awaitsKubelet(it.name) {
+			c.setStatusUnknown(it, "NodeStatusNeverUpdated", "Kubelet never posted node status.")
 		}
 	})
 	return it
 }
 
 // awaitsKubelet reports whether the Node exists, and no kubelet has ever reported to it.
-func (k *Cluster) awaitsKubelet(name string) bool {
-	it := k.nodes.findItem("", name)
+func (c *Cluster) awaitsKubelet(name string) bool {
+	it := c.nodes.findItem("", name)
 	return it != nil && it.rec.Node.BootID == ""
 }
 
-func (k *Cluster) setStatusUnknown(it *item, reason, message string) {
-	k.updateNode(it, func(n *kube.Node) {
+func (c *Cluster) setStatusUnknown(it *item, reason, message string) {
+	c.updateNode(it, func(n *kube.Node) {
 		n.Conditions = setCondition(n.Conditions,
-			kube.Condition{Type: "Ready", Status: "Unknown", Reason: reason, Message: message, Since: k.now()})
+			kube.Condition{Type: "Ready", Status: "Unknown", Reason: reason, Message: message, Since: c.now()})
 		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"},
 			kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
 	})
@@ -116,93 +116,93 @@ func markControlPlane(n *kube.Node, taints ...kube.Taint) {
 
 // HandleJoin simulates the phase kubelet-start of "kubeadm join". If a run has called kubeadm, the
 // Node must get no pods before a cordon (I20).
-func (k *Cluster) HandleJoin(name string, isByRun bool) {
-	k.machines[name].isUnverified = isByRun
-	k.HandleMachineBoot(name)
+func (c *Cluster) HandleJoin(name string, isByRun bool) {
+	c.machines[name].isUnverified = isByRun
+	c.HandleMachineBoot(name)
 }
 
 // HandleControlPlaneJoin simulates the end of "kubeadm join" on a master, whose etcd now runs.
 // kubeadm marks the Node once: a kubelet that registers again does not. nil means the default
 // taint.
-func (k *Cluster) HandleControlPlaneJoin(name string, taints []kube.Taint) {
+func (c *Cluster) HandleControlPlaneJoin(name string, taints []kube.Taint) {
 	if taints == nil {
 		taints = []kube.Taint{{Key: controlPlaneRole, Effect: "NoSchedule"}}
 	}
-	if n := k.nodes.findItem("", name); n != nil {
-		k.updateNode(n, func(n *kube.Node) { markControlPlane(n, taints...) })
+	if n := c.nodes.findItem("", name); n != nil {
+		c.updateNode(n, func(n *kube.Node) { markControlPlane(n, taints...) })
 	}
-	for _, it := range k.podsOn(name) {
+	for _, it := range c.podsOn(name) {
 		if !hasReadyCondition(it.rec.Pod.Conditions) && it.rec.Pod.Deleting.IsZero() {
-			k.startPod(it)
+			c.startPod(it)
 		}
 	}
-	k.runControllers()
+	c.runControllers()
 }
 
 // HandleKubeletStop simulates the effects of the end of a machine's operating system.
-func (k *Cluster) HandleKubeletStop(name string) {
-	m := k.machines[name]
+func (c *Cluster) HandleKubeletStop(name string) {
+	m := c.machines[name]
 	if !m.isKubernetesNode() {
 		return
 	}
-	if up := k.uptimes[m.Node.Name]; up.until.IsZero() {
-		k.uptimes[m.Node.Name] = kubeletUptime{up.from, k.now()}
+	if up := c.uptimes[m.Node.Name]; up.until.IsZero() {
+		c.uptimes[m.Node.Name] = kubeletUptime{up.from, c.now()}
 	}
 	m.kubelet = false
 	m.kubeletEpoch++
 	was := m.kubeletEpoch
-	k.WakeWatchers()
-	k.scheduleAfter(k.scaleByPace(nodeGrace), func() {
+	c.WakeWatchers()
+	c.scheduleAfter(c.scaleByPace(nodeGrace), func() {
 		if m.kubeletEpoch == was {
-			k.markNodeUnreachable(m, was)
+			c.markNodeUnreachable(m, was)
 		}
 	})
 }
 
 // markNodeUnreachable simulates the node lifecycle controller after a kubelet has stopped
 // reporting.
-func (k *Cluster) markNodeUnreachable(m *machine, was int) {
+func (c *Cluster) markNodeUnreachable(m *machine, was int) {
 	name := m.Node.Name
-	n := k.nodes.findItem("", name)
-	if n == nil || k.awaitsKubelet(name) {
+	n := c.nodes.findItem("", name)
+	if n == nil || c.awaitsKubelet(name) {
 		return
 	}
-	k.setStatusUnknown(n, "NodeStatusUnknown", "Kubelet stopped posting node status.")
-	for _, it := range k.podsOn(name) {
-		k.markPodNotReady(it, "", "")
+	c.setStatusUnknown(n, "NodeStatusUnknown", "Kubelet stopped posting node status.")
+	for _, it := range c.podsOn(name) {
+		c.markPodNotReady(it, "", "")
 	}
-	k.scheduleAfter(k.scaleByPace(taintTolerationTime), func() {
+	c.scheduleAfter(c.scaleByPace(taintTolerationTime), func() {
 		if m.kubeletEpoch != was {
 			return
 		}
-		for _, it := range k.podsOn(name) {
+		for _, it := range c.podsOn(name) {
 			if it.workload == nil || !it.workload.isPerNode() {
-				k.deletePod(it, it.rec.Pod.GracePeriod)
+				c.deletePod(it, it.rec.Pod.GracePeriod)
 			}
 		}
 	})
 }
 
 // HandleMachineBoot simulates the effects of a machine's boot: its kubelet joins.
-func (k *Cluster) HandleMachineBoot(name string) {
-	m := k.machines[name]
+func (c *Cluster) HandleMachineBoot(name string) {
+	m := c.machines[name]
 	if !m.isKubernetesNode() {
 		return
 	}
 	boot := m.State().Boots
-	k.scheduleAfter(k.scaleByPace(kubeletRegisterDelay), func() {
+	c.scheduleAfter(c.scaleByPace(kubeletRegisterDelay), func() {
 		if boot != m.State().Boots {
 			return
 		}
 		m.kubeletEpoch++ // the kubelet reports again
-		k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
-		n := k.nodes.findItem("", m.Node.Name)
+		c.uptimes[m.Node.Name] = kubeletUptime{from: c.now()}
+		n := c.nodes.findItem("", m.Node.Name)
 		if n == nil {
-			n = k.registerNode(m)
+			n = c.registerNode(m)
 		}
-		k.updateNode(n, func(n *kube.Node) {
+		c.updateNode(n, func(n *kube.Node) {
 			if n.BootID == "" {
-				k.adoptNode(m, n)
+				c.adoptNode(m, n)
 			}
 			n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
 			// After a quick reboot, only the boot ID changes, and the pods keep their old status
@@ -213,67 +213,67 @@ func (k *Cluster) HandleMachineBoot(name string) {
 			n.Conditions = setCondition(n.Conditions,
 				kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
 					Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady " +
-						"message:Network plugin returns error: cni plugin not initialized", Since: k.now()})
+						"message:Network plugin returns error: cni plugin not initialized", Since: c.now()})
 			n.Taints = withTaints(withoutTaints(n.Taints, unreachableTaint),
 				kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"})
 		})
 	})
-	k.scheduleAfter(k.scaleByPace(kubeletReadyDelay), func() {
-		if n := k.nodes.findItem("", m.Node.Name); boot == m.State().Boots && n != nil {
-			k.markNodeReady(m, n)
+	c.scheduleAfter(c.scaleByPace(kubeletReadyDelay), func() {
+		if n := c.nodes.findItem("", m.Node.Name); boot == m.State().Boots && n != nil {
+			c.markNodeReady(m, n)
 		}
 	})
 }
 
 // markNodeReady simulates a kubelet after its start. The kubelet starts the pods on its node, and
 // ends deleted ones.
-func (k *Cluster) markNodeReady(m *machine, n *item) {
+func (c *Cluster) markNodeReady(m *machine, n *item) {
 	m.kubelet = true
 	m.OnNodeReady()
-	k.syncMirrorPods(m)
-	k.syncStaticPods(m)
-	k.updateNode(n, func(n *kube.Node) {
+	c.syncMirrorPods(m)
+	c.syncStaticPods(m)
+	c.updateNode(n, func(n *kube.Node) {
 		n.BootID = m.State().BootID
 		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "True", Reason: "KubeletReady",
-			Message: "kubelet is posting ready status", Since: k.now()})
+			Message: "kubelet is posting ready status", Since: c.now()})
 		n.Taints = withoutTaints(n.Taints, notReadyTaint, unreachableTaint)
 	})
-	for _, it := range k.podsOn(m.Node.Name) {
+	for _, it := range c.podsOn(m.Node.Name) {
 		it.started++
-		k.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
+		c.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
 		if it.rec.Pod.Deleting.IsZero() {
-			k.noteRebootOfNode(it)
-			k.startPod(it)
+			c.noteRebootOfNode(it)
+			c.startPod(it)
 		} else {
-			k.stopPodAfter(it, k.scaleByPace(podStopTime))
+			c.stopPodAfter(it, c.scaleByPace(podStopTime))
 		}
 	}
-	for _, s := range k.workloads {
+	for _, s := range c.workloads {
 		s.dirty = s.dirty || s.isPerNode()
 	}
-	k.dirty = true
+	c.dirty = true
 }
 
 // HandleControlPlaneUpgrade simulates the kubelets after the manifests of their static pods have
 // changed. The pods stay ready.
-func (k *Cluster) HandleControlPlaneUpgrade() {
-	for _, m := range k.masters {
+func (c *Cluster) HandleControlPlaneUpgrade() {
+	for _, m := range c.masters {
 		if m.kubelet {
-			k.syncStaticPods(m)
+			c.syncStaticPods(m)
 		}
 	}
-	k.runControllers()
+	c.runControllers()
 }
 
 // syncStaticPods gives the static pods of a machine the version in their manifests.
-func (k *Cluster) syncStaticPods(m *machine) {
-	for _, s := range k.workloads {
+func (c *Cluster) syncStaticPods(m *machine) {
+	for _, s := range c.workloads {
 		it := s.byNode[m.Node.Name]
 		if s.Kind != staticPods || it == nil {
 			continue
 		}
 		if want := m.staticContainers(s.Name); it.rec.Pod.Containers[0].Image != want[0].Image {
-			k.updatePod(it, func(p *kube.Pod) { p.Containers = want })
+			c.updatePod(it, func(p *kube.Pod) { p.Containers = want })
 		}
 	}
 }
@@ -285,45 +285,45 @@ func (m *machine) staticContainers(name string) []kube.Container {
 
 // deleteNode removes a Node. Some time later, its pods are removed, even if their containers are
 // running. A Node with finalizers is only marked (Kubernetes, "Finalizers").
-func (k *Cluster) deleteNode(n *item) {
+func (c *Cluster) deleteNode(n *item) {
 	if node := n.rec.Node; len(node.Finalizers) > 0 {
 		if node.Deleting.IsZero() {
-			k.updateNode(n, func(n *kube.Node) { n.Deleting = k.now() })
+			c.updateNode(n, func(n *kube.Node) { n.Deleting = c.now() })
 		}
 		return
 	}
 	name := n.name
-	k.removeItem(n)
-	k.scheduleAfter(k.scaleByPace(podGCDelay), func() {
-		if k.nodes.findItem("", name) != nil {
+	c.removeItem(n)
+	c.scheduleAfter(c.scaleByPace(podGCDelay), func() {
+		if c.nodes.findItem("", name) != nil {
 			return
 		}
-		for _, it := range k.podsOn(name) {
-			k.checkOrphanedStatefulPod(it)
-			k.deletePod(it, 0)
+		for _, it := range c.podsOn(name) {
+			c.checkOrphanedStatefulPod(it)
+			c.deletePod(it, 0)
 		}
 	})
 }
 
 // podsOn returns the pods assigned to a node.
-func (k *Cluster) podsOn(node string) []*item { return slices.Clone(k.podsByNode[node]) }
+func (c *Cluster) podsOn(node string) []*item { return slices.Clone(c.podsByNode[node]) }
 
 // syncCordonTaints simulates the controller that adds a taint to cordoned nodes, and removes it
 // from others.
-func (k *Cluster) syncCordonTaints() {
-	if !k.needsScheduling {
+func (c *Cluster) syncCordonTaints() {
+	if !c.needsScheduling {
 		return // no node has changed
 	}
-	for _, n := range k.nodes.items {
+	for _, n := range c.nodes.items {
 		node := n.rec.Node
 		tainted := slices.ContainsFunc(node.Taints, func(t kube.Taint) bool { return t.Key == cordonTaint })
 		switch {
 		case node.Unschedulable && !tainted:
-			k.updateNode(n, func(n *kube.Node) {
+			c.updateNode(n, func(n *kube.Node) {
 				n.Taints = withTaints(n.Taints, kube.Taint{Key: cordonTaint, Effect: "NoSchedule"})
 			})
 		case !node.Unschedulable && tainted:
-			k.updateNode(n, func(n *kube.Node) { n.Taints = withoutTaints(n.Taints, cordonTaint) })
+			c.updateNode(n, func(n *kube.Node) { n.Taints = withoutTaints(n.Taints, cordonTaint) })
 		}
 	}
 }
@@ -352,26 +352,26 @@ func withoutTaints(all []kube.Taint, keys ...string) []kube.Taint {
 const kubectlManager = "kubectl"
 
 // CordonAsAdmin cordons a node on behalf of the administrator by.
-func (k *Cluster) CordonAsAdmin(name, by string) {
-	n := k.nodes.findItem("", name)
+func (c *Cluster) CordonAsAdmin(name, by string) {
+	n := c.nodes.findItem("", name)
 	if n == nil || n.rec.Node.Unschedulable {
 		return
 	}
-	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = true, kubectlManager })
-	k.cordons[name] = by
-	k.runControllers()
+	c.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = true, kubectlManager })
+	c.cordons[name] = by
+	c.runControllers()
 }
 
 // UncordonAsAdmin uncordons a node on behalf of an administrator.
-func (k *Cluster) UncordonAsAdmin(name string) {
-	delete(k.cordons, name)
-	n := k.nodes.findItem("", name)
+func (c *Cluster) UncordonAsAdmin(name string) {
+	delete(c.cordons, name)
+	n := c.nodes.findItem("", name)
 	if n == nil || !n.rec.Node.Unschedulable {
 		return
 	}
 	// like kubectl, leave this module's annotation
-	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" })
-	k.runControllers()
+	c.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" })
+	c.runControllers()
 }
 
 // isTransientTaint reports whether Kubernetes sets a taint for the state of its node. Unlike
@@ -389,29 +389,29 @@ const (
 type kubeletUptime struct{ from, until time.Time }
 
 // renewNodeLeases brings the kubelets' Leases up to date before a read of one, or of all.
-func (k *Cluster) renewNodeLeases(leases *table, only string) {
-	machines := k.sortedMachines
-	if m := k.machines[only]; m != nil {
+func (c *Cluster) renewNodeLeases(leases *table, only string) {
+	machines := c.sortedMachines
+	if m := c.machines[only]; m != nil {
 		machines = []*machine{m}
 	}
 	for _, m := range machines {
 		name := m.Node.Name
 		lease := leases.findItem(heartbeatNamespace, name)
-		if k.nodes.findItem("", name) == nil || k.awaitsKubelet(name) {
+		if c.nodes.findItem("", name) == nil || c.awaitsKubelet(name) {
 			if lease != nil {
-				k.removeItem(lease)
+				c.removeItem(lease)
 			}
 			continue
 		}
-		up := k.uptimes[name]
-		last := up.from.Add(cmp.Or(up.until, k.now()).Sub(up.from).Truncate(k.scaleByPace(heartbeatInterval)))
+		up := c.uptimes[name]
+		last := up.from.Add(cmp.Or(up.until, c.now()).Sub(up.from).Truncate(c.scaleByPace(heartbeatInterval)))
 		spec := fmt.Sprintf(`{"holderIdentity":%q,"leaseDurationSeconds":40,"renewTime":%q}`,
 			name, last.UTC().Format("2006-01-02T15:04:05.000000Z"))
 		body := map[string]json.RawMessage{"spec": json.RawMessage(spec)}
 		if lease == nil {
-			k.addObject(leases, kube.Meta{Namespace: heartbeatNamespace, Name: name}, body)
+			c.addObject(leases, kube.Meta{Namespace: heartbeatNamespace, Name: name}, body)
 		} else if string(lease.rec.body["spec"]) != spec {
-			k.updateObject(lease, func(r *record) { r.body = body })
+			c.updateObject(lease, func(r *record) { r.body = body })
 		}
 	}
 }

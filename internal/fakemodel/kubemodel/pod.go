@@ -19,17 +19,17 @@ const (
 
 // addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits
 // for the scheduler.
-func (k *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
-	it := k.insertPod(p, s, takes)
-	k.placePod(it)
+func (c *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
+	it := c.insertPod(p, s, takes)
+	c.placePod(it)
 	return it
 }
 
-func (k *Cluster) insertPod(p kube.Pod, s *workload, takes time.Duration) *item {
+func (c *Cluster) insertPod(p kube.Pod, s *workload, takes time.Duration) *item {
 	if takes == 0 {
-		takes = k.scaleByPace(podStopTime)
+		takes = c.scaleByPace(podStopTime)
 	}
-	it := k.insertRecord(k.pods, &record{AnyObject: AnyObject{Pod: &p}})
+	it := c.insertRecord(c.pods, &record{AnyObject: AnyObject{Pod: &p}})
 	it.workload, it.stopTime = s, takes
 	if s != nil {
 		s.pods = append(s.pods, it)
@@ -37,43 +37,43 @@ func (k *Cluster) insertPod(p kube.Pod, s *workload, takes time.Duration) *item 
 	return it
 }
 
-func (k *Cluster) placePod(it *item) {
+func (c *Cluster) placePod(it *item) {
 	switch p := it.rec.Pod; {
 	case p.Phase != kube.Pending:
 	case p.Node != "":
-		k.startPod(it)
+		c.startPod(it)
 	default:
-		k.unbound = append(k.unbound, it)
-		k.dirty, k.needsScheduling = true, true
+		c.unbound = append(c.unbound, it)
+		c.dirty, c.needsScheduling = true, true
 	}
 }
 
 // schedulePods simulates the scheduler.
-func (k *Cluster) schedulePods() {
-	if !k.needsScheduling {
+func (c *Cluster) schedulePods() {
+	if !c.needsScheduling {
 		return
 	}
-	k.needsScheduling = false
-	k.checkUnverifiedNodesTakeNoPods()
-	left := k.unbound[:0]
-	for _, it := range slices.Clone(k.unbound) {
-		if !k.isStored(it) {
+	c.needsScheduling = false
+	c.checkUnverifiedNodesTakeNoPods()
+	left := c.unbound[:0]
+	for _, it := range slices.Clone(c.unbound) {
+		if !c.isStored(it) {
 			continue
 		}
-		node := k.chooseLeastLoadedNode(it)
+		node := c.chooseLeastLoadedNode(it)
 		if node == "" {
 			left = append(left, it)
 			continue
 		}
-		k.updatePod(it, func(p *kube.Pod) { p.Node = node })
-		k.startPod(it)
+		c.updatePod(it, func(p *kube.Pod) { p.Node = node })
+		c.startPod(it)
 	}
-	k.unbound = left
+	c.unbound = left
 }
 
 // chooseLeastLoadedNode chooses the node with the fewest pods of the workload, then with the fewest
 // pods, then by name.
-func (k *Cluster) chooseLeastLoadedNode(it *item) string {
+func (c *Cluster) chooseLeastLoadedNode(it *item) string {
 	siblings := map[string]int{}
 	if it.workload != nil {
 		for _, other := range it.workload.pods {
@@ -83,12 +83,12 @@ func (k *Cluster) chooseLeastLoadedNode(it *item) string {
 		}
 	}
 	best := ""
-	for _, n := range k.nodes.items {
+	for _, n := range c.nodes.items {
 		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) || !it.workload.allowsNode(n.name, siblings[n.name]) {
 			continue
 		}
 		if best == "" || siblings[n.name] < siblings[best] ||
-			siblings[n.name] == siblings[best] && len(k.podsByNode[n.name]) < len(k.podsByNode[best]) {
+			siblings[n.name] == siblings[best] && len(c.podsByNode[n.name]) < len(c.podsByNode[best]) {
 			best = n.name
 		}
 	}
@@ -114,37 +114,37 @@ func hasReadyCondition(conditions []kube.Condition) bool {
 }
 
 // startPod simulates the kubelet that starts a pod's containers.
-func (k *Cluster) startPod(it *item) {
+func (c *Cluster) startPod(it *item) {
 	it.started++
 	start := it.started
-	if !k.podHasRunningKubelet(it) || it.rec.Pod.IsFinished() {
+	if !c.podHasRunningKubelet(it) || it.rec.Pod.IsFinished() {
 		return // the kubelet starts them when it is up
 	}
-	if k.instant {
-		k.runPod(it)
+	if c.instant {
+		c.runPod(it)
 		return
 	}
 	takes := podStartTime
 	if it.isImageMissing {
 		takes = sandboxTime
 	}
-	k.scheduleAfter(k.scaleByPace(takes), func() {
-		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
-			k.runPod(it)
+	c.scheduleAfter(c.scaleByPace(takes), func() {
+		if c.isStored(it) && it.started == start && c.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
+			c.runPod(it)
 		}
 	})
 }
 
-func (k *Cluster) markPodReady(it *item) {
+func (c *Cluster) markPodReady(it *item) {
 	isEtcd := it.workload != nil && it.workload.Kind == staticPods && it.workload.Name == "etcd"
-	if isEtcd && k.machines[it.rec.Pod.Node].State().EtcdIsDown || k.isFailingMirrorPod(it) {
+	if isEtcd && c.machines[it.rec.Pod.Node].State().EtcdIsDown || c.isFailingMirrorPod(it) {
 		return
 	}
-	since := k.now()
-	if k.instant {
+	since := c.now()
+	if c.instant {
 		since = since.Add(-initialPodAge)
 	}
-	k.updatePod(it, func(p *kube.Pod) {
+	c.updatePod(it, func(p *kube.Pod) {
 		p.Phase = kube.Running
 		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: since})
 		p.Containers = slices.Clone(p.Containers)
@@ -152,16 +152,16 @@ func (k *Cluster) markPodReady(it *item) {
 			p.Containers[i].Ready = true
 		}
 	})
-	k.scheduleCrash(it)
+	c.scheduleCrash(it)
 }
 
-func (k *Cluster) markPodNotReady(it *item, reason, message string) {
+func (c *Cluster) markPodNotReady(it *item, reason, message string) {
 	if !hasReadyCondition(it.rec.Pod.Conditions) {
 		return
 	}
-	k.updatePod(it, func(p *kube.Pod) {
+	c.updatePod(it, func(p *kube.Pod) {
 		p.Conditions = setCondition(p.Conditions, kube.Condition{
-			Type: "Ready", Status: "False", Reason: reason, Message: message, Since: k.now(),
+			Type: "Ready", Status: "False", Reason: reason, Message: message, Since: c.now(),
 		})
 		p.Containers = slices.Clone(p.Containers)
 		for i := range p.Containers {
@@ -188,56 +188,56 @@ func setCondition(all []kube.Condition, c kube.Condition) []kube.Condition {
 
 // podHasRunningKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine
 // always have one.
-func (k *Cluster) podHasRunningKubelet(it *item) bool {
-	m := k.machines[it.rec.Pod.Node]
+func (c *Cluster) podHasRunningKubelet(it *item) bool {
+	m := c.machines[it.rec.Pod.Node]
 	return m == nil || m.kubelet
 }
 
 // deletePod deletes a pod with a grace period. A pod with running containers is removed when the
 // kubelet has ended them, and other pods at once.
-func (k *Cluster) deletePod(it *item, grace time.Duration) {
+func (c *Cluster) deletePod(it *item, grace time.Duration) {
 	p := it.rec.Pod
 	if p.Deleting.IsZero() {
-		k.updatePod(it, func(p *kube.Pod) { p.Deleting = k.now() })
+		c.updatePod(it, func(p *kube.Pod) { p.Deleting = c.now() })
 	}
 	switch {
 	case grace <= 0 || p.Node == "" || p.IsFinished():
-		k.handlePodStopped(it)
-	case k.podHasRunningKubelet(it):
-		k.stopPodAfter(it, min(it.stopTime, grace))
+		c.handlePodStopped(it)
+	case c.podHasRunningKubelet(it):
+		c.stopPodAfter(it, min(it.stopTime, grace))
 	}
 }
 
 // stopPodAfter simulates the kubelet that ends a pod's containers.
-func (k *Cluster) stopPodAfter(it *item, takes time.Duration) {
+func (c *Cluster) stopPodAfter(it *item, takes time.Duration) {
 	start := it.started
-	k.scheduleAfter(takes, func() {
-		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) {
-			k.handlePodStopped(it)
+	c.scheduleAfter(takes, func() {
+		if c.isStored(it) && it.started == start && c.podHasRunningKubelet(it) {
+			c.handlePodStopped(it)
 		}
 	})
 }
 
 // handlePodStopped removes a pod whose containers have ended, unless the pod has finalizers.
-func (k *Cluster) handlePodStopped(it *item) {
+func (c *Cluster) handlePodStopped(it *item) {
 	it.ended = true
 	if len(it.rec.Pod.Finalizers) == 0 {
-		k.removeItem(it)
+		c.removeItem(it)
 		return
 	}
-	k.markPodNotReady(it, "PodCompleted", "")
-	if k.kubeletFinishesDeletedPods(it) && !it.rec.Pod.IsFinished() {
-		k.updatePod(it, func(p *kube.Pod) { p.Phase = kube.Succeeded })
+	c.markPodNotReady(it, "PodCompleted", "")
+	if c.kubeletFinishesDeletedPods(it) && !it.rec.Pod.IsFinished() {
+		c.updatePod(it, func(p *kube.Pod) { p.Phase = kube.Succeeded })
 	}
 }
 
 // kubeletFinishesDeletedPods reports whether the pod's kubelet gives a deleted pod a terminal
 // phase, as it does since Kubernetes 1.27 ("Pod Lifecycle", section "Pod phase").
-func (k *Cluster) kubeletFinishesDeletedPods(it *item) bool { return k.hasKubeletSince(it, 27) }
+func (c *Cluster) kubeletFinishesDeletedPods(it *item) bool { return c.hasKubeletSince(it, 27) }
 
 // hasKubeletSince reports whether the pod's node runs a kubelet of at least that minor version.
-func (k *Cluster) hasKubeletSince(it *item, since int) bool {
-	m := k.machines[it.rec.Pod.Node]
+func (c *Cluster) hasKubeletSince(it *item, since int) bool {
+	m := c.machines[it.rec.Pod.Node]
 	if m == nil || !m.kubelet {
 		return false
 	}

@@ -33,10 +33,10 @@ type patroniCluster struct {
 	acquired        time.Time
 }
 
-func (k *Cluster) addPatroniCluster(namespace, name string, members int) {
+func (c *Cluster) addPatroniCluster(namespace, name string, members int) {
 	labels := map[string]string{"application": "spilo", "cluster-name": name}
 	pg := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
-	owner := k.addObject(k.findTable("acid.zalan.do", "postgresqls"),
+	owner := c.addObject(c.findTable("acid.zalan.do", "postgresqls"),
 		kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
 		map[string]json.RawMessage{
 			"spec": json.RawMessage(pg), "status": json.RawMessage(`{"PostgresClusterStatus":"Running"}`),
@@ -44,18 +44,18 @@ func (k *Cluster) addPatroniCluster(namespace, name string, members int) {
 	owned := []kube.Owner{
 		{APIVersion: "acid.zalan.do/v1", Kind: "postgresql", Name: name, UID: owner.rec.objectMeta().UID},
 	}
-	k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owned,
+	c.addObject(c.endpoints, kube.Meta{Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owned,
 		Annotations: map[string]string{
 			"config":     `{"ttl":30,"loop_wait":10,"retry_timeout":10,"maximum_lag_on_failover":33554432,"postgresql":{"use_pg_rewind":true,"use_slots":true}}`,
 			"initialize": "7012345678901234567",
 		}}, nil)
-	p := &patroniCluster{k: k, namespace: namespace, name: name, timeline: 1, transitions: -1}
-	p.record = k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name, Labels: labels, Owners: owned}, nil)
-	p.set = k.addWorkload(memkube.Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members,
+	p := &patroniCluster{k: c, namespace: namespace, name: name, timeline: 1, transitions: -1}
+	p.record = c.addObject(c.endpoints, kube.Meta{Namespace: namespace, Name: name, Labels: labels, Owners: owned}, nil)
+	p.set = c.addWorkload(memkube.Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members,
 		Labels: labels, Containers: []kube.Container{{
 			Name:  "postgres",
 			Image: "artifactory.algol60.net/csm-docker/stable/registry.opensource.zalan.do/acid/spilo-14:2.1-p7"}}})
-	k.patroni = append(k.patroni, p)
+	c.patroni = append(c.patroni, p)
 }
 
 // runningMember returns the pod of that name if its Patroni is running, or nil.
@@ -186,10 +186,10 @@ func (p *patroniCluster) promoteMember(it *item) {
 
 // renewPatroniLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake
 // ones before each read.
-func (k *Cluster) renewPatroniLeaderRecords() {
-	now := formatPatroniTime(k.now().Truncate(patroniLoop))
-	for _, p := range k.patroni {
-		if p.leader != "" && k.isStored(p.record) && p.record.rec.Object.Annotations["renewTime"] != now {
+func (c *Cluster) renewPatroniLeaderRecords() {
+	now := formatPatroniTime(c.now().Truncate(patroniLoop))
+	for _, p := range c.patroni {
+		if p.leader != "" && c.isStored(p.record) && p.record.rec.Object.Annotations["renewTime"] != now {
 			p.publishLeaderRecord()
 		}
 	}

@@ -216,11 +216,11 @@ func cloneNode(n kube.Node) kube.Node {
 }
 
 // getNode returns a node, or an error if the API server is down.
-func (k *Cluster) getNode(name string) (*item, error) {
-	if err := k.checkAPIServerUp(name); err != nil {
+func (c *Cluster) getNode(name string) (*item, error) {
+	if err := c.checkAPIServerUp(name); err != nil {
 		return nil, err
 	}
-	it := k.nodes.findItem("", name)
+	it := c.nodes.findItem("", name)
 	if it == nil {
 		return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("nodes %q not found", name), name)
 	}
@@ -342,11 +342,11 @@ func effectiveGracePeriod(it *item, grace *time.Duration) time.Duration {
 }
 
 // getPod returns the pod for a reference, or an error if the API server is down.
-func (k *Cluster) getPod(p kube.PodRef, host string) (*item, error) {
-	if err := k.checkAPIServerUp(host); err != nil {
+func (c *Cluster) getPod(p kube.PodRef, host string) (*item, error) {
+	if err := c.checkAPIServerUp(host); err != nil {
 		return nil, err
 	}
-	it := k.pods.findItem(p.Namespace, p.Name)
+	it := c.pods.findItem(p.Namespace, p.Name)
 	if it == nil {
 		return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("pods %q not found", p.Name), host)
 	}
@@ -366,11 +366,11 @@ func (s Store) nodeOfPod(p kube.PodRef) string {
 }
 
 // simulateEvictionLatency waits for Config.EvictTime.
-func (k *Cluster) simulateEvictionLatency(ctx context.Context, dryRun bool) error {
-	if k.cfg.EvictTime == 0 {
+func (c *Cluster) simulateEvictionLatency(ctx context.Context, dryRun bool) error {
+	if c.cfg.EvictTime == 0 {
 		return nil
 	}
-	if err := clock.Sleep(ctx, k.cfg.EvictTime); err != nil {
+	if err := clock.Sleep(ctx, c.cfg.EvictTime); err != nil {
 		return lifecycle.KindOf(err).Errorf("the eviction was not sent: %w", err)
 	}
 	return nil
@@ -441,8 +441,8 @@ func (s Store) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 }
 
 // parseManifest parses and validates an object that a client writes to t.
-func (k *Cluster) parseManifest(t *table, q kube.ObjectQuery, manifest json.RawMessage) (*record, error) {
-	kind, rec, err := k.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
+func (c *Cluster) parseManifest(t *table, q kube.ObjectQuery, manifest json.RawMessage) (*record, error) {
+	kind, rec, err := c.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
 	switch {
 	case err != nil:
 		return nil, err

@@ -80,8 +80,8 @@ type changeLogEntry struct {
 // logSize is the number of past changes that a watch can get.
 const logSize = 8192
 
-func (k *Cluster) findTable(group, resource string) *table {
-	for _, t := range k.tables {
+func (c *Cluster) findTable(group, resource string) *table {
+	for _, t := range c.tables {
 		if t.Resource == resource && t.Group == group {
 			return t
 		}
@@ -89,9 +89,9 @@ func (k *Cluster) findTable(group, resource string) *table {
 	return nil
 }
 
-func (k *Cluster) addTable(r APIResource) *table {
+func (c *Cluster) addTable(r APIResource) *table {
 	t := &table{APIResource: r}
-	k.tables = append(k.tables, t)
+	c.tables = append(c.tables, t)
 	return t
 }
 
@@ -109,125 +109,125 @@ func (r *record) objectMeta() *kube.Meta {
 }
 
 // insertRecord puts a new object into the store.
-func (k *Cluster) insertRecord(t *table, rec *record) *item {
+func (c *Cluster) insertRecord(t *table, rec *record) *item {
 	rec.Group, rec.Version, rec.Resource = t.Group, t.Version, t.Resource
 	m := rec.objectMeta()
 	if m.UID == "" {
-		k.uids++
-		m.UID = stableid.UUID("kube", k.uids)
+		c.uids++
+		m.UID = stableid.UUID("kube", c.uids)
 	}
 	if m.Created.IsZero() {
-		m.Created = k.now()
+		m.Created = c.now()
 	}
-	if t.Namespaced && t != k.namespaces && k.namespaces.findItem("", m.Namespace) == nil {
-		k.addNamespace(m.Namespace)
+	if t.Namespaced && t != c.namespaces && c.namespaces.findItem("", m.Namespace) == nil {
+		c.addNamespace(m.Namespace)
 	}
 	it := &item{table: t, namespace: m.Namespace, name: m.Name}
 	i, _ := t.searchIndex(m.Namespace, m.Name)
 	t.items = slices.Insert(t.items, i, it)
-	k.storeNewVersion(it, rec)
+	c.storeNewVersion(it, rec)
 	return it
 }
 
-func (k *Cluster) addNamespace(name string) {
-	k.addObject(k.namespaces, kube.Meta{Name: name, Labels: map[string]string{"kubernetes.io/metadata.name": name}},
+func (c *Cluster) addNamespace(name string) {
+	c.addObject(c.namespaces, kube.Meta{Name: name, Labels: map[string]string{"kubernetes.io/metadata.name": name}},
 		map[string]json.RawMessage{
 			"spec":   json.RawMessage(`{"finalizers":["kubernetes"]}`),
 			"status": json.RawMessage(`{"phase":"Active"}`),
 		})
 }
 
-func (k *Cluster) addObject(t *table, m kube.Meta, body map[string]json.RawMessage) *item {
-	return k.insertRecord(t, &record{AnyObject: AnyObject{Object: &kube.Object{Meta: m}}, body: body})
+func (c *Cluster) addObject(t *table, m kube.Meta, body map[string]json.RawMessage) *item {
+	return c.insertRecord(t, &record{AnyObject: AnyObject{Object: &kube.Object{Meta: m}}, body: body})
 }
 
 // storeNewVersion replaces the record of an object by rec.
-func (k *Cluster) storeNewVersion(it *item, rec *record) {
+func (c *Cluster) storeNewVersion(it *item, rec *record) {
 	old := it.rec
-	k.version++
-	rec.objectMeta().Version = strconv.FormatInt(k.version, 10)
+	c.version++
+	rec.objectMeta().Version = strconv.FormatInt(c.version, 10)
 	it.rec = rec
-	k.appendChangeAndWake(changeLogEntry{it.table, old, rec, k.version})
-	k.notifyControllers(it, old, rec)
+	c.appendChangeAndWake(changeLogEntry{it.table, old, rec, c.version})
+	c.notifyControllers(it, old, rec)
 }
 
 // removeItem takes an object out of the store.
-func (k *Cluster) removeItem(it *item) {
+func (c *Cluster) removeItem(it *item) {
 	i, ok := it.table.searchIndex(it.namespace, it.name)
 	if !ok || it.table.items[i] != it {
 		return
 	}
 	it.table.items = slices.Delete(it.table.items, i, i+1)
-	k.version++
-	k.appendChangeAndWake(changeLogEntry{it.table, it.rec, nil, k.version})
-	k.notifyControllers(it, it.rec, nil)
+	c.version++
+	c.appendChangeAndWake(changeLogEntry{it.table, it.rec, nil, c.version})
+	c.notifyControllers(it, it.rec, nil)
 }
 
-func (k *Cluster) appendChangeAndWake(l changeLogEntry) {
-	if len(k.log) >= 2*logSize {
-		k.log = append([]changeLogEntry(nil), k.log[logSize:]...)
-		k.oldest = k.log[0].version - 1
+func (c *Cluster) appendChangeAndWake(l changeLogEntry) {
+	if len(c.log) >= 2*logSize {
+		c.log = append([]changeLogEntry(nil), c.log[logSize:]...)
+		c.oldest = c.log[0].version - 1
 	}
-	k.log = append(k.log, l)
-	k.WakeWatchers()
+	c.log = append(c.log, l)
+	c.WakeWatchers()
 }
 
 // isStored reports whether the object is still in the store.
-func (k *Cluster) isStored(it *item) bool {
+func (c *Cluster) isStored(it *item) bool {
 	return it.table.findItem(it.namespace, it.name) == it
 }
 
-func (k *Cluster) updatePod(it *item, change func(*kube.Pod)) {
+func (c *Cluster) updatePod(it *item, change func(*kube.Pod)) {
 	p := *it.rec.Pod
 	change(&p)
 	rec := *it.rec
 	rec.Pod = &p
-	k.storeNewVersion(it, &rec)
+	c.storeNewVersion(it, &rec)
 }
 
-func (k *Cluster) updateNode(it *item, change func(*kube.Node)) {
+func (c *Cluster) updateNode(it *item, change func(*kube.Node)) {
 	n := *it.rec.Node
 	change(&n)
 	if n.Unschedulable != it.rec.Node.Unschedulable {
 		n.CordonedAt = time.Time{}
 		if n.Unschedulable {
-			n.CordonedAt = k.now()
+			n.CordonedAt = c.now()
 			it.wasCordoned = true
 		}
 	}
-	k.wakeDaemonSets(it.rec.Node, &n)
+	c.wakeDaemonSets(it.rec.Node, &n)
 	isFinalized := !n.Deleting.IsZero() && len(n.Finalizers) == 0 && len(it.rec.Node.Finalizers) > 0
 	rec := *it.rec
 	rec.Node = &n
-	k.storeNewVersion(it, &rec)
-	if m := k.machines[it.name]; m != nil {
+	c.storeNewVersion(it, &rec)
+	if m := c.machines[it.name]; m != nil {
 		m.OnNodeChanged()
 	}
 	if isFinalized {
-		k.deleteNode(it)
+		c.deleteNode(it)
 	}
 }
 
-func (k *Cluster) updateObject(it *item, change func(*record)) {
+func (c *Cluster) updateObject(it *item, change func(*record)) {
 	o, rec := *it.rec.Object, *it.rec
 	rec.Object = &o
 	change(&rec)
-	k.storeNewVersion(it, &rec)
+	c.storeNewVersion(it, &rec)
 }
 
 // listRecords returns the matching records, sorted. If stale is set, listRecords returns the state
 // before the last change of the kind.
-func (k *Cluster) listRecords(t *table, q Query, stale bool) ([]*record, int64) {
+func (c *Cluster) listRecords(t *table, q Query, stale bool) ([]*record, int64) {
 	namespace, name := q.Namespace, q.Name
-	if t == k.endpoints {
-		k.renewPatroniLeaderRecords()
+	if t == c.endpoints {
+		c.renewPatroniLeaderRecords()
 	}
 	if t.Resource == "leases" && (namespace == "" || namespace == heartbeatNamespace) {
-		k.renewNodeLeases(t, name)
+		c.renewNodeLeases(t, name)
 	}
 	items := t.inNamespace(namespace)
-	if t == k.pods && q.Node != "" {
-		items = (&table{items: k.podsByNode[q.Node]}).inNamespace(namespace)
+	if t == c.pods && q.Node != "" {
+		items = (&table{items: c.podsByNode[q.Node]}).inNamespace(namespace)
 	}
 	if name != "" && (namespace != "" || !t.Namespaced) {
 		items = nil
@@ -242,14 +242,14 @@ func (k *Cluster) listRecords(t *table, q Query, stale bool) ([]*record, int64) 
 		}
 	}
 	if !stale {
-		return recs, k.version
+		return recs, c.version
 	}
-	for i := len(k.log) - 1; i >= 0; i-- {
-		if l := k.log[i]; l.table == t {
+	for i := len(c.log) - 1; i >= 0; i-- {
+		if l := c.log[i]; l.table == t {
 			return l.revertInList(recs, namespace, name), l.version - 1
 		}
 	}
-	return recs, k.version
+	return recs, c.version
 }
 
 // revertInList returns the list as it was before the change.

@@ -66,18 +66,18 @@ type watchWaiter struct {
 }
 
 // waitForChange waits for the next possible change, without the cluster's lock.
-func (n watchWaiter) waitForChange(ctx context.Context) error {
+func (w watchWaiter) waitForChange(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	var moves <-chan time.Time
-	if n.in >= 0 {
-		timer := time.NewTimer(n.in)
+	if w.in >= 0 {
+		timer := time.NewTimer(w.in)
 		defer timer.Stop()
 		moves = timer.C
 	}
 	select {
-	case <-n.changed:
+	case <-w.changed:
 	case <-moves:
 	case <-ctx.Done():
 	}
@@ -115,10 +115,10 @@ func (s Store) nextChanges(t *table, q Query, from *int64, host string, ends int
 }
 
 // changesSince returns the changes after a version that match q.
-func (k *Cluster) changesSince(t *table, q Query, from int64) []Change {
-	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l changeLogEntry, v int64) int { return int(l.version - v) })
+func (c *Cluster) changesSince(t *table, q Query, from int64) []Change {
+	i, _ := slices.BinarySearchFunc(c.log, from+1, func(l changeLogEntry, v int64) int { return int(l.version - v) })
 	var changes []Change
-	for _, l := range k.log[i:] {
+	for _, l := range c.log[i:] {
 		if l.table != t {
 			continue
 		}
@@ -134,11 +134,11 @@ func (k *Cluster) changesSince(t *table, q Query, from int64) []Change {
 		}
 		change := Change{Version: l.version}
 		if l.old != nil {
-			o := k.copyObject(l.old)
+			o := c.copyObject(l.old)
 			change.Old = &o
 		}
 		if l.new != nil {
-			o := k.copyObject(l.new)
+			o := c.copyObject(l.new)
 			change.New = &o
 		}
 		changes = append(changes, change)

@@ -33,22 +33,22 @@ type workload struct {
 	placed int // number of used entries of On
 }
 
-func (s *workload) isPerNode() bool { return s.Kind == daemonSet || s.Kind == staticPods }
+func (w *workload) isPerNode() bool { return w.Kind == daemonSet || w.Kind == staticPods }
 
 // allowsNode reports whether a new pod may run on a node that has some of the workload's pods
-// already. s is nil for a pod without a workload.
-func (s *workload) allowsNode(node string, siblings int) bool {
+// already. w is nil for a pod without a workload.
+func (w *workload) allowsNode(node string, siblings int) bool {
 	switch {
-	case s == nil:
+	case w == nil:
 		return true
-	case s.Pinned:
-		return siblings == 0 && slices.Contains(s.On, node)
+	case w.Pinned:
+		return siblings == 0 && slices.Contains(w.On, node)
 	}
-	return siblings == 0 || !s.AntiAffinity
+	return siblings == 0 || !w.AntiAffinity
 }
 
 // addWorkload adds a workload and its objects. The next run of the controllers creates the pods.
-func (k *Cluster) addWorkload(w memkube.Workload) *workload {
+func (c *Cluster) addWorkload(w memkube.Workload) *workload {
 	w.Labels, w.Annotations = maps.Clone(w.Labels), maps.Clone(w.Annotations)
 	if w.Labels == nil {
 		w.Labels = map[string]string{"app": w.Name}
@@ -61,9 +61,9 @@ func (k *Cluster) addWorkload(w memkube.Workload) *workload {
 	if w.Grace == 0 {
 		w.Grace = 30 * time.Second
 	}
-	s := &workload{k: k, Workload: w, byNode: map[string]*item{}, dirty: true}
-	k.workloads = append(k.workloads, s)
-	k.dirty = true
+	s := &workload{k: c, Workload: w, byNode: map[string]*item{}, dirty: true}
+	c.workloads = append(c.workloads, s)
+	c.dirty = true
 	if w.Kind == staticPods {
 		return s
 	}
@@ -76,7 +76,7 @@ func (k *Cluster) addWorkload(w memkube.Workload) *workload {
 			spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s},"spec":%s}}`,
 				labels, labels, s.daemonPodSpecJSON())
 		}
-		it := k.addObject(k.findTable("apps", resource),
+		it := c.addObject(c.findTable("apps", resource),
 			kube.Meta{Namespace: w.Namespace, Name: name, Labels: s.Labels, Owners: owners},
 			map[string]json.RawMessage{"spec": json.RawMessage(spec)})
 		return kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: it.rec.objectMeta().UID, Controller: true}
@@ -97,13 +97,13 @@ func (k *Cluster) addWorkload(w memkube.Workload) *workload {
 	return s
 }
 
-func (s *workload) daemonPodSpecJSON() []byte {
+func (w *workload) daemonPodSpecJSON() []byte {
 	var list []map[string]string
-	for _, c := range s.Containers {
+	for _, c := range w.Containers {
 		list = append(list, map[string]string{"name": c.Name, "image": c.Image})
 	}
 	toleration := map[string]string{"operator": "Exists"}
-	if !s.ToleratesAllTaints {
+	if !w.ToleratesAllTaints {
 		toleration["key"] = controlPlaneRole
 	}
 	spec, _ := json.Marshal(map[string]any{"containers": list, "tolerations": []any{toleration}})
@@ -113,117 +113,117 @@ func (s *workload) daemonPodSpecJSON() []byte {
 // lacksDaemonPod reports whether a DaemonSet has to create a pod for the node. Its controller skips
 // a node with a taint that the pod does not tolerate (kubernetes, pkg/controller/daemon,
 // NodeShouldRunDaemonPod).
-func (s *workload) lacksDaemonPod(n *kube.Node) bool {
-	return s.Kind == daemonSet && s.byNode[n.Name] == nil && !slices.ContainsFunc(n.Taints, func(t kube.Taint) bool {
-		return !s.ToleratesAllTaints && t.Effect != "PreferNoSchedule" && t.Key != controlPlaneRole &&
+func (w *workload) lacksDaemonPod(n *kube.Node) bool {
+	return w.Kind == daemonSet && w.byNode[n.Name] == nil && !slices.ContainsFunc(n.Taints, func(t kube.Taint) bool {
+		return !w.ToleratesAllTaints && t.Effect != "PreferNoSchedule" && t.Key != controlPlaneRole &&
 			!isTransientTaint(t)
 	})
 }
 
 // wakeDaemonSets simulates the controller, which sees the removal of a taint only after a while.
-func (k *Cluster) wakeDaemonSets(old, now *kube.Node) {
-	for _, s := range k.workloads {
+func (c *Cluster) wakeDaemonSets(old, now *kube.Node) {
+	for _, s := range c.workloads {
 		if s.lacksDaemonPod(now) && !s.lacksDaemonPod(old) {
-			k.scheduleAfter(k.scaleByPace(time.Second), func() { s.dirty, k.dirty = true, true })
+			c.scheduleAfter(c.scaleByPace(time.Second), func() { s.dirty, c.dirty = true, true })
 		}
 	}
 }
 
 // removePod removes a pod from the workload's list.
-func (s *workload) removePod(it *item) {
-	if i := slices.Index(s.pods, it); i >= 0 {
-		s.pods = slices.Delete(s.pods, i, i+1)
+func (w *workload) removePod(it *item) {
+	if i := slices.Index(w.pods, it); i >= 0 {
+		w.pods = slices.Delete(w.pods, i, i+1)
 	}
-	if node := it.rec.Pod.Node; s.byNode[node] == it {
-		delete(s.byNode, node)
+	if node := it.rec.Pod.Node; w.byNode[node] == it {
+		delete(w.byNode, node)
 	}
 }
 
 // createMissingPods creates the missing pods.
-func (s *workload) createMissingPods() {
-	switch s.Kind {
+func (w *workload) createMissingPods() {
+	switch w.Kind {
 	case daemonSet:
-		for _, n := range s.k.nodes.items {
-			if s.lacksDaemonPod(n.rec.Node) {
-				s.byNode[n.name] = s.createPod(s.Name+"-"+s.k.nextPodSuffix(), n.name)
+		for _, n := range w.k.nodes.items {
+			if w.lacksDaemonPod(n.rec.Node) {
+				w.byNode[n.name] = w.createPod(w.Name+"-"+w.k.nextPodSuffix(), n.name)
 			}
 		}
 	case staticPods:
-		for _, n := range s.k.nodes.items {
-			if m := s.k.machines[n.name]; s.byNode[n.name] == nil && m != nil &&
+		for _, n := range w.k.nodes.items {
+			if m := w.k.machines[n.name]; w.byNode[n.name] == nil && m != nil &&
 				m.Node.Role == lifecycle.Master && m.kubelet {
-				s.byNode[n.name] = s.createPod(s.Name+"-"+n.name, n.name)
+				w.byNode[n.name] = w.createPod(w.Name+"-"+n.name, n.name)
 			}
 		}
 	case statefulSet: // a name is reused only after the old pod is gone, so there are never duplicates
-		if len(s.pods) >= s.Replicas {
+		if len(w.pods) >= w.Replicas {
 			return
 		}
-		for i := range s.Replicas {
-			if name := fmt.Sprintf("%s-%d", s.Name, i); s.k.pods.findItem(s.Namespace, name) == nil {
-				s.createPod(name, s.nextPresetNode())
+		for i := range w.Replicas {
+			if name := fmt.Sprintf("%s-%d", w.Name, i); w.k.pods.findItem(w.Namespace, name) == nil {
+				w.createPod(name, w.nextPresetNode())
 			}
 		}
 	default: // a pod that is being deleted is replaced at once
 		alive := 0
-		for _, it := range s.pods {
+		for _, it := range w.pods {
 			if p := it.rec.Pod; p.Deleting.IsZero() && !p.IsFinished() {
 				alive++
 			}
 		}
-		for ; alive < s.Replicas; alive++ {
-			s.createPod(s.owner.Name+"-"+s.k.nextPodSuffix(), s.nextPresetNode())
+		for ; alive < w.Replicas; alive++ {
+			w.createPod(w.owner.Name+"-"+w.k.nextPodSuffix(), w.nextPresetNode())
 		}
 	}
 }
 
 // nextPresetNode returns NodeName, or the next node in On, or "".
-func (s *workload) nextPresetNode() string {
-	if s.NodeName != "" {
-		return s.NodeName
+func (w *workload) nextPresetNode() string {
+	if w.NodeName != "" {
+		return w.NodeName
 	}
-	if s.placed >= len(s.On) {
+	if w.placed >= len(w.On) {
 		return ""
 	}
-	s.placed++
-	return s.On[s.placed-1]
+	w.placed++
+	return w.On[w.placed-1]
 }
 
-func (s *workload) createPod(name, node string) *item {
+func (w *workload) createPod(name, node string) *item {
 	p := kube.Pod{
 		Meta: kube.Meta{
-			Namespace: s.Namespace, Name: name, Labels: s.Labels, Annotations: s.Annotations,
-			Owners: []kube.Owner{s.owner},
+			Namespace: w.Namespace, Name: name, Labels: w.Labels, Annotations: w.Annotations,
+			Owners: []kube.Owner{w.owner},
 		},
-		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, GracePeriod: s.Grace,
-		HostPaths: s.HostPaths, ToleratesCordon: s.ToleratesCordon || s.NodeName != "" || s.Kind == daemonSet,
+		Node: node, Phase: kube.Pending, EmptyDirs: w.EmptyDirs, Containers: w.Containers, GracePeriod: w.Grace,
+		HostPaths: w.HostPaths, ToleratesCordon: w.ToleratesCordon || w.NodeName != "" || w.Kind == daemonSet,
 		Conditions: []kube.Condition{
 			{
 				Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready",
-				Since: s.k.now(),
+				Since: w.k.now(),
 			},
 		},
 	}
-	switch s.Kind {
+	switch w.Kind {
 	case statefulSet:
-		p.Labels = maps.Clone(s.Labels)
+		p.Labels = maps.Clone(w.Labels)
 		p.Labels["statefulset.kubernetes.io/pod-name"] = name
 	case staticPods:
-		n := s.k.nodes.findItem("", node).rec.Node
-		p.Containers = s.k.machines[node].staticContainers(s.Name)
+		n := w.k.nodes.findItem("", node).rec.Node
+		p.Containers = w.k.machines[node].staticContainers(w.Name)
 		p.Owners = []kube.Owner{{APIVersion: "v1", Kind: "Node", Name: node, UID: n.UID, Controller: true}}
 		p.Annotations = map[string]string{
-			"kubernetes.io/config.mirror": s.k.nextPodSuffix(), "kubernetes.io/config.source": "file",
+			"kubernetes.io/config.mirror": w.k.nextPodSuffix(), "kubernetes.io/config.source": "file",
 		}
 	}
-	return s.k.addPod(p, s, s.StopTime)
+	return w.k.addPod(p, w, w.StopTime)
 }
 
 // nextPodSuffix returns a unique suffix for a pod's name.
-func (k *Cluster) nextPodSuffix() string {
+func (c *Cluster) nextPodSuffix() string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
-	k.suffixes++
-	h := uint64(k.suffixes) * 0x9e3779b97f4a7c15
+	c.suffixes++
+	h := uint64(c.suffixes) * 0x9e3779b97f4a7c15
 	b := make([]byte, 5)
 	for i := range b {
 		b[i] = letters[h>>32%uint64(len(letters))]

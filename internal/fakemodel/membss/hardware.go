@@ -36,21 +36,21 @@ type inventory struct {
 
 // addNode adds a node with generated data: NIDs from 100001, addresses from 10.252.1.4, and MAC
 // addresses that are the same in each run.
-func (h *inventory) addNode(n lifecycle.Node) {
+func (inv *inventory) addNode(n lifecycle.Node) {
 	enabled := true
-	i := len(h.components)
+	i := len(inv.components)
 	sum := sha256.Sum256([]byte("mac " + n.XName))
-	h.components = append(h.components, Component{
+	inv.components = append(inv.components, Component{
 		ID: n.XName, Type: "Node", State: "Ready", Flag: "OK", Enabled: &enabled,
 		Role: "Management", SubRole: FormatSubRole(n.Role), NID: json.Number(fmt.Sprint(100001 + i)),
 		NetType: "Sling", Arch: "X86",
 		FQDN: n.Name, MAC: []string{fmt.Sprintf("98:03:9b:%02x:%02x:%02x", sum[0], sum[1], sum[2])},
 		EndpointEnabled: true,
 	})
-	if h.addresses == nil {
-		h.addresses = map[string]string{}
+	if inv.addresses == nil {
+		inv.addresses = map[string]string{}
 	}
-	h.addresses[fmt.Sprintf("10.252.%d.%d", 1+i/250, 4+i%250)] = n.XName
+	inv.addresses[fmt.Sprintf("10.252.%d.%d", 1+i/250, 4+i%250)] = n.XName
 }
 
 // FormatSubRole returns a role in the spelling of HSM and SLS: "Master".
@@ -61,27 +61,27 @@ func FormatSubRole(r lifecycle.Role) string {
 	return strings.ToUpper(string(r[:1])) + string(r[1:])
 }
 
-func (h *inventory) findComponent(match func(Component) bool) (Component, bool) {
-	i := slices.IndexFunc(h.components, match)
+func (inv *inventory) findComponent(match func(Component) bool) (Component, bool) {
+	i := slices.IndexFunc(inv.components, match)
 	if i < 0 {
 		return Component{}, false
 	}
-	return h.components[i], true
+	return inv.components[i], true
 }
 
-func (h *inventory) componentByXName(name string) (Component, bool) {
-	return h.findComponent(func(c Component) bool { return c.ID == name })
+func (inv *inventory) componentByXName(name string) (Component, bool) {
+	return inv.findComponent(func(c Component) bool { return c.ID == name })
 }
 
-func (h *inventory) componentByMAC(mac string) (Component, bool) {
+func (inv *inventory) componentByMAC(mac string) (Component, bool) {
 	same := func(m string) bool { return strings.EqualFold(m, mac) }
-	return h.findComponent(func(c Component) bool {
+	return inv.findComponent(func(c Component) bool {
 		return !strings.EqualFold(c.State, "empty") && slices.ContainsFunc(c.MAC, same)
 	})
 }
 
-func (h *inventory) componentByNID(nid int64) (Component, bool) {
-	return h.findComponent(func(c Component) bool { n, err := c.NID.Int64(); return err == nil && n == nid })
+func (inv *inventory) componentByNID(nid int64) (Component, bool) {
+	return inv.findComponent(func(c Component) bool { n, err := c.NID.Int64(); return err == nil && n == nid })
 }
 
 // SetInventory replaces the hardware inventory, as the option `-hsm file:` of hms-bss does.

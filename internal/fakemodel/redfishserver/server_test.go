@@ -55,17 +55,17 @@ func newRedfishFixture(
 }
 
 // sendRequest sends one request, "METHOD path" with headers after it, and returns status and body.
-func (s *redfishFixture) sendRequest(request, body string, headers ...string) (int, map[string]any) {
-	s.t.Helper()
+func (f *redfishFixture) sendRequest(request, body string, headers ...string) (int, map[string]any) {
+	f.t.Helper()
 	method, path, _ := strings.Cut(request, " ")
-	req, err := http.NewRequestWithContext(s.t.Context(), method, "https://"+s.srv.Addr()+path, strings.NewReader(body))
-	require.NoError(s.t, err)
+	req, err := http.NewRequestWithContext(f.t.Context(), method, "https://"+f.srv.Addr()+path, strings.NewReader(body))
+	require.NoError(f.t, err)
 	req.SetBasicAuth("root", secret.Reveal())
 	for _, h := range headers {
 		name, value, _ := strings.Cut(h, ": ")
 		req.Header.Set(name, value)
 	}
-	resp, err := s.http.Do(req)
+	resp, err := f.http.Do(req)
 	if err != nil {
 		return 0, nil
 	}

@@ -297,12 +297,12 @@ func (e *etcdNodes) limitToOneAttempt(t *testing.T) (context.Context, etcd.Clust
 	return ctx, &oneAttempt{Cluster: e.cluster, expire: expire}
 }
 
-func (c *oneAttempt) Members(ctx context.Context) ([]etcd.Member, error) {
-	c.attempts++
-	if c.attempts == 1 {
-		return c.Cluster.Members(ctx)
+func (a *oneAttempt) Members(ctx context.Context) ([]etcd.Member, error) {
+	a.attempts++
+	if a.attempts == 1 {
+		return a.Cluster.Members(ctx)
 	}
-	c.expire()
+	a.expire()
 	<-ctx.Done()
 	return nil, ctx.Err()
 }

@@ -32,8 +32,8 @@ const (
 // fixedCredential is Credentials with one fixed result.
 type fixedCredential lifecycle.Credential
 
-func (v fixedCredential) Credential(context.Context, string) (lifecycle.Credential, error) {
-	return lifecycle.Credential(v), nil
+func (c fixedCredential) Credential(context.Context, string) (lifecycle.Credential, error) {
+	return lifecycle.Credential(c), nil
 }
 
 func newCredential(user, password string) fixedCredential {

@@ -334,11 +334,11 @@ func startNode(t *testing.T) *node {
 // are the fake's too: /root is that of this machine.
 type withFakeS3 struct{ node, fake lifecycle.Runner }
 
-func (r withFakeS3) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+func (s withFakeS3) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 	if c.Name == "csm.http-status" || c.Name == "ncn.backup" || c.Name == "ncn.changed-files" {
-		return r.fake.Run(ctx, node, c)
+		return s.fake.Run(ctx, node, c)
 	}
-	return r.node.Run(ctx, node, c)
+	return s.node.Run(ctx, node, c)
 }
 
 func (withFakeS3) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }

@@ -93,9 +93,9 @@ func startRGW(t *testing.T) *s3Server {
 }
 
 // readUnsigned returns the status of a GET without credentials, or 0.
-func (g *s3Server) readUnsigned(t *testing.T, key string) int {
+func (ss *s3Server) readUnsigned(t *testing.T, key string) int {
 	t.Helper()
-	req, err := http.NewRequestWithContext(testContext(t), http.MethodGet, g.url+"/"+s3Bucket+"/"+key, nil)
+	req, err := http.NewRequestWithContext(testContext(t), http.MethodGet, ss.url+"/"+s3Bucket+"/"+key, nil)
 	require.NoError(t, err)
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {

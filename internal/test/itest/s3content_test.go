@@ -24,18 +24,18 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
 )
 
-func (g *s3Server) contentConfig(t *testing.T) s3content.Config {
+func (ss *s3Server) contentConfig(t *testing.T) s3content.Config {
 	t.Helper()
-	store := g.storeConfig(t)
+	store := ss.storeConfig(t)
 	return s3content.Config{
-		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil, Credentials: store.Credentials,
+		Endpoint: ss.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: ss.cert == nil, Credentials: store.Credentials,
 		HTTP:     store.HTTP,
 		CacheTTL: 10 * time.Millisecond, Timeout: patience, SpoolDir: t.TempDir(),
 	}
 }
 
 // putObject writes an object as an administrator does with a client of S3, over what is there.
-func (g *s3Server) putObject(ctx context.Context, s *s3store.Store, name string, data []byte) error {
+func (ss *s3Server) putObject(ctx context.Context, s *s3store.Store, name string, data []byte) error {
 	if err := s.Delete(ctx, name); err != nil {
 		return err
 	}

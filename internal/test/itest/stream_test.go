@@ -121,12 +121,12 @@ type hookWriter struct {
 	do   func()
 }
 
-func (a *hookWriter) Write(p []byte) (int, error) {
-	if a.left > 0 && a.left <= len(p) {
-		a.do()
+func (w *hookWriter) Write(p []byte) (int, error) {
+	if w.left > 0 && w.left <= len(p) {
+		w.do()
 	}
-	a.left -= len(p)
-	return a.Writer.Write(p)
+	w.left -= len(p)
+	return w.Writer.Write(p)
 }
 
 // A connection that dies in the middle of a backup leaves its outcome unknown, and nothing in the

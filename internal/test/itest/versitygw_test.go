@@ -128,30 +128,30 @@ func (k s3Keys) Credential(context.Context, string) (lifecycle.Credential, error
 	return lifecycle.Credential{Username: k.user, Password: lifecycle.NewSecret(k.secret)}, nil
 }
 
-func (g *s3Server) storeConfig(t *testing.T) s3store.Config {
+func (ss *s3Server) storeConfig(t *testing.T) s3store.Config {
 	t.Helper()
-	transport := &http.Transport{MaxIdleConnsPerHost: 16, TLSClientConfig: &tls.Config{RootCAs: g.cert}}
+	transport := &http.Transport{MaxIdleConnsPerHost: 16, TLSClientConfig: &tls.Config{RootCAs: ss.cert}}
 	t.Cleanup(transport.CloseIdleConnections)
 	return s3store.Config{
-		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil,
+		Endpoint: ss.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: ss.cert == nil,
 		Credentials: s3Keys{s3User, s3Secret},
 		HTTP:        &http.Client{Transport: transport},
 		PartSize:    8 << 20, // keeps the objects of multipart tests small
 	}
 }
 
-func (g *s3Server) newStore(t *testing.T) *s3store.Store {
+func (ss *s3Server) newStore(t *testing.T) *s3store.Store {
 	t.Helper()
-	return s3store.New(g.storeConfig(t))
+	return s3store.New(ss.storeConfig(t))
 }
 
 // listFiles are what is in the bucket's directory that has content: objects, and parts of uploads.
-func (g *s3Server) listFiles(t *testing.T) []string {
+func (ss *s3Server) listFiles(t *testing.T) []string {
 	t.Helper()
 	var names []string
-	require.NoError(t, filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
+	require.NoError(t, filepath.WalkDir(ss.dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
-			names = append(names, strings.TrimPrefix(path, g.dir+"/"))
+			names = append(names, strings.TrimPrefix(path, ss.dir+"/"))
 		}
 		return err
 	}))
@@ -251,7 +251,7 @@ func TestS3WrongCredentials(t *testing.T) {
 // bitFlipTransport turns a bit of each body over on its way.
 type bitFlipTransport struct{ next http.RoundTripper }
 
-func (n bitFlipTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (bft bitFlipTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodPut {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -261,7 +261,7 @@ func (n bitFlipTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
-	return n.next.RoundTrip(r)
+	return bft.next.RoundTrip(r)
 }
 
 // The server refuses data that do not match the signature or the digest, and stores nothing.
@@ -310,12 +310,12 @@ func TestS3Precondition(t *testing.T) {
 }
 
 // newUploadCommand runs a program of its own that stores one object.
-func (g *s3Server) newUploadCommand(t *testing.T, orders map[string]any) (*exec.Cmd, *bytes.Buffer) {
+func (ss *s3Server) newUploadCommand(t *testing.T, orders map[string]any) (*exec.Cmd, *bytes.Buffer) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s3client")
 	out, err := exec.Command("go", "build", "-o", path, "./s3client").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	orders["Endpoint"], orders["Bucket"], orders["User"], orders["Password"] = g.url, s3Bucket, s3User, s3Secret
+	orders["Endpoint"], orders["Bucket"], orders["User"], orders["Password"] = ss.url, s3Bucket, s3User, s3Secret
 	text, err := json.Marshal(orders)
 	require.NoError(t, err)
 	cmd, response := exec.Command(path), &bytes.Buffer{}
@@ -402,12 +402,12 @@ func TestS3CheckStore(t *testing.T) {
 
 // sendSignedRequest makes a request to the bucket that package s3store has no use for (AWS
 // Signature Version 4).
-func (g *s3Server) sendSignedRequest(t *testing.T, method, query string, header map[string]string, body string) {
+func (ss *s3Server) sendSignedRequest(t *testing.T, method, query string, header map[string]string, body string) {
 	t.Helper()
 	if query != "" {
 		query += "="
 	}
-	req, err := http.NewRequestWithContext(testContext(t), method, g.url+"/"+s3Bucket+"?"+query,
+	req, err := http.NewRequestWithContext(testContext(t), method, ss.url+"/"+s3Bucket+"?"+query,
 		strings.NewReader(body))
 	require.NoError(t, err)
 	sum := sha256.Sum256([]byte(body))

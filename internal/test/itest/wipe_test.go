@@ -159,11 +159,11 @@ type hookRunner struct {
 	do   func()
 }
 
-func (b hookRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	if cmd.Name == b.name {
-		b.do()
+func (r hookRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if cmd.Name == r.name {
+		r.do()
 	}
-	return b.Runner.Run(ctx, node, cmd)
+	return r.Runner.Run(ctx, node, cmd)
 }
 
 // One disk that is not as it must be, and none is touched: no byte of any image changes, nothing

@@ -395,12 +395,12 @@ func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, m
 	_ = newJobs(w.Site(), w.Journal().Process("second")).Execute(t.Context(), jobID)
 }
 
-func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Violation) {
+func (b knownBug) findViolations(t *testing.T, name string) (list []fakes.Violation) {
 	mutant.Set(name)
 	defer mutant.Set("")
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 2, Storage: 4, Erase: 10 * time.Second})
-		e.scene(t, w)
+		b.scene(t, w)
 		list = w.Check()
 	})
 	return list

@@ -78,17 +78,17 @@ func newCountedSite(t *testing.T, s scene, workers int) *countedSite {
 // addPods adds 30 pods to each worker: 5 of DaemonSets, and 25 of Deployments that have 10 replicas
 // and a budget. A namespace has 50 Deployments. Each worker also gets a volume of a network store.
 // Without CSM, which checks all databases, each worker also gets 3 pods of StatefulSets.
-func (f *countedSite) addPods(t *testing.T) {
-	k := f.cluster.Kubernetes()
+func (s *countedSite) addPods(t *testing.T) {
+	k := s.cluster.Kubernetes()
 	for i := range 5 {
 		k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "monitoring", Name: fmt.Sprint("agent-", i)})
 	}
-	for i := range len(f.workers) * 25 / 10 {
+	for i := range len(s.workers) * 25 / 10 {
 		app := memkube.Workload{
 			Kind: "Deployment", Namespace: fmt.Sprintf("team-%03d", i/50), Name: fmt.Sprint("app-", i), Replicas: 10,
 		}
 		for j := range app.Replicas {
-			app.On = append(app.On, f.workers[(i*app.Replicas+j)%len(f.workers)])
+			app.On = append(app.On, s.workers[(i*app.Replicas+j)%len(s.workers)])
 		}
 		k.AddWorkload(app)
 		k.AddBudget(kube.PodDisruptionBudget{
@@ -96,9 +96,9 @@ func (f *countedSite) addPods(t *testing.T) {
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": app.Name}},
 		})
 	}
-	for i := range f.workers {
-		if f.site != csmSite {
-			members := []string{f.workers[i], f.workers[(i+1)%len(f.workers)], f.workers[(i+2)%len(f.workers)]}
+	for i := range s.workers {
+		if s.site != csmSite {
+			members := []string{s.workers[i], s.workers[(i+1)%len(s.workers)], s.workers[(i+2)%len(s.workers)]}
 			k.AddWorkload(memkube.Workload{
 				Kind: "StatefulSet", Namespace: fmt.Sprintf("data-%03d", i/50), Name: fmt.Sprint("store-", i),
 				Replicas: len(members), On: members,
@@ -110,34 +110,34 @@ func (f *countedSite) addPods(t *testing.T) {
 	}
 }
 
-func (f *countedSite) newSpec(hosts []string) ncn.Spec {
-	spec := ncn.Spec{Op: f.op, Hosts: hosts, Role: "any"}
+func (s *countedSite) newSpec(hosts []string) ncn.Spec {
+	spec := ncn.Spec{Op: s.op, Hosts: hosts, Role: "any"}
 	switch {
-	case f.op == ncn.OpUpgrade && f.site == csmSite:
+	case s.op == ncn.OpUpgrade && s.site == csmSite:
 		image, _ := fakes.CSM16.NextImages()
 		spec.Image = &ncn.ImageRef{Path: image.Path, Version: image.Version}
-	case f.op == ncn.OpUpgrade:
+	case s.op == ncn.OpUpgrade:
 		spec.Image = &ncn.ImageRef{Path: "debian", Version: "13"}
 	}
 	return spec
 }
 
-func (f *countedSite) preview(t *testing.T) {
-	p, err := f.jobs.Preview(t.Context(), f.newSpec(f.workers))
+func (s *countedSite) preview(t *testing.T) {
+	p, err := s.jobs.Preview(t.Context(), s.newSpec(s.workers))
 	require.NoError(t, cmp.Or(err, p.Err()))
 }
 
 // execute counts only the lists after the job's submission.
-func (f *countedSite) execute(t *testing.T, spec ncn.Spec) {
-	_, err := f.jobs.Submit(t.Context(), spec, job.WithID("counted"))
+func (s *countedSite) execute(t *testing.T, spec ncn.Spec) {
+	_, err := s.jobs.Submit(t.Context(), spec, job.WithID("counted"))
 	require.NoError(t, err)
-	f.api.nodeLists.Store(0)
-	require.NoError(t, f.jobs.Execute(t.Context(), "counted"))
+	s.api.nodeLists.Store(0)
+	require.NoError(t, s.jobs.Execute(t.Context(), "counted"))
 }
 
-func (f *countedSite) assertLists(t *testing.T, most int) {
+func (s *countedSite) assertLists(t *testing.T, most int) {
 	t.Helper()
-	assert.LessOrEqual(t, int(f.api.nodeLists.Load()), most, "lists of all Nodes: %v", f.api.listers)
+	assert.LessOrEqual(t, int(s.api.nodeLists.Load()), most, "lists of all Nodes: %v", s.api.listers)
 }
 
 func forEachScene(t *testing.T, test func(*testing.T, scene)) {

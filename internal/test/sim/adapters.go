@@ -47,10 +47,10 @@ type repeatingPower struct {
 }
 
 // Do executes a power command, twice for the fault [Repeat].
-func (b repeatingPower) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	err := b.Controller.Do(ctx, bmc, a)
-	if b.s.takeLastCallOutcome(ctx).repeat {
-		_ = b.Controller.Do(context.WithValue(ctx, bypassKey{}, true), bmc, a)
+func (p repeatingPower) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	err := p.Controller.Do(ctx, bmc, a)
+	if p.s.takeLastCallOutcome(ctx).repeat {
+		_ = p.Controller.Do(context.WithValue(ctx, bypassKey{}, true), bmc, a)
 	}
 	return err
 }

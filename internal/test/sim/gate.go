@@ -29,7 +29,7 @@ type blockedCall struct {
 
 const journalOps = "journal."
 
-func (g *blockedCall) isClusterCall() bool { return !strings.HasPrefix(g.op, journalOps) }
+func (c *blockedCall) isClusterCall() bool { return !strings.HasPrefix(c.op, journalOps) }
 
 // callOutcome is the simulator's decision about a call.
 type callOutcome struct {

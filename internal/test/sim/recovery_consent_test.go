@@ -45,70 +45,70 @@ func (d decision) consent() ncn.Consent {
 }
 
 // accept gives a new reason each time, because a repeated reason renews nothing.
-func (w *recoveryModel) accept(d *decision, loss string) {
+func (m *recoveryModel) accept(d *decision, loss string) {
 	all := map[string]acceptance{}
 	maps.Copy(all, d.accepted)
-	reason := w.newName("reason")
-	all[loss] = acceptance{reason, w.serial}
+	reason := m.newName("reason")
+	all[loss] = acceptance{reason, m.serial}
 	d.accepted = all
 }
 
 // noteState records the state of the node for which the operator decides.
-func (w *nodeModel) noteState(d *decision) {
-	d.generation = w.machine.Generation()
-	d.returns = w.returns
-	d.rebuilds = len(w.rebuiltBy)
-	d.wasErased = w.isBeingErased()
+func (m *nodeModel) noteState(d *decision) {
+	d.generation = m.machine.Generation()
+	d.returns = m.returns
+	d.rebuilds = len(m.rebuiltBy)
+	d.wasErased = m.isBeingErased()
 }
 
 // sendDecision replaces the job's consent for one node. The caller of a single-node operation calls
 // the operation again.
-func (w *nodeModel) sendDecision(r request) (request, error) {
-	old, other := w.readJob(r.id), &r.decisions[w.peer().index]
+func (m *nodeModel) sendDecision(r request) (request, error) {
+	old, other := m.readJob(r.id), &r.decisions[m.peer().index]
 	other.unreachable = false // as Spec.WithConsent does
 	if other.backup == ncn.CurrentFiles || other.backup == ncn.NoFiles {
 		other.backup = ""
 	}
 	if !r.asJob || old.ID == "" {
-		return w.submitJob(r)
+		return m.submitJob(r)
 	}
 	spec, err := job.SpecOf[ncn.Spec](old)
-	require.NoError(w.t, err)
-	delete(spec.Consent, w.node)
-	spec = spec.WithConsent(map[string]ncn.Consent{w.node: r.decisions[w.index].consent()})
-	w.noteState(&r.decisions[w.index])
-	w.counts["jobs that were updated with a decision"]++
-	return r, w.runOperatorCommand("update "+w.describe(r), r, func(p *operatorProcess) error {
+	require.NoError(m.t, err)
+	delete(spec.Consent, m.node)
+	spec = spec.WithConsent(map[string]ncn.Consent{m.node: r.decisions[m.index].consent()})
+	m.noteState(&r.decisions[m.index])
+	m.counts["jobs that were updated with a decision"]++
+	return r, m.runOperatorCommand("update "+m.describe(r), r, func(p *operatorProcess) error {
 		if err := p.jobs.Update(p.ctx, r.id, spec); err != nil {
 			return err
 		}
-		w.sent[r.id] = r
+		m.sent[r.id] = r
 		return p.jobs.Execute(p.ctx, r.id)
 	})
 }
 
 // decide answers all questions of a refusal at once, and reports whether any answer is new.
-func (w *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(answer, subject string) bool) bool {
+func (m *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(answer, subject string) bool) bool {
 	if !r.isWillingToAnswer(refusal) {
 		return false
 	}
-	d, isNew := &r.decisions[w.index], false
-	if refusal.Unreachable != nil && isFirst(answerUnreachable, w.node) {
+	d, isNew := &r.decisions[m.index], false
+	if refusal.Unreachable != nil && isFirst(answerUnreachable, m.node) {
 		d.unreachable = true
 		isNew = true
 	}
-	if refusal.Disks != nil && isFirst("name the disk", w.node) {
-		d.disk = w.findSystemDisk()
+	if refusal.Disks != nil && isFirst("name the disk", m.node) {
+		d.disk = m.findSystemDisk()
 		isNew = true
 	}
-	if c := refusal.Backup; c != nil && isFirst("choose the files", w.node+strings.Join(c.Candidates, "")) {
-		d.backup, d.chosen = w.chooseBackup(c.Candidates, r.guess)
+	if c := refusal.Backup; c != nil && isFirst("choose the files", m.node+strings.Join(c.Candidates, "")) {
+		d.backup, d.chosen = m.chooseBackup(c.Candidates, r.guess)
 		isNew = true
 	}
 	for _, loss := range refusal.Losses {
 		kind, _, _ := strings.Cut(loss.ID, ":")
-		if loss.Accepted == "" && isFirst("accept the loss: "+kind, w.node+loss.ID) {
-			w.accept(d, loss.ID)
+		if loss.Accepted == "" && isFirst("accept the loss: "+kind, m.node+loss.ID) {
+			m.accept(d, loss.ID)
 			if strings.Contains(loss.Description, "reverts to") { // no consent to lose the saved data too
 				d.accepted[loss.ID] = acceptance{reason: d.accepted[loss.ID].reason}
 			}
@@ -137,13 +137,13 @@ func (r request) isWillingToAnswer(refusal *ncn.ConsentError) bool {
 }
 
 // findNodeWithOSDsAtRisk returns the storage node that the refusal advises to turn on, or nil.
-func (w *recoveryModel) findNodeWithOSDsAtRisk(r request, err error) *nodeModel {
+func (m *recoveryModel) findNodeWithOSDsAtRisk(r request, err error) *nodeModel {
 	isAvoidable := func(l ncn.Loss) bool { return l.ID == ncn.LossOSDs && l.Remedy != "" }
 	if refusal, ok := errors.AsType[*ncn.ConsentError](err); ok && slices.ContainsFunc(refusal.Losses, isAvoidable) {
-		return w.findNode(refusal.Node)
+		return m.findNode(refusal.Node)
 	}
 	if errors.Is(err, ncn.ErrBootRisksOSDs) {
-		return w.findNode(r.hosts[0])
+		return m.findNode(r.hosts[0])
 	}
 	return nil
 }

@@ -73,36 +73,36 @@ func (s sequence) drawVanishingInRebuild(rng *rand.Rand) []action {
 
 // repairByHand turns the node on, and repairs its access. A node that still has its files returns
 // to service, and gets newer ones.
-func (w *nodeModel) repairByHand() {
-	w.counts["repairs by hand"]++
-	wasServing := w.isServing()
-	if !w.machine.IsUp() {
-		w.takeDownManually("boot from the disk", false, func() { // the boot service does not see that boot
-			w.pressPower(power.ActionOff)
-			if !w.layout.NoBMC {
+func (m *nodeModel) repairByHand() {
+	m.counts["repairs by hand"]++
+	wasServing := m.isServing()
+	if !m.machine.IsUp() {
+		m.takeDownManually("boot from the disk", false, func() { // the boot service does not see that boot
+			m.pressPower(power.ActionOff)
+			if !m.layout.NoBMC {
 				fromDisk := power.Boot{Device: power.Disk, EFI: true}
-				require.NoError(w.t, power.SetBoot(w.ctx, w.cluster.Power(), w.bmc(), fromDisk))
+				require.NoError(m.t, power.SetBoot(m.ctx, m.cluster.Power(), m.bmc(), fromDisk))
 			}
-			w.pressPower(power.ActionOn)
+			m.pressPower(power.ActionOn)
 		})
 	}
-	if !w.machine.IsUp() {
+	if !m.machine.IsUp() {
 		return
 	}
-	w.repairAccess()
-	if f := w.files[0]; !w.isInCluster() || !w.isOnNode(f.path, f.newestVersion().text) {
+	m.repairAccess()
+	if f := m.files[0]; !m.isInCluster() || !m.isOnNode(f.path, f.newestVersion().text) {
 		return
 	}
-	if n, _ := w.cluster.Kubernetes().Node(w.node); n.Unschedulable {
-		w.actManually("uncordon", false, func() {
-			w.cluster.Kubernetes().ChangeNode(w.node, func(n *kube.Node) { n.Unschedulable = false })
+	if n, _ := m.cluster.Kubernetes().Node(m.node); n.Unschedulable {
+		m.actManually("uncordon", false, func() {
+			m.cluster.Kubernetes().ChangeNode(m.node, func(n *kube.Node) { n.Unschedulable = false })
 		})
 	}
-	if !wasServing && w.isServing() {
-		w.counts["repairs by hand that returned a node to service"]++
+	if !wasServing && m.isServing() {
+		m.counts["repairs by hand that returned a node to service"]++
 	}
-	editFile(0)(w)
-	w.fillVolumes()
+	editFile(0)(m)
+	m.fillVolumes()
 }
 
 // loseBackups deletes the newest backup, or all, as the expiry rule of a bucket or an operator
@@ -169,48 +169,48 @@ func addVolume(isKept bool) action {
 }
 
 // fillVolumes is the pods of a serving node, which write new data to empty volumes.
-func (w *nodeModel) fillVolumes() {
-	if !w.isServing() {
+func (m *nodeModel) fillVolumes() {
+	if !m.isServing() {
 		return
 	}
-	for _, v := range w.volumes {
+	for _, v := range m.volumes {
 		v.hasData = true
-		if w.isOnNode(v.file(), v.name) {
+		if m.isOnNode(v.file(), v.name) {
 			continue
 		}
-		v.filledAt = w.serial
-		w.actManually("fill the volume "+v.dir, false, func() {
+		v.filledAt = m.serial
+		m.actManually("fill the volume "+v.dir, false, func() {
 			file := fakes.File{Mode: 0o600, Data: []byte(v.name), ModTime: time.Now()}
-			require.NoError(w.t, w.machine.PutFile(v.file(), file))
+			require.NoError(m.t, m.machine.PutFile(v.file(), file))
 		})
 	}
 }
 
-func (w *nodeModel) isVolumeSaved(v *localVolume) bool {
-	return w.isSaved(&trackedFile{path: v.file()}, fileVersion{text: v.name})
+func (m *nodeModel) isVolumeSaved(v *localVolume) bool {
+	return m.isSaved(&trackedFile{path: v.file()}, fileVersion{text: v.name})
 }
 
 // forgetDestroyedVolumes follows a loss that no command has caused.
-func (w *nodeModel) forgetDestroyedVolumes() {
-	for _, v := range w.volumes {
-		v.hasData = v.hasData && (w.isOnNode(v.file(), v.name) || w.isVolumeSaved(v))
+func (m *nodeModel) forgetDestroyedVolumes() {
+	for _, v := range m.volumes {
+		v.hasData = v.hasData && (m.isOnNode(v.file(), v.name) || m.isVolumeSaved(v))
 	}
 }
 
 // checkVolumes applies the oracle to the volumes after a command.
-func (w *nodeModel) checkVolumes(d decision, isRebuilt bool) {
-	for _, v := range w.volumes {
+func (m *nodeModel) checkVolumes(d decision, isRebuilt bool) {
+	for _, v := range m.volumes {
 		switch {
 		case !v.hasData:
-		case w.isOnNode(v.file(), v.name):
+		case m.isOnNode(v.file(), v.name):
 			if isRebuilt {
-				w.counts["volumes that a rebuild brought back"]++
+				m.counts["volumes that a rebuild brought back"]++
 			}
 		case d.accepted["volume:"+v.name].serial > v.filledAt:
 			v.hasData = false
-			w.counts["volumes that were erased with consent"]++
-		case isRebuilt || !w.isVolumeSaved(v):
-			w.recordViolation("volume lost", "%s has lost %s or will, and nobody has accepted that", w.node, v.dir)
+			m.counts["volumes that were erased with consent"]++
+		case isRebuilt || !m.isVolumeSaved(v):
+			m.recordViolation("volume lost", "%s has lost %s or will, and nobody has accepted that", m.node, v.dir)
 		}
 	}
 }

@@ -61,7 +61,7 @@ var operationOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) erro
 
 func (r request) isReinstall() bool { return r.op == ncn.OpRebuild || r.op == ncn.OpRollback }
 
-func (w *recoveryModel) describe(r request) string {
+func (m *recoveryModel) describe(r request) string {
 	words := append([]string{string(r.op)}, r.hosts...)
 	if r.image != nil {
 		words = append(words, "--image="+r.image.Path+"/"+r.image.Version)
@@ -71,16 +71,16 @@ func (w *recoveryModel) describe(r request) string {
 	}
 	for i, d := range r.decisions {
 		if d.unreachable {
-			words = append(words, "--unreachable="+w.hosts[i])
+			words = append(words, "--unreachable="+m.hosts[i])
 		}
 		for _, loss := range slices.Sorted(maps.Keys(d.accepted)) {
-			words = append(words, "--accept="+w.hosts[i]+":"+loss+"="+d.accepted[loss].reason)
+			words = append(words, "--accept="+m.hosts[i]+":"+loss+"="+d.accepted[loss].reason)
 		}
 		if d.disk != "" {
-			words = append(words, "--disk="+w.hosts[i]+"="+d.disk)
+			words = append(words, "--disk="+m.hosts[i]+"="+d.disk)
 		}
 		if d.backup != "" {
-			words = append(words, "--backup="+w.hosts[i]+"="+d.backup)
+			words = append(words, "--backup="+m.hosts[i]+"="+d.backup)
 		}
 	}
 	if r.docs != "" {
@@ -91,40 +91,40 @@ func (w *recoveryModel) describe(r request) string {
 
 func (r request) sendTo(w *nodeModel) { _, _ = w.sendUntilAnswered(r) }
 
-func (w *nodeModel) sendUntilAnswered(r request) (request, error) {
-	r.hosts = []string{w.node}
+func (m *nodeModel) sendUntilAnswered(r request) (request, error) {
+	r.hosts = []string{m.node}
 	if r.withPeer {
-		r.asJob, r.hosts = true, append(r.hosts, w.peer().node)
-		w.counts["jobs of two nodes"]++
+		r.asJob, r.hosts = true, append(r.hosts, m.peer().node)
+		m.counts["jobs of two nodes"]++
 	}
 	if r.peerIsFirst {
 		slices.Reverse(r.hosts)
 	}
-	return w.answerRefusals(w.submitJob(r))
+	return m.answerRefusals(m.submitJob(r))
 }
 
 // submitJob sends a request as a new job, or as a single-node operation.
-func (w *recoveryModel) submitJob(r request) (request, error) {
-	r.id, r.at = w.newName(map[bool]string{false: "run", true: "job"}[r.asJob]), w.at
-	for i, n := range w.nodes {
+func (m *recoveryModel) submitJob(r request) (request, error) {
+	r.id, r.at = m.newName(map[bool]string{false: "run", true: "job"}[r.asJob]), m.at
+	for i, n := range m.nodes {
 		n.noteState(&r.decisions[i])
 		for _, loss := range slices.Sorted(maps.Keys(r.decisions[i].accepted)) { // a new job accepts again
-			w.accept(&r.decisions[i], loss)
+			m.accept(&r.decisions[i], loss)
 		}
 	}
-	r.hasRebuildOpenElsewhere = r.op == ncn.OpPostRebuildKube && w.hasOpenRebuildAt(1-w.at)
-	r.wasArmed = w.isArmedStorageNode(r)
-	w.sent[r.id] = r
-	return r, w.runOperatorCommand(w.describe(r), r, func(p *operatorProcess) error {
+	r.hasRebuildOpenElsewhere = r.op == ncn.OpPostRebuildKube && m.hasOpenRebuildAt(1-m.at)
+	r.wasArmed = m.isArmedStorageNode(r)
+	m.sent[r.id] = r
+	return r, m.runOperatorCommand(m.describe(r), r, func(p *operatorProcess) error {
 		if r.asJob {
-			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: w.role, Image: r.image, Docs: r.docs}
+			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: m.role, Image: r.image, Docs: r.docs}
 			answers := map[string]ncn.Consent{}
 			for i, d := range r.decisions {
-				answers[w.hosts[i]] = d.consent()
+				answers[m.hosts[i]] = d.consent()
 			}
 			return p.jobs.Run(p.ctx, spec.WithConsent(answers), job.WithID(r.id))
 		}
-		opts := w.operationOptions(r)
+		opts := m.operationOptions(r)
 		if open, _ := p.jobs.List(p.ctx, job.Filter{Open: true, Host: r.hosts[0]}); len(open) == 0 {
 			opts = append(opts, ncn.WithID(r.id)) // as with ncnctl, an operator's command continues no failed job
 		}
@@ -132,8 +132,8 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 	})
 }
 
-func (w *recoveryModel) operationOptions(r request) []ncn.Option {
-	opts, d := []ncn.Option{w.role}, r.decisions[w.findNode(r.hosts[0]).index]
+func (m *recoveryModel) operationOptions(r request) []ncn.Option {
+	opts, d := []ncn.Option{m.role}, r.decisions[m.findNode(r.hosts[0]).index]
 	if r.image != nil {
 		opts = append(opts, ncn.Image(r.image.Path, r.image.Version))
 	}
@@ -155,20 +155,20 @@ func (w *recoveryModel) operationOptions(r request) []ncn.Option {
 	return opts
 }
 
-func (w *recoveryModel) findNode(name string) *nodeModel {
-	return w.nodes[slices.Index(w.hosts[:], name)]
+func (m *recoveryModel) findNode(name string) *nodeModel {
+	return m.nodes[slices.Index(m.hosts[:], name)]
 }
 
 // tryAgain continues the request's job, or else submits the request again.
-func (w *recoveryModel) tryAgain(r request) (request, error) {
-	if !r.asJob || w.readJob(r.id).ID == "" {
-		return w.submitJob(r)
+func (m *recoveryModel) tryAgain(r request) (request, error) {
+	if !r.asJob || m.readJob(r.id).ID == "" {
+		return m.submitJob(r)
 	}
-	return r, w.continueJob(r)
+	return r, m.continueJob(r)
 }
 
-func (w *recoveryModel) continueJob(r request) error {
-	return w.runOperatorCommand("continue "+r.id, r, func(p *operatorProcess) error {
+func (m *recoveryModel) continueJob(r request) error {
+	return m.runOperatorCommand("continue "+r.id, r, func(p *operatorProcess) error {
 		if err := p.jobs.Continue(p.ctx, r.id); err != nil {
 			return err
 		}
@@ -177,79 +177,79 @@ func (w *recoveryModel) continueJob(r request) error {
 }
 
 // answerRefusals answers each refusal as it advises, and each only once.
-func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
+func (m *recoveryModel) answerRefusals(r request, err error) (request, error) {
 	answered := map[string]bool{}
 	isFirst := func(refusal, node string) bool {
 		if answered[refusal+node] {
 			return false
 		}
 		answered[refusal+node] = true
-		w.counts["refusals: "+refusal]++
+		m.counts["refusals: "+refusal]++
 		return true
 	}
-	for err != nil && w.rule == "" {
+	for err != nil && m.rule == "" {
 		refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
 		seemsAlive := needsConsent && refusal.Unreachable != nil && refusal.Unreachable.Alive
-		atRisk := w.findNodeWithOSDsAtRisk(r, err)
+		atRisk := m.findNodeWithOSDsAtRisk(r, err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
 		interrupted := findInterruptedDisruption(err)
-		overtaken, repaired := w.findRefusedRebuiltNode(r), w.findNodeWithUnnamedNewDisk(r)
-		unidentified := w.findNodeWithUnknownBoard(r)
+		overtaken, repaired := m.findRefusedRebuiltNode(r), m.findNodeWithUnnamedNewDisk(r)
+		unidentified := m.findNodeWithUnknownBoard(r)
 		if r.hesitates && (needsConsent || atRisk != nil) {
 			r.hesitates = false
-			w.nodes[0].serveMonth()
+			m.nodes[0].serveMonth()
 		}
 		switch {
-		case w.otherStore != nil && isFirst("mount the site's store", ""):
-			w.otherStore = nil
-			r, err = w.tryAgain(r)
+		case m.otherStore != nil && isFirst("mount the site's store", ""):
+			m.otherStore = nil
+			r, err = m.tryAgain(r)
 		case seemsAlive && r.repairs && isFirst("repair the access", refusal.Node):
-			w.findNode(refusal.Node).repairAccess()
-			r, err = w.tryAgain(r)
+			m.findNode(refusal.Node).repairAccess()
+			r, err = m.tryAgain(r)
 		case atRisk != nil && r.repairs && !atRisk.hasNewDisks && isFirst("turn the storage node on", atRisk.node):
 			atRisk.actManually("press on", false, func() { atRisk.pressPower(power.ActionOn) })
 			r.decisions[atRisk.index] = decision{} // they were for an unreachable node
 			delete(answered, answerUnreachable+atRisk.node)
 			r, err = atRisk.sendDecision(r)
-		case needsConsent && w.findNode(refusal.Node).decide(&r, refusal, isFirst):
-			r, err = w.findNode(refusal.Node).sendDecision(r)
+		case needsConsent && m.findNode(refusal.Node).decide(&r, refusal, isFirst):
+			r, err = m.findNode(refusal.Node).sendDecision(r)
 		case repaired != nil && isUnmetCondition(err) && isFirst("name the new disk", repaired.node):
 			r.decisions[repaired.index].disk = repaired.findSystemDisk()
 			r, err = repaired.sendDecision(r)
 		case unidentified != nil && isUnmetCondition(err) &&
 			isFirst("accept the board", unidentified.node):
-			w.accept(&r.decisions[unidentified.index], "board")
+			m.accept(&r.decisions[unidentified.index], "board")
 			r, err = unidentified.sendDecision(r)
-		case w.lacksDocs(r, err) && isFirst("give docs-csm", ""):
-			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
-			require.NoError(w.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
-			r, err = w.submitJob(r)
+		case m.lacksDocs(r, err) && isFirst("give docs-csm", ""):
+			r.docs = filepath.Join(m.t.TempDir(), "docs-csm.rpm")
+			require.NoError(m.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
+			r, err = m.submitJob(r)
 		case isLocked && r.consents && locked.Run != "" && !strings.HasPrefix(locked.Run+"-", r.id+"-") &&
 			isFirst("end the open run", locked.Run):
-			w.clearLock(locked, r.cancelsOpen)
+			m.clearLock(locked, r.cancelsOpen)
 			if r.isLast { // the old job would leave a node alone that the open run has rebuilt
-				r, err = w.submitJob(r)
+				r, err = m.submitJob(r)
 				continue
 			}
-			r, err = w.tryAgain(r)
+			r, err = m.tryAgain(r)
 		case interrupted != "" && r.isLast && isFirst("finish the interrupted disruption", interrupted):
-			w.nodes[0].finishAtItsController(interrupted, r.cancelsOpen)
-			r, err = w.submitJob(r)
-		case (r.wasArmed || w.isArmedStorageNode(r)) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
-			_, _ = w.submitJob(request{op: ncn.OpDisarm, hosts: w.hosts[:1]})
-			r, err = w.tryAgain(r)
+			m.nodes[0].finishAtItsController(interrupted, r.cancelsOpen)
+			r, err = m.submitJob(r)
+		case (r.wasArmed || m.isArmedStorageNode(r)) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
+			_, _ = m.submitJob(request{op: ncn.OpDisarm, hosts: m.hosts[:1]})
+			r, err = m.tryAgain(r)
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
-			r, err = w.submitJob(r)
-		case w.hasMetFailedEqualJob(r, err) && isFirst("give the request an ID", ""):
+			r, err = m.submitJob(r)
+		case m.hasMetFailedEqualJob(r, err) && isFirst("give the request an ID", ""):
 			r.asJob = true
-			r, err = w.submitJob(r)
+			r, err = m.submitJob(r)
 		case overtaken != nil && isFirst("skip a node that another job has rebuilt", overtaken.node):
-			w.logf("skip %s", overtaken.node)
-			require.NoError(w.t, job.New(w.audit.journals[w.at]).Skip(w.ctx, r.id, overtaken.node, "test"))
-			err = w.continueJob(r)
+			m.logf("skip %s", overtaken.node)
+			require.NoError(m.t, job.New(m.audit.journals[m.at]).Skip(m.ctx, r.id, overtaken.node, "test"))
+			err = m.continueJob(r)
 		default:
 			if r.asJob || lifecycle.StateOf(err) != lifecycle.StateRefused {
-				w.failed[w.at] = r.id
+				m.failed[m.at] = r.id
 			}
 			return r, err
 		}
@@ -259,9 +259,9 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 
 // findNodeWithUnnamedNewDisk returns an unreachable kubeadm machine with an outdated disk ID, or
 // nil.
-func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
-	for i, n := range w.nodes {
-		if d := r.decisions[i]; w.layout.Kubeadm && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
+func (m *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
+	for i, n := range m.nodes {
+		if d := r.decisions[i]; m.layout.Kubeadm && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
 			return n
 		}
 	}
@@ -270,11 +270,11 @@ func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 
 // findNodeWithUnknownBoard returns an unreachable machine without a BMC whose board no backup may
 // name, or nil.
-func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
-	for i, n := range w.nodes {
+func (m *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
+	for i, n := range m.nodes {
 		isOfReachableNode := func(prefix string) bool { return len(n.sums[prefix]) > 0 }
 		isUnknown := n.hasNewBoard || !slices.ContainsFunc(n.usableBackups(), isOfReachableNode)
-		if d := r.decisions[i]; w.layout.NoBMC && isUnknown && d.unreachable && !d.accepts("board") {
+		if d := r.decisions[i]; m.layout.NoBMC && isUnknown && d.unreachable && !d.accepts("board") {
 			return n
 		}
 	}
@@ -282,15 +282,15 @@ func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
 }
 
 // findSystemDisk is an operator who reads the label on the disk of a kubeadm machine.
-func (w *nodeModel) findSystemDisk() string {
-	devices := fakeaccess.MachineOf(w.machine).ListDevices("")
+func (m *nodeModel) findSystemDisk() string {
+	devices := fakeaccess.MachineOf(m.machine).ListDevices("")
 	at := slices.IndexFunc(devices, func(d blockdev.Device) bool { return d.Type == "disk" && !disks.HasData(&d) })
 	return "serial-" + devices[at].Serial
 }
 
 // isArmedStorageNode reports whether a rebuild finds a storage node armed, which it refuses.
-func (w *recoveryModel) isArmedStorageNode(r request) bool {
-	return r.isReinstall() && w.role == lifecycle.Storage && bss.IsDiskWipeArmed(w.nodes[0].bootParams())
+func (m *recoveryModel) isArmedStorageNode(r request) bool {
+	return r.isReinstall() && m.role == lifecycle.Storage && bss.IsDiskWipeArmed(m.nodes[0].bootParams())
 }
 
 // isOfEqualJob reports whether a single-node operation has resumed an equal job, whose plan was
@@ -302,8 +302,8 @@ func isOfEqualJob(r request, err error) bool {
 
 // hasMetFailedEqualJob reports whether a request without an ID did not continue the failed job of
 // an equal request, because that job needs attention or has been idle for over a day.
-func (w *recoveryModel) hasMetFailedEqualJob(r request, err error) bool {
-	if r.asJob || w.readJob(r.id).ID != "" {
+func (m *recoveryModel) hasMetFailedEqualJob(r request, err error) bool {
+	if r.asJob || m.readJob(r.id).ID != "" {
 		return false
 	}
 	_, isLocked := errors.AsType[*lifecycle.LockedError](err)
@@ -313,17 +313,17 @@ func (w *recoveryModel) hasMetFailedEqualJob(r request, err error) bool {
 }
 
 // lacksDocs reports whether the only copy of docs-csm may be lost.
-func (w *recoveryModel) lacksDocs(r request, err error) bool {
-	n := w.nodes[0]
+func (m *recoveryModel) lacksDocs(r request, err error) bool {
+	n := m.nodes[0]
 	hasLostFiles := r.decisions[0].backup == ncn.NoFiles || n.hasNewDisks
 	return r.isReinstall() && n.node == "ncn-m001" && hasLostFiles && isUnmetCondition(err) &&
-		n.stateIn(w.readJob(r.id)) == job.HostRefused
+		n.stateIn(m.readJob(r.id)) == job.HostRefused
 }
 
 // findRefusedRebuiltNode returns a node that the job refuses, and another job has rebuilt, or nil.
-func (w *recoveryModel) findRefusedRebuiltNode(r request) *nodeModel {
-	status := w.readJob(r.id)
-	for _, n := range w.nodes {
+func (m *recoveryModel) findRefusedRebuiltNode(r request) *nodeModel {
+	status := m.readJob(r.id)
+	for _, n := range m.nodes {
 		isRefused := status.ID != "" && slices.Contains(r.hosts, n.node) && n.stateIn(status) == job.HostRefused
 		if isRefused && r.op.Erases() && n.wasRebuiltByOtherJob(r) {
 			return n
@@ -334,36 +334,36 @@ func (w *recoveryModel) findRefusedRebuiltNode(r request) *nodeModel {
 
 // continueLast continues a job, hours after its interruption. A resumed run that finds its node
 // changed advises to continue once more.
-func (w *nodeModel) continueLast() {
-	id := w.failed[w.at]
+func (m *nodeModel) continueLast() {
+	id := m.failed[m.at]
 	if id == "" {
 		return
 	}
 	time.Sleep(2 * time.Hour)
-	r, wasOpen := w.recallRequest(id), w.readJob(id).State == lifecycle.StateOpen
-	if wasOpen && w.losesLockTable {
-		w.deleteLockTable()
+	r, wasOpen := m.recallRequest(id), m.readJob(id).State == lifecycle.StateOpen
+	if wasOpen && m.losesLockTable {
+		m.deleteLockTable()
 	}
-	err := w.continueJob(r)
-	if wasOpen && isUnmetCondition(err) && w.rule == "" {
-		err = w.continueJob(r)
+	err := m.continueJob(r)
+	if wasOpen && isUnmetCondition(err) && m.rule == "" {
+		err = m.continueJob(r)
 	}
-	if _, err = w.answerRefusals(r, err); err == nil {
-		w.counts["continued to the end"]++
+	if _, err = m.answerRefusals(r, err); err == nil {
+		m.counts["continued to the end"]++
 	}
 }
 
 // recallRequest returns the request of a job, for a later process.
-func (w *recoveryModel) recallRequest(id string) request {
-	r := w.sent[id]
+func (m *recoveryModel) recallRequest(id string) request {
+	r := m.sent[id]
 	r.fault, r.bootTimeout, r.asJob = fault{}, 0, true
 	return r
 }
 
 // clearLock ends the open run that has a node's lease in the journal.
-func (w *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
-	id := strings.TrimSuffix(strings.TrimSuffix(locked.Run, "-"+w.hosts[0]), "-"+w.hosts[1]) // the job of a host's run
-	w.finishOpenRun(id, cancels)
+func (m *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
+	id := strings.TrimSuffix(strings.TrimSuffix(locked.Run, "-"+m.hosts[0]), "-"+m.hosts[1]) // the job of a host's run
+	m.finishOpenRun(id, cancels)
 }
 
 // findInterruptedDisruption returns the open job for whose lock a request was refused, or "".
@@ -377,29 +377,29 @@ func findInterruptedDisruption(err error) string {
 
 // isBlockingDisruption reports whether a request was refused for the unfinished disruption of this
 // node.
-func (w *nodeModel) isBlockingDisruption(err error) bool {
+func (m *nodeModel) isBlockingDisruption(err error) bool {
 	refusal, ok := errors.AsType[*ncn.DisruptionLimitError](err)
-	return ok && refusal.Locks[0].Node == w.node
+	return ok && refusal.Locks[0].Node == m.node
 }
 
 // finishAtItsController is finishOpenRun for a job of either journal.
-func (w *nodeModel) finishAtItsController(id string, cancels bool) {
-	if w.sent[id].at != w.at {
-		w.switchJournal()
-		defer w.switchJournal()
+func (m *nodeModel) finishAtItsController(id string, cancels bool) {
+	if m.sent[id].at != m.at {
+		m.switchJournal()
+		defer m.switchJournal()
 	}
-	w.finishOpenRun(id, cancels)
+	m.finishOpenRun(id, cancels)
 }
 
 // finishOpenRun continues or cancels a job, hours after its interruption.
-func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
+func (m *recoveryModel) finishOpenRun(id string, cancels bool) {
 	time.Sleep(2 * time.Hour)
-	r := w.recallRequest(id)
+	r := m.recallRequest(id)
 	if !cancels {
-		_ = w.continueJob(r)
+		_ = m.continueJob(r)
 		return
 	}
-	_ = w.runOperatorCommand("cancel "+id, r, func(p *operatorProcess) error {
+	_ = m.runOperatorCommand("cancel "+id, r, func(p *operatorProcess) error {
 		if err := p.jobs.Cancel(p.ctx, id, "test"); err != nil {
 			return err
 		}
@@ -409,12 +409,12 @@ func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
 
 // recoverNodes rebuilds the sequence's node, and its peer if that is not in service. The node that
 // is out of service goes first.
-func (w *recoveryModel) recoverNodes(r request) {
+func (m *recoveryModel) recoverNodes(r request) {
 	time.Sleep(time.Hour)
-	w.logf("-- the last rebuild --")
-	w.otherStore = nil
-	main, peer := w.nodes[0], w.nodes[1]
-	if w.layout.Kubeadm {
+	m.logf("-- the last rebuild --")
+	m.otherStore = nil
+	main, peer := m.nodes[0], m.nodes[1]
+	if m.layout.Kubeadm {
 		main.machine.BreakInstaller("")
 	}
 	if peer.refusesLogin() {
@@ -427,89 +427,89 @@ func (w *recoveryModel) recoverNodes(r request) {
 	if isPeerBack || peer.recoverNode(r) {
 		main.recoverNode(r)
 	}
-	w.counts["sequences"]++
-	w.checkClusterInvariants("")
+	m.counts["sequences"]++
+	m.checkClusterInvariants("")
 }
 
 // recoverNode sends the last rebuild, and reports whether the node is back. A rebuild that fails
 // without one of the known causes breaks a rule.
-func (w *nodeModel) recoverNode(r request) bool {
-	w.adaptToBlankDisks(&r)
-	answered, err := w.sendUntilAnswered(r)
-	if err != nil && w.peer().continueCordoningJob() {
-		answered, err = w.sendUntilAnswered(r)
+func (m *nodeModel) recoverNode(r request) bool {
+	m.adaptToBlankDisks(&r)
+	answered, err := m.sendUntilAnswered(r)
+	if err != nil && m.peer().continueCordoningJob() {
+		answered, err = m.sendUntilAnswered(r)
 	}
 	// A job has failed at the peer meanwhile, or has ended before its last steps there.
-	if err != nil && w.index == 0 && (!w.peer().isServing() || w.peer().isBlockingDisruption(err)) {
-		if !w.peer().recoverNode(r) {
+	if err != nil && m.index == 0 && (!m.peer().isServing() || m.peer().isBlockingDisruption(err)) {
+		if !m.peer().recoverNode(r) {
 			return false
 		}
-		answered, err = w.sendUntilAnswered(r)
+		answered, err = m.sendUntilAnswered(r)
 	}
-	d := answered.decisions[w.index]
+	d := answered.decisions[m.index]
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
 	hasNoChoice := needsConsent && refusal.Backup != nil && len(refusal.Backup.Candidates) == 0
-	lacksNetwork := w.node == "ncn-m001" && w.machine.IsUp() && w.readNodeFile(siteNetworkFile) == ""
-	switch hasNoBackup := w.role == lifecycle.Storage && len(w.usableBackups()) == 0; {
-	case err == nil && !w.isServing():
-		w.recordViolation("stuck", "the last rebuild left %s out of service", w.node)
+	lacksNetwork := m.node == "ncn-m001" && m.machine.IsUp() && m.readNodeFile(siteNetworkFile) == ""
+	switch hasNoBackup := m.role == lifecycle.Storage && len(m.usableBackups()) == 0; {
+	case err == nil && !m.isServing():
+		m.recordViolation("stuck", "the last rebuild left %s out of service", m.node)
 	case err == nil && d.accepts(ncn.LossOSDs):
-		w.counts["last rebuilds: a storage node came back only without its OSDs"]++
+		m.counts["last rebuilds: a storage node came back only without its OSDs"]++
 	case err == nil:
-		w.counts["last rebuilds: the node came back"]++
-	case hasNoBackup && w.hasLostBackups && hasNoChoice:
-		w.counts["stuck: the backups of a storage node have vanished"]++
-	case hasNoBackup && w.hasNewDisks:
-		w.counts["stuck: a storage node with new disks has no backup"]++
+		m.counts["last rebuilds: the node came back"]++
+	case hasNoBackup && m.hasLostBackups && hasNoChoice:
+		m.counts["stuck: the backups of a storage node have vanished"]++
+	case hasNoBackup && m.hasNewDisks:
+		m.counts["stuck: a storage node with new disks has no backup"]++
 	case hasNoBackup && d.accepts(ncn.LossOSDs) && hasNoChoice:
-		w.counts["stuck: an unreachable storage node with an image before CSM 1.5 has no backup"]++
-	case lacksNetwork && w.hasLostBackups && len(w.listBackups()) == 0:
-		w.counts["stuck: the backups of ncn-m001 have vanished, and it is missing its site network"]++
-	case lacksNetwork && w.hasNewDisks:
-		w.counts["stuck: ncn-m001 was installed on new disks without a backup, and is missing its site network"]++
+		m.counts["stuck: an unreachable storage node with an image before CSM 1.5 has no backup"]++
+	case lacksNetwork && m.hasLostBackups && len(m.listBackups()) == 0:
+		m.counts["stuck: the backups of ncn-m001 have vanished, and it is missing its site network"]++
+	case lacksNetwork && m.hasNewDisks:
+		m.counts["stuck: ncn-m001 was installed on new disks without a backup, and is missing its site network"]++
 	default:
-		w.recordViolation("stuck", "the last rebuild failed")
+		m.recordViolation("stuck", "the last rebuild failed")
 	}
 	return err == nil
 }
 
 // continueCordoningJob continues the job that has left the node cordoned, at its controller, and
 // reports whether the node is back. Two cordoned masters refuse each other's rebuild.
-func (w *nodeModel) continueCordoningJob() bool {
-	n, _ := w.cluster.Kubernetes().Node(w.node)
-	id, _, _ := strings.Cut(kube.CordonedBy(n), "-"+w.node)
-	r, isKnown := w.sent[id]
-	if !isKnown || w.role != lifecycle.Master {
+func (m *nodeModel) continueCordoningJob() bool {
+	n, _ := m.cluster.Kubernetes().Node(m.node)
+	id, _, _ := strings.Cut(kube.CordonedBy(n), "-"+m.node)
+	r, isKnown := m.sent[id]
+	if !isKnown || m.role != lifecycle.Master {
 		return false
 	}
-	if r.at != w.at {
-		w.switchJournal()
-		defer w.switchJournal()
+	if r.at != m.at {
+		m.switchJournal()
+		defer m.switchJournal()
 	}
-	if w.readJob(id).ID == "" {
+	if m.readJob(id).ID == "" {
 		return false
 	}
-	w.failed[w.at] = id
-	w.continueLast()
-	return w.isServing()
+	m.failed[m.at] = id
+	m.continueLast()
+	return m.isServing()
 }
 
 const siteNetworkFile = "/etc/sysconfig/network/ifcfg-lan0"
 
 // adaptToBlankDisks does what docs/troubleshooting.md asks of the operator for a storage node. An
 // image in boot-images partitions disks only if it may destroy the OSDs too.
-func (w *nodeModel) adaptToBlankDisks(r *request) {
+func (m *nodeModel) adaptToBlankDisks(r *request) {
 	hasTables := false
-	w.machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+	m.machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		hasTables = disks[0].Signature != ""
 		return disks
 	})
 	switch {
-	case w.role != lifecycle.Storage || hasTables || r.image.Path != "boot-images":
-	case w.machine.IsUp():
+	case m.role != lifecycle.Storage || hasTables || r.image.Path != "boot-images":
+	case m.machine.IsUp():
 		r.image = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.110"}
 	default:
-		w.accept(&r.decisions[w.index], ncn.LossOSDs)
+		m.accept(&r.decisions[m.index], ncn.LossOSDs)
 	}
 }
 

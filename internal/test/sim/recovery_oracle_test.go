@@ -104,108 +104,108 @@ func newOracle(s sequence) oracle {
 	return o
 }
 
-func (w *recoveryModel) recordViolation(rule, format string, args ...any) {
-	if w.rule == "" {
-		w.rule = rule
-		w.logf("BROKEN, %s: %s", rule, fmt.Sprintf(format, args...))
+func (m *recoveryModel) recordViolation(rule, format string, args ...any) {
+	if m.rule == "" {
+		m.rule = rule
+		m.logf("BROKEN, %s: %s", rule, fmt.Sprintf(format, args...))
 	}
 }
 
-func (w *nodeModel) readNodeFile(path string) string {
-	text, _ := w.machine.ReadFile(path)
+func (m *nodeModel) readNodeFile(path string) string {
+	text, _ := m.machine.ReadFile(path)
 	return string(text)
 }
 
-func (w *nodeModel) isOnNode(path, text string) bool {
-	return w.readNodeFile(path) == text && !w.isBeingErased()
+func (m *nodeModel) isOnNode(path, text string) bool {
+	return m.readNodeFile(path) == text && !m.isBeingErased()
 }
 
 // readImage returns the address of the node's image, or its name in the stamp.
-func (w *nodeModel) readImage() string {
-	if w.layout.Kubeadm {
-		_, image, _ := strings.Cut(w.readNodeFile(ncn.StampFile), "\n")
+func (m *nodeModel) readImage() string {
+	if m.layout.Kubeadm {
+		_, image, _ := strings.Cut(m.readNodeFile(ncn.StampFile), "\n")
 		return strings.Join(strings.Fields(image), "/")
 	}
-	_, image, _ := strings.Cut(w.readNodeFile("/proc/cmdline"), "metal.server=")
+	_, image, _ := strings.Cut(m.readNodeFile("/proc/cmdline"), "metal.server=")
 	image, _, _ = strings.Cut(image, " ")
 	return image
 }
 
-// listBackups returns the prefixes of the node's backups, and fills in w.sums.
-func (w *nodeModel) listBackups() (prefixes []string) {
-	objects, err := w.cluster.Backups().List(w.ctx, "ncn-backups/"+w.node+"/")
-	require.NoError(w.t, err)
+// listBackups returns the prefixes of the node's backups, and fills in m.sums.
+func (m *nodeModel) listBackups() (prefixes []string) {
+	objects, err := m.cluster.Backups().List(m.ctx, "ncn-backups/"+m.node+"/")
+	require.NoError(m.t, err)
 	for _, o := range objects {
 		prefix, isManifest := strings.CutSuffix(o.Key, "/manifest.json")
 		if !isManifest {
 			continue
 		}
-		if prefixes = append(prefixes, prefix); w.sums[prefix] != nil {
+		if prefixes = append(prefixes, prefix); m.sums[prefix] != nil {
 			continue
 		}
-		r, err := w.cluster.Backups().Get(w.ctx, o.Key)
-		require.NoError(w.t, err)
-		var m backup.Manifest
-		require.NoError(w.t, json.NewDecoder(r).Decode(&m))
-		require.NoError(w.t, r.Close())
-		w.sums[prefix] = map[string]string{}
-		for _, e := range m.Entries {
-			w.sums[prefix]["/"+e.Path] = e.SHA256
+		r, err := m.cluster.Backups().Get(m.ctx, o.Key)
+		require.NoError(m.t, err)
+		var manifest backup.Manifest
+		require.NoError(m.t, json.NewDecoder(r).Decode(&manifest))
+		require.NoError(m.t, r.Close())
+		m.sums[prefix] = map[string]string{}
+		for _, e := range manifest.Entries {
+			m.sums[prefix]["/"+e.Path] = e.SHA256
 		}
 	}
 	return prefixes
 }
 
 // usableBackups leaves out the backups with which Ceph could not start.
-func (w *nodeModel) usableBackups() []string {
-	return slices.DeleteFunc(w.listBackups(), func(prefix string) bool {
-		return w.role == lifecycle.Storage && w.sums[prefix]["/etc/ceph/ceph.conf"] == ""
+func (m *nodeModel) usableBackups() []string {
+	return slices.DeleteFunc(m.listBackups(), func(prefix string) bool {
+		return m.role == lifecycle.Storage && m.sums[prefix]["/etc/ceph/ceph.conf"] == ""
 	})
 }
 
-func (w *nodeModel) isSaved(f *trackedFile, v fileVersion) bool {
+func (m *nodeModel) isSaved(f *trackedFile, v fileVersion) bool {
 	sum := sha256Hex(v.text)
-	return sum == "" || slices.ContainsFunc(w.listBackups(), func(prefix string) bool {
-		return w.sums[prefix][f.path] == sum
+	return sum == "" || slices.ContainsFunc(m.listBackups(), func(prefix string) bool {
+		return m.sums[prefix][f.path] == sum
 	})
 }
 
-func (w *nodeModel) bootParams() bss.Entry {
-	e, err := w.cluster.BSS().Get(w.ctx, w.machine.XName())
-	require.NoError(w.t, err)
+func (m *nodeModel) bootParams() bss.Entry {
+	e, err := m.cluster.BSS().Get(m.ctx, m.machine.XName())
+	require.NoError(m.t, err)
 	return e
 }
 
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
-func (w *nodeModel) isBeingErased() bool {
-	if w.layout.Kubeadm { // no boot erases a node by itself
+func (m *nodeModel) isBeingErased() bool {
+	if m.layout.Kubeadm { // no boot erases a node by itself
 		return false
 	}
-	e := w.bootParams()
+	e := m.bootParams()
 	return bss.IsDiskWipeArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") ||
-		w.readNodeFile(wipedMark) != ""
+		m.readNodeFile(wipedMark) != ""
 }
 
 const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh
 
-func (w *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) {
-	for _, f := range w.files {
+func (m *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) {
+	for _, f := range m.files {
 		v := f.newestVersion()
-		isOnNode := w.readNodeFile(f.path) == v.text && (v.onErasedNode || !w.isBeingErased())
-		if isOnNode || v.hasVanished || w.isSaved(f, v) {
+		isOnNode := m.readNodeFile(f.path) == v.text && (v.onErasedNode || !m.isBeingErased())
+		if isOnNode || v.hasVanished || m.isSaved(f, v) {
 			continue
 		}
 		if !isUnavoidable(v) {
-			w.recordViolation("file destroyed", "%s of %s is in no backup, and %s has lost it or will",
-				v.text, f.path, w.node)
+			m.recordViolation("file destroyed", "%s of %s is in no backup, and %s has lost it or will",
+				v.text, f.path, m.node)
 			return
 		}
-		w.counts["texts without a backup that an operator destroyed or gave up"]++
+		m.counts["texts without a backup that an operator destroyed or gave up"]++
 		f.asked = append(f.asked, sha256Hex(v.text)) // the volumes of a storage node may bring it back
-		for !w.isSaved(f, f.newestVersion()) {
+		for !m.isSaved(f, f.newestVersion()) {
 			f.versions = f.versions[:len(f.versions)-1]
 		}
-		w.logf("  (%s is gone, and %q counts)", v.text, f.newestVersion().text)
+		m.logf("  (%s is gone, and %q counts)", v.text, f.newestVersion().text)
 	}
 }
 
@@ -218,61 +218,64 @@ type nodeView struct {
 	generation        int
 }
 
-func (w *nodeModel) observeNode() nodeView {
-	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node},
+func (m *nodeModel) observeNode() nodeView {
+	_, err := m.cluster.Exec().Run(m.ctx, lifecycle.Node{Name: m.node},
 		lifecycle.Command{Name: "ncn.inspect", Script: "true"})
 	view := nodeView{
-		isUp: w.machine.IsUp(), isReachable: err == nil && !w.refusesLogin(), isHealthy: w.isServing(),
-		generation: w.machine.Generation(),
+		isUp: m.machine.IsUp(), isReachable: err == nil && !m.refusesLogin(), isHealthy: m.isServing(),
+		generation: m.machine.Generation(),
 	}
-	for i, f := range w.files {
-		view.hasNewest[i] = w.isOnNode(f.path, f.newestVersion().text)
+	for i, f := range m.files {
+		view.hasNewest[i] = m.isOnNode(f.path, f.newestVersion().text)
 		view.isHealthy = view.isHealthy && view.hasNewest[i]
 		for _, v := range slices.Backward(f.versions) {
-			if w.isSaved(f, v) {
+			if m.isSaved(f, v) {
 				view.saved[i] = sha256Hex(v.text)
 				break
 			}
 		}
 	}
 	if view.isUp {
-		w.ran = append(w.ran, w.readImage())
+		m.ran = append(m.ran, m.readImage())
 	}
 	return view
 }
 
 // isInCluster reports whether the node runs Ceph, or has a ready kubelet.
-func (w *nodeModel) isInCluster() bool {
-	if w.role == lifecycle.Storage {
-		return w.machine.IsUp() && fakeaccess.MachineOf(w.machine).RunsCeph()
+func (m *nodeModel) isInCluster() bool {
+	if m.role == lifecycle.Storage {
+		return m.machine.IsUp() && fakeaccess.MachineOf(m.machine).RunsCeph()
 	}
-	n, _ := w.cluster.Kubernetes().Node(w.node)
+	n, _ := m.cluster.Kubernetes().Node(m.node)
 	isReady, _ := n.Ready()
-	return w.machine.IsUp() && isReady
+	return m.machine.IsUp() && isReady
 }
 
 // isServing reports whether the node is in service, and is not about to be erased.
-func (w *nodeModel) isServing() bool {
-	n, _ := w.cluster.Kubernetes().Node(w.node)
-	return w.isInCluster() && !w.isBeingErased() && !n.Unschedulable &&
-		(w.role != lifecycle.Master || w.isEtcdMemberHealthy())
+func (m *nodeModel) isServing() bool {
+	n, _ := m.cluster.Kubernetes().Node(m.node)
+	return m.isInCluster() && !m.isBeingErased() && !n.Unschedulable &&
+		(m.role != lifecycle.Master || m.isEtcdMemberHealthy())
 }
 
-func (w *nodeModel) isEtcdMemberHealthy() bool {
-	members, _ := w.cluster.Etcd().Members(w.ctx)
-	return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == w.node && m.Healthy })
+func (m *nodeModel) isEtcdMemberHealthy() bool {
+	members, _ := m.cluster.Etcd().Members(m.ctx)
+	return slices.ContainsFunc(
+		members,
+		func(member etcd.Member) bool { return member.Name == m.node && member.Healthy },
+	)
 }
 
 // checkClusterInvariants reports the breaches of one invariant, or of all for "". Most invariants
 // hold only once the nodes are back.
-func (w *recoveryModel) checkClusterInvariants(invariant string) {
-	for _, b := range w.cluster.Check() {
+func (m *recoveryModel) checkClusterInvariants(invariant string) {
+	for _, b := range m.cluster.Check() {
 		switch {
 		case invariant != "" && b.Invariant != invariant:
-		case b.Invariant == "I8" && w.isTakeoverFromOtherJournal(b.Detail):
-			w.counts["cordons that post-rebuild-kube took over from an open run of the other controller"]++
+		case b.Invariant == "I8" && m.isTakeoverFromOtherJournal(b.Detail):
+			m.counts["cordons that post-rebuild-kube took over from an open run of the other controller"]++
 		default:
-			w.recordViolation(b.Invariant, "%s", b.Detail)
+			m.recordViolation(b.Invariant, "%s", b.Detail)
 		}
 	}
 }
@@ -280,8 +283,8 @@ func (w *recoveryModel) checkClusterInvariants(invariant string) {
 // isTakeoverFromOtherJournal reports whether a breach of I8 is that of a post-rebuild-kube. That
 // operation ends the cordon of the node's last rebuild, and cannot tell a lost journal from one
 // that it does not see. Its own journal would keep it from running beside an open rebuild.
-func (w *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
-	for id, r := range w.sent {
+func (m *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
+	for id, r := range m.sent {
 		if r.op == ncn.OpPostRebuildKube && strings.HasPrefix(detail, "the run "+id+"-") {
 			return r.hasRebuildOpenElsewhere
 		}
@@ -290,10 +293,10 @@ func (w *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
 }
 
 // hasOpenRebuildAt reports whether the journal of a controller has an open rebuild.
-func (w *recoveryModel) hasOpenRebuildAt(at int) bool {
-	for id, r := range w.sent {
+func (m *recoveryModel) hasOpenRebuildAt(at int) bool {
+	for id, r := range m.sent {
 		if r.at == at && r.isReinstall() {
-			s, err := journal.ReadStatus(w.ctx, w.audit.journals[at], id)
+			s, err := journal.ReadStatus(m.ctx, m.audit.journals[at], id)
 			if err == nil && s.State == lifecycle.StateOpen {
 				return true
 			}
@@ -302,67 +305,67 @@ func (w *recoveryModel) hasOpenRebuildAt(at int) bool {
 	return false
 }
 
-func (w *nodeModel) checkOtherStoreUnused(before nodeView) {
-	if w.otherStore == nil {
+func (m *nodeModel) checkOtherStoreUnused(before nodeView) {
+	if m.otherStore == nil {
 		return
 	}
-	objects, err := w.otherStore.List(w.ctx, "ncn-")
-	require.NoError(w.t, err)
-	isErased := before.isHealthy && (w.isBeingErased() || w.machine.Generation() != before.generation)
+	objects, err := m.otherStore.List(m.ctx, "ncn-")
+	require.NoError(m.t, err)
+	isErased := before.isHealthy && (m.isBeingErased() || m.machine.Generation() != before.generation)
 	if len(objects) > 0 || isErased {
-		w.recordViolation("other store used", "it has %d objects; %s is erased: %v", len(objects), w.node, isErased)
+		m.recordViolation("other store used", "it has %d objects; %s is erased: %v", len(objects), m.node, isErased)
 	}
 }
 
-func (w *nodeModel) wasRebuiltByOtherJob(r request) bool {
-	since := w.rebuiltBy[r.decisions[w.index].rebuilds:]
+func (m *nodeModel) wasRebuiltByOtherJob(r request) bool {
+	since := m.rebuiltBy[r.decisions[m.index].rebuilds:]
 	return len(since) > 0 && since[len(since)-1] != r.id
 }
 
 // checkLeftAloneByOldJob checks a job that erases, and the resumed run of a later operation of a
 // rebuild. Other jobs, such as a drain or a reboot, are meant for any installation.
-func (w *nodeModel) checkLeftAloneByOldJob(r request, was job.Status, before nodeView, takenDownBy string) {
-	isLaterOperation := r.op == ncn.OpReboot && r.decisions[w.index].wasErased ||
+func (m *nodeModel) checkLeftAloneByOldJob(r request, was job.Status, before nodeView, takenDownBy string) {
+	isLaterOperation := r.op == ncn.OpReboot && r.decisions[m.index].wasErased ||
 		r.op == ncn.OpRestore || r.op == ncn.OpPostRebuild || r.op == ncn.OpPostRebuildKube
-	isOfRebuild := r.op.Erases() || isLaterOperation && w.stateIn(was) == job.HostRunning
-	isOld := w.wasRebuiltByOtherJob(r) && r.decisions[w.index].generation != before.generation
-	if !isOfRebuild || !isOld || !before.isHealthy || !slices.Contains(r.hosts, w.node) {
+	isOfRebuild := r.op.Erases() || isLaterOperation && m.stateIn(was) == job.HostRunning
+	isOld := m.wasRebuiltByOtherJob(r) && r.decisions[m.index].generation != before.generation
+	if !isOfRebuild || !isOld || !before.isHealthy || !slices.Contains(r.hosts, m.node) {
 		return
 	}
-	w.counts["commands of an old job on a healthy node that another job has rebuilt"]++
-	if takenDownBy != "" || !w.isServing() {
-		w.recordViolation("healthy node taken down", "%s, in step %q", w.node, takenDownBy)
+	m.counts["commands of an old job on a healthy node that another job has rebuilt"]++
+	if takenDownBy != "" || !m.isServing() {
+		m.recordViolation("healthy node taken down", "%s, in step %q", m.node, takenDownBy)
 	}
 }
 
-func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
-	d := r.decisions[w.index]
+func (m *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
+	d := r.decisions[m.index]
 	hasConsent := d.unreachable && d.generation == before.generation
-	if hasConsent && d.returns != w.returns {
+	if hasConsent && d.returns != m.returns {
 		hasConsent = false
 		if !before.isReachable {
-			w.counts["commands with consent for an unreachable node that has served since"]++
+			m.counts["commands with consent for an unreachable node that has served since"]++
 		}
 	}
-	w.checkUnsavedFiles(d, hasConsent && !before.isReachable)
-	w.checkVolumes(d, succeeded && r.isReinstall())
-	w.checkNothingDestroyed(func(v fileVersion) bool {
+	m.checkUnsavedFiles(d, hasConsent && !before.isReachable)
+	m.checkVolumes(d, succeeded && r.isReinstall())
+	m.checkNothingDestroyed(func(v fileVersion) bool {
 		return !before.isReachable && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
 	})
 	returnsFiles := succeeded && (r.isReinstall() || r.op == ncn.OpRestore)
-	for i, f := range w.files {
-		isRestore := r.op == ncn.OpRestore && d.backup == "" && slices.Contains(r.hosts, w.node)
+	for i, f := range m.files {
+		isRestore := r.op == ncn.OpRestore && d.backup == "" && slices.Contains(r.hosts, m.node)
 		// The volumes of a storage node outlast an installation. A second attempt may erase them.
-		hasUsedConsent := hasConsent && !before.isReachable && w.machine.Generation() != before.generation
-		if isRestore || hasUsedConsent && w.role == lifecycle.Storage && !succeeded {
+		hasUsedConsent := hasConsent && !before.isReachable && m.machine.Generation() != before.generation
+		if isRestore || hasUsedConsent && m.role == lifecycle.Storage && !succeeded {
 			f.asked = append(f.asked, before.saved[i])
 		}
-		switch got, want := w.readNodeFile(f.path), f.newestVersion().text; {
-		case got == want, w.isBeingErased() && !returnsFiles:
+		switch got, want := m.readNodeFile(f.path), f.newestVersion().text; {
+		case got == want, m.isBeingErased() && !returnsFiles:
 		case (want == "" || slices.Contains(f.asked, sha256Hex(got))) && (got != "" || returnsFiles):
 			f.versions = append(f.versions, fileVersion{text: got})
 		case returnsFiles:
-			w.recordViolation("wrong files", "%s of %s has %q, want %q", f.path, w.node, got, want)
+			m.recordViolation("wrong files", "%s of %s has %q, want %q", f.path, m.node, got, want)
 		}
 		if last := len(f.versions) - 1; d.backup != "" && !wasRefused &&
 			d.chosen[i] != sha256Hex(f.newestVersion().text) {
@@ -372,7 +375,7 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 			f.asked = nil
 		}
 		switch v := &f.versions[len(f.versions)-1]; {
-		case w.isOnNode(f.path, v.text):
+		case m.isOnNode(f.path, v.text):
 			v.isPending = false
 			v.hasVanished = false
 		case before.hasNewest[i]:
@@ -380,52 +383,52 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 		}
 	}
 	if succeeded && r.isReinstall() {
-		w.counts[string(r.op)+"s that succeeded"]++
-		w.rebuiltBy = append(w.rebuiltBy, r.id)
-		w.checkInService(r)
+		m.counts[string(r.op)+"s that succeeded"]++
+		m.rebuiltBy = append(m.rebuiltBy, r.id)
+		m.checkInService(r)
 	}
 }
 
-func (w *nodeModel) checkInService(r request) {
-	masters, storage := w.cluster.FailureTolerance()
-	if !w.isServing() || w.peer().isServing() && (masters != 1 || storage != 1) {
-		w.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
-			w.machine.IsUp(), w.isBeingErased(), masters, storage)
+func (m *nodeModel) checkInService(r request) {
+	masters, storage := m.cluster.FailureTolerance()
+	if !m.isServing() || m.peer().isServing() && (masters != 1 || storage != 1) {
+		m.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
+			m.machine.IsUp(), m.isBeingErased(), masters, storage)
 	}
-	image := w.readImage()
-	hasRun := slices.ContainsFunc(w.ran, func(earlier string) bool { return strings.Contains(earlier, image) })
+	image := m.readImage()
+	hasRun := slices.ContainsFunc(m.ran, func(earlier string) bool { return strings.Contains(earlier, image) })
 	if r.image != nil && !strings.Contains(image, r.image.Version) || r.op == ncn.OpRollback && !hasRun {
-		w.recordViolation("wrong image", "the node runs %s", image)
+		m.recordViolation("wrong image", "the node runs %s", image)
 	}
-	w.ran = append(w.ran, image)
-	if w.role == lifecycle.Storage {
+	m.ran = append(m.ran, image)
+	if m.role == lifecycle.Storage {
 		return
 	}
-	n, ok := w.cluster.Kubernetes().Node(w.node)
+	n, ok := m.cluster.Kubernetes().Node(m.node)
 	if !ok || n.Unschedulable {
-		w.recordViolation("not in service", "in Kubernetes: %v, cordoned: %v", ok, n.Unschedulable)
+		m.recordViolation("not in service", "in Kubernetes: %v, cordoned: %v", ok, n.Unschedulable)
 	}
 	taint := ""
 	if i := slices.IndexFunc(n.Taints, func(t kube.Taint) bool { return t.Key == siteKey }); i >= 0 {
 		taint = n.Taints[i].Value
 	}
-	if n.Labels[siteKey] != w.label || taint != w.label {
-		w.recordViolation("wrong labels", "the label is %q and the taint %q, want %q", n.Labels[siteKey],
-			taint, w.label)
+	if n.Labels[siteKey] != m.label || taint != m.label {
+		m.recordViolation("wrong labels", "the label is %q and the taint %q, want %q", n.Labels[siteKey],
+			taint, m.label)
 	}
 }
 
 // chooseBackup is an operator who looks into the candidates, and takes the first with the most of
 // the newest texts. With a guess, the operator takes any.
-func (w *nodeModel) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
+func (m *nodeModel) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
 	sumIn := func(choice string, f *trackedFile) string {
 		if choice == ncn.CurrentFiles {
-			return sha256Hex(w.readNodeFile(f.path))
+			return sha256Hex(m.readNodeFile(f.path))
 		}
-		return w.sums[choice][f.path]
+		return m.sums[choice][f.path]
 	}
 	score := func(choice string) (n int) {
-		for _, f := range w.files {
+		for _, f := range m.files {
 			if sum := sumIn(choice, f); sum != "" && sum == sha256Hex(f.newestVersion().text) {
 				n++
 			}
@@ -433,17 +436,17 @@ func (w *nodeModel) chooseBackup(candidates []string, guess int) (choice string,
 		return n
 	}
 	byScore := func(a, b string) int { return score(a) - score(b) }
-	all := w.usableBackups()
+	all := m.usableBackups()
 	choice = slices.MaxFunc(candidates, byScore)
-	if best := slices.MaxFunc(append(all, choice), byScore); score(best) == len(w.files) &&
+	if best := slices.MaxFunc(append(all, choice), byScore); score(best) == len(m.files) &&
 		score(choice) < score(best) {
-		w.recordViolation("right backup not offered", "%s has the newest files, and the candidates are %q",
+		m.recordViolation("right backup not offered", "%s has the newest files, and the candidates are %q",
 			best, candidates)
 	}
 	if guess > 0 {
 		choice = candidates[guess%len(candidates)]
 	}
-	for i, f := range w.files {
+	for i, f := range m.files {
 		sums[i] = sumIn(choice, f)
 		f.asked = append(f.asked, sums[i])
 	}

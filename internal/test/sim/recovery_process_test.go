@@ -156,49 +156,49 @@ func (p *operatorProcess) afterCall(c fakes.Call) error {
 	return nil
 }
 
-func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) *operatorProcess {
-	name := w.newName("process")
-	controller := w.audit.journals[w.at].Process(name)
+func (m *recoveryModel) newProcess(ctx context.Context, kill func(), r request) *operatorProcess {
+	name := m.newName("process")
+	controller := m.audit.journals[m.at].Process(name)
 	p := &operatorProcess{
-		w: w, ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
+		w: m, ctx: ctx, site: m.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
 		isBack: map[string]bool{}, isIdle: map[string]bool{}, takenDown: map[string]string{},
 		restarted: map[string]bool{},
 	}
 	site := p.site
-	site.Journal, site.Observer, site.Retention, site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
+	site.Journal, site.Observer, site.Retention, site.PollInterval = controller, p.handleEvent, m.retain, time.Minute
 	var ids atomic.Int32
 	site.NewID = func() string {
-		if w.readJob(r.id).ID == "" {
+		if m.readJob(r.id).ID == "" {
 			return r.id
 		}
 		return fmt.Sprint(name, "-", ids.Add(1)) // an entry heals by a job of its own
 	}
 	site.Timeouts.Boot = r.bootTimeout
-	if w.layout.Kubeadm {
-		site.Installer = w.cluster.Netboot(w.audit.journals[w.at])
+	if m.layout.Kubeadm {
+		site.Installer = m.cluster.Netboot(m.audit.journals[m.at])
 	}
-	if w.hasVolumes {
-		site.BackupPaths = map[lifecycle.Role][]string{w.role: {keptDir}}
+	if m.hasVolumes {
+		site.BackupPaths = map[lifecycle.Role][]string{m.role: {keptDir}}
 	}
-	if w.pinsStore {
-		site.BackupStoreID = w.storeID
+	if m.pinsStore {
+		site.BackupStoreID = m.storeID
 	}
-	if w.otherStore != nil {
-		site.Backups = w.otherStore
+	if m.otherStore != nil {
+		site.Backups = m.otherStore
 	}
 	p.jobs = job.New(controller, ncn.Kind(site)).With(lifecycle.WithObserver(p.handleEvent))
 	return p
 }
 
 // readJob returns the zero Status for a job that the controller in use does not have.
-func (w *recoveryModel) readJob(id string) job.Status {
-	status, _ := job.New(w.audit.journals[w.at]).Get(w.ctx, id)
+func (m *recoveryModel) readJob(id string) job.Status {
+	status, _ := job.New(m.audit.journals[m.at]).Get(m.ctx, id)
 	return status
 }
 
-func (w *nodeModel) stateIn(status job.Status) job.HostState {
+func (m *nodeModel) stateIn(status job.Status) job.HostState {
 	for _, h := range status.Hosts {
-		if h.Name == w.node {
+		if h.Name == m.node {
 			return h.State
 		}
 	}
@@ -207,17 +207,17 @@ func (w *nodeModel) stateIn(status job.Status) job.HostState {
 
 // runOperatorCommand runs one process, and then applies the oracle. r is the request that the
 // process works on.
-func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*operatorProcess) error) error {
-	ctx, cancel := context.WithTimeout(w.ctx, 3*day) // a job waits a day for nodes that are out
+func (m *recoveryModel) runOperatorCommand(what string, r request, do func(*operatorProcess) error) error {
+	ctx, cancel := context.WithTimeout(m.ctx, 3*day) // a job waits a day for nodes that are out
 	defer cancel()
-	p := w.newProcess(ctx, cancel, r)
-	was := w.readJob(r.id)
-	before := [2]nodeView{w.nodes[0].observeNode(), w.nodes[1].observeNode()}
-	w.cluster.OnCall(p.beforeCall, p.afterCall)
+	p := m.newProcess(ctx, cancel, r)
+	was := m.readJob(r.id)
+	before := [2]nodeView{m.nodes[0].observeNode(), m.nodes[1].observeNode()}
+	m.cluster.OnCall(p.beforeCall, p.afterCall)
 	err := do(p)
-	w.cluster.OnCall(nil, nil)
-	if !w.servesAlways {
-		w.cluster.ServeBoot(nil)
+	m.cluster.OnCall(nil, nil)
+	if !m.servesAlways {
+		m.cluster.ServeBoot(nil)
 	}
 	time.Sleep(time.Second) // BSS completes the write of a killed process
 	if p.dead && p.step == "admit" {
@@ -225,28 +225,28 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	}
 	if p.job != "" && p.job != r.id { // a single-node operation continues with an equal job that is open
 		r.id, what = p.job, what+", as "+p.job
-		r.decisions = w.sent[r.id].decisions
+		r.decisions = m.sent[r.id].decisions
 	}
 
 	if p.fired {
 		what += fmt.Sprintf(", %s %s", p.fault.kind, p.step)
-		w.counts["faults: "+string(p.fault.kind)+" a step"]++
+		m.counts["faults: "+string(p.fault.kind)+" a step"]++
 	}
 	result := strings.ReplaceAll(fmt.Sprint(err), "<nil>", "ok")
 	if p.dead && err != nil { // the text depends on which goroutine notices the kill first
 		result = "no result"
 	}
-	w.logf("%s: %s", what, result)
-	w.counts["commands"]++
+	m.logf("%s: %s", what, result)
+	m.counts["commands"]++
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		w.recordViolation("stuck", "the command did not end within three days")
+		m.recordViolation("stuck", "the command did not end within three days")
 	}
 	if p.lowest < 0 {
-		w.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
+		m.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
 	}
-	w.checkClusterInvariants("I21")
-	now := w.readJob(r.id)
-	for i, n := range w.nodes {
+	m.checkClusterInvariants("I21")
+	now := m.readJob(r.id)
+	for i, n := range m.nodes {
 		state := n.stateIn(now)
 		isDoneNow := state == job.HostDone && n.stateIn(was) != job.HostDone
 		n.checkOtherStoreUnused(before[i])
@@ -257,7 +257,7 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 			n.finishedJobs[r.id] = true
 		}
 		if p.isIdle[n.node] {
-			w.counts["nodes that a rollback left alone"]++
+			m.counts["nodes that a rollback left alone"]++
 		}
 	}
 	time.Sleep(time.Minute)

@@ -46,41 +46,41 @@ func writeUnsavedFile(location, dir string) action {
 }
 
 // forgetErasedFiles returns the unsaved files that the node has lost since the last call.
-func (w *nodeModel) forgetErasedFiles() (erased []unsavedFile) {
+func (m *nodeModel) forgetErasedFiles() (erased []unsavedFile) {
 	var left []unsavedFile
-	for _, f := range w.unsaved {
-		if w.isOnNode(f.path, "rows") {
+	for _, f := range m.unsaved {
+		if m.isOnNode(f.path, "rows") {
 			left = append(left, f)
 		} else {
 			erased = append(erased, f)
 		}
 	}
-	w.unsaved = left
+	m.unsaved = left
 	return erased
 }
 
 // checkUnsavedFiles applies the oracle to the unsaved files after a command. wasDead means that the
 // node did not respond, and that the operator has consented to its rebuild.
-func (w *nodeModel) checkUnsavedFiles(d decision, wasDead bool) {
-	for _, f := range w.forgetErasedFiles() {
+func (m *nodeModel) checkUnsavedFiles(d decision, wasDead bool) {
+	for _, f := range m.forgetErasedFiles() {
 		switch {
 		case d.accepts("data:" + f.location):
-			w.counts["unsaved files that were erased with consent"]++
+			m.counts["unsaved files that were erased with consent"]++
 		case wasDead && d.accepts("data:unknown"):
-			w.counts["unsaved files of a dead node without a scan"]++
-		case wasDead && !w.hasBackupAfter(f):
-			w.counts["unsaved files that were written after a dead node's last backup"]++
+			m.counts["unsaved files of a dead node without a scan"]++
+		case wasDead && !m.hasBackupAfter(f):
+			m.counts["unsaved files that were written after a dead node's last backup"]++
 		default:
-			w.recordViolation("unsaved file lost", "%s has lost %s, and nobody has accepted that", w.node, f.path)
+			m.recordViolation("unsaved file lost", "%s has lost %s, and nobody has accepted that", m.node, f.path)
 		}
 	}
 }
 
 // hasBackupAfter ignores the empty backup that the rebuild of a dead node makes. A backup that was
 // planned before the file was written counts.
-func (w *nodeModel) hasBackupAfter(f unsavedFile) bool {
-	return slices.ContainsFunc(w.listBackups(), func(prefix string) bool {
+func (m *nodeModel) hasBackupAfter(f unsavedFile) bool {
+	return slices.ContainsFunc(m.listBackups(), func(prefix string) bool {
 		isOfRestore := strings.HasSuffix(prefix, ".replaced")
-		return len(w.sums[prefix]) > 0 && !isOfRestore && !slices.Contains(f.olderBackups, prefix)
+		return len(m.sums[prefix]) > 0 && !isOfRestore && !slices.Contains(f.olderBackups, prefix)
 	})
 }

@@ -89,42 +89,42 @@ func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 	return w
 }
 
-func (w *recoveryModel) logf(format string, args ...any) {
-	w.log = append(w.log, fmt.Sprintf(format, args...))
+func (m *recoveryModel) logf(format string, args ...any) {
+	m.log = append(m.log, fmt.Sprintf(format, args...))
 }
 
-func (w *recoveryModel) newName(prefix string) string {
-	w.serial++
-	return fmt.Sprint(prefix, "-", w.serial)
+func (m *recoveryModel) newName(prefix string) string {
+	m.serial++
+	return fmt.Sprint(prefix, "-", m.serial)
 }
 
-func (w *nodeModel) peer() *nodeModel { return w.nodes[1-w.index] }
+func (m *nodeModel) peer() *nodeModel { return m.nodes[1-m.index] }
 
 func onPeer(act action) action { return func(w *nodeModel) { act(w.peer()) } }
 
 // actManually does what an operator does without this module.
-func (w *nodeModel) actManually(what string, destroysDisks bool, do func()) {
-	w.logf("%s: %s", w.node, what)
-	wasUp := w.machine.IsUp()
+func (m *nodeModel) actManually(what string, destroysDisks bool, do func()) {
+	m.logf("%s: %s", m.node, what)
+	wasUp := m.machine.IsUp()
 	do()
 	time.Sleep(time.Minute)
-	w.cluster.RunDueTimers()
-	if !wasUp && w.isInCluster() {
-		w.returns++
+	m.cluster.RunDueTimers()
+	if !wasUp && m.isInCluster() {
+		m.returns++
 	}
 	if destroysDisks {
-		w.forgetDestroyedVolumes()
-		w.forgetErasedFiles()
+		m.forgetDestroyedVolumes()
+		m.forgetErasedFiles()
 	}
-	for _, n := range w.nodes {
-		n.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks && n == w || v.onErasedNode })
+	for _, n := range m.nodes {
+		n.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks && n == m || v.onErasedNode })
 	}
 }
 
 // takeDownManually is actManually for an operator who takes no second node out of service.
-func (w *nodeModel) takeDownManually(what string, destroysDisks bool, do func()) {
-	if w.peer().isServing() {
-		w.actManually(what, destroysDisks, do)
+func (m *nodeModel) takeDownManually(what string, destroysDisks bool, do func()) {
+	if m.peer().isServing() {
+		m.actManually(what, destroysDisks, do)
 	}
 }
 
@@ -169,13 +169,13 @@ func editNode(sets bool) action {
 }
 
 // bmc is also the power button of a machine without a BMC.
-func (w *nodeModel) bmc() power.BMC { return power.BMC{Name: w.node, Host: w.machine.BMC()} }
+func (m *nodeModel) bmc() power.BMC { return power.BMC{Name: m.node, Host: m.machine.BMC()} }
 
-func (w *nodeModel) pressPower(actions ...power.Action) {
+func (m *nodeModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
-		require.NoError(w.t, w.cluster.Power().Do(fakes.AllowUnsafe(w.ctx), w.bmc(), a))
+		require.NoError(m.t, m.cluster.Power().Do(fakes.AllowUnsafe(m.ctx), m.bmc(), a))
 		time.Sleep(10 * time.Minute)
-		w.cluster.RunDueTimers()
+		m.cluster.RunDueTimers()
 	}
 }
 
@@ -190,46 +190,46 @@ func passTime(d time.Duration) action {
 }
 
 // serveMonth lets a month pass, in which people change a file on each node.
-func (w *nodeModel) serveMonth() {
-	passTime(30 * day)(w)
-	editFile(0)(w)
-	editFile(0)(w.peer())
-	w.fillVolumes()
-	w.peer().fillVolumes()
-	w.counts["months of service"]++
+func (m *nodeModel) serveMonth() {
+	passTime(30 * day)(m)
+	editFile(0)(m)
+	editFile(0)(m.peer())
+	m.fillVolumes()
+	m.peer().fillVolumes()
+	m.counts["months of service"]++
 }
 
-func (w *nodeModel) replaceDisks() {
-	w.takeDownManually("replace the disks", true, func() {
-		w.pressPower(power.ActionOff)
-		require.NoError(w.t, w.machine.ReplaceDisks())
-		w.hasNewDisks = true
+func (m *nodeModel) replaceDisks() {
+	m.takeDownManually("replace the disks", true, func() {
+		m.pressPower(power.ActionOff)
+		require.NoError(m.t, m.machine.ReplaceDisks())
+		m.hasNewDisks = true
 	})
 }
 
 // installByHand turns on a node with blank disks, which makes a CSM node install itself.
-func (w *nodeModel) installByHand() {
-	if !w.layout.Kubeadm {
-		powerAction(power.ActionOn)(w)
+func (m *nodeModel) installByHand() {
+	if !m.layout.Kubeadm {
+		powerAction(power.ActionOn)(m)
 		return
 	}
-	if !w.hasNewDisks || w.machine.IsUp() {
+	if !m.hasNewDisks || m.machine.IsUp() {
 		return
 	}
-	w.takeDownManually("install by hand", true, func() {
+	m.takeDownManually("install by hand", true, func() {
 		time.Sleep(5 * time.Hour) // for 4 hours, a run takes an unreachable node to be as it was
-		w.cluster.AllowArmed(w.node)
-		w.machine.BreakInstaller("")
-		require.NoError(w.t, w.cluster.SetBuildFlag(w.ctx, w.node, w.images[0]))
-		w.pressPower(power.ActionOff, power.ActionOn)
+		m.cluster.AllowArmed(m.node)
+		m.machine.BreakInstaller("")
+		require.NoError(m.t, m.cluster.SetBuildFlag(m.ctx, m.node, m.images[0]))
+		m.pressPower(power.ActionOff, power.ActionOn)
 	})
 }
 
-func (w *nodeModel) swapDisks() {
-	w.takeDownManually("swap the disks", false, func() {
-		w.pressPower(power.ActionOff)
-		w.machine.ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device { return []*blockdev.Device{d[1], d[0]} })
-		w.pressPower(power.ActionOn)
+func (m *nodeModel) swapDisks() {
+	m.takeDownManually("swap the disks", false, func() {
+		m.pressPower(power.ActionOff)
+		m.machine.ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device { return []*blockdev.Device{d[1], d[0]} })
+		m.pressPower(power.ActionOn)
 	})
 }
 
@@ -240,50 +240,50 @@ func breakInstaller(fault fakes.InstallerFault) action {
 	}
 }
 
-func (w *nodeModel) replaceBoard() {
-	w.takeDownManually("replace the board", false, func() {
-		w.pressPower(power.ActionOff)
-		w.machine.ReplaceBoard()
-		w.hasNewBoard = true
-		w.pressPower(power.ActionOn)
+func (m *nodeModel) replaceBoard() {
+	m.takeDownManually("replace the board", false, func() {
+		m.pressPower(power.ActionOff)
+		m.machine.ReplaceBoard()
+		m.hasNewBoard = true
+		m.pressPower(power.ActionOn)
 	})
 }
 
 // breakLogin makes the node's present installation refuse the login.
-func (w *nodeModel) breakLogin() {
-	if w.machine.IsUp() {
-		w.actManually("break the login", false, func() { w.lockedOutOf = w.machine.Generation() })
+func (m *nodeModel) breakLogin() {
+	if m.machine.IsUp() {
+		m.actManually("break the login", false, func() { m.lockedOutOf = m.machine.Generation() })
 	}
 }
 
-func (w *nodeModel) refusesLogin() bool {
-	return w.lockedOutOf != 0 && w.machine.Generation() == w.lockedOutOf && w.machine.IsUp()
+func (m *nodeModel) refusesLogin() bool {
+	return m.lockedOutOf != 0 && m.machine.Generation() == m.lockedOutOf && m.machine.IsUp()
 }
 
 // repairAccess repairs the login, and copies the host key from the node's console.
-func (w *nodeModel) repairAccess() {
-	w.actManually("repair the access", false, func() {
-		w.lockedOutOf = 0
-		require.NoError(w.t, w.cluster.Exec().SetHostKeys(w.ctx,
-			lifecycle.Node{Name: w.node}, []string{w.machine.PublicHostKey()}))
+func (m *nodeModel) repairAccess() {
+	m.actManually("repair the access", false, func() {
+		m.lockedOutOf = 0
+		require.NoError(m.t, m.cluster.Exec().SetHostKeys(m.ctx,
+			lifecycle.Node{Name: m.node}, []string{m.machine.PublicHostKey()}))
 	})
 }
 
-func (w *nodeModel) switchJournal() {
-	w.actManually("go to the other controller", false, func() { w.at = 1 - w.at })
+func (m *nodeModel) switchJournal() {
+	m.actManually("go to the other controller", false, func() { m.at = 1 - m.at })
 }
 
-func (w *recoveryModel) deleteLockTable() {
-	table, err := disruption.Read(w.ctx, w.cluster.Kube())
-	require.NoError(w.t, err)
+func (m *recoveryModel) deleteLockTable() {
+	table, err := disruption.Read(m.ctx, m.cluster.Kube())
+	require.NoError(m.t, err)
 	if table.UID != "" {
-		w.logf("delete the lock table")
-		require.NoError(w.t, w.cluster.Kube().DeleteObject(w.ctx, disruption.Query(), table.UID))
+		m.logf("delete the lock table")
+		require.NoError(m.t, m.cluster.Kube().DeleteObject(m.ctx, disruption.Query(), table.UID))
 	}
 }
 
-func (w *nodeModel) pruneJournal() {
-	w.actManually("prune the journal", false, func() { require.NoError(w.t, w.audit.pruneRuns(w.ctx, w.at)) })
+func (m *nodeModel) pruneJournal() {
+	m.actManually("prune the journal", false, func() { require.NoError(m.t, m.audit.pruneRuns(m.ctx, m.at)) })
 }
 
 // mountOtherStore replaces the store by an empty one. Only a site that pins its store can tell a
@@ -304,14 +304,14 @@ func mountOtherStore(isForeign bool) action {
 const storeIDKey = "store-id" // as backup.InitStore writes it, which would draw a random ID
 
 // applyRetention is a program that knows only package backup.
-func (w *nodeModel) applyRetention() {
-	w.logf("%s: keep only the last backup", w.node)
-	_, err := backup.ApplyRetentionPolicy(w.ctx, w.cluster.Backups(), w.node, backup.RetentionPolicy{KeepLast: 1})
+func (m *nodeModel) applyRetention() {
+	m.logf("%s: keep only the last backup", m.node)
+	_, err := backup.ApplyRetentionPolicy(m.ctx, m.cluster.Backups(), m.node, backup.RetentionPolicy{KeepLast: 1})
 	if !errors.Is(err, lifecycle.Precondition) { // no backup is good
-		require.NoError(w.t, err)
+		require.NoError(m.t, err)
 	}
-	w.counts["direct calls of the retention"]++
-	w.checkNothingDestroyed(func(v fileVersion) bool { return v.isGivenUp })
+	m.counts["direct calls of the retention"]++
+	m.checkNothingDestroyed(func(v fileVersion) bool { return v.isGivenUp })
 }
 
 // auditJournal shows the cluster's checks all runs: those of both controllers, and pruned ones.

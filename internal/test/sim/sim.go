@@ -153,6 +153,6 @@ func (s *simulator) buildResult() Result {
 	return r
 }
 
-func (e RunResult) String() string {
-	return fmt.Sprintf("%s of %s: %s %s", e.Run, e.Target, e.State, e.Message)
+func (r RunResult) String() string {
+	return fmt.Sprintf("%s of %s: %s %s", r.Run, r.Target, r.State, r.Message)
 }

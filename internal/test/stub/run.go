@@ -75,34 +75,34 @@ func (c *Calls) Next() error {
 
 type executor struct{ *Run }
 
-func (d executor) CheckLease(context.Context) error { return d.LeaseErr }
+func (e executor) CheckLease(context.Context) error { return e.LeaseErr }
 
-func (d executor) SafePoint(context.Context) error {
-	if d.Canceled {
+func (e executor) SafePoint(context.Context) error {
+	if e.Canceled {
 		return lifecycle.Canceled
 	}
 	return nil
 }
 
-func (d executor) LastRecord(step string) journal.Record {
+func (e executor) LastRecord(step string) journal.Record {
 	switch {
-	case slices.Contains(d.Done, step):
+	case slices.Contains(e.Done, step):
 		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}
-	case slices.Contains(d.Began, step):
+	case slices.Contains(e.Began, step):
 		return journal.Record{Type: journal.RecordIntent}
-	case d.Failed[step] != "":
-		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: d.Failed[step]}
+	case e.Failed[step] != "":
+		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: e.Failed[step]}
 	}
 	return journal.Record{}
 }
 
-func (d executor) StepBegan(step string) bool {
-	return d.LastRecord(step).Type != "" && d.Failed[step] != lifecycle.Precondition
+func (e executor) StepBegan(step string) bool {
+	return e.LastRecord(step).Type != "" && e.Failed[step] != lifecycle.Precondition
 }
 
-func (d executor) NotifyWaiting(_, _ string) {}
+func (e executor) NotifyWaiting(_, _ string) {}
 
-func (d executor) SetStepMessage(text string, isWarning bool) {
-	d.Message = text
-	d.Warned = isWarning
+func (e executor) SetStepMessage(text string, isWarning bool) {
+	e.Message = text
+	e.Warned = isWarning
 }

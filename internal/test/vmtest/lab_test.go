@@ -117,36 +117,36 @@ func findImages(t *testing.T) string {
 
 // installNode makes the snapshot "installed", and tells in installed.json what the node said of
 // itself.
-func (h *nodeFixture) installNode(t *testing.T) {
+func (f *nodeFixture) installNode(t *testing.T) {
 	t.Helper()
 	began := time.Now()
 	installing, installed := context.WithCancel(t.Context()) // t lasts until all scenes have ended
 	defer installed()
-	l := newLab(installing, t, h, fakes.New)
-	l.AllowArmed(h.name)
+	l := newLab(installing, t, f, fakes.New)
+	l.AllowArmed(f.name)
 	l.setNoWipe("0")
 	require.NoError(t, l.vm.makeDisks())
 	require.NoError(t, l.vm.turnOn(""))
 	text, err := json.Marshal(l.waitUp())
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(h.dir, "installed.json"), text, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(f.dir, "installed.json"), text, 0o600))
 	l.runShell("sync")
 	require.NoError(t, l.vm.saveSnapshot("installed"))
 	l.vm.turnOff()
-	t.Logf("%s was installed in %v", h.name, time.Since(began).Round(time.Second))
+	t.Logf("%s was installed in %v", f.name, time.Since(began).Round(time.Second))
 }
 
 // newScene returns a lab in which the node is up, as it was right after its installation.
-func (h *nodeFixture) newScene(t *testing.T) *lab {
+func (f *nodeFixture) newScene(t *testing.T) *lab {
 	t.Helper()
-	own := *h
+	own := *f
 	own.dir = filepath.Join(t.TempDir(), "node")
-	out, err := exec.Command("cp", "--recursive", "--sparse=always", "--reflink=auto", h.dir, own.dir).CombinedOutput()
+	out, err := exec.Command("cp", "--recursive", "--sparse=always", "--reflink=auto", f.dir, own.dir).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	l := newLab(t.Context(), t, &own, func(layout fakes.Layout) *fakes.Cluster { return fakes.NewCluster(t, layout) })
 	require.NoError(t, l.vm.turnOn("installed"))
-	fakeaccess.MachineOf(l.machine).ReportUp(h.installed.Boot, h.installed.CmdLine, false)
-	require.NoError(t, l.exec.SetHostKeys(t.Context(), l.node, []string{h.installed.Key}))
+	fakeaccess.MachineOf(l.machine).ReportUp(f.installed.Boot, f.installed.CmdLine, false)
+	require.NoError(t, l.exec.SetHostKeys(t.Context(), l.node, []string{f.installed.Key}))
 	l.runShell(fmt.Sprintf("date --set=@%d", time.Now().Unix()))
 	l.waitUntil("every node is ready", func() bool {
 		out, err := l.site.UnavailableNodes(t.Context())

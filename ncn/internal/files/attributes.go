@@ -75,15 +75,15 @@ func parseAttributes(listing string) (all []attribute) {
 
 // checkLosesNoAttributes returns an error if files would be restored without their attributes. The
 // error names one file for each backup path.
-func (f Backup) checkLosesNoAttributes(listing string) error {
-	if f.Source != f.Prefix { // the node's current files are not the ones being restored
+func (b Backup) checkLosesNoAttributes(listing string) error {
+	if b.Source != b.Prefix { // the node's current files are not the ones being restored
 		return nil
 	}
 
 	var found, losses []string
-	roots := f.backupPaths()
+	roots := b.backupPaths()
 	for _, a := range parseAttributes(listing) {
-		if isBeneath(a.file, f.Kept...) || isBeneath(a.file, f.MayLoseAttributes...) || f.isWithheld(a.file) {
+		if isBeneath(a.file, b.Kept...) || isBeneath(a.file, b.MayLoseAttributes...) || b.isWithheld(a.file) {
 			continue
 		}
 		root := a.file

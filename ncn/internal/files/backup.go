@@ -76,16 +76,16 @@ type Backup struct {
 }
 
 // Covers reports whether the backup paths include the file or directory at an absolute path.
-func (f Backup) Covers(name string) bool {
-	return slices.ContainsFunc(f.backupPaths(), func(root string) bool {
+func (b Backup) Covers(name string) bool {
+	return slices.ContainsFunc(b.backupPaths(), func(root string) bool {
 		return strings.HasPrefix(name+"/", "/"+root+"/")
 	})
 }
 
 // backupPaths returns the paths to back up, relative to /: the role's paths and the record's.
-func (f Backup) backupPaths() []string {
-	paths := slices.Clone(f.Paths)
-	for _, p := range slices.Concat(f.Record.Paths, f.Record.StaticPods.Paths(staticpod.Own, staticpod.Default)) {
+func (b Backup) backupPaths() []string {
+	paths := slices.Clone(b.Paths)
+	for _, p := range slices.Concat(b.Record.Paths, b.Record.StaticPods.Paths(staticpod.Own, staticpod.Default)) {
 		if p = path.Join(".", strings.TrimLeft(p, "/")); !slices.Contains(paths, p) {
 			paths = append(paths, p)
 		}
@@ -95,14 +95,14 @@ func (f Backup) backupPaths() []string {
 }
 
 // Verify reads the backup back.
-func (f Backup) Verify(ctx context.Context) error {
-	_, err := f.ReadBack(ctx, f.Prefix)
+func (b Backup) Verify(ctx context.Context) error {
+	_, err := b.ReadBack(ctx, b.Prefix)
 	return err
 }
 
 // IsComplete reports whether the backup exists, and can be read.
-func (f Backup) IsComplete(ctx context.Context) (bool, error) {
-	err := f.Verify(ctx)
+func (b Backup) IsComplete(ctx context.Context) (bool, error) {
+	err := b.Verify(ctx)
 	if isMissingOrDamaged(err) {
 		return false, nil
 	}
@@ -114,19 +114,19 @@ const WritesLoss = "writes"
 
 // CheckReadableAndCurrent guards a wipe. It returns an error unless the new backup and the source
 // are readable (I4), the node's files are unchanged (I18), and no attributes would be lost (I24).
-func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
-	m, err := f.verifyWithSource(ctx)
+func (b Backup) CheckReadableAndCurrent(ctx context.Context) error {
+	m, err := b.verifyWithSource(ctx)
 	if err != nil {
 		return err
 	}
-	if !f.Machine.WasReachable() {
+	if !b.Machine.WasReachable() {
 		return nil
 	}
 
-	listing, err := f.scanPaths(ctx, f.backupPaths())
+	listing, err := b.scanPaths(ctx, b.backupPaths())
 	var unsaved []string
 	if err == nil && !isEncryptedAndUnread(m) {
-		unsaved, err = f.findUnsavedChanges(ctx, m, listing)
+		unsaved, err = b.findUnsavedChanges(ctx, m, listing)
 	}
 	if err != nil {
 		if step.Succeeded(ctx, stepid.Wipe) {
@@ -136,7 +136,7 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 		return err
 	}
 
-	unsaved = slices.DeleteFunc(unsaved, f.isVolatile)
+	unsaved = slices.DeleteFunc(unsaved, b.isVolatile)
 	if len(unsaved) > 0 {
 		refusal := lifecycle.Precondition.Errorf(
 			"/%s has changed since the backup; continue the job for a new backup, "+
@@ -149,14 +149,14 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	if step.Succeeded(ctx, stepid.Wipe) {
 		return nil
 	}
-	if err := f.CheckSavedPathsUnused(ctx); err != nil {
+	if err := b.CheckSavedPathsUnused(ctx); err != nil {
 		return err
 	}
-	return f.checkLosesNoAttributes(listing)
+	return b.checkLosesNoAttributes(listing)
 }
 
 // isVolatile reports whether a name, relative to /, may change after the backup.
-func (f Backup) isVolatile(name string) bool { return isBeneath(name, f.Volatile...) }
+func (b Backup) isVolatile(name string) bool { return isBeneath(name, b.Volatile...) }
 
 // isBeneath reports whether a name is one of the roots or is inside one. Each may be absolute, or
 // relative to /.
@@ -170,8 +170,8 @@ func isBeneath(name string, roots ...string) bool {
 // ListPaths returns the absolute paths of a backup's files, and of the directories that contain
 // them. It omits empty directories, which may have received data later, and symbolic links, whose
 // targets may not be in the backup.
-func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, err error) {
-	m, err := f.loadEntries(ctx, prefix)
+func (b Backup) ListPaths(ctx context.Context, prefix string) (paths []string, err error) {
+	m, err := b.loadEntries(ctx, prefix)
 	hasFile := map[string]bool{}
 	for _, e := range m.Entries {
 		if e.Type != backup.File && e.Type != backup.Hardlink {
@@ -182,9 +182,9 @@ func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, e
 		}
 	}
 
-	f.Record = recordOf(m)
+	b.Record = recordOf(m)
 	for _, e := range m.Entries {
-		hasOnlyPodFiles := e.Type == backup.Dir && f.Record.StaticPods.Restores("/"+e.Path) && !f.Covers("/"+e.Path)
+		hasOnlyPodFiles := e.Type == backup.Dir && b.Record.StaticPods.Restores("/"+e.Path) && !b.Covers("/"+e.Path)
 		if hasFile[e.Path] && !hasOnlyPodFiles {
 			paths = append(paths, "/"+e.Path)
 		}
@@ -194,33 +194,33 @@ func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, e
 
 // CheckReadable returns an error unless the new backup and the source are readable. It replaces
 // CheckReadableAndCurrent once the run has shut the node down.
-func (f Backup) CheckReadable(ctx context.Context) error {
-	_, err := f.verifyWithSource(ctx)
+func (b Backup) CheckReadable(ctx context.Context) error {
+	_, err := b.verifyWithSource(ctx)
 	return err
 }
 
-func (f Backup) verifyWithSource(ctx context.Context) (backup.Manifest, error) {
-	m, err := f.ReadBack(ctx, f.Prefix)
+func (b Backup) verifyWithSource(ctx context.Context) (backup.Manifest, error) {
+	m, err := b.ReadBack(ctx, b.Prefix)
 	if err != nil {
 		return m, err
 	}
-	if f.Source == f.Prefix {
-		return m, f.checkFitsDisk(m.Entries)
+	if b.Source == b.Prefix {
+		return m, b.checkFitsDisk(m.Entries)
 	}
-	return m, f.checkOlderSource(ctx)
+	return m, b.checkOlderSource(ctx)
 }
 
 // checkOlderSource reads back the earlier backup that the plan restores, if there is one. Planning
 // has only read its manifest.
-func (f Backup) checkOlderSource(ctx context.Context) error {
-	if !namesBackup(f.Source) || f.Source == f.Prefix || lifecycle.InDryRun(ctx) {
+func (b Backup) checkOlderSource(ctx context.Context) error {
+	if !namesBackup(b.Source) || b.Source == b.Prefix || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	m, err := f.ReadBack(ctx, f.Source)
+	m, err := b.ReadBack(ctx, b.Source)
 	if err != nil {
 		return err
 	}
-	return f.checkFitsDisk(m.Entries)
+	return b.checkFitsDisk(m.Entries)
 }
 
 // isEncryptedAndUnread reports whether a backup is encrypted and its entries have not been read.
@@ -228,73 +228,73 @@ func isEncryptedAndUnread(m backup.Manifest) bool { return m.Sealed != nil && le
 
 // BackupStep returns the step that creates the backup and reads it back, once the checks in before
 // have passed.
-func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
-	summary := "back up " + strings.Join(f.backupPaths(), ", ") + " to " + f.Prefix + " and verify the backup"
-	check := f.Machine.CheckSameBoot
-	if !f.Machine.WasReachable() {
-		summary = "record the labels and the image of " + f.Machine.Node.Name + " in " + f.Prefix
-		check = f.Machine.CheckUnreachable
+func (b Backup) BackupStep(before ...step.Check) lifecycle.Step {
+	summary := "back up " + strings.Join(b.backupPaths(), ", ") + " to " + b.Prefix + " and verify the backup"
+	check := b.Machine.CheckSameBoot
+	if !b.Machine.WasReachable() {
+		summary = "record the labels and the image of " + b.Machine.Node.Name + " in " + b.Prefix
+		check = b.Machine.CheckUnreachable
 	}
-	switch f.Record.Source {
-	case f.Prefix:
+	switch b.Record.Source {
+	case b.Prefix:
 	case None:
 		summary += "; nothing is restored"
 	case "":
 		summary += "; the node was never restored, so the backup to restore must be chosen explicitly"
 	default:
-		summary += "; the node's files are in " + f.Record.Source
+		summary += "; the node's files are in " + b.Record.Source
 	}
 
 	return lifecycle.Step{
 		ID: stepid.Backup, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
-		Done: f.IsComplete, Precondition: step.ChainChecks(check, step.ChainChecks(before...), f.checkOlderSource),
+		Done: b.IsComplete, Precondition: step.ChainChecks(check, step.ChainChecks(before...), b.checkOlderSource),
 		Do: func(ctx context.Context) error {
-			paths := f.backupPaths()
-			if !f.Machine.WasReachable() {
+			paths := b.backupPaths()
+			if !b.Machine.WasReachable() {
 				paths = nil
 				lifecycle.SetStepWarning(ctx, "no files were saved, because the node is unreachable")
 			}
-			return f.createAndVerify(ctx, paths)
+			return b.createAndVerify(ctx, paths)
 		},
 	}
 }
 
 // createAndVerify creates the backup and reads it back. Required paths may be missing, unless this
 // backup is the source of the node's files.
-func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error) {
+func (b Backup) createAndVerify(ctx context.Context, paths []string) (err error) {
 	if paths != nil { // a dead node keeps its last report
-		f.Record.Unsaved = f.scanUnsavedFiles(ctx)
+		b.Record.Unsaved = b.scanUnsavedFiles(ctx)
 	}
-	f.Info.Meta, err = json.Marshal(f.Record)
+	b.Info.Meta, err = json.Marshal(b.Record)
 	if err != nil {
 		return err
 	}
 
-	opts := f.contentOptions(paths)
-	f.Info.Partial = f.Record.Source != f.Prefix
-	if f.Info.Partial {
-		if f.Record.Source != None {
-			f.Info.Base = f.Record.Source
+	opts := b.contentOptions(paths)
+	b.Info.Partial = b.Record.Source != b.Prefix
+	if b.Info.Partial {
+		if b.Record.Source != None {
+			b.Info.Base = b.Record.Source
 		}
 		opts = append(opts, backup.AllowMissing())
 	}
 
 	var inUse []string
-	f.Info.InUse = func() []string { return inUse }
+	b.Info.InUse = func() []string { return inUse }
 	write := func(ctx context.Context, w io.Writer) (absent []string, err error) {
-		absent, inUse, err = f.copyFiles(ctx, paths, w)
+		absent, inUse, err = b.copyFiles(ctx, paths, w)
 		return absent, err
 	}
-	err = f.Upload(ctx, write, opts...)
-	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
-		err = f.Upload(ctx, write, append(opts, backup.AllowMissing())...)
+	err = b.Upload(ctx, write, opts...)
+	if errors.Is(err, lifecycle.Precondition) && b.wasRestoredIncomplete(ctx) {
+		err = b.Upload(ctx, write, append(opts, backup.AllowMissing())...)
 	}
 	if err != nil {
 		return err
 	}
 
-	m, err := f.ReadBack(ctx, f.Prefix)
+	m, err := b.ReadBack(ctx, b.Prefix)
 	if len(m.InUse) > 0 {
 		lifecycle.SetStepWarning(ctx, "copied while in use, and may be inconsistent: "+formatDirs(m.InUse))
 	}
@@ -303,25 +303,25 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 
 // scanUnsavedFiles returns the report to store with the backup. It ignores errors, because an
 // incomplete report already makes a later rebuild of the dead node ask for consent.
-func (f Backup) scanUnsavedFiles(ctx context.Context) unsaved.Report {
-	scope := unsaved.Scope{Covered: f.Record.Unsaved.Covered, Disposable: f.Disposable}
-	report, _ := unsaved.Scan(ctx, f.Machine, scope)
-	report.Backup = f.Prefix
+func (b Backup) scanUnsavedFiles(ctx context.Context) unsaved.Report {
+	scope := unsaved.Scope{Covered: b.Record.Unsaved.Covered, Disposable: b.Disposable}
+	report, _ := unsaved.Scan(ctx, b.Machine, scope)
+	report.Backup = b.Prefix
 	return report
 }
 
 // wasRestoredIncomplete reports whether the caller chose a source for the node that is missing a
 // required path. Such a choice must not block later backups. It is not allowed for storage nodes.
-func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
-	id, err := f.Machine.Inspect(ctx)
+func (b Backup) wasRestoredIncomplete(ctx context.Context) bool {
+	id, err := b.Machine.Inspect(ctx)
 	if err != nil {
 		return false
 	}
-	if f.Machine.Node.Role == lifecycle.Storage {
+	if b.Machine.Node.Role == lifecycle.Storage {
 		return false
 	}
 
-	s, err := f.LocateNodeFiles(ctx, id)
+	s, err := b.LocateNodeFiles(ctx, id)
 	if err != nil {
 		return false
 	}
@@ -329,35 +329,35 @@ func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	if !s.OnNode || restored == Current {
 		return true
 	}
-	return f.IsMissingRequiredPaths(ctx, restored) || f.IsMissingRequiredPaths(ctx, s.Source)
+	return b.IsMissingRequiredPaths(ctx, restored) || b.IsMissingRequiredPaths(ctx, s.Source)
 }
 
 // IsMissingRequiredPaths reports whether a source is known to be missing a path that the node's
 // role requires.
-func (f Backup) IsMissingRequiredPaths(ctx context.Context, source string) bool {
+func (b Backup) IsMissingRequiredPaths(ctx context.Context, source string) bool {
 	if source == "" || source == None {
 		return source == None
 	}
-	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	m, err := backup.LoadManifest(ctx, b.Store, source, b.Options...)
 	isMissing := func(root string) bool {
 		return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
 			return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
 		})
 	}
-	return err == nil && !isEncryptedAndUnread(m) && slices.ContainsFunc(f.Required, isMissing)
+	return err == nil && !isEncryptedAndUnread(m) && slices.ContainsFunc(b.Required, isMissing)
 }
 
 // IsRecordOnly reports whether a backup is known to contain none of the node's files, like the
 // backup of an unreachable node.
-func (f Backup) IsRecordOnly(ctx context.Context, prefix string) bool {
-	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+func (b Backup) IsRecordOnly(ctx context.Context, prefix string) bool {
+	m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
 	return err == nil && m.Partial && m.IsEmpty()
 }
 
 // IsPartial reports whether a backup is known to have been taken while the node did not have its
 // files.
-func (f Backup) IsPartial(ctx context.Context, prefix string) bool {
-	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+func (b Backup) IsPartial(ctx context.Context, prefix string) bool {
+	m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
 	return err == nil && m.Partial
 }
 
@@ -369,11 +369,11 @@ type tarReport struct {
 
 // streamTarFromNode writes a tar archive of the node's files. Changed files are not an error here,
 // because tar still completes the archive.
-func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) (tarReport, error) {
+func (b Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) (tarReport, error) {
 	if paths == nil {
 		return tarReport{}, tar.NewWriter(w).Close()
 	}
-	out, err := f.Machine.Run(ctx, backupCommand(paths, progressWriter{ctx, w}))
+	out, err := b.Machine.Run(ctx, backupCommand(paths, progressWriter{ctx, w}))
 	report := tarReport{absent: parseAbsentPaths(out.Stderr), changed: parseChangedFiles(err)}
 	if len(report.changed) > 0 {
 		return report, nil

@@ -20,8 +20,8 @@ import (
 // This file decides what a node's backup may contain, and finds unsupported files before the drain.
 
 // contentOptions returns the rules for the entries of a new backup of paths.
-func (f Backup) contentOptions(paths []string) []backup.Option {
-	requested, podDirs := newPathSet(slices.Concat(paths, f.backupPaths())), f.podDirs(paths)
+func (b Backup) contentOptions(paths []string) []backup.Option {
+	requested, podDirs := newPathSet(slices.Concat(paths, b.backupPaths())), b.podDirs(paths)
 	isRequested := func(e backup.Entry) bool {
 		isPodDir := e.Type == backup.Dir && slices.Contains(podDirs, e.Path)
 		return isPodDir || requested.covers(e.Path)
@@ -29,8 +29,8 @@ func (f Backup) contentOptions(paths []string) []backup.Option {
 
 	// The scan for unsaved files protects the targets of a volume's links. The role's own paths
 	// remain checked, because a dangling authorized_keys would lock us out.
-	isScanOn := !unsaved.Scope{Disposable: f.Disposable}.SkipsEverything()
-	extra, own := newPathSet(f.Record.Paths), newPathSet(f.Paths)
+	isScanOn := !unsaved.Scope{Disposable: b.Disposable}.SkipsEverything()
+	extra, own := newPathSet(b.Record.Paths), newPathSet(b.Paths)
 	allowsLink := func(e backup.Entry) bool {
 		return isScanOn && extra.covers(path.Dir(e.Path)) && !own.covers(e.Path)
 	}
@@ -61,18 +61,18 @@ func (s pathSet) covers(name string) bool {
 // Precheck returns an error if the node has files that the backup would refuse, or that the restore
 // could not bring back. It reads no content, and tolerates files that pods are still changing. The
 // same checks are repeated before the node is erased.
-func (f Backup) Precheck(ctx context.Context) error {
-	if err := f.precheckOlderSource(ctx); err != nil {
+func (b Backup) Precheck(ctx context.Context) error {
+	if err := b.precheckOlderSource(ctx); err != nil {
 		return err
 	}
-	if !f.Machine.WasReachable() {
+	if !b.Machine.WasReachable() {
 		return nil
 	}
 
-	paths := f.backupPaths()
+	paths := b.backupPaths()
 	all := newPathSet(paths)
 	roots := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return all.covers(path.Dir(p)) })
-	listing, err := f.scanPaths(ctx, roots)
+	listing, err := b.scanPaths(ctx, roots)
 	if errors.Is(err, output.ErrTooLarge) {
 		return lifecycle.Precondition.Errorf(
 			"the backup's paths have too many files to list (%w); move large volumes to a kept disk",
@@ -81,20 +81,20 @@ func (f Backup) Precheck(ctx context.Context) error {
 	if err != nil && !errors.As(err, new(*lifecycle.ExitError)) { // find fails if a file vanishes
 		return err
 	}
-	opts := slices.Concat(f.Options, f.contentOptions(paths))
+	opts := slices.Concat(b.Options, b.contentOptions(paths))
 	listing, _, hasGaps := strings.Cut(listing, "\nunlisted ")
 	if hasGaps { // tar fails if a directory vanishes, and may then have missed the target of a link
 		opts = append(opts, backup.AllowLinks(func(backup.Entry) bool { return true }))
 	}
 
-	if err := f.checkLosesNoAttributes(listing); err != nil {
+	if err := b.checkLosesNoAttributes(listing); err != nil {
 		return err
 	}
-	headers := f.predictHeaders(paths, listing)
+	headers := b.predictHeaders(paths, listing)
 	if err := backup.CheckHeaders(slices.Values(headers), opts...); err != nil {
 		return fmt.Errorf("the node's files cannot be backed up: %w", err)
 	}
-	if f.Source != f.Prefix {
+	if b.Source != b.Prefix {
 		return nil
 	}
 
@@ -102,29 +102,29 @@ func (f Backup) Precheck(ctx context.Context) error {
 	for _, h := range headers {
 		entries = append(entries, backup.Entry{Path: h.Name, Size: h.Size})
 	}
-	return f.checkFitsDisk(entries)
+	return b.checkFitsDisk(entries)
 }
 
 // precheckOlderSource checks the size of the earlier backup that the plan restores, if there is one
 // and its manifest lists the files.
-func (f Backup) precheckOlderSource(ctx context.Context) error {
-	if !namesBackup(f.Source) || f.Source == f.Prefix {
+func (b Backup) precheckOlderSource(ctx context.Context) error {
+	if !namesBackup(b.Source) || b.Source == b.Prefix {
 		return nil
 	}
-	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	m, err := backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
 	if err != nil {
 		return err
 	}
-	return f.checkFitsDisk(m.Entries)
+	return b.checkFitsDisk(m.Entries)
 }
 
 // checkFitsDisk returns an error if the restored files would exceed the system disk. They can be
 // larger than the disk that they come from, because a restore expands sparse files.
-func (f Backup) checkFitsDisk(entries []backup.Entry) error {
+func (b Backup) checkFitsDisk(entries []backup.Entry) error {
 	var total int64
 	var largest backup.Entry
 	for _, e := range entries {
-		if f.isOnKeptDisk(e.Path) {
+		if b.isOnKeptDisk(e.Path) {
 			continue
 		}
 		total += e.Size
@@ -132,24 +132,24 @@ func (f Backup) checkFitsDisk(entries []backup.Entry) error {
 			largest = e
 		}
 	}
-	if f.DiskBytes == 0 || total <= f.DiskBytes {
+	if b.DiskBytes == 0 || total <= b.DiskBytes {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf(
 		"the restored files need %s with sparse files expanded, but the system disk has %s; "+
 			"move large files such as /%s (%s) to a kept disk, or restore a smaller backup",
-		disk.FormatSize(total), disk.FormatSize(f.DiskBytes), largest.Path, disk.FormatSize(largest.Size))
+		disk.FormatSize(total), disk.FormatSize(b.DiskBytes), largest.Path, disk.FormatSize(largest.Size))
 }
 
 // predictHeaders returns the headers that streamArchive would write for the files in the output of
 // changed-files.sh.
-func (f Backup) predictHeaders(paths []string, listing string) (headers []*tar.Header) {
-	for _, dir := range f.podDirs(paths) {
+func (b Backup) predictHeaders(paths []string, listing string) (headers []*tar.Header) {
+	for _, dir := range b.podDirs(paths) {
 		headers = append(headers, &tar.Header{Typeflag: tar.TypeDir, Name: dir})
 	}
 	seen := map[string]bool{} // a directory that changes while it is read can return a name twice
 	for line := range strings.SplitSeq(listing, "\n") {
-		if h, ok := parseTarLine(line); ok && !seen[h.Name] && !f.isWithheld(h.Name) {
+		if h, ok := parseTarLine(line); ok && !seen[h.Name] && !b.isWithheld(h.Name) {
 			seen[h.Name] = true
 			headers = append(headers, h)
 		}

@@ -16,16 +16,16 @@ import (
 
 // copyFiles writes the archive of the paths, and returns the absent paths and the directories that
 // were in use at the start or at the end. A file that changes anywhere else is an error.
-func (f Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (absent, inUse []string, err error) {
-	atStart, err := f.readDirsInUse(ctx)
+func (b Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (absent, inUse []string, err error) {
+	atStart, err := b.readDirsInUse(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	report, err := f.streamArchive(ctx, paths, w)
+	report, err := b.streamArchive(ctx, paths, w)
 	if err != nil {
 		return nil, nil, err
 	}
-	atEnd, err := f.readDirsInUse(ctx)
+	atEnd, err := b.readDirsInUse(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -43,20 +43,20 @@ func (f Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (abs
 
 // readDirsInUse returns the saved directories that host services or pods are using. It returns none
 // unless the backup is scheduled, so that the last backup before an erasure tolerates no change.
-func (f Backup) readDirsInUse(ctx context.Context) ([]string, error) {
-	if !f.IsScheduled || len(f.Record.Paths) == 0 {
+func (b Backup) readDirsInUse(ctx context.Context) ([]string, error) {
+	if !b.IsScheduled || len(b.Record.Paths) == 0 {
 		return nil, nil
 	}
-	dirs, err := f.readServiceDirs(ctx)
+	dirs, err := b.readServiceDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	ofPods, err := f.ReadPodDirs(ctx)
+	ofPods, err := b.ReadPodDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, dir := range ofPods {
-		dirs = append(dirs, intersect(dir, f.extraPaths())...)
+		dirs = append(dirs, intersect(dir, b.extraPaths())...)
 	}
 	return dirs, nil
 }
@@ -66,27 +66,27 @@ func formatDirs(dirs []string) string { return printable.SanitizeLine(strings.Jo
 // ReadRecordedUse returns the directories that were in use during the backup at source, except
 // those on kept disks. It returns none if the source is not a readable backup, which cannot be
 // restored either.
-func (f Backup) ReadRecordedUse(ctx context.Context, source string) ([]string, error) {
+func (b Backup) ReadRecordedUse(ctx context.Context, source string) ([]string, error) {
 	if !namesBackup(source) {
 		return nil, nil
 	}
-	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	m, err := backup.LoadManifest(ctx, b.Store, source, b.Options...)
 	if isMissingOrDamaged(err) {
 		return nil, nil
 	}
-	return slices.DeleteFunc(m.InUse, f.isOnKeptDisk), err
+	return slices.DeleteFunc(m.InUse, b.isOnKeptDisk), err
 }
 
 // FindConsistent returns the first of the backups that covers the absolute directories, and during
 // which no directory was in use, or "". It is only advice, so it skips unreadable backups.
-func (f Backup) FindConsistent(ctx context.Context, prefixes, dirs []string) string {
+func (b Backup) FindConsistent(ctx context.Context, prefixes, dirs []string) string {
 	for _, prefix := range prefixes {
-		m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+		m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
 		if err != nil {
 			continue
 		}
-		f.Record = recordOf(m)
-		isIncomplete := m.Partial || slices.ContainsFunc(dirs, func(dir string) bool { return !f.Covers(dir) })
+		b.Record = recordOf(m)
+		isIncomplete := m.Partial || slices.ContainsFunc(dirs, func(dir string) bool { return !b.Covers(dir) })
 		if len(m.InUse) == 0 && !isIncomplete {
 			return prefix
 		}

@@ -10,11 +10,11 @@ import (
 
 // FindAbsent returns the absolute paths that a backup did not find or did not cover. It returns
 // none for a missing or damaged backup, so that the caller can still choose another one.
-func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) ([]string, error) {
+func (b Backup) FindAbsent(ctx context.Context, source string, paths []string) ([]string, error) {
 	if !namesBackup(source) {
 		return nil, nil
 	}
-	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	m, err := backup.LoadManifest(ctx, b.Store, source, b.Options...)
 	if isMissingOrDamaged(err) {
 		return nil, nil
 	}
@@ -22,19 +22,19 @@ func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) (
 		return nil, err
 	}
 
-	f.Record = recordOf(m)
+	b.Record = recordOf(m)
 	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool {
-		return f.Covers(name) && !isBeneath(name, m.Absent...)
+		return b.Covers(name) && !isBeneath(name, m.Absent...)
 	}), nil
 }
 
 // ReadExtraPaths returns the absolute paths that the plan restores in addition to those of the
 // node's role and static pods.
-func (f Backup) ReadExtraPaths(ctx context.Context) (paths []string, err error) {
-	if !f.RestoresFromArchive() {
+func (b Backup) ReadExtraPaths(ctx context.Context) (paths []string, err error) {
+	if !b.RestoresFromArchive() {
 		return nil, nil
 	}
-	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	m, err := backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
 	if err != nil {
 		return nil, err
 	}

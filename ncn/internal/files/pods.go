@@ -24,8 +24,8 @@ import (
 
 // ReadStaticPods returns the static pod files recorded in a source. The set is empty if the source
 // is not a readable backup.
-func (f Backup) ReadStaticPods(ctx context.Context, source string) (staticpod.Set, error) {
-	record, err := f.ReadRecord(ctx, source)
+func (b Backup) ReadStaticPods(ctx context.Context, source string) (staticpod.Set, error) {
+	record, err := b.ReadRecord(ctx, source)
 	return record.StaticPods, err
 }
 
@@ -37,12 +37,12 @@ func recordOf(m backup.Manifest) (r Record) {
 // withoutNewDefaults returns m without the old image's files that the new installation has its own
 // version of. It also drops a pod directory that already exists, unless that contains restored
 // files, which its mode may protect.
-func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (backup.Manifest, error) {
+func (b Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (backup.Manifest, error) {
 	defaults := recordOf(m).StaticPods.Paths(staticpod.Default, staticpod.Dir)
-	if !f.Installs || len(defaults) == 0 {
+	if !b.Installs || len(defaults) == 0 {
 		return m, nil
 	}
-	now, err := f.statPaths(ctx, defaults)
+	now, err := b.statPaths(ctx, defaults)
 	if err != nil {
 		return m, err
 	}
@@ -58,20 +58,20 @@ func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (back
 }
 
 // isWithheld reports whether a name, relative to /, is a key file that backups leave out.
-func (f Backup) isWithheld(name string) bool {
-	return f.Record.StaticPods.Files["/"+name] == staticpod.Keys
+func (b Backup) isWithheld(name string) bool {
+	return b.Record.StaticPods.Files["/"+name] == staticpod.Keys
 }
 
 // streamArchive is like streamTarFromNode, but adds the static pods' directories and leaves out
 // withheld keys.
-func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) (tarReport, error) {
-	needsRepacking := f.RefusesKeys || len(f.Record.StaticPods.Files) > 0
+func (b Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) (tarReport, error) {
+	needsRepacking := b.RefusesKeys || len(b.Record.StaticPods.Files) > 0
 	if paths == nil || !needsRepacking {
-		return f.streamTarFromNode(ctx, paths, w)
+		return b.streamTarFromNode(ctx, paths, w)
 	}
 
 	out := tar.NewWriter(w)
-	if err := f.writeDirs(ctx, out, paths); err != nil {
+	if err := b.writeDirs(ctx, out, paths); err != nil {
 		return tarReport{}, err
 	}
 
@@ -80,10 +80,10 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	var wg sync.WaitGroup
 	defer func() { _ = fromNode.Close() }()
 	wg.Go(func() {
-		copyErr = guard.Call("packing the archive", func() error { return f.copyWithoutKeys(out, r) })
+		copyErr = guard.Call("packing the archive", func() error { return b.copyWithoutKeys(out, r) })
 		r.CloseWithError(copyErr)
 	})
-	report, err := f.streamTarFromNode(ctx, paths, fromNode)
+	report, err := b.streamTarFromNode(ctx, paths, fromNode)
 	fromNode.CloseWithError(err)
 	wg.Wait()
 
@@ -100,13 +100,13 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 
 // podDirs returns the directories outside the backup paths that static pods need, and those in /etc
 // that contain one of their saved files.
-func (f Backup) podDirs(paths []string) []string {
-	dirs := slices.DeleteFunc(f.Record.StaticPods.Paths(staticpod.Dir), func(dir string) bool {
-		return f.Covers("/" + dir)
+func (b Backup) podDirs(paths []string) []string {
+	dirs := slices.DeleteFunc(b.Record.StaticPods.Paths(staticpod.Dir), func(dir string) bool {
+		return b.Covers("/" + dir)
 	})
 	for _, name := range paths {
 		for dir := path.Dir(name); strings.HasPrefix(dir, "etc/"); dir = path.Dir(dir) {
-			if f.Record.StaticPods.Files["/"+name].IsSaved() && !f.Covers("/"+dir) {
+			if b.Record.StaticPods.Files["/"+name].IsSaved() && !b.Covers("/"+dir) {
 				dirs = append(dirs, dir)
 			}
 		}
@@ -116,18 +116,18 @@ func (f Backup) podDirs(paths []string) []string {
 
 // writeDirs writes the directories that static pods need, and those in /etc that hide a saved file
 // from other users. A restore would otherwise create the latter world-readable.
-func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) error {
-	needed, dirs := f.Record.StaticPods.Paths(staticpod.Dir), f.podDirs(paths)
+func (b Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) error {
+	needed, dirs := b.Record.StaticPods.Paths(staticpod.Dir), b.podDirs(paths)
 	if len(dirs) == 0 {
 		return nil
 	}
 
-	now, err := f.statPaths(ctx, dirs)
+	now, err := b.statPaths(ctx, dirs)
 	if err != nil {
 		return err
 	}
 	for _, dir := range dirs {
-		h := &tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", ModTime: f.Info.Created, Format: tar.FormatGNU}
+		h := &tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", ModTime: b.Info.Created, Format: tar.FormatGNU}
 		_, _ = fmt.Sscanf(now[dir].modeAndOwner, "%x:%d:%d", &h.Mode, &h.Uid, &h.Gid)
 		h.Mode &= 0o7777
 
@@ -143,7 +143,7 @@ func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) 
 	return nil
 }
 
-func (f Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
+func (b Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
 	// tar.Reader accepts an archive that is truncated between entries, so check for the trailer.
 	const trailerSize = 1024
 	counted := &io.LimitedReader{R: r, N: math.MaxInt64}
@@ -152,7 +152,7 @@ func (f Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
 		h, err := in.Next()
 		switch {
 		case err == nil:
-			if err := f.copyEntry(out, h, in); err != nil {
+			if err := b.copyEntry(out, h, in); err != nil {
 				return err
 			}
 			continue
@@ -171,8 +171,8 @@ func (f Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
 
 // copyEntry copies one entry unless it is withheld. It returns an error for keys that the plan does
 // not know about, such as a copy beneath a backup path.
-func (f Backup) copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
-	if f.isWithheld(path.Clean(h.Name)) {
+func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
+	if b.isWithheld(path.Clean(h.Name)) {
 		_, err := io.Copy(io.Discard, content)
 		return err
 	}
@@ -180,7 +180,7 @@ func (f Backup) copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) err
 	if err != nil {
 		return err
 	}
-	if f.RefusesKeys && staticpod.HasKeys(head) {
+	if b.RefusesKeys && staticpod.HasKeys(head) {
 		return lifecycle.Precondition.Errorf(
 			"/%s has encryption keys of secrets; move it out of the backup's paths, %s",
 			h.Name, staticpod.KeysRemedy)

@@ -94,11 +94,11 @@ func (r Record) Extract(prefix string) Extract {
 func namesBackup(source string) bool { return source != "" && source != None && source != Current }
 
 // ReadRecord returns the record of a source, or zero if the source is not a readable backup.
-func (f Backup) ReadRecord(ctx context.Context, source string) (Record, error) {
+func (b Backup) ReadRecord(ctx context.Context, source string) (Record, error) {
 	if !namesBackup(source) {
 		return Record{}, nil
 	}
-	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	m, err := backup.LoadManifest(ctx, b.Store, source, b.Options...)
 	if isMissingOrDamaged(err) {
 		return Record{}, nil
 	}
@@ -151,26 +151,26 @@ func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 // LocateNodeFiles determines where the node's files are by comparing the newest record with the
 // node's identity, which is zero for an unreachable node. It does not compare file contents; see
 // [Backup.DetectSourceAmbiguity].
-func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
-	s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name)
+func (b Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
+	s.Backups, err = backup.List(ctx, b.Store, b.Machine.Node.Name)
 	if err != nil {
 		return s, err
 	}
-	if err := f.readLatestRecord(ctx, id, &s); err != nil {
+	if err := b.readLatestRecord(ctx, id, &s); err != nil {
 		return s, err
 	}
-	hasVanished, err := f.recoverRecordFromPermit(ctx, id, &s)
+	hasVanished, err := b.recoverRecordFromPermit(ctx, id, &s)
 	if err != nil {
 		return s, err
 	}
 
-	isLost := !hasVanished && f.isRebuildUnknownToStore(ctx, id, s)
+	isLost := !hasVanished && b.isRebuildUnknownToStore(ctx, id, s)
 	wasNeverSaved := len(s.Backups) == 0 && !hasVanished && !isLost
 	stage := id.Mark.Stage
 	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
 	switch {
 	case !id.HasResponded():
-	case f.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
+	case b.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
 	case stage == Restoring && !namesBackup(id.Mark.Source):
 		s.Ambiguity = "the node reports an interrupted restore, but not from one of its own backups"
 	case stage == Restoring:
@@ -195,11 +195,11 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 
 // isRebuildUnknownToStore reports whether the node is awaiting its restore while the store has been
 // replaced by an empty or outdated one.
-func (f Backup) isRebuildUnknownToStore(ctx context.Context, id machine.Identity, s State) bool {
-	if f.ReadRebuild == nil || !id.HasResponded() || id.Installed == s.Last.Installation {
+func (b Backup) isRebuildUnknownToStore(ctx context.Context, id machine.Identity, s State) bool {
+	if b.ReadRebuild == nil || !id.HasResponded() || id.Installed == s.Last.Installation {
 		return false
 	}
-	installation, source := f.ReadRebuild(ctx)
+	installation, source := b.ReadRebuild(ctx)
 	isOutdated := namesBackup(source) && s.NewestBackupPrefix() < source // prefixes sort by time
 	isBackupMissing := len(s.Backups) == 0 || isOutdated
 	return isBackupMissing && AwaitsRestore(id, installation)
@@ -215,12 +215,12 @@ func AwaitsRestore(id machine.Identity, backedUp string) bool {
 // recoverRecordFromPermit sets s.Last to the record in the node's reinstall permit if that is newer
 // than every backup, and reports whether it did. The permit may also have a newer state of the Node
 // than its own backup.
-func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity, s *State) (bool, error) {
+func (b Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity, s *State) (bool, error) {
 	isRecorded := id.HasResponded() && id.Wiped == "" && id.Installed == s.Last.Installation
-	if f.ReadExtract == nil || isRecorded {
+	if b.ReadExtract == nil || isRecorded {
 		return false, nil
 	}
-	kept, err := f.ReadExtract(ctx)
+	kept, err := b.ReadExtract(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -235,14 +235,14 @@ func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity
 	return hasVanished, nil
 }
 
-func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *State) error {
-	for _, b := range s.Backups {
-		m, err := backup.LoadManifest(ctx, f.Store, b.Prefix, f.Options...)
+func (b Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *State) error {
+	for _, saved := range s.Backups {
+		m, err := backup.LoadManifest(ctx, b.Store, saved.Prefix, b.Options...)
 		if err != nil && !isMissingOrDamaged(err) {
 			return err
 		}
 		if err == nil && len(m.Meta) == 0 { // created directly with package backup, so it has no record
-			s.Last.Source = b.Prefix
+			s.Last.Source = saved.Prefix
 			if !m.Created.Before(id.InstalledAt()) {
 				s.Last.Installation = id.Installed
 			}
@@ -253,7 +253,7 @@ func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *St
 				return nil
 			}
 		}
-		s.Last, s.Ambiguity = Record{}, cmp.Or(s.Ambiguity, "the manifest of "+b.Prefix+" cannot be read")
+		s.Last, s.Ambiguity = Record{}, cmp.Or(s.Ambiguity, "the manifest of "+saved.Prefix+" cannot be read")
 	}
 	return nil
 }
@@ -264,18 +264,18 @@ func isMissingOrDamaged(err error) bool {
 
 // DetectSourceAmbiguity returns s with Ambiguity set if the source is unreadable or incomplete, or
 // if files have changed since the first boot of an installation that was never restored.
-func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, error) {
+func (b Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, error) {
 	if s.Ambiguity != "" || s.Source == None {
 		return s, nil
 	}
 
-	comparesFiles := !s.OnNode && f.Machine.WasReachable()
-	m, err := backup.LoadManifest(ctx, f.Store, s.Source, f.Options...)
+	comparesFiles := !s.OnNode && b.Machine.WasReachable()
+	m, err := backup.LoadManifest(ctx, b.Store, s.Source, b.Options...)
 	needsEntries := comparesFiles && isEncryptedAndUnread(m)
 	archiveMayBeMissing := !slices.Contains(s.BackupPrefixes(), s.Source) // List omits such a backup
 	needsArchive := needsEntries || archiveMayBeMissing
 	if err == nil && needsArchive {
-		m, err = f.ReadBack(ctx, s.Source)
+		m, err = b.ReadBack(ctx, s.Source)
 	}
 	if isMissingOrDamaged(err) || errors.Is(err, lifecycle.Invalid) {
 		s.Ambiguity = fmt.Sprintf("the backup %s with the node's files cannot be read (%v)", s.Source, err)
@@ -288,9 +288,9 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 		return s, nil
 	}
 
-	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
-	f.Record.StaticPods = recordOf(m).StaticPods
-	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
+	b.Record.Paths = slices.Concat(b.Record.Paths, s.Last.Paths)
+	b.Record.StaticPods = recordOf(m).StaticPods
+	unsaved, err := b.listUnsavedChanges(ctx, m, b.backupPaths())
 	if s.Stage == Restoring { // The restore has stopped the services, and moves their data aside.
 		replaced := Backup{Services: s.Last.Services}.listReplacedDirs(m)
 		unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return isBeneath(name, replaced...) })
@@ -298,8 +298,8 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	hasLaterBackup := s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source
 	if len(unsaved) > 0 && s.Stage == Restoring && hasLaterBackup {
 		// The interrupted restore has saved the files that it was going to replace.
-		if saved, loadErr := f.loadEntries(ctx, s.NewestBackupPrefix()); loadErr == nil {
-			unsaved, err = f.listUnsavedChanges(ctx, saved, unsaved)
+		if saved, loadErr := b.loadEntries(ctx, s.NewestBackupPrefix()); loadErr == nil {
+			unsaved, err = b.listUnsavedChanges(ctx, saved, unsaved)
 		}
 	}
 	if len(unsaved) > 0 {
@@ -313,35 +313,35 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 
 // listUnsavedChanges returns the files beneath roots that have changed since the node's first boot,
 // and that are missing from the backup or differ from it.
-func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
-	listing, err := f.scanPaths(ctx, roots)
+func (b Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
+	listing, err := b.scanPaths(ctx, roots)
 	if err != nil {
 		return nil, err
 	}
-	return f.findUnsavedChanges(ctx, m, listing)
+	return b.findUnsavedChanges(ctx, m, listing)
 }
 
 // scanPaths returns the output of changed-files.sh.
-func (f Backup) scanPaths(ctx context.Context, roots []string) (string, error) {
+func (b Backup) scanPaths(ctx context.Context, roots []string) (string, error) {
 	cmd := machine.ScriptCommand("ncn.changed-files",
-		append([]string{f.Machine.IdentityFile}, machine.PrefixWithCount(roots)...)...)
-	return f.examineFiles(ctx, step.BackupTimeout, cmd)
+		append([]string{b.Machine.IdentityFile}, machine.PrefixWithCount(roots)...)...)
+	return b.examineFiles(ctx, step.BackupTimeout, cmd)
 }
 
-func (f Backup) findUnsavedChanges(ctx context.Context, m backup.Manifest, listing string) ([]string, error) {
+func (b Backup) findUnsavedChanges(ctx context.Context, m backup.Manifest, listing string) ([]string, error) {
 	var changed []string
 	for line := range strings.Lines(listing) {
 		if name, ok := strings.CutPrefix(line, "/"); ok && !strings.Contains(name, unpackName) {
 			changed = append(changed, strings.TrimSuffix(name, "\n"))
 		}
 	}
-	changed = slices.DeleteFunc(changed, f.isWithheld)
+	changed = slices.DeleteFunc(changed, b.isWithheld)
 	if len(changed) == 0 {
 		return nil, nil
 	}
 
 	slices.Sort(changed)
-	now, err := f.statEntries(ctx, m, changed)
+	now, err := b.statEntries(ctx, m, changed)
 	if err != nil {
 		return nil, err
 	}

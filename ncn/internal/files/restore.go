@@ -23,19 +23,19 @@ import (
 )
 
 // RestoresFromArchive reports whether the plan restores a backup.
-func (f Backup) RestoresFromArchive() bool { return f.Source != None && f.Source != Current }
+func (b Backup) RestoresFromArchive() bool { return b.Source != None && b.Source != Current }
 
 // ReadFile returns a file from the backup that the plan restores. name is relative to /.
-func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err error) {
-	if !f.RestoresFromArchive() {
+func (b Backup) ReadFile(ctx context.Context, name string) (data []byte, err error) {
+	if !b.RestoresFromArchive() {
 		return nil, lifecycle.NotFound.Errorf("the plan restores no backup")
 	}
-	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	m, err := backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
 	if err == nil && !isEncryptedAndUnread(m) && !slices.Contains(manifestPaths(m), name) {
-		return nil, lifecycle.NotFound.Errorf("%s does not contain /%s", f.Source, name)
+		return nil, lifecycle.NotFound.Errorf("%s does not contain /%s", b.Source, name)
 	}
 
-	_, err = f.download(ctx, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+	_, err = b.download(ctx, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 		for archive := tar.NewReader(r); ; {
 			h, err := archive.Next()
 			if errors.Is(err, io.EOF) {
@@ -52,77 +52,77 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 		}
 	})
 	if err == nil && data == nil {
-		err = lifecycle.NotFound.Errorf("%s does not contain /%s", f.Source, name)
+		err = lifecycle.NotFound.Errorf("%s does not contain /%s", b.Source, name)
 	}
 	return data, err
 }
 
 // RestoreStep returns the step that restores the node's files.
-func (f Backup) RestoreStep() lifecycle.Step {
-	summary := "restore the files of " + f.Source
-	if slices.ContainsFunc(f.Kept, f.Overlaps) {
+func (b Backup) RestoreStep() lifecycle.Step {
+	summary := "restore the files of " + b.Source
+	if slices.ContainsFunc(b.Kept, b.Overlaps) {
 		summary += ", except for those on the kept disks"
 	}
-	if !f.RestoresFromArchive() {
-		summary = "keep the current files of " + f.Machine.Node.Name
+	if !b.RestoresFromArchive() {
+		summary = "keep the current files of " + b.Machine.Node.Name
 	}
 	return lifecycle.Step{
 		ID: stepid.Restore, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help:         "Check the backup and the node's file systems.",
-		Done:         f.isRestored,
-		Precondition: step.ChainChecks(f.checkMayRestore, f.checkUnchangedSinceInstall, f.CheckServicesCanBeRestored),
+		Done:         b.isRestored,
+		Precondition: step.ChainChecks(b.checkMayRestore, b.checkUnchangedSinceInstall, b.CheckServicesCanBeRestored),
 		Do: func(ctx context.Context) error {
-			id, err := f.Machine.ReadVerifiedIdentity(ctx)
+			id, err := b.Machine.ReadVerifiedIdentity(ctx)
 			if err != nil {
 				return err
 			}
 			if id.Mark.Stage == "" {
-				survived, err := f.hasSurvivingCephFiles(ctx)
+				survived, err := b.hasSurvivingCephFiles(ctx)
 				if err != nil {
 					return err
 				}
 				if survived {
-					return f.restoreExceptCephFiles(ctx, id)
+					return b.restoreExceptCephFiles(ctx, id)
 				}
 			}
 
-			if f.RestoresFromArchive() {
-				err := f.restoreArchive(ctx, f.Kept, func(ctx context.Context, m backup.Manifest) error {
-					if err := f.backUpFilesToOverwrite(ctx, m); err != nil {
+			if b.RestoresFromArchive() {
+				err := b.restoreArchive(ctx, b.Kept, func(ctx context.Context, m backup.Manifest) error {
+					if err := b.backUpFilesToOverwrite(ctx, m); err != nil {
 						return err
 					}
-					return f.markRestoreStageOnNode(ctx, id, Restoring)
+					return b.markRestoreStageOnNode(ctx, id, Restoring)
 				})
 				if err != nil {
 					return err
 				}
 			}
 
-			if f.Installs || id.Mark.Stage == Returning {
-				return f.markRestoreStageOnNode(ctx, id, Returning)
+			if b.Installs || id.Mark.Stage == Returning {
+				return b.markRestoreStageOnNode(ctx, id, Returning)
 			}
-			return f.markRestoreStageOnNode(ctx, id, Restored)
+			return b.markRestoreStageOnNode(ctx, id, Restored)
 		},
 	}
 }
 
 // Overlaps reports whether the backup has files at or beneath a directory, which is relative to /.
-func (f Backup) Overlaps(dir string) bool {
-	return f.Covers("/"+dir) || slices.ContainsFunc(f.backupPaths(), func(root string) bool {
+func (b Backup) Overlaps(dir string) bool {
+	return b.Covers("/"+dir) || slices.ContainsFunc(b.backupPaths(), func(root string) bool {
 		return strings.HasPrefix(root, dir+"/")
 	})
 }
 
 // restoreExceptCephFiles restores the paths that were not on Ceph's volumes. It marks the node only
 // at the end, so that a retried restore also keeps Ceph's files.
-func (f Backup) restoreExceptCephFiles(ctx context.Context, id machine.Identity) error {
-	volumes := f.Required
-	if err := f.restoreArchive(ctx, volumes, f.backUpFilesToOverwrite); err != nil {
+func (b Backup) restoreExceptCephFiles(ctx context.Context, id machine.Identity) error {
+	volumes := b.Required
+	if err := b.restoreArchive(ctx, volumes, b.backUpFilesToOverwrite); err != nil {
 		return err
 	}
 	lifecycle.SetStepMessage(ctx, "Ceph's files have survived the installation, and are kept")
-	f.Source = Current
-	return f.markRestoreStageOnNode(ctx, id, Returning)
+	b.Source = Current
+	return b.markRestoreStageOnNode(ctx, id, Returning)
 }
 
 // withoutPaths returns the manifest without the entries at or beneath the roots.
@@ -135,30 +135,30 @@ func withoutPaths(m backup.Manifest, roots []string) backup.Manifest {
 
 // prefersSurvivingCephFiles reports whether files that a storage node has kept take precedence over
 // the backup.
-func (f Backup) prefersSurvivingCephFiles() bool {
-	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.RestoresFromArchive() && !f.HasExplicitSource
+func (b Backup) prefersSurvivingCephFiles() bool {
+	return b.Machine.Node.Role == lifecycle.Storage && b.Installs && b.RestoresFromArchive() && !b.HasExplicitSource
 }
 
 // hasSurvivingCephFiles reports whether a new installation already has the Ceph daemons' files,
 // because no wipe removed their volumes. These files are newer than the backup, and restoring over
 // them would mix two monitor databases.
-func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
-	if !f.prefersSurvivingCephFiles() {
+func (b Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
+	if !b.prefersSurvivingCephFiles() {
 		return false, nil
 	}
-	return f.hasCephKeyringsOf(ctx, f.Source)
+	return b.hasCephKeyringsOf(ctx, b.Source)
 }
 
 // HasUnsavedCephFiles reports whether a storage node that was reinstalled but never restored still
 // has the Ceph daemons' files. No backup holds their latest state, and a wipe would remove them.
-func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Identity) (bool, error) {
+func (b Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Identity) (bool, error) {
 	isUnrestored := id.HasResponded() && id.Wiped == "" && !s.OnNode && s.Stage == ""
-	if f.Machine.Node.Role != lifecycle.Storage || !isUnrestored {
+	if b.Machine.Node.Role != lifecycle.Storage || !isUnrestored {
 		return false, nil
 	}
 	for _, prefix := range s.BackupPrefixes() {
-		if !f.IsMissingRequiredPaths(ctx, prefix) && !f.IsRecordOnly(ctx, prefix) {
-			if has, err := f.hasCephKeyringsOf(ctx, prefix); !isMissingOrDamaged(err) {
+		if !b.IsMissingRequiredPaths(ctx, prefix) && !b.IsRecordOnly(ctx, prefix) {
+			if has, err := b.hasCephKeyringsOf(ctx, prefix); !isMissingOrDamaged(err) {
 				return has, err
 			}
 		}
@@ -167,8 +167,8 @@ func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Ide
 }
 
 // hasCephKeyringsOf reports whether the node has the keyring of a daemon that is in the backup.
-func (f Backup) hasCephKeyringsOf(ctx context.Context, prefix string) (bool, error) {
-	m, err := f.loadEntries(ctx, prefix)
+func (b Backup) hasCephKeyringsOf(ctx context.Context, prefix string) (bool, error) {
+	m, err := b.loadEntries(ctx, prefix)
 	if err != nil {
 		return false, err
 	}
@@ -179,50 +179,50 @@ func (f Backup) hasCephKeyringsOf(ctx context.Context, prefix string) (bool, err
 	if len(keyrings) == 0 {
 		return false, nil
 	}
-	now, err := f.statPaths(ctx, keyrings)
+	now, err := b.statPaths(ctx, keyrings)
 	return len(now) > 0, err
 }
 
-func (f Backup) markRestoreStageOnNode(ctx context.Context, id machine.Identity, stage string) error {
-	if id.Mark.Stage == "" && f.Installs {
+func (b Backup) markRestoreStageOnNode(ctx context.Context, id machine.Identity, stage string) error {
+	if id.Mark.Stage == "" && b.Installs {
 		id.Mark.Image = id.Booted.Image.String()
 	}
-	return f.Machine.RunScript(ctx, "ncn.mark-files", stage, cmp.Or(f.Source, id.Mark.Source), id.Mark.Image)
+	return b.Machine.RunScript(ctx, "ncn.mark-files", stage, cmp.Or(b.Source, id.Mark.Source), id.Mark.Image)
 }
 
 // isRestored reports whether the node has the files, and its mark records the restore.
-func (f Backup) isRestored(ctx context.Context) (bool, error) {
-	if lifecycle.InDryRun(ctx) && f.Prefix != "" {
+func (b Backup) isRestored(ctx context.Context) (bool, error) {
+	if lifecycle.InDryRun(ctx) && b.Prefix != "" {
 		return false, lifecycle.NotYet
 	}
-	id, err := f.Machine.Inspect(ctx)
+	id, err := b.Machine.Inspect(ctx)
 	if err != nil {
 		return false, err
 	}
-	isNotStarted := f.Installs && id.Mark.Stage == ""
+	isNotStarted := b.Installs && id.Mark.Stage == ""
 	if isNotStarted || id.Mark.Stage == Restoring {
 		return false, nil
 	}
-	keptCephFiles := f.prefersSurvivingCephFiles() && id.Mark.Source == Current
-	if !f.RestoresFromArchive() || keptCephFiles {
+	keptCephFiles := b.prefersSurvivingCephFiles() && id.Mark.Source == Current
+	if !b.RestoresFromArchive() || keptCephFiles {
 		return true, nil
 	}
 
-	m, err := f.loadEntries(ctx, f.Source)
+	m, err := b.loadEntries(ctx, b.Source)
 	if err != nil {
 		return false, err
 	}
 	if isEncryptedAndUnread(m) {
 		return false, nil
 	}
-	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, f.Kept)); err != nil {
+	if m, err = b.withoutNewDefaults(ctx, withoutPaths(m, b.Kept)); err != nil {
 		return false, err
 	}
 	// Equal files are not enough for a service's directory, which must lose its other files too.
-	if len(f.listReplacedDirs(m)) > 0 && !lifecycle.StepBegan(ctx, stepid.Restore) {
+	if len(b.listReplacedDirs(m)) > 0 && !lifecycle.StepBegan(ctx, stepid.Restore) {
 		return false, nil
 	}
-	now, err := f.statEntries(ctx, m, manifestPaths(m))
+	now, err := b.statEntries(ctx, m, manifestPaths(m))
 	if err != nil {
 		return false, err
 	}
@@ -232,12 +232,12 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 // restoreArchive restores the source backup, except for the paths in keep. It calls before after
 // verifying the archive and checking for conflicts, and before it changes any file. before gets the
 // entries that may overwrite files on the node.
-func (f Backup) restoreArchive(
+func (b Backup) restoreArchive(
 	ctx context.Context, keep []string, before func(context.Context, backup.Manifest) error,
 ) error {
-	m, err := f.download(ctx, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
+	m, err := b.download(ctx, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
 		saved := len(m.Entries)
-		m, err := f.withoutNewDefaults(ctx, withoutPaths(m, keep))
+		m, err := b.withoutNewDefaults(ctx, withoutPaths(m, keep))
 		if err != nil {
 			return err
 		}
@@ -246,30 +246,30 @@ func (f Backup) restoreArchive(
 			return err
 		}
 
-		merged := withoutPaths(m, f.listReplacedDirs(m))
-		had, err := f.statEntries(ctx, m, manifestPaths(merged))
+		merged := withoutPaths(m, b.listReplacedDirs(m))
+		had, err := b.statEntries(ctx, m, manifestPaths(merged))
 		if err != nil {
 			return err
 		}
 		if err := lifecycle.CheckLease(ctx); err != nil {
 			return err
 		}
-		if err := f.checkNoDirectoryConflict(m, had); err != nil {
+		if err := b.checkNoDirectoryConflict(m, had); err != nil {
 			return err
 		}
-		if err := f.checkRestoredPathsUnused(ctx); err != nil {
+		if err := b.checkRestoredPathsUnused(ctx); err != nil {
 			return err
 		}
 		if err := before(ctx, merged); err != nil {
 			return err
 		}
 
-		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeRestoreChanges(m, had))
-		err = f.unpackOnNode(ctx, tar, m)
+		lifecycle.NotifyWaiting(ctx, "the files of "+b.Machine.Node.Name, summarizeRestoreChanges(m, had))
+		err = b.unpackOnNode(ctx, tar, m)
 		if errors.Is(err, lifecycle.Unknown) {
 			// The script may have finished although its result was lost, so check the files instead
 			// of running it again (I9).
-			now, statErr := f.statEntries(ctx, m, manifestPaths(m))
+			now, statErr := b.statEntries(ctx, m, manifestPaths(m))
 			if statErr == nil && firstPathDifferingFromManifest(m, now) == "" {
 				return nil
 			}
@@ -280,10 +280,10 @@ func (f Backup) restoreArchive(
 		return err
 	}
 
-	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, keep)); err != nil {
+	if m, err = b.withoutNewDefaults(ctx, withoutPaths(m, keep)); err != nil {
 		return err
 	}
-	now, err := f.statEntries(ctx, m, manifestPaths(m))
+	now, err := b.statEntries(ctx, m, manifestPaths(m))
 	if err != nil {
 		return err
 	}
@@ -291,13 +291,13 @@ func (f Backup) restoreArchive(
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",
 			path)
 	}
-	return f.checkRestoredPathsUnused(ctx) // The transfer may have taken hours.
+	return b.checkRestoredPathsUnused(ctx) // The transfer may have taken hours.
 }
 
 // backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). It
 // skips symbolic links, because a backup rejects a link that points outside the archive.
-func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) error {
-	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
+func (b Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) error {
+	unsaved, err := b.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
 	if err != nil {
 		return err
 	}
@@ -306,7 +306,7 @@ func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) e
 		return nil
 	}
 
-	now, err := f.statEntries(ctx, m, unsaved)
+	now, err := b.statEntries(ctx, m, unsaved)
 	if err != nil {
 		return err
 	}
@@ -315,14 +315,14 @@ func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) e
 		return nil
 	}
 
-	all, err := backup.List(ctx, f.Store, f.Machine.Node.Name)
+	all, err := backup.List(ctx, b.Store, b.Machine.Node.Name)
 	if err != nil {
 		return err
 	}
-	f.Info.Run, f.Record.Source = f.Info.Run+".replaced", f.Source
-	f.Prefix = backup.Prefix(f.Machine.Node.Name, NextBackupTime(all, f.Info.Created), f.Info.Run)
-	lifecycle.SetStepMessage(ctx, "the replaced files are in "+f.Prefix)
-	return f.createAndVerify(ctx, unsaved)
+	b.Info.Run, b.Record.Source = b.Info.Run+".replaced", b.Source
+	b.Prefix = backup.Prefix(b.Machine.Node.Name, NextBackupTime(all, b.Info.Created), b.Info.Run)
+	lifecycle.SetStepMessage(ctx, "the replaced files are in "+b.Prefix)
+	return b.createAndVerify(ctx, unsaved)
 }
 
 // topLevelManifestPaths returns the manifest entries whose parent is not in the manifest.
@@ -334,39 +334,39 @@ func topLevelManifestPaths(m backup.Manifest) []string {
 }
 
 // MarkRebuildCompleteStep returns the step that records on the node that its rebuild is complete.
-func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
+func (b Backup) MarkRebuildCompleteStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Finish, Effect: lifecycle.Idempotent,
-		Summary: "record on " + f.Machine.Node.Name + " that its rebuild is complete",
+		Summary: "record on " + b.Machine.Node.Name + " that its rebuild is complete",
 		Help:    "Check that /var/lib/lifecycle on the node can be written.",
 		Done: func(ctx context.Context) (bool, error) {
-			if lifecycle.InDryRun(ctx) && f.Installs {
+			if lifecycle.InDryRun(ctx) && b.Installs {
 				return false, nil
 			}
-			id, err := f.Machine.ReadVerifiedIdentity(ctx)
+			id, err := b.Machine.ReadVerifiedIdentity(ctx)
 			if err != nil {
 				return false, err
 			}
 			return id.Mark.Stage != Returning, nil
 		},
 		Do: func(ctx context.Context) error {
-			id, err := f.Machine.ReadVerifiedIdentity(ctx)
+			id, err := b.Machine.ReadVerifiedIdentity(ctx)
 			if err != nil {
 				return err
 			}
-			return f.markRestoreStageOnNode(ctx, id, Restored)
+			return b.markRestoreStageOnNode(ctx, id, Restored)
 		},
 	}
 }
 
 // checkMayRestore returns an error if the machine is not the planned one, or if an archive would be
 // restored while Ceph is running on it.
-func (f Backup) checkMayRestore(ctx context.Context) error {
-	id, err := f.Machine.ReadVerifiedIdentity(ctx)
+func (b Backup) checkMayRestore(ctx context.Context) error {
+	id, err := b.Machine.ReadVerifiedIdentity(ctx)
 	if err != nil {
 		return err
 	}
-	if id.Ceph == "" || !f.RestoresFromArchive() {
+	if id.Ceph == "" || !b.RestoresFromArchive() {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf(
@@ -378,18 +378,18 @@ func (f Backup) checkMayRestore(ctx context.Context) error {
 // restore would replace changed files, because the node may have been put to use meanwhile. After a
 // short interruption, changes are attributed to the configuration service, as in an uninterrupted
 // run.
-func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
+func (b Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	saved := journal.LastRecord(ctx, stepid.Backup).Time
-	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.RestoresFromArchive() {
+	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !b.RestoresFromArchive() {
 		return nil
 	}
 
-	m, err := f.loadEntries(ctx, f.Source)
+	m, err := b.loadEntries(ctx, b.Source)
 	if err != nil {
 		return err
 	}
-	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
+	unsaved, err := b.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
 	if err != nil {
 		return err
 	}
@@ -422,8 +422,8 @@ func manifestPaths(m backup.Manifest) []string {
 }
 
 // statPaths reads the state of these paths on the node. Missing paths are left out.
-func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
-	return f.statEntries(ctx, backup.Manifest{}, paths)
+func (b Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
+	return b.statEntries(ctx, backup.Manifest{}, paths)
 }
 
 // statBatch is the number of paths per run of checksums.sh. Even with the longest paths, one batch
@@ -431,11 +431,11 @@ func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileS
 const statBatch = 20_000
 
 // statEntries is like statPaths, with a timeout that allows for files as large as those in m.
-func (f Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
+func (b Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
 	all := map[string]fileStat{}
 	for batch := range slices.Chunk(paths, statBatch) {
 		cmd := machine.ScriptCommand("ncn.checksums", machine.PrefixWithCount(batch)...)
-		listing, err := f.examineFiles(ctx, stallTimeout(m), cmd)
+		listing, err := b.examineFiles(ctx, stallTimeout(m), cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -503,7 +503,7 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 
 // checkNoDirectoryConflict returns an error if the node has a directory where the backup has a file
 // or a link, because the directory's content would be lost.
-func (f Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileStat) error {
+func (b Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileStat) error {
 	for _, e := range m.Entries {
 		if e.Type != backup.Dir && had[e.Path].isDir() {
 			return lifecycle.Precondition.Errorf(

@@ -25,62 +25,62 @@ const unknownUnit = "unknown"
 
 // CheckServicesCanBeSaved returns an error if stopping the declared services would not yield a
 // backup that restores them. It runs before the node is disrupted.
-func (f Backup) CheckServicesCanBeSaved(ctx context.Context) error {
-	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+func (b Backup) CheckServicesCanBeSaved(ctx context.Context) error {
+	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
 	if err != nil {
 		return err
 	}
 	for _, s := range services {
-		if err := f.checkHasUnit(s); err != nil {
+		if err := b.checkHasUnit(s); err != nil {
 			return err
 		}
 		// Kept disks are mounted only after the restore.
-		s.Mounts = slices.DeleteFunc(s.Mounts, f.isOnKeptDisk)
-		if err := f.checkReplaceable(s, f.extraPaths()); err != nil {
+		s.Mounts = slices.DeleteFunc(s.Mounts, b.isOnKeptDisk)
+		if err := b.checkReplaceable(s, b.extraPaths()); err != nil {
 			return err
 		}
 	}
-	return f.checkUnused(ctx, f.extraPaths(), services)
+	return b.checkUnused(ctx, b.extraPaths(), services)
 }
 
 // CheckServicesCanBeRestored is the equivalent of CheckServicesCanBeSaved for a restore.
-func (f Backup) CheckServicesCanBeRestored(ctx context.Context) error {
-	paths, err := f.ReadExtraPaths(ctx)
+func (b Backup) CheckServicesCanBeRestored(ctx context.Context) error {
+	paths, err := b.ReadExtraPaths(ctx)
 	if err != nil {
 		return err
 	}
-	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
 	if err != nil {
 		return err
 	}
 	for _, s := range services {
-		if err := f.checkReplaceable(s, paths); err != nil {
+		if err := b.checkReplaceable(s, paths); err != nil {
 			return err
 		}
 	}
-	return f.checkUnused(ctx, paths, services)
+	return b.checkUnused(ctx, paths, services)
 }
 
 // CheckSavedPathsUnused returns an error unless the declared services are stopped, and no other
 // service is using a path of the new backup.
-func (f Backup) CheckSavedPathsUnused(ctx context.Context) error {
-	if !f.Machine.WasReachable() || lifecycle.InDryRun(ctx) {
+func (b Backup) CheckSavedPathsUnused(ctx context.Context) error {
+	if !b.Machine.WasReachable() || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	return f.checkStoppedAndUnused(ctx, f.extraPaths())
+	return b.checkStoppedAndUnused(ctx, b.extraPaths())
 }
 
 // checkRestoredPathsUnused is the equivalent of CheckSavedPathsUnused for a restore.
-func (f Backup) checkRestoredPathsUnused(ctx context.Context) error {
-	paths, err := f.ReadExtraPaths(ctx)
+func (b Backup) checkRestoredPathsUnused(ctx context.Context) error {
+	paths, err := b.ReadExtraPaths(ctx)
 	if err != nil {
 		return err
 	}
-	return f.checkStoppedAndUnused(ctx, paths)
+	return b.checkStoppedAndUnused(ctx, paths)
 }
 
-func (f Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error {
-	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+func (b Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error {
+	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
 	if err != nil {
 		return err
 	}
@@ -89,14 +89,14 @@ func (f Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error
 			"%s is running again, although the job has stopped it; disable whatever has started it, "+
 				"then continue the job", services[i].Unit)
 	}
-	return f.checkUnused(ctx, paths, nil)
+	return b.checkUnused(ctx, paths, nil)
 }
 
 // checkHasUnit returns an error if the node has a service's data but not its unit, because we could
 // not stop whatever uses the data.
-func (f Backup) checkHasUnit(s hostservice.Status) error {
+func (b Backup) checkHasUnit(s hostservice.Status) error {
 	// An unfinished rebuild may have installed an image without the unit, and must be repeatable.
-	if s.HasUnit() || !s.HasData || f.IsRebuildUnfinished || f.isWaived(s.Unit) {
+	if s.HasUnit() || !s.HasData || b.IsRebuildUnfinished || b.isWaived(s.Unit) {
 		return nil
 	}
 	return refuseService(s.Unit, fmt.Sprintf(
@@ -105,18 +105,18 @@ func (f Backup) checkHasUnit(s hostservice.Status) error {
 
 // checkReplaceable returns an error unless a restore of the paths could move the service's
 // directory aside.
-func (f Backup) checkReplaceable(s hostservice.Status, paths []string) error {
+func (b Backup) checkReplaceable(s hostservice.Status, paths []string) error {
 	for _, dir := range intersect(s.Dir, paths) {
 		isInside := func(name string) bool { return isBeneath(name, dir) }
 		var problem string
 		switch {
-		case f.isOnKeptDisk(dir):
+		case b.isOnKeptDisk(dir):
 			continue
 		case dir == s.Dir && s.IsLink:
 			problem = "it is a symbolic link; declare its target instead"
 		case slices.ContainsFunc(s.Mounts, isInside):
 			problem = "it is or contains a mount point; declare a subdirectory instead"
-		case slices.ContainsFunc(f.Paths, isInside):
+		case slices.ContainsFunc(b.Paths, isInside):
 			problem = "it contains files of the node itself; declare a subdirectory instead"
 		default:
 			continue
@@ -129,30 +129,30 @@ func (f Backup) checkReplaceable(s hostservice.Status, paths []string) error {
 }
 
 // checkUnused returns an error if a path is in use, except by the services in toStop.
-func (f Backup) checkUnused(ctx context.Context, paths []string, toStop []hostservice.Status) error {
-	uses, err := f.findUses(ctx, paths)
+func (b Backup) checkUnused(ctx context.Context, paths []string, toStop []hostservice.Status) error {
+	uses, err := b.findUses(ctx, paths)
 	if err != nil {
 		return err
 	}
-	return f.RefuseUses(slices.DeleteFunc(uses, func(u hostservice.Use) bool {
-		return f.isOnKeptDisk(u.Path) || slices.ContainsFunc(toStop, u.IsEndedByStopping)
+	return b.RefuseUses(slices.DeleteFunc(uses, func(u hostservice.Use) bool {
+		return b.isOnKeptDisk(u.Path) || slices.ContainsFunc(toStop, u.IsEndedByStopping)
 	}))
 }
 
 // findUses returns the uses of the paths, except for those of the role's paths and the files of
 // static pods. The runbooks stop the services that write there, such as Ceph, or replace their data
 // in another way.
-func (f Backup) findUses(ctx context.Context, paths []string) ([]hostservice.Use, error) {
-	defaults := slices.Concat(f.Paths, f.Record.StaticPods.Paths(staticpod.Own, staticpod.Default))
-	uses, err := hostservice.FindUses(ctx, f.Machine, paths)
+func (b Backup) findUses(ctx context.Context, paths []string) ([]hostservice.Use, error) {
+	defaults := slices.Concat(b.Paths, b.Record.StaticPods.Paths(staticpod.Own, staticpod.Default))
+	uses, err := hostservice.FindUses(ctx, b.Machine, paths)
 	return slices.DeleteFunc(uses, func(u hostservice.Use) bool { return isBeneath(u.Path, defaults...) }), err
 }
 
 // RefuseUses returns an error that has the declaration to add for each unit, or nil if all the uses
 // are waived.
-func (f Backup) RefuseUses(uses []hostservice.Use) error {
+func (b Backup) RefuseUses(uses []hostservice.Use) error {
 	const maxListed = 10
-	uses = slices.DeleteFunc(hostservice.OnePerUnit(uses), func(u hostservice.Use) bool { return f.isWaived(u.Unit) })
+	uses = slices.DeleteFunc(hostservice.OnePerUnit(uses), func(u hostservice.Use) bool { return b.isWaived(u.Unit) })
 	if len(uses) == 0 {
 		return nil
 	}
@@ -178,41 +178,41 @@ func refuseService(unit, text string) error {
 }
 
 // isWaived accepts a unit's name with or without its suffix, as systemctl does.
-func (f Backup) isWaived(unit string) bool {
+func (b Backup) isWaived(unit string) bool {
 	if unit == "" {
 		unit = unknownUnit
 	}
 	name := ServiceWaiver + strings.TrimSuffix(unit, ".service")
-	return f.Waivers[name] != "" || f.Waivers[name+".service"] != ""
+	return b.Waivers[name] != "" || b.Waivers[name+".service"] != ""
 }
 
 // readServiceDirs returns the absolute directories of the new backup that host services are using
 // now, whether or not those services are declared.
-func (f Backup) readServiceDirs(ctx context.Context) (dirs []string, err error) {
-	services, err := hostservice.ReadStatus(ctx, f.Machine, f.Services)
+func (b Backup) readServiceDirs(ctx context.Context) (dirs []string, err error) {
+	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range services {
 		if s.IsActive() {
-			dirs = append(dirs, intersect(s.Dir, f.extraPaths())...)
+			dirs = append(dirs, intersect(s.Dir, b.extraPaths())...)
 		}
 	}
 
-	uses, err := f.findUses(ctx, f.extraPaths())
+	uses, err := b.findUses(ctx, b.extraPaths())
 	if err != nil {
 		return nil, err
 	}
 	for _, u := range uses {
-		dirs = append(dirs, intersect(u.Dir(), f.extraPaths())...)
+		dirs = append(dirs, intersect(u.Dir(), b.extraPaths())...)
 	}
 	return outermost(dirs), nil
 }
 
 // listReplacedDirs returns the directories of a manifest, relative to /, that hold a service's
 // data. A restore replaces them as a whole, because merging would mix the files of two databases.
-func (f Backup) listReplacedDirs(m backup.Manifest) (dirs []string) {
-	declared := hostservice.ListDirs(f.Services)
+func (b Backup) listReplacedDirs(m backup.Manifest) (dirs []string) {
+	declared := hostservice.ListDirs(b.Services)
 	for _, e := range m.Entries {
 		if e.Type == backup.Dir && isBeneath(e.Path, declared...) {
 			dirs = append(dirs, e.Path)
@@ -236,14 +236,14 @@ func (s State) FindUnrestoredService() string {
 
 // extraPaths returns the absolute paths of the new backup, except for those of the node's role and
 // static pods.
-func (f Backup) extraPaths() (paths []string) {
-	for _, name := range f.Record.Paths {
+func (b Backup) extraPaths() (paths []string) {
+	for _, name := range b.Record.Paths {
 		paths = append(paths, path.Join("/", name))
 	}
 	return paths
 }
 
-func (f Backup) isOnKeptDisk(name string) bool { return isBeneath(name, f.Kept...) }
+func (b Backup) isOnKeptDisk(name string) bool { return isBeneath(name, b.Kept...) }
 
 // intersect returns the parts of a directory that the paths cover. All names are absolute.
 func intersect(dir string, paths []string) []string {

@@ -47,10 +47,10 @@ func withProgress(ctx context.Context, r io.Reader) io.Reader {
 
 // examineFiles runs a script that reads files on the node and returns its output, even if the
 // script fails.
-func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifecycle.Command) (string, error) {
+func (b Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifecycle.Command) (string, error) {
 	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 		cmd.Stdout = progressWriter{ctx, cmd.Stdout}
-		return f.Machine.Run(ctx, cmd)
+		return b.Machine.Run(ctx, cmd)
 	}
 	var out lifecycle.Result
 	err := deadline.Transfer(ctx, "reading the node's files", stall, func(ctx context.Context) (err error) {
@@ -61,25 +61,25 @@ func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifec
 }
 
 // Upload stores the archive that write produces as the new backup.
-func (f Backup) Upload(
+func (b Backup) Upload(
 	ctx context.Context, write func(context.Context, io.Writer) ([]string, error), opts ...backup.Option,
 ) error {
-	return deadline.Transfer(ctx, "uploading "+f.Prefix, step.BackupTimeout, func(ctx context.Context) error {
-		_, err := backup.Create(ctx, f.Store, f.Prefix, f.Info, write, slices.Concat(f.Options, opts)...)
+	return deadline.Transfer(ctx, "uploading "+b.Prefix, step.BackupTimeout, func(ctx context.Context) error {
+		_, err := backup.Create(ctx, b.Store, b.Prefix, b.Info, write, slices.Concat(b.Options, opts)...)
 		return err
 	})
 }
 
 // download verifies the source, and then passes its files to sink.
-func (f Backup) download(
+func (b Backup) download(
 	ctx context.Context, sink func(context.Context, io.Reader, backup.Manifest) error,
 ) (m backup.Manifest, err error) {
-	m, err = backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	m, err = backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
 	if err != nil && !isMissingOrDamaged(err) { // Restore returns a better error for those
 		return m, err
 	}
-	err = deadline.Transfer(ctx, "restoring "+f.Source, stallTimeout(m), func(ctx context.Context) (err error) {
-		m, err = backup.Restore(ctx, f.Store, f.Source, sink, f.Options...)
+	err = deadline.Transfer(ctx, "restoring "+b.Source, stallTimeout(m), func(ctx context.Context) (err error) {
+		m, err = backup.Restore(ctx, b.Store, b.Source, sink, b.Options...)
 		return err
 	})
 	return m, err
@@ -96,8 +96,8 @@ type verifiedBackup struct {
 // ReadBack verifies the backup at prefix and returns its manifest with all entries. Nothing may be
 // erased before this has succeeded (I4). A run reads the archive only once, unless the run is
 // resumed or the backup changes in the store.
-func (f Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest, err error) {
-	objects, err := f.Store.List(ctx, prefix+"/")
+func (b Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest, err error) {
+	objects, err := b.Store.List(ctx, prefix+"/")
 	if err != nil {
 		return m, err
 	}
@@ -107,12 +107,12 @@ func (f Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest,
 	}
 	cached, _ := cache.Load(verifiedKey(prefix))
 	if known, ok := cached.(verifiedBackup); ok && slices.EqualFunc(known.objects, objects, isSameObject) {
-		_, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...) // the store must still allow reads
+		_, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...) // the store must still allow reads
 		return known.manifest, err
 	}
 
 	err = deadline.Transfer(ctx, "verifying "+prefix, step.BackupTimeout, func(ctx context.Context) (err error) {
-		m, err = backup.Verify(ctx, f.Store, prefix, f.Options...)
+		m, err = backup.Verify(ctx, b.Store, prefix, b.Options...)
 		return err
 	})
 	if err == nil {
@@ -127,13 +127,13 @@ func isSameObject(a, b backup.Object) bool {
 
 // loadEntries returns a manifest with its entries. It reads the archive only if the backup is
 // encrypted, because the stored manifest then lists no files.
-func (f Backup) loadEntries(ctx context.Context, prefix string) (backup.Manifest, error) {
-	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+func (b Backup) loadEntries(ctx context.Context, prefix string) (backup.Manifest, error) {
+	m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return m, lifecycle.Precondition.Errorf("the backup %s is missing: %w; choose another one", prefix, err)
 	}
 	if isEncryptedAndUnread(m) {
-		return f.ReadBack(ctx, prefix)
+		return b.ReadBack(ctx, prefix)
 	}
 	return m, err
 }

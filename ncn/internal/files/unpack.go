@@ -29,12 +29,12 @@ const unpackName = ".lifecycle-restore-"
 
 // unpackOnNode sends the files of an archive to the node. No file on the node changes until the
 // archive has been read to its end without an error, which verifies it against the manifest.
-func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Manifest) error {
-	onNode, err := f.statPaths(ctx, manifestDirsAndParents(m))
+func (b Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Manifest) error {
+	onNode, err := b.statPaths(ctx, manifestDirsAndParents(m))
 	if err != nil {
 		return err
 	}
-	u := newUnpackPlan(m, onNode, nameAsideDirs(ctx, f.listReplacedDirs(m)))
+	u := newUnpackPlan(m, onNode, nameAsideDirs(ctx, b.listReplacedDirs(m)))
 
 	r, sent := io.Pipe()
 	var wg sync.WaitGroup
@@ -45,7 +45,7 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	})
 	defer wg.Wait()
 	defer func() { _ = r.Close() }()
-	_, err = f.Machine.Run(ctx, restoreCommand(u.scriptArgs(), withProgress(ctx, r)))
+	_, err = b.Machine.Run(ctx, restoreCommand(u.scriptArgs(), withProgress(ctx, r)))
 	return err
 }
 

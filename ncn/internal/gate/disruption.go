@@ -33,38 +33,38 @@ func NewDisruption(c Cluster, node lifecycle.Node, backTimeout time.Duration) Di
 }
 
 // WithDrain returns the Disruption for a plan that drains the node.
-func (o Disruption) WithDrain() Disruption {
-	o.drains, o.Cluster.KeepsControlPlane = true, false
-	return o
+func (d Disruption) WithDrain() Disruption {
+	d.drains, d.Cluster.KeepsControlPlane = true, false
+	return d
 }
 
 // CanTolerateLoss is [Cluster.CanTolerateLoss] for the node.
-func (o Disruption) CanTolerateLoss(ctx context.Context) error {
-	return o.Cluster.CanTolerateLoss(ctx, o.Node)
+func (d Disruption) CanTolerateLoss(ctx context.Context) error {
+	return d.Cluster.CanTolerateLoss(ctx, d.Node)
 }
 
 // CheckSafeToDisrupt is [Cluster.CheckSafeToDisrupt] for the node.
-func (o Disruption) CheckSafeToDisrupt(ctx context.Context) error {
-	return o.Cluster.CheckSafeToDisrupt(ctx, o.Node)
+func (d Disruption) CheckSafeToDisrupt(ctx context.Context) error {
+	return d.Cluster.CheckSafeToDisrupt(ctx, d.Node)
 }
 
 // PrecheckCapacity is like CanTolerateLoss, but ignores temporary blockers, which a run waits for.
-func (o Disruption) PrecheckCapacity(ctx context.Context) error {
-	return ignoreTemporary(o.CanTolerateLoss(ctx))
+func (d Disruption) PrecheckCapacity(ctx context.Context) error {
+	return ignoreTemporary(d.CanTolerateLoss(ctx))
 }
 
 // PrecheckEviction is like [Cluster.CheckEvictable], but ignores temporary blockers.
-func (o Disruption) PrecheckEviction(ctx context.Context) error {
-	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
+func (d Disruption) PrecheckEviction(ctx context.Context) error {
+	return ignoreTemporary(d.Cluster.CheckEvictable(ctx, d.Node))
 }
 
 // PrecheckShutdown is like CheckSafeToDisrupt, but ignores temporary blockers. It also ignores pods
 // if the plan drains the node.
-func (o Disruption) PrecheckShutdown(ctx context.Context) error {
-	if o.drains {
-		return o.PrecheckCapacity(ctx)
+func (d Disruption) PrecheckShutdown(ctx context.Context) error {
+	if d.drains {
+		return d.PrecheckCapacity(ctx)
 	}
-	return ignoreTemporary(o.CheckSafeToDisrupt(ctx))
+	return ignoreTemporary(d.CheckSafeToDisrupt(ctx))
 }
 
 func ignoreTemporary(err error) error {
@@ -76,10 +76,10 @@ func ignoreTemporary(err error) error {
 
 // WaitForCapacity waits until the cluster can tolerate the loss of the node. It waits for every
 // blocker, temporary or not.
-func (o Disruption) WaitForCapacity(ctx context.Context) error {
-	return lifecycle.Wait(ctx, o.describeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
+func (d Disruption) WaitForCapacity(ctx context.Context) error {
+	return lifecycle.Wait(ctx, d.describeCapacityWait(), d.Cluster.PollInterval, d.Cluster.Timeouts.ForCapacity(),
 		func(ctx context.Context) (bool, string, error) {
-			err := o.canTolerateLossAfterEarlierReservations(ctx)
+			err := d.canTolerateLossAfterEarlierReservations(ctx)
 			if errors.As(err, new(*Blocker)) {
 				return false, err.Error(), lifecycle.SafePoint(ctx)
 			}
@@ -90,9 +90,9 @@ func (o Disruption) WaitForCapacity(ctx context.Context) error {
 // canTolerateLossAfterEarlierReservations is like CanTolerateLoss, but does not count on workers
 // whose reservation was granted earlier, since they may not be cordoned yet. This keeps two workers
 // from counting on each other.
-func (o Disruption) canTolerateLossAfterEarlierReservations(ctx context.Context) error {
-	if o.Node.Role == lifecycle.Worker {
-		table, err := disruption.Read(ctx, o.Cluster.Kube)
+func (d Disruption) canTolerateLossAfterEarlierReservations(ctx context.Context) error {
+	if d.Node.Role == lifecycle.Worker {
+		table, err := disruption.Read(ctx, d.Cluster.Kube)
 		if errors.Is(err, disruption.ErrNewerFormat) {
 			return err
 		}
@@ -101,46 +101,46 @@ func (o Disruption) canTolerateLossAfterEarlierReservations(ctx context.Context)
 		if lifecycle.KindOf(err).Temporary() {
 			return err
 		}
-		o.Cluster.leaving = table.GrantedBefore(o.Node.Name)
+		d.Cluster.leaving = table.GrantedBefore(d.Node.Name)
 	}
-	return o.CanTolerateLoss(ctx)
+	return d.CanTolerateLoss(ctx)
 }
 
 // describeCapacityWait describes the condition of WaitForCapacity, for progress messages.
-func (o Disruption) describeCapacityWait() string {
-	if o.Node.Role == lifecycle.Master {
-		return "every other master to be in service before " + o.Node.Name + " is drained"
+func (d Disruption) describeCapacityWait() string {
+	if d.Node.Role == lifecycle.Master {
+		return "every other master to be in service before " + d.Node.Name + " is drained"
 	}
-	return "another worker to take the pods of " + o.Node.Name
+	return "another worker to take the pods of " + d.Node.Name
 }
 
-func (o Disruption) waitForGate(
+func (d Disruption) waitForGate(
 	ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error,
 ) error {
-	return o.Cluster.WaitUntilUnblocked(ctx, what, timeout,
-		func(ctx context.Context) error { return check(ctx, o.Node) })
+	return d.Cluster.WaitUntilUnblocked(ctx, what, timeout,
+		func(ctx context.Context) error { return check(ctx, d.Node) })
 }
 
 // WaitCanTolerateLossStep waits until the other nodes of the same role, etcd and Ceph can tolerate
 // the loss of the node.
-func (o Disruption) WaitCanTolerateLossStep() lifecycle.Step {
-	timeout := o.Cluster.Timeouts.ForServices()
-	if o.Node.Role == lifecycle.Worker {
-		timeout = o.Cluster.Timeouts.ForCapacity()
+func (d Disruption) WaitCanTolerateLossStep() lifecycle.Step {
+	timeout := d.Cluster.Timeouts.ForServices()
+	if d.Node.Role == lifecycle.Worker {
+		timeout = d.Cluster.Timeouts.ForCapacity()
 	}
-	return o.wordForRole(lifecycle.Step{
+	return d.wordForRole(lifecycle.Step{
 		ID: stepid.WaitCapacity, Effect: lifecycle.Read, Timeout: timeout + time.Minute,
-		Summary: "wait until the cluster can tolerate the loss of " + o.Node.Name,
+		Summary: "wait until the cluster can tolerate the loss of " + d.Node.Name,
 		Help:    "Bring back the node named in the error.",
 		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) { // report what the run would wait for
-				return o.Cluster.CheckCanStartMaintenance(ctx, o.Node)
+				return d.Cluster.CheckCanStartMaintenance(ctx, d.Node)
 			}
 			return nil
 		},
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, "the cluster to tolerate the loss of "+o.Node.Name, timeout,
-				o.Cluster.CheckCanStartMaintenance)
+			return d.waitForGate(ctx, "the cluster to tolerate the loss of "+d.Node.Name, timeout,
+				d.Cluster.CheckCanStartMaintenance)
 		},
 	})
 }
@@ -150,15 +150,15 @@ func (o Disruption) WaitCanTolerateLossStep() lifecycle.Step {
 const ErrSafeToStopTimedOut = lifecycle.Sentinel("the drained node did not become ready to go down")
 
 // WaitSafeToDisruptStep runs the checks in before, and then waits for CheckSafeToDisrupt to pass.
-func (o Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
-	return o.wordForRole(lifecycle.Step{
+func (d Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
+	return d.wordForRole(lifecycle.Step{
 		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
-		Summary:      "wait until " + o.Node.Name + " has no pods or volumes and is safe to shut down",
+		Summary:      "wait until " + d.Node.Name + " has no pods or volumes and is safe to shut down",
 		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			err := o.waitForGate(ctx, o.Node.Name+" to be safe to shut down", detachTimeout,
-				o.Cluster.CheckSafeToDisrupt)
+			err := d.waitForGate(ctx, d.Node.Name+" to be safe to shut down", detachTimeout,
+				d.Cluster.CheckSafeToDisrupt)
 			if lifecycle.KindOf(err) == lifecycle.Timeout {
 				return fmt.Errorf("%w%.0w", err, ErrSafeToStopTimedOut)
 			}
@@ -174,29 +174,29 @@ const ErrRecheckFailed = lifecycle.Sentinel("the node can no longer go down safe
 // RecheckSafeToDisrupt repeats CheckSafeToDisrupt right before an effect, because the run may have
 // been interrupted since the last check. If the health of etcd is inferred from Kubernetes, it also
 // waits for a heartbeat from each other master.
-func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
+func (d Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
-		if o.drains {
+		if d.drains {
 			return lifecycle.NotYet
 		}
-		return o.Cluster.CheckSafeToDisrupt(ctx, o.Node)
+		return d.Cluster.CheckSafeToDisrupt(ctx, d.Node)
 	}
 
-	cluster, firstHeartbeats := o.Cluster, map[string]time.Time{}
-	needsHeartbeats := o.Node.Role == lifecycle.Master && cluster.Etcd == nil && !cluster.ExternalEtcd
+	cluster, firstHeartbeats := d.Cluster, map[string]time.Time{}
+	needsHeartbeats := d.Node.Role == lifecycle.Master && cluster.Etcd == nil && !cluster.ExternalEtcd
 	if needsHeartbeats {
 		cluster.PollInterval = min(cluster.PollInterval, heartbeatInterval)
 	}
 
 	var last error
-	err := cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be safe to shut down", recheckTimeout,
+	err := cluster.WaitUntilUnblocked(ctx, d.Node.Name+" to be safe to shut down", recheckTimeout,
 		func(ctx context.Context) error {
 			// The gate comes second, so that it sees a silent master that has just become NotReady.
 			var err error
 			if needsHeartbeats {
-				err = cluster.observeOtherMasters(ctx, o.Node, firstHeartbeats)
+				err = cluster.observeOtherMasters(ctx, d.Node, firstHeartbeats)
 			}
-			if blocker := cluster.CheckSafeToDisrupt(ctx, o.Node); blocker != nil {
+			if blocker := cluster.CheckSafeToDisrupt(ctx, d.Node); blocker != nil {
 				clear(firstHeartbeats) // they would be stale by the time this blocker has cleared
 				err = blocker
 			}
@@ -215,58 +215,58 @@ func (o Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 }
 
 // WaitBackInServiceStep waits until the node is healthy and has stayed up for the minimum uptime.
-func (o Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
-	return o.wordForRole(lifecycle.Step{
-		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
-		Summary: "wait until " + o.Node.Name + " is up and healthy in the cluster",
+func (d Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
+	return d.wordForRole(lifecycle.Step{
+		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: d.BackTimeout + time.Minute,
+		Summary: "wait until " + d.Node.Name + " is up and healthy in the cluster",
 		Help:    "The node stays cordoned. Repair it, then continue the job.",
-		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, up, o.BackTimeout) },
+		Do:      func(ctx context.Context) error { return d.Cluster.WaitBackInService(ctx, d.Node, up, d.BackTimeout) },
 	})
 }
 
 // WaitStablyUpStep waits for a node that an action may have restarted. A wiped node counts as up,
 // because only its rebuild can repair it.
-func (o Disruption) WaitStablyUpStep(id string, up *Uptime) lifecycle.Step {
-	inspect := o.Cluster.Inspect
-	o.Cluster.Inspect = func(ctx context.Context, node lifecycle.Node) (Machine, error) {
+func (d Disruption) WaitStablyUpStep(id string, up *Uptime) lifecycle.Step {
+	inspect := d.Cluster.Inspect
+	d.Cluster.Inspect = func(ctx context.Context, node lifecycle.Node) (Machine, error) {
 		m, err := inspect(ctx, node)
 		m.Wiped = false
 		return m, err
 	}
 	return lifecycle.Step{
-		ID: id, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
-		Summary: "wait until " + o.Node.Name + " is up, in case the action has restarted it",
+		ID: id, Effect: lifecycle.Read, Timeout: d.BackTimeout + time.Minute,
+		Summary: "wait until " + d.Node.Name + " is up, in case the action has restarted it",
 		Help:    "Check the node's console, then continue the job.",
-		Do:      func(ctx context.Context) error { return o.Cluster.waitStablyUp(ctx, o.Node, up, o.BackTimeout) },
+		Do:      func(ctx context.Context) error { return d.Cluster.waitStablyUp(ctx, d.Node, up, d.BackTimeout) },
 	}
 }
 
 // WaitEtcdMemberHealthyStep waits until a master is healthy in etcd.
-func (o Disruption) WaitEtcdMemberHealthyStep() lifecycle.Step {
+func (d Disruption) WaitEtcdMemberHealthyStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "etcd-member", Effect: lifecycle.Read, Timeout: max(o.BackTimeout, step.BootTimeout),
-		Summary: "wait until " + o.Node.Name + " is healthy in etcd",
+		ID: "etcd-member", Effect: lifecycle.Read, Timeout: max(d.BackTimeout, step.BootTimeout),
+		Summary: "wait until " + d.Node.Name + " is healthy in etcd",
 		Help:    "Check the etcd log on the node.",
 		Do: func(ctx context.Context) error {
-			return o.Cluster.WaitEtcdMemberHealthy(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
+			return d.Cluster.WaitEtcdMemberHealthy(ctx, d.Node, max(d.BackTimeout, step.BootTimeout))
 		},
 	}
 }
 
 // wordForRole replaces the texts of a step for a standalone host, which has no cluster and no pods.
-func (o Disruption) wordForRole(s lifecycle.Step) lifecycle.Step {
-	if o.Node.Role != lifecycle.Standalone {
+func (d Disruption) wordForRole(s lifecycle.Step) lifecycle.Step {
+	if d.Node.Role != lifecycle.Standalone {
 		return s
 	}
 
 	s.Help = "Check the node's address and role in the inventory, then continue the job."
 	switch s.ID {
 	case stepid.WaitCapacity:
-		s.Summary = "verify that " + o.Node.Name + " is a standalone server"
+		s.Summary = "verify that " + d.Node.Name + " is a standalone server"
 	case stepid.SafeToStop:
-		s.Summary = "verify that " + o.Node.Name + " is still reachable and standalone"
+		s.Summary = "verify that " + d.Node.Name + " is still reachable and standalone"
 	case stepid.WaitHealthy:
-		s.Summary = "wait until " + o.Node.Name + " is up and stays up"
+		s.Summary = "wait until " + d.Node.Name + " is up and stays up"
 		s.Help = "The node stays out of service. Repair it, then continue the job."
 	}
 	return s

@@ -20,13 +20,13 @@ type twoWorkers struct {
 	lists int
 }
 
-func (k *twoWorkers) Node(_ context.Context, name string) (kube.Node, error) {
-	return map[string]kube.Node{"a": k.a, "b": k.b}[name], nil
+func (w *twoWorkers) Node(_ context.Context, name string) (kube.Node, error) {
+	return map[string]kube.Node{"a": w.a, "b": w.b}[name], nil
 }
 
-func (k *twoWorkers) Nodes(context.Context) ([]kube.Node, error) {
-	k.lists++
-	return []kube.Node{k.a, k.b}, nil
+func (w *twoWorkers) Nodes(context.Context) ([]kube.Node, error) {
+	w.lists++
+	return []kube.Node{w.a, w.b}, nil
 }
 
 // A job remembers which worker to ask, and never that worker's response.

@@ -67,54 +67,54 @@ func wasStepInterrupted(ctx context.Context) bool {
 }
 
 // IsDone implements the step's Done function.
-func (c OnNode) IsDone(ctx context.Context) (bool, error) {
-	last, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
+func (n OnNode) IsDone(ctx context.Context) (bool, error) {
+	last, err := n.waitForScriptExit(ctx, wasStepInterrupted(ctx))
 	switch {
 	case err != nil:
 		return false, err
 	case last.number > 0 && wasStepInterrupted(ctx):
-		err := c.verifyScriptSucceeded(ctx, last)
+		err := n.verifyScriptSucceeded(ctx, last)
 		if lifecycle.KindOf(err) == lifecycle.Internal {
 			return false, nil // Do reports the failure; an error here would mean an unknown outcome
 		}
 		return err == nil, err
-	case c.Check == "":
+	case n.Check == "":
 		return last.status == 0, nil
 	}
-	passed, _, err := c.RunCheck(ctx, c.Exec)
+	passed, _, err := n.RunCheck(ctx, n.Exec)
 	return passed, err
 }
 
 // Do runs the script and verifies its result.
-func (c OnNode) Do(ctx context.Context) error {
-	before, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
+func (n OnNode) Do(ctx context.Context) error {
+	before, err := n.waitForScriptExit(ctx, wasStepInterrupted(ctx))
 	if err != nil {
 		return err
 	}
 	if before.number > 0 && wasStepInterrupted(ctx) {
-		return c.verifyScriptSucceeded(ctx, before)
+		return n.verifyScriptSucceeded(ctx, before)
 	}
 
-	_, runErr := c.Exec(ctx, lifecycle.Command{
-		Name:   "action." + c.Name,
-		Script: readNode + "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(c.Run))) + "\n" + runScript,
-		Args:   c.Args, Stdin: strings.NewReader("\n" + c.attemptRecordDir(ctx, before.number+1) + "\n"),
+	_, runErr := n.Exec(ctx, lifecycle.Command{
+		Name:   "action." + n.Name,
+		Script: readNode + "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(n.Run))) + "\n" + runScript,
+		Args:   n.Args, Stdin: strings.NewReader("\n" + n.attemptRecordDir(ctx, before.number+1) + "\n"),
 	})
 	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
 		return runErr // nothing was run
 	}
 
-	after, err := c.waitForScriptExit(ctx, true)
+	after, err := n.waitForScriptExit(ctx, true)
 	switch {
 	case err != nil:
 		return err
 	case after.number > before.number:
-		return c.verifyScriptSucceeded(ctx, after)
+		return n.verifyScriptSucceeded(ctx, after)
 	case runErr != nil:
 		return runErr
 	}
 	// The script exited with status 0, but its record is gone.
-	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
+	return n.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
 }
 
 // maxOutputTail is how many bytes of a script's output status.sh prints. The output goes into the
@@ -124,10 +124,10 @@ const maxOutputTail = 4096
 // waitForScriptExit waits until the script is no longer running on the node and returns the last
 // attempt. With mayRestart, errors are retried, because a restarting node may reject logins and
 // kill commands.
-func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
-	err = lifecycle.Wait(ctx, "the result of "+c.Name, pollInterval, c.Timeout,
+func (n OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
+	err = lifecycle.Wait(ctx, "the result of "+n.Name, pollInterval, n.Timeout,
 		func(ctx context.Context) (bool, string, error) {
-			out, err := c.Exec(ctx, c.statusCommand(ctx))
+			out, err := n.Exec(ctx, n.statusCommand(ctx))
 			switch {
 			case errors.Is(err, lifecycle.Unknown):
 				return false, "the connection was lost", nil
@@ -140,7 +140,7 @@ func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 			head, output, _ := strings.Cut(string(out.Stdout), "\n")
 			if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
 				return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: check %s", head,
-					c.actionRecordsDir())
+					n.actionRecordsDir())
 			}
 			output = output[max(0, len(output)-maxOutputTail):]
 			a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
@@ -151,16 +151,16 @@ func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 
 // verifyScriptSucceeded returns nil if the attempt succeeded. It adds the script's output to the
 // step's message.
-func (c OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
+func (n OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
 	// The script may have restarted the node, which must be up again before the result is
 	// evaluated.
 	wasCutShort := a.wasSignaled() || a.status == noStatus
-	needsCheck := a.status == 0 && c.Check != ""
+	needsCheck := a.status == 0 && n.Check != ""
 	if wasCutShort || needsCheck {
-		if err := c.WaitUntilUp(ctx); err != nil {
-			return fmt.Errorf("%w%s", err, c.formatOutputTail(ctx, a))
+		if err := n.WaitUntilUp(ctx); err != nil {
+			return fmt.Errorf("%w%s", err, n.formatOutputTail(ctx, a))
 		}
-		again, err := c.waitForScriptExit(ctx, true)
+		again, err := n.waitForScriptExit(ctx, true)
 		if err != nil {
 			return err
 		}
@@ -176,31 +176,31 @@ func (c OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) erro
 		a.status, result = noStatus, "a restart of the node ended the script"
 	}
 	fail := func(kind lifecycle.Kind, more string) error {
-		return kind.Errorf("%s%s%s", result, more, c.formatOutputTail(ctx, a))
+		return kind.Errorf("%s%s%s", result, more, n.formatOutputTail(ctx, a))
 	}
 	switch {
-	case a.status == noStatus && c.Check == "":
+	case a.status == noStatus && n.Check == "":
 		return fail(lifecycle.Unknown,
 			", and has no check: inspect the node before you continue, which runs the script again")
 	case a.status != noStatus && a.status != 0:
 		return fail(lifecycle.Internal, "")
-	case c.Check != "":
-		if err := c.waitUntilCheckPasses(ctx, a.restarted); err != nil {
+	case n.Check != "":
+		if err := n.waitUntilCheckPasses(ctx, a.restarted); err != nil {
 			return fail(lifecycle.KindOf(err), ", but "+err.Error())
 		}
 		result += ", and the check passed"
 	}
-	lifecycle.SetStepMessage(ctx, result+c.formatOutputTail(ctx, a))
+	lifecycle.SetStepMessage(ctx, result+n.formatOutputTail(ctx, a))
 	return nil
 }
 
 // waitUntilCheckPasses returns an error unless the check passes. After a restart, the check is
 // retried.
-func (c OnNode) waitUntilCheckPasses(ctx context.Context, restarted bool) error {
+func (n OnNode) waitUntilCheckPasses(ctx context.Context, restarted bool) error {
 	began := time.Now()
-	return lifecycle.Wait(ctx, "the check of "+c.Name, pollInterval, c.Timeout,
+	return lifecycle.Wait(ctx, "the check of "+n.Name, pollInterval, n.Timeout,
 		func(ctx context.Context) (bool, string, error) {
-			passed, why, err := c.RunCheck(ctx, c.Exec)
+			passed, why, err := n.RunCheck(ctx, n.Exec)
 			if err != nil {
 				return passed, why, err
 			}
@@ -213,29 +213,29 @@ func (c OnNode) waitUntilCheckPasses(ctx context.Context, restarted bool) error 
 }
 
 // CheckReachable returns an error unless commands can be run on the node.
-func (c OnNode) CheckReachable(ctx context.Context) error {
-	_, err := c.Exec(ctx, c.statusCommand(ctx))
+func (n OnNode) CheckReachable(ctx context.Context) error {
+	_, err := n.Exec(ctx, n.statusCommand(ctx))
 	return err
 }
 
-func (c OnNode) statusCommand(ctx context.Context) lifecycle.Command {
+func (n OnNode) statusCommand(ctx context.Context) lifecycle.Command {
 	return lifecycle.Command{
 		Name: "action-status", Script: statusScript,
-		Args: []string{c.actionRecordsDir(), url.PathEscape(c.Key(ctx))}, ReadOnly: true,
+		Args: []string{n.actionRecordsDir(), url.PathEscape(n.Key(ctx))}, ReadOnly: true,
 	}
 }
 
-func (c OnNode) actionRecordsDir() string { return recordsDir + url.PathEscape(c.Name) }
+func (n OnNode) actionRecordsDir() string { return recordsDir + url.PathEscape(n.Name) }
 
-func (c OnNode) attemptRecordDir(ctx context.Context, number int) string {
-	return fmt.Sprintf("%s/%s.%d", c.actionRecordsDir(), url.PathEscape(c.Key(ctx)), number)
+func (n OnNode) attemptRecordDir(ctx context.Context, number int) string {
+	return fmt.Sprintf("%s/%s.%d", n.actionRecordsDir(), url.PathEscape(n.Key(ctx)), number)
 }
 
-func (c OnNode) formatOutputTail(ctx context.Context, a scriptAttempt) string {
+func (n OnNode) formatOutputTail(ctx context.Context, a scriptAttempt) string {
 	if a.output == "" {
 		return ""
 	}
-	return "; " + c.attemptRecordDir(ctx, a.number) + "/output ends with:\n" + a.output
+	return "; " + n.attemptRecordDir(ctx, a.number) + "/output ends with:\n" + a.output
 }
 
 // wrapForShebang returns shell code that runs the script with the interpreter in its "#!" line, or

@@ -72,11 +72,11 @@ type duringCopy struct {
 	do func()
 }
 
-func (r duringCopy) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (c duringCopy) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.backup" {
-		r.do()
+		c.do()
 	}
-	return r.Runner.Run(ctx, node, cmd)
+	return c.Runner.Run(ctx, node, cmd)
 }
 
 func TestServiceThatStartsOrStopsDuringTheCopyCountsAsInUse(t *testing.T) {

@@ -28,10 +28,10 @@ type reinstalledCFS struct {
 	change func(*csm.Component)
 }
 
-func (a reinstalledCFS) Component(ctx context.Context, xname string) (csm.Component, error) {
-	c, err := a.Configuration.Component(ctx, xname)
-	if err == nil && xname == a.m.XName() && a.m.Generation() > 1 {
-		a.change(&c)
+func (rc reinstalledCFS) Component(ctx context.Context, xname string) (csm.Component, error) {
+	c, err := rc.Configuration.Component(ctx, xname)
+	if err == nil && xname == rc.m.XName() && rc.m.Generation() > 1 {
+		rc.change(&c)
 	}
 	return c, err
 }

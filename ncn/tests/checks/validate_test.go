@@ -247,15 +247,15 @@ type lateSuiteRunner struct {
 	until time.Time
 }
 
-func (n lateSuiteRunner) Run(
+func (r lateSuiteRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
-	if cmd.Name == "csm.validate" && time.Now().Before(n.until) {
+	if cmd.Name == "csm.validate" && time.Now().Before(r.until) {
 		return lifecycle.Result{}, lifecycle.Wrap(lifecycle.Internal.Errorf("%w",
 			&lifecycle.ExitError{Command: cmd.Name, Status: 69,
 				Stderr: "/opt/cray/tests/install/ncn/suites/" + cmd.Args[0] + ".yaml is not there\n"}), node.Name)
 	}
-	return n.Runner.Run(ctx, node, cmd)
+	return r.Runner.Run(ctx, node, cmd)
 }
 
 // Some errors end a validation at once, others refuse it.
@@ -406,24 +406,24 @@ type recordingRunner struct {
 	fails bool
 }
 
-func (l recordingRunner) Run(
+func (r recordingRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
 	if cmd.Name != "csm.validate" {
-		return l.Runner.Run(ctx, node, cmd)
+		return r.Runner.Run(ctx, node, cmd)
 	}
-	fmt.Fprintln(l.heard, cmd.Name, cmd.Script, cmd.Args)
+	fmt.Fprintln(r.heard, cmd.Name, cmd.Script, cmd.Args)
 	switch {
-	case l.fails:
+	case r.fails:
 		return lifecycle.Result{}, lifecycle.Wrap(lifecycle.Internal.Errorf("%w",
-			&lifecycle.ExitError{Command: cmd.Name, Status: 2, Stderr: l.says}), node.Name)
-	case l.says != "":
-		_, err := io.WriteString(cmd.Stdout, l.says)
-		return lifecycle.Result{Stderr: []byte(l.says)}, err
+			&lifecycle.ExitError{Command: cmd.Name, Status: 2, Stderr: r.says}), node.Name)
+	case r.says != "":
+		_, err := io.WriteString(cmd.Stdout, r.says)
+		return lifecycle.Result{Stderr: []byte(r.says)}, err
 	}
 	stdin, _ := io.ReadAll(cmd.Stdin)
 	cmd.Stdin = strings.NewReader(string(stdin))
-	return l.Runner.Run(ctx, node, cmd)
+	return r.Runner.Run(ctx, node, cmd)
 }
 
 // The password of the switches reaches the test that wants it, and nothing else: no argument, no

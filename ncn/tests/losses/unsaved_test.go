@@ -136,10 +136,10 @@ type brokenScan struct {
 	fail func(context.Context) error
 }
 
-func (r brokenScan) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	out, err := r.Runner.Run(ctx, node, cmd)
+func (s brokenScan) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	out, err := s.Runner.Run(ctx, node, cmd)
 	if cmd.Name == "ncn.unsaved" {
-		return out, r.fail(ctx)
+		return out, s.fail(ctx)
 	}
 	return out, err
 }

@@ -283,12 +283,12 @@ type pinnedPod struct {
 	node string
 }
 
-func (a pinnedPod) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	n, _ := a.Node(ctx, a.node)
-	list, err := a.API.Pods(ctx, q)
+func (pp pinnedPod) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	n, _ := pp.Node(ctx, pp.node)
+	list, err := pp.API.Pods(ctx, q)
 	list.Pods = slices.Clone(list.Pods)
 	for i, p := range list.Pods {
-		if p.Namespace == "rook-ceph" && p.Node != a.node && n.Unschedulable {
+		if p.Namespace == "rook-ceph" && p.Node != pp.node && n.Unschedulable {
 			list.Pods[i].Node, list.Pods[i].Phase, list.Pods[i].Conditions = "", kube.Pending, nil
 		}
 	}
@@ -517,10 +517,10 @@ type withoutStaticPods struct {
 	node string
 }
 
-func (a withoutStaticPods) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	list, err := a.API.Pods(ctx, q)
+func (wsp withoutStaticPods) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	list, err := wsp.API.Pods(ctx, q)
 	list.Pods = slices.DeleteFunc(slices.Clone(list.Pods), func(p kube.Pod) bool {
-		return p.Node == a.node && p.IsMirror()
+		return p.Node == wsp.node && p.IsMirror()
 	})
 	return list, err
 }
@@ -528,8 +528,8 @@ func (a withoutStaticPods) Pods(ctx context.Context, q kube.PodQuery) (kube.PodL
 // withoutEtcdUnit plays masters that have no etcd.service.
 type withoutEtcdUnit struct{ lifecycle.Runner }
 
-func (r withoutEtcdUnit) Run(ctx context.Context, n lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	out, err := r.Runner.Run(ctx, n, cmd)
+func (u withoutEtcdUnit) Run(ctx context.Context, n lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	out, err := u.Runner.Run(ctx, n, cmd)
 	out.Stdout = []byte(strings.ReplaceAll(string(out.Stdout), "etcd running\n", ""))
 	return out, err
 }
@@ -596,11 +596,11 @@ type withStoppedEtcdUnit struct {
 	node string
 }
 
-func (r withStoppedEtcdUnit) Run(
+func (u withStoppedEtcdUnit) Run(
 	ctx context.Context, n lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
-	out, err := r.Runner.Run(ctx, n, cmd)
-	if n.Name == r.node {
+	out, err := u.Runner.Run(ctx, n, cmd)
+	if n.Name == u.node {
 		out.Stdout = []byte(strings.ReplaceAll(string(out.Stdout), "etcd running\n", "etcd stopped\n"))
 	}
 	return out, err

@@ -47,73 +47,73 @@ func runHostKeyTest(t *testing.T, name, node string, phoneHome bool, f func(*tes
 	})
 }
 
-func (s *hostKeyFixture) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-	certified := n.Name == s.host.Name && s.machine.Generation() <= s.signed
+func (hkf *hostKeyFixture) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	certified := n.Name == hkf.host.Name && hkf.machine.Generation() <= hkf.signed
 	if certified {
-		c.HostKeys = []string{s.machine.PublicHostKey()}
+		c.HostKeys = []string{hkf.machine.PublicHostKey()}
 	}
-	r, err := s.Exec().Run(ctx, n, c)
+	r, err := hkf.Exec().Run(ctx, n, c)
 	r.HostCertified = certified
 	if c.AcceptUnknownHost {
-		require.Empty(s.t, c.Args)
+		require.Empty(hkf.t, c.Args)
 	}
-	isJustLearned := len(c.HostKeys) > 0 && !certified && s.site.HostKeys != ncn.HostKeyAnnounced
+	isJustLearned := len(c.HostKeys) > 0 && !certified && hkf.site.HostKeys != ncn.HostKeyAnnounced
 	if c.AcceptUnknownHost || isJustLearned {
-		require.Equal(s.t, "ncn.inspect", c.Name)
-		if err == nil && s.forge != nil {
-			err = s.forge(&r)
+		require.Equal(hkf.t, "ncn.inspect", c.Name)
+		if err == nil && hkf.forge != nil {
+			err = hkf.forge(&r)
 		}
 	}
 	return r, err
 }
 
-func (s *hostKeyFixture) SetHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
-	s.stored = append(s.stored, keys...)
-	return s.Exec().SetHostKeys(ctx, n, keys)
+func (hkf *hostKeyFixture) SetHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
+	hkf.stored = append(hkf.stored, keys...)
+	return hkf.Exec().SetHostKeys(ctx, n, keys)
 }
 
 func (*hostKeyFixture) JumpHostBootIDs(context.Context) []string { return nil }
 
 // forgeInspectLine makes unknown hosts report a value. The last line with a tag counts.
-func (s *hostKeyFixture) forgeInspectLine(line string) {
-	s.forge = func(r *lifecycle.Result) error {
+func (hkf *hostKeyFixture) forgeInspectLine(line string) {
+	hkf.forge = func(r *lifecycle.Result) error {
 		r.Stdout = append(r.Stdout, line+"\n"...)
 		return nil
 	}
 }
 
 // mismatchKey makes the known key differ from the machine's.
-func (s *hostKeyFixture) mismatchKey() {
-	other := []string{s.Machine("ncn-m001").PublicHostKey()}
-	require.NoError(s.t, s.Exec().SetHostKeys(s.t.Context(),
-		lifecycle.Node{Name: s.host.Name}, other))
+func (hkf *hostKeyFixture) mismatchKey() {
+	other := []string{hkf.Machine("ncn-m001").PublicHostKey()}
+	require.NoError(hkf.t, hkf.Exec().SetHostKeys(hkf.t.Context(),
+		lifecycle.Node{Name: hkf.host.Name}, other))
 }
 
-func (s *hostKeyFixture) beforeStep(step string, f func()) {
-	s.site.Observer = func(e lifecycle.Event) {
+func (hkf *hostKeyFixture) beforeStep(step string, f func()) {
+	hkf.site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventStep && e.Step == step {
 			f()
 		}
 	}
 }
 
-func (s *hostKeyFixture) hostKeyFingerprint() string {
-	key, err := base64.StdEncoding.DecodeString(strings.Fields(s.machine.PublicHostKey())[1])
-	require.NoError(s.t, err)
+func (hkf *hostKeyFixture) hostKeyFingerprint() string {
+	key, err := base64.StdEncoding.DecodeString(strings.Fields(hkf.machine.PublicHostKey())[1])
+	require.NoError(hkf.t, err)
 	sum := sha256.Sum256(key)
 	return "SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
 }
 
-func (s *hostKeyFixture) lastRun() string {
-	runs, err := s.Journal().Find(s.t.Context(), journal.Query{Target: s.host.Name})
-	require.NoError(s.t, err)
+func (hkf *hostKeyFixture) lastRun() string {
+	runs, err := hkf.Journal().Find(hkf.t.Context(), journal.Query{Target: hkf.host.Name})
+	require.NoError(hkf.t, err)
 	return runs[0].Run
 }
 
 // hostKeyStepRemark returns the journal's message for the step host-key of the last run.
-func (s *hostKeyFixture) hostKeyStepRemark() (text string) {
-	records, err := s.Journal().Records(s.t.Context(), s.lastRun())
-	require.NoError(s.t, err)
+func (hkf *hostKeyFixture) hostKeyStepRemark() (text string) {
+	records, err := hkf.Journal().Records(hkf.t.Context(), hkf.lastRun())
+	require.NoError(hkf.t, err)
 	for _, r := range records {
 		if r.Step == "host-key" {
 			text = r.Message
@@ -122,10 +122,10 @@ func (s *hostKeyFixture) hostKeyStepRemark() (text string) {
 	return text
 }
 
-func (s *hostKeyFixture) requireNewKey(old string) {
-	s.t.Helper()
-	require.Equal(s.t, []string{s.machine.PublicHostKey()}, s.stored)
-	require.Equal(s.t, "host key "+s.hostKeyFingerprint()+", was "+old, s.hostKeyStepRemark())
+func (hkf *hostKeyFixture) requireNewKey(old string) {
+	hkf.t.Helper()
+	require.Equal(hkf.t, []string{hkf.machine.PublicHostKey()}, hkf.stored)
+	require.Equal(hkf.t, "host key "+hkf.hostKeyFingerprint()+", was "+old, hkf.hostKeyStepRemark())
 }
 
 func TestRebootWithoutPhoneHome(t *testing.T) {

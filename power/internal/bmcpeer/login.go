@@ -24,53 +24,53 @@ type Check func(name string, c lifecycle.Credential) error
 
 // Load begins an operation by looking up the credential "bmc/<name>", unless it is cached. Errors:
 // Invalid for an error of check, and those of the source.
-func (l *CachedCredential) Load(
+func (cc *CachedCredential) Load(
 	ctx context.Context, source lifecycle.Credentials, bmc power.BMC, check Check,
 ) error {
 	name := "bmc/" + bmc.String()
-	if l.wasCached = l.valid && l.name == name; l.wasCached {
+	if cc.wasCached = cc.valid && cc.name == name; cc.wasCached {
 		return nil
 	}
-	*l = CachedCredential{source: source, check: check, name: name}
-	return lifecycle.Wrap(l.fetchCredential(ctx), bmc.String())
+	*cc = CachedCredential{source: source, check: check, name: name}
+	return lifecycle.Wrap(cc.fetchCredential(ctx), bmc.String())
 }
 
-func (l *CachedCredential) fetchCredential(ctx context.Context) error {
-	c, err := l.source.Credential(ctx, l.name)
+func (cc *CachedCredential) fetchCredential(ctx context.Context) error {
+	c, err := cc.source.Credential(ctx, cc.name)
 	if err != nil {
 		kind := lifecycle.KindOf(err)
 		if kind == lifecycle.Internal || kind == lifecycle.Timeout || kind == lifecycle.Unknown {
 			kind = lifecycle.Unavailable // nothing has been sent to the BMC
 		}
-		return kind.Errorf("get the credential %s: %w", l.name, err)
+		return kind.Errorf("get the credential %s: %w", cc.name, err)
 	}
-	if err := l.check(l.name, c); err != nil {
+	if err := cc.check(cc.name, c); err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
 	}
-	l.Credential, l.valid = c, true
+	cc.Credential, cc.valid = c, true
 	return nil
 }
 
 // MarkAccepted records that the BMC has accepted the credential, which therefore stays cached.
-func (l *CachedCredential) MarkAccepted() { l.valid, l.accepted = true, true }
+func (cc *CachedCredential) MarkAccepted() { cc.valid, cc.accepted = true, true }
 
 // WasAccepted reports whether MarkAccepted was called for this credential since the last
 // RefetchAfterRejection.
-func (l *CachedCredential) WasAccepted() bool { return l.accepted }
+func (cc *CachedCredential) WasAccepted() bool { return cc.accepted }
 
 // Invalidate keeps later operations from using a rejected credential.
-func (l *CachedCredential) Invalidate() { l.valid = false }
+func (cc *CachedCredential) Invalidate() { cc.valid = false }
 
 // RefetchAfterRejection drops a rejected credential, and reports whether the source has a different
 // one. Sending the same credential again could lock the user out. A credential that this operation
 // has already looked up is looked up again only if the source is a cache.
-func (l *CachedCredential) RefetchAfterRejection(ctx context.Context) bool {
-	refused := l.Credential
-	l.accepted = false
-	f, isCache := l.source.(lifecycle.Invalidator)
+func (cc *CachedCredential) RefetchAfterRejection(ctx context.Context) bool {
+	refused := cc.Credential
+	cc.accepted = false
+	f, isCache := cc.source.(lifecycle.Invalidator)
 	if isCache {
-		f.Invalidate(l.name)
+		f.Invalidate(cc.name)
 	}
-	l.valid = (l.wasCached || isCache) && l.fetchCredential(ctx) == nil && l.Credential != refused
-	return l.valid
+	cc.valid = (cc.wasCached || isCache) && cc.fetchCredential(ctx) == nil && cc.Credential != refused
+	return cc.valid
 }

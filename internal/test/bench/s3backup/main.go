@@ -32,8 +32,8 @@ type request struct {
 }
 
 // Credential returns the store's credential.
-func (o request) Credential(context.Context, string) (lifecycle.Credential, error) {
-	return lifecycle.Credential{Username: o.User, Password: lifecycle.NewSecret(o.Secret)}, nil
+func (r request) Credential(context.Context, string) (lifecycle.Credential, error) {
+	return lifecycle.Credential{Username: r.User, Password: lifecycle.NewSecret(r.Secret)}, nil
 }
 
 // result is what standard output gets.

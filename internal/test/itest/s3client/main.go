@@ -27,8 +27,8 @@ type request struct {
 }
 
 // Credential responds for the store.
-func (o request) Credential(context.Context, string) (lifecycle.Credential, error) {
-	return lifecycle.Credential{Username: o.User, Password: lifecycle.NewSecret(o.Password)}, nil
+func (r request) Credential(context.Context, string) (lifecycle.Credential, error) {
+	return lifecycle.Credential{Username: r.User, Password: lifecycle.NewSecret(r.Password)}, nil
 }
 
 func main() {
