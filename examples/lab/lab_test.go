@@ -219,7 +219,7 @@ func (w wireLog) checkOrder(t *testing.T) {
 
 // checkKubernetes checks that the node was cordoned, its pods evicted, and then, while it was off,
 // its Node deleted; the new Node is like it.
-func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Cluster) {
+func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, cluster *fakes.Cluster) {
 	seen := func(what string) func(lab.Event) bool {
 		return func(e lab.Event) bool { return e.Source == lab.Kubernetes && e.What == what }
 	}
@@ -246,7 +246,7 @@ func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Clust
 	require.Contains(t, string(w.events[restored].HTTP.Body), "cps-pm-node")
 	require.Equal(t, 1, w.countEvents(seen("delete nodes")))
 
-	is, ok := world.Kubernetes().Node(w.node.Name)
+	is, ok := cluster.Kubernetes().Node(w.node.Name)
 	require.True(t, ok)
 	require.NotEqual(t, was.UID, is.UID)
 	require.Equal(t, was.Labels, is.Labels)

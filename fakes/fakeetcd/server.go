@@ -51,16 +51,16 @@ type memberServer struct {
 }
 
 // Serve listens on loopback, with a port for each master.
-func Serve(world *fakes.Cluster) (*Server, error) { return startServers(world, "http://") }
+func Serve(cluster *fakes.Cluster) (*Server, error) { return startServers(cluster, "http://") }
 
 // ServeTLS is [Serve] over TLS. The members of a real cluster require a client certificate.
-func ServeTLS(world *fakes.Cluster, config *tls.Config) (*Server, error) {
-	return startServers(world, "https://", grpc.Creds(credentials.NewTLS(config)))
+func ServeTLS(cluster *fakes.Cluster, config *tls.Config) (*Server, error) {
+	return startServers(cluster, "https://", grpc.Creds(credentials.NewTLS(config)))
 }
 
-func startServers(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption) (*Server, error) {
-	s := &Server{cluster: world.Etcd()}
-	nodes, err := world.Nodes(context.Background())
+func startServers(cluster *fakes.Cluster, scheme string, opts ...grpc.ServerOption) (*Server, error) {
+	s := &Server{cluster: cluster.Etcd()}
+	nodes, err := cluster.Nodes(context.Background())
 	if err != nil {
 		return nil, err
 	}

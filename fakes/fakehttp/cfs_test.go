@@ -146,8 +146,8 @@ func TestCFSBodies(t *testing.T) {
 }
 
 func ExampleNew_configuration() {
-	world := fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16})
-	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: world}))
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16})
+	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
 	defer server.Close()
 
 	cfs := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CFS

@@ -165,8 +165,8 @@ func TestCPSBodies(t *testing.T) {
 }
 
 func ExampleNew_projection() {
-	world := fakes.New(fakes.Layout{Workers: 2})
-	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: world}))
+	cluster := fakes.New(fakes.Layout{Workers: 2})
+	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
 	defer server.Close()
 
 	cps := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CPS

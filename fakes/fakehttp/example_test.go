@@ -11,9 +11,9 @@ import (
 )
 
 func ExampleNew() {
-	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+	cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 	server := httptest.NewServer(fakehttp.New(fakehttp.Config{
-		Cluster: world,
+		Cluster: cluster,
 		OnEvent: func(e fakehttp.Event) { fmt.Println(e.Method, e.Path, e.Status) },
 	}))
 	defer server.Close()

@@ -14,10 +14,10 @@ import (
 )
 
 func ExampleNew() {
-	world := fakes.New(fakes.Layout{Masters: 1, Workers: 2})
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 2})
 	token := lifecycle.NewSecret("s3cr3t")
 	api := fakekube.New(fakekube.Config{
-		Cluster: world,
+		Cluster: cluster,
 		Token:   token,
 		OnEvent: func(e fakekube.Event) { fmt.Println(e.Verb, e.Resource, e.Status) },
 	})

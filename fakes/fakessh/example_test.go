@@ -25,14 +25,14 @@ func ExampleServe() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	world := fakes.New(fakes.Layout{Storage: 1})
-	server, err := fakessh.Serve(fakessh.Config{Cluster: world, AuthorizedKeys: []ssh.PublicKey{us.PublicKey()}})
+	cluster := fakes.New(fakes.Layout{Storage: 1})
+	server, err := fakessh.Serve(fakessh.Config{Cluster: cluster, AuthorizedKeys: []ssh.PublicKey{us.PublicKey()}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = server.Close() }()
 
-	host, err := ssh.NewPublicKey(world.Machine("ncn-s001").HostKey().Public())
+	host, err := ssh.NewPublicKey(cluster.Machine("ncn-s001").HostKey().Public())
 	if err != nil {
 		log.Fatal(err)
 	}

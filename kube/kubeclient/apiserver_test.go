@@ -78,7 +78,7 @@ func (s *apiServer) newClient(t *testing.T) kube.API {
 
 func newTestCluster(t *testing.T, layout fakes.Layout) (*fakes.Cluster, *apiServer, kube.API) {
 	t.Helper()
-	world := fakes.NewCluster(t, layout)
-	s := startAPIServer(t, fakekube.Config{Cluster: world})
-	return world, s, s.newClient(t)
+	cluster := fakes.NewCluster(t, layout)
+	s := startAPIServer(t, fakekube.Config{Cluster: cluster})
+	return cluster, s, s.newClient(t)
 }

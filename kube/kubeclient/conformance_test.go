@@ -27,9 +27,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func runConformanceSuite(t *testing.T, world *fakes.Cluster, c kube.API, object kube.ObjectQuery) {
+func runConformanceSuite(t *testing.T, cluster *fakes.Cluster, c kube.API, object kube.ObjectQuery) {
 	t.Helper()
-	k := world.Kubernetes()
+	k := cluster.Kubernetes()
 	kubetest.Run(t, kubetest.Harness{
 		API: c, Node: "ncn-w001", Object: object, Compact: k.CompactWatchHistory,
 		AddPod:    func(_ context.Context, p kube.Pod) error { k.AddPod(p); return nil },
@@ -39,8 +39,8 @@ func runConformanceSuite(t *testing.T, world *fakes.Cluster, c kube.API, object 
 
 func TestConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-		runConformanceSuite(t, world, c, kube.ObjectQuery{
+		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		runConformanceSuite(t, cluster, c, kube.ObjectQuery{
 			Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
 		})
 	})
@@ -77,9 +77,9 @@ func TestClusterRole(t *testing.T) {
 		granted, ofRecord := rolePermissions(t, 0), rolePermissions(t, 2)
 		var mu sync.Mutex
 		used, lacking := map[string]bool{}, map[string]bool{}
-		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 		s := startAPIServer(t,
-			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
+			fakekube.Config{Cluster: cluster, Allow: func(verb, group, resource, subresource, namespace string) bool {
 				if subresource != "" {
 					resource += "/" + subresource
 				}
@@ -100,18 +100,18 @@ func TestClusterRole(t *testing.T) {
 			}})
 		c := s.newClient(t)
 
-		runConformanceSuite(t, world, c, kube.ObjectQuery{})
-		runRebuildChecks(t, world, c)
-		site := world.Site()
+		runConformanceSuite(t, cluster, c, kube.ObjectQuery{})
+		runRebuildChecks(t, cluster, c)
+		site := cluster.Site()
 		site.Kube = c
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
-		readNodeState(t, world, c)
+		readNodeState(t, cluster, c)
 		require.NoError(t, workload.Check(t.Context(), c, "ncn-w001", []workload.Workload{
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "DaemonSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "StatefulSet", Name: "a", Ready: 1},
 		}, new(workload.Stability)))
-		drainAndRemoveNode(t, world, c)
+		drainAndRemoveNode(t, cluster, c)
 
 		mu.Lock()
 		defer mu.Unlock()
@@ -126,17 +126,17 @@ func TestClusterRole(t *testing.T) {
 }
 
 // runRebuildChecks makes the reads of the checks before a rebuild.
-func runRebuildChecks(t *testing.T, world *fakes.Cluster, c kube.API) {
+func runRebuildChecks(t *testing.T, cluster *fakes.Cluster, c kube.API) {
 	t.Helper()
 	ctx := t.Context()
-	site := world.Site()
+	site := cluster.Site()
 	site.Kube = c
 	require.NoError(t, ncn.PreRebuild(ctx, site.Host("ncn-w001"), ncn.Worker))
 	_, err := c.Nodes(ctx)
 	require.NoError(t, err)
-	require.NoError(t, world.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "v1",
+	require.NoError(t, cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "v1",
 		"kind": "PersistentVolume", "metadata": {"name": "a"}, "spec": {"csi": {"driver": "driver.longhorn.io"}}}`)}))
-	require.NoError(t, world.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "longhorn.io/v1beta2",
+	require.NoError(t, cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "longhorn.io/v1beta2",
 		"kind": "Replica", "metadata": {"namespace": "longhorn-system", "name": "a"}}`)}))
 	spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w003"}}
 	preview, _ := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, spec, job.SkipSteps())
@@ -145,9 +145,9 @@ func runRebuildChecks(t *testing.T, world *fakes.Cluster, c kube.API) {
 
 // drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is
 // therefore deleted.
-func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c kube.API) {
+func drainAndRemoveNode(t *testing.T, cluster *fakes.Cluster, c kube.API) {
 	t.Helper()
-	ctx, k := t.Context(), world.Kubernetes()
+	ctx, k := t.Context(), cluster.Kubernetes()
 	k.AddWorkload(newWorkload("web", 2, "ncn-w002", "ncn-w003"))
 	k.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
@@ -165,17 +165,17 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c kube.API) {
 			EmptyDir: true, Default: kube.Rule{Action: kube.Skip},
 			Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "a test"}},
 		})))
-	require.Empty(t, podsToEvict(world, "ncn-w002", "default"))
+	require.Empty(t, podsToEvict(cluster, "ncn-w002", "default"))
 	off := func(context.Context) (bool, error) { return true, nil }
 	require.NoError(t, kube.RemoveNode(ctx, c, m, kube.WithPowerOffCheck(off)))
 	_, err = c.Node(ctx, "ncn-w002")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
-func readNodeState(t *testing.T, world *fakes.Cluster, c kube.API) {
+func readNodeState(t *testing.T, cluster *fakes.Cluster, c kube.API) {
 	t.Helper()
 	want := []string{"kubernetes.io/csi/rbd^1"}
-	world.Kubernetes().ChangeNode("ncn-w001", func(n *kube.Node) { n.Volumes = want })
+	cluster.Kubernetes().ChangeNode("ncn-w001", func(n *kube.Node) { n.Volumes = want })
 	volumes, err := kube.AttachedVolumes(t.Context(), c, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, want, volumes)
@@ -189,9 +189,9 @@ func TestNamespacedRoles(t *testing.T) {
 		everywhere := rolePermissions(t, 0)
 		local := map[string][]string{"services": rolePermissions(t, 1), "kube-system": rolePermissions(t, 2)}
 		require.Equal(t, []string{"create /configmaps", "update /configmaps"}, local["kube-system"])
-		world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
 		c := startAPIServer(t,
-			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
+			fakekube.Config{Cluster: cluster, Allow: func(verb, group, resource, subresource, namespace string) bool {
 				if subresource != "" {
 					resource += "/" + subresource
 				}
@@ -205,12 +205,12 @@ func TestNamespacedRoles(t *testing.T) {
 		}
 		for range 2 { // the second switchover replaces the key of the first
 			from := leaderNode()
-			site := world.Site()
+			site := cluster.Site()
 			site.Kube = c
 			require.NoError(t, ncn.Reboot(t.Context(), site.Host(from)))
 			require.NotEqual(t, from, leaderNode())
 		}
-		requests := slices.DeleteFunc(world.Calls(), func(c fakes.Call) bool {
+		requests := slices.DeleteFunc(cluster.Calls(), func(c fakes.Call) bool {
 			return c.Op != fakes.KubeCreateObject || !strings.HasPrefix(c.Detail, "services/")
 		})
 		require.Len(t, requests, 2)
@@ -230,9 +230,9 @@ func TestProbeNeedsItsRole(t *testing.T) {
 					r := formatPermission(verb, group, path.Join(resource, subresource))
 					return slices.Contains(everywhere, r) || slices.Contains(local[namespace], r)
 				}
-				world := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 1, Workers: 2})
-				site := world.Site()
-				site.Kube = startAPIServer(t, fakekube.Config{Cluster: world, Allow: allow}).newClient(t)
+				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 1, Workers: 2})
+				site := cluster.Site()
+				site.Kube = startAPIServer(t, fakekube.Config{Cluster: cluster, Allow: allow}).newClient(t)
 				spec := ncn.Spec{Checks: []ncn.Use{{Name: "new-pods"}}}
 
 				permission := ncn.CheckProbePermissions(t.Context(), site.Host("worker1"))
@@ -240,7 +240,7 @@ func TestProbeNeedsItsRole(t *testing.T) {
 
 				isCreation := func(c fakes.Call) bool { return c.Op == fakes.KubeCreatePod }
 				require.Equal(t, isBound, permission == nil, "%v", permission)
-				require.Equal(t, isBound, slices.ContainsFunc(world.Calls(), isCreation))
+				require.Equal(t, isBound, slices.ContainsFunc(cluster.Calls(), isCreation))
 			})
 		})
 	}

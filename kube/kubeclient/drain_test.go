@@ -47,8 +47,8 @@ func repeatString(s string, n int) []string {
 	return all
 }
 
-func podsOnNode(world *fakes.Cluster, node string) (pods []kube.Pod) {
-	for _, p := range world.Kubernetes().Pods() {
+func podsOnNode(cluster *fakes.Cluster, node string) (pods []kube.Pod) {
+	for _, p := range cluster.Kubernetes().Pods() {
 		if p.Node == node {
 			pods = append(pods, p)
 		}
@@ -57,8 +57,8 @@ func podsOnNode(world *fakes.Cluster, node string) (pods []kube.Pod) {
 }
 
 // podsToEvict returns the pods that a drain has to move.
-func podsToEvict(world *fakes.Cluster, node, namespace string) (pods []kube.Pod) {
-	for _, p := range podsOnNode(world, node) {
+func podsToEvict(cluster *fakes.Cluster, node, namespace string) (pods []kube.Pod) {
+	for _, p := range podsOnNode(cluster, node) {
 		if p.Namespace == namespace {
 			pods = append(pods, p)
 		}
@@ -68,18 +68,18 @@ func podsToEvict(world *fakes.Cluster, node, namespace string) (pods []kube.Pod)
 
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-		world.Kubernetes().AddWorkload(newWorkload("web", 30, repeatString("ncn-w001", 30)...))
-		require.Len(t, podsToEvict(world, "ncn-w001", "default"), 30)
+		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		cluster.Kubernetes().AddWorkload(newWorkload("web", 30, repeatString("ncn-w001", 30)...))
+		require.Len(t, podsToEvict(cluster, "ncn-w001", "default"), 30)
 		p, err := kube.PredictDrain(t.Context(), c, "ncn-w001", testPodsPolicy)
 		require.NoError(t, err)
 		require.Empty(t, p.BlockedPods())
 		require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
-		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
-		n, _ := world.Kubernetes().Node("ncn-w001")
+		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
+		n, _ := cluster.Kubernetes().Node("ncn-w001")
 		require.True(t, n.Unschedulable)
 		require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w001"))
-		n, _ = world.Kubernetes().Node("ncn-w001")
+		n, _ = cluster.Kubernetes().Node("ncn-w001")
 		require.False(t, n.Unschedulable)
 	})
 }
@@ -119,9 +119,9 @@ func TestDrainBlocked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var told progressRecorder
-				world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-				c := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: told.recordRequest}).newClient(t)
-				k := world.Kubernetes()
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+				c := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: told.recordRequest}).newClient(t)
+				k := cluster.Kubernetes()
 				k.AddWorkload(newWorkload("web", 2, "ncn-w001", "ncn-w002"))
 				for _, b := range budgets {
 					b.Selector = &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
@@ -135,7 +135,7 @@ func TestDrainBlocked(t *testing.T) {
 					kube.WithPollInterval(poll), kube.WithProgress(told.recordProgress))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, deadline, time.Since(began))
-				pod := podsToEvict(world, "ncn-w001", "default")[0]
+				pod := podsToEvict(cluster, "ncn-w001", "default")[0]
 				require.ErrorContains(t, err, pod.Name)
 				for _, b := range budgets {
 					require.ErrorContains(t, err, b.Name)
@@ -159,15 +159,15 @@ func TestDrainOverARestart(t *testing.T) {
 		var seen requestCounter
 		var once sync.Once
 		kill := make(chan struct{})
-		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 50 * time.Millisecond})
-		s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: func(e fakekube.Event) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 50 * time.Millisecond})
+		s := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: func(e fakekube.Event) {
 			seen.countRequest(e)
 			if e.Resource == "pods/eviction" && seen.evictions.Load() >= middle {
 				once.Do(func() { close(kill) })
 			}
 		}})
 		c := twoAtATime{s.newClient(t), kube.NewEvictionLimiter(2)}
-		world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
+		cluster.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
 		drained := make(chan error, 1)
 		go func() {
 			drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
@@ -175,11 +175,11 @@ func TestDrainOverARestart(t *testing.T) {
 		}()
 		<-kill
 		s.killConnections()
-		require.NotEmpty(t, podsToEvict(world, "ncn-w001", "default"), "it was killed in the middle")
+		require.NotEmpty(t, podsToEvict(cluster, "ncn-w001", "default"), "it was killed in the middle")
 		time.Sleep(300 * time.Millisecond) // it is down for a while
 		s.startListening()
 		require.NoError(t, <-drained)
-		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 		require.GreaterOrEqual(t, seen.watches.Load(), int32(2), "the watch continued with the new server")
 	})
 }
@@ -187,7 +187,7 @@ func TestDrainOverARestart(t *testing.T) {
 // A watch that a restart has cut is Unavailable, and a new watch continues at the same version.
 func TestWatchOverARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		world, s, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 1})
+		cluster, s, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 1})
 		q := kube.PodQuery{Namespace: "default"}
 		l, err := c.Pods(t.Context(), q)
 		require.NoError(t, err)
@@ -205,11 +205,11 @@ func TestWatchOverARestart(t *testing.T) {
 			}
 			return errors.New("enough")
 		}
-		world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
+		cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
 		require.ErrorIs(t, c.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
 		require.ErrorIs(t, c.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
 		s.startListening()
-		world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "b"}, Node: "ncn-w001"})
+		cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "b"}, Node: "ncn-w001"})
 		require.EqualError(t, c.WatchPods(t.Context(), q, last, on), "enough")
 		require.Equal(t, []string{"a", "b"}, seen)
 	})
@@ -218,8 +218,8 @@ func TestWatchOverARestart(t *testing.T) {
 // When the Node is deleted, the drain continues until its pods are gone.
 func TestDrainOfADeletedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-		k := world.Kubernetes()
+		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		k := cluster.Kubernetes()
 		w := newWorkload("web", 5, repeatString("ncn-w001", 5)...)
 		w.StopTime = time.Second
 		k.AddWorkload(w)
@@ -232,26 +232,26 @@ func TestDrainOfADeletedNode(t *testing.T) {
 				}
 			}))
 		require.NoError(t, err)
-		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 	})
 }
 
 // A pod with a finalizer is named as a blocker; the other pods are gone.
 func TestDrainHeldByAFinalizer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-		k := world.Kubernetes()
+		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		k := cluster.Kubernetes()
 		w := newWorkload("web", 3, repeatString("ncn-w001", 3)...)
 		w.Grace = time.Second
 		k.AddWorkload(w)
-		stuck := podsToEvict(world, "ncn-w001", "default")[0]
+		stuck := podsToEvict(cluster, "ncn-w001", "default")[0]
 		k.SetFinalizers(stuck.Ref(), "example.com/hold")
 		err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy,
 			kube.WithPollInterval(100*time.Millisecond))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, stuck.Name)
 		require.ErrorContains(t, err, "the pod is terminating")
-		left := podsToEvict(world, "ncn-w001", "default")
+		left := podsToEvict(cluster, "ncn-w001", "default")
 		require.Len(t, left, 1)
 		require.Equal(t, stuck.UID, left[0].UID)
 		k.SetFinalizers(stuck.Ref())
@@ -280,14 +280,14 @@ func (c *requestCounter) countRequest(e fakekube.Event) {
 func TestDrainOf500Pods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen requestCounter
-		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
-		s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: seen.countRequest})
-		world.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
+		s := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: seen.countRequest})
+		cluster.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
 		require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute),
 			testPodsPolicy))
 		t.Logf("500 pods: %d evictions, %d lists, %d watches, %d other calls",
 			seen.evictions.Load(), seen.lists.Load(), seen.watches.Load(), seen.others.Load())
-		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 		require.EqualValues(t, 500, seen.evictions.Load())
 		require.LessOrEqual(t, seen.lists.Load()+seen.watches.Load()+seen.others.Load(), int32(10))
 	})
@@ -303,13 +303,13 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 			nodes = 50
 		}
 		var peak peakUsage
-		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: nodes})
-		c := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: peak.measure}).newClient(t)
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: nodes})
+		c := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: peak.measure}).newClient(t)
 		var names []string
 		for i := range nodes {
 			names = append(names, fmt.Sprintf("ncn-w%03d", i+1))
 			for j := range 3 {
-				world.Kubernetes().AddPod(kube.Pod{Node: names[i], Meta: kube.Meta{
+				cluster.Kubernetes().AddPod(kube.Pod{Node: names[i], Meta: kube.Meta{
 					Name: fmt.Sprintf("web-%d-%d", i, j),
 					Owners: []kube.Owner{
 						{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "r", Controller: true},
@@ -374,9 +374,9 @@ func TestWebhookRefusesEviction(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				world := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-				world.Kubernetes().AddWorkload(newWorkload("db", 1, "ncn-w001"))
-				api := fakekube.New(fakekube.Config{Cluster: world, Token: lifecycle.NewSecret("t0k3n")})
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+				cluster.Kubernetes().AddWorkload(newWorkload("db", 1, "ncn-w001"))
+				api := fakekube.New(fakekube.Config{Cluster: cluster, Token: lifecycle.NewSecret("t0k3n")})
 				defer api.Close()
 				var tries atomic.Int32
 				var named atomic.Bool
@@ -403,7 +403,7 @@ func TestWebhookRefusesEviction(t *testing.T) {
 						}
 					})))
 				require.Greater(t, tries.Load(), int32(5))
-				require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
+				require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 			})
 		})
 	}

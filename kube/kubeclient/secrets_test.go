@@ -17,17 +17,17 @@ func TestSecretCredentials(t *testing.T) {
 	for _, r := range append(rolePermissions(t, 0), rolePermissions(t, 1)...) {
 		require.NotContains(t, r, "secrets")
 	}
-	world := fakes.NewCluster(t, fakes.Layout{Masters: 1})
+	cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1})
 	put := func(namespace, password string) {
 		t.Helper()
-		require.NoError(t, world.Kubernetes().SetObject(
+		require.NoError(t, cluster.Kubernetes().SetObject(
 			kube.Object{JSON: []byte(`{"apiVersion":"v1","kind":"Secret","type":"Opaque",` +
 				`"metadata":{"name":"login","namespace":"` + namespace +
 				`"},"data":{"username":"cm9vdA==","password":"` +
 				password + `"}}`)}))
 	}
 	s := startAPIServer(t,
-		fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
+		fakekube.Config{Cluster: cluster, Allow: func(verb, group, resource, subresource, namespace string) bool {
 			return verb == "get" && group == "" && resource == "secrets" && subresource == "" && namespace == "default"
 		}})
 	creds := kube.NewSecretCredentials(s.newClient(t), map[string]kube.SecretRef{

@@ -16,15 +16,15 @@ import (
 )
 
 func ExampleNewLocks() {
-	world := fakes.New(fakes.Layout{Workers: 1})
-	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: world}))
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
 	defer gw.Close()
 	locks := csm.NewLocks(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	bmc := power.BMC{Name: "x3000c0s1b0", Host: "ncn-w001-mgmt"}
 
 	lock, err := locks.LookupLock(context.Background(), bmc)
 	fmt.Println(lock, err)
-	world.LockBMC("ncn-w001", "alice", "firmware update") // cray hsm locks lock create --component-ids x3000c0s1b0
+	cluster.LockBMC("ncn-w001", "alice", "firmware update") // cray hsm locks lock create --component-ids x3000c0s1b0
 	lock, err = locks.LookupLock(context.Background(), bmc)
 	fmt.Println(lock, err)
 	fmt.Println(lock.Remedy)

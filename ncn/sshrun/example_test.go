@@ -27,8 +27,8 @@ func ExampleRunner_Run() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	world := fakes.New(fakes.Layout{Workers: 1})
-	server, err := fakessh.Serve(fakessh.Config{Cluster: world, AuthorizedKeys: []ssh.PublicKey{us.PublicKey()}})
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	server, err := fakessh.Serve(fakessh.Config{Cluster: cluster, AuthorizedKeys: []ssh.PublicKey{us.PublicKey()}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func ExampleRunner_Run() {
 	_, err = exec.Run(ctx, node, greet)
 	fmt.Println("before its key is known:", lifecycle.KindOf(err))
 
-	if err := exec.SetHostKeys(ctx, node, []string{world.Machine("ncn-w001").PublicHostKey()}); err != nil {
+	if err := exec.SetHostKeys(ctx, node, []string{cluster.Machine("ncn-w001").PublicHostKey()}); err != nil {
 		log.Fatal(err)
 	}
 	result, err := exec.Run(ctx, node, greet)

@@ -38,21 +38,21 @@ func tokenIsScope(r *http.Request) (api.Caller, error) {
 }
 
 func newEmbeddedServer(t *testing.T, layout fakes.Layout, actions ...ncn.Action) embeddedServer {
-	world := fakes.NewCluster(t, layout)
-	site := world.Site()
+	cluster := fakes.NewCluster(t, layout)
+	site := cluster.Site()
 	site.Actions = actions
-	return embedServer(t, world, site)
+	return embedServer(t, cluster, site)
 }
 
-func embedServer(t *testing.T, world *fakes.Cluster, site *ncn.Site) embeddedServer {
+func embedServer(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) embeddedServer {
 	workflows := map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
 	jobs := job.New(site.Journal, ncn.Kind(site),
 		maintenance.Kind(maintenance.Config{Site: site, Workflows: workflows}),
-		crus.Kind(crus.Session{Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm()}))
+		crus.Kind(crus.Session{Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()}))
 	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: tokenIsScope, BasePath: "/lifecycle/"})
 	mux := http.NewServeMux()
 	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", checkAgainstOpenAPI(t, s.Handler())))
-	return embeddedServer{s, world, mux}
+	return embeddedServer{s, cluster, mux}
 }
 
 func (e embeddedServer) sendRequest(scope, method, path, body string) *httptest.ResponseRecorder {

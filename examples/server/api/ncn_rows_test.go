@@ -53,18 +53,18 @@ func (sf *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 	if c, ok := sf.changes[key]; ok {
 		return c
 	}
-	ctx, world := context.Background(), sf.lab.Cluster()
+	ctx, cluster := context.Background(), sf.lab.Cluster()
 	runs, _ := sf.site.Journal.Find(ctx, journal.Query{})
-	calls, events := len(world.Calls()), len(sf.readWireEvents())
+	calls, events := len(cluster.Calls()), len(sf.readWireEvents())
 	c := nodeChange{
-		before: world.DescribeNodeState(host),
+		before: cluster.DescribeNodeState(host),
 		was:    sf.findNode(host),
 		steps:  map[string]lifecycle.Outcome{},
 	}
 	operation, path, _ := strings.Cut(name, " ")
 	c.reply = sf.sendRequest(sf.admin, operation, strings.ReplaceAll(path, "{hostname}", host), body)
-	c.after, c.is, c.wire = world.DescribeNodeState(host), sf.findNode(host), sf.readWireEvents()[events:]
-	for _, call := range world.Calls()[calls:] {
+	c.after, c.is, c.wire = cluster.DescribeNodeState(host), sf.findNode(host), sf.readWireEvents()[events:]
+	for _, call := range cluster.Calls()[calls:] {
 		if call.Host == host {
 			c.calls = append(c.calls, call)
 		}
@@ -305,9 +305,9 @@ func ncnRows() map[string]rowCheck {
 	}
 	armed := func(t require.TestingT, _ *serverFixture, c nodeChange) { require.True(t, c.is.Armed && !c.was.Armed) }
 	disarmed := func(t require.TestingT, r *serverFixture, _ nodeChange) { // the reboot has disarmed the node already
-		world := r.lab.Cluster()
-		world.AllowArmed(worker)
-		require.NoError(t, bss.ArmDiskWipe(context.Background(), r.site.CSM.BSS, world.Machine(worker).XName()))
+		cluster := r.lab.Cluster()
+		cluster.AllowArmed(worker)
+		require.NoError(t, bss.ArmDiskWipe(context.Background(), r.site.CSM.BSS, cluster.Machine(worker).XName()))
 		require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/"+worker+"/post-rebuild", "").code)
 		require.False(t, r.findNode(worker).Armed)
 	}
@@ -331,10 +331,14 @@ func ncnRows() map[string]rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
 			status := r.waitForJob(t, r.sendRequest(r.admin, "POST", "/ncn/"+kind+"/post-upgrade", ""))
 			require.Equal(t, lifecycle.StateDone, status.State, status.Message)
-			world := r.lab.Cluster()
+			cluster := r.lab.Cluster()
 			if kind == "storage" {
-				require.Equal(t, []string{"node-exporter", "alertmanager"}, fakeaccess.ClusterOf(world).CephServices())
-				e, err := r.site.CSM.BSS.Get(context.Background(), world.Machine(storage).XName())
+				require.Equal(
+					t,
+					[]string{"node-exporter", "alertmanager"},
+					fakeaccess.ClusterOf(cluster).CephServices(),
+				)
+				e, err := r.site.CSM.BSS.Get(context.Background(), cluster.Machine(storage).XName())
 				require.NoError(t, err)
 				commands, _ := bss.GetUserData(e, "runcmd")
 				require.Contains(t, commands, "/srv/cray/scripts/common/pre-load-images.sh")
@@ -343,7 +347,7 @@ func ncnRows() map[string]rowCheck {
 			for _, script := range []string{
 				"apply-networking-manifests.sh", "apply-coredns-pod-affinity.sh", "upgrade_control_plane.sh",
 			} {
-				_, err := world.Machine(first).ReadFile("/var/log/csm/" + script)
+				_, err := cluster.Machine(first).ReadFile("/var/log/csm/" + script)
 				require.NoError(t, err)
 			}
 		}

@@ -70,11 +70,11 @@ func flashKind() job.Kind {
 }
 
 func setUp(t *testing.T) (*fakes.Cluster, *job.Service, *metrics.Collector) {
-	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-	site := world.Site()
+	cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+	site := cluster.Site()
 	jobs := job.New(site.Journal, ncn.Kind(site), flashKind())
 	c := metrics.New(site, jobs, nil)
-	return world, jobs.With(lifecycle.WithObserver(c.Observe)), c
+	return cluster, jobs.With(lifecycle.WithObserver(c.Observe)), c
 }
 
 func TestJobsAndStepsAreCounted(t *testing.T) {
@@ -120,14 +120,14 @@ func TestRunNeedsAttentionUntilItsNodeIsWorkedOnAgain(t *testing.T) {
 
 func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		world, jobs, c := setUp(t)
-		world.AllowArmed("ncn-w001")
+		cluster, jobs, c := setUp(t)
+		cluster.AllowArmed("ncn-w001")
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpDrain, ncn.OpWipe} {
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}))
 		}
 		require.InDelta(t, 1, scrapeMetrics(t, c)["nodes_armed"], 0)
 
-		world.Hang(fakes.Match{Op: fakes.BSSGet})
+		cluster.Hang(fakes.Match{Op: fakes.BSSGet})
 		require.InDelta(t, 1, scrapeMetrics(t, c)["nodes_armed"], 0, "a second scrape at once asks nobody")
 		time.Sleep(time.Minute)
 		values := scrapeMetrics(t, c)
@@ -162,10 +162,10 @@ func TestLockNamesItsJobAndItsPendingItems(t *testing.T) {
 func TestWaitOfADeferredNodeIsMeasuredAcrossJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const gauge = "timer_wait_start_time_seconds ncn-w001 nightly"
-		world, _, c := setUp(t)
-		timer := ncn.Timer{Site: world.Site(), Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}}
-		require.NoError(t, world.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
-		world.Kubernetes().Cordon("ncn-w001", "ops")
+		cluster, _, c := setUp(t)
+		timer := ncn.Timer{Site: cluster.Site(), Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}}
+		require.NoError(t, cluster.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
+		cluster.Kubernetes().Cordon("ncn-w001", "ops")
 		began := time.Now()
 		for range 2 {
 			_, err := timer.Run(t.Context())
@@ -173,7 +173,7 @@ func TestWaitOfADeferredNodeIsMeasuredAcrossJobs(t *testing.T) {
 			require.InDelta(t, began.Unix(), scrapeMetrics(t, c)[gauge], 60)
 			time.Sleep(time.Hour)
 		}
-		world.Kubernetes().Uncordon("ncn-w001")
+		cluster.Kubernetes().Uncordon("ncn-w001")
 		_, err := timer.Run(t.Context())
 		require.NoError(t, err)
 		require.NotContains(t, scrapeMetrics(t, c), gauge)
