@@ -60,7 +60,7 @@ linters:
             - github.com/klauspost/compress/zstd # the format of a backup, not a transport
             - go.yaml.in/yaml/v3 # the format of a static pod
         no-testing:
-          files: ["!**/*_test.go", "!**/internal/test/sim/*.go", "!**/internal/test/rig/*.go", "!**/internal/test/sample/*.go"]
+          files: ["!**/*_test.go", "!**/internal/test/sim/*.go", "!**/internal/test/rig/*.go", "!**/internal/test/level/*.go"]
           deny:
             - pkg: testing
               desc: non-test code must not link the testing package
@@ -103,7 +103,7 @@ linters:
         linters: [forbidigo, noctx, revive, thelper, bodyclose, errcheck, gocritic]
       - path: (powertest|installertest|bsstest|backuptest|etcdtest|journaltest|bootsrvtest)/
         linters: [errorlint, errcheck]
-      - path: examples/|internal/test/sample/
+      - path: examples/|internal/test/level/
         linters: [forbidigo]
 formatters:
   enable: [goimports, golines]

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // discardStore counts and discards the data, and samples memory use meanwhile.
@@ -65,10 +66,9 @@ func (p *memoryPeak) peakMiB(t *testing.T) int64 {
 
 // The memory of a backup is limited to its windows and buffers, whatever its size.
 func TestCreateGiB(t *testing.T) {
-	if testing.Short() {
-		t.Skip("streams up to 1 GiB")
-	}
-	const size = largeFileSize
+	level.SkipIfQuick(t, "streams up to 1 GiB")
+
+	size := level.Size[int64](256<<20, 1<<30, 1<<30)
 	store := &discardStore{Store: newMemoryStore(), peak: newMemoryPeak()}
 	m, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
 		return nil, writeLarge(w, "large", size, sparseReader{rand.NewChaCha8([32]byte{1})})
@@ -76,7 +76,7 @@ func TestCreateGiB(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, size, m.Entries[0].Size)
 	require.Equal(t, store.n, m.ArchiveBytes)
-	require.Greater(t, store.n, int64(size)/32, "it did come through")
+	require.Greater(t, store.n, size/32, "it did come through")
 	mib := store.peak.peakMiB(t)
 	t.Logf("%d MiB, peak of %d MiB", size>>20, mib)
 	require.Less(t, mib, int64(64))

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // I4: every changed or missing byte of a backup is detected.
@@ -238,9 +239,8 @@ func currentHeapBytes() uint64 {
 }
 
 func TestBoundedMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("streams up to 1 GiB")
-	}
+	level.SkipIfQuick(t, "streams up to 1 GiB")
+
 	const size = 128 << 20
 	var peak uint64
 	store := heapSamplingStore{dirstore.New(dirstore.Config{Dir: t.TempDir()}), &peak}

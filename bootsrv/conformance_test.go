@@ -23,6 +23,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // endpointCase is a request to an endpoint, with the minimum that its response must contain.
@@ -262,7 +263,7 @@ func TestConformance(t *testing.T) {
 			return requestOverTLS(t, l, e)
 		},
 	}
-	if curl, err := exec.LookPath("curl"); err == nil && !testing.Short() {
+	if curl, err := exec.LookPath("curl"); err == nil && !level.IsQuick() {
 		ca := filepath.Join(t.TempDir(), "ca.pem")
 		require.NoError(t, os.WriteFile(ca,
 			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.tls.Certificate().Raw}), 0o600))

@@ -25,6 +25,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // canaryText is in files that must never be served, and in no others.
@@ -606,9 +607,8 @@ func TestHostileClientLimit(t *testing.T) {
 // TestHostileGuessing guesses the password from one address, from many addresses, and from forged
 // addresses.
 func TestHostileGuessing(t *testing.T) {
-	if testing.Short() {
-		t.Skip("sends thousands of requests")
-	}
+	level.SkipIfQuick(t, "sends thousands of requests")
+
 	for _, tt := range []struct {
 		name    string
 		trusted bool

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/bootsrvtest"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 func TestIndexConformance(t *testing.T) {
@@ -249,9 +250,8 @@ func TestIndexLooksUpWithoutAllocation(t *testing.T) {
 
 // 100,000 nodes with all kinds of keys, and what the index adds to them.
 func TestIndexMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("indexes a large inventory")
-	}
+	level.SkipIfQuick(t, "indexes a large inventory")
+
 	heap := func() int64 {
 		runtime.GC()
 		var m runtime.MemStats

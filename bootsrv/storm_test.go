@@ -19,13 +19,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // stormConfig knows the nodes of a storm: each has an address, a ZTP script, an Ignition config and
 // a kickstart file of its own.
 func stormConfig(tb testing.TB) bootsrv.Config {
 	tb.Helper()
-	nodes := make([]bootsrv.Node, stormNodes)
+	nodes := make([]bootsrv.Node, stormSize())
 	for i := range nodes {
 		nodes[i] = bootsrv.Node{
 			Name: fmt.Sprintf("n%d", i), UID: fmt.Sprintf("uid-%d", i), Addrs: []netip.Addr{stormAddr(i)},
@@ -43,6 +44,9 @@ func stormConfig(tb testing.TB) bootsrv.Config {
 		Proxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, // so that one machine can be all nodes
 	}
 }
+
+// stormSize returns the number of nodes that boot at once.
+func stormSize() int { return level.Size(200, 200, 5000) }
 
 func stormAddr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}) }
 
@@ -137,10 +141,10 @@ func (n *stormNode) get(target string) (status int, body []byte, err error) {
 // often they asked.
 func runBootStorm(tb testing.TB, dial func() (net.Conn, error), spread time.Duration) (tries int64) {
 	tb.Helper()
-	errs := make([]error, stormNodes)
+	errs := make([]error, stormSize())
 	var asked atomic.Int64
 	var all sync.WaitGroup
-	for i := range stormNodes {
+	for i := range stormSize() {
 		all.Go(func() {
 			time.Sleep(rand.N(spread))
 			n := &stormNode{number: i, dial: dial}
@@ -156,11 +160,10 @@ func runBootStorm(tb testing.TB, dial func() (net.Conn, error), spread time.Dura
 // TestStorm boots 5,000 nodes over loopback, which start within one second and send five requests
 // each. No node is told to retry. The duration is logged, but not asserted.
 func TestStorm(t *testing.T) {
-	if testing.Short() {
-		t.Skip("boots thousands of nodes")
-	}
+	level.SkipIfQuick(t, "boots thousands of nodes")
+
 	cfg := stormConfig(t)
-	cfg.Limits.Concurrent, cfg.Limits.Transfers = stormNodes, stormNodes
+	cfg.Limits.Concurrent, cfg.Limits.Transfers = stormSize(), stormSize()
 	l := startLiveServer(t, cfg)
 	began := time.Now()
 	tries := runBootStorm(t, func() (net.Conn, error) {
@@ -170,8 +173,8 @@ func TestStorm(t *testing.T) {
 		}
 		return conn, err
 	}, time.Second)
-	require.EqualValues(t, 5*stormNodes, tries)
-	t.Logf("%d nodes booted within %v", stormNodes, time.Since(began).Round(time.Millisecond))
+	require.EqualValues(t, 5*stormSize(), tries)
+	t.Logf("%d nodes booted within %v", stormSize(), time.Since(began).Round(time.Millisecond))
 }
 
 // slowGate delays each request, so that slots stay occupied.
@@ -192,9 +195,8 @@ func (g *slowGate) Admit(context.Context, *bootsrv.Node, netip.Addr, string) (st
 // TestStormCapped boots the same nodes with only 64 slots. Most must retry repeatedly, and all boot
 // in the end.
 func TestStormCapped(t *testing.T) {
-	if testing.Short() {
-		t.Skip("boots thousands of nodes")
-	}
+	level.SkipIfQuick(t, "boots thousands of nodes")
+
 	synctest.Test(t, func(t *testing.T) {
 		gate := &slowGate{takes: 20 * time.Millisecond}
 		cfg := stormConfig(t)
@@ -211,10 +213,10 @@ func TestStormCapped(t *testing.T) {
 			require.NoError(t, s.Close(t.Context()))
 		}()
 		began := time.Now()
-		tries := runBootStorm(t, l.dial, stormNodes*100*time.Microsecond)
-		t.Logf("%d nodes booted within %v, with %d requests", stormNodes, time.Since(began), tries)
+		tries := runBootStorm(t, l.dial, time.Duration(stormSize())*100*time.Microsecond)
+		t.Logf("%d nodes booted within %v, with %d requests", stormSize(), time.Since(began), tries)
 		require.EqualValues(t, 64, gate.most.Load())
-		require.Greater(t, tries, int64(5*stormNodes), "nobody was told to come back: the test tests nothing")
+		require.Greater(t, tries, int64(5*stormSize()), "nobody was told to come back: the test tests nothing")
 		require.Less(t, time.Since(began), 10*time.Minute)
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // hookedBoot replaces those methods of a boot service whose functions are set.
@@ -196,7 +196,7 @@ func TestHangingHealthCheckFailsTheNode(t *testing.T) {
 // Whenever an operator acts, no job is killed, and all nodes end in service.
 func TestOperatorRequestsAreSafeAtAnyTime(t *testing.T) {
 	for _, action := range []string{"cancel", "pause"} {
-		for at := time.Duration(0); at < 12*time.Minute; at += sample.Pick(185*time.Second, 37*time.Second) {
+		for at := time.Duration(0); at < 12*time.Minute; at += level.Sample(185*time.Second, 37*time.Second) {
 			t.Run(fmt.Sprint(action, " at ", at), func(t *testing.T) {
 				runScenario(t, 3, 2, func(t *testing.T, c *scenario) {
 					c.KeepAllNodesBusy(2 * time.Minute)

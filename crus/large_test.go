@@ -16,14 +16,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // TestTenThousandNodes upgrades 10,000 nodes, 500 at a time, and logs the time and memory of the
 // process.
 func TestTenThousandNodes(t *testing.T) {
-	if raceDetector || testing.Short() {
-		t.Skip("too slow for -short and for the race detector")
-	}
+	level.SkipUnlessFull(t, "simulates a large cluster")
+
 	for _, order := range []crus.Order{crus.OrderSteps, crus.OrderAsFree} {
 		t.Run(string(order), func(t *testing.T) { require.Less(t, upgradeTenThousandNodes(t, order, 0), uint64(200)) })
 	}
@@ -32,9 +32,8 @@ func TestTenThousandNodes(t *testing.T) {
 // TestCostOfDrainingAllNodes tells the figures for the worst case: 10,000 runs are open at once,
 // because all nodes have jobs, and MaxDraining lets all of them drain.
 func TestCostOfDrainingAllNodes(t *testing.T) {
-	if raceDetector || testing.Short() {
-		t.Skip("too slow for -short and for the race detector")
-	}
+	level.SkipUnlessFull(t, "simulates a large cluster")
+
 	upgradeTenThousandNodes(t, crus.OrderAsFree, 10*time.Minute)
 }
 
@@ -172,9 +171,8 @@ func measureUpgrade(t *testing.T, load jobEnds, maxDraining int) (makespan, idle
 // reboots in rebootTime when its job ends, without a limit or a verification. The second run of
 // each load drains all nodes right after the verification.
 func TestCost(t *testing.T) {
-	if raceDetector || testing.Short() {
-		t.Skip("too slow for -short and for the race detector")
-	}
+	level.SkipUnlessFull(t, "simulates a large cluster")
+
 	oneJob := make(jobEnds, costNodes)
 	oneJob[0] = []float64{72}
 	for _, load := range []struct {

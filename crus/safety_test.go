@@ -22,7 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -363,7 +363,7 @@ func TestExclusiveGroups(t *testing.T) {
 }
 
 func TestOutageBlamesNoNode(t *testing.T) {
-	for minute := 0; minute < 10; minute += sample.Pick(4, 1) {
+	for minute := 0; minute < 10; minute += level.Sample(4, 1) {
 		runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
 			c.KeepAllNodesBusy(2 * time.Minute)
 			c.s.DrainTimeout, c.s.ReadyTimeout = 5*time.Minute, 5*time.Minute

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -254,7 +254,7 @@ func TestSlurmKilled(t *testing.T) {
 	for i, delay := range []time.Duration{
 		0, time.Second, 4 * time.Second, 9 * time.Second, 14 * time.Second, time.Second, 4 * time.Second,
 	} {
-		if sample.Enabled() && i%5 != 0 { // one delay for each polling interval
+		if level.IsQuick() && i%5 != 0 { // one delay for each polling interval
 			continue
 		}
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps
@@ -650,10 +650,7 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 	}
 	total := scene(0)
 	require.Greater(t, total, int64(100))
-	step := int64(1)
-	if raceDetector || testing.Short() {
-		step = 7
-	}
+	step := level.Size[int64](7, 7, 1)
 	for kill := int64(1); kill <= total; kill += step {
 		scene(kill)
 	}

@@ -32,6 +32,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 var (
@@ -213,9 +214,8 @@ func TestDocsShowCompiledCode(t *testing.T) {
 
 // The commands of every page work in a fresh copy of the checkout. Each page gets its own lab.
 func TestDocsCommandsRun(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the programs in a copy of the checkout")
-	}
+	level.SkipIfQuick(t, "builds the programs in a copy of the checkout")
+
 	checkout, bin := copyCheckout(t), cmp.Or(*programs, t.TempDir())
 	newShell := func(t *testing.T) *shell {
 		t.Helper()

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -163,7 +163,7 @@ func (j *assertingJournal) Signals(ctx context.Context, run string) ([]journal.R
 
 // A failed require or t.Fatal calls runtime.Goexit. synctest reports any goroutine that is left.
 func TestOperationReturnsAfterAFatalAssertionInACallback(t *testing.T) {
-	points := sample.Pick[int64](3, 40)
+	points := level.Sample[int64](3, 40)
 	for name, operate := range fatalCases() {
 		var total atomic.Int64
 		synctest.Test(t, func(t *testing.T) { _ = operate(t.Context(), func() { total.Add(1) }) })

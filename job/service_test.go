@@ -12,7 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -277,7 +277,7 @@ func TestJobsKilledAnywhere(t *testing.T) {
 	}
 	total := scene(0, true)
 	require.Greater(t, total, 50)
-	for kill := 1; kill <= total; kill += sample.Pick(7, 1) {
+	for kill := 1; kill <= total; kill += level.Size(7, 1, 1) {
 		scene(kill, true)
 		scene(kill, false)
 	}

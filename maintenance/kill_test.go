@@ -2,7 +2,6 @@ package maintenance_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 	"sync"
@@ -13,7 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -94,10 +93,7 @@ func TestKilledAnywhere(t *testing.T) {
 	}
 	total := scene(0, true)
 	require.Greater(t, total, 40)
-	stride := killEvery
-	if testing.Short() {
-		stride = sample.Pick(45, 9)
-	}
+	stride := level.Size(45, 9, 1)
 	for kill := 1; kill <= total; kill += stride {
 		scene(kill, true)
 		scene(kill, false)
@@ -111,16 +107,14 @@ func canceledContext() context.Context {
 	return ctx
 }
 
-var hosts = flag.Int("hosts", 100, "how many hosts the large session has")
-
 // A session over many hosts, fifty at a time. 1,000 take some 10 seconds of one core, most of them
 // in the cluster that is simulated.
 func TestLargeSession(t *testing.T) {
-	size := sample.Pick(10, *hosts)
+	size := level.Sample(10, 100)
 	began := time.Now()
 	runInSynctest(t, fakes.Layout{Workers: size}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
-		m.MaxConcurrent = sample.Pick(5, 50)
+		m.MaxConcurrent = level.Sample(5, 50)
 		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))

@@ -18,13 +18,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/s3store"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // A stream of 100 MiB with unknown length needs no more memory than documented.
 func TestPutMemoryIsBounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("uploads a large object")
-	}
+	level.SkipIfQuick(t, "uploads a large object")
+
 	srv := newFakeS3(t, dialect{}, false)
 	cfg := newTestConfig(t, srv)
 	cfg.Concurrency = 3

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -330,7 +330,7 @@ func TestKilledDuringASlurmctldOutage(t *testing.T) {
 		"not requested": func(_ *testing.T, u *scriptedUpgrade) { u.stopSlurmctldInFirstRun(2 * time.Minute) },
 		"requested":     func(t *testing.T, u *scriptedUpgrade) { u.stopSlurmctldAfterFirstRequest(t, 2*time.Minute) },
 	} {
-		for kill, wasKilled := 1, true; wasKilled; kill += sample.Pick(2, 1) {
+		for kill, wasKilled := 1, true; wasKilled; kill += level.Sample(2, 1) {
 			t.Run(fmt.Sprintf("%s/write %d", name, kill), func(t *testing.T) {
 				wasKilled = false
 				synctest.Test(t, func(t *testing.T) {

@@ -26,6 +26,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -222,9 +223,8 @@ func TestRebootNode(t *testing.T) {
 }
 
 func TestServiceGuideOnTheLab(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Kubeadm: true, Speed: 300})
 	require.NoError(t, err)
 	defer l.Close()

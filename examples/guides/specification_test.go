@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -99,9 +100,8 @@ func newBootHandler(root string) (*bootsrv.Server, error) {
 }
 
 func TestSpecification(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	for name, secured := range map[string]bool{"default": false, "secured": true} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

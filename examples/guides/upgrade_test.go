@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -144,9 +145,8 @@ func TestFakesCatchAMissingDrain(t *testing.T) {
 }
 
 func TestUpgradeOnTheLab(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Kubeadm: true, Speed: 300})
 	require.NoError(t, err)
 	defer l.Close()

@@ -10,15 +10,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // Where BMCs speak both, a rebuild uses Redfish alone: nothing of it is seen over IPMI.
 func TestRebuildOverRedfish(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	const target = "ncn-w001"
 	l, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000, Redfish: true})
 	require.Equal(t, []site.Protocol{site.Redfish, site.IPMI}, s.File.BMCs.Protocols)

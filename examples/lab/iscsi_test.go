@@ -9,13 +9,13 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func TestSecuredLabRenewsISCSISessions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for a node in real time")
-	}
+	level.SkipIfQuick(t, "waits for a node in real time")
+
 	l, s := startLab(t, lab.Config{Secured: true, Release: fakes.CSM17, Masters: 3, Workers: 3, Storage: 1})
 	nodes := l.Cluster().Compute().Nodes()
 	l.Cluster().Compute().PowerOff(nodes[0])

@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -68,9 +69,8 @@ func TestKubeadmLabRebuildsAWorkerAndAMaster(t *testing.T) {
 }
 
 func TestKubeadmLabInjectsFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	for name, fault := range map[string]struct {
 		body       string
 		generation int

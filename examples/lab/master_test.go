@@ -9,14 +9,14 @@ import (
 
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // A program that knows only the site file rebuilds the first master over the wire, etcd included.
 func TestRebuildMasterOverTheWire(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Masters: 3, Workers: 1})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, l.Close()) }()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -187,9 +188,8 @@ func (c churningCluster) passHalfYear() (updates int, delays []string) {
 }
 
 func TestHalfYearOfNightsNeedsNoOperator(t *testing.T) {
-	if testing.Short() {
-		t.Skip("2,730 calls of the timer")
-	}
+	level.SkipUnlessFull(t, "runs the timer 2,730 times")
+
 	var total, heldUp int
 	for seed := range uint64(5) {
 		onPlainCluster(t, fakes.Layout{Masters: 3, Workers: 9}, func(o operator) {

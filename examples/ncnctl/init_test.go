@@ -1,7 +1,6 @@
 package main
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -53,16 +52,13 @@ func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
 	return out + said
 }
 
-var runsUpgrades = flag.Bool("upgrades", false, "also upgrade the labs of CSM 1.2 and 1.4, as make large does")
-
 func TestDayOneAtACSMSite(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17} {
 		t.Run(string(release), func(t *testing.T) {
-			if isOld := release == fakes.CSM12 || release == fakes.CSM14; isOld && !*runsUpgrades {
-				t.Skip("needs -upgrades")
+			if release == fakes.CSM12 || release == fakes.CSM14 {
+				level.SkipUnlessFull(t, "upgrades a whole lab")
 			}
 			t.Parallel()
 			l := initSecuredLab(t, lab.Config{Release: release, Masters: 3, Workers: 3, Storage: 3})
@@ -133,7 +129,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 			editSiteFile(t, l, "\nca: ", "\n#ca: ")
 		},
 	}
-	for named, remove := range sample.Named(t, cases, "admin-client-auth") {
+	for named, remove := range level.SampleNamed(t, cases, "admin-client-auth") {
 		t.Run(named, func(t *testing.T) {
 			t.Parallel()
 			l := initSecuredLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})

@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"bytes"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -22,11 +21,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
-
-var kills = flag.Int("kills", 10, "at how many moments TestKillAndResume kills a rebuild")
 
 const victim = "ncn-w001"
 
@@ -146,9 +144,8 @@ func spreadKillPoints(n, records, firstEvent, events int) []killPoint {
 // TestKillAndResume kills a rebuild with SIGKILL at many moments, and resumes it in a new process:
 // it ends where the one that was not killed ends, and has erased once (I5, I12).
 func TestKillAndResume(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	whole := newKillFixture(t)
 	before := whole.countEvents()
 	whole.runNcnctl("rebuild", victim, "--confirm", victim, "--quiet")
@@ -156,7 +153,7 @@ func TestKillAndResume(t *testing.T) {
 	records, events := whole.countRecords(), whole.countEvents()
 	require.Greater(t, records, 20)
 
-	for _, at := range spreadKillPoints(*kills, records, before, events) {
+	for _, at := range spreadKillPoints(level.Size(10, 10, 30), records, before, events) {
 		t.Run(at.String(), func(t *testing.T) {
 			t.Parallel()
 			newKillFixture(t).killAndResume(at)
@@ -209,9 +206,8 @@ func (kf *killFixture) killAndResume(at killPoint) {
 // A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed.
 // Under nohup(1), a closed terminal changes nothing.
 func TestClosedOutputAndHangup(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	// A child process ignores SIGHUP if this process does, as under nohup(1), and does not if this
 	// process handles SIGHUP.
 	defer signal.Reset(syscall.SIGHUP)

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 func readText(t *testing.T, path string) string {
@@ -30,9 +30,8 @@ func replaceInFile(t *testing.T, path, pattern, with string) {
 // CSM's Ceph health check empties root's known_hosts, and puts only the storage nodes back
 // (csm-testing 1.5 and 1.6, ceph-service-status.sh).
 func TestKnownHosts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	for name, start := range map[string]func(*testing.T, lab.Config) *lab.Lab{"lab": startLab, "init": initSecuredLab} {
 		t.Run(name, func(t *testing.T) {
 			l := start(t, lab.Config{Secured: true})
@@ -53,7 +52,7 @@ func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
 		"unknown key": {`.*ncn-w002.*\n`, "", 0},
 		"changed key": {`.*ncn-w001\S+ (.*)\n(.*ncn-w002\S+) .*`, "$2 $1", 1},
 	}
-	for name, c := range sample.Named(t, cases, "changed key") {
+	for name, c := range level.SampleNamed(t, cases, "changed key") {
 		t.Run(name, func(t *testing.T) {
 			l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 3})
 			file := loadSite(t, l).File.SSH.KnownHosts

@@ -7,12 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 func TestRestartedLabHasNoPartiallyRebuiltNodes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	first := startLab(t, lab.Config{Kubeadm: true, Speed: 300})
 	requireExit(t, first, exitOK, "rebuild", "worker1", "--confirm", "worker1")
 	requireExit(t, first, exitOK, "step", "backup", "worker1")

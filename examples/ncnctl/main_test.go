@@ -25,7 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -67,15 +67,12 @@ func TestScripts(t *testing.T) {
 	all, err := filepath.Glob("testdata/script/*.txtar")
 	require.NoError(t, err)
 	quick := []string{"testdata/script/help.txtar", "testdata/script/refuse.txtar", "testdata/script/storage.txtar"}
-	runScripts(t, sample.Pick(quick, all))
+	runScripts(t, level.Sample(quick, all))
 }
 
-// Slow scripts have their own directory, because `make test-slow` cannot see a [short] condition
-// inside a script.
 func TestSlowScripts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	files, err := filepath.Glob("testdata/script/slow/*.txtar")
 	require.NoError(t, err)
 	runScripts(t, files)

@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -479,13 +479,10 @@ func compareEntries(t *testing.T, r request, faultyStep string) (want effects, s
 // Every operation runs through each entry: once without a fault, and then with a failure at each
 // step that calls the cluster, followed by a continue.
 func TestAllEntriesHaveEqualEffects(t *testing.T) {
-	untested, stride := ncn.Ops(), 1
-	if testing.Short() {
-		stride = sample.Pick(18, 6)
-	}
+	untested, stride := ncn.Ops(), level.Size(18, 6, 1)
 	for n, r := range listRequests() {
 		untested = slices.DeleteFunc(untested, func(op ncn.Op) bool { return op == r.spec.Op })
-		if sample.Enabled() && r.spec.Op != ncn.OpReboot {
+		if level.IsQuick() && r.spec.Op != ncn.OpReboot {
 			continue
 		}
 		t.Run(fmt.Sprint(r.spec.Op, " ", r.host), func(t *testing.T) {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"flag"
 	"io"
 	"os"
 	"os/signal"
@@ -19,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -113,8 +112,6 @@ func (o operator) requireInService(host, text string) {
 	require.Empty(o.t, o.Check())
 }
 
-var allSteps = flag.Bool("all-steps", false, "fail every step of a rebuild, and not every eighth")
-
 // Each step of a rebuild fails in turn. After the fault, the operator types only the first advised
 // command that changes something. If that command turns the node on, the operator waits for the
 // boot, and types the next command that gives nothing up.
@@ -127,7 +124,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 		{fakes.CSM16, "ncn-w002", ""}, {fakes.CSM16, "ncn-m001", ""}, {fakes.CSM12, "ncn-s002", ""},
 		{fakes.CSM16, "ncn-s002", "--image " + image}, {fakes.CSM12, "ncn-s002", "--accept osds=ticket-7"},
 	} {
-		if sample.Enabled() && c.host != "ncn-w002" {
+		if level.IsQuick() && c.host != "ncn-w002" {
 			continue
 		}
 		command := "rebuild " + c.host + " " + c.flags
@@ -144,7 +141,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 		})
 		require.Greater(t, len(steps), 20)
 		for i, step := range steps {
-			if i%8 != 0 && step != "boot" && !*allSteps {
+			if i%level.Size(8, 8, 1) != 0 && step != "boot" {
 				continue
 			}
 			t.Run(command+" "+step, func(t *testing.T) {

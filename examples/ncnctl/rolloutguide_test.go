@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // readRolloutGuide returns the commands of the rollout in docs/guides/csm.md, with the lab's names.
@@ -26,9 +27,8 @@ func readRolloutGuide(t *testing.T, release fakes.Release) []string {
 }
 
 func TestRolloutGuideUpgradesEachNodeOnce(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	for name, tc := range map[string]struct {
 		release      fakes.Release
 		namesOwnNode bool

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -41,9 +42,8 @@ func holdFirstCordon(t *testing.T, c *fakes.Cluster) (held <-chan struct{}, rele
 
 // A server shares the journal, and would take the job over as soon as ncnctl lets go.
 func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l := startLab(t, lab.Config{Workers: 3})
 	held, release := holdFirstCordon(t, l.Cluster())
 	var said syncBuffer

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -86,9 +87,8 @@ func (c client) sendRequest(method, path, body string, into any) int {
 // A server that is killed in the middle of 20 jobs continues all of them when it is started again,
 // and erases no node twice.
 func TestKilledServerContinuesItsJobs(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	const nodes = 20
 	dir := filepath.Join(t.TempDir(), "lab")
 	l, err := lab.Start(t.Context(), lab.Config{Dir: dir, Masters: 1, Workers: nodes, Speed: 1000})

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -26,9 +27,8 @@ import (
 // A program that serves a site's jobs also runs those of other programs: of the library, of the
 // server, and both kinds of sessions.
 func TestJobsOfOtherPrograms(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l, err := lab.Start(t.Context(), lab.Config{
 		Dir: filepath.Join(t.TempDir(), "lab"), Masters: 1, Workers: 4, Speed: 1000,
 	})
@@ -76,9 +76,8 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 
 // A maintenance session can rebuild masters, too.
 func TestSessionRebuildsAMaster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l, err := lab.Start(t.Context(), lab.Config{
 		Dir: filepath.Join(t.TempDir(), "lab"), Masters: 3, Workers: 3, Speed: 1000,
 	})

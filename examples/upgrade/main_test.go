@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -125,10 +126,7 @@ func (h *hardware) upgradeAndDie(t *testing.T, point int64) (isKilled bool) {
 }
 
 func TestEachNodeIsFlashedOnceAcrossKills(t *testing.T) {
-	stride := int64(1)
-	if testing.Short() {
-		stride = 29
-	}
+	stride := level.Size[int64](29, 29, 1)
 	point := int64(1)
 	for isKilled := true; isKilled; point += stride {
 		synctest.Test(t, func(t *testing.T) {
@@ -221,9 +219,8 @@ esac
 
 // In the lab, the nodes run the scripts themselves.
 func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds ncnctl, and waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "builds ncnctl, and waits for nodes in real time")
+
 	ctx := t.Context()
 	ncnctl := filepath.Join(t.TempDir(), "ncnctl")
 	out, err := exec.CommandContext(ctx, "go", "build", "-o", ncnctl, "../ncnctl").CombinedOutput()

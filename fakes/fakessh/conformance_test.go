@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -140,9 +141,8 @@ func (r truncatingRunner) Run(
 // TestRestoreAgrees backs up and restores a node, in memory and over SSH. A truncated archive
 // changes nothing.
 func TestRestoreAgrees(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs many scripts over SSH")
-	}
+	level.SkipIfQuick(t, "runs many scripts over SSH")
+
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	for _, face := range []struct {
 		node string
@@ -259,9 +259,8 @@ func (w wipeFixture) waitForWipeStatus(t *testing.T) string {
 
 // TestWipesAgree runs the same scenarios on two equal clusters, one in memory and one over SSH.
 func TestWipesAgree(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs many scripts over SSH")
-	}
+	level.SkipIfQuick(t, "runs many scripts over SSH")
+
 	tests := map[string]func(t *testing.T, w wipeFixture) []string{
 		"erases": func(t *testing.T, w wipeFixture) []string {
 			in := w.defaultInput(t)
@@ -470,9 +469,8 @@ func TestJoinScriptsAgree(t *testing.T) {
 // TestStorageScripts rebuilds a storage node with the real scripts: its system is replaced, and its
 // OSDs stay.
 func TestStorageScripts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs many scripts over SSH")
-	}
+	level.SkipIfQuick(t, "runs many scripts over SSH")
+
 	l := newSSHFixture(t, fakes.Layout{
 		Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond,
 		PowerDelay: time.Millisecond,

@@ -15,13 +15,11 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-var (
-	decideRuns = flag.Int("decide-runs", 3000, "how many random rollouts TestDecide goes through")
-	decideSeed = flag.Uint64("decide-seed", 0, "the one seed that TestDecide goes through; 0 means 1 to -decide-runs")
-)
+var decideSeed = flag.Uint64("decide-seed", 0, "run TestDecide with this seed only")
 
 // The oracle is a second implementation of the rules, which shares no code with the package. From
 // the events so far, in whole seconds since the beginning, it computes which hosts may be started.
@@ -791,10 +789,7 @@ func TestDecide(t *testing.T) {
 		return
 	}
 	began, turns, hosts, ends := time.Now(), 0, 0, map[lifecycle.State]int{}
-	seen, runs := map[string]int{}, uint64(*decideRuns)
-	if raceDetector || testing.Short() {
-		runs /= 10 // there is one goroutine
-	}
+	seen, runs := map[string]int{}, level.Size[uint64](300, 3000, 20_000)
 	for seed := uint64(1); seed <= runs; seed++ {
 		w := newRolloutModel(seed, 1)
 		w.seen = seen

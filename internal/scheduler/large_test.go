@@ -3,7 +3,6 @@ package scheduler_test
 import (
 	"context"
 	"encoding/json"
-	"flag"
 	"hash/fnv"
 	"runtime"
 	"runtime/debug"
@@ -21,11 +20,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
-
-var largeHosts = flag.Int("rollout-hosts", 10_000, "how many hosts TestRolloutLarge takes through a rollout")
 
 // fakeMachines finish what they have begun even when the controller dies, like a node that boots.
 type fakeMachines struct {
@@ -141,10 +139,7 @@ func watchHeap() func() uint64 {
 func TestRolloutLarge(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the bound on memory is for the default
 	const width, kills = 100, 20
-	hosts := hostNames(*largeHosts)
-	if raceDetector || testing.Short() {
-		hosts = hosts[:min(len(hosts), 1000)] // the detector takes ten times as long
-	}
+	hosts := hostNames(level.Size(1000, 1000, 10_000))
 	takes := func(host string) time.Duration {
 		h := fnv.New32()
 		_, _ = h.Write([]byte(host))
@@ -209,7 +204,7 @@ func TestRolloutLarge(t *testing.T) {
 	require.LessOrEqual(t, makespan, work/width+longest)
 	require.InEpsilon(t, preview, makespan, 0.02)
 	require.Less(t, float64(spent.Load()), 0.05*float64(makespan))
-	if !raceDetector {
+	if !level.RaceEnabled {
 		require.Less(t, peak, uint64(200<<20))
 	}
 }

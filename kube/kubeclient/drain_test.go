@@ -22,6 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -298,10 +299,7 @@ func TestDrainOf500Pods(t *testing.T) {
 // together.
 func TestDrainOfManyNodesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := 1000 / raceSlowdown
-		if testing.Short() {
-			nodes = 50
-		}
+		nodes := level.Size(50, 100, 1000)
 		var peak peakUsage
 		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: nodes})
 		c := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: peak.measure}).newClient(t)

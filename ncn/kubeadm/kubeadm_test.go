@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
@@ -166,7 +166,7 @@ func TestErrorOfTheMasterShowsNoSecrets(t *testing.T) {
 }
 
 func TestOwnerMayDieAfterEachCommand(t *testing.T) {
-	for last, hasDied := 1, true; hasDied; last += sample.Pick(4, 1) {
+	for last, hasDied := 1, true; hasDied; last += level.Sample(4, 1) {
 		l := newLab(t, lifecycle.Master)
 		step := l.mustPlan()
 		ctx, die := context.WithCancel(t.Context())

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -89,7 +89,7 @@ func TestGuardKeepsTheBootOrder(t *testing.T) {
 		},
 		"failed installation": {usual, order{fresh}, order{fresh, network, old, kept}, want, true},
 	}
-	for name, c := range sample.Named(t, cases, "entry put first", "disk first") {
+	for name, c := range level.SampleNamed(t, cases, "entry put first", "disk first") {
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, plainDisks, func(m *machine) {
 				m.beginWithUEFI(c.before...)

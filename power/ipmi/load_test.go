@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/internal/test/ipmirelay"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -45,9 +46,8 @@ func countOpenSockets() (n int) {
 // session, socket or goroutine is left. A leak would fill the four session slots of a BMC within
 // its first five operations. synctest fails the test if a goroutine is left.
 func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes thousands of operations")
-	}
+	level.SkipIfQuick(t, "takes thousands of operations")
+
 	const operations, bmcs, wrong = 2_000, 50, 1
 	machine := &powertest.Machine{Initial: power.On}
 	lossy := &network{t: t, bmcs: map[string]*fakebmc.Server{}}

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
@@ -83,9 +84,8 @@ func (f *fleet) countConnections() (now, crowded int) {
 
 // Reading the state of 200 BMCs uses one socket for each, and Close leaves none.
 func TestPollingManyBMCsLeaksNoSockets(t *testing.T) {
-	if testing.Short() {
-		t.Skip("queries many BMCs over TLS")
-	}
+	level.SkipIfQuick(t, "queries many BMCs over TLS")
+
 	const n = 200
 	const strays = 5 // other tests on this machine may dial a port that their own server had before
 	f := newFleet(t, n)

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -80,7 +80,7 @@ func TestOperationSurvivesOneRejectionOfAPasswordThatHasWorked(t *testing.T) {
 
 		t.Run(tt.name, func(t *testing.T) {
 			// Before the first request has succeeded, nothing shows that the password is right.
-			for at := run(t); at > 1; at -= sample.Pick(17, 1) {
+			for at := run(t); at > 1; at -= level.Sample(17, 1) {
 				t.Run(fmt.Sprint("request ", at), func(t *testing.T) { run(t, at) })
 			}
 		})

@@ -1,6 +1,7 @@
 package crowdtest
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -9,22 +10,22 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 var (
-	seedCount = flag.Int("crowds", 60, "the number of crowds, without -short")
+	seedCount = flag.Int("crowds", 0, "the number of seeds; the default depends on the test level")
 	onlySeed  = flag.Int("crowd", 0, "the only seed, whose story is printed")
 	showSteps = flag.Bool("crowd.steps", false, "add each step to the story")
 )
 
 func listSeeds() (seeds []int) {
-	count := *seedCount
-	switch {
-	case *onlySeed != 0:
+	if *onlySeed != 0 {
 		return []int{*onlySeed}
-	case testing.Short():
-		count = 3
 	}
+
+	count := cmp.Or(*seedCount, level.Size(3, 20, 60))
 	for i := range count {
 		seeds = append(seeds, i+1)
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -35,9 +36,8 @@ import (
 
 // The eleven requests of docs/specification.md rebuild a worker and a master.
 func TestFlowRebuildsWorkerAndMaster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	for _, name := range []string{"ncn-w001", "ncn-m002"} {
 		t.Run(name, func(t *testing.T) { rebuildByRequests(t, name) })
 	}
@@ -75,9 +75,8 @@ func rebuildByRequests(t *testing.T, name string) {
 
 // A client that hangs up does not stop its operation, and joins it when it asks again.
 func TestClientHangsUp(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
@@ -123,9 +122,8 @@ func TestClientHangsUp(t *testing.T) {
 // A node that waits for its turn in an open rollout is refused, and the rollout is named. A rollout
 // whose time has not come keeps no node.
 func TestNodeThatWaitsInARollout(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 3}), nil)
 	later := `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2999-01-01 00:00:00","workflow":"default"}`
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/v1/maintenance/", later).code)
@@ -174,9 +172,8 @@ func TestJobThatWaits(t *testing.T) {
 // A job that is submitted again is refused while another operation has one of its nodes, and its
 // record names who asked for it.
 func TestJobThatIsSubmittedAgain(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	body := `{"hosts":["ncn-w001"]}`
 	first, err := r.site.Jobs(lifecycle.WithActor("alice")).Submit(t.Context(),
@@ -233,9 +230,8 @@ func TestRepeatedSession(t *testing.T) {
 }
 
 func TestRebuildJobInstallsTheDocumentation(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
 	rpm := fakes.BuildEmptyRPM("docs-csm", "1.5.0", "1", "noarch")
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "docs-csm.rpm"), rpm, 0o600))

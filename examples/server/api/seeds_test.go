@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 var printSeeds = flag.Bool("seeds", false, "print each row of the seeds, and whether it works")
@@ -49,9 +50,8 @@ const (
 // documents that docs/specification.md cites. testdata/missing.txt lists the rows that do not work
 // yet, and testdata/differs.txt those that differ on purpose.
 func TestSeeds(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for nodes in real time")
-	}
+	level.SkipIfQuick(t, "waits for nodes in real time")
+
 	csm := newServerFixture(t, startLabWithSecrets(t), nil)
 	upgraded := newServerFixture(t, startLab(t, lab.Config{}), nil) // all nodes run the same image
 	rigs := map[string]*serverFixture{

@@ -95,34 +95,6 @@ func TestReportOfScenes(t *testing.T) {
 	}
 }
 
-func TestOnlyTestsThatShortSkipsAreSlow(t *testing.T) {
-	const scenes = "./internal/test/citest/testdata/scenes"
-	out, _ := runShell(t, "bash .ci/select slow", "PACKAGES="+scenes, "EXCEPT=")
-	require.Equal(t, scenes+" -run=^(TestSlow)$", out)
-
-	_, passed := runShell(t, "bash .ci/select all", "PACKAGES="+scenes, "EXCEPT="+scenes)
-	require.False(t, passed, "an empty selection")
-}
-
-// A package that samples its tables would otherwise never run the other cases in CI.
-func TestTablesTierHasEveryPackageThatSamples(t *testing.T) {
-	const module = "github.com/ncnkit/lifecycle"
-	binaries, passed := runShell(t, `go list -test -f '{{.ImportPath}} {{.Deps}}' ./... ./examples/...`)
-	require.True(t, passed, binaries)
-	var want []string
-	for line := range strings.Lines(binaries) {
-		name, deps, _ := strings.Cut(line, " ")
-		name, isTest := strings.CutSuffix(name, ".test")
-		if isTest && strings.Contains(deps, module+"/internal/test/sample") {
-			want = append(want, "."+strings.TrimPrefix(name, module))
-		}
-	}
-	require.NotEmpty(t, want)
-
-	got, _ := runShell(t, "bash .ci/select sampled", "PACKAGES=./... ./examples/...", "EXCEPT=")
-	require.ElementsMatch(t, want, strings.Fields(got))
-}
-
 func TestToolThatCannotRunFailsTheWorkflow(t *testing.T) {
 	workflow, err := os.ReadFile(root + "/.github/workflows/ci.yml")
 	require.NoError(t, err)

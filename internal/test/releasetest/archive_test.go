@@ -8,12 +8,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
-	if !*compile {
-		t.Skip("compiles the programs; run make rehearsal")
-	}
+	level.SkipUnlessFull(t, "compiles the programs")
 	if exec.CommandContext(t.Context(), "bash", "-c", "type goreleaser || type micromamba").Run() != nil {
 		t.Skip("SKIPPED the release archive: neither goreleaser nor micromamba is in PATH")
 	}

@@ -2,7 +2,6 @@ package releasetest_test
 
 import (
 	"bytes"
-	"flag"
 	"fmt"
 	"go/parser"
 	"go/token"
@@ -17,9 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/internal/test/deptest"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
-
-var compile = flag.Bool("compile", false, "also compile and run the programs")
 
 const (
 	root   = "../../.."
@@ -64,9 +62,8 @@ func publish(t *testing.T) (setup string) {
 }
 
 func TestReleaseWorksThroughAProxy(t *testing.T) {
-	if testing.Short() {
-		t.Skip("unpacks all dependencies into a new module cache")
-	}
+	level.SkipIfQuick(t, "unpacks all dependencies into a new module cache")
+
 	if err := exec.Command("git", "-C", root, "ls-files", "--error-unmatch", "go.mod").Run(); err != nil {
 		t.Skipf("not a git checkout: %v", err)
 	}
@@ -74,7 +71,7 @@ func TestReleaseWorksThroughAProxy(t *testing.T) {
 	version := "v" + readVersion(t)
 	setup := publish(t)
 	dryRun := "-n"
-	if *compile {
+	if level.IsFull() {
 		dryRun = ""
 	}
 
@@ -98,7 +95,7 @@ func TestReleaseWorksThroughAProxy(t *testing.T) {
 		u := user{t, t.TempDir(), setup}
 		u.run("go install " + dryRun + " " + module + "/examples/ncnctl@" + version)
 		u.run("go install " + dryRun + " " + module + "/examples/lab/cmd/lab@" + version)
-		if *compile {
+		if level.IsFull() {
 			require.Contains(t, u.run("./ncnctl version"), version)
 		}
 	})

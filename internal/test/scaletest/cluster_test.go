@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -49,7 +49,7 @@ func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 }
 
 func TestRebuildJobIsLinear(t *testing.T) {
-	hosts := sample.Pick(5, 15)
+	hosts := level.Sample(5, 15)
 	few, many := measureRebuild(t, hosts, 3), measureRebuild(t, 4*hosts, 3)
 	assert.LessOrEqual(t, many.Records, few.Records*1.25+10, "records read per host")
 	assert.LessOrEqual(t, many.Commands, few.Commands*1.25, "SSH commands per host")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -26,9 +27,8 @@ func ownTime(role lifecycle.Role) time.Duration {
 
 // An upgrade takes one node at a time. `make bench` prints the figure.
 func TestUpgradeOf26Nodes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("only measures")
-	}
+	level.SkipIfQuick(t, "only measures")
+
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 20, Storage: 3}).Site()
 		nodes, err := site.Inventory.Nodes(t.Context())

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -146,7 +146,7 @@ func forEachScene(t *testing.T, test func(*testing.T, scene)) {
 		{kubeadmSite, ncn.OpReboot}, {kubeadmSite, ncn.OpRebuild}, {kubeadmSite, ncn.OpUpgrade},
 		{csmSite, ncn.OpReboot}, {csmSite, ncn.OpMaintain}, {csmSite, ncn.OpRebuild}, {csmSite, ncn.OpUpgrade},
 	} {
-		if sample.Enabled() && s != (scene{kubeadmSite, ncn.OpReboot}) {
+		if level.IsQuick() && s != (scene{kubeadmSite, ncn.OpReboot}) {
 			continue
 		}
 		t.Run(s.String(), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, s) }) })

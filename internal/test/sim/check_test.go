@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/sim"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -116,10 +117,7 @@ func clusterFromContext(ctx context.Context) *fakes.Cluster {
 // A killed controller makes no further calls.
 func TestKilledControllerMakesNoCalls(t *testing.T) {
 	kills := 0
-	runs := 50 / scale
-	if testing.Short() {
-		runs = 5
-	}
+	runs := level.Size(5, 5, 50)
 	for seed := range uint64(runs) {
 		r := sim.Run(t, sim.Config{
 			Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: 2}, MaxFaults: 4,

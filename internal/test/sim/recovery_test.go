@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -27,7 +27,7 @@ import (
 var (
 	recoveries = flag.Int(
 		"sim.recoveries",
-		12,
+		0,
 		"the number of sequences of TestRecovery with CSM; half as many without",
 	)
 	recoverySeed = flag.Uint64("sim.recovery", 0, "the one seed that TestRecovery plays and prints")
@@ -90,7 +90,7 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"an unreachable node's only backup names no board":                 kubeadmSeeds + 710,
 		"an admitted installer outlives the command":                       kubeadmSeeds + 722,
 	} {
-		if sample.Enabled() && seed != 853 {
+		if level.IsQuick() && seed != 853 {
 			continue
 		}
 		t.Run(bug, func(t *testing.T) {
@@ -126,7 +126,7 @@ func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
 
 func TestRecoverySequencesReplay(t *testing.T) {
 	seeds := []uint64{1, 2, 3, kubeadmSeeds + 1, kubeadmSeeds + 2}
-	for _, seed := range sample.Pick(seeds[:1], seeds) {
+	for _, seed := range level.Sample(seeds[:1], seeds) {
 		first := newSequence(seed).playActions(t)
 		require.Equal(t, first.log, newSequence(seed).playActions(t).log)
 	}

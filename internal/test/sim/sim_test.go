@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/sim"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -28,14 +28,14 @@ import (
 )
 
 var (
-	seeds = flag.Int("sim.seeds", 600/scale,
-		"how many seeds TestSeeds runs; fewer by default under the race detector")
+	seeds = flag.Int("sim.seeds", 0,
+		"how many seeds TestSeeds runs; the default depends on the test level")
 	seed = flag.String("sim.seed", "",
 		"the one seed that TestSeeds runs, or the first of -sim.seeds; \"new\" draws it")
 	without  = flag.String("sim.without", "", "faults of the seed to leave out, by number")
-	fleets   = flag.Int("sim.fleets", 60/scale, "how many seeds TestFleets runs, from -sim.seed on")
-	upgrades = flag.Int("sim.upgrades", 20/scale, "how many seeds TestUpgrades runs, from -sim.seed on")
-	replays  = flag.Int("sim.replays", 200/scale, "how many seeds TestReplay runs twice")
+	fleets   = flag.Int("sim.fleets", 0, "how many seeds TestFleets runs, from -sim.seed on")
+	upgrades = flag.Int("sim.upgrades", 0, "how many seeds TestUpgrades runs, from -sim.seed on")
+	replays  = flag.Int("sim.replays", 0, "how many seeds TestReplay runs twice")
 	kinds    = flag.String("sim.faults", "",
 		"the kinds of faults that may befall TestSeeds, separated by commas; empty means all")
 	story = flag.Bool("sim.story", false, "tell what happened, even when nothing broke")
@@ -337,7 +337,7 @@ func readRegressionSeeds(t *testing.T, file string) []uint64 {
 			list = append(list, n)
 		}
 	}
-	return sample.Pick(list[:1], list)
+	return level.Sample(list[:1], list)
 }
 
 func parseInts(t *testing.T, text string) []int {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/sim"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -15,10 +16,9 @@ import (
 // TestSpeed prints how many rebuilds of one node are simulated per second on one processor. It sets
 // no limit.
 func TestSpeed(t *testing.T) {
-	if testing.Short() {
-		t.Skip("only measures speed")
-	}
-	n := 200 / scale
+	level.SkipIfQuick(t, "only measures speed")
+
+	n := level.Size(20, 20, 200)
 	if isFlagSet("sim.seeds") {
 		n = *seeds
 	}

@@ -25,7 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -341,10 +341,7 @@ func (r *restoreFixture) requireRestored(t *testing.T, where string) {
 // Killed at any byte of what it is sent, a restore leaves every file as it was, or as it is in the
 // backup. The next restore ends where an undisturbed one does.
 func TestRestoreKilledAtAnyByte(t *testing.T) {
-	kills := 200
-	if testing.Short() {
-		kills = 10
-	}
+	kills := level.Size(10, 10, 200)
 	for _, box := range listToolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
 			r := newRestoreFixture(t, box)
@@ -397,9 +394,8 @@ func (r *countingRunner) Write(p []byte) (int, error) {
 // Killed before any of the commands that it runs, a restore leaves what it leaves when it is killed
 // at any byte.
 func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts hundreds of shells")
-	}
+	level.SkipIfQuick(t, "starts hundreds of shells")
+
 	r := newRestoreFixture(t, toolbox{"sh", []string{"/bin/sh"}, ""})
 	for k := 1; ; k++ {
 		where := fmt.Sprintf("killed before command %d", k)
@@ -439,7 +435,7 @@ func TestRestoreOfAPartChangesNothing(t *testing.T) {
 			require.NoError(t, r.runRestore(t.Context(), counting))
 			r.damage(t)
 			const blocks = 4 // of the end marker and the list of steps, which are there or not
-			for at := counting.args + 512; at < counting.n-blocks*512; at += sample.Pick(5*512, 512) {
+			for at := counting.args + 512; at < counting.n-blocks*512; at += level.Sample(5*512, 512) {
 				runner := r.newRunner(0)
 				runner.end = at
 				require.Error(t, r.runRestore(t.Context(), runner))
@@ -495,9 +491,8 @@ func TestRestoreOfAnArchiveThatChanged(t *testing.T) {
 
 // A restore into more directories than fit into the arguments of one command succeeds.
 func TestRestoreIntoManyDirectories(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts hundreds of shells")
-	}
+	level.SkipIfQuick(t, "starts hundreds of shells")
+
 	const dirs, limit = 200, 128 << 10 // bytes of arguments, the least that Linux has
 	small := []string{"/bin/sh", "-c", `ulimit -s 512 && exec /bin/sh "$@"`, "sh"}
 	r := newRestoreFixture(t, toolbox{"sh", small, ""})
@@ -539,10 +534,7 @@ func TestBackupOfPathWithBackslash(t *testing.T) {
 
 // The kubelet gives the directories of a volume with an fsGroup the set-group-ID bit.
 func TestVolumeWithManyFilesIsRestored(t *testing.T) {
-	files := 3000
-	if testing.Short() {
-		files = 300
-	}
+	files := level.Size(300, 300, 3000)
 	for _, box := range listToolboxes(t) {
 		r := newRestoreFixture(t, box)
 		for _, dir := range []string{"pv/", "pv/base/", "pv/empty/"} {

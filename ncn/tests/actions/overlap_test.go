@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -125,7 +125,7 @@ func TestDurationWithDefaultSettings(t *testing.T) {
 // secondsUpTo returns each second from 1 to last, or a few of them in a quick run.
 func secondsUpTo(last int) (delays []time.Duration) {
 	for second := 1; second <= last; second++ {
-		if !sample.Enabled() || second%29 == 0 || second == 1 {
+		if !level.IsQuick() || second%29 == 0 || second == 1 {
 			delays = append(delays, time.Duration(second)*time.Second)
 		}
 	}

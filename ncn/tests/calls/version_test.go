@@ -11,8 +11,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -198,7 +198,7 @@ func (s *versionScene) libraryWithStepBefore(id string) *job.Service {
 
 func TestNewVersionAtEachStepOfARebuild(t *testing.T) {
 	nodes := rig.CallTable()[0].Nodes
-	for _, node := range sample.Pick(nodes[:1], nodes) {
+	for _, node := range level.Sample(nodes[:1], nodes) {
 		steps, _ := undisturbed(rig.CallCase{CallRow: rig.CallTable()[0], Node: node}, t)
 		for _, step := range slices.DeleteFunc(steps, func(id string) bool { return id == "check-monitoring" }) {
 			t.Run(node+"/"+step, func(t *testing.T) {

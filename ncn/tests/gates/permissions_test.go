@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -100,7 +100,7 @@ func (e erasure) run(t *testing.T, authorize func(permission string, isErased bo
 func TestMissingPermissionIsFoundBeforeTheErase(t *testing.T) {
 	rebuild := []rig.Operation{ncn.Rebuild}
 	stepwise := []rig.Operation{ncn.Drain, ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuildKube}
-	for name, e := range sample.Named(t, map[string]erasure{
+	for name, e := range level.SampleNamed(t, map[string]erasure{
 		"kubeadm worker":      {node: "worker2", verbs: rebuild},
 		"kubeadm master":      {node: "master2", verbs: rebuild},
 		"dead kubeadm worker": {node: "worker2", verbs: rebuild, isDead: true},

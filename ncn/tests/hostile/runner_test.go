@@ -14,7 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -37,7 +37,7 @@ func (r *untypedRunner) Run(
 }
 
 func TestUntypedErrorOfARunnerIsReportedAsItIs(t *testing.T) {
-	stride := sample.Pick[int64](7, 1)
+	stride := level.Sample[int64](7, 1)
 	for name, hasBMC := range map[string]bool{"with a BMC": true, "without a BMC": false} {
 		for commands, isOver := int64(0), false; !isOver; commands += stride {
 			isOver = true

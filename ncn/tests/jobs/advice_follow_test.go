@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
@@ -497,9 +497,9 @@ func TestFirstRecommendationLeadsToAUsableCluster(t *testing.T) {
 		rows = append(rows, killed(ncn.OpRebuild, step, workers, 24*time.Hour))
 	}
 
-	for i, r := range sample.Every(3, rows) {
+	for i, r := range level.SampleEvery(3, rows) {
 		turn := i % len(r.nodes)
-		for _, node := range sample.Pick(r.nodes[turn:turn+1], r.nodes) {
+		for _, node := range level.Sample(r.nodes[turn:turn+1], r.nodes) {
 			playIncident(t, r.name, node, func(in *incident) { in.requireRecovery(r.arrange(in)) })
 		}
 	}

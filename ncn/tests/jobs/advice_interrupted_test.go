@@ -10,8 +10,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -56,7 +56,7 @@ func TestInterruptedJobWhoseNodeHasBootedIsNotCanceled(t *testing.T) {
 }
 
 func TestInterruptedJobWhoseInstallerWasNeverAdmittedIsNotCanceled(t *testing.T) {
-	for _, step := range sample.Pick([]string{"power-on"}, []string{"power-on", "boot-script", "install-request"}) {
+	for _, step := range level.Sample([]string{"power-on"}, []string{"power-on", "boot-script", "install-request"}) {
 		playIncident(t, step, "worker1", func(in *incident) {
 			in.interruptOvernight(in.rebuildSpec(true), step)
 
@@ -71,7 +71,7 @@ func TestInterruptedJobWhoseInstallerWasNeverAdmittedIsNotCanceled(t *testing.T)
 }
 
 func TestInterruptedJobWithABadImageIsRolledBack(t *testing.T) {
-	for name, tt := range sample.Named(t, map[string]struct{ node, step string }{
+	for name, tt := range level.SampleNamed(t, map[string]struct{ node, step string }{
 		"installed":        {"worker1", "remove"},
 		"installed on CSM": {"ncn-w001", "power-on"},
 	}, "installed") {
@@ -89,7 +89,7 @@ func TestInterruptedJobWithABadImageIsRolledBack(t *testing.T) {
 }
 
 func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
-	for name, tt := range sample.Named(t, map[string]struct {
+	for name, tt := range level.SampleNamed(t, map[string]struct {
 		node   string
 		layout fakes.Layout
 	}{
@@ -109,7 +109,7 @@ func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
 			f.RunAll(tt.node, ncn.OpRebuild)
 		})
 
-		for i, step := range sample.Every(11, steps[:len(steps)-1]) {
+		for i, step := range level.SampleEvery(11, steps[:len(steps)-1]) {
 			rig.QuickSubtest(t, fmt.Sprint(name, "/", step), tt.layout, func(t *testing.T, f *rig.Fixture) {
 				in := &incident{Fixture: f, node: tt.node}
 				in.interruptOvernight(in.rebuildSpec(i%2 == 0), step)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -55,7 +55,7 @@ func (in *incident) requireContinueFinishes() {
 }
 
 func TestJobDoesNotWaitForItsOwnNodeAfterAForcedUnlock(t *testing.T) {
-	for name, tt := range sample.Named(t, map[string]struct {
+	for name, tt := range level.SampleNamed(t, map[string]struct {
 		op ncn.Op
 		at string
 	}{
@@ -69,7 +69,7 @@ func TestJobDoesNotWaitForItsOwnNodeAfterAForcedUnlock(t *testing.T) {
 		"maintain, action":  {ncn.OpMaintain, "action"},
 		"maintain, check":   {ncn.OpMaintain, "check"},
 	}, "rebuild, restore", "reboot, check") {
-		for _, node := range sample.Pick([]string{"worker1"}, []string{"worker1", "master1", "ncn-w001"}) {
+		for _, node := range level.Sample([]string{"worker1"}, []string{"worker1", "master1", "ncn-w001"}) {
 			playIncident(t, name, node, func(in *incident) {
 				in.failAndUnlock(tt.op, tt.at)
 				began := time.Now()

@@ -11,8 +11,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
-	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -61,7 +61,7 @@ func prepareLateChanges(f *rig.Fixture, name string) (change, requireKept func()
 }
 
 func TestTaintThatIsAddedDuringTheDrainSurvivesTheRebuild(t *testing.T) {
-	for name, tt := range sample.Named(t, map[string]struct{ node, step string }{
+	for name, tt := range level.SampleNamed(t, map[string]struct{ node, step string }{
 		"drain":             {"worker1", "drain"},
 		"installer":         {"worker1", "admit"},
 		"drain on CSM":      {"ncn-w001", "drain"},
@@ -79,7 +79,7 @@ func TestTaintThatIsAddedDuringTheDrainSurvivesTheRebuild(t *testing.T) {
 }
 
 func TestLateChangesToTheNodeSurviveAnInterruptedRebuild(t *testing.T) {
-	for name, tt := range sample.Named(t, map[string]struct {
+	for name, tt := range level.SampleNamed(t, map[string]struct {
 		step     string // the run ends at its first call in this step, once the old Node is deleted
 		isKilled bool   // otherwise, the call fails
 	}{

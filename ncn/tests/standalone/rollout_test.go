@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -37,10 +38,7 @@ func TestRolloutStopsAtAnUnhealthyHost(t *testing.T) {
 }
 
 func TestRolloutKillEnumeration(t *testing.T) {
-	stride := 1
-	if testing.Short() {
-		stride = 11
-	}
+	stride := level.Size(11, 11, 1)
 	for _, fault := range []string{"none", "unhealthy", "busy"} {
 		for record, wasKilled := 0, true; wasKilled; record += stride {
 			wasKilled = false
@@ -231,10 +229,7 @@ func TestTimerDefersDeadAndRetiredHosts(t *testing.T) {
 }
 
 func TestSSHCommandsPerHost(t *testing.T) {
-	sizes := []int{20, 200}
-	if testing.Short() {
-		sizes = sizes[:1]
-	}
+	sizes := level.Sample([]int{20}, []int{20, 200})
 	for _, size := range sizes {
 		rig.Subtest(t, fmt.Sprint(size, " hosts"), sshOnly(size), func(t *testing.T, f *rig.Fixture) {
 			var hosts []string

@@ -14,9 +14,3 @@ func TestNode(t *testing.T) {
 		os.Exit(1)
 	})
 }
-
-func TestSlow(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-}

@@ -1,5 +1,0 @@
-//go:build !race
-
-package bootsrv_test
-
-const stormNodes = 5000

@@ -1,5 +1,0 @@
-//go:build !race
-
-package crus_test
-
-const raceDetector = false

@@ -1,0 +1,6 @@
+//go:build race
+
+package level
+
+// RaceEnabled reports whether the tests were built with the race detector.
+const RaceEnabled = true

@@ -1,5 +1,0 @@
-//go:build !race
-
-package kubeclient_test
-
-const raceSlowdown = 1
