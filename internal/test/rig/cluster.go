@@ -86,7 +86,7 @@ func ImpatientSite(cluster *fakes.Cluster) *ncn.Site {
 
 const Month = 30 * 24 * time.Hour
 
-func RebuildOf(hosts ...string) ncn.Spec {
+func RebuildSpec(hosts ...string) ncn.Spec {
 	return ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole}
 }
 

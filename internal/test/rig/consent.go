@@ -18,15 +18,15 @@ import (
 
 const Reason = "it is a test"
 
-func Unreachable(node string) map[string]ncn.Consent {
+func ConsentToUnreachable(node string) map[string]ncn.Consent {
 	return map[string]ncn.Consent{node: {Unreachable: true}}
 }
 
-func Choosing(node, backup string) map[string]ncn.Consent {
+func ConsentToBackup(node, backup string) map[string]ncn.Consent {
 	return map[string]ncn.Consent{node: {Backup: backup}}
 }
 
-func Accepting(node string, losses ...string) map[string]ncn.Consent {
+func ConsentToLosses(node string, losses ...string) map[string]ncn.Consent {
 	reasons := map[string]string{}
 	for _, id := range losses {
 		reasons[id] = Reason

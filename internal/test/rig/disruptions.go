@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -17,11 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ForEachRoleWithPeer runs test once for a node of each role. peer is another node of that role.
-func ForEachRoleWithPeer(t *testing.T, test func(t *testing.T, f *Fixture, node, peer string)) {
-	for node, peer := range map[string]string{"worker1": "worker2", "master2": "master3", "ncn-s002": "ncn-s003"} {
-		Subtest(t, node, LayoutWith(node), func(t *testing.T, f *Fixture) { test(t, f, node, peer) })
-	}
+// PairOfEachRole maps a node of each role to another node of the same role.
+func PairOfEachRole() map[string]string {
+	return map[string]string{"worker1": "worker2", "master2": "master3", "ncn-s002": "ncn-s003"}
 }
 
 // Elsewhere returns the site as seen by another program that has its own journal.

@@ -33,22 +33,11 @@ func Subtest(t *testing.T, name string, layout fakes.Layout, test func(*testing.
 	t.Run(name, func(t *testing.T) { Run(t, layout, test) })
 }
 
-// QuickSubtest is like [Subtest], but needs less CPU time: the site polls once a minute, and its
-// validation times out after 3 minutes.
-func QuickSubtest(t *testing.T, name string, layout fakes.Layout, test func(*testing.T, *Fixture)) {
-	t.Helper()
-	Subtest(t, name, layout, func(t *testing.T, f *Fixture) {
-		f.Site.PollInterval = time.Minute
-		f.Site.Timeouts.Validation = 3 * time.Minute
-		test(t, f)
-	})
-}
-
-// ForEachNode runs a subtest for each of the nodes, on a CSM 1.6 cluster.
-func ForEachNode(t *testing.T, test func(t *testing.T, f *Fixture, node string), nodes ...string) {
-	for _, node := range nodes {
-		Subtest(t, node, CSM(fakes.CSM16), func(t *testing.T, f *Fixture) { test(t, f, node) })
-	}
+// PollLessOften saves CPU time: the site polls once a minute, and gives up validating a node after
+// 3 minutes.
+func (f *Fixture) PollLessOften() {
+	f.Site.PollInterval = time.Minute
+	f.Site.Timeouts.Validation = 3 * time.Minute
 }
 
 // RunOnNode runs the test for one node, in a CSM cluster that has a spare storage node.

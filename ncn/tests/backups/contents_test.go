@@ -111,7 +111,7 @@ func TestExceededLimitIsRefusedBeforeTheDrain(t *testing.T) {
 }
 
 func TestDeviceIsRefusedBeforeAnyRoleIsDisrupted(t *testing.T) {
-	rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 		n.Site.BackupPaths = map[lifecycle.Role][]string{rig.RoleByName(n.Name): {"/srv/jail"}}
 		require.NoError(t, n.Machine.PutFile("/srv/jail/sda", fakes.File{Mode: fs.ModeDevice}))
 
@@ -128,7 +128,7 @@ func TestBackupRefusesEntriesOutsideItsPaths(t *testing.T) {
 		"hard link":        {Typeflag: tar.TypeLink, Name: "etc/cron.d/backdoor", Linkname: "srv/data/f"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+			rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 				n.Site.BackupPaths = map[lifecycle.Role][]string{rig.RoleByName(n.Name): {"/srv/data"}}
 				honest := n.Site.Exec
 				plant := func(

@@ -109,7 +109,7 @@ func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 			return p.ContinueJob(p.Jobs(), id)
 		},
 		"accept": func(p *rig.NodeFixture, id string) error {
-			spec := rig.RebuildOf(p.Name).WithConsent(rig.Accepting(p.Name, "in-use"))
+			spec := rig.RebuildSpec(p.Name).WithConsent(rig.ConsentToLosses(p.Name, "in-use"))
 			require.NoError(p.T, p.Jobs().Update(p.T.Context(), id, spec))
 			return p.Jobs().Execute(p.T.Context(), id)
 		},
@@ -118,7 +118,7 @@ func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 				rig.BackUpOnAllNodes(p.Site, volumeDir)
 				rig.WriteTable(t, p.Machine, volumeDir, "rows")
-				jobs, id := p.FailJobAt("restore", rig.RebuildOf(p.Name))
+				jobs, id := p.FailJobAt("restore", rig.RebuildSpec(p.Name))
 				time.Sleep(time.Hour)
 				p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
 				p.Kubernetes().AddWorkload(memkube.Workload{

@@ -160,8 +160,8 @@ func runAfterFailedRebuild(t *testing.T, step string, test func(n *rig.NodeFixtu
 		redis := startRedis(t, n.Site, n.Machine, redisDir)
 		n.MustRunOps(ncn.Backup)
 		n.CrashNode()
-		spec := rig.RebuildOf(n.Name).WithConsent(rig.Accepting(n.Name, redisLoss))
-		jobs, id := n.FailJobAt(step, spec.WithConsent(rig.Unreachable(n.Name)))
+		spec := rig.RebuildSpec(n.Name).WithConsent(rig.ConsentToLosses(n.Name, redisLoss))
+		jobs, id := n.FailJobAt(step, spec.WithConsent(rig.ConsentToUnreachable(n.Name)))
 
 		test(n, func() error { return n.ContinueJob(jobs, id) })
 

@@ -81,7 +81,7 @@ func TestDeclaredServiceReturnsWithItsData(t *testing.T) {
 		})
 	})
 	t.Run("CSM", func(t *testing.T) {
-		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 
 			require.NoError(t, n.RunOp(ncn.Rebuild))
@@ -90,7 +90,7 @@ func TestDeclaredServiceReturnsWithItsData(t *testing.T) {
 		})
 	})
 	t.Run("separate operations", func(t *testing.T) {
-		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 
 			n.RunAll(n.Name, n.FlowOf(n.Name)...)
@@ -283,7 +283,7 @@ func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
 		})
 	}
 	t.Run("failed backup on CSM", func(t *testing.T) {
-		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			n.FailStep("backup")
 
@@ -398,7 +398,7 @@ func TestImageWithoutTheServiceFailsTheCheck(t *testing.T) {
 		require.NoError(t, n.Rebuild())
 	})
 	t.Run("separate operations", func(t *testing.T) {
-		rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			addDeclaredRedis(t, n.Site, n.Machine, redisDir).RemoveFromImage()
 			n.ReinstallWithoutRestore()
 			last := ncn.OpPostRebuildKube
@@ -413,7 +413,7 @@ func TestImageWithoutTheServiceFailsTheCheck(t *testing.T) {
 }
 
 func TestNodeDoesNotReturnToServiceWithoutTheDataOfItsService(t *testing.T) {
-	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		n.ReinstallWithoutRestore()
 		n.MustRunOps(ncn.PostRebuild)

@@ -197,7 +197,7 @@ func TestRebuildTransfersTheArchiveFourTimes(t *testing.T) {
 		require.NoError(t, n.Rebuild())
 		require.Equal(t, 4, store.transfers)
 	})
-	rig.RunOnEachRole(t, func(t *testing.T, p *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, p *rig.NodeFixture) {
 		store := wrapStore(p.Site, p.Name)
 		p.MustRunOps(ncn.Rebuild)
 		require.Equal(t, 4, store.transfers)
@@ -228,7 +228,7 @@ func TestDamagedBackupOfADeadNodeIsFoundBeforeErasing(t *testing.T) {
 }
 
 func TestDamagedChosenBackupIsFoundBeforeErasing(t *testing.T) {
-	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		require.NoError(t, ncn.Backup(t.Context(), n.Site.Host(n.Name)))
 		old, err := n.Site.FindBackup(t.Context(), n.Name)
 		require.NoError(t, err)

@@ -48,7 +48,8 @@ func TestNewRequestTakesNoCreditForOldWork(t *testing.T) {
 		ncn.OpBackup:   {"backup", lifecycle.Incomplete},
 		ncn.OpRebuild:  {"uncordon", lifecycle.Conflict},
 	} {
-		rig.QuickSubtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			spec := f.NewSpec(op, "worker1", "worker2")
 			if op == ncn.OpMaintain {
 				f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error { return nil })
@@ -108,7 +109,8 @@ func TestResumedRebootRestartsItsNodeOnce(t *testing.T) {
 		"late, with the ID":     {step: "uncordon", idle: rig.Month, opts: []job.Option{job.WithID("old")}},
 		"late, only drained":    {step: "drain", idle: rig.Month},
 	} {
-		rig.QuickSubtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			spec, first := f.NewSpec(ncn.OpReboot, "worker1"), f.Machine("worker1").BootID()
 			interruptRequest(f, spec, tt.step)
 			f.Wait(tt.idle)
@@ -126,7 +128,8 @@ func TestResumedRebootRestartsItsNodeOnce(t *testing.T) {
 }
 
 func TestNewMaintenanceRepeatsTheActionOfAFailedJob(t *testing.T) {
-	rig.QuickSubtest(t, "failed check", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "failed check", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.PollLessOften()
 		runs := 0
 		flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error { runs++; return nil })
 		correct := f.AddFailingCheck(ncn.Return, "worker1")
@@ -141,7 +144,8 @@ func TestNewMaintenanceRepeatsTheActionOfAFailedJob(t *testing.T) {
 }
 
 func TestTimerRebootsANodeAgainAfterFinishingLastMonthsJob(t *testing.T) {
-	rig.QuickSubtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.PollLessOften()
 		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}}}
 		rig.PutFile(t, f.Cluster, "worker1", "/run/reboot-required", "")
 		ctx, interrupt := context.WithCancel(t.Context())

@@ -29,7 +29,7 @@ type versionScene struct {
 }
 
 func playVersions(t *testing.T, node string, test func(*versionScene)) {
-	rig.CallCase{Node: node}.Play(t, func(t *testing.T, cluster *fakes.Cluster, _ *ncn.Site) {
+	rig.CallCase{Node: node}.Run(t, func(t *testing.T, cluster *fakes.Cluster, _ *ncn.Site) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole, Hosts: []string{node}}
 		test(&versionScene{T: t, cluster: cluster, spec: spec, phase: ncn.Booted})
 	})

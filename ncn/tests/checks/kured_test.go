@@ -16,7 +16,8 @@ import (
 
 // kured reboots a node whenever it gets its own lock, and asks nothing about other nodes.
 func TestQuorumBesideKured(t *testing.T) {
-	rig.QuickSubtest(t, "refused", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "refused", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.PollLessOften()
 		f.InstallKured()
 		boot, began := f.Machine("master2").BootID(), time.Now()
 		err := f.Run(ncn.OpReboot, "master2")
@@ -33,7 +34,8 @@ func TestQuorumBesideKured(t *testing.T) {
 
 func TestKuredDoesNotPreventARepair(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
-		rig.QuickSubtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			f.InstallKured()
 			f.Kubernetes().StopKubelet("worker2")
 			time.Sleep(10 * time.Minute)
@@ -77,7 +79,8 @@ func TestKuredIsFoundUnderAnyName(t *testing.T) {
 		"on no node":       {container: kured, status: observed, passes: true},
 		"another program":  {container: `"image":"kured/kured-silencer:1"`, status: running, passes: true},
 	} {
-		rig.QuickSubtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			f.Site.Kube = daemonSetLister{f.Site.Kube, fmt.Appendf(nil, `{"metadata":{"generation":2},
 				"spec":{"template":{"spec":{"containers":[{%s}]}}},"status":{%s}}`, tt.container, tt.status), tt.err}
 			if err := ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("worker1")); tt.passes {

@@ -283,16 +283,18 @@ func (neverNeededAction) Plan(context.Context, ncn.Task) (json.RawMessage, error
 }
 
 func TestIdleMaintenanceOfANodeThatIsOffIsNoSuccess(t *testing.T) {
-	rig.ForEachRoleWithPeer(t, func(t *testing.T, f *rig.Fixture, node, _ string) {
-		f.Site.Actions = []ncn.Action{
-			{Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: neverNeededAction{}},
-		}
-		flash := ncn.WithAction("flash", nil)
-		require.NoError(t, ncn.Maintain(t.Context(), f.Site.Host(node), flash))
-		f.Machine(node).PowerOff()
-		f.Wait(5 * time.Minute)
-		require.ErrorIs(t, ncn.Maintain(t.Context(), f.Site.Host(node), flash), lifecycle.Precondition)
-	})
+	for node := range rig.PairOfEachRole() {
+		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			f.Site.Actions = []ncn.Action{
+				{Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: neverNeededAction{}},
+			}
+			flash := ncn.WithAction("flash", nil)
+			require.NoError(t, ncn.Maintain(t.Context(), f.Site.Host(node), flash))
+			f.Machine(node).PowerOff()
+			f.Wait(5 * time.Minute)
+			require.ErrorIs(t, ncn.Maintain(t.Context(), f.Site.Host(node), flash), lifecycle.Precondition)
+		})
+	}
 }
 
 func TestRetryTriesTheFailedNodeBeforeADeferredOne(t *testing.T) {

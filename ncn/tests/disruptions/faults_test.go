@@ -97,26 +97,28 @@ func TestNewerLockTableStopsARunningJob(t *testing.T) {
 }
 
 func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
-	rig.ForEachRoleWithPeer(t, func(t *testing.T, f *rig.Fixture, node, peer string) {
-		var now atomic.Int32
-		var overlap atomic.Bool
-		flash := f.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
-			if now.Add(1) > 1 {
-				overlap.Store(true)
-			}
-			defer now.Add(-1)
-			time.Sleep(65 * time.Second)
-			if task.Node.Name == node {
-				f.DeleteLockTable()
-			}
-			time.Sleep(8 * time.Minute)
-			return nil
+	for node, peer := range rig.PairOfEachRole() {
+		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			var now atomic.Int32
+			var overlap atomic.Bool
+			flash := f.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
+				if now.Add(1) > 1 {
+					overlap.Store(true)
+				}
+				defer now.Add(-1)
+				time.Sleep(65 * time.Second)
+				if task.Node.Name == node {
+					f.DeleteLockTable()
+				}
+				time.Sleep(8 * time.Minute)
+				return nil
+			})
+			require.NoError(t, callEach([]string{node, peer}, time.Second, func(n string) error {
+				return ncn.Maintain(t.Context(), f.Site.Host(n), flash)
+			}))
+			require.False(t, overlap.Load())
 		})
-		require.NoError(t, callEach([]string{node, peer}, time.Second, func(n string) error {
-			return ncn.Maintain(t.Context(), f.Site.Host(n), flash)
-		}))
-		require.False(t, overlap.Load())
-	})
+	}
 }
 
 func TestPendingCheckKeepsItsParams(t *testing.T) {

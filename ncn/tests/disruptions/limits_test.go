@@ -226,22 +226,24 @@ func (d detachedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecy
 
 func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 	for _, phase := range []ncn.Phase{ncn.BeforeDisruption, ncn.Drained} {
-		rig.ForEachRoleWithPeer(t, func(t *testing.T, f *rig.Fixture, node, peer string) {
-			f.Site.Exec = detachedRunner{f.Site.Exec}
-			script := ncn.Script{Run: "dnf -y upgrade && systemctl reboot", Timeout: time.Minute}
-			f.Site.Actions = []ncn.Action{{Name: "patch", Phase: phase, Applies: ncn.Always, Do: script}}
-			var starts atomic.Int32
-			f.HandleCommand("action.patch", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-				starts.Add(1)
-				<-t.Context().Done()
-				return nil
+		for node, peer := range rig.PairOfEachRole() {
+			rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+				f.Site.Exec = detachedRunner{f.Site.Exec}
+				script := ncn.Script{Run: "dnf -y upgrade && systemctl reboot", Timeout: time.Minute}
+				f.Site.Actions = []ncn.Action{{Name: "patch", Phase: phase, Applies: ncn.Always, Do: script}}
+				var starts atomic.Int32
+				f.HandleCommand("action.patch", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+					starts.Add(1)
+					<-t.Context().Done()
+					return nil
+				})
+				f.Spec.Policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
+				f.Spec.Policy.Budget.Total.Count = 1
+				require.Error(t, f.Run(ncn.OpMaintain, node, peer))
+				require.ErrorAs(t, ncn.Maintain(t.Context(), f.Site.Host(peer)), new(*ncn.DisruptionLimitError))
+				require.EqualValues(t, 1, starts.Load())
 			})
-			f.Spec.Policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
-			f.Spec.Policy.Budget.Total.Count = 1
-			require.Error(t, f.Run(ncn.OpMaintain, node, peer))
-			require.ErrorAs(t, ncn.Maintain(t.Context(), f.Site.Host(peer)), new(*ncn.DisruptionLimitError))
-			require.EqualValues(t, 1, starts.Load())
-		})
+		}
 	}
 }
 

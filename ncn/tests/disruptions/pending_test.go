@@ -100,28 +100,30 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 
 func TestLockHealsOnceItsChecksPass(t *testing.T) {
 	for _, before := range []ncn.CheckStage{ncn.Return, ncn.NextNode} {
-		rig.ForEachRoleWithPeer(t, func(t *testing.T, f *rig.Fixture, node, peer string) {
-			withoutCheck := f.Elsewhere()
-			repair := f.AddFailingCheck(before, node)
-			require.Error(t, f.Reboot(node, ncn.WithID("first")))
+		for node, peer := range rig.PairOfEachRole() {
+			rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+				withoutCheck := f.Elsewhere()
+				repair := f.AddFailingCheck(before, node)
+				require.Error(t, f.Reboot(node, ncn.WithID("first")))
 
-			began := time.Now()
-			var refusal *ncn.DisruptionLimitError
-			require.ErrorAs(t, f.Reboot(peer, ncn.WithID("second")), &refusal)
-			require.Less(t, time.Since(began), time.Minute)
-			require.Equal(t, node, refusal.Locks[0].Node)
-			require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host(peer)), lifecycle.Precondition)
+				began := time.Now()
+				var refusal *ncn.DisruptionLimitError
+				require.ErrorAs(t, f.Reboot(peer, ncn.WithID("second")), &refusal)
+				require.Less(t, time.Since(began), time.Minute)
+				require.Equal(t, node, refusal.Locks[0].Node)
+				require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host(peer)), lifecycle.Precondition)
 
-			repair()
-			if node == "worker1" {
-				require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host(peer)))
-			}
-			require.ErrorAs(t, ncn.Reboot(t.Context(), withoutCheck.Host(peer)), &refusal)
-			require.NoError(t, ncn.Reboot(t.Context(), f.Elsewhere().Host(peer)))
-			require.False(t, f.IsCordoned(node))
-			require.Empty(t, f.Disruptions())
-			require.NoError(t, f.Reboot(node, ncn.WithID("first")))
-		})
+				repair()
+				if node == "worker1" {
+					require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host(peer)))
+				}
+				require.ErrorAs(t, ncn.Reboot(t.Context(), withoutCheck.Host(peer)), &refusal)
+				require.NoError(t, ncn.Reboot(t.Context(), f.Elsewhere().Host(peer)))
+				require.False(t, f.IsCordoned(node))
+				require.Empty(t, f.Disruptions())
+				require.NoError(t, f.Reboot(node, ncn.WithID("first")))
+			})
+		}
 	}
 }
 

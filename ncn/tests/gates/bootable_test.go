@@ -200,29 +200,33 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 }
 
 func TestComputeImageIsRefused(t *testing.T) {
-	rig.ForEachNode(t, func(t *testing.T, f *rig.Fixture, node string) {
-		f.AddBootImage("boot-images/"+rig.UnnamedImage, "compute-csm-1.5-6.1.86-x86_64")
-		require.ErrorIs(
-			t,
-			ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Worker, ncn.Image("boot-images", rig.UnnamedImage)),
-			lifecycle.Precondition,
-		)
-		rig.RequireNotErased(t, f.Cluster, node)
-	}, rig.Worker)
+	for _, node := range []string{rig.Worker} {
+		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			f.AddBootImage("boot-images/"+rig.UnnamedImage, "compute-csm-1.5-6.1.86-x86_64")
+			require.ErrorIs(
+				t,
+				ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Worker, ncn.Image("boot-images", rig.UnnamedImage)),
+				lifecycle.Precondition,
+			)
+			rig.RequireNotErased(t, f.Cluster, node)
+		})
+	}
 }
 
 func TestImageOfCSM13NeedsEvidence(t *testing.T) {
-	rig.ForEachNode(t, func(t *testing.T, f *rig.Fixture, node string) {
-		require.NoError(t, bss.Update(t.Context(), f.BSS(), f.Machine(node).XName(), func(e *bss.Entry) error {
-			const dir = "s3://boot-images/k8s/0.3.599/"
-			p := bss.ParseParams(e.Params)
-			err := p.Set("metal.server", dir+"rootfs")
-			e.Params, e.Kernel, e.Initrd = p.String(), dir+"kernel", dir+"initrd"
-			return err
-		}))
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Master), lifecycle.Precondition)
-		rig.RequireNotErased(t, f.Cluster, node)
-		encryptSecrets(t, f.Cluster, "d857.yaml")
-		require.ErrorContains(t, ncn.CheckBootable(t.Context(), f.Site.Host(node)), "encrypt")
-	}, rig.Master)
+	for _, node := range []string{rig.Master} {
+		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			require.NoError(t, bss.Update(t.Context(), f.BSS(), f.Machine(node).XName(), func(e *bss.Entry) error {
+				const dir = "s3://boot-images/k8s/0.3.599/"
+				p := bss.ParseParams(e.Params)
+				err := p.Set("metal.server", dir+"rootfs")
+				e.Params, e.Kernel, e.Initrd = p.String(), dir+"kernel", dir+"initrd"
+				return err
+			}))
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Master), lifecycle.Precondition)
+			rig.RequireNotErased(t, f.Cluster, node)
+			encryptSecrets(t, f.Cluster, "d857.yaml")
+			require.ErrorContains(t, ncn.CheckBootable(t.Context(), f.Site.Host(node)), "encrypt")
+		})
+	}
 }

@@ -321,7 +321,7 @@ func TestFirstRecommendationLeadsToAUsableCluster(t *testing.T) {
 			spec := in.upgradeSpec()
 			in.failWithBadImage(spec)
 			in.continueInVain()
-			again := job.SubmitAdvice(spec.WithConsent(rig.Unreachable(in.node)), "", "")
+			again := job.SubmitAdvice(spec.WithConsent(rig.ConsentToUnreachable(in.node)), "", "")
 			again.Remedy = job.RemedyUpdate
 			require.Error(in.T, in.take("j", again))
 			return "j"

@@ -100,7 +100,8 @@ func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
 		"CSM storage":   {"ncn-s001", rig.SmallestCSM()},
 	}, "worker") {
 		var steps []string
-		rig.QuickSubtest(t, name, tt.layout, func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, tt.layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			f.Site.Observer = func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventResult && e.Step != "" {
 					steps = append(steps, e.Step)
@@ -110,7 +111,8 @@ func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
 		})
 
 		for i, step := range level.SampleEvery(11, steps[:len(steps)-1]) {
-			rig.QuickSubtest(t, fmt.Sprint(name, "/", step), tt.layout, func(t *testing.T, f *rig.Fixture) {
+			rig.Subtest(t, fmt.Sprint(name, "/", step), tt.layout, func(t *testing.T, f *rig.Fixture) {
+				f.PollLessOften()
 				in := &incident{Fixture: f, node: tt.node}
 				in.interruptOvernight(in.rebuildSpec(i%2 == 0), step)
 

@@ -55,7 +55,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 			require.Equal(t, spec.Actions[1:], advised.Actions)
 			require.Equal(t, spec.Checks, advised.Checks)
 			require.Equal(t, spec.Waive, advised.Waive)
-			require.Equal(t, rig.Unreachable(spec.Hosts[0]), advised.Consent)
+			require.Equal(t, rig.ConsentToUnreachable(spec.Hosts[0]), advised.Consent)
 		}
 		require.Equal(t, []ncn.Op{ncn.OpRollback}, ops, "a rebuild would install the bad image again")
 		require.Empty(t, listAdvisedSpecs(t, cluster.Site()), "a program without the actions")

@@ -55,7 +55,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 		inJob []string
 	}{
 		"reboot":        {ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, hosts},
-		"accepted loss": {rig.RebuildOf(hosts...).WithConsent(accepted), hosts},
+		"accepted loss": {rig.RebuildSpec(hosts...).WithConsent(accepted), hosts},
 		"idle node":     {ncn.Spec{Op: ncn.OpMaintain, Hosts: hosts, Policy: rollout.Policy{Canary: 1}}, hosts[1:]},
 		"session":       {session, hosts},
 	} {
@@ -96,7 +96,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"volume:db": rig.Reason}}}
-		jobs, spec := rig.NewJobService(n.Site), rig.RebuildOf("worker1", "worker2").WithConsent(accepted)
+		jobs, spec := rig.NewJobService(n.Site), rig.RebuildSpec("worker1", "worker2").WithConsent(accepted)
 		p, previewed := jobs.Preview(t.Context(), spec)
 		_, submitted := jobs.Submit(t.Context(), spec)
 		for _, err := range []error{previewed, p.Err(), submitted} {
@@ -109,7 +109,7 @@ func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
 
 func TestPreviewKeepsTheCallersDisks(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		spec := rig.RebuildOf("worker2")
+		spec := rig.RebuildSpec("worker2")
 		spec.ExpectedDisks = map[string][]string{"worker2": {"wwn-0x5000000000000001"}}
 		p, err := rig.NewJobService(n.Site).Preview(t.Context(), spec)
 		require.NoError(t, err)

@@ -32,7 +32,7 @@ func TestLossesOfAnActionNeedConsent(t *testing.T) {
 		require.NoError(t, ncn.Reboot(t.Context(), n.Host()))
 		n.RequireInService(1)
 
-		n.FailJobAt("restore", n.Spec().WithConsent(rig.Accepting(n.Node, ids...)))
+		n.FailJobAt("restore", n.Spec().WithConsent(rig.ConsentToLosses(n.Node, ids...)))
 		require.NoError(t, n.ContinueJob())
 		n.RequireInService(2)
 	})

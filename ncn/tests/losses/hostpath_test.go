@@ -145,7 +145,7 @@ func TestHostPathThatAppearsBeforeTheDrainIsNotErased(t *testing.T) {
 func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addWriter(n, "Deployment", hostDir)
-		n.FailJobAt("backup", n.Spec().WithConsent(rig.Accepting(n.Node, "volume:"+hostDir)))
+		n.FailJobAt("backup", n.Spec().WithConsent(rig.ConsentToLosses(n.Node, "volume:"+hostDir)))
 		require.NoError(t, n.ContinueJob())
 		n.RequireInService(2)
 	})

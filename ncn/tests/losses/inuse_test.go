@@ -128,14 +128,20 @@ func TestWipeIsRefusedIfAPodWouldWriteDuringTheBackup(t *testing.T) {
 // joins the cluster before it has its files.
 func TestWriterOfADeadNodeNeedsConsentOnlyIfItStartsBeforeTheRestore(t *testing.T) {
 	for node, needsConsent := range map[string]bool{"ncn-w001": true, "worker1": false} {
-		rig.QuickSubtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			f.Kubernetes().AddWorkload(ordersOn(node))
 			rig.WriteTable(t, f.Machine(node), hostDir, "rows")
 			rig.BackUpOnAllNodes(f.Site, hostDir)
 			f.RunAll(node, ncn.OpBackup)
 			rig.TurnOff(t, f.Cluster, node)
 			time.Sleep(time.Hour)
-			spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{node}, Consent: rig.Unreachable(node)}
+			spec := ncn.Spec{
+				Op:      ncn.OpRebuild,
+				Role:    ncn.Worker,
+				Hosts:   []string{node},
+				Consent: rig.ConsentToUnreachable(node),
+			}
 
 			preview, _ := f.Jobs().Preview(t.Context(), spec)
 

@@ -42,7 +42,7 @@ func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
 
 func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 	failAt := func(step string) func(*rig.NodeFixture) {
-		return func(n *rig.NodeFixture) { n.FailJobAt(step, rig.RebuildOf(n.Name)) }
+		return func(n *rig.NodeFixture) { n.FailJobAt(step, rig.RebuildSpec(n.Name)) }
 	}
 	for name, prepare := range map[string]func(*rig.NodeFixture){
 		"wiped":                        failAt("power-off"),
@@ -67,7 +67,13 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 }
 
 func acceptRevert(n *rig.NodeFixture) ncn.Spec {
-	return rig.RebuildOf(n.Name).WithConsent(rig.Accepting(n.Name, "volume:db")).WithConsent(rig.Unreachable(n.Name))
+	return rig.RebuildSpec(
+		n.Name,
+	).WithConsent(
+		rig.ConsentToLosses(n.Name, "volume:db"),
+	).WithConsent(
+		rig.ConsentToUnreachable(n.Name),
+	)
 }
 
 func TestRepeatedRebuildMayAcceptTheRevertAgain(t *testing.T) {
@@ -116,8 +122,8 @@ func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		older, err := n.Site.FindBackup(t.Context(), n.Node)
 		require.NoError(t, err)
-		spec := n.PrepareDeadNode().WithConsent(rig.Accepting(n.Node, "volume:db"))
-		n.FailJobAt("bmc-check", spec.WithConsent(rig.Unreachable(n.Node)))
+		spec := n.PrepareDeadNode().WithConsent(rig.ConsentToLosses(n.Node, "volume:db"))
+		n.FailJobAt("bmc-check", spec.WithConsent(rig.ConsentToUnreachable(n.Node)))
 
 		for _, from := range []string{older, ncn.NoFiles} {
 			choice := map[string]ncn.Consent{n.Node: {Unreachable: true, Backup: from}}
@@ -135,7 +141,7 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-				p.FailJobAt("uncordon", rig.RebuildOf(p.Name))
+				p.FailJobAt("uncordon", rig.RebuildSpec(p.Name))
 				p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
 				time.Sleep(24 * time.Hour)
 				p.CrashNode()
@@ -151,7 +157,7 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 func TestNodeThatWasCordonedByHandTwiceRevertsItsVolume(t *testing.T) {
 	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
 		p.Kubernetes().Cordon(p.Name, "admin")
-		p.FailJobAt("restore", rig.RebuildOf(p.Name))
+		p.FailJobAt("restore", rig.RebuildSpec(p.Name))
 		p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
 		time.Sleep(24 * time.Hour)
 		p.CrashNode()

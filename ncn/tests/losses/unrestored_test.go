@@ -106,9 +106,12 @@ func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
 				rig.WriteTable(t, n.Machine, "/srv/db", "rows")
 				rig.BackUpOnAllNodes(n.Site, "/srv/db")
 				n.FailJobAt("restore", n.Spec())
-				choice := rig.Choosing(n.Node, ncn.NoFiles)
+				choice := rig.ConsentToBackup(n.Node, ncn.NoFiles)
 				rig.RequireConsentError(t, n.UpdateJob(n.Spec().WithConsent(choice)), loss)
-				require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.Accepting(n.Node, loss)).WithConsent(choice)))
+				require.NoError(
+					t,
+					n.UpdateJob(n.Spec().WithConsent(rig.ConsentToLosses(n.Node, loss)).WithConsent(choice)),
+				)
 			})
 		})
 	}
@@ -119,6 +122,6 @@ func TestChoiceOfNoFilesIgnoresTheVolumeOfAnotherNode(t *testing.T) {
 		addVolumeWithoutAffinity(n, "/srv/db")
 		rig.BackUpOnAllNodes(n.Site, "/srv/db")
 		n.FailJobAt("restore", n.Spec())
-		require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.Choosing(n.Node, ncn.NoFiles))))
+		require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.ConsentToBackup(n.Node, ncn.NoFiles))))
 	})
 }

@@ -70,10 +70,13 @@ func TestAcceptedLocationMayGrowButANewOneStopsTheRun(t *testing.T) {
 			n.PutText(databaseDir+"/wal/1", "more rows")
 			n.PutText("/opt/late/table", "rows")
 		})
-		spec := n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss))
+		spec := n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss))
 		requireRefusedFor(n, n.RunAsJob(spec), "data:/opt/late")
 
-		require.NoError(t, n.UpdateJob(spec.WithConsent(rig.Accepting(n.Node, "data:/opt/late", "data:/srv/empty"))))
+		require.NoError(
+			t,
+			n.UpdateJob(spec.WithConsent(rig.ConsentToLosses(n.Node, "data:/opt/late", "data:/srv/empty"))),
+		)
 		n.RequireInService(2)
 	})
 }
@@ -126,7 +129,7 @@ func TestOlderBackupDoesNotCoverAPathThatWasAddedLater(t *testing.T) {
 		requireRefusedFor(n, n.Rebuild(ncn.FromBackup(older)), databaseLoss)
 		dead := n.PrepareDeadNode()
 		require.Empty(t, n.PreviewDetails(dead).Losses)
-		requireRefusedFor(n, n.RunAsJob(dead.WithConsent(rig.Choosing(n.Node, older))), databaseLoss)
+		requireRefusedFor(n, n.RunAsJob(dead.WithConsent(rig.ConsentToBackup(n.Node, older))), databaseLoss)
 	})
 }
 
@@ -154,7 +157,10 @@ func TestIncompleteScanIsALoss(t *testing.T) {
 		onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 			n.Site.Exec = brokenScan{n.Site.Exec, fail}
 			requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:unknown")
-			require.NoError(t, n.RunAsJob(n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss, "data:unknown"))))
+			require.NoError(
+				t,
+				n.RunAsJob(n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss, "data:unknown"))),
+			)
 
 			rig.RequireConsentError(t, n.PreviewDetails(n.PrepareDeadNode()).Err, "data:unknown")
 		})
@@ -186,7 +192,7 @@ func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
 func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
 	for step, isErased := range map[string]bool{"power-on": false, "restore": true} {
 		onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
-			n.FailJobAt(step, n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss)))
+			n.FailJobAt(step, n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss)))
 			n.Die()
 			if err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))); isErased {
 				require.NoError(t, err)
@@ -215,7 +221,7 @@ func TestPartiallyRebuiltNodeIsScannedBeforeASecondErase(t *testing.T) {
 }
 
 func TestCSMScansOnlyIfTheSiteHasAList(t *testing.T) {
-	rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 		n.Site.DisposablePaths = []string{"/root", "/srv/cray", "/opt/cray"}
 		n.Site.Observer = func(e lifecycle.Event) {
 			if e.Step == "backup" {

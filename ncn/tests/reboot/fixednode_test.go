@@ -39,7 +39,8 @@ func TestRebootEvictsAPodWithAFixedNodeOnlyOnce(t *testing.T) {
 func TestPodWithAFixedNodeRunsAgainAfterARebuild(t *testing.T) {
 	for name, node := range map[string]string{"kubeadm": "worker1", "CSM": "ncn-w001"} {
 		for _, kind := range []string{"Deployment", "StatefulSet"} {
-			rig.QuickSubtest(t, name+", "+kind, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			rig.Subtest(t, name+", "+kind, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+				f.PollLessOften()
 				f.Kubernetes().AddWorkload(memkube.Workload{
 					Kind: kind, Namespace: "devices", Name: "gateway", Replicas: 1, NodeName: node,
 				})

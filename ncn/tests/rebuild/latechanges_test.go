@@ -67,7 +67,8 @@ func TestTaintThatIsAddedDuringTheDrainSurvivesTheRebuild(t *testing.T) {
 		"drain on CSM":      {"ncn-w001", "drain"},
 		"wiped node on CSM": {"ncn-w001", "power-off"},
 	}, "drain", "wiped node on CSM") {
-		rig.QuickSubtest(t, name, rig.LayoutWith(tt.node), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.LayoutWith(tt.node), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			change, requireKept := prepareLateChanges(f, tt.node)
 			f.After(tt.step, change)
 
@@ -88,7 +89,8 @@ func TestLateChangesToTheNodeSurviveAnInterruptedRebuild(t *testing.T) {
 		"failed without a Node":  {"remove", false},
 		"failed with a new Node": {"restore", false},
 	}, "killed without a Node", "failed with a new Node") {
-		rig.QuickSubtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			change, requireKept := prepareLateChanges(f, "worker1")
 			f.After("drain", change)
 			ctx, kill := context.WithCancel(t.Context())
@@ -121,7 +123,8 @@ func TestLateChangesToTheNodeSurviveAnInterruptedRebuild(t *testing.T) {
 }
 
 func TestChangesToTheNodeWhileNoProgramRunsSurviveTheRebuild(t *testing.T) {
-	rig.QuickSubtest(t, "drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.PollLessOften()
 		change, requireKept := prepareLateChanges(f, "worker1")
 		require.Error(t, f.InterruptAfter("drain", ncn.OpRebuild, "worker1"))
 		change()

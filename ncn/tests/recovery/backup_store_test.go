@@ -55,7 +55,7 @@ func TestEmptyStoreIsNoProofThatANodeHasItsFiles(t *testing.T) {
 func TestRunIsNotResumedWithAnotherStore(t *testing.T) {
 	forEachWrongStore(t, "ncn-w002", func(t *testing.T, n *rig.NodeFixture, wrong backup.Store) {
 		n.WriteFileNow("mine")
-		id := n.KillJobAfter("arm", rig.RebuildOf(n.Name))
+		id := n.KillJobAfter("arm", rig.RebuildSpec(n.Name))
 		n.Site.Backups = wrong
 		requireNoWritesBy(n, func() { require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Incomplete) })
 
@@ -67,7 +67,7 @@ func TestRunIsNotResumedWithAnotherStore(t *testing.T) {
 
 func TestCancelDisarmsWithoutTheStore(t *testing.T) {
 	forEachWrongStore(t, "ncn-w002", func(t *testing.T, n *rig.NodeFixture, wrong backup.Store) {
-		id := n.KillJobAfter("arm", rig.RebuildOf(n.Name))
+		id := n.KillJobAfter("arm", rig.RebuildSpec(n.Name))
 		n.Site.Backups = wrong
 		require.NoError(t, n.Jobs().Cancel(t.Context(), id, "test"))
 		require.Error(t, n.Jobs().Execute(t.Context(), id))
@@ -152,7 +152,7 @@ func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Backup)
 		n.CrashNode()
-		n.FailJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Consent: rig.Unreachable(n.Name)})
+		n.FailJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})
 		record, err := backup.Latest(t.Context(), n.Backups(), n.Name)
 		require.NoError(t, err)
 		err = n.RequireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(record.Prefix))
@@ -161,18 +161,23 @@ func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 }
 
 func TestRetentionKeepsTheChosenBackupOfAWipedNode(t *testing.T) {
-	rig.RunOnWorker(t, "worker", func(t *testing.T, n *rig.NodeFixture) {
-		n.WriteFileNow("wanted")
-		n.MustRunOps(ncn.Backup)
-		b, err := backup.Latest(t.Context(), n.Backups(), n.Name)
-		require.NoError(t, err)
-		n.WriteFileNow("bad")
-		n.MustRunOps(ncn.Backup)
-		jobs, id := n.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild, Consent: rig.Choosing(n.Name, b.Prefix)})
-		time.Sleep(time.Hour)
-		_, err = backup.ApplyRetentionPolicy(t.Context(), n.Backups(), n.Name, backup.RetentionPolicy{KeepLast: 1},
-			n.Site.BackupOptionsOf(lifecycle.Node{Name: n.Name, Role: lifecycle.Worker})...)
-		require.NoError(t, err)
-		require.NoError(t, n.ContinueJob(jobs, id))
+	t.Run("worker", func(t *testing.T) {
+		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+			n.WriteFileNow("wanted")
+			n.MustRunOps(ncn.Backup)
+			b, err := backup.Latest(t.Context(), n.Backups(), n.Name)
+			require.NoError(t, err)
+			n.WriteFileNow("bad")
+			n.MustRunOps(ncn.Backup)
+			jobs, id := n.FailJobAt(
+				"power-on",
+				ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToBackup(n.Name, b.Prefix)},
+			)
+			time.Sleep(time.Hour)
+			_, err = backup.ApplyRetentionPolicy(t.Context(), n.Backups(), n.Name, backup.RetentionPolicy{KeepLast: 1},
+				n.Site.BackupOptionsOf(lifecycle.Node{Name: n.Name, Role: lifecycle.Worker})...)
+			require.NoError(t, err)
+			require.NoError(t, n.ContinueJob(jobs, id))
+		})
 	})
 }

@@ -95,7 +95,7 @@ func TestJobAsksForFilesAfterItsStoreIsReplaced(t *testing.T) {
 			require.Error(t, n.ContinueJob())
 			require.True(t, rig.IsCordoned(n.Cluster, node))
 
-			spec.Consent = rig.Choosing(node, ncn.CurrentFiles)
+			spec.Consent = rig.ConsentToBackup(node, ncn.CurrentFiles)
 			require.NoError(t, n.UpdateJob(spec))
 			require.False(t, rig.IsCordoned(n.Cluster, node))
 		})

@@ -19,7 +19,8 @@ const outageTimeout = 2 * time.Hour
 // forEachBreakage runs test twice. Its breakCalls makes an operation fail, or hang, for good.
 func forEachBreakage(t *testing.T, layout fakes.Layout, test func(f *rig.Fixture, breakCalls func(fakes.Op))) {
 	for _, how := range []string{"calls fail", "calls hang"} {
-		rig.QuickSubtest(t, how, layout, func(_ *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, how, layout, func(_ *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			f.Site.Timeouts.Outage = outageTimeout
 			test(f, func(op fakes.Op) {
 				if calls := op.On("").Times(1 << 30); how == "calls hang" {

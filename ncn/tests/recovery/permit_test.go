@@ -27,7 +27,7 @@ import (
 // timeOutAtBoot returns a job that has stopped waiting for the node's new system, a month ago.
 func timeOutAtBoot(n *rig.NodeFixture) string {
 	n.WriteFileNow("mine")
-	spec := rig.RebuildOf(n.Name)
+	spec := rig.RebuildSpec(n.Name)
 	spec.BootTimeout = lifecycle.Duration(100 * time.Second)
 	id := n.SubmitFailingJob(spec)
 	time.Sleep(rig.Month)
@@ -38,7 +38,7 @@ func timeOutAtBoot(n *rig.NodeFixture) string {
 }
 
 func TestContinueFinishesANodeThatCameUpLate(t *testing.T) {
-	rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 		require.NoError(t, n.ContinueJob(n.Jobs(), timeOutAtBoot(n)))
 		require.Equal(t, 2, n.Machine.Generation())
 		require.Equal(t, "mine", n.ReadFile())
@@ -47,7 +47,7 @@ func TestContinueFinishesANodeThatCameUpLate(t *testing.T) {
 }
 
 func TestContinueDoesNotEraseAServingNodeWithoutABackup(t *testing.T) {
-	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		id := timeOutAtBoot(n)
 		n.WriteFileNow("written while the node served")
 
@@ -65,7 +65,7 @@ func TestContinueDoesNotEraseAServingNodeWithoutABackup(t *testing.T) {
 
 // Nobody has seen the new installation, and now it is off.
 func TestContinueAsksBeforeItErasesAnInstallationThatNobodyHasSeen(t *testing.T) {
-	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		id := timeOutAtBoot(n)
 		n.WriteFileNow("written while the node served")
 		n.CrashNode()
@@ -99,7 +99,7 @@ func TestContinuedRebootDoesNotBootItsNewSystemAgain(t *testing.T) {
 		"the node was left armed": (*rig.NodeFixture).FailToDisarmAfterWipe,
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnEachRole(t, func(t *testing.T, n *rig.NodeFixture) {
+			rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 				id := fail(n)
 				boot := n.Machine.BootID()
 				require.NoError(t, n.ContinueJob(n.Jobs(), id))
@@ -178,7 +178,7 @@ func TestRestartAcceptsTheHostKeyOfANodeThatCameUpLate(t *testing.T) {
 	}
 	t.Run("power-cycle", func(t *testing.T) { runOnEachRoleOfCSM16(t, restartWith(ncn.PowerCycle)) })
 	// A storage node does not pass the checks of a reboot before post-rebuild.
-	t.Run("reboot", func(t *testing.T) { rig.RunOnKubeRoles(t, restartWith(ncn.Reboot)) })
+	t.Run("reboot", func(t *testing.T) { rig.RunOnNodes(t, rig.WorkerAndMaster(), restartWith(ncn.Reboot)) })
 }
 
 func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
@@ -204,7 +204,7 @@ func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
 }
 
 func TestNewRebuildBacksUpANodeThatCameUpLate(t *testing.T) {
-	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		timeOutAtBoot(n)
 		n.WriteFileNow("newest")
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.CurrentFiles)))
@@ -221,7 +221,7 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 		for _, state := range []string{"on", "off"} {
 			t.Run(step+"/"+state, func(t *testing.T) {
 				rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-					id := n.KillJobAfter(step, rig.RebuildOf(n.Name))
+					id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
 					time.Sleep(time.Hour)
 					require.NoError(t, n.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					time.Sleep(rig.Month)
@@ -249,7 +249,7 @@ func TestResumedRunDoesNotEraseAnInstallationMadeByHand(t *testing.T) {
 	for _, step := range []string{"bmc-check", "record-erased"} {
 		for _, state := range []string{"on", "off"} {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-				id := n.KillJobAfter(step, rig.RebuildOf(n.Name))
+				id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
 				rig.InstallByHand(t, n.Cluster, n.Name)
 				n.WriteFileNow("newest")
 				if state == "off" {
@@ -271,7 +271,7 @@ func bootParams(n *rig.NodeFixture) bss.Entry {
 
 func TestResumedRunLeavesANodeThatTheOperationsHaveFinished(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-		id := n.KillJobAfter("spend-permit", rig.RebuildOf(n.Name))
+		id := n.KillJobAfter("spend-permit", rig.RebuildSpec(n.Name))
 		n.WithOtherJournal().MustRunOps(ncn.Restore, ncn.PostRebuild)
 		_ = n.WithOtherJournal().RunOp(ncn.PostRebuildKube) // the old run's cordon may stay
 		require.NoError(t, n.Machine.PutFile("/var/lib/lifecycle/files", fakes.File{Data: []byte("restored x y\n")}))
@@ -316,7 +316,7 @@ func TestDamagedPermitPermitsNothing(t *testing.T) {
 }
 
 func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
-	rig.RunOnNodes(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, []string{"ncn-w002", "ncn-m002"}, func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Backup)
 		n.Fail(fakes.Exec.On(n.Name).Times(1<<20), lifecycle.Unavailable)
 		var said []string
@@ -333,13 +333,13 @@ func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
 		require.Equal(t, 1, n.Machine.Generation())
 		require.NotContains(t, strings.Join(said, "\n"), "erased")
 		require.Equal(t, ncn.OpPowerOn, rig.RepairsOf(t, n.Site, n.Name)[0].Repair)
-	}, "ncn-w002", "ncn-m002")
+	})
 }
 
 func TestContinueLeavesANodeThatAnotherJobRebuilt(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.BreakBootImage("ncn-images/k8s/0.1.110")
-		spec := rig.RebuildOf(n.Name, "ncn-w003")
+		spec := rig.RebuildSpec(n.Name, "ncn-w003")
 		spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 		id := n.SubmitFailingJob(spec)
 		corrected := ncn.Image("ncn-images/k8s", "0.1.113")
@@ -381,7 +381,7 @@ func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
 
 func TestResumedRecordOfAWipeIsNoSightOfTheDisks(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
-		id := n.KillJobAfter("wipe", rig.RebuildOf(n.Name))
+		id := n.KillJobAfter("wipe", rig.RebuildSpec(n.Name))
 		n.CrashNode()
 		time.Sleep(rig.Month)
 		removeSystemDisks(n)
@@ -401,7 +401,7 @@ func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
-				id := n.KillJobAfter("power-off", rig.RebuildOf(n.Name))
+				id := n.KillJobAfter("power-off", rig.RebuildSpec(n.Name))
 				time.Sleep(24 * time.Hour)
 				removeSystemDisks(n)
 				require.Error(t, goOn(n, id))
@@ -429,7 +429,7 @@ func TestRewoundRunDoesNotUseItsSpentPermit(t *testing.T) {
 }
 
 func TestRebootIsNoNewInstallation(t *testing.T) {
-	rig.RunOnKubeRoles(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Backup)
 		n.WriteFileNow("newer than the backup")
 		n.MustRunOps(ncn.Reboot, ncn.Rebuild)
@@ -444,7 +444,7 @@ func TestWipedNodeThatMayHaveServedNeedsConsent(t *testing.T) {
 			_, id := n.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
 			return id
 		},
-		"killed": func(n *rig.NodeFixture) string { return n.KillJobAfter("remove", rig.RebuildOf(n.Name)) },
+		"killed": func(n *rig.NodeFixture) string { return n.KillJobAfter("remove", rig.RebuildSpec(n.Name)) },
 	} {
 		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 			id := stop(n)
@@ -462,28 +462,32 @@ func TestWipedNodeThatMayHaveServedNeedsConsent(t *testing.T) {
 
 // Nobody has given any consent.
 func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
-	rig.RunOnWorker(t, "continued job", func(t *testing.T, n *rig.NodeFixture) {
-		n.WriteFileNow("old")
-		_, id := n.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
-		require.NoError(t, n.Jobs().Continue(t.Context(), id))
-		n.ExecuteAndKillAfter("backup", id)
-		rig.InstallByHand(t, n.Cluster, n.Name)
-		n.ServeForAMonth()
-		n.CrashNode()
-		require.Error(t, n.Jobs().Execute(t.Context(), id))
-		require.Equal(t, "newest", n.ReadFile())
+	t.Run("continued job", func(t *testing.T) {
+		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+			n.WriteFileNow("old")
+			_, id := n.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
+			require.NoError(t, n.Jobs().Continue(t.Context(), id))
+			n.ExecuteAndKillAfter("backup", id)
+			rig.InstallByHand(t, n.Cluster, n.Name)
+			n.ServeForAMonth()
+			n.CrashNode()
+			require.Error(t, n.Jobs().Execute(t.Context(), id))
+			require.Equal(t, "newest", n.ReadFile())
+		})
 	})
-	rig.RunOnWorker(t, "reboot after wipe", func(t *testing.T, n *rig.NodeFixture) {
-		n.MustRunOps(ncn.Drain, ncn.Wipe)
-		n.CrashNode()
-		plan, err := rig.PlanHost(t.Context(), n.Site.Host(n.Name), ncn.OpReboot, ncn.Worker)
-		require.NoError(t, err)
-		rig.InstallByHand(t, n.Cluster, n.Name)
-		rig.ArmByHand(t, n.Cluster, n.Name) // as it was: nobody has disarmed it
-		n.ServeForAMonth()
-		n.CrashNode()
-		err = rig.RunPlan(t.Context(), n.Site, plan)
-		require.Equal(t, "newest", n.ReadFile(), "run: %v", err)
+	t.Run("reboot after wipe", func(t *testing.T) {
+		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+			n.MustRunOps(ncn.Drain, ncn.Wipe)
+			n.CrashNode()
+			plan, err := rig.PlanHost(t.Context(), n.Site.Host(n.Name), ncn.OpReboot, ncn.Worker)
+			require.NoError(t, err)
+			rig.InstallByHand(t, n.Cluster, n.Name)
+			rig.ArmByHand(t, n.Cluster, n.Name) // as it was: nobody has disarmed it
+			n.ServeForAMonth()
+			n.CrashNode()
+			err = rig.RunPlan(t.Context(), n.Site, plan)
+			require.Equal(t, "newest", n.ReadFile(), "run: %v", err)
+		})
 	})
 }
 
@@ -498,20 +502,20 @@ func TestResumedRebootDoesNotBootAStorageNodeThatWasOffForLong(t *testing.T) {
 }
 
 func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
-	rig.RunOnWorker(t, "installed by hand, one lost probe", func(t *testing.T, n *rig.NodeFixture) {
-		id := n.KillJobAfter("bmc-check", rig.RebuildOf(n.Name))
-		rig.InstallByHand(t, n.Cluster, n.Name)
-		n.ServeForAMonth()
-		n.Fail(fakes.Exec.On(n.Name).Times(1), lifecycle.Unavailable)
-		requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
+	t.Run("installed by hand, one lost probe", func(t *testing.T) {
+		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+			id := n.KillJobAfter("bmc-check", rig.RebuildSpec(n.Name))
+			rig.InstallByHand(t, n.Cluster, n.Name)
+			n.ServeForAMonth()
+			n.Fail(fakes.Exec.On(n.Name).Times(1), lifecycle.Unavailable)
+			requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
+		})
 	})
 	for _, step := range []string{"power-on", "boot-script", "boot"} {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unauthenticated} {
-			rig.RunOnWorker(
-				t,
-				fmt.Sprint("rebuilt by another controller/", step, "/", kind),
-				func(t *testing.T, n *rig.NodeFixture) {
-					id := n.KillJobAfter(step, rig.RebuildOf(n.Name))
+			t.Run(fmt.Sprint("rebuilt by another controller/", step, "/", kind), func(t *testing.T) {
+				rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+					id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
 					time.Sleep(time.Hour)
 					require.NoError(t, n.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					n.ServeForAMonth()
@@ -521,33 +525,35 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 					// The newer permit stops the run before it contacts the node, so the fault is
 					// still pending.
 					require.Error(t, ncn.CheckHealthy(t.Context(), n.Site.Host(n.Name)))
-				},
-			)
+				})
+			})
 		}
 	}
 }
 
 // The owner is not replaced: its process is stopped, or an action of the phase Off takes long.
 func TestStalledRunDoesNotEraseALaterInstallation(t *testing.T) {
-	rig.RunOnWorker(t, "worker", func(t *testing.T, n *rig.NodeFixture) {
-		n.WriteFileNow("old")
-		id := n.Submit(rig.RebuildOf(n.Name))
-		ended, reached, goOn := make(chan error, 1), make(chan struct{}), make(chan struct{})
-		go func() {
-			ended <- n.Jobs().With(lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventResult && e.Step == "remove" {
-					close(reached)
-					<-goOn
-				}
-			})).Execute(t.Context(), id)
-		}()
-		<-reached
-		rig.InstallByHand(t, n.Cluster, n.Name)
-		rig.ArmByHand(t, n.Cluster, n.Name) // as the run has left it
-		n.WriteFileNow("newest")
-		n.CrashNode()
-		close(goOn)
-		err := <-ended
-		require.Equal(t, "newest", n.ReadFile(), "job: %v", err)
+	t.Run("worker", func(t *testing.T) {
+		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+			n.WriteFileNow("old")
+			id := n.Submit(rig.RebuildSpec(n.Name))
+			ended, reached, goOn := make(chan error, 1), make(chan struct{}), make(chan struct{})
+			go func() {
+				ended <- n.Jobs().With(lifecycle.WithObserver(func(e lifecycle.Event) {
+					if e.Type == lifecycle.EventResult && e.Step == "remove" {
+						close(reached)
+						<-goOn
+					}
+				})).Execute(t.Context(), id)
+			}()
+			<-reached
+			rig.InstallByHand(t, n.Cluster, n.Name)
+			rig.ArmByHand(t, n.Cluster, n.Name) // as the run has left it
+			n.WriteFileNow("newest")
+			n.CrashNode()
+			close(goOn)
+			err := <-ended
+			require.Equal(t, "newest", n.ReadFile(), "job: %v", err)
+		})
 	})
 }

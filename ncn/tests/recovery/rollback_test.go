@@ -13,7 +13,7 @@ import (
 )
 
 func install(n *rig.NodeFixture, version string, hosts ...string) error {
-	spec := rig.RebuildOf(hosts...)
+	spec := rig.RebuildSpec(hosts...)
 	spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: version}
 	return n.Jobs().Run(n.T.Context(), spec)
 }

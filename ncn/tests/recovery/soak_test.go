@@ -30,7 +30,7 @@ func TestCanaryThatIsRolledBackFailsItsSoak(t *testing.T) {
 					Name: "slow", Before: ncn.Shutdown, Timeout: 2 * soak,
 					Run: func(ctx context.Context, _ ncn.Task) error { return clock.Sleep(ctx, delay) },
 				}}
-				spec := rig.RebuildOf(n.Name, "ncn-w003")
+				spec := rig.RebuildSpec(n.Name, "ncn-w003")
 				spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.113"}
 				spec.Policy = rollout.Policy{Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(soak)}}
 				spec.Policy.MaxUnavailable.Count = 2

@@ -266,7 +266,8 @@ func TestNothingPanicsWithoutKubernetes(t *testing.T) {
 			if node == "host1" {
 				layout.Masters = 1 // for a site with an installer
 			}
-			rig.QuickSubtest(t, node+"/lock file="+lockFile, layout, func(t *testing.T, f *rig.Fixture) {
+			rig.Subtest(t, node+"/lock file="+lockFile, layout, func(t *testing.T, f *rig.Fixture) {
+				f.PollLessOften()
 				f.Site.Kube = nil
 				if lockFile != "" {
 					f.Site.LockFile = filepath.Join(t.TempDir(), lockFile)

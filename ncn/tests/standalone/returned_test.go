@@ -20,7 +20,10 @@ func onEachRole(t *testing.T, test func(t *testing.T, f *rig.Fixture, node strin
 	for node, layout := range map[string]fakes.Layout{
 		"host1": sshOnly(2), "worker1": rig.PlainLayout(), "master2": rig.PlainLayout(), "ncn-s002": rig.SmallestCSM(),
 	} {
-		rig.QuickSubtest(t, node, layout, func(t *testing.T, f *rig.Fixture) { test(t, f, node) })
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			test(t, f, node)
+		})
 	}
 }
 
@@ -37,7 +40,8 @@ func TestHealthyNodeRejoins(t *testing.T) {
 
 func TestRebuiltNodeRejoins(t *testing.T) {
 	for _, node := range []string{"worker1", "ncn-w002", "ncn-s002"} {
-		rig.QuickSubtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			b := addBalancer(f.Site)
 
 			require.NoError(t, f.Run(ncn.OpRebuild, node))
@@ -50,7 +54,8 @@ func TestRebuiltNodeRejoins(t *testing.T) {
 
 func TestNodeRejoinsAfterAStepByStepRebuild(t *testing.T) {
 	for _, node := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
-		rig.QuickSubtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			b := addBalancer(f.Site)
 
 			f.RunAll(node, f.FlowOf(node)...)
@@ -110,7 +115,8 @@ func TestAbandonedNodeRejoinsAndLeavesAgain(t *testing.T) {
 func TestContinuedJobTakesOutANodeThatAnUnlockHasReturned(t *testing.T) {
 	for _, phase := range []ncn.Phase{ncn.Drained, ncn.Booted} {
 		for _, node := range []string{"host1", "worker1"} {
-			rig.QuickSubtest(t, node+"/"+string(phase), rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			rig.Subtest(t, node+"/"+string(phase), rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+				f.PollLessOften()
 				if node == "worker1" {
 					f.RunAll(node, ncn.OpDrain) // This cordon outlasts the unlock.
 				}

@@ -240,7 +240,8 @@ func TestEachRoleCanRequestTheServicesCheck(t *testing.T) {
 
 func TestRebootOfAWipedNodeRejectsTheServicesCheck(t *testing.T) {
 	for _, node := range []string{"ncn-w002", "ncn-s002"} {
-		rig.QuickSubtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
 			f.PrepareFor(ncn.OpWipe, node)
 			f.RunAll(node, ncn.OpWipe)
 

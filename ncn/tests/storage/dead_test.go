@@ -31,8 +31,15 @@ func runOnOneOfThree(t *testing.T, release fakes.Release, test func(*testing.T, 
 
 func specWithoutOSDs(n *rig.NodeFixture) ncn.Spec {
 	node := []string{n.Name}
-	return ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Storage, Hosts: node, Consent: rig.Accepting(node[0], ncn.LossOSDs)}.
-		WithConsent(rig.Unreachable(node[0]))
+	return ncn.Spec{
+		Op:      ncn.OpRebuild,
+		Role:    ncn.Storage,
+		Hosts:   node,
+		Consent: rig.ConsentToLosses(node[0], ncn.LossOSDs),
+	}.
+		WithConsent(
+			rig.ConsentToUnreachable(node[0]),
+		)
 }
 
 func rebuildWithoutOSDs(n *rig.NodeFixture) error {
@@ -230,7 +237,7 @@ func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 				time.Sleep(time.Hour)
 				n.WriteFile("newer")
 				n.CrashNode()
-				n.FailJobAt(c.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Consent: rig.Unreachable(n.Name)})
+				n.FailJobAt(c.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})
 				c.goOn(n)
 				n.RequireInService("newer")
 			})
