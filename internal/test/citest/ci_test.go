@@ -28,10 +28,10 @@ func stubPrograms(t *testing.T, failing string) string {
 	t.Helper()
 	bin := t.TempDir()
 	program := `#!/bin/sh
-case $1 in
-lint) echo 'SKIPPED govulncheck: offline' >&2 ;;
-` + failing + `) exit 1 ;;
--u) echo 0 ;;
+case " $* " in
+*" lint "*) echo 'SKIPPED govulncheck: offline' >&2 ;;
+*" ` + failing + ` "*) exit 1 ;;
+" -u ") echo 0 ;;
 esac`
 	for _, name := range []string{"make", "go", "apt-get", "id"} {
 		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(program), 0o755))
@@ -40,7 +40,7 @@ esac`
 }
 
 func TestFailureInAnyLaneFailsTheRun(t *testing.T) {
-	for _, part := range []string{"demo", "kubelets", "crowds"} {
+	for _, part := range []string{"demo", "kubelets", "random-faults"} {
 		out, passed := runShell(t, "bash .ci/run", stubPrograms(t, part), "LIFECYCLE_SHARED=/")
 		require.False(t, passed, out)
 		require.Contains(t, out, part+" FAILED")
@@ -59,16 +59,37 @@ func TestEachListedPartRunsOnce(t *testing.T) {
 	}
 }
 
+// Most parts of --all run only before a release, so a wrong target would stay unnoticed for long.
+func TestEachPartNamesAMakeTarget(t *testing.T) {
+	list, passed := runShell(t, "bash .ci/run --list && bash .ci/run --all --list")
+	require.True(t, passed, list)
+
+	for line := range strings.Lines(list) {
+		part, command, _ := strings.Cut(strings.TrimSpace(line), " ")
+		t.Run(part, func(t *testing.T) {
+			out, err := exec.Command("bash", "-c", "cd "+root+" && MAKEFLAGS=--dry-run "+command).CombinedOutput()
+
+			require.NoError(t, err, "%s", out)
+		})
+	}
+}
+
+func TestMisspelledLevelIsRejected(t *testing.T) {
+	out, passed := runShell(t, "make --dry-run test LEVEL=ful")
+
+	require.False(t, passed, out)
+}
+
 func TestLastLineNamesAllThatWasSkipped(t *testing.T) {
-	path := stubPrograms(t, "large")
+	path := stubPrograms(t, "mutants")
 	for args, want := range map[string]struct {
 		end    string
 		passed bool
 	}{
-		"":                    {"skipped: govulncheck", true},
-		"demo":                {"skipped: nothing", true},
-		"--all lint large vm": {"skipped: govulncheck, vm", false},
-		"demo misspelled":     {"make demo", false}, // the list of parts
+		"":                             {"skipped: govulncheck", true},
+		"demo":                         {"skipped: nothing", true},
+		"--all lint mutants vm-reboot": {"skipped: govulncheck, vm-reboot", false},
+		"demo misspelled":              {"make demo", false}, // the list of parts
 	} {
 		out, passed := runShell(t, "bash .ci/run "+args, path, "LIFECYCLE_SHARED=/")
 		require.Equal(t, want.passed, passed, out)
@@ -85,11 +106,11 @@ func TestReportOfScenes(t *testing.T) {
 		"TestNode/skips":          {"SKIPPED QEMU", true},
 		"TestNode/(passes|fails)": {"the reason", false},
 		"TestNode/(passes|exits)": {"the last words", false},
-		"TestNode/misspelled":     {"SCENE", false},
-		"TestMisspelled":          {"SCENE", false},
+		"TestNode/misspelled":     {"RUN", false},
+		"TestMisspelled":          {"RUN", false},
 	} {
-		const script = `go test -vet=off -v -run "$SCENE" ./internal/test/citest/testdata/scenes | bash .ci/report`
-		out, passed := runShell(t, script, "SCENE="+scene, "VERBOSE=")
+		const script = `go test -vet=off -v -run "$RUN" ./internal/test/citest/testdata/scenes | bash .ci/report`
+		out, passed := runShell(t, script, "RUN="+scene, "VERBOSE=")
 		require.Equal(t, want.passed, passed, "%s: %s", scene, out)
 		require.Contains(t, out, want.text, scene)
 	}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the software of `make cluster` and prints its directory: kernel, initrd and disk of a guest, and
+# Builds the software for the target vm-reboot and prints its directory: kernel, initrd and disk of a guest, and
 # the control plane in bin/.
 set -euo pipefail
 cd "$(dirname "$0")"

@@ -32,8 +32,9 @@ import (
 )
 
 var (
-	images = flag.String("images", "", "the directory that the script of the make target prints, such as kubelets.sh")
-	ncnctl = flag.String("ncnctl", "", "the program under test")
+	images      = flag.String("images", "", "the directory that an image script prints, such as kubelets.sh")
+	extraImages = flag.String("extra-images", "", "the directory that server.sh or databases.sh prints")
+	ncnctl      = flag.String("ncnctl", "", "the program under test")
 )
 
 const (
@@ -57,12 +58,12 @@ type cluster struct {
 	ssh    *sshrun.Runner
 }
 
-// newCluster makes the network. target is the one of the Makefile that runs the test.
-func newCluster(t *testing.T, target string) *cluster {
-	if !strings.HasPrefix(filepath.Base(*images), target+"-") {
-		t.Skipf("run `make %s`", target)
+// newCluster creates the network. It skips the test unless -images comes from the named script.
+func newCluster(t *testing.T, script string) *cluster {
+	if !strings.HasPrefix(filepath.Base(*images), script+"-") {
+		t.Skip("needs guest images; see `make -C internal/test help`")
 	}
-	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make %s`", target)
+	require.Equal(t, 1, os.Getpid(), "the test needs its own namespaces; run it with internal/test/Makefile")
 	c := &cluster{dir: t.TempDir()}
 	// QEMU and worker.sh log the consoles, and the controller manager logs changes of nodes and
 	// pods. The disks tell nothing, because a stuck kubelet continues writing its log.

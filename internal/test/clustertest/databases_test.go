@@ -3,7 +3,6 @@
 package clustertest
 
 import (
-	"flag"
 	"fmt"
 	"strings"
 	"testing"
@@ -12,8 +11,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 )
-
-var databaseImages = flag.String("database-images", "", "the directory that databases.sh prints")
 
 const (
 	// Debian's /usr/bin/psql is a Perl program, which is slow without KVM.
@@ -27,10 +24,7 @@ const (
 // The worker runs PostgreSQL and Redis outside Kubernetes, as Debian's packages set them up. Its
 // new system starts both at boot with empty databases, and gives their accounts other IDs.
 func TestDatabases(t *testing.T) {
-	if *databaseImages == "" {
-		t.Skip("run `make reinstall SCENE=TestDatabases`")
-	}
-	l := &databaseLab{netbootLab: startNetbootLab(t, *databaseImages)}
+	l := &databaseLab{netbootLab: startNetbootLab(t, *extraImages)}
 	const paths = "/etc/site, /etc/postgresql, /etc/redis, /var/lib/postgresql, /var/lib/redis"
 	const services = "  services: {postgresql: /var/lib/postgresql, redis-server: /var/lib/redis}\n"
 	undeclared := strings.Replace(readFile(t, "testdata/reinstall-site.yaml"), "/etc/site", paths, 1)

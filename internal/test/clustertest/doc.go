@@ -3,32 +3,32 @@
 // kubelet. The directories named …-etc configure that software. ncnctl has only the permissions of
 // kube/kubeclient/clusterrole.yaml.
 //
-//	make kubelets
+//	make -C internal/test kubelets
 //
 // reboots three workers in systemd-nspawn containers, and has every scene that needs no kernel of
 // its own. ncnctl logs in as an ordinary user with sudo. A container gets a new boot ID at each
 // start, but shares the host's kernel and uptime, and has no disks or resource limits. One scene
 // runs the scripts for host services under a worker's systemd.
 //
-//	make masters
+//	make -C internal/test control-plane
 //
 // runs kubeadm init and kubeadm join in three such containers, so the control plane and etcd run
 // as static pods on the guests. It reboots all three, and then requests a reboot while the etcd
 // member of another master is frozen. The cluster has no kube-proxy, DNS or load balancer.
 //
-//	make cluster
+//	make -C internal/test vm-reboot
 //
 // reboots two guests in QEMU, with real kernels and cloud-init.
 //
-//	make reinstall
+//	make -C internal/test vm-rebuild
 //
 // reinstalls one worker with iPXE, dnsmasq, Debian's FAI and kubeadm, from the templates that
 // ncnctl writes. The master is an sshd with kubeadm beside the control plane. The firmware is a
-// BIOS. In the tests TestServer…, the guest has its root on a RAID1 of two NVMe disks. That guest
-// is a worker with UEFI, or a third master with kubeadm's own static pods. In TestDatabases, the
+// BIOS. In vm-raid-worker and vm-raid-master, the guest has its root on a RAID1 of two NVMe disks.
+// It is a worker with UEFI, or a third master with kubeadm's own static pods. In vm-databases, the
 // worker runs Debian's PostgreSQL and Redis as host services.
 //
-//	make standalone
+//	make -C internal/test standalone
 //
 // needs neither Kubernetes nor micromamba. It patches and reboots three containers that run nginx
 // behind HAProxy, with the recipe in docs/guides/standalone.md, while clients send requests.

@@ -1,4 +1,4 @@
-# Sourced after common.sh by the scripts that build the images of `make reinstall`.
+# Sourced after common.sh by the scripts that build the images for the target vm-rebuild.
 
 parameters=$(grep -v '^#' kernel-parameters | xargs)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the software of `make kubelets` and prints its directory: the root file system of a worker in
+# Builds the software for the target kubelets and prints its directory: the root file system of a worker in
 # root/, and the control plane in bin/.
 set -euo pipefail
 cd "$(dirname "$0")"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the software of `make reinstall` and prints its directory:
+# Builds the software for the target vm-rebuild and prints its directory:
 #   linux, initrd, squashfs     the installer, Debian's FAI
 #   base.tar.zst                the system that FAI installs, with containerd, kubelet and kubeadm
 #   old-disk                    a disk on which that system was installed by other means

@@ -5,7 +5,6 @@ package clustertest
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net/http"
 	"strings"
@@ -17,8 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-var serverImages = flag.String("server-images", "", "the directory that server.sh prints")
-
 // serverLab is a lab whose n1 has its root on a RAID1 of two NVMe disks.
 type serverLab struct {
 	*netbootLab
@@ -26,10 +23,7 @@ type serverLab struct {
 }
 
 func newServerLab(t *testing.T) *serverLab {
-	if *serverImages == "" {
-		t.Skip("run `make reinstall SCENE=TestServer`")
-	}
-	return &serverLab{newNetbootLab(t, *serverImages), []disk{
+	return &serverLab{newNetbootLab(t, *extraImages), []disk{
 		{file: "a.raw", serial: "NVME-A", isBootable: true, isNVMe: true},
 		{file: "b.raw", serial: "NVME-B", isBootable: true, isNVMe: true},
 	}}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the software of `make standalone` and prints its directory. The file system in root/ serves both the
+# Builds the software for the target standalone and prints its directory. The file system in root/ serves both the
 # web servers and the load balancer, so that no server has to be installed on the host.
 set -euo pipefail
 cd "$(dirname "$0")"

@@ -11,7 +11,7 @@ import (
 )
 
 // oldestKubernetes is the oldest supported version of the Kubernetes libraries. Importing any
-// package of this module raises a program's libraries to it. "make newest-kubernetes" tests the
+// package of this module raises a program's libraries to it. .ci/newest-kubernetes tests the
 // other end of the range.
 const oldestKubernetes = "v0.34.0"
 

@@ -27,6 +27,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
@@ -36,6 +37,8 @@ import (
 // the permissions that the documented ClusterRole gives. 1.20 is what CSM 1.2 has: the server knows
 // neither evictions nor disruption budgets of policy/v1.
 func TestAPIServer(t *testing.T) {
+	level.SkipUnlessFull(t, "starts a Kubernetes API server")
+
 	binary := filepath.Join(t.TempDir(), "etcdmember")
 	out, err := exec.Command("go", "build", "-o", binary, "./etcdmember").CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -305,6 +306,8 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 // Storage nodes are upgraded, and rebuilt with new OSDs, while a real Ceph is asked. The nodes
 // themselves are fakes.
 func TestCeph(t *testing.T) {
+	level.SkipUnlessFull(t, "starts a Ceph cluster")
+
 	l := startCeph(t, 4)
 	w := fakes.New(fakes.Layout{
 		Release: fakes.CSM12, Masters: 1, Storage: 4, POST: time.Millisecond, Boot: 4 * time.Millisecond,

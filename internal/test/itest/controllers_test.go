@@ -26,6 +26,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
@@ -43,6 +44,8 @@ const (
 // TestControllers runs three processes of examples/server on three members of etcd. They share no
 // file that they write, except the backups. No other test runs meanwhile.
 func TestControllers(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for leases in real time")
+
 	member, server := buildCommand(t, "./etcdmember"), buildCommand(t, "github.com/ncnkit/lifecycle/examples/server")
 	t.Run("takeovers", func(t *testing.T) {
 		lease := longLease

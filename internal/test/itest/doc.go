@@ -3,12 +3,11 @@
 // PostgreSQL, Redis, Slurm, Ceph with radosgw, and the kernel's loop devices. It is a module of its
 // own, so that nothing that only these tests need reaches a user's build.
 //
-//	bash internal/test/itest/install.sh
-//	cd internal/test/itest && go test -count=1 -v ./...
+//	make -C internal/test integration LEVEL=full
 //
-// The first command, as root on Debian, installs what is missing and starts no service. A program
-// that could not be downloaded is named, and the tests that need it are skipped by its name;
-// without that record a missing program is a failure.
+// This runs install.sh first, which installs the missing programs without starting any service. If
+// it cannot download a program, it records that, and the tests that need the program are skipped.
+// Any other missing program fails the test.
 //
 // The tests log in as root on loopback, and run the scripts of package ncn on this very machine.
 // They need root, refuse to run on a management node, end only processes that they started, and
@@ -22,7 +21,7 @@
 // are documented.
 //
 // The tests in databases_test.go rebuild a fake worker whose files belong to a real database. Their
-// systemctl is a stand-in; `make kubelets` and `make reinstall` use the real systemd.
+// systemctl is a stand-in; package clustertest uses the real systemd.
 //
 // TestControllers runs three processes of examples/server against the lab, with their journal in
 // three members of etcd.

@@ -28,6 +28,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/etcd/etcdtest"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // authority signs the certificates of a test's servers and clients.
@@ -106,6 +107,8 @@ type etcdNodes struct {
 
 // TestEtcd runs package etcd against three real members, each a process of its own.
 func TestEtcd(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for elections in real time")
+
 	e := startEtcd(t, buildCommand(t, "./etcdmember"), []string{"ncn-m001", "ncn-m002", "ncn-m003"},
 		"--heartbeat-interval", "300", "--election-timeout", "3000") // a machine under load is a normal machine
 	for _, test := range []struct {

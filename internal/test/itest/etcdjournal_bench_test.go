@@ -56,7 +56,7 @@ func idleKind() job.Kind {
 // that sync their disks.
 func TestEtcdJournalCost(t *testing.T) {
 	if *benchHosts == 0 {
-		t.Skip("make bench sets -journal.hosts")
+		t.Skip("make -C internal/test bench sets -journal.hosts")
 	}
 	e := startJournalEtcd(t, buildCommand(t, "./etcdmember"), 3, "--unsafe-no-fsync=false")
 	j, ctx := openJournal(t, e.journalConfig()), t.Context()

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/test/ipmirelay"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 )
@@ -143,6 +144,8 @@ var effects = map[power.Action][]string{
 // true: nil says that it was done, once; Unknown that it was done once or not at all; and any other
 // kind that it was not done. A query returns the right result or none.
 func TestBadNetworkToIPMISimulator(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for retransmissions in real time")
+
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
 		if seed%2 == 0 {
@@ -209,6 +212,8 @@ func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Acti
 // Each seed runs one operation. Random losses can hit all three sends of a command, so the network
 // recovers before the last send.
 func TestBadNetworkPowerOperations(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for retransmissions in real time")
+
 	operations := []struct {
 		name      string
 		operation func(context.Context, power.Controller, power.BMC, ...power.Option) error
@@ -339,6 +344,8 @@ func TestRepeatedSetup(t *testing.T) {
 // It is told not to repeat commands: those that it repeats it renumbers, and they have their
 // effect again, at every BMC.
 func TestBadNetworkFromIPMITool(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for retransmissions in real time")
+
 	tool := findProgram(t, "ipmitool", "ipmitool")
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		network := newBadNetwork(t, seed)

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // buildRPM makes a package of a spec file, and returns its path.
@@ -85,6 +86,8 @@ func TestRPMArchive(t *testing.T) {
 
 // A file of more than 4 GiB makes rpm write its payload in another format.
 func TestRPMLarge(t *testing.T) {
+	level.SkipUnlessFull(t, "builds a large package")
+
 	logDuration(t)
 	spec := filepath.Join(t.TempDir(), "large.spec")
 	require.NoError(t, os.WriteFile(spec, []byte(`Name: large

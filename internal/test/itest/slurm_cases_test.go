@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/crus/slurm"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -238,6 +239,8 @@ func TestRebootPending(t *testing.T) {
 
 // The node comes back with less memory than Slurm expects.
 func TestInvalidRegistration(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for Slurm in real time")
+
 	c := startCase(t, "SlurmdParameters=")
 	c.session.SettleTime = 0 // slurmctld is killed
 	c.whileOff = onlyOnNodeA(func() {

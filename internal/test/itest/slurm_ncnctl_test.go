@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // building lets one test build at a time, so that the others find the packages compiled.
@@ -107,7 +109,9 @@ func TestNcnctlChecksSlurmBeforehand(t *testing.T) {
 
 // Two nodes are dead, one runs the image, and one is drained.
 func TestNcnctlOnAMachineThatIsNotHealthy(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for Slurm in real time")
 	t.Parallel()
+
 	l := startSlurm(t, []string{"cn1", "cn2", "cn3", "cn4", "cn5", "cn6"})
 	l.installNcnctl(`image: if [ "$NODE" = cn3 ] || [ -e "booted.$NODE" ]; then echo v2; else echo v1; fi`)
 	l.whileOff = func(node string) { l.writeFile("booted."+node, "") }
@@ -141,7 +145,9 @@ func TestNcnctlOnAMachineThatIsNotHealthy(t *testing.T) {
 
 // At ResumeTimeout, Slurm sets the node down, and version 22.05 removes the drain.
 func TestBootLongerThanResumeTimeout(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for Slurm in real time")
 	t.Parallel()
+
 	l := startSlurm(t, []string{nodeA}, "ResumeTimeout=2")
 	l.installNcnctl()
 	l.whileOff = func(node string) { l.waitForNodeText(node, "reboot timed out") }

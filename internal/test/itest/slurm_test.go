@@ -20,13 +20,16 @@ import (
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
 // TestUpgradeUnderSlurm upgrades 6 nodes, 3 at a time, while jobs run. One node never comes back;
 // slurmctld is killed twice, and the process that runs the session ten times.
 func TestUpgradeUnderSlurm(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for Slurm in real time")
 	t.Parallel()
+
 	began := time.Now()
 	w := fakes.New(fakes.Layout{Compute: 6})
 	c := w.Compute()

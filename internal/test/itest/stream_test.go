@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
@@ -86,6 +87,8 @@ func peakRSS() int64 {
 // More than a gigabyte, so that keys are exchanged again on the way (RFC 4253, section 9), arrives
 // whole, in a memory that does not grow with it.
 func TestSSHDGigabyte(t *testing.T) {
+	level.SkipUnlessFull(t, "transfers 1 GiB")
+
 	logDuration(t)
 	s := startSSHD(t)
 	const part, times = 64 * mib, 17

@@ -35,6 +35,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/s3store"
+	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 // findVersitygw returns the path of the S3 server that install.sh builds.
@@ -181,6 +182,8 @@ func TestS3Conformance(t *testing.T) {
 
 // A listing of more than 1,000 objects comes in pages.
 func TestS3ListingOf10000(t *testing.T) {
+	level.SkipUnlessFull(t, "uploads 10,000 objects")
+
 	const objects, writers = 10_000, 8
 	g := startGateway(t)
 	for i := range 100 { // writers that share a new directory have got 409 ExistingObjectIsDirectory
@@ -266,6 +269,8 @@ func (bft bitFlipTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // The server refuses data that do not match the signature or the digest, and stores nothing.
 func TestS3WrongDigest(t *testing.T) {
+	level.SkipUnlessFull(t, "makes several multipart uploads")
+
 	for _, tt := range []struct {
 		secure bool
 		size   int64
@@ -374,6 +379,8 @@ func TestS3KilledUpload(t *testing.T) {
 
 // 1 GiB of unknown length from a process of its own: its memory, and its speed.
 func TestS3StreamOf1GiB(t *testing.T) {
+	level.SkipUnlessFull(t, "uploads 1 GiB")
+
 	const size, most = 1 << 30, 96 << 10 // bytes, KiB
 	g := startGateway(t)
 	cmd, response := g.newUploadCommand(t, map[string]any{"Key": "large", "Size": size})

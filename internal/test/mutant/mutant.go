@@ -6,7 +6,7 @@
 //		return nil // as if this owner could not have been replaced
 //	}
 //
-// `make mutants` applies all patches to copies of the sources, which `go test -overlay` compiles
+// `make -C internal/test mutants` applies all patches to copies of the sources, which `go test -overlay` compiles
 // in. The tests enable each bug in turn, and require that [fakes.Cluster.Check] reports the
 // invariant, and nothing without the bug. An undetected bug fails the build. So does a patch that
 // no longer applies: regenerate it from the changed source.

@@ -2,7 +2,7 @@
 // the newest version in CHANGELOG.md, and publishes both modules into a module proxy in a
 // directory. The test then uses that proxy as a new user would.
 //
-// By default the test resolves all modules and packages, but compiles nothing. "make rehearsal"
+// By default the test resolves all modules and packages, but compiles nothing. The full level
 // also compiles and runs the programs, and builds and unpacks the archive for this machine.
 //
 // Further tests check that all copies of the version agree, and the license texts that "make

@@ -25,7 +25,7 @@ func ownTime(role lifecycle.Role) time.Duration {
 	return 405 * time.Second
 }
 
-// An upgrade takes one node at a time. `make bench` prints the figure.
+// An upgrade takes one node at a time. `make -C internal/test bench` prints the figure.
 func TestUpgradeOf26Nodes(t *testing.T) {
 	level.SkipIfQuick(t, "only measures")
 

@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var large = flag.Int("scale.large", 0, "measure clusters of up to this many workers; make bench-scale takes 5000")
+var large = flag.Int("scale.large", 0, "measure clusters of up to this many workers; make -C internal/test bench-scale takes 5000")
 
 func forEachLargeScene(t *testing.T, measure func(*testing.T, scene)) {
 	if *large == 0 {

@@ -29,7 +29,7 @@ func TestParallelOperationsAreAsFastAsOneJob(t *testing.T) {
 	require.InDelta(t, 1, ofOperations.took.Seconds()/ofJob.took.Seconds(), 0.1)
 }
 
-// `make bench` prints the figures.
+// `make -C internal/test bench` prints the figures.
 func TestCostOfParallelOperations(t *testing.T) {
 	if *operations == 0 {
 		t.Skip("needs -scale.operations")

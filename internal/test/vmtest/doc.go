@@ -3,7 +3,7 @@
 // network boot. Fakes that agree with themselves once hid that real workers were refused; these
 // nodes have real ones' disks.
 //
-//	make vm
+//	make -C internal/test vm-csm-rebuild
 //
 // The images are made first, by root on Debian, and kept in the user's cache (images.sh). The tests
 // install each node once, take a snapshot, and begin each scene with it. Without images they are

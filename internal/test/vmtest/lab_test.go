@@ -110,7 +110,7 @@ func findImages(t *testing.T) string {
 	out, err := exec.Command("bash", "images.sh", "--look").Output()
 	require.NoError(t, err)
 	if len(out) == 0 {
-		t.Skip("SKIPPED the virtual node: it has no images; run `make vm` as root on Debian")
+		t.Skip("SKIPPED the virtual node: it has no images; run `make -C internal/test vm-csm-rebuild` as root on Debian")
 	}
 	return strings.TrimSpace(string(out))
 }

@@ -1,0 +1,162 @@
+# Specialist tests and benchmarks, as in: make -C internal/test kubelets
+
+# The make of macOS ignores .SHELLFLAGS.
+SHELL = /bin/bash -o pipefail
+MAKEFLAGS += --no-print-directory
+GO ?= go
+ROOT = ../..
+GO_TEST = $(GO) test -count=1 -vet=off -timeout 60m
+
+# With VERBOSE=, the report shows only the tests that fail or are skipped.
+export VERBOSE ?= 1
+REPORT = bash $(ROOT)/.ci/report
+
+# Starts a recipe that needs a temporary directory, $dir.
+WITH_TEMP_DIR = dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT
+
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
+
+help:
+	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-19s %s\n", $$1, $$2 }' Makefile
+
+##@ With the fakes
+
+# SEEDS is the number of random scenarios, and SEED selects one.
+SEEDS = 1000
+mutants random-faults concurrent-callers: export GOGC ?= 400
+
+mutants: ## Put known bugs back, and check that the tests catch them
+	$(WITH_TEMP_DIR) && overlay=$$(bash mutant/overlay.sh "$$dir") && \
+		$(GO_TEST) -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
+		./mutant ./sim ../scheduler $(ROOT)/journal $(ROOT)/examples/internal/crowdtest
+
+random-faults: ## Rebuilds and upgrades with random faults (SEEDS=1000)
+	LIFECYCLE_TEST_LEVEL=full $(GO_TEST) -v ./sim \
+		-sim.seeds=$(SEEDS) -sim.replays=$$(($(SEEDS) / 2)) -sim.recoveries=$$(($(SEEDS) * 2)) \
+		-sim.fleets=$$(($(SEEDS) / 5)) -sim.upgrades=$$(($(SEEDS) / 5)) $(if $(SEED),-sim.seed=$(SEED)) | \
+		grep -vE '^ *(===|--- PASS)'
+
+concurrent-callers: ## Eight callers on one cluster, with faults (SEEDS=1000)
+	$(GO_TEST) -v $(ROOT)/examples/internal/crowdtest -crowds=$(SEEDS) $(if $(SEED),-crowd=$(SEED)) | \
+		grep -vE '^ *(===|--- PASS)'
+
+specification: ## Check the server against the APIs that it replaces
+	@$(GO_TEST) -v -run 'TestSeeds$$' $(ROOT)/examples/server/api -seeds | grep -vE '^(===|---|PASS)'
+
+FUZZTIME = 30s
+fuzz: ## Run every fuzz test (FUZZTIME=30s)
+	@for package in $$($(GO) list $(ROOT)/...); do \
+		for test in $$($(GO) test -list '^Fuzz' $$package | grep '^Fuzz'); do \
+			echo "== $$package $$test"; \
+			$(GO) test -run '^$$' -fuzz "^$$test$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x $$package || exit 1; \
+		done; \
+	done
+
+##@ Before a release
+
+newest-kubernetes: ## Test with the newest Kubernetes and etcd libraries
+	bash $(ROOT)/.ci/newest-kubernetes
+
+release-rehearsal: ## Try go get, go install and the release archive
+	LIFECYCLE_TEST_LEVEL=full $(GO_TEST) -v ./releasetest | $(REPORT)
+
+##@ With real software (needs root on Debian 12, and installs packages)
+
+# RUN selects tests like the -run flag of go test. For a target with a TEST, it selects subtests of that test.
+RUN =
+
+# LEVEL=full adds the tests that take minutes each.
+LEVEL = normal
+ifeq ($(filter normal full,$(LEVEL)),)
+$(error LEVEL must be normal or full)
+endif
+
+integration: ## OpenSSH, Slurm, S3 and more (LEVEL=full adds Ceph, etcd)
+	bash itest/install.sh
+ifeq ($(RUN),)
+	$(GO_TEST) -v -run 'Redocly|GeneratedClientSends|Chromium|OpensThePage' $(ROOT)/examples/server/api -clients | $(REPORT)
+	LIFECYCLE_TEST_LEVEL=$(LEVEL) $(GO_TEST) -v ./itest/... | $(REPORT)
+else
+	$(GO_TEST) -v -run '$(RUN)' ./itest | $(REPORT)
+endif
+
+standalone: ## Update and reboot three nginx containers behind HAProxy
+standalone: TEST = TestStandalone
+standalone: IMAGES = standalone
+
+kubelets: ## Reboot three Kubernetes workers in containers
+kubelets: TEST = TestKubelets
+kubelets: IMAGES = kubelets
+
+control-plane: ## Reboot three kubeadm masters in containers
+control-plane: TEST = TestMasters
+control-plane: IMAGES = masters
+
+vm-reboot: ## Reboot two Kubernetes workers in virtual machines
+vm-reboot: TEST = TestCluster
+vm-reboot: IMAGES = cluster
+
+vm-rebuild: ## Rebuild a worker with FAI and kubeadm
+vm-rebuild: TEST = TestReinstall
+
+vm-databases: ## Rebuild a worker that runs PostgreSQL and Redis
+vm-databases: TEST = TestDatabases
+vm-databases: EXTRA_IMAGES = databases
+
+vm-raid-worker: ## Rebuild a worker with UEFI and a RAID1 of NVMe disks
+vm-raid-worker: TEST = TestServerWorker
+vm-raid-worker: EXTRA_IMAGES = server
+
+vm-raid-master: ## Rebuild a master with a RAID1 of NVMe disks
+vm-raid-master: TEST = TestServerMaster
+vm-raid-master: EXTRA_IMAGES = server
+
+# IMAGES and EXTRA_IMAGES name the scripts that build the guests. The test runs in new network and PID namespaces.
+vm-rebuild vm-databases vm-raid-worker vm-raid-master: IMAGES = reinstall
+standalone kubelets control-plane: IN_CGROUP = bash clustertest/cgroup.sh
+ISOLATE = setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin
+
+standalone kubelets control-plane vm-reboot vm-rebuild vm-databases vm-raid-worker vm-raid-master:
+	images=$$(bash clustertest/$(IMAGES).sh) && \
+		extra=$(if $(EXTRA_IMAGES),$$(bash clustertest/$(EXTRA_IMAGES).sh)) && \
+		$(WITH_TEMP_DIR) && $(GO) build -o "$$dir" $(ROOT)/examples/ncnctl && \
+		$(IN_CGROUP) $(GO_TEST) -v -run '^$(TEST)$$$(if $(RUN),/($(RUN)))' -exec "$(ISOLATE) TMPDIR=$$dir" \
+		./clustertest -images "$$images" -extra-images "$$extra" -ncnctl "$$dir/ncnctl" | $(REPORT)
+
+vm-csm-rebuild: ## Rebuild CSM nodes with real disks, IPMI and network boot
+	bash vmtest/images.sh
+	$(GO_TEST) -v -run '$(RUN)' ./vmtest | $(REPORT)
+
+vm-mutants: ## Put back the known bugs that only real disks reveal
+	bash vmtest/images.sh
+	$(WITH_TEMP_DIR) && overlay=$$(bash mutant/overlay.sh "$$dir") && \
+		$(GO_TEST) -v -overlay "$$overlay" -tags mutant -run TestMutants ./vmtest
+
+##@ Benchmarks (see docs/design/benchmarks.md)
+
+ROUNDS = 3
+BOOTING = 100000
+NODES = 5000
+FIGURES = grep -E -e 'SKIP|FAIL|panic' -e
+bench: export LIFECYCLE_TEST_LEVEL = full
+
+bench: bench-scale ## Run all benchmarks (needs root, and installs packages)
+	bash itest/install.sh
+	bash bench/install.sh
+	$(GO_TEST) -v ./bench -bench.rounds=$(ROUNDS) | $(FIGURES) 'drain of|backup of|sweep of'
+	PATH=$$PATH:/usr/sbin $(GO_TEST) -v ./bench/boot -bench.rounds=$(ROUNDS) -boot.many=$(BOOTING) | $(FIGURES) 'bootsrv:'
+	$(GO_TEST) -v -run TestEtcdJournalCost ./itest -journal.hosts=10000 | $(FIGURES) 'etcd journal'
+	$(GO_TEST) -v -run TestControllers/takeovers ./itest -controllers.expire | $(FIGURES) 'takeovers with'
+	$(GO_TEST) -v -run TestSlurmRebootCost ./itest -slurm.rounds=$(ROUNDS) | $(FIGURES) 'slurm reboot'
+	$(GO_TEST) -v -run TestSpeed -cpu 1 ./sim -sim.seeds=1000 | $(FIGURES) rebuilds
+	$(GO_TEST) -v -run TestStorm $(ROOT)/ncn/netboot -storm.nodes=500 | $(FIGURES) 'netboot:'
+	$(GO_TEST) -v -run TestFleet $(ROOT)/ncn/tests/jobs | $(FIGURES) time
+	$(GO_TEST) -v -run TestRolloutLarge ../scheduler | $(FIGURES) makespan
+	$(GO_TEST) -v -run 'TestCost|TestTenThousand' $(ROOT)/crus | $(FIGURES) 'makespan|heap'
+	$(GO_TEST) -run '^$$' -bench . -benchtime 1s $(ROOT)/journal ./scaletest
+	$(GO_TEST) -run '^$$' -bench AgedJournal -benchtime 20x -p 1 $(ROOT)/examples/server $(ROOT)/examples/ncnctl
+	$(GO_TEST) -v -run TestUpgradeOf26Nodes ./scaletest | $(FIGURES) 'own time'
+	$(GO_TEST) -v -run TestCostOfParallelOperations ./scaletest -scale.operations=200 | $(FIGURES) 'reboots of'
+
+bench-scale: ## Measure large fake clusters (NODES=5000)
+	$(GO_TEST) -v -run TestLargeCluster ./scaletest -scale.large=$(NODES) | $(FIGURES) 'scale:'
