@@ -41,6 +41,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		helpForPods  = "Inspect the listed pods with kubectl describe. Repair them, then continue the job."
 		helpForTests = "Fix the cause of the failed tests, then continue the job."
 	)
+
 	add := func(isPossible bool, c Check, stages ...CheckStage) {
 		if !isPossible {
 			return
@@ -50,6 +51,7 @@ func (s *Site) builtInChecks() (table []Check) {
 			table = append(table, c)
 		}
 	}
+
 	add(hasKube, Check{
 		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent, ClusterWide: true,
 		Summary: "kured is not running in the cluster",
@@ -57,6 +59,7 @@ func (s *Site) builtInChecks() (table []Check) {
 			"If kured cannot reboot a node now, waive this check.",
 	}, Disruption)
 	add(hasGates, clusterDaemonsCheck(), Planning, Shutdown)
+
 	etcdWaiver := Waivable
 	if s.databasesAreClusterWide() {
 		etcdWaiver = Mandatory
@@ -75,11 +78,13 @@ func (s *Site) builtInChecks() (table []Check) {
 		Summary:     "the Postgres clusters have a leader and healthy, up-to-date replicas",
 		Help:        "Inspect the listed cluster with patronictl list.",
 	}, Disruption)
+
 	add(hasTests && hasGates, Check{
 		Name: "validate-before", Waiver: Waivable, Timeout: s.testTimeout(), Run: healthyNodePassesTests,
 		Summary: "the node passes its tests, unless it is already out of service",
 		Help:    "The node is intact. " + helpForTests + " If the job is that repair, waive this check.",
 	}, Disruption)
+
 	add(hasKube, Check{
 		Name: checkStaticPods, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: staticPodsAreBack,
 		Summary: "the node's static pods are stable", Help: helpForPods,
@@ -93,6 +98,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: workloadsAreBack,
 		Summary: "the node's pods have ready replacements", Help: helpForPods,
 	}, NextNode)
+
 	add(!isNil(s.Exec), s.hostServicesCheck(), Return)
 	add(!isNil(s.Exec), s.servicesCheck(), Return)
 	add(hasTests, Check{
@@ -103,6 +109,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Name: checkValidate, Roles: inKubernetes, Waiver: Waivable, Timeout: s.testTimeout(), Run: nodePassesTests,
 		Summary: "the node passes the tests that need running pods", Help: helpForTests,
 	}, NextNode)
+
 	add(hasGates, Check{
 		Name: checkCondition, Applies: OnRequest, Waiver: Waivable, Run: conditionHasEnded,
 		Ops: []Op{OpReboot}, OpsReason: "a timer would repeat a reboot whose condition still holds",

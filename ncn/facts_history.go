@@ -30,6 +30,7 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 	if isNil(s.Journal) {
 		return nil, nil
 	}
+
 	for _, id := range ids {
 		records, err := s.Journal.Records(ctx, id)
 		if errors.Is(err, lifecycle.NotFound) {
@@ -38,6 +39,7 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 		if err != nil {
 			return nil, err
 		}
+
 		run := pastRun{Status: journal.StatusOf(records)}
 		if plan := records[0].Plan; plan != nil && len(plan.Facts) > 0 {
 			if err := decodeKeepingNumbers(plan.Facts, &run.facts); err != nil {

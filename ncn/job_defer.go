@@ -176,7 +176,10 @@ func (s *Site) blameUnreachable(ctx context.Context, host string) rollout.Blame 
 	if errors.Is(err, lifecycle.NotFound) {
 		return rollout.BlameHost
 	}
-	if err != nil || isNil(s.Exec) {
+	if err != nil {
+		return rollout.BlameUnknown
+	}
+	if isNil(s.Exec) {
 		return rollout.BlameUnknown
 	}
 

@@ -68,6 +68,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	case !f.Node.Role.InKubernetes():
 		return b.checkNotLocal(f.Node.Name)
 	}
+
 	return callWithTimeout(ctx, func(ctx context.Context) error {
 		known, err := b.site.Kube.Node(ctx, f.Node.Name)
 		switch out, isUnavailable := kubenode.DescribeDisruption(known); {
@@ -81,6 +82,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 		case isUnavailable:
 			return lifecycle.Precondition.Errorf("%w: %s", errOutOfService, out.Reason)
 		}
+
 		if err := b.checkNotLocal(f.Node.Name); err != nil {
 			return err
 		}

@@ -61,9 +61,11 @@ func (p *planner) checkUpgradeHasImage() error {
 // checkInstallerFitsNode returns an error if the site cannot erase the node in the way that the
 // spec requires. It does no I/O.
 func (p *planner) checkInstallerFitsNode() error {
-	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
+	f, s := p.facts, p.site
+	refuse := lifecycle.Invalid.Errorf
 	asks := s.installerAsks()
 	isMissingEtcdPeers := p.spec.Op == OpPrepareEtcd && f.Node.Role == lifecycle.Master && s.Platform.EtcdPeers == nil
+
 	switch {
 	case isMissingEtcdPeers && s.bootMethodOf(OpRebuild, f.Node).InstallerErases:
 		return refuse("at this site, only the installer erases nodes, and etcd cannot be prepared separately; " +

@@ -227,6 +227,7 @@ func (o nodeObservation) listDisruptionProblems() []Problem {
 	if id := o.state.jobOfCordon(); id != "" {
 		p.Description = "cordoned by job " + id
 	}
+
 	switch {
 	case o.isUnrecorded:
 		const what = "a run has left it out of service, and the lock table is missing its pending work"
@@ -242,6 +243,7 @@ func (o nodeObservation) listDisruptionProblems() []Problem {
 	case !o.isDrained && !o.hasCordonOfRun:
 		p = Problem{Description: "it has not passed its checks since its disruption", Repair: OpUnlock}
 	}
+
 	if o.isAbandoned {
 		needsItsJob := func(action string) bool { return indexByName(o.returnedActions, action) < 0 }
 		if i := slices.IndexFunc(lock.Actions, needsItsJob); i >= 0 {

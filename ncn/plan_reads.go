@@ -145,6 +145,7 @@ func (p *planner) readForRebuild(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if f.RollsBack {
 		f.ChosenImage, err = p.target().rollbackImage()
 		if err != nil {
@@ -155,6 +156,7 @@ func (p *planner) readForRebuild(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	f.NextBoot, err = p.target().readNextBoot(ctx)
 	if err != nil {
 		return err
@@ -163,6 +165,7 @@ func (p *planner) readForRebuild(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if f.Finishes {
 		return p.readForFinishing(ctx)
 	}
@@ -180,6 +183,7 @@ func (p *planner) readForInstalling(ctx context.Context) error {
 		f.ChosenImage = p.target().imageToKeep()
 		p.spec.Image = f.ChosenImage
 	}
+
 	disks, err := p.target().selectDisks(ctx, consent.Disks)
 	if err != nil {
 		return err
@@ -189,6 +193,7 @@ func (p *planner) readForInstalling(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	f.Contents, err = p.target().readContents(ctx, disks.devices)
 	if err != nil {
 		return err
@@ -202,6 +207,7 @@ func (p *planner) readForInstalling(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return p.readForErasing(ctx, consent, disks.devices)
 }
 
@@ -234,6 +240,7 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 	if err != nil {
 		return err
 	}
+
 	if f.Node.Role == lifecycle.Storage {
 		if err := p.readStorageImage(ctx, p.target()); err != nil {
 			return err
@@ -257,6 +264,7 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 			return err
 		}
 	}
+
 	if err := p.planFilesOfNewSystem(ctx); err != nil {
 		return err
 	}
@@ -264,6 +272,7 @@ func (p *planner) readForErasing(ctx context.Context, consent Consent, devices [
 		return err
 	}
 	f.RevertsTo = p.evidence().findRevertTime()
+
 	f.HostKey, err = p.target().planHostKeyChange(ctx, consent)
 	if err != nil {
 		return err
@@ -286,10 +295,12 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun)
 	if err != nil {
 		return err
 	}
+
 	f.Contents, err = p.target().readContents(ctx, nil)
 	if err != nil {
 		return err
@@ -297,6 +308,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 	if f.InstallerErases && !consent.accepts(lossMirror) {
 		f.Mirror = p.files.Last.Mirror
 	}
+
 	if f.Node.Role == lifecycle.Storage {
 		if err := p.readStorageImage(ctx, p.target()); err != nil {
 			return err
@@ -310,6 +322,7 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := p.planFilesOfNewSystem(ctx); err != nil {
 		return err
 	}
@@ -338,11 +351,13 @@ func (p *planner) readForRestart(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if f.rebootsByInstaller() {
 		if err := p.readForNetworkBoot(ctx); err != nil {
 			return err
 		}
 	}
+
 	if op.isOneOf(OpReboot, OpPowerCycle, OpPowerOn) {
 		return p.checkBootPreservesOSDs(ctx)
 	}
@@ -401,6 +416,7 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 	if err := p.readBackupState(ctx); err != nil {
 		return err
 	}
+
 	if p.target().isReachable() {
 		if err := p.tryReadKubeAndNote(ctx); err != nil {
 			return err
@@ -416,6 +432,7 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 	} else {
 		f.Kube.NodeSnapshot = p.files.Last.Kube // Someone may have deleted the Node.
 	}
+
 	f.HostKey, err = p.target().planHostKeyChange(ctx, p.spec.consent())
 	if err != nil {
 		return err
@@ -768,6 +785,7 @@ func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	if err := p.planBackupBeforeErasing(ctx); err != nil {
 		return err
 	}
+
 	if err := p.readPodFiles(ctx); err != nil {
 		return err
 	}
@@ -775,6 +793,7 @@ func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := p.readUnrestoredVolumes(ctx); err != nil {
 		return err
 	}

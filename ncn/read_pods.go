@@ -76,9 +76,11 @@ func findLostPodFiles(e evidence) (all []finding) {
 	if !e.erases() {
 		return nil
 	}
+
 	mounts, _ := f.keptMounts()
 	needed := maps.Collect(maps.All(f.RestoredPods.Files))
 	maps.Copy(needed, f.Record.StaticPods.Files)
+
 	for _, name := range slices.Sorted(maps.Keys(needed)) {
 		class := cmp.Or(f.RestoredPods.Files[name], needed[name])
 		isKept := disk.IsOnAny(mounts, name)
@@ -90,6 +92,7 @@ func findLostPodFiles(e evidence) (all []finding) {
 		if needed[name] == staticpod.Keys {
 			class = staticpod.Keys
 		}
+
 		if !isKept && !isRestored && class != staticpod.Default {
 			description, remedy := class.DescribeLoss(name)
 			all = append(all, finding{subject: name, description: description, remedy: remedy})

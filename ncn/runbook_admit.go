@@ -43,32 +43,40 @@ func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
 // or has failed.
 func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 	status, err := o.status(ctx)
-	reason := printable.SanitizeLine(status.Reason, 1000)
-	switch {
-	case err != nil:
+	if err != nil {
 		return "", err
+	}
+
+	switch {
 	case status.Order != o.order.ID:
 		return "", lifecycle.Precondition.Errorf(
 			"the installer has no record of this installation; continue the job to plan the node again")
 	case status.Stage == InstallRefused:
-		const refusal = "the installer was refused, and has written nothing: %s; %s, then continue the job"
-		if !o.order.Unreachable {
-			return status.Stage, lifecycle.Precondition.Errorf(refusal, reason, "correct that")
-		}
-		// The planned disks may have been replaced.
-		nameDisks := func(more string) error {
-			err := lifecycle.Precondition.Errorf(refusal, reason, "correct that, or name other disks"+more)
-			return lifecycle.WrapOption(err, "Consent.Disks")
-		}
-		if o.order.UUID != "" && o.hasNoBMC {
-			err := nameDisks(", or accept a replaced board (loss ID: " + lossBoard + ")")
-			return status.Stage, lifecycle.WrapOption(err, "Consent.Accept["+lossBoard+"]")
-		}
-		return status.Stage, nameDisks("")
+		return status.Stage, o.refusalError(status)
 	case status.Stage == InstallFailed:
 		return status.Stage, installFailedError(status)
 	}
 	return status.Stage, nil
+}
+
+// refusalError explains why the installer was not allowed to erase the disks, and what to do.
+func (o orderSteps) refusalError(status InstallStatus) error {
+	const refusal = "the installer was refused, and has written nothing: %s; %s, then continue the job"
+	reason := printable.SanitizeLine(status.Reason, 1000)
+	if !o.order.Unreachable {
+		return lifecycle.Precondition.Errorf(refusal, reason, "correct that")
+	}
+
+	// The planned disks may have been replaced.
+	nameDisks := func(more string) error {
+		err := lifecycle.Precondition.Errorf(refusal, reason, "correct that, or name other disks"+more)
+		return lifecycle.WrapOption(err, "Consent.Disks")
+	}
+	if o.order.UUID != "" && o.hasNoBMC {
+		err := nameDisks(", or accept a replaced board (loss ID: " + lossBoard + ")")
+		return lifecycle.WrapOption(err, "Consent.Accept["+lossBoard+"]")
+	}
+	return nameDisks("")
 }
 
 // mayHaveBegun reports whether the installer may have written to the disks.

@@ -87,8 +87,10 @@ func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 // intervention.
 func (w serviceWatch) probeServices(ctx context.Context) error {
 	s, node := w.site, w.facts.Node
-	bmc, hasBMC := boot.BMC{Power: s.Power, Machine: s.newMachine(node)}, s.Power != nil && node.BMC != ""
-	for _, probe := range []struct {
+	bmc := boot.BMC{Power: s.Power, Machine: s.newMachine(node)}
+	hasBMC := s.Power != nil && node.BMC != ""
+
+	probes := []struct {
 		name   string
 		isUsed bool
 		query  func(context.Context) (any, error)
@@ -114,7 +116,9 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		{"the backup store", w.facts.Permits != nil, func(ctx context.Context) (any, error) {
 			return backup.StoreID(ctx, s.Backups)
 		}},
-	} {
+	}
+
+	for _, probe := range probes {
 		if !probe.isUsed {
 			continue
 		}

@@ -282,12 +282,14 @@ func selectEntries(what string, registered []scope, named []Use, op Op, roles []
 			all = append(all, s.selected())
 		}
 	}
+
 	for _, use := range named {
 		index := slices.IndexFunc(registered, func(s scope) bool { return s.name == use.Name })
 		if index < 0 {
 			return nil, lifecycle.Invalid.Errorf("the site has no %s %.100q; it has: %s", what, use.Name,
 				cmp.Or(joinNames(registered), "none"))
 		}
+
 		entry := registered[index].selected()
 		entry.Use = use
 		entry.Named = true
@@ -299,6 +301,7 @@ func selectEntries(what string, registered []scope, named []Use, op Op, roles []
 			return nil, lifecycle.Invalid.Errorf(
 				"%s applies only to the roles %v; remove it from the request", entry, entry.Roles)
 		}
+
 		switch i := indexByName(all, use.Name); {
 		case i < 0:
 			all = append(all, entry)

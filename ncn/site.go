@@ -425,6 +425,7 @@ func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string
 	if strings.TrimSpace(selector) == "" {
 		return nil, lifecycle.Invalid.Errorf("the selector is empty, which never means all nodes; specify a label")
 	}
+
 	matches, err := s.Kube.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "nodes", Labels: selector})
 	if err != nil {
 		return nil, err
@@ -433,6 +434,7 @@ func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string
 	for _, n := range matches {
 		isMatch[n.Name] = true
 	}
+
 	nodes, err := s.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil, err

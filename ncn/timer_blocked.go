@@ -55,11 +55,13 @@ func (c *timerCall) addBlockedAdvice(ctx context.Context, err error) {
 		blocked.Advice = []job.Advice{adviseUnlockOfRetiredNode(blocked.Node)}
 		return
 	}
+
 	s, _ := c.jobs.Get(ctx, blocked.Job) // the job may be in another journal
 	if s.State == lifecycle.StateOpen {
 		blocked.Advice = []job.Advice{{Remedy: job.RemedyContinue, Job: s.ID}}
 		return
 	}
+
 	host := findHost(s.Hosts, blocked.Node)
 	if host.Name != "" && host.State.IsFailure() && s.State != lifecycle.StateDone {
 		resume := job.Advice{Remedy: job.RemedyContinue, Host: blocked.Node, Job: s.ID}
@@ -108,6 +110,7 @@ func (c *timerCall) checkNodesAreVerified(
 	if err != nil {
 		return err
 	}
+
 	for _, e := range table.Locks {
 		if isPoweredOffByOperator(e) && table.Holder(e.Node) == nil {
 			_ = autoUnlock(ctx, e, nil) // if this fails, the node only counts against the limit
@@ -115,6 +118,7 @@ func (c *timerCall) checkNodesAreVerified(
 		if !c.Site.isAbandonedUnverified(ctx, table, e) {
 			continue
 		}
+
 		waive, err := c.findWorkloadWaiver(ctx, e)
 		if err != nil {
 			return err
@@ -126,6 +130,7 @@ func (c *timerCall) checkNodesAreVerified(
 			return cmp.Or(ctx.Err(), newUnverifiedError(e.Job, e.Node, err))
 		}
 	}
+
 	if err := c.checkNoLockIsLost(ctx, table); err != nil {
 		return err
 	}

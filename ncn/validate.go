@@ -162,6 +162,7 @@ func (e *ValidationError) Error() string {
 			parts = append(parts, s.Name+": "+s.Err.Error())
 		}
 	}
+
 	const maxShown = 5
 	for i, t := range failed {
 		if i == maxShown {
@@ -170,6 +171,7 @@ func (e *ValidationError) Error() string {
 		}
 		parts = append(parts, t.Title+": "+t.Message)
 	}
+
 	head := fmt.Sprintf("%d of %d tests failed", len(failed), total)
 	if len(failed) == 0 {
 		head = "a suite could not be run"
@@ -177,6 +179,7 @@ func (e *ValidationError) Error() string {
 	if e.RetriedFor > 0 {
 		head += fmt.Sprintf(", retried for %v", e.RetriedFor)
 	}
+
 	advice := "; fix the cause"
 	for _, s := range e.Report.Suites {
 		if index := slices.IndexFunc(s.Tests, Test.Failed); index >= 0 {
