@@ -1,0 +1,176 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
+)
+
+// planFilesOfNewSystem plans the backup of a wipe or a rebuild, and what is restored afterwards.
+func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
+	f := &p.facts
+	if err := p.readHostServices(ctx); err != nil {
+		return err
+	}
+	if err := p.planBackupBeforeErasing(ctx); err != nil {
+		return err
+	}
+
+	if err := p.readPodFiles(ctx); err != nil {
+		return err
+	}
+	f.RestoredPods, err = p.target().readRestoredPodFiles(ctx, f.recoveryFacts)
+	if err != nil {
+		return err
+	}
+
+	if err := p.readUnrestoredVolumes(ctx); err != nil {
+		return err
+	}
+	if err := p.readSavedPaths(ctx); err != nil {
+		return err
+	}
+	if err := p.readInconsistentCopies(ctx); err != nil {
+		return err
+	}
+	return p.target().checkBackupFitsNewSystem(f.Record)
+}
+
+// readHostServices stores the node's declared services. Call it after readBackupState.
+func (p *planner) readHostServices(ctx context.Context) (err error) {
+	p.facts.WasUnfinished = p.files.IsRebuildUnfinished()
+	p.facts.Services, err = p.target().readHostServices(ctx)
+	return err
+}
+
+// readBackupState stores where the node's files are.
+func (p *planner) readBackupState(ctx context.Context) (err error) {
+	if err := p.target().checkConfiguredPaths(); err != nil {
+		return err
+	}
+	p.files, err = p.target().locateFiles(ctx)
+	return err
+}
+
+func (p *planner) newBackupPlanner() backupPlanner {
+	f := p.facts
+	return backupPlanner{
+		target: p.target(), spec: p.spec, planned: f.Planned, finishes: f.Finishes,
+		nextImage: f.NextBoot.Image, kube: f.Kube, contents: f.Contents, osds: f.OSDs, mirror: f.Mirror,
+		services: f.Services, note: f.Note, hasNote: p.hasReadNote,
+	}
+}
+
+func (p *planner) setBackupPlan(plan backupPlan) {
+	f := &p.facts
+	f.Backup, f.Newest, f.Record = plan.prefix, plan.newest, plan.record
+	f.Source, f.SourceIsChosen, f.NeedsRestore = plan.source, plan.isChosen, plan.needsRestore
+	p.files = plan.files
+	if plan.question != nil {
+		p.open.Backup = plan.question
+	}
+}
+
+func (p *planner) planBackupBeforeErasing(ctx context.Context) error {
+	plan, err := p.newBackupPlanner().planBeforeErasing(ctx, p.spec.consent().Backup)
+	p.setBackupPlan(plan)
+	return err
+}
+
+func (p *planner) selectBackupToRestore(ctx context.Context) error {
+	plan, err := p.newBackupPlanner().planRestore(ctx)
+	p.setBackupPlan(plan)
+	return err
+}
+
+// readPodFiles adds the static pods to the record of the plan's backup. An unreachable node keeps
+// those of its last backup.
+func (p *planner) readPodFiles(ctx context.Context) error {
+	f, t := &p.facts, p.target()
+	if !p.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || f.Finishes {
+		return nil
+	}
+	earlier, err := t.readEarlierPodFiles(ctx)
+	if err != nil {
+		return err
+	}
+	f.Record.StaticPods, err = t.findPodFiles(ctx, f.Record.Paths, earlier)
+	return err
+}
+
+// readUnsavedFiles scans a node that the plan erases. For an unreachable node, it uses the scan
+// result in the last backup.
+func (p *planner) readUnsavedFiles(ctx context.Context) error {
+	f, t := &p.facts, p.target()
+	if !t.isReachable() {
+		f.Record.Unsaved = t.recordedScan(ctx, f.Lock != nil && f.Lock.Rebuilds)
+	}
+	scope := p.site.newScanScope()
+	if scope.SkipsEverything() {
+		return nil
+	}
+
+	restored, err := t.listRestoredPaths(ctx, f.recoveryFacts)
+	if err != nil {
+		return err
+	}
+	scope.Covered = p.evidence().listCoveredPaths(restored, p.volumes)
+	if !t.isReachable() {
+		f.Unsaved = new(f.Record.Unsaved.Rescope(scope))
+		return nil
+	}
+
+	report, err := unsaved.Scan(ctx, t.machine, scope)
+	if err != nil {
+		return err
+	}
+	f.Unsaved = &report
+	f.Record.Unsaved = unsaved.Report{Scope: scope}
+	return nil
+}
+
+// readUnrestoredVolumes stores the volumes that are only in the backup of a partially rebuilt node,
+// if an operator has chosen other files for that node.
+func (p *planner) readUnrestoredVolumes(ctx context.Context) (err error) {
+	f, t := &p.facts, p.target()
+	hasOtherFiles := f.SourceIsChosen && f.Source != t.files.Source
+	if !hasOtherFiles || !t.isReachable() || t.files.OnNode || f.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	p.unrestored, err = t.findUnrestoredVolumes(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
+	p.volumes = slices.DeleteFunc(p.volumes, func(v volume.Volume) bool {
+		return slices.ContainsFunc(p.unrestored, func(u volume.Volume) bool { return u.Name == v.Name })
+	})
+	return err
+}
+
+func (p *planner) readVolumesAwaitingRestore(ctx context.Context) (err error) {
+	f, t := &p.facts, p.target()
+	p.unrestored, err = t.findVolumesAwaitingRestore(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
+	return err
+}
+
+// readSavedPaths stores the paths in the older backup that the plan restores.
+func (p *planner) readSavedPaths(ctx context.Context) (err error) {
+	if p.evidence().needsSavedPaths() {
+		p.savedPaths, err = p.target().newBackup().ListPaths(ctx, p.facts.Source)
+	}
+	return err
+}
+
+// readInconsistentCopies stores the directories that the plan restores from a copy that was taken
+// while they were in use.
+func (p *planner) readInconsistentCopies(ctx context.Context) (err error) {
+	f, b := &p.facts, p.newBackup()
+	if f.Source == f.Backup {
+		return nil
+	}
+	f.Inconsistent, err = b.ReadRecordedUse(ctx, f.Source)
+	if len(f.Inconsistent) > 0 {
+		f.LastConsistent = b.FindConsistent(ctx, p.files.BackupPrefixes(), f.Inconsistent)
+	}
+	return err
+}
