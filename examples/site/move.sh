@@ -1,6 +1,6 @@
-# Receives a controller's directory. The directory appears whole and verified, or not at all.
-# Argument: its absolute path. Then a tar archive of PATH.incoming on standard input, whose last
-# member is SHA256SUMS. After status 75 the directory may exist.
+# Receives a controller's directory, and moves it into place only after verifying its checksums.
+# Argument: its absolute path. A tar archive of PATH.incoming follows on standard input, with
+# SHA256SUMS as its last member. After exit status 75, the directory may or may not exist.
 set -eu
 umask 077
 IFS= read -r dir
@@ -28,6 +28,6 @@ while IFS= read -r line; do
     exit 65
   fi
 done <"$new/SHA256SUMS"
-[ ! -e "$dir" ] || mv -f "$dir" "$dir.old-$$" # of a controller that has moved away
+[ ! -e "$dir" ] || mv -f "$dir" "$dir.old-$$" # left by a controller that has moved away
 mv -f "$new" "$dir"
 sync -f "$dir" || exit 75

@@ -1,10 +1,10 @@
 #!/bin/sh
-# Stands for each command of the guard that touches a machine, by the name of its link. The commands
-# append themselves to the file "log".
+# Replaces the commands with which the guard touches a machine. The name of the symbolic link selects
+# the command, and each call is appended to the file "log".
 #
 # Each line of the file "devices" is a device as lsblk of util-linux lists it, parents first:
 # NAME TYPE DISK SIZE WWN SERIAL. A device on two disks has two lines. The file "read-only" lists
-# the devices that are so from the start. "partitions" has lines NAME PARTUUID, and "mounts" has
+# the devices that start out read-only. "partitions" has lines NAME PARTUUID, and "mounts" has
 # lines NAME MOUNTPOINT.
 cd "$LIFECYCLE_GUARD_TOP" || exit
 name=${0##*/}
@@ -33,7 +33,7 @@ mdadm | dmsetup)
 ssh-keygen)
 	echo private >"$last" && echo "ssh-$3 AAAA$3 " >"$last.pub"
 	;;
-sleep) # two long sleeps count as for ever
+sleep) # two long sleeps count as an endless wait
 	[ "$1" -ge 3600 ] || exit 0
 	[ -e slept ] && echo halted >>log && kill "$PPID"
 	: >slept

@@ -3,7 +3,7 @@ fail() {
 	exit 1
 }
 
-# get URL FILE fetches a file. A server that is busy is asked again; what it says when it refuses is shown.
+# get URL FILE downloads a file. It retries while the server is busy, and prints the reason for a refusal.
 get() {
 	wait=2
 	while :; do
@@ -28,7 +28,7 @@ get() {
 	esac
 }
 
-# workdir makes a directory that goes away with this script.
+# workdir creates a temporary directory, which is removed when the script exits.
 workdir() {
 	dir=$(mktemp -d) || fail 'cannot make a temporary directory'
 	trap 'rm -rf "$dir"' EXIT

@@ -1,4 +1,4 @@
-# Finds out what this machine is, and runs the installer that fits.
+# Detects this machine's architecture, distribution and package format, and runs the matching installer.
 
 detect_cpu() {
 	cpu=$(uname -m)
@@ -56,5 +56,5 @@ main() {
 	sh "$dir/installer"
 }
 
-# At the end, so that half a script does nothing.
+# main is called on the last line, so that a truncated download does nothing.
 main

@@ -1,5 +1,5 @@
-# Fetches the packages of a client and installs them. INSTALL_ROOT names the root of a system image; without it, the
-# running system is installed.
+# Downloads the client packages, and installs them on the running system, or in the system image at INSTALL_ROOT if
+# that is set.
 
 check_machine() {
 	if [ -n "$root" ]; then
@@ -37,7 +37,7 @@ install_deb() {
 	fi
 }
 
-# install_tar unpacks. Links like /lib that point to directories must stay: without them, nothing runs any more.
+# install_tar unpacks archives. It keeps symbolic links to directories, because replacing /lib would break the system.
 install_tar() {
 	keep=
 	if tar --help 2>/dev/null | grep -q keep-directory-symlink; then
@@ -72,5 +72,5 @@ main() {
 	printf 'installer: %s installed from %s packages\n' "$names" "$pkg"
 }
 
-# At the end, so that half a script does nothing.
+# main is called on the last line, so that a truncated download does nothing.
 main

@@ -10,7 +10,7 @@ if command -v restorecon >/dev/null; then # with SELinux, sshd cannot read a mis
 fi
 end=
 while IFS= read -r line || { [ -n "$line" ] && end='
-'; }; do # no newline ends the last line
+'; }; do # the last line has no newline
   [ "$line" != "$key" ] || exit 0
 done <"$file"
 printf '%s%s\n' "$end" "$key" >>"$file"

@@ -1,4 +1,5 @@
-# Lists the host services that work in one of the paths, or have a file there open for writing. Changes nothing.
+# Lists the host services whose working directory is under one of the paths, or that have a file there open for
+# writing. Changes nothing.
 # Arguments: the number of paths, then the absolute paths.
 # Prints "PID UNIT PATH" once for each unit and path. UNIT is "-" for a process outside any service, and a working
 # directory ends in a slash.
@@ -24,7 +25,7 @@ done
 skipped='kubepods|/user\.slice|/init\.scope|/(sshd?|getty|serial-getty|crond?|anacron|atd)(@[^/]*)?\.service'
 cd /proc
 grep -sLE "$skipped" [0-9]*/cgroup | while IFS=/ read -r pid _; do
-  if [ "$pid/root" -ef / ]; then # a container has paths of its own
+  if [ "$pid/root" -ef / ]; then # a container has its own root file system
     printf '%s\n' "$pid/cwd" "$pid"/fd/*
   fi
 done | xargs -r ls -lnd 2>/dev/null | PATHS=$paths awk '

@@ -1,6 +1,6 @@
 # Queries, stops and starts the systemd services whose data a backup holds. The record of a stop is in /run, because
 # a boot starts the services anyway.
-# Arguments: a verb, then its own arguments.
+# Arguments: a subcommand, then its arguments.
 #   status UNIT DIRECTORY            changes nothing; see print_status. DIRECTORY may be empty.
 #   stop UNIT DIRECTORY              stops the unit, and those that belong to it, need it or would start it again
 #   chown UNIT DIRECTORY USER GROUP  gives the directory to this system's account for the service, and likewise the
@@ -22,7 +22,7 @@ is_in_transition() { # during a boot, a unit can have a start job and still be i
 
 is_found() { case "$units " in *" $1 "*) ;; *) return 1 ;; esac }
 
-# follow UNIT PROPERTY... sets $units to the unit, and to all that these dependencies lead to.
+# follow UNIT PROPERTY... sets $units to the unit and all units reachable through these dependencies.
 follow() {
   queue=$(show "$1" Id) units=
   queue=${queue:-$1}

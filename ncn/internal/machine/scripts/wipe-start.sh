@@ -78,7 +78,7 @@ same() {
   got=$(cat "$2")
   [ -n "$want" ] && [ "$got" = "$want" ] || refuse "this machine's $1 is $got, the plan's is $want"
 }
-snapshot() { # what follows is disks.sh
+snapshot() { # a copy of disks.sh, which a test keeps identical
 # Reads the first and last sectors directly from the device, because blkid reports an unreadable device as blank.
 readable() {
   set -- "$1" $(blockdev --getss --getsize64 "$1") && [ $# -eq 3 ] &&
