@@ -31,6 +31,7 @@ func CausesOf(err error) []Cause {
 	if err == nil {
 		return nil
 	}
+
 	list := causeList{message: err.Error(), kinds: []lifecycle.Kind{lifecycle.KindOf(err)}}
 	list.addTree(err)
 	return list.causes
@@ -49,6 +50,8 @@ type causeList struct {
 	causes  []Cause
 }
 
+// addTree adds err and the errors that it wraps, depth first.
+//
 //nolint:errorlint // each error of the tree is visited by itself
 func (l *causeList) addTree(err error) {
 	switch e := err.(type) {
@@ -71,6 +74,7 @@ func (l *causeList) addTree(err error) {
 			return
 		}
 	}
+
 	switch e := err.(type) {
 	case *lifecycle.StateError: // its Unwrap may hide the tree
 		l.addTree(e.Err)
@@ -83,8 +87,8 @@ func (l *causeList) addTree(err error) {
 	}
 }
 
-// isShown reports whether the outermost message has an inner text. Other texts are not stored,
-// because a wrapper may have hidden a secret (I13).
+// isShown reports whether the outermost message contains text. Other texts are not stored, because
+// a wrapper may have hidden a secret (I13).
 func (l *causeList) isShown(text string) bool {
 	parts := strings.Split(strings.TrimSpace(text), ": ") // a lifecycle.Error drops a repeated host
 	return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(l.message, part) })
@@ -94,6 +98,7 @@ func (l *causeList) withoutHiddenText(cause Cause) Cause {
 	if !l.isShown(cause.Err) {
 		cause.Err = "the cause is not recorded"
 	}
+
 	var exit lifecycle.ExitError
 	if cause.Type == exit.ErrorType() && json.Unmarshal(cause.Fields, &exit) == nil {
 		for _, text := range []*string{&exit.Command, &exit.Stderr} {
@@ -115,10 +120,11 @@ func (l *causeList) addKind(kind lifecycle.Kind) {
 
 // addCause adds err, and the tree of its field Err, if that is set.
 func (l *causeList) addCause(err lifecycle.DurableError) (hasAddedErr bool) {
-	fields, invalid := json.Marshal(asObject(err))
-	if invalid != nil || len(fields) > maxFieldsSize {
+	fields, marshalErr := json.Marshal(asObject(err))
+	if marshalErr != nil || len(fields) > maxFieldsSize {
 		return false
 	}
+
 	cause := Cause{Type: err.ErrorType(), Fields: fields}
 	inner := causeList{message: l.message}
 	if field, ok := findErrField(reflect.ValueOf(err)); ok && !field.IsNil() {
@@ -126,7 +132,9 @@ func (l *causeList) addCause(err lifecycle.DurableError) (hasAddedErr bool) {
 		inner.addTree(wrapped)
 		cause.Err, cause.Wraps = wrapped.Error(), len(inner.causes)
 	}
-	l.causes = append(append(l.causes, l.withoutHiddenText(cause)), inner.causes...)
+
+	l.causes = append(l.causes, l.withoutHiddenText(cause))
+	l.causes = append(l.causes, inner.causes...)
 	return cause.Err != ""
 }
 
@@ -139,6 +147,7 @@ func asObject(v any) any {
 	if t.Kind() == reflect.Struct {
 		return v
 	}
+
 	return &struct {
 		Value any `json:"value"`
 	}{v}
@@ -156,8 +165,8 @@ func findErrField(v reflect.Value) (reflect.Value, bool) {
 	return reflect.Value{}, false
 }
 
-// restoredError is an error from the journal. The caller of [errors.As] brings the type to decode
-// into, so no type has to be registered.
+// restoredError is an error read from the journal. The caller of [errors.As] supplies the type to
+// decode into, so no type has to be registered.
 type restoredError struct {
 	kind    lifecycle.Kind // empty in a field Err, whose kinds are among the causes
 	message string
@@ -172,6 +181,7 @@ func (e *restoredError) Is(target error) bool {
 	if !ok {
 		return false
 	}
+
 	fields, _ := json.Marshal(asObject(durable)) // no cause has empty fields
 	return target == error(e.kind) || slices.ContainsFunc(e.causes, func(c Cause) bool {
 		return c.Type == durable.ErrorType() && bytes.Equal(c.Fields, fields)
@@ -184,6 +194,7 @@ func (e *restoredError) As(target any) bool {
 		*kind = e.kind
 		return true
 	}
+
 	wanted := reflect.TypeOf(target).Elem()
 	value := reflect.New(wanted).Elem()
 	if wanted.Kind() == reflect.Pointer {
@@ -193,15 +204,18 @@ func (e *restoredError) As(target any) bool {
 	if !ok {
 		return false
 	}
+
 	i := slices.IndexFunc(e.causes, func(c Cause) bool { return c.Type == durable.ErrorType() })
 	if i < 0 || json.Unmarshal(e.causes[i].Fields, asObject(value.Addr().Interface())) != nil {
 		return false
 	}
+
 	cause, later := e.causes[i], e.causes[i+1:]
 	if field, ok := findErrField(value); ok && cause.Err != "" {
 		wrapped := later[:min(max(cause.Wraps, 0), len(later))]
 		field.Set(reflect.ValueOf(&restoredError{message: cause.Err, causes: wrapped}))
 	}
+
 	reflect.ValueOf(target).Elem().Set(value)
 	return true
 }

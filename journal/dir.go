@@ -3,19 +3,14 @@ package journal
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
@@ -80,281 +75,6 @@ var _ Journal = (*Dir)(nil)
 // missing directories. With an empty path, every call returns [lifecycle.Invalid].
 func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{}} }
 
-// dirLease is a lease that this process holds.
-type dirLease struct {
-	Lease
-	lock  file // targets/<target>/lock, locked
-	owner file // targets/<target>/owner, locked
-
-	mu     sync.Mutex
-	file   file  // runs/<run>.jsonl, for appending, locked too; nil after Release
-	size   int64 // bytes of file, all of them whole records
-	rev    int64 // of the last record
-	broken error // an Append failed, and may have written a record
-
-	listedOpen bool // this lease has made the entry in index/open durable
-}
-
-// ownerInfo is the content of a target's owner file.
-type ownerInfo struct {
-	Target string    `json:"target"`
-	Run    string    `json:"run"`
-	Owner  string    `json:"owner"`
-	Epoch  int64     `json:"epoch"`
-	Since  time.Time `json:"since"`
-}
-
-// Acquire implements [Journal]. The epoch is durable when Acquire returns.
-func (d *Dir) Acquire(ctx context.Context, target, run, owner string) (Lease, error) {
-	lease, err := d.acquireLease(ctx, target, run, owner)
-	return lease, lifecycle.Wrap(err, contract.TargetNameIfValid(target))
-}
-
-func (d *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ Lease, err error) {
-	if err := cmp.Or(d.checkPathIsSet(), contract.ValidateAcquireArgs(ctx, target, run, owner)); err != nil {
-		return Lease{}, err
-	}
-	if err := d.prepareDirs(target); err != nil {
-		return Lease{}, err
-	}
-	if err := d.ensureIndex(ctx); err != nil {
-		return Lease{}, err
-	}
-	door, err := d.lockAcquireGate(ctx, target)
-	if err != nil {
-		return Lease{}, err
-	}
-	defer door.Close()
-	l := &dirLease{Lease: Lease{Target: target, Run: run, Owner: owner}}
-	defer func() {
-		if err != nil {
-			_ = l.close()
-		}
-	}()
-	last, err := d.readLastOwner(target)
-	if err != nil {
-		return Lease{}, err
-	}
-	if err := d.lockTarget(l, last); err != nil {
-		return Lease{}, err
-	}
-	if err := d.CheckNotMoved(); err != nil { // with the lock held: Move sees the lock, or this call sees the mark
-		return Lease{}, err
-	}
-	if err := d.checkLastRunFinished(l, last); err != nil {
-		return Lease{}, err
-	}
-	if err := d.openAndRepairRunFile(l, last); err != nil {
-		return Lease{}, err
-	}
-	if err := d.incrementEpoch(l, last); err != nil {
-		return Lease{}, err
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.held == nil {
-		d.held = make(map[string]*dirLease)
-	}
-	d.held[run] = l
-	return l.Lease, nil
-}
-
-// prepareDirs creates the directories that a lease of target needs. prepareDirs fails if the
-// journal's directory was replaced since the first lease: a run in the old directory would start a
-// second time in the new one.
-func (d *Dir) prepareDirs(target string) error {
-	d.mu.Lock()
-	home := d.rootDir
-	d.mu.Unlock()
-	if home != nil && !home.IsStillAtPath() {
-		return d.errDirReplaced(d.path)
-	}
-	if err := d.makeDirs("runs", filepath.Join("targets", target)); err != nil || home != nil {
-		return err
-	}
-	home, err := d.fs.Open(d.path, os.O_RDONLY)
-	if err != nil {
-		return d.wrapIOError("nothing was started", err)
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.rootDir == nil {
-		d.rootDir = home
-		return nil
-	}
-	return home.Close()
-}
-
-func (d *Dir) errDirReplaced(name string) error {
-	return lifecycle.Precondition.Errorf(
-		"nothing was written: %s was removed or replaced while this program was using it: put the "+
-			"directory %s back and resume, or look at the node yourself and start this program again", name, d.path)
-}
-
-// acquireTimeout limits the wait for other processes that acquire the same target at the same time.
-const acquireTimeout = time.Second
-
-// lockAcquireGate waits until no other process is acquiring the target, and locks the file "door".
-// Only the process that has this gate tries the target's lock. So if the target's lock is taken,
-// its holder is the owner named in the owner file, and not another attempt that is about to be
-// refused.
-func (d *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
-	name := d.targetFilePath(target, "door")
-	door, err := d.openAndLockFile(ctx, name, os.O_RDWR, acquireTimeout)
-	if errors.Is(err, errFileLocked) {
-		return nil, lifecycle.Unavailable.Errorf(
-			"nothing was started: other processes have been trying to lock the target for %v: try "+
-				"again, and if that does not help, find them with fuser %s", acquireTimeout, name)
-	}
-	return door, d.wrapIOError("nothing was started", err)
-}
-
-// openAndLockFile is OpenLocked that waits up to timeout for the lock.
-func (d *Dir) openAndLockFile(ctx context.Context, name string, flag int, timeout time.Duration) (file, error) {
-	deadline := time.Now().Add(timeout)
-	for {
-		file, err := d.fs.OpenLocked(name, flag)
-		if !errors.Is(err, errFileLocked) || time.Now().After(deadline) {
-			return file, err
-		}
-		if err := clock.Sleep(ctx, 2*time.Millisecond); err != nil {
-			return nil, lifecycle.KindOf(err).Errorf("%w", err)
-		}
-	}
-}
-
-// lockTarget takes the target's lock, or returns an error that names the holder.
-func (d *Dir) lockTarget(l *dirLease, last ownerInfo) error {
-	file, err := d.fs.OpenLocked(d.targetFilePath(l.Target, "lock"), os.O_RDWR)
-	if errors.Is(err, errFileLocked) {
-		return contract.LockedByOwnerError(l.Target, last.Run, last.Owner)
-	}
-	if err != nil {
-		return d.wrapIOError("nothing was started", err)
-	}
-	l.lock = file
-	return nil
-}
-
-// checkLastRunFinished refuses a target whose last run is unfinished, because that run may have
-// left the target half changed.
-func (d *Dir) checkLastRunFinished(l *dirLease, last ownerInfo) error {
-	if last.Run == "" || last.Run == l.Run {
-		return nil
-	}
-	recs, _, err := d.readRunFile(last.Run)
-	if err != nil {
-		return err
-	}
-	if !isFinished(recs) {
-		return contract.UnfinishedRunError(l.Target, last.Run, cmp.Or(last.Owner, recs[len(recs)-1].Actor))
-	}
-	return nil
-}
-
-// openAndRepairRunFile opens the run's file for appending, removes a torn last line, and syncs the
-// rest to disk.
-func (d *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
-	name := d.runFilePath(l.Run)
-	file, err := d.fs.OpenLocked(name, os.O_RDWR|os.O_APPEND)
-	if errors.Is(err, errFileLocked) { // held for another target, or somebody removed the target's lock file
-		owner := "another process"
-		if last.Run == l.Run {
-			owner = last.Owner
-		}
-		return contract.LockedByOwnerError("run "+l.Run, l.Run, owner)
-	}
-	if err != nil {
-		return d.wrapIOError("nothing was started", err)
-	}
-	l.file = file
-	data, err := io.ReadAll(file)
-	if err != nil {
-		return d.wrapIOError("nothing was started", err)
-	}
-	recs, size, err := parseRecords(name, l.Run, data)
-	if err != nil {
-		return err
-	}
-	if len(recs) > 0 {
-		if plan := recs[0].Plan; plan != nil && plan.LeaseTarget() != l.Target {
-			return contract.TargetMismatchError(l.Run, plan.LeaseTarget(), l.Target)
-		}
-		l.Epoch = recs[len(recs)-1].Epoch
-	}
-	if size < int64(len(data)) {
-		if err := file.Truncate(size); err != nil {
-			return d.wrapIOError("nothing was started", err)
-		}
-	}
-	l.size, l.rev = size, int64(len(recs))
-	return d.wrapIOError("nothing was started", cmp.Or(file.Sync(), d.syncDir(filepath.Dir(name))))
-}
-
-// incrementEpoch gives the lease the target's next epoch, durably.
-func (d *Dir) incrementEpoch(l *dirLease, last ownerInfo) error {
-	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	err := d.publishOwner(l)
-	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
-		err = d.syncDir(filepath.Join(d.path, "targets"))
-	}
-	return d.wrapIOError("nothing was started", err)
-}
-
-// writeJSONAtomically makes v the JSON of a file, durably. A new file is renamed over the old one,
-// so that a crash never leaves half a file.
-func (d *Dir) writeJSONAtomically(name string, v any) error {
-	err := d.writeJSON(name+".tmp", v)
-	if err == nil {
-		err = d.fs.Rename(name+".tmp", name)
-	}
-	if err == nil {
-		err = d.syncDir(filepath.Dir(name))
-	}
-	return err
-}
-
-func (d *Dir) writeJSON(name string, v any) error {
-	text, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	file, err := d.fs.Open(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
-	if err != nil {
-		return err
-	}
-	err = writeAll(file, append(text, '\n'))
-	if err == nil {
-		err = file.Sync()
-	}
-	return cmp.Or(err, file.Close())
-}
-
-// readLastOwner returns the last owner of target, or the zero ownerInfo when there was none.
-func (d *Dir) readLastOwner(target string) (who ownerInfo, err error) {
-	name := d.targetFilePath(target, "owner")
-	data, err := d.readFile(name)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return ownerInfo{}, nil
-	case err != nil:
-		return ownerInfo{}, d.wrapIOError("nothing was written", err)
-	}
-	return parseOwnerFile(name, target, data)
-}
-
-func parseOwnerFile(name, target string, data []byte) (who ownerInfo, err error) {
-	if err := json.Unmarshal(data, &who); err != nil {
-		return ownerInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
-			newCorruptionError("the JSON is malformed: %v", err))
-	}
-	if who.Target != target || lifecycle.CheckRunID(who.Run) != nil {
-		return ownerInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
-			newCorruptionError("it names target %q and run %q", who.Target, who.Run))
-	}
-	return who, nil
-}
-
 // Append implements [Journal]. If the disk is full, Append removes the partial record,
 // and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is
 // [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume
@@ -369,64 +89,19 @@ func (d *Dir) appendRecord(ctx context.Context, lease Lease, rec Record) error {
 		if err != nil {
 			return err
 		}
+
 		if err := d.updateIndexForRecord(l, rec); err != nil {
 			return d.wrapIOError(fmt.Sprintf("the %s record was not written", rec.Type), err)
 		}
 		if err := d.writeRecordLine(l, rec, line); err != nil {
 			return err
 		}
+
 		if !l.listedOpen {
 			_ = d.fs.Remove(d.openRunMarkerPath(l.Run)) // readers skip a stale entry
 		}
 		return nil
 	})
-}
-
-// CheckLease implements [Journal].
-func (d *Dir) CheckLease(ctx context.Context, lease Lease) error {
-	err := d.withValidLease(ctx, lease, func(*dirLease) error { return nil })
-	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
-}
-
-// withValidLease calls f if the lease is valid. The lease cannot be released during the call.
-func (d *Dir) withValidLease(ctx context.Context, lease Lease, f func(*dirLease) error) error {
-	if err := cmp.Or(d.checkPathIsSet(), ctx.Err()); err != nil {
-		return err
-	}
-	l := d.findHeldLease(lease)
-	if l == nil {
-		return contract.LeaseLostError(lease.Run, lease.Epoch)
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.file == nil { // released in the meantime
-		return contract.LeaseLostError(lease.Run, lease.Epoch)
-	}
-	if l.broken != nil {
-		return lifecycle.Unavailable.Errorf(
-			"nothing was written, because an earlier record of run %s may be incomplete (%v): "+
-				"check the file system of %s and resume the run", lease.Run, l.broken, d.path)
-	}
-	if !l.file.IsStillAtPath() {
-		return d.errDirReplaced(d.runFilePath(lease.Run))
-	}
-	if err := d.checkLeaseNotSuperseded(lease); err != nil {
-		return err
-	}
-	return f(l)
-}
-
-// checkLeaseNotSuperseded reads the owner file again, and so detects another owner even if
-// somebody has removed the lock files.
-func (d *Dir) checkLeaseNotSuperseded(lease Lease) error {
-	who, err := d.readLastOwner(lease.Target)
-	if err != nil {
-		return err
-	}
-	if who.Run != lease.Run || who.Epoch != lease.Epoch {
-		return contract.LeaseLostError(lease.Run, lease.Epoch)
-	}
-	return nil
 }
 
 func (d *Dir) writeRecordLine(l *dirLease, rec Record, line []byte) error {
@@ -439,6 +114,7 @@ func (d *Dir) writeRecordLine(l *dirLease, rec Record, line []byte) error {
 		_ = l.file.Truncate(l.size)
 		return d.markLeaseBroken(l, rec, err)
 	}
+
 	l.size += int64(len(line))
 	l.rev = rec.Rev
 	return nil
@@ -457,6 +133,7 @@ func (d *Dir) truncatePartialRecord(l *dirLease, rec Record, cause error) error 
 	if err != nil {
 		return d.markLeaseBroken(l, rec, fmt.Errorf("%w, and removing the partial record failed: %w", cause, err))
 	}
+
 	what := fmt.Sprintf("the %s record was not written", rec.Type)
 	if rec.Type == RecordIntent {
 		what = "the step was not started"
@@ -470,53 +147,6 @@ func (d *Dir) markLeaseBroken(l *dirLease, rec Record, cause error) error {
 		"which checks the node: %w", rec.Type, d.runFilePath(l.Run), cause)
 }
 
-// Release releases the target, even when ctx is canceled, so that a program that is being stopped
-// can release its targets.
-func (d *Dir) Release(_ context.Context, lease Lease) error {
-	d.mu.Lock()
-	l := d.held[lease.Run]
-	if l == nil || l.Lease != lease {
-		d.mu.Unlock()
-		return nil
-	}
-	delete(d.held, lease.Run)
-	d.mu.Unlock()
-	return lifecycle.Wrap(
-		d.wrapIOError("the lock ends with this process", l.close()),
-		contract.TargetNameIfValid(lease.Target),
-	)
-}
-
-// close closes the lease's files. The owner file is last, so a run without an owner can be
-// acquired.
-func (l *dirLease) close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var err error
-	if l.file != nil {
-		err = l.file.Close()
-		l.file = nil
-	}
-	if l.lock != nil {
-		err = cmp.Or(l.lock.Close(), err)
-		l.lock = nil
-	}
-	if l.owner != nil {
-		err = cmp.Or(err, l.owner.Close())
-		l.owner = nil
-	}
-	return err
-}
-
-func (d *Dir) findHeldLease(lease Lease) *dirLease {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if l := d.held[lease.Run]; l != nil && l.Lease == lease {
-		return l
-	}
-	return nil
-}
-
 // Records implements [Journal].
 func (d *Dir) Records(ctx context.Context, run string) ([]Record, error) {
 	recs, err := d.readRecords(ctx, run)
@@ -527,6 +157,7 @@ func (d *Dir) readRecords(ctx context.Context, run string) ([]Record, error) {
 	if err := cmp.Or(d.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
+
 	recs, _, err := d.readRunFile(run)
 	if err == nil && len(recs) == 0 {
 		err = contract.RunNotFoundError(run)
@@ -552,6 +183,7 @@ func (d *Dir) listRunIDs() ([]string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, d.wrapIOError("the runs cannot be read", err)
 	}
+
 	var runs []string
 	for _, name := range names {
 		if run, ok := strings.CutSuffix(name, ".jsonl"); ok && lifecycle.CheckRunID(run) == nil {
@@ -566,87 +198,6 @@ func (d *Dir) checkPathIsSet() error {
 		return lifecycle.Invalid.Errorf("the path of the journal's directory is empty: give NewDir a path")
 	}
 	return nil
-}
-
-func (d *Dir) runFilePath(run string) string { return filepath.Join(d.path, "runs", run+".jsonl") }
-
-func (d *Dir) targetFilePath(target, name string) string {
-	return filepath.Join(d.path, "targets", target, name)
-}
-
-func (d *Dir) requestFilePath(run string) string {
-	return filepath.Join(d.path, "requests", run+".jsonl")
-}
-
-// makeDirs creates missing directories, durably.
-func (d *Dir) makeDirs(names ...string) error {
-	for _, name := range names {
-		if err := d.mkdirAll(filepath.Join(d.path, name)); err != nil {
-			return d.wrapIOError("nothing was written", err)
-		}
-	}
-	// Sync existing directories too: the process that made them may have died before it did.
-	return d.wrapIOError("nothing was written", d.syncDir(d.path))
-}
-
-func (d *Dir) mkdirAll(name string) error {
-	err := d.fs.Mkdir(name)
-	parent := filepath.Dir(name)
-	if errors.Is(err, fs.ErrNotExist) && parent != name {
-		if err := d.mkdirAll(parent); err != nil {
-			return err
-		}
-		err = d.fs.Mkdir(name)
-	}
-	if errors.Is(err, fs.ErrExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return d.syncDir(parent)
-}
-
-func (d *Dir) syncDir(name string) error {
-	dir, err := d.fs.Open(name, os.O_RDONLY)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(dir.Sync(), dir.Close())
-}
-
-func (d *Dir) readFile(name string) ([]byte, error) {
-	file, err := d.fs.Open(name, os.O_RDONLY)
-	if err != nil {
-		return nil, err
-	}
-	data, err := io.ReadAll(file)
-	return data, cmp.Or(err, file.Close())
-}
-
-func writeAll(w io.Writer, data []byte) error {
-	n, err := w.Write(data)
-	if err == nil && n < len(data) {
-		err = io.ErrShortWrite
-	}
-	return err
-}
-
-// wrapIOError adds the outcome, a kind and the next thing to do to an error of the file system.
-// Errors that have a kind, and nil, are returned unchanged.
-func (d *Dir) wrapIOError(outcome string, err error) error {
-	var known *lifecycle.Error
-	switch {
-	case err == nil:
-		return nil
-	case errors.As(err, &known):
-		return err
-	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Denied.Errorf("%s: check the owner and mode of %s: %w", outcome, d.path, err)
-	case isDiskFull(err) || errors.Is(err, io.ErrShortWrite):
-		return lifecycle.Unavailable.Errorf("%s: free space in %s and resume: %w", outcome, d.path, err)
-	}
-	return lifecycle.Unavailable.Errorf("%s: check the file system of %s and resume: %w", outcome, d.path, err)
 }
 
 // Members returns no members, even for a directory on a network file system.

@@ -12,8 +12,8 @@ import (
 type fileSystem interface {
 	// Open opens a file, created with mode 0600, or a directory for Sync.
 	Open(name string, flag int) (file, error)
-	// OpenLocked is Open with an exclusive lock that ends with Close or with the process, or
-	// errFileLocked.
+	// OpenLocked is like Open, and takes an exclusive lock that lasts until Close or the end of the
+	// process. It returns errFileLocked if the lock is already taken.
 	OpenLocked(name string, flag int) (file, error)
 	// Mkdir makes a directory with mode 0700.
 	Mkdir(name string) error
@@ -56,10 +56,11 @@ func (osFS) OpenLocked(name string, flag int) (file, error) {
 			_ = f.Close()
 			return nil, err
 		}
+
 		if file := (lockedFile{osFile{f}}); file.IsStillAtPath() {
 			return file, nil
 		}
-		_ = f.Close() // the file was removed meanwhile, so its lock excludes nobody
+		_ = f.Close() // the file was removed in the meantime, so its lock protects nothing
 	}
 	return nil, errFileLocked
 }

@@ -37,6 +37,7 @@ func (d *Dir) CheckNotMoved() error {
 	if err := d.checkPathIsSet(); err != nil {
 		return err
 	}
+
 	name := filepath.Join(d.path, MovedFile)
 	text, err := d.readFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -45,6 +46,7 @@ func (d *Dir) CheckNotMoved() error {
 	if err != nil {
 		return d.wrapIOError("nothing was written", err)
 	}
+
 	var moved MovedError
 	if err := json.Unmarshal(text, &moved); err != nil {
 		return lifecycle.Internal.Errorf("%s: %w", name, newCorruptionError("the JSON is malformed: %v", err))
@@ -73,19 +75,21 @@ func (d *Dir) markMovedAndTransfer(
 	if err := cmp.Or(d.checkPathIsSet(), ctx.Err()); err != nil {
 		return err
 	}
+
 	const lockTarget = "journal_move" // cannot collide: host names have no underscore
 	if err := d.makeDirs(filepath.Join("targets", lockTarget)); err != nil {
 		return err
 	}
-	door, err := d.fs.OpenLocked(d.targetFilePath(lockTarget, "door"), os.O_RDWR)
+	gate, err := d.fs.OpenLocked(d.targetFilePath(lockTarget, "door"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
 		return lifecycle.Conflict.Errorf("another program is moving the journal; wait for it to finish")
 	}
 	if err != nil {
 		return d.wrapIOError("nothing was moved", err)
 	}
-	defer door.Close()
+	defer gate.Close()
 
+	// Mark the journal, unless an earlier attempt has marked it for the same destination.
 	name := filepath.Join(d.path, MovedFile)
 	err = d.CheckNotMoved()
 	mark, isRepeated := errors.AsType[*MovedError](err)
@@ -98,23 +102,35 @@ func (d *Dir) markMovedAndTransfer(
 	default:
 		return err
 	}
+
 	if err == nil {
 		err = d.checkNoTargetLocked(ctx, lockTarget)
 	}
 	if err == nil {
 		err = transfer(ctx, mark.Time)
 	}
-	switch kind := lifecycle.KindOf(err); {
-	case err == nil:
+	if err == nil {
 		return nil
-	case isRepeated, kind == lifecycle.Unknown, kind == lifecycle.Timeout, kind == lifecycle.Canceled:
+	}
+
+	kind := lifecycle.KindOf(err)
+	copyMayExist := isRepeated || kind == lifecycle.Unknown || kind == lifecycle.Timeout || kind == lifecycle.Canceled
+	if copyMayExist {
 		return lifecycle.Unknown.Errorf("%w; the copy may exist: move the journal to the same place again, "+
 			"or make sure that there is no copy, and remove %s", err, name)
 	}
-	if undo := d.fs.Remove(name); !errors.Is(undo, fs.ErrNotExist) {
-		err = errors.Join(err, d.wrapIOError("the journal stays marked as moved", cmp.Or(undo, d.syncDir(d.path))))
+	return d.unmarkMoved(err)
+}
+
+// unmarkMoved removes the mark after a failed move. It returns moveErr, joined with any new error.
+func (d *Dir) unmarkMoved(moveErr error) error {
+	err := d.fs.Remove(filepath.Join(d.path, MovedFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return moveErr
 	}
-	return err
+
+	err = cmp.Or(err, d.syncDir(d.path))
+	return errors.Join(moveErr, d.wrapIOError("the journal stays marked as moved", err))
 }
 
 // checkNoTargetLocked refuses a journal in which a program holds a target, except for the named
@@ -124,6 +140,7 @@ func (d *Dir) checkNoTargetLocked(ctx context.Context, except string) error {
 	if err != nil {
 		return d.wrapIOError("nothing was moved", err)
 	}
+
 	for _, target := range targets {
 		if target == except {
 			continue
@@ -136,11 +153,12 @@ func (d *Dir) checkNoTargetLocked(ctx context.Context, except string) error {
 }
 
 func (d *Dir) checkTargetNotLocked(ctx context.Context, target string) error {
-	door, err := d.lockAcquireGate(ctx, target)
+	gate, err := d.lockAcquireGate(ctx, target)
 	if err != nil {
 		return err
 	}
-	defer door.Close()
+	defer gate.Close()
+
 	last, _ := d.readLastOwner(target) // only for the error's text
 	probe := &dirLease{Lease: Lease{Target: target}}
 	return cmp.Or(d.lockTarget(probe, last), probe.close())

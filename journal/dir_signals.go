@@ -32,11 +32,15 @@ func (d *Dir) appendRequest(ctx context.Context, run string, req Request) error 
 	if err != nil {
 		return err
 	}
-	if recs, _, err := d.readRunFile(run); err != nil {
+
+	recs, _, err := d.readRunFile(run)
+	if err != nil {
 		return err
-	} else if len(recs) == 0 {
+	}
+	if len(recs) == 0 {
 		return contract.RunNotFoundError(run)
 	}
+
 	if err := d.makeDirs("requests"); err != nil {
 		return err
 	}
@@ -45,6 +49,7 @@ func (d *Dir) appendRequest(ctx context.Context, run string, req Request) error 
 		return err
 	}
 	defer file.Close()
+
 	if err := d.CheckNotMoved(); err != nil {
 		return err
 	}
@@ -71,16 +76,18 @@ func (d *Dir) writeRequest(file file, run string, line []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := file.Truncate(size); err != nil { // a torn tail
+	if err := file.Truncate(size); err != nil { // removes a torn last line
 		return d.wrapIOError("the request was not recorded", err)
 	}
+
 	if err := writeAll(file, line); err != nil {
-		if undo := file.Truncate(size); undo != nil {
+		if truncateErr := file.Truncate(size); truncateErr != nil {
 			return d.errRequestOutcomeUnknown(run,
-				fmt.Errorf("%w, and removing the partial request failed: %w", err, undo))
+				fmt.Errorf("%w, and removing the partial request failed: %w", err, truncateErr))
 		}
 		return d.wrapIOError("the request was not recorded", err)
 	}
+
 	if err := cmp.Or(file.Sync(), d.syncDir(filepath.Dir(d.requestFilePath(run)))); err != nil {
 		return d.errRequestOutcomeUnknown(run, err)
 	}
@@ -103,6 +110,7 @@ func (d *Dir) readRequests(ctx context.Context, run string) ([]Request, error) {
 	if err := cmp.Or(d.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
+
 	data, err := d.readFile(d.requestFilePath(run))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -110,6 +118,7 @@ func (d *Dir) readRequests(ctx context.Context, run string) ([]Request, error) {
 	if err != nil {
 		return nil, d.wrapIOError("the requests cannot be read", err)
 	}
+
 	reqs, _, err := parseRequests(d.requestFilePath(run), run, data)
 	return reqs, err
 }

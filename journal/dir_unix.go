@@ -34,10 +34,11 @@ func callFlock(f *os.File, how int) error {
 	if err != nil {
 		return err
 	}
-	var failed error
+
+	var flockErr error
 	err = conn.Control(func(fd uintptr) {
 		for {
-			if failed = syscall.Flock(int(fd), how); failed != syscall.EINTR {
+			if flockErr = syscall.Flock(int(fd), how); flockErr != syscall.EINTR {
 				return
 			}
 		}
@@ -45,7 +46,7 @@ func callFlock(f *os.File, how int) error {
 	if err != nil {
 		return err
 	}
-	return os.NewSyscallError("flock", failed)
+	return os.NewSyscallError("flock", flockErr)
 }
 
 // isDiskFull reports whether freeing space would cure err.

@@ -31,6 +31,7 @@ func (d *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64,
 	if err := cmp.Or(d.checkPathIsSet(), contract.ValidateWaitArgs(ctx, run)); err != nil {
 		return seen, err
 	}
+
 	for range waitLimit / waitInterval {
 		now, err := d.readChangeToken(run)
 		if err != nil {
@@ -39,6 +40,7 @@ func (d *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64,
 		if now != seen {
 			return now, nil
 		}
+
 		if err := clock.Sleep(ctx, waitInterval); err != nil {
 			return seen, err
 		}
@@ -52,6 +54,7 @@ func (d *Dir) readChangeToken(run string) (version int64, err error) {
 		names, err := d.listIndex("open", ".")
 		return int64(crc32.ChecksumIEEE([]byte(strings.Join(names, "/")))), err
 	}
+
 	for _, name := range []string{d.runFilePath(run), d.requestFilePath(run)} {
 		info, err := os.Stat(name)
 		if err == nil {

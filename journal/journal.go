@@ -140,32 +140,34 @@ type Record struct {
 	Actor   string     `json:"actor,omitempty"`   // the user or program that requested the run
 	Request string     `json:"request,omitempty"` // the caller's request ID
 
-	// in plan records, and in a retry or resume record that changes the steps
+	// Plan is set in plan records, and in a retry or resume record that changes the steps.
 	Plan    *PlanRecord       `json:"plan,omitempty"`
 	Step    string            `json:"step,omitempty"`    // in intent, withdrawal and result records
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // in result records
-	// in end records, and in a rollout's result record for a failed host
+	// State is set in end records, and in a rollout's result record for a failed host.
 	State   lifecycle.State `json:"state,omitempty"`
 	Kind    lifecycle.Kind  `json:"kind,omitempty"`    // the kind of the error, if any
 	Message string          `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
-	// in the result of a step: Message is from [lifecycle.SetStepWarning]
+	// Warning marks a step's result whose Message is from [lifecycle.SetStepWarning].
 	Warning bool `json:"warning,omitempty"`
-	// in the result of a step that succeeded: state that the step keeps for later steps. Unlike
-	// Message, Data is not for display.
+	// Data is the state that a successful step keeps in its result for later steps. Unlike Message,
+	// Data is not for display.
 	Data json.RawMessage `json:"data,omitempty"`
-	// in the records of a failure: see [Record.Err]
+	// Causes is set in the records of a failure: see [Record.Err].
 	Causes []Cause `json:"causes,omitempty"`
-	// in a rollout's retry records: the job was reopened by a repeated request rather than by an
-	// operator
+
+	// RepeatedCall marks a rollout's retry record if the job was reopened by a repeated request
+	// rather than by an operator.
 	RepeatedCall bool `json:"repeatedCall,omitempty"`
-	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
-	// earlier requests), which are ignored
+	// OldRequests, in retry and ending records, is the number of earlier cancellations, which are
+	// ignored. In a rollout, it counts all earlier requests.
 	OldRequests int `json:"oldRequests,omitempty"`
-	// in a rollout's intents: the last Rev of the host's run so far
+	// HostRev, in a rollout's intents, is the last Rev of the host's run so far.
 	HostRev int64 `json:"hostRev,omitempty"`
-	// in a rollout's intents: the ID of the host's run, unless it is the first
+	// HostRun, in a rollout's intents, is the ID of the host's run, unless that is its first run.
 	HostRun string `json:"hostRun,omitempty"`
-	// in a rollout's wait and halt records: the MaxUnavailable that would let a host start
+	// SuggestedLimit, in a rollout's wait and halt records, is the MaxUnavailable that would let a
+	// host start.
 	SuggestedLimit int `json:"suggestedLimit,omitempty"`
 }
 

@@ -26,6 +26,7 @@ func encodeChecksummedLine(v any) ([]byte, error) {
 	if err := enc.Encode(v); err != nil {
 		return nil, err
 	}
+
 	line := b.Bytes()
 	copy(line, lineChecksum(line[checksumLen:len(line)-1]))
 	return line, nil
@@ -50,14 +51,14 @@ func verifyLineChecksum(line []byte) ([]byte, bool) {
 func parseLines(file string, data []byte, each func(n int64, payload []byte) error) (size int64, err error) {
 	for n := int64(1); size < int64(len(data)); n++ {
 		rest := data[size:]
-		line, _, ended := bytes.Cut(rest, []byte("\n"))
-		payload, sound := verifyLineChecksum(line)
+		line, _, hasNewline := bytes.Cut(rest, []byte("\n"))
+		payload, isValid := verifyLineChecksum(line)
 		switch {
-		case ended && sound:
+		case hasNewline && isValid:
 			if err := each(n, payload); err != nil {
 				return size, wrapWithPosition(file, n, size, err)
 			}
-		case !ended && !hasDataAfterRecord(line):
+		case !hasNewline && !hasDataAfterRecord(line):
 			return size, nil
 		default:
 			return size, wrapWithPosition(file, n, size, newCorruptionError("the checksum is wrong"))
@@ -74,14 +75,16 @@ func hasDataAfterRecord(line []byte) bool {
 	if len(line) < checksumLen {
 		return false
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(line[checksumLen:]))
 	var payload json.RawMessage
 	if dec.Decode(&payload) != nil {
 		return false
 	}
+
 	end := checksumLen + int(dec.InputOffset())
-	_, sound := verifyLineChecksum(line[:end])
-	return sound && len(bytes.Trim(line[end:], "\x00")) > 0
+	_, isValid := verifyLineChecksum(line[:end])
+	return isValid && len(bytes.Trim(line[end:], "\x00")) > 0
 }
 
 // newCorruptionError returns the error for a file that was changed or corrupted.
@@ -108,6 +111,7 @@ func decodeVersionedJSON(payload []byte, v any) error {
 	if head.Version < 1 {
 		return newCorruptionError("format %d is invalid", head.Version)
 	}
+
 	if err := json.Unmarshal(payload, v); err != nil {
 		return newCorruptionError("the JSON is malformed: %v", err)
 	}
@@ -123,6 +127,7 @@ func parseRecords(file, run string, data []byte) ([]Record, int64, error) {
 		if err := decodeVersionedJSON(payload, &rec); err != nil {
 			return err
 		}
+
 		switch {
 		case rec.Run != run:
 			return newCorruptionError("the record belongs to run %q", rec.Run)
@@ -131,6 +136,7 @@ func parseRecords(file, run string, data []byte) ([]Record, int64, error) {
 		case rec.Epoch < epoch:
 			return newCorruptionError("the record has epoch %d after epoch %d: it had two owners", rec.Epoch, epoch)
 		}
+
 		epoch = rec.Epoch
 		recs = append(recs, rec)
 		return nil
@@ -140,7 +146,11 @@ func parseRecords(file, run string, data []byte) ([]Record, int64, error) {
 
 // encodeRecord fills in the fields that the journal sets, and returns rec with its line.
 func encodeRecord(lease Lease, rev int64, rec Record) (Record, []byte, error) {
-	rec.Version, rec.Run, rec.Rev, rec.Epoch = Version, lease.Run, rev, lease.Epoch
+	rec.Version = Version
+	rec.Run = lease.Run
+	rec.Rev = rev
+	rec.Epoch = lease.Epoch
+
 	line, err := encodeChecksummedLine(rec)
 	if err != nil {
 		return rec, nil, lifecycle.Invalid.Errorf("the %s record of run %s cannot be written as JSON: %w",
@@ -149,7 +159,7 @@ func encodeRecord(lease Lease, rev int64, rec Record) (Record, []byte, error) {
 	return rec, line, nil
 }
 
-// requestLine is a Request as a journal keeps it.
+// requestLine is the stored form of a Request.
 type requestLine struct {
 	Version int    `json:"v"`
 	Run     string `json:"run"`
@@ -157,7 +167,7 @@ type requestLine struct {
 }
 
 func encodeRequest(run string, req Request) ([]byte, error) {
-	line, err := encodeChecksummedLine(requestLine{Version, run, req})
+	line, err := encodeChecksummedLine(requestLine{Version: Version, Run: run, Request: req})
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the request about run %s cannot be written as JSON: %w", run, err)
 	}
@@ -178,13 +188,4 @@ func parseRequests(file, run string, data []byte) ([]Request, int64, error) {
 		return nil
 	})
 	return reqs, size, err
-}
-
-// checkRemovable refuses to remove a run that has no records, has changed since h was read, or is
-// open.
-func checkRemovable(h RunSummary, recs []Record) error {
-	if len(recs) == 0 {
-		return contract.RunNotFoundError(h.Run)
-	}
-	return h.CheckRemovable(SummaryOf(recs))
 }

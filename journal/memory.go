@@ -19,7 +19,7 @@ import (
 //
 // A Memory is safe for concurrent use. The zero Memory is ready for use.
 type Memory struct {
-	once sync.Once // makes self
+	once sync.Once // initializes self
 	self Process
 
 	mu      sync.Mutex
@@ -114,11 +114,13 @@ func (p *Process) acquireLease(ctx context.Context, target, run, owner string) (
 	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
 		return Lease{}, err
 	}
+
 	m, err := p.lockStore()
 	if err != nil {
 		return Lease{}, err
 	}
 	defer m.mu.Unlock()
+
 	t := m.targets[target]
 	if t.owner != nil {
 		return Lease{}, contract.LockedByOwnerError(target, t.last.Run, t.last.Owner)
@@ -126,6 +128,7 @@ func (p *Process) acquireLease(ctx context.Context, target, run, owner string) (
 	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !isFinished(last.records) {
 		return Lease{}, contract.UnfinishedRunError(target, t.last.Run, t.last.Owner)
 	}
+
 	r := m.runs[run]
 	if r == nil {
 		r = &memRun{target: target}
@@ -134,8 +137,9 @@ func (p *Process) acquireLease(ctx context.Context, target, run, owner string) (
 	if r.target != target {
 		return Lease{}, contract.TargetMismatchError(run, r.target, target)
 	}
+
 	lease := Lease{Target: target, Run: run, Owner: owner, Epoch: t.last.Epoch + 1}
-	m.targets[target] = memTarget{p, lease}
+	m.targets[target] = memTarget{owner: p, last: lease}
 	return lease, nil
 }
 
@@ -145,14 +149,18 @@ func (p *Process) lockStore() (*Memory, error) {
 	if m == nil {
 		return nil, lifecycle.Invalid.Errorf("the process has no journal: get one from Memory.Process")
 	}
+
 	m.mu.Lock()
 	if p.dead {
 		m.mu.Unlock()
 		return nil, lifecycle.Unavailable.Errorf("this process was killed: use another process")
 	}
+
 	if m.runs == nil {
-		m.runs, m.targets = make(map[string]*memRun), make(map[string]memTarget)
-		m.versions, m.waiters = make(map[string]int64), make(map[chan struct{}]string)
+		m.runs = make(map[string]*memRun)
+		m.targets = make(map[string]memTarget)
+		m.versions = make(map[string]int64)
+		m.waiters = make(map[chan struct{}]string)
 	}
 	return m, nil
 }
@@ -166,18 +174,27 @@ func (p *Process) appendRecord(ctx context.Context, lease Lease, rec Record) err
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := p.callAppendHook(true, lease, rec); err != nil {
+
+	if err := p.callAppendHook(beforeWrite, lease, rec); err != nil {
 		return err
 	}
+
 	rec, err := p.storeRecord(lease, rec)
 	if err != nil {
 		return err
 	}
-	if err := p.callAppendHook(false, lease, rec); err != nil {
+
+	if err := p.callAppendHook(afterWrite, lease, rec); err != nil {
 		return lifecycle.Unknown.Errorf("the %s record was written, and the reply was lost: %w", rec.Type, err)
 	}
 	return nil
 }
+
+// The points at which Append calls the hook.
+const (
+	beforeWrite = true
+	afterWrite  = false
+)
 
 // callAppendHook calls the hook without the store's lock, so that the hook can use the journal.
 // Before the write, callAppendHook checks the lease, and completes the record for the hook.
@@ -186,6 +203,7 @@ func (p *Process) callAppendHook(before bool, lease Lease, rec Record) error {
 	if err != nil {
 		return err
 	}
+
 	hook := m.hook
 	if rec.Type == RecordWait {
 		hook = nil
@@ -194,16 +212,22 @@ func (p *Process) callAppendHook(before bool, lease Lease, rec Record) error {
 		rec, _, err = p.encodeNextRecord(lease, rec)
 	}
 	m.mu.Unlock()
-	if err != nil || hook == nil {
+	if err != nil {
 		return err
 	}
+	if hook == nil {
+		return nil
+	}
+
 	if err := hook(before, lease, rec); err != nil {
 		return err
 	}
-	if m, err = p.lockStore(); err == nil { // the hook may have killed p
-		m.mu.Unlock()
+
+	if _, err := p.lockStore(); err != nil { // the hook may have killed p
+		return err
 	}
-	return err
+	m.mu.Unlock()
+	return nil
 }
 
 func (p *Process) storeRecord(lease Lease, rec Record) (Record, error) {
@@ -212,22 +236,25 @@ func (p *Process) storeRecord(lease Lease, rec Record) (Record, error) {
 		return rec, err
 	}
 	defer m.mu.Unlock()
+
 	rec, line, err := p.encodeNextRecord(lease, rec)
 	if err != nil {
 		return rec, err
 	}
-	var kept Record
-	if err := decodeVersionedJSON(line[checksumLen:len(line)-1], &kept); err != nil {
+	var stored Record
+	if err := decodeVersionedJSON(line[checksumLen:len(line)-1], &stored); err != nil {
 		return rec, err
 	}
-	kept.Run = lease.Run // one string for all records
+	stored.Run = lease.Run // one string for all records
+
 	r := m.runs[lease.Run]
 	r.rev = rec.Rev
 	wasOpen := !isFinished(r.records)
-	r.records = append(r.records, kept)
+	r.records = append(r.records, stored)
 	if isFinished(r.records) {
 		r.records = slices.Clone(r.records) // frees the spare capacity, which may be half of the memory
 	}
+
 	m.wakeWaiters(lease.Run)
 	if !wasOpen {
 		m.wakeWaiters("")
@@ -238,7 +265,7 @@ func (p *Process) storeRecord(lease Lease, rec Record) (Record, error) {
 // encodeNextRecord checks the lease and returns rec with its line. The caller holds the store's
 // lock.
 func (p *Process) encodeNextRecord(lease Lease, rec Record) (Record, []byte, error) {
-	if p.store.targets[lease.Target] != (memTarget{p, lease}) {
+	if p.store.targets[lease.Target] != (memTarget{owner: p, last: lease}) {
 		return rec, nil, contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
 	return encodeRecord(lease, p.store.runs[lease.Run].rev+1, rec)
@@ -251,7 +278,8 @@ func (p *Process) Release(_ context.Context, lease Lease) error {
 		return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 	}
 	defer m.mu.Unlock()
-	if m.targets[lease.Target] == (memTarget{p, lease}) {
+
+	if m.targets[lease.Target] == (memTarget{owner: p, last: lease}) {
 		m.targets[lease.Target] = memTarget{last: lease}
 		if !isFinished(m.runs[lease.Run].records) {
 			m.wakeWaiters("")
@@ -279,11 +307,13 @@ func (p *Process) copyRun(ctx context.Context, run string) (memRun, error) {
 	if err := cmp.Or(lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return memRun{}, err
 	}
+
 	m, err := p.lockStore()
 	if err != nil {
 		return memRun{}, err
 	}
 	defer m.mu.Unlock()
+
 	r := m.runs[run]
 	if r == nil || r.rev == 0 {
 		return memRun{}, contract.RunNotFoundError(run)
@@ -294,7 +324,7 @@ func (p *Process) copyRun(ctx context.Context, run string) (memRun, error) {
 // CheckLease implements [Journal].
 func (p *Process) CheckLease(ctx context.Context, lease Lease) error {
 	err := p.withLockedStore(ctx.Err(), func(m *Memory) error {
-		if m.targets[lease.Target] != (memTarget{p, lease}) {
+		if m.targets[lease.Target] != (memTarget{owner: p, last: lease}) {
 			return contract.LeaseLostError(lease.Run, lease.Epoch)
 		}
 		return nil
@@ -313,10 +343,10 @@ func (p *Process) Owner(ctx context.Context, run string) (owner string, err erro
 	return owner, lifecycle.Wrap(err, "")
 }
 
-// withLockedStore calls f with the store locked. A refusal that is not nil is returned instead.
-func (p *Process) withLockedStore(refusal error, f func(*Memory) error) error {
-	if refusal != nil {
-		return refusal
+// withLockedStore calls f with the store locked. If argsErr is not nil, it is returned instead.
+func (p *Process) withLockedStore(argsErr error, f func(*Memory) error) error {
+	if argsErr != nil {
+		return argsErr
 	}
 	m, err := p.lockStore()
 	if err != nil {
@@ -327,7 +357,7 @@ func (p *Process) withLockedStore(refusal error, f func(*Memory) error) error {
 }
 
 // Find implements [Journal].
-func (p *Process) Find(ctx context.Context, q Query) (heads []RunSummary, err error) {
+func (p *Process) Find(ctx context.Context, q Query) (summaries []RunSummary, err error) {
 	err = p.withLockedStore(cmp.Or(q.Check(), ctx.Err()), func(m *Memory) error {
 		var matches []RunSummary
 		var after RunSummary
@@ -335,25 +365,28 @@ func (p *Process) Find(ctx context.Context, q Query) (heads []RunSummary, err er
 			if r.rev == 0 {
 				continue
 			}
-			h := SummaryOf(r.records)
+
+			summary := SummaryOf(r.records)
 			if run == q.After {
-				after = h
+				after = summary
 			}
-			if !q.Matches(h) {
+			if !q.Matches(summary) {
 				continue
 			}
-			if last := m.targets[r.target].last; h.State == lifecycle.StateOpen && last.Run == run {
-				h.Owner = last.Owner
+
+			if last := m.targets[r.target].last; summary.State == lifecycle.StateOpen && last.Run == run {
+				summary.Owner = last.Owner
 			}
-			matches = append(matches, h)
+			matches = append(matches, summary)
 		}
+
 		if after.Run != q.After {
 			return contract.RunNotFoundError(q.After)
 		}
-		heads = q.Page(matches, after)
+		summaries = q.Page(matches, after)
 		return nil
 	})
-	return heads, lifecycle.Wrap(err, "")
+	return summaries, lifecycle.Wrap(err, "")
 }
 
 // Remove implements [Journal].
@@ -369,6 +402,7 @@ func (p *Process) Remove(ctx context.Context, h RunSummary) error {
 		if err := checkRemovable(h, r.records); err != nil {
 			return err
 		}
+
 		delete(m.runs, h.Run)
 		m.wakeWaiters(h.Run)
 		delete(m.versions, h.Run)
@@ -379,7 +413,8 @@ func (p *Process) Remove(ctx context.Context, h RunSummary) error {
 
 // Wait implements [Journal] without polling.
 func (p *Process) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	now, changed := seen, make(chan struct{})
+	now := seen
+	changed := make(chan struct{})
 	err := p.withLockedStore(contract.ValidateWaitArgs(ctx, run), func(m *Memory) error {
 		if m.versions[run] == seen {
 			m.waiters[changed] = run
@@ -421,11 +456,13 @@ func (p *Process) appendRequest(ctx context.Context, run string, req Request) er
 	if _, err := p.copyRun(ctx, run); err != nil {
 		return err
 	}
+
 	m, err := p.lockStore()
 	if err != nil {
 		return err
 	}
 	defer m.mu.Unlock()
+
 	r := m.runs[run]
 	if r == nil { // removed meanwhile
 		return contract.RunNotFoundError(run)
@@ -452,13 +489,17 @@ func (p *Process) readRequests(ctx context.Context, run string) ([]Request, erro
 	if err != nil {
 		return nil, err
 	}
+
 	reqs, _, err := parseRequests("memory", run, r.requests)
 	return reqs, err
 }
 
 // defaultProcess returns the journal's own process.
 func (m *Memory) defaultProcess() *Process {
-	m.once.Do(func() { m.self.store, m.self.owner = m, "this program" })
+	m.once.Do(func() {
+		m.self.store = m
+		m.self.owner = "this program"
+	})
 	return &m.self
 }
 

@@ -23,21 +23,26 @@ func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, 
 	if j == nil {
 		return nil, errNilJournal()
 	}
-	heads, err := j.Find(ctx, Query{})
+
+	summaries, err := j.Find(ctx, Query{})
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	for _, h := range selectPrunableRuns(heads, before) {
-		switch err := j.Remove(ctx, h); {
+
+	for _, run := range selectPrunableRuns(summaries, before) {
+		switch err := j.Remove(ctx, run); {
 		case err == nil:
-			removed = append(removed, h.Run)
-		case !errors.Is(err, lifecycle.Conflict) && !errors.Is(err, lifecycle.NotFound): // continued or removed meanwhile
+			removed = append(removed, run.Run)
+		case errors.Is(err, lifecycle.Conflict), errors.Is(err, lifecycle.NotFound):
+		// The run was continued or removed in the meantime.
+		default:
 			return removed, lifecycle.Wrap(err, "")
 		}
 	}
+
 	var damage error
-	for _, h := range heads {
-		damage = cmp.Or(damage, h.Err)
+	for _, run := range summaries {
+		damage = cmp.Or(damage, run.Err)
 	}
 	return removed, lifecycle.Wrap(damage, "")
 }
@@ -49,27 +54,30 @@ func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, 
 // run and all later ones are needed too: the next rebuild, for example, restores the labels that a
 // failed rebuild recorded. Jobs are exempt from the second rule, because each has its own target.
 // The runs of a job stay as long as the job, whose retry needs them.
-func selectPrunableRuns(heads []RunSummary, before time.Time) []RunSummary {
+func selectPrunableRuns(summaries []RunSummary, before time.Time) []RunSummary {
 	type series struct{ target, kind string }
 	lastDone := map[series]time.Time{}
-	for _, h := range heads {
-		if h.State == lifecycle.StateOpen && h.Began.Before(before) {
-			before = h.Began
+	for _, run := range summaries {
+		if run.State == lifecycle.StateOpen && run.Began.Before(before) {
+			before = run.Began
 		}
-		if s := (series{h.Target, h.Kind}); h.State == lifecycle.StateDone && h.Began.After(lastDone[s]) {
-			lastDone[s] = h.Began
+		if s := (series{run.Target, run.Kind}); run.State == lifecycle.StateDone && run.Began.After(lastDone[s]) {
+			lastDone[s] = run.Began
 		}
 	}
+
+	hasExpired := func(run RunSummary) bool { return run.State != lifecycle.StateOpen && run.Ended.Before(before) }
 	keptJobs := map[string]bool{}
-	for _, h := range heads {
-		keptJobs[h.Run] = IsJob(h.Kind) && (h.State == lifecycle.StateOpen || !h.Ended.Before(before))
+	for _, run := range summaries {
+		keptJobs[run.Run] = IsJob(run.Kind) && !hasExpired(run)
 	}
+
 	var expired []RunSummary
-	for _, h := range slices.Backward(heads) {
-		superseded := h.Began.Before(lastDone[series{h.Target, h.Kind}]) || IsJob(h.Kind)
-		job, _ := JobOfRun(h.Run, h.Target)
-		if h.State != lifecycle.StateOpen && superseded && h.Ended.Before(before) && !keptJobs[job] {
-			expired = append(expired, h)
+	for _, run := range slices.Backward(summaries) {
+		superseded := run.Began.Before(lastDone[series{run.Target, run.Kind}]) || IsJob(run.Kind)
+		job, _ := JobOfRun(run.Run, run.Target)
+		if hasExpired(run) && superseded && !keptJobs[job] {
+			expired = append(expired, run)
 		}
 	}
 	return expired

@@ -64,9 +64,14 @@ func (q Query) Matches(h RunSummary) bool {
 	if h.Err != nil && h.Kind == "" {
 		return true
 	}
-	isPrefix := q.Kind == "" || strings.HasSuffix(q.Kind, "/")
-	return (q.Target == "" || q.Target == h.Target) &&
-		(q.Kind == h.Kind || isPrefix && strings.HasPrefix(h.Kind, q.Kind))
+	if q.Target != "" && q.Target != h.Target {
+		return false
+	}
+
+	if isPrefix := q.Kind == "" || strings.HasSuffix(q.Kind, "/"); isPrefix {
+		return strings.HasPrefix(h.Kind, q.Kind)
+	}
+	return q.Kind == h.Kind
 }
 
 // RunSummary is the summary of a run that [Journal.Find] returns.

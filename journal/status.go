@@ -37,7 +37,7 @@ type StepStatus struct {
 	Help    string           `json:"help,omitempty"`
 	// Disrupts marks a step after which the target is not intact: see [lifecycle.Step.Disrupts].
 	Disrupts bool `json:"disrupts,omitempty"`
-	// the step has an intent record but no result, so its effect may or may not have happened
+	// Begun marks a step with an intent but no result, whose effect may or may not have happened.
 	Begun   bool              `json:"begun,omitempty"`
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"`
 	Message string            `json:"message,omitempty"`
@@ -73,6 +73,7 @@ func ReadStatus(ctx context.Context, j Journal, id string) (Status, error) {
 	if j == nil {
 		return Status{}, errNilJournal()
 	}
+
 	records, err := j.Records(ctx, id)
 	if err != nil {
 		return Status{}, err
@@ -83,62 +84,96 @@ func ReadStatus(ctx context.Context, j Journal, id string) (Status, error) {
 // StatusOf returns the state of a run, computed from its records alone.
 func StatusOf(records []Record) Status {
 	s := Status{State: lifecycle.StateOpen}
-	index, steps := map[string]int{}, 0
-	next := 0 // the index from which steps may still run
+	var (
+		index        map[string]int // of s.Steps, by step ID
+		firstFinally int            // the index of the first Finally step
+		next         int            // the index from which steps may still run
+	)
+
 	for _, r := range records {
 		if r.Type == RecordWait {
 			continue
 		}
-		s.Updated, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
+
+		s.Updated = r.Time
+		s.Epoch = max(s.Epoch, r.Epoch)
 		if r.Plan != nil {
-			if s.Run == "" {
-				s.Run, s.Kind, s.Target, s.Actor, s.Began = r.Run, r.Plan.Kind, r.Plan.Target, r.Actor, r.Time
-				s.ReadOnly = r.Plan.ReadOnly
-			}
-			before := map[string]StepStatus{} // the plan of a rollout can change
-			for _, step := range s.Steps {
-				before[step.ID] = step
-			}
-			clear(index)
-			s.Steps, steps = nil, len(r.Plan.Steps)
-			for _, step := range slices.Concat(r.Plan.Steps, r.Plan.Finally) {
-				status := before[step.ID]
-				status.ID = step.ID
-				status.Summary = step.Summary
-				status.Effect = step.Effect
-				status.Help = step.Help
-				status.Disrupts = step.Disrupts
-				index[step.ID] = len(s.Steps)
-				s.Steps = append(s.Steps, status)
-			}
+			index = s.applyPlan(r)
+			firstFinally = len(r.Plan.Steps)
 		}
+
 		switch r.Type {
 		case RecordIntent, RecordResult, RecordWithdrawal:
 			if i, ok := index[r.Step]; ok {
-				step := &s.Steps[i]
-				step.Time, step.Outcome, step.Message = r.Time, r.Outcome, r.Message
-				step.Begun = r.Type == RecordIntent
-				step.Warning, step.Data = r.Warning, r.Data
+				s.Steps[i] = s.Steps[i].withRecord(r)
 			}
 		case RecordEnding: // only the Finally steps follow
-			next = steps
+			next = firstFinally
 		case RecordEnd:
 			s.State, s.Message = r.State, r.Message
 		case RecordRetry:
-			s.State, s.Message = lifecycle.StateOpen, ""
+			s.reopen(firstFinally)
 			next = 0
-			for i := range s.Steps {
-				if step := &s.Steps[i]; step.Outcome == lifecycle.OutcomeFailed || i >= steps {
-					*step = StepStatus{
-						ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help,
-						Disrupts: step.Disrupts,
-					}
-				}
+		}
+	}
+
+	s.markProgress(min(next, len(s.Steps)), findBlocker(records))
+	return s
+}
+
+// applyPlan replaces the steps with those of the record's plan, and returns their indexes by ID.
+// The plan of a rollout can change, so steps that were already listed keep their progress.
+func (s *Status) applyPlan(r Record) map[string]int {
+	if s.Run == "" {
+		s.Run = r.Run
+		s.Kind = r.Plan.Kind
+		s.Target = r.Plan.Target
+		s.ReadOnly = r.Plan.ReadOnly
+		s.Actor = r.Actor
+		s.Began = r.Time
+	}
+
+	previous := map[string]StepStatus{}
+	for _, step := range s.Steps {
+		previous[step.ID] = step
+	}
+
+	s.Steps = nil
+	index := map[string]int{}
+	for _, step := range slices.Concat(r.Plan.Steps, r.Plan.Finally) {
+		status := previous[step.ID]
+		status.ID = step.ID
+		status.Summary = step.Summary
+		status.Effect = step.Effect
+		status.Help = step.Help
+		status.Disrupts = step.Disrupts
+		index[step.ID] = len(s.Steps)
+		s.Steps = append(s.Steps, status)
+	}
+	return index
+}
+
+// withRecord returns the step's state after an intent, result or withdrawal record.
+func (s StepStatus) withRecord(r Record) StepStatus {
+	s.Time = r.Time
+	s.Begun = r.Type == RecordIntent
+	s.Outcome = r.Outcome
+	s.Message = r.Message
+	s.Warning = r.Warning
+	s.Data = r.Data
+	return s
+}
+
+// reopen opens the run for a retry, and resets the failed steps and the Finally steps.
+func (s *Status) reopen(firstFinally int) {
+	s.State, s.Message = lifecycle.StateOpen, ""
+	for i, step := range s.Steps {
+		if step.Outcome == lifecycle.OutcomeFailed || i >= firstFinally {
+			s.Steps[i] = StepStatus{
+				ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Disrupts: step.Disrupts,
 			}
 		}
 	}
-	s.markProgress(min(next, len(s.Steps)), findBlocker(records))
-	return s
 }
 
 // findBlocker returns the text of the last wait, unless its step or its owner has ended since.
@@ -158,11 +193,11 @@ func findBlocker(records []Record) string {
 // steps use LastRecord to find out how far the run got. The Record is zero if the step has no
 // records, and outside a run.
 func LastRecord(ctx context.Context, step string) Record {
-	d, ok := ctx.Value(runenv.ExecutorKey{}).(interface{ LastRecord(step string) Record })
+	executor, ok := ctx.Value(runenv.ExecutorKey{}).(interface{ LastRecord(step string) Record })
 	if !ok {
 		return Record{}
 	}
-	return d.LastRecord(step)
+	return executor.LastRecord(step)
 }
 
 // markProgress sets Step, and marks the running step, which is not before the index next.
@@ -173,6 +208,7 @@ func (s *Status) markProgress(next int, blocker string) {
 	if s.Step == 0 || s.State == lifecycle.StateDone {
 		s.Step = len(s.Steps)
 	}
+
 	at := slices.IndexFunc(s.Steps[next:], func(step StepStatus) bool { return step.Outcome == "" })
 	if at >= 0 && s.State == lifecycle.StateOpen {
 		s.Steps[next+at].Running = true

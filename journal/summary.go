@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // SummaryOf returns the summary of a run, without its Owner. It is zero if recs is empty.
@@ -13,17 +14,18 @@ func SummaryOf(recs []Record) RunSummary {
 	if len(recs) == 0 {
 		return RunSummary{}
 	}
+
 	first, last := &recs[0], &recs[len(recs)-1]
-	h := RunSummary{
+	summary := RunSummary{
 		Run: first.Run, State: lifecycle.StateOpen, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time,
 	}
 	if p := first.Plan; p != nil {
-		h.Target, h.Kind, h.ReadOnly = p.Target, p.Kind, p.ReadOnly
+		summary.Target, summary.Kind, summary.ReadOnly = p.Target, p.Kind, p.ReadOnly
 	}
 	if isFinished(recs) {
-		h.State, h.Ended = last.State, last.Time
+		summary.State, summary.Ended = last.State, last.Time
 	}
-	return h
+	return summary
 }
 
 // compareNewestFirst is the order of Find.
@@ -33,30 +35,32 @@ func compareNewestFirst(a, b RunSummary) int {
 
 // Page sorts the summaries that match q as [Journal.Find] does, and applies After and Limit. after
 // is the summary of q.After, which may no longer match.
-func (q Query) Page(heads []RunSummary, after RunSummary) []RunSummary {
+func (q Query) Page(summaries []RunSummary, after RunSummary) []RunSummary {
 	isCursor := func(h RunSummary) bool { return h.Run == q.After }
-	if q.After != "" && !slices.ContainsFunc(heads, isCursor) {
-		heads = append(heads, after)
+	if q.After != "" && !slices.ContainsFunc(summaries, isCursor) {
+		summaries = append(summaries, after)
 	}
-	slices.SortFunc(heads, compareNewestFirst)
+
+	slices.SortFunc(summaries, compareNewestFirst)
 	if q.Target != "" {
-		sortByEpoch(heads)
+		sortByEpoch(summaries)
 	}
-	heads = heads[slices.IndexFunc(heads, isCursor)+1:]
-	if q.Limit > 0 && len(heads) > q.Limit {
-		heads = heads[:q.Limit]
+
+	summaries = summaries[slices.IndexFunc(summaries, isCursor)+1:]
+	if q.Limit > 0 && len(summaries) > q.Limit {
+		summaries = summaries[:q.Limit]
 	}
-	return heads
+	return summaries
 }
 
-// sortByEpoch orders the runs that locked one target, whatever the clocks of their owners said.
-// Runs that only read keep their positions, because their epochs are unrelated.
-func sortByEpoch(heads []RunSummary) {
-	writers := slices.DeleteFunc(slices.Clone(heads), func(h RunSummary) bool { return h.ReadOnly })
+// sortByEpoch orders the runs that locked one target, regardless of their owners' clocks. Read-only
+// runs keep their positions, because their epochs are unrelated.
+func sortByEpoch(summaries []RunSummary) {
+	writers := slices.DeleteFunc(slices.Clone(summaries), func(h RunSummary) bool { return h.ReadOnly })
 	slices.SortStableFunc(writers, func(a, b RunSummary) int { return cmp.Compare(b.Epoch, a.Epoch) })
-	for i := range heads {
-		if !heads[i].ReadOnly {
-			heads[i], writers = writers[0], writers[1:]
+	for i := range summaries {
+		if !summaries[i].ReadOnly {
+			summaries[i], writers = writers[0], writers[1:]
 		}
 	}
 }
@@ -80,4 +84,13 @@ func isFinished(recs []Record) bool {
 	}
 	last := recs[len(recs)-1]
 	return last.Type == RecordEnd && last.State != lifecycle.StateOpen
+}
+
+// checkRemovable refuses to remove a run that has no records, has changed since h was read, or is
+// open.
+func checkRemovable(h RunSummary, recs []Record) error {
+	if len(recs) == 0 {
+		return contract.RunNotFoundError(h.Run)
+	}
+	return h.CheckRemovable(SummaryOf(recs))
 }
