@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Two programs on one machine share a directory. The second program is refused, and told who runs
-// the target.
+// Two programs on one machine share a directory. The second program is refused, with an error that
+// names the owner of the target.
 func ExampleNewDir() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "journal")
@@ -46,6 +46,7 @@ func ExampleMemory_Process() {
 	if _, err := a.Acquire(ctx, "ncn-w001", "rebuild-1", ""); err != nil {
 		log.Fatal(err)
 	}
+
 	a.Kill()
 	lease, err := b.Acquire(ctx, "ncn-w001", "rebuild-1", "")
 	fmt.Println(lease.Owner, lease.Epoch, err)

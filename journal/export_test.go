@@ -1,6 +1,6 @@
 package journal
 
-// Names for dir_test.go.
+// The file system interfaces, for tests that inject faults.
 type (
 	FS   = fileSystem
 	File = file
@@ -12,7 +12,7 @@ func OSFS() FS { return osFS{} }
 // NewDirOn returns a journal on another file system.
 func NewDirOn(fs FS, path string) *Dir { return &Dir{path: path, fs: fs} }
 
-// Die does what the kernel does when the process of d dies.
+// Die simulates the death of the process by closing its files, which releases their locks.
 func (d *Dir) Die() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -59,6 +59,7 @@ func (c *crashFile) Sync() error {
 	if err := c.File.Sync(); err != nil {
 		return err
 	}
+
 	info, err := os.Stat(c.name)
 	if err == nil && !info.IsDir() {
 		c.fs.mu.Lock()
@@ -79,24 +80,26 @@ func (f *crashFS) simulatePowerFailure(t *testing.T, dir string) {
 
 // The intent of an effect survives a power failure right after the effect (I14).
 func TestMutantFsyncSkipped(t *testing.T) {
-	breached := func(name string) (lost bool) {
+	violatesInvariant := func(name string) (lost bool) {
 		mutant.Set(name)
 		defer mutant.Set("")
+
 		synctest.Test(t, func(t *testing.T) {
 			dir := t.TempDir()
 			disk := &crashFS{FS: journal.OSFS(), synced: map[string]int64{}}
 			j := journal.NewDirOn(disk, dir)
-			w := fakes.New(fakes.Layout{Workers: 1})
+			cluster := fakes.New(fakes.Layout{Workers: 1})
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			w.OnCall(nil, func(c fakes.Call) error {
+			cluster.OnCall(nil, func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
 					cancel()
 					return errors.New("power failure")
 				}
 				return nil
 			})
-			kind := ncn.Definition(w.Site())
+
+			kind := ncn.Definition(cluster.Site())
 			spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
 			resolved, err := kind.Resolve(t.Context(), &spec)
 			require.NoError(t, err)
@@ -104,34 +107,37 @@ func TestMutantFsyncSkipped(t *testing.T) {
 			require.NoError(t, err)
 			p, err := r.Plan(ctx, "ncn-w001")
 			require.NoError(t, err)
+
 			require.Error(t, engine.Run(ctx, p, engine.WithJournal(j)))
 			j.Die()
 			disk.simulatePowerFailure(t, dir)
+
 			status, err := journal.ReadStatus(t.Context(), journal.NewDir(dir), p.ID)
-			lost = true
-			for _, s := range status.Steps {
-				if err == nil && s.ID == "wipe" && s.Begun {
-					lost = false
-				}
-			}
+			hasIntent := slices.ContainsFunc(status.Steps, func(s journal.StepStatus) bool {
+				return s.ID == "wipe" && s.Begun
+			})
+			lost = err != nil || !hasIntent
 		})
 		return lost
 	}
-	require.False(t, breached(""), "the intent of the wipe survives a power failure")
-	require.True(t, breached("fsync-skipped"), "the mutant survived I14")
+
+	require.False(t, violatesInvariant(""), "the intent of the wipe survives a power failure")
+	require.True(t, violatesInvariant("fsync-skipped"), "the mutant survived I14")
 }
 
 // A last record with a wrong checksum is refused (I12).
 func TestMutantTornTailAccepted(t *testing.T) {
-	breached := func(name string) bool {
+	violatesInvariant := func(name string) bool {
 		mutant.Set(name)
 		defer mutant.Set("")
+
 		dir := t.TempDir()
 		var calls []string
 		stop := make(chan struct{})
 		step := func(id string) lifecycle.Step {
 			return lifecycle.Step{ID: id, Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-				if calls = append(calls, id); id == "b" && len(calls) == 2 {
+				calls = append(calls, id)
+				if id == "b" && len(calls) == 2 {
 					close(stop)
 				}
 				return nil
@@ -140,22 +146,27 @@ func TestMutantTornTailAccepted(t *testing.T) {
 		plan := &lifecycle.Plan{
 			ID: "run-1", Kind: "test", Target: "node", Steps: []lifecycle.Step{step("a"), step("b"), step("c")},
 		}
+
 		j := journal.NewDir(dir)
 		err := engine.Run(t.Context(), plan, engine.WithJournal(j), lifecycle.WithStop(stop))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
+
+		// Corrupt the result of step b, so that step c appears to be done.
 		file := filepath.Join(dir, "runs", "run-1.jsonl")
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		damaged := bytes.Replace(text, []byte(`"type":"result","step":"b"`), []byte(`"type":"result","step":"c"`), 1)
 		require.NotEqual(t, text, damaged)
 		require.NoError(t, os.WriteFile(file, damaged, 0o600))
-		calls = []string{"resumed", "again"}
+
+		calls = []string{"resumed", "again"} // keeps step b from closing stop a second time
 		err = engine.Resume(t.Context(), "run-1",
 			func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 				return plan, nil
 			}, engine.WithJournal(j))
 		return err == nil && !slices.Contains(calls, "c")
 	}
-	require.False(t, breached(""), "a damaged result is refused")
-	require.True(t, breached("torn-tail-accepted"), "the mutant survived I12")
+
+	require.False(t, violatesInvariant(""), "a damaged result is refused")
+	require.True(t, violatesInvariant("torn-tail-accepted"), "the mutant survived I12")
 }
