@@ -28,36 +28,47 @@ type auditor struct {
 	started  bool
 	closed   bool
 	notEmpty chan struct{} // signals that queue is no longer empty
-	stop     chan struct{} // closed by close
+	stop     chan struct{} // closed by drainAndClose
 	drained  chan struct{} // closed when the goroutine has ended
 }
 
-func newAuditor(tell func(FetchRecord), size int, log *slog.Logger) *auditor {
-	return &auditor{callback: tell, log: log, size: size,
-		notEmpty: make(chan struct{}, 1), stop: make(chan struct{}), drained: make(chan struct{})}
+func newAuditor(callback func(FetchRecord), size int, log *slog.Logger) *auditor {
+	return &auditor{
+		callback: callback,
+		log:      log,
+		size:     size,
+		notEmpty: make(chan struct{}, 1),
+		stop:     make(chan struct{}),
+		drained:  make(chan struct{}),
+	}
 }
 
 // enqueueOrDrop queues f, or counts f as lost.
 func (a *auditor) enqueueOrDrop(f *FetchRecord) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.closed || len(a.queue) >= a.size {
 		a.lost.Add(1)
 		return
 	}
-	if !a.started { // not earlier, so that an unused server has no goroutine
+
+	if !a.started { // started lazily, so that an unused server has no goroutine
 		a.started = true
 		go a.processQueue()
 	}
-	if a.queue = append(a.queue, *f); len(a.queue) == 1 {
+	a.queue = append(a.queue, *f)
+	if len(a.queue) == 1 {
 		a.notEmpty <- struct{}{} // never blocks: processQueue receives before it empties queue
 	}
 }
 
 func (a *auditor) processQueue() {
 	defer close(a.drained)
+
 	var batch []FetchRecord
 	for {
+		// Wait for the first fetch, and then for more fetches to join its batch.
 		select {
 		case <-a.notEmpty:
 		case <-a.stop:
@@ -66,10 +77,12 @@ func (a *auditor) processQueue() {
 		case <-time.After(auditBatchDelay):
 		case <-a.stop:
 		}
+
 		a.mu.Lock()
 		batch, a.queue = a.queue, batch[:0]
 		last := a.closed
 		a.mu.Unlock()
+
 		for i := range batch {
 			a.callAuditRecoveringPanic(batch[i])
 		}
@@ -103,6 +116,7 @@ func (a *auditor) drainAndClose(ctx context.Context) error {
 		}
 	}
 	a.mu.Unlock()
+
 	select {
 	case <-a.drained:
 		return nil

@@ -18,7 +18,7 @@ type Config struct {
 	Content  Content
 	Nodes    Nodes
 	Ignition Compiler // see package bootsrv/ignconf
-	// sources of remote Ignition configs, by URL scheme: "https", "git+https", "git+ssh"
+	// Sources fetch remote Ignition configs, by URL scheme: "https", "git+https", "git+ssh".
 	Sources   map[string]Source
 	Converter Converter      // bootsrv/rpmtar; nil: rpms are not converted into tars
 	Gate      Gate           // decides which nodes may fetch now; nil: all
@@ -42,16 +42,17 @@ type Limits struct {
 	Connections int // open connections, except those of Config.Proxies. Default: 16384
 	Concurrent  int // concurrent requests for small bodies. Default: 8192
 	Transfers   int // concurrent requests for files. Default: 1024
-	// concurrent requests of either kind per client; twice as many connections. Default: 64
+	// PerClient limits one client's concurrent requests of either kind. The client may open twice
+	// as many connections. Default: 64
 	PerClient int
-	// maximum time to send a small body, or 4 MiB of a file, or to read the request's body.
-	// Default: 1 min
+	// WriteTimeout is the maximum time to send a small body or 4 MiB of a file, or to read the
+	// request's body. Default: 1 min
 	WriteTimeout time.Duration
 	RenderBytes  int64         // maximum size of a rendered or remote config. Default: 4 MiB
 	CacheBytes   int64         // memory for cached files and configs. Default: 64 MiB
 	RemoteTTL    time.Duration // time between two fetches of a remote config. Default: 1 min
-	// how long a cached remote config is served while its source is failing or returns an invalid
-	// config. Default: 24 h
+	// RemoteMaxStale is how long a cached remote config is served while its source is failing or
+	// returns an invalid config. Default: 24 h
 	RemoteMaxStale     time.Duration
 	RemoteTimeout      time.Duration // timeout for fetching a remote config. Default: 10 s
 	PasswordBurst      int           // guesses in a row per client; then one per minute. Default: 5
@@ -66,7 +67,7 @@ const (
 // withDefaults replaces zero fields by their defaults.
 func (l Limits) withDefaults() Limits {
 	l.Connections = cmp.Or(l.Connections, 16384)
-	l.Concurrent = cmp.Or(l.Concurrent, 8192) // as many clients fill these as fill the connections
+	l.Concurrent = cmp.Or(l.Concurrent, 8192) // half of Connections, the same ratio as for one client
 	l.Transfers = cmp.Or(l.Transfers, 1024)
 	l.PerClient = cmp.Or(l.PerClient, 64)
 	l.WriteTimeout = cmp.Or(l.WriteTimeout, time.Minute)
@@ -156,20 +157,15 @@ const (
 
 // Check returns an Invalid error for a bad configuration. Check does no I/O.
 func (c Config) Check() error {
-	if c.BaseURL != "" {
-		u, err := url.Parse(c.BaseURL)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isPlainHost(u.Host) || u.User != nil ||
-			u.RawQuery != "" || u.Fragment != "" {
-			return lifecycle.Invalid.Errorf(
-				"Config.BaseURL must be of the form https://host[:port][/prefix]: correct it",
-			)
-		}
+	if c.BaseURL != "" && !isValidBaseURL(c.BaseURL) {
+		return lifecycle.Invalid.Errorf("Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
 	}
 	for _, name := range c.Packages {
 		if !packageName.MatchString(name) {
 			return lifecycle.Invalid.Errorf("Config.Packages has the invalid package name %q: correct it", name)
 		}
 	}
+
 	l := c.Limits
 	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient),
 		int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
@@ -180,4 +176,14 @@ func (c Config) Check() error {
 		)
 	}
 	return nil
+}
+
+func isValidBaseURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil {
+		return false
+	}
+
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && isPlainHost(u.Host) && u.User == nil && u.RawQuery == "" && u.Fragment == ""
 }

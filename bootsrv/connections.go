@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/ratelimit"
 )
 
-// connTracker limits the open connections, in all and per client. connTracker is safe for
+// connTracker limits the open connections, in total and per client. connTracker is safe for
 // concurrent use.
 type connTracker struct {
 	limit *ratelimit.ConcurrencyLimiter
@@ -40,7 +40,7 @@ func (s *Server) HTTPServer(addr string) *http.Server {
 	}
 }
 
-// shutdownGrace is the time that requests under way get when [Server.Serve] ends.
+// shutdownGrace is how long in-flight requests may take when [Server.Serve] ends.
 const shutdownGrace = 10 * time.Second
 
 // Serve accepts connections on listener with the limits of [Server.HTTPServer], until ctx ends or
@@ -60,10 +60,13 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	case <-ctx.Done():
 		defer func() { <-ended }() //nolint:errcheck // it is ErrServerClosed
 	}
+
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
 	defer cancel()
 	err = errors.Join(err, srv.Shutdown(grace), srv.Close())
-	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace) // of the audit
+
+	// Queued audit records get a grace period of their own.
+	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
 	defer cancel()
 	return lifecycle.Wrap(errors.Join(err, s.Close(flush)), "")
 }
@@ -82,6 +85,7 @@ func (s *Server) countOrRefuseConn(ctx context.Context, c net.Conn) context.Cont
 	if !from.IsValid() || anyPrefixContains(s.cfg.Proxies, from) {
 		return ctx
 	}
+
 	owner := s.rateLimitKey(ctx, from)
 	if !s.conns.limit.TryAcquire(owner) {
 		go func() { _ = c.Close() }()
@@ -106,12 +110,13 @@ func (s *Server) releaseClosedConn(c net.Conn, state http.ConnState) {
 // disk.
 func (s *Server) logRefusedConn(from netip.Addr) {
 	s.conns.mu.Lock()
-	tell := time.Since(s.conns.lastLogged) > time.Minute
-	if tell {
+	shouldLog := time.Since(s.conns.lastLogged) > time.Minute
+	if shouldLog {
 		s.conns.lastLogged = time.Now()
 	}
 	s.conns.mu.Unlock()
-	if tell {
+
+	if shouldLog {
 		s.log.Warn("too many open connections: new ones are closed", "client", from,
 			"limit", s.cfg.Limits.Connections, "limit per client", s.cfg.Limits.connectionsPerClient())
 	}

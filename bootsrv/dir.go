@@ -59,19 +59,23 @@ func (d *Dir) openFile(ctx context.Context, name string) (*File, error) {
 	if !isServableName(name) {
 		return nil, fileNotFoundError(name)
 	}
+
 	root, err := d.openRoot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	info, err := root.Stat(name) // before opening the file, because opening a device can have effects
-	if err == nil {
-		err = d.checkServable(root, name, info)
-	}
+
+	// Check the file before opening it, because opening a device can have side effects.
+	info, err := root.Stat(name)
 	if err != nil {
 		return nil, err
 	}
-	// O_NONBLOCK in case the file was replaced by a FIFO
+	if err := d.checkServable(root, name, info); err != nil {
+		return nil, err
+	}
+
+	// The file may have been replaced by a FIFO, so open it without blocking, and check it again.
 	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
@@ -82,6 +86,7 @@ func (d *Dir) openFile(ctx context.Context, name string) (*File, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+
 	return &File{Body: f, Size: info.Size(), Modified: info.ModTime(), Version: fileinfo.Version(info)}, nil
 }
 
@@ -97,6 +102,7 @@ func (d *Dir) openRoot(ctx context.Context) (*os.Root, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	root, err := os.OpenRoot(d.path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // not NotFound: the file may exist
 		return nil, lifecycle.Unavailable.Errorf("the directory %s does not exist: mount or create it: %w", d.path, err)
@@ -115,12 +121,14 @@ func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error 
 	if links <= 1 || d.HardLinks {
 		return nil
 	}
+
 	for _, e := range readDirEntries(root, path.Dir(name)) {
-		if other, err := e.Info(); strings.HasPrefix(e.Name(), tempFilePrefix) && err == nil &&
-			os.SameFile(info, other) {
+		other, err := e.Info()
+		if err == nil && strings.HasPrefix(e.Name(), tempFilePrefix) && os.SameFile(info, other) {
 			links--
 		}
 	}
+
 	if links > 1 {
 		return lifecycle.NotFound.Errorf("%s has %w, and its other hard links may be outside the directory: "+
 			"copy the file, or set bootsrv.Dir.HardLinks", name, syscall.EMLINK)
@@ -154,15 +162,21 @@ func (d *Dir) listFiles(ctx context.Context, dir string) ([]string, error) {
 	if dir != "." && !isServableName(dir) {
 		return nil, nil
 	}
+
 	root, err := d.openRoot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
+
 	info, err := root.Stat(dir)
-	if err != nil || !info.IsDir() { // a FIFO would block
+	if err != nil {
 		return nil, err
 	}
+	if !info.IsDir() { // opening a FIFO would block
+		return nil, nil
+	}
+
 	f, err := root.Open(dir)
 	if err != nil {
 		return nil, err
@@ -172,6 +186,7 @@ func (d *Dir) listFiles(ctx context.Context, dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var names []string
 	for _, e := range list {
 		name := path.Join(dir, e.Name())
@@ -204,6 +219,7 @@ func (d *Dir) classifyError(name string, err error) error {
 	case !errors.As(err, &errno):
 		return lifecycle.Unavailable.Errorf("cannot access the directory %s: %w", d.path, err)
 	}
+
 	switch errno {
 	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL,
 		syscall.ENXIO:
@@ -228,11 +244,13 @@ func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) 
 	if !isServableName(name) {
 		return fileNotFoundError(name)
 	}
+
 	root, err := d.openRoot(ctx)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
+
 	err = atomicfile.Create(root, name, path.Join(path.Dir(name), tempFilePrefix), 0o644, func(f *os.File) error {
 		out := &errorRecordingWriter{ctx: ctx, f: f}
 		if err := write(out); err != nil && out.err == nil {
@@ -261,6 +279,7 @@ func (w *errorRecordingWriter) Write(p []byte) (int, error) {
 	if w.err != nil {
 		return 0, w.err
 	}
+
 	n, err := w.f.Write(p)
 	w.err = err
 	return n, err

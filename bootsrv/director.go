@@ -42,6 +42,7 @@ func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Director == nil {
 		return nil, notConfiguredError("installations")
 	}
+
 	sent, err := io.ReadAll(io.LimitReader(r.Body, maxBootRequestBytes+1))
 	if err != nil {
 		return nil, ErrRetryLater
@@ -49,10 +50,9 @@ func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 	if len(sent) > maxBootRequestBytes {
 		return nil, lifecycle.Invalid.Errorf("the request exceeds the size limit of %d bytes", maxBootRequestBytes)
 	}
-	body, node, err := s.cfg.Director.Respond(
-		ctx,
-		BootRequest{Method: r.Method, Path: r.name, From: r.from, Body: sent},
-	)
+
+	req := BootRequest{Method: r.Method, Path: r.name, From: r.from, Body: sent}
+	body, node, err := s.cfg.Director.Respond(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -84,10 +84,15 @@ func Render(ctx context.Context, cfg Config, node *Node, name string) (*File, er
 	if err := checkKickstartName(name); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
+
 	f, open, err := s.getCachedOrOpenFile(ctx, "kickstarts/"+name)
-	if err != nil || open != nil {
-		return open, lifecycle.Wrap(err, "")
+	if err != nil {
+		return nil, lifecycle.Wrap(err, "")
 	}
+	if open != nil {
+		return open, nil
+	}
+
 	text, err := s.renderIfTemplate(ctx, newSimulatedNodeRequest(ctx, node), f, node)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")

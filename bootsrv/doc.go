@@ -37,7 +37,8 @@ package bootsrv
 // Source files:
 //
 //	config.go server.go connections.go    Config and Limits; Server and the path of a request; the listener
-//	router.go client.go endpoint.go       path to endpoint; the client's address and node; what endpoints share
+//	router.go client.go identify.go       path to endpoint; the client's address; the client's node
+//	endpoint.go                           types and helpers that the endpoints share
 //	reply.go refusal.go audit.go          responses; error responses; the audit queue
 //	kickstart.go ztp.go ignition.go       endpoints of the boot
 //	install.go installer.go               endpoints below /install: head node and repository; client installer
@@ -47,7 +48,7 @@ package bootsrv
 //	filecache.go render.go                cached files; rendered and compiled configs
 //	remote.go urlsource.go egress.go      cached remote configs; their source over HTTPS; allowed hosts
 //	node.go groups.go index.go            nodes; inherited attributes; lookups
-//	lint.go explain.go                    checks before nodes boot
+//	lint.go lint_script.go explain.go     checks before nodes boot
 //
 //	internal/render      templates and escaping
 //	internal/packages    package file names and versions; the pool of conversions
@@ -59,5 +60,5 @@ package bootsrv
 //	internal/fileinfo    inodes, hard links and versions of files
 //
 // Each test file is named after the file that it tests. The tests of the whole server are in
-// conformance_test.go (all endpoints), hostile_test.go (attacks), storm_test.go (many nodes at
+// conformance_test.go (all endpoints), hostile*_test.go (attacks), storm_test.go (many nodes at
 // once), adapters_test.go (with the subpackages) and bench_test.go.

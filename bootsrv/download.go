@@ -22,28 +22,33 @@ func (s *Server) handleDownload(ctx context.Context, r *request) (*reply, error)
 	if err != nil {
 		return nil, err
 	}
+
 	name, file, err := s.openPackage(ctx, typ, arch, r.name)
 	if err != nil {
 		return nil, asUnavailableUnlessNotFound(err)
 	}
+
 	rep := &reply{contentType: packages.ContentType(name), file: file, note: "as " + name}
-	if strings.IndexFunc(name, func(c rune) bool { return !render.IsSafeUnescapedRune(c) || c == '/' }) < 0 {
+	isUnsafe := func(c rune) bool { return !render.IsSafeUnescapedRune(c) || c == '/' }
+	if !strings.ContainsFunc(name, isUnsafe) {
 		rep.header = append(rep.header, [2]string{"Content-Disposition", `attachment; filename="` + name + `"`})
 	}
 	return rep, nil
 }
 
 // openPackage opens the package for name: the file of that name, else the file of that name plus
-// the type's ending, else the newest package of that name and architecture. A missing tar is
+// the type's extension, else the newest package of that name and architecture. A missing tar is
 // converted from an rpm.
 func (s *Server) openPackage(ctx context.Context, typ, arch, name string) (string, *File, error) {
 	if s.cfg.Content == nil {
 		return "", nil, packageNotFoundError(typ, arch, name)
 	}
+
 	file, err := s.openFileOnceSettled(ctx, packageDir(typ)+name)
-	if err == nil || !errors.Is(err, lifecycle.NotFound) {
+	if !errors.Is(err, lifecycle.NotFound) {
 		return name, file, err
 	}
+
 	found, err := s.findPackageFileName(ctx, typ, arch, name)
 	if errors.Is(err, lifecycle.NotFound) && typ == packages.Tar {
 		found, err = s.convertRPMToTar(ctx, arch, name)
@@ -51,6 +56,7 @@ func (s *Server) openPackage(ctx context.Context, typ, arch, name string) (strin
 	if err != nil {
 		return "", nil, err
 	}
+
 	file, err = s.openFileOnceSettled(ctx, packageDir(typ)+found)
 	return found, file, err
 }
@@ -77,7 +83,7 @@ func (s *Server) findPackageFileName(ctx context.Context, typ, arch, name string
 // listingTTL is the maximum age of a cached listing.
 const listingTTL = time.Second
 
-// cachedListing has the file names in a directory at a time.
+// cachedListing holds the file names of a directory, and the time when they were listed.
 type cachedListing struct {
 	names []string
 	at    time.Time
@@ -87,9 +93,10 @@ type cachedListing struct {
 // to the Content.
 func (s *Server) listDirCached(ctx context.Context, dir string) ([]string, error) {
 	key := cacheKey{kind: listingKind, name: dir}
-	if have, _ := s.cache.Get(key).(*cachedListing); have != nil && time.Since(have.at) < listingTTL {
-		return have.names, nil
+	if cached, _ := s.cache.Get(key).(*cachedListing); cached != nil && time.Since(cached.at) < listingTTL {
+		return cached.names, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, openTimeout) // List may be stuck in a system call
 	defer cancel()
 	value, err := s.flights.Do(ctx, key, func(ctx context.Context) (any, error) {
@@ -112,14 +119,16 @@ func (s *Server) convertRPMToTar(ctx context.Context, arch, name string) (string
 		return "", lifecycle.NotFound.Errorf("there is no tar package %s for %s, and this server converts no rpms: "+
 			"put it into clientpkgs/tar, or enable the conversion", name, arch)
 	}
-	keeper, _ := s.cfg.Content.(Storer)
-	for _, ending := range []string{".tar.gz", ".tgz", ".tar"} {
-		name = strings.TrimSuffix(name, ending)
+
+	storer, _ := s.cfg.Content.(Storer)
+	for _, ext := range []string{".tar.gz", ".tgz", ".tar"} {
+		name = strings.TrimSuffix(name, ext)
 	}
 	rpm, err := s.findPackageFileName(ctx, packages.RPM, arch, strings.TrimSuffix(name, ".rpm"))
 	if err != nil {
 		return "", err
 	}
+
 	tar := strings.TrimSuffix(rpm, ".rpm") + ".tar.gz"
 	return tar, s.conversions.ConvertOnce(ctx, tar, func(ctx context.Context) error {
 		in, err := s.openFileOnceSettled(ctx, packageDir(packages.RPM)+rpm)
@@ -127,7 +136,8 @@ func (s *Server) convertRPMToTar(ctx context.Context, arch, name string) (string
 			return err
 		}
 		defer in.Body.Close()
-		err = keeper.Store(ctx, packageDir(packages.Tar)+tar, func(out io.Writer) error {
+
+		err = storer.Store(ctx, packageDir(packages.Tar)+tar, func(out io.Writer) error {
 			return s.cfg.Converter.Convert(ctx, in.Body, out)
 		})
 		if err != nil {
@@ -139,6 +149,6 @@ func (s *Server) convertRPMToTar(ctx context.Context, arch, name string) (string
 
 // canConvertRPM reports whether this server can convert rpms into tars.
 func (s *Server) canConvertRPM() bool {
-	_, keeps := s.cfg.Content.(Storer)
-	return keeps && s.cfg.Converter != nil
+	_, canStore := s.cfg.Content.(Storer)
+	return canStore && s.cfg.Converter != nil
 }

@@ -27,8 +27,8 @@ import (
 //
 // Do not change an Egress after its first use. Egress is safe for concurrent use.
 type Egress struct {
-	// allowed hosts: a name or address, or ".example.com" for all its subdomains; an empty list
-	// allows none
+	// Hosts lists the allowed hosts: a name or address, or ".example.com" for all its subdomains.
+	// An empty list allows none.
 	Hosts    []string
 	Private  []netip.Prefix // allowed addresses outside of the public internet
 	Resolver *net.Resolver  // nil means the system's
@@ -48,14 +48,15 @@ func (e Egress) checkHostInAllowlist(host string) error {
 	if !ok {
 		return lifecycle.Invalid.Errorf("%.100q is not a host name or an IP address in standard notation", host)
 	}
+
 	for _, entry := range e.Hosts {
-		suffix, below := strings.CutPrefix(entry, ".")
+		suffix, isWildcard := strings.CutPrefix(entry, ".")
 		allowed, ok := canonicalHost(suffix)
 		switch {
 		case !ok:
 			return lifecycle.Invalid.Errorf(
 				"Egress.Hosts has %.100q: expected a host, an address, or .example.com", entry)
-		case !below && name == allowed, below && strings.HasSuffix(name, "."+allowed):
+		case !isWildcard && name == allowed, isWildcard && strings.HasSuffix(name, "."+allowed):
 			return nil
 		}
 	}
@@ -69,6 +70,7 @@ func canonicalHost(host string) (string, bool) {
 	if a, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")); err == nil {
 		return a.Unmap().String(), a.Zone() == ""
 	}
+
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	if len(host) == 0 || len(host) > 253 {
 		return "", false
@@ -79,6 +81,7 @@ func canonicalHost(host string) (string, bool) {
 			return "", false
 		}
 	}
+
 	last := labels[len(labels)-1]
 	return host, last[0] < '0' || last[0] > '9'
 }
@@ -102,14 +105,15 @@ func (e Egress) dialAllowed(ctx context.Context, network, address string) (net.C
 	if err := e.checkHostInAllowlist(host); err != nil {
 		return nil, err
 	}
-	d := net.Dialer{Timeout: dialTimeout, Resolver: e.Resolver,
-		Control: func(_, address string, _ syscall.RawConn) error {
-			to, err := netip.ParseAddrPort(address)
-			if err != nil {
-				return lifecycle.Denied.Errorf("%.100q is not an IP address", address)
-			}
-			return e.checkAddrAllowed(to.Addr())
-		}}
+
+	checkResolvedAddr := func(_, address string, _ syscall.RawConn) error {
+		to, err := netip.ParseAddrPort(address)
+		if err != nil {
+			return lifecycle.Denied.Errorf("%.100q is not an IP address", address)
+		}
+		return e.checkAddrAllowed(to.Addr())
+	}
+	d := net.Dialer{Timeout: dialTimeout, Resolver: e.Resolver, Control: checkResolvedAddr}
 	conn, err := d.DialContext(ctx, network, address)
 	if err != nil {
 		return nil, classifyNetworkError(ctx, err)
@@ -121,7 +125,7 @@ func (e Egress) dialAllowed(ctx context.Context, network, address string) (net.C
 func classifyNetworkError(ctx context.Context, err error) error {
 	var known *lifecycle.Error
 	var certificate *tls.CertificateVerificationError
-	var slow net.Error
+	var netErr net.Error
 	switch {
 	case errors.As(err, &known):
 		return known.Kind.Errorf("%w", known)
@@ -130,7 +134,7 @@ func classifyNetworkError(ctx context.Context, err error) error {
 	case errors.As(err, &certificate):
 		return lifecycle.Unavailable.Errorf(
 			"the host's certificate is not trusted: %w; add the site's CA bundle to the TLS configuration", certificate)
-	case errors.As(err, &slow) && slow.Timeout():
+	case errors.As(err, &netErr) && netErr.Timeout():
 		return lifecycle.Timeout.Errorf("%w; check the network", err)
 	}
 	return lifecycle.Unavailable.Errorf("%w; check the host and the network", err)
@@ -146,9 +150,10 @@ func (e Egress) checkAddrAllowed(to netip.Addr) error {
 	if inner, ok := embeddedIPv4(a); ok {
 		return e.checkAddrAllowed(inner)
 	}
+
 	contains := func(p netip.Prefix) bool { return p.Contains(a) }
-	if slices.ContainsFunc(e.Private, contains) ||
-		isGlobalUnicast(a) && !slices.ContainsFunc(specialPurpose, contains) {
+	isPublic := isGlobalUnicast(a) && !slices.ContainsFunc(specialPurpose, contains)
+	if isPublic || slices.ContainsFunc(e.Private, contains) {
 		return nil
 	}
 	return lifecycle.Denied.Errorf("%s is not an address of the public internet: add its prefix to Egress.Private "+
@@ -174,14 +179,22 @@ func isGlobalUnicast(a netip.Addr) bool { return a.Is4() || a.As16()[0]&0xe0 == 
 // specialPurpose are the blocks of the IANA special-purpose address registries (RFC 6890) that are
 // not globally reachable, or are tunnels to unknown addresses.
 var specialPurpose = []netip.Prefix{
-	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("100.64.0.0/10"),
-	netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.0.0.0/24"),
-	netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("192.88.99.0/24"),
+	netip.MustParsePrefix("0.0.0.0/8"),
+	netip.MustParsePrefix("10.0.0.0/8"),
+	netip.MustParsePrefix("100.64.0.0/10"),
+	netip.MustParsePrefix("127.0.0.0/8"),
+	netip.MustParsePrefix("172.16.0.0/12"),
+	netip.MustParsePrefix("192.0.0.0/24"),
+	netip.MustParsePrefix("192.0.2.0/24"),
+	netip.MustParsePrefix("192.88.99.0/24"),
 	netip.MustParsePrefix("192.168.0.0/16"),
-	netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("198.51.100.0/24"),
+	netip.MustParsePrefix("198.18.0.0/15"),
+	netip.MustParsePrefix("198.51.100.0/24"),
 	netip.MustParsePrefix("203.0.113.0/24"),
 	netip.MustParsePrefix("240.0.0.0/4"),
-	netip.MustParsePrefix("2001::/23"), netip.MustParsePrefix("2001:db8::/32"), netip.MustParsePrefix("3fff::/20"),
+	netip.MustParsePrefix("2001::/23"),
+	netip.MustParsePrefix("2001:db8::/32"),
+	netip.MustParsePrefix("3fff::/20"),
 }
 
 // embeddedIPv4 returns the IPv4 address inside an IPv6 address: NAT64 (RFC 6052), 6to4 (RFC 3056),

@@ -53,7 +53,7 @@ func notConfiguredError(what string) error {
 }
 
 // admitThroughGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate
-// gets nil. admitThroughGate returns any other nodeErr without calling the gate.
+// gets nil. It returns any other nodeErr without calling the gate.
 func (s *Server) admitThroughGate(ctx context.Context, r *request, node *Node, nodeErr error) (note string, err error) {
 	if s.cfg.Gate == nil {
 		return "", nil
@@ -75,28 +75,31 @@ func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error
 }
 
 // buildFileOrTemplateReply responds with a file, or with its template rendered for node. If the
-// template needs a node and nodeErr is not nil, buildFileOrTemplateReply returns nodeErr.
+// template needs a node and nodeErr is not nil, it returns nodeErr.
 func (s *Server) buildFileOrTemplateReply(
 	ctx context.Context, r *request, name string, node *Node, nodeErr error,
 ) (*reply, error) {
-	p := &reply{contentType: textContentType}
+	rep := &reply{contentType: textContentType}
 	if node != nil {
-		p.node = node.Name
+		rep.node = node.Name
 	}
+
 	f, open, err := s.getCachedOrOpenFile(ctx, name)
 	switch {
 	case err != nil:
 		return nil, asUnavailableUnlessNotFound(err)
 	case open != nil:
-		p.file = open
-		return p, nil
+		rep.file = open
+		return rep, nil
 	case f.tmpl != nil && f.tmpl.PerNode && nodeErr != nil:
 		return nil, nodeErr
 	}
-	if p.body, err = s.renderIfTemplate(ctx, r, f, node); err != nil {
+
+	rep.body, err = s.renderIfTemplate(ctx, r, f, node)
+	if err != nil {
 		return nil, err
 	}
-	return p, nil
+	return rep, nil
 }
 
 const textContentType = "text/plain; charset=utf-8"

@@ -47,19 +47,37 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 	if s.err != nil {
 		return nil, lifecycle.Wrap(s.err, node)
 	}
+
 	n, err := cfg.Nodes.Find(ctx, ByName, node)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, node)
 	}
-	e := &Explanation{Node: n}
+	paths, err := listNodePaths(ctx, cfg.Content, n)
+	if err != nil {
+		return nil, lifecycle.Wrap(err, node)
+	}
+
+	explanation := &Explanation{Node: n}
+	for _, path := range paths {
+		if err := ctx.Err(); err != nil {
+			return nil, lifecycle.Wrap(err, node)
+		}
+		explanation.Served = append(explanation.Served, s.explainRequest(ctx, n, path))
+	}
+	return explanation, nil
+}
+
+// listNodePaths returns the paths that a node may request. content may be nil.
+func listNodePaths(ctx context.Context, content Content, n *Node) ([]string, error) {
 	paths := []string{"/ztp/script", "/ignition/bin"}
 	if n.UID != "" {
 		paths = append(paths, "/ignition/"+url.PathEscape(n.UID))
 	}
-	if cfg.Content != nil {
-		names, err := cfg.Content.List(ctx, "kickstarts")
+
+	if content != nil {
+		names, err := content.List(ctx, "kickstarts")
 		if err != nil {
-			return nil, lifecycle.Wrap(err, node)
+			return nil, err
 		}
 		for _, name := range names {
 			path := "/kickstart/" + url.PathEscape(strings.TrimSuffix(name, render.Suffix))
@@ -68,14 +86,8 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 			}
 		}
 	}
-	paths = append(paths, "/install/head/cw-install", "/install/client/installer")
-	for _, path := range paths {
-		if err := ctx.Err(); err != nil {
-			return nil, lifecycle.Wrap(err, node)
-		}
-		e.Served = append(e.Served, s.explainRequest(ctx, n, path))
-	}
-	return e, nil
+
+	return append(paths, "/install/head/cw-install", "/install/client/installer"), nil
 }
 
 // explainRequest returns the response to a request of n for path.
@@ -85,6 +97,7 @@ func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Serve
 		out.Status, out.Note = httpStatusOf(err), errorCauseText(err)
 		return out
 	}
+
 	hr, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil)
 	if err != nil {
 		return refused(lifecycle.Invalid.Errorf("invalid request path: %w", err))
@@ -93,23 +106,29 @@ func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Serve
 	if len(n.Addrs) > 0 {
 		r.from = n.Addrs[0].Unmap()
 	}
+
 	handle, err := routeRequest(r)
 	out.Endpoint = r.endpoint
 	if err != nil {
 		return refused(err)
 	}
+
 	out.Source = s.sourceFileOrURL(ctx, r, n)
-	p, err := handle(s, ctx, r)
+	rep, err := handle(s, ctx, r)
 	if err != nil {
 		return refused(err)
 	}
-	out.Media, out.Note = p.contentType, p.note
-	if p.file != nil {
-		out.Bytes = p.file.Size
-		_ = p.file.Body.Close()
+
+	out.Media = rep.contentType
+	out.Note = rep.note
+	if rep.file != nil {
+		out.Bytes = rep.file.Size
+		_ = rep.file.Body.Close()
 		return out
 	}
-	out.Body, out.Bytes, out.ETag = p.body.data, int64(len(p.body.data)), p.body.etag
+	out.Body = rep.body.data
+	out.Bytes = int64(len(rep.body.data))
+	out.ETag = rep.body.etag
 	return out
 }
 
@@ -134,6 +153,7 @@ func (s *Server) sourceFileOrURL(ctx context.Context, r *request, n *Node) strin
 	if name == "" || s.cfg.Content == nil {
 		return name
 	}
+
 	f, isTemplate, err := openFileOrTemplate(ctx, s.cfg.Content.Open, name)
 	if err != nil {
 		return name

@@ -58,86 +58,97 @@ type cachedFile struct {
 }
 
 // getCachedOrOpenFile returns the cached file of that name, or else its template. For a raw file of
-// more than 1 MiB, getCachedOrOpenFile returns an open File instead, which the caller must close.
-// While the Content fails, the cached file stays in use, so that nodes can boot.
+// more than 1 MiB, it returns an open File instead, which the caller must close. While the Content
+// fails, the cached file stays in use, so that nodes can boot.
 //
 // Errors: NotFound; Precondition for a malformed template; and those of the Content.
 func (s *Server) getCachedOrOpenFile(ctx context.Context, name string) (*cachedFile, *File, error) {
 	f, err := s.getCachedFile(ctx, name, maxCachedFileBytes)
-	if f != nil || err != nil {
-		return f, nil, err
+	if err != nil {
+		return nil, nil, err
 	}
+	if f != nil {
+		return f, nil, nil
+	}
+
 	open, err := s.openFileOnceSettled(ctx, name) // too large for the cache
 	return nil, open, err
 }
 
-// getCachedFile returns the cached file of that name, or nil for a raw file of more than most
-// bytes.
-func (s *Server) getCachedFile(ctx context.Context, name string, most int64) (*cachedFile, error) {
-	have, _ := s.cache.Get(cacheKey{kind: cachedFileKind, name: name}).(*cachedFile)
+// getCachedFile returns the cached file of that name, or nil for a raw file larger than maxBytes.
+func (s *Server) getCachedFile(ctx context.Context, name string, maxBytes int64) (*cachedFile, error) {
+	cached, _ := s.cache.Get(cacheKey{kind: cachedFileKind, name: name}).(*cachedFile)
 	now := int64(time.Since(s.startedAt))
-	if have != nil {
-		last := have.checked.Load()
-		if now-last < int64(revalidateInterval) || !have.checked.CompareAndSwap(last, now) {
-			return have, nil // also while another request checks the file
+	if cached != nil {
+		last := cached.checked.Load()
+		if now-last < int64(revalidateInterval) || !cached.checked.CompareAndSwap(last, now) {
+			return cached, nil // checked recently, or another request is checking it
 		}
 	}
-	return s.reloadFile(ctx, strings.Clone(name), have, most) // the clone lets callers build name without an allocation
+
+	// The clone lets callers build name without an allocation.
+	return s.reloadFile(ctx, strings.Clone(name), cached, maxBytes)
 }
 
-// reloadFile returns the stored file of that name, or have if the store is slow. Concurrent calls
-// share one read.
-func (s *Server) reloadFile(ctx context.Context, name string, have *cachedFile, most int64) (*cachedFile, error) {
+// reloadFile returns the stored file of that name, or the cached one if the store is slow.
+// Concurrent calls share one read.
+func (s *Server) reloadFile(ctx context.Context, name string, cached *cachedFile, maxBytes int64) (*cachedFile, error) {
 	key := cacheKey{kind: cachedFileKind, name: name}
 	flight := key
-	flight.version = strconv.FormatInt(most, 10) // calls with another limit must not share the result
-	patience := openTimeout                      // a hanging open(2) does not end with its context
-	if have != nil {
-		patience = revalidateTimeout
+	flight.version = strconv.FormatInt(maxBytes, 10) // calls with another limit must not share the result
+
+	timeout := openTimeout // a hanging open(2) does not end with its context
+	if cached != nil {
+		timeout = revalidateTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	value, err := s.flights.Do(ctx, flight, func(ctx context.Context) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, openTimeout)
 		defer cancel()
-		return s.loadFileOrStale(ctx, &key, have, most)
+		return s.loadFileOrStale(ctx, &key, cached, maxBytes)
 	})
-	f, _ := value.(*cachedFile)
-	if have != nil && (err != nil && ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Unavailable) {
-		return have, nil
+
+	timedOut := err != nil && ctx.Err() != nil
+	storeIsDown := timedOut || lifecycle.KindOf(err) == lifecycle.Unavailable
+	if cached != nil && storeIsDown {
+		return cached, nil
 	}
+	f, _ := value.(*cachedFile)
 	return f, err
 }
 
-// loadFileOrStale returns the stored file under key, or have if the store fails.
+// loadFileOrStale returns the stored file under key, or the cached one if the store fails.
 func (s *Server) loadFileOrStale(
-	ctx context.Context, key *cacheKey, have *cachedFile, most int64,
+	ctx context.Context, key *cacheKey, cached *cachedFile, maxBytes int64,
 ) (*cachedFile, error) {
-	f, err := s.readAndCacheFile(ctx, key, have, most)
-	if have != nil && lifecycle.KindOf(err) == lifecycle.NotFound {
+	f, err := s.readAndCacheFile(ctx, key, cached, maxBytes)
+	if cached != nil && lifecycle.KindOf(err) == lifecycle.NotFound {
 		// git and other tools remove a file before they write the new one, and a 404 ends a boot
 		time.Sleep(fileinfo.TimestampResolution)
-		f, err = s.readAndCacheFile(ctx, key, have, most)
+		f, err = s.readAndCacheFile(ctx, key, cached, maxBytes)
 	}
+
 	kind := lifecycle.KindOf(err)
+	storeResponded := err == nil || kind == lifecycle.NotFound || kind == lifecycle.Precondition
 	switch {
-	case f == nil && (err == nil || kind == lifecycle.NotFound || kind == lifecycle.Precondition):
+	case f == nil && storeResponded: // the file is gone, malformed or too large to cache
 		s.cache.Remove(*key) // otherwise, all requests between two checks would still get the old file
-	case err != nil && have != nil:
+	case err != nil && cached != nil:
 		s.log.Warn("a stored file cannot be read, the one in memory is served", "name", key.name, "error", err)
-		return have, nil
+		return cached, nil
 	}
 	return f, err
 }
 
-// readAndCacheFile reads and caches the file under key. readAndCacheFile returns have if the file
-// has not changed, or if it has changed within the last second, because the new file may still be
-// incomplete.
+// readAndCacheFile reads and caches the file under key. It returns the cached file if the stored
+// one is unchanged, or has changed within the last second and so may still be incomplete.
 func (s *Server) readAndCacheFile(
-	ctx context.Context, key *cacheKey, have *cachedFile, most int64,
+	ctx context.Context, key *cacheKey, cached *cachedFile, maxBytes int64,
 ) (*cachedFile, error) {
 	openFile := s.openFileOnceSettled
-	if have != nil {
+	if cached != nil {
 		openFile = s.cfg.Content.Open
 	}
 	open, isTemplate, err := openFileOrTemplate(ctx, openFile, key.name)
@@ -145,21 +156,26 @@ func (s *Server) readAndCacheFile(
 		return nil, err
 	}
 	defer open.Body.Close()
-	same := have != nil && have.version == open.Version && isTemplate == (have.tmpl != nil)
-	if same || have != nil && timeUntilFileSettles(open) > 0 {
-		return have, nil
+
+	if cached != nil {
+		isUnchanged := cached.version == open.Version && isTemplate == (cached.tmpl != nil)
+		if isUnchanged || timeUntilFileSettles(open) > 0 {
+			return cached, nil
+		}
 	}
-	if open.Size > most {
+	if open.Size > maxBytes {
 		if isTemplate {
 			return nil, lifecycle.Precondition.Errorf("the template of %s exceeds the size limit of %d bytes",
-				key.name, most)
+				key.name, maxBytes)
 		}
 		return nil, nil
 	}
+
 	data := make([]byte, open.Size)
 	if _, err := io.ReadFull(open.Body, data); err != nil {
 		return nil, lifecycle.Unavailable.Errorf("%s changed while it was read, or cannot be read: %w", key.name, err)
 	}
+
 	f := &cachedFile{key: key.name, name: key.name, version: open.Version}
 	f.checked.Store(int64(time.Since(s.startedAt)))
 	if err := f.setRawOrParseTemplate(data, isTemplate); err != nil {
@@ -177,22 +193,26 @@ func openFileOrTemplate(
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return open, false, err
 	}
-	open, err2 := openFile(ctx, name+render.Suffix)
-	if lifecycle.KindOf(err2) == lifecycle.NotFound && !errors.Is(err2, syscall.EMLINK) {
-		err2 = err // the error with the requested name
+
+	open, templateErr := openFile(ctx, name+render.Suffix)
+	if lifecycle.KindOf(templateErr) == lifecycle.NotFound && !errors.Is(templateErr, syscall.EMLINK) {
+		templateErr = err // the error with the requested name
 	}
-	return open, true, err2
+	return open, true, templateErr
 }
 
-// openFileOnceSettled opens a stored file. If the file has changed within the last second,
-// openFileOnceSettled waits until the change is a second old, because the file may still be
-// incomplete. Errors: those of the Content, and Unavailable if the file changes again in the
-// meantime.
+// openFileOnceSettled opens a stored file. If the file has changed within the last second, it waits
+// until the change is a second old, because the file may still be incomplete. Errors: those of the
+// Content, and Unavailable if the file changes again in the meantime.
 func (s *Server) openFileOnceSettled(ctx context.Context, name string) (*File, error) {
 	f, err := s.cfg.Content.Open(ctx, name)
-	if err != nil || timeUntilFileSettles(f) <= 0 {
-		return f, err
+	if err != nil {
+		return nil, err
 	}
+	if timeUntilFileSettles(f) <= 0 {
+		return f, nil
+	}
+
 	timer := time.NewTimer(timeUntilFileSettles(f))
 	defer timer.Stop()
 	_ = f.Body.Close()
@@ -201,13 +221,17 @@ func (s *Server) openFileOnceSettled(ctx context.Context, name string) (*File, e
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	again, err := s.cfg.Content.Open(ctx, name)
-	if err == nil && (!again.Modified.Equal(f.Modified) || again.Size != f.Size) {
-		_ = again.Body.Close()
+
+	reopened, err := s.cfg.Content.Open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if !reopened.Modified.Equal(f.Modified) || reopened.Size != f.Size {
+		_ = reopened.Body.Close()
 		return nil, lifecycle.Unavailable.Errorf(
 			"%s is being written: retry later; write large files under another name and rename them", name)
 	}
-	return again, err
+	return reopened, nil
 }
 
 // timeUntilFileSettles returns the time until the file's last change is a second old. A file with a

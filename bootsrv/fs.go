@@ -34,17 +34,22 @@ func (c fsContent) Open(ctx context.Context, name string) (*File, error) {
 	if !isServableName(name) {
 		return nil, fileNotFoundError(name)
 	}
+
 	info, err := fs.Stat(c.files, name)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fileNotFoundError(name)
+	case err != nil:
+		return nil, lifecycle.Unavailable.Errorf("%s cannot be read: %w", name, err)
+	case !info.Mode().IsRegular():
 		return nil, fileNotFoundError(name)
 	}
-	var data []byte
-	if err == nil {
-		data, err = fs.ReadFile(c.files, name)
-	}
+
+	data, err := fs.ReadFile(c.files, name)
 	if err != nil {
 		return nil, lifecycle.Unavailable.Errorf("%s cannot be read: %w", name, err)
 	}
+
 	sum := sha256.Sum256(data)
 	return &File{
 		Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: info.ModTime(),
@@ -57,10 +62,13 @@ func (c fsContent) List(ctx context.Context, dir string) ([]string, error) {
 	if c.files == nil {
 		return nil, errNilFS()
 	}
-	if info, err := fs.Stat(c.files, dir); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrInvalid) ||
-		err == nil && !info.IsDir() {
+
+	info, err := fs.Stat(c.files, dir)
+	isFile := err == nil && !info.IsDir()
+	if isFile || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrInvalid) {
 		return nil, ctx.Err()
 	}
+
 	entries, err := fs.ReadDir(c.files, dir)
 	if err != nil {
 		return nil, lifecycle.Unavailable.Errorf("%s cannot be listed: %w", dir, err)

@@ -33,26 +33,28 @@ const (
 // not an identifier, or more than 32 groups in a chain, 1,000 attributes per node or 5 million
 // attributes in total.
 func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
-	f := groupResolver{
+	resolver := groupResolver{
 		groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{},
 		byGroupList: map[string]map[string]string{},
 	}
 	for _, g := range groups {
-		if err := f.addGroup(g); err != nil {
+		if err := resolver.addGroup(g); err != nil {
 			return nil, lifecycle.Wrap(err, "")
 		}
 	}
+
 	for _, g := range groups { // also groups without nodes, to report mistakes early
-		if _, err := f.resolveGroupAttributes(g.Name, nil); err != nil {
+		if _, err := resolver.resolveGroupAttributes(g.Name, nil); err != nil {
 			return nil, lifecycle.Wrap(err, "")
 		}
 	}
+
 	merged := slices.Clone(nodes)
 	for i := range merged {
 		n := &merged[i]
 		err := checkAttributes(n.Attributes)
 		if err == nil {
-			n.Attributes, err = f.resolveNodeAttributes(n)
+			n.Attributes, err = resolver.resolveNodeAttributes(n)
 		}
 		if err != nil {
 			return nil, lifecycle.Wrap(err, validHostNameOrEmpty(n.Name))
@@ -80,7 +82,7 @@ func (r *groupResolver) addGroup(g Group) error {
 		return lifecycle.Invalid.Errorf("invalid group name %.80q: use only letters, digits and ._-, at most "+
 			"%d characters", g.Name, nodekey.MaxBytes)
 	}
-	if _, twice := r.groups[g.Name]; twice {
+	if _, isDuplicate := r.groups[g.Name]; isDuplicate {
 		return lifecycle.Invalid.Errorf("group %s is defined twice: merge the definitions", g.Name)
 	}
 	if err := checkAttributes(g.Attributes); err != nil {
@@ -102,38 +104,41 @@ func isValidGroupName(s string) bool {
 	return true
 }
 
-// resolveGroupAttributes returns a group with its inherited attributes. line has the groups that
-// led here, the first descendant first.
-func (r *groupResolver) resolveGroupAttributes(name string, line []string) (resolvedGroup, error) {
+// resolveGroupAttributes returns a group with its inherited attributes. chain lists the groups that
+// led here, starting with the most distant descendant.
+func (r *groupResolver) resolveGroupAttributes(name string, chain []string) (resolvedGroup, error) {
 	if done, ok := r.resolved[name]; ok {
 		return done, nil
 	}
+
 	g, ok := r.groups[name]
 	switch {
 	case !ok:
 		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s inherits from the unknown group %.80q: define "+
-			"that group or remove the reference", line[len(line)-1], name)
-	case slices.Contains(line, name):
-		circle := append(slices.Clone(line[slices.Index(line, name):]), name)
+			"that group or remove the reference", chain[len(chain)-1], name)
+	case slices.Contains(chain, name):
+		cycle := append(slices.Clone(chain[slices.Index(chain, name):]), name)
 		return resolvedGroup{}, lifecycle.Invalid.Errorf("groups inherit from each other in a cycle: %s",
-			strings.Join(circle, " > "))
-	case len(line) == maxGroupDepth:
-		return resolvedGroup{}, groupDepthError(line[0])
+			strings.Join(cycle, " > "))
+	case len(chain) == maxGroupDepth:
+		return resolvedGroup{}, groupDepthError(chain[0])
 	}
-	line = append(slices.Clone(line), name)
+
+	chain = append(slices.Clone(chain), name)
 	layers := make([]map[string]string, 0, len(g.Groups)+1)
 	depth := 0
 	for _, parent := range g.Groups {
-		above, err := r.resolveGroupAttributes(parent, line)
+		resolved, err := r.resolveGroupAttributes(parent, chain)
 		if err != nil {
 			return resolvedGroup{}, err
 		}
-		layers = append(layers, above.attributes)
-		depth = max(depth, above.depth)
+		layers = append(layers, resolved.attributes)
+		depth = max(depth, resolved.depth)
 	}
 	if depth == maxGroupDepth {
 		return resolvedGroup{}, groupDepthError(name)
 	}
+
 	attrs, err := r.mergeAttributes(append(layers, g.Attributes))
 	if err != nil {
 		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s: %w", name, err)
@@ -147,12 +152,13 @@ func groupDepthError(name string) error {
 		maxGroupDepth, name)
 }
 
-// resolveNodeAttributes returns the attributes of a node, including inherited ones. Call
-// resolveNode after resolveGroupAttributes was called for all groups.
+// resolveNodeAttributes returns the attributes of a node, including inherited ones. All groups must
+// have been resolved first.
 func (r *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error) {
 	if len(n.Groups) == 0 {
 		return n.Attributes, nil
 	}
+
 	layers := make([]map[string]string, len(n.Groups))
 	for i, name := range n.Groups {
 		g, ok := r.resolved[name]
@@ -162,6 +168,7 @@ func (r *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error
 		}
 		layers[i] = g.attributes
 	}
+
 	names := strings.Join(n.Groups, " ")
 	inherited, ok := r.byGroupList[names]
 	if !ok {
@@ -171,12 +178,13 @@ func (r *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error
 		}
 		r.byGroupList[names] = inherited
 	}
+
 	return r.mergeAttributes([]map[string]string{inherited, n.Attributes})
 }
 
 // mergeAttributes returns the union of layers, in which later maps override earlier ones. A single
-// non-empty map is returned without copying. mergeAttributes counts copied attributes, because a
-// short file could expand to a huge number of them.
+// non-empty map is returned without copying. It counts copied attributes, because a short file
+// could expand to a huge number of them.
 func (r *groupResolver) mergeAttributes(layers []map[string]string) (map[string]string, error) {
 	layers = slices.DeleteFunc(layers, func(m map[string]string) bool { return len(m) == 0 })
 	if len(layers) == 0 {
@@ -185,6 +193,7 @@ func (r *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 	if len(layers) == 1 {
 		return layers[0], nil
 	}
+
 	for _, layer := range layers {
 		r.copied += len(layer)
 	}
@@ -192,6 +201,7 @@ func (r *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 		return nil, lifecycle.Invalid.Errorf(
 			"more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
 	}
+
 	merged := make(map[string]string, len(layers[0])+len(layers[len(layers)-1]))
 	for _, layer := range layers {
 		maps.Copy(merged, layer)

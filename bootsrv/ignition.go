@@ -17,6 +17,7 @@ func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error)
 	if s.cfg.Nodes == nil || s.cfg.Ignition == nil {
 		return nil, notConfiguredError("Ignition configs")
 	}
+
 	node, nodeErr := s.cfg.Nodes.Find(ctx, ByUID, r.name)
 	if r.node != nil && nodeErr == nil {
 		if node.Name != r.node.Name {
@@ -24,6 +25,7 @@ func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error)
 		}
 		node = r.node
 	}
+
 	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err
@@ -31,29 +33,31 @@ func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error)
 	if nodeErr != nil {
 		return nil, nodeErr
 	}
-	b, old, err := s.buildIgnitionConfig(ctx, r, node)
+
+	body, staleNote, err := s.buildIgnitionConfig(ctx, r, node)
 	if err != nil {
 		return nil, err
 	}
-	for _, more := range []string{old, describeVersionMismatch(r.Header.Get("Accept"), b.ignitionVersion)} {
+
+	for _, more := range []string{staleNote, describeVersionMismatch(r.Header.Get("Accept"), body.ignitionVersion)} {
 		if more != "" {
 			note = strings.TrimPrefix(note+"; "+more, "; ")
 		}
 	}
-	return &reply{contentType: ignitionMediaType, body: b, node: node.Name, note: note}, nil
+	return &reply{contentType: ignitionMediaType, body: body, node: node.Name, note: note}, nil
 }
 
 // buildIgnitionConfig returns the Ignition config of node, and a note if the config is outdated
 // because its source fails.
 func (s *Server) buildIgnitionConfig(
 	ctx context.Context, r *request, node *Node,
-) (b *cachedBody, note string, err error) {
+) (body *cachedBody, note string, err error) {
 	f, note, err := s.loadIgnitionSource(ctx, node)
 	if err != nil {
 		return nil, "", err
 	}
-	b, err = s.compileIgnitionConfig(ctx, r, f, node)
-	return b, note, err
+	body, err = s.compileIgnitionConfig(ctx, r, f, node)
+	return body, note, err
 }
 
 // loadIgnitionSource returns the file or template of node's Ignition config, and a note if the file
@@ -86,11 +90,12 @@ func (s *Server) loadLocalIgnitionFile(ctx context.Context, name string) (*cache
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
 	}
-	most := s.cfg.Limits.RenderBytes
-	f, err := s.getCachedFile(ctx, "kickstarts/"+name, most)
+
+	maxBytes := s.cfg.Limits.RenderBytes
+	f, err := s.getCachedFile(ctx, "kickstarts/"+name, maxBytes)
 	if f == nil && err == nil {
 		err = lifecycle.Precondition.Errorf(
-			"the Ignition config %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes", name, most)
+			"the Ignition config %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes", name, maxBytes)
 	}
 	return f, err
 }
@@ -101,11 +106,12 @@ func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, 
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
 	}
-	p := &reply{contentType: "application/octet-stream"}
-	asked := r.URL.Query().Get("arch")
-	arch, ok := nodekey.NormalizeArch(asked)
+
+	rep := &reply{contentType: "application/octet-stream"}
+	requested := r.URL.Query().Get("arch")
+	arch, ok := nodekey.NormalizeArch(requested)
 	if !ok {
-		return nil, lifecycle.Invalid.Errorf("unknown architecture %.80q: use x86_64 or aarch64", asked)
+		return nil, lifecycle.Invalid.Errorf("unknown architecture %.80q: use x86_64 or aarch64", requested)
 	}
 	if arch == "" {
 		node, err := s.identifyNode(ctx, r)
@@ -113,16 +119,18 @@ func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, 
 			return nil, err // guessing would give a node the wrong binary
 		}
 		if node != nil {
-			p.node, arch = node.Name, node.Arch
+			rep.node = node.Name
+			arch = node.Arch
 		}
 	}
 	if arch == "" {
 		arch = "x86_64"
 	}
+
 	f, err := s.openFileOnceSettled(ctx, "ignition/"+arch+"/ignition")
 	if err != nil {
 		return nil, asUnavailableUnlessNotFound(err)
 	}
-	p.file = f
-	return p, nil
+	rep.file = f
+	return rep, nil
 }

@@ -51,6 +51,7 @@ func describeVersionMismatch(accept string, served specVersion) string {
 			latest = v
 		}
 	}
+
 	if latest == (specVersion{}) || !served.isAfter(latest) {
 		return ""
 	}

@@ -37,9 +37,10 @@ func NewIndex(nodes []Node) (*Index, error) {
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	x := &Index{}
-	x.list.Store(l)
-	return x, nil
+
+	idx := &Index{}
+	idx.list.Store(l)
+	return idx, nil
 }
 
 // Replace replaces the list of nodes. On an error, the old list stays. MAC addresses and UUIDs may
@@ -63,6 +64,7 @@ func (idx *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, erro
 	if l == nil {
 		return nil, lifecycle.Unavailable.Errorf("the nodes are not loaded yet: retry later")
 	}
+
 	i, ok, err := l.findIndex(kind, key)
 	switch {
 	case err != nil:
@@ -80,6 +82,7 @@ func (idx *Index) All(ctx context.Context, yield func(*Node) bool) error {
 	if l == nil {
 		return lifecycle.Unavailable.Errorf("the nodes are not loaded yet: retry later")
 	}
+
 	for i := range l.nodes {
 		if err := ctx.Err(); err != nil {
 			return lifecycle.Wrap(err, "")
@@ -123,9 +126,14 @@ func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err er
 // newNodeList returns a list of nodes, and reuses the unchanged nodes of before, which may be nil.
 func newNodeList(nodes []Node, before *nodeList) (*nodeList, error) {
 	l := &nodeList{
-		nodes: make([]*Node, len(nodes)), uid: map[string]int32{}, addr: map[netip.Addr]int32{},
-		mac: map[string]int32{}, uuid: map[string]int32{}, serial: map[string]int32{},
+		nodes:  make([]*Node, len(nodes)),
+		uid:    map[string]int32{},
+		addr:   map[netip.Addr]int32{},
+		mac:    map[string]int32{},
+		uuid:   map[string]int32{},
+		serial: map[string]int32{},
 	}
+
 	for i, n := range nodes {
 		normal, err := n.validateAndNormalizeKeys()
 		if err == nil {
@@ -136,6 +144,7 @@ func newNodeList(nodes []Node, before *nodeList) (*nodeList, error) {
 		}
 		l.nodes[i] = before.reuseNodeIfUnchanged(normal)
 	}
+
 	slices.SortStableFunc(l.nodes, func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
 	for i := range l.nodes {
 		if err := l.indexNode(int32(i)); err != nil {
@@ -155,13 +164,14 @@ func (l *nodeList) reuseNodeIfUnchanged(n Node) *Node {
 	return &n
 }
 
-// indexNode enters the keys of the node at i.
+// indexNode adds the keys of the node at i to the maps.
 func (l *nodeList) indexNode(i int32) error {
 	n := l.nodes[i]
 	if i > 0 && l.nodes[i-1].Name == n.Name {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("two nodes are called %s: rename or remove one", n.Name),
 			n.Name)
 	}
+
 	if err := addUniqueKey(l, l.uid, ByUID, n.UID, i); err != nil {
 		return err
 	}
@@ -171,6 +181,7 @@ func (l *nodeList) indexNode(i int32) error {
 	if err := addUniqueKey(l, l.serial, BySerial, n.Serial, i); err != nil {
 		return err
 	}
+
 	for _, mac := range n.MACs {
 		if err := addUniqueKey(l, l.mac, ByMAC, mac, i); err != nil {
 			return err

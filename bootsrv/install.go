@@ -19,24 +19,26 @@ func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, err
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
 	}
+
 	other := "scyld-install"
 	if r.name == other {
 		other = "cw-install"
 	}
+
 	node, nodeErr := s.identifyAndAdmit(ctx, r)
-	p, err := s.buildFileOrTemplateReply(ctx, r, "install/"+r.name, node, nodeErr)
+	rep, err := s.buildFileOrTemplateReply(ctx, r, "install/"+r.name, node, nodeErr)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
-		var err2 error
-		if p, err2 = s.buildFileOrTemplateReply(ctx, r, "install/"+other, node,
-			nodeErr); lifecycle.KindOf(err2) != lifecycle.NotFound {
-			err = err2
+		fallback, fallbackErr := s.buildFileOrTemplateReply(ctx, r, "install/"+other, node, nodeErr)
+		if lifecycle.KindOf(fallbackErr) != lifecycle.NotFound {
+			rep, err = fallback, fallbackErr
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.contentType = scriptContentType
-	return p, nil
+
+	rep.contentType = scriptContentType
+	return rep, nil
 }
 
 const repositoryFile = "install/repo.json"
@@ -47,22 +49,25 @@ func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
 	}
+
 	node, nodeErr := s.identifyAndAdmit(ctx, r)
-	p, err := s.buildFileOrTemplateReply(ctx, r, repositoryFile, node, nodeErr)
+	rep, err := s.buildFileOrTemplateReply(ctx, r, repositoryFile, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
-	if p.file != nil {
-		_ = p.file.Body.Close()
+	if rep.file != nil {
+		_ = rep.file.Body.Close()
 		return nil, lifecycle.Precondition.Errorf("%s exceeds the size limit of %d bytes", repositoryFile,
 			maxCachedFileBytes)
 	}
-	data, _, err := redactRepoConfig(p.body.data) // Lint reports the removed keys
+
+	data, _, err := redactRepoConfig(rep.body.data) // Lint reports the removed keys
 	if err != nil {
 		return nil, err
 	}
-	p.contentType, p.body = "application/json", newCachedBody(data)
-	return p, nil
+	rep.contentType = "application/json"
+	rep.body = newCachedBody(data)
+	return rep, nil
 }
 
 // redactRepoConfig returns the response for a configuration without its credentials, and the keys
@@ -72,9 +77,11 @@ func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
 	dec.UseNumber()
 	var config map[string]any
 	err = dec.Decode(&config)
-	if _, more := dec.Token(); err != nil || config == nil || more != io.EOF {
+	_, trailingErr := dec.Token()
+	if err != nil || config == nil || trailingErr != io.EOF {
 		return nil, nil, lifecycle.Precondition.Errorf("%s is not one JSON object: correct the file", repositoryFile)
 	}
+
 	public, removed := redact.JSON(config, "")
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)

@@ -28,40 +28,45 @@ func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("malformed query: it must be of the form cpu=...&os=...&pkg=...")
 	}
+
 	if query.Get("cpu")+query.Get("os")+query.Get("pkg") == "" {
 		script := installer.PlatformDetectionScript(base)
 		return &reply{contentType: scriptContentType, body: newCachedBody(script), note: "detects"}, nil
 	}
-	m, err := installer.ParseTarget(query)
+
+	target, err := installer.ParseTarget(query)
 	if err != nil {
 		return nil, err
 	}
-	if m.PackageType, err = s.choosePackageType(ctx, m); err != nil {
+	target.PackageType, err = s.choosePackageType(ctx, target)
+	if err != nil {
 		return nil, asUnavailableUnlessNotFound(err)
 	}
-	script := installer.InstallScript(base, m, s.cfg.Packages)
+
+	script := installer.InstallScript(base, target, s.cfg.Packages)
 	return &reply{
-		contentType: scriptContentType, body: newCachedBody(script), note: m.String(),
-		header: [][2]string{{"X-Installer-Match", m.String()}},
+		contentType: scriptContentType, body: newCachedBody(script), note: target.String(),
+		header: [][2]string{{"X-Installer-Match", target.String()}},
 	}, nil
 }
 
 var packageName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]*$`)
 
-// choosePackageType returns the package type of the installer for m. choosePackageType tries the
-// requested type, the system's own type and tar, and returns the first that the system supports and
-// for which all packages exist. If the packages exist for none, choosePackageType returns the
-// requested type if it is the system's own, and else tar; the script then reports the missing
-// packages.
-func (s *Server) choosePackageType(ctx context.Context, m installer.Target) (string, error) {
+// choosePackageType returns the package type of the installer for target. It tries the requested
+// type, the system's native type and tar, and returns the first that the system supports and for
+// which all packages exist. If there is none, the result is the requested type if that is native,
+// and otherwise tar; the script then reports the missing packages.
+func (s *Server) choosePackageType(ctx context.Context, target installer.Target) (string, error) {
 	var usable []string
-	for _, typ := range []string{m.PackageType, m.NativePackageType(), packages.Tar} {
-		if (typ == packages.Tar || typ == m.NativePackageType()) && !slices.Contains(usable, typ) {
+	for _, typ := range []string{target.PackageType, target.NativePackageType(), packages.Tar} {
+		isSupported := typ == packages.Tar || typ == target.NativePackageType()
+		if isSupported && !slices.Contains(usable, typ) {
 			usable = append(usable, typ)
 		}
 	}
+
 	for _, typ := range usable {
-		has, err := s.hasAllClientPackages(ctx, typ, m.CPU)
+		has, err := s.hasAllClientPackages(ctx, typ, target.CPU)
 		if err != nil {
 			return "", err
 		}
@@ -69,10 +74,11 @@ func (s *Server) choosePackageType(ctx context.Context, m installer.Target) (str
 			return typ, nil
 		}
 	}
-	if m.PackageType != m.NativePackageType() {
+
+	if target.PackageType != target.NativePackageType() {
 		return packages.Tar, nil
 	}
-	return m.PackageType, nil
+	return target.PackageType, nil
 }
 
 // hasAllClientPackages reports whether all packages can be downloaded. A missing tar counts if it
@@ -81,6 +87,7 @@ func (s *Server) hasAllClientPackages(ctx context.Context, typ, arch string) (bo
 	if s.cfg.Content == nil {
 		return false, nil
 	}
+
 	for _, name := range s.cfg.Packages {
 		_, err := s.findPackageFileName(ctx, typ, arch, name)
 		if lifecycle.KindOf(err) == lifecycle.NotFound && typ == packages.Tar && s.canConvertRPM() {

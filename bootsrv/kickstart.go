@@ -17,17 +17,19 @@ func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error
 	if err := checkKickstartName(r.name); err != nil {
 		return nil, err
 	}
+
 	node, nodeErr := s.identifyNode(ctx, r)
 	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.buildFileOrTemplateReply(ctx, r, "kickstarts/"+r.name, node, nodeErr)
+
+	rep, err := s.buildFileOrTemplateReply(ctx, r, "kickstarts/"+r.name, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
-	p.note = note
-	return p, nil
+	rep.note = note
+	return rep, nil
 }
 
 func checkKickstartName(name string) error {

@@ -1,7 +1,6 @@
 package bootsrv
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -40,6 +39,7 @@ func (f Finding) String() string {
 		text += f.File + ": "
 	}
 	text += f.Text
+
 	if f.Count > len(f.Nodes) {
 		return fmt.Sprintf("%s (%s and %d more nodes)", text, strings.Join(f.Nodes, ", "), f.Count-len(f.Nodes))
 	}
@@ -60,6 +60,7 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	if cfg.Content == nil {
 		return nil, lifecycle.Invalid.Errorf("Config.Content is nil: set it")
 	}
+
 	l := configLinter{
 		s: newUnrestrictedSilentServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{},
 		arches: map[string]bool{},
@@ -67,6 +68,7 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	if err := l.s.err; err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
+
 	for _, dir := range []string{"kickstarts", "install"} {
 		if err := l.lintDirectory(ctx, dir); err != nil {
 			return nil, lifecycle.Wrap(err, "")
@@ -77,16 +79,20 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 			return nil, lifecycle.Wrap(err, "")
 		}
 	}
+
 	return l.sortedFindings(), nil
 }
 
 // newUnrestrictedSilentServer returns a server without audit and log, and without restrictions of
 // clients.
 func newUnrestrictedSilentServer(cfg Config) *Server {
-	cfg.Gate, cfg.Audit, cfg.Log, cfg.Allow, cfg.Proxies, cfg.Director = nil, nil, nil, nil, nil, nil
+	cfg.Audit, cfg.Log = nil, nil
+	cfg.Gate, cfg.Director = nil, nil
+	cfg.Allow, cfg.Proxies = nil, nil
 	return New(cfg)
 }
 
+// configLinter collects the findings of one call of Lint.
 type configLinter struct {
 	s      *Server
 	found  map[string]*Finding
@@ -94,18 +100,28 @@ type configLinter struct {
 	arches map[string]bool // of nodes with an Ignition config
 }
 
-// addFinding records a finding; node may be empty.
-func (l *configLinter) addFinding(severe bool, file, node, text string) {
-	key := file + "\x00" + text
+func (l *configLinter) addError(file, node, text string) {
+	l.addFinding(Finding{Severe: true, File: file, Text: text}, node)
+}
+
+func (l *configLinter) addWarning(file, node, text string) {
+	l.addFinding(Finding{File: file, Text: text}, node)
+}
+
+// addFinding merges a finding with earlier ones of the same file and text. node may be empty.
+func (l *configLinter) addFinding(finding Finding, node string) {
+	key := finding.File + "\x00" + finding.Text
 	f := l.found[key]
 	if f == nil {
-		f = &Finding{Severe: severe, File: file, Text: text}
+		f = &finding
 		l.found[key] = f
 	}
 	if node == "" {
 		return
 	}
-	if f.Count++; f.Count <= maxFindingNodes {
+
+	f.Count++
+	if f.Count <= maxFindingNodes {
 		f.Nodes = append(f.Nodes, node)
 	}
 }
@@ -115,9 +131,13 @@ func (l *configLinter) sortedFindings() []Finding {
 	for _, f := range l.found {
 		all = append(all, *f)
 	}
+
 	slices.SortFunc(all, func(a, b Finding) int {
-		if a.Severe != b.Severe {
-			return map[bool]int{true: -1, false: 1}[a.Severe]
+		switch {
+		case a.Severe && !b.Severe:
+			return -1
+		case b.Severe && !a.Severe:
+			return 1
 		}
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Text, b.Text))
 	})
@@ -130,23 +150,26 @@ func (l *configLinter) lintDirectory(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		full := dir + "/" + name
 		data, err := l.readFirstMiB(ctx, full)
 		if err != nil {
 			return err
 		}
+
 		served, isTemplate := strings.CutSuffix(name, render.Suffix)
 		if isTemplate && slices.Contains(names, served) {
-			l.addFinding(false, full, "", "is never used, because "+served+" exists too: remove one of them")
+			l.addWarning(full, "", "is never used, because "+served+" exists too: remove one of them")
 		}
 		if isTemplate {
 			if _, err := render.Parse(full, data); err != nil {
-				l.addFinding(true, full, "", errorCauseText(err))
+				l.addError(full, "", errorCauseText(err))
 			}
 		}
+
 		for _, text := range lintLineEndings(data) {
-			l.addFinding(false, full, "", text)
+			l.addWarning(full, "", text)
 		}
 		if full == repositoryFile {
 			l.lintRepoConfig(data)
@@ -162,6 +185,7 @@ func (l *configLinter) readFirstMiB(ctx context.Context, name string) ([]byte, e
 		return nil, err
 	}
 	defer f.Body.Close()
+
 	data, err := io.ReadAll(io.LimitReader(f.Body, maxCachedFileBytes))
 	if err != nil {
 		return nil, lifecycle.Unavailable.Errorf("%s cannot be read: %w", name, err)
@@ -172,10 +196,10 @@ func (l *configLinter) readFirstMiB(ctx context.Context, name string) ([]byte, e
 func (l *configLinter) lintRepoConfig(data []byte) {
 	_, removed, err := redactRepoConfig(data)
 	if err != nil {
-		l.addFinding(true, repositoryFile, "", "is not one JSON object: correct the file")
+		l.addError(repositoryFile, "", "is not one JSON object: correct the file")
 	}
 	if len(removed) > 0 {
-		l.addFinding(false, repositoryFile, "",
+		l.addWarning(repositoryFile, "",
 			"has credentials, which are not served: remove "+strings.Join(removed, ", "))
 	}
 }
@@ -189,6 +213,7 @@ func (l *configLinter) lintNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, n := range all {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -196,10 +221,11 @@ func (l *configLinter) lintNodes(ctx context.Context) error {
 		l.lintIgnition(ctx, n)
 		l.lintZTPScript(ctx, n)
 	}
+
 	for _, arch := range slices.Sorted(maps.Keys(l.arches)) {
 		name := "ignition/" + arch + "/ignition"
 		if f, err := l.s.cfg.Content.Open(ctx, name); err != nil {
-			l.addFinding(false, name, "",
+			l.addWarning(name, "",
 				"nodes without their own Ignition binary cannot download one: "+errorCauseText(err))
 		} else {
 			_ = f.Body.Close()
@@ -214,44 +240,49 @@ func (l *configLinter) lintIgnition(ctx context.Context, n *Node) {
 	if from == "" {
 		return
 	}
+
 	l.arches[cmp.Or(n.Arch, packages.DefaultArch)] = true
 	file := "kickstarts/" + from
 	if strings.Contains(from, "://") {
 		file = redact.RawURL(from)
 	}
+
 	if n.UID == "" {
-		l.addFinding(true, "", n.Name, "has an Ignition config but no UID to request it with: set a UID")
+		l.addError("", n.Name, "has an Ignition config but no UID to request it with: set a UID")
 	}
 	if l.s.cfg.Ignition == nil {
-		l.addFinding(true, "", n.Name, "has an Ignition config, but this server has no compiler: set Config.Ignition")
+		l.addError("", n.Name, "has an Ignition config, but this server has no compiler: set Config.Ignition")
 		return
 	}
+
 	_, note, err := l.s.buildIgnitionConfig(ctx, newSimulatedNodeRequest(ctx, n), n)
 	if err != nil {
-		l.addFinding(true, file, n.Name, errorCauseText(err))
+		l.addError(file, n.Name, errorCauseText(err))
 		return
 	}
 	if note != "" {
-		l.addFinding(false, file, n.Name, note)
+		l.addWarning(file, n.Name, note)
 	}
 	l.addCompilerWarnings(ctx, file, n)
 }
 
 // addCompilerWarnings adds the Compiler's warnings for the node's valid config.
 func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *Node) {
-	critic, ok := l.s.cfg.Ignition.(Linter)
+	linter, ok := l.s.cfg.Ignition.(Linter)
 	f, _, err := l.s.loadIgnitionSource(ctx, n)
 	if !ok || err != nil {
 		return
 	}
+
 	text, err := l.s.renderIfTemplate(ctx, newSimulatedNodeRequest(ctx, n), f, n)
 	if err != nil || l.seen[text.digest] {
 		return
 	}
 	l.seen[text.digest] = true
-	lines, _ := critic.Warnings(f.name, text.data) // lintIgnition has reported the error
+
+	lines, _ := linter.Warnings(f.name, text.data) // lintIgnition has reported the error
 	for _, line := range lines {
-		l.addFinding(false, file, "", line)
+		l.addWarning(file, "", line)
 	}
 }
 
@@ -261,28 +292,31 @@ func (l *configLinter) lintZTPScript(ctx context.Context, n *Node) {
 	if !strings.HasPrefix(n.Attributes[AttrBootConfig], "ztp:") {
 		return
 	}
+
 	name, err := ztpScriptName(n)
 	if err != nil {
-		l.addFinding(true, "", n.Name, "names no ZTP script: set its attribute "+AttrBootConfig+" to ztp:<script>")
+		l.addError("", n.Name, "names no ZTP script: set its attribute "+AttrBootConfig+" to ztp:<script>")
 		return
 	}
 	if len(n.Addrs) == 0 {
-		l.addFinding(true, "", n.Name, "boots by ZTP but has no address that identifies it: set an address")
+		l.addError("", n.Name, "boots by ZTP but has no address that identifies it: set an address")
 	}
-	p, err := l.s.buildFileOrTemplateReply(ctx, newSimulatedNodeRequest(ctx, n), name, n, nil)
+
+	rep, err := l.s.buildFileOrTemplateReply(ctx, newSimulatedNodeRequest(ctx, n), name, n, nil)
 	if err != nil {
-		l.addFinding(true, name, n.Name, errorCauseText(err))
+		l.addError(name, n.Name, errorCauseText(err))
 		return
 	}
-	if p.file != nil {
-		_ = p.file.Body.Close()
-		l.addFinding(false, name, n.Name, "is too large for a script")
+	if rep.file != nil {
+		_ = rep.file.Body.Close()
+		l.addWarning(name, n.Name, "is too large for a script")
 		return
 	}
-	if id := p.body.digest; !l.seen[id] {
+
+	if id := rep.body.digest; !l.seen[id] {
 		l.seen[id] = true
-		for _, f := range lintZTP(name, p.body.data) {
-			l.addFinding(f.Severe, f.File, "", f.Text)
+		for _, f := range lintZTP(name, rep.body.data) {
+			l.addFinding(f, "")
 		}
 	}
 }
@@ -294,80 +328,4 @@ func newSimulatedNodeRequest(ctx context.Context, n *Node) *request {
 		r.from = n.Addrs[0].Unmap()
 	}
 	return r
-}
-
-// lintZTP checks a rendered ZTP script. name is the File of the findings. The switch's system is
-// unknown, so a breach of one vendor's rules is a warning: Cisco IOS XE, for example, runs Python
-// without "#!". It is severe only in a script that is marked for Cumulus Linux.
-func lintZTP(name string, script []byte) []Finding {
-	var all []Finding
-	add := func(severe bool, text string) { all = append(all, Finding{Severe: severe, File: name, Text: text}) }
-	cumulus := bytes.Contains(script, []byte("CUMULUS-AUTOPROVISIONING"))
-	if len(script) == 0 {
-		return []Finding{{Severe: true, File: name, Text: "is empty"}}
-	}
-	if !bytes.HasPrefix(script, []byte("#!")) {
-		add(cumulus, "does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it")
-	}
-	executed := cumulus || bytes.HasPrefix(bytes.TrimPrefix(script, []byte(byteOrderMark)), []byte("#!"))
-	for _, text := range lintLineEndings(script) {
-		add(executed, text)
-	}
-	if bytes.IndexByte(script, 0) >= 0 {
-		add(true, "has a NUL byte, so it is not a script")
-	}
-	if !cumulus {
-		add(false, "is missing the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it")
-	}
-	if !bytes.HasSuffix(script, []byte("\n")) {
-		add(false, "does not end with a line break: the file may be truncated")
-	}
-	if severe, text := lintFinalExitZero(script); text != "" {
-		add(severe, text)
-	}
-	return all
-}
-
-const byteOrderMark = "\xef\xbb\xbf"
-
-// isBinary reports whether data has a control character that no text has, as kernels and archives
-// do.
-func isBinary(data []byte) bool { return bytes.ContainsAny(data, "\x00\x01\x02\x03\x04\x05\x06\x08") }
-
-// lintLineEndings returns the problems of a text that was written on Windows.
-func lintLineEndings(text []byte) []string {
-	if isBinary(text) {
-		return nil
-	}
-	var all []string
-	if bytes.HasPrefix(text, []byte(byteOrderMark)) {
-		all = append(all, "starts with a byte order mark: remove it")
-	}
-	if bytes.Contains(text, []byte("\r\n")) {
-		all = append(all, "has DOS line endings: convert them")
-	}
-	return all
-}
-
-// lintFinalExitZero checks the end of a shell script. A switch runs the script again unless its
-// exit status is 0.
-func lintFinalExitZero(script []byte) (severe bool, text string) {
-	first, _, _ := bytes.Cut(script, []byte("\n"))
-	if !bytes.HasPrefix(first, []byte("#!")) || !bytes.HasSuffix(bytes.TrimRight(first, " \r"), []byte("sh")) {
-		return false, "" // not a shell script
-	}
-	last := ""
-	for line := range strings.Lines(string(script)) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
-			last = line
-		}
-	}
-	words := strings.Fields(strings.TrimSuffix(last, ";"))
-	switch {
-	case len(words) == 2 && words[0] == "exit" && words[1] == "0":
-		return false, ""
-	case len(words) == 2 && words[0] == "exit" && render.IsSafeUnescapedRune(rune(words[1][0])):
-		return true, "ends with " + sanitizeLine(last) + ": only exit 0 tells a switch that it is done"
-	}
-	return false, "does not end with exit 0: its last command decides whether a switch runs it again"
 }

@@ -57,8 +57,8 @@ type Nodes interface {
 // maxAttributeBytes is the maximum length of an attribute's value.
 const maxAttributeBytes = 64 << 10
 
-// validateAndNormalizeKeys returns n with its keys in normal form, or an Invalid error.
-// validateAndNormalizeKeys does not change the caller's slices.
+// validateAndNormalizeKeys returns n with its keys in normal form, or an Invalid error. It does not
+// change the caller's slices.
 func (n Node) validateAndNormalizeKeys() (Node, error) {
 	if err := lifecycle.CheckName(n.Name); err != nil {
 		return n, err
@@ -69,6 +69,7 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 	if strings.Contains(n.Name, ".") { // it could be taken for an address
 		return refuse("the name has a dot: want an RFC 1123 label such as ncn-w001")
 	}
+
 	if n.UID != "" && !nodekey.IsValidUID(n.UID) {
 		return refuse("UID %.80q: want letters, digits and ._:- only, %d at most, and not just dots", n.UID,
 			nodekey.MaxBytes)
@@ -77,26 +78,32 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 		return refuse("UID bin: /ignition/bin is the Ignition binary")
 	}
 	n.UID = nodekey.NormalizeUID(n.UID)
-	if uuid, ok := nodekey.NormalizeUUID(n.UUID); ok || n.UUID == "" {
-		n.UUID = uuid
-	} else {
+
+	uuid, ok := nodekey.NormalizeUUID(n.UUID)
+	if !ok && n.UUID != "" {
 		return refuse("UUID %.80q: want the form 123e4567-e89b-12d3-a456-426614174000", n.UUID)
 	}
+	n.UUID = uuid
+
 	if !nodekey.IsValidSerial(n.Serial) {
 		return refuse("serial number %.80q: want printable ASCII without spaces around, %d bytes at most", n.Serial,
 			nodekey.MaxBytes)
 	}
+
 	arch, ok := nodekey.NormalizeArch(n.Arch)
 	if !ok {
 		return refuse("architecture %.80q: want x86_64 or aarch64", n.Arch)
 	}
 	n.Arch = arch
+
 	macs := make([]string, len(n.MACs))
 	for i, mac := range n.MACs {
-		if macs[i], ok = nodekey.NormalizeMAC(mac); !ok {
+		macs[i], ok = nodekey.NormalizeMAC(mac)
+		if !ok {
 			return refuse("MAC address %.80q: want a unicast address such as 52:54:00:12:34:56", mac)
 		}
 	}
+
 	addrs := make([]netip.Addr, len(n.Addrs))
 	for i, addr := range n.Addrs {
 		addrs[i] = nodekey.NormalizeAddr(addr)
@@ -104,6 +111,7 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 			return refuse("address %s: want a unicast address", addr)
 		}
 	}
+
 	n.MACs, n.Addrs = macs, addrs
 	return n, nil
 }
@@ -114,6 +122,7 @@ func checkAttributes(attrs map[string]string) error {
 	if len(attrs) > maxNodeAttributes {
 		return attributeCountError()
 	}
+
 	for name, value := range attrs {
 		switch {
 		case !isIdentifier(name):
@@ -130,9 +139,13 @@ func checkAttributes(attrs map[string]string) error {
 }
 
 func isIdentifier(s string) bool {
-	if s == "" || len(s) > nodekey.MaxBytes || s[0] >= '0' && s[0] <= '9' {
+	if s == "" || len(s) > nodekey.MaxBytes {
 		return false
 	}
+	if s[0] >= '0' && s[0] <= '9' {
+		return false
+	}
+
 	for i := range len(s) {
 		if !nodekey.IsAlnum(s[i]) && s[i] != '_' {
 			return false

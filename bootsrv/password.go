@@ -26,6 +26,7 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 	if new(http.CrossOriginProtection).Check(r.Request) != nil {
 		return nil, lifecycle.Denied.Errorf("cross-origin requests are not allowed: use curl or the installer")
 	}
+
 	guess, err := readPasswordFromBody(r)
 	if err != nil {
 		return nil, err
@@ -34,13 +35,14 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 		return nil, retryAfterError(http.StatusTooManyRequests, wait,
 			"too many passwords were tried: wait and try again")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
 	defer cancel()
-	right, err := s.cfg.Password(ctx, guess)
+	isCorrect, err := s.cfg.Password(ctx, guess)
 	if err != nil {
 		return nil, lifecycle.Unavailable.Errorf("the password cannot be checked: %w", err)
 	}
-	if !right {
+	if !isCorrect {
 		return nil, lifecycle.Unauthenticated.Errorf("wrong password")
 	}
 	return &reply{contentType: "application/json", body: newCachedBody([]byte("{\"success\":true}\n"))}, nil
@@ -60,6 +62,7 @@ func readPasswordFromBody(r *request) (lifecycle.Secret, error) {
 			reason: "the body has more than 4096 bytes",
 		}
 	}
+
 	if guess, ok := parsePasswordJSON(data); ok {
 		return guess, nil
 	}
@@ -77,6 +80,7 @@ func parsePasswordJSON(data []byte) (guess lifecycle.Secret, ok bool) {
 	if start, err := dec.Token(); err != nil || start != json.Delim('{') {
 		return guess, false
 	}
+
 	var text *string
 	for dec.More() {
 		key, err := dec.Token()
@@ -84,10 +88,15 @@ func parsePasswordJSON(data []byte) (guess lifecycle.Secret, ok bool) {
 		if err != nil || dec.Decode(&value) != nil {
 			return guess, false
 		}
-		if key == "admin_pass" && (text != nil || json.Unmarshal(value, &text) != nil) {
+		if key != "admin_pass" {
+			continue
+		}
+		if isDuplicate := text != nil; isDuplicate || json.Unmarshal(value, &text) != nil {
 			return guess, false
 		}
 	}
+
+	// Read the closing brace, which must end the input.
 	if _, err := dec.Token(); err != nil || text == nil {
 		return guess, false
 	}

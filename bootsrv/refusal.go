@@ -49,6 +49,7 @@ func httpStatusOf(err error) int {
 	if errors.As(err, &known) {
 		return known.status
 	}
+
 	switch lifecycle.KindOf(err) {
 	case lifecycle.NotFound:
 		return http.StatusNotFound
@@ -82,9 +83,11 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 		}
 	}
 	media, text := formatErrorBody(r.endpoint, sanitizeLine(reason))
-	slow := s.newDeadlineSetter(w)
-	slow.extendTimeout()
-	defer slow.flushAndClear()
+
+	deadline := s.newDeadlineSetter(w)
+	deadline.extendTimeout()
+	defer deadline.flushAndClear()
+
 	h := w.Header()
 	h.Set("Content-Type", media)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -96,6 +99,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 	case status == http.StatusServiceUnavailable:
 		h.Set("Retry-After", strconv.FormatInt(ceilSeconds(retryAfter), 10))
 	}
+
 	w.WriteHeader(status)
 	if r.Method == http.MethodHead {
 		return 0

@@ -52,14 +52,14 @@ type remoteConfig struct {
 	renewing atomic.Bool // a fetch runs in the background
 }
 
-// newRemoteCache returns a remote whose cache has room for at least the largest config. l must have
-// its defaults set.
+// newRemoteCache returns a cache with room for at least the largest config. limits must have its
+// defaults set.
 func newRemoteCache(
-	sources map[string]Source, l Limits, check func(*cachedFile) error, log *slog.Logger,
+	sources map[string]Source, limits Limits, check func(*cachedFile) error, log *slog.Logger,
 ) *remoteConfigCache {
 	return &remoteConfigCache{
-		sources: sources, limits: l, check: check, log: log,
-		cache: cache.NewLRU[string, *remoteConfig](max(l.CacheBytes/4, l.RenderBytes+cache.ItemOverhead)),
+		sources: sources, limits: limits, check: check, log: log,
+		cache: cache.NewLRU[string, *remoteConfig](max(limits.CacheBytes/4, limits.RenderBytes+cache.ItemOverhead)),
 		slots: make(chan struct{}, maxRemoteFetches),
 	}
 }
@@ -70,115 +70,131 @@ func newRemoteCache(
 // for problems that an administrator must solve (a malformed URL, a denied host, a wrong digest),
 // so that a booting node retries and does not give up.
 func (c *remoteConfigCache) getOrFetch(ctx context.Context, raw string) (f *cachedFile, note string, err error) {
-	have := c.cache.Get(raw)
-	if have == nil {
-		have = &remoteConfig{}
+	cached := c.cache.Get(raw)
+	if cached == nil {
+		cached = &remoteConfig{}
 	}
-	err = have.err
-	if c.needsRefresh(have) {
-		have, err = c.refreshConfig(ctx, raw, have)
+
+	err = cached.err
+	if c.needsRefresh(cached) {
+		cached, err = c.refreshConfig(ctx, raw, cached)
 	}
+
 	switch {
 	case err == nil:
-		return have.file, "", nil
-	case !c.canServeStale(have):
+		return cached.file, "", nil
+	case !c.canServeStale(cached):
 		return nil, "", err
 	}
-	return have.file, fmt.Sprintf("a config %s old is served: %v", time.Since(have.at).Round(time.Second), err), nil
+	return cached.file, fmt.Sprintf("a config %s old is served: %v", time.Since(cached.at).Round(time.Second), err), nil
 }
 
 // needsRefresh reports whether to fetch the config again.
-func (c *remoteConfigCache) needsRefresh(have *remoteConfig) bool {
-	if have.err != nil {
-		return time.Since(have.tried) >= remoteRetryDelay
+func (c *remoteConfigCache) needsRefresh(cached *remoteConfig) bool {
+	if cached.err != nil {
+		return time.Since(cached.tried) >= remoteRetryDelay
 	}
-	return !have.pinned && time.Since(have.at) >= c.limits.RemoteTTL
+	return !cached.pinned && time.Since(cached.at) >= c.limits.RemoteTTL
 }
 
 // canServeStale reports whether the cached config may be used while its source fails.
-func (c *remoteConfigCache) canServeStale(have *remoteConfig) bool {
-	return have.file != nil && time.Since(have.at) < c.limits.RemoteMaxStale
+func (c *remoteConfigCache) canServeStale(cached *remoteConfig) bool {
+	return cached.file != nil && time.Since(cached.at) < c.limits.RemoteMaxStale
 }
 
 // refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old
-// config can be used, refreshConfig waits only for a short time. If the last fetch failed too,
-// refreshConfig fetches in the background and returns at once, because the source may hang.
-func (c *remoteConfigCache) refreshConfig(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
-	t, err := c.parseConfigURL(raw)
+// config can be used, it waits only briefly. If the last fetch failed too, it fetches in the
+// background and returns immediately, because the source may hang.
+func (c *remoteConfigCache) refreshConfig(
+	ctx context.Context, raw string, cached *remoteConfig,
+) (*remoteConfig, error) {
+	configURL, err := c.parseConfigURL(raw)
 	if err != nil {
-		return have, err
+		return cached, err
 	}
-	fetch := func(ctx context.Context) (*remoteConfig, error) { return c.fetchAndCache(ctx, t, have), nil }
-	patience := 2 * c.limits.RemoteTimeout // includes the wait for a free slot
-	if c.canServeStale(have) {
-		patience = revalidateTimeout
-		if have.err != nil {
-			if have.renewing.CompareAndSwap(false, true) {
+
+	fetch := func(ctx context.Context) (*remoteConfig, error) { return c.fetchAndCache(ctx, configURL, cached), nil }
+	timeout := 2 * c.limits.RemoteTimeout // includes the wait for a free slot
+	if c.canServeStale(cached) {
+		timeout = revalidateTimeout
+		if cached.err != nil {
+			if cached.renewing.CompareAndSwap(false, true) {
 				go func() { _, _ = c.flights.Do(context.WithoutCancel(ctx), raw, fetch) }()
 			}
-			return have, have.err
+			return cached, cached.err
 		}
 	}
-	wait, cancel := context.WithTimeout(ctx, patience)
+
+	wait, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	got, err := c.flights.Do(wait, raw, fetch)
 	if err != nil {
-		return have, lifecycle.KindOf(err).Errorf("a remote config did not arrive within %s: check its source: %w",
-			patience, err)
+		return cached, lifecycle.KindOf(err).Errorf("a remote config did not arrive within %s: check its source: %w",
+			timeout, err)
 	}
 	return got, got.err
 }
 
 // fetchAndCache waits for a free slot, fetches the config, and caches the result.
-func (c *remoteConfigCache) fetchAndCache(ctx context.Context, t remoteConfigURL, have *remoteConfig) *remoteConfig {
-	if now := c.cache.Get(t.raw); now != nil && now != have {
+func (c *remoteConfigCache) fetchAndCache(
+	ctx context.Context, configURL remoteConfigURL, cached *remoteConfig,
+) *remoteConfig {
+	if now := c.cache.Get(configURL.raw); now != nil && now != cached {
 		return now // another request has renewed the config
 	}
+
 	c.slots <- struct{}{}
-	file, err := c.fetchAndValidate(ctx, t)
+	file, err := c.fetchAndValidate(ctx, configURL)
 	<-c.slots
+
 	now := time.Now()
-	got := &remoteConfig{file: file, at: now, pinned: t.pin != "", err: err, tried: now}
-	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound && c.canServeStale(have) {
-		got.file, got.at = have.file, have.at
-		c.log.Warn("an old remote config is served", "since", have.at, "error", err)
+	got := &remoteConfig{file: file, at: now, pinned: configURL.pin != "", err: err, tried: now}
+	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound && c.canServeStale(cached) {
+		got.file, got.at = cached.file, cached.at
+		c.log.Warn("an old remote config is served", "since", cached.at, "error", err)
 	}
+
 	var bytes int64
 	if got.file != nil {
 		bytes = got.file.size
 	}
-	c.cache.Put(t.raw, got, bytes)
+	c.cache.Put(configURL.raw, got, bytes)
 	return got
 }
 
-// fetchAndValidate fetches and checks a config. fetchAndValidate returns a panic as an error,
-// because hostile data must not end the server.
-func (c *remoteConfigCache) fetchAndValidate(ctx context.Context, t remoteConfigURL) (f *cachedFile, err error) {
+// fetchAndValidate fetches and checks a config. It returns a panic as an error, because hostile
+// data must not end the server.
+func (c *remoteConfigCache) fetchAndValidate(
+	ctx context.Context, configURL remoteConfigURL,
+) (f *cachedFile, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			f, err = nil, t.redactAndClassifyError(
+			f, err = nil, configURL.redactAndClassifyError(
 				lifecycle.Internal.Errorf("the source or the compiler panicked: %v; report this bug to its author", r))
 		}
 	}()
+
 	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteTimeout)
 	defer cancel()
-	most := c.limits.RenderBytes
-	name, data, err := t.source.Fetch(ctx, t.url, most)
+	maxBytes := c.limits.RenderBytes
+	name, data, err := configURL.source.Fetch(ctx, configURL.url, maxBytes)
 	if err != nil {
-		return nil, t.redactAndClassifyError(err)
+		return nil, configURL.redactAndClassifyError(err)
 	}
+
 	sum := sha256.Sum256(data)
 	digest := hex.EncodeToString(sum[:])
-	f = &cachedFile{key: t.raw, version: digest}
+	f = &cachedFile{key: configURL.raw, version: digest}
 	var isTemplate bool
 	f.name, isTemplate = strings.CutSuffix(name, render.Suffix)
+
 	switch {
 	case len(data) == 0:
 		err = lifecycle.Precondition.Errorf("the file is empty")
-	case int64(len(data)) > most:
+	case int64(len(data)) > maxBytes:
 		err = lifecycle.Precondition.Errorf(
-			"the file exceeds %d bytes: reduce its size or raise Limits.RenderBytes", most)
-	case t.pin != "" && digest != t.pin:
+			"the file exceeds %d bytes: reduce its size or raise Limits.RenderBytes", maxBytes)
+	case configURL.pin != "" && digest != configURL.pin:
 		err = lifecycle.Precondition.Errorf("its SHA-256 is %s, which differs from the digest in the URL: "+
 			"find out who changed the file, then correct the file or the URL", digest)
 	default:
@@ -187,7 +203,7 @@ func (c *remoteConfigCache) fetchAndValidate(ctx context.Context, t remoteConfig
 		}
 	}
 	if err != nil {
-		return nil, t.redactAndClassifyError(err)
+		return nil, configURL.redactAndClassifyError(err)
 	}
 	return f, nil
 }
@@ -211,6 +227,7 @@ func (c *remoteConfigCache) parseConfigURL(raw string) (remoteConfigURL, error) 
 	if len(raw) > maxURL {
 		return bad("is longer than %d bytes", maxURL)
 	}
+
 	bare, fragment, _ := strings.Cut(raw, "#")
 	u, err := url.Parse(bare)
 	if err != nil || u.Host == "" {
@@ -220,17 +237,18 @@ func (c *remoteConfigCache) parseConfigURL(raw string) (remoteConfigURL, error) 
 	if source == nil {
 		return bad("begins with %q, for which no source is configured", u.Scheme+"://")
 	}
-	t := remoteConfigURL{
+
+	configURL := remoteConfigURL{
 		source: source, raw: raw, url: bare, redacted: redact.URL(u), secret: redact.SecretsOfURL(raw, u),
 	}
 	if fragment != "" {
 		pin, ok := strings.CutPrefix(strings.ToLower(fragment), "sha256=")
 		if _, err := hex.DecodeString(pin); !ok || err != nil || len(pin) != 2*sha256.Size {
-			return bad("%s has a fragment that is not sha256= and 64 hexadecimal digits", t.redacted)
+			return bad("%s has a fragment that is not sha256= and 64 hexadecimal digits", configURL.redacted)
 		}
-		t.pin = pin
+		configURL.pin = pin
 	}
-	return t, nil
+	return configURL, nil
 }
 
 // redactAndClassifyError returns an error of a source without the URL's secrets. Kinds that would

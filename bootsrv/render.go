@@ -38,22 +38,25 @@ func (s *Server) getCachedOrRender(
 ) (*cachedBody, error) {
 	key := cacheKey{kind: kind, name: f.key, version: f.version}
 	if f.tmpl != nil {
-		if f.tmpl.PerNode && node != nil {
+		if f.tmpl.PerNode {
 			key.node = node
 		}
 		if f.tmpl.PerAddr {
 			key.addr = r.from
 		}
 		if f.tmpl.PerBase {
-			var err error
-			if key.base, err = s.resolveBaseURL(r); err != nil {
+			base, err := s.resolveBaseURL(r)
+			if err != nil {
 				return nil, err
 			}
+			key.base = base
 		}
 	}
-	if have, _ := s.cache.Get(key).(*renderResult); have != nil {
-		return &have.cachedBody, have.err
+
+	if cached, _ := s.cache.Get(key).(*renderResult); cached != nil {
+		return &cached.cachedBody, cached.err
 	}
+
 	missing := key // a copy, so that a hit allocates nothing
 	value, err := s.flights.Do(ctx, key, func(context.Context) (any, error) {
 		return s.renderAndCache(&missing, f, node), nil
@@ -61,38 +64,41 @@ func (s *Server) getCachedOrRender(
 	if err != nil {
 		return nil, err
 	}
-	m := value.(*renderResult)
-	return &m.cachedBody, m.err
+	result := value.(*renderResult)
+	return &result.cachedBody, result.err
 }
 
 // renderAndCache renders and compiles f, and caches the result. Precondition errors are cached too,
 // because only a change of the file or node can remove them. Otherwise, thousands of retrying nodes
 // could overload the server.
 func (s *Server) renderAndCache(key *cacheKey, f *cachedFile, node *Node) *renderResult {
-	b, err := f.raw, error(nil)
+	var err error
+	body := f.raw
 	if f.tmpl != nil {
 		v := render.Vars{Base: key.base, Limit: s.cfg.Limits.RenderBytes}
 		if key.addr.IsValid() {
 			v.Addr = key.addr.String()
 		}
-		b, err = s.renderTemplate(f.tmpl, node, v)
+		body, err = s.renderTemplate(f.tmpl, node, v)
 	}
+
 	if err == nil && key.kind == compiledKind {
-		b, err = s.runIgnitionCompiler(f.name, b)
+		body, err = s.runIgnitionCompiler(f.name, body)
 	}
 	if err != nil {
-		m := &renderResult{err: err}
+		result := &renderResult{err: err}
 		if lifecycle.KindOf(err) == lifecycle.Precondition {
-			s.cache.Put(*key, m, 0)
+			s.cache.Put(*key, result, 0)
 		}
-		return m
+		return result
 	}
-	m := &renderResult{cachedBody: *b}
+
+	result := &renderResult{cachedBody: *body}
 	if key.kind == compiledKind {
-		m.ignitionVersion = specVersionOf(b.data)
+		result.ignitionVersion = specVersionOf(body.data)
 	}
-	s.cache.Put(*key, m, int64(len(b.data)))
-	return m
+	s.cache.Put(*key, result, int64(len(body.data)))
+	return result
 }
 
 // renderTemplate renders t into a reused buffer, and returns a copy of the exact size.
@@ -102,6 +108,7 @@ func (s *Server) renderTemplate(t *render.Template, node *Node, v render.Vars) (
 		scratch = new([]byte)
 	}
 	defer s.scratch.Put(scratch)
+
 	data, err := t.Render((*scratch)[:0], toTemplateNode(node), v)
 	if err != nil {
 		return nil, err
@@ -124,12 +131,13 @@ func toTemplateNode(n *Node) *render.Node {
 
 // runIgnitionCompiler compiles b to an Ignition config. Contents that are known to be valid are not
 // parsed again, because parsing takes a millisecond.
-func (s *Server) runIgnitionCompiler(name string, b *cachedBody) (*cachedBody, error) {
-	id := sha256.Sum256(append(b.digest[:len(b.digest):len(b.digest)], path.Ext(name)...))
+func (s *Server) runIgnitionCompiler(name string, body *cachedBody) (*cachedBody, error) {
+	id := sha256.Sum256(append(body.digest[:len(body.digest):len(body.digest)], path.Ext(name)...))
 	if s.validDigests.contains(id) {
-		return b, nil
+		return body, nil
 	}
-	data, err := s.cfg.Ignition.Compile(name, b.data)
+
+	data, err := s.cfg.Ignition.Compile(name, body.data)
 	switch {
 	case err != nil:
 		return nil, lifecycle.Precondition.Errorf("%s: %w", name, err)
@@ -137,11 +145,12 @@ func (s *Server) runIgnitionCompiler(name string, b *cachedBody) (*cachedBody, e
 		return nil, lifecycle.Precondition.Errorf(
 			"the output of %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes",
 			name, s.cfg.Limits.RenderBytes)
-	case !bytes.Equal(data, b.data):
+	case !bytes.Equal(data, body.data):
 		return newCachedBody(data), nil // a translation, which must be made again each time
 	}
+
 	s.validDigests.add(id)
-	return b, nil
+	return body, nil
 }
 
 // digestSet records the digests of valid contents for longer than the cache keeps the contents,
@@ -160,6 +169,7 @@ type digest [32]byte
 func (s *digestSet) contains(d digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if _, ok := s.recent[d]; ok {
 		return true
 	}

@@ -5,12 +5,14 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
+	"math"
 	"net/http"
 	"strconv"
 	"time"
 )
 
-// transferChunk is how much of a file a client has to take within Limits.WriteTimeout, in bytes.
+// transferChunk is the number of bytes of a file that a client must read within
+// Limits.WriteTimeout.
 const transferChunk = 4 << 20
 
 // newCachedBody returns a body with its headers. The ETag is the content's SHA-256 in hexadecimal.
@@ -23,40 +25,43 @@ func newCachedBody(data []byte) *cachedBody {
 
 // writeReply writes a reply. If the file cannot be read to its end, the connection breaks, so that
 // the client does not mistake the response for a complete one.
-func (s *Server) writeReply(w http.ResponseWriter, r *request, p *reply) (status int, written int64, etag string) {
-	slow := s.newDeadlineSetter(w)
-	defer slow.flushAndClear()
-	if p.body == nil {
-		defer p.file.Body.Close()
-		etag = fileETag(p.file.Version)
+func (s *Server) writeReply(w http.ResponseWriter, r *request, rep *reply) (status int, written int64, etag string) {
+	deadline := s.newDeadlineSetter(w)
+	defer deadline.flushAndClear()
+	if rep.body == nil {
+		defer rep.file.Body.Close()
+		etag = fileETag(rep.file.Version)
 	} else {
-		etag = p.body.etag
+		etag = rep.body.etag
 	}
+
 	h := w.Header()
-	values := [5]string{p.contentType, "nosniff", "private, no-cache", etag} // one allocation for all
+	values := [5]string{rep.contentType, "nosniff", "private, no-cache", etag} // one allocation for all
 	h["Content-Type"] = values[0:1:1]
 	h["X-Content-Type-Options"] = values[1:2:2]
 	h["Cache-Control"] = values[2:3:3]
 	h["Etag"] = values[3:4:4]
-	for _, kv := range p.header {
+	for _, kv := range rep.header {
 		h.Set(kv[0], kv[1])
 	}
-	if p.body != nil && !isConditionalRequest(r.Header) {
-		values[4] = p.body.length
+
+	if rep.body != nil && !isConditionalRequest(r.Header) {
+		values[4] = rep.body.length
 		h["Content-Length"] = values[4:5:5]
-		slow.extendTimeout()
-		return http.StatusOK, writeFullBody(w, r, p.body), etag
+		deadline.extendTimeout()
+		return http.StatusOK, writeFullBody(w, r, rep.body), etag
 	}
-	t := &countingResponseWriter{ResponseWriter: w, deadline: slow, status: http.StatusOK}
+
+	counter := &countingResponseWriter{ResponseWriter: w, deadline: deadline, status: http.StatusOK}
 	var content io.ReadSeeker
-	if p.body != nil {
-		content = bytes.NewReader(p.body.data)
+	if rep.body != nil {
+		content = bytes.NewReader(rep.body.data)
 	} else {
-		content = p.file.Body
+		content = rep.file.Body
 	}
 	// no date, because a restored file can be older than the client's copy
-	http.ServeContent(t, r.Request, "", time.Time{}, content)
-	return t.status, t.written, etag
+	http.ServeContent(counter, r.Request, "", time.Time{}, content)
+	return counter.status, counter.written, etag
 }
 
 // isConditionalRequest reports whether the request has a Range, or a condition on the ETag.
@@ -141,18 +146,22 @@ func (w *countingResponseWriter) Write(p []byte) (int, error) {
 
 // ReadFrom sends the content of src in chunks.
 func (w *countingResponseWriter) ReadFrom(src io.Reader) (total int64, err error) {
-	left := int64(1<<63 - 1)
+	left := int64(math.MaxInt64)
 	if limited, ok := src.(*io.LimitedReader); ok { // from [http.ServeContent]; two nested ones would hide the file
 		src, left = limited.R, limited.N
 	}
+
 	for total < left {
 		w.deadline.extendTimeout()
 		chunk := min(transferChunk, left-total)
 		n, err := io.Copy(w.ResponseWriter, &io.LimitedReader{R: src, N: chunk})
 		total += n
 		w.written += n
-		if err != nil || n < chunk {
+		if err != nil {
 			return total, err
+		}
+		if n < chunk {
+			break
 		}
 	}
 	return total, nil

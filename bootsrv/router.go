@@ -3,6 +3,7 @@ package bootsrv
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -15,15 +16,16 @@ const (
 	maxSegmentBytes = 255 // per decoded segment; the limit of common file systems
 )
 
-// routeRequest sets the endpoint of r and the names in its path, and returns the handler.
-// routeRequest does not use [http.ServeMux], which decodes the parts of a path, so that
-// "..%2f..%2fetc" would become a name. Errors: NotFound, and a refusal with 405 for a wrong method.
+// routeRequest sets the endpoint of r and the names in its path, and returns the handler. It does
+// not use [http.ServeMux], which decodes the parts of a path, so that "..%2f..%2fetc" would become
+// a name. Errors: NotFound, and a refusal with 405 for a wrong method.
 func routeRequest(r *request) (handler, error) {
 	var segments [maxSegments]string
 	n, ok := splitAndDecodePath(r.URL.EscapedPath(), &segments)
 	if !ok {
 		return nil, errNoRoute
 	}
+
 	h := matchEndpoint(r, segments[:n])
 	if h == nil {
 		return nil, errNoRoute
@@ -33,8 +35,8 @@ func routeRequest(r *request) (handler, error) {
 
 var errNoRoute = lifecycle.NotFound.Errorf("unknown path: see the list of endpoints in docs/guides/boot-server.md")
 
-// splitAndDecodePath splits an escaped path into its segments, and decodes each once.
-// splitAndDecodePath reports false if a segment is not a plain name, or if there are too many.
+// splitAndDecodePath splits an escaped path into its segments, and decodes each once. It reports
+// false if a segment is not a plain name, or if there are too many.
 func splitAndDecodePath(path string, segments *[maxSegments]string) (n int, ok bool) {
 	path, ok = strings.CutPrefix(path, "/")
 	if !ok {
@@ -47,13 +49,15 @@ func splitAndDecodePath(path string, segments *[maxSegments]string) (n int, ok b
 			n = 2
 		}
 	}
+
 	for more := true; more; n++ {
 		var segment string
 		segment, path, more = strings.Cut(path, "/")
 		if n == maxSegments {
 			return 0, false
 		}
-		if segments[n], ok = decodePathSegment(segment); !ok {
+		segments[n], ok = decodePathSegment(segment)
+		if !ok {
 			return 0, false
 		}
 	}
@@ -70,6 +74,7 @@ func decodePathSegment(segment string) (string, bool) {
 		}
 		segment = decoded
 	}
+
 	if segment == "" || segment == "." || segment == ".." || len(segment) > maxSegmentBytes {
 		return "", false
 	}
@@ -78,7 +83,7 @@ func decodePathSegment(segment string) (string, bool) {
 		case c == '/' || c == '\\' || c < ' ' || c == 0x7f:
 			return "", false
 		case c >= utf8.RuneSelf:
-			return segment, utf8.ValidString(segment) && strings.IndexFunc(segment, isForbiddenNameRune) < 0
+			return segment, utf8.ValidString(segment) && !strings.ContainsFunc(segment, isForbiddenNameRune)
 		}
 	}
 	return segment, true
@@ -102,7 +107,7 @@ func matchEndpoint(r *request, path []string) handler {
 	case len(path) == 2 && path[0] == "ztp" && path[1] == "script":
 		r.endpoint = ZTP
 		return (*Server).handleZTP
-	case (len(path) == 2 || len(path) == 3) && path[0] == "boot":
+	case len(path) >= 2 && len(path) <= 3 && path[0] == "boot":
 		r.endpoint, r.name = Boot, strings.Join(path[1:], "/")
 		return (*Server).handleBoot
 	case len(path) > 1 && path[0] == "install":
@@ -113,7 +118,7 @@ func matchEndpoint(r *request, path []string) handler {
 
 func matchInstallEndpoint(r *request, path []string) handler {
 	switch {
-	case len(path) == 2 && path[0] == "head" && (path[1] == "scyld-install" || path[1] == "cw-install"):
+	case len(path) == 2 && path[0] == "head" && isHeadInstallerName(path[1]):
 		r.endpoint, r.name = InstallHead, path[1]
 		return (*Server).handleInstallHead
 	case len(path) == 1 && path[0] == "password":
@@ -131,6 +136,8 @@ func matchInstallEndpoint(r *request, path []string) handler {
 	return nil
 }
 
+func isHeadInstallerName(name string) bool { return name == "scyld-install" || name == "cw-install" }
+
 // parseDownloadRequest parses the path of a download. The query has the type and architecture if
 // the path does not.
 func parseDownloadRequest(r *request, path []string) handler {
@@ -144,6 +151,7 @@ func parseDownloadRequest(r *request, path []string) handler {
 	if r.URL.RawQuery == "" {
 		return (*Server).handleDownload
 	}
+
 	query := r.URL.Query()
 	if r.pkgType == "" {
 		r.pkgType = query.Get("pkg")
@@ -155,16 +163,20 @@ func parseDownloadRequest(r *request, path []string) handler {
 }
 
 func checkHTTPMethodAllowed(r *request) error {
-	allowed, isAllowed := "GET, HEAD", r.Method == http.MethodGet || r.Method == http.MethodHead
-	if r.endpoint == Password {
-		allowed, isAllowed = "POST", r.Method == http.MethodPost
+	methods := []string{http.MethodGet, http.MethodHead}
+	switch r.endpoint {
+	case Password:
+		methods = []string{http.MethodPost}
+	case Boot: // no HEAD, because a GET can have effects
+		methods = []string{http.MethodGet, http.MethodPost}
 	}
-	if r.endpoint == Boot { // no HEAD, because a GET can have effects
-		allowed, isAllowed = "GET, POST", r.Method == http.MethodGet || r.Method == http.MethodPost
-	}
-	if isAllowed {
+	if slices.Contains(methods, r.Method) {
 		return nil
 	}
-	return &httpError{status: http.StatusMethodNotAllowed, header: "Allow", value: allowed,
-		reason: "the method must be one of " + allowed}
+
+	allowed := strings.Join(methods, ", ")
+	return &httpError{
+		status: http.StatusMethodNotAllowed, header: "Allow", value: allowed,
+		reason: "the method must be one of " + allowed,
+	}
 }

@@ -79,22 +79,30 @@ func New(cfg Config) *Server {
 	if len(cfg.Packages) == 0 {
 		cfg.Packages = []string{defaultPackage}
 	}
-	l := cfg.Limits
+
+	limits := cfg.Limits
 	s := &Server{
-		cfg: cfg, err: cfg.Check(), log: cfg.Log, startedAt: time.Now(), baseURL: strings.TrimSuffix(cfg.BaseURL, "/"),
-		conns:  connTracker{limit: ratelimit.NewConcurrencyLimiter(l.Connections, l.connectionsPerClient())},
-		bodies: ratelimit.NewConcurrencyLimiter(l.Concurrent, l.PerClient),
-		files:  ratelimit.NewConcurrencyLimiter(l.Transfers, l.PerClient),
-		cache:  cache.NewLRU[cacheKey, any](l.CacheBytes),
-		// a hung read keeps a thread
-		flights:      cache.SingleFlight[cacheKey, any]{Limit: l.Concurrent + l.Transfers},
+		cfg:       cfg,
+		err:       cfg.Check(),
+		log:       cfg.Log,
+		startedAt: time.Now(),
+		baseURL:   strings.TrimSuffix(cfg.BaseURL, "/"),
+		conns: connTracker{
+			limit: ratelimit.NewConcurrencyLimiter(limits.Connections, limits.connectionsPerClient()),
+		},
+		bodies: ratelimit.NewConcurrencyLimiter(limits.Concurrent, limits.PerClient),
+		files:  ratelimit.NewConcurrencyLimiter(limits.Transfers, limits.PerClient),
+		cache:  cache.NewLRU[cacheKey, any](limits.CacheBytes),
+		// Limited, because each hung read occupies a thread.
+		flights:      cache.SingleFlight[cacheKey, any]{Limit: limits.Concurrent + limits.Transfers},
 		conversions:  packages.NewConversionPool(),
 		validDigests: digestSet{size: maxValidDigests},
 	}
+
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.remote = newRemoteCache(cfg.Sources, l, s.validateRemoteIgnition, s.log)
+	s.remote = newRemoteCache(cfg.Sources, limits, s.validateRemoteIgnition, s.log)
 	s.audit = newAuditor(cfg.Audit, auditQueueSize, s.log)
 	return s
 }
@@ -113,26 +121,33 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if hr.Context().Value(refusedKey{}) != nil {
 		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http closes the connection without a response
 	}
+
 	r := &request{Request: hr}
 	if hr.ContentLength != 0 {
 		s.setBodyDeadline(w, hr)
 	}
-	var f FetchRecord
+	var record FetchRecord
 	if s.cfg.Audit != nil {
-		f.At = time.Now()
+		record.At = time.Now()
 	}
-	if err := s.dispatchRequest(w, r, &f); err != nil {
-		left := isClientGone(hr) // before the response: a client may hang up as soon as it has read the refusal
-		f.Status, f.Note = httpStatusOf(err), sanitizeLine(err.Error())
-		// even if the client has left: without a written response, net/http sends an empty 200
-		f.Bytes = s.writeError(w, r, f.Status, err)
-		if left {
-			f.Status, f.Note = statusClientClosed, "the client left"
+
+	if err := s.dispatchRequest(w, r, &record); err != nil {
+		// Checked before responding, because a client may hang up as soon as it has read the error.
+		clientLeft := isClientGone(hr)
+		record.Status, record.Note = httpStatusOf(err), sanitizeLine(err.Error())
+		// Respond even if the client has left. Otherwise, net/http sends an empty 200.
+		record.Bytes = s.writeError(w, r, record.Status, err)
+		if clientLeft {
+			record.Status, record.Note = statusClientClosed, "the client left"
 		}
 	}
+
 	if s.cfg.Audit != nil {
-		f.Took, f.Endpoint, f.Name, f.Client = time.Since(f.At), r.endpoint, r.name, r.from
-		s.audit.enqueueOrDrop(&f)
+		record.Took = time.Since(record.At)
+		record.Endpoint = r.endpoint
+		record.Name = r.name
+		record.Client = r.from
+		s.audit.enqueueOrDrop(&record)
 	}
 }
 
@@ -153,44 +168,51 @@ const statusClientClosed = 499
 func isClientGone(r *http.Request) bool { return errors.Is(r.Context().Err(), context.Canceled) }
 
 // dispatchRequest writes the response, or returns an error without having written anything.
-func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *FetchRecord) error {
-	handle, wrong := routeRequest(r)
-	var err error
-	if r.from, err = s.resolveAllowedClientAddr(r.Request); err != nil {
+func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, record *FetchRecord) error {
+	handle, routeErr := routeRequest(r)
+	from, err := s.resolveAllowedClientAddr(r.Request)
+	r.from = from // the audit record also names a client that is refused
+	if err != nil {
 		return err
 	}
-	if wrong != nil {
-		return wrong
+	if routeErr != nil {
+		return routeErr
 	}
 	if s.err != nil {
 		return asUnavailableUnlessNotFound(s.err)
 	}
-	place := s.bodies
+
+	limiter := s.bodies
 	if r.endpoint == Download || r.endpoint == IgnitionBin {
-		place = s.files
+		limiter = s.files
 	}
 	owner := s.rateLimitKey(r.Context(), r.from)
-	if !place.TryAcquire(owner) {
+	if !limiter.TryAcquire(owner) {
 		return s.overloadError()
 	}
-	defer func() { place.Release(owner) }()
+	defer func() { limiter.Release(owner) }()
+
 	if err := s.identifyThroughDirector(r); err != nil {
 		return err
 	}
-	p, err := handle(s, r.Context(), r)
+	rep, err := handle(s, r.Context(), r)
 	if err != nil {
 		return err
 	}
-	if p.file != nil && place == s.bodies {
+
+	// A kickstart file or script that is too large for the cache counts as a transfer.
+	if rep.file != nil && limiter == s.bodies {
 		if !s.files.TryAcquire(owner) {
-			_ = p.file.Body.Close()
+			_ = rep.file.Body.Close()
 			return s.overloadError()
 		}
-		place.Release(owner)
-		place = s.files
+		limiter.Release(owner)
+		limiter = s.files
 	}
-	f.Node, f.Note = p.node, p.note
-	f.Status, f.Bytes, f.ETag = s.writeReply(w, r, p)
+
+	record.Node = rep.node
+	record.Note = rep.note
+	record.Status, record.Bytes, record.ETag = s.writeReply(w, r, rep)
 	return nil
 }
 

@@ -61,12 +61,14 @@ func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (s
 	if limit <= 0 {
 		return "", nil, lifecycle.Invalid.Errorf("the limit is %d bytes: must be positive", limit)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	u, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // readResponse does
+	u, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // readLimitedResponseBody does
 	if err != nil {
 		return "", nil, err
 	}
+
 	data, err := readLimitedResponseBody(ctx, resp, limit)
 	return path.Base("/" + u.Path), data, err
 }
@@ -76,25 +78,29 @@ func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (s
 // duration.
 func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit int64) error {
 	_, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // copyLimitedResponseBody does
-	if err == nil {
-		err = copyLimitedResponseBody(ctx, resp, w, limit)
+	if err != nil {
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(err, "")
+	return lifecycle.Wrap(copyLimitedResponseBody(ctx, resp, w, limit), "")
 }
 
-// getFollowingRedirects requests a URL, and follows redirects. getFollowingRedirects returns the
-// original URL.
+// getFollowingRedirects requests a URL, and follows redirects. It returns the original URL.
 func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*url.URL, *http.Response, error) {
-	asked, err := s.parseAllowedURL(rawURL)
+	requested, err := s.parseAllowedURL(rawURL)
 	if err != nil {
 		return nil, nil, err
 	}
-	u := asked
+
+	u := requested
 	for range maxRedirects + 1 {
 		resp, err := s.sendGetRequest(ctx, u)
-		if err != nil || !isRedirect(resp.StatusCode) {
-			return asked, resp, err
+		if err != nil {
+			return nil, nil, err
 		}
+		if !isRedirect(resp.StatusCode) {
+			return requested, resp, nil
+		}
+
 		_ = resp.Body.Close()
 		if u, err = s.resolveRedirect(u, resp.Header.Get("Location")); err != nil {
 			return nil, nil, err
@@ -113,6 +119,7 @@ func (s *URLSource) parseAllowedURL(rawURL string) (*url.URL, error) {
 	if len(rawURL) > maxURL {
 		return bad("is too long")
 	}
+
 	u, err := url.Parse(rawURL)
 	switch {
 	case err != nil || u.Opaque != "" || u.Host == "":
@@ -124,6 +131,7 @@ func (s *URLSource) parseAllowedURL(rawURL string) (*url.URL, error) {
 	case u.Scheme != "https" && u.Scheme != "http":
 		return bad("is not https://")
 	}
+
 	if err := s.cfg.Egress.checkHostInAllowlist(u.Hostname()); err != nil {
 		return nil, err
 	}
@@ -137,12 +145,14 @@ func (s *URLSource) sendGetRequest(ctx context.Context, u *url.URL) (*http.Respo
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the URL is not valid in an HTTP request")
 	}
+
 	if u.User != nil {
 		password, _ := u.User.Password()
 		req.SetBasicAuth(u.User.Username(), password)
 	}
 	req.Header.Set("Accept-Encoding", "identity")
 	req.Header.Set("User-Agent", "ncnkit-lifecycle")
+
 	resp, err := s.transport.RoundTrip(req)
 	if err != nil {
 		return nil, classifyNetworkError(ctx, err)
@@ -168,17 +178,22 @@ func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, e
 	if len(location) > maxURL {
 		return refused("to a URL that is too long")
 	}
+
 	to, err := from.Parse(location)
 	if err != nil || location == "" || to.Host == "" {
 		return refused("to an invalid URL")
 	}
-	if to.Scheme != "https" && (to.Scheme != "http" || from.Scheme != "http") {
+	staysOnHTTP := from.Scheme == "http" && to.Scheme == "http"
+	if to.Scheme != "https" && !staysOnHTTP {
 		return refused("away from https")
 	}
+
 	if err := s.cfg.Egress.checkHostInAllowlist(to.Hostname()); err != nil {
 		return nil, lifecycle.Denied.Errorf("%s redirects elsewhere: %w", from.Host, err)
 	}
-	to.User, to.Fragment, to.RawFragment = nil, "", ""
+
+	to.Fragment, to.RawFragment = "", ""
+	to.User = nil
 	if to.Scheme == from.Scheme && strings.EqualFold(to.Host, from.Host) {
 		to.User = from.User
 	}
@@ -191,10 +206,12 @@ func readLimitedResponseBody(ctx context.Context, resp *http.Response, limit int
 	if err := checkHTTPStatusOK(resp); err != nil {
 		return nil, err
 	}
+
 	body, err := decompressResponse(resp, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	data, err := io.ReadAll(io.LimitReader(body, limit+1))
 	if err := checkBodyComplete(ctx, resp, int64(len(data)), limit, err); err != nil {
 		return nil, err
@@ -208,24 +225,26 @@ func copyLimitedResponseBody(ctx context.Context, resp *http.Response, w io.Writ
 	if err := checkHTTPStatusOK(resp); err != nil {
 		return err
 	}
+
 	n, err := io.Copy(w, io.LimitReader(resp.Body, limit+1))
 	return checkBodyComplete(ctx, resp, n, limit, err)
 }
 
 // checkHTTPStatusOK returns an error for statuses other than 200.
 func checkHTTPStatusOK(resp *http.Response) error {
-	responded := func(kind lifecycle.Kind, advice string) error {
+	statusError := func(kind lifecycle.Kind, advice string) error {
 		return kind.Errorf("%s returned %d: %s", resp.Request.URL.Host, resp.StatusCode, advice)
 	}
+
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return nil
 	case http.StatusNotFound, http.StatusGone:
-		return responded(lifecycle.NotFound, "check the path in the URL")
+		return statusError(lifecycle.NotFound, "check the path in the URL")
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return responded(lifecycle.Denied, "check the credentials in the URL")
+		return statusError(lifecycle.Denied, "check the credentials in the URL")
 	}
-	return responded(lifecycle.Unavailable, "check the server")
+	return statusError(lifecycle.Unavailable, "check the server")
 }
 
 // checkBodyComplete returns an error unless n bytes, read with the error err, are the complete

@@ -13,6 +13,7 @@ func (s *Server) handleZTP(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil || s.cfg.Nodes == nil {
 		return nil, notConfiguredError("ZTP scripts")
 	}
+
 	node, nodeErr := s.identifyNode(ctx, r)
 	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
 	if err != nil {
@@ -21,16 +22,17 @@ func (s *Server) handleZTP(ctx context.Context, r *request) (*reply, error) {
 	if nodeErr != nil {
 		return nil, nodeErr
 	}
+
 	name, err := ztpScriptName(node)
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.buildFileOrTemplateReply(ctx, r, name, node, nil)
+	rep, err := s.buildFileOrTemplateReply(ctx, r, name, node, nil)
 	if err != nil {
 		return nil, err
 	}
-	p.note = note
-	return p, nil
+	rep.note = note
+	return rep, nil
 }
 
 // ztpScriptName returns the name of the node's ZTP script, or NotFound.
