@@ -23,7 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// auditLog remembers fetches.
+// auditLog collects audit records.
 type auditLog struct {
 	mu      sync.Mutex
 	fetches []bootsrv.FetchRecord
@@ -43,29 +43,31 @@ func (l *auditLog) recordedFetches() []bootsrv.FetchRecord {
 
 func TestAudit(t *testing.T) {
 	others := goleak.IgnoreCurrent()
-	var heard auditLog
-	c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.recordFetch })
-	etag := c.get("10.0.0.1", "/ignition/u1").Header().Get("Etag")
-	c.get("10.0.0.1", "/ignition/u1", "If-None-Match", etag)
-	c.get("10.0.0.1", "/ignition/bin", "Range", "bytes=0-2")
-	c.get("10.9.9.9", "/kickstart/raw.ks")
-	c.get("10.9.9.9", "/elsewhere")
-	require.NoError(t, c.Close(context.Background()))
+	var audit auditLog
+	srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = audit.recordFetch })
+
+	etag := srv.get("10.0.0.1", "/ignition/u1").Header().Get("Etag")
+	srv.get("10.0.0.1", "/ignition/u1", "If-None-Match", etag)
+	srv.get("10.0.0.1", "/ignition/bin", "Range", "bytes=0-2")
+	srv.get("10.9.9.9", "/kickstart/raw.ks")
+	srv.get("10.9.9.9", "/elsewhere")
+	require.NoError(t, srv.Close(context.Background()))
+
 	goleak.VerifyNone(t, others)
-	a, u := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.9.9.9")
+	n1, unknown := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.9.9.9")
 	raw := sha256.Sum256([]byte("raw text"))
 	want := []bootsrv.FetchRecord{
-		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 200, ETag: etag, Bytes: 9},
-		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 304, ETag: etag},
-		{Endpoint: bootsrv.IgnitionBin, Client: a, Node: "n1", Status: 206, ETag: `"v1"`, Bytes: 3},
+		{Endpoint: bootsrv.Ignition, Name: "u1", Client: n1, Node: "n1", Status: 200, ETag: etag, Bytes: 9},
+		{Endpoint: bootsrv.Ignition, Name: "u1", Client: n1, Node: "n1", Status: 304, ETag: etag},
+		{Endpoint: bootsrv.IgnitionBin, Client: n1, Node: "n1", Status: 206, ETag: `"v1"`, Bytes: 3},
 		{
-			Endpoint: bootsrv.Kickstart, Name: "raw.ks", Client: u, Status: 200,
+			Endpoint: bootsrv.Kickstart, Name: "raw.ks", Client: unknown, Status: 200,
 			ETag: `"` + hex.EncodeToString(raw[:]) + `"`, Bytes: 8,
 		},
-		{Client: u, Status: 404},
+		{Client: unknown, Status: 404},
 	}
 	ignore := cmpopts.IgnoreFields(bootsrv.FetchRecord{}, "At", "Took", "Note")
-	got := heard.recordedFetches()
+	got := audit.recordedFetches()
 	got[4].Bytes = 0
 	require.Empty(t, cmp.Diff(want, got, ignore, cmpopts.EquateComparable(netip.Addr{})))
 	require.NotEmpty(t, got[4].Note)
@@ -75,33 +77,36 @@ func TestAudit(t *testing.T) {
 func TestAuditNeverSlowsABoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hold := make(chan struct{})
-		var heard atomic.Int64
-		c := newCoreServer(t, func(cfg *bootsrv.Config) {
+		var audit atomic.Int64
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Audit = func(bootsrv.FetchRecord) {
 				<-hold
-				if heard.Add(1) == 2 {
+				if audit.Add(1) == 2 {
 					panic(errors.New("the audit broke"))
 				}
 			}
 		})
-		require.Zero(t, c.LostAuditRecords())
-		c.get("10.0.0.1", "/kickstart/raw.ks")
+		require.Zero(t, srv.LostAuditRecords())
+
+		srv.get("10.0.0.1", "/kickstart/raw.ks")
 		time.Sleep(time.Second)
-		synctest.Wait() // the first one is with the audit
+		synctest.Wait() // the audit function is now blocked on the first record
 		for range bootsrv.AuditQueueSize + 6 {
-			require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
+			require.Equal(t, 200, srv.get("10.0.0.1", "/kickstart/raw.ks").Code)
 		}
-		require.EqualValues(t, 6, c.LostAuditRecords())
+		require.EqualValues(t, 6, srv.LostAuditRecords())
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		require.ErrorIs(t, c.Close(ctx), lifecycle.Timeout)
+		require.ErrorIs(t, srv.Close(ctx), lifecycle.Timeout)
+
 		close(hold)
-		require.NoError(t, c.Close(t.Context()))
-		require.EqualValues(t, bootsrv.AuditQueueSize+1, heard.Load())
-		require.EqualValues(t, 7, c.LostAuditRecords(), "with the one that broke it")
-		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
-		require.EqualValues(t, 8, c.LostAuditRecords(), "what comes after Close is counted")
+		require.NoError(t, srv.Close(t.Context()))
+		require.EqualValues(t, bootsrv.AuditQueueSize+1, audit.Load())
+		require.EqualValues(t, 7, srv.LostAuditRecords(), "the record that caused the panic is lost too")
+
+		require.Equal(t, 200, srv.get("10.0.0.1", "/kickstart/raw.ks").Code)
+		require.EqualValues(t, 8, srv.LostAuditRecords(), "a fetch after Close is counted as lost")
 	})
 }
 
@@ -125,9 +130,11 @@ func TestAuditRecordsRefusalAfterHangup(t *testing.T) {
 	s := bootsrv.New(bootsrv.Config{
 		Content: bootsrv.NewDir(t.TempDir()), Audit: func(f bootsrv.FetchRecord) { seen = append(seen, f) },
 	})
+
 	s.ServeHTTP(disconnectingWriter{httptest.NewRecorder(), cancel},
 		httptest.NewRequestWithContext(ctx, http.MethodGet, "/nothing", nil))
 	require.NoError(t, s.Close(t.Context()))
+
 	require.Len(t, seen, 1)
 	require.Equal(t, http.StatusNotFound, seen[0].Status)
 }

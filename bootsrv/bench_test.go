@@ -29,32 +29,34 @@ import (
 func BenchmarkIgnition(b *testing.B) {
 	for _, nodes := range []int{1_000, 100_000} {
 		server, uids := newBenchServer(b, nodes)
-		same := newBaselineHandler(b, server, uids[:1_000])
+		baseline := newBaselineHandler(b, server, uids[:1_000])
 		b.Run(fmt.Sprintf("known=%d/asking=1000", nodes), func(b *testing.B) {
-			benchmarkAgainstBaseline(b, same, server, uids[:1_000])
+			benchmarkAgainstBaseline(b, baseline, server, uids[:1_000])
 		})
 		if nodes > 1_000 {
 			b.Run(fmt.Sprintf("known=%d/asking=all", nodes), func(b *testing.B) {
-				benchmarkAgainstBaseline(b, same, server, uids)
+				benchmarkAgainstBaseline(b, baseline, server, uids)
 			})
 		}
 	}
 }
 
 // benchmarkAgainstBaseline lets both handlers serve b.N requests each, in turns.
-func benchmarkAgainstBaseline(b *testing.B, same, server http.Handler, uids []string) {
-	base, ours := newLoadGenerator(b, same, uids), newLoadGenerator(b, server, uids)
-	ours.sendRequests(b, 2_000) // warm
+func benchmarkAgainstBaseline(b *testing.B, baseline, server http.Handler, uids []string) {
+	base, ours := newLoadGenerator(b, baseline, uids), newLoadGenerator(b, server, uids)
+	ours.sendRequests(b, 2_000) // warm up
+
 	var ratios []float64
 	var sum time.Duration
 	b.ResetTimer()
 	for left := b.N; left > 0; left -= perTurn {
 		n := min(left, perTurn)
-		slow := base.sendRequests(b, n)
-		fast := ours.sendRequests(b, n)
-		sum += fast
-		ratios = append(ratios, float64(slow)/float64(fast))
+		baselineTime := base.sendRequests(b, n)
+		serverTime := ours.sendRequests(b, n)
+		sum += serverTime
+		ratios = append(ratios, float64(baselineTime)/float64(serverTime))
 	}
+
 	slices.Sort(ratios)
 	b.ReportMetric(ratios[len(ratios)/2], "ratio")
 	b.ReportMetric(float64(sum.Nanoseconds())/float64(b.N), "ns/request")
@@ -62,11 +64,12 @@ func benchmarkAgainstBaseline(b *testing.B, same, server http.Handler, uids []st
 
 const perTurn = 2_000
 
-// BenchmarkHandler is the same without a network.
+// BenchmarkHandler measures the handler of BenchmarkIgnition without a network.
 func BenchmarkHandler(b *testing.B) {
 	server, names := newBenchServer(b, 1_000)
 	r := httptest.NewRequest(http.MethodGet, "http://head/ignition/"+names[7], nil)
 	r.RemoteAddr = "10.0.0.7:4711"
+
 	b.ReportAllocs()
 	for b.Loop() {
 		server.ServeHTTP(&discardWriter{h: http.Header{}}, r)
@@ -89,6 +92,7 @@ func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	text := strings.Repeat("# a line of a config that takes some room, for whoever reads it\n", 120) +
 		"{{.name}} {{.uid}} {{json .attr._ignition}} {{.name}} {{yaml .name}} {{.uid}} {{arg .name}}\n"
 	content := newMemFiles(map[string]string{"kickstarts/node.ign.tmpl": text})
+
 	nodes := make([]bootsrv.Node, n)
 	names := make([]string, n)
 	for i := range nodes {
@@ -99,10 +103,12 @@ func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	}
 	index, err := bootsrv.NewIndex(nodes)
 	require.NoError(b, err)
+
 	s := bootsrv.New(bootsrv.Config{Content: content, Nodes: index, Ignition: &stubCompiler{},
 		Limits: bootsrv.Limits{PerClient: 1 << 20},
 		Audit:  func(bootsrv.FetchRecord) {}})
 	b.Cleanup(func() { _ = s.Close(context.Background()) })
+
 	for _, uid := range names { // fills the cache
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://head/ignition/"+uid, nil))
@@ -120,8 +126,10 @@ func newBaselineHandler(b *testing.B, s http.Handler, uids []string) http.Handle
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://head/ignition/"+uid, nil))
 		require.Equal(b, 200, w.Code)
-		bodies["/ignition/"+uid], header = bytes.Clone(w.Body.Bytes()), w.Header()
+		bodies["/ignition/"+uid] = bytes.Clone(w.Body.Bytes())
+		header = w.Header()
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for k := range header {
 			w.Header().Set(k, header.Get(k))
@@ -134,12 +142,12 @@ func newBaselineHandler(b *testing.B, s http.Handler, uids []string) http.Handle
 	})
 }
 
-// loadGenerator asks one server for one path after the other, on one connection per CPU.
+// loadGenerator requests the paths in turn, on one connection per CPU.
 type loadGenerator struct {
-	asks  [][]byte
-	conns []net.Conn
-	ins   []*bufio.Reader
-	next  atomic.Int64
+	requests [][]byte
+	conns    []net.Conn
+	readers  []*bufio.Reader
+	next     atomic.Int64
 }
 
 func newLoadGenerator(b *testing.B, h http.Handler, uids []string) *loadGenerator {
@@ -148,47 +156,52 @@ func newLoadGenerator(b *testing.B, h http.Handler, uids []string) *loadGenerato
 	web := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
 	go func() { _ = web.Serve(l) }()
 	b.Cleanup(func() { _ = web.Close() })
-	m := &loadGenerator{asks: make([][]byte, len(uids))}
+
+	g := &loadGenerator{requests: make([][]byte, len(uids))}
 	for i, uid := range uids {
-		m.asks[i] = []byte("GET /ignition/" + uid +
+		g.requests[i] = []byte("GET /ignition/" + uid +
 			" HTTP/1.1\r\nHost: head\r\nUser-Agent: Ignition/2.24\r\nAccept: */*\r\n\r\n")
 	}
+
 	for range runtime.GOMAXPROCS(0) {
 		conn, err := net.Dial("tcp", l.Addr().String())
 		require.NoError(b, err)
 		b.Cleanup(func() { _ = conn.Close() })
-		m.conns, m.ins = append(m.conns, conn), append(m.ins, bufio.NewReaderSize(conn, 16<<10))
+		g.conns = append(g.conns, conn)
+		g.readers = append(g.readers, bufio.NewReaderSize(conn, 16<<10))
 	}
-	return m
+	return g
 }
 
 // sendRequests sends n requests and returns how long that took.
 func (g *loadGenerator) sendRequests(b *testing.B, n int) time.Duration {
 	began := time.Now()
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	stop := g.next.Load() + int64(n)
 	for i, conn := range g.conns {
-		all.Go(func() {
+		wg.Go(func() {
 			for {
 				at := g.next.Add(1)
 				if at > stop {
 					return
 				}
-				if err := sendRawRequest(conn, g.ins[i], g.asks[at%int64(len(g.asks))]); err != nil {
+				if err := sendRawRequest(conn, g.readers[i], g.requests[at%int64(len(g.requests))]); err != nil {
 					b.Error(err)
 					return
 				}
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return time.Since(began)
 }
 
+// sendRawRequest sends a request, and discards the response with as little parsing as possible.
 func sendRawRequest(conn net.Conn, in *bufio.Reader, request []byte) error {
 	if _, err := conn.Write(request); err != nil {
 		return err
 	}
+
 	length := -1
 	for first := true; ; first = false {
 		line, err := in.ReadSlice('\n')

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// echoDirector repeats each request, and lets only 10.0.0.1 fetch.
+// echoDirector echoes each request, and allows only 10.0.0.1 to use the other endpoints.
 type echoDirector struct{}
 
 func (echoDirector) Respond(_ context.Context, r bootsrv.BootRequest) ([]byte, string, error) {
@@ -41,7 +41,8 @@ func TestDirectorAnswersBehindProxiesAndAllow(t *testing.T) {
 		c.Proxies = []netip.Prefix{netip.MustParsePrefix("10.9.0.1/32")}
 		c.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}
 	})
-	s.requireResponse(s.get("10.9.0.1", "/boot/a/b", "X-Forwarded-For", "10.0.0.2"), http.StatusOK, "GET a/b 10.0.0.2")
+
+	requireResponse(t, s.get("10.9.0.1", "/boot/a/b", "X-Forwarded-For", "10.0.0.2"), http.StatusOK, "GET a/b 10.0.0.2")
 	require.Equal(t, http.StatusForbidden, s.get("10.8.0.1", "/boot/ipxe", "X-Forwarded-For", "10.0.0.2").Code)
 	require.Equal(t, http.StatusMethodNotAllowed, s.sendRequest("HEAD", "10.0.0.1", "/boot/ipxe").Code)
 	require.Equal(t, http.StatusServiceUnavailable, s.get("10.0.0.1", "/boot/wait").Code)
@@ -50,13 +51,17 @@ func TestDirectorAnswersBehindProxiesAndAllow(t *testing.T) {
 
 func TestDirectorGuardsAllOtherEndpoints(t *testing.T) {
 	s := newCoreServer(t, func(c *bootsrv.Config) { c.Director = echoDirector{} })
-	for _, path := range []string{
+	paths := []string{
 		"/kickstart/raw.ks", "/api/v1/kickstart/large.ks", "/ztp/script", "/ignition/u1", "/ignition/u2",
 		"/ignition/bin", "/install/client/installer", "/install/client/download/a.rpm",
-	} {
-		require.Equal(t, http.StatusForbidden, s.get("10.0.0.2", path).Code, path)
 	}
-	s.requireResponse(s.get("10.0.0.1", "/kickstart/node.ign"), http.StatusOK, "n1 is ordered")
+	for _, path := range paths {
+		t.Run(path, func(t *testing.T) {
+			require.Equal(t, http.StatusForbidden, s.get("10.0.0.2", path).Code)
+		})
+	}
+
+	requireResponse(t, s.get("10.0.0.1", "/kickstart/node.ign"), http.StatusOK, "n1 is ordered")
 	require.Contains(t, s.get("10.0.0.1", "/ignition/u1").Body.String(), "n1 is ordered")
 	require.Equal(t, http.StatusForbidden, s.get("10.0.0.1", "/ignition/u2").Code)
 }
@@ -64,18 +69,26 @@ func TestDirectorGuardsAllOtherEndpoints(t *testing.T) {
 func TestRenderReturnsWhatTheNodeGets(t *testing.T) {
 	cfg := bootsrv.Config{Content: coreFiles(), BaseURL: "https://head", Director: echoDirector{}}
 	node := &bootsrv.Node{Name: "n7", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.7")}}
+
 	f, err := bootsrv.Render(t.Context(), cfg, node, "host.ks")
+
 	require.NoError(t, err)
 	text, err := io.ReadAll(f.Body)
 	require.NoError(t, err)
 	require.Equal(t, "host n7 of https://head at 10.0.0.7", string(text))
 
-	for name, want := range map[string]lifecycle.Kind{
-		"large.ks": "", "broken.ks": lifecycle.Precondition, "absent": lifecycle.NotFound,
-		"host.ks.tmpl": lifecycle.NotFound, "../ignition/x86_64/ignition": lifecycle.NotFound,
-	} {
-		_, err := bootsrv.Render(t.Context(), cfg, node, name)
-		require.Equal(t, want, lifecycle.KindOf(err), name)
+	tests := map[string]lifecycle.Kind{
+		"large.ks":                    "",
+		"broken.ks":                   lifecycle.Precondition,
+		"absent":                      lifecycle.NotFound,
+		"host.ks.tmpl":                lifecycle.NotFound,
+		"../ignition/x86_64/ignition": lifecycle.NotFound,
+	}
+	for name, want := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := bootsrv.Render(t.Context(), cfg, node, name)
+			require.Equal(t, want, lifecycle.KindOf(err))
+		})
 	}
 }
 
@@ -87,12 +100,14 @@ func TestStalledRequestsOfFewerThan128AddressesKeepNoNodeFromBooting(t *testing.
 		var stalled sync.WaitGroup
 		defer stalled.Wait()
 		defer sender.Close()
+
 		for i := range 127 * 64 {
 			r := httptest.NewRequest(http.MethodPost, "/boot/ask", body)
 			r.RemoteAddr = fmt.Sprintf("10.1.0.%d:1", i/64)
 			stalled.Go(func() { s.ServeHTTP(httptest.NewRecorder(), r) })
 		}
 		synctest.Wait()
+
 		require.Equal(t, http.StatusServiceUnavailable, s.get("10.1.0.0", "/boot/ipxe").Code)
 		require.Equal(t, http.StatusOK, s.get("10.0.0.1", "/boot/ipxe").Code)
 	})

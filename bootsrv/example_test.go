@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 )
 
-// A template in a directory is rendered for the node that asks.
+// A template in a directory is rendered for the requesting node.
 func ExampleNewDir() {
 	dir, err := os.MkdirTemp("", "boot")
 	if err != nil {
@@ -41,7 +41,7 @@ func ExampleNewDir() {
 		Audit:   func(f bootsrv.FetchRecord) { fmt.Println(f.Node, "fetched", f.Endpoint, f.Name, f.Status) },
 	})
 
-	w := httptest.NewRecorder() // asks from 192.0.2.1
+	w := httptest.NewRecorder() // httptest sends requests from 192.0.2.1
 	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/compute.ks", nil))
 	_ = s.Close(context.Background()) // waits for the audit
 	fmt.Print(w.Body)
@@ -69,10 +69,12 @@ func ExampleLint() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	found, err := bootsrv.Lint(context.Background(), bootsrv.Config{Content: content, Nodes: nodes})
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	for _, f := range found {
 		fmt.Println(f)
 	}
@@ -80,7 +82,7 @@ func ExampleLint() {
 	// warning: kickstarts/leaf.sh: does not end with exit 0: its last command decides whether a switch runs it again
 }
 
-// Explain tells what a node would get.
+// Explain lists the responses that a node would get.
 func ExampleExplain() {
 	content := bootsrv.NewFS(fstest.MapFS{ // or bootsrv.NewDir
 		"kickstarts/leaf.sh": {Data: []byte("#!/bin/bash\n# CUMULUS-AUTOPROVISIONING\nexit 0\n")},
@@ -92,10 +94,12 @@ func ExampleExplain() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	e, err := bootsrv.Explain(context.Background(), bootsrv.Config{Content: content, Nodes: nodes}, "leaf1")
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	for _, s := range e.Served[:2] {
 		fmt.Println(s.Path, s.Status, s.Source)
 	}
@@ -112,8 +116,10 @@ func ExampleNewIndex() {
 		fmt.Println(err)
 		return
 	}
+
 	n, err := nodes.Find(context.Background(), bootsrv.ByMAC, "3cec.ef00.0001")
 	fmt.Println(n.Name, err)
+
 	_, err = nodes.Find(context.Background(), bootsrv.ByAddr, "10.1.0.9")
 	fmt.Println(errors.Is(err, lifecycle.NotFound))
 	// Output:
@@ -138,8 +144,9 @@ func ExampleResolveGroups() {
 func ExampleNewURLSource() {
 	source := bootsrv.NewURLSource(bootsrv.URLConfig{Egress: bootsrv.Egress{
 		Hosts:   []string{"configs.example.com", ".mirror.example.com"},
-		Private: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, // the mirror's
+		Private: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, // the mirror's network
 	}})
+
 	for _, url := range []string{"https://169.254.169.254/latest/meta-data", "https://2852039166/latest/meta-data"} {
 		_, _, err := source.Fetch(context.Background(), url, 1<<20)
 		fmt.Println(errors.Is(err, lifecycle.Denied), errors.Is(err, lifecycle.Invalid))
@@ -169,6 +176,7 @@ func ExampleServer_Serve() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		log.Fatal(err)
@@ -184,6 +192,7 @@ func ExampleServer_Serve() {
 	}
 	defer reply.Body.Close()
 	_, _ = io.Copy(os.Stdout, reply.Body)
+
 	stop()
 	fmt.Println("serve:", <-served)
 	// Output:
@@ -203,6 +212,7 @@ func ExampleServer_ztp() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	server := bootsrv.New(bootsrv.Config{Content: content, Nodes: nodes})
 	defer server.Close(context.Background())
 
@@ -227,6 +237,7 @@ func ExampleServer_ignition() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	server := bootsrv.New(bootsrv.Config{Content: content, Nodes: nodes, Ignition: ignconf.New(ignconf.Config{})})
 	defer server.Close(context.Background())
 

@@ -29,27 +29,20 @@ func RouteRequest(hr *http.Request) RouteResult {
 	return got
 }
 
-// SanitizeLine, FormatErrorBody and FileETag expose the helpers for refusals and ETags.
-func SanitizeLine(s string) string { return sanitizeLine(s) }
-
-func FormatErrorBody(e Endpoint, s string) (string, string) { return formatErrorBody(e, s) }
-
-func FileETag(version string) string { return fileETag(version) }
-
 // DigestSet exposes digestSet.
-type DigestSet struct{ k *digestSet }
+type DigestSet struct{ set *digestSet }
 
 // NewDigestSet returns a set with room for size digests in each half.
 func NewDigestSet(size int) DigestSet { return DigestSet{&digestSet{size: size}} }
 
 // Add adds a digest.
-func (s DigestSet) Add(d [32]byte) { s.k.add(d) }
+func (s DigestSet) Add(d [32]byte) { s.set.add(d) }
 
 // Has reports whether the set contains a digest.
-func (s DigestSet) Has(d [32]byte) bool { return s.k.contains(d) }
+func (s DigestSet) Has(d [32]byte) bool { return s.set.contains(d) }
 
 // Len returns the number of digests.
-func (s DigestSet) Len() int { return len(s.k.recent) + len(s.k.old) }
+func (s DigestSet) Len() int { return len(s.set.recent) + len(s.set.old) }
 
 // BreakDisk makes further writes to w, the writer of [Dir.Store], fail with a disk error.
 func BreakDisk(w io.Writer) error {
@@ -62,18 +55,21 @@ func BreakDisk(w io.Writer) error {
 
 // Internals that the tests of the endpoints need.
 var (
+	SanitizeLine      = sanitizeLine
+	FormatErrorBody   = formatErrorBody
+	FileETag          = fileETag
 	RedactRepoConfig  = redactRepoConfig
 	LintZTP           = lintZTP
 	ParsePassword     = parsePasswordJSON
 	RememberedGuesses = func(s *Server) int { return s.guesses.TrackedClientCount() }
 )
 
-// IdentifyNode returns the node that a request comes from.
-func IdentifyNode(ctx context.Context, nodes Nodes, trustHeaders bool, from netip.Addr, h http.Header) (*Node, error) {
-	return nodeIdentifier{nodes: nodes, trustHeaders: trustHeaders}.identifyNode(ctx, from, h)
+// IdentifyNode returns the node that a request comes from, by cfg.Nodes and cfg.TrustHeaders.
+func IdentifyNode(ctx context.Context, cfg Config, from netip.Addr, h http.Header) (*Node, error) {
+	return nodeIdentifier{nodes: cfg.Nodes, trustHeaders: cfg.TrustHeaders}.identifyNode(ctx, from, h)
 }
 
-// NewRemoteGetter returns the get method of a new cache of remote configs, with the file's name and
+// NewRemoteGetter returns getOrFetch of a new cache of remote configs, with the file's name and
 // data as separate results.
 func NewRemoteGetter(
 	sources map[string]Source, l Limits,

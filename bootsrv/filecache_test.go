@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,54 +22,59 @@ import (
 
 func TestConcurrentRequestsShareOneRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
-		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
-		var all sync.WaitGroup
-		ask := func(ctx context.Context, status int) {
-			all.Go(func() {
+		content := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = content })
+		var wg sync.WaitGroup
+		startRequest := func(ctx context.Context, status int) {
+			wg.Go(func() {
 				w := httptest.NewRecorder()
-				c.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/raw.ks", nil).WithContext(ctx))
+				srv.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/raw.ks", nil).WithContext(ctx))
 				require.Equal(t, status, w.Code, "never an empty response with status 200")
 				require.NotEmpty(t, w.Body.String())
 			})
 			synctest.Wait()
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
-		ask(ctx, 503) // starts the read, which continues for the others
-		ask(ctx, 503)
+		startRequest(ctx, 503) // starts the read, which continues for the others
+		startRequest(ctx, 503)
 		for range 20 {
-			ask(t.Context(), 200)
+			startRequest(t.Context(), 200)
 		}
+
 		cancel()
 		synctest.Wait()
-		close(held.gate)
-		all.Wait()
-		require.EqualValues(t, 1, held.in.Load())
+		close(content.gate)
+		wg.Wait()
+
+		require.EqualValues(t, 1, content.calls.Load())
 	})
 }
 
 func TestFilesAreComparedEachSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, nil)
+		srv := newCoreServer(t, nil)
 		for range 10 {
-			c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+			requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		}
-		require.EqualValues(t, 1, c.files.opens.Load())
-		c.files.setFile("kickstarts/raw.ks", "new text")
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		time.Sleep(time.Second)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
-		require.EqualValues(t, 2, c.files.opens.Load())
+		require.EqualValues(t, 1, srv.files.opens.Load())
 
-		c.files.setFile("kickstarts/raw.ks.tmpl", "made text")
-		c.files.setFile("kickstarts/raw.ks.tmpl", "made text") // has the version that the raw one has
-		c.files.removeFile("kickstarts/raw.ks")
+		srv.files.setFile("kickstarts/raw.ks", "new text")
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Second)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "made text")
-		c.files.removeFile("kickstarts/raw.ks.tmpl")
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
+		require.EqualValues(t, 2, srv.files.opens.Load())
+
+		srv.files.setFile("kickstarts/raw.ks.tmpl", "made text")
+		srv.files.setFile("kickstarts/raw.ks.tmpl", "made text") // now it has the same version as the raw file
+		srv.files.removeFile("kickstarts/raw.ks")
+		time.Sleep(time.Second)
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "made text")
+
+		srv.files.removeFile("kickstarts/raw.ks.tmpl")
 		time.Sleep(time.Second)
 		for range 2 {
-			require.Equal(t, 404, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
+			require.Equal(t, 404, srv.get("10.0.0.1", "/kickstart/raw.ks").Code)
 		}
 	})
 }
@@ -76,46 +82,53 @@ func TestFilesAreComparedEachSecond(t *testing.T) {
 // A file that is being copied over a served one is not served until it is complete.
 func TestFilesThatAreBeingWrittenAreNotServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, nil)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		srv := newCoreServer(t, nil)
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Hour)
+
 		for _, part := range []string{"", "clearpart", "clearpart --drives=sda"} {
-			c.files.setFile("kickstarts/raw.ks", part)
+			srv.files.setFile("kickstarts/raw.ks", part)
 			for range 3 {
 				time.Sleep(300 * time.Millisecond)
-				c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+				requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 			}
 		}
+
 		time.Sleep(time.Hour)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "clearpart --drives=sda")
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "clearpart --drives=sda")
 	})
 }
 
 // A new file is served only after a second without changes, because it may be incomplete.
 func TestFilesThatAreBeingCopiedAreNotServed(t *testing.T) {
-	for name, path := range map[string]string{
-		"kickstarts/new.ks": "/kickstart/new.ks", "clientpkgs/rpm/new.rpm": "/install/client/download/rpm/new.rpm",
+	tests := map[string]string{
+		"kickstarts/new.ks":         "/kickstart/new.ks",
+		"clientpkgs/rpm/new.rpm":    "/install/client/download/rpm/new.rpm",
 		"ignition/aarch64/ignition": "/ignition/bin?arch=aarch64",
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			c := newCoreServer(t, nil)
-			c.files.setFile(name, "")
-			var copying sync.WaitGroup
-			defer copying.Wait()
-			copying.Go(func() {
-				for size := range 30 {
-					time.Sleep(100 * time.Millisecond)
-					c.files.setFile(name, strings.Repeat("x", size+1))
+	}
+	for name, path := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				srv := newCoreServer(t, nil)
+				srv.files.setFile(name, "")
+				var copying sync.WaitGroup
+				defer copying.Wait()
+				copying.Go(func() {
+					for size := range 30 {
+						time.Sleep(100 * time.Millisecond)
+						srv.files.setFile(name, strings.Repeat("x", size+1))
+					}
+				})
+
+				w := srv.get("10.0.0.1", path)
+				for w.Code == 503 {
+					time.Sleep(150 * time.Millisecond)
+					w = srv.get("10.0.0.1", path)
 				}
+
+				require.Equal(t, 200, w.Code)
+				require.Equal(t, 30, w.Body.Len(), "an incomplete file was served")
 			})
-			for whole := false; !whole; time.Sleep(150 * time.Millisecond) {
-				w := c.get("10.0.0.1", path)
-				if whole = w.Code == 200; whole {
-					require.Equal(t, 30, w.Body.Len(), "%s was served half", name)
-				} else {
-					require.Equal(t, 503, w.Code, path)
-				}
-			}
 		})
 	}
 }
@@ -123,30 +136,34 @@ func TestFilesThatAreBeingCopiedAreNotServed(t *testing.T) {
 // Git removes a file before it writes the new one.
 func TestFilesStayAvailableDuringReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, nil)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		srv := newCoreServer(t, nil)
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Hour)
-		c.files.removeFile("kickstarts/raw.ks")
+
+		srv.files.removeFile("kickstarts/raw.ks")
 		time.AfterFunc(time.Millisecond, func() {
-			c.files.setFile("kickstarts/raw.ks", "")
-			c.files.setFile("kickstarts/raw.ks", "new text") // has a version of its own
+			srv.files.setFile("kickstarts/raw.ks", "")
+			srv.files.setFile("kickstarts/raw.ks", "new text") // the second write gives it a new version
 		})
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Minute)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
 	})
 }
 
 func TestFilesInMemoryOutliveTheirStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, nil)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		c.files.setError(errors.New("input/output error"))
+		srv := newCoreServer(t, nil)
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+
+		srv.files.setError(errors.New("input/output error"))
 		time.Sleep(time.Hour)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		require.Equal(t, 503, c.get("10.0.0.1", "/kickstart/host.ks").Code)
-		c.files.setError(nil)
-		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/host.ks").Code)
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		require.Equal(t, 503, srv.get("10.0.0.1", "/kickstart/host.ks").Code)
+
+		srv.files.setError(nil)
+		require.Equal(t, 200, srv.get("10.0.0.1", "/kickstart/host.ks").Code)
 	})
 }
 
@@ -154,16 +171,18 @@ func TestFilesInMemoryOutliveTheirStore(t *testing.T) {
 // reloads the file.
 func TestBrokenTemplate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, nil)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/host.ks"), 200, "host n1 of https://head at 10.0.0.1")
-		c.files.setFile("kickstarts/host.ks.tmpl", "wrong disk no more {{")
+		srv := newCoreServer(t, nil)
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/host.ks"), 200, "host n1 of https://head at 10.0.0.1")
+
+		srv.files.setFile("kickstarts/host.ks.tmpl", "wrong disk no more {{")
 		var codes []int
 		for range 3 {
 			time.Sleep(time.Second)
 			for range 3 {
-				codes = append(codes, c.get("10.0.0.1", "/kickstart/host.ks").Code)
+				codes = append(codes, srv.get("10.0.0.1", "/kickstart/host.ks").Code)
 			}
 		}
+
 		require.Equal(t, []int{503, 503, 503, 503, 503, 503, 503, 503, 503}, codes)
 	})
 }
@@ -171,13 +190,15 @@ func TestBrokenTemplate(t *testing.T) {
 // A missing content directory is a failure of the store, not a 404.
 func TestMissingContentDirIsServerError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a"})
+		dir := writeContentTree(t, map[string]string{"kickstarts/a.ks": "a"})
 		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir)})
 		require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code)
+
 		require.NoError(t, os.Rename(dir, dir+".away")) // the export is remounted, or the tree is being replaced
 		time.Sleep(time.Second)
+
 		require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code,
-			"while the store fails, what is in memory is served")
+			"the cached file is served while the store is failing")
 		require.Equal(t, 503, sendRequest(t, s, http.MethodGet, "http://head/kickstart/b.ks", "").Code,
 			"404 ends a boot")
 	})
@@ -187,12 +208,12 @@ func TestMissingContentDirIsServerError(t *testing.T) {
 // during the read.
 type truncatingContent struct {
 	*memFiles
-	on bool
+	broken bool
 }
 
 func (c *truncatingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	open, err := c.memFiles.Open(ctx, name)
-	if err == nil && c.on {
+	if err == nil && c.broken {
 		open.Size++
 	}
 	return open, err
@@ -201,52 +222,45 @@ func (c *truncatingContent) Open(ctx context.Context, name string) (*bootsrv.Fil
 // An incompletely read file does not replace the cached one.
 func TestTruncatedReadKeepsCachedFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &truncatingContent{memFiles: coreFiles()}
-		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		held.setFile("kickstarts/raw.ks", "another text")
-		held.on = true
+		content := &truncatingContent{memFiles: coreFiles()}
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = content })
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+
+		content.setFile("kickstarts/raw.ks", "another text")
+		content.broken = true
 		time.Sleep(time.Minute)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		held.on = false
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+
+		content.broken = false
 		time.Sleep(time.Minute)
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "another text")
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "another text")
 	})
-}
-
-// slowOpenContent blocks the opening of large files.
-type slowOpenContent struct {
-	*memFiles
-	gate chan struct{}
-}
-
-func (c *slowOpenContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	<-c.gate
-	return c.memFiles.Open(ctx, name)
 }
 
 // A result with a smaller size limit is not used for a larger limit.
 func TestSharedReadRespectsSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &slowOpenContent{coreFiles(), make(chan struct{})}
-		held.setFile("kickstarts/big.ign", strings.Repeat("x", 2<<20))
-		x, err := bootsrv.NewIndex([]bootsrv.Node{
+		content := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
+		content.setFile("kickstarts/big.ign", strings.Repeat("x", 2<<20))
+		index, err := bootsrv.NewIndex([]bootsrv.Node{
 			{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: "big.ign"}},
 		})
 		require.NoError(t, err)
-		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Nodes = held, x })
-		var all sync.WaitGroup
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Nodes = content, index })
+
+		var wg sync.WaitGroup
 		var codes [2]int
 		for i, path := range []string{"/kickstart/big.ign", "/ignition/u1"} {
-			all.Go(func() {
+			wg.Go(func() {
 				w := httptest.NewRecorder()
-				c.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+				srv.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 				codes[i] = w.Code
 			})
 			synctest.Wait()
 		}
-		close(held.gate)
-		all.Wait()
+		close(content.gate)
+		wg.Wait()
+
 		require.Equal(t, [2]int{200, 200}, codes)
 	})
 }
@@ -254,12 +268,12 @@ func TestSharedReadRespectsSizeLimit(t *testing.T) {
 // hangingContent is a file server that never responds.
 type hangingContent struct {
 	*memFiles
-	hang chan struct{}
-	on   bool
+	hang   chan struct{}
+	broken bool
 }
 
 func (c *hangingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	if c.on {
+	if c.broken {
 		<-c.hang
 		return nil, errors.New("input/output error")
 	}
@@ -269,31 +283,28 @@ func (c *hangingContent) Open(ctx context.Context, name string) (*bootsrv.File, 
 // Nodes still boot from cached files while the disk hangs.
 func TestHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &hangingContent{memFiles: coreFiles(), hang: make(chan struct{})}
-		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		held.on = true
-		var all sync.WaitGroup
-		var mu sync.Mutex
-		responded := 0
+		content := &hangingContent{memFiles: coreFiles(), hang: make(chan struct{})}
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = content })
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+
+		content.broken = true
+		var wg sync.WaitGroup
+		var responded atomic.Int64
 		for range 10 {
 			time.Sleep(time.Second)
-			all.Go(func() {
-				w := c.get("10.0.0.1", "/kickstart/raw.ks")
-				mu.Lock()
-				defer mu.Unlock()
-				if w.Code == 200 {
-					responded++
+			wg.Go(func() {
+				if srv.get("10.0.0.1", "/kickstart/raw.ks").Code == 200 {
+					responded.Add(1)
 				}
 			})
 			synctest.Wait()
 		}
+
 		time.Sleep(5 * time.Second)
-		mu.Lock()
-		got := responded
-		mu.Unlock()
-		close(held.hang)
-		all.Wait()
+		got := int(responded.Load())
+		close(content.hang)
+		wg.Wait()
+
 		require.GreaterOrEqual(t, got, 9, "a disk that hangs must not stop nodes from booting")
 	})
 }
@@ -301,13 +312,12 @@ func TestHungDisk(t *testing.T) {
 // panickingContent is a store that panics.
 type panickingContent struct {
 	*memFiles
-	on    bool
-	files []*bootsrv.File
+	broken bool
 }
 
 func (c *panickingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	if c.on {
-		return c.files[len(c.files)], nil
+	if c.broken {
+		panic("a bug in the store")
 	}
 	return c.memFiles.Open(ctx, name)
 }
@@ -316,14 +326,16 @@ func (c *panickingContent) Open(ctx context.Context, name string) (*bootsrv.File
 func TestStorePanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		held := &panickingContent{memFiles: coreFiles()}
-		c := newCoreServer(t, func(cfg *bootsrv.Config) {
-			cfg.Content, cfg.Log = held, slog.New(slog.NewTextHandler(&log, nil))
+		content := &panickingContent{memFiles: coreFiles()}
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) {
+			cfg.Content, cfg.Log = content, slog.New(slog.NewTextHandler(&log, nil))
 		})
-		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		held.on = true
+		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+
+		content.broken = true
 		time.Sleep(2 * time.Second)
-		require.Equal(t, http.StatusServiceUnavailable, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
-		require.Contains(t, log.String(), "out of range")
+
+		require.Equal(t, http.StatusServiceUnavailable, srv.get("10.0.0.1", "/kickstart/raw.ks").Code)
+		require.Contains(t, log.String(), "a bug in the store")
 	})
 }

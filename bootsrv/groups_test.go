@@ -24,119 +24,149 @@ func TestResolveGroups(t *testing.T) {
 		{Name: "test", Attributes: attrs{"_boot_config": "ztp:test.sh", "domain": ""}},
 		{Name: "none"},
 	}
-	for name, tc := range map[string]struct {
+	tests := map[string]struct {
 		groups    []string
 		own, want attrs
 	}{
-		"no groups":      {nil, attrs{"a": "1"}, attrs{"a": "1"}},
-		"nothing at all": {[]string{"none"}, nil, nil},
-		"one group":      {[]string{"site"}, nil, attrs{"ntp": "site", "domain": "site"}},
+		"no groups":      {own: attrs{"a": "1"}, want: attrs{"a": "1"}},
+		"nothing at all": {groups: []string{"none"}},
+		"one group":      {groups: []string{"site"}, want: attrs{"ntp": "site", "domain": "site"}},
 		"a group over its parents": {
-			[]string{"leaf"}, nil, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
+			groups: []string{"leaf"},
+			want:   attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
 		},
 		"the later group wins": {
-			[]string{"site", "switch"}, nil,
-			attrs{"_boot_config": "ztp:switch.sh", "ntp": "switch", "domain": "site", "mtu": "9000"},
+			groups: []string{"site", "switch"},
+			want:   attrs{"_boot_config": "ztp:switch.sh", "ntp": "switch", "domain": "site", "mtu": "9000"},
 		},
-		"and in the other order": {
-			[]string{"switch", "site"}, nil,
-			attrs{"_boot_config": "ztp:switch.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
+		"the later group wins in reverse order": {
+			groups: []string{"switch", "site"},
+			want:   attrs{"_boot_config": "ztp:switch.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
 		},
-		"also over what a group inherits": {
-			[]string{"test", "leaf"}, nil,
-			attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
+		"inherited values override an earlier group": {
+			groups: []string{"test", "leaf"},
+			want:   attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"},
 		},
 		"the node wins": {
-			[]string{"leaf"}, attrs{"ntp": "node"},
-			attrs{"_boot_config": "ztp:leaf.sh", "ntp": "node", "domain": "site", "mtu": "9000"},
+			groups: []string{"leaf"},
+			own:    attrs{"ntp": "node"},
+			want:   attrs{"_boot_config": "ztp:leaf.sh", "ntp": "node", "domain": "site", "mtu": "9000"},
 		},
 		"an empty value is a value": {
-			[]string{"site", "test"}, nil, attrs{"_boot_config": "ztp:test.sh", "ntp": "site", "domain": ""},
+			groups: []string{"site", "test"},
+			want:   attrs{"_boot_config": "ztp:test.sh", "ntp": "site", "domain": ""},
 		},
-	} {
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			given := []bootsrv.Node{{Name: "n", Groups: tc.groups, Attributes: tc.own}}
+
 			got, err := bootsrv.ResolveGroups(given, groups)
+
 			require.NoError(t, err)
 			if diff := cmp.Diff(tc.want, got[0].Attributes); diff != "" {
 				t.Errorf("(-want +got)\n%s", diff)
 			}
-			require.Equal(t, tc.own, given[0].Attributes, "the argument is left as it was")
+			require.Equal(t, tc.own, given[0].Attributes, "the argument must not be modified")
 		})
 	}
-	require.Len(t, groups[0].Attributes, 1, "the groups too")
+	require.Len(t, groups[0].Attributes, 1, "the groups must not be modified")
 }
 
 func TestResolveGroupsRefuses(t *testing.T) {
-	line := make([]bootsrv.Group, 33) // one too many, from either end
-	for i := range line {
-		line[i].Name = fmt.Sprintf("g%d", i)
+	chain := make([]bootsrv.Group, 33) // one more than the limit
+	for i := range chain {
+		chain[i].Name = fmt.Sprintf("g%d", i)
 		if i > 0 {
-			line[i].Groups = []string{fmt.Sprintf("g%d", i-1)}
+			chain[i].Groups = []string{fmt.Sprintf("g%d", i-1)}
 		}
 	}
-	turned := make([]bootsrv.Group, len(line))
-	for i, g := range line {
-		turned[len(line)-1-i] = g
-	}
+	reversed := slices.Clone(chain)
+	slices.Reverse(reversed)
 	wide := attrs{}
 	for i := range 1001 {
 		wide[fmt.Sprintf("a%d", i)] = "1"
 	}
 	node := func(groups ...string) []bootsrv.Node { return []bootsrv.Node{{Name: "n", Groups: groups}} }
-	for name, tc := range map[string]struct {
-		nodes  []bootsrv.Node
-		groups []bootsrv.Group
-		says   string
+
+	tests := map[string]struct {
+		nodes   []bootsrv.Node
+		groups  []bootsrv.Group
+		wantErr string
 	}{
-		"no such group":    {node("a"), nil, `n: there is no group "a"`},
-		"two names in one": {node("a b"), []bootsrv.Group{{Name: "a"}, {Name: "b"}}, `no group "a b"`},
-		"no such parent": {
-			nil, []bootsrv.Group{{Name: "a", Groups: []string{"b"}}}, `group a inherits from the unknown group "b"`,
+		"no such group": {nodes: node("a"), wantErr: `n: there is no group "a"`},
+		"two names in one": {
+			nodes:   node("a b"),
+			groups:  []bootsrv.Group{{Name: "a"}, {Name: "b"}},
+			wantErr: `no group "a b"`,
 		},
-		"one name twice": {nil, []bootsrv.Group{{Name: "a"}, {Name: "a"}}, "group a is defined twice"},
-		"no name":        {nil, []bootsrv.Group{{}}, "group name"},
-		"a bad name":     {nil, []bootsrv.Group{{Name: "a b"}}, "group name"},
-		"itself":         {nil, []bootsrv.Group{{Name: "a", Groups: []string{"a"}}}, "a > a"},
-		"a circle": {
-			nil, []bootsrv.Group{
+		"no such parent": {
+			groups:  []bootsrv.Group{{Name: "a", Groups: []string{"b"}}},
+			wantErr: `group a inherits from the unknown group "b"`,
+		},
+		"one name twice": {
+			groups:  []bootsrv.Group{{Name: "a"}, {Name: "a"}},
+			wantErr: "group a is defined twice",
+		},
+		"no name":    {groups: []bootsrv.Group{{}}, wantErr: "group name"},
+		"a bad name": {groups: []bootsrv.Group{{Name: "a b"}}, wantErr: "group name"},
+		"group inherits from itself": {
+			groups:  []bootsrv.Group{{Name: "a", Groups: []string{"a"}}},
+			wantErr: "a > a",
+		},
+		"cycle": {
+			groups: []bootsrv.Group{
 				{Name: "x", Groups: []string{"a"}}, {Name: "a", Groups: []string{"b"}},
 				{Name: "b", Groups: []string{"a"}},
-			}, "cycle: a > b > a",
+			},
+			wantErr: "cycle: a > b > a",
 		},
-		"too deep":         {nil, line, "more than 32 groups"},
-		"too deep, turned": {nil, turned, "more than 32 groups"},
-		"no identifier": {
-			[]bootsrv.Node{{Name: "n", Attributes: attrs{"1a": ""}}}, nil, `n: attribute name "1a"`,
+		"too deep":                   {groups: chain, wantErr: "more than 32 groups"},
+		"too deep, in reverse order": {groups: reversed, wantErr: "more than 32 groups"},
+		"invalid attribute name in a node": {
+			nodes:   []bootsrv.Node{{Name: "n", Attributes: attrs{"1a": ""}}},
+			wantErr: `n: attribute name "1a"`,
 		},
-		"nor in a group": {
-			nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b.c": ""}}}, `group a: attribute name "b.c"`,
+		"invalid attribute name in a group": {
+			groups:  []bootsrv.Group{{Name: "a", Attributes: attrs{"b.c": ""}}},
+			wantErr: `group a: attribute name "b.c"`,
 		},
-		"too many": {[]bootsrv.Node{{Name: "n", Attributes: wide}}, nil, "n: more than 1000 attributes"},
+		"too many": {
+			nodes:   []bootsrv.Node{{Name: "n", Attributes: wide}},
+			wantErr: "n: more than 1000 attributes",
+		},
 		"too many in a group": {
-			nil, []bootsrv.Group{{Name: "a", Attributes: wide}}, "group a: more than 1000 attributes",
+			groups:  []bootsrv.Group{{Name: "a", Attributes: wide}},
+			wantErr: "group a: more than 1000 attributes",
 		},
-		"no text in a group": {
-			nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b": "canary\x00"}}}, "group a: attribute b",
+		"binary value in a group": {
+			groups:  []bootsrv.Group{{Name: "a", Attributes: attrs{"b": "canary\x00"}}},
+			wantErr: "group a: attribute b",
 		},
-		"no name of attribute": {
-			nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"": "canary"}}}, "group a: attribute name",
+		"empty attribute name": {
+			groups:  []bootsrv.Group{{Name: "a", Attributes: attrs{"": "canary"}}},
+			wantErr: "group a: attribute name",
 		},
-	} {
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := bootsrv.ResolveGroups(tc.nodes, tc.groups)
+
 			require.ErrorIs(t, err, lifecycle.Invalid)
-			require.ErrorContains(t, err, tc.says)
+			require.ErrorContains(t, err, tc.wantErr)
 			require.NotContains(t, err.Error(), "canary")
 		})
 	}
-	_, err := bootsrv.ResolveGroups(nil, line[:32])
-	require.NoError(t, err)
-	_, err = bootsrv.ResolveGroups(nil, turned[1:])
-	require.NoError(t, err)
+
+	t.Run("the longest allowed chain", func(t *testing.T) {
+		_, err := bootsrv.ResolveGroups(nil, chain[:32])
+		require.NoError(t, err)
+		_, err = bootsrv.ResolveGroups(nil, reversed[1:])
+		require.NoError(t, err)
+	})
 }
 
-// A few kilobytes of groups could ask for gigabytes of attributes.
+// A few kilobytes of groups could expand to gigabytes of attributes.
 func TestResolveGroupsIsBounded(t *testing.T) {
 	wide := bootsrv.Group{Name: "wide", Attributes: attrs{}}
 	for i := range 1000 {
@@ -145,8 +175,10 @@ func TestResolveGroupsIsBounded(t *testing.T) {
 	some := bootsrv.Group{Name: "some", Groups: slices.Repeat([]string{"wide"}, 50)}
 	_, err := bootsrv.ResolveGroups(nil, []bootsrv.Group{wide, some})
 	require.NoError(t, err)
+
 	more := bootsrv.Group{Name: "more", Groups: slices.Repeat([]string{"wide"}, 4980)}
 	_, err = bootsrv.ResolveGroups(nil, []bootsrv.Group{wide, some, more})
+
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "group more: more than 5000000 attributes in total")
 }
@@ -155,7 +187,9 @@ func TestResolveGroupsIsBounded(t *testing.T) {
 func TestResolveGroupsSharesAttributes(t *testing.T) {
 	groups := []bootsrv.Group{{Name: "a", Attributes: attrs{"x": "1"}}, {Name: "b", Attributes: attrs{"y": "2"}}}
 	nodes := []bootsrv.Node{{Name: "m", Groups: []string{"a", "b"}}, {Name: "n", Groups: []string{"a", "b"}}}
+
 	got, err := bootsrv.ResolveGroups(nodes, groups)
+
 	require.NoError(t, err)
 	same := func(a, b attrs) bool {
 		return *(*unsafe.Pointer)(unsafe.Pointer(&a)) == *(*unsafe.Pointer)(unsafe.Pointer(&b))
@@ -166,6 +200,7 @@ func TestResolveGroupsSharesAttributes(t *testing.T) {
 func FuzzInherit(f *testing.F) {
 	f.Add("a<b,c a1 b2|b c3|c", "a,b x1")
 	f.Add("a<a", "a")
+
 	f.Fuzz(func(t *testing.T, groups, node string) {
 		var gs []bootsrv.Group
 		for text := range strings.SplitSeq(groups, "|") {
@@ -174,11 +209,13 @@ func FuzzInherit(f *testing.F) {
 		}
 		names, _, own := parseGroupFields(node)
 		nodes := []bootsrv.Node{{Name: "n", Groups: strings.Split(names, ","), Attributes: own}}
+
 		got, err := bootsrv.ResolveGroups(nodes, gs)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			return
 		}
+
 		for name, value := range own {
 			require.Equal(t, value, got[0].Attributes[name], "a node wins over its groups")
 		}

@@ -34,8 +34,8 @@ type memFiles struct {
 	mu    sync.Mutex
 	files map[string]memFile
 	fail  error
-	opens atomic.Int64
-	open  atomic.Int64 // and not closed
+	opens atomic.Int64 // calls of Open
+	open  atomic.Int64 // files that are open now
 }
 
 type memFile struct {
@@ -74,6 +74,7 @@ func (m *memFiles) Open(_ context.Context, name string) (*bootsrv.File, error) {
 	m.opens.Add(1)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	f, ok := m.files[name]
 	switch {
 	case m.fail != nil:
@@ -81,6 +82,7 @@ func (m *memFiles) Open(_ context.Context, name string) (*bootsrv.File, error) {
 	case !ok:
 		return nil, lifecycle.NotFound.Errorf("there is no file %s", name)
 	}
+
 	m.open.Add(1)
 	return &bootsrv.File{Body: &memBody{bytes.NewReader([]byte(f.text)), m}, Size: int64(len(f.text)),
 		Modified: f.modified, Version: "v" + strconv.Itoa(f.version)}, nil
@@ -135,12 +137,13 @@ func writeContentTree(tb testing.TB, files map[string]string) string {
 		}
 		require.NoError(tb, os.MkdirAll(filepath.Dir(full), 0o755))
 		require.NoError(tb, os.WriteFile(full, []byte(text), 0o644))
-		require.NoError(tb, os.Chtimes(full, time.Time{}, time.Now().Add(-time.Minute))) // not half copied
+		// Backdate the file, because the server waits for a new file to settle.
+		require.NoError(tb, os.Chtimes(full, time.Time{}, time.Now().Add(-time.Minute)))
 	}
 	return root
 }
 
-// headFiles are what an ordinary head node serves.
+// headFiles returns the files of a typical head node.
 func headFiles() map[string]string {
 	return map[string]string{
 		"kickstarts/ks.cfg":                              "# kickstart\nlang en_US\n",
@@ -172,7 +175,9 @@ func headNodes() []bootsrv.Node {
 			Name: "n1", UID: "uid-1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 			MACs: []string{"52:54:00:00:00:01"},
 			Arch: "x86_64", Attributes: map[string]string{
-				"_boot_config": "ztp:ztp.sh", "_ignition": "node.ign", "gateway": "10.0.0.254",
+				"_boot_config": "ztp:ztp.sh",
+				"_ignition":    "node.ign",
+				"gateway":      "10.0.0.254",
 				"hostname_url": "data:,n1",
 			},
 		},
@@ -180,7 +185,9 @@ func headNodes() []bootsrv.Node {
 			Name: "n2", UID: "uid-2", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2")},
 			MACs: []string{"52:54:00:00:00:02"},
 			Arch: "aarch64", Attributes: map[string]string{
-				"_boot_config": "ztp:ztp.sh", "_ignition": "plain.ign", "gateway": "10.0.0.253",
+				"_boot_config": "ztp:ztp.sh",
+				"_ignition":    "plain.ign",
+				"gateway":      "10.0.0.253",
 			},
 		},
 		{Name: "bare", UID: "uid-3", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.3")}},
@@ -197,6 +204,7 @@ func (jsonCompiler) Compile(name string, data []byte) ([]byte, error) {
 	return data, nil
 }
 
+// headConfig serves the directory root to headNodes.
 func headConfig(tb testing.TB, root string) bootsrv.Config {
 	tb.Helper()
 	nodes, err := bootsrv.NewIndex(headNodes())
@@ -216,6 +224,7 @@ func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 	tb.Helper()
 	others := goleak.IgnoreCurrent()
 	tb.Cleanup(func() { requireNoGoroutines(tb, others) })
+
 	s := bootsrv.New(cfg)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(tb, err)
@@ -224,6 +233,7 @@ func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 	done := make(chan error, 1)
 	go func() { done <- h.Serve(l) }()
 	secure := httptest.NewTLSServer(s)
+
 	tb.Cleanup(func() {
 		require.NoError(tb, h.Close())
 		require.ErrorIs(tb, <-done, http.ErrServerClosed)
@@ -246,7 +256,7 @@ func requireNoGoroutines(tb testing.TB, others goleak.Option) {
 	require.NoError(tb, err)
 }
 
-// rawResponse is what came back on a raw connection.
+// rawResponse is a response that was read from a raw connection.
 type rawResponse struct {
 	status int
 	header http.Header
@@ -260,32 +270,31 @@ func (l *liveServer) sendRaw(tb testing.TB, request string) rawResponse {
 	conn, err := net.Dial("tcp", l.addr)
 	require.NoError(tb, err)
 	defer conn.Close()
+
 	require.NoError(tb, conn.SetDeadline(time.Now().Add(time.Minute)))
-	_, _ = io.WriteString(conn, request) // what is refused early may not be read to its end
-	return readLimitedResponseBody(tb, conn, strings.HasPrefix(request, "HEAD "))
+	_, _ = io.WriteString(conn, request) // the server may refuse a request before it has read all of it
+	method, _, _ := strings.Cut(request, " ")
+	return readResponse(tb, conn, method)
 }
 
-func readLimitedResponseBody(tb testing.TB, conn io.Reader, head bool) rawResponse {
+// readResponse reads the response to a request with the given method.
+func readResponse(tb testing.TB, conn io.Reader, method string) rawResponse {
 	tb.Helper()
-	method := http.MethodGet
-	if head {
-		method = http.MethodHead
-	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), &http.Request{Method: method})
 	require.NoError(tb, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	require.NoError(tb, err)
-	return rawResponse{resp.StatusCode, resp.Header, string(body), resp.Close}
+	return rawResponse{status: resp.StatusCode, header: resp.Header, body: string(body), last: resp.Close}
 }
 
-// get asks for a target exactly as it is written.
+// get requests a target without cleaning or escaping it.
 func (l *liveServer) get(tb testing.TB, target string, header ...string) rawResponse {
 	tb.Helper()
 	return l.sendRaw(tb, formatRawRequest("GET", target, "", header...))
 }
 
-// postBody sends a body.
+// postBody sends a POST request.
 func (l *liveServer) postBody(tb testing.TB, target, body string, header ...string) rawResponse {
 	tb.Helper()
 	return l.sendRaw(tb, formatRawRequest("POST", target, body, header...))
@@ -294,6 +303,7 @@ func (l *liveServer) postBody(tb testing.TB, target, body string, header ...stri
 func formatRawRequest(method, target, body string, header ...string) string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nConnection: close\r\n", method, target)
+
 	host := "head1.cluster.local"
 	for _, h := range header {
 		if name, value, _ := strings.Cut(h, ": "); name == "Host" {
@@ -306,16 +316,17 @@ func formatRawRequest(method, target, body string, header ...string) string {
 	if method == "POST" {
 		fmt.Fprintf(&b, "Content-Length: %d\r\n", len(body))
 	}
+
 	fmt.Fprintf(&b, "\r\n%s", body)
 	return b.String()
 }
 
-// coreNodes are two nodes, at 10.0.0.1 and 10.0.0.2.
+// coreNodes returns n1, n2 and n3, at 10.0.0.1, 10.0.0.2 and 10.0.0.3. n3 has no attributes.
 func coreNodes(tb testing.TB) *bootsrv.Index {
 	attrs := func(ign, boot string) map[string]string {
 		return map[string]string{bootsrv.AttrIgnition: ign, bootsrv.AttrBootConfig: boot, "role": "web"}
 	}
-	x, err := bootsrv.NewIndex([]bootsrv.Node{
+	index, err := bootsrv.NewIndex([]bootsrv.Node{
 		{
 			Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Arch: "aarch64",
 			Attributes: attrs("node.ign", "ztp:setup.sh"),
@@ -327,7 +338,7 @@ func coreNodes(tb testing.TB) *bootsrv.Index {
 		{Name: "n3", UID: "u3", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.3")}},
 	})
 	require.NoError(tb, err)
-	return x
+	return index
 }
 
 func coreFiles() *memFiles {
@@ -345,20 +356,21 @@ func coreFiles() *memFiles {
 	})
 }
 
-// coreServer is a server of coreFiles and coreNodes, and what it audits.
+// coreServer serves coreFiles to coreNodes, without a network.
 type coreServer struct {
 	*bootsrv.Server
 	files    *memFiles
 	compiler *stubCompiler
-	tb       testing.TB
 }
 
+// newCoreServer returns a server whose configuration was edited by change, which may be nil.
 func newCoreServer(tb testing.TB, change func(*bootsrv.Config)) *coreServer {
-	c := &coreServer{files: coreFiles(), compiler: &stubCompiler{}, tb: tb}
+	c := &coreServer{files: coreFiles(), compiler: &stubCompiler{}}
 	cfg := bootsrv.Config{Content: c.files, Nodes: coreNodes(tb), Ignition: c.compiler, BaseURL: "https://head/"}
 	if change != nil {
 		change(&cfg)
 	}
+
 	c.Server = bootsrv.New(cfg)
 	tb.Cleanup(func() {
 		require.NoError(tb, c.Close(context.Background()))
@@ -378,18 +390,19 @@ func (c *coreServer) sendRequest(method, addr, target string, header ...string) 
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Add(header[i], header[i+1])
 	}
+
 	w := httptest.NewRecorder()
 	c.ServeHTTP(w, r)
 	return w
 }
 
-func (c *coreServer) requireResponse(w *httptest.ResponseRecorder, status int, body string) {
-	c.tb.Helper()
-	require.Equal(c.tb, status, w.Code, w.Body)
-	require.Empty(c.tb, cmp.Diff(body, w.Body.String()))
+func requireResponse(tb testing.TB, w *httptest.ResponseRecorder, status int, body string) {
+	tb.Helper()
+	require.Equal(tb, status, w.Code, w.Body)
+	require.Empty(tb, cmp.Diff(body, w.Body.String()))
 }
 
-// gateFunc is a Gate.
+// gateFunc adapts a function to bootsrv.Gate.
 type gateFunc func(node *bootsrv.Node, from netip.Addr, token string) (string, error)
 
 func (f gateFunc) Admit(_ context.Context, node *bootsrv.Node, from netip.Addr, token string) (string, error) {
@@ -403,8 +416,24 @@ type pipeListener struct {
 	once  sync.Once
 }
 
-func newPipeListener() *pipeListener {
-	return &pipeListener{conns: make(chan net.Conn), done: make(chan struct{})}
+// serveOnPipes runs web on an in-memory listener until the test ends.
+func serveOnPipes(t *testing.T, web *http.Server) *pipeListener {
+	l := &pipeListener{conns: make(chan net.Conn), done: make(chan struct{})}
+	ended := make(chan error, 1)
+	go func() { ended <- web.Serve(l) }()
+
+	t.Cleanup(func() {
+		require.NoError(t, web.Close())
+		require.ErrorIs(t, <-ended, http.ErrServerClosed)
+	})
+	return l
+}
+
+// dialFrom opens a connection that the server sees as coming from addr, a "host:port".
+func (l *pipeListener) dialFrom(addr string) net.Conn {
+	near, far := net.Pipe()
+	l.conns <- connFromAddr{far, addr}
+	return near
 }
 
 func (l *pipeListener) dial() net.Conn {
@@ -432,21 +461,18 @@ func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0,
 // serveInMemory starts a server for synctest. Each call of send opens a connection from 127.0.0.1,
 // and writes the request to it.
 func serveInMemory(t *testing.T, cfg bootsrv.Config) (send func(request string) net.Conn) {
-	l := newPipeListener()
-	web := newTestServer(t, cfg).HTTPServer("")
-	go func() { _ = web.Serve(l) }()
-	t.Cleanup(func() { require.NoError(t, web.Close()) })
+	l := serveOnPipes(t, newTestServer(t, cfg).HTTPServer(""))
+
 	return func(request string) net.Conn {
-		near, far := net.Pipe()
+		near := l.dialFrom("127.0.0.1:4711")
 		t.Cleanup(func() { _ = near.Close() })
-		l.conns <- connFromAddr{far, "127.0.0.1:4711"}
 		_, err := io.WriteString(near, request)
 		require.NoError(t, err)
 		return near
 	}
 }
 
-// sendRequest sends a request to a server without a network.
+// sendRequest sends a request from 10.0.0.7, without a network.
 func sendRequest(t *testing.T, h http.Handler, method, target, body string) *httptest.ResponseRecorder {
 	t.Helper()
 	return sendRequestFrom(t, h, "10.0.0.7", method, target, body)
@@ -471,4 +497,49 @@ func newTestServer(t *testing.T, cfg bootsrv.Config) *bootsrv.Server {
 		require.NoError(t, s.Close(ctx))
 	})
 	return s
+}
+
+// connFromAddr overrides the remote address of a connection.
+type connFromAddr struct {
+	net.Conn
+	addr string
+}
+
+func (c connFromAddr) RemoteAddr() net.Addr {
+	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(c.addr))
+}
+
+// callHandler sends a GET request from 127.0.0.1, without a listener.
+func callHandler(tb testing.TB, h http.Handler, target string, header ...string) rawResponse {
+	tb.Helper()
+	req, err := http.NewRequestWithContext(tb.Context(), http.MethodGet, target, http.NoBody)
+	require.NoError(tb, err)
+	req.RemoteAddr, req.Host = "127.0.0.1:1000", "head1"
+	for _, line := range header {
+		name, value, _ := strings.Cut(line, ": ")
+		req.Header.Add(name, value)
+	}
+	w := &minimalRecorder{header: http.Header{}}
+	h.ServeHTTP(w, req)
+	return rawResponse{status: w.status, header: w.header, body: w.body.String()}
+}
+
+// minimalRecorder is a minimal http.ResponseWriter.
+type minimalRecorder struct {
+	header http.Header
+	status int
+	body   bytes.Buffer
+}
+
+func (r *minimalRecorder) Header() http.Header { return r.header }
+
+func (r *minimalRecorder) WriteHeader(status int) {
+	if r.status == 0 {
+		r.status = status
+	}
+}
+
+func (r *minimalRecorder) Write(p []byte) (int, error) {
+	r.WriteHeader(http.StatusOK)
+	return r.body.Write(p)
 }

@@ -8,10 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// createSpecialFiles puts a FIFO and, where the system lets it, a device into dir.
+// createSpecialFiles creates a FIFO in dir, and a device if the system permits it.
 func createSpecialFiles(tb testing.TB, dir string) {
 	tb.Helper()
 	require.NoError(tb, syscall.Mkfifo(filepath.Join(dir, "fifo"), 0o644))
-	const zero = 1<<8 | 5 // what /dev/zero is; who may not make it still has the link to /dev/zero
+
+	// Without permission to create devices, the tests still have a symbolic link to /dev/zero.
+	const zero = 1<<8 | 5 // the device number of /dev/zero
 	_ = syscall.Mknod(filepath.Join(dir, "device"), syscall.S_IFCHR|0o644, zero)
 }

@@ -20,30 +20,30 @@ import (
 
 func TestIndexConformance(t *testing.T) {
 	bootsrvtest.RunNodes(t, func(tb bootsrvtest.TB, nodes []bootsrv.Node) bootsrv.Nodes {
-		x, err := bootsrv.NewIndex(nodes)
+		index, err := bootsrv.NewIndex(nodes)
 		if err != nil {
 			tb.Fatalf("NewIndex: %v", err)
 		}
-		return x
+		return index
 	})
 }
 
 // recordingTB records failures, so that a test can check that the suite fails.
 type recordingTB struct {
 	bootsrvtest.TB
-	mu   sync.Mutex
-	said []string
+	mu       sync.Mutex
+	failures []string
 }
 
 func (rt *recordingTB) Errorf(format string, args ...any) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	rt.said = append(rt.said, fmt.Sprintf(format, args...))
+	rt.failures = append(rt.failures, fmt.Sprintf(format, args...))
 }
 
 // The suite detects an implementation that returns other nodes than it was given.
 func TestNodesSuiteDetectsWrongNodes(t *testing.T) {
-	for name, spoil := range map[string]func([]bootsrv.Node) []bootsrv.Node{
+	tests := map[string]func([]bootsrv.Node) []bootsrv.Node{
 		"a node missing":       func(n []bootsrv.Node) []bootsrv.Node { return n[:len(n)-1] },
 		"a node too many":      func(n []bootsrv.Node) []bootsrv.Node { return append(n, bootsrv.Node{Name: "more"}) },
 		"an address missing":   func(n []bootsrv.Node) []bootsrv.Node { n[0].Addrs = nil; return n },
@@ -53,90 +53,156 @@ func TestNodesSuiteDetectsWrongNodes(t *testing.T) {
 		"another UID":          func(n []bootsrv.Node) []bootsrv.Node { n[0].UID = "leaf.1"; return n },
 		"another architecture": func(n []bootsrv.Node) []bootsrv.Node { n[0].Arch = "aarch64"; return n },
 		"attributes missing":   func(n []bootsrv.Node) []bootsrv.Node { n[0].Attributes = nil; return n },
-	} {
+	}
+	for name, spoil := range tests {
 		t.Run(name, func(t *testing.T) {
-			c := &recordingTB{TB: t}
-			bootsrvtest.RunNodes(c, func(tb bootsrvtest.TB, nodes []bootsrv.Node) bootsrv.Nodes {
-				x, err := bootsrv.NewIndex(spoil(nodes))
+			recorder := &recordingTB{TB: t}
+
+			bootsrvtest.RunNodes(recorder, func(tb bootsrvtest.TB, nodes []bootsrv.Node) bootsrv.Nodes {
+				index, err := bootsrv.NewIndex(spoil(nodes))
 				require.NoError(t, err)
-				return x
+				return index
 			})
-			require.NotEmpty(t, c.said)
+
+			require.NotEmpty(t, recorder.failures)
 		})
 	}
 }
 
 func TestIndexRefuses(t *testing.T) {
 	addr := netip.MustParseAddr
-	for name, tc := range map[string]struct {
-		nodes []bootsrv.Node
-		says  []string
+	tests := map[string]struct {
+		nodes   []bootsrv.Node
+		wantErr []string
 	}{
-		"no name":       {[]bootsrv.Node{{}}, []string{"node name"}},
-		"a bad name":    {[]bootsrv.Node{{Name: "a/b"}}, []string{"node name"}},
-		"a bad UID":     {[]bootsrv.Node{{Name: "a", UID: "../x"}}, []string{"a: UID"}},
-		"a UID of dots": {[]bootsrv.Node{{Name: "a", UID: ".."}}, []string{"a: UID"}},
-		"a long UID":    {[]bootsrv.Node{{Name: "a", UID: strings.Repeat("u", 129)}}, []string{"a: UID"}},
-		"a bad UUID":    {[]bootsrv.Node{{Name: "a", UUID: "123e4567"}}, []string{"a: UUID"}},
-		"a UUID without": {
-			[]bootsrv.Node{{Name: "a", UUID: "123e4567ae89ba12d3aa456a426614174000"}}, []string{"a: UUID"},
+		"no name":       {nodes: []bootsrv.Node{{}}, wantErr: []string{"node name"}},
+		"a bad name":    {nodes: []bootsrv.Node{{Name: "a/b"}}, wantErr: []string{"node name"}},
+		"a bad UID":     {nodes: []bootsrv.Node{{Name: "a", UID: "../x"}}, wantErr: []string{"a: UID"}},
+		"a UID of dots": {nodes: []bootsrv.Node{{Name: "a", UID: ".."}}, wantErr: []string{"a: UID"}},
+		"a long UID": {
+			nodes:   []bootsrv.Node{{Name: "a", UID: strings.Repeat("u", 129)}},
+			wantErr: []string{"a: UID"},
 		},
-		"no UUID": {
-			[]bootsrv.Node{{Name: "a", UUID: "ffffffff-ffff-ffff-ffff-ffffffffffff"}}, []string{"a: UUID"},
+		"a bad UUID": {
+			nodes:   []bootsrv.Node{{Name: "a", UUID: "123e4567"}},
+			wantErr: []string{"a: UUID"},
 		},
-		"a bad serial":    {[]bootsrv.Node{{Name: "a", Serial: "A\n"}}, []string{"a: serial"}},
-		"an odd machine":  {[]bootsrv.Node{{Name: "a", Arch: "vax"}}, []string{"vax"}},
-		"a bad MAC":       {[]bootsrv.Node{{Name: "a", MACs: []string{"52:54:00:12:34:5"}}}, []string{"a: MAC"}},
-		"a split MAC":     {[]bootsrv.Node{{Name: "a", MACs: []string{"5:2540:01:23:45:6"}}}, []string{"a: MAC"}},
-		"a mixed MAC":     {[]bootsrv.Node{{Name: "a", MACs: []string{"52-54:00-12:34-56"}}}, []string{"a: MAC"}},
-		"a broadcast MAC": {[]bootsrv.Node{{Name: "a", MACs: []string{"ff:ff:ff:ff:ff:ff"}}}, []string{"a: MAC"}},
-		"a zero MAC":      {[]bootsrv.Node{{Name: "a", MACs: []string{"00:00:00:00:00:00"}}}, []string{"a: MAC"}},
-		"no address":      {[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{{}}}}, []string{"a: address"}},
-		"any address":     {[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("::")}}}, []string{"a: address"}},
-		"a group of clients": {
-			[]bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("224.0.0.1")}}}, []string{"a: address"},
+		"a UUID without dashes": {
+			nodes:   []bootsrv.Node{{Name: "a", UUID: "123e4567ae89ba12d3aa456a426614174000"}},
+			wantErr: []string{"a: UUID"},
+		},
+		"a placeholder UUID": {
+			nodes:   []bootsrv.Node{{Name: "a", UUID: "ffffffff-ffff-ffff-ffff-ffffffffffff"}},
+			wantErr: []string{"a: UUID"},
+		},
+		"a bad serial": {
+			nodes:   []bootsrv.Node{{Name: "a", Serial: "A\n"}},
+			wantErr: []string{"a: serial"},
+		},
+		"an unknown architecture": {
+			nodes:   []bootsrv.Node{{Name: "a", Arch: "vax"}},
+			wantErr: []string{"vax"},
+		},
+		"a bad MAC": {
+			nodes:   []bootsrv.Node{{Name: "a", MACs: []string{"52:54:00:12:34:5"}}},
+			wantErr: []string{"a: MAC"},
+		},
+		"a split MAC": {
+			nodes:   []bootsrv.Node{{Name: "a", MACs: []string{"5:2540:01:23:45:6"}}},
+			wantErr: []string{"a: MAC"},
+		},
+		"a mixed MAC": {
+			nodes:   []bootsrv.Node{{Name: "a", MACs: []string{"52-54:00-12:34-56"}}},
+			wantErr: []string{"a: MAC"},
+		},
+		"a broadcast MAC": {
+			nodes:   []bootsrv.Node{{Name: "a", MACs: []string{"ff:ff:ff:ff:ff:ff"}}},
+			wantErr: []string{"a: MAC"},
+		},
+		"a zero MAC": {
+			nodes:   []bootsrv.Node{{Name: "a", MACs: []string{"00:00:00:00:00:00"}}},
+			wantErr: []string{"a: MAC"},
+		},
+		"no address": {
+			nodes:   []bootsrv.Node{{Name: "a", Addrs: []netip.Addr{{}}}},
+			wantErr: []string{"a: address"},
+		},
+		"any address": {
+			nodes:   []bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("::")}}},
+			wantErr: []string{"a: address"},
+		},
+		"a multicast address": {
+			nodes:   []bootsrv.Node{{Name: "a", Addrs: []netip.Addr{addr("224.0.0.1")}}},
+			wantErr: []string{"a: address"},
 		},
 		"a bad attribute": {
-			[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"a-b": ""}}}, []string{"a: attribute name", "a-b"},
+			nodes:   []bootsrv.Node{{Name: "a", Attributes: map[string]string{"a-b": ""}}},
+			wantErr: []string{"a: attribute name", "a-b"},
 		},
 		"a binary value": {
-			[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": "canary\xff"}}}, []string{"attribute b"},
+			nodes:   []bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": "canary\xff"}}},
+			wantErr: []string{"attribute b"},
 		},
 		"a long value": {
-			[]bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": strings.Repeat("canary", 20_000)}}},
-			[]string{"attribute b"},
+			nodes:   []bootsrv.Node{{Name: "a", Attributes: map[string]string{"b": strings.Repeat("canary", 20_000)}}},
+			wantErr: []string{"attribute b"},
 		},
 
-		"one name": {[]bootsrv.Node{{Name: "a"}, {Name: "b"}, {Name: "a"}}, []string{"two nodes are called a"}},
-		"one UID":  {[]bootsrv.Node{{Name: "b", UID: "u"}, {Name: "a", UID: "u"}}, []string{"a and b", "uid u"}},
-		"one UID, in either case": {[]bootsrv.Node{{Name: "b", UID: "C1BF15749D724105BCE9E07A3D79CB69"},
-			{Name: "a", UID: "c1bf15749d724105bce9e07a3d79cb69"}}, []string{"a and b"}},
-		"one UUID": {[]bootsrv.Node{{Name: "b", UUID: "123e4567-e89b-12d3-a456-426614174000"},
-			{Name: "a", UUID: "123E4567-E89B-12D3-A456-426614174000"}}, []string{"a and b", "uuid"}},
-		"one serial": {
-			[]bootsrv.Node{{Name: "b", Serial: "s"}, {Name: "a", Serial: "s"}}, []string{"a and b", "serial s"},
+		"duplicate name": {
+			nodes:   []bootsrv.Node{{Name: "a"}, {Name: "b"}, {Name: "a"}},
+			wantErr: []string{"two nodes are called a"},
 		},
-		"one MAC": {
-			[]bootsrv.Node{{Name: "b", MACs: []string{"525400123456"}},
-				{Name: "a", MACs: []string{"52-54-00-12-34-56"}}}, []string{"a and b", "52:54:00:12:34:56"},
+		"duplicate UID": {
+			nodes:   []bootsrv.Node{{Name: "b", UID: "u"}, {Name: "a", UID: "u"}},
+			wantErr: []string{"a and b", "uid u"},
 		},
-		"one address": {
-			[]bootsrv.Node{
+		"duplicate UID in another case": {
+			nodes: []bootsrv.Node{
+				{Name: "b", UID: "C1BF15749D724105BCE9E07A3D79CB69"},
+				{Name: "a", UID: "c1bf15749d724105bce9e07a3d79cb69"},
+			},
+			wantErr: []string{"a and b"},
+		},
+		"duplicate UUID": {
+			nodes: []bootsrv.Node{
+				{Name: "b", UUID: "123e4567-e89b-12d3-a456-426614174000"},
+				{Name: "a", UUID: "123E4567-E89B-12D3-A456-426614174000"},
+			},
+			wantErr: []string{"a and b", "uuid"},
+		},
+		"duplicate serial": {
+			nodes:   []bootsrv.Node{{Name: "b", Serial: "s"}, {Name: "a", Serial: "s"}},
+			wantErr: []string{"a and b", "serial s"},
+		},
+		"duplicate MAC": {
+			nodes: []bootsrv.Node{
+				{Name: "b", MACs: []string{"525400123456"}},
+				{Name: "a", MACs: []string{"52-54-00-12-34-56"}},
+			},
+			wantErr: []string{"a and b", "52:54:00:12:34:56"},
+		},
+		"duplicate address": {
+			nodes: []bootsrv.Node{
 				{Name: "b", Addrs: []netip.Addr{addr("::ffff:10.0.0.1")}},
 				{Name: "a", Addrs: []netip.Addr{addr("10.0.0.1")}},
-			}, []string{"a and b", "10.0.0.1"},
+			},
+			wantErr: []string{"a and b", "10.0.0.1"},
 		},
-	} {
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
-			x, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "old"}})
+			index, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "old"}})
 			require.NoError(t, err)
-			err = x.Replace(tc.nodes)
+
+			err = index.Replace(tc.nodes)
+
 			require.ErrorIs(t, err, lifecycle.Invalid)
-			for _, part := range tc.says {
+			for _, part := range tc.wantErr {
 				require.ErrorContains(t, err, part)
 			}
 			require.NotContains(t, err.Error(), "canary")
-			_, err = x.Find(t.Context(), bootsrv.ByName, "old")
+
+			_, err = index.Find(t.Context(), bootsrv.ByName, "old")
 			require.NoError(t, err, "a bad list leaves the old one")
 		})
 	}
@@ -148,9 +214,11 @@ func TestIndexNormalizesKeys(t *testing.T) {
 		MACs:  []string{"5254.0012.3456", "52-54-00-AB-CD-EF", "52:54:00:12:34:56"},
 		Addrs: []netip.Addr{netip.MustParseAddr("::ffff:10.0.0.1"), netip.MustParseAddr("fe80::1%eth0")},
 	}}
-	x, err := bootsrv.NewIndex(given)
-	require.NoError(t, err, "a node may say one thing twice")
-	got, err := x.Find(t.Context(), bootsrv.ByUID, "c1bf15749d724105bce9e07a3d79cb69")
+
+	index, err := bootsrv.NewIndex(given)
+	require.NoError(t, err, "a node may list a MAC address twice")
+
+	got, err := index.Find(t.Context(), bootsrv.ByUID, "c1bf15749d724105bce9e07a3d79cb69")
 	require.NoError(t, err)
 	want := &bootsrv.Node{
 		Name: "a", UID: "c1bf15749d724105bce9e07a3d79cb69", UUID: "123e4567-e89b-12d3-a456-426614174000",
@@ -161,16 +229,17 @@ func TestIndexNormalizesKeys(t *testing.T) {
 	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
-	require.Equal(t, "5254.0012.3456", given[0].MACs[0], "what the caller gave is left alone")
+	require.Equal(t, "5254.0012.3456", given[0].MACs[0], "the argument must not be modified")
 }
 
 func TestIndexBeforeTheFirstList(t *testing.T) {
-	var x bootsrv.Index
-	_, err := x.Find(t.Context(), bootsrv.ByName, "a")
+	var index bootsrv.Index
+	_, err := index.Find(t.Context(), bootsrv.ByName, "a")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorIs(t, x.All(t.Context(), func(*bootsrv.Node) bool { return true }), lifecycle.Unavailable)
-	require.NoError(t, x.Replace(nil))
-	_, err = x.Find(t.Context(), bootsrv.ByName, "a")
+	require.ErrorIs(t, index.All(t.Context(), func(*bootsrv.Node) bool { return true }), lifecycle.Unavailable)
+
+	require.NoError(t, index.Replace(nil))
+	_, err = index.Find(t.Context(), bootsrv.ByName, "a")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
@@ -181,8 +250,9 @@ func TestIndexReplaceIsAtomic(t *testing.T) {
 		serials := [2]string{"even", "odd"}
 		lists[i] = []bootsrv.Node{{Name: "a", Serial: serials[i]}, {Name: "b", Serial: serials[1-i]}}
 	}
-	x, err := bootsrv.NewIndex(lists[0])
+	index, err := bootsrv.NewIndex(lists[0])
 	require.NoError(t, err)
+
 	var readers sync.WaitGroup
 	stop := make(chan struct{})
 	for range 2 {
@@ -193,13 +263,15 @@ func TestIndexReplaceIsAtomic(t *testing.T) {
 					return
 				default:
 				}
+
 				serials := ""
-				_ = x.All(t.Context(), func(n *bootsrv.Node) bool { serials += n.Serial; return true })
+				_ = index.All(t.Context(), func(n *bootsrv.Node) bool { serials += n.Serial; return true })
 				if serials != "evenodd" && serials != "oddeven" {
 					t.Errorf("serials %q", serials)
 					return
 				}
-				n, err := x.Find(t.Context(), bootsrv.BySerial, "odd")
+
+				n, err := index.Find(t.Context(), bootsrv.BySerial, "odd")
 				if err != nil || n.Serial != "odd" {
 					t.Errorf("got %v, %v", n, err)
 					return
@@ -207,8 +279,9 @@ func TestIndexReplaceIsAtomic(t *testing.T) {
 			}
 		})
 	}
+
 	for i := range 200 {
-		if err := x.Replace(lists[i%2]); err != nil {
+		if err := index.Replace(lists[i%2]); err != nil {
 			t.Error(err)
 		}
 	}
@@ -232,23 +305,30 @@ func generateNodes(n int) []bootsrv.Node {
 }
 
 func TestIndexLooksUpWithoutAllocation(t *testing.T) {
-	x, err := bootsrv.NewIndex(generateNodes(1000))
+	index, err := bootsrv.NewIndex(generateNodes(1000))
 	require.NoError(t, err)
-	for kind, key := range map[bootsrv.KeyKind]string{
-		bootsrv.ByName: "nid000700", bootsrv.ByUID: "000000000000000000000000000002bc", bootsrv.ByAddr: "10.0.2.188",
-		bootsrv.ByMAC: "52:54:00:00:02:bc", bootsrv.ByUUID: "123e4567-e89b-12d3-a456-0000000002bc",
+	tests := map[bootsrv.KeyKind]string{
+		bootsrv.ByName:   "nid000700",
+		bootsrv.ByUID:    "000000000000000000000000000002bc",
+		bootsrv.ByAddr:   "10.0.2.188",
+		bootsrv.ByMAC:    "52:54:00:00:02:bc",
+		bootsrv.ByUUID:   "123e4567-e89b-12d3-a456-0000000002bc",
 		bootsrv.BySerial: "SN00000700",
-	} {
-		allocs := testing.AllocsPerRun(100, func() {
-			if n, err := x.Find(t.Context(), kind, key); err != nil || n.Name != "nid000700" {
-				t.Fatalf("%v, %v", n, err)
-			}
+	}
+	for kind, key := range tests {
+		t.Run(string(kind), func(t *testing.T) {
+			allocs := testing.AllocsPerRun(100, func() {
+				if n, err := index.Find(t.Context(), kind, key); err != nil || n.Name != "nid000700" {
+					t.Fatalf("%v, %v", n, err)
+				}
+			})
+
+			require.Zero(t, allocs, kind)
 		})
-		require.Zero(t, allocs, kind)
 	}
 }
 
-// 100,000 nodes with all kinds of keys, and what the index adds to them.
+// An index of 100,000 nodes with all kinds of keys takes less than 100 MiB.
 func TestIndexMemory(t *testing.T) {
 	level.SkipIfQuick(t, "indexes a large inventory")
 
@@ -258,31 +338,35 @@ func TestIndexMemory(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
+
 	before := heap()
 	nodes := generateNodes(100_000)
-	x, err := bootsrv.NewIndex(nodes)
+	index, err := bootsrv.NewIndex(nodes)
 	require.NoError(t, err)
 	nodes = nil //nolint:ineffassign,wastedassign // it would count twice
 	used := (heap() - before) >> 20
+
 	t.Logf("%d MiB", used)
 	require.Less(t, used, int64(100), "MiB")
+
 	count := 0
-	require.NoError(t, x.All(t.Context(), func(*bootsrv.Node) bool { count++; return true }))
+	require.NoError(t, index.All(t.Context(), func(*bootsrv.Node) bool { count++; return true }))
 	require.Equal(t, 100_000, count)
 }
 
 func BenchmarkIndexFind(b *testing.B) {
 	for _, n := range []int{1000, 100_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			x, err := bootsrv.NewIndex(generateNodes(n))
+			index, err := bootsrv.NewIndex(generateNodes(n))
 			require.NoError(b, err)
 			keys := make([]string, 1000)
 			for i := range keys {
 				keys[i] = netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}).String()
 			}
+
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
-				if _, err := x.Find(b.Context(), bootsrv.ByAddr, keys[i%len(keys)]); err != nil {
+				if _, err := index.Find(b.Context(), bootsrv.ByAddr, keys[i%len(keys)]); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -292,9 +376,9 @@ func BenchmarkIndexFind(b *testing.B) {
 
 func BenchmarkIndexReplace(b *testing.B) {
 	nodes := generateNodes(100_000)
-	x := &bootsrv.Index{}
+	index := &bootsrv.Index{}
 	for b.Loop() {
-		if err := x.Replace(nodes); err != nil {
+		if err := index.Replace(nodes); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -308,19 +392,21 @@ func TestIndexReusesUnchangedNodes(t *testing.T) {
 			{Name: "b", UID: "ub", Attributes: map[string]string{"rack": rack}},
 		}
 	}
-	x, err := bootsrv.NewIndex(list("1"))
+	index, err := bootsrv.NewIndex(list("1"))
 	require.NoError(t, err)
 	find := func(name string) *bootsrv.Node {
-		n, err := x.Find(t.Context(), bootsrv.ByName, name)
+		n, err := index.Find(t.Context(), bootsrv.ByName, name)
 		require.NoError(t, err)
 		return n
 	}
 	a, b := find("a"), find("b")
-	require.NoError(t, x.Replace(list("2")))
+
+	require.NoError(t, index.Replace(list("2")))
+
 	require.Same(t, a, find("a"))
 	require.NotSame(t, b, find("b"))
 	require.Equal(t, "2", find("b").Attributes["rack"])
-	require.Equal(t, "1", b.Attributes["rack"], "who has it still has what it was")
+	require.Equal(t, "1", b.Attributes["rack"], "the old node must not be modified")
 }
 
 // The UID bin would be the Ignition binary.

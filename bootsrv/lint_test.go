@@ -15,66 +15,80 @@ import (
 
 func TestLintZTP(t *testing.T) {
 	const mark = "# CUMULUS-AUTOPROVISIONING\n"
-	for _, tt := range []struct {
+	tests := map[string]struct {
 		script string
 		want   []string
 	}{
-		{"#!/bin/bash\n" + mark + "exit 0\n", nil},
-		{
-			"#!/bin/bash\n" + mark + "reload\nexit 0 # done\n", []string{
+		"valid": {script: "#!/bin/bash\n" + mark + "exit 0\n"},
+		"comment after exit": {
+			script: "#!/bin/bash\n" + mark + "reload\nexit 0 # done\n",
+			want: []string{
 				"warning: f: does not end with exit 0: its last command decides whether a switch runs it again",
 			},
 		},
-		{"#!/bin/sh\n" + mark + "exit 0;\n# end\n\n", nil},
-		{
-			"#!/usr/bin/env bash\n" + mark + "exit 1\n",
-			[]string{"error: f: ends with exit 1: only exit 0 tells a switch that it is done"},
+		"trailing comment lines": {script: "#!/bin/sh\n" + mark + "exit 0;\n# end\n\n"},
+		"exit 1": {
+			script: "#!/usr/bin/env bash\n" + mark + "exit 1\n",
+			want:   []string{"error: f: ends with exit 1: only exit 0 tells a switch that it is done"},
 		},
-		{"#!/usr/bin/python3\n" + mark + "print(1)\n", nil},
-		{
-			mark + "exit 0\n", []string{
+		"Python needs no exit": {script: "#!/usr/bin/python3\n" + mark + "print(1)\n"},
+		"no shebang": {
+			script: mark + "exit 0\n",
+			want: []string{
 				"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, " +
 					"does not run it",
 			},
 		},
-		{"", []string{"error: f: is empty"}},
-		{
-			"#!/usr/bin/perl\n", []string{
+		"empty": {script: "", want: []string{"error: f: is empty"}},
+		"no Cumulus marker": {
+			script: "#!/usr/bin/perl\n",
+			want: []string{
 				"warning: f: is missing the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
 			},
 		},
-		{
-			"#!/bin/sh\r\n# CUMULUS-AUTOPROVISIONING\r\nexit 0\r\n",
-			[]string{"error: f: has DOS line endings: convert them"},
+		"DOS line endings": {
+			script: "#!/bin/sh\r\n# CUMULUS-AUTOPROVISIONING\r\nexit 0\r\n",
+			want:   []string{"error: f: has DOS line endings: convert them"},
 		},
-		{
-			"\xef\xbb\xbf#!/usr/bin/perl\n" + mark, []string{
+		"byte order mark": {
+			script: "\xef\xbb\xbf#!/usr/bin/perl\n" + mark,
+			want: []string{
 				"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, " +
 					"does not run it", "error: f: starts with a byte order mark: remove it",
 			},
 		},
-		{"#!/usr/bin/perl\n" + mark + "\x00\n", []string{"error: f: has a NUL byte, so it is not a script"}},
-		{
-			"#!/bin/sh\n" + mark + "exit 0",
-			[]string{"warning: f: does not end with a line break: the file may be truncated"},
+		"NUL byte": {
+			script: "#!/usr/bin/perl\n" + mark + "\x00\n",
+			want:   []string{"error: f: has a NUL byte, so it is not a script"},
 		},
-	} {
-		var got []string
-		for _, f := range bootsrv.LintZTP("f", []byte(tt.script)) {
-			got = append(got, f.String())
-		}
-		require.Empty(t, cmp.Diff(tt.want, got), "%q", tt.script)
+		"no final newline": {
+			script: "#!/bin/sh\n" + mark + "exit 0",
+			want:   []string{"warning: f: does not end with a line break: the file may be truncated"},
+		},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			var got []string
+			for _, f := range bootsrv.LintZTP("f", []byte(tt.script)) {
+				got = append(got, f.String())
+			}
+
+			require.Empty(t, cmp.Diff(tt.want, got), "%q", tt.script)
+		})
 	}
 }
 
 // Cisco IOS XE runs Python without "#!". Other systems take JSON (SONiC) or a plain configuration.
 func TestZTPScriptInPython(t *testing.T) {
-	for _, script := range []string{
+	scripts := []string{
 		"import cli\ncli.configure(['hostname leaf'])\n", "import cli\r\n", `{"ztp": {}}`, "ip ssh\nexit all\n",
-	} {
-		for _, f := range bootsrv.LintZTP("leaf.py", []byte(script)) {
-			require.False(t, f.Severe, f.Text)
-		}
+	}
+	for _, script := range scripts {
+		t.Run(fmt.Sprintf("%.60q", script), func(t *testing.T) {
+			for _, f := range bootsrv.LintZTP("leaf.py", []byte(script)) {
+				require.False(t, f.Severe, f.Text)
+			}
+		})
 	}
 }
 
@@ -114,18 +128,25 @@ func newLintNodes(t *testing.T) *bootsrv.Index {
 			Attributes: map[string]string{"_ignition": "node.ign"},
 		})
 	}
+
 	index, err := bootsrv.NewIndex(list)
 	require.NoError(t, err)
 	return index
 }
 
 func newLintContent(t *testing.T) bootsrv.Content {
-	return bootsrv.NewDir(writeTempDir(t, map[string]string{
-		"kickstarts/node.ign.tmpl": `{"x":{{json .attr.x}}}`, "kickstarts/plain.ign": "{}", "kickstarts/bad.ign": "bad",
-		"kickstarts/good.sh": "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n", "kickstarts/bad.sh": "exit 0\n",
-		"kickstarts/two.ks": "text\n", "kickstarts/two.ks.tmpl": "text\n", "kickstarts/broken.tmpl": "{{",
-		"kickstarts/dos.ks": "a\r\n",
-		"install/repo.json": `{"password":"hunter2","url":"https://u:hunter2@h/"}`, "ignition/x86_64/ignition": "ELF",
+	return bootsrv.NewDir(writeContentTree(t, map[string]string{
+		"kickstarts/node.ign.tmpl": `{"x":{{json .attr.x}}}`,
+		"kickstarts/plain.ign":     "{}",
+		"kickstarts/bad.ign":       "bad",
+		"kickstarts/good.sh":       "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n",
+		"kickstarts/bad.sh":        "exit 0\n",
+		"kickstarts/two.ks":        "text\n",
+		"kickstarts/two.ks.tmpl":   "text\n",
+		"kickstarts/broken.tmpl":   "{{",
+		"kickstarts/dos.ks":        "a\r\n",
+		"install/repo.json":        `{"password":"hunter2","url":"https://u:hunter2@h/"}`,
+		"ignition/x86_64/ignition": "ELF",
 	}))
 }
 
@@ -140,12 +161,13 @@ func TestLint(t *testing.T) {
 	found, err := bootsrv.Lint(t.Context(), bootsrv.Config{
 		Content: newLintContent(t), Nodes: newLintNodes(t), Ignition: warningCompiler{},
 	})
+
 	require.NoError(t, err)
 	var got []string
 	for _, f := range found {
 		got = append(got, f.String())
 	}
-	for _, want := range []string{
+	wantFindings := []string{
 		"error: has an Ignition config but no UID to request it with: set a UID (no-uid)",
 		"error: boots by ZTP but has no address that identifies it: set an address (no-addr)",
 		"error: names no ZTP script: set its attribute _boot_config to ztp:<script> (empty-script)",
@@ -160,9 +182,11 @@ func TestLint(t *testing.T) {
 		"warning: install/repo.json: has credentials, which are not served: remove password, url",
 		"warning: ignition/aarch64/ignition: nodes without their own Ignition binary cannot download one: there is " +
 			"no file ignition/aarch64/ignition",
-	} {
+	}
+	for _, want := range wantFindings {
 		require.Contains(t, got, want)
 	}
+
 	all := fmt.Sprintf("%q", got)
 	require.Contains(t, all, `kickstarts/bad.ign is not JSON (bad-config)`)
 	require.Contains(t, all, `.attr.x is not set: set it for the node or one of its groups (unset-00, unset-01`)
@@ -171,29 +195,48 @@ func TestLint(t *testing.T) {
 	require.Contains(t, all, `error: https://host/a: `)
 	require.NotContains(t, all, "hunter2")
 	require.NotContains(t, all, "good")
+
 	for i := 1; i < len(found); i++ {
 		require.False(t, found[i].Severe && !found[i-1].Severe, "severe ones come first")
 	}
 }
 
 func TestLintClean(t *testing.T) {
-	dir := bootsrv.NewDir(writeTempDir(t, map[string]string{"kickstarts/a.ks": "text\n"}))
+	dir := bootsrv.NewDir(writeContentTree(t, map[string]string{"kickstarts/a.ks": "text\n"}))
+
 	found, err := bootsrv.Lint(t.Context(), bootsrv.Config{Content: dir})
+
 	require.NoError(t, err)
 	require.Empty(t, found)
 }
 
 func TestLintErrors(t *testing.T) {
-	_, err := bootsrv.Lint(t.Context(), bootsrv.Config{})
-	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
-	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: newLintContent(t), BaseURL: "ftp://x"})
-	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
-	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: errContent{lifecycle.Unavailable.Errorf("disk")}})
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	_, err = bootsrv.Lint(ctx, bootsrv.Config{Content: newLintContent(t)})
-	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
+	tests := map[string]struct {
+		cfg  bootsrv.Config
+		want lifecycle.Kind
+	}{
+		"no content":   {bootsrv.Config{}, lifecycle.Invalid},
+		"bad base URL": {bootsrv.Config{Content: newLintContent(t), BaseURL: "ftp://x"}, lifecycle.Invalid},
+		"disk error": {
+			bootsrv.Config{Content: errContent{lifecycle.Unavailable.Errorf("disk")}},
+			lifecycle.Unavailable,
+		},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := bootsrv.Lint(t.Context(), tt.cfg)
+			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+		})
+	}
+
+	t.Run("canceled context", func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+
+		_, err := bootsrv.Lint(ctx, bootsrv.Config{Content: newLintContent(t)})
+
+		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
+	})
 }
 
 // Converting the line endings of a binary file would destroy it.
@@ -204,6 +247,7 @@ func TestLintDoesNotAskToConvertAKernel(t *testing.T) {
 		"install/logo.png":            "\x89PNG\r\n\x1a\n\x00",
 		"kickstarts/latin1.ks":        "# \x1b[1mcaf\xe9\r\n",
 	})})
+
 	require.NoError(t, err)
 	require.Len(t, findings, 1)
 	require.Equal(t, "kickstarts/latin1.ks", findings[0].File)

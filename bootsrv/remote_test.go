@@ -1,7 +1,6 @@
 package bootsrv_test
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -20,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// sourceFunc is a source of one function.
+// sourceFunc adapts a function to bootsrv.Source.
 type sourceFunc func(ctx context.Context, url string, limit int64) (string, []byte, error)
 
 func (f sourceFunc) Fetch(ctx context.Context, url string, limit int64) (string, []byte, error) {
@@ -29,37 +28,38 @@ func (f sourceFunc) Fetch(ctx context.Context, url string, limit int64) (string,
 
 // scriptedSource returns a preset response, and counts its calls.
 type scriptedSource struct {
-	mu    sync.Mutex
-	data  string
-	err   error
-	takes time.Duration
-	asked []string
-	now   int // fetches under way
-	most  int
+	mu        sync.Mutex
+	data      string
+	err       error
+	delay     time.Duration
+	requested []string
+	inFlight  int
+	peak      int
 }
 
-func (s *scriptedSource) setResponse(data string, err error, takes time.Duration) {
+func (s *scriptedSource) setResponse(data string, err error, delay time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.data, s.err, s.takes = data, err, takes
+	s.data, s.err, s.delay = data, err, delay
 }
 
 func (s *scriptedSource) fetchCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.asked)
+	return len(s.requested)
 }
 
 func (s *scriptedSource) Fetch(ctx context.Context, url string, _ int64) (string, []byte, error) {
 	s.mu.Lock()
-	s.asked = append(s.asked, url)
-	s.now++
-	s.most = max(s.most, s.now)
-	data, err, takes := s.data, s.err, s.takes
+	s.requested = append(s.requested, url)
+	s.inFlight++
+	s.peak = max(s.peak, s.inFlight)
+	data, err, delay := s.data, s.err, s.delay
 	s.mu.Unlock()
-	defer func() { s.mu.Lock(); s.now--; s.mu.Unlock() }()
+	defer func() { s.mu.Lock(); s.inFlight--; s.mu.Unlock() }()
+
 	select {
-	case <-time.After(takes):
+	case <-time.After(delay):
 	case <-ctx.Done():
 		return "", nil, ctx.Err()
 	}
@@ -101,21 +101,24 @@ func TestRemoteIsRefetchedAfterTTL(t *testing.T) {
 		s := &scriptedSource{data: "one"}
 		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute})
 		require.Empty(t, get.requireServed(t, remoteURL, "one"))
+
 		s.setResponse("two", nil, 0)
 		time.Sleep(59 * time.Second)
 		require.Empty(t, get.requireServed(t, remoteURL, "one"))
 		require.Equal(t, 1, s.fetchCount())
+
 		time.Sleep(time.Second)
 		require.Empty(t, get.requireServed(t, remoteURL, "two"))
-		require.Equal(t, []string{remoteURL, remoteURL}, s.asked)
+		require.Equal(t, []string{remoteURL, remoteURL}, s.requested)
 	})
 }
 
 func TestRemoteFetchIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &scriptedSource{data: "one", takes: 3 * time.Second}
+		s := &scriptedSource{data: "one", delay: 3 * time.Second}
 		get := newRemoteGetter(s, bootsrv.Limits{})
-		// The first one, for whom the fetch began, gives up; the others get it.
+
+		// The caller that started the fetch times out, and the others still get the result.
 		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var wg sync.WaitGroup
@@ -134,27 +137,31 @@ func TestRemoteFetchIsShared(t *testing.T) {
 			})
 		}
 		wg.Wait()
+
 		require.Equal(t, 1, s.fetchCount())
 	})
 }
 
 func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
 	down := lifecycle.Unavailable.Errorf("connection refused")
-	for name, failure := range map[string]error{
-		"unavailable": down, "denied": lifecycle.Denied.Errorf("token expired"),
-		"other": errors.New("disk full"),
-	} {
+	tests := map[string]error{
+		"unavailable": down,
+		"denied":      lifecycle.Denied.Errorf("token expired"),
+		"other":       errors.New("disk full"),
+	}
+	for name, failure := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &scriptedSource{data: "one"}
 				get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute, RemoteMaxStale: time.Hour})
 				get.requireServed(t, remoteURL, "one")
+
 				s.setResponse("", failure, 0)
 				time.Sleep(2 * time.Minute)
 				require.Contains(t, get.requireServed(t, remoteURL, "one"), "a config 2m0s old is served")
 				require.Equal(t, 2, s.fetchCount())
-				// A source that hangs now makes nobody wait, and is asked again every few seconds
-				// only.
+
+				// Now no request waits for the source, which is retried every few seconds.
 				s.setResponse("", failure, time.Hour)
 				for range 4 {
 					began := time.Now()
@@ -167,13 +174,15 @@ func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
 				get.requireServed(t, remoteURL, "one")
 				synctest.Wait()
 				require.Equal(t, 3, s.fetchCount())
+
 				// The source works again.
 				s.setResponse("two", nil, 0)
 				time.Sleep(time.Minute)
 				get.requireServed(t, remoteURL, "one")
 				synctest.Wait()
 				require.Empty(t, get.requireServed(t, remoteURL, "two"))
-				// And not again, for too long.
+
+				// The source fails for longer than RemoteMaxStale.
 				s.setResponse("", failure, 0)
 				time.Sleep(59 * time.Minute)
 				get.requireServed(t, remoteURL, "two")
@@ -195,17 +204,19 @@ func TestRemoteServesStaleWhileSourceHangs(t *testing.T) {
 		for i := range nodes {
 			get.requireServed(t, url(i), "one")
 		}
+
 		s.setResponse("", errors.New("no route"), time.Hour)
 		time.Sleep(2 * time.Minute)
-		var all sync.WaitGroup
+
+		var wg sync.WaitGroup
 		for i := range nodes {
-			all.Go(func() {
+			wg.Go(func() {
 				began := time.Now()
 				require.Contains(t, get.requireServed(t, url(i), "one"), "old is served")
 				require.Less(t, time.Since(began), 5*time.Second, "Ignition waits 10 s for a response to begin")
 			})
 		}
-		all.Wait()
+		wg.Wait()
 		time.Sleep(10 * time.Minute) // the fetches end
 	})
 }
@@ -216,8 +227,10 @@ func TestRemoteNotFoundIsAResponse(t *testing.T) {
 		s := &scriptedSource{data: "one"}
 		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute})
 		get.requireServed(t, remoteURL, "one")
+
 		s.setResponse("", lifecycle.NotFound.Errorf("gone"), 0)
 		time.Sleep(time.Minute)
+
 		get.requireFailure(t, remoteURL, lifecycle.NotFound)
 	})
 }
@@ -226,13 +239,16 @@ func TestRemoteFailuresAreCachedBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{err: lifecycle.NotFound.Errorf("no such file")}
 		get := newRemoteGetter(s, bootsrv.Limits{})
+
 		for range 100 {
 			get.requireFailure(t, remoteURL, lifecycle.NotFound)
 		}
 		require.Equal(t, 1, s.fetchCount())
+
 		time.Sleep(4 * time.Second)
 		get.requireFailure(t, remoteURL, lifecycle.NotFound)
 		require.Equal(t, 1, s.fetchCount())
+
 		time.Sleep(time.Second)
 		s.setResponse("one", nil, 0)
 		get.requireServed(t, remoteURL, "one")
@@ -245,12 +261,15 @@ func TestRemoteDigest(t *testing.T) {
 		pinned := remoteURL + "#sha256=" + strings.ToUpper(hex.EncodeToString(sum[:]))
 		s := &scriptedSource{data: "two"}
 		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute, RemoteMaxStale: time.Hour})
+
 		err := get.requireFailure(t, pinned, lifecycle.Precondition)
 		require.ErrorContains(t, err, "its SHA-256 is 3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3")
-		require.Equal(t, []string{remoteURL}, s.asked, "the pin is not sent")
+		require.Equal(t, []string{remoteURL}, s.requested, "the pin is not sent")
+
 		time.Sleep(5 * time.Second)
 		s.setResponse("one", nil, 0)
 		get.requireServed(t, pinned, "one")
+
 		// Pinned configs never expire, even if their source fails.
 		s.setResponse("two", nil, 0)
 		time.Sleep(1000 * time.Hour)
@@ -265,6 +284,7 @@ func TestRemoteLimits(t *testing.T) {
 		s := &scriptedSource{data: strings.Repeat("x", 101)}
 		get := newRemoteGetter(s, bootsrv.Limits{RenderBytes: 100, RemoteTimeout: 10 * time.Second})
 		require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Precondition), "exceeds 100 bytes")
+
 		s.setResponse("x", nil, time.Hour)
 		began := time.Now()
 		get.requireFailure(t, remoteURL+"?slow", lifecycle.Timeout)
@@ -275,55 +295,59 @@ func TestRemoteLimits(t *testing.T) {
 // Concurrent fetches are limited, and so is the wait for a slot.
 func TestRemoteStormIsNotPassedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &scriptedSource{takes: time.Hour}
+		s := &scriptedSource{delay: time.Hour}
 		get := newRemoteGetter(s, bootsrv.Limits{RemoteTimeout: 10 * time.Second})
+
 		began := time.Now()
 		var wg sync.WaitGroup
 		var late atomic.Int32
 		for i := range 100 {
 			wg.Go(func() {
-				if _, _, _, err := get(t.Context(),
-					fmt.Sprintf("%s?%d", remoteURL, i)); lifecycle.KindOf(err) == lifecycle.Timeout {
+				_, _, _, err := get(t.Context(), fmt.Sprintf("%s?%d", remoteURL, i))
+				if lifecycle.KindOf(err) == lifecycle.Timeout {
 					late.Add(1)
 				}
 			})
 		}
 		wg.Wait()
+
 		require.EqualValues(t, 100, late.Load())
 		require.Equal(t, 20*time.Second, time.Since(began))
-		time.Sleep(time.Hour) // what waits for its turn gets it
+		time.Sleep(time.Hour) // lets the queued fetches finish
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		require.Equal(t, bootsrv.MaxRemoteFetches, s.most)
+		require.Equal(t, bootsrv.MaxRemoteFetches, s.peak)
 	})
 }
 
 func TestRemoteIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: strings.Repeat("x", 1000)}
-		// a quarter: 10 configs
+		// Remote configs get a quarter of CacheBytes, which is room for 10 of these.
 		get := newRemoteGetter(s, bootsrv.Limits{CacheBytes: 4 * 10 * 1600, RenderBytes: 1000, RemoteTTL: time.Hour})
 		url := func(i int) string { return fmt.Sprintf("%s?%d", remoteURL, i) }
+
 		for i := range 20 {
 			get.requireServed(t, url(i), s.data)
 			get.requireServed(t, url(0), s.data) // often used
 		}
 		require.Equal(t, 20, s.fetchCount())
+
 		get.requireServed(t, url(19), s.data)
 		require.Equal(t, 20, s.fetchCount())
 		get.requireServed(t, url(1), s.data)
-		require.Equal(t, 21, s.fetchCount(), "the one used longest ago was let go of")
+		require.Equal(t, 21, s.fetchCount(), "the least recently used config was evicted")
 
 		// Failures take room too.
 		s.setResponse("", lifecycle.NotFound.Errorf("no"), 0)
 		for i := range 100 {
 			get.requireFailure(t, url(1000+i), lifecycle.NotFound)
 		}
-		asked := s.fetchCount()
+		requested := s.fetchCount()
 		get.requireFailure(t, url(1099), lifecycle.NotFound)
-		require.Equal(t, asked, s.fetchCount())
+		require.Equal(t, requested, s.fetchCount())
 		get.requireFailure(t, url(1000), lifecycle.NotFound)
-		require.Equal(t, asked+1, s.fetchCount())
+		require.Equal(t, requested+1, s.fetchCount())
 	})
 }
 
@@ -340,83 +364,105 @@ func TestRemoteErrorsHaveNoSecrets(t *testing.T) {
 		canary,
 	}
 	for _, url := range urls {
-		// The worst source quotes all that it was given.
-		get := newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
-			return "", nil, fmt.Errorf("GET %s: refused, credentials %s", url, canary)
-		}), bootsrv.Limits{})
-		_, _, _, err := get(t.Context(), url)
-		require.Error(t, err)
-		if !strings.Contains(url, "?token=") { // the source made this one up from a part of the query
-			require.NotContains(t, err.Error(), canary, url)
-		}
-		get = newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
-			return "", nil, fmt.Errorf("GET %s: refused", url)
-		}), bootsrv.Limits{})
-		_, _, _, err = get(t.Context(), url)
-		require.NotContains(t, err.Error(), canary, url)
+		t.Run(url, func(t *testing.T) {
+			// The worst possible source repeats the URL and the secret in its error.
+			get := newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
+				return "", nil, fmt.Errorf("GET %s: refused, credentials %s", url, canary)
+			}), bootsrv.Limits{})
+			_, _, _, err := get(t.Context(), url)
+			require.Error(t, err)
+			if !strings.Contains(url, "?token=") { // only the whole query is redacted, not its parts
+				require.NotContains(t, err.Error(), canary)
+			}
+
+			get = newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
+				return "", nil, fmt.Errorf("GET %s: refused", url)
+			}), bootsrv.Limits{})
+			_, _, _, err = get(t.Context(), url)
+			require.NotContains(t, err.Error(), canary)
+		})
 	}
 }
 
 // While an administrator has to correct a problem, the node is told to wait, not to give up.
 func TestRemoteErrorStatuses(t *testing.T) {
-	for from, to := range map[lifecycle.Kind]lifecycle.Kind{
-		lifecycle.Invalid: lifecycle.Precondition, lifecycle.Denied: lifecycle.Precondition,
-		lifecycle.Unauthenticated: lifecycle.Precondition, lifecycle.Canceled: lifecycle.Precondition,
-		lifecycle.NotFound: lifecycle.NotFound, lifecycle.Unavailable: lifecycle.Unavailable,
-		lifecycle.Timeout: lifecycle.Timeout,
-	} {
-		get := newRemoteGetter(&scriptedSource{err: from.Errorf("because")}, bootsrv.Limits{})
-		err := get.requireFailure(t, remoteURL, to)
-		require.ErrorContains(t, err, "the config https://configs.test/node.ign: because")
+	tests := map[lifecycle.Kind]lifecycle.Kind{
+		lifecycle.Invalid:         lifecycle.Precondition,
+		lifecycle.Denied:          lifecycle.Precondition,
+		lifecycle.Unauthenticated: lifecycle.Precondition,
+		lifecycle.Canceled:        lifecycle.Precondition,
+		lifecycle.NotFound:        lifecycle.NotFound,
+		lifecycle.Unavailable:     lifecycle.Unavailable,
+		lifecycle.Timeout:         lifecycle.Timeout,
 	}
-	for _, url := range []string{
+	for from, to := range tests {
+		t.Run(string(from), func(t *testing.T) {
+			get := newRemoteGetter(&scriptedSource{err: from.Errorf("because")}, bootsrv.Limits{})
+
+			err := get.requireFailure(t, remoteURL, to)
+
+			require.ErrorContains(t, err, "the config https://configs.test/node.ign: because")
+		})
+	}
+
+	invalidURLs := []string{
 		"", "node.ign", "https:///node.ign", "gopher://configs.test/", remoteURL + "#sha256=12",
-		remoteURL + "#md5=" + strings.Repeat("0", 64),
-		"https://configs.test/" + strings.Repeat("x", 5000),
-	} {
-		newRemoteGetter(&scriptedSource{}, bootsrv.Limits{}).requireFailure(t, url, lifecycle.Precondition)
+		remoteURL + "#md5=" + strings.Repeat("0", 64), "https://configs.test/" + strings.Repeat("x", 5000),
+	}
+	for _, url := range invalidURLs {
+		t.Run(fmt.Sprintf("%.60q", url), func(t *testing.T) {
+			newRemoteGetter(&scriptedSource{}, bootsrv.Limits{}).requireFailure(t, url, lifecycle.Precondition)
+		})
 	}
 }
 
 // A panic of a source does not end the server.
 func TestRemoteSourceThatBreaks(t *testing.T) {
 	get := newRemoteGetter(sourceFunc(func(context.Context, string, int64) (string, []byte, error) {
-		var none *scriptedSource
-		return "", []byte(none.data), nil
+		panic("a bug in the source")
 	}), bootsrv.Limits{})
+
 	require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Internal),
 		"the source or the compiler panicked")
 }
 
 func TestRemoteCallerIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		get := newRemoteGetter(&scriptedSource{takes: time.Second, data: "one"}, bootsrv.Limits{})
+		get := newRemoteGetter(&scriptedSource{delay: time.Second, data: "one"}, bootsrv.Limits{})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, cancel)
+
 		_, _, _, err := get(ctx, remoteURL)
 		require.ErrorIs(t, err, lifecycle.Canceled)
+
 		time.Sleep(time.Second)
 		get.requireServed(t, remoteURL, "one")
 	})
 }
 
 func FuzzRemoteURL(f *testing.F) {
-	for _, url := range []string{
+	seeds := []string{
 		remoteURL, remoteURL + "#sha256=" + strings.Repeat("ab", 32), "https://u:p@h/?q#f",
 		"git+https://h/r.git//p?ref=x", "%",
-	} {
+	}
+	for _, url := range seeds {
 		f.Add(url)
 	}
+
 	f.Fuzz(func(t *testing.T, url string) {
-		asked := ""
+		requested := ""
 		get := newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
-			asked = url
+			requested = url
 			return "", []byte("one"), nil
 		}), bootsrv.Limits{})
+
 		_, data, _, err := get(t.Context(), url)
-		if err == nil && (!bytes.Equal(data, []byte("one")) || !strings.HasPrefix(url, asked) ||
-			strings.Contains(asked, "#")) {
-			t.Errorf("%q was asked for as %q", url, asked)
+		if err != nil {
+			return
 		}
+
+		require.Equal(t, "one", string(data))
+		require.True(t, strings.HasPrefix(url, requested), "%q was requested as %q", url, requested)
+		require.NotContains(t, requested, "#")
 	})
 }

@@ -10,18 +10,20 @@ import (
 
 // The URL of this server may have an IPv6 address.
 func TestBaseIPv6(t *testing.T) {
-	c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.BaseURL = "http://[fd00::1]:8080" })
-	c.requireResponse(c.get("10.0.0.1", "/kickstart/same.ks"), 200, "all of http://[fd00::1]:8080")
+	srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.BaseURL = "http://[fd00::1]:8080" })
+	requireResponse(t, srv.get("10.0.0.1", "/kickstart/same.ks"), 200, "all of http://[fd00::1]:8080")
 }
 
 func TestDigestSetEvictsOlderHalf(t *testing.T) {
-	k := bootsrv.NewDigestSet(10)
+	set := bootsrv.NewDigestSet(10)
 	digest := func(i int) [32]byte { return [32]byte{byte(i), byte(i >> 8)} }
+
 	for i := range 1_000 {
-		k.Add(digest(i))
-		require.True(t, k.Has(digest(i)))
-		require.True(t, k.Has(digest(0)), "it is asked for all the time")
-		require.LessOrEqual(t, k.Len(), 20)
+		set.Add(digest(i))
+		require.True(t, set.Has(digest(i)))
+		require.True(t, set.Has(digest(0)), "a digest that is in use is never evicted")
+		require.LessOrEqual(t, set.Len(), 20)
 	}
-	require.False(t, k.Has(digest(900)))
+
+	require.False(t, set.Has(digest(900)))
 }

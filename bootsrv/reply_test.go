@@ -10,7 +10,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,80 +20,136 @@ import (
 )
 
 func TestTransfer(t *testing.T) {
-	c := newCoreServer(t, nil)
+	srv := newCoreServer(t, nil)
 	sum := sha256.Sum256([]byte("host n1 of https://head at 10.0.0.1"))
 	tag := `"` + hex.EncodeToString(sum[:]) + `"`
-	for _, test := range []struct {
+	tests := []struct {
 		name, path string
 		header     []string
-		status     int
-		body       string
-		want       http.Header
+		wantStatus int
+		wantBody   string
+		wantHeader http.Header
 	}{
-		{"body", "/kickstart/host.ks", nil, 200, "host n1 of https://head at 10.0.0.1", http.Header{
-			"Etag": {tag}, "Content-Length": {"35"}, "Content-Type": {"text/plain; charset=utf-8"},
-			"X-Content-Type-Options": {"nosniff"}, "Cache-Control": {"private, no-cache"}}},
-		{"body not changed", "/kickstart/host.ks", []string{"If-None-Match", tag}, 304, "", http.Header{"Etag": {tag}}},
-		{"body not changed, weak", "/kickstart/host.ks", []string{"If-None-Match", `"x", W/` + tag}, 304, "", nil},
 		{
-			"body changed", "/kickstart/host.ks", []string{"If-None-Match", `"x"`}, 200,
-			"host n1 of https://head at 10.0.0.1", nil,
-		},
-		{"body is another", "/kickstart/host.ks", []string{"If-Match", `"x"`}, 412, "", nil},
-		{
-			"body is that", "/kickstart/host.ks", []string{"If-Match", tag}, 200,
-			"host n1 of https://head at 10.0.0.1", nil,
+			name:       "body",
+			path:       "/kickstart/host.ks",
+			wantStatus: 200,
+			wantBody:   "host n1 of https://head at 10.0.0.1",
+			wantHeader: http.Header{
+				"Etag": {tag}, "Content-Length": {"35"}, "Content-Type": {"text/plain; charset=utf-8"},
+				"X-Content-Type-Options": {"nosniff"}, "Cache-Control": {"private, no-cache"},
+			},
 		},
 		{
-			"part of a body", "/kickstart/host.ks", []string{"Range", "bytes=5-6"}, 206, "n1",
-			http.Header{"Content-Range": {"bytes 5-6/35"}},
+			name:       "body not changed",
+			path:       "/kickstart/host.ks",
+			header:     []string{"If-None-Match", tag},
+			wantStatus: 304,
+			wantHeader: http.Header{"Etag": {tag}},
 		},
 		{
-			"part of a body that is another", "/kickstart/host.ks", []string{"Range", "bytes=5-6", "If-Range", `"x"`},
-			200, "host n1 of https://head at 10.0.0.1", nil,
+			name:       "body not changed, weak",
+			path:       "/kickstart/host.ks",
+			header:     []string{"If-None-Match", `"x", W/` + tag},
+			wantStatus: 304,
 		},
 		{
-			"part that is not there", "/kickstart/host.ks", []string{"Range", "bytes=99-"}, 416,
-			"invalid range: failed to overlap\n", http.Header{"Content-Range": {"bytes */35"}},
+			name:       "body changed",
+			path:       "/kickstart/host.ks",
+			header:     []string{"If-None-Match", `"x"`},
+			wantStatus: 200,
+			wantBody:   "host n1 of https://head at 10.0.0.1",
 		},
-		{"file", "/ignition/bin", nil, 200, "for aarch64", http.Header{
-			"Etag": {`"v1"`}, "Content-Length": {"11"}, "Content-Type": {"application/octet-stream"},
-			"Accept-Ranges":          {"bytes"},
-			"X-Content-Type-Options": {"nosniff"}}},
+		{name: "If-Match differs", path: "/kickstart/host.ks", header: []string{"If-Match", `"x"`}, wantStatus: 412},
 		{
-			"file that is older than what the client has", "/ignition/bin",
-			[]string{"If-Modified-Since", "Fri, 02 Jan 2099 03:04:05 GMT"}, 200, "for aarch64", nil,
+			name:       "If-Match matches",
+			path:       "/kickstart/host.ks",
+			header:     []string{"If-Match", tag},
+			wantStatus: 200,
+			wantBody:   "host n1 of https://head at 10.0.0.1",
 		},
-		{"file not changed", "/ignition/bin", []string{"If-None-Match", `"v1"`}, 304, "", nil},
-		{"end of a file", "/ignition/bin", []string{"Range", "bytes=-7"}, 206, "aarch64", nil},
 		{
-			"end of a file that is that", "/ignition/bin", []string{"Range", "bytes=-7", "If-Range", `"v1"`}, 206,
-			"aarch64", nil,
+			name:       "part of a body",
+			path:       "/kickstart/host.ks",
+			header:     []string{"Range", "bytes=5-6"},
+			wantStatus: 206,
+			wantBody:   "n1",
+			wantHeader: http.Header{"Content-Range": {"bytes 5-6/35"}},
 		},
-	} {
+		{
+			name:       "range with an outdated If-Range",
+			path:       "/kickstart/host.ks",
+			header:     []string{"Range", "bytes=5-6", "If-Range", `"x"`},
+			wantStatus: 200,
+			wantBody:   "host n1 of https://head at 10.0.0.1",
+		},
+		{
+			name:       "range beyond the end",
+			path:       "/kickstart/host.ks",
+			header:     []string{"Range", "bytes=99-"},
+			wantStatus: 416,
+			wantBody:   "invalid range: failed to overlap\n",
+			wantHeader: http.Header{"Content-Range": {"bytes */35"}},
+		},
+		{
+			name:       "file",
+			path:       "/ignition/bin",
+			wantStatus: 200,
+			wantBody:   "for aarch64",
+			wantHeader: http.Header{
+				"Etag": {`"v1"`}, "Content-Length": {"11"}, "Content-Type": {"application/octet-stream"},
+				"Accept-Ranges":          {"bytes"},
+				"X-Content-Type-Options": {"nosniff"},
+			},
+		},
+		{
+			name:       "file older than the client's copy",
+			path:       "/ignition/bin",
+			header:     []string{"If-Modified-Since", "Fri, 02 Jan 2099 03:04:05 GMT"},
+			wantStatus: 200,
+			wantBody:   "for aarch64",
+		},
+		{
+			name:       "file not changed",
+			path:       "/ignition/bin",
+			header:     []string{"If-None-Match", `"v1"`},
+			wantStatus: 304,
+		},
+		{
+			name:       "end of a file",
+			path:       "/ignition/bin",
+			header:     []string{"Range", "bytes=-7"},
+			wantStatus: 206,
+			wantBody:   "aarch64",
+		},
+		{
+			name:       "end of a file with a matching If-Range",
+			path:       "/ignition/bin",
+			header:     []string{"Range", "bytes=-7", "If-Range", `"v1"`},
+			wantStatus: 206,
+			wantBody:   "aarch64",
+		},
+	}
+	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			w := c.get("10.0.0.1", test.path, test.header...)
-			c.requireResponse(w, test.status, test.body)
-			for k, v := range test.want {
+			w := srv.get("10.0.0.1", test.path, test.header...)
+			requireResponse(t, w, test.wantStatus, test.wantBody)
+			for k, v := range test.wantHeader {
 				require.Equal(t, v, w.Header()[k], k)
 			}
-			head := c.sendRequest("HEAD", "10.0.0.1", test.path, test.header...)
-			c.requireResponse(head, test.status,
-				strings.TrimSuffix(test.body, test.body)+bodyAfterHead(test.status, test.body))
+
+			wantHeadBody := ""
+			if test.wantStatus == 416 { // the recorder keeps the error text, which a real server drops
+				wantHeadBody = test.wantBody
+			}
+			head := srv.sendRequest("HEAD", "10.0.0.1", test.path, test.header...)
+			requireResponse(t, head, test.wantStatus, wantHeadBody)
 			require.Equal(t, w.Header()["Etag"], head.Header()["Etag"])
-			if test.status == 200 {
+			if test.wantStatus == 200 {
 				require.Equal(t, w.Header()["Content-Length"], head.Header()["Content-Length"])
 			}
 		})
 	}
-}
-
-// bodyAfterHead is what a recorder holds after HEAD: net/http's server would send nothing of it.
-func bodyAfterHead(status int, body string) string {
-	if status == 416 {
-		return body
-	}
-	return ""
 }
 
 // fileWriter is a ResponseWriter with ReadFrom, like that of net/http, that inspects the reader it
@@ -107,8 +162,7 @@ type fileWriter struct {
 
 func (w *fileWriter) ReadFrom(r io.Reader) (int64, error) {
 	if limited, ok := r.(*io.LimitedReader); ok {
-		r := limited.R
-		if _, ok := r.(*os.File); ok {
+		if _, ok := limited.R.(*os.File); ok {
 			w.files++
 			return io.Copy(w.ResponseRecorder, limited)
 		}
@@ -128,11 +182,13 @@ func TestFilesReachTheKernelAsFiles(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(root, "ignition/x86_64/ignition"), make([]byte, 9<<20), 0o644))
 	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(root)})
 	w := &fileWriter{ResponseRecorder: httptest.NewRecorder()}
+
 	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/ignition/bin", nil))
+
 	require.Equal(t, 9<<20, w.Body.Len())
 	require.Equal(t, 3, w.files, "chunks of 4 MiB")
 	require.Zero(t, w.other)
-	require.GreaterOrEqual(t, len(w.deadlines), 4, "one for each chunk, and none in the end")
+	require.GreaterOrEqual(t, len(w.deadlines), 4, "one per chunk, and one that clears the deadline")
 	require.Zero(t, w.deadlines[len(w.deadlines)-1])
 }
 
@@ -140,22 +196,21 @@ func TestSlowReadersAreCutOff(t *testing.T) {
 	for _, path := range []string{"/kickstart/raw.ks", "/kickstart/large.ks", "/kickstart/absent"} {
 		t.Run(path, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var heard auditLog
-				c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.recordFetch })
-				l := newPipeListener()
-				web := c.HTTPServer("")
-				go func() { _ = web.Serve(l) }()
-				defer web.Close()
+				var audit auditLog
+				srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = audit.recordFetch })
+				l := serveOnPipes(t, srv.HTTPServer(""))
 				conn := l.dial()
 				defer conn.Close()
+
 				_, err := io.WriteString(conn, "GET "+path+" HTTP/1.1\r\nHost: head\r\n\r\n")
 				require.NoError(t, err)
 				time.Sleep(50 * time.Second)
 				synctest.Wait()
-				require.Empty(t, heard.recordedFetches())
-				time.Sleep(15 * time.Second)
+				require.Empty(t, audit.recordedFetches())
+
+				time.Sleep(15 * time.Second) // past the default WriteTimeout
 				synctest.Wait()
-				require.Len(t, heard.recordedFetches(), 1)
+				require.Len(t, audit.recordedFetches(), 1)
 			})
 		})
 	}
@@ -164,35 +219,31 @@ func TestSlowReadersAreCutOff(t *testing.T) {
 // The deadline is cleared after a request, because the connection may serve other handlers next.
 func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, nil)
+		srv := newCoreServer(t, nil)
 		mux := http.NewServeMux()
-		mux.Handle("/", c)
+		mux.Handle("/", srv)
 		mux.HandleFunc("/slow", func(w http.ResponseWriter, _ *http.Request) {
 			time.Sleep(time.Hour)
 			_, _ = io.WriteString(w, "late")
 		})
-		l := newPipeListener()
-		web := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
-		go func() { _ = web.Serve(l) }()
-		defer web.Close()
-		client := &http.Client{Transport: &http.Transport{DialContext: func(
-			context.Context, string, string,
-		) (net.Conn, error) {
-			return l.dial(), nil
-		}}}
+		l := serveOnPipes(t, &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute})
+		dial := func(context.Context, string, string) (net.Conn, error) { return l.dial(), nil }
+		client := &http.Client{Transport: &http.Transport{DialContext: dial}}
 		defer client.CloseIdleConnections()
-		for _, test := range [][2]string{
-			{"/kickstart/raw.ks", "raw text"}, {"/slow", "late"}, {"/kickstart/absent", ""}, {"/slow", "late"},
-		} {
-			resp, err := client.Get("http://head" + test[0])
+		get := func(path string) string {
+			resp, err := client.Get("http://head" + path)
 			require.NoError(t, err)
 			body, err := io.ReadAll(resp.Body)
 			require.NoError(t, err)
 			require.NoError(t, resp.Body.Close())
-			if test[1] != "" {
-				require.Equal(t, test[1], string(body))
-			}
+			return string(body)
 		}
+
+		require.Equal(t, "raw text", get("/kickstart/raw.ks"))
+		require.Equal(t, "late", get("/slow"))
+
+		get("/kickstart/absent")
+		require.Equal(t, "late", get("/slow"), "an error response clears its deadline too")
 	})
 }
 

@@ -26,7 +26,7 @@ func TestRoute(t *testing.T) {
 	pkg := func(typ, arch, name string) want {
 		return want{Endpoint: bootsrv.Download, Type: typ, Arch: arch, Name: name, Status: 200}
 	}
-	for target, want := range map[string]want{
+	tests := map[string]want{
 		"/kickstart/web.ks":                                 ok(bootsrv.Kickstart, "web.ks"),
 		"/kickstart/a%20b%c3%a9":                            ok(bootsrv.Kickstart, "a bé"),
 		"/kickstart/%2541":                                  ok(bootsrv.Kickstart, "%41"), // decoded once
@@ -52,7 +52,8 @@ func TestRoute(t *testing.T) {
 		"/api/v1/install/client/download/rpm/x86_64/tool":   pkg("rpm", "x86_64", "tool"),
 		"/api/v1/download/mypackage?pkg=rpm&arch=x86_64":    pkg("rpm", "x86_64", "mypackage"),
 		"/api/v1/download/tar/aarch64/mypackage":            pkg("tar", "aarch64", "mypackage"),
-	} {
+	}
+	for target, want := range tests {
 		t.Run(target, func(t *testing.T) {
 			require.Empty(t, cmp.Diff(want, routeTestRequest(t, "GET", target)))
 			require.Empty(t, cmp.Diff(want, routeTestRequest(t, "HEAD", target)))
@@ -61,19 +62,18 @@ func TestRoute(t *testing.T) {
 }
 
 func TestRouteRefusesInvalidNames(t *testing.T) {
-	for _, target := range []string{
+	targets := []string{
 		"/", "/kickstart", "/kickstart/", "/kickstart//", "//kickstart/a", "/kickstart/a/", "/kickstart/a/b",
-		"/Kickstart/a",
-		"/kickstart/.", "/kickstart/..", "/kickstart/%2e%2e", "/kickstart/%2E", "/kickstart/..%2f..%2fetc%2fpasswd",
-		"/kickstart/a%2fb", "/kickstart/a%5cb", "/kickstart/a%00", "/kickstart/a%0ab", "/kickstart/a%7f",
-		"/kickstart/%ff",
-		"/kickstart/%c2%85", "/kickstart/%e2%80%ae", "/kickstart/" + strings.Repeat("x", 256),
-		"/kickstart/../kickstart/a",
-		"/ztp", "/ztp/script/", "/ztp/other", "/ignition/", "/ignition/a/b", "/install", "/install/", "/install/head",
-		"/install/head/other", "/install/client", "/install/client/download", "/install/client/download/",
+		"/Kickstart/a", "/kickstart/.", "/kickstart/..", "/kickstart/%2e%2e", "/kickstart/%2E",
+		"/kickstart/..%2f..%2fetc%2fpasswd", "/kickstart/a%2fb", "/kickstart/a%5cb", "/kickstart/a%00",
+		"/kickstart/a%0ab", "/kickstart/a%7f", "/kickstart/%ff", "/kickstart/%c2%85", "/kickstart/%e2%80%ae",
+		"/kickstart/" + strings.Repeat("x", 256), "/kickstart/../kickstart/a", "/ztp", "/ztp/script/", "/ztp/other",
+		"/ignition/", "/ignition/a/b", "/install", "/install/", "/install/head", "/install/head/other",
+		"/install/client", "/install/client/download", "/install/client/download/",
 		"/install/client/download/a/b/c/d", "/api/v1", "/api/v1/", "/api/v2/ztp/script", "/api/v1/api/v1/ztp/script",
 		"/download/a", "/api/v1/download/a/b/c/d", "/api/v1/download/", "/a/b/c/d/e/f/g/h", "*",
-	} {
+	}
+	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			u := &url.URL{Path: target}
 			if target != "*" {
@@ -81,6 +81,7 @@ func TestRouteRefusesInvalidNames(t *testing.T) {
 				u, err = url.ParseRequestURI(target)
 				require.NoError(t, err)
 			}
+
 			require.Equal(t, 404, bootsrv.RouteRequest(&http.Request{Method: http.MethodGet, URL: u}).Status)
 		})
 	}
@@ -88,47 +89,51 @@ func TestRouteRefusesInvalidNames(t *testing.T) {
 
 func TestRouteMethods(t *testing.T) {
 	for _, method := range []string{"POST", "PUT", "DELETE", "OPTIONS", "TRACE", "CONNECT", "PATCH", "get"} {
-		require.Equal(t, 405, routeTestRequest(t, method, "/ztp/script").Status, method)
+		t.Run(method, func(t *testing.T) {
+			require.Equal(t, 405, routeTestRequest(t, method, "/ztp/script").Status)
+		})
 	}
+
 	require.Equal(t, 200, routeTestRequest(t, "POST", "/install/password").Status)
 	require.Equal(t, 405, routeTestRequest(t, "GET", "/install/password").Status)
 	require.Equal(t, 404, routeTestRequest(t, "POST", "/nothing").Status)
 }
 
 func FuzzPlainNames(f *testing.F) {
-	for _, seed := range []string{"/kickstart/a", "/kickstart/%2e%2e", "/api/v1/download/rpm/x/y",
-		"/ignition/%2541?arch=x",
-		"/install/client/download/a?pkg=%00", "//", "/%", "/kickstart/a%2fb", "/kickstart/..;/a"} {
+	seeds := []string{
+		"/kickstart/a", "/kickstart/%2e%2e", "/api/v1/download/rpm/x/y", "/ignition/%2541?arch=x",
+		"/install/client/download/a?pkg=%00", "//", "/%", "/kickstart/a%2fb", "/kickstart/..;/a",
+	}
+	for _, seed := range seeds {
 		f.Add("GET", seed)
 	}
+
 	f.Fuzz(func(t *testing.T, method, target string) {
 		u, err := url.ParseRequestURI(target)
 		if err != nil {
 			return
 		}
+
 		got := bootsrv.RouteRequest(&http.Request{Method: method, URL: u})
-		switch got.Status {
-		case 200, 404, 405:
-		default:
-			t.Fatalf("status %d", got.Status)
-		}
+		require.Contains(t, []int{200, 404, 405}, got.Status)
 		if got.Status == 404 {
 			return
 		}
-		for _, name := range []string{got.Name} {
-			if name == "." || name == ".." || len(name) > 255 || !utf8.ValidString(name) ||
-				strings.ContainsAny(name, "/\\\x00") ||
-				strings.ContainsFunc(name, unicode.IsControl) {
-				t.Fatalf("%q is no plain name", name)
-			}
-		}
+
+		require.NotContains(t, []string{".", ".."}, got.Name)
+		require.LessOrEqual(t, len(got.Name), 255)
+		require.True(t, utf8.ValidString(got.Name), "%q", got.Name)
+		require.False(t, strings.ContainsAny(got.Name, "/\\\x00"), "%q", got.Name)
+		require.False(t, strings.ContainsFunc(got.Name, unicode.IsControl), "%q", got.Name)
 	})
 }
 
 func TestMethodNotAllowed(t *testing.T) {
-	c := newCoreServer(t, nil)
-	w := c.sendRequest("PUT", "10.0.0.1", "/kickstart/raw.ks")
+	srv := newCoreServer(t, nil)
+
+	w := srv.sendRequest("PUT", "10.0.0.1", "/kickstart/raw.ks")
+
 	require.Equal(t, 405, w.Code)
 	require.Equal(t, "GET, HEAD", w.Header().Get("Allow"))
-	require.Equal(t, "POST", c.get("10.0.0.1", "/install/password").Header().Get("Allow"))
+	require.Equal(t, "POST", srv.get("10.0.0.1", "/install/password").Header().Get("Allow"))
 }

@@ -20,9 +20,9 @@ import (
 )
 
 func TestGate(t *testing.T) {
-	var heard auditLog
-	c := newCoreServer(t, func(cfg *bootsrv.Config) {
-		cfg.Audit = heard.recordFetch
+	var audit auditLog
+	srv := newCoreServer(t, func(cfg *bootsrv.Config) {
+		cfg.Audit = audit.recordFetch
 		cfg.Gate = gateFunc(func(node *bootsrv.Node, from netip.Addr, token string) (string, error) {
 			switch {
 			case node == nil:
@@ -33,48 +33,51 @@ func TestGate(t *testing.T) {
 			return "by token", nil
 		})
 	})
+
 	for _, path := range []string{"/kickstart/raw.ks", "/kickstart/absent", "/ztp/script", "/ignition/u1"} {
-		require.Equal(t, 403, c.get("10.0.0.1", path).Code, path)
-		require.NotEqual(t, 403, c.get("10.0.0.1", path+"?token=open-sesame").Code, path)
-		require.NotEqual(t, 403, c.get("10.0.0.1", path, "X-Boot-Token", "open-sesame").Code, path)
+		require.Equal(t, 403, srv.get("10.0.0.1", path).Code, path)
+		require.NotEqual(t, 403, srv.get("10.0.0.1", path+"?token=open-sesame").Code, path)
+		require.NotEqual(t, 403, srv.get("10.0.0.1", path, "X-Boot-Token", "open-sesame").Code, path)
 	}
-	require.Equal(t, 403, c.get("10.9.9.9", "/kickstart/raw.ks?token=open-sesame").Code)
-	require.Equal(t, 403, c.get("10.0.0.1", "/ignition/u9").Code, "what is not known looks like what is not allowed")
-	require.NoError(t, c.Close(context.Background()))
-	for _, f := range heard.recordedFetches() {
+	require.Equal(t, 403, srv.get("10.9.9.9", "/kickstart/raw.ks?token=open-sesame").Code)
+	require.Equal(t, 403, srv.get("10.0.0.1", "/ignition/u9").Code, "an unknown UID looks like a denied one")
+
+	require.NoError(t, srv.Close(context.Background()))
+	for _, f := range audit.recordedFetches() {
 		require.NotContains(t, f.Note+f.Name, "sesame")
 	}
-	require.Equal(t, "by token", heard.recordedFetches()[1].Note)
+	require.Equal(t, "by token", audit.recordedFetches()[1].Note)
 }
 
 func TestUnconfiguredEndpointsReturn404(t *testing.T) {
 	s := bootsrv.New(bootsrv.Config{})
-	for _, path := range []string{"/kickstart/a", "/ztp/script", "/ignition/bin", "/ignition/a",
-		"/install/head/cw-install",
-		"/install/repo", "/install/client/download/a"} {
-		w := httptest.NewRecorder()
-		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
-		require.Equal(t, 404, w.Code, path)
+	paths := []string{
+		"/kickstart/a", "/ztp/script", "/ignition/bin", "/ignition/a", "/install/head/cw-install", "/install/repo",
+		"/install/client/download/a",
+	}
+	for _, path := range paths {
+		t.Run(path, func(t *testing.T) {
+			require.Equal(t, 404, sendRequest(t, s, "GET", path, "").Code)
+		})
 	}
 }
 
 func TestInvalidConfig(t *testing.T) {
-	for name, cfg := range map[string]bootsrv.Config{
+	tests := map[string]bootsrv.Config{
 		"base":       {BaseURL: "head"},
 		"credential": {BaseURL: "https://u:hunter2@head"},
 		"shell":      {BaseURL: "https://$(reboot)/"},
 		"limit":      {Limits: bootsrv.Limits{PerClient: -1}},
 		"time":       {Limits: bootsrv.Limits{WriteTimeout: -1}},
 		"package":    {Packages: []string{"tool", "$(reboot)"}},
-	} {
+	}
+	for name, cfg := range tests {
 		t.Run(name, func(t *testing.T) {
 			err := cfg.Check()
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.NotContains(t, err.Error(), "hunter2")
-			s := bootsrv.New(cfg)
-			w := httptest.NewRecorder()
-			s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/a", nil))
-			require.Equal(t, 503, w.Code)
+
+			require.Equal(t, 503, sendRequest(t, bootsrv.New(cfg), "GET", "/kickstart/a", "").Code)
 		})
 	}
 }
@@ -82,16 +85,15 @@ func TestInvalidConfig(t *testing.T) {
 // An announced body that is never sent blocks neither the response nor the connection.
 func TestUnsentBodiesHoldNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, nil)
-		l := newPipeListener()
-		web := c.HTTPServer("")
-		go func() { _ = web.Serve(l) }()
-		defer web.Close()
+		srv := newCoreServer(t, nil)
+		l := serveOnPipes(t, srv.HTTPServer(""))
 		conn := l.dial()
 		defer conn.Close()
+
 		began := time.Now()
 		_, err := io.WriteString(conn, "GET /kickstart/raw.ks HTTP/1.1\r\nHost: head\r\nContent-Length: 9\r\n\r\n{")
 		require.NoError(t, err)
+
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		require.NoError(t, err)
 		require.Zero(t, time.Since(began))
@@ -102,15 +104,15 @@ func TestUnsentBodiesHoldNothing(t *testing.T) {
 	})
 }
 
-// blockingContent is a Content whose Open waits.
+// blockingContent is a Content whose Open blocks until gate is closed.
 type blockingContent struct {
 	*memFiles
-	gate chan struct{}
-	in   atomic.Int64
+	gate  chan struct{}
+	calls atomic.Int64
 }
 
 func (c *blockingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	c.in.Add(1)
+	c.calls.Add(1)
 	select {
 	case <-c.gate:
 		return c.memFiles.Open(ctx, name)
@@ -121,62 +123,55 @@ func (c *blockingContent) Open(ctx context.Context, name string) (*bootsrv.File,
 
 func TestOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
-		c := newCoreServer(t, func(cfg *bootsrv.Config) {
-			cfg.Content = held
+		content := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) {
+			cfg.Content = content
 			cfg.Limits = bootsrv.Limits{Concurrent: 3, Transfers: 1, PerClient: 2}
 		})
-		var all sync.WaitGroup
+		var wg sync.WaitGroup
 		start := func(addr, path string) {
-			all.Go(func() { require.Equal(t, 200, c.get(addr, path).Code) })
+			wg.Go(func() { require.Equal(t, 200, srv.get(addr, path).Code) })
 			synctest.Wait()
 		}
 		refused := func(addr, path string) {
 			t.Helper()
-			w := c.get(addr, path)
+			w := srv.get(addr, path)
 			require.Equal(t, 503, w.Code)
 			require.Equal(t, "5", w.Header().Get("Retry-After"))
 		}
+
 		start("10.0.0.1", "/kickstart/raw.ks")
 		start("10.0.0.1", "/kickstart/raw.ks")
-		refused("10.0.0.1", "/kickstart/raw.ks") // its share
-		start("10.0.0.2", "/kickstart/raw.ks")   // others have theirs
-		refused("10.0.0.3", "/kickstart/raw.ks") // all are taken
-		start("10.0.0.1", "/ignition/bin")       // files are apart
+		refused("10.0.0.1", "/kickstart/raw.ks") // exceeds PerClient
+		start("10.0.0.2", "/kickstart/raw.ks")   // another client still gets a slot
+		refused("10.0.0.3", "/kickstart/raw.ks") // exceeds Concurrent
+		start("10.0.0.1", "/ignition/bin")       // transfers are counted separately
 		refused("10.0.0.2", "/ignition/bin")
-		close(held.gate)
-		all.Wait()
-		require.Equal(t, 200, c.get("10.0.0.3", "/kickstart/raw.ks").Code)
-		require.Equal(t, 200, c.get("10.0.0.2", "/ignition/bin").Code)
-		require.Equal(t, 200, c.get("10.0.0.2", "/kickstart/large.ks").Code)
+
+		close(content.gate)
+		wg.Wait()
+		require.Equal(t, 200, srv.get("10.0.0.3", "/kickstart/raw.ks").Code)
+		require.Equal(t, 200, srv.get("10.0.0.2", "/ignition/bin").Code)
+		require.Equal(t, 200, srv.get("10.0.0.2", "/kickstart/large.ks").Code)
 	})
-}
-
-// blockingWriter simulates a client that does not read its response.
-type blockingWriter struct {
-	*httptest.ResponseRecorder
-	hold chan struct{}
-}
-
-func (w *blockingWriter) Write(p []byte) (int, error) {
-	<-w.hold
-	return w.ResponseRecorder.Write(p)
 }
 
 // A text that is too large for the cache takes a transfer slot, and frees its slot for small
 // bodies.
 func TestLargeTextsAreTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })
+		srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })
 		hold := make(chan struct{})
-		go c.ServeHTTP(&blockingWriter{httptest.NewRecorder(), hold},
+		go srv.ServeHTTP(blockedWriter{httptest.NewRecorder(), hold},
 			httptest.NewRequest(http.MethodGet, "/kickstart/large.ks", nil))
 		synctest.Wait()
-		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
-		require.Equal(t, 503, c.get("10.0.0.1", "/kickstart/large.ks").Code)
-		require.Equal(t, 503, c.get("10.0.0.1", "/ignition/bin").Code)
+
+		require.Equal(t, 200, srv.get("10.0.0.1", "/kickstart/raw.ks").Code)
+		require.Equal(t, 503, srv.get("10.0.0.1", "/kickstart/large.ks").Code)
+		require.Equal(t, 503, srv.get("10.0.0.1", "/ignition/bin").Code)
+
 		close(hold)
 		synctest.Wait()
-		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/large.ks").Code)
+		require.Equal(t, 200, srv.get("10.0.0.1", "/kickstart/large.ks").Code)
 	})
 }

@@ -7,9 +7,9 @@ import (
 )
 
 func TestZTP(t *testing.T) {
-	c := newCoreServer(t, nil)
-	c.requireResponse(c.get("10.0.0.1", "/ztp/script"), 200, "#!/bin/sh\n")
-	require.Equal(t, 404, c.get("10.0.0.3", "/ztp/script").Code, "a node without the attribute")
-	require.Equal(t, 404, c.get("10.9.9.9", "/ztp/script").Code, "an unknown node")
-	c.files.removeFile("kickstarts/setup.sh")
+	srv := newCoreServer(t, nil)
+
+	requireResponse(t, srv.get("10.0.0.1", "/ztp/script"), 200, "#!/bin/sh\n")
+	require.Equal(t, 404, srv.get("10.0.0.3", "/ztp/script").Code, "a node without the attribute")
+	require.Equal(t, 404, srv.get("10.9.9.9", "/ztp/script").Code, "an unknown node")
 }
