@@ -24,8 +24,8 @@ type ContentHarness struct {
 	Content bootsrv.Content
 	// Put writes a file, replacing any existing one.
 	Put func(ctx context.Context, name string, data []byte) error
-	// Timeout is how long the content may still serve the old version after a change. Default: 10
-	// s.
+	// Timeout is how long the content may still serve the old version after a change.
+	// Default: 10 s.
 	Timeout time.Duration
 }
 
@@ -33,29 +33,34 @@ type ContentHarness struct {
 // RunContent calls open for each case.
 func RunContent(tb TB, open func(tb TB) ContentHarness) {
 	tb.Helper()
-	for _, c := range []struct {
-		name   string
-		keeper bool
-		run    func(contentSuite) error
-	}{
-		{"Open returns the content that was put", false, contentSuite.testPutThenOpen},
-		{"Body supports Seek", false, contentSuite.testSeek},
-		{"two files are open at once", false, contentSuite.testTwoOpenFiles},
-		{"a missing file is NotFound", false, contentSuite.testMissingFiles},
-		{"an invalid name is NotFound", false, contentSuite.testInvalidNames},
-		{"a listing has the files of one directory, sorted", false, contentSuite.testList},
-		{"Version changes only with the content", false, contentSuite.testVersionTracksContent},
-		{"a canceled context is reported", false, contentSuite.testCanceledContext},
-		{"a stored file can be opened", true, contentSuite.testStore},
-		{"Store does not replace an existing file", true, contentSuite.testStoreKeepsExistingFile},
-		{"Store does not replace a file created during the call", true, contentSuite.testStoreKeepsConcurrentFile},
-		{"an incomplete file is not visible", true, contentSuite.testStoreIsAtomic},
-		{"a failed Store leaves no file and returns the error", true, contentSuite.testFailedStoreLeavesNoFile},
-		{"one of several concurrent Store calls wins", true, contentSuite.testConcurrentStores},
-		{"Store rejects invalid names", true, contentSuite.testStoreRejectsInvalidNames},
-	} {
+	type testCase struct {
+		name string
+		run  func(contentSuite) error
+	}
+	contentTests := []testCase{
+		{"Open returns the content that was put", contentSuite.testPutThenOpen},
+		{"Body supports Seek", contentSuite.testSeek},
+		{"two files are open at once", contentSuite.testTwoOpenFiles},
+		{"a missing file is NotFound", contentSuite.testMissingFiles},
+		{"an invalid name is NotFound", contentSuite.testInvalidNames},
+		{"a listing has the files of one directory, sorted", contentSuite.testList},
+		{"Version changes only with the content", contentSuite.testVersionTracksContent},
+		{"a canceled context is reported", contentSuite.testCanceledContext},
+	}
+	storerTests := []testCase{
+		{"a stored file can be opened", contentSuite.testStore},
+		{"Store does not replace an existing file", contentSuite.testStoreKeepsExistingFile},
+		{"Store does not replace a file created during the call", contentSuite.testStoreKeepsConcurrentFile},
+		{"an incomplete file is not visible", contentSuite.testStoreIsAtomic},
+		{"a failed Store leaves no file and returns the error", contentSuite.testFailedStoreLeavesNoFile},
+		{"one of several concurrent Store calls wins", contentSuite.testConcurrentStores},
+		{"Store rejects invalid names", contentSuite.testStoreRejectsInvalidNames},
+	}
+
+	for i, c := range slices.Concat(contentTests, storerTests) {
 		s := contentSuite{ContentHarness: open(tb), ctx: tb.Context()}
-		if _, ok := s.Content.(bootsrv.Storer); c.keeper && !ok {
+		needsStorer := i >= len(contentTests)
+		if _, ok := s.Content.(bootsrv.Storer); needsStorer && !ok {
 			continue
 		}
 		if err := c.run(s); err != nil {
@@ -64,7 +69,7 @@ func RunContent(tb TB, open func(tb TB) ContentHarness) {
 	}
 }
 
-// contentSuite is one case.
+// contentSuite is the state of one test case.
 type contentSuite struct {
 	ContentHarness
 	ctx context.Context
@@ -89,12 +94,12 @@ func (s contentSuite) readFile(name string) (content, version string, err error)
 	if err := errors.Join(err, f.Body.Close()); err != nil {
 		return "", "", fmt.Errorf("reading %s: %w", name, err)
 	}
+
 	if int64(len(data)) != f.Size {
 		return "", "", fmt.Errorf("%s: read %d bytes, its size is %d", name, len(data), f.Size)
 	}
-	if f.Version == "" || strings.IndexFunc(f.Version, func(r rune) bool {
-		return r <= ' ' || r >= 0x7f || r == '"'
-	}) >= 0 {
+	isForbidden := func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' }
+	if f.Version == "" || strings.ContainsFunc(f.Version, isForbidden) {
 		return "", "", fmt.Errorf("%s: the version %q is empty, or not printable ASCII without quotes", name, f.Version)
 	}
 	if f.Modified.IsZero() {
@@ -105,10 +110,13 @@ func (s contentSuite) readFile(name string) (content, version string, err error)
 
 func (s contentSuite) checkFileContent(name, want string) error {
 	got, _, err := s.readFile(name)
-	if err == nil && got != want {
-		err = fmt.Errorf("%s holds %.100q, want %.100q", name, got, want)
+	if err != nil {
+		return err
 	}
-	return err
+	if got != want {
+		return fmt.Errorf("%s holds %.100q, want %.100q", name, got, want)
+	}
+	return nil
 }
 
 // checkOpenIsNotFound returns an error unless Open reports name as NotFound.
@@ -117,7 +125,7 @@ func (s contentSuite) checkOpenIsNotFound(name string) error {
 	if err == nil {
 		return errors.Join(fmt.Errorf("Open %q: no error", name), f.Body.Close())
 	}
-	return checkNotFoundError("Open "+fmt.Sprintf("%q", name), err)
+	return checkNotFoundError(fmt.Sprintf("Open %q", name), err)
 }
 
 func checkNotFoundError(what string, err error) error {
@@ -137,6 +145,7 @@ func (s contentSuite) testPutThenOpen() error {
 	if err := s.putFiles(files); err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if err := s.checkFileContent(name, files[name]); err != nil {
 			return err
@@ -157,6 +166,7 @@ func (s contentSuite) testSeek() error {
 		if err := s.waitForContent("kickstarts/f", string(data)); err != nil {
 			return err
 		}
+
 		f, err := s.Content.Open(s.ctx, "kickstarts/f")
 		if err != nil {
 			return err
@@ -175,6 +185,7 @@ func checkRangeReads(f *bootsrv.File, data []byte) error {
 	if err != nil || end != int64(size) {
 		return fmt.Errorf("Seek to the end: got %d, %s", end, fmt.Sprint(err))
 	}
+
 	for _, at := range []int{0, size - 1, size / 2, 1, size} {
 		if _, err := f.Body.Seek(int64(at), io.SeekStart); err != nil {
 			return fmt.Errorf("Seek to %d: %w", at, err)
@@ -185,6 +196,7 @@ func checkRangeReads(f *bootsrv.File, data []byte) error {
 			return fmt.Errorf("at %d: got %d bytes, %s, want %d", at, len(got), fmt.Sprint(err), len(want))
 		}
 	}
+
 	if _, err := f.Body.Seek(-1, io.SeekStart); err == nil {
 		return errors.New("Seek to before the start: no error")
 	}
@@ -195,6 +207,7 @@ func (s contentSuite) testTwoOpenFiles() error {
 	if err := s.putFiles(map[string]string{"install/a": "first", "install/b": "second"}); err != nil {
 		return err
 	}
+
 	a, err := s.Content.Open(s.ctx, "install/a")
 	if err != nil {
 		return err
@@ -203,6 +216,7 @@ func (s contentSuite) testTwoOpenFiles() error {
 	if err := s.checkFileContent("install/b", "second"); err != nil {
 		return err
 	}
+
 	data, err := io.ReadAll(a.Body)
 	if err != nil || string(data) != "first" {
 		return fmt.Errorf("the first file holds %q, %s", data, fmt.Sprint(err))
@@ -214,6 +228,7 @@ func (s contentSuite) testMissingFiles() error {
 	if err := s.putFiles(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
 		return err
 	}
+
 	for _, name := range []string{
 		"kickstarts/b.ks", "kickstarts", "kickstarts/a.ks/b", "kickstarts/a", "none/a.ks", "KICKSTARTS/a.ks", "a.ks",
 	} {
@@ -228,6 +243,7 @@ func (s contentSuite) testInvalidNames() error {
 	if err := s.putFiles(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
 		return err
 	}
+
 	for _, name := range invalidFileNames() {
 		if err := s.checkOpenIsNotFound(name); err != nil {
 			return err
@@ -249,6 +265,7 @@ func (s contentSuite) testList() error {
 	if err := s.waitForListing("clientpkgs/rpm"); err != nil {
 		return fmt.Errorf("empty directory: %w", err)
 	}
+
 	err := s.putFiles(map[string]string{
 		"clientpkgs/rpm/b.rpm": "1", "clientpkgs/rpm/a.rpm": "2", "clientpkgs/rpm/sub/c.rpm": "3",
 		"clientpkgs/rpm2/d.rpm": "4",
@@ -257,11 +274,17 @@ func (s contentSuite) testList() error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(
-		s.waitForListing("clientpkgs/rpm", "a.rpm", "b.rpm"), s.waitForListing("clientpkgs/rpm/sub", "c.rpm"),
+		s.waitForListing("clientpkgs/rpm", "a.rpm", "b.rpm"),
+		s.waitForListing("clientpkgs/rpm/sub", "c.rpm"),
 		s.waitForListing("clientpkgs/deb", "e.deb"),
-		s.waitForListing("clientpkgs"), s.waitForListing("clientpkgs/tar"), s.waitForListing("clientpkgs/rpm/a.rpm"),
-		s.waitForListing("../clientpkgs/rpm"), s.waitForListing("/"),
+		// The following listings are empty.
+		s.waitForListing("clientpkgs"),
+		s.waitForListing("clientpkgs/tar"),
+		s.waitForListing("clientpkgs/rpm/a.rpm"),
+		s.waitForListing("../clientpkgs/rpm"),
+		s.waitForListing("/"),
 	)
 }
 
@@ -284,6 +307,7 @@ func (s contentSuite) waitForContent(name, want string) error {
 func (s contentSuite) retryUntilTimeout(check func() error) error {
 	ctx, stop := context.WithTimeout(s.ctx, cmp.Or(s.Timeout, 10*time.Second))
 	defer stop()
+
 	for {
 		err := check()
 		if err == nil {
@@ -306,6 +330,7 @@ func (s contentSuite) testVersionTracksContent() error {
 		if err := s.waitForContent(name, content); err != nil {
 			return err
 		}
+
 		_, version, err := s.readFile(name)
 		if err != nil {
 			return err
@@ -315,16 +340,20 @@ func (s contentSuite) testVersionTracksContent() error {
 		}
 		seen[version] = content
 	}
-	return s.retryUntilTimeout(func() error { // right after a change, each look may return another version
+
+	return s.retryUntilTimeout(func() error { // right after a change, each Open may return another version
 		_, first, err := s.readFile(name)
 		if err != nil {
 			return err
 		}
 		_, second, err := s.readFile(name)
-		if err == nil && first != second {
-			err = fmt.Errorf("one content has the versions %s and %s", first, second)
+		if err != nil {
+			return err
 		}
-		return err
+		if first != second {
+			return fmt.Errorf("one content has the versions %s and %s", first, second)
+		}
+		return nil
 	})
 }
 
@@ -334,6 +363,7 @@ func (s contentSuite) testCanceledContext() error {
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	cancel()
+
 	f, err := s.Content.Open(ctx, "kickstarts/a.ks")
 	if err == nil {
 		return f.Body.Close() // a Content that serves from memory may ignore ctx
@@ -345,11 +375,11 @@ func (s contentSuite) testCanceledContext() error {
 }
 
 func (s contentSuite) storeFile(name string, write func(io.Writer) error) error {
-	keeper, ok := s.Content.(bootsrv.Storer)
+	storer, ok := s.Content.(bootsrv.Storer)
 	if !ok {
 		return errors.New("the content does not implement Storer")
 	}
-	return keeper.Store(s.ctx, name, write)
+	return storer.Store(s.ctx, name, write)
 }
 
 func newStringWriterFunc(text string) func(io.Writer) error {
@@ -376,6 +406,7 @@ func (s contentSuite) testStoreKeepsExistingFile() error {
 	if err := s.putFiles(map[string]string{name: "the owner's"}); err != nil {
 		return err
 	}
+
 	if err := s.storeFile(name, newStringWriterFunc("another")); err != nil {
 		return fmt.Errorf("Store of an existing file: %w", err)
 	}
@@ -400,6 +431,7 @@ func (s contentSuite) testStoreIsAtomic() error {
 		if _, err := io.WriteString(w, half); err != nil {
 			return err
 		}
+
 		if err := s.checkOpenIsNotFound(name); err != nil {
 			return fmt.Errorf("half-way: %w", err)
 		}
@@ -407,6 +439,7 @@ func (s contentSuite) testStoreIsAtomic() error {
 		if err != nil || len(names) > 0 {
 			return fmt.Errorf("half-way List has %q, %s", names, fmt.Sprint(err))
 		}
+
 		_, err = io.WriteString(w, half)
 		return err
 	})
@@ -423,12 +456,14 @@ func (s contentSuite) testFailedStoreLeavesNoFile() error {
 		_, err := io.WriteString(w, strings.Repeat("x", 1<<20))
 		return errors.Join(err, bad)
 	})
+
 	if !errors.Is(err, bad) || lifecycle.KindOf(err) != lifecycle.Invalid {
 		return fmt.Errorf("want the error of write with its kind, got %v", err)
 	}
 	if err := errors.Join(s.checkOpenIsNotFound(name), s.waitForListing("clientpkgs/tar")); err != nil {
 		return err
 	}
+
 	if err := s.storeFile(name, newStringWriterFunc("good")); err != nil {
 		return fmt.Errorf("Store after a failure: %w", err)
 	}
@@ -437,25 +472,29 @@ func (s contentSuite) testFailedStoreLeavesNoFile() error {
 
 func (s contentSuite) testConcurrentStores() error {
 	const name = "clientpkgs/tar/a.tar.gz"
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	var failed atomic.Pointer[error]
 	for i := range 8 {
-		all.Go(func() {
+		wg.Go(func() {
 			if err := s.storeFile(name, newStringWriterFunc(strings.Repeat(string(rune('a'+i)), 100_000))); err != nil {
 				failed.Store(&err)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	if err := failed.Load(); err != nil {
 		return *err
 	}
+
 	return s.retryUntilTimeout(func() error {
 		got, _, err := s.readFile(name)
-		if err == nil && (len(got) != 100_000 || strings.Trim(got, got[:1]) != "") {
-			err = fmt.Errorf("the file has %d bytes from several writers: %.20q", len(got), got)
+		if err != nil {
+			return err
 		}
-		return err
+		if len(got) != 100_000 || strings.Trim(got, got[:1]) != "" {
+			return fmt.Errorf("the file has %d bytes from several writers: %.20q", len(got), got)
+		}
+		return nil
 	})
 }
 

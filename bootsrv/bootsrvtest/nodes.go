@@ -17,6 +17,7 @@ func RunNodes(tb TB, open func(tb TB, nodes []bootsrv.Node) bootsrv.Nodes) {
 	tb.Helper()
 	nodes := sampleNodes()
 	s := &nodesSuite{TB: tb, nodes: nodes, impl: open(tb, slices.Clone(nodes))}
+
 	s.testFindByEachKey()
 	s.testAlternateKeySpellings()
 	s.testUnknownKeys()
@@ -24,6 +25,7 @@ func RunNodes(tb TB, open func(tb TB, nodes []bootsrv.Node) bootsrv.Nodes) {
 	s.testAllYieldsEachNode()
 	s.testAllStopsEarly()
 	s.testConcurrentFind()
+
 	s.impl = open(tb, slices.Clone(nodes[:1]))
 	s.nodes = nodes[:1]
 	s.testAllYieldsEachNode()
@@ -78,7 +80,8 @@ func (s *nodesSuite) assertSameNode(what string, got, want *bootsrv.Node) {
 	if !maps.Equal(got.Attributes, want.Attributes) {
 		s.Errorf("%s: attributes of %s: got %v, want %v", what, want.Name, got.Attributes, want.Attributes)
 	}
-	for _, part := range []struct {
+
+	parts := []struct {
 		kind      bootsrv.KeyKind
 		got, want []string
 	}{
@@ -88,7 +91,8 @@ func (s *nodesSuite) assertSameNode(what string, got, want *bootsrv.Node) {
 		{bootsrv.ByMAC, slices.Sorted(slices.Values(got.MACs)), slices.Sorted(slices.Values(want.MACs))},
 		{bootsrv.ByAddr, sortedAddrStrings(got.Addrs), sortedAddrStrings(want.Addrs)},
 		{"architecture", []string{got.Arch}, []string{want.Arch}},
-	} {
+	}
+	for _, part := range parts {
 		if !slices.Equal(part.got, part.want) {
 			s.Errorf("%s: %s of %s: got %q, want %q", what, part.kind, want.Name, part.got, part.want)
 		}
@@ -139,12 +143,16 @@ func (s *nodesSuite) testAlternateKeySpellings() {
 // testUnknownKeys looks up unknown and malformed keys.
 func (s *nodesSuite) testUnknownKeys() {
 	s.Helper()
-	for _, kind := range []bootsrv.KeyKind{
+	kinds := []bootsrv.KeyKind{
 		bootsrv.ByName, bootsrv.ByUID, bootsrv.ByAddr, bootsrv.ByMAC, bootsrv.ByUUID, bootsrv.BySerial,
-	} {
-		for _, key := range []string{"", "stranger", "10.1.0.9", "52:54:00:12:34:57",
-			"99999999-0000-0000-0000-000000000001",
-			"leaf.1", "../x3000c0s7b0n0", "\x00", "é", "10.1.0.7 ", "52:54:00:12:34:56:78"} {
+	}
+	keys := []string{
+		"", "stranger", "10.1.0.9", "52:54:00:12:34:57", "99999999-0000-0000-0000-000000000001",
+		"leaf.1", "../x3000c0s7b0n0", "\x00", "é", "10.1.0.7 ", "52:54:00:12:34:56:78",
+	}
+
+	for _, kind := range kinds {
+		for _, key := range keys {
 			if n, err := s.impl.Find(s.Context(), kind, key); lifecycle.KindOf(err) != lifecycle.NotFound || n != nil {
 				s.Errorf("Find(%s, %q): %v, %v; want no node and a NotFound error", kind, key, n, err)
 			}
@@ -180,6 +188,7 @@ func (s *nodesSuite) testAllYieldsEachNode() {
 	if second := s.listNodeNames(); !slices.Equal(first, second) {
 		s.Errorf("All: %q, and then in another order %q", first, second)
 	}
+
 	var want []string
 	for _, n := range s.nodes {
 		want = append(want, n.Name)
@@ -187,6 +196,7 @@ func (s *nodesSuite) testAllYieldsEachNode() {
 	if got := slices.Sorted(slices.Values(first)); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		s.Errorf("All: got %q, want %q in any order", first, want)
 	}
+
 	if err := s.impl.All(s.Context(), func(n *bootsrv.Node) bool {
 		if i := slices.Index(want, n.Name); i >= 0 {
 			s.assertSameNode("All", n, &s.nodes[i])
@@ -204,6 +214,7 @@ func (s *nodesSuite) testAllStopsEarly() {
 	if err := s.impl.All(s.Context(), func(*bootsrv.Node) bool { calls++; return false }); err != nil || calls != 1 {
 		s.Errorf("All with a yield that returns false: %d calls, error %v; want 1 call and no error", calls, err)
 	}
+
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
 	err := s.impl.All(ctx, func(*bootsrv.Node) bool { return true })
@@ -216,9 +227,9 @@ func (s *nodesSuite) testAllStopsEarly() {
 // races.
 func (s *nodesSuite) testConcurrentFind() {
 	s.Helper()
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 8 {
-		all.Go(func() {
+		wg.Go(func() {
 			for range 100 {
 				n, err := s.impl.Find(s.Context(), bootsrv.ByName, s.nodes[0].Name)
 				if err != nil || n.Name != s.nodes[0].Name {
@@ -228,5 +239,5 @@ func (s *nodesSuite) testConcurrentFind() {
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }
