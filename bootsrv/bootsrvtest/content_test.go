@@ -38,11 +38,13 @@ func (c *faultyContent) putFile(_ context.Context, name string, data []byte) err
 }
 
 func (c *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	if err := ctx.Err(); err != nil && c.fault != "says Internal" {
+	if err := ctx.Err(); err != nil {
+		if c.fault == "hides cancellation" {
+			return nil, fmt.Errorf("%s", err)
+		}
 		return nil, err
-	} else if err != nil {
-		return nil, fmt.Errorf("%s", err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.fault == "cleans names" {
@@ -51,6 +53,7 @@ func (c *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, e
 	if c.fault == "folds case" {
 		name = strings.ToLower(name)
 	}
+
 	data, ok := c.files[name]
 	if !ok && c.fault == "has no kinds" {
 		return nil, fs.ErrNotExist
@@ -58,18 +61,19 @@ func (c *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, e
 	if !ok {
 		return nil, lifecycle.NotFound.Errorf("there is no file %s", name)
 	}
+
 	f := &bootsrv.File{
 		Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: time.Unix(1, 0),
 		Version: fmt.Sprint(c.puts[name]),
 	}
 	switch c.fault {
-	case "version of the size":
+	case "version is the size":
 		f.Version = fmt.Sprint(len(data))
-	case "version of the read":
+	case "version is random":
 		f.Version = rand.Text()
-	case "quotes":
+	case "quotes the version":
 		f.Version = `"1"`
-	case "cuts":
+	case "truncates files":
 		f.Body = memoryBody{bytes.NewReader(data[:min(len(data), 1<<20)])}
 	}
 	return f, nil
@@ -85,10 +89,12 @@ func (c *faultyContent) List(_ context.Context, dir string) ([]string, error) {
 	var names []string
 	for name := range c.files {
 		rest, ok := strings.CutPrefix(name, dir+"/")
-		if ok && (c.fault == "lists deep" || !strings.Contains(rest, "/")) {
+		isListed := c.fault == "lists recursively" || !strings.Contains(rest, "/")
+		if ok && isListed {
 			names = append(names, rest)
 		}
 	}
+
 	slices.Sort(names)
 	if c.fault == "lists backwards" {
 		slices.Reverse(names)
@@ -101,29 +107,31 @@ func (c *faultyContent) Store(ctx context.Context, name string, write func(io.Wr
 		return lifecycle.NotFound.Errorf("no name")
 	}
 	c.mu.Lock()
-	_, before := c.files[name]
+	_, existedBefore := c.files[name]
 	c.mu.Unlock()
+
 	var b bytes.Buffer
-	if c.fault == "shows parts" {
+	if c.fault == "shows partial files" {
 		_ = c.putFile(ctx, name, nil)
 	}
 	err := write(&b)
-	if err != nil && c.fault == "keeps parts" {
+	if err != nil && c.fault == "keeps partial files" {
 		_ = c.putFile(ctx, name, b.Bytes())
 	}
-	if err != nil && c.fault == "forgets why" {
+	if err != nil && c.fault == "replaces the error" {
 		return io.ErrShortWrite
 	}
 	if err != nil {
 		return err
 	}
+
 	c.mu.Lock()
-	_, there := c.files[name]
+	_, exists := c.files[name]
 	c.mu.Unlock()
-	if c.fault == "looks once" {
-		there = before
+	if c.fault == "checks existence too early" {
+		exists = existedBefore
 	}
-	if there && c.fault != "replaces" {
+	if exists && c.fault != "overwrites files" {
 		return nil
 	}
 	return c.putFile(ctx, name, b.Bytes())
@@ -131,49 +139,56 @@ func (c *faultyContent) Store(ctx context.Context, name string, write func(io.Wr
 
 // recordingTB records the failures that the suite reports.
 type recordingTB struct {
-	ctx context.Context
-	all []string
+	ctx      context.Context
+	failures []string
 }
 
 func (*recordingTB) Helper()                     {}
 func (rt *recordingTB) Context() context.Context { return rt.ctx }
 func (rt *recordingTB) Errorf(format string, args ...any) {
-	rt.all = append(rt.all, fmt.Sprintf(format, args...))
+	rt.failures = append(rt.failures, fmt.Sprintf(format, args...))
 }
 func (rt *recordingTB) Fatalf(format string, args ...any) { rt.Errorf(format, args...) }
 
 // The suite reports each injected fault, and passes a correct content.
 func TestRunContentDetectsFaults(t *testing.T) {
-	for fault, want := range map[string]string{
-		"":                    "",
-		"cleans names":        "an invalid name is NotFound",
-		"folds case":          "a missing file is NotFound",
-		"has no kinds":        "a missing file is NotFound",
-		"version of the size": "Version changes only with the content",
-		"version of the read": "Version changes only with the content",
-		"quotes":              "Open returns the content that was put",
-		"cuts":                "Body supports Seek",
-		"lists deep":          "a listing has the files of one directory",
-		"lists backwards":     "a listing has the files of one directory",
-		"says Internal":       "a canceled context is reported",
-		"shows parts":         "an incomplete file is not visible",
-		"keeps parts":         "a failed Store leaves no file",
-		"forgets why":         "a failed Store leaves no file",
-		"looks once":          "Store does not replace a file created during the call",
-		"replaces":            "Store does not replace an existing file",
-	} {
+	tests := map[string]string{
+		"no fault":                   "",
+		"cleans names":               "an invalid name is NotFound",
+		"folds case":                 "a missing file is NotFound",
+		"has no kinds":               "a missing file is NotFound",
+		"version is the size":        "Version changes only with the content",
+		"version is random":          "Version changes only with the content",
+		"quotes the version":         "Open returns the content that was put",
+		"truncates files":            "Body supports Seek",
+		"lists recursively":          "a listing has the files of one directory",
+		"lists backwards":            "a listing has the files of one directory",
+		"hides cancellation":         "a canceled context is reported",
+		"shows partial files":        "an incomplete file is not visible",
+		"keeps partial files":        "a failed Store leaves no file",
+		"replaces the error":         "a failed Store leaves no file",
+		"checks existence too early": "Store does not replace a file created during the call",
+		"overwrites files":           "Store does not replace an existing file",
+	}
+	for fault, want := range tests {
 		t.Run(fault, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := &recordingTB{ctx: t.Context()}
-				bootsrvtest.RunContent(f, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
-					m := &faultyContent{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
-					return bootsrvtest.ContentHarness{Content: m, Put: m.putFile, Timeout: 100 * time.Millisecond}
+				recorder := &recordingTB{ctx: t.Context()}
+
+				bootsrvtest.RunContent(recorder, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
+					content := &faultyContent{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
+					return bootsrvtest.ContentHarness{
+						Content: content,
+						Put:     content.putFile,
+						Timeout: 100 * time.Millisecond,
+					}
 				})
+
 				if want == "" {
-					require.Empty(t, f.all)
+					require.Empty(t, recorder.failures)
 					return
 				}
-				require.Contains(t, strings.Join(f.all, "\n"), want)
+				require.Contains(t, strings.Join(recorder.failures, "\n"), want)
 			})
 		})
 	}
