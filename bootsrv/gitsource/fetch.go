@@ -24,11 +24,10 @@ func (s *source) Fetch(ctx context.Context, url string, limit int64) (name strin
 		if r := recover(); r != nil {
 			name, data = "", nil
 			err = lifecycle.Unavailable.Errorf(
-				"the decoder panicked on the server's response: %v; check the repository",
-				r,
-			)
+				"the decoder panicked on the server's response: %v; check the repository", r)
 		}
 	}()
+
 	name, data, err = s.fetchFile(ctx, url, limit)
 	if err != nil {
 		return "", nil, lifecycle.Wrap(err, "")
@@ -40,10 +39,11 @@ func (s *source) fetchFile(ctx context.Context, url string, limit int64) (string
 	if limit <= 0 {
 		return "", nil, invalidErrorf("the limit is %d bytes: must be positive", limit)
 	}
-	at, err := parseGitFileURL(url)
+	loc, err := parseGitFileURL(url)
 	if err != nil {
 		return "", nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	select {
@@ -52,11 +52,12 @@ func (s *source) fetchFile(ctx context.Context, url string, limit int64) (string
 	case <-ctx.Done():
 		return "", nil, lifecycle.KindOf(ctx.Err()).Errorf("other fetches took too long: %w", ctx.Err())
 	}
-	data, err := s.fetchCommitAndReadFile(ctx, at, limit)
+
+	data, err := s.fetchCommitAndReadFile(ctx, loc, limit)
 	if err != nil {
-		return "", nil, wrapFetchError(ctx, at, err)
+		return "", nil, wrapFetchError(ctx, loc, err)
 	}
-	return at.fileName(), data, nil
+	return loc.fileName(), data, nil
 }
 
 // uploadPackConn is a connection to git-upload-pack.
@@ -68,36 +69,40 @@ type uploadPackConn interface {
 	close()
 }
 
-func (s *source) fetchCommitAndReadFile(ctx context.Context, at gitFileURL, limit int64) ([]byte, error) {
-	w, err := s.openUploadPackConn(ctx, at)
+func (s *source) fetchCommitAndReadFile(ctx context.Context, loc gitFileURL, limit int64) ([]byte, error) {
+	conn, err := s.openUploadPackConn(ctx, loc)
 	if err != nil {
 		return nil, err
 	}
-	defer w.close()
-	adv, err := readAdvertisedRefs(ctx, w)
+	defer conn.close()
+
+	adv, err := readAdvertisedRefs(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
-	want, err := resolveRef(adv, at)
+	want, err := resolveRef(adv, loc)
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.fetchCommit(ctx, w, adv, want, limit)
+
+	objects, err := s.fetchCommit(ctx, conn, adv, want, limit)
 	if err != nil {
 		return nil, err
 	}
-	return found.readFileAtCommit(want, at.file, limit)
+	return objects.readFileAtCommit(want, loc.file, limit)
 }
 
-func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, error) {
-	r, err := w.listRefs(ctx)
+func readAdvertisedRefs(ctx context.Context, conn uploadPackConn) (*packp.AdvRefs, error) {
+	r, err := conn.listRefs(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	in := &limitedReader{r: r, left: maxRefsBytes, what: "its list of branches and tags"}
 	adv := packp.NewAdvRefs()
 	err = in.classifyDecodeError(adv.Decode(in))
-	if errors.Is(err, packp.ErrEmptyAdvRefs) || err == nil && adv.IsEmpty() {
+	hasNoRefs := err == nil && adv.IsEmpty()
+	if hasNoRefs || errors.Is(err, packp.ErrEmptyAdvRefs) {
 		return nil, lifecycle.NotFound.Errorf("the repository is empty")
 	}
 	return adv, err
@@ -105,38 +110,40 @@ func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, 
 
 // resolveRef returns the object that a ref names. A ref is only compared with the names in the
 // server's list.
-func resolveRef(adv *packp.AdvRefs, at gitFileURL) (plumbing.Hash, error) {
-	if at.ref == "" {
+func resolveRef(adv *packp.AdvRefs, loc gitFileURL) (plumbing.Hash, error) {
+	if loc.ref == "" {
 		if adv.Head == nil {
 			return plumbing.ZeroHash, lifecycle.NotFound.Errorf(
 				"the repository's HEAD names no branch: add ?ref= to the URL")
 		}
 		return *adv.Head, nil
 	}
-	if plumbing.IsHash(at.ref) { // before the names, so that a branch named like a hash cannot replace the commit
-		return plumbing.NewHash(at.ref), nil
+
+	if plumbing.IsHash(loc.ref) { // before the names, so that a branch named like a hash cannot replace the commit
+		return plumbing.NewHash(loc.ref), nil
 	}
-	if exact, ok := adv.References[at.ref]; ok {
+	if exact, ok := adv.References[loc.ref]; ok {
 		return exact, nil
 	}
-	branch, isBranch := adv.References["refs/heads/"+at.ref]
-	tag, isTag := adv.References["refs/tags/"+at.ref]
+
+	branch, isBranch := adv.References["refs/heads/"+loc.ref]
+	tag, isTag := adv.References["refs/tags/"+loc.ref]
 	switch {
 	case isBranch && isTag && branch != tag:
 		return plumbing.ZeroHash, invalidErrorf("%s is a branch and a tag: write refs/heads/%[1]s or refs/tags/%[1]s",
-			at.ref)
+			loc.ref)
 	case isBranch:
 		return branch, nil
 	case isTag:
 		return tag, nil
 	}
-	return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository has no branch or tag %s", at.ref)
+	return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository has no branch or tag %s", loc.ref)
 }
 
 // fetchCommit fetches one commit without its history. If the server supports filters, the response
 // has no files above limit.
 func (s *source) fetchCommit(
-	ctx context.Context, w uploadPackConn, adv *packp.AdvRefs, want plumbing.Hash, limit int64,
+	ctx context.Context, conn uploadPackConn, adv *packp.AdvRefs, want plumbing.Hash, limit int64,
 ) (*objectStore, error) {
 	req := packp.NewUploadPackRequest()
 	req.Wants = []plumbing.Hash{want}
@@ -152,22 +159,25 @@ func (s *source) fetchCommit(
 		_ = req.Capabilities.Set(capability.Filter)
 		req.Filter = packp.FilterBlobLimit(uint64(limit)+1, packp.BlobLimitPrefixNone)
 	}
+
 	var request bytes.Buffer
-	if err := errors.Join(req.UploadRequest.Encode(&request),
-		pktline.NewEncoder(&request).EncodeString("done\n")); err != nil {
-		return nil, err
-	}
-	r, err := w.requestPack(ctx, request.Bytes())
+	err := errors.Join(req.UploadRequest.Encode(&request), pktline.NewEncoder(&request).EncodeString("done\n"))
 	if err != nil {
 		return nil, err
 	}
+	r, err := conn.requestPack(ctx, request.Bytes())
+	if err != nil {
+		return nil, err
+	}
+
 	in := &limitedReader{r: r, left: s.cfg.MaxPackBytes, what: "the commit with all its files"}
 	resp := packp.NewUploadPackResponse(req)
 	if err := in.classifyDecodeError(resp.Decode(io.NopCloser(in))); err != nil {
 		return nil, err
 	}
-	found, err := readPack(resp, s.cfg.MaxObjects, s.cfg.MaxUnpackedBytes)
-	return found, in.classifyDecodeError(err)
+
+	objects, err := readPack(resp, s.cfg.MaxObjects, s.cfg.MaxUnpackedBytes)
+	return objects, in.classifyDecodeError(err)
 }
 
 // limitedReader limits the length of a server's response. The error is kept in limitErr, because
@@ -183,8 +193,10 @@ func (r *limitedReader) Read(p []byte) (int, error) {
 	if r.limitErr != nil {
 		return 0, r.limitErr
 	}
+
 	n, err := r.r.Read(p[:min(int64(len(p)), r.left+1)])
-	if r.left -= int64(n); r.left < 0 {
+	r.left -= int64(n)
+	if r.left < 0 {
 		r.limitErr = lifecycle.Unavailable.Errorf(
 			"%s is too large: use a smaller repository, or raise Config.MaxPackBytes", r.what)
 		return 0, r.limitErr
@@ -194,21 +206,22 @@ func (r *limitedReader) Read(p []byte) (int, error) {
 
 // classifyDecodeError returns the cause of a decoder's error err.
 func (r *limitedReader) classifyDecodeError(err error) error {
-	var told *pktline.ErrorLine
+	var errLine *pktline.ErrorLine
 	switch {
 	case r.limitErr != nil:
 		return r.limitErr
-	case errors.As(err, &told) && !strings.Contains(told.Text, "not our ref"): // "maintenance", "access denied", …
-		return lifecycle.Unavailable.Errorf("the server says %.200q: check the server", told.Text)
-	case told != nil:
+	case errors.As(err, &errLine) && !strings.Contains(errLine.Text, "not our ref"):
+		// For example, "maintenance" or "access denied".
+		return lifecycle.Unavailable.Errorf("the server says %.200q: check the server", errLine.Text)
+	case errLine != nil:
 		return lifecycle.NotFound.Errorf(
-			"the server says %.200q: some servers serve only commits that a branch or tag points to", told.Text)
+			"the server says %.200q: some servers serve only commits that a branch or tag points to", errLine.Text)
 	}
 	return err
 }
 
 // wrapFetchError returns err with a kind and the name of the repository.
-func wrapFetchError(ctx context.Context, at gitFileURL, err error) error {
+func wrapFetchError(ctx context.Context, loc gitFileURL, err error) error {
 	kind := lifecycle.KindOf(err)
 	switch {
 	case ctx.Err() != nil:
@@ -216,5 +229,5 @@ func wrapFetchError(ctx context.Context, at gitFileURL, err error) error {
 	case kind == lifecycle.Internal:
 		kind, err = lifecycle.Unavailable, fmt.Errorf("the server's response cannot be read: %w; check the server", err)
 	}
-	return kind.Errorf("%s: %w", at.redactedURL(), err)
+	return kind.Errorf("%s: %w", loc.redactedURL(), err)
 }

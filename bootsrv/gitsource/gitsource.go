@@ -16,7 +16,7 @@ import (
 type Config struct {
 	Egress bootsrv.Egress
 	TLS    *tls.Config // certificate authorities of the site; nil means the system's
-	// allow git+http:// URLs, whose content anybody on the network can read and change
+	// AllowHTTP allows git+http:// URLs, whose content anyone on the network can read and change.
 	AllowHTTP   bool
 	Credentials lifecycle.Credentials // for HTTP, looked up by host name; nil means that no credentials are sent
 	SSH         *ssh.ClientConfig     // for git+ssh://, with a HostKeyCallback; nil means that such URLs are refused
@@ -37,8 +37,8 @@ var _ bootsrv.Source = (*source)(nil)
 
 const (
 	fetchTimeout         = time.Minute // maximum time of a fetch
-	maxRefsBytes         = 16 << 20    // of a list of branches and tags
-	maxConcurrentFetches = 2           // fetches
+	maxRefsBytes         = 16 << 20    // maximum size of the list of branches and tags
+	maxConcurrentFetches = 2
 )
 
 // New returns a source, and does no I/O; the first use reports a bad config as Invalid. To limit

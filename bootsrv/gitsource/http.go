@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// httpConn talks over HTTP (gitprotocol-http, the smart form).
+// httpConn is an uploadPackConn that uses the smart HTTP protocol (gitprotocol-http).
 type httpConn struct {
 	s      *source
 	base   string
@@ -19,40 +19,44 @@ type httpConn struct {
 	bodies []io.Closer
 }
 
-func (s *source) openUploadPackConn(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
-	if err := s.cfg.Egress.CheckHostAllowed(at.host); err != nil {
+func (s *source) openUploadPackConn(ctx context.Context, loc gitFileURL) (uploadPackConn, error) {
+	if err := s.cfg.Egress.CheckHostAllowed(loc.host); err != nil {
 		return nil, err
 	}
+
 	switch {
-	case at.scheme == "ssh":
-		return s.openSSH(ctx, at)
-	case at.scheme == "http" && !s.cfg.AllowHTTP:
+	case loc.scheme == "ssh":
+		return s.openSSH(ctx, loc)
+	case loc.scheme == "http" && !s.cfg.AllowHTTP:
 		return nil, invalidErrorf("the URL is git+http://, which can be read and changed in transit: " +
 			"use git+https://, or set Config.AllowHTTP")
 	}
-	w := &httpConn{s: s, base: at.scheme + "://" + hostPort(at, "") + at.repo, host: at.host}
+
+	conn := &httpConn{s: s, base: loc.scheme + "://" + hostPort(loc, "") + loc.repo, host: loc.host}
 	if s.cfg.Credentials == nil {
-		return w, nil
+		return conn, nil
 	}
-	auth, err := s.cfg.Credentials.Credential(ctx, at.host)
+
+	auth, err := s.cfg.Credentials.Credential(ctx, loc.host)
 	if err != nil {
-		return nil, lifecycle.KindOf(err).Errorf("no credentials %q: %w", at.host, err)
+		return nil, lifecycle.KindOf(err).Errorf("no credentials %q: %w", loc.host, err)
 	}
-	w.auth = auth
-	return w, nil
+	conn.auth = auth
+	return conn, nil
 }
 
-func hostPort(at gitFileURL, port string) string {
-	if at.port != "" {
-		port = at.port
+// hostPort returns the URL's host and port. If the URL has no port, the given one is used, if any.
+func hostPort(loc gitFileURL, port string) string {
+	if loc.port != "" {
+		port = loc.port
 	}
 	if port != "" {
-		return net.JoinHostPort(at.host, port)
+		return net.JoinHostPort(loc.host, port)
 	}
-	if bytes.ContainsRune([]byte(at.host), ':') {
-		return "[" + at.host + "]"
+	if bytes.ContainsRune([]byte(loc.host), ':') {
+		return "[" + loc.host + "]"
 	}
-	return at.host
+	return loc.host
 }
 
 const uploadPackService = "git-upload-pack"
@@ -65,8 +69,8 @@ func (hc *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader,
 	return hc.sendRequest(ctx, http.MethodPost, "/"+uploadPackService, request, "result")
 }
 
-// sendRequest makes a request. sendRequest does not follow redirects, because the credentials and
-// the check of the host are only for this host.
+// sendRequest makes a request. It does not follow redirects, because the credentials and the check
+// of the host are only for this host.
 func (hc *httpConn) sendRequest(
 	ctx context.Context, method, path string, body []byte, response string,
 ) (io.Reader, error) {
@@ -74,6 +78,7 @@ func (hc *httpConn) sendRequest(
 	if err != nil {
 		return nil, invalidErrorf("the URL is not valid in an HTTP request")
 	}
+
 	req.Header.Set("User-Agent", "git/ncnkit-lifecycle") // some servers talk to Git only
 	req.Header.Set("Accept-Encoding", "identity")
 	req.Header.Set("Accept", "application/x-"+uploadPackService+"-"+response)
@@ -83,11 +88,13 @@ func (hc *httpConn) sendRequest(
 	if hc.auth.Username != "" || !hc.auth.Password.IsZero() {
 		req.SetBasicAuth(hc.auth.Username, hc.auth.Password.Reveal())
 	}
+
 	resp, err := hc.s.transport.RoundTrip(req) //nolint:bodyclose // closed by hc.close
 	if err != nil {
 		return nil, classifyNetworkError(err)
 	}
 	hc.bodies = append(hc.bodies, resp.Body)
+
 	if err := checkHTTPStatusOK(resp); err != nil {
 		return nil, err
 	}
@@ -99,21 +106,22 @@ func (hc *httpConn) sendRequest(
 }
 
 func checkHTTPStatusOK(resp *http.Response) error {
-	said := func(kind lifecycle.Kind, advice string) error {
+	statusError := func(kind lifecycle.Kind, advice string) error {
 		return kind.Errorf("the server returned %d: %s", resp.StatusCode, advice)
 	}
+
 	switch status := resp.StatusCode; {
 	case status == http.StatusOK:
 		return nil
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		return said(lifecycle.Denied, "check Config.Credentials, and that the repository exists")
+		return statusError(lifecycle.Denied, "check Config.Credentials, and that the repository exists")
 	case status == http.StatusNotFound || status == http.StatusGone:
-		return said(lifecycle.NotFound,
+		return statusError(lifecycle.NotFound,
 			"check the repository's path; some servers hide repositories that the credentials cannot access")
 	case status >= 300 && status < 400:
-		return said(lifecycle.Denied, "redirects are not followed: use the final URL of the repository")
+		return statusError(lifecycle.Denied, "redirects are not followed: use the final URL of the repository")
 	}
-	return said(lifecycle.Unavailable, "check the server")
+	return statusError(lifecycle.Unavailable, "check the server")
 }
 
 func (hc *httpConn) close() {

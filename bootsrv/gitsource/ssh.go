@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// sshConn talks over SSH (gitprotocol-pack, "SSH Transport").
+// sshConn is an uploadPackConn over SSH (gitprotocol-pack, "SSH Transport").
 type sshConn struct {
 	conn net.Conn
 	stop func() bool
@@ -22,29 +22,31 @@ type sshConn struct {
 	out  io.Reader
 }
 
-// openSSH starts git-upload-pack on the server. openSSH uses only the keys and known hosts in
+// openSSH starts git-upload-pack on the server. It uses only the keys and known hosts in
 // Config.SSH.
-func (s *source) openSSH(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
+func (s *source) openSSH(ctx context.Context, loc gitFileURL) (uploadPackConn, error) {
 	if s.cfg.SSH == nil || s.cfg.SSH.HostKeyCallback == nil {
 		return nil, invalidErrorf("git+ssh:// needs Config.SSH with a HostKeyCallback that verifies the server's key")
 	}
-	conn, err := s.cfg.Egress.DialContext(ctx, "tcp", hostPort(at, "22"))
+
+	conn, err := s.cfg.Egress.DialContext(ctx, "tcp", hostPort(loc, "22"))
 	if err != nil {
 		return nil, err
 	}
-	w := &sshConn{conn: conn, stop: context.AfterFunc(ctx, func() { _ = conn.Close() })}
-	if err := w.startUploadPack(*s.cfg.SSH, at); err != nil {
-		w.close()
+
+	sc := &sshConn{conn: conn, stop: context.AfterFunc(ctx, func() { _ = conn.Close() })}
+	if err := sc.startUploadPack(*s.cfg.SSH, loc); err != nil {
+		sc.close()
 		return nil, err
 	}
-	return w, nil
+	return sc, nil
 }
 
-func (sc *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
-	if at.user != "" {
-		cfg.User = at.user
+func (sc *sshConn) startUploadPack(cfg ssh.ClientConfig, loc gitFileURL) error {
+	if loc.user != "" {
+		cfg.User = loc.user
 	}
-	c, channels, requests, err := ssh.NewClientConn(sc.conn, hostPort(at, "22"), &cfg)
+	c, channels, requests, err := ssh.NewClientConn(sc.conn, hostPort(loc, "22"), &cfg)
 	if err != nil {
 		// Package ssh returns similar errors for an unknown host key and for a refused login.
 		return lifecycle.Denied.Errorf(
@@ -54,6 +56,7 @@ func (sc *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
 	if err != nil {
 		return fmt.Errorf("no SSH session: %w", err)
 	}
+
 	out, err := session.StdoutPipe()
 	if err != nil {
 		return err
@@ -63,11 +66,12 @@ func (sc *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
 		return err
 	}
 	sc.in, sc.out = in, out
-	repo := at.repo
+
+	repo := loc.repo
 	if strings.HasPrefix(repo, "/~") {
 		repo = repo[1:]
 	}
-	return session.Start(uploadPackService + " '" + repo + "'") // isSafeRepoPath has no quotes
+	return session.Start(uploadPackService + " '" + repo + "'") // isSafeRepoPath rejects quotes
 }
 
 func (sc *sshConn) listRefs(context.Context) (io.Reader, error) { return sc.out, nil }

@@ -39,29 +39,37 @@ func parseGitFileURL(raw string) (gitFileURL, error) {
 		return gitFileURL{}, invalidErrorf(
 			"the URL is not of the form git+https://host/repository.git//file?ref=branch")
 	}
-	l := gitFileURL{host: u.Hostname(), port: u.Port()}
+
 	scheme, ok := strings.CutPrefix(u.Scheme, "git+")
-	if l.scheme = scheme; !ok || scheme != "https" && scheme != "http" && scheme != "ssh" {
+	isSupported := scheme == "https" || scheme == "http" || scheme == "ssh"
+	if !ok || !isSupported {
 		return gitFileURL{}, invalidErrorf("the URL is neither git+https:// nor git+ssh://")
 	}
-	if l.user, err = parseSSHUser(u, scheme); err != nil {
+	user, err := parseSSHUser(u, scheme)
+	if err != nil {
 		return gitFileURL{}, err
 	}
+
 	repo, file, ok := strings.Cut(u.EscapedPath(), "//")
-	if l.repo = repo; !ok || !isSafeRepoPath(repo) {
+	if !ok || !isSafeRepoPath(repo) {
 		return gitFileURL{}, invalidErrorf("the URL does not name a repository, two slashes, and a file in it")
 	}
-	if l.file, err = url.PathUnescape(file); err != nil || !isSafeFilePath(l.file) {
+	file, err = url.PathUnescape(file)
+	if err != nil || !isSafeFilePath(file) {
 		return gitFileURL{}, invalidErrorf("the URL does not name a file in the repository after two slashes")
 	}
-	l.ref, err = parseRefQueryParam(u)
-	return l, err
+
+	ref, err := parseRefQueryParam(u)
+	return gitFileURL{
+		scheme: scheme, user: user, host: u.Hostname(), port: u.Port(), repo: repo, file: file, ref: ref,
+	}, err
 }
 
 func parseSSHUser(u *url.URL, scheme string) (string, error) {
 	if u.User == nil {
 		return "", nil
 	}
+
 	_, password := u.User.Password()
 	if scheme != "ssh" || password || strings.Trim(u.User.Username(), letters+digits+"._-") != "" {
 		return "", invalidErrorf("the URL contains credentials, which anyone who sees the URL can read: put them " +
@@ -97,21 +105,28 @@ func isSafeFilePath(p string) bool {
 
 func parseRefQueryParam(u *url.URL) (string, error) {
 	q, err := url.ParseQuery(u.RawQuery)
-	if err != nil || len(q) > 1 || len(q) == 1 && len(q["ref"]) != 1 {
+	hasOnlyRef := len(q) == 1 && len(q["ref"]) == 1
+	isValid := len(q) == 0 || hasOnlyRef
+	if err != nil || !isValid {
 		return "", invalidErrorf("the URL's query must be a single ref=<branch, tag or commit>")
 	}
+
 	ref := q.Get("ref")
+	if ref == "" {
+		return "", nil
+	}
+
 	full := ref
 	if !strings.HasPrefix(ref, "refs/") {
 		full = "refs/heads/" + ref
 	}
-	if ref != "" && (ref[0] == '-' || plumbing.ReferenceName(full).Validate() != nil) {
+	if ref[0] == '-' || plumbing.ReferenceName(full).Validate() != nil {
 		return "", invalidErrorf("%.100q is not a valid branch, tag or commit", ref)
 	}
 	return ref, nil
 }
 
-func (l gitFileURL) fileName() string { return path.Base(l.file) }
+func (u gitFileURL) fileName() string { return path.Base(u.file) }
 
 // redactedURL returns the repository's URL for messages, without user, file and query.
-func (l gitFileURL) redactedURL() string { return l.scheme + "://" + hostPort(l, "") + l.repo }
+func (u gitFileURL) redactedURL() string { return u.scheme + "://" + hostPort(u, "") + u.repo }
