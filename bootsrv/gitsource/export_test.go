@@ -20,14 +20,15 @@ func ParseLocation(url string) (repo, file, ref string, ok bool) {
 }
 
 // ReadPack reads a pack, and returns the number of unpacked bytes.
-func ReadPack(r io.Reader, most int, budget int64) (int64, error) {
-	o, err := readPack(r, most, budget)
+func ReadPack(r io.Reader, maxObjects int, budget int64) (int64, error) {
+	o, err := readPack(r, maxObjects, budget)
 	if err != nil {
 		return 0, err
 	}
-	held := int64(0)
+
+	unpacked := int64(0)
 	for _, found := range o.byOffset {
-		held += int64(len(found.data))
+		unpacked += int64(len(found.data))
 	}
-	return held, nil
+	return unpacked, nil
 }

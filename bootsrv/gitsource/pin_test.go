@@ -14,30 +14,39 @@ import (
 func TestFetchPinOfCommit(t *testing.T) {
 	r, old, tip := newSampleRepo(t)
 	r.setRef("refs/heads/"+old.String(), tip)
+
 	for name, h := range r.httpHandlers() {
-		srv := startServer(t, h)
-		_, data, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//nodes/compute.butane?ref="+old.String()))
-		require.NoError(t, err, name)
-		require.Equal(t, "one", data, name)
+		t.Run(name, func(t *testing.T) {
+			srv := startServer(t, h)
+
+			_, data, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//nodes/compute.butane?ref="+old.String()))
+
+			require.NoError(t, err)
+			require.Equal(t, "one", data)
+		})
 	}
 }
 
-// Messages of the server do not count as content.
+func writeBusyError(w io.Writer) {
+	_ = pktline.NewEncoder(w).EncodeString("ERR the repository is under maintenance, try again later\n")
+}
+
+// An error message in place of the pack is a temporary failure.
 func TestFetchBusyServer(t *testing.T) {
 	r, _, _ := newSampleRepo(t)
-	say := func(w io.Writer) {
-		_ = pktline.NewEncoder(w).EncodeString("ERR the repository is under maintenance, try again later\n")
-	}
-	srv := startServer(t, newSmartHTTPHandler(func(w io.Writer) { r.writeAdvertisement(w, "ofs-delta") }, say))
+	advertise := func(w io.Writer) { r.writeAdvertisement(w, "ofs-delta") }
+	srv := startServer(t, newSmartHTTPHandler(advertise, writeBusyError))
+
 	_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//nodes/compute.butane"))
+
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
+// An error message in place of the list of refs is a temporary failure.
 func TestFetchServerBusyAtFirst(t *testing.T) {
-	say := func(w io.Writer) {
-		_ = pktline.NewEncoder(w).EncodeString("ERR the repository is under maintenance, try again later\n")
-	}
-	srv := startServer(t, newSmartHTTPHandler(say, say))
+	srv := startServer(t, newSmartHTTPHandler(writeBusyError, writeBusyError))
+
 	_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//nodes/compute.butane"))
+
 	requireKind(t, lifecycle.Unavailable, err)
 }

@@ -21,13 +21,11 @@ import (
 	"github.com/go-git/go-git/v5/plumbing"
 	"github.com/go-git/go-git/v5/plumbing/format/packfile"
 	"github.com/go-git/go-git/v5/plumbing/format/pktline"
-	"github.com/go-git/go-git/v5/plumbing/storer"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
 )
 
-// testRepo is a bare repository on disk, whose objects are written byte for byte: nothing checks
-// them.
+// testRepo is a bare repository on disk. Its objects are written without any validation.
 type testRepo struct {
 	t   *testing.T
 	dir string // its name is repo.git
@@ -37,7 +35,8 @@ type testRepo struct {
 func newTestRepo(t *testing.T) *testRepo {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "repo.git")
-	r, err := git.PlainInit(dir, true)
+	const isBare = true
+	r, err := git.PlainInit(dir, isBare)
 	require.NoError(t, err)
 	return &testRepo{t, dir, r}
 }
@@ -51,12 +50,13 @@ func (r *testRepo) writeObject(kind plumbing.ObjectType, data string) plumbing.H
 	_, err = io.WriteString(w, data)
 	require.NoError(r.t, err)
 	require.NoError(r.t, w.Close())
+
 	hash, err := r.git.Storer.SetEncodedObject(o)
 	require.NoError(r.t, err)
 	return hash
 }
 
-// formatTreeEntry is a line of a tree.
+// formatTreeEntry encodes one entry of a tree object.
 func formatTreeEntry(mode, name string, hash plumbing.Hash) string {
 	return mode + " " + name + "\x00" + string(hash[:])
 }
@@ -119,6 +119,7 @@ func (r *testRepo) writeAdvertisement(w io.Writer, capabilities string) {
 	if head, err := r.git.Head(); err == nil {
 		lines = append([]string{head.Hash().String() + " HEAD"}, lines...)
 	}
+
 	for i, line := range lines {
 		if i == 0 {
 			line += "\x00" + capabilities
@@ -132,12 +133,14 @@ func (r *testRepo) writeAdvertisement(w io.Writer, capabilities string) {
 func (r *testRepo) writePack(w io.Writer) {
 	var response bytes.Buffer
 	require.NoError(r.t, pktline.NewEncoder(&response).EncodeString("NAK\n"))
+
 	var all []plumbing.Hash
 	iter, err := r.git.Storer.IterEncodedObjects(plumbing.AnyObject)
 	require.NoError(r.t, err)
 	require.NoError(r.t, iter.ForEach(func(o plumbing.EncodedObject) error { all = append(all, o.Hash()); return nil }))
-	var st storer.EncodedObjectStorer = r.git.Storer
-	_, err = packfile.NewEncoder(&response, st, false).Encode(all, 10)
+
+	const useRefDeltas, deltaWindow = false, 10
+	_, err = packfile.NewEncoder(&response, r.git.Storer, useRefDeltas).Encode(all, deltaWindow)
 	require.NoError(r.t, err)
 	_, _ = w.Write(response.Bytes()) // a client may have read enough before the end
 }
@@ -172,6 +175,7 @@ func findGitProgram(name string) string {
 	if err != nil {
 		return ""
 	}
+
 	path := filepath.Join(strings.TrimSpace(string(out)), name)
 	if _, err := exec.LookPath(path); err != nil {
 		return ""
@@ -179,16 +183,16 @@ func findGitProgram(name string) string {
 	return path
 }
 
-// httpHandlers are the ways to serve a repository over HTTP: our own, and that of Git where it is
-// installed.
+// httpHandlers returns the in-process server, and Git's own if Git is installed.
 func (r *testRepo) httpHandlers() map[string]http.Handler {
 	all := map[string]http.Handler{"in process": r.inProcessHandler()}
 	if backend := findGitProgram("git-http-backend"); backend != "" {
 		all["git http-backend"] = &cgi.Handler{
 			Path: backend, Stderr: io.Discard, Logger: log.New(io.Discard, "", 0),
-			Env: []string{"GIT_PROJECT_ROOT=" + filepath.Dir(r.dir), "GIT_HTTP_EXPORT_ALL=1",
-				"GIT_CONFIG_GLOBAL=/dev/null",
-				"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=safe.directory", "GIT_CONFIG_VALUE_0=*"},
+			Env: []string{
+				"GIT_PROJECT_ROOT=" + filepath.Dir(r.dir), "GIT_HTTP_EXPORT_ALL=1", "GIT_CONFIG_GLOBAL=/dev/null",
+				"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=safe.directory", "GIT_CONFIG_VALUE_0=*",
+			},
 		}
 	}
 	return all
@@ -225,6 +229,7 @@ func newSSHServer(t *testing.T, user string, key ssh.PublicKey, upload func(io.R
 		return nil, nil
 	}}
 	cfg.AddHostKey(signer)
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	s := &sshServer{addr: l.Addr().String(), key: signer.PublicKey()}
@@ -238,6 +243,7 @@ func newSSHServer(t *testing.T, user string, key ssh.PublicKey, upload func(io.R
 			wg.Go(func() { s.serveConn(conn, cfg, upload) })
 		}
 	})
+
 	t.Cleanup(func() { _ = l.Close(); wg.Wait() })
 	return s
 }
@@ -249,6 +255,7 @@ func (s *sshServer) serveConn(conn net.Conn, cfg *ssh.ServerConfig, upload func(
 		return
 	}
 	go ssh.DiscardRequests(requests)
+
 	for offered := range channels {
 		ch, requests, err := offered.Accept()
 		if err != nil {
@@ -259,6 +266,7 @@ func (s *sshServer) serveConn(conn net.Conn, cfg *ssh.ServerConfig, upload func(
 			if r.Type != "exec" {
 				continue
 			}
+
 			s.mu.Lock()
 			s.commands = append(s.commands, string(r.Payload[4:]))
 			s.mu.Unlock()
