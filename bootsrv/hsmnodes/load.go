@@ -28,6 +28,7 @@ func (n *Nodes) Load(ctx context.Context) error {
 func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
+
 	var components struct{ Components []Component }
 	if err := n.getNodeFilteredList(ctx, "/State/Components", &components); err != nil {
 		return err
@@ -36,6 +37,7 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	if err := n.getNodeFilteredList(ctx, "/Inventory/EthernetInterfaces", &interfaces); err != nil {
 		return err
 	}
+
 	addresses := n.addressesByXname(ctx, interfaces)
 	var nodes []bootsrv.Node
 	for _, c := range components.Components {
@@ -51,6 +53,7 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 		return lifecycle.Precondition.Errorf("no nodes to serve: HSM returned %d nodes, and none was selected; "+
 			"check HSM and the Config.Overlay filter", len(components.Components))
 	}
+
 	nodes, err := bootsrv.ResolveGroups(nodes, n.cfg.Groups)
 	if err != nil {
 		return err
@@ -58,7 +61,7 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	return n.index.Replace(nodes)
 }
 
-// getNodeFilteredList requests the part of a list that is about nodes.
+// getNodeFilteredList reads one of the service's lists, filtered to nodes.
 func (n *Nodes) getNodeFilteredList(ctx context.Context, path string, out any) error {
 	r := httpx.Request{Method: http.MethodGet, Path: path, Query: url.Values{"type": {"Node"}}}
 	_, err := n.http.Do(ctx, r, out)
@@ -82,49 +85,58 @@ type nodeAddresses struct {
 
 // addressesByXname returns the addresses by xname, without malformed addresses and duplicates.
 func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInterface) map[string]*nodeAddresses {
-	of, doubts := map[string]*nodeAddresses{}, map[ignoredAddress]bool{}
+	byXname := map[string]*nodeAddresses{}
+	ignored := map[ignoredAddress]bool{}
 	macs, ips := addressOwners[string]{}, addressOwners[netip.Addr]{}
-	for _, e := range interfaces {
-		if e.Component == "" {
+	for _, iface := range interfaces {
+		if iface.Component == "" {
 			continue // the service has not matched the address with hardware yet
 		}
-		f := of[e.Component]
-		if f == nil {
-			f = &nodeAddresses{}
-			of[e.Component] = f
+
+		node := byXname[iface.Component]
+		if node == nil {
+			node = &nodeAddresses{}
+			byXname[iface.Component] = node
 		}
-		if mac, ok := nodekey.NormalizeMAC(e.MAC); ok {
-			macs.recordOwnerOrConflict(mac, e.Component)
-			f.macs = append(f.macs, mac)
+
+		if mac, ok := nodekey.NormalizeMAC(iface.MAC); ok {
+			macs.recordOwnerOrConflict(mac, iface.Component)
+			node.macs = append(node.macs, mac)
 		} else {
-			doubts[ignoredAddress{e.Component, e.MAC, "not a unicast MAC address"}] = true
+			ignored[ignoredAddress{iface.Component, iface.MAC, "not a unicast MAC address"}] = true
 		}
-		for _, mapped := range e.IPs {
+
+		for _, mapped := range iface.IPs {
 			if mapped.IP == "" {
 				continue
 			}
 			if ip, ok := parseUnicastAddr(mapped.IP); ok {
-				ips.recordOwnerOrConflict(ip, e.Component)
-				f.ips = append(f.ips, ip)
+				ips.recordOwnerOrConflict(ip, iface.Component)
+				node.ips = append(node.ips, ip)
 			} else {
-				doubts[ignoredAddress{e.Component, mapped.IP, "not a unicast IP address"}] = true
+				ignored[ignoredAddress{iface.Component, mapped.IP, "not a unicast IP address"}] = true
 			}
 		}
 	}
-	contested := func(address, xname, owner string) bool {
-		if owner != xname {
-			doubts[ignoredAddress{
-				xname, address, "several nodes claim it, so none gets it: remove the old entry",
-			}] = true
+
+	// Drop the addresses that several nodes claim.
+	ignoreIfShared := func(address, xname, owner string) bool {
+		if owner == xname {
+			return false
 		}
-		return owner != xname
+		const why = "several nodes claim it, so none gets it: remove the old entry"
+		ignored[ignoredAddress{xname, address, why}] = true
+		return true
 	}
-	for xname, f := range of {
-		f.macs = slices.DeleteFunc(f.macs, func(mac string) bool { return contested(mac, xname, macs[mac]) })
-		f.ips = slices.DeleteFunc(f.ips, func(ip netip.Addr) bool { return contested(ip.String(), xname, ips[ip]) })
+	for xname, node := range byXname {
+		node.macs = slices.DeleteFunc(node.macs, func(mac string) bool { return ignoreIfShared(mac, xname, macs[mac]) })
+		node.ips = slices.DeleteFunc(node.ips, func(ip netip.Addr) bool {
+			return ignoreIfShared(ip.String(), xname, ips[ip])
+		})
 	}
-	n.logIgnoredAddresses(ctx, doubts)
-	return of
+
+	n.logIgnoredAddresses(ctx, ignored)
+	return byXname
 }
 
 // parseUnicastAddr parses an address, and reports whether requests can come from it.
@@ -149,14 +161,14 @@ func (o addressOwners[K]) recordOwnerOrConflict(key K, xname string) {
 type ignoredAddress struct{ node, address, why string }
 
 // logIgnoredAddresses logs the ignored addresses that are new since the last load.
-func (n *Nodes) logIgnoredAddresses(ctx context.Context, doubts map[ignoredAddress]bool) {
-	for d := range doubts {
-		if !n.ignored[d] {
-			n.cfg.Log.WarnContext(ctx, "HSM: an address is left out", "node", d.node, "address",
-				d.address, "why", d.why)
+func (n *Nodes) logIgnoredAddresses(ctx context.Context, ignored map[ignoredAddress]bool) {
+	for entry := range ignored {
+		if !n.ignored[entry] {
+			n.cfg.Log.WarnContext(ctx, "HSM: an address is left out", "node", entry.node, "address",
+				entry.address, "why", entry.why)
 		}
 	}
-	n.ignored = doubts
+	n.ignored = ignored
 }
 
 // translateArch translates the service's name of an architecture, and returns "" for others.

@@ -15,7 +15,7 @@ import (
 
 // Config configures the access to the service, and adds data that the service does not have.
 type Config struct {
-	// base URL with any prefix, before /State: "https://api-gw-service-nmn.local/apis/smd/hsm/v2"
+	// URL is the part before /State, such as "https://api-gw-service-nmn.local/apis/smd/hsm/v2".
 	URL      string
 	HTTP     *http.Client          // CA bundle, proxy, tracing; nil means a plain client
 	Tokens   lifecycle.TokenSource // nil means that no token is sent
@@ -65,6 +65,7 @@ func New(cfg Config) *Nodes {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+
 	return &Nodes{cfg: cfg, http: httpx.New(httpx.Config{
 		Service: "HSM", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: cfg.MaxBytes,
 	})}
@@ -83,10 +84,11 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 // Run calls Load immediately and then periodically. It returns nil when ctx ends. A failed load is
 // retried after 1, 2, 4, … seconds. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.Wrap(reload.Periodically(ctx, every, n.Load, func(err error) {
+	report := func(err error) {
 		if n.cfg.OnError != nil {
 			n.cfg.OnError(err)
 		}
 		n.cfg.Log.WarnContext(ctx, "loading nodes failed; the previous list stays in use", "error", err)
-	}), "")
+	}
+	return lifecycle.Wrap(reload.Periodically(ctx, every, n.Load, report), "")
 }
