@@ -11,7 +11,7 @@ import (
 )
 
 func Example() {
-	responses := map[string]string{ // stand for HSM
+	responses := map[string]string{ // a fake HSM
 		"/hsm/v2/State/Components": `{"Components": [
 			{"ID": "x1000c0s0b0n0", "Type": "Node", "Role": "Compute", "Arch": "ARM"}]}`,
 		"/hsm/v2/Inventory/EthernetInterfaces": `[
@@ -30,11 +30,13 @@ func Example() {
 			return c.Role == "Compute"
 		},
 	})
+
 	ctx := context.Background()
 	if err := nodes.Load(ctx); err != nil { // and go nodes.Run(ctx, time.Minute)
 		fmt.Println(err)
 		return
 	}
+
 	n, err := nodes.Find(ctx, bootsrv.ByMAC, "98:03:9b:00:00:01")
 	fmt.Println(n.Name, n.Arch, n.Attributes, err)
 	// Output: x1000c0s0b0n0 aarch64 map[_ignition:compute.ign] <nil>

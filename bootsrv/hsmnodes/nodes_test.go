@@ -33,8 +33,8 @@ type fakeHSM struct {
 	mu         sync.Mutex
 	components string
 	interfaces string
-	status     int // 0: 200
-	asked      []string
+	status     int // if set, every request fails with this status
+	requested  []string
 }
 
 func (h *fakeHSM) updateLocked(change func(*fakeHSM)) {
@@ -46,16 +46,17 @@ func (h *fakeHSM) updateLocked(change func(*fakeHSM)) {
 func (h *fakeHSM) RoundTrip(r *http.Request) (*http.Response, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.asked = append(h.asked, r.Method+" "+r.URL.RequestURI())
+	h.requested = append(h.requested, r.Method+" "+r.URL.RequestURI())
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
+
 	status := http.StatusOK
 	var body string
 	switch {
 	case h.status != 0:
-		status, body = h.status,
-			`{"type":"about:blank","title":"Internal Server Error","detail":"the store is away","status":500}`
+		status = h.status
+		body = `{"type":"about:blank","title":"Internal Server Error","detail":"the store is away","status":500}`
 	case r.URL.Path == "/hsm/v2/State/Components":
 		body = `{"Components":[` + h.components + `]}`
 	case r.URL.Path == "/hsm/v2/Inventory/EthernetInterfaces":
@@ -63,6 +64,7 @@ func (h *fakeHSM) RoundTrip(r *http.Request) (*http.Response, error) {
 	default:
 		status, body = 404, `{"type":"about:blank","title":"Not Found","detail":"no such path","status":404}`
 	}
+
 	return &http.Response{
 		StatusCode: status, Header: http.Header{"Content-Type": {"application/json"}},
 		Body: io.NopCloser(strings.NewReader(body)),
@@ -73,8 +75,8 @@ func (h *fakeHSM) clientConfig() hsmnodes.Config {
 	return hsmnodes.Config{URL: "http://hsm.test/hsm/v2", HTTP: &http.Client{Transport: h}}
 }
 
-// Recorded responses of the services (smd v2.19.3 on 2026-11-20; the interfaces have the shape of
-// the file that hms-bss was given).
+// newRecordedHSM replays responses of smd v2.19.3, recorded on 2026-11-20. The interfaces have the
+// shape of the file that hms-bss was given.
 func newRecordedHSM() *fakeHSM {
 	return &fakeHSM{
 		components: `{"ID":"x3000c0s1b0n0","Type":"Node","State":"Ready","Flag":"OK","Enabled":true,"Role":"Management","SubRole":"Master","NID":100001,"NetType":"Sling","Arch":"X86"},` +
@@ -103,34 +105,39 @@ func TestLoad(t *testing.T) {
 	cfg.Overlay = func(c hsmnodes.Component, n *bootsrv.Node) bool {
 		seen = append(seen, c)
 		if c.Role == "Compute" {
-			n.Name, n.Groups, n.Attributes = fmt.Sprintf("nid%06d", c.NID), []string{c.Role},
-				map[string]string{"rack": "4"}
+			n.Name = fmt.Sprintf("nid%06d", c.NID)
+			n.Groups = []string{c.Role}
+			n.Attributes = map[string]string{"rack": "4"}
 		}
 		return c.State != "Empty"
 	}
 	nodes := hsmnodes.New(cfg)
+
 	require.NoError(t, nodes.Load(t.Context()))
+
 	want := []bootsrv.Node{
-		{Name: "nid000001", UID: "x1000c0s0b0n0", MACs: []string{"98:03:9b:00:00:01"}, Addrs: []netip.Addr{},
-			Arch:   "aarch64",
-			Groups: []string{"Compute"}, Attributes: map[string]string{"_ignition": "compute.ign", "rack": "4"}},
-		{Name: "x3000c0s1b0n0", UID: "x3000c0s1b0n0", MACs: []string{
-			"98:03:9b:1a:f6:70", "98:03:9b:1a:f6:71",
-		}, Arch: "x86_64",
-			Addrs: []netip.Addr{netip.MustParseAddr("10.252.1.4"), netip.MustParseAddr("fd00::4")}},
+		{
+			Name: "nid000001", UID: "x1000c0s0b0n0", Arch: "aarch64",
+			MACs: []string{"98:03:9b:00:00:01"}, Addrs: []netip.Addr{},
+			Groups: []string{"Compute"}, Attributes: map[string]string{"_ignition": "compute.ign", "rack": "4"},
+		},
+		{
+			Name: "x3000c0s1b0n0", UID: "x3000c0s1b0n0", Arch: "x86_64",
+			MACs:  []string{"98:03:9b:1a:f6:70", "98:03:9b:1a:f6:71"},
+			Addrs: []netip.Addr{netip.MustParseAddr("10.252.1.4"), netip.MustParseAddr("fd00::4")},
+		},
 	}
-	if diff := cmp.Diff(want, listNodes(t, nodes), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
-	}
-	yes := true
-	if diff := cmp.Diff(hsmnodes.Component{ID: "x3000c0s1b0n0", State: "Ready", Enabled: &yes, Role: "Management",
-		SubRole: "Master",
-		NID:     100001, Arch: "X86"}, seen[0]); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
-	}
+	require.Empty(t, cmp.Diff(want, listNodes(t, nodes), cmpopts.EquateComparable(netip.Addr{})))
+	require.Equal(t, hsmnodes.Component{
+		ID: "x3000c0s1b0n0", State: "Ready", Enabled: new(true), Role: "Management", SubRole: "Master",
+		NID: 100001, Arch: "X86",
+	}, seen[0])
+
 	require.Equal(t, []string{
 		"GET /hsm/v2/State/Components?type=Node", "GET /hsm/v2/Inventory/EthernetInterfaces?type=Node",
-	}, h.asked)
+	}, h.requested)
+
+	// These addresses belong to a BMC and to unidentified hardware.
 	for _, addr := range []string{"10.252.1.98", "10.252.1.99"} {
 		_, err := nodes.Find(t.Context(), bootsrv.ByAddr, addr)
 		require.ErrorIs(t, err, lifecycle.NotFound)
@@ -146,6 +153,8 @@ func TestConformance(t *testing.T) {
 			byName[n.Name] = n
 			arch := map[string]string{"x86_64": "X86", "aarch64": "ARM"}[n.Arch]
 			components = append(components, fmt.Sprintf(`{"ID":%q,"Type":"Node","Arch":%q}`, n.Name, arch))
+
+			// Each interface gets one address, and the last one gets the rest.
 			for i, mac := range n.MACs {
 				ips := []map[string]string{}
 				for _, addr := range n.Addrs[min(i, len(n.Addrs)):] {
@@ -160,13 +169,18 @@ func TestConformance(t *testing.T) {
 					fmt.Sprintf(`{"MACAddress":%q,"ComponentID":%q,"IPAddresses":%s}`, mac, n.Name, text))
 			}
 		}
+
 		h := &fakeHSM{components: strings.Join(components, ","), interfaces: strings.Join(interfaces, ",")}
 		cfg := h.clientConfig()
 		cfg.Overlay = func(c hsmnodes.Component, n *bootsrv.Node) bool {
 			known := byName[c.ID]
-			n.UID, n.UUID, n.Serial, n.Attributes = known.UID, known.UUID, known.Serial, known.Attributes
+			n.UID = known.UID
+			n.UUID = known.UUID
+			n.Serial = known.Serial
+			n.Attributes = known.Attributes
 			return true
 		}
+
 		n := hsmnodes.New(cfg)
 		if err := n.Load(tb.Context()); err != nil {
 			tb.Fatalf("Load: %v", err)
@@ -190,44 +204,53 @@ func TestStaleEntries(t *testing.T) {
 	cfg := h.clientConfig()
 	cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
 	nodes := hsmnodes.New(cfg)
+
 	require.NoError(t, nodes.Load(t.Context()))
+
 	for addr, want := range map[string]string{"10.0.0.1": "", "10.0.0.7": "x1", "10.0.0.2": "x2", "10.0.0.3": "x3"} {
-		n, err := nodes.Find(t.Context(), bootsrv.ByAddr, addr)
-		if want == "" {
-			require.ErrorIs(t, err, lifecycle.NotFound, addr)
-			continue
-		}
-		require.NoError(t, err, addr)
-		require.Equal(t, want, n.Name)
+		t.Run(addr, func(t *testing.T) {
+			n, err := nodes.Find(t.Context(), bootsrv.ByAddr, addr)
+			if want == "" {
+				require.ErrorIs(t, err, lifecycle.NotFound)
+				return
+			}
+			require.NoError(t, err)
+			require.Equal(t, want, n.Name)
+		})
 	}
 	_, err := nodes.Find(t.Context(), bootsrv.ByMAC, "52:54:00:00:00:02")
 	require.ErrorIs(t, err, lifecycle.NotFound)
-	for _, said := range []string{
+
+	fragments := []string{
 		"address=10.0.0.1", "address=52:54:00:00:00:02", "address=10.0.0.300", "address=0.0.0.0",
 		`address="not yet"`, "node=x3",
-	} {
-		require.Contains(t, log.String(), said)
 	}
-	said := log.Len()
+	for _, fragment := range fragments {
+		require.Contains(t, log.String(), fragment)
+	}
+
+	logSize := log.Len()
 	require.NoError(t, nodes.Load(t.Context()))
-	require.Equal(t, said, log.Len(), "it is said once")
+	require.Equal(t, logSize, log.Len(), "each problem is logged only once")
 }
 
+// After a failed load, the nodes of the last successful one stay in use.
 func TestLastGoodResponse(t *testing.T) {
-	for name, tc := range map[string]struct {
+	tests := map[string]struct {
 		spoil func(*fakeHSM)
 		kind  lifecycle.Kind
 	}{
-		"away":               {func(h *fakeHSM) { h.status = 500 }, lifecycle.Unavailable},
-		"not allowed":        {func(h *fakeHSM) { h.status = 403 }, lifecycle.Denied},
-		"not known":          {func(h *fakeHSM) { h.status = 401 }, lifecycle.Unauthenticated},
+		"server error":       {func(h *fakeHSM) { h.status = 500 }, lifecycle.Unavailable},
+		"forbidden":          {func(h *fakeHSM) { h.status = 403 }, lifecycle.Denied},
+		"unauthenticated":    {func(h *fakeHSM) { h.status = 401 }, lifecycle.Unauthenticated},
 		"no JSON":            {func(h *fakeHSM) { h.components = "{" }, lifecycle.Invalid},
 		"other JSON":         {func(h *fakeHSM) { h.components = `{"ID":7}` }, lifecycle.Invalid},
 		"no nodes":           {func(h *fakeHSM) { h.components = "" }, lifecycle.Precondition},
 		"a bad name":         {func(h *fakeHSM) { h.components = `{"ID":"../x"}` }, lifecycle.Invalid},
 		"a name twice":       {func(h *fakeHSM) { h.components = `{"ID":"x1"},{"ID":"x1"}` }, lifecycle.Invalid},
 		"half of a response": {func(h *fakeHSM) { h.interfaces = "{" }, lifecycle.Invalid},
-	} {
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // reads are repeated after a pause
 				h := newRecordedHSM()
@@ -235,8 +258,10 @@ func TestLastGoodResponse(t *testing.T) {
 				_, err := nodes.Find(t.Context(), bootsrv.ByAddr, "10.252.1.4")
 				require.ErrorIs(t, err, lifecycle.Unavailable)
 				require.NoError(t, nodes.Load(t.Context()))
+
 				h.updateLocked(tc.spoil)
 				err = nodes.Load(t.Context())
+
 				require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 				var failure *lifecycle.Error
 				require.ErrorAs(t, err, &failure)
@@ -249,18 +274,33 @@ func TestLastGoodResponse(t *testing.T) {
 }
 
 func TestConfig(t *testing.T) {
-	require.ErrorIs(t, hsmnodes.New(hsmnodes.Config{}).Load(t.Context()), lifecycle.Invalid)
 	h := newRecordedHSM()
-	cfg := h.clientConfig()
-	cfg.MaxBytes = 100
-	require.ErrorIs(t, hsmnodes.New(cfg).Load(t.Context()), lifecycle.Invalid)
-	cfg = h.clientConfig()
-	cfg.Overlay = func(_ hsmnodes.Component, n *bootsrv.Node) bool { n.Groups = []string{"none"}; return true }
-	require.ErrorIs(t, hsmnodes.New(cfg).Load(t.Context()), lifecycle.Invalid)
-	require.ErrorIs(t, hsmnodes.New(h.clientConfig()).Run(t.Context(), 0), lifecycle.Invalid)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	require.ErrorIs(t, hsmnodes.New(h.clientConfig()).Load(ctx), lifecycle.Canceled)
+
+	t.Run("no URL", func(t *testing.T) {
+		require.ErrorIs(t, hsmnodes.New(hsmnodes.Config{}).Load(t.Context()), lifecycle.Invalid)
+	})
+
+	t.Run("response above MaxBytes", func(t *testing.T) {
+		cfg := h.clientConfig()
+		cfg.MaxBytes = 100
+		require.ErrorIs(t, hsmnodes.New(cfg).Load(t.Context()), lifecycle.Invalid)
+	})
+
+	t.Run("unknown group", func(t *testing.T) {
+		cfg := h.clientConfig()
+		cfg.Overlay = func(_ hsmnodes.Component, n *bootsrv.Node) bool { n.Groups = []string{"none"}; return true }
+		require.ErrorIs(t, hsmnodes.New(cfg).Load(t.Context()), lifecycle.Invalid)
+	})
+
+	t.Run("zero interval", func(t *testing.T) {
+		require.ErrorIs(t, hsmnodes.New(h.clientConfig()).Run(t.Context(), 0), lifecycle.Invalid)
+	})
+
+	t.Run("canceled context", func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		require.ErrorIs(t, hsmnodes.New(h.clientConfig()).Load(ctx), lifecycle.Canceled)
+	})
 }
 
 func TestRun(t *testing.T) {
@@ -273,18 +313,22 @@ func TestRun(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		h.updateLocked(func(h *fakeHSM) { h.status = 403 })
+
 		go func() { done <- nodes.Run(ctx, time.Minute) }()
 		time.Sleep(2 * time.Second) // refused at 0 s and 1 s
 		synctest.Wait()
 		require.Len(t, reports, 2)
+
 		h.updateLocked(func(h *fakeHSM) { h.status = 0 })
-		time.Sleep(2 * time.Second) // comes back at 3 s
+		time.Sleep(2 * time.Second) // the retry at 3 s succeeds
 		synctest.Wait()
 		require.Len(t, listNodes(t, nodes), 3)
+
 		h.updateLocked(func(h *fakeHSM) { h.components = `{"ID":"x1"}` })
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		require.Len(t, listNodes(t, nodes), 1)
+
 		cancel()
 		require.NoError(t, <-done)
 		require.Len(t, reports, 2)
@@ -300,6 +344,7 @@ func FuzzLoad(f *testing.F) {
 		`{"ComponentID":"x1","MACAddress":"525400000001","IPAddresses":[{"IPAddress":"fe80::1%eth0"},{"IPAddress":"fe80::1"}]}`,
 	)
 	f.Add(`null`, `null`)
+
 	f.Fuzz(func(t *testing.T, components, interfaces string) {
 		h := &fakeHSM{components: components, interfaces: interfaces}
 		nodes := hsmnodes.New(h.clientConfig())
