@@ -40,9 +40,9 @@ func New(cfg Config) *Compiler {
 	return &Compiler{cfg}
 }
 
-func positiveOrDefault(value, preset int) int {
+func positiveOrDefault(value, fallback int) int {
 	if value <= 0 {
-		return preset
+		return fallback
 	}
 	return value
 }
@@ -66,12 +66,14 @@ func (c *Compiler) compileWithWarnings(name string, data []byte) ([]byte, []stri
 	invalid := func(err error) error {
 		return lifecycle.Invalid.Errorf("%s is refused: %w", sanitizeMessage(path.Base(name)), err)
 	}
+
 	if c == nil || c.cfg.MaxBytes == 0 {
 		return nil, nil, lifecycle.Invalid.Errorf("create a Compiler with ignconf.New")
 	}
 	if len(data) > c.cfg.MaxBytes {
 		return nil, nil, invalid(c.sizeLimitError(len(data)))
 	}
+
 	var findings []string
 	translate := isButane(name, data)
 	if translate {
@@ -81,6 +83,7 @@ func (c *Compiler) compileWithWarnings(name string, data []byte) ([]byte, []stri
 		}
 		data, findings = translated, found
 	}
+
 	found, err := c.validateIgnition(data, translate)
 	if err != nil {
 		if butaneVariant.Match(data) {
@@ -95,8 +98,13 @@ func (c *Compiler) compileWithWarnings(name string, data []byte) ([]byte, []stri
 var butaneVariant = regexp.MustCompile(`(?m)^variant *:`)
 
 func isButane(name string, data []byte) bool {
-	ending := strings.ToLower(path.Ext(name))
-	return ending == ".butane" || ending == ".bu" || ending != ".ign" && butaneVariant.Match(data)
+	switch strings.ToLower(path.Ext(name)) {
+	case ".butane", ".bu":
+		return true
+	case ".ign":
+		return false
+	}
+	return butaneVariant.Match(data)
 }
 
 // translateButane turns Butane into Ignition.
@@ -104,6 +112,7 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 	if err := c.checkYAMLLimits(data); err != nil {
 		return nil, nil, err
 	}
+
 	// Without FilesDir, Butane refuses to include files. Raw leaves out OpenShift's wrapper, which
 	// nodes cannot read.
 	translated, r, err := butane.TranslateBytes(data, common.TranslateBytesOptions{Raw: true})
@@ -117,12 +126,13 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 }
 
 // validateIgnition parses a config with Ignition's parser, and returns the warnings. For a
-// translated config, validateIgnition leaves out the parser's warnings, because Butane's report has
-// them already, with the lines of the original.
+// translated config, it leaves out the parser's warnings, because Butane's report has them already,
+// with the lines of the original.
 func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, error) {
 	if err := c.checkJSONLimits(data); err != nil {
 		return nil, err
 	}
+
 	_, r, err := ignition.Parse(data)
 	if errors.Is(err, ignerrors.ErrUnknownVersion) && newerVersion.MatchString(ignitionVersion(data)) {
 		r, err = validateAsLatestKnownVersion(data)
@@ -130,12 +140,13 @@ func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, err
 	if err := errorFromReport(r, err); err != nil {
 		return nil, err
 	}
+
 	if translated {
 		r = report.Report{}
 	}
 	found := warningsFromReport(r)
-	if experimental := []byte("-experimental"); bytes.Contains(data, experimental) &&
-		strings.HasSuffix(ignitionVersion(data), string(experimental)) {
+	const experimental = "-experimental"
+	if bytes.Contains(data, []byte(experimental)) && strings.HasSuffix(ignitionVersion(data), experimental) {
 		found = append(found,
 			"ignition.version: only an Ignition built with this experimental version accepts the config")
 	}

@@ -25,18 +25,20 @@ func (c *Compiler) tooManyValuesError() error {
 }
 
 // checkJSONLimits refuses JSON that is nested too deeply for recursive parsers, or has too many
-// parts. checkJSONLimits does not check the syntax.
+// parts. It does not check the syntax.
 func (c *Compiler) checkJSONLimits(data []byte) error {
-	depth, nodes, text := 0, 0, false
+	var depth, nodes int
+	inString := false
 	for i := 0; i < len(data); i++ {
 		switch b := data[i]; {
-		case text && b == '\\':
+		case inString && b == '\\':
 			i++
 		case b == '"':
-			text = !text
-		case text:
+			inString = !inString
+		case inString:
 		case b == '{' || b == '[':
-			if depth++; depth > maxDepth {
+			depth++
+			if depth > maxDepth {
 				return c.depthLimitError()
 			}
 			nodes++
@@ -45,6 +47,7 @@ func (c *Compiler) checkJSONLimits(data []byte) error {
 		case b == ',' || b == ':':
 			nodes++
 		}
+
 		if nodes > c.cfg.MaxNodes {
 			return c.tooManyValuesError()
 		}
@@ -66,56 +69,61 @@ func (c *Compiler) checkYAMLLimits(data []byte) error {
 	if err := dec.Decode(new(yaml.Node)); err != io.EOF {
 		return errors.New("it has more than one YAML document, or text after the first")
 	}
-	m := yamlSizer{cfg: c, known: map[*yaml.Node]*yamlSize{}}
-	_, err := m.measureNode(&document, 0)
+
+	sizer := yamlSizer{compiler: c, known: map[*yaml.Node]*yamlSize{}}
+	_, err := sizer.measureNode(&document, 0)
 	return err
 }
 
 // yamlSizer computes the size and depth of a document, with aliases expanded. Each anchored node is
 // measured once.
 type yamlSizer struct {
-	cfg   *Compiler
-	known map[*yaml.Node]*yamlSize // of anchored nodes; nil while a node is being measured
+	compiler *Compiler
+	known    map[*yaml.Node]*yamlSize // of anchored nodes; nil while a node is being measured
 }
 
 // yamlSize is the size and depth of a node, with its aliases expanded.
 type yamlSize struct{ nodes, depth int }
 
-// measureNode returns the extent of n. at is the depth of n in the document.
-func (s *yamlSizer) measureNode(n *yaml.Node, at int) (yamlSize, error) {
+// measureNode returns the size of n, which is nested at the given level of the document.
+func (s *yamlSizer) measureNode(n *yaml.Node, level int) (yamlSize, error) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	if known, ok := s.known[n]; ok && known == nil {
-		return yamlSize{}, fmt.Errorf("line %d: an alias refers to a node that contains it", n.Line)
-	} else if ok {
-		return *known, s.checkLimits(*known, at)
+	if known, ok := s.known[n]; ok {
+		if known == nil {
+			return yamlSize{}, fmt.Errorf("line %d: an alias refers to a node that contains it", n.Line)
+		}
+		return *known, s.checkLimits(*known, level)
 	}
+
 	if n.Anchor != "" {
 		s.known[n] = nil
 	}
 	total := yamlSize{nodes: 1}
 	for _, child := range n.Content {
-		if err := s.checkLimits(total, at+1); err != nil {
+		if err := s.checkLimits(total, level+1); err != nil {
 			return yamlSize{}, err
 		}
-		e, err := s.measureNode(child, at+1)
+		size, err := s.measureNode(child, level+1)
 		if err != nil {
 			return yamlSize{}, err
 		}
-		total.nodes, total.depth = total.nodes+e.nodes, max(total.depth, e.depth+1)
+		total.nodes += size.nodes
+		total.depth = max(total.depth, size.depth+1)
 	}
+
 	if n.Anchor != "" {
 		s.known[n] = &total
 	}
-	return total, s.checkLimits(total, at)
+	return total, s.checkLimits(total, level)
 }
 
-func (s *yamlSizer) checkLimits(e yamlSize, at int) error {
-	switch c := s.cfg; {
-	case e.nodes > c.cfg.MaxNodes:
+func (s *yamlSizer) checkLimits(size yamlSize, level int) error {
+	switch c := s.compiler; {
+	case size.nodes > c.cfg.MaxNodes:
 		return c.tooManyValuesError()
-	case at+e.depth > maxDepth:
+	case level+size.depth > maxDepth:
 		return c.depthLimitError()
 	}
 	return nil

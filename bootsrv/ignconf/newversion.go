@@ -28,16 +28,18 @@ var unknownValues = []error{
 // validateAsLatestKnownVersion checks a config by the rules of latestVersion.
 func validateAsLatestKnownVersion(data []byte) (report.Report, error) {
 	written := strconv.Quote(ignitionVersion(data))
-	known := fmt.Sprintf("%-*q", len(written), latestVersion) // padded, so that columns stay
+	known := fmt.Sprintf("%-*q", len(written), latestVersion) // padded to keep the column numbers
 	_, r, err := ignition.Parse(bytes.ReplaceAll(data, []byte(written), []byte(known)))
 	if r.IsFatal() {
-		err = nil
+		err = nil // the report has the fatal entries, and some become warnings below
 	}
+
 	for i, entry := range r.Entries {
 		if slices.ContainsFunc(unknownValues, func(e error) bool { return e.Error() == entry.Message }) {
 			r.Entries[i].Kind = report.Warn
 		}
 	}
+
 	r.Entries = append(r.Entries, report.Entry{Kind: report.Warn, Message: fmt.Sprintf(
 		"ignition.version: %s is newer than this server, which has checked the config as %s", written, latestVersion)})
 	return r, err

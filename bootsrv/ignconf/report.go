@@ -38,6 +38,7 @@ func formatReportEntry(e report.Entry) string {
 		}
 		where = append(where, sanitizeMessage(strings.Join(path, ".")))
 	}
+
 	if len(where) == 0 {
 		return sanitizeMessage(e.Message)
 	}
@@ -45,7 +46,7 @@ func formatReportEntry(e report.Entry) string {
 }
 
 // errorFromReport returns an error with the first fatal entries of a parser's report, or else err.
-// errorFromReport returns nil if there are neither.
+// It returns nil if there are neither.
 func errorFromReport(r report.Report, err error) error {
 	const shown = 3
 	var lines []string
@@ -59,6 +60,7 @@ func errorFromReport(r report.Report, err error) error {
 			more++
 		}
 	}
+
 	switch {
 	case more > 0:
 		return fmt.Errorf("%s; and %d more", strings.Join(lines, "; "), more)
@@ -88,8 +90,9 @@ var (
 // sanitizeMessage returns a parser's message as one line of about 300 bytes at most, without the
 // quoted values.
 func sanitizeMessage(text string) string {
-	return printable.SanitizeLine(
-		unitGarbagePattern.ReplaceAllString(quotedValuePattern.ReplaceAllString(text, "a value"), "$1"), 300)
+	text = quotedValuePattern.ReplaceAllString(text, "a value")
+	text = unitGarbagePattern.ReplaceAllString(text, "$1")
+	return printable.SanitizeLine(text, 300)
 }
 
 // ignitionVersion returns the field ignition.version of a valid config.
