@@ -18,6 +18,7 @@ storage:
         inline: n0001
 `))
 	fmt.Printf("%s %v\n", compiled, err)
+
 	_, err = c.Compile("hostname.butane",
 		[]byte("variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: hostname\n"))
 	fmt.Println(err)

@@ -32,6 +32,7 @@ func assertCompileInvariants(t *testing.T, name string, data []byte) {
 	if strings.HasSuffix(name, ".ign") {
 		require.True(t, bytes.Equal(data, compiled))
 	}
+
 	_, report, err := ignition.ParseCompatibleVersion(compiled)
 	if errors.Is(err, ignerrors.ErrUnknownVersion) {
 		warnings, _ := small.Warnings(name, data)
@@ -42,17 +43,18 @@ func assertCompileInvariants(t *testing.T, name string, data []byte) {
 	require.False(t, report.IsFatal())
 }
 
-// FuzzIgnition: whatever the file is, it is served as it is or refused.
+// Any Ignition file is either served unchanged or rejected.
 func FuzzIgnition(f *testing.F) {
-	f.Add([]byte(fmt.Sprintf(files, "3.0.0")))
-	f.Add([]byte(fmt.Sprintf(files, "3.5.0")))
+	f.Add([]byte(fmt.Sprintf(ignitionFormat, "3.0.0")))
+	f.Add([]byte(fmt.Sprintf(ignitionFormat, "3.5.0")))
 	f.Add([]byte(
 		`{"ignition":{"version":"3.4.0","config":{"merge":[{"source":"https://a/b"}]}},"systemd":{"units":[{"name":"a.service","contents":"[Unit]\n"}]}}`,
 	))
+
 	f.Fuzz(func(t *testing.T, data []byte) { assertCompileInvariants(t, "a.ign", data) })
 }
 
-// FuzzButane: whatever the file is, it is translated or refused.
+// Any Butane file is either translated or rejected.
 func FuzzButane(f *testing.F) {
 	paths, err := filepath.Glob("testdata/*.bu*")
 	require.NoError(f, err)
@@ -62,5 +64,6 @@ func FuzzButane(f *testing.F) {
 		f.Add(data)
 	}
 	f.Add([]byte(buildAliasBomb(3, 3)))
+
 	f.Fuzz(func(t *testing.T, data []byte) { assertCompileInvariants(t, "a.bu", data) })
 }
