@@ -11,6 +11,5 @@ import (
 // this system.
 func inodeAndChangeTime(info fs.FileInfo) (inode uint64, changed time.Time) { return 0, info.ModTime() }
 
-// HardLinkCount returns 1, because package os does not tell the number of hard links on this
-// system.
+// HardLinkCount returns 1, because package os does not report hard links on this system.
 func HardLinkCount(fs.FileInfo) uint64 { return 1 }
