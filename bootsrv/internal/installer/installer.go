@@ -29,13 +29,14 @@ func PlatformDetectionScript(base string) []byte {
 
 // InstallScript returns a script that downloads the named packages from the server at the URL base,
 // and installs them.
-func InstallScript(base string, m Target, names []string) []byte {
+func InstallScript(base string, target Target, names []string) []byte {
 	return BuildScriptWithVariables(commonScript+"\n"+installScript,
-		"base", base, "cpu", m.CPU, "os", m.OS, "pkg", m.PackageType, "packages", strings.Join(names, " "))
+		"base", base, "cpu", target.CPU, "os", target.OS, "pkg", target.PackageType,
+		"packages", strings.Join(names, " "))
 }
 
-// BuildScriptWithVariables returns a script that starts by setting variables. Each value is quoted
-// as one word.
+// BuildScriptWithVariables returns a script that starts by setting variables, which are given as
+// pairs of name and value. Each value is quoted as one word.
 func BuildScriptWithVariables(text string, variables ...string) []byte {
 	script := []byte("#!/bin/sh\nset -eu\n")
 	for i := 0; i+1 < len(variables); i += 2 {
@@ -48,34 +49,38 @@ func BuildScriptWithVariables(text string, variables ...string) []byte {
 type Target struct{ CPU, OS, PackageType string }
 
 // ParseTarget parses the parameters cpu, os and pkg, and derives missing ones from the others.
-func ParseTarget(query url.Values) (m Target, err error) {
-	if m.CPU, err = packages.ParseArch(query.Get("cpu")); err != nil {
-		return m, err
+func ParseTarget(query url.Values) (target Target, err error) {
+	target.CPU, err = packages.ParseArch(query.Get("cpu"))
+	if err != nil {
+		return target, err
 	}
-	if m.OS, err = parseOS(query.Get("os")); err != nil {
-		return m, err
+	target.OS, err = parseOS(query.Get("os"))
+	if err != nil {
+		return target, err
 	}
-	if asked := query.Get("pkg"); asked != "" {
-		if m.PackageType, err = packages.ParseType(asked, ""); err != nil {
-			return m, err
+	if requested := query.Get("pkg"); requested != "" {
+		target.PackageType, err = packages.ParseType(requested, "")
+		if err != nil {
+			return target, err
 		}
 	}
+
 	switch {
-	case m.OS == "" && m.PackageType == packages.Deb:
-		m.OS = "debian"
-	case m.OS == "":
-		m.OS = "rhel"
+	case target.OS == "" && target.PackageType == packages.Deb:
+		target.OS = "debian"
+	case target.OS == "":
+		target.OS = "rhel"
 	}
-	if m.PackageType == "" {
-		m.PackageType = m.NativePackageType()
+	if target.PackageType == "" {
+		target.PackageType = target.NativePackageType()
 	}
-	return m, nil
+	return target, nil
 }
 
 // parseOS returns a system's name without the version: rhel for rhel8.
-func parseOS(asked string) (string, error) {
-	name := strings.TrimRight(asked, "0123456789.")
-	if asked == "" || slices.Contains([]string{"rhel", "debian", "cumulus", "sonic"}, name) {
+func parseOS(requested string) (string, error) {
+	name := strings.TrimRight(requested, "0123456789.")
+	if requested == "" || slices.Contains([]string{"rhel", "debian", "cumulus", "sonic"}, name) {
 		return name, nil
 	}
 	return "", lifecycle.Invalid.Errorf("the os must be one of rhel, debian, cumulus, sonic, with or without a version")
