@@ -44,7 +44,8 @@ func NormalizeUUID(s string) (string, bool) {
 	if len(s) != 36 {
 		return "", false
 	}
-	alike := true
+
+	allEqual := true
 	for i := range len(s) {
 		switch i {
 		case 8, 13, 18, 23:
@@ -55,10 +56,10 @@ func NormalizeUUID(s string) (string, bool) {
 			if !isHex(s[i]) {
 				return "", false
 			}
-			alike = alike && s[i] == s[0]
+			allEqual = allEqual && s[i] == s[0]
 		}
 	}
-	return strings.ToLower(s), !alike
+	return strings.ToLower(s), !allEqual
 }
 
 // NormalizeMAC returns a MAC address in lower case with colons, and false unless s is a unicast
@@ -72,26 +73,32 @@ func NormalizeMAC(s string) (string, bool) {
 		case !isHex(c) || n == len(bare):
 			return "", false
 		default:
-			bare[n] = c | 0x20 // digits have that bit already
+			bare[n] = c | 0x20 // converts to lower case, and leaves digits unchanged
 			n++
 		}
 	}
+
 	var raw [6]byte
-	if _, err := hex.Decode(raw[:], bare[:n]); err != nil || n != len(bare) || raw[0]&1 != 0 || raw == [6]byte{} {
+	if _, err := hex.Decode(raw[:], bare[:n]); err != nil || n != len(bare) {
 		return "", false
 	}
-	var usual [17]byte
+	if isMulticast := raw[0]&1 != 0; isMulticast || raw == [6]byte{} {
+		return "", false
+	}
+
+	var canonical [17]byte
 	for i := range raw {
 		if i > 0 {
-			usual[3*i-1] = ':'
+			canonical[3*i-1] = ':'
 		}
-		copy(usual[3*i:], bare[2*i:2*i+2])
+		copy(canonical[3*i:], bare[2*i:2*i+2])
 	}
+
 	switch {
-	case s == string(usual[:]):
+	case s == string(canonical[:]):
 		return s, true
 	case hasValidMACSeparators(s):
-		return string(usual[:]), true
+		return string(canonical[:]), true
 	}
 	return "", false
 }
@@ -99,15 +106,18 @@ func NormalizeMAC(s string) (string, bool) {
 // hasValidMACSeparators reports whether the separators of a MAC address are at the usual positions.
 func hasValidMACSeparators(s string) bool {
 	for i := range len(s) {
-		digit := isHex(s[i])
+		isSeparator := !isHex(s[i])
 		switch len(s) {
 		case 12:
 		case 14: // 5254.0012.3456
-			if digit == (i == 4 || i == 9) {
+			if isSeparator != (i == 4 || i == 9) {
 				return false
 			}
 		case 17: // 52-54-00-12-34-56
-			if digit == (i%3 == 2) || i%3 == 2 && s[i] != s[2] {
+			if isSeparator != (i%3 == 2) {
+				return false
+			}
+			if isSeparator && s[i] != s[2] {
 				return false
 			}
 		default:
@@ -131,8 +141,8 @@ func IsValidSerial(s string) bool {
 	return true
 }
 
-// NormalizeArch returns an architecture's name in rpm, for the names of rpm and Debian in any
-// case. "" stays "".
+// NormalizeArch converts an rpm or Debian architecture name, in any case, to the rpm name. An empty
+// name stays empty.
 func NormalizeArch(s string) (string, bool) {
 	switch s = strings.ToLower(s); s {
 	case "", "x86_64", "aarch64":
@@ -149,10 +159,10 @@ func NormalizeArch(s string) (string, bool) {
 func NormalizeAddr(a netip.Addr) netip.Addr { return a.Unmap().WithZone("") }
 
 func isHex(c byte) bool {
-	return c >= '0' && c <= '9' || c >= 'a' && c <= 'f' || c >= 'A' && c <= 'F'
+	return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F')
 }
 
 // IsAlnum reports whether c is an ASCII letter or digit.
 func IsAlnum(c byte) bool {
-	return c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
+	return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 }
