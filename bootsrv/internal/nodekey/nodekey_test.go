@@ -8,17 +8,20 @@ import (
 )
 
 func FuzzNormalMAC(f *testing.F) {
-	for _, mac := range []string{
+	seeds := []string{
 		"52:54:00:12:34:56", "52-54-00-12-34-56", "5254.0012.3456", "525400123456", "ff:ff:ff:ff:ff:ff", "",
-	} {
+	}
+	for _, mac := range seeds {
 		f.Add(mac)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		mac, ok := NormalizeMAC(s)
 		if !ok {
 			require.Empty(t, mac)
 			return
 		}
+
 		require.Regexp(t, `^[0-9a-f]{2}(:[0-9a-f]{2}){5}$`, mac)
 		again, ok := NormalizeMAC(strings.ToUpper(mac))
 		require.True(t, ok)
