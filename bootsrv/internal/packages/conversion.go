@@ -46,12 +46,14 @@ func (p ConversionPool) ConvertOnce(ctx context.Context, tar string, convert fun
 	if failed := p.failures.Get(tar); time.Since(failed.at) < conversionRetryDelay {
 		return failed.err
 	}
+
 	wait, cancel := context.WithTimeout(ctx, conversionWait)
 	defer cancel()
 	_, err := p.conversions.Do(wait, tar, func(context.Context) (none struct{}, err error) {
 		if p.lifetime.Err() != nil {
 			return none, lifecycle.Unavailable.Errorf("the server is shutting down: use another server")
 		}
+
 		ctx, cancel := context.WithTimeout(p.lifetime, conversionTimeout)
 		defer cancel()
 		if err = guard.Call("the converter", func() error { return convert(ctx) }); err != nil {
@@ -59,6 +61,7 @@ func (p ConversionPool) ConvertOnce(ctx context.Context, tar string, convert fun
 		}
 		return none, err
 	})
+
 	if err != nil && wait.Err() != nil && ctx.Err() == nil {
 		return lifecycle.Unavailable.Errorf("the conversion of an rpm into %s is still running: retry later", tar)
 	}

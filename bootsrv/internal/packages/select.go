@@ -8,11 +8,11 @@ import (
 
 // packageFile is a parsed file name of a package.
 type packageFile struct {
-	file, stem       string // stem: without ending and architecture
+	file, stem       string // stem: without extension and architecture
 	name             string // empty for a tar, whose name has no fixed form
 	version, release string // release is that of an rpm
 	arch             string
-	rank             int // of the file's ending; 0 is preferred
+	rank             int // of the file's extension; 0 is preferred
 }
 
 // SelectBestFile returns the best file for name, or "". The result does not depend on the order of
@@ -21,11 +21,12 @@ func SelectBestFile(names []string, typ, arch, name string) string {
 	if name == "" {
 		return ""
 	}
-	for _, ending := range fileExtensions(typ) {
-		if slices.Contains(names, name+ending) {
-			return name + ending
+	for _, ext := range fileExtensions(typ) {
+		if slices.Contains(names, name+ext) {
+			return name + ext
 		}
 	}
+
 	var best *packageFile
 	for _, file := range names {
 		p := parsePackageFileName(typ, file)
@@ -43,26 +44,27 @@ func SelectBestFile(names []string, typ, arch, name string) string {
 }
 
 // parsePackageFileName parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's
-// <stem>[.-_]<arch>. parsePackageFileName returns nil for other names.
+// <stem>[.-_]<arch>. It returns nil for other names.
 func parsePackageFileName(typ, file string) *packageFile {
 	stem, rank, ok := cutExtension(typ, file)
 	if !ok {
 		return nil
 	}
+
 	p := &packageFile{file: file, stem: stem, rank: rank}
 	switch typ {
 	case RPM:
 		p.stem, p.arch, ok = cutLast(stem, ".")
-		rest, edit, ok2 := cutLast(p.stem, "-")
-		name, version, ok3 := cutLast(rest, "-")
-		if !ok || !ok2 || !ok3 {
+		rest, release, hasRelease := cutLast(p.stem, "-")
+		name, version, hasVersion := cutLast(rest, "-")
+		if !ok || !hasRelease || !hasVersion {
 			return nil
 		}
-		p.name, p.version, p.release = name, version, edit
+		p.name, p.version, p.release = name, version, release
 	case Deb:
 		p.stem, p.arch, ok = cutLast(stem, "_")
-		name, version, ok2 := strings.Cut(p.stem, "_")
-		if !ok || !ok2 {
+		name, version, hasVersion := strings.Cut(p.stem, "_")
+		if !ok || !hasVersion {
 			return nil
 		}
 		p.name, p.version = name, strings.ReplaceAll(version, "%3a", ":")
@@ -80,13 +82,15 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
+// archSuffixes are the architectures that can end the name of a tar.
+var archSuffixes = []string{
+	"x86_64", "amd64", "aarch64", "arm64", "noarch", "all", "i386", "i486", "i586", "i686", "armhf", "armel",
+	"armv7hl", "ppc64le", "ppc64el", "riscv64", "s390x", "src",
+}
+
 // cutArch removes the architecture from a tar's name, if there is one.
 func cutArch(stem string) (rest, arch string) {
-	for _, arch := range []string{
-		"x86_64", "amd64", "aarch64", "arm64", "noarch", "all", "i386", "i486", "i586", "i686", "armhf", "armel",
-		"armv7hl", "ppc64le", "ppc64el",
-		"riscv64", "s390x", "src",
-	} {
+	for _, arch := range archSuffixes {
 		rest, ok := strings.CutSuffix(stem, arch)
 		if ok && len(rest) > 1 && strings.ContainsAny(rest[len(rest)-1:], ".-_") {
 			return rest[:len(rest)-1], arch
@@ -106,18 +110,24 @@ func (p *packageFile) supportsArch(arch string) bool {
 }
 
 // matchesName reports whether name is the package's name, with or without the version. For a tar,
-// matchesName also sets the version, because only name tells where the version begins.
+// it also sets the version, because only name shows where the version begins.
 func (p *packageFile) matchesName(name string) bool {
 	if name == p.stem {
 		return true
 	}
 	if p.name != "" {
-		return name == p.name || p.release != "" && name == p.name+"-"+p.version
+		isNameWithVersion := p.release != "" && name == p.name+"-"+p.version
+		return name == p.name || isNameWithVersion
 	}
+
 	rest, ok := strings.CutPrefix(p.stem, name)
-	if !ok || len(rest) < 2 || rest[0] != '-' && rest[0] != '_' {
+	if !ok || len(rest) < 2 {
 		return false
 	}
+	if rest[0] != '-' && rest[0] != '_' {
+		return false
+	}
+
 	version := rest[1:]
 	number := strings.TrimPrefix(version, "v")
 	if number == "" || !isDigit(rune(number[0])) || strings.Count(version, "-") > 1 {
@@ -130,17 +140,22 @@ func (p *packageFile) matchesName(name string) bool {
 // comparePreference returns a positive number if p is better than q: newer, or as new and made for
 // arch.
 func (p *packageFile) comparePreference(q *packageFile, arch string) int {
-	own := func(p *packageFile) int {
+	archRank := func(p *packageFile) int {
 		if a, err := ParseArch(p.arch); err == nil && p.arch != "" && a == arch {
 			return 1
 		}
 		return 0
 	}
+
 	epochP, versionP := cutEpoch(p.version)
 	epochQ, versionQ := cutEpoch(q.version)
 	return cmp.Or(
-		compareVersions(epochP, epochQ), compareVersions(versionP, versionQ), compareVersions(p.release, q.release),
-		cmp.Compare(own(p), own(q)), cmp.Compare(q.rank, p.rank), cmp.Compare(p.file, q.file),
+		compareVersions(epochP, epochQ),
+		compareVersions(versionP, versionQ),
+		compareVersions(p.release, q.release),
+		cmp.Compare(archRank(p), archRank(q)),
+		cmp.Compare(q.rank, p.rank),
+		cmp.Compare(p.file, q.file),
 	)
 }
 

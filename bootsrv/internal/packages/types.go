@@ -20,11 +20,11 @@ const (
 const DefaultArch = "x86_64"
 
 // ParseType returns the package type that the client asked for, or else the one of the file name's
-// ending. Default: rpm.
-func ParseType(asked, name string) (string, error) {
-	switch asked = strings.ToLower(asked); asked {
+// extension. Default: rpm.
+func ParseType(requested, name string) (string, error) {
+	switch requested = strings.ToLower(requested); requested {
 	case RPM, Deb:
-		return asked, nil
+		return requested, nil
 	case Tar, "tgz", "tar.gz":
 		return Tar, nil
 	case "":
@@ -39,11 +39,11 @@ func ParseType(asked, name string) (string, error) {
 }
 
 // ParseArch returns the rpm name of the architecture that the client asked for. Default: x86_64.
-func ParseArch(asked string) (string, error) {
-	if asked == "" {
+func ParseArch(requested string) (string, error) {
+	if requested == "" {
 		return DefaultArch, nil
 	}
-	if arch, ok := nodekey.NormalizeArch(asked); ok {
+	if arch, ok := nodekey.NormalizeArch(requested); ok {
 		return arch, nil
 	}
 	return "", lifecycle.Invalid.Errorf("the architecture must be one of x86_64, amd64, aarch64, arm64")
@@ -71,10 +71,10 @@ func fileExtensions(typ string) []string {
 	return []string{"." + typ}
 }
 
-// cutExtension removes the ending of a package type from a file's name.
+// cutExtension removes the extension of a package type from a file's name.
 func cutExtension(typ, file string) (stem string, rank int, ok bool) {
-	for i, ending := range fileExtensions(typ) {
-		if stem, ok = strings.CutSuffix(file, ending); ok && stem != "" {
+	for i, ext := range fileExtensions(typ) {
+		if stem, ok = strings.CutSuffix(file, ext); ok && stem != "" {
 			return stem, i, true
 		}
 	}

@@ -5,16 +5,22 @@ import (
 	"strings"
 )
 
+// versionMarks are the signs that start a pre-release (~) or a post-release snapshot (^).
+var versionMarks = []struct {
+	sign  string
+	atEnd int // result of comparing the mark with the end of a version
+}{
+	{sign: "~", atEnd: -1},
+	{sign: "^", atEnd: 1},
+}
+
 // compareVersions compares versions like rpm (rpmvercmp, rpm-version(7)). Versions are split into
 // numbers and words. Numbers are compared as numbers, and are newer than words. The sign ~ sorts
 // before everything, even the end, and ^ directly after the end.
 func compareVersions(a, b string) int {
 	for a != "" || b != "" {
 		a, b = strings.TrimLeftFunc(a, isVersionSeparator), strings.TrimLeftFunc(b, isVersionSeparator)
-		for _, mark := range []struct {
-			sign  string
-			atEnd int // result of comparing the mark with the end of a version
-		}{{"~", -1}, {"^", 1}} {
+		for _, mark := range versionMarks {
 			restA, hasA := strings.CutPrefix(a, mark.sign)
 			restB, hasB := strings.CutPrefix(b, mark.sign)
 			switch {
@@ -29,6 +35,7 @@ func compareVersions(a, b string) int {
 		if a == "" || b == "" {
 			break
 		}
+
 		isPart := isLetter
 		if isDigit(rune(a[0])) {
 			isPart = isDigit
@@ -36,6 +43,7 @@ func compareVersions(a, b string) int {
 		if isDigit(rune(a[0])) != isDigit(rune(b[0])) {
 			return cmp.Compare(leadingDigitRank(a), leadingDigitRank(b))
 		}
+
 		var partA, partB string
 		partA, a = cutLeadingRun(a, isPart)
 		partB, b = cutLeadingRun(b, isPart)
