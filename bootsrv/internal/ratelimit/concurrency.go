@@ -10,7 +10,7 @@ import (
 
 const limitShards = 16
 
-// ConcurrencyLimiter limits concurrent requests or connections, in all and per client. A
+// ConcurrencyLimiter limits concurrent requests or connections, in total and per client. A
 // ConcurrencyLimiter refuses requests above the limits instead of queueing them, because refused
 // nodes retry, and queued requests could time out. A ConcurrencyLimiter is safe for concurrent use.
 type ConcurrencyLimiter struct {
@@ -26,10 +26,9 @@ type limiterShard struct {
 	_  [40]byte             // one cache line each
 }
 
-// NewConcurrencyLimiter returns a Limiter that allows most slots in total, and perClient for each
-// client.
-func NewConcurrencyLimiter(most, perClient int) *ConcurrencyLimiter {
-	l := &ConcurrencyLimiter{max: int64(most), perClient: int64(perClient), seed: maphash.MakeSeed()}
+// NewConcurrencyLimiter returns a limiter with the given numbers of slots, in total and per client.
+func NewConcurrencyLimiter(total, perClient int) *ConcurrencyLimiter {
+	l := &ConcurrencyLimiter{max: int64(total), perClient: int64(perClient), seed: maphash.MakeSeed()}
 	for i := range l.shards {
 		l.shards[i].n = map[netip.Addr]int64{}
 	}
@@ -43,13 +42,15 @@ func (l *ConcurrencyLimiter) TryAcquire(client netip.Addr) bool {
 		l.used.Add(-1)
 		return false
 	}
-	c := l.shardFor(client)
-	c.mu.Lock()
-	n := c.n[client]
+
+	shard := l.shardFor(client)
+	shard.mu.Lock()
+	n := shard.n[client]
 	if n < l.perClient {
-		c.n[client] = n + 1
+		shard.n[client] = n + 1
 	}
-	c.mu.Unlock()
+	shard.mu.Unlock()
+
 	if n >= l.perClient {
 		l.used.Add(-1)
 		return false
@@ -59,14 +60,15 @@ func (l *ConcurrencyLimiter) TryAcquire(client netip.Addr) bool {
 
 // Release frees a slot that TryAcquire took.
 func (l *ConcurrencyLimiter) Release(client netip.Addr) {
-	c := l.shardFor(client)
-	c.mu.Lock()
-	if n := c.n[client]; n > 1 {
-		c.n[client] = n - 1
+	shard := l.shardFor(client)
+	shard.mu.Lock()
+	if n := shard.n[client]; n > 1 {
+		shard.n[client] = n - 1
 	} else {
-		delete(c.n, client)
+		delete(shard.n, client)
 	}
-	c.mu.Unlock()
+	shard.mu.Unlock()
+
 	l.used.Add(-1)
 }
 

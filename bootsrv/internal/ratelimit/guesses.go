@@ -10,9 +10,9 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// GuessLimiter limits the rate of tried passwords, per client and in all. The zero value is ready
-// to use, and safe for concurrent use. The memory is limited, because the total rate is limited,
-// and a client is removed when its bucket is full again.
+// GuessLimiter limits the rate of password guesses, per client and in total. The zero value is
+// ready to use, and safe for concurrent use. Its memory is bounded, because the total rate is
+// limited, and a client is removed when its bucket is full again.
 type GuessLimiter struct {
 	mu   sync.Mutex
 	all  *rate.Limiter
@@ -25,22 +25,26 @@ type GuessLimiter struct {
 const guessesPerMinute = 1
 
 // ReserveGuess counts a guess and returns 0, or returns how long the client must wait.
-func (g *GuessLimiter) ReserveGuess(from netip.Addr, inARow, perAll int) time.Duration {
+func (g *GuessLimiter) ReserveGuess(from netip.Addr, clientBurst, totalPerMinute int) time.Duration {
 	from = MaskIPv6To64(from)
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	now := time.Now()
 	if g.from == nil {
-		g.from, g.all = map[netip.Addr]*rate.Limiter{}, rate.NewLimiter(rate.Limit(perAll)/60, perAll)
+		g.from = map[netip.Addr]*rate.Limiter{}
+		g.all = rate.NewLimiter(rate.Limit(totalPerMinute)/60, totalPerMinute)
 	}
-	own := cmp.Or(g.from[from], rate.NewLimiter(guessesPerMinute/60.0, inARow))
+
+	own := cmp.Or(g.from[from], rate.NewLimiter(guessesPerMinute/60.0, clientBurst))
 	forClient, forAll := own.ReserveN(now, 1), g.all.ReserveN(now, 1)
 	if wait := max(forClient.DelayFrom(now), forAll.DelayFrom(now)); wait > 0 {
 		forClient.CancelAt(now) // not counted, because the password was not checked
 		forAll.CancelAt(now)
 		return wait
 	}
-	maps.DeleteFunc(g.from, func(_ netip.Addr, l *rate.Limiter) bool { return l.TokensAt(now) >= float64(inARow) })
+
+	maps.DeleteFunc(g.from, func(_ netip.Addr, l *rate.Limiter) bool { return l.TokensAt(now) >= float64(clientBurst) })
 	g.from[from] = own
 	return 0
 }
