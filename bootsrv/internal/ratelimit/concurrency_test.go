@@ -17,22 +17,27 @@ func countClients(l *ConcurrencyLimiter) (n int) {
 
 func TestLimiter(t *testing.T) {
 	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("2001:db8::1")
-	l := NewConcurrencyLimiter(3, 2)
+	const total, perClient = 3, 2
+	l := NewConcurrencyLimiter(total, perClient)
+
 	require.True(t, l.TryAcquire(a))
 	require.True(t, l.TryAcquire(a))
-	require.False(t, l.TryAcquire(a))
+	require.False(t, l.TryAcquire(a), "the client's limit is reached")
 	require.True(t, l.TryAcquire(b))
-	require.False(t, l.TryAcquire(b))
+	require.False(t, l.TryAcquire(b), "the total limit is reached")
+
 	l.Release(a)
 	require.True(t, l.TryAcquire(b))
+
 	l.Release(a)
 	l.Release(b)
 	l.Release(b)
 	require.Zero(t, countClients(l), "clients that are gone are forgotten")
 
-	var all sync.WaitGroup
+	// Concurrent use leaks no slot.
+	var wg sync.WaitGroup
 	for range 8 {
-		all.Go(func() {
+		wg.Go(func() {
 			for range 1_000 {
 				if l.TryAcquire(a) {
 					l.Release(a)
@@ -40,7 +45,7 @@ func TestLimiter(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	require.Zero(t, countClients(l))
 	require.True(t, l.TryAcquire(a))
 }
