@@ -38,17 +38,22 @@ func JSON(v any, at string) (public any, removed []string) {
 				removed = append(removed, where)
 				continue
 			}
+
 			part, gone := JSON(v[key], where)
-			out[key], removed = part, append(removed, gone...)
+			out[key] = part
+			removed = append(removed, gone...)
 		}
 		return out, removed
+
 	case []any:
 		out := make([]any, len(v))
 		for i := range v {
 			part, gone := JSON(v[i], at+"["+strconv.Itoa(i)+"]")
-			out[i], removed = part, append(removed, gone...)
+			out[i] = part
+			removed = append(removed, gone...)
 		}
 		return out, removed
+
 	case string:
 		if text := Text(v); text != v {
 			return text, []string{at}
@@ -62,6 +67,7 @@ func Text(text string) string {
 	text = credentialLine.ReplaceAllString(text, "")
 	text = credentialUser.ReplaceAllString(text, "$1")
 	text = credentialQuery.ReplaceAllString(text, "$1")
+
 	if strings.Contains(text, "://") && !strings.ContainsAny(text, " \t\n") {
 		if _, err := url.Parse(text); err != nil {
 			return "" // the end of the credentials is unknown
