@@ -13,37 +13,37 @@ import (
 // time.
 const firstRetry = time.Second
 
-// Periodically calls load at once, and then after each interval every, until ctx ends; then
-// Periodically returns nil. A load is canceled after a minute, or after every if that is
-// longer. When a load fails, Periodically calls report, and retries after 1, 2, 4, … seconds,
-// but at most every. report may be nil. Periodically returns Invalid if every is not positive
-// or load is nil.
+// Periodically calls load immediately and then at each interval, and returns nil when ctx ends. A
+// load is canceled after a minute, or after the interval if that is longer. A failed load is passed
+// to report, which may be nil, and is retried after 1, 2, 4, … seconds, up to the interval.
+// Periodically returns Invalid if the interval is not positive or load is nil.
 func Periodically(
-	ctx context.Context, every time.Duration, load func(context.Context) error, report func(error),
+	ctx context.Context, interval time.Duration, load func(context.Context) error, report func(error),
 ) error {
-	if every <= 0 || load == nil {
+	if interval <= 0 || load == nil {
 		return lifecycle.Invalid.Errorf(
-			"invalid interval %s or nil load function: pass a positive interval and a function", every)
+			"invalid interval %s or nil load function: pass a positive interval and a function", interval)
 	}
+
 	retry := firstRetry
 	for ctx.Err() == nil {
-		pause := every
-		if err := loadWithTimeout(ctx, every, load); err == nil {
+		pause := interval
+		if err := loadWithTimeout(ctx, interval, load); err == nil {
 			retry = firstRetry
 		} else if ctx.Err() == nil {
 			if report != nil {
 				report(err)
 			}
-			pause = min(every, retry)
-			retry = min(2*retry, every)
+			pause = min(interval, retry)
+			retry = min(2*retry, interval)
 		}
 		_ = clock.Sleep(ctx, pause)
 	}
 	return nil
 }
 
-func loadWithTimeout(ctx context.Context, every time.Duration, load func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, max(every, time.Minute))
+func loadWithTimeout(ctx context.Context, interval time.Duration, load func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, max(interval, time.Minute))
 	defer cancel()
 	return load(ctx)
 }
