@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -18,26 +17,23 @@ import (
 func TestReloadPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		var at []time.Duration
+		var loadedAt []int // seconds since start
 		var reports int
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		defer cancel()
-		err := reload.Periodically(ctx, 10*time.Second, func(context.Context) error {
+		load := func(context.Context) error {
 			now := time.Since(start)
-			at = append(at, now)
+			loadedAt = append(loadedAt, int(now/time.Second))
 			if now < 20*time.Second {
 				return errors.New("not yet")
 			}
 			return nil
-		}, func(error) { reports++ })
+		}
+
+		err := reload.Periodically(ctx, 10*time.Second, load, func(error) { reports++ })
+
 		require.NoError(t, err)
-		var got []int
-		for _, d := range at {
-			got = append(got, int(d/time.Second))
-		}
-		if diff := cmp.Diff([]int{0, 1, 3, 7, 15, 25, 35, 45, 55}, got); diff != "" {
-			t.Errorf("seconds (-want +got)\n%s", diff)
-		}
+		require.Equal(t, []int{0, 1, 3, 7, 15, 25, 35, 45, 55}, loadedAt)
 		require.Equal(t, 5, reports)
 	})
 }
@@ -48,10 +44,14 @@ func TestReloadPeriodicallyDeadline(t *testing.T) {
 		var reports []error
 		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 		defer cancel()
-		require.NoError(t, reload.Periodically(ctx, time.Second, func(ctx context.Context) error {
+		hang := func(ctx context.Context) error {
 			<-ctx.Done()
 			return ctx.Err()
-		}, func(err error) { reports = append(reports, err) }))
+		}
+
+		err := reload.Periodically(ctx, time.Second, hang, func(err error) { reports = append(reports, err) })
+
+		require.NoError(t, err)
 		require.Len(t, reports, 1)
 		require.ErrorIs(t, reports[0], context.DeadlineExceeded)
 	})
@@ -59,6 +59,7 @@ func TestReloadPeriodicallyDeadline(t *testing.T) {
 
 func TestReloadPeriodicallyRefuses(t *testing.T) {
 	load := func(context.Context) error { t.Error("loaded"); return nil }
+
 	require.ErrorIs(t, reload.Periodically(t.Context(), 0, load, nil), lifecycle.Invalid)
 	require.ErrorIs(t, reload.Periodically(t.Context(), time.Second, nil, nil), lifecycle.Invalid)
 }
