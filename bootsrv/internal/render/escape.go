@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	texttemplate "text/template"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -46,9 +47,14 @@ func requireSafeToken(name string, v any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// base may be an IPv6 address
-	odd := func(r rune) bool { return !IsSafeUnescapedRune(r) && (name != ".base" || r != '[' && r != ']') }
-	if strings.IndexFunc(s, odd) >= 0 {
+
+	isUnsafe := func(r rune) bool {
+		if r == '[' || r == ']' {
+			return name != ".base" // the base URL may contain an IPv6 address
+		}
+		return !IsSafeUnescapedRune(r)
+	}
+	if strings.ContainsFunc(s, isUnsafe) {
 		return "", &valueError{
 			name, "has characters besides A-Z a-z 0-9 . _ : / @ + , = -: escape the value with sh, arg, json or yaml",
 		}
@@ -58,7 +64,8 @@ func requireSafeToken(name string, v any) (string, error) {
 
 // IsSafeUnescapedRune reports whether r is safe without escaping in all supported contexts.
 func IsSafeUnescapedRune(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._:/@+,=-", r)
+	isAlnum := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9')
+	return isAlnum || strings.ContainsRune("._:/@+,=-", r)
 }
 
 // escapeShell returns the value as one quoted word of a POSIX shell. Control characters and line
@@ -69,7 +76,7 @@ func escapeShell(name string, v any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if strings.IndexFunc(s, isControl) >= 0 {
+	if strings.ContainsFunc(s, isControl) {
 		return "", &valueError{name, "has a line break or another control character, which a shell word cannot contain"}
 	}
 	return QuoteShell(s), nil
@@ -81,7 +88,10 @@ func QuoteShell(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''
 // isControl reports whether r is a control character, except tab, or a line separator. These
 // include all line ends of Python's str.splitlines, and so of the kickstart parser.
 func isControl(r rune) bool {
-	return r < 0x20 && r != '\t' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029'
+	if r == '\t' {
+		return false
+	}
+	return unicode.IsControl(r) || r == '\u2028' || r == '\u2029'
 }
 
 // requireSafeKernelArg accepts a value that is one argument of a kernel command line, even after a
@@ -91,8 +101,9 @@ func requireSafeKernelArg(name string, v any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	odd := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"'`\\$;&|<>(){}", r) }
-	if strings.IndexFunc(s, odd) >= 0 || strings.HasPrefix(s, "#") {
+
+	isUnsafe := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"'`\\$;&|<>(){}", r) }
+	if strings.ContainsFunc(s, isUnsafe) || strings.HasPrefix(s, "#") {
 		return "", &valueError{
 			name, "is not one kernel argument: it has a space, a quote, a control character, or a character that " +
 				"boot loaders interpret",
@@ -109,13 +120,15 @@ func escapeJSON(name string, v any) (string, error) {
 	if s, ok := v.(string); ok && !utf8.ValidString(s) {
 		return "", &valueError{name, "is not UTF-8"}
 	}
+
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false) // no browser reads this
 	if err := enc.Encode(v); err != nil {
 		return "", &valueError{name, "cannot be written as JSON"}
 	}
-	// package json escapes the others
+
+	// U+0085 is the only line separator that package json does not escape.
 	return strings.ReplaceAll(strings.TrimSuffix(b.String(), "\n"), "\u0085", `\u0085`), nil
 }
 
@@ -141,7 +154,7 @@ func quoteYAML(s string) string {
 			b = append(b, `\n`...)
 		case r == '\t':
 			b = append(b, `\t`...)
-		case r < 0x20 || r >= 0x7f && r < 0xa0:
+		case unicode.IsControl(r):
 			b = append(append(b, `\x`...), hexByte(byte(r))...)
 		case r == '\u2028' || r == '\u2029' || r == '\ufeff' || r == '\ufffe' || r == '\uffff':
 			b = append(append(b, `\u`...), strconv.FormatInt(int64(r), 16)...) // four digits each

@@ -5,6 +5,7 @@ package render
 import (
 	"errors"
 	"io"
+	"math"
 	"regexp"
 	"strings"
 	texttemplate "text/template"
@@ -13,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Suffix is the ending of templates. Requests use the name without this ending.
+// Suffix is the extension of templates. Requests use the name without this extension.
 const Suffix = ".tmpl"
 
 // Node has the template's data that depend on the node.
@@ -52,6 +53,7 @@ func Parse(name string, text []byte) (*Template, error) {
 	if err != nil {
 		return nil, lifecycle.Precondition.Errorf("invalid template: %w", err)
 	}
+
 	t := &Template{name: name, tree: set}
 	for _, part := range set.Templates() {
 		if part.Tree == nil {
@@ -112,6 +114,7 @@ func (t *Template) addDefaultEscaper(n *parse.ActionNode) {
 	if len(n.Pipe.Decl) > 0 || isStringLiteralPipeline(n.Pipe) || isEscaper(n.Pipe.Cmds[len(n.Pipe.Cmds)-1]) {
 		return // prints nothing, a constant, or an escaped value
 	}
+
 	n.Pipe.Cmds = append(n.Pipe.Cmds, &parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Pos, Args: []parse.Node{
 		parse.NewIdentifier("token").SetPos(n.Pos).SetTree(t.tree.Tree), newStringNode(name, n.Pos),
 	}})
@@ -182,9 +185,11 @@ func isDotPipeline(p *parse.PipeNode) bool {
 	if len(p.Cmds) != 1 || len(p.Cmds[0].Args) != 1 {
 		return false
 	}
+
 	v, isVariable := p.Cmds[0].Args[0].(*parse.VariableNode)
 	_, isDot := p.Cmds[0].Args[0].(*parse.DotNode)
-	return isDot || isVariable && len(v.Ident) == 1 && v.Ident[0] == "$"
+	isRootVariable := isVariable && len(v.Ident) == 1 && v.Ident[0] == "$"
+	return isDot || isRootVariable
 }
 
 // variableNames returns the names of the variables in a pipeline, for errors.
@@ -205,6 +210,7 @@ func variableNames(p *parse.PipeNode) string {
 			names = append(names, n.String())
 		}
 	}
+
 	walk(p)
 	if len(names) == 0 {
 		return "the value"
@@ -220,9 +226,10 @@ func (t *Template) Render(dst []byte, n *Node, v Vars) ([]byte, error) {
 		return nil, lifecycle.NotFound.Errorf("%s depends on the node, but no node has this address: add the node",
 			t.name)
 	}
+
 	w := &limitedBuffer{data: dst, left: v.Limit}
 	if v.Limit <= 0 {
-		w.left = 1<<63 - 1
+		w.left = math.MaxInt64
 	}
 	if err := t.tree.Execute(w, templateData(n, v)); err != nil {
 		return nil, t.sanitizeError(err, n, v)
@@ -239,11 +246,13 @@ func templateData(n *Node, v Vars) map[string]any {
 			data[name] = value
 		}
 	}
+
 	set("addr", v.Addr)
 	set("base", v.Base)
 	if n == nil {
 		return data
 	}
+
 	data["attr"] = n.Attributes
 	set("name", n.Name)
 	set("uid", n.UID)
@@ -276,10 +285,12 @@ func (t *Template) sanitizeError(err error, n *Node, v Vars) error {
 	refuse := func(format string, args ...any) error {
 		return lifecycle.Wrap(lifecycle.Precondition.Errorf(format, args...), host)
 	}
+
 	line := "?"
 	if m := lineNumberPattern.FindStringSubmatch(err.Error()); m != nil {
 		line = m[1]
 	}
+
 	var value *valueError
 	switch {
 	case errors.Is(err, errTooLarge):
@@ -287,6 +298,7 @@ func (t *Template) sanitizeError(err error, n *Node, v Vars) error {
 	case errors.As(err, &value):
 		return refuse("%s, line %s: %w", t.name, line, value)
 	}
+
 	if m := unsetValuePattern.FindStringSubmatch(err.Error()); m != nil {
 		return refuse("%s, line %s: %s is not set: set it for the node or one of its groups", t.name, m[1],
 			unsetVariableName(m[2], m[3]+m[4]))
@@ -315,7 +327,8 @@ type limitedBuffer struct {
 var _ io.Writer = (*limitedBuffer)(nil)
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if b.left -= int64(len(p)); b.left < 0 {
+	b.left -= int64(len(p))
+	if b.left < 0 {
 		return 0, errTooLarge
 	}
 	b.data = append(b.data, p...)
