@@ -15,21 +15,29 @@ func newTestNode() *Node {
 		UUID:   "123e4567-e89b-12d3-a456-426614174000",
 		Serial: "S1", Arch: "x86_64",
 		Attributes: map[string]string{
-			"_ignition": "a.ign", "token": "abc:DEF/0.9_@+,=-", "space": "hunter2 hunter3",
-			"quote": "hunter2'\"$(reboot)", "line": "hunter2\nreboot",
-			"empty": "", "brace": "hunter2}", "dash": "#hunter2", "nul": "hunter2\x00", "bytes": "hunter2\xff",
+			"_ignition": "a.ign",
+			"token":     "abc:DEF/0.9_@+,=-",
+			"space":     "hunter2 hunter3",
+			"quote":     "hunter2'\"$(reboot)",
+			"line":      "hunter2\nreboot",
+			"empty":     "",
+			"brace":     "hunter2}",
+			"dash":      "#hunter2",
+			"nul":       "hunter2\x00",
+			"bytes":     "hunter2\xff",
 			"separator": "hunter2\u2028%end\u2028rootpw owned",
 			"unicode":   "ü\u2028\U0001F600\u007f\u0085",
 		},
 	}
 }
 
-func parseAndRender(name, text string, n *Node, addr, base string, limit int64) (string, error) {
-	t, err := Parse(name, []byte(text))
+func parseAndRender(text string, n *Node, vars Vars) (string, error) {
+	t, err := Parse("f", []byte(text))
 	if err != nil {
 		return "", err
 	}
-	out, err := t.Render(nil, n, Vars{Addr: addr, Base: base, Limit: limit})
+
+	out, err := t.Render(nil, n, vars)
 	return string(out), err
 }
 
@@ -39,14 +47,16 @@ func templateDependencies(text string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var uses []string
-	for _, use := range []struct {
-		is   bool
-		name string
-	}{{t.PerNode, "node"}, {t.PerAddr, "addr"}, {t.PerBase, "base"}} {
-		if use.is {
-			uses = append(uses, use.name)
-		}
+	if t.PerNode {
+		uses = append(uses, "node")
+	}
+	if t.PerAddr {
+		uses = append(uses, "addr")
+	}
+	if t.PerBase {
+		uses = append(uses, "base")
 	}
 	return strings.Join(uses, " "), nil
 }
@@ -54,7 +64,7 @@ func templateDependencies(text string) (string, error) {
 const templateBase = "http://10.0.0.1:8080"
 
 func TestTemplate(t *testing.T) {
-	for _, tt := range []struct{ text, want string }{
+	tests := []struct{ text, want string }{
 		{"no actions", "no actions"},
 		{
 			"{{.name}} {{.uid}} {{.mac}} {{.uuid}} {{.serial}} {{.arch}}",
@@ -75,16 +85,20 @@ func TestTemplate(t *testing.T) {
 		{`{{"{{"}} {{len .name}} {{eq .name "n1"}}`, "{{ 2 true"},
 		{`{{range 3}}{{.}}{{end}}`, "012"},
 		{`{{/* note */ -}} x`, "x"},
-	} {
-		got, err := parseAndRender("f", tt.text, newTestNode(), "10.0.0.7", templateBase, 1000)
-		require.NoError(t, err, tt.text)
-		require.Equal(t, tt.want, got, tt.text)
+	}
+	for _, tt := range tests {
+		t.Run(tt.text, func(t *testing.T) {
+			got, err := parseAndRender(tt.text, newTestNode(), Vars{Addr: "10.0.0.7", Base: templateBase, Limit: 1000})
+
+			require.NoError(t, err)
+			require.Equal(t, tt.want, got)
+		})
 	}
 }
 
 // Errors name an invalid value, and do not contain it.
 func TestTemplateRefuses(t *testing.T) {
-	for _, tt := range []struct{ text, want string }{
+	tests := []struct{ text, want string }{
 		{"{{.attr.space}}", "line 1: .attr.space has characters"},
 		{"\n\n{{.attr.line}}", "line 3: .attr.line has characters"},
 		{"{{sh .attr.line}}", ".attr.line has a line break"},
@@ -119,42 +133,61 @@ func TestTemplateRefuses(t *testing.T) {
 		{"{{nosuch .name}}", "invalid template"},
 		{"{{", "invalid template"},
 		{"{{range 100}}1234567890+{{end}}", "exceeds 1000 bytes"},
-	} {
-		_, err := parseAndRender("f", tt.text, newTestNode(), "10.0.0.7", templateBase, 1000)
-		require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err), "%s: %v", tt.text, err)
-		require.ErrorContains(t, err, tt.want, tt.text)
-		require.NotContains(t, err.Error(), "hunter", tt.text)
+	}
+	for _, tt := range tests {
+		t.Run(tt.text, func(t *testing.T) {
+			_, err := parseAndRender(tt.text, newTestNode(), Vars{Addr: "10.0.0.7", Base: templateBase, Limit: 1000})
+
+			require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err), "%s: %v", tt.text, err)
+			require.ErrorContains(t, err, tt.want)
+			require.NotContains(t, err.Error(), "hunter")
+		})
 	}
 }
 
 func TestTemplateWithoutNode(t *testing.T) {
-	got, err := parseAndRender("f", "{{.addr}} {{.base}}", nil, "10.0.0.7", templateBase, 0)
+	got, err := parseAndRender("{{.addr}} {{.base}}", nil, Vars{Addr: "10.0.0.7", Base: templateBase})
 	require.NoError(t, err)
 	require.Equal(t, "10.0.0.7 "+templateBase, got)
+
 	for _, text := range []string{"{{.name}}", "{{with .}}{{.name}}{{end}}", "{{$.name}}", "{{(.attr).x}}"} {
-		_, err = parseAndRender("f", text, nil, "10.0.0.7", templateBase, 0)
-		require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), "%s: %v", text, err)
+		t.Run(text, func(t *testing.T) {
+			_, err = parseAndRender(text, nil, Vars{Addr: "10.0.0.7", Base: templateBase})
+			require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), "%s: %v", text, err)
+		})
 	}
 }
 
 // Nodes share a rendered config only if all values that it depends on are equal.
 func TestTemplateTracksUsedVariables(t *testing.T) {
-	for text, want := range map[string]string{
-		"x": "", "{{.name}}": "node", "{{.attr.x}}": "node", "{{.addr}}": "addr", "{{sh .base}}": "base",
+	tests := map[string]string{
+		"x":                            "",
+		"{{.name}}":                    "node",
+		"{{.attr.x}}":                  "node",
+		"{{.addr}}":                    "addr",
+		"{{sh .base}}":                 "base",
 		"{{$.uid}}":                    "node",
-		"{{if .base}}{{.addr}}{{end}}": "addr base", "{{with .attr}}x{{else}}{{.addr}}{{end}}": "node addr",
-		"{{json .}}": "node addr base", "{{$x := .}}": "node addr base",
-		"{{range $k, $v := $}}x{{end}}":                    "node addr base",
+		"{{if .base}}{{.addr}}{{end}}": "addr base",
+		"{{with .attr}}x{{else}}{{.addr}}{{end}}": "node addr",
+		"{{json .}}":                    "node addr base",
+		"{{$x := .}}":                   "node addr base",
+		"{{range $k, $v := $}}x{{end}}": "node addr base",
 		`{{define "p"}}{{.name}}{{end}}{{template "p" .}}`: "node",
 		`{{define "p"}}x{{end}}{{template "p" .name}}`:     "node",
-		`{{index . "addr"}}`:                               "node addr base", `{{(index .attr "x")}}`: "node",
-		`{{(print .base).x}}`:             "base",
-		`{{"text"}}`:                      "",
-		`{{block "b" .}}{{.addr}}{{end}}`: "addr", `{{eq "a" (print .uid)}}`: "node",
-	} {
-		got, err := templateDependencies(text)
-		require.NoError(t, err, text)
-		require.Equal(t, want, got, text)
+		`{{index . "addr"}}`:                               "node addr base",
+		`{{(index .attr "x")}}`:                            "node",
+		`{{(print .base).x}}`:                              "base",
+		`{{"text"}}`:                                       "",
+		`{{block "b" .}}{{.addr}}{{end}}`:                  "addr",
+		`{{eq "a" (print .uid)}}`:                          "node",
+	}
+	for text, want := range tests {
+		t.Run(text, func(t *testing.T) {
+			got, err := templateDependencies(text)
+
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+		})
 	}
 }
 
@@ -162,8 +195,10 @@ func FuzzTemplate(f *testing.F) {
 	f.Add("{{.name}}{{range .attr}}{{.}}{{end}}")
 	f.Add(`{{define "x"}}{{template "x" .}}{{end}}{{template "x" .}}`)
 	f.Add("{{with $x := .attr.space}}{{sh $x | json}}{{break}}{{end}}")
+
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := parseAndRender("f", text, newTestNode(), "10.0.0.7", templateBase, 10_000)
+		got, err := parseAndRender(text, newTestNode(), Vars{Addr: "10.0.0.7", Base: templateBase, Limit: 10_000})
+
 		if err != nil && strings.Contains(err.Error(), "hunter2") && !strings.Contains(text, "hunter2") {
 			t.Errorf("%q: the error repeats a value: %v", text, err)
 		}
