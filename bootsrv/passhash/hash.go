@@ -80,26 +80,30 @@ func parseArgon2(text string) (passwordHash, error) {
 	if len(parts) != 6 || parts[2] != "v=19" {
 		return nil, invalidHashErrorf("is not a complete argon2id hash of version 19: copy it again")
 	}
-	var h argon2Hash
+
 	values, ok := parseArgon2Params(parts[3])
 	if !ok {
 		return nil, invalidHashErrorf("has other argon2id parameters than m=…,t=…,p=…")
 	}
 	memory, passes, threads := values[0], values[1], values[2]
-	if passes < 1 || passes > maxTime || threads < 1 || threads > maxThreads || memory < 8*threads ||
-		memory > maxMemory {
+	passesOK := passes >= 1 && passes <= maxTime
+	threadsOK := threads >= 1 && threads <= maxThreads
+	memoryOK := memory >= 8*threads && memory <= maxMemory
+	if !passesOK || !threadsOK || !memoryOK {
 		return nil, invalidHashErrorf("has a cost out of range: use up to %d KiB, %d passes, %d threads", maxMemory,
 			maxTime, maxThreads)
 	}
-	h.memory, h.time, h.threads = uint32(memory), uint32(passes), uint8(threads)
+
 	strict := base64.RawStdEncoding.Strict()
-	var errSalt, errSum error
-	h.salt, errSalt = strict.DecodeString(parts[4])
-	h.sum, errSum = strict.DecodeString(parts[5])
-	if errSalt != nil || errSum != nil || len(h.salt) < 8 || len(h.salt) > 64 || len(h.sum) < 16 || len(h.sum) > 64 {
+	salt, saltErr := strict.DecodeString(parts[4])
+	sum, sumErr := strict.DecodeString(parts[5])
+	saltOK := saltErr == nil && len(salt) >= 8 && len(salt) <= 64
+	sumOK := sumErr == nil && len(sum) >= 16 && len(sum) <= 64
+	if !saltOK || !sumOK {
 		return nil, invalidHashErrorf("is not a complete argon2id hash: copy it again")
 	}
-	return &h, nil
+
+	return &argon2Hash{memory: uint32(memory), time: uint32(passes), threads: uint8(threads), salt: salt, sum: sum}, nil
 }
 
 // parseArgon2Params parses "m=65536,t=3,p=4".
@@ -108,6 +112,7 @@ func parseArgon2Params(text string) (values [3]uint64, ok bool) {
 	if len(fields) != 3 {
 		return values, false
 	}
+
 	for i, name := range []string{"m=", "t=", "p="} {
 		digits, found := strings.CutPrefix(fields[i], name)
 		n, err := strconv.ParseUint(digits, 10, 32)
@@ -131,6 +136,7 @@ func Hash(password lifecycle.Secret) (lifecycle.Secret, error) {
 	if password.IsZero() {
 		return lifecycle.Secret{}, lifecycle.Invalid.Errorf("the password is empty: choose one")
 	}
+
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails
 	sum := argon2.IDKey([]byte(password.Reveal()), salt, 3, 64<<10, 4, 32)

@@ -43,10 +43,12 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	if err != nil {
 		return false, lifecycle.Wrap(err, "")
 	}
+
 	if err := c.takeSlot(ctx); err != nil {
 		return false, lifecycle.Wrap(err, "")
 	}
 	defer func() { <-c.slots }()
+
 	if err := ctx.Err(); err != nil {
 		return false, lifecycle.Wrap(err, "")
 	}
@@ -60,6 +62,7 @@ func (c *Checker) takeSlot(ctx context.Context) error {
 		return nil
 	default:
 	}
+
 	select {
 	case c.slots <- struct{}{}:
 		return nil
