@@ -1,7 +1,7 @@
 package passhash
 
 // AcquireSlot occupies a slot of c until leave is called.
-func AcquireSlot(c *Checker) (leave func()) {
+func AcquireSlot(c *Checker) (release func()) {
 	c.slots <- struct{}{}
 	return func() { <-c.slots }
 }

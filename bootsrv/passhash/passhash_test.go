@@ -2,6 +2,7 @@ package passhash_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -33,28 +34,45 @@ func makeBcryptHash(t *testing.T, password string) lifecycle.Secret {
 
 func TestCheck(t *testing.T) {
 	long := strings.Repeat("x", 72)
-	for _, tt := range []struct {
+	tests := []struct {
 		name  string
 		hash  lifecycle.Secret
 		right string
 		wrong []string
 	}{
 		{
-			"argon2id", makeArgon2Hash(t, "Tr0ub4dor&3"), "Tr0ub4dor&3",
-			[]string{"", "tr0ub4dor&3", "Tr0ub4dor&3 ", "\x00"},
+			name:  "argon2id",
+			hash:  makeArgon2Hash(t, "Tr0ub4dor&3"),
+			right: "Tr0ub4dor&3",
+			wrong: []string{"", "tr0ub4dor&3", "Tr0ub4dor&3 ", "\x00"},
 		},
-		{"bcrypt", makeBcryptHash(t, "Tr0ub4dor&3"), "Tr0ub4dor&3", []string{"", "tr0ub4dor&3", "Tr0ub4dor&3\x00"}},
-		{"bcrypt, long", makeBcryptHash(t, long), long, []string{long + "y", long[1:], strings.Repeat("x", 4096)}},
 		{
-			"bcrypt of PHP", lifecycle.NewSecret(strings.Replace(makeBcryptHash(t, "pw").Reveal(), "$2a$", "$2y$", 1)),
-			"pw", []string{"wp"},
+			name:  "bcrypt",
+			hash:  makeBcryptHash(t, "Tr0ub4dor&3"),
+			right: "Tr0ub4dor&3",
+			wrong: []string{"", "tr0ub4dor&3", "Tr0ub4dor&3\x00"},
 		},
-	} {
+		{
+			name:  "bcrypt, long",
+			hash:  makeBcryptHash(t, long),
+			right: long,
+			wrong: []string{long + "y", long[1:], strings.Repeat("x", 4096)},
+		},
+		{
+			name:  "bcrypt of PHP",
+			hash:  lifecycle.NewSecret(strings.Replace(makeBcryptHash(t, "pw").Reveal(), "$2a$", "$2y$", 1)),
+			right: "pw",
+			wrong: []string{"wp"},
+		},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c := passhash.New(passhash.Config{Hash: tt.hash})
+
 			ok, err := c.Check(t.Context(), lifecycle.NewSecret(tt.right))
 			require.NoError(t, err)
 			require.True(t, ok)
+
 			for _, wrong := range tt.wrong {
 				ok, err := c.Check(t.Context(), lifecycle.NewSecret(wrong))
 				require.NoError(t, err)
@@ -71,7 +89,9 @@ func TestCheckAcceptsReferenceHash(t *testing.T) {
 		Hash: lifecycle.NewSecret(
 			"$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc"),
 	})
+
 	ok, err := c.Check(t.Context(), lifecycle.NewSecret("password"))
+
 	require.NoError(t, err)
 	require.True(t, ok)
 }
@@ -79,37 +99,45 @@ func TestCheckAcceptsReferenceHash(t *testing.T) {
 // A malformed hash accepts no password, and does not appear in errors.
 func TestMalformedHashes(t *testing.T) {
 	sum := "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
-	for _, hash := range []string{
+	hashs := []string{
 		"", "plain", "-1", "$", "$argon2i$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum,
-		"$argon2id$v=16$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum,
-		"$argon2id$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=9999999,t=1,p=1$c2FsdHNhbHQ$" + sum,
-		"$argon2id$v=19$m=64,t=0,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=1,p=0$c2FsdHNhbHQ$" + sum,
-		"$argon2id$v=19$m=64,t=1,p=256$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=1,p=9$c2FsdHNhbHQ$" + sum,
-		"$argon2id$v=19$m=64,t=65,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$t=1,m=64,p=1$c2FsdHNhbHQ$" + sum,
-		"$argon2id$v=19$m=64,t=1,p=1$$" + sum, "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$",
-		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$AAAA",
+		"$argon2id$v=16$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum,
+		"$argon2id$v=19$m=9999999,t=1,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=0,p=1$c2FsdHNhbHQ$" + sum,
+		"$argon2id$v=19$m=64,t=1,p=0$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=1,p=256$c2FsdHNhbHQ$" + sum,
+		"$argon2id$v=19$m=64,t=1,p=9$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=65,p=1$c2FsdHNhbHQ$" + sum,
+		"$argon2id$v=19$t=1,m=64,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=19$m=64,t=1,p=1$$" + sum,
+		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$", "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$AAAA",
 		"$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum + "$", "$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$!" + sum,
-		"$2b$", "$2b$31$" + strings.Repeat("A", 53),
-		"$2b$10$" + strings.Repeat("A", 52), "$2b$10$" + strings.Repeat("A", 54), "$1$abc$def", "$6$salt$hash",
-	} {
-		c := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(hash)})
-		for _, password := range []string{"", "x", hash} {
-			ok, err := c.Check(t.Context(), lifecycle.NewSecret(password))
-			require.False(t, ok, "%q", hash)
-			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%q: %v", hash, err)
-			if len(hash) > 2 {
-				require.NotContains(t, err.Error(), hash)
-			}
-		}
+		"$2b$", "$2b$31$" + strings.Repeat("A", 53), "$2b$10$" + strings.Repeat("A", 52),
+		"$2b$10$" + strings.Repeat("A", 54), "$1$abc$def", "$6$salt$hash",
 	}
-	_, err := passhash.Hash(lifecycle.Secret{})
-	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
+	for _, hash := range hashs {
+		t.Run(fmt.Sprintf("%.60q", hash), func(t *testing.T) {
+			c := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(hash)})
+
+			for _, password := range []string{"", "x", hash} {
+				ok, err := c.Check(t.Context(), lifecycle.NewSecret(password))
+				require.False(t, ok, "%q", hash)
+				require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%q: %v", hash, err)
+				if len(hash) > 2 {
+					require.NotContains(t, err.Error(), hash)
+				}
+			}
+		})
+	}
+
+	t.Run("an empty password cannot be hashed", func(t *testing.T) {
+		_, err := passhash.Hash(lifecycle.Secret{})
+		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
+	})
 }
 
 func TestCheckWithCanceledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	ok, err := passhash.New(passhash.Config{Hash: makeArgon2Hash(t, "x")}).Check(ctx, lifecycle.NewSecret("x"))
+
 	require.False(t, ok)
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 }
@@ -118,16 +146,19 @@ func TestCheckWithCanceledContext(t *testing.T) {
 func TestConcurrentChecksAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), MaxConcurrent: 1})
-		leave := passhash.AcquireSlot(c)
+		release := passhash.AcquireSlot(c)
+
 		began := time.Now()
 		_, err := c.Check(t.Context(), lifecycle.NewSecret("x"))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 		require.Equal(t, 5*time.Second, time.Since(began))
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = c.Check(ctx, lifecycle.NewSecret("x"))
 		require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err), "%v", err)
-		leave()
+
+		release()
 		ok, err := c.Check(t.Context(), lifecycle.NewSecret("x"))
 		require.NoError(t, err)
 		require.True(t, ok)
@@ -137,15 +168,20 @@ func TestConcurrentChecksAreLimited(t *testing.T) {
 func FuzzCheck(f *testing.F) {
 	f.Add("$argon2id$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA", "x")
 	f.Add("$2b$04$"+strings.Repeat("A", 53), "x")
+
 	f.Fuzz(func(t *testing.T, hash, password string) {
-		if strings.Contains(hash, "m=") && !strings.Contains(hash, "m=64,t=1,p=1$") ||
-			strings.HasPrefix(hash, "$2") && !strings.Contains(hash, "$04$") {
-			return // costs too much for a fuzzer
+		isCostlyArgon2 := strings.Contains(hash, "m=") && !strings.Contains(hash, "m=64,t=1,p=1$")
+		isCostlyBcrypt := strings.HasPrefix(hash, "$2") && !strings.Contains(hash, "$04$")
+		if isCostlyArgon2 || isCostlyBcrypt {
+			return
 		}
-		ok, err := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(hash)}).Check(t.Context(),
-			lifecycle.NewSecret(password))
-		if ok && err != nil || ok && password == "" {
-			t.Errorf("let in: %q %q", hash, password)
+		checker := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(hash)})
+
+		ok, err := checker.Check(t.Context(), lifecycle.NewSecret(password))
+
+		if ok {
+			require.NoError(t, err)
+			require.NotEmpty(t, password)
 		}
 	})
 }
