@@ -29,6 +29,7 @@ func encodeCapabilities(text string) (string, error) {
 			return "", err
 		}
 	}
+
 	if s.permitted|s.inheritable|s.effective == 0 {
 		return "", nil
 	}
@@ -38,11 +39,13 @@ func encodeCapabilities(text string) (string, error) {
 		return "", fmt.Errorf(
 			"only some of the capabilities %.200q are effective, but a file has a single effective bit", text)
 	}
+
 	const version2, effective = 0x02000000, 1
 	magic := uint32(version2)
 	if s.effective != 0 {
 		magic |= effective
 	}
+
 	var b []byte
 	for _, v := range []uint32{
 		magic, uint32(s.permitted), uint32(s.inheritable), uint32(s.permitted >> 32), uint32(s.inheritable >> 32),
@@ -65,11 +68,14 @@ func (s *capabilitySets) applyClause(clause string) error {
 	if clause[:at] == "" && clause[at] != '=' {
 		return fmt.Errorf("the capabilities %.200q have no name", clause)
 	}
+
 	for op := byte(0); at < len(clause); at++ {
 		switch ch := clause[at]; ch {
 		case '=':
 			op = '+'
-			s.effective, s.inheritable, s.permitted = s.effective&^mask, s.inheritable&^mask, s.permitted&^mask
+			s.effective &^= mask
+			s.inheritable &^= mask
+			s.permitted &^= mask
 		case '+', '-':
 			op = ch
 		default:
@@ -92,6 +98,7 @@ func parseCapabilityMask(names string) (uint64, error) {
 	if names == "" {
 		return all, nil
 	}
+
 	var mask uint64
 	for name := range strings.SplitSeq(strings.ToLower(names), ",") {
 		n := slices.Index(capNames, name)

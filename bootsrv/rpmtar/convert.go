@@ -22,8 +22,11 @@ func (c *converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	if rpm == nil || tarball == nil {
 		return lifecycle.Invalid.Errorf("the reader or the writer is nil")
 	}
-	in, out := &trackingReader{ctx: ctx, r: rpm}, &trackingWriter{ctx: ctx, w: tarball}
+
+	in := &trackingReader{ctx: ctx, r: rpm}
+	out := &trackingWriter{ctx: ctx, w: tarball}
 	err := c.cfg.convertRPM(in, out)
+
 	// A package that ends early because its reader failed is not a bad package.
 	switch {
 	case err == nil:
@@ -35,8 +38,7 @@ func (c *converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	case in.err != nil:
 		return lifecycle.Wrap(in.err, "")
 	}
-	return lifecycle.Invalid.Errorf("the package is refused: %w; rebuild the package or copy it again",
-		err)
+	return lifecycle.Invalid.Errorf("the package is refused: %w; rebuild the package or copy it again", err)
 }
 
 func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
@@ -48,19 +50,21 @@ func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
 	if err != nil {
 		return err
 	}
-	l, err := c.readRPMFileList(h)
+	listing, err := c.readRPMFileList(h)
 	if err != nil {
 		return err
 	}
+
 	w := bufio.NewWriterSize(out, 64<<10)
 	zip := gzip.NewWriter(w)
-	p := &tarBuilder{cfg: c, listing: l, tar: tar.NewWriter(zip), seen: make([]bool, len(l.files))}
-	if _, err := buffered.Peek(1); err != io.EOF || len(l.files) > 0 { // a package without files may have no payload
-		if err := p.copyPayload(in, buffered); err != nil {
+	builder := &tarBuilder{cfg: c, listing: listing, tar: tar.NewWriter(zip), seen: make([]bool, len(listing.files))}
+	// A package without files may have no payload.
+	if _, err := buffered.Peek(1); err != io.EOF || len(listing.files) > 0 {
+		if err := builder.copyPayload(in, buffered); err != nil {
 			return err
 		}
 	}
-	return errors.Join(p.tar.Close(), zip.Close(), w.Flush())
+	return errors.Join(builder.tar.Close(), zip.Close(), w.Flush())
 }
 
 // tarBuilder writes the entries of a tar.
@@ -77,29 +81,36 @@ func (tb *tarBuilder) copyPayload(in *trackingReader, r *bufio.Reader) error {
 		return err
 	}
 	defer stop()
-	b := &limitedPayloadReader{r: plain, in: in, cfg: tb.cfg, left: tb.cfg.MaxBytes + tb.listing.maxPayloadOverhead()}
-	a := &cpioReader{r: b, maxNameBytes: tb.cfg.MaxNameBytes}
+
+	payload := &limitedPayloadReader{
+		r:    plain,
+		in:   in,
+		cfg:  tb.cfg,
+		left: tb.cfg.MaxBytes + tb.listing.maxPayloadOverhead(),
+	}
+	archive := &cpioReader{r: payload, maxNameBytes: tb.cfg.MaxNameBytes}
 	for {
-		it, err := a.nextEntry()
+		entry, err := archive.nextEntry()
 		if err == io.EOF {
 			break
-		}
-		if err == nil {
-			err = tb.writeEntry(a, it)
 		}
 		if err != nil {
 			return err
 		}
+		if err := tb.writeEntry(archive, entry); err != nil {
+			return err
+		}
 	}
-	if _, err := io.Copy(io.Discard, b); err != nil { // read to the end, where the compression has its checksum
+
+	if _, err := io.Copy(io.Discard, payload); err != nil { // read to the end, where the compression has its checksum
 		return err
 	}
 	return tb.checkNoFilesMissing()
 }
 
 // writeEntry writes one entry of the payload.
-func (tb *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
-	i, err := tb.findFileIndex(it)
+func (tb *tarBuilder) writeEntry(archive *cpioReader, entry cpioEntry) error {
+	i, err := tb.findFileIndex(entry)
 	if err != nil {
 		return err
 	}
@@ -107,14 +118,16 @@ func (tb *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
 		return fmt.Errorf("its payload has %q twice", tb.listing.files[i].name)
 	}
 	tb.seen[i] = true
+
 	f := &tb.listing.files[i]
-	if it.bare {
-		it.size = f.size
+	if entry.bare {
+		entry.size = f.size
 		if f.links != nil && f.links.last != i {
-			it.size = 0
+			entry.size = 0
 		}
-		a.setSizeAndPadding(it.size, it.size)
+		archive.setSizeAndPadding(entry.size, entry.size)
 	}
+
 	if f.ghost {
 		return nil
 	}
@@ -122,35 +135,37 @@ func (tb *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
 	case modeDir:
 		return tb.writeHeader(f, tar.TypeDir)
 	case modeLink:
-		return tb.writeSymlink(a, it, f)
+		return tb.writeSymlink(archive, entry, f)
 	}
-	return tb.writeRegularFile(a, it, i)
+	return tb.writeRegularFile(archive, entry, i)
 }
 
 // findFileIndex returns the index of an entry's file.
-func (tb *tarBuilder) findFileIndex(it cpioEntry) (int, error) {
-	if it.bare {
-		if it.number >= int64(len(tb.listing.files)) {
-			return 0, fmt.Errorf("its payload has a file %d that its header does not have", it.number)
+func (tb *tarBuilder) findFileIndex(entry cpioEntry) (int, error) {
+	if entry.bare {
+		if entry.number >= int64(len(tb.listing.files)) {
+			return 0, fmt.Errorf("its payload has a file %d that its header does not have", entry.number)
 		}
-		return int(it.number), nil
+		return int(entry.number), nil
 	}
-	name, err := safeRelativePath(it.name)
+
+	name, err := safeRelativePath(entry.name)
 	if err != nil {
 		return 0, err
 	}
 	i, ok := tb.listing.byName[name]
 	if !ok {
-		return 0, fmt.Errorf("its payload has a file %q that its header does not have", it.name)
+		return 0, fmt.Errorf("its payload has a file %q that its header does not have", entry.name)
 	}
 	return i, nil
 }
 
-func (tb *tarBuilder) writeSymlink(a *cpioReader, it cpioEntry, f *file) error {
-	if it.size != f.size {
+func (tb *tarBuilder) writeSymlink(archive *cpioReader, entry cpioEntry, f *file) error {
+	if entry.size != f.size {
 		return fmt.Errorf("%q links elsewhere than its header says", f.name)
 	}
-	target, err := io.ReadAll(a)
+
+	target, err := io.ReadAll(archive)
 	if err != nil {
 		return err
 	}
@@ -162,24 +177,32 @@ func (tb *tarBuilder) writeSymlink(a *cpioReader, it cpioEntry, f *file) error {
 
 // writeRegularFile writes a file. For a file with hard links, the payload has the content with only
 // one of the names, usually the last. In the tar, the first name must have the content.
-func (tb *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error {
+func (tb *tarBuilder) writeRegularFile(archive *cpioReader, entry cpioEntry, i int) error {
 	f := &tb.listing.files[i]
-	switch {
-	case it.size != f.size && (it.size != 0 || f.links == nil):
-		return fmt.Errorf("%q has %d bytes, and its header says %d", f.name, it.size, f.size)
-	case f.links == nil:
-		return tb.writeAndVerifyContent(a, f, f)
-	case it.size != f.size && f.links.written == "":
-		f.links.waiting = append(f.links.waiting, i)
-		return nil
-	case it.size != f.size || f.size == 0 && f.links.written != "":
-		return tb.writeHardLink(f)
-	case f.links.written != "":
-		return tb.writeAndVerifyContent(a, f, f) // has its own copy of the content
+	hasContent := entry.size == f.size
+	isLinkOnly := entry.size == 0 && f.links != nil
+	if !hasContent && !isLinkOnly {
+		return fmt.Errorf("%q has %d bytes, and its header says %d", f.name, entry.size, f.size)
 	}
+	if f.links == nil {
+		return tb.writeAndVerifyContent(archive, f, f)
+	}
+
+	if f.links.written != "" {
+		if isLinkOnly {
+			return tb.writeHardLink(f)
+		}
+		return tb.writeAndVerifyContent(archive, f, f) // has its own copy of the content
+	}
+
 	f.links.waiting = append(f.links.waiting, i)
+	if !hasContent {
+		return nil
+	}
+
+	// Write the content under the first name, and link the other names to it.
 	first := &tb.listing.files[f.links.waiting[0]]
-	if err := tb.writeAndVerifyContent(a, first, f); err != nil {
+	if err := tb.writeAndVerifyContent(archive, first, f); err != nil {
 		return err
 	}
 	f.links.written = first.name
@@ -192,24 +215,27 @@ func (tb *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error
 }
 
 func (tb *tarBuilder) writeHardLink(f *file) error {
-	return tb.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: f.name, Linkname: f.links.written,
-		Mode:    f.mode & modePerm,
-		ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group})
+	return tb.tar.WriteHeader(&tar.Header{
+		Typeflag: tar.TypeLink, Name: f.name, Linkname: f.links.written,
+		Mode: f.mode & modePerm, ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group,
+	})
 }
 
 // writeAndVerifyContent writes f with the payload's content of from, and checks the digest.
-func (tb *tarBuilder) writeAndVerifyContent(a *cpioReader, f, from *file) error {
+func (tb *tarBuilder) writeAndVerifyContent(archive *cpioReader, f, from *file) error {
 	if err := tb.writeHeader(f, tar.TypeReg); err != nil {
 		return err
 	}
+
 	sum := newDigestHash(tb.listing.algo)
 	w := io.Writer(tb.tar)
 	if sum != nil {
 		w = io.MultiWriter(tb.tar, sum)
 	}
-	if _, err := io.Copy(w, a); err != nil {
+	if _, err := io.Copy(w, archive); err != nil {
 		return err
 	}
+
 	if sum != nil && from.digest != "" && !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), from.digest) {
 		return fmt.Errorf("%q is damaged: it differs from its digest", from.name)
 	}
@@ -221,6 +247,7 @@ func (tb *tarBuilder) writeHeader(f *file, kind byte) error {
 		Typeflag: kind, Name: f.name, Mode: f.mode & modePerm, ModTime: time.Unix(f.mtime, 0), Uname: f.user,
 		Gname: f.group,
 	}
+
 	switch kind {
 	case tar.TypeDir:
 		h.Name += "/"
@@ -248,8 +275,12 @@ func (tb *tarBuilder) writeHeader(f *file, kind byte) error {
 func (tb *tarBuilder) checkNoFilesMissing() error {
 	for i := range tb.listing.files {
 		f := &tb.listing.files[i]
+		isOmitted := f.optional && !tb.seen[i]
+		if f.ghost || isOmitted {
+			continue
+		}
+
 		switch {
-		case f.ghost || f.optional && !tb.seen[i]:
 		case !tb.seen[i]:
 			return fmt.Errorf("its payload is missing %q", f.name)
 		case f.links != nil && f.links.written == "":

@@ -43,10 +43,12 @@ func (r *cpioReader) nextEntry() (cpioEntry, error) {
 	if err := r.skipRestOfEntry(); err != nil {
 		return cpioEntry{}, err
 	}
+
 	magic := make([]byte, len(newcMagic))
 	if _, err := io.ReadFull(r.r, magic); err != nil {
 		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
+
 	switch {
 	case bytes.Equal(magic, rpmMagic):
 		var text [8]byte
@@ -71,15 +73,17 @@ func (r *cpioReader) readNewcHeader() (cpioEntry, error) {
 	if _, err := io.ReadFull(r.r, fields[:]); err != nil {
 		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
-	size, ok1 := parseHex(fields[48:56])
-	length, ok2 := parseHex(fields[88:96]) // including the NUL at the end
-	if !ok1 || !ok2 || length < 1 {
+
+	size, sizeOK := parseHex(fields[48:56])
+	length, lengthOK := parseHex(fields[88:96]) // including the NUL at the end
+	if !sizeOK || !lengthOK || length < 1 {
 		return cpioEntry{}, errPayload
 	}
 	if length > int64(r.maxNameBytes)+3 { // rpm writes "./" before it
 		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.MaxNameBytes",
 			length, r.maxNameBytes)
 	}
+
 	name := make([]byte, length)
 	if _, err := io.ReadFull(r.r, name); err != nil {
 		return cpioEntry{}, mapEOFToPayloadError(err)
@@ -88,7 +92,9 @@ func (r *cpioReader) readNewcHeader() (cpioEntry, error) {
 	if err := r.skipRestOfEntry(); err != nil {
 		return cpioEntry{}, err
 	}
-	if name = name[:length-1]; string(name) == trailer {
+
+	name = name[:length-1]
+	if string(name) == trailer {
 		return cpioEntry{}, io.EOF
 	}
 	r.setSizeAndPadding(size, size)
@@ -98,7 +104,8 @@ func (r *cpioReader) readNewcHeader() (cpioEntry, error) {
 // setSizeAndPadding starts a part of size bytes. The padding after the part rounds align up to a
 // multiple of 4.
 func (r *cpioReader) setSizeAndPadding(size, align int64) {
-	r.left, r.pad = size, (4-align%4)%4
+	r.left = size
+	r.pad = (4 - align%4) % 4
 }
 
 // Read reads from the current entry.
@@ -106,6 +113,7 @@ func (r *cpioReader) Read(p []byte) (int, error) {
 	if r.left == 0 {
 		return 0, io.EOF
 	}
+
 	n, err := r.r.Read(p[:min(int64(len(p)), r.left)])
 	r.left -= int64(n)
 	if err == io.EOF && r.left > 0 {
@@ -133,8 +141,7 @@ func mapEOFToPayloadError(err error) error {
 	return err
 }
 
-// parseHex parses hexadecimal digits. Unlike strconv, parseHex accepts neither signs nor
-// underscores.
+// parseHex parses hexadecimal digits. Unlike strconv, it accepts neither signs nor underscores.
 func parseHex(text []byte) (int64, bool) {
 	var v int64
 	for _, c := range text {

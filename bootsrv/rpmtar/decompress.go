@@ -18,13 +18,14 @@ import (
 const maxDictionaryBytes = 64 << 20
 
 // newDecompressor returns the unpacked payload, and a function that frees the decoder. The first
-// bytes of the payload tell the compression, because the header may not name it.
+// bytes of the payload identify the compression, because the header may not name it.
 func newDecompressor(r *bufio.Reader) (plain io.Reader, stop func(), err error) {
 	stop = func() {}
 	start, err := r.Peek(6)
 	if err != nil {
 		return nil, stop, mapEOFToPayloadError(err)
 	}
+
 	switch {
 	case bytes.HasPrefix(start, []byte{0x1f, 0x8b}):
 		plain, err = gzip.NewReader(r)

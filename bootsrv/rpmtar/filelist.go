@@ -3,9 +3,6 @@ package rpmtar
 import (
 	"errors"
 	"fmt"
-	"path"
-	"strings"
-	"unicode"
 
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 )
@@ -60,7 +57,7 @@ type file struct {
 	links       *hardLinkGroup // nil for a file without hard links
 }
 
-// hardLinkGroup are the names of one file with hard links.
+// hardLinkGroup tracks the names of one file with hard links.
 type hardLinkGroup struct {
 	last    int    // index of the last name, which has the content in rpm's own format
 	waiting []int  // indexes of names that were read before the content
@@ -81,6 +78,7 @@ func (c Config) readRPMFileList(h rpmfile.Header) (*fileList, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l := &fileList{files: make([]file, len(names)), byName: make(map[string]int, len(names)), algo: 1}
 	if len(names) == 0 {
 		return l, nil
@@ -90,12 +88,17 @@ func (c Config) readRPMFileList(h rpmfile.Header) (*fileList, error) {
 		if err != nil {
 			return nil, err
 		}
-		if _, twice := l.byName[clean]; twice {
+		if _, isDuplicate := l.byName[clean]; isDuplicate {
 			return nil, fmt.Errorf("it has %q twice", name)
 		}
-		l.files[i].name, l.byName[clean] = clean, i
+		l.files[i].name = clean
+		l.byName[clean] = i
 	}
-	if err := c.readRPMFileAttributes(h, l); err != nil {
+
+	if err := c.readNumericAttributes(h, l); err != nil {
+		return nil, err
+	}
+	if err := c.readStringAttributes(h, l); err != nil {
 		return nil, err
 	}
 	if h.HasTag(tagFileDigestAlgo) {
@@ -106,6 +109,7 @@ func (c Config) readRPMFileList(h rpmfile.Header) (*fileList, error) {
 		}
 		l.algo = algo[0]
 	}
+
 	if err := l.groupHardLinks(h); err != nil {
 		return nil, err
 	}
@@ -116,39 +120,54 @@ func (c Config) readRPMFileList(h rpmfile.Header) (*fileList, error) {
 func (c Config) readRPMFileNames(h rpmfile.Header) ([]string, error) {
 	tag := uint32(tagBaseNames)
 	if !h.HasTag(tag) {
-		if tag = tagOldFilenames; !h.HasTag(tag) {
-			return nil, nil // a package without files, which only requires others
-		}
+		tag = tagOldFilenames
 	}
+	if !h.HasTag(tag) {
+		return nil, nil // a package without files, which only requires others
+	}
+
 	n := h.ValueCount(tag)
 	if n > c.MaxEntries {
 		return nil, fmt.Errorf("it has %d files, more than the %d of Config.MaxEntries", n, c.MaxEntries)
 	}
 	bases, err := c.readRPMStringTag(h, tag, n)
-	if err != nil || tag == tagOldFilenames {
-		return bases, err
+	if err != nil {
+		return nil, err
 	}
-	if n = h.ValueCount(tagDirNames); n > len(bases) {
+	if tag == tagOldFilenames { // these names include their directories
+		return bases, nil
+	}
+	return c.prependDirNames(h, bases)
+}
+
+// prependDirNames turns the files' base names into full names, in place.
+func (c Config) prependDirNames(h rpmfile.Header, bases []string) ([]string, error) {
+	n := h.ValueCount(tagDirNames)
+	if n > len(bases) {
 		return nil, fmt.Errorf("it has more directories than files: %d", n)
 	}
 	dirs, err := c.readRPMStringTag(h, tagDirNames, n)
 	if err != nil {
 		return nil, err
 	}
-	of, err := h.Uints(tagDirIndexes, len(bases))
+	dirIndexes, err := h.Uints(tagDirIndexes, len(bases))
 	if err != nil {
 		return nil, err
 	}
+
 	var total int64
 	for i, base := range bases {
-		if of[i] >= uint64(len(dirs)) {
+		if dirIndexes[i] >= uint64(len(dirs)) {
 			return nil, fmt.Errorf("file %q is in no directory", base)
 		}
-		if bases[i] = dirs[of[i]] + base; len(bases[i]) > c.MaxNameBytes {
+
+		bases[i] = dirs[dirIndexes[i]] + base
+		total += int64(len(bases[i]))
+		if len(bases[i]) > c.MaxNameBytes {
 			return nil, fmt.Errorf("a name has %d bytes, more than the %d of Config.MaxNameBytes", len(bases[i]),
 				c.MaxNameBytes)
 		}
-		if total += int64(len(bases[i])); total > c.MaxHeaderBytes {
+		if total > c.MaxHeaderBytes {
 			return nil, fmt.Errorf("its names have more than the %d bytes of Config.MaxHeaderBytes", c.MaxHeaderBytes)
 		}
 	}
@@ -167,18 +186,20 @@ func (c Config) readRPMStringTag(h rpmfile.Header, tag uint32, n int) ([]string,
 	return texts, err
 }
 
-// readRPMFileAttributes sets the attributes of the files. The header has one array per attribute.
-func (c Config) readRPMFileAttributes(h rpmfile.Header, l *fileList) error {
+// readNumericAttributes sets the sizes, modes, times and flags of the files. The header has one
+// array per attribute.
+func (c Config) readNumericAttributes(h rpmfile.Header, l *fileList) error {
 	sizes := uint32(tagFileSizes)
 	if h.HasTag(tagLongFileSizes) {
 		sizes = tagLongFileSizes
 	}
-	for _, a := range []struct {
+	attributes := []struct {
 		tag uint32
 		set func(*file, uint64) error
 	}{
 		{sizes, func(f *file, v uint64) error {
-			if f.size = int64(v); f.size < 0 || f.size > c.MaxBytes {
+			f.size = int64(v)
+			if f.size < 0 || f.size > c.MaxBytes {
 				return fmt.Errorf("%q has more than the %d bytes of Config.MaxBytes", f.name, c.MaxBytes)
 			}
 			return nil
@@ -186,10 +207,13 @@ func (c Config) readRPMFileAttributes(h rpmfile.Header, l *fileList) error {
 		{tagFileModes, func(f *file, v uint64) error { f.mode = int64(v & 0xffff); return nil }},
 		{tagFileMtimes, func(f *file, v uint64) error { f.mtime = int64(v & 0xffffffff); return nil }},
 		{tagFileFlags, func(f *file, v uint64) error {
-			f.ghost, f.optional = v&flagGhost != 0, v&flagMissingOK != 0
+			f.ghost = v&flagGhost != 0
+			f.optional = v&flagMissingOK != 0
 			return nil
 		}},
-	} {
+	}
+
+	for _, a := range attributes {
 		values, err := h.Uints(a.tag, len(l.files))
 		if err != nil {
 			return err
@@ -200,17 +224,24 @@ func (c Config) readRPMFileAttributes(h rpmfile.Header, l *fileList) error {
 			}
 		}
 	}
-	for _, a := range []struct {
+	return nil
+}
+
+// readStringAttributes sets the owners, link targets, digests and capabilities of the files.
+func (c Config) readStringAttributes(h rpmfile.Header, l *fileList) error {
+	attributes := []struct {
 		tag      uint32
 		optional bool
 		field    func(*file) *string
 	}{
-		{tagFileUserName, false, func(f *file) *string { return &f.user }},
-		{tagFileGroupName, false, func(f *file) *string { return &f.group }},
-		{tagFileLinkTos, false, func(f *file) *string { return &f.link }},
-		{tagFileDigests, true, func(f *file) *string { return &f.digest }},
-		{tagFileCaps, true, func(f *file) *string { return &f.caps }},
-	} {
+		{tag: tagFileUserName, field: func(f *file) *string { return &f.user }},
+		{tag: tagFileGroupName, field: func(f *file) *string { return &f.group }},
+		{tag: tagFileLinkTos, field: func(f *file) *string { return &f.link }},
+		{tag: tagFileDigests, optional: true, field: func(f *file) *string { return &f.digest }},
+		{tag: tagFileCaps, optional: true, field: func(f *file) *string { return &f.caps }},
+	}
+
+	for _, a := range attributes {
 		if a.optional && !h.HasTag(a.tag) {
 			continue
 		}
@@ -230,6 +261,7 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 	if !h.HasTag(tagFileInodes) {
 		return nil
 	}
+
 	inodes, err := h.Uints(tagFileInodes, len(l.files))
 	if err != nil {
 		return err
@@ -240,6 +272,7 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 			return err
 		}
 	}
+
 	type inode struct{ device, inode uint64 }
 	first := map[inode]int{}
 	for i := range l.files {
@@ -247,6 +280,7 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 		if f.mode&modeType != modeFile || f.ghost || inodes[i] == 0 {
 			continue
 		}
+
 		at := inode{devices[i], inodes[i]}
 		k, seen := first[at]
 		if !seen {
@@ -256,100 +290,12 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 		if l.files[k].size != f.size {
 			continue // the tool that built the package did not set unique inodes
 		}
+
 		if l.files[k].links == nil {
 			l.files[k].links = &hardLinkGroup{}
 		}
 		f.links = l.files[k].links
 		f.links.last = i
-	}
-	return nil
-}
-
-// checkSafeToExtract returns an error if the tar could write outside of its target directory, or if
-// the files are too large.
-func (l *fileList) checkSafeToExtract(limit int64) error {
-	var total int64
-	looked := map[string]bool{}
-	for i := range l.files {
-		f := &l.files[i]
-		if f.ghost {
-			continue
-		}
-		switch f.mode & modeType {
-		case modeFile:
-			if f.links == nil || f.links.last == i {
-				total += f.size // cannot overflow: both are at most limit
-			}
-		case modeLink:
-			if err := l.checkSymlinkTarget(f.name, f.link); err != nil {
-				return err
-			}
-			f.size = int64(len(f.link))
-		case modeDir:
-			f.size = 0
-		default:
-			return fmt.Errorf("%q is not a file, directory or symbolic link (mode %o): devices are not unpacked",
-				f.name, f.mode)
-		}
-		if total > limit {
-			return fmt.Errorf("its files have more than the %d bytes of Config.MaxBytes", limit)
-		}
-		for dir := parentDir(f.name); dir != "" && !looked[dir]; dir = parentDir(dir) {
-			looked[dir] = true
-			if k, ok := l.byName[dir]; ok && !l.files[k].ghost && l.files[k].mode&modeType != modeDir {
-				return fmt.Errorf("%q is below %q, which is not a directory", f.name, dir)
-			}
-		}
-	}
-	return nil
-}
-
-// parentDir returns the directory of a clean relative name, or "" if that is the root.
-func parentDir(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }
-
-// safeRelativePath returns a clean name relative to the root, or an error for an unsafe name.
-func safeRelativePath(name string) (string, error) {
-	if strings.ContainsFunc(name, unicode.IsControl) {
-		return "", fmt.Errorf("the name %q has control characters", name)
-	}
-	if strings.Count(name, "/") > maxDepth {
-		return "", fmt.Errorf("the name %.100q is deeper than %d directories", name, maxDepth)
-	}
-	for part := range strings.SplitSeq(name, "/") {
-		if part == ".." {
-			return "", fmt.Errorf("the name %q leads out of the root", name)
-		}
-	}
-	return strings.TrimPrefix(path.Clean("/"+name), "/"), nil
-}
-
-// checkSymlinkTarget returns an error if a symbolic link leaves the root, directly or through other
-// links of the package.
-func (l *fileList) checkSymlinkTarget(name, target string) error {
-	if target == "" || strings.ContainsFunc(target, unicode.IsControl) {
-		return fmt.Errorf("%q links to the invalid name %q", name, target)
-	}
-	at := strings.Split(name, "/")
-	at = at[:len(at)-1]
-	if strings.HasPrefix(target, "/") {
-		at = nil
-	}
-	linked := false // a part of the target is a link itself, so the directory of a following ".." is unknown
-	for part := range strings.SplitSeq(target, "/") {
-		switch part {
-		case "", ".":
-		case "..":
-			if len(at) == 0 || linked {
-				return fmt.Errorf("%q links to %q, which leads out of the root", name, target)
-			}
-			at = at[:len(at)-1]
-		default:
-			if at = append(at, part); len(at) > maxDepth {
-				return fmt.Errorf("%q links deeper than %d directories", name, maxDepth)
-			}
-			k, ok := l.byName[strings.Join(at, "/")]
-			linked = linked || ok && l.files[k].mode&modeType == modeLink
-		}
 	}
 	return nil
 }

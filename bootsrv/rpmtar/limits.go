@@ -11,7 +11,7 @@ import (
 	"io"
 )
 
-// ratioCheckThreshold is the size of the unpacked payload from which on the ratio is checked.
+// ratioCheckThreshold is the unpacked size above which the compression ratio is checked.
 const ratioCheckThreshold = 16 << 20
 
 // trackingReader counts the bytes read from a package, and records the reader's error, so that
@@ -27,6 +27,7 @@ func (in *trackingReader) Read(p []byte) (int, error) {
 	if err := in.ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	n, err := in.r.Read(p)
 	in.read += int64(n)
 	if err != nil && err != io.EOF {
@@ -46,6 +47,7 @@ func (out *trackingWriter) Write(p []byte) (int, error) {
 	if err := out.ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	n, err := out.w.Write(p)
 	if err != nil {
 		out.err = err
@@ -67,9 +69,11 @@ func (r *limitedPayloadReader) Read(p []byte) (int, error) {
 	if err := r.in.ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	n, err := r.r.Read(p)
 	r.left -= int64(n)
 	r.read += int64(n)
+
 	if r.left < 0 {
 		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.MaxBytes", r.cfg.MaxBytes)
 	}

@@ -31,9 +31,9 @@ func New(cfg Config) bootsrv.Converter {
 	return &converter{cfg}
 }
 
-func positiveOrDefault[T int | int64](value, preset T) T {
+func positiveOrDefault[T int | int64](value, fallback T) T {
 	if value <= 0 {
-		return preset
+		return fallback
 	}
 	return value
 }
