@@ -10,8 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
+// The expected values are the extended attribute security.capability, in hexadecimal.
 func TestCapabilities(t *testing.T) {
-	for text, want := range map[string]string{
+	tests := map[string]string{
 		"":                                  "",
 		"=":                                 "",
 		"cap_net_raw=":                      "",
@@ -24,12 +25,17 @@ func TestCapabilities(t *testing.T) {
 		"=ep cap_checkpoint_restore-ep":     "01000002ffffffff00000000ff00000000000000",
 		"all=p":                             "00000002ffffffff00000000ff01000000000000",
 		"cap_checkpoint_restore,cap_kill=p": "0000000220000000000000000001000000000000",
-	} {
-		got, err := rpmtar.Capabilities(text)
-		require.NoError(t, err, text)
-		require.Empty(t, cmp.Diff(want, fmt.Sprintf("%x", got)), text)
 	}
-	for text, want := range map[string]string{
+	for text, want := range tests {
+		t.Run("encodes "+text, func(t *testing.T) {
+			got, err := rpmtar.Capabilities(text)
+
+			require.NoError(t, err)
+			require.Empty(t, cmp.Diff(want, fmt.Sprintf("%x", got)), text)
+		})
+	}
+
+	invalid := map[string]string{
 		"cap_net_raw":                  "have no operator",
 		"cap_fly=p":                    "not known",
 		",=p":                          "not known",
@@ -38,8 +44,11 @@ func TestCapabilities(t *testing.T) {
 		"cap_kill=p cap_net_raw=ep":    "only some",
 		"cap_kill=e":                   "only some",
 		"cap_net_raw=ep\x00cap_kill=p": "other than e, i or p",
-	} {
-		_, err := rpmtar.Capabilities(text)
-		require.ErrorContains(t, err, want, text)
+	}
+	for text, want := range invalid {
+		t.Run("rejects "+text, func(t *testing.T) {
+			_, err := rpmtar.Capabilities(text)
+			require.ErrorContains(t, err, want)
+		})
 	}
 }

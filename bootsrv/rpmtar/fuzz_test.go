@@ -27,6 +27,7 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		return
 	}
+
 	zip, err := gzip.NewReader(bytes.NewReader(tarball))
 	require.NoError(t, err)
 	kinds := map[string]byte{}
@@ -36,14 +37,16 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 			return
 		}
 		require.NoError(t, err)
+
 		name := strings.TrimSuffix(h.Name, "/")
 		require.True(t, name == "." || filepath.IsLocal(name), "%q", name)
 		for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
-			kind, there := kinds[dir]
-			require.True(t, !there || kind == tar.TypeDir, "%q is below %q", name, dir)
+			kind, exists := kinds[dir]
+			require.True(t, !exists || kind == tar.TypeDir, "%q is below %q", name, dir)
 		}
 		require.NotContains(t, kinds, name)
 		kinds[name] = h.Typeflag
+
 		switch h.Typeflag {
 		case tar.TypeReg, tar.TypeDir:
 		case tar.TypeLink:
@@ -56,6 +59,7 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 		default:
 			require.Fail(t, "kind", "%c", h.Typeflag)
 		}
+
 		_, err = io.Copy(io.Discard, r)
 		require.NoError(t, err)
 	}
@@ -65,12 +69,12 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 // break.
 func stripHeaderDigest(t testing.TB, rpm []byte) []byte {
 	header, _ := splitHeaderAndPayload(t, rpm)
-	at := bytes.LastIndex(header, []byte{0x8e, 0xad, 0xe8, 0x01})
+	at := bytes.LastIndex(header, headerMagic)
 	empty := append(bytes.Clone(rpm[:96]), 0x8e, 0xad, 0xe8, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 	return append(empty, rpm[at:]...)
 }
 
-// FuzzConvert: whatever the package is, it is converted or refused, in bounded memory.
+// Any package is either converted or rejected, in bounded memory.
 func FuzzConvert(f *testing.F) {
 	paths, err := filepath.Glob("testdata/*.rpm")
 	require.NoError(f, err)
@@ -83,11 +87,11 @@ func FuzzConvert(f *testing.F) {
 	}
 	f.Add(buildRPM(f, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")},
 		rpmpack.RPMFile{Name: "/b", Mode: 0o120777, Body: []byte("a")}))
+
 	f.Fuzz(assertConvertInvariants)
 }
 
-// FuzzPayload: the header is a good one, and the payload whatever it is. A payload that is not
-// compressed lets the cpio reader see it.
+// FuzzPayload combines a valid header with any payload. Uncompressed ones reach the cpio reader.
 func FuzzPayload(f *testing.F) {
 	sample, err := os.ReadFile("testdata/sample-w.ufdio.rpm")
 	require.NoError(f, err)
@@ -100,17 +104,22 @@ func FuzzPayload(f *testing.F) {
 		_, packed := splitHeaderAndPayload(f, rpm)
 		f.Add(packed)
 	}
+
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		assertConvertInvariants(t, append(bytes.Clone(header), payload...))
 	})
 }
 
-// FuzzCapabilities: what is read is an attribute that the kernel takes, or none.
+// Any accepted text encodes to nothing, or to an attribute that the kernel accepts.
 func FuzzCapabilities(f *testing.F) {
 	f.Add("= cap_net_raw+ep")
 	f.Add("cap_kill,all=eip-e cap_bpf+e")
+
 	f.Fuzz(func(t *testing.T, text string) {
 		xattr, err := rpmtar.Capabilities(text)
-		require.True(t, err != nil || xattr == "" || len(xattr) == 20 && xattr[3] == 2)
+		if err == nil && xattr != "" {
+			require.Len(t, xattr, 20)
+			require.EqualValues(t, 2, xattr[3], "the version of the format")
+		}
 	})
 }

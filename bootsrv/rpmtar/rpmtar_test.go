@@ -27,6 +27,29 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// Tags of the rpm header that the tests overwrite (rpm.org, "RPM Tags").
+const (
+	tagFileSizes   = 1028
+	tagFileModes   = 1030
+	tagFileDigests = 1035
+	tagFileLinkTos = 1036
+	tagFileFlags   = 1037
+	tagFileInodes  = 1096
+	tagDirIndexes  = 1116
+	tagFileCaps    = 5010
+)
+
+// headerTags replaces entries in the header of a generated package.
+type headerTags = map[int]rpmpack.IndexEntry
+
+// headerMagic starts each of the two headers of a package.
+var headerMagic = []byte("\x8e\xad\xe8\x01")
+
+// samplePackages are in testdata. rpmbuild made them from sample.spec, one per compression.
+var samplePackages = []string{
+	"sample-w.ufdio.rpm", "sample-w9.gzdio.rpm", "sample-w9.bzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm",
+}
+
 // tarEntry is an entry of a tar.
 type tarEntry struct {
 	Kind        byte
@@ -37,16 +60,12 @@ type tarEntry struct {
 	Caps        string
 }
 
-func (e tarEntry) modifiedCopy(change func(*tarEntry)) tarEntry {
-	change(&e)
-	return e
-}
-
 // readTarEntries reads a tar.gz to its end.
 func readTarEntries(t testing.TB, tarball []byte) []tarEntry {
 	t.Helper()
 	zip, err := gzip.NewReader(bytes.NewReader(tarball))
 	require.NoError(t, err)
+
 	var all []tarEntry
 	for r := tar.NewReader(zip); ; {
 		h, err := r.Next()
@@ -54,13 +73,17 @@ func readTarEntries(t testing.TB, tarball []byte) []tarEntry {
 			break
 		}
 		require.NoError(t, err)
+
 		content, err := io.ReadAll(r)
 		require.NoError(t, err)
 		require.Zero(t, h.Uid+h.Gid)
-		all = append(all, tarEntry{h.Typeflag, h.Name, h.Linkname, h.Mode, h.ModTime.Unix(), h.Uname, h.Gname,
-			string(content),
-			fmt.Sprintf("%x", h.PAXRecords["SCHILY.xattr.security.capability"])})
+		all = append(all, tarEntry{
+			Kind: h.Typeflag, Name: h.Name, Link: h.Linkname, Mode: h.Mode, MTime: h.ModTime.Unix(),
+			User: h.Uname, Group: h.Gname, Content: string(content),
+			Caps: fmt.Sprintf("%x", h.PAXRecords["SCHILY.xattr.security.capability"]),
+		})
 	}
+
 	rest, err := io.ReadAll(zip)
 	require.NoError(t, err)
 	require.Empty(t, bytes.Trim(rest, "\x00"))
@@ -76,52 +99,54 @@ func convertBytes(t testing.TB, cfg rpmtar.Config, rpm []byte) ([]byte, error) {
 
 // Packages that rpmbuild made from testdata/sample.spec convert, with each compression.
 func TestConvertRPMBuildPackages(t *testing.T) {
-	file := tarEntry{Kind: tar.TypeReg, Mode: 0o644, MTime: 1600000000, User: "root", Group: "root"}
-	dir := file.modifiedCopy(func(l *tarEntry) { l.Kind, l.Mode = tar.TypeDir, 0o755 })
-	at := func(l tarEntry, name string, change func(*tarEntry)) tarEntry {
-		l.Name = name
-		change(&l)
-		return l
-	}
-	link := func(kind byte, mode int64, target string) func(*tarEntry) {
-		return func(l *tarEntry) { l.Kind, l.Mode, l.Link = kind, mode, target }
-	}
-	content := func(text string) func(*tarEntry) { return func(l *tarEntry) { l.Content = text } }
-	same := func(*tarEntry) {}
 	var numbers strings.Builder
 	for i := range 2000 {
 		fmt.Fprintln(&numbers, i+1)
 	}
 	want := []tarEntry{
-		at(file, "etc/sample.conf", func(l *tarEntry) { l.Mode, l.Group, l.Content = 0o640, "adm", "key=value\n" }),
-		at(dir, "opt/sample/", same),
-		at(file, "opt/sample/absolute", link(tar.TypeSymlink, 0o777, "/etc/sample.conf")),
-		at(dir, "opt/sample/bin/", same),
-		at(file, "opt/sample/bin/ping", func(l *tarEntry) {
-			l.Mode, l.Content, l.Caps = 0o755, "raw\n", "0100000200300000000000000000000000000000"
-		}),
-		at(file, "opt/sample/bin/setuid", func(l *tarEntry) {
-			l.Mode, l.User, l.Group, l.Content = 0o4755, "sampleuser", "samplegroup", "#!/bin/sh\n"
-		}),
-		at(dir, "opt/sample/empty/", func(l *tarEntry) { l.Mode = 0o1777 }),
-		at(file, "opt/sample/relative", link(tar.TypeSymlink, 0o777, "bin/a")),
-		at(file, "opt/sample/up", link(tar.TypeSymlink, 0o777, "../../etc/sample.conf")),
-		at(dir, "opt/sample/with blank/", same),
-		at(file, "opt/sample/with blank/numbers", content(numbers.String())),
-		at(dir, "opt/sample/état/", same),
-		at(file, "opt/sample/état/é", content("été\n")),
-		// The names of one file come where rpm has its content: with the last of them.
-		at(file, "opt/sample/bin/a", content("one content, three names\n")),
-		at(file, "opt/sample/bin/b", link(tar.TypeLink, 0o644, "opt/sample/bin/a")),
-		at(file, "opt/sample/bin/c", link(tar.TypeLink, 0o644, "opt/sample/bin/a")),
-		at(file, "opt/sample/nothing", same),
-		at(file, "opt/sample/nothing2", link(tar.TypeLink, 0o644, "opt/sample/nothing")),
+		{Kind: tar.TypeReg, Name: "etc/sample.conf", Mode: 0o640, Group: "adm", Content: "key=value\n"},
+		{Kind: tar.TypeDir, Name: "opt/sample/", Mode: 0o755},
+		{Kind: tar.TypeSymlink, Name: "opt/sample/absolute", Mode: 0o777, Link: "/etc/sample.conf"},
+		{Kind: tar.TypeDir, Name: "opt/sample/bin/", Mode: 0o755},
+		{
+			Kind: tar.TypeReg, Name: "opt/sample/bin/ping", Mode: 0o755, Content: "raw\n",
+			Caps: "0100000200300000000000000000000000000000",
+		},
+		{
+			Kind: tar.TypeReg, Name: "opt/sample/bin/setuid", Mode: 0o4755, Content: "#!/bin/sh\n",
+			User: "sampleuser", Group: "samplegroup",
+		},
+		{Kind: tar.TypeDir, Name: "opt/sample/empty/", Mode: 0o1777},
+		{Kind: tar.TypeSymlink, Name: "opt/sample/relative", Mode: 0o777, Link: "bin/a"},
+		{Kind: tar.TypeSymlink, Name: "opt/sample/up", Mode: 0o777, Link: "../../etc/sample.conf"},
+		{Kind: tar.TypeDir, Name: "opt/sample/with blank/", Mode: 0o755},
+		{Kind: tar.TypeReg, Name: "opt/sample/with blank/numbers", Mode: 0o644, Content: numbers.String()},
+		{Kind: tar.TypeDir, Name: "opt/sample/état/", Mode: 0o755},
+		{Kind: tar.TypeReg, Name: "opt/sample/état/é", Mode: 0o644, Content: "été\n"},
+		// Hard links are written where the rpm has their content, which is with the last name.
+		{Kind: tar.TypeReg, Name: "opt/sample/bin/a", Mode: 0o644, Content: "one content, three names\n"},
+		{Kind: tar.TypeLink, Name: "opt/sample/bin/b", Mode: 0o644, Link: "opt/sample/bin/a"},
+		{Kind: tar.TypeLink, Name: "opt/sample/bin/c", Mode: 0o644, Link: "opt/sample/bin/a"},
+		{Kind: tar.TypeReg, Name: "opt/sample/nothing", Mode: 0o644},
+		{Kind: tar.TypeLink, Name: "opt/sample/nothing2", Mode: 0o644, Link: "opt/sample/nothing"},
 	}
-	for _, name := range []string{"w.ufdio", "w9.gzdio", "w9.bzdio", "w6.xzdio", "w19.zstdio"} {
+	for i := range want {
+		want[i].MTime = 1600000000
+		if want[i].User == "" {
+			want[i].User = "root"
+		}
+		if want[i].Group == "" {
+			want[i].Group = "root"
+		}
+	}
+
+	for _, name := range samplePackages {
 		t.Run(name, func(t *testing.T) {
-			rpm, err := os.ReadFile(filepath.Join("testdata", "sample-"+name+".rpm"))
+			rpm, err := os.ReadFile(filepath.Join("testdata", name))
 			require.NoError(t, err)
+
 			tarball, err := convertBytes(t, rpmtar.Config{}, rpm)
+
 			require.NoError(t, err)
 			require.Empty(t, cmp.Diff(want, readTarEntries(t, tarball)))
 
@@ -134,12 +159,13 @@ func TestConvertRPMBuildPackages(t *testing.T) {
 }
 
 // buildRPM makes a package of files.
-func buildRPM(t testing.TB, compressor string, tags map[int]rpmpack.IndexEntry, files ...rpmpack.RPMFile) []byte {
+func buildRPM(t testing.TB, compressor string, tags headerTags, files ...rpmpack.RPMFile) []byte {
 	t.Helper()
 	p, err := rpmpack.NewRPM(rpmpack.RPMMetaData{
 		Name: "pack", Version: "1", Release: "1", Arch: "noarch", Compressor: compressor,
 	})
 	require.NoError(t, err)
+
 	for _, f := range files {
 		if f.Owner == "" {
 			f.Owner, f.Group = "root", "root"
@@ -149,6 +175,7 @@ func buildRPM(t testing.TB, compressor string, tags map[int]rpmpack.IndexEntry, 
 	for tag, e := range tags {
 		p.AddCustomTag(tag, e)
 	}
+
 	var b bytes.Buffer
 	require.NoError(t, p.Write(&b))
 	return b.Bytes()
@@ -184,15 +211,19 @@ func TestConvertGeneratedPackages(t *testing.T) {
 			Group: "root",
 		},
 	}
+
 	for _, compressor := range []string{"gzip", "xz", "zstd"} {
 		t.Run(compressor, func(t *testing.T) {
 			tarball, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, compressor, nil, files...))
+
 			require.NoError(t, err)
 			require.Empty(t, cmp.Diff(want, readTarEntries(t, tarball)))
 		})
 	}
+
 	t.Run("no files", func(t *testing.T) {
 		tarball, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, "gzip", nil))
+
 		require.NoError(t, err)
 		require.Empty(t, readTarEntries(t, tarball))
 	})
@@ -204,92 +235,119 @@ func TestConvertRefusesUnsafePackages(t *testing.T) {
 	link := func(name, target string) rpmpack.RPMFile {
 		return rpmpack.RPMFile{Name: name, Mode: 0o120777, Body: []byte(target)}
 	}
-	entries := func(e ...rpmpack.IndexEntry) map[int]rpmpack.IndexEntry {
-		return map[int]rpmpack.IndexEntry{1028: e[0]}
-	}
-	for name, test := range map[string]struct {
-		tags  map[int]rpmpack.IndexEntry
+	tests := map[string]struct {
+		tags  headerTags
 		files []rpmpack.RPMFile
 		want  string
 	}{
-		"dots in a name":   {files: []rpmpack.RPMFile{plain("/usr/../../etc/passwd")}, want: "leads out"},
-		"dots alone":       {files: []rpmpack.RPMFile{plain("..")}, want: "leads out"},
-		"a line in a name": {files: []rpmpack.RPMFile{plain("/usr/a\nb")}, want: "control characters"},
+		"dots in a name": {files: []rpmpack.RPMFile{plain("/usr/../../etc/passwd")}, want: "leads out"},
+		"dots alone":     {files: []rpmpack.RPMFile{plain("..")}, want: "leads out"},
+		"a newline in a name": {
+			files: []rpmpack.RPMFile{plain("/usr/a\nb")},
+			want:  "control characters",
+		},
 		"a name twice": {
-			files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr//a")}, want: `it has "/usr/a" twice`,
+			files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr//a")},
+			want:  `it has "/usr/a" twice`,
 		},
 		"a link that leads out": {
-			files: []rpmpack.RPMFile{link("/usr/a", "../../etc/passwd")}, want: "leads out",
+			files: []rpmpack.RPMFile{link("/usr/a", "../../etc/passwd")},
+			want:  "leads out",
 		},
-		"an absolute link out": {files: []rpmpack.RPMFile{link("/usr/a", "/../etc/passwd")}, want: "leads out"},
+		"an absolute link out": {
+			files: []rpmpack.RPMFile{link("/usr/a", "/../etc/passwd")},
+			want:  "leads out",
+		},
 		"a link by way of a link": {
-			files: []rpmpack.RPMFile{link("/usr/lib/a", "../.."), link("/usr/lib/b", "a/../etc")}, want: "leads out",
+			files: []rpmpack.RPMFile{link("/usr/lib/a", "../.."), link("/usr/lib/b", "a/../etc")},
+			want:  "leads out",
 		},
 		"a link to nothing": {files: []rpmpack.RPMFile{link("/usr/a", "")}, want: "invalid name"},
 		"a file below a link": {
-			files: []rpmpack.RPMFile{link("/usr/a", "/etc"), plain("/usr/a/passwd")}, want: "not a directory",
+			files: []rpmpack.RPMFile{link("/usr/a", "/etc"), plain("/usr/a/passwd")},
+			want:  "not a directory",
 		},
 		"a file below a file": {
-			files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr/a/b/c")}, want: "not a directory",
+			files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr/a/b/c")},
+			want:  "not a directory",
 		},
 		"a block device": {
 			files: []rpmpack.RPMFile{{Name: "/dev/a", Mode: 0o060600}},
-			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o060600})}, want: "devices",
+			tags:  headerTags{tagFileModes: rpmpack.EntryUint16([]uint16{0o060600})},
+			want:  "devices",
 		},
 		"a character device": {
 			files: []rpmpack.RPMFile{plain("/dev/a")},
-			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o020600})}, want: "devices",
+			tags:  headerTags{tagFileModes: rpmpack.EntryUint16([]uint16{0o020600})},
+			want:  "devices",
 		},
 		"a FIFO": {
 			files: []rpmpack.RPMFile{plain("/a")},
-			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o010600})}, want: "devices",
+			tags:  headerTags{tagFileModes: rpmpack.EntryUint16([]uint16{0o010600})},
+			want:  "devices",
 		},
 		"a socket": {
 			files: []rpmpack.RPMFile{plain("/a")},
-			tags:  map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o140600})}, want: "devices",
+			tags:  headerTags{tagFileModes: rpmpack.EntryUint16([]uint16{0o140600})},
+			want:  "devices",
 		},
 		"another size": {
-			files: []rpmpack.RPMFile{plain("/a")}, tags: entries(rpmpack.EntryUint32([]uint32{7})),
-			want: "its header says 7",
+			files: []rpmpack.RPMFile{plain("/a")},
+			tags:  headerTags{tagFileSizes: rpmpack.EntryUint32([]uint32{7})},
+			want:  "its header says 7",
 		},
 		"too few sizes": {
-			files: []rpmpack.RPMFile{plain("/a"), plain("/b")}, tags: entries(rpmpack.EntryUint32([]uint32{1})),
-			want: "wrong type or number",
+			files: []rpmpack.RPMFile{plain("/a"), plain("/b")},
+			tags:  headerTags{tagFileSizes: rpmpack.EntryUint32([]uint32{1})},
+			want:  "wrong type or number",
 		},
 		"sizes that are text": {
-			files: []rpmpack.RPMFile{plain("/a")}, tags: entries(rpmpack.EntryString("1")),
-			want: "wrong type or number",
-		},
-		"a directory that is not": {
 			files: []rpmpack.RPMFile{plain("/a")},
-			tags:  map[int]rpmpack.IndexEntry{1116: rpmpack.EntryUint32([]uint32{9})}, want: "in no directory",
+			tags:  headerTags{tagFileSizes: rpmpack.EntryString("1")},
+			want:  "wrong type or number",
 		},
-		"another content": {
-			files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{
-				1035: rpmpack.EntryStringSlice([]string{strings.Repeat("0", 64)}),
-			}, want: "damaged",
+		"a directory index out of range": {
+			files: []rpmpack.RPMFile{plain("/a")},
+			tags:  headerTags{tagDirIndexes: rpmpack.EntryUint32([]uint32{9})},
+			want:  "in no directory",
 		},
-		"a link that the header lies": {
+		"a wrong digest": {
+			files: []rpmpack.RPMFile{plain("/a")},
+			tags: headerTags{
+				tagFileDigests: rpmpack.EntryStringSlice([]string{strings.Repeat("0", 64)}),
+			},
+			want: "damaged",
+		},
+		"a link target that differs from the header": {
 			files: []rpmpack.RPMFile{link("/a", "b")},
-			tags:  map[int]rpmpack.IndexEntry{1036: rpmpack.EntryStringSlice([]string{"c"})}, want: "elsewhere",
+			tags:  headerTags{tagFileLinkTos: rpmpack.EntryStringSlice([]string{"c"})},
+			want:  "elsewhere",
 		},
-		"a capability nobody knows": {
-			files: []rpmpack.RPMFile{plain("/a")}, tags: map[int]rpmpack.IndexEntry{
-				5010: rpmpack.EntryStringSlice([]string{"cap_fly=ep"}),
-			}, want: "not known",
+		"an unknown capability": {
+			files: []rpmpack.RPMFile{plain("/a")},
+			tags: headerTags{
+				tagFileCaps: rpmpack.EntryStringSlice([]string{"cap_fly=ep"}),
+			},
+			want: "not known",
 		},
-		"a file that is not there": {
+		"a missing file": {
 			files: []rpmpack.RPMFile{plain("/a"), {Name: "/b", Type: rpmpack.GhostFile}},
-			tags:  map[int]rpmpack.IndexEntry{1037: rpmpack.EntryUint32([]uint32{0, 0})}, want: `payload is missing "`,
+			tags:  headerTags{tagFileFlags: rpmpack.EntryUint32([]uint32{0, 0})},
+			want:  `payload is missing "`,
 		},
-		"names of one file, no content": {files: []rpmpack.RPMFile{
-			{Name: "/a", Mode: 0o644}, {Name: "/b", Mode: 0o644},
-		}, tags: map[int]rpmpack.IndexEntry{
-			1028: rpmpack.EntryUint32([]uint32{5, 5}), 1096: rpmpack.EntryUint32([]uint32{4, 4})},
-			want: "is missing the content"},
-	} {
+		"hard links without content": {
+			files: []rpmpack.RPMFile{{Name: "/a", Mode: 0o644}, {Name: "/b", Mode: 0o644}},
+			tags: headerTags{
+				tagFileSizes:  rpmpack.EntryUint32([]uint32{5, 5}),
+				tagFileInodes: rpmpack.EntryUint32([]uint32{4, 4}),
+			},
+			want: "is missing the content",
+		},
+	}
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, "gzip", test.tags, test.files...))
+
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, test.want)
 		})
@@ -299,26 +357,38 @@ func TestConvertRefusesUnsafePackages(t *testing.T) {
 func TestConvertLimits(t *testing.T) {
 	two := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("12345")},
 		rpmpack.RPMFile{Name: "/usr/b", Body: []byte("12345")})
-	for field, cfg := range map[string]rpmtar.Config{
-		"MaxHeaderBytes": {MaxHeaderBytes: 100}, "MaxEntries": {MaxEntries: 1}, "MaxBytes": {MaxBytes: 9},
-		"MaxNameBytes": {MaxNameBytes: 5},
-	} {
+	tests := map[string]rpmtar.Config{
+		"MaxHeaderBytes": {MaxHeaderBytes: 100},
+		"MaxEntries":     {MaxEntries: 1},
+		"MaxBytes":       {MaxBytes: 9},
+		"MaxNameBytes":   {MaxNameBytes: 5},
+	}
+	for field, cfg := range tests {
 		t.Run(field, func(t *testing.T) {
 			_, err := convertBytes(t, cfg, two)
+
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, "Config."+field)
 		})
 	}
-	_, err := convertBytes(t, rpmtar.Config{MaxHeaderBytes: 3000, MaxEntries: 2, MaxBytes: 10, MaxNameBytes: 100}, two)
-	require.NoError(t, err)
 
-	// 20 MiB of zeros that a header of a few bytes announces.
-	bomb := buildRPM(t, "zstd", nil, rpmpack.RPMFile{Name: "/bomb", Body: make([]byte, 20<<20)})
-	_, err = convertBytes(t, rpmtar.Config{}, bomb)
-	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorContains(t, err, "Config.MaxRatio")
-	_, err = convertBytes(t, rpmtar.Config{MaxRatio: 1 << 20}, bomb)
-	require.NoError(t, err)
+	t.Run("within all limits", func(t *testing.T) {
+		cfg := rpmtar.Config{MaxHeaderBytes: 3000, MaxEntries: 2, MaxBytes: 10, MaxNameBytes: 100}
+		_, err := convertBytes(t, cfg, two)
+		require.NoError(t, err)
+	})
+
+	t.Run("MaxRatio", func(t *testing.T) {
+		// 20 MiB of zeros compress to a few bytes.
+		bomb := buildRPM(t, "zstd", nil, rpmpack.RPMFile{Name: "/bomb", Body: make([]byte, 20<<20)})
+
+		_, err := convertBytes(t, rpmtar.Config{}, bomb)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.ErrorContains(t, err, "Config.MaxRatio")
+
+		_, err = convertBytes(t, rpmtar.Config{MaxRatio: 1 << 20}, bomb)
+		require.NoError(t, err)
+	})
 }
 
 // Data after the end of the payload count towards the limit, too.
@@ -333,36 +403,46 @@ func TestTrailingDataCountsTowardLimit(t *testing.T) {
 	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20},
 		append(bytes.Clone(header), append(plain, make([]byte, 512)...)...))
 	require.NoError(t, err, "cpio fills its last block")
+
 	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20},
 		append(bytes.Clone(header), append(plain, make([]byte, 4<<20)...)...))
 	require.ErrorContains(t, err, "Config.MaxBytes")
+
 	_, err = convertBytes(t, rpmtar.Config{}, append(bytes.Clone(header), payload[:len(payload)-3]...))
 	require.ErrorIs(t, err, lifecycle.Invalid, "the checksum is missing")
 }
 
-// splitHeaderAndPayload returns a package's part before its payload, and the payload behind its
-// second header.
+// splitHeaderAndPayload splits a package after its second header.
 func splitHeaderAndPayload(t testing.TB, rpm []byte) (header, payload []byte) {
 	t.Helper()
-	at := bytes.LastIndex(rpm, []byte{0x8e, 0xad, 0xe8, 0x01})
+	at := bytes.LastIndex(rpm, headerMagic)
 	require.Positive(t, at)
-	number := func(i int) int { return int(rpm[i])<<24 | int(rpm[i+1])<<16 | int(rpm[i+2])<<8 | int(rpm[i+3]) }
-	end := at + 16 + 16*number(at+8) + number(at+12)
+
+	// A header has a 16-byte intro, 16 bytes per tag, and the tags' data.
+	tagCount := int(binary.BigEndian.Uint32(rpm[at+8:]))
+	dataSize := int(binary.BigEndian.Uint32(rpm[at+12:]))
+	end := at + 16 + 16*tagCount + dataSize
 	return rpm[:end], rpm[end:]
 }
 
-// A package with a file of more than 4 GiB has in its payload only the numbers of its files. The
-// layout is what rpmbuild 4.18.0 wrote: the content begins at a multiple of 4.
+// If a package has a file above 4 GiB, its payload identifies files by number instead of by name.
+// As in the output of rpmbuild 4.18.0, each file's content starts at a multiple of 4 bytes.
 func TestNumberedPayload(t *testing.T) {
-	header, _ := splitHeaderAndPayload(t, buildRPM(t, "gzip", map[int]rpmpack.IndexEntry{
-		1096: rpmpack.EntryUint32([]uint32{1, 2, 2, 3}), 1028: rpmpack.EntryUint32([]uint32{0, 5, 5, 1}),
-		1035: rpmpack.EntryStringSlice([]string{"", "", "", ""}),
-	}, rpmpack.RPMFile{Name: "/d", Mode: 0o40755}, rpmpack.RPMFile{Name: "/d/a"}, rpmpack.RPMFile{Name: "/d/b"},
-		rpmpack.RPMFile{Name: "/d/l", Mode: 0o120777, Body: []byte("a")}))
+	files := []rpmpack.RPMFile{
+		{Name: "/d", Mode: 0o40755}, {Name: "/d/a"}, {Name: "/d/b"}, {Name: "/d/l", Mode: 0o120777, Body: []byte("a")},
+	}
+	tags := headerTags{
+		tagFileInodes:  rpmpack.EntryUint32([]uint32{1, 2, 2, 3}), // a and b are hard links
+		tagFileSizes:   rpmpack.EntryUint32([]uint32{0, 5, 5, 1}),
+		tagFileDigests: rpmpack.EntryStringSlice([]string{"", "", "", ""}),
+	}
+	header, _ := splitHeaderAndPayload(t, buildRPM(t, "gzip", tags, files...))
 	rpm := func(payload string) []byte { return append(bytes.Clone(header), payload...) }
 	const end = "07070100000000000000000000000000000000000000010000000000000000000000000000000000000000000000000000000b00000000TRAILER!!!\x00\x00\x00\x00"
+
 	tarball, err := convertBytes(t, rpmtar.Config{}, rpm("07070X00000000\x00\x00"+"07070X00000001\x00\x00"+
 		"07070X00000002\x00\x00hello\x00\x00\x00"+"07070X00000003\x00\x00a\x00\x00\x00"+end))
+
 	require.NoError(t, err)
 	var got []string
 	for _, l := range readTarEntries(t, tarball) {
@@ -372,21 +452,23 @@ func TestNumberedPayload(t *testing.T) {
 
 	dir, linked := "07070X00000000\x00\x00", "07070X00000001\x00\x0007070X00000002\x00\x00hello\x00\x00\x00"
 	whole := dir + linked + "07070X00000003\x00\x00a\x00\x00\x00"
-	for name, test := range map[string]struct{ payload, want string }{
+	tests := map[string]struct{ payload, want string }{
 		"a number too large": {"07070X00000004\x00\x00", "a file 4 that its header does not have"},
 		"no number":          {"07070X-0000001\x00\x00", "not a cpio"},
-		"an end":             {"07070X00000000", "ends early"},
+		"a truncated entry":  {"07070X00000000", "ends early"},
 		"half a file":        {"07070X00000002\x00\x00hel", "ends early"},
-		"no end":             {whole, "ends early"},
+		"no trailer":         {whole, "ends early"},
 		"a file twice":       {whole + dir + end, `has "d" twice`},
-		"a file less":        {dir + linked + end, `is missing "d/l"`},
-		"another magic":      {"070702", "not a cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "not a cpio"},
-		"a huge name": {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.MaxNameBytes"},
-		"a sign": {
+		"a missing file":     {dir + linked + end, `is missing "d/l"`},
+		"another magic":      {"070702", "not a cpio"},
+		"no name":            {"070701" + strings.Repeat("0", 104), "not a cpio"},
+		"a huge name":        {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.MaxNameBytes"},
+		"a negative size": {
 			"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00",
 			"not a cpio",
 		},
-	} {
+	}
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := convertBytes(t, rpmtar.Config{}, rpm(test.payload))
 			require.ErrorIs(t, err, lifecycle.Invalid)
@@ -400,31 +482,43 @@ func TestHeader(t *testing.T) {
 	rpm := stripHeaderDigest(t, buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("x")}))
 	_, err := convertBytes(t, rpmtar.Config{}, rpm)
 	require.NoError(t, err)
-	intro := bytes.LastIndex(rpm, []byte{0x8e, 0xad, 0xe8, 0x01})
+
+	intro := bytes.LastIndex(rpm, headerMagic)
 	names := intro + bytes.Index(rpm[intro:], []byte{0, 0, 0x04, 0x5d, 0, 0, 0, 8}) // the index entry of BASENAMES
 	sizes := intro + bytes.Index(rpm[intro:], []byte{0, 0, 0x04, 0x04, 0, 0, 0, 4})
 	require.Greater(t, min(names, sizes), intro)
-	for name, test := range map[string]struct {
-		at   int
-		to   uint32
-		want string
+
+	// Each case overwrites 4 bytes. An index entry has a tag, a type, an offset and a count.
+	tests := map[string]struct {
+		offset int
+		value  uint32
+		want   string
 	}{
-		"tags": {intro + 8, 1 << 31, "2147483648 tags"}, "size": {intro + 12, 1 << 31, "Config.MaxHeaderBytes"},
-		"larger than the file": {intro + 12, 60 << 20, "truncated"},
-		"names outside":        {names + 8, 1 << 30, "outside"}, "names behind all": {names + 8, 1<<32 - 1, "outside"},
-		"many names":            {names + 12, 1 << 31, "Config.MaxEntries"},
-		"more names than bytes": {names + 12, 100_000, "wrong type or number"},
-		"no directory":          {names - 16 + 12, 1 << 31, "wrong type or number"},
-		"sizes outside":         {sizes + 8, 1 << 30, "outside"}, "sizes half outside": {
-			sizes + 8, binary.BigEndian.Uint32(rpm[intro+12:]) - 2, "wrong type or number",
-		}, "many sizes": {sizes + 12, 1 << 31, "wrong type or number"},
-		"sizes of no type": {sizes + 4, 77, "wrong type or number"},
-		"no names":         {names, 9999, `a file "/usr/a" that its header does not have`},
-	} {
+		"tags":                  {offset: intro + 8, value: 1 << 31, want: "2147483648 tags"},
+		"size":                  {offset: intro + 12, value: 1 << 31, want: "Config.MaxHeaderBytes"},
+		"larger than the file":  {offset: intro + 12, value: 60 << 20, want: "truncated"},
+		"names outside":         {offset: names + 8, value: 1 << 30, want: "outside"},
+		"names behind all":      {offset: names + 8, value: 1<<32 - 1, want: "outside"},
+		"many names":            {offset: names + 12, value: 1 << 31, want: "Config.MaxEntries"},
+		"more names than bytes": {offset: names + 12, value: 100_000, want: "wrong type or number"},
+		"no directory":          {offset: names - 16 + 12, value: 1 << 31, want: "wrong type or number"},
+		"sizes outside":         {offset: sizes + 8, value: 1 << 30, want: "outside"},
+		"sizes half outside": {
+			offset: sizes + 8,
+			value:  binary.BigEndian.Uint32(rpm[intro+12:]) - 2,
+			want:   "wrong type or number",
+		},
+		"many sizes":       {offset: sizes + 12, value: 1 << 31, want: "wrong type or number"},
+		"sizes of no type": {offset: sizes + 4, value: 77, want: "wrong type or number"},
+		"no names":         {offset: names, value: 9999, want: `a file "/usr/a" that its header does not have`},
+	}
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			bad := bytes.Clone(rpm)
-			binary.BigEndian.PutUint32(bad[test.at:], test.to)
+			binary.BigEndian.PutUint32(bad[test.offset:], test.value)
+
 			_, err := convertBytes(t, rpmtar.Config{}, bad)
+
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, test.want)
 		})
@@ -433,42 +527,45 @@ func TestHeader(t *testing.T) {
 
 // A package that is truncated anywhere is refused, and never mistaken for a smaller one.
 func TestTruncatedPackageIsRefused(t *testing.T) {
-	for _, name := range []string{
-		"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm",
-		"sample-w.ufdio.rpm",
-	} {
-		rpm, err := os.ReadFile(filepath.Join("testdata", name))
-		require.NoError(t, err)
-		for at := 0; at < len(rpm); at += 997 {
-			_, err := convertBytes(t, rpmtar.Config{}, rpm[:at])
-			require.ErrorIs(t, err, lifecycle.Invalid, "%s, cut at %d", name, at)
-		}
+	for _, name := range samplePackages {
+		t.Run(name, func(t *testing.T) {
+			rpm, err := os.ReadFile(filepath.Join("testdata", name))
+			require.NoError(t, err)
+
+			for at := 0; at < len(rpm); at += 997 {
+				_, err := convertBytes(t, rpmtar.Config{}, rpm[:at])
+				require.ErrorIs(t, err, lifecycle.Invalid, "%s, cut at %d", name, at)
+			}
+		})
 	}
 }
 
 // A package with a flipped bit gives the same result as before, or is refused.
 func TestDamaged(t *testing.T) {
-	for _, name := range []string{
-		"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm",
-		"sample-w.ufdio.rpm",
-	} {
-		rpm, err := os.ReadFile(filepath.Join("testdata", name))
-		require.NoError(t, err)
-		want, err := convertBytes(t, rpmtar.Config{}, rpm)
-		require.NoError(t, err)
-		refused := 0
-		for at := 0; at < len(rpm); at += 199 {
-			bad := bytes.Clone(rpm)
-			bad[at] ^= 1 << (at / 199 % 8)
-			got, err := convertBytes(t, rpmtar.Config{}, bad)
-			if err != nil {
-				require.ErrorIs(t, err, lifecycle.Invalid, "%s, changed at %d", name, at)
-				refused++
-				continue
+	const stride = 199 // a sample of the bytes
+	for _, name := range samplePackages {
+		t.Run(name, func(t *testing.T) {
+			rpm, err := os.ReadFile(filepath.Join("testdata", name))
+			require.NoError(t, err)
+			want, err := convertBytes(t, rpmtar.Config{}, rpm)
+			require.NoError(t, err)
+
+			refused := 0
+			for at := 0; at < len(rpm); at += stride {
+				bad := bytes.Clone(rpm)
+				bad[at] ^= 1 << (at / stride % 8)
+
+				got, err := convertBytes(t, rpmtar.Config{}, bad)
+				if err != nil {
+					require.ErrorIs(t, err, lifecycle.Invalid, "%s, changed at %d", name, at)
+					refused++
+					continue
+				}
+				require.True(t, bytes.Equal(want, got), "%s, changed at %d", name, at)
 			}
-			require.True(t, bytes.Equal(want, got), "%s, changed at %d", name, at)
-		}
-		require.Greater(t, refused, len(rpm)/199/2)
+
+			require.Greater(t, refused, len(rpm)/stride/2)
+		})
 	}
 }
 
@@ -482,16 +579,19 @@ func (failingIO) Write([]byte) (int, error) {
 func TestIOErrorsKeepTheirKind(t *testing.T) {
 	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
 	c := rpmtar.New(rpmtar.Config{})
+
 	for at := range len(rpm) {
 		r := io.MultiReader(bytes.NewReader(rpm[:at]),
 			iotest.ErrReader(lifecycle.Unavailable.Errorf("it is gone")))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), r, io.Discard)))
 	}
+
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), bytes.NewReader(rpm), failingIO{})))
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(c.Convert(ctx, bytes.NewReader(rpm), io.Discard)))
+
 	ctx, cancel = context.WithTimeoutCause(t.Context(), -time.Second, errors.New("too slow"))
 	defer cancel()
 	require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(c.Convert(ctx, bytes.NewReader(rpm), io.Discard)))
