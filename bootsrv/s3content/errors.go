@@ -12,11 +12,15 @@ import (
 // booting nodes retry.
 func callS3[T any](ctx context.Context, c *content, request func(context.Context) (T, error)) (T, error) {
 	out, err := s3client.CallWithKeyRefresh(ctx, c.client, request)
-	switch kind, status := lifecycle.KindOf(err), s3client.HTTPStatusOf(err); {
-	case err == nil, ctx.Err() != nil && status == 0:
-	case kind == lifecycle.NotFound && status == http.StatusNotFound, status == http.StatusPreconditionFailed:
-	default:
-		err = lifecycle.Unavailable.Errorf("%w", err)
+	if err == nil {
+		return out, nil
 	}
-	return out, err
+
+	status := s3client.HTTPStatusOf(err)
+	isInterrupted := ctx.Err() != nil && status == 0
+	isMissing := lifecycle.KindOf(err) == lifecycle.NotFound && status == http.StatusNotFound
+	if isInterrupted || isMissing || status == http.StatusPreconditionFailed {
+		return out, err
+	}
+	return out, lifecycle.Unavailable.Errorf("%w", err)
 }

@@ -16,7 +16,7 @@ import (
 const maxListedFiles = 100_000 // files in a directory
 
 // List returns the names of the objects directly in dir (ListObjectsV2 with a delimiter, page by
-// page), sorted. Responds are cached for Config.CacheTTL.
+// page), sorted. Responses are cached for Config.CacheTTL.
 func (c *content) List(ctx context.Context, dir string) ([]string, error) {
 	names, err := c.listCached(ctx, dir)
 	if err != nil {
@@ -32,6 +32,7 @@ func (c *content) listCached(ctx context.Context, dir string) ([]string, error) 
 	if _, ok := c.objectKey(dir); !ok && dir != "." {
 		return nil, nil
 	}
+
 	names, err := c.lists.getOrFetch(ctx, dir)
 	return slices.Clone(names), err
 }
@@ -46,6 +47,7 @@ func (c *content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 	in := s3.ListObjectsV2Input{
 		Bucket: &c.cfg.Bucket, Prefix: &prefix, Delimiter: aws.String("/"), EncodingType: types.EncodingTypeUrl,
 	}
+
 	var names []string
 	for len(names) < maxListedFiles {
 		page, err := callS3(ctx, c, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
@@ -54,16 +56,19 @@ func (c *content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 		if err != nil {
 			return nil, err
 		}
+
 		for _, o := range page.Contents {
 			name, ok := strings.CutPrefix(unescapeListedKey(o.Key, page.EncodingType), prefix)
 			if ok && isServableName(name) && !strings.Contains(name, "/") {
 				names = append(names, name)
 			}
 		}
+
 		if !aws.ToBool(page.IsTruncated) {
 			slices.Sort(names)
 			return names, nil
 		}
+
 		next := aws.ToString(page.NextContinuationToken)
 		if next == "" || next == aws.ToString(in.ContinuationToken) {
 			return nil, lifecycle.Unavailable.Errorf("the store's listing never ends: check the store")

@@ -44,10 +44,12 @@ func (c *content) openObject(ctx context.Context, name string) (*bootsrv.File, e
 	if !ok {
 		return nil, fileNotFoundError(name)
 	}
+
 	o, err := c.objects.getOrFetch(ctx, name)
 	if err != nil {
 		return nil, err
 	}
+
 	f := &bootsrv.File{Size: o.size, Modified: o.modified, Version: objectVersion(o)}
 	if o.data != nil {
 		f.Body = &memoryBody{bytes.NewReader(o.data)}
@@ -65,10 +67,11 @@ func (*memoryBody) Close() error { return nil }
 // objectVersion returns the version for an ETag: printable, and without quotes.
 func objectVersion(o *cachedObject) string {
 	tag := strings.Trim(strings.TrimPrefix(o.etag, "W/"), `"`)
-	odd := func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' || r == '\\' }
-	if tag != "" && len(tag) <= 100 && strings.IndexFunc(tag, odd) < 0 {
+	isUnsafe := func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' || r == '\\' }
+	if tag != "" && len(tag) <= 100 && !strings.ContainsFunc(tag, isUnsafe) {
 		return tag
 	}
+
 	sum := sha256.Sum256([]byte(tag + o.modified.UTC().Format(time.RFC3339Nano)))
 	return hex.EncodeToString(sum[:16])
 }
@@ -81,6 +84,7 @@ func (c *content) fetchObjectIfChanged(ctx context.Context, name string, last *c
 	if last != nil && last.etag != "" {
 		in.IfNoneMatch = &last.etag
 	}
+
 	out, err := callS3(ctx, c, func(ctx context.Context) (*s3.GetObjectOutput, error) {
 		return c.client.GetObject(ctx, in)
 	})
@@ -93,6 +97,7 @@ func (c *content) fetchObjectIfChanged(ctx context.Context, name string, last *c
 		return nil, err
 	}
 	defer func() { _ = out.Body.Close() }()
+
 	if out.ContentLength == nil || *out.ContentLength < 0 {
 		return nil, lifecycle.Unavailable.Errorf("the store sent no length for %.200q: check for a proxy", key)
 	}
@@ -100,6 +105,7 @@ func (c *content) fetchObjectIfChanged(ctx context.Context, name string, last *c
 	if o.size > maxCachedBytes {
 		return o, nil
 	}
+
 	o.data = make([]byte, o.size)
 	if _, err := io.ReadFull(out.Body, o.data); err != nil {
 		return nil, truncatedReadError(ctx, key, err)
@@ -151,17 +157,22 @@ func (s *objectStream) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
+
 	for s.pos < s.size {
 		n, err := s.readOnce(p)
 		if n > 0 {
-			s.pos, s.at, s.failed = s.pos+int64(n), s.at+int64(n), 0
+			s.pos += int64(n)
+			s.at += int64(n)
+			s.failed = 0
 			return n, nil
 		}
 		if err == nil {
 			continue
 		}
+
 		s.closeBody()
-		if s.failed++; s.failed >= maxAttempts || s.ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Conflict {
+		s.failed++
+		if s.failed >= maxAttempts || s.ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Conflict {
 			return 0, lifecycle.Wrap(truncatedReadError(s.ctx, s.key, err), "")
 		}
 	}
@@ -177,6 +188,7 @@ func (s *objectStream) readOnce(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	n, err := s.body.Read(p[:min(int64(len(p)), s.size-s.pos)])
 	if n == 0 && err == io.EOF {
 		err = io.ErrUnexpectedEOF
@@ -200,6 +212,7 @@ func (s *objectStream) requestFromOffset() error {
 		}
 		return err
 	}
+
 	s.body, s.at = out.Body, s.pos
 	return nil
 }
@@ -216,11 +229,11 @@ func (s *objectStream) ifMatchETag() *string {
 // checkETagAndRange checks the version and the range of a response, because some stores ignore the
 // conditions of a request.
 func (s *objectStream) checkETagAndRange(out *s3.GetObjectOutput) error {
+	wantRange := strings.Replace(formatRangeHeader(s.pos), "=", " ", 1)
 	switch {
 	case aws.ToString(out.ETag) != s.etag:
 		return lifecycle.Conflict.Errorf("the object changed while it was read")
-	case s.pos > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange),
-		strings.Replace(formatRangeHeader(s.pos), "=", " ", 1)):
+	case s.pos > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange), wantRange):
 		return lifecycle.Unavailable.Errorf("the store ignores range requests: check for a proxy")
 	}
 	return nil

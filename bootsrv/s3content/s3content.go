@@ -19,7 +19,7 @@ import (
 type Config struct {
 	Endpoint    string                // base URL of the service; empty means AWS in Region
 	Region      string                // empty means "us-east-1", which most services accept
-	Bucket      string                //
+	Bucket      string                // required
 	Prefix      string                // prepended to all names, without a trailing slash; empty means none
 	PathStyle   bool                  // https://endpoint/bucket/key in place of https://bucket.endpoint/key
 	PlainHTTP   bool                  // allow an http:// Endpoint, where anyone on the network can alter the files
@@ -36,7 +36,7 @@ type Config struct {
 
 const (
 	maxCachedBytes        = 1 << 20 // bytes; larger objects are not kept in memory
-	maxKey                = 1024    // bytes; of S3
+	maxKey                = 1024    // S3's limit for a key, in bytes
 	maxConcurrentRequests = 64      // concurrent requests of the cache
 	maxAttempts           = 3
 )
@@ -65,6 +65,7 @@ func New(cfg Config) bootsrv.Content {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
 	cfg.CacheTTL = cmp.Or(cfg.CacheTTL, time.Second)
 	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, 32<<20)
+
 	client := s3client.Config{
 		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
 		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: clientWithDefaultTransport(cfg.HTTP),
@@ -75,14 +76,15 @@ func New(cfg Config) bootsrv.Content {
 	if err := cmp.Or(client.Check(), cfg.validate()); err != nil {
 		c.err = lifecycle.Invalid.Errorf("s3content.Config: %w", err)
 	}
-	turns := make(chan struct{}, maxConcurrentRequests)
-	c.objects = newTTLCache(cfg, turns, c.fetchObjectIfChanged, func(o *cachedObject) int64 {
+
+	slots := make(chan struct{}, maxConcurrentRequests)
+	c.objects = newTTLCache(cfg, slots, c.fetchObjectIfChanged, func(o *cachedObject) int64 {
 		if o == nil {
 			return 0
 		}
 		return int64(len(o.data))
 	})
-	c.lists = newTTLCache(cfg, turns, c.listObjects, func(names []string) int64 { return int64(32 * len(names)) })
+	c.lists = newTTLCache(cfg, slots, c.listObjects, func(names []string) int64 { return int64(32 * len(names)) })
 	return c
 }
 

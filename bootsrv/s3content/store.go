@@ -35,9 +35,15 @@ func (c *content) storeIfAbsent(ctx context.Context, name string, write func(io.
 	if !ok {
 		return lifecycle.Invalid.Errorf("%.200q is not the name of a file that can be served", name)
 	}
-	if there, err := c.objectExists(ctx, key); err != nil || there {
+
+	exists, err := c.objectExists(ctx, key)
+	if err != nil {
 		return err
 	}
+	if exists {
+		return nil
+	}
+
 	file, sum, size, err := c.writeTempFile(write)
 	if err != nil {
 		return err
@@ -46,15 +52,17 @@ func (c *content) storeIfAbsent(ctx context.Context, name string, write func(io.
 	if err := c.uploadIfAbsent(ctx, key, file, sum, size); err != nil {
 		return err
 	}
+
 	c.objects.invalidateEntry(name)
 	c.lists.invalidateEntry(path.Dir(name))
 	return nil
 }
 
-// objectExists asks the store, without the cache.
+// objectExists queries the store, bypassing the cache.
 func (c *content) objectExists(ctx context.Context, key string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
+
 	_, err := callS3(ctx, c, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
 		return c.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &c.cfg.Bucket, Key: &key})
 	})
@@ -66,69 +74,84 @@ func (c *content) objectExists(ctx context.Context, key string) (bool, error) {
 
 // writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
 func (c *content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
-	fail := func(err error) error {
-		return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.SpoolDir",
-			err)
-	}
 	file, err := os.CreateTemp(c.cfg.SpoolDir, "s3content-*")
 	if err != nil {
-		return nil, "", 0, fail(err)
+		return nil, "", 0, tempFileError(err)
 	}
-	err = os.Remove(file.Name()) // the system frees the file when it is closed, even after a crash
-	sum := md5.New()
-	if err == nil {
-		err = write(io.MultiWriter(file, sum))
-	} else {
-		err = fail(err)
-	}
-	size, seek := file.Seek(0, io.SeekEnd)
-	if err == nil && seek != nil {
-		err = fail(seek)
-	}
-	if _, seek = file.Seek(0, io.SeekStart); err == nil && seek != nil {
-		err = fail(seek)
-	}
+
+	sum, size, err := fillTempFile(file, write)
 	if err != nil {
 		_ = file.Close()
 		return nil, "", 0, err
 	}
-	return file, base64.StdEncoding.EncodeToString(sum.Sum(nil)), size, nil
+	return file, sum, size, nil
+}
+
+// fillTempFile unlinks a new file, writes to it, and rewinds it.
+func fillTempFile(file *os.File, write func(io.Writer) error) (sum string, size int64, err error) {
+	// The system frees an unlinked file when it is closed, even after a crash.
+	if err := os.Remove(file.Name()); err != nil {
+		return "", 0, tempFileError(err)
+	}
+
+	hash := md5.New()
+	if err := write(io.MultiWriter(file, hash)); err != nil {
+		return "", 0, err
+	}
+
+	size, err = file.Seek(0, io.SeekEnd)
+	if err != nil {
+		return "", 0, tempFileError(err)
+	}
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return "", 0, tempFileError(err)
+	}
+	return base64.StdEncoding.EncodeToString(hash.Sum(nil)), size, nil
+}
+
+func tempFileError(err error) error {
+	return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.SpoolDir", err)
 }
 
 // uploadIfAbsent uploads the object if there is none.
 func (c *content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSeeker, sum string, size int64) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout+time.Duration(size>>20)*time.Second) // allows 1 MiB/s
 	defer cancel()
-	put := func(none *string) error {
+	put := func(ifNoneMatch *string) error {
 		_, err := callS3(ctx, c, func(ctx context.Context) (*s3.PutObjectOutput, error) {
 			if _, err := file.Seek(0, io.SeekStart); err != nil {
 				return nil, err
 			}
 			return c.client.PutObject(ctx, &s3.PutObjectInput{
 				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size,
-				ContentMD5: c.contentMD5UnlessPlainHTTP(sum), IfNoneMatch: none,
+				ContentMD5: c.contentMD5UnlessPlainHTTP(sum), IfNoneMatch: ifNoneMatch,
 				ContentType: aws.String("application/octet-stream"),
 			})
 		})
 		return err
 	}
+
 	err := put(aws.String("*"))
 	if s3client.HTTPStatusOf(err) == http.StatusNotImplemented {
 		err = put(nil)
 	}
+
 	switch s3client.HTTPStatusOf(err) {
 	case http.StatusPreconditionFailed, http.StatusConflict:
 		// Another server has stored the object, or an earlier try of this request has.
-		there, look := c.objectExists(ctx, key)
-		if there || look != nil {
-			return look
+		exists, headErr := c.objectExists(ctx, key)
+		if headErr != nil {
+			return headErr
+		}
+		if exists {
+			return nil
 		}
 	}
 	return err
 }
 
 // contentMD5UnlessPlainHTTP returns the Content-MD5 of a body, which every store checks. Over plain
-// HTTP, contentMD5UnlessPlainHTTP returns nil, because the signature covers the body.
+// HTTP, it returns nil, because the signature covers the body.
 func (c *content) contentMD5UnlessPlainHTTP(sum string) *string {
 	if strings.HasPrefix(c.cfg.Endpoint, "http://") {
 		return nil

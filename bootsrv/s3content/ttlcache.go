@@ -35,10 +35,10 @@ type cacheEntry[T any] struct {
 }
 
 func newTTLCache[T any](
-	cfg Config, slots chan struct{}, ask func(context.Context, string, T) (T, error), size func(T) int64,
+	cfg Config, slots chan struct{}, fetch func(context.Context, string, T) (T, error), size func(T) int64,
 ) *ttlCache[T] {
 	return &ttlCache[T]{
-		cfg: cfg, slots: slots, fetch: ask, size: size, entries: cache.NewLRU[string, cacheEntry[T]](cfg.CacheBytes),
+		cfg: cfg, slots: slots, fetch: fetch, size: size, entries: cache.NewLRU[string, cacheEntry[T]](cfg.CacheBytes),
 	}
 }
 
@@ -47,48 +47,52 @@ func (c *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err 
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
-	a := c.entries.Get(name)
-	if time.Since(a.at) >= c.cfg.CacheTTL {
-		r := flightKey{name, c.writes.Load()}
-		a, err = c.flights.Do(ctx, r, func(ctx context.Context) (cacheEntry[T], error) {
-			return c.refreshEntry(ctx, r), nil
+
+	entry := c.entries.Get(name)
+	if time.Since(entry.at) >= c.cfg.CacheTTL {
+		key := flightKey{name, c.writes.Load()}
+		entry, err = c.flights.Do(ctx, key, func(ctx context.Context) (cacheEntry[T], error) {
+			return c.refreshEntry(ctx, key), nil
 		})
 		if err != nil {
 			return none, err
 		}
 	}
-	return a.value, a.err
+	return entry.value, entry.err
 }
 
 // refreshEntry queries the store, and caches the response. The time limit includes the wait for a
 // free slot.
-func (c *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
-	last := c.entries.Get(r.name)
+func (c *ttlCache[T]) refreshEntry(ctx context.Context, key flightKey) (entry cacheEntry[T]) {
+	last := c.entries.Get(key.name)
 	if time.Since(last.at) < c.cfg.CacheTTL { // another request has just ended
 		return last
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	select {
 	case c.slots <- struct{}{}:
 		defer func() { <-c.slots }()
-		a.value, a.err = c.fetch(ctx, r.name, last.value)
+		entry.value, entry.err = c.fetch(ctx, key.name, last.value)
 	case <-ctx.Done():
-		a.err = lifecycle.Unavailable.Errorf(
+		entry.err = lifecycle.Unavailable.Errorf(
 			"timed out waiting for other requests to the store: check the store and the number of clients")
 	}
-	if a.err != nil && lifecycle.KindOf(a.err) != lifecycle.NotFound {
-		a.value = last.value // so that an unchanged value need not be fetched again
+	if entry.err != nil && lifecycle.KindOf(entry.err) != lifecycle.NotFound {
+		entry.value = last.value // so that an unchanged value need not be fetched again
 	}
-	a.at = time.Now()
-	c.entries.Put(r.name, a, c.size(a.value)+int64(len(r.name)))
-	if c.writes.Load() != r.writes {
-		c.entries.Remove(r.name)
+
+	entry.at = time.Now()
+	c.entries.Put(key.name, entry, c.size(entry.value)+int64(len(key.name)))
+	// A concurrent write may have made the response stale.
+	if c.writes.Load() != key.writes {
+		c.entries.Remove(key.name)
 	}
-	return a
+	return entry
 }
 
-// invalidateEntry removes the response for a name, so that the next get queries the store.
+// invalidateEntry removes the response for a name, so that the next getOrFetch queries the store.
 func (c *ttlCache[T]) invalidateEntry(name string) {
 	c.writes.Add(1)
 	c.entries.Remove(name)
