@@ -18,6 +18,7 @@ func ExampleNew() {
 			"s3": {Username: os.Getenv("S3_ACCESS_KEY"), Password: lifecycle.NewSecret(os.Getenv("S3_SECRET_KEY"))},
 		},
 	})
+
 	names, err := content.List(context.Background(), "kickstarts")
 	if err != nil {
 		log.Fatal(err)

@@ -1,6 +1,7 @@
 package s3content_test
 
 import (
+	"cmp"
 	"crypto/md5"
 	"encoding/hex"
 	"encoding/xml"
@@ -15,7 +16,7 @@ import (
 	"time"
 )
 
-// storedObject is an object.
+// storedObject is an object in the fake's bucket.
 type storedObject struct {
 	data     []byte
 	etag     string
@@ -23,14 +24,24 @@ type storedObject struct {
 }
 
 // fakeS3 is the part of S3 that a content uses, in memory (Amazon S3 API reference: GetObject,
-// HeadObject, PutObject, ListObjectsV2). A server takes whatever signature.
+// HeadObject, PutObject, ListObjectsV2). It does not check signatures.
 type fakeS3 struct {
 	mu      sync.Mutex
 	objects map[string]storedObject
-	page    int // of a listing. Default: 1000
+	page    int // keys per page of a listing. Default: 1000
 	log     []string
-	// before, when it is set, is asked first; it returns true when it has responded.
-	before func(w http.ResponseWriter, r *http.Request, key string) bool
+	before  interceptor // may be nil
+}
+
+// interceptor sees each request before the fake does, and returns true if it has responded.
+type interceptor func(w http.ResponseWriter, r *http.Request, key string) bool
+
+// failWith returns an interceptor that fails every request with an S3 error.
+func failWith(status int, code string) interceptor {
+	return func(w http.ResponseWriter, _ *http.Request, _ string) bool {
+		writeS3Error(w, status, code)
+		return true
+	}
 }
 
 const bucket = "boot-content"
@@ -57,7 +68,7 @@ func (s *fakeS3) getObject(key string) (string, bool) {
 	return string(o.data), ok
 }
 
-// takeRequests returns what was asked for since it was called last: method and key.
+// takeRequests returns the method and key of each request since its last call.
 func (s *fakeS3) takeRequests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,7 +77,7 @@ func (s *fakeS3) takeRequests() []string {
 	return log
 }
 
-func (s *fakeS3) setInterceptor(f func(w http.ResponseWriter, r *http.Request, key string) bool) {
+func (s *fakeS3) setInterceptor(f interceptor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.before = f
@@ -84,6 +95,7 @@ func (s *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.log = append(s.log, r.Method+" "+key)
 	before := s.before
 	s.mu.Unlock()
+
 	switch {
 	case before != nil && before(w, r, key):
 	case name != bucket:
@@ -105,6 +117,7 @@ func (s *fakeS3) handleGet(w http.ResponseWriter, r *http.Request, key string) {
 		writeS3Error(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
+
 	w.Header().Set("ETag", o.etag)
 	w.Header().Set("Last-Modified", o.modified.UTC().Format(http.TimeFormat))
 	if r.Header.Get("If-None-Match") == o.etag {
@@ -115,6 +128,7 @@ func (s *fakeS3) handleGet(w http.ResponseWriter, r *http.Request, key string) {
 		writeS3Error(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		return
 	}
+
 	data, status := o.data, http.StatusOK
 	if from, ok := strings.CutPrefix(r.Header.Get("Range"), "bytes="); ok {
 		at, err := strconv.Atoi(strings.TrimSuffix(from, "-"))
@@ -125,6 +139,7 @@ func (s *fakeS3) handleGet(w http.ResponseWriter, r *http.Request, key string) {
 		w.Header().Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", at, len(data)-1, len(data)))
 		data, status = data[at:], http.StatusPartialContent
 	}
+
 	w.Header().Set("Content-Length", strconv.Itoa(len(data)))
 	w.WriteHeader(status)
 	if r.Method == http.MethodGet {
@@ -137,8 +152,9 @@ func (s *fakeS3) handlePut(w http.ResponseWriter, r *http.Request, key string) {
 	if err != nil {
 		return
 	}
-	_, there := s.getObject(key)
-	if there && r.Header.Get("If-None-Match") == "*" {
+
+	_, exists := s.getObject(key)
+	if exists && r.Header.Get("If-None-Match") == "*" {
 		writeS3Error(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		return
 	}
@@ -156,6 +172,7 @@ func (s *fakeS3) handleList(w http.ResponseWriter, q url.Values) {
 		EncodingType          string
 		Contents              []object
 	}
+
 	var keys []string
 	for key := range s.objects {
 		rest, ok := strings.CutPrefix(key, q.Get("prefix"))
@@ -164,10 +181,8 @@ func (s *fakeS3) handleList(w http.ResponseWriter, q url.Values) {
 		}
 	}
 	slices.Sort(keys)
-	page := max(s.page, 1)
-	if s.page == 0 {
-		page = 1000
-	}
+
+	page := cmp.Or(s.page, 1000)
 	out := listing{EncodingType: "url"}
 	if len(keys) > page {
 		keys = keys[:page]
