@@ -53,20 +53,23 @@ func (s fileStamp) isUnchanged(t fileStamp) bool {
 		os.SameFile(s.info, t.info)
 }
 
-// statYAMLFiles returns the stamps of the YAML files, sorted by name. statYAMLFiles follows links
-// inside the directory, because a mounted ConfigMap consists of them.
+// statYAMLFiles returns the stamps of the YAML files, sorted by name. It follows links inside the
+// directory, because a mounted ConfigMap consists of them.
 func (d *nodeDir) statYAMLFiles() ([]fileStamp, error) {
 	entries, err := fs.ReadDir(d.root.FS(), ".")
 	if err != nil {
 		return nil, classifyFileError(err)
 	}
+
 	files := []fileStamp{}
 	var total int64
 	for _, e := range entries {
 		name := e.Name()
-		if ext := path.Ext(name); (ext != ".yaml" && ext != ".yml") || strings.HasPrefix(name, ".") {
+		isYAML := path.Ext(name) == ".yaml" || path.Ext(name) == ".yml"
+		if !isYAML || strings.HasPrefix(name, ".") {
 			continue
 		}
+
 		info, err := d.root.Stat(name)
 		if err != nil {
 			return nil, classifyFileError(err)
@@ -74,12 +77,15 @@ func (d *nodeDir) statYAMLFiles() ([]fileStamp, error) {
 		if err := d.checkFileTypeAndSize(name, info); err != nil {
 			return nil, err
 		}
-		if total += info.Size(); total > d.cfg.MaxTotalBytes || len(files) == maxFiles {
+
+		total += info.Size()
+		if total > d.cfg.MaxTotalBytes || len(files) == maxFiles {
 			return nil, lifecycle.Invalid.Errorf("the directory %s exceeds the limit of %d files or %d bytes: "+
 				"check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.MaxTotalBytes)
 		}
 		files = append(files, fileStamp{name, info})
 	}
+
 	slices.SortFunc(files, func(a, b fileStamp) int { return strings.Compare(a.name, b.name) })
 	return files, nil
 }
@@ -103,16 +109,19 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		data, err := d.readFile(f.name)
 		if err != nil {
 			return nil, err
 		}
-		n, g, err := parseNodesAndGroups(data)
+		fileNodes, fileGroups, err := parseNodesAndGroups(data)
 		if err != nil {
 			return nil, lifecycle.Invalid.Errorf("%s: %w; %s", f.name, err, formatHint)
 		}
-		nodes, groups = append(nodes, n...), append(groups, g...)
+		nodes = append(nodes, fileNodes...)
+		groups = append(groups, fileGroups...)
 	}
+
 	if len(nodes) == 0 {
 		return nil, lifecycle.Precondition.Errorf(
 			"there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, formatHint)
@@ -120,14 +129,15 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 	return bootsrv.ResolveGroups(nodes, groups)
 }
 
-// readFile reads a file. readFile repeats the checks of statYAMLFiles, because the file may have
-// been replaced.
+// readFile reads a file. It repeats the checks of statYAMLFiles, because the file may have been
+// replaced.
 func (d *nodeDir) readFile(name string) ([]byte, error) {
 	f, err := d.root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block
 	if err != nil {
 		return nil, classifyFileError(err)
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, classifyFileError(err)
@@ -135,11 +145,15 @@ func (d *nodeDir) readFile(name string) ([]byte, error) {
 	if err := d.checkFileTypeAndSize(name, info); err != nil {
 		return nil, err
 	}
+
 	data, err := io.ReadAll(io.LimitReader(f, d.cfg.MaxFileBytes+1))
-	if err == nil && int64(len(data)) > d.cfg.MaxFileBytes {
+	if err != nil {
+		return nil, classifyFileError(err)
+	}
+	if int64(len(data)) > d.cfg.MaxFileBytes {
 		return nil, lifecycle.Invalid.Errorf("%s has more than %d bytes: split it", name, d.cfg.MaxFileBytes)
 	}
-	return data, classifyFileError(err)
+	return data, nil
 }
 
 // classifyFileError returns an error of the file system with a kind. A link out of the directory is

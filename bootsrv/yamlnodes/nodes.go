@@ -78,6 +78,7 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 		return nil, err
 	}
 	defer dir.close()
+
 	before, err := dir.statYAMLFiles()
 	if err != nil {
 		return nil, err
@@ -86,6 +87,7 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 	if err != nil {
 		return before, err
 	}
+
 	after, err := dir.statYAMLFiles()
 	if err != nil {
 		return before, err
@@ -94,6 +96,7 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 		return before, lifecycle.Unavailable.Errorf("the files in %s changed while they were read: retry later",
 			n.cfg.Dir)
 	}
+
 	return before, n.index.Replace(nodes)
 }
 
@@ -102,14 +105,14 @@ func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 // times. Changed files are loaded when two polls in a row find the same state, so that Run does not
 // load incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.Wrap(reload.Periodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated),
-		"")
+	return lifecycle.Wrap(reload.Periodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated), "")
 }
 
 // pollOnce loads changed files when they have settled.
 func (n *Nodes) pollOnce(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
+
 	err := n.reloadIfChanged(ctx)
 	if err == nil && n.failure == nil {
 		n.lastReported = ""
@@ -123,13 +126,19 @@ func (n *Nodes) reloadIfChanged(ctx context.Context) error {
 	if n.loaded == nil {
 		return n.loadLocked(ctx)
 	}
+
 	now, err := n.statYAMLFiles()
 	if err != nil {
 		return err
 	}
 	settled := slices.EqualFunc(now, n.seen, fileStamp.isUnchanged)
 	n.seen = now
-	if !settled || slices.EqualFunc(now, n.loaded, fileStamp.isUnchanged) && !isRetryable(n.failure) {
+	if !settled {
+		return nil
+	}
+
+	isUnchanged := slices.EqualFunc(now, n.loaded, fileStamp.isUnchanged)
+	if isUnchanged && !isRetryable(n.failure) {
 		return nil
 	}
 	return n.loadLocked(ctx)
@@ -162,6 +171,7 @@ func (n *Nodes) reportErrorUnlessRepeated(err error) {
 	if known {
 		return
 	}
+
 	if n.cfg.OnError != nil {
 		n.cfg.OnError(err)
 	}

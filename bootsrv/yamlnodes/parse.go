@@ -45,6 +45,7 @@ func (a attributes) toStringMap() (map[string]string, error) {
 	if a == nil {
 		return nil, nil
 	}
+
 	values := make(map[string]string, len(a))
 	for name, value := range a {
 		if value == nil {
@@ -61,6 +62,7 @@ func parseNodesAndGroups(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	groups := make([]bootsrv.Group, len(doc.Groups))
 	for i, g := range doc.Groups {
 		attrs, err := g.Attributes.toStringMap()
@@ -69,19 +71,23 @@ func parseNodesAndGroups(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 		}
 		groups[i] = bootsrv.Group{Name: g.Name, Groups: g.Groups, Attributes: attrs}
 	}
+
 	nodes := make([]bootsrv.Node, len(doc.Nodes))
 	for i, n := range doc.Nodes {
 		attrs, err := n.Attributes.toStringMap()
 		if err != nil {
 			return nil, nil, fmt.Errorf("node %.80q: %w", n.Name, err)
 		}
+
 		addrs := make([]netip.Addr, len(n.Addresses))
 		for j, text := range n.Addresses {
-			if addrs[j], err = netip.ParseAddr(text); err != nil {
+			addrs[j], err = netip.ParseAddr(text)
+			if err != nil {
 				return nil, nil, fmt.Errorf(
 					"node %.80q: %.80q is not an IP address: use a form such as 10.1.0.7 or fd00::7", n.Name, text)
 			}
 		}
+
 		nodes[i] = bootsrv.Node{
 			Name: n.Name, UID: n.UID, Addrs: addrs, MACs: n.MACs, UUID: n.UUID, Serial: n.Serial, Arch: n.Arch,
 			Groups: n.Groups, Attributes: attrs,
@@ -95,19 +101,21 @@ func parseNodesAndGroups(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 // because its time is quadratic.
 func decodeDocument(data []byte) (*document, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(data))
-	var written yaml.Node
-	switch err := dec.Decode(&written); {
+	var tree yaml.Node
+	switch err := dec.Decode(&tree); {
 	case errors.Is(err, io.EOF):
 		return &document{}, nil // nothing but comments
 	case err != nil:
 		return nil, err
 	}
-	if err := checkYAMLSubset(&written, 0); err != nil {
+
+	if err := checkYAMLSubset(&tree, 0); err != nil {
 		return nil, err
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("more than one document: merge the documents, or use several files")
 	}
+
 	strict := yaml.NewDecoder(bytes.NewReader(data))
 	strict.KnownFields(true)
 	doc := &document{}
@@ -125,12 +133,13 @@ var (
 // redactYAMLError removes the values from an error of the YAML package, because an attribute may be
 // a secret.
 func redactYAMLError(err error) error {
-	var misfit *yaml.TypeError
-	if !errors.As(err, &misfit) {
+	var typeErr *yaml.TypeError
+	if !errors.As(err, &typeErr) {
 		return err
 	}
+
 	var lines []string
-	for _, line := range misfit.Errors[:min(len(misfit.Errors), 5)] {
+	for _, line := range typeErr.Errors[:min(len(typeErr.Errors), 5)] {
 		line = quoted.ReplaceAllString(line, "a value")
 		lines = append(lines, inType.ReplaceAllString(line, " in a $1"))
 	}
@@ -161,6 +170,7 @@ func checkYAMLSubset(n *yaml.Node, depth int) error {
 	case n.Kind == yaml.SequenceNode && len(n.Content) > maxItems:
 		return refuse(fmt.Sprintf("more than %d items: split the file", maxItems))
 	}
+
 	for _, child := range n.Content {
 		if err := checkYAMLSubset(child, depth+1); err != nil {
 			return err
