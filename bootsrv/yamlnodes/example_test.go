@@ -17,6 +17,7 @@ func Example() {
 		return
 	}
 	defer os.RemoveAll(dir)
+
 	file := `
 groups:
   - name: leaves
@@ -30,12 +31,14 @@ nodes:
 		fmt.Println(err)
 		return
 	}
+
 	ctx := context.Background()
 	nodes := yamlnodes.New(yamlnodes.Config{Dir: dir})
 	if err := nodes.Load(ctx); err != nil { // and go nodes.Run(ctx, 2*time.Second)
 		fmt.Println(err)
 		return
 	}
+
 	n, err := nodes.Find(ctx, bootsrv.ByAddr, "10.1.0.8")
 	fmt.Println(n.Name, n.Attributes, err)
 	// Output: leaf-1 map[_boot_config:ztp:leaf.sh] <nil>

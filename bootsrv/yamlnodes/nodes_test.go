@@ -16,7 +16,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"go.yaml.in/yaml/v3"
@@ -40,7 +39,7 @@ func loadNodes(tb testing.TB, dir string) (*yamlnodes.Nodes, error) {
 	return n, n.Load(tb.Context())
 }
 
-// The nodes of the suite, one file each, with their attributes from groups of a third file.
+// Each node has its own file, and inherits its attributes from a group in another file.
 func TestConformance(t *testing.T) {
 	bootsrvtest.RunNodes(t, func(tb bootsrvtest.TB, nodes []bootsrv.Node) bootsrv.Nodes {
 		dir := t.TempDir()
@@ -52,15 +51,23 @@ func TestConformance(t *testing.T) {
 				addrs = append(addrs, a.String())
 			}
 			text, err := yaml.Marshal(map[string]any{"nodes": []any{map[string]any{
-				"name": n.Name, "uid": n.UID, "uuid": n.UUID, "serial": n.Serial, "arch": n.Arch, "macs": n.MACs,
-				"addresses": addrs, "groups": []string{"of-" + n.Name},
+				"name":      n.Name,
+				"uid":       n.UID,
+				"uuid":      n.UUID,
+				"serial":    n.Serial,
+				"arch":      n.Arch,
+				"macs":      n.MACs,
+				"addresses": addrs,
+				"groups":    []string{"of-" + n.Name},
 			}}})
 			require.NoError(t, err)
 			writeFile(t, dir, n.Name+".yml", string(text))
 		}
+
 		text, err := yaml.Marshal(map[string]any{"groups": groups})
 		require.NoError(t, err)
 		writeFile(t, dir, "groups.yaml", string(text))
+
 		n, err := loadNodes(t, dir)
 		if err != nil {
 			tb.Fatalf("Load: %v", err)
@@ -79,14 +86,22 @@ nodes:
     macs: [52:54:00:12:34:56]
     attributes: {rack: 4, on: on, when: 2001-01-01, octal: 010, empty: "", time: 12:30:45, big: 12345678901234567890, text: "a: b"}
 `)
+
 	n, err := loadNodes(t, dir)
+
 	require.NoError(t, err)
 	got, err := n.Find(t.Context(), bootsrv.BySerial, "0123")
 	require.NoError(t, err)
-	if diff := cmp.Diff(map[string]string{"rack": "4", "on": "on", "when": "2001-01-01", "octal": "010", "empty": "",
-		"time": "12:30:45", "big": "12345678901234567890", "text": "a: b"}, got.Attributes); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
-	}
+	require.Equal(t, map[string]string{
+		"rack":  "4",
+		"on":    "on",
+		"when":  "2001-01-01",
+		"octal": "010",
+		"empty": "",
+		"time":  "12:30:45",
+		"big":   "12345678901234567890",
+		"text":  "a: b",
+	}, got.Attributes)
 	require.Equal(t, []string{"52:54:00:12:34:56"}, got.MACs)
 }
 
@@ -102,7 +117,9 @@ func TestOtherFiles(t *testing.T) {
 	writeFile(t, dir, "README.md", "{broken")
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "more"), 0o700))
 	writeFile(t, filepath.Join(dir, "more"), "nodes.yaml", "nodes: [{name: n2}]")
+
 	n, err := loadNodes(t, dir)
+
 	require.NoError(t, err)
 	_, err = n.Find(t.Context(), bootsrv.ByName, "n2")
 	require.ErrorIs(t, err, lifecycle.NotFound)
@@ -115,138 +132,234 @@ func TestConfigMap(t *testing.T) {
 	writeFile(t, filepath.Join(dir, "..2026"), "nodes.yaml", "nodes: [{name: n1}]")
 	require.NoError(t, os.Symlink("..2026", filepath.Join(dir, "..data")))
 	require.NoError(t, os.Symlink("..data/nodes.yaml", filepath.Join(dir, "nodes.yaml")))
+
 	n, err := loadNodes(t, dir)
+
 	require.NoError(t, err)
 	_, err = n.Find(t.Context(), bootsrv.ByName, "n1")
 	require.NoError(t, err)
 }
 
+// A failed load names the problem, quotes no value, and keeps the previous nodes.
 func TestRefuses(t *testing.T) {
 	file := func(text string) func(*testing.T, string) {
 		return func(t *testing.T, dir string) { t.Helper(); writeFile(t, dir, "bad.yaml", text) }
 	}
 	secret := "canary" // must not be quoted
-	for name, tc := range map[string]struct {
-		spoil func(*testing.T, string)
-		kind  lifecycle.Kind
-		says  []string
+	tests := map[string]struct {
+		spoil   func(*testing.T, string)
+		kind    lifecycle.Kind
+		wantErr []string
 	}{
-		"no YAML": {file("nodes: [{name: n2}"), lifecycle.Invalid, []string{"bad.yaml", "line 1"}},
-		"an unknown field": {
-			file("nodes:\n  - name: n2\n    ip: 10.0.0.1\n"), lifecycle.Invalid,
-			[]string{"bad.yaml", "line 3", "field ip not found in a node"},
+		"no YAML": {
+			spoil:   file("nodes: [{name: n2}"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "line 1"},
 		},
-		"an unknown part": {file("switches: []"), lifecycle.Invalid, []string{"switches"}},
+		"an unknown field": {
+			spoil:   file("nodes:\n  - name: n2\n    ip: 10.0.0.1\n"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "line 3", "field ip not found in a node"},
+		},
+		"an unknown part": {
+			spoil:   file("switches: []"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"switches"},
+		},
 		"a field twice": {
-			file("nodes:\n  - name: n2\n    name: n3\n"), lifecycle.Invalid, []string{"bad.yaml", "already defined"},
+			spoil:   file("nodes:\n  - name: n2\n    name: n3\n"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "already defined"},
 		},
 		"an attribute twice": {
-			file("nodes: [{name: n2, attributes: {a: 1, a: 2}}]"), lifecycle.Invalid, []string{"already defined"},
+			spoil:   file("nodes: [{name: n2, attributes: {a: 1, a: 2}}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"already defined"},
 		},
-		"an attribute without": {
-			file("nodes: [{name: n2, attributes: {a: }}]"), lifecycle.Invalid, []string{`attribute "a" has no value`},
+		"an attribute without a value": {
+			spoil:   file("nodes: [{name: n2, attributes: {a: }}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{`attribute "a" has no value`},
 		},
 		"a nested attribute": {
-			file("nodes: [{name: n2, attributes: {a: [" + secret + "]}}]"), lifecycle.Invalid,
-			[]string{"bad.yaml", "line 1"},
+			spoil:   file("nodes: [{name: n2, attributes: {a: [" + secret + "]}}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "line 1"},
 		},
 		"a scalar for a list": {
-			file("nodes: [{name: n2, attributes: " + secret + "}]"), lifecycle.Invalid, []string{"cannot unmarshal"},
+			spoil:   file("nodes: [{name: n2, attributes: " + secret + "}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"cannot unmarshal"},
 		},
-		"a hidden scalar": {
-			file("nodes: [{name: n2, attributes: 'a`" + secret + "'}]"), lifecycle.Invalid,
-			[]string{"cannot unmarshal"},
+		"a scalar with a backtick": {
+			spoil:   file("nodes: [{name: n2, attributes: 'a`" + secret + "'}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"cannot unmarshal"},
 		},
-		"an anchor": {file("nodes: [&n {name: n2}]"), lifecycle.Invalid, []string{"line 1", "anchors"}},
+		"an anchor": {
+			spoil:   file("nodes: [&n {name: n2}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"line 1", "anchors"},
+		},
 		"an alias": {
-			file("groups: [{name: &n g}]\nnodes: [{name: *n}]"), lifecycle.Invalid, []string{"anchors"},
+			spoil:   file("groups: [{name: &n g}]\nnodes: [{name: *n}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"anchors"},
 		},
-		"a merge key": {file("nodes: [{name: n2, <<: {uid: u}}]"), lifecycle.Invalid, []string{"merge keys"}},
-		"a tag":       {file("nodes: [{name: !!binary bjI=}]"), lifecycle.Invalid, []string{"tags"}},
+		"a merge key": {
+			spoil:   file("nodes: [{name: n2, <<: {uid: u}}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"merge keys"},
+		},
+		"a tag": {
+			spoil:   file("nodes: [{name: !!binary bjI=}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"tags"},
+		},
 		"two documents": {
-			file("nodes: [{name: n2}]\n---\nnodes: [{name: n3}]"), lifecycle.Invalid,
-			[]string{"more than one document"},
+			spoil:   file("nodes: [{name: n2}]\n---\nnodes: [{name: n3}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"more than one document"},
 		},
-		"a broken second one": {
-			file("nodes: [{name: n2}]\n---\n{"), lifecycle.Invalid, []string{"more than one document"},
+		"a broken second document": {
+			spoil:   file("nodes: [{name: n2}]\n---\n{"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"more than one document"},
 		},
-		"a list at the top": {file("[{name: n2}]"), lifecycle.Invalid, []string{"bad.yaml"}},
+		"a list at the top": {
+			spoil:   file("[{name: n2}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml"},
+		},
 		"no address": {
-			file("nodes: [{name: n2, addresses: [2130706433]}]"), lifecycle.Invalid,
-			[]string{"bad.yaml", `"n2"`, "2130706433"},
+			spoil:   file("nodes: [{name: n2, addresses: [2130706433]}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", `"n2"`, "2130706433"},
 		},
-		"a name twice": {file("nodes: [{name: n1}]"), lifecycle.Invalid, []string{"two nodes are called n1"}},
-		"a group too few": {
-			file("nodes: [{name: n2, groups: [g]}]"), lifecycle.Invalid, []string{"n2", `no group "g"`},
+		"a name twice": {
+			spoil:   file("nodes: [{name: n1}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"two nodes are called n1"},
+		},
+		"an unknown group": {
+			spoil:   file("nodes: [{name: n2, groups: [g]}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"n2", `no group "g"`},
 		},
 		"a bad attribute": {
-			file("nodes: [{name: n2, attributes: {a-b: " + secret + "}}]"), lifecycle.Invalid, []string{"n2", "a-b"},
+			spoil:   file("nodes: [{name: n2, attributes: {a-b: " + secret + "}}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"n2", "a-b"},
 		},
 		"too large": {
-			file(strings.Repeat("# "+secret, 1<<20)), lifecycle.Invalid, []string{"bad.yaml", "bytes"},
+			spoil:   file(strings.Repeat("# "+secret, 1<<20)),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "bytes"},
 		},
-		"a directory": {func(t *testing.T, dir string) {
-			t.Helper()
-			require.NoError(t, os.Mkdir(filepath.Join(dir, "bad.yaml"), 0o700))
-		}, lifecycle.Invalid, []string{"bad.yaml", "not a regular file"}},
-		"a pipe": {func(t *testing.T, dir string) {
-			t.Helper()
-			require.NoError(t, syscall.Mkfifo(filepath.Join(dir, "bad.yaml"), 0o600))
-		}, lifecycle.Invalid, []string{"bad.yaml", "not a regular file"}},
-		"a link that leads out": {func(t *testing.T, dir string) {
-			t.Helper()
-			out := t.TempDir()
-			writeFile(t, out, "nodes.yaml", "nodes: [{name: n2}]")
-			require.NoError(t, os.Symlink(filepath.Join(out, "nodes.yaml"), filepath.Join(dir, "bad.yaml")))
-		}, lifecycle.Invalid, []string{"bad.yaml", "escapes"}},
-		"a link to nothing": {func(t *testing.T, dir string) {
-			t.Helper()
-			require.NoError(t, os.Symlink("gone", filepath.Join(dir, "bad.yaml")))
-		}, lifecycle.NotFound, []string{"bad.yaml"}},
-		"a link to a device": {func(t *testing.T, dir string) {
-			t.Helper()
-			require.NoError(t, os.Symlink("/dev/zero", filepath.Join(dir, "bad.yaml")))
-		}, lifecycle.Invalid, []string{"bad.yaml"}},
-		"no node": {func(t *testing.T, dir string) {
-			t.Helper()
-			require.NoError(t, os.Remove(filepath.Join(dir, "good.yaml")))
-		}, lifecycle.Precondition, []string{"no node in", "mounted"}},
-		"no directory": {func(t *testing.T, dir string) {
-			t.Helper()
-			require.NoError(t, os.RemoveAll(dir))
-		}, lifecycle.NotFound, nil},
-	} {
+		"a directory": {
+			spoil: func(t *testing.T, dir string) {
+				t.Helper()
+				require.NoError(t, os.Mkdir(filepath.Join(dir, "bad.yaml"), 0o700))
+			},
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "not a regular file"},
+		},
+		"a pipe": {
+			spoil: func(t *testing.T, dir string) {
+				t.Helper()
+				require.NoError(t, syscall.Mkfifo(filepath.Join(dir, "bad.yaml"), 0o600))
+			},
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "not a regular file"},
+		},
+		"a link that leads out": {
+			spoil: func(t *testing.T, dir string) {
+				t.Helper()
+				out := t.TempDir()
+				writeFile(t, out, "nodes.yaml", "nodes: [{name: n2}]")
+				require.NoError(t, os.Symlink(filepath.Join(out, "nodes.yaml"), filepath.Join(dir, "bad.yaml")))
+			},
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml", "escapes"},
+		},
+		"a link to nothing": {
+			spoil: func(t *testing.T, dir string) {
+				t.Helper()
+				require.NoError(t, os.Symlink("gone", filepath.Join(dir, "bad.yaml")))
+			},
+			kind:    lifecycle.NotFound,
+			wantErr: []string{"bad.yaml"},
+		},
+		"a link to a device": {
+			spoil: func(t *testing.T, dir string) {
+				t.Helper()
+				require.NoError(t, os.Symlink("/dev/zero", filepath.Join(dir, "bad.yaml")))
+			},
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"bad.yaml"},
+		},
+		"no node": {
+			spoil: func(t *testing.T, dir string) {
+				t.Helper()
+				require.NoError(t, os.Remove(filepath.Join(dir, "good.yaml")))
+			},
+			kind:    lifecycle.Precondition,
+			wantErr: []string{"no node in", "mounted"},
+		},
+		"no directory": {
+			spoil: func(t *testing.T, dir string) {
+				t.Helper()
+				require.NoError(t, os.RemoveAll(dir))
+			},
+			kind: lifecycle.NotFound,
+		},
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			writeFile(t, dir, "good.yaml", "nodes: [{name: n1}]")
 			n, err := loadNodes(t, dir)
 			require.NoError(t, err)
+
 			tc.spoil(t, dir)
 			err = n.Load(t.Context())
+
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
-			for _, part := range tc.says {
+			for _, part := range tc.wantErr {
 				require.ErrorContains(t, err, part)
 			}
 			require.NotContains(t, err.Error(), secret)
 			_, err = n.Find(t.Context(), bootsrv.ByName, "n1")
-			require.NoError(t, err, "what was known before stays")
+			require.NoError(t, err, "the previous nodes stay in use")
 		})
 	}
 }
 
 func TestConfig(t *testing.T) {
-	_, err := loadNodes(t, "")
-	require.ErrorIs(t, err, lifecycle.Invalid)
 	dir := t.TempDir()
 	writeFile(t, dir, "a.yaml", "nodes: [{name: n1}]")
 	writeFile(t, dir, "b.yaml", "nodes: [{name: n2}]")
-	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir, MaxFileBytes: 18}).Load(t.Context()), lifecycle.Invalid)
-	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir, MaxTotalBytes: 37}).Load(t.Context()),
-		lifecycle.Invalid)
-	require.NoError(t, yamlnodes.New(yamlnodes.Config{Dir: dir, MaxFileBytes: 19, MaxTotalBytes: 38}).Load(t.Context()))
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir}).Load(ctx), lifecycle.Canceled)
+	const fileSize = int64(len("nodes: [{name: n1}]"))
+	tests := map[string]struct {
+		cfg  yamlnodes.Config
+		want error
+	}{
+		"no directory":    {yamlnodes.Config{}, lifecycle.Invalid},
+		"file too large":  {yamlnodes.Config{Dir: dir, MaxFileBytes: fileSize - 1}, lifecycle.Invalid},
+		"total too large": {yamlnodes.Config{Dir: dir, MaxTotalBytes: 2*fileSize - 1}, lifecycle.Invalid},
+		"at the limits":   {yamlnodes.Config{Dir: dir, MaxFileBytes: fileSize, MaxTotalBytes: 2 * fileSize}, nil},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.ErrorIs(t, yamlnodes.New(tt.cfg).Load(t.Context()), tt.want)
+		})
+	}
+
+	t.Run("canceled context", func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir}).Load(ctx), lifecycle.Canceled)
+	})
 }
 
 // Hostile documents are refused, with resources roughly proportional to their size.
@@ -258,7 +371,7 @@ func TestHostile(t *testing.T) {
 		bomb += fmt.Sprintf("%c: &%c [%s]\n", c, c,
 			strings.Join(slices.Repeat([]string{fmt.Sprintf("*%c", c-1)}, 9), ","))
 	}
-	for name, text := range map[string]string{
+	tests := map[string]string{
 		"aliases":      bomb,
 		"long aliases": fill("groups: [{name: &n "+strings.Repeat("x", size/2)+"}]\nnodes: [", "*n, ") + "]",
 		"deep":         fill("", "["),
@@ -275,12 +388,15 @@ func TestHostile(t *testing.T) {
 		"directives":   fill("", "%YAML 1.1\n"),
 		"tags":         fill("", "!a "),
 		"no text":      fill("", "\x00"),
-	} {
+	}
+	for name, text := range tests {
 		t.Run(name, func(t *testing.T) {
 			var before, after runtime.MemStats
+
 			runtime.ReadMemStats(&before)
 			_, _, err := yamlnodes.ParseFile([]byte(text))
 			runtime.ReadMemStats(&after)
+
 			require.Error(t, err)
 			require.Less(t, len(err.Error()), 1000)
 			require.Less(t, (after.TotalAlloc-before.TotalAlloc)>>20, uint64(100), "MiB")
@@ -297,8 +413,8 @@ func numberedNames(n int) []string {
 	return lines
 }
 
-// rewriteFile writes a file and gives it a time of its own: the clock of the test is not that of
-// the file system.
+// rewriteFile writes nodes.yaml, and stamps it with the test's fake time, which the file system
+// does not use.
 func rewriteFile(t *testing.T, dir, text string) {
 	t.Helper()
 	writeFile(t, dir, "nodes.yaml", text)
@@ -311,75 +427,80 @@ func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var mu sync.Mutex
-		var told []error
+		var errs []error
 		var log bytes.Buffer
-		n := yamlnodes.New(yamlnodes.Config{Dir: dir, Log: slog.New(slog.NewTextHandler(&log, nil)),
-			OnError: func(err error) {
-				mu.Lock()
-				defer mu.Unlock()
-				told = append(told, err)
-			}})
-		reported := func(n int) []error {
+		onError := func(err error) {
 			mu.Lock()
 			defer mu.Unlock()
-			require.Len(t, told, n)
-			return slices.Clone(told)
+			errs = append(errs, err)
 		}
-		knows := func(name string) bool {
-			_, err := n.Find(t.Context(), bootsrv.ByName, name)
+		logger := slog.New(slog.NewTextHandler(&log, nil))
+		nodes := yamlnodes.New(yamlnodes.Config{Dir: dir, Log: logger, OnError: onError})
+
+		requireErrorCount := func(count int) []error {
+			mu.Lock()
+			defer mu.Unlock()
+			require.Len(t, errs, count)
+			return slices.Clone(errs)
+		}
+		hasNode := func(name string) bool {
+			_, err := nodes.Find(t.Context(), bootsrv.ByName, name)
 			return err == nil
 		}
-		wait := func(seconds int) { // in the middle between two looks
-			time.Sleep(time.Duration(seconds) * time.Second)
+		waitPolls := func(polls int) {
+			time.Sleep(time.Duration(polls) * time.Second)
 			synctest.Wait()
 		}
+
 		done := make(chan error)
-		go func() { done <- n.Run(ctx, time.Second) }()
-		time.Sleep(time.Second / 2)
+		go func() { done <- nodes.Run(ctx, time.Second) }()
+		time.Sleep(time.Second / 2) // so that the test always acts between two polls
 		synctest.Wait()
-		require.ErrorIs(t, reported(1)[0], lifecycle.Precondition)
+		require.ErrorIs(t, requireErrorCount(1)[0], lifecycle.Precondition)
 
 		rewriteFile(t, dir, "nodes: [{name: n1}]")
-		wait(1)
-		require.False(t, knows("n1"), "it has not settled yet")
-		wait(1)
-		require.True(t, knows("n1"))
+		waitPolls(1)
+		require.False(t, hasNode("n1"), "it has not settled yet")
+		waitPolls(1)
+		require.True(t, hasNode("n1"))
 
-		first, err := n.Find(t.Context(), bootsrv.ByName, "n1")
+		first, err := nodes.Find(t.Context(), bootsrv.ByName, "n1")
 		require.NoError(t, err)
-		wait(5)
-		later, err := n.Find(t.Context(), bootsrv.ByName, "n1")
+		waitPolls(5)
+		later, err := nodes.Find(t.Context(), bootsrv.ByName, "n1")
 		require.NoError(t, err)
-		require.Same(t, first, later, "what has not changed is not loaded again")
+		require.Same(t, first, later, "an unchanged file is not loaded again")
 
 		rewriteFile(t, dir, "nodes: [{name: n1}, {name: n2}")
-		wait(5)
-		require.True(t, knows("n1"), "a broken file changes nothing")
-		require.ErrorIs(t, reported(2)[1], lifecycle.Invalid)
+		waitPolls(5)
+		require.True(t, hasNode("n1"), "a broken file changes nothing")
+		require.ErrorIs(t, requireErrorCount(2)[1], lifecycle.Invalid)
 
 		rewriteFile(t, dir, "nodes: [{name: n2}]")
-		wait(2)
-		require.True(t, knows("n2"))
-		require.False(t, knows("n1"))
+		waitPolls(2)
+		require.True(t, hasNode("n2"))
+		require.False(t, hasNode("n1"))
 
-		for i := range 5 { // it is being written all the time
+		for i := range 5 { // the file keeps changing
 			rewriteFile(t, dir, "nodes: [{name: n3}]"+strings.Repeat("#", i))
-			wait(1)
-			require.False(t, knows("n3"))
+			waitPolls(1)
+			require.False(t, hasNode("n3"))
 		}
-		wait(1)
-		require.True(t, knows("n3"))
-		reported(2)
+		waitPolls(1)
+		require.True(t, hasNode("n3"))
+		requireErrorCount(2)
 
 		require.NoError(t, os.Rename(dir, dir+".away"))
-		wait(5)
-		require.True(t, knows("n3"))
-		require.ErrorIs(t, reported(3)[2], lifecycle.NotFound)
+		waitPolls(5)
+		require.True(t, hasNode("n3"))
+		require.ErrorIs(t, requireErrorCount(3)[2], lifecycle.NotFound)
+
+		// After a recovery, the same error is reported again.
 		require.NoError(t, os.Rename(dir+".away", dir))
-		wait(2)
+		waitPolls(2)
 		require.NoError(t, os.Rename(dir, dir+".away"))
-		wait(5)
-		reported(4)
+		waitPolls(5)
+		requireErrorCount(4)
 		require.NoError(t, os.Rename(dir+".away", dir))
 		require.Equal(t, 4, strings.Count(log.String(), "the previous list stays in use"))
 
@@ -400,17 +521,19 @@ func TestRunReplaced(t *testing.T) {
 	put("nodes: [{name: n1}]")
 	n, err := loadNodes(t, dir)
 	require.NoError(t, err)
+
 	synctest.Test(t, func(t *testing.T) {
 		put("nodes: [{name: n2}]")
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		require.NoError(t, n.Run(ctx, time.Second))
+
 		_, err := n.Find(t.Context(), bootsrv.ByName, "n2")
 		require.NoError(t, err)
 	})
 }
 
-// hookContext is a context that does something each time it is asked whether it has ended.
+// hookContext calls do on each call of Err, which Load makes before it reads each file.
 type hookContext struct {
 	context.Context
 	do func()
@@ -428,10 +551,12 @@ func TestChangedWhileRead(t *testing.T) {
 	writeFile(t, dir, "b.yaml", "nodes: [{name: n2}]")
 	n, err := loadNodes(t, dir)
 	require.NoError(t, err)
+
 	ctx := hookContext{t.Context(), func() { writeFile(t, dir, "b.yaml", "nodes: [{name: other}]") }}
 	require.ErrorIs(t, n.Load(ctx), lifecycle.Unavailable)
 	_, err = n.Find(t.Context(), bootsrv.ByName, "n2")
 	require.NoError(t, err)
+
 	require.NoError(t, n.Load(t.Context()))
 	_, err = n.Find(t.Context(), bootsrv.ByName, "other")
 	require.NoError(t, err)
@@ -446,9 +571,11 @@ func TestRunAfterCanceledLoad(t *testing.T) {
 		cancel()
 		n := yamlnodes.New(yamlnodes.Config{Dir: dir})
 		require.ErrorIs(t, n.Load(canceled), lifecycle.Canceled)
+
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		require.NoError(t, n.Run(ctx, time.Second))
+
 		_, err := n.Find(t.Context(), bootsrv.ByName, "n1")
 		require.NoError(t, err)
 	})
@@ -472,6 +599,7 @@ func BenchmarkLoad(b *testing.B) {
 		writeFile(b, dir, fmt.Sprintf("nodes%d.yaml", i), text.String())
 	}
 	writeFile(b, dir, "groups.yaml", "groups: [{name: compute, attributes: {_ignition: compute.ign}}]")
+
 	for b.Loop() {
 		_, err := loadNodes(b, dir)
 		require.NoError(b, err)
@@ -479,19 +607,22 @@ func BenchmarkLoad(b *testing.B) {
 }
 
 func FuzzParse(f *testing.F) {
-	for _, text := range []string{
+	seeds := []string{
 		"nodes: [{name: n1, uid: u, addresses: [10.0.0.1], macs: [52:54:00:12:34:56], groups: [g], attributes: {a: " +
 			"1}}]\ngroups: [{name: g, groups: [], attributes: {b: 2}}]",
 		"nodes:\n- name: 'n'\n", "a: &a [*a]", "{", "? x\n: y", "%YAML 1.2\n---\n", "nodes: ~", "\xff\xfe",
-	} {
+	}
+	for _, text := range seeds {
 		f.Add([]byte(text))
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		nodes, groups, err := yamlnodes.ParseFile(data)
 		if err != nil {
 			require.NotEmpty(t, err.Error())
 			return
 		}
+
 		merged, err := bootsrv.ResolveGroups(nodes, groups)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
