@@ -20,6 +20,7 @@ func (j *Journal) Members(ctx context.Context) (members []journal.Member, err er
 		if err != nil {
 			return err
 		}
+
 		for _, m := range list.Members {
 			members = append(members, journal.Member{
 				Name: m.Name, Addrs: hostsOfURLs(slices.Concat(m.PeerURLs, m.ClientURLs)), EtcdID: m.ID,
@@ -54,6 +55,7 @@ func (j *Journal) SizeAndQuota(ctx context.Context) (size, quota int64, err erro
 			return err
 		}
 		size, quota = status.GetDbSize(), cmp.Or(status.GetDbSizeQuota(), defaultQuota)
+
 		active, err := server.Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET})
 		for _, alarm := range active.GetAlarms() { // the alarm persists after a defragmentation
 			if alarm.Alarm == etcdserverpb.AlarmType_NOSPACE {

@@ -17,14 +17,15 @@ const pageSize = 5000
 
 // Find implements [journal.Journal].
 func (j *Journal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
-	heads, err := j.findRuns(ctx, q)
-	return heads, lifecycle.Wrap(err, "")
+	summaries, err := j.findRuns(ctx, q)
+	return summaries, lifecycle.Wrap(err, "")
 }
 
 func (j *Journal) findRuns(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	if err := cmp.Or(q.Check(), ctx.Err()); err != nil {
 		return nil, err
 	}
+
 	var after journal.RunSummary
 	if q.After != "" {
 		resp, err := j.getWithRetry(ctx, j.keys.summaryKey(q.After))
@@ -38,46 +39,54 @@ func (j *Journal) findRuns(ctx context.Context, q journal.Query) ([]journal.RunS
 			return nil, after.Err
 		}
 	}
-	if !q.Open && q.Target == "" { // this index has the order of the result
+
+	if !q.Open && q.Target == "" { // the kind index is already sorted like the result
 		index := j.keys.kindIndexPrefix(q.Kind)
 		if q.After == "" {
 			return j.scanIndex(ctx, index, "", q.Limit)
 		}
 		return j.scanIndex(ctx, index, newestFirstSortKey(after)+"\x00", q.Limit)
 	}
+
 	index := j.keys.targetIndexPrefix(q.Target)
 	if q.Open {
 		index = j.keys.openRunKey("")
 	}
-	heads, err := j.scanIndex(ctx, index, "", 0)
+	summaries, err := j.scanIndex(ctx, index, "", 0)
 	if err != nil {
 		return nil, err
 	}
-	heads = slices.DeleteFunc(heads, func(h journal.RunSummary) bool { return !q.Matches(h) })
-	return q.Page(heads, after), nil
+
+	summaries = slices.DeleteFunc(summaries, func(h journal.RunSummary) bool { return !q.Matches(h) })
+	return q.Page(summaries, after), nil
 }
 
 // scanIndex returns the summaries of an index, from the key index+from on. A limit of 0 means all.
 func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) ([]journal.RunSummary, error) {
-	var heads []journal.RunSummary
-	for next := index + from; next != "" && (limit == 0 || len(heads) < limit); {
+	var summaries []journal.RunSummary
+	next := index + from
+	for next != "" {
 		size := pageSize
 		if limit > 0 {
-			size = min(size, limit-len(heads))
+			size = min(size, limit-len(summaries))
 		}
+
 		err := j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 			resp, err := c.Get(ctx, next, clientv3.WithRange(clientv3.GetPrefixRangeEnd(index)),
 				clientv3.WithLimit(int64(size)))
 			if err != nil {
 				return err
 			}
+
 			page := decodeSummaries(resp)
 			if index != j.keys.openRunKey("") {
 				if err := j.refreshOpenRunSummaries(ctx, c, page, resp.Header.Revision); err != nil {
 					return err
 				}
 			}
-			heads, next = append(heads, page...), ""
+
+			summaries = append(summaries, page...)
+			next = ""
 			if resp.More {
 				next = string(resp.Kvs[len(resp.Kvs)-1].Key) + "\x00"
 			}
@@ -86,26 +95,30 @@ func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) 
 		if err != nil {
 			return nil, err
 		}
+		if limit > 0 && len(summaries) >= limit {
+			break
+		}
 	}
-	return heads, nil
+	return summaries, nil
 }
 
 func decodeSummaries(resp *clientv3.GetResponse) []journal.RunSummary {
-	heads := make([]journal.RunSummary, len(resp.Kvs))
+	summaries := make([]journal.RunSummary, len(resp.Kvs))
 	for i, kv := range resp.Kvs {
-		heads[i] = decodeSummary(kv)
+		summaries[i] = decodeSummary(kv)
 	}
-	return heads
+	return summaries
 }
 
 // refreshOpenRunSummaries replaces the summaries of open runs, because an index has their state at
 // the time of opening.
 func (j *Journal) refreshOpenRunSummaries(
-	ctx context.Context, c *clientv3.Client, heads []journal.RunSummary, revision int64,
+	ctx context.Context, c *clientv3.Client, summaries []journal.RunSummary, revision int64,
 ) error {
-	if !slices.ContainsFunc(heads, func(h journal.RunSummary) bool { return h.State == lifecycle.StateOpen }) {
+	if !slices.ContainsFunc(summaries, func(h journal.RunSummary) bool { return h.State == lifecycle.StateOpen }) {
 		return nil
 	}
+
 	resp, err := c.Get(ctx, j.keys.openRunKey(""), clientv3.WithPrefix(), clientv3.WithRev(revision))
 	if err != nil {
 		return err
@@ -114,9 +127,10 @@ func (j *Journal) refreshOpenRunSummaries(
 	for _, h := range decodeSummaries(resp) {
 		open[h.Run] = h
 	}
-	for i, h := range heads {
+
+	for i, h := range summaries {
 		if fresh, ok := open[h.Run]; ok {
-			heads[i] = fresh
+			summaries[i] = fresh
 		}
 	}
 	return nil

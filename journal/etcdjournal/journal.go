@@ -4,22 +4,17 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/etcdconn"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -58,9 +53,10 @@ type Config struct {
 func (c Config) Check() error {
 	isNotHTTP := func(endpoint string) bool { return !strings.HasPrefix(endpoint, "http://") }
 	isNotHTTPS := func(endpoint string) bool { return !etcdconn.IsHTTPS(endpoint) }
+	hasInvalidSchemes := slices.ContainsFunc(c.Endpoints, isNotHTTP) && slices.ContainsFunc(c.Endpoints, isNotHTTPS)
+
 	switch {
-	case len(c.Endpoints) == 0 ||
-		slices.ContainsFunc(c.Endpoints, isNotHTTP) && slices.ContainsFunc(c.Endpoints, isNotHTTPS):
+	case len(c.Endpoints) == 0 || hasInvalidSchemes:
 		return lifecycle.Invalid.Errorf( // a URL may contain a password, so none is quoted
 			"the endpoints must be URLs with the same scheme, such as https://etcd-1.example:2379")
 	case c.Prefix != "" && !strings.HasSuffix(c.Prefix, "/"):
@@ -98,10 +94,15 @@ var _ journal.Journal = (*Journal)(nil)
 func New(cfg Config) *Journal {
 	cfg.Endpoints = slices.Clone(cfg.Endpoints)
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
-	cfg.Lease, cfg.Timeout = cmp.Or(cfg.Lease, DefaultLease), cmp.Or(cfg.Timeout, DefaultTimeout)
+	cfg.Lease = cmp.Or(cfg.Lease, DefaultLease)
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+
 	j := &Journal{
-		cfg: cfg, keys: keyspace(cfg.Prefix), held: map[journal.Lease]*heldLock{}, nonces: map[string]bool{},
-		login: etcdconn.Login{Credentials: cfg.Credentials, Client: ClientCredential, CA: CACredential},
+		cfg:    cfg,
+		keys:   keyspace(cfg.Prefix),
+		held:   map[journal.Lease]*heldLock{},
+		nonces: map[string]bool{},
+		login:  etcdconn.Login{Credentials: cfg.Credentials, Client: ClientCredential, CA: CACredential},
 	}
 	j.base, j.stop = context.WithCancel(context.Background())
 	return j
@@ -115,10 +116,12 @@ func (j *Journal) Close() error {
 	client, session := j.client, j.session
 	j.client = nil
 	j.mu.Unlock()
+
 	j.background.Wait()
 	if client == nil {
 		return nil
 	}
+
 	if session != 0 {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -127,7 +130,7 @@ func (j *Journal) Close() error {
 	return lifecycle.Wrap(client.Close(), "")
 }
 
-// ensureClient returns the client, and makes it at the first call.
+// ensureClient returns the client, and creates it on the first call.
 func (j *Journal) ensureClient(ctx context.Context) (*clientv3.Client, error) {
 	j.mu.Lock()
 	client := j.client
@@ -135,22 +138,27 @@ func (j *Journal) ensureClient(ctx context.Context) (*clientv3.Client, error) {
 	if client != nil {
 		return client, nil
 	}
+
 	cfg, err := j.newClientConfig(ctx) // without the lock, because Credentials may be slow
 	if err != nil {
 		return nil, err
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.base.Err() != nil {
 		return nil, lifecycle.Invalid.Errorf("the journal is closed")
 	}
-	if j.client == nil {
-		if j.client, err = clientv3.New(cfg); err != nil {
-			return nil, lifecycle.Invalid.Errorf("%w", err)
-		}
-		j.background.Go(func() { j.runPeriodically(j.renewEtcdLease) })
-		j.background.Go(func() { j.runPeriodically(j.removeStrayLocks) })
+	if j.client != nil {
+		return j.client, nil
 	}
+
+	j.client, err = clientv3.New(cfg)
+	if err != nil {
+		return nil, lifecycle.Invalid.Errorf("%w", err)
+	}
+	j.background.Go(func() { j.runPeriodically(j.renewEtcdLease) })
+	j.background.Go(func() { j.runPeriodically(j.removeStrayLocks) })
 	return j.client, nil
 }
 
@@ -161,128 +169,33 @@ func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err
 	if err := j.cfg.Check(); err != nil {
 		return cfg, err
 	}
+
 	cfg = etcdconn.NewFailFastConfig(j.cfg.Endpoints...)
-	cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, 5*time.Second
+	cfg.DialKeepAliveTime = 10 * time.Second
+	cfg.DialKeepAliveTimeout = 5 * time.Second
 	// gRPC would wait up to 2 minutes after an outage, and so lose the lease.
 	reconnect := backoff.Config{BaseDelay: j.cfg.Lease / 20, MaxDelay: j.cfg.Lease / 20, Multiplier: 1}
 	cfg.DialOptions = append(cfg.DialOptions,
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: connectTimeout}))
-	if cfg.TLS, err = j.login.LoadTLSConfig(ctx, j.cfg.Endpoints); cfg.TLS == nil {
+
+	cfg.TLS, err = j.login.LoadTLSConfig(ctx, j.cfg.Endpoints)
+	if err != nil {
 		return cfg, err
 	}
+	if cfg.TLS == nil {
+		return cfg, nil
+	}
+
+	// Reload the certificate for each connection, and fall back to the last one that was readable.
 	var last atomic.Pointer[tls.Certificate]
 	last.Store(&cfg.TLS.Certificates[0])
 	cfg.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		ctx, cancel := context.WithTimeout(j.base, connectTimeout/2)
 		defer cancel()
-		if now, err := j.login.LoadTLSConfig(ctx, j.cfg.Endpoints); err == nil {
-			last.Store(&now.Certificates[0])
+		if reloaded, err := j.login.LoadTLSConfig(ctx, j.cfg.Endpoints); err == nil {
+			last.Store(&reloaded.Certificates[0])
 		}
 		return last.Load(), nil
 	}
 	return cfg, nil
-}
-
-const retryInterval = 100 * time.Millisecond
-
-// errStaleRead makes withRetry repeat an attempt whose reads are out of date.
-var errStaleRead = errors.New("the keys changed during each attempt")
-
-// withRetry calls attempt until it succeeds, fails permanently, or Timeout has passed. The first
-// attempt is short, so that a hanging member does not cost the lease. Later attempts get more time.
-func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *clientv3.Client) error) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	client, err := j.ensureClient(ctx)
-	if err != nil {
-		return err
-	}
-	deadline, limit := time.Now().Add(j.cfg.Timeout), j.cfg.Lease/6
-	for {
-		within, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), min(limit, j.cfg.Timeout))
-		err := attempt(within, client)
-		cancel()
-		switch {
-		case err == nil:
-			return nil
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case j.base.Err() != nil:
-			return lifecycle.Invalid.Errorf("the journal is closed")
-		case errors.Is(err, context.DeadlineExceeded) || etcdconn.GRPCCode(err) == codes.DeadlineExceeded:
-			limit, err = 2*limit, errors.New("no member responded in time")
-		case !j.isRetryableError(err):
-			return j.classifyError(err)
-		}
-		if time.Now().After(deadline) {
-			return outageError("etcd at %s: %v; check it with etcdctl endpoint health",
-				strings.Join(j.cfg.Endpoints, ","), err)
-		}
-		if err := clock.Sleep(ctx, retryInterval); err != nil {
-			return err
-		}
-	}
-}
-
-// isRetryableError reports whether another attempt may succeed.
-func (j *Journal) isRetryableError(err error) bool {
-	if errors.As(err, new(*lifecycle.Error)) { // a refusal by this package
-		return false
-	}
-	if errors.Is(err, rpctypes.ErrCompacted) || errors.Is(err, rpctypes.ErrTooManyRequests) {
-		return true
-	}
-	// The code Unknown covers errStaleRead, and a proposal that was dropped during an election.
-	return etcdconn.GRPCCode(err) == codes.Unknown || lifecycle.KindOf(j.login.ClassifyError(err)).Temporary()
-}
-
-func (j *Journal) classifyError(err error) error {
-	switch {
-	case errors.Is(err, rpctypes.ErrNoSpace):
-		return quotaExceededError()
-	case errors.Is(err, rpctypes.ErrRequestTooLarge) || etcdconn.GRPCCode(err) == codes.ResourceExhausted:
-		return lifecycle.Invalid.Errorf("the request is too large for etcd; split the job: %v", err)
-	}
-	return j.login.ClassifyError(err)
-}
-
-// getWithRetry is one linearizable read. Reads use no transaction, which some versions of etcd
-// refuse when the quota is full.
-func (j *Journal) getWithRetry(
-	ctx context.Context, key string, opts ...clientv3.OpOption,
-) (resp *clientv3.GetResponse, err error) {
-	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		resp, err = c.Get(ctx, key, opts...)
-		return err
-	})
-	return resp, err
-}
-
-// commitTxn retries a transaction that may be applied twice. isUncertain reports that an attempt
-// may have been applied without a response, or may still be.
-func (j *Journal) commitTxn(
-	ctx context.Context, txn clientv3.Op,
-) (resp *clientv3.TxnResponse, isUncertain bool, err error) {
-	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		result, err := c.Do(ctx, txn)
-		if err == nil {
-			resp = result.Txn()
-			return nil
-		}
-		// Even a write that fails for the quota may have been applied.
-		refusals := []lifecycle.Kind{lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated}
-		isUncertain = isUncertain || j.isRetryableError(err) ||
-			!slices.Contains(refusals, lifecycle.KindOf(j.classifyError(err)))
-		return err
-	})
-	return resp, isUncertain, err
-}
-
-func quotaExceededError() error {
-	return outageError("the quota of etcd is full; compact and defragment it, then run etcdctl alarm disarm")
-}
-
-func outageError(format string, args ...any) error {
-	return lifecycle.Unavailable.Errorf("%w", &journal.OutageError{Err: fmt.Errorf(format, args...)})
 }

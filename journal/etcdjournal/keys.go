@@ -18,9 +18,11 @@ func (k keyspace) requestPrefix(run string) string { return k.runPrefix(run) + "
 func (k keyspace) locksAndOpenRunsPrefix() string  { return string(k) + "live/" }
 func (k keyspace) openRunKey(run string) string    { return k.locksAndOpenRunsPrefix() + "open/" + run }
 func (k keyspace) runLockKey(run string) string    { return k.locksAndOpenRunsPrefix() + "run/" + run }
+
 func (k keyspace) targetLockKey(target string) string {
 	return k.locksAndOpenRunsPrefix() + "target/" + target
 }
+
 func (k keyspace) lastLeaseKey(target string) string { return string(k) + "target/" + target }
 func (k keyspace) hostKeysKey(node string) string    { return string(k) + "hostkey/" + node }
 
@@ -36,13 +38,17 @@ func (k keyspace) kindIndexPrefix(kind string) string {
 	return string(k) + "by-kind/" + url.PathEscape(kind) + "/"
 }
 
-// allSummaryKeys returns the keys that have the summary of a run, except the key of an open run.
-func (k keyspace) allSummaryKeys(h journal.RunSummary) []string {
-	order := newestFirstSortKey(h)
-	keys := []string{k.summaryKey(h.Run), k.targetIndexPrefix(h.Target) + h.Run, k.kindIndexPrefix("") + order}
-	for i := range len(h.Kind) {
-		if h.Kind[i] == '/' || i == len(h.Kind)-1 {
-			keys = append(keys, k.kindIndexPrefix(h.Kind[:i+1])+order)
+// allSummaryKeys returns the keys that hold a copy of the run's summary, except for openRunKey.
+func (k keyspace) allSummaryKeys(summary journal.RunSummary) []string {
+	order := newestFirstSortKey(summary)
+	keys := []string{
+		k.summaryKey(summary.Run),
+		k.targetIndexPrefix(summary.Target) + summary.Run,
+		k.kindIndexPrefix("") + order,
+	}
+	for i := range len(summary.Kind) {
+		if summary.Kind[i] == '/' || i == len(summary.Kind)-1 {
+			keys = append(keys, k.kindIndexPrefix(summary.Kind[:i+1])+order)
 		}
 	}
 	return keys
@@ -50,8 +56,8 @@ func (k keyspace) allSummaryKeys(h journal.RunSummary) []string {
 
 // newestFirstSortKey sorts runs newest first, and then by descending ID. The order is inverted in
 // the key, because etcd reads a whole range to return its last keys.
-func newestFirstSortKey(h journal.RunSummary) string {
-	mirrored := strings.Map(func(r rune) rune { return '!' + '~' - r }, h.Run)
-	return fmt.Sprintf("%016x%08x%s~/%s", uint64(1<<62-h.Began.Unix()), 999_999_999-h.Began.Nanosecond(),
-		mirrored, h.Run)
+func newestFirstSortKey(summary journal.RunSummary) string {
+	mirrored := strings.Map(func(r rune) rune { return '!' + '~' - r }, summary.Run)
+	return fmt.Sprintf("%016x%08x%s~/%s", uint64(1<<62-summary.Began.Unix()), 999_999_999-summary.Began.Nanosecond(),
+		mirrored, summary.Run)
 }

@@ -20,21 +20,29 @@ func (j *Journal) appendRecord(ctx context.Context, lease journal.Lease, rec jou
 	if err != nil {
 		return err
 	}
+
 	l.appending.Lock()
 	defer l.appending.Unlock()
 	if l.isBroken.Load() {
 		return contract.LeaseLostError(lease.Run, lease.Epoch)
 	}
-	rec.Version, rec.Run, rec.Rev, rec.Epoch = journal.Version, l.Run, l.head.Rev+1, l.Epoch
+
+	rec.Version = journal.Version
+	rec.Run = l.Run
+	rec.Rev = l.summary.Rev + 1
+	rec.Epoch = l.Epoch
 	value, err := encodeValue(rec)
 	if err != nil {
 		return err
 	}
-	key, head := j.keys.recordKey(l.Run, rec.Rev), summaryAfterRecord(l, rec)
-	ops, err := j.buildSummaryUpdateOps(l, head)
+
+	key := j.keys.recordKey(l.Run, rec.Rev)
+	summary := summaryAfterRecord(l, rec)
+	ops, err := j.buildSummaryUpdateOps(l, summary)
 	if err != nil {
 		return err
 	}
+
 	conditions := []clientv3.Cmp{cmpValueIsNonce(j.keys.targetLockKey(l.Target), l.nonce), cmpKeyAbsent(key)}
 	if rec.Rev > 1 { // a restored snapshot may contain the lock but not the latest records
 		conditions = append(conditions, cmpKeyExists(j.keys.recordKey(l.Run, rec.Rev-1)))
@@ -55,38 +63,48 @@ func (j *Journal) appendRecord(ctx context.Context, lease journal.Lease, rec jou
 			return contract.LeaseLostError(lease.Run, lease.Epoch)
 		}
 	}
-	l.head = head
+
+	l.summary = summary
 	return nil
 }
 
 // summaryAfterRecord returns the summary of a run after one more record.
 func summaryAfterRecord(l *heldLock, rec journal.Record) journal.RunSummary {
 	last := journal.SummaryOf([]journal.Record{rec})
-	head := l.head
+	summary := l.summary
 	if rec.Rev == 1 {
-		head = last
+		summary = last
 	}
-	head.State, head.Rev, head.Ended, head.Owner = last.State, last.Rev, last.Ended, ""
-	if head.State == lifecycle.StateOpen {
-		head.Owner = l.Owner
+
+	summary.State = last.State
+	summary.Rev = last.Rev
+	summary.Ended = last.Ended
+	summary.Owner = ""
+	if summary.State == lifecycle.StateOpen {
+		summary.Owner = l.Owner
 	}
-	return head
+	return summary
 }
 
 // buildSummaryUpdateOps returns the writes of a run's new summary. While the run stays open, only
 // one key changes.
-func (j *Journal) buildSummaryUpdateOps(l *heldLock, head journal.RunSummary) ([]clientv3.Op, error) {
-	value, err := encodeValue(storedSummary{journal.Version, head, l.Target})
+func (j *Journal) buildSummaryUpdateOps(l *heldLock, summary journal.RunSummary) ([]clientv3.Op, error) {
+	value, err := encodeValue(storedSummary{Version: journal.Version, Head: summary, Lock: l.Target})
+	if err != nil {
+		return nil, err
+	}
+
 	ops := []clientv3.Op{clientv3.OpDelete(j.keys.openRunKey(l.Run))}
-	if head.State == lifecycle.StateOpen {
+	if summary.State == lifecycle.StateOpen {
 		ops[0] = clientv3.OpPut(j.keys.openRunKey(l.Run), value)
 	}
-	if head.State != lifecycle.StateOpen || l.head.State != lifecycle.StateOpen {
-		for _, key := range j.keys.allSummaryKeys(head) {
+
+	if summary.State != lifecycle.StateOpen || l.summary.State != lifecycle.StateOpen {
+		for _, key := range j.keys.allSummaryKeys(summary) {
 			ops = append(ops, clientv3.OpPut(key, value))
 		}
 	}
-	return ops, err
+	return ops, nil
 }
 
 // Records implements [journal.Journal].
@@ -99,6 +117,7 @@ func (j *Journal) readRecords(ctx context.Context, run string) ([]journal.Record
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return nil, err
 	}
+
 	resp, err := j.getWithRetry(ctx, j.keys.recordPrefix(run), clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
@@ -106,6 +125,7 @@ func (j *Journal) readRecords(ctx context.Context, run string) ([]journal.Record
 	if len(resp.Kvs) == 0 {
 		return nil, contract.RunNotFoundError(run)
 	}
+
 	recs := make([]journal.Record, len(resp.Kvs))
 	for i, kv := range resp.Kvs {
 		if err := decodeValue(kv, &recs[i]); err != nil {

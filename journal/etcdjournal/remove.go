@@ -14,10 +14,11 @@ import (
 // Remove implements [journal.Journal]. etcd reuses the space after its next compaction. If etcd's
 // response is lost, Remove may remove the run and return NotFound.
 func (j *Journal) Remove(ctx context.Context, h journal.RunSummary) error {
-	err := lifecycle.CheckRunID(h.Run)
-	if err == nil {
-		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemoveRun(ctx, c, h) })
+	if err := lifecycle.CheckRunID(h.Run); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
+
+	err := j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemoveRun(ctx, c, h) })
 	return lifecycle.Wrap(err, "")
 }
 
@@ -26,27 +27,32 @@ func (j *Journal) tryRemoveRun(ctx context.Context, c *clientv3.Client, h journa
 	if err != nil {
 		return err
 	}
-	head, open, runLock := kvs[0], kvs[1], kvs[2]
-	if head == nil {
+
+	summary, open, runLock := kvs[0], kvs[1], kvs[2]
+	if summary == nil {
 		return contract.RunNotFoundError(h.Run)
 	}
-	now := decodeSummary(cmp.Or(open, head))
+	current := decodeSummary(cmp.Or(open, summary))
 	if runLock != nil {
-		return contract.LockedByOwnerError("run "+h.Run, h.Run, now.Owner)
+		return contract.LockedByOwnerError("run "+h.Run, h.Run, current.Owner)
 	}
-	if err := cmp.Or(now.Err, h.CheckRemovable(now)); err != nil {
+	if err := cmp.Or(current.Err, h.CheckRemovable(current)); err != nil {
 		return err
 	}
+
 	ops := []clientv3.Op{clientv3.OpDelete(j.keys.runPrefix(h.Run), clientv3.WithPrefix())}
-	for _, key := range j.keys.allSummaryKeys(now) {
+	for _, key := range j.keys.allSummaryKeys(current) {
 		ops = append(ops, clientv3.OpDelete(key))
 	}
 	resp, err := c.Txn(ctx).If(
-		clientv3.Compare(clientv3.ModRevision(j.keys.summaryKey(h.Run)), "=", head.ModRevision),
+		clientv3.Compare(clientv3.ModRevision(j.keys.summaryKey(h.Run)), "=", summary.ModRevision),
 		cmpKeyAbsent(j.keys.runLockKey(h.Run)),
 	).Then(ops...).Commit()
-	if err == nil && !resp.Succeeded {
+	if err != nil {
+		return err
+	}
+	if !resp.Succeeded {
 		return errStaleRead
 	}
-	return err
+	return nil
 }

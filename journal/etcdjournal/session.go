@@ -8,18 +8,21 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The session is the one etcd lease of a process. It ends only when etcd says so: etcd extends all
-// leases when its quorum returns, and concurrency.Session would have given up by then.
+// A process has a single etcd lease, its session. The session ends only when etcd reports that it
+// has expired: etcd extends all leases when it regains quorum, and concurrency.Session would have
+// given up by then.
 
-// ensureEtcdLease returns the session, and asks for a new one if there is none.
+// ensureEtcdLease returns the session, and requests a new one if there is none.
 func (j *Journal) ensureEtcdLease(ctx context.Context, c *clientv3.Client) (clientv3.LeaseID, error) {
 	if id := j.currentEtcdLease(); id != 0 {
 		return id, nil
 	}
+
 	granted, err := c.Grant(ctx, int64(j.cfg.Lease/time.Second))
 	if err != nil {
 		return 0, err
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.session == 0 { // else the new lease stays unused, and expires
@@ -47,12 +50,14 @@ func (j *Journal) forgetEtcdLease(id clientv3.LeaseID) {
 func (j *Journal) runPeriodically(task func(context.Context, *clientv3.Client, clientv3.LeaseID) error) {
 	ticker := time.NewTicker(j.cfg.Lease / 4)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-j.base.Done():
 			return
 		case <-ticker.C:
 		}
+
 		if id := j.currentEtcdLease(); id != 0 {
 			ctx, cancel := context.WithTimeout(j.base, j.cfg.Lease)
 			_ = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return task(ctx, c, id) })
@@ -68,6 +73,7 @@ func (j *Journal) renewEtcdLease(ctx context.Context, c *clientv3.Client, id cli
 	if err != nil {
 		return err
 	}
+
 	_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: int64(id)}) // Recv returns the cause of a failure
 	renewed, err := stream.Recv()
 	if err == nil && renewed.TTL <= 0 {
@@ -85,6 +91,7 @@ func (j *Journal) removeStrayLocks(ctx context.Context, c *clientv3.Client, id c
 		if err != nil {
 			return err
 		}
+
 		for _, kv := range locks.Kvs {
 			if nonce := string(kv.Value); kv.Lease == int64(id) && !j.isLockNonceInUse(nonce) {
 				if _, err := c.Do(ctx, deleteOwnLockOp(nonce, string(kv.Key))); err != nil {

@@ -20,20 +20,24 @@ func (j *Journal) appendRequest(ctx context.Context, run string, req journal.Req
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return err
 	}
-	value, err := encodeValue(storedRequest{journal.Version, req})
+	value, err := encodeValue(storedRequest{Version: journal.Version, Request: req})
 	if err != nil {
 		return err
 	}
-	put := clientv3.OpPut(j.keys.requestPrefix(run)+rand.Text(), value) // a second put keeps the create revision
+
+	// A retry writes the same key, which keeps its create revision and so its place in the order.
+	put := clientv3.OpPut(j.keys.requestPrefix(run)+rand.Text(), value)
 	resp, isUncertain, err := j.commitTxn(ctx,
 		clientv3.OpTxn([]clientv3.Cmp{cmpKeyExists(j.keys.summaryKey(run))}, []clientv3.Op{put}, nil))
 	switch {
 	case err != nil && isUncertain:
 		return lifecycle.Unknown.Errorf("the request may have been recorded: %w", err)
-	case err == nil && !resp.Succeeded:
+	case err != nil:
+		return err
+	case !resp.Succeeded:
 		return contract.RunNotFoundError(run)
 	}
-	return err
+	return nil
 }
 
 // Signals implements [journal.Journal].
@@ -46,11 +50,13 @@ func (j *Journal) readRequests(ctx context.Context, run string) (requests []jour
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return nil, err
 	}
+
 	resp, err := j.getWithRetry(ctx, j.keys.requestPrefix(run),
 		clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	if err != nil {
 		return nil, err
 	}
+
 	for _, kv := range resp.Kvs {
 		var stored storedRequest
 		if err := decodeValue(kv, &stored); err != nil {

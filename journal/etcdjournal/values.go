@@ -50,6 +50,7 @@ func encodeValue(v any) (string, error) {
 	if text.Len() <= compressAbove {
 		return text.String(), nil
 	}
+
 	w := gzip.NewWriter(&packed)
 	_, _ = w.Write(text.Bytes()) // a Buffer does not fail
 	err := w.Close()
@@ -59,24 +60,24 @@ func encodeValue(v any) (string, error) {
 // decodeValue reads a value into v. A newer format is an error.
 func decodeValue(kv *mvccpb.KeyValue, v any) error {
 	text, err := gunzipIfCompressed(kv.Value)
+	if err != nil {
+		return corruptionError(kv, "%v", err)
+	}
+
 	var format struct {
 		Version int `json:"v"`
 	}
-	if err == nil {
-		err = json.Unmarshal(text, &format)
+	if err := json.Unmarshal(text, &format); err != nil {
+		return corruptionError(kv, "%v", err)
 	}
 	switch {
-	case err != nil:
-		return corruptionError(kv, "%v", err)
 	case format.Version > journal.Version:
-		return lifecycle.Precondition.Errorf(
-			"etcd key %s: %w",
-			kv.Key,
-			contract.NewerFormatError(format.Version, journal.Version),
-		)
+		tooNew := contract.NewerFormatError(format.Version, journal.Version)
+		return lifecycle.Precondition.Errorf("etcd key %s: %w", kv.Key, tooNew)
 	case format.Version < 1:
 		return corruptionError(kv, "format %d is invalid", format.Version)
 	}
+
 	if err := json.Unmarshal(text, v); err != nil {
 		return corruptionError(kv, "%v", err)
 	}

@@ -26,18 +26,25 @@ func (j *Journal) waitForChange(ctx context.Context, run string, seen int64) (in
 	if err := contract.ValidateWaitArgs(ctx, run); err != nil {
 		return 0, err
 	}
-	watching, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), j.cfg.Lease)
+
+	watchCtx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), j.cfg.Lease)
 	defer cancel()
+
 	prefix, readVersion := j.keys.runPrefix(run), j.countKeys
 	if run == "" {
 		prefix, readVersion = j.keys.locksAndOpenRunsPrefix(), j.computeKeysChecksum
 	}
+
 	for {
 		version, revision, err := readVersion(ctx, prefix)
-		if err != nil || version != seen || watching.Err() != nil {
-			return version, err
+		if err != nil {
+			return 0, err
 		}
-		if err := j.watchForNextWrite(watching, prefix, revision); err != nil {
+		if version != seen || watchCtx.Err() != nil {
+			return version, nil
+		}
+
+		if err := j.watchForNextWrite(watchCtx, prefix, revision); err != nil {
 			return 0, err
 		}
 	}
@@ -59,6 +66,7 @@ func (j *Journal) computeKeysChecksum(ctx context.Context, prefix string) (versi
 	if err != nil {
 		return 0, 0, err
 	}
+
 	sum := crc32.NewIEEE()
 	for _, kv := range resp.Kvs {
 		_, _ = fmt.Fprintln(sum, string(kv.Key), kv.CreateRevision)
@@ -73,6 +81,7 @@ func (j *Journal) watchForNextWrite(ctx context.Context, prefix string, revision
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if resp := <-client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(revision+1)); len(resp.Events) == 0 {
