@@ -28,7 +28,7 @@ import (
 
 func TestWrongConfigIsRefused(t *testing.T) {
 	plain := []string{"http://127.0.0.1:1"}
-	for name, cfg := range map[string]Config{
+	tests := map[string]Config{
 		"no endpoint":               {},
 		"no scheme":                 {Endpoints: []string{"etcd-1:2379"}},
 		"two schemes":               {Endpoints: []string{"https://etcd-1:2379", "http://etcd-2:2379"}},
@@ -36,10 +36,13 @@ func TestWrongConfigIsRefused(t *testing.T) {
 		"prefix without a slash":    {Endpoints: plain, Prefix: "/site"},
 		"lease below a second":      {Endpoints: plain, Lease: time.Millisecond},
 		"negative timeout":          {Endpoints: plain, Timeout: -1},
-	} {
+	}
+	for name, cfg := range tests {
 		t.Run(name, func(t *testing.T) {
 			j := New(cfg)
+
 			_, err := j.Find(t.Context(), journal.Query{})
+
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.NoError(t, j.Close())
 		})
@@ -49,7 +52,9 @@ func TestWrongConfigIsRefused(t *testing.T) {
 func TestClosedJournalIsRefused(t *testing.T) {
 	j := New(Config{Endpoints: []string{"http://127.0.0.1:1"}})
 	require.NoError(t, j.Close())
+
 	_, err := j.Acquire(t.Context(), "ncn-w001", "r1", "test")
+
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -68,6 +73,7 @@ func newCredentials(t *testing.T, serial int64) credentialsFunc {
 	require.NoError(t, err)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
 	require.NoError(t, err)
+
 	text := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER})) +
 		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
 	return func(context.Context, string) (lifecycle.Credential, error) {
@@ -84,6 +90,7 @@ func TestLastCertificateOutlastsItsSource(t *testing.T) {
 		defer j.Close()
 		cfg, err := j.newClientConfig(t.Context())
 		require.NoError(t, err)
+
 		fails := func(context.Context, string) (lifecycle.Credential, error) {
 			return lifecycle.Credential{}, lifecycle.Unavailable.Errorf("the API server is down")
 		}
@@ -91,13 +98,20 @@ func TestLastCertificateOutlastsItsSource(t *testing.T) {
 			<-ctx.Done()
 			return fails(ctx, name)
 		}
-		for _, tt := range []struct {
+		steps := []struct {
 			source credentialsFunc
 			serial int64
-		}{{fails, 1}, {newCredentials(t, 2), 2}, {hangs, 2}} {
+		}{
+			{source: fails, serial: 1},
+			{source: newCredentials(t, 2), serial: 2},
+			{source: hangs, serial: 2},
+		}
+		for _, tt := range steps {
 			source = tt.source
 			began := time.Now()
+
 			cert, err := cfg.TLS.GetClientCertificate(&tls.CertificateRequestInfo{})
+
 			require.NoError(t, err)
 			require.Equal(t, tt.serial, cert.Leaf.SerialNumber.Int64())
 			require.Less(t, time.Since(began), connectTimeout)
@@ -113,6 +127,7 @@ func TestOrderKeySortsNewestFirst(t *testing.T) {
 			keys = append(keys, newestFirstSortKey(journal.RunSummary{Run: run, Began: began}))
 		}
 	}
+
 	require.True(t, slices.IsSorted(keys), "%q", keys)
 }
 
@@ -135,6 +150,7 @@ func TestReconnectsPauseWhileEtcdIsDown(t *testing.T) {
 		began := time.Now()
 		_, err = j.Find(t.Context(), journal.Query{})
 		require.NoError(t, j.Close())
+
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.Equal(t, lease/2+retryInterval, time.Since(began))
 		require.EqualValues(t, 11, dials.Load(), "one at the start, and one after each second")
