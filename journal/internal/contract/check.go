@@ -1,5 +1,5 @@
-// Package contract has the rules that all implementations of [journal.Journal] share: the checks
-// of arguments, the summary and order of runs, and the errors.
+// Package contract contains the argument checks and the errors that all implementations of
+// [journal.Journal] share.
 package contract
 
 import (
@@ -14,8 +14,8 @@ import (
 
 // checkTargetName refuses a name that cannot be part of a path or a key.
 func checkTargetName(target string) error {
-	bad := func(r rune) bool { return r == '/' || r == '\\' || r == utf8.RuneError || unicode.IsControl(r) }
-	if strings.Trim(target, ".") != "" && len(target) <= 200 && !strings.ContainsFunc(target, bad) {
+	isForbidden := func(r rune) bool { return r == '/' || r == '\\' || r == utf8.RuneError || unicode.IsControl(r) }
+	if strings.Trim(target, ".") != "" && len(target) <= 200 && !strings.ContainsFunc(target, isForbidden) {
 		return nil
 	}
 	return lifecycle.Invalid.Errorf("%q is not the name of a target: "+

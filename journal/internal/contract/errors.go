@@ -27,8 +27,9 @@ func LeaseLostError(run string, epoch int64) error {
 }
 
 // TargetMismatchError refuses a second target for a run.
-func TargetMismatchError(run, has, asked string) error {
-	return lifecycle.Invalid.Errorf("run %s belongs to target %s, not %s: use a new name for this run", run, has, asked)
+func TargetMismatchError(run, actual, requested string) error {
+	return lifecycle.Invalid.Errorf("run %s belongs to target %s, not %s: use a new name for this run",
+		run, actual, requested)
 }
 
 // RunNotFoundError is the error for a run without records.
