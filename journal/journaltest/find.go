@@ -11,9 +11,9 @@ import (
 
 func (s *journalSuite) mustFind(j journal.Journal, q journal.Query) []journal.RunSummary {
 	s.Helper()
-	heads, err := j.Find(s.ctx, q)
+	summaries, err := j.Find(s.ctx, q)
 	s.requireNoError(err)
-	return heads
+	return summaries
 }
 
 func (s *journalSuite) expectFindReturns(j journal.Journal, q journal.Query, want ...string) {
@@ -39,8 +39,8 @@ func (s *journalSuite) testFindFilters() {
 	s.writeFinishedRun(j, "t1", "job-a", planRecordAt(3, "t1", "job/a"))
 	s.writeFinishedRun(j, "t2", "jobs", planRecordAt(4, "t2", "jobs"))
 	s.writeFinishedRun(j, "t3", "dots", planRecordAt(5, "t3", ".."))
-	s.appendAndExpect(j, s.mustAcquire(j, "t4", "job-ab", alice), planRecordAt(6, "t4", "job/ab"))
-	s.appendAndExpect(j, s.mustAcquire(j, target, "boot", alice), planRecordAt(7, target, "boot"))
+	s.mustAppend(j, s.mustAcquire(j, "t4", "job-ab", alice), planRecordAt(6, "t4", "job/ab"))
+	s.mustAppend(j, s.mustAcquire(j, target, "boot", alice), planRecordAt(7, target, "boot"))
 
 	s.expectFindReturns(other, journal.Query{Target: target}, "boot", "wipe-1")
 	s.expectFindReturns(other, journal.Query{Target: target, Open: true}, "boot")
@@ -60,8 +60,10 @@ func (s *journalSuite) testFindOrdersByEpoch() {
 	s.writeFinishedRun(j, target, "first", planRecordAt(2, target, "test"))
 	s.writeFinishedRun(j, target, "second", planRecordAt(1, target, "test")) // the clock was set back
 	reader := planRecordAt(3, target, "test")
-	reader.Plan.ReadOnly, reader.Plan.Lock = true, "reader-1"
+	reader.Plan.ReadOnly = true
+	reader.Plan.Lock = "reader-1"
 	s.writeFinishedRun(j, "reader-1", "reader", reader)
+
 	s.expectFindReturns(j, journal.Query{Target: target}, "reader", "second", "first")
 	s.expectFindReturns(j, journal.Query{Target: target, After: "reader", Limit: 1}, "second")
 	s.expectFindReturns(j, journal.Query{Target: "reader-1"})
@@ -71,23 +73,30 @@ func (s *journalSuite) testFindReflectsStateChanges() {
 	j, other := s.store.Open(), s.store.Open()
 	open := journal.Query{Open: true}
 	lease := s.mustAcquire(j, target, "r1", alice)
-	s.appendAndExpect(j, lease, newPlanRecord(target))
-	want := journal.RunSummary{Run: "r1", Target: target, Kind: "test", Epoch: 1, Began: noon}
-	want.State, want.Rev, want.Owner = lifecycle.StateOpen, 1, alice
+	s.mustAppend(j, lease, newPlanRecord(target))
+	want := journal.RunSummary{
+		Run: "r1", Target: target, Kind: "test", Epoch: 1, Began: noon,
+		State: lifecycle.StateOpen, Rev: 1, Owner: alice,
+	}
 	s.expectEqualJSON("an open run", s.mustFind(other, open), []journal.RunSummary{want})
 
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
+	s.mustAppend(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.expectFindReturns(other, open)
-	want.State, want.Rev, want.Owner, want.Ended = lifecycle.StateFailed, 2, "", noon
+	want.State, want.Ended = lifecycle.StateFailed, noon
+	want.Rev = 2
+	want.Owner = ""
 	s.expectEqualJSON("an ended run", s.mustFind(other, journal.Query{Target: target}), []journal.RunSummary{want})
 
-	s.appendAndExpect(j, lease, journal.Record{Type: journal.RecordRetry})
+	s.mustAppend(j, lease, journal.Record{Type: journal.RecordRetry})
 	s.expectFindReturns(other, open, "r1")
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
+
+	s.mustAppend(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.requireNoError(j.Release(s.ctx, lease))
-	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", bob), journal.Record{Type: journal.RecordRetry})
+	s.mustAppend(j, s.mustAcquire(j, target, "r1", bob), journal.Record{Type: journal.RecordRetry})
 	s.store.Crash(j)
-	want.State, want.Rev, want.Owner, want.Ended = lifecycle.StateOpen, 5, bob, time.Time{}
+	want.State, want.Ended = lifecycle.StateOpen, time.Time{}
+	want.Rev = 5
+	want.Owner = bob
 	s.expectEqualJSON("a retried run", s.mustFind(other, open), []journal.RunSummary{want})
 }
 
@@ -97,8 +106,9 @@ func (s *journalSuite) testFindPagination() {
 	for i := range 5 {
 		run := fmt.Sprint("r", i)
 		leases[run] = s.mustAcquire(j, run, run, alice)
-		s.appendAndExpect(j, leases[run], planRecordAt(i/2, run, fmt.Sprint("job/", i%2)))
+		s.mustAppend(j, leases[run], planRecordAt(i/2, run, fmt.Sprint("job/", i%2)))
 	}
+
 	for _, q := range []journal.Query{{}, {Kind: "job/"}, {Open: true}} {
 		q.Limit = 2
 		for _, page := range [][]string{{"r4", "r3"}, {"r2", "r1"}, {"r0"}} {
@@ -107,8 +117,10 @@ func (s *journalSuite) testFindPagination() {
 		}
 		s.expectFindReturns(j, q)
 	}
-	s.appendAndExpect(j, leases["r2"], newEndRecord(lifecycle.StateDone))
+
+	s.mustAppend(j, leases["r2"], newEndRecord(lifecycle.StateDone))
 	s.expectFindReturns(j, journal.Query{Open: true, After: "r2"}, "r1", "r0")
+
 	_, err := j.Find(s.ctx, journal.Query{After: "unknown"})
 	s.expectErrorKind(err, lifecycle.NotFound)
 	for _, q := range []journal.Query{{Limit: -1}, {After: "../r1"}} {
@@ -119,26 +131,28 @@ func (s *journalSuite) testFindPagination() {
 
 func (s *journalSuite) testRemove() {
 	j, other := s.store.Open(), s.store.Open()
-	head := func() journal.RunSummary {
+	onlySummary := func() journal.RunSummary {
 		s.Helper()
-		heads := s.mustFind(other, journal.Query{})
-		if len(heads) != 1 {
-			s.Fatalf("got %d runs, want 1", len(heads))
+		summaries := s.mustFind(other, journal.Query{})
+		if len(summaries) != 1 {
+			s.Fatalf("got %d runs, want 1", len(summaries))
 		}
-		return heads[0]
+		return summaries[0]
 	}
+
 	lease := s.mustAcquire(j, target, "r1", alice)
-	s.appendAndExpect(j, lease, newPlanRecord(target))
+	s.mustAppend(j, lease, newPlanRecord(target))
 	s.requireNoError(j.Release(s.ctx, lease))
-	stale := head()
-	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Precondition) // open
+	stale := onlySummary()
+	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Precondition) // the run is open
 
 	lease = s.mustAcquire(j, target, "r1", alice)
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone))
-	ended := head()
-	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.Conflict) // driven
+	s.mustAppend(j, lease, newEndRecord(lifecycle.StateDone))
+	ended := onlySummary()
+	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.Conflict) // the run still has an owner
 	s.requireNoError(j.Release(s.ctx, lease))
-	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Conflict) // changed
+	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Conflict) // the run has changed since
+
 	s.requireNoError(other.Remove(s.ctx, ended))
 	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.NotFound)
 	for _, q := range []journal.Query{{}, {Target: target}, {Kind: "test"}} {
@@ -157,7 +171,9 @@ func (s *journalSuite) testWait() {
 		s.Helper()
 		ctx, cancel := context.WithCancel(s.ctx)
 		defer cancel()
-		now, done := seen, make(chan error, 1)
+
+		now := seen
+		done := make(chan error, 1)
 		go func() {
 			var err error
 			for now == seen && err == nil {
@@ -165,16 +181,19 @@ func (s *journalSuite) testWait() {
 			}
 			done <- err
 		}()
+
 		change()
 		s.requireNoError(<-done)
 		return now
 	}
-	expectWakeup("", 0, func() { s.appendAndExpect(j, lease, newPlanRecord(target)) })
+
+	expectWakeup("", 0, func() { s.mustAppend(j, lease, newPlanRecord(target)) })
 	seen := expectWakeup("r1", 0, func() {})
 	seen = expectWakeup("r1", seen, func() {
 		s.requireNoError(j.Signal(s.ctx, "r1", journal.Request{Action: "cancel"}))
 	})
-	expectWakeup("r1", seen, func() { s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone)) })
+	expectWakeup("r1", seen, func() { s.mustAppend(j, lease, newEndRecord(lifecycle.StateDone)) })
+
 	_, err := j.Wait(s.ctx, "../r1", 0)
 	s.expectErrorKind(err, lifecycle.Invalid)
 }

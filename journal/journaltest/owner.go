@@ -9,45 +9,54 @@ import (
 
 func (s *journalSuite) testOwner() {
 	j, viewer := s.store.Open(), s.store.Open()
-	expect := func(when, want string) {
+	expectOwner := func(when, want string) {
 		s.Helper()
 		owner, err := viewer.Owner(s.ctx, "r1")
 		s.requireNoError(err)
 		s.expectEqualJSON("owner "+when, owner, want)
 	}
+
 	_, err := viewer.Owner(s.ctx, "../r1")
 	s.expectErrorKind(err, lifecycle.Invalid)
-	expect("of an unknown run", "")
+	expectOwner("of an unknown run", "")
+
 	lease := s.mustAcquire(j, target, "r1", alice)
-	s.appendAndExpect(j, lease, newPlanRecord(target))
-	expect("of an open run", alice)
+	s.mustAppend(j, lease, newPlanRecord(target))
+	expectOwner("of an open run", alice)
+
 	s.requireNoError(j.Release(s.ctx, lease))
-	expect("after the release", "")
+	expectOwner("after the release", "")
+
 	s.mustAcquire(j, target, "r1", bob)
-	expect("after a takeover", bob)
+	expectOwner("after a takeover", bob)
+
 	s.store.Crash(j)
-	expect("after a crash", "")
+	expectOwner("after a crash", "")
+
 	if s.store.Expire != nil {
 		j = s.store.Open()
 		s.mustAcquire(j, target, "r1", bob)
 		s.store.Expire(j)
-		expect("after the expiry", "")
+		expectOwner("after the expiry", "")
 	}
+
 	lease = s.mustAcquire(viewer, target, "r1", alice)
-	expect("in its own process", alice)
-	s.appendAndExpect(viewer, lease, newEndRecord(lifecycle.StateDone))
-	expect("of an ended run", "")
+	expectOwner("in its own process", alice)
+
+	s.mustAppend(viewer, lease, newEndRecord(lifecycle.StateDone))
+	expectOwner("of an ended run", "")
 }
 
 func (s *journalSuite) testOwnerDisturbsNoLease() {
 	j, viewer := s.store.Open(), s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
-	s.appendAndExpect(j, lease, newPlanRecord(target))
-	var asking sync.WaitGroup
+	s.mustAppend(j, lease, newPlanRecord(target))
+
+	var wg sync.WaitGroup
 	var isDone atomic.Bool
-	defer asking.Wait()
+	defer wg.Wait()
 	defer isDone.Store(true)
-	asking.Go(func() {
+	wg.Go(func() {
 		for !isDone.Load() {
 			if _, err := viewer.Owner(s.ctx, "r1"); err != nil {
 				s.Errorf("Owner failed during a concurrent Acquire: %v", err)
@@ -55,6 +64,7 @@ func (s *journalSuite) testOwnerDisturbsNoLease() {
 			}
 		}
 	})
+
 	for range 20 {
 		s.requireNoError(j.Release(s.ctx, lease))
 		want := lease.Epoch + 1
