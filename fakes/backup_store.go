@@ -18,7 +18,7 @@ type storedObject struct {
 	modified time.Time
 }
 
-// The identity of the cluster's store, as [backup.InitStore] writes one.
+// The key and content of the store's ID object, as written by [backup.InitStore].
 const (
 	storeIDKey = "store-id"
 	storeID    = "fake-store"
@@ -27,7 +27,7 @@ const (
 // Backups returns the cluster's object store, which already has an ID: see [backup.StoreID].
 func (c *Cluster) Backups() backup.Store { return objectStore{c} }
 
-type objectStore struct{ c *Cluster }
+type objectStore struct{ cluster *Cluster }
 
 // hostOfBackupKey returns the node in a backup's key, "ncn-backups/<host>/…", for faults.
 func hostOfBackupKey(key string) string {
@@ -56,13 +56,13 @@ func (s objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	return s.c.runCallUnderLock(ctx, Call{
-		Op: StorePut, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key),
-	}, func(*Call) error {
-		if _, ok := s.c.objects[key]; ok {
+
+	call := Call{Op: StorePut, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}
+	return s.cluster.runCallUnderLock(ctx, call, func(*Call) error {
+		if _, ok := s.cluster.objects[key]; ok {
 			return lifecycle.Conflict.Errorf("%s exists", key)
 		}
-		s.c.objects[key] = storedObject{data, s.c.clock.Now()}
+		s.cluster.objects[key] = storedObject{data, s.cluster.clock.Now()}
 		return nil
 	})
 }
@@ -71,9 +71,10 @@ func (s objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error)
 	if err := backup.CheckKey(key); err != nil {
 		return nil, err
 	}
+
 	var data []byte
-	err := s.c.runCallUnderLock(ctx, Call{Op: StoreGet, Host: hostOfBackupKey(key)}, func(*Call) error {
-		o, ok := s.c.objects[key]
+	err := s.cluster.runCallUnderLock(ctx, Call{Op: StoreGet, Host: hostOfBackupKey(key)}, func(*Call) error {
+		o, ok := s.cluster.objects[key]
 		if !ok {
 			return lifecycle.NotFound.Errorf("there is no object %s", key)
 		}
@@ -88,14 +89,15 @@ func (s objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error)
 
 func (s objectStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	var list []backup.Object
-	err := s.c.runCallUnderLock(ctx, Call{Op: StoreList, Host: hostOfBackupKey(prefix)}, func(*Call) error {
-		for key, o := range s.c.objects {
+	err := s.cluster.runCallUnderLock(ctx, Call{Op: StoreList, Host: hostOfBackupKey(prefix)}, func(*Call) error {
+		for key, o := range s.cluster.objects {
 			if strings.HasPrefix(key, prefix) {
 				list = append(list, backup.Object{Key: key, Size: int64(len(o.data)), Modified: o.modified})
 			}
 		}
 		return nil
 	})
+
 	sort.Slice(list, func(i, j int) bool { return list[i].Key < list[j].Key })
 	return list, err
 }
@@ -104,10 +106,10 @@ func (s objectStore) Delete(ctx context.Context, key string) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
-	return s.c.runCallUnderLock(ctx, Call{
-		Op: StoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key),
-	}, func(*Call) error {
-		delete(s.c.objects, key)
+
+	call := Call{Op: StoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}
+	return s.cluster.runCallUnderLock(ctx, call, func(*Call) error {
+		delete(s.cluster.objects, key)
 		return nil
 	})
 }
@@ -120,6 +122,7 @@ func (objectStore) Sealer() backup.Sealer { return nil }
 func (c clusterInternals) CorruptObjects(part string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for key, o := range c.objects {
 		if strings.Contains(key, part) && len(o.data) > 0 {
 			o.data = bytes.Clone(o.data)

@@ -102,6 +102,7 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Wrap(err, call.Host)
 	}
+
 	call.ctx = ctx
 	before, after := c.currentHooks()
 	if before != nil {
@@ -109,6 +110,7 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 			return err
 		}
 	}
+
 	call.fault = c.takeMatchingFault(call)
 	if err := call.fault.waitForDelay(ctx, call); err != nil {
 		return err
@@ -135,10 +137,12 @@ func (c *Cluster) applyCallEffect(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
+
 	call.Time = c.clock.Now()
 	if call.Writes {
 		c.checkWriteInvariants(*call)
 	}
+
 	switch {
 	case call.fault.ignore:
 		return nil
@@ -147,6 +151,7 @@ func (c *Cluster) applyCallEffect(call *Call, effect func(*Call) error) error {
 		c.clock.ScheduleAfter(call.fault.late, func() { _ = c.runAndRecordWrite(&later, effect) })
 		return nil
 	}
+
 	err := c.runAndRecordWrite(call, effect)
 	if m := c.machines[call.Host]; m != nil && call.fault.crash {
 		m.losePower()
@@ -200,6 +205,7 @@ func (c *Cluster) applyCallEffectUnlocked(call *Call, effect func(*Call) error) 
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if err == nil && call.Writes && !call.fault.ignore {
 		c.writeCalls = append(c.writeCalls, *call)
 	}
@@ -218,17 +224,20 @@ func (c *Cluster) newModelEnv() simenv.Env {
 func (c *Cluster) runModelCall(ctx context.Context, in simenv.Call, effect func(*simenv.Call) error) error {
 	call := Call{Op: Op(in.Op), Host: in.Host, Name: in.Name, Detail: in.Detail, Writes: in.Writes}
 	return c.runCallUnderLock(ctx, call, func(call *Call) error {
-		in.By, in.Stale = call.By, call.fault.stale
+		in.By = call.By
+		in.Stale = call.fault.stale
 		m := c.machines[call.Host]
 		if policy, ok := ctx.Value(runenv.DrainPolicyKey{}).(kube.Policy); ok && m != nil {
 			m.drainPolicy = &policy
 		}
+
 		if m == nil || call.Op != KubePatchNode {
 			return effect(&in)
 		}
 
 		wasCordoned := c.kube.PeekNode(call.Host).Unschedulable
 		err := effect(&in)
+
 		uncordons := wasCordoned && !c.kube.PeekNode(call.Host).Unschedulable
 		if uncordons {
 			m.drainPolicy = nil

@@ -21,9 +21,10 @@ func (m *Machine) writeCephFiles() {
 	if m.node.Role != lifecycle.Storage || m.generation > 1 {
 		return
 	}
+
 	m.putFile(cephConfig, "[global]\nfsid = "+memceph.FSID+"\n", 0o644)
 	m.putFile(fmt.Sprintf(cephKeyringPath, "mon."+m.node.Name), "[mon.]\n\tkey = of-the-monitors\n", 0o600)
-	for _, osd := range m.c.ceph.OSDsOf(m.node.Name) {
+	for _, osd := range m.cluster.ceph.OSDsOf(m.node.Name) {
 		m.writeOSDKeyring(osd)
 	}
 }
@@ -37,10 +38,11 @@ func (m *Machine) writeOSDKeyring(osd int) {
 // node.
 func (m *Machine) scheduleOSDCreation() {
 	boot := m.boots
-	m.c.clock.ScheduleAfter(m.c.layout.Boot, func() {
+	m.cluster.clock.ScheduleAfter(m.cluster.layout.Boot, func() {
 		for _, d := range m.devices.Disks[min(2, len(m.devices.Disks)):] {
-			if boot == m.boots && d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 {
-				osd := m.c.ceph.AddOSD(m.node.Name)
+			isBlank := d.Signature == "" && len(d.Children) == 0
+			if boot == m.boots && d.Tran != "usb" && isBlank {
+				osd := m.cluster.ceph.AddOSD(m.node.Name)
 				disks.LayOutOSD(d, memceph.FSID, osd)
 				m.writeOSDKeyring(osd)
 			}
@@ -83,6 +85,7 @@ func (m *Machine) cephDaemons() (daemons []string) {
 	if _, err := m.statFile(cephConfig); err != nil {
 		return nil
 	}
+
 	for _, name := range m.filesUnder("/var/lib/ceph/" + memceph.FSID) {
 		if parts := strings.Split(name, "/"); parts[len(parts)-1] == "keyring" {
 			daemons = append(daemons, parts[len(parts)-2])
@@ -91,15 +94,15 @@ func (m *Machine) cephDaemons() (daemons []string) {
 	return daemons
 }
 
-// RunsCeph reports whether daemons of Ceph run on the node.
+// RunsCeph reports whether Ceph daemons are running on the node.
 func (m machineInternals) RunsCeph() bool {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.runsCeph()
 }
 
 func (m *Machine) runsCeph() bool {
-	return m.node.Role == lifecycle.Storage && m.c.ceph.AreDaemonsRunning(m.node.Name)
+	return m.node.Role == lifecycle.Storage && m.cluster.ceph.AreDaemonsRunning(m.node.Name)
 }
 
 // ReportCephCrash adds a crash report of a daemon that has since restarted. Ceph warns until the
@@ -120,11 +123,11 @@ func (m *Machine) removeOSDFiles(fsid string, osds []string) {
 }
 
 // cephHosts gives the model of Ceph access to the machines.
-type cephHosts struct{ c *Cluster }
+type cephHosts struct{ cluster *Cluster }
 
 // StorageNodes implements [memceph.Hosts].
 func (h cephHosts) StorageNodes() (names []string) {
-	for _, m := range h.c.sortedMachines() {
+	for _, m := range h.cluster.sortedMachines() {
 		if m.node.Role == lifecycle.Storage {
 			names = append(names, m.node.Name)
 		}
@@ -133,20 +136,20 @@ func (h cephHosts) StorageNodes() (names []string) {
 }
 
 // Exists implements [memceph.Hosts].
-func (h cephHosts) Exists(node string) bool { return h.c.machines[node] != nil }
+func (h cephHosts) Exists(node string) bool { return h.cluster.machines[node] != nil }
 
 // IsUp implements [memceph.Hosts].
-func (h cephHosts) IsUp(node string) bool { return h.c.machines[node].up }
+func (h cephHosts) IsUp(node string) bool { return h.cluster.machines[node].up }
 
 // AcceptsKey implements [memceph.Hosts]. Connected hardware accepts all keys.
 func (h cephHosts) AcceptsKey(node, key string) bool {
-	m := h.c.machines[node]
+	m := h.cluster.machines[node]
 	keys, _ := m.readFile("/root/.ssh/authorized_keys")
 	return m.hardware != nil || strings.Contains(string(keys), key)
 }
 
 // Daemons implements [memceph.Hosts].
-func (h cephHosts) Daemons(node string) []string { return h.c.machines[node].cephDaemons() }
+func (h cephHosts) Daemons(node string) []string { return h.cluster.machines[node].cephDaemons() }
 
 // CreateOSDs implements [memceph.Hosts].
-func (h cephHosts) CreateOSDs(node string) { h.c.machines[node].scheduleOSDCreation() }
+func (h cephHosts) CreateOSDs(node string) { h.cluster.machines[node].scheduleOSDCreation() }

@@ -23,9 +23,9 @@ type Violation struct {
 func (v Violation) String() string { return v.Invariant + " broken: " + v.Detail }
 
 func (c *Cluster) addViolation(invariant, format string, args ...any) {
-	b := Violation{invariant, fmt.Sprintf(format, args...)}
-	if !slices.Contains(c.violations, b) {
-		c.violations = append(c.violations, b)
+	violation := Violation{invariant, fmt.Sprintf(format, args...)}
+	if !slices.Contains(c.violations, violation) {
+		c.violations = append(c.violations, violation)
 	}
 }
 
@@ -71,31 +71,45 @@ func (c *Cluster) Check() []Violation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
+
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
 		m.checkDisruptionRunStillOpen()
 		m.checkTakesNoPodsUnverified()
-		if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) && m.isArmed() {
-			hint := ""
-			if c.wasChangedFromUnknownJournal(m) {
-				hint = "; if the test has its own journal, pass it to Cluster.SetStoresForChecks"
-			}
-			c.addViolation("I7", "%s is armed, and no run is responsible for it%s", m.node.Name, hint)
+		c.checkArmedNodeHasRun(m, runs)
+	}
+
+	hasOpenRun := map[string]bool{} // such a run may have removed its node from Kubernetes temporarily
+	for _, run := range runs {
+		if run.isOpenForWriting() {
+			hasOpenRun[run.Target] = true
 		}
 	}
-	rebuilt := map[string]bool{} // nodes that a run may have removed temporarily from Kubernetes
-	for _, r := range runs {
-		rebuilt[r.Target] = rebuilt[r.Target] || r.State == lifecycle.StateOpen && !r.ReadOnly
-	}
-	for _, r := range runs {
-		c.checkRunJournalInvariants(r)
-		c.checkNothingDroppedWhenDone(r)
-		c.checkNewNodeWasCordoned(r)
-		if !rebuilt[r.Target] {
-			c.checkAdminCordonKept(r.Status)
+	for _, run := range runs {
+		c.checkIntentsHaveResults(run)
+		c.checkDoneRunTookEffect(run)
+		c.checkJournalHasNoSecrets(run)
+		c.checkNothingDroppedWhenDone(run)
+		c.checkNewNodeWasCordoned(run)
+		if !hasOpenRun[run.Target] {
+			c.checkAdminCordonKept(run.Status)
 		}
 	}
+
 	return slices.Clone(c.violations)
+}
+
+// checkArmedNodeHasRun checks that a machine is armed only while a run is responsible for it (I7).
+func (c *Cluster) checkArmedNodeHasRun(m *Machine, runs []runRecords) {
+	if c.mayStayArmed[m.node.Name] || hasResponsibleRun(runs, m.node.Name) || !m.isArmed() {
+		return
+	}
+
+	hint := ""
+	if c.wasChangedFromUnknownJournal(m) {
+		hint = "; if the test has its own journal, pass it to Cluster.SetStoresForChecks"
+	}
+	c.addViolation("I7", "%s is armed, and no run is responsible for it%s", m.node.Name, hint)
 }
 
 // SetStoresForChecks sets the journal and the backup store that the checks read. Call
@@ -115,6 +129,7 @@ func (c *Cluster) wasChangedFromUnknownJournal(m *Machine) bool {
 	if c.watchedJournal != journal.Journal(c.journal) {
 		return false
 	}
+
 	for run, a := range c.activity {
 		if a.lastWriter.Target != m.node.Name {
 			continue
@@ -132,24 +147,42 @@ type runRecords struct {
 	records []journal.Record
 }
 
+// isOpenForWriting reports whether the run has not ended, and may change its node.
+func (r runRecords) isOpenForWriting() bool { return r.State == lifecycle.StateOpen && !r.ReadOnly }
+
+func (r runRecords) hasStep(id string) bool {
+	return slices.ContainsFunc(r.Steps, func(s journal.StepStatus) bool { return s.ID == id })
+}
+
+// readRecords returns a run's records, or nil if the watched journal cannot provide them.
+func (c *Cluster) readRecords(run string) []journal.Record {
+	records, err := c.watchedJournal.Records(context.Background(), run)
+	if err != nil {
+		return nil
+	}
+	return records
+}
+
 // loadRuns returns all runs, or those for one node.
 func (c *Cluster) loadRuns(node string) []runRecords {
 	heads, _ := c.watchedJournal.Find(context.Background(), journal.Query{Target: node})
+
 	var all []runRecords
-	for _, h := range slices.Backward(heads) {
-		last := c.runCache[h.Run]
-		if h.Err != nil || h.Kind == "" {
+	for _, head := range slices.Backward(heads) {
+		if head.Err != nil || head.Kind == "" {
 			continue
 		}
-		if h.Rev != int64(len(last.records)) {
-			records, err := c.watchedJournal.Records(context.Background(), h.Run)
+
+		cached := c.runCache[head.Run]
+		if head.Rev != int64(len(cached.records)) {
+			records, err := c.watchedJournal.Records(context.Background(), head.Run)
 			if err != nil {
 				continue
 			}
-			last = runRecords{journal.StatusOf(records), records}
-			c.runCache[h.Run] = last
+			cached = runRecords{journal.StatusOf(records), records}
+			c.runCache[head.Run] = cached
 		}
-		all = append(all, last)
+		all = append(all, cached)
 	}
 	return all
 }
@@ -157,43 +190,59 @@ func (c *Cluster) loadRuns(node string) []runRecords {
 // hasResponsibleRun reports whether a run is responsible for the armed node: an open run, a run
 // that needs manual intervention, or a completed wipe.
 func hasResponsibleRun(runs []runRecords, node string) bool {
-	for _, s := range runs {
-		wiped := s.Kind == "ncn.wipe" && s.State == lifecycle.StateDone // a wipe leaves the node armed, as documented
-		if s.Target == node && !s.ReadOnly &&
-			(s.State == lifecycle.StateOpen || s.State == lifecycle.StateNeedsAttention || wiped) {
+	for _, run := range runs {
+		if run.Target != node || run.ReadOnly {
+			continue
+		}
+		hasWiped := run.Kind == "ncn.wipe" && run.State == lifecycle.StateDone // leaves the node armed, as documented
+		if run.State == lifecycle.StateOpen || run.State == lifecycle.StateNeedsAttention || hasWiped {
 			return true
 		}
 	}
 	return false
 }
 
-func (c *Cluster) checkRunJournalInvariants(s runRecords) {
-	for _, step := range s.Steps {
-		if step.Begun && s.State != lifecycle.StateOpen {
-			c.addViolation("I14", "run %s ended %s, and its step %s has an intent without a result", s.Run,
-				s.State, step.ID)
+// checkIntentsHaveResults checks that an ended run has no step in progress (I14).
+func (c *Cluster) checkIntentsHaveResults(run runRecords) {
+	for _, step := range run.Steps {
+		if step.Begun && run.State != lifecycle.StateOpen {
+			c.addViolation("I14", "run %s ended %s, and its step %s has an intent without a result",
+				run.Run, run.State, step.ID)
 		}
 	}
-	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && m.pendingPower != "" &&
-		m.pendingPowerBy.Run == s.Run {
-		c.addViolation("I9", "run %s is done, but never verified that %s turned %s", s.Run, s.Target, m.pendingPower)
+}
+
+// checkDoneRunTookEffect checks that a successful run has verified its last power command (I9), and
+// that a successful rebuild has reinstalled its node (I12).
+func (c *Cluster) checkDoneRunTookEffect(run runRecords) {
+	m := c.machines[run.Target]
+	if m == nil || run.State != lifecycle.StateDone {
+		return
 	}
-	before, acted := c.generationAtStart[s.Run]
-	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && s.Kind == "ncn.rebuild" && acted &&
-		m.generation == before &&
-		slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool {
-			return s.ID == stepid.PowerOn || s.ID == stepid.Arm
-		}) {
-		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", s.Target)
+
+	if m.pendingPower != "" && m.pendingPowerBy.Run == run.Run {
+		c.addViolation("I9", "run %s is done, but never verified that %s turned %s",
+			run.Run, run.Target, m.pendingPower)
 	}
+
+	oldGeneration, hasActed := c.generationAtStart[run.Run]
+	plansInstall := run.hasStep(stepid.PowerOn) || run.hasStep(stepid.Arm)
+	if run.Kind == "ncn.rebuild" && plansInstall && hasActed && m.generation == oldGeneration {
+		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", run.Target)
+	}
+}
+
+// checkJournalHasNoSecrets searches a run's records and signals for the registered secrets (I13).
+func (c *Cluster) checkJournalHasNoSecrets(run runRecords) {
 	if len(c.secrets) == 0 {
 		return
 	}
-	signals, _ := c.watchedJournal.Signals(context.Background(), s.Run)
-	text, _ := json.Marshal([]any{s.records, signals})
+
+	signals, _ := c.watchedJournal.Signals(context.Background(), run.Run)
+	text, _ := json.Marshal([]any{run.records, signals})
 	for _, secret := range c.secrets {
 		if bytes.Contains(text, []byte(secret)) {
-			c.addViolation("I13", "the journal of run %s contains a secret", s.Run)
+			c.addViolation("I13", "the journal of run %s contains a secret", run.Run)
 		}
 	}
 }

@@ -71,7 +71,9 @@ func (c *Cluster) loadNodeRuns(target string) (runs []nodeRun) {
 		if !strings.HasPrefix(r.Kind, "ncn.") {
 			continue
 		}
-		run, plan := nodeRun{runRecords: r}, r.records[0].Plan
+
+		run := nodeRun{runRecords: r}
+		plan := r.records[0].Plan
 		var spec struct{ Waive ncn.Waivers }
 		if json.Unmarshal(plan.Args, &spec) == nil && json.Unmarshal(plan.Facts, &run.facts) == nil {
 			run.waivers = spec.Waive
@@ -85,13 +87,13 @@ func (c *Cluster) loadNodeRuns(target string) (runs []nodeRun) {
 // attempt has not.
 func (r runRecords) succeededAt(step string) int {
 	for i, record := range slices.Backward(r.records) {
-		switch {
-		case record.Step != step:
-		case record.Outcome == lifecycle.OutcomeDone, record.Outcome == lifecycle.OutcomeUnchanged:
-			return i
-		default:
-			return 0
+		if record.Step != step {
+			continue
 		}
+		if record.Outcome == lifecycle.OutcomeDone || record.Outcome == lifecycle.OutcomeUnchanged {
+			return i
+		}
+		break
 	}
 	return 0
 }
@@ -100,39 +102,40 @@ func (r runRecords) hasSucceeded(step string) bool { return r.succeededAt(step) 
 
 // hasSettled reports whether the run has completed or waived the action or check, or found it not
 // needed.
-func (r nodeRun) hasSettled(e siteHook) bool {
-	isLeftOut := func(a siteHook) bool { return a.Name == e.Name && a.LeftOut != "" }
-	if r.waivers[e.Name] != "" || slices.ContainsFunc(r.facts.Actions, isLeftOut) {
+func (r nodeRun) hasSettled(hook siteHook) bool {
+	isLeftOut := func(a siteHook) bool { return a.Name == hook.Name && a.LeftOut != "" }
+	if r.waivers[hook.Name] != "" || slices.ContainsFunc(r.facts.Actions, isLeftOut) {
 		return true
 	}
+
 	hasSteps := false
 	for _, s := range r.records[0].Plan.Steps {
-		if e.ownsStep(s.ID) && !r.hasSucceeded(s.ID) {
+		if hook.ownsStep(s.ID) && !r.hasSucceeded(s.ID) {
 			return false
 		}
-		hasSteps = hasSteps || e.ownsStep(s.ID)
+		hasSteps = hasSteps || hook.ownsStep(s.ID)
 	}
 	return hasSteps
 }
 
-// hasPassedThrough reports whether a run that is done has taken its node through the place of the
-// action or check. An action that the spec names must run in any case.
-func (r nodeRun) hasPassedThrough(e siteHook) bool {
+// hasPassedThrough reports whether a successful run has reached the point at which the action or
+// check is due. An action that the spec names must run in any case.
+func (r nodeRun) hasPassedThrough(hook siteHook) bool {
 	hasVerified := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
 	switch {
-	case e.Phase == ncn.Returned:
+	case hook.Phase == ncn.Returned:
 		return hasVerified && r.hasSucceeded(stepid.Uncordon) && !r.facts.UpToDate
-	case e.Phase != "" && e.Named:
+	case hook.Phase != "" && hook.Named:
 		return true
-	case e.Phase != "" && r.facts.UpToDate: // the job's own disruption is over, or was not needed
+	case hook.Phase != "" && r.facts.UpToDate: // the job's own disruption is over, or was not needed
 		return false
-	case e.precedesDisruption():
+	case hook.precedesDisruption():
 		return r.hasSucceeded(stepid.Drain) || r.hasSucceeded(stepid.SafeToStop)
-	case e.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
+	case hook.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
 		return r.facts.Joins
-	case e.Before == ncn.NextNode && r.facts.AwaitsLaterOperation:
+	case hook.Before == ncn.NextNode && r.facts.AwaitsLaterOperation:
 		return r.hasSucceeded(stepid.Uncordon)
-	case e.Phase == ncn.Off:
+	case hook.Phase == ncn.Off:
 		return r.hasSucceeded(stepid.PowerOff)
 	}
 	return hasVerified || r.Kind == "ncn.validate"
@@ -140,15 +143,19 @@ func (r nodeRun) hasPassedThrough(e siteHook) bool {
 
 // loadJobHooks returns the actions and checks that a job has recorded, in either form: that of an
 // [ncn.Spec], or that of a maintenance session. isOriginal is false after an update of the spec.
-func (c *Cluster) loadJobHooks(id string) (entries []siteHook, isOriginal bool) {
+func (c *Cluster) loadJobHooks(id string) (hooks []siteHook, isOriginal bool) {
 	status, err := job.New(c.watchedJournal).Get(context.Background(), id)
+	if err != nil {
+		return nil, false
+	}
 	var facts struct {
 		siteHooks
 		Session siteHooks `json:"facts"`
 	}
-	if err != nil || json.Unmarshal(status.Facts, &facts) != nil {
+	if json.Unmarshal(status.Facts, &facts) != nil {
 		return nil, false
 	}
+
 	records, err := c.watchedJournal.Records(context.Background(), id)
 	isUpdate := func(r journal.Record) bool { return r.Plan != nil }
 	isOriginal = err == nil && !slices.ContainsFunc(records[1:], isUpdate)
@@ -163,41 +170,41 @@ func (c *Cluster) checkNothingDropped(m *Machine, id, event string, isDue func(n
 	if at < 0 {
 		return
 	}
+
 	run := runs[at]
-	entries := slices.Concat(run.facts.Actions, run.facts.Checks)
+	hooks := slices.Concat(run.facts.Actions, run.facts.Checks)
 	if ofJob, isOriginal := c.loadJobHooks(run.facts.Job); isOriginal { // an update may be newer than the run
-		entries = append(entries, ofJob...)
+		hooks = append(hooks, ofJob...)
 	}
-	for _, e := range entries {
+
+	for _, hook := range hooks {
+		isForOtherRole := len(hook.Roles) > 0 && !slices.Contains(hook.Roles, m.node.Role)
 		candidates := runs[:at+1]
 		switch {
-		case e.Phase == ncn.BeforeJob:
+		case hook.Phase == ncn.BeforeJob:
 			candidates = c.loadNodeRuns(rollout.BeforeJob)
-		case e.Before == ncn.Planning, e.Phase == ncn.Upgraded: // no step in the run of a node
+		case hook.Before == ncn.Planning, hook.Phase == ncn.Upgraded: // no step in the run of a node
 			continue
-		case e.Phase == ncn.AfterJob, len(e.Roles) > 0 && !slices.Contains(e.Roles, m.node.Role), !isDue(run, e):
+		case hook.Phase == ncn.AfterJob, isForOtherRole, !isDue(run, hook):
 			continue
-		case e.Phase == "": // the result of a check is not valid for a later run
+		case hook.Phase == "": // the result of a check is not valid for a later run
 			candidates = runs[at : at+1]
 		}
-		if !hasJobSettled(candidates, run.facts.Job, e) {
-			c.addViolation("I19", "run %s %s without %s, which its job has recorded", id, event, e.Name)
+
+		if !hasJobSettled(candidates, run.facts.Job, hook) {
+			c.addViolation("I19", "run %s %s without %s, which its job has recorded", id, event, hook.Name)
 		}
 	}
 }
 
-func hasJobSettled(runs []nodeRun, job string, e siteHook) bool {
-	return slices.ContainsFunc(runs, func(r nodeRun) bool { return r.facts.Job == job && r.hasSettled(e) })
+func hasJobSettled(runs []nodeRun, job string, hook siteHook) bool {
+	return slices.ContainsFunc(runs, func(r nodeRun) bool { return r.facts.Job == job && r.hasSettled(hook) })
 }
 
 // checkNothingDroppedBeforeErasing checks the first write of a wipe.
 func (c *Cluster) checkNothingDroppedBeforeErasing(m *Machine, run string) {
-	c.checkNothingDropped(
-		m,
-		run,
-		"erases "+m.node.Name,
-		func(_ nodeRun, e siteHook) bool { return e.precedesDisruption() },
-	)
+	isDue := func(_ nodeRun, hook siteHook) bool { return hook.precedesDisruption() }
+	c.checkNothingDropped(m, run, "erases "+m.node.Name, isDue)
 }
 
 // checkNothingDroppedWhenDone checks a run or a job once, when it is done.
@@ -206,17 +213,19 @@ func (c *Cluster) checkNothingDroppedWhenDone(r runRecords) {
 		return
 	}
 	c.checkedWhenDone[r.Run] = true
+
 	if m := c.machines[r.Target]; m != nil && r.Kind != "ncn.post-upgrade" {
 		c.checkNothingDropped(m, r.Run, "is done", nodeRun.hasPassedThrough)
 	}
 	if !journal.IsJob(r.Kind) {
 		return
 	}
-	entries, _ := c.loadJobHooks(r.Run)
-	for _, e := range entries {
-		runsOncePerJob := e.Phase == ncn.BeforeJob || e.Phase == ncn.AfterJob
-		if runsOncePerJob && !hasJobSettled(c.loadNodeRuns(string(e.Phase)), r.Run, e) {
-			c.addViolation("I19", "job %s is done without %s, which it has recorded", r.Run, e.Name)
+
+	hooks, _ := c.loadJobHooks(r.Run)
+	for _, hook := range hooks {
+		runsOncePerJob := hook.Phase == ncn.BeforeJob || hook.Phase == ncn.AfterJob
+		if runsOncePerJob && !hasJobSettled(c.loadNodeRuns(string(hook.Phase)), r.Run, hook) {
+			c.addViolation("I19", "job %s is done without %s, which it has recorded", r.Run, hook.Name)
 		}
 	}
 }

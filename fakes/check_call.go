@@ -13,39 +13,64 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
+// clusterWideCommands run on, or change, nodes other than the target of their run.
+var clusterWideCommands = []string{
+	pullImageCommand, scontrolUpdate, "csm.promote", "csm.renew-join", "csm.spire-join",
+	"ncn.ceph-noout", "ncn.ceph-osd", "csm.iscsi-change",
+	"ncn.ceph-return", "csm.release-script", "csm.ceph-monitoring", "kubeadm.token", "kubeadm.revoke",
+}
+
 // checkWriteInvariants checks a call before it changes something.
 func (c *Cluster) checkWriteInvariants(call Call) {
 	m := c.machines[call.Host]
-	if call.Op == Exec && slices.Contains([]string{
-		pullImageCommand, scontrolUpdate, "csm.promote", "csm.renew-join", "csm.spire-join",
-		"ncn.ceph-noout", "ncn.ceph-osd", "csm.iscsi-change",
-		"ncn.ceph-return", "csm.release-script", "csm.ceph-monitoring", "kubeadm.token", "kubeadm.revoke",
-	}, call.Name) || call.By.Step == stepid.PreloadImages {
-		m = nil // these commands run on, or change, other nodes than the run's
+	if isExpectedOnOtherNodes(call) {
+		m = nil
 	}
-	isSitesOwn := strings.HasPrefix(call.Name, "action.") && call.By.Run != "" && call.By.Target != call.Host
-	isForPromotion := call.By.Step == stepid.FirstMaster || strings.HasPrefix(call.By.Step, stepid.JoinCommand)
-	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "csm.docs" && isForPromotion {
-		m = nil // these commands do not run on the run's node either
-	}
+
 	if m != nil {
-		m.recordRestartCommand(call)
-		m.checkPermitBeforeWrite(call)
+		c.checkWriteToMachine(m, call)
 	}
-	if m != nil && call.Op == PowerSet {
+	if call.By.Run != "" {
+		c.checkWriteByRun(m, call)
+	}
+}
+
+// isExpectedOnOtherNodes reports whether a run may send the call to any node. Such a call does not
+// count as a change of that node.
+func isExpectedOnOtherNodes(call Call) bool {
+	isClusterWide := call.Op == Exec && slices.Contains(clusterWideCommands, call.Name)
+	isRemoteAction := strings.HasPrefix(call.Name, "action.") && call.By.Run != "" && call.By.Target != call.Host
+	isPromotion := call.By.Step == stepid.FirstMaster || strings.HasPrefix(call.By.Step, stepid.JoinCommand)
+	isDocsForPromotion := call.Name == "csm.docs" && isPromotion
+	return isClusterWide || isRemoteAction || isDocsForPromotion ||
+		call.By.Step == stepid.PreloadImages || call.Name == "ncn.ceph-archive"
+}
+
+// checkWriteToMachine checks the invariants that apply both inside and outside a run.
+func (c *Cluster) checkWriteToMachine(m *Machine, call Call) {
+	m.recordRestartCommand(call)
+	m.checkPermitBeforeWrite(call)
+	if call.Op == PowerSet {
 		c.checkAndTrackPowerCommand(m, call)
 	}
-	if m != nil && c.confined && !slices.Contains(c.confinedTo, call.Host) {
+
+	if c.confined && !slices.Contains(c.confinedTo, call.Host) {
 		c.addViolation("I10", "%s on %s, which was not selected",
 			strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
 	}
-	if m != nil && (call.Op == BSSPatch || call.Op == BSSPut) && call.Detail != "" &&
-		cmdline.Value(call.Detail, "metal.no-wipe") == "" {
+	if writesBootParams(call) && cmdline.Value(call.Detail, "metal.no-wipe") == "" {
 		c.addViolation("I7", "the boot parameters of %s were written without metal.no-wipe, which arms it", call.Host)
 	}
-	if call.By.Run == "" {
-		return
-	}
+}
+
+func writesBootParams(call Call) bool {
+	isBSSWrite := call.Op == BSSPatch || call.Op == BSSPut
+	return isBSSWrite && call.Detail != ""
+}
+
+// checkWriteByRun compares a call with the plan and the journal of its run. m is the machine that
+// the call changes, or nil.
+func (c *Cluster) checkWriteByRun(m *Machine, call Call) {
 	c.noteWriteOfRun(call)
 	plan := c.notePlanOfCaller(call.ctx)
 	if target := c.machines[call.By.Target]; target != nil && plan != nil {
@@ -54,19 +79,22 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	if _, seen := c.generationAtStart[call.By.Run]; m != nil && !seen {
 		c.generationAtStart[call.By.Run] = m.generation
 	}
+
 	isOwnCommand := plan != nil && c.isCommandOfGoHook(call)
 	mayActElsewhere := isOwnCommand || plan.isHarmlessCallOfAction(call)
 	if m != nil && call.By.Target != call.Host && !mayActElsewhere {
 		c.addViolation("I2", "a step of the run for %s acts on %s: %s %s", call.By.Target, call.Host,
 			call.Op, call.Name)
 	}
+
 	if call.Name == "ncn.wipe-start" {
 		return // the machine itself refuses an old owner and a second wipe; checkDiskEraseInvariants checks the disks
 	}
-	records, err := c.watchedJournal.Records(context.Background(), call.By.Run)
-	if err != nil || len(records) == 0 {
+	records := c.readRecords(call.By.Run)
+	if len(records) == 0 {
 		return
 	}
+
 	if last := records[len(records)-1]; last.Epoch > call.By.Epoch {
 		c.addViolation("I6", "an owner of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch,
 			call.Host, call.Op, call.Name, last.Epoch)
@@ -74,6 +102,7 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	if m != nil && m.pendingPower != "" && m.pendingPowerBy.Run == call.By.Run {
 		c.checkPowerStateVerified(m, records)
 	}
+
 	// The intent of the step Untaint covers the whole verification. checkNodeChange limits such a
 	// patch.
 	keepsCordon := call.Op == KubePatchNode && plan != nil && slices.Contains(plan.verificationSteps, call.By.Step)
@@ -124,11 +153,13 @@ func (c *Cluster) checkAndTrackPowerCommand(m *Machine, call Call) {
 	if call.Detail != string(power.ActionOn) && m.power == power.On {
 		m.checkMayStop(call.ctx, "is turned off")
 	}
+
 	switch call.Detail {
 	case "on", "off":
 		m.pendingPower, m.pendingPowerBy = power.State(call.Detail), call.By
 		return
 	}
+
 	if m.powerReplyLost {
 		c.addViolation("I9", "%s was sent again to %s after a lost reply, without reading the power state first",
 			call.Detail, m.node.Name)
@@ -142,6 +173,7 @@ func (c *Cluster) notePowerStateRead(m *Machine) {
 	if m.pendingPower == "" || m.power != m.pendingPower {
 		return
 	}
+
 	records, _ := c.watchedJournal.Records(context.Background(), m.pendingPowerBy.Run)
 	c.checkPowerStateVerified(m, records)
 	m.pendingPower = ""

@@ -25,21 +25,23 @@ type disruptionTracker struct {
 
 // endsBoot reports whether a call is a script of package ncn that shuts the system down.
 func endsBoot(call Call) bool {
-	return call.Op == Exec && (call.Name == "ncn.reboot" || call.Name == "ncn.poweroff")
+	isShutdownScript := call.Name == "ncn.reboot" || call.Name == "ncn.poweroff"
+	return call.Op == Exec && isShutdownScript
 }
 
 // recordRestartCommand records a command of a run after which the machine may go down.
 func (m *Machine) recordRestartCommand(call Call) {
-	mayRestart := call.Op == PowerSet || endsBoot(call) || (call.Op == Exec && !strings.HasPrefix(call.Name, "ncn."))
+	isForeignCommand := call.Op == Exec && !strings.HasPrefix(call.Name, "ncn.")
+	mayRestart := call.Op == PowerSet || endsBoot(call) || isForeignCommand
 	if mayRestart && call.Writes && call.By.Run != "" {
-		m.disruption.actor, m.disruption.actedAt = call.By.Run, m.c.clock.Now()
+		m.disruption.actor, m.disruption.actedAt = call.By.Run, m.cluster.clock.Now()
 	}
 }
 
 // attributeDisruptionToRun attributes the end of a boot to the run whose command came right before
 // it.
 func (m *Machine) attributeDisruptionToRun() {
-	if m.c.clock.EventTime().Sub(m.disruption.actedAt) <= 2*m.c.layout.PowerDelay {
+	if m.cluster.clock.EventTime().Sub(m.disruption.actedAt) <= 2*m.cluster.layout.PowerDelay {
 		m.disruption.downBy = m.disruption.actor
 	}
 }
@@ -56,10 +58,14 @@ func (m *Machine) checkDisruptionRunStillOpen() {
 	if m.disruption.downBy == "" {
 		return
 	}
-	s, err := journal.ReadStatus(context.Background(), m.c.watchedJournal, m.disruption.downBy)
-	returns := slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool { return s.ID == stepid.WaitHealthy })
-	if err == nil && s.State == lifecycle.StateDone && returns {
-		m.c.addViolation("I17", "run %s is done, but %s is still down", s.Run, m.node.Name)
+	run, err := journal.ReadStatus(context.Background(), m.cluster.watchedJournal, m.disruption.downBy)
+	if err != nil {
+		return
+	}
+
+	returnsNode := slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool { return s.ID == stepid.WaitHealthy })
+	if run.State == lifecycle.StateDone && returnsNode {
+		m.cluster.addViolation("I17", "run %s is done, but %s is still down", run.Run, m.node.Name)
 	}
 }
 
@@ -79,15 +85,15 @@ func (m *Machine) checkUncordonOutsideRun(ctx context.Context) {
 		return
 	}
 	if m.planOfOpenRun() == nil { // otherwise, the call may be a network call of that run
-		m.c.addViolation("I17", "the program uncordons %s, which it has taken down, and which is still down",
+		m.cluster.addViolation("I17", "the program uncordons %s, which it has taken down, and which is still down",
 			m.node.Name)
 	}
 }
 
 // planOfOpenRun returns the plan of the newest open run that may change the machine, or nil.
 func (m *Machine) planOfOpenRun() *journal.PlanRecord {
-	for _, r := range slices.Backward(m.c.loadRuns(m.node.Name)) {
-		if r.State == lifecycle.StateOpen && !r.ReadOnly {
+	for _, r := range slices.Backward(m.cluster.loadRuns(m.node.Name)) {
+		if r.isOpenForWriting() {
 			return r.records[0].Plan
 		}
 	}

@@ -34,17 +34,18 @@ type planFacts struct {
 
 // checkDiskEraseInvariants checks a command that erases something on a disk.
 func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
-	p := c.activeWipe
-	if p == nil {
-		p = m.findRunningWipe()
+	wipe := c.activeWipe
+	if wipe == nil {
+		wipe = m.findRunningWipe()
 	}
-	if p == nil {
+	if wipe == nil {
 		return
 	}
-	records, err := c.watchedJournal.Records(context.Background(), p.by.Run)
-	if err != nil || len(records) == 0 || records[0].Plan == nil {
+	records := c.readRecords(wipe.by.Run)
+	if len(records) == 0 || records[0].Plan == nil {
 		return
 	}
+
 	if last := records[len(records)-1]; last.Type == journal.RecordEnd {
 		c.addViolation("I14", "%s of %s is erased after the requesting run has ended", d.Name, m.node.Name)
 	}
@@ -52,42 +53,45 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	if plan.Target != m.node.Name {
 		c.addViolation("I2", "the run for %s erases %s of %s", plan.Target, d.Name, m.node.Name)
 	}
+
 	var facts planFacts
 	if json.Unmarshal(plan.Facts, &facts) != nil {
 		return
 	}
-	victims := map[string]bool{}
+	targets := map[string]bool{}
 	for _, v := range facts.WipeTargets {
-		victims[v.ID] = true
+		targets[v.ID] = true
 	}
 	for _, v := range facts.System {
-		victims[v.ID] = victims[v.ID] || m.node.Role == lifecycle.Storage
+		targets[v.ID] = targets[v.ID] || m.node.Role == lifecycle.Storage
 	}
-	if disk := m.devices.DiskOf(d.Name); disk != nil && !victims[m.diskID(disk)] {
+	if disk := m.devices.DiskOf(d.Name); disk != nil && !targets[m.diskID(disk)] {
 		c.addViolation("I3", "%s of %s is erased, but the plan does not list it", disk.Name, m.node.Name)
 	}
-	if p.erasing {
+
+	// The remaining checks apply only to the first write of a wipe.
+	if wipe.erasing {
 		return
 	}
-	p.erasing = true
-	m.checkHasPermit(p.by.Run, "erases")
+	wipe.erasing = true
+	m.checkHasPermit(wipe.by.Run, "erases")
 	m.checkNotErasedByRetry()
 	c.checkMasterMayStop(m, "is erased")
 	m.checkNoEvictablePods(parseStopRequest(plan.Args).Drain, "is erased")
 	c.checkCanBootAgain(m, plan)
-	c.checkNothingDroppedBeforeErasing(m, p.by.Run)
+	c.checkNothingDroppedBeforeErasing(m, wipe.by.Run)
 	m.checkLossesAccepted(m.devices.Disks)
-	c.noteChangeOfNode(p.by)
-	c.checkDisksAndBackupBeforeWipe(m, p, plan, victims, facts.Backup)
+	c.noteChangeOfNode(wipe.by)
+	c.checkDisksAndBackupBeforeWipe(m, wipe, plan, targets, facts.Backup)
 }
 
 // checkDisksAndBackupBeforeWipe checks the state of the machine and the backup at the first write
 // of a wipe.
 func (c *Cluster) checkDisksAndBackupBeforeWipe(
-	m *Machine, p *wipeProcess, plan *journal.PlanRecord, victims map[string]bool, prefix string,
+	m *Machine, wipe *wipeProcess, plan *journal.PlanRecord, targets map[string]bool, prefix string,
 ) {
 	for _, disk := range m.devices.Disks {
-		if !victims[m.diskID(disk)] {
+		if !targets[m.diskID(disk)] {
 			continue
 		}
 		if m.devices.IsInUse(disk) && m.node.Role != lifecycle.Storage {
@@ -100,16 +104,18 @@ func (c *Cluster) checkDisksAndBackupBeforeWipe(
 			}
 		})
 	}
+
 	hasBackup := slices.ContainsFunc(plan.Steps, func(s journal.StepRecord) bool { return s.ID == stepid.Backup })
 	if hasBackup {
 		if err := c.verifyBackupChecksum(prefix); err != nil {
 			c.addViolation("I4", "erasing began on %s without a backup that can be read back: %v", m.node.Name, err)
 		}
 	}
-	key := p.by.Run + " on " + m.bootID
+
+	key := wipe.by.Run + " on " + m.bootID
 	c.eraseCounts[key]++
 	if c.eraseCounts[key] > 1 {
-		c.addViolation("I5", "the wipe of run %s erased %s twice on one boot", p.by.Run, m.node.Name)
+		c.addViolation("I5", "the wipe of run %s erased %s twice on one boot", wipe.by.Run, m.node.Name)
 	}
 }
 
@@ -123,7 +129,7 @@ func (c *Cluster) checkArmedBootHasRun(m *Machine) {
 	}
 }
 
-// diskID returns the WWN, or the serial number if only that tells the disk from another one.
+// diskID returns the WWN, or the serial number if the WWN is missing or shared with another disk.
 func (m *Machine) diskID(d *blockdev.Device) string {
 	sharesWWN := func(other *blockdev.Device) bool { return other.WWN == d.WWN && other.Serial != d.Serial }
 	if d.WWN != "" && !slices.ContainsFunc(m.devices.Disks, sharesWWN) {
@@ -143,12 +149,14 @@ func isKnownDiskSignature(s string) bool {
 // verifyBackupChecksum checks the hash of a stored archive against its manifest, independently of
 // package backup.
 func (c *Cluster) verifyBackupChecksum(prefix string) error {
-	var m backup.Manifest
-	if err := json.Unmarshal(c.readBackupObject(prefix+"/manifest.json"), &m); err != nil {
+	var manifest backup.Manifest
+	if err := json.Unmarshal(c.readBackupObject(prefix+"/manifest.json"), &manifest); err != nil {
 		return fmt.Errorf("read the manifest: %w", err)
 	}
-	if sum := fmt.Sprintf("%x", sha256.Sum256(c.readBackupObject(prefix+"/"+m.Archive))); sum != m.ArchiveSHA256 {
-		return fmt.Errorf("the archive's checksum is %s, but the manifest has %s", sum, m.ArchiveSHA256)
+
+	archive := c.readBackupObject(prefix + "/" + manifest.Archive)
+	if sum := fmt.Sprintf("%x", sha256.Sum256(archive)); sum != manifest.ArchiveSHA256 {
+		return fmt.Errorf("the archive's checksum is %s, but the manifest has %s", sum, manifest.ArchiveSHA256)
 	}
 	return nil
 }
@@ -158,6 +166,7 @@ func (c *Cluster) readBackupObject(key string) []byte {
 	if c.watchedBackups == nil {
 		return c.objects[key].data
 	}
+
 	r, err := c.watchedBackups.Get(context.Background(), key)
 	if err != nil {
 		return nil
@@ -176,16 +185,17 @@ func (m *Machine) findRunningWipe() *wipeProcess {
 			continue
 		}
 		state, _ := m.readFile(wipeDir + run + "/state")
-		if l := "\n" + string(state); strings.Contains(l, "\ndone") || strings.Contains(l, "\nfailed") ||
-			strings.Contains(l, "\nrefused") {
+		hasLine := func(prefix string) bool { return strings.Contains("\n"+string(state), "\n"+prefix) }
+		if hasLine("done") || hasLine("failed") || hasLine("refused") {
 			continue
 		}
+
 		key := run + " on " + m.bootID
 		if m.wipes[key] == nil {
 			if m.wipes == nil {
 				m.wipes = map[string]*wipeProcess{}
 			}
-			m.wipes[key] = &wipeProcess{m: m, by: lifecycle.Execution{Run: run}}
+			m.wipes[key] = &wipeProcess{machine: m, by: lifecycle.Execution{Run: run}}
 		}
 		return m.wipes[key]
 	}
@@ -203,6 +213,7 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *journal.PlanRecord) {
 	if json.Unmarshal(plan.Args, &args) == nil && args.Image != nil {
 		image = args.Image.MetalServerURL("")
 	}
+
 	if !c.hasBootImage(image) {
 		c.addViolation("I16", "%s is erased, and its image %s does not exist", name, image)
 	}
@@ -213,9 +224,9 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *journal.PlanRecord) {
 	if source := m.findDownBootDependency(); source != nil && c.clock.Now().Sub(source.downSince) > time.Minute {
 		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
 	}
-	if !m.isNetworkFirst && !slices.ContainsFunc(c.writeCalls, func(call Call) bool {
-		return call.Op == PowerSetBoot && call.Host == name
-	}) {
+
+	setsOverride := func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }
+	if !m.isNetworkFirst && !slices.ContainsFunc(c.writeCalls, setsOverride) {
 		c.addViolation("I16", "%s is erased, and its BMC has never accepted a boot override", name)
 	}
 }

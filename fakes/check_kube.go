@@ -20,21 +20,28 @@ func (c *Cluster) checkNodeChange(by lifecycle.Execution, old, changed kube.Node
 	if old.Unschedulable && !changed.Unschedulable {
 		c.checkRunMayUncordon(by.Run, old)
 	}
-	m, plan := c.machines[old.Name], c.plans[by.Run]
+
+	m := c.machines[old.Name]
+	plan := c.plans[by.Run]
 	if m == nil || plan == nil {
 		return
 	}
+
 	cordons := !old.Unschedulable && changed.Unschedulable
 	untaints := hasUnverifiedTaint(old) && !hasUnverifiedTaint(changed)
 	isVerifying := slices.Contains(plan.verificationSteps, by.Step)
 	if cordons && by.Step == stepid.Drain {
 		m.checkMayTakeOut(by.Run, plan)
 	}
+
 	isUntaintExpected := isVerifying || by.Step == stepid.Untaint
 	if untaints && isUntaintExpected {
-		m.verification.isInProgress, m.verification.givenUpAt = true, time.Time{}
+		m.verification.isInProgress = true
+		m.verification.givenUpAt = time.Time{}
 	}
-	keepsCordon := (cordons || untaints) && changed.Unschedulable && maps.Equal(old.Labels, changed.Labels)
+
+	isAllowedChange := cordons || untaints
+	keepsCordon := isAllowedChange && changed.Unschedulable && maps.Equal(old.Labels, changed.Labels)
 	if isVerifying && !keepsCordon {
 		records, _ := c.watchedJournal.Records(context.Background(), by.Run)
 		if len(records) > 0 && !hasOpenIntent(records, by.Step) {
@@ -51,6 +58,7 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	if m := c.machines[old.Name]; m != nil {
 		m.checkAssetsRestored()
 	}
+
 	if owner != run && !c.mayUndoForeignCordon(c.plans[run], old) {
 		c.addViolation("I8", "the run %s uncordons %s, which it did not cordon", run, old.Name)
 	}
@@ -62,7 +70,8 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	}
 }
 
-// mayUndoForeignCordon has the rules of I8. The plan is nil for a run of another package than ncn.
+// mayUndoForeignCordon reports whether a run may remove a cordon that it did not set (I8). The plan
+// is nil if the run does not belong to package ncn.
 func (c *Cluster) mayUndoForeignCordon(plan *callerPlan, n kube.Node) bool {
 	switch {
 	case plan == nil:
@@ -92,17 +101,19 @@ func (c *Cluster) hasActiveOwner(run string) bool {
 	return executor != ""
 }
 
-// checkOwnerWasNotOverruled checks an owner that changes its machine.
+// checkOwnerWasNotOverruled checks that no other run has uncordoned the machine while this owner
+// was still working on it (I8).
 func (m *Machine) checkOwnerWasNotOverruled(by lifecycle.Execution) {
 	if m.overruled == executorOf(by) {
-		m.c.addViolation("I8", "another run has uncordoned %s, while run %s was at work on it", m.node.Name, by.Run)
+		m.cluster.addViolation("I8", "another run has uncordoned %s, while run %s was at work on it",
+			m.node.Name, by.Run)
 	}
 }
 
 // hasRunEnded reports whether the run exists and has ended.
 func (c *Cluster) hasRunEnded(run string) bool {
-	records, err := c.watchedJournal.Records(context.Background(), run)
-	return err == nil && len(records) > 0 && journal.StatusOf(records).State != lifecycle.StateOpen
+	records := c.readRecords(run)
+	return len(records) > 0 && journal.StatusOf(records).State != lifecycle.StateOpen
 }
 
 // checkAdminCordonKept checks that a completed run has kept an administrator's cordon (I8).

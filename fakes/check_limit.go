@@ -13,11 +13,10 @@ import (
 // This file checks I22 from the machines and their Nodes. It reads neither a journal nor the lock
 // table.
 
-// WatchDisruptions tells the checks what only the programs know: the limit of unavailable nodes for
-// each run, and the polling interval. The checks then count all roles and all unverified nodes
-// (I22), and follow each uncordon by an operator (I20). Nobody may skip a failed node, remove a
-// taint, or delete a Node or the lock table. No function may have the name of a script. limitOf
-// must not call the cluster.
+// WatchDisruptions gives the checks each run's limit of unavailable nodes, and the polling
+// interval. The checks then count all roles and all unverified nodes (I22), and track uncordons by
+// operators (I20). The test must not skip a failed node, remove a taint, delete a Node or the lock
+// table, or give a Go hook the name of a script. limitOf must not call the cluster.
 func (c clusterInternals) WatchDisruptions(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -31,8 +30,8 @@ type share struct {
 }
 
 func (m *Machine) noteLimit(by lifecycle.Execution) {
-	if m.c.limitOf != nil {
-		m.share.limit = max(m.share.limit, m.c.limitOf(by))
+	if m.cluster.limitOf != nil {
+		m.share.limit = max(m.share.limit, m.cluster.limitOf(by))
 	}
 }
 
@@ -44,11 +43,15 @@ func (m *Machine) resetShareIfInService() {
 
 // isTakenOut reports whether the machine is out of service because of a run.
 func (m *Machine) isTakenOut() bool {
-	isDown := !m.up && m.disruption.downBy != ""
-	if m.share.takenBy == "" || m.c.limitOf == nil {
-		return m.share.takenBy != "" && isDown
+	if m.share.takenBy == "" {
+		return false
 	}
-	n := m.c.kube.PeekNode(m.node.Name)
+	isDown := !m.up && m.disruption.downBy != ""
+	if m.cluster.limitOf == nil {
+		return isDown
+	}
+
+	n := m.cluster.kube.PeekNode(m.node.Name)
 	isDrained := kube.CordonedInRun(n) && !strings.HasPrefix(kube.CordonedBy(n), "unlock/")
 	return isDown || m.isUnverified() || isDrained
 }
@@ -62,29 +65,33 @@ func (m *Machine) isUnverified() bool {
 // checkMayTakeOut checks a run that cordons or changes its machine. Runs need not act in the order
 // in which they got their turns, so the highest limit among the unavailable nodes applies.
 func (m *Machine) checkMayTakeOut(run string, plan *callerPlan) {
-	isUnderRepair := m.c.limitOf != nil && m.share.takenBy == "" && m.isUnverified()
+	isUnderRepair := m.cluster.limitOf != nil && m.share.takenBy == "" && m.isUnverified()
 	if m.isTakenOut() || isUnderRepair {
 		return
 	}
-	if !m.up || plan.spec.Force != "" || m.isKubernetesNode() && !m.c.kube.IsNodeReady(m.node.Name) {
+	isNotReady := m.isKubernetesNode() && !m.cluster.kube.IsNodeReady(m.node.Name)
+	if !m.up || isNotReady || plan.spec.Force != "" {
 		m.share.takenBy = ""
 		return
 	}
+
 	var out []string
 	limit := m.share.limit
-	for _, other := range m.c.machines {
+	for _, other := range m.cluster.machines {
 		if !other.isTakenOut() {
 			continue
 		}
-		out, limit = append(out, other.node.Name), max(limit, other.share.limit)
+		out = append(out, other.node.Name)
+		limit = max(limit, other.share.limit)
 		if role := m.node.Role; role == other.node.Role && role.HasQuorum() {
-			m.c.addViolation("I22", "run %s takes %s out, while run %s has taken out another %s node",
+			m.cluster.addViolation("I22", "run %s takes %s out, while run %s has taken out another %s node",
 				run, m.node.Name, other.share.takenBy, role)
 		}
 	}
-	if m.c.limitOf != nil && len(out) >= limit {
+
+	if m.cluster.limitOf != nil && len(out) >= limit {
 		slices.Sort(out)
-		m.c.addViolation("I22", "run %s takes %s out of service in addition to %s, but the limit is %d",
+		m.cluster.addViolation("I22", "run %s takes %s out of service in addition to %s, but the limit is %d",
 			run, m.node.Name, strings.Join(out, ", "), limit)
 	}
 	m.share.takenBy = run

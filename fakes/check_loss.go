@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -18,9 +17,9 @@ import (
 // This file checks that data and redundancy are kept, unless their loss was accepted for the node
 // (I24). It looks at the machine, the store and the run's spec, and not at the plan's losses.
 
-// asset is a local volume, a data partition or a mirror, as it was before an erasing.
+// asset is a local volume, a data partition or a mirror, as it was before the disks were erased.
 type asset struct {
-	loss      string // the ID that gives it up
+	loss      string // the ID by which an operator accepts its loss
 	dir       string // empty if no backup can have it
 	keptMount string // its mount point, if its disk is not erased
 	files     []string
@@ -35,7 +34,7 @@ type assetLedger struct {
 	erased  int // the last generation whose erasing was checked
 }
 
-// consent returns what the run's spec has for the run's own node.
+// consent returns the consent that the run's spec gives for the run's own node.
 func (r runRecords) consent() ncn.Consent {
 	var spec struct{ Consent map[string]ncn.Consent }
 	if plan := r.records[0].Plan; plan != nil {
@@ -47,31 +46,35 @@ func (r runRecords) consent() ncn.Consent {
 // accepts reports whether the run accepts a loss. "KIND:" stands for any loss of that kind.
 func (r runRecords) accepts(loss string) bool {
 	for id := range r.consent().Accept {
-		if id == loss || strings.HasSuffix(loss, ":") && strings.HasPrefix(id, loss) {
+		matchesKind := strings.HasSuffix(loss, ":") && strings.HasPrefix(id, loss)
+		if id == loss || matchesKind {
 			return true
 		}
 	}
 	return false
 }
 
-// checkLossesAccepted checks the first write to the disks. I21 covers an erasing without a permit.
+// checkLossesAccepted checks the first write to the disks. Erasing without a permit is left to I21.
 func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
-	permit := append(m.c.readPermits(m.node.Name), storedPermit{})[0]
-	runs := m.c.loadRuns(m.node.Name)
+	permit := m.cluster.newestPermit(m.node.Name)
+	runs := m.cluster.loadRuns(m.node.Name)
 	at := slices.IndexFunc(runs, func(r runRecords) bool { return r.Run == permit.Run })
 	isAfterWipe := m.kubeadm == nil && m.assets.erased == m.generation
 	m.assets.erased = m.generation
 	if at < 0 || isAfterWipe || permit.Stage == "spent" {
 		return
 	}
+
 	run := runs[at]
-	manifest := m.c.readBackupObject(permit.Backup + "/manifest.json")
+	manifest := m.cluster.readBackupObject(permit.Backup + "/manifest.json")
+	// If the node is unreachable, a run knows only the devices that its last backup mentions.
 	isKnown := func(mark string) bool {
 		if !permit.Unreachable {
 			return true
 		}
 		return mark != "" && bytes.Contains(manifest, []byte(mark))
 	}
+
 	assets := m.listVolumeAssets(erased)
 	for _, disk := range erased {
 		if m.kubeadm != nil && !run.accepts("disk:"+m.diskID(disk)) && !run.accepts("disk:unknown") {
@@ -81,6 +84,7 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 	if m.kubeadm != nil && m.hasRedundantRoot() && isKnown("raid") {
 		assets = append(assets, asset{loss: mirrorLoss})
 	}
+
 	mayBeOlder := permit.Unreachable || run.consent().Backup != "" || run.accepts("writes:")
 	for _, a := range assets {
 		a.erasedBy = run.Run
@@ -90,17 +94,19 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 			a.files = m.listRequiredFiles(a.dir, mayBeOlder)
 			m.assets.pending = append(m.assets.pending, a)
 		default:
-			m.c.addViolation("I24", "%s of %s is erased without a backup, and without consent", a.loss, m.node.Name)
+			m.cluster.addViolation("I24", "%s of %s is erased without a backup, and without consent",
+				a.loss, m.node.Name)
 		}
 	}
 }
 
 // listVolumeAssets returns the bound volumes that name the machine or no node, and have data on it.
 func (m *Machine) listVolumeAssets(erased []*blockdev.Device) (assets []asset) {
-	if m.c.kube == nil {
+	if m.cluster.kube == nil {
 		return nil
 	}
-	for _, o := range m.c.kube.PeekObjects("", "persistentvolumes") {
+
+	for _, o := range m.cluster.kube.PeekObjects("", "persistentvolumes") {
 		var pv struct {
 			Spec struct {
 				Local, HostPath struct{ Path string }
@@ -109,12 +115,15 @@ func (m *Machine) listVolumeAssets(erased []*blockdev.Device) (assets []asset) {
 			Status struct{ Phase string }
 		}
 		_ = json.Unmarshal(o.JSON, &pv)
+
 		dir, _ := m.resolvePath(pv.Spec.Local.Path + pv.Spec.HostPath.Path)
-		isHere := bytes.Contains(pv.Spec.NodeAffinity, fmt.Appendf(nil, "%q", m.node.Name)) ||
-			pv.Spec.NodeAffinity == nil && !isSystemDir(dir)
+		isPinnedHere := bytes.Contains(pv.Spec.NodeAffinity, fmt.Appendf(nil, "%q", m.node.Name))
+		isUnpinnedData := pv.Spec.NodeAffinity == nil && !isSystemDir(dir)
+		isHere := isPinnedHere || isUnpinnedData
 		if pv.Status.Phase != "Bound" || dir == "/" || !isHere || m.describeVolumePath(dir) != "data" {
 			continue
 		}
+
 		a := asset{loss: "volume:" + o.Name, dir: dir}
 		if device, at := m.findMountOf(dir); device != nil && !slices.Contains(erased, m.devices.DiskOf(device.Name)) {
 			a.keptMount = at
@@ -124,12 +133,14 @@ func (m *Machine) listVolumeAssets(erased []*blockdev.Device) (assets []asset) {
 	return assets
 }
 
-// isSystemDir reports whether each installation makes its own directory of that name.
+// isSystemDir reports whether dir overlaps a directory that every installation creates.
 func isSystemDir(dir string) bool {
-	return slices.ContainsFunc([]string{
+	systemDirs := []string{
 		"/boot", "/efi", "/etc", "/run", "/sys", "/tmp", "/usr", "/var/crash", "/var/log", "/var/tmp", "/var/lib/etcd",
 		"/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker",
-	}, func(own string) bool { return isPathUnder(own, dir) || isPathUnder(dir, own) })
+	}
+	overlaps := func(systemDir string) bool { return isPathUnder(systemDir, dir) || isPathUnder(dir, systemDir) }
+	return slices.ContainsFunc(systemDirs, overlaps)
 }
 
 // listDataAssets returns the mounted file systems of a disk that do not belong to the system.
@@ -164,26 +175,38 @@ func (m *Machine) listRequiredFiles(dir string, mayBeOlder bool) []string {
 }
 
 // isInBackup reports whether a manifest has the files in dir. The entries of a sealed backup are
-// unknown, so only the node's return tells.
+// unknown, so its files are checked only when the node returns to service.
 func (m *Machine) isInBackup(dir string, manifest []byte, mayBeOlder bool) bool {
 	var saved backup.Manifest
-	if json.Unmarshal(manifest, &saved) != nil || saved.Sealed != nil {
+	if err := json.Unmarshal(manifest, &saved); err != nil {
 		return saved.Sealed != nil
 	}
+	if saved.Sealed != nil {
+		return true
+	}
+
 	sums := map[string]string{}
 	for _, e := range saved.Entries {
 		sums["/"+e.Path] = e.SHA256
 	}
+
 	names := m.listRequiredFiles(dir, mayBeOlder)
 	if len(names) == 0 { // a test has mounted a device without creating its mount point
 		_, hasParent := sums[path.Dir(dir)]
 		return hasParent || slices.ContainsFunc(saved.Absent, func(p string) bool { return isPathUnder("/"+p, dir) })
 	}
-	return !slices.ContainsFunc(names, func(name string) bool {
+
+	for _, name := range names {
 		sum, found := sums[name]
-		f := m.files[name]
-		return !found || !mayBeOlder && f.Mode.IsRegular() && sum != fmt.Sprintf("%x", sha256.Sum256(f.Data))
-	})
+		if !found {
+			return false
+		}
+		file := m.files[name]
+		if !mayBeOlder && file.Mode.IsRegular() && sum != fmt.Sprintf("%x", sha256.Sum256(file.Data)) {
+			return false
+		}
+	}
+	return true
 }
 
 // checkAssetsRestored checks a machine that a run returns to service.
@@ -194,17 +217,18 @@ func (m *Machine) checkAssetsRestored() {
 			isMissing = !m.hasRedundantRoot()
 		}
 		if isMissing && !m.wasGivenUpLater(a) {
-			m.c.addViolation("I24", "%s returns to service without %s, and without consent", m.node.Name, a.loss)
+			m.cluster.addViolation("I24", "%s returns to service without %s, and without consent", m.node.Name, a.loss)
 		}
 	}
 	m.assets.pending = nil
 }
 
-// wasGivenUpLater reports whether a run since the erasing has accepted the loss, or has chosen
-// other files than those that the erasing relied on.
+// wasGivenUpLater reports whether a run since the wipe has accepted the loss, or has chosen a
+// different backup from the one that the wipe relied on.
 func (m *Machine) wasGivenUpLater(a asset) bool {
-	for _, r := range slices.Backward(m.c.loadRuns(m.node.Name)) {
-		if r.accepts(a.loss) || a.keptMount != "" && r.accepts("mount:"+a.keptMount) {
+	for _, r := range slices.Backward(m.cluster.loadRuns(m.node.Name)) {
+		acceptsLostMount := a.keptMount != "" && r.accepts("mount:"+a.keptMount)
+		if r.accepts(a.loss) || acceptsLostMount {
 			return true
 		}
 		if r.Run == a.erasedBy {
@@ -220,10 +244,12 @@ func (m *Machine) wasGivenUpLater(a asset) bool {
 // checkLossOfOSDsAccepted checks a boot that erases the OSDs of a node during a run.
 func (c *Cluster) checkLossOfOSDsAccepted(node string) {
 	runs := c.loadRuns(node)
-	isOpen := func(r runRecords) bool { return r.State == lifecycle.StateOpen && !r.ReadOnly }
+	if !slices.ContainsFunc(runs, runRecords.isOpenForWriting) || slices.ContainsFunc(runs, givesUpOSDs) {
+		return
+	}
+
 	hasData := func(id int) bool { return !c.ceph.IsOSDDataMoved(id) }
-	if slices.ContainsFunc(runs, isOpen) && !slices.ContainsFunc(runs, givesUpOSDs) &&
-		slices.ContainsFunc(c.ceph.OSDsOf(node), hasData) {
+	if slices.ContainsFunc(c.ceph.OSDsOf(node), hasData) {
 		c.addViolation("I24", "the OSDs of %s are erased without consent", node)
 	}
 }

@@ -39,6 +39,14 @@ func (c *Cluster) readPermits(node string) (permits []storedPermit) {
 	return permits
 }
 
+// newestPermit returns a node's newest permit, or the zero value if it has none.
+func (c *Cluster) newestPermit(node string) storedPermit {
+	if permits := c.readPermits(node); len(permits) > 0 {
+		return permits[0]
+	}
+	return storedPermit{}
+}
+
 // listBackupKeys returns the sorted keys of the stored objects beneath a prefix.
 func (c *Cluster) listBackupKeys(prefix string) (keys []string) {
 	if c.watchedBackups == nil {
@@ -53,6 +61,7 @@ func (c *Cluster) listBackupKeys(prefix string) (keys []string) {
 			keys = append(keys, o.Key)
 		}
 	}
+
 	slices.Sort(keys)
 	return keys
 }
@@ -60,52 +69,59 @@ func (c *Cluster) listBackupKeys(prefix string) (keys []string) {
 // planIDOf returns the ID by which permits name a run. It returns "" for a run that is not in the
 // journal, and for a program's own plan, which has no means to store a permit.
 func (c *Cluster) planIDOf(run string) string {
-	records, err := c.watchedJournal.Records(context.Background(), run)
-	if err != nil || len(records) == 0 || records[0].Plan == nil || !strings.HasPrefix(records[0].Plan.Kind, "ncn.") {
+	records := c.readRecords(run)
+	if len(records) == 0 || records[0].Plan == nil || !strings.HasPrefix(records[0].Plan.Kind, "ncn.") {
 		return ""
 	}
+
 	var facts struct{ Plan string }
 	_ = json.Unmarshal(records[0].Plan.Facts, &facts)
 	return facts.Plan
 }
 
-// findPermitFlaw tells why a run may not erase the machine's installation, or returns "".
+// findPermitFlaw returns the reason why a run may not erase the machine's installation, or "".
 func (m *Machine) findPermitFlaw(run string) string {
-	plan := m.c.planIDOf(run)
+	plan := m.cluster.planIDOf(run)
 	if plan == "" {
 		return ""
 	}
-	permits := m.c.readPermits(m.node.Name)
+	permits := m.cluster.readPermits(m.node.Name)
 	if len(permits) == 0 {
 		return "the store has no permit"
 	}
-	p, stamp := permits[0], m.files["/etc/cray/xname"]
+
+	permit := permits[0]
+	stamp := m.files["/etc/cray/xname"]
 	if m.kubeadm != nil {
 		stamp = m.stampOrMachineID()
 	}
 	switch {
-	case p.Run != plan:
-		return fmt.Sprintf("the newest permit is that of run %q", p.Run)
-	case p.Stage == "spent":
+	case permit.Run != plan:
+		return fmt.Sprintf("the newest permit is that of run %q", permit.Run)
+	case permit.Stage == "spent":
 		return "its permit is spent"
 	case stamp == nil, m.hardware != nil: // no system has started on these disks, or the cluster cannot see it
 		return ""
 	}
+
 	born := cmp.Or(stamp.BirthTime, stamp.ModTime)
 	installation := fmt.Sprintf("%d.%09d", born.Unix(), born.Nanosecond())
 	if m.kubeadm != nil {
-		born, installation = m.kubeadm.erasedAt, m.kubeadmInstallationID() // consent covers an installation under way
+		born = m.kubeadm.erasedAt // consent covers an installation in progress
+		installation = m.kubeadmInstallationID()
 	}
-	hasConsent := p.Unreachable && p.AcceptedBy != "" && !born.After(p.Time)
-	if p.Installation != installation && !hasConsent {
-		return fmt.Sprintf("its permit names the installation %s, and the node has %s", p.Installation, installation)
+
+	hasConsent := permit.Unreachable && permit.AcceptedBy != "" && !born.After(permit.Time)
+	if permit.Installation != installation && !hasConsent {
+		return fmt.Sprintf("its permit names the installation %s, and the node has %s",
+			permit.Installation, installation)
 	}
 	return ""
 }
 
 func (m *Machine) checkHasPermit(run, what string) {
 	if flaw := m.findPermitFlaw(run); flaw != "" {
-		m.c.addViolation("I21", "run %s %s %s, but %s", run, what, m.node.Name, flaw)
+		m.cluster.addViolation("I21", "run %s %s %s, but %s", run, what, m.node.Name, flaw)
 	}
 }
 
@@ -116,7 +132,7 @@ func (m *Machine) isArmed() bool {
 	if m.kubeadm != nil {
 		return m.kubeadm.buildFlag != nil || m.hasOpenOrder()
 	}
-	params, _ := m.c.bss.KernelCommandLine(m.node.XName)
+	params, _ := m.cluster.bss.KernelCommandLine(m.node.XName)
 	return isArmedByParams(params)
 }
 
@@ -125,28 +141,17 @@ func resetsOverlay(params string) bool { return cmdline.Value(params, "rd.live.o
 // checkPermitBeforeWrite checks a call of a run that arms a machine or changes its power.
 func (m *Machine) checkPermitBeforeWrite(call Call) {
 	run := call.By.Run
-	params, _ := m.c.bss.KernelCommandLine(m.node.XName)
+	params, _ := m.cluster.bss.KernelCommandLine(m.node.XName)
+	isRebootScript := call.Op == Exec && call.Name == "ncn.reboot"
+
 	switch {
-	case call.Op == PowerSet, call.Op == Exec && call.Name == "ncn.reboot":
-		m.unpermittedBoot = ""
-		if run == "" {
-			return
-		}
-		plan := m.c.planIDOf(run)
-		isOwn := func(p storedPermit) bool { return p.Run == plan }
-		if slices.ContainsFunc(m.c.readPermits(m.node.Name), isOwn) {
-			m.checkHasPermit(run, "changes the power of")
-		}
-		turnsOff := call.Detail == string(power.ActionOff) || call.Detail == string(power.ActionSoftOff)
-		bootErases := m.isArmed() || resetsOverlay(params)
-		if flaw := m.findPermitFlaw(run); flaw != "" && !turnsOff && bootErases {
-			m.unpermittedBoot = fmt.Sprintf("run %s starts a boot that erases %s, but %s", run, m.node.Name, flaw)
-		}
+	case call.Op == PowerSet, isRebootScript:
+		m.checkPermitBeforePowerChange(call, params)
 	case call.Op == InstallerArm:
 		m.checkHasPermit(run, "arms")
 	case call.Op == InstallerAdmit:
 		m.checkHasPermit(run, "admits the installer of")
-	case call.Op != BSSPatch && call.Op != BSSPut, call.Detail == "", run == "":
+	case !writesBootParams(call), run == "": // needs no permit
 	case isArmedByParams(call.Detail) && !isArmedByParams(params):
 		m.checkHasPermit(run, "arms")
 	case resetsOverlay(call.Detail) && !resetsOverlay(params):
@@ -154,9 +159,31 @@ func (m *Machine) checkPermitBeforeWrite(call Call) {
 	}
 }
 
+// checkPermitBeforePowerChange checks a power command or a reboot. If the next boot would erase the
+// machine without a permit, it leaves the violation for checkErasingBootHasPermit to report.
+func (m *Machine) checkPermitBeforePowerChange(call Call, bootParams string) {
+	m.unpermittedBoot = ""
+	run := call.By.Run
+	if run == "" {
+		return
+	}
+
+	plan := m.cluster.planIDOf(run)
+	isOwn := func(p storedPermit) bool { return p.Run == plan }
+	if slices.ContainsFunc(m.cluster.readPermits(m.node.Name), isOwn) {
+		m.checkHasPermit(run, "changes the power of")
+	}
+
+	turnsOff := call.Detail == string(power.ActionOff) || call.Detail == string(power.ActionSoftOff)
+	bootErases := m.isArmed() || resetsOverlay(bootParams)
+	if flaw := m.findPermitFlaw(run); flaw != "" && !turnsOff && bootErases {
+		m.unpermittedBoot = fmt.Sprintf("run %s starts a boot that erases %s, but %s", run, m.node.Name, flaw)
+	}
+}
+
 // checkErasingBootHasPermit checks a boot that is about to install a new system.
 func (m *Machine) checkErasingBootHasPermit() {
 	if m.unpermittedBoot != "" && m.files != nil {
-		m.c.addViolation("I21", "%s", m.unpermittedBoot)
+		m.cluster.addViolation("I21", "%s", m.unpermittedBoot)
 	}
 }

@@ -2,23 +2,25 @@ package fakes
 
 import "context"
 
-// This file checks that a retry is no new request (I23).
+// This file checks that a retry does not erase the system which an earlier attempt at the same
+// request has installed (I23).
 
 // installAttempt is a run that holds a machine's permit.
 type installAttempt struct {
 	run, job string
-	specs    int  // that the job has had; each after the first is an operator's decision
+	specs    int  // number of versions of the job's spec; each update is an operator's decision
 	hasBegun bool // the run has recorded that it erased or armed the machine
 }
 
 // currentInstallAttempt returns the zero value if no run may erase the machine.
 func (m *Machine) currentInstallAttempt() installAttempt {
-	permits := m.c.readPermits(m.node.Name)
+	permits := m.cluster.readPermits(m.node.Name)
 	if len(permits) == 0 || permits[0].Stage == "spent" {
 		return installAttempt{}
 	}
+
 	attempt := installAttempt{run: permits[0].Run, job: permits[0].Job, hasBegun: permits[0].Stage != "granted"}
-	records, _ := m.c.watchedJournal.Records(context.Background(), attempt.job)
+	records, _ := m.cluster.watchedJournal.Records(context.Background(), attempt.job)
 	for _, r := range records {
 		if r.Plan != nil {
 			attempt.specs++
@@ -38,8 +40,9 @@ func (m *Machine) creditInstallation(wasArmed bool) {
 // checkNotErasedByRetry checks the first write that destroys the machine's system.
 func (m *Machine) checkNotErasedByRetry() {
 	first, now := m.installedBy, m.currentInstallAttempt()
-	if first.job != "" && first.job == now.job && first.specs == now.specs && first.run != now.run {
-		m.c.addViolation("I23", "run %s erases the system that run %s of the same request has installed on %s",
+	isSameRequest := first.job != "" && first.job == now.job && first.specs == now.specs
+	if isSameRequest && first.run != now.run {
+		m.cluster.addViolation("I23", "run %s erases the system that run %s of the same request has installed on %s",
 			now.run, first.run, m.node.Name)
 	}
 	m.installedBy = installAttempt{}

@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// This file checks that a changed node is verified before it serves (I20).
+// This file checks that a changed node is verified before it returns to service (I20).
 
 // runActivity is what the cluster has seen of a run.
 type runActivity struct {
@@ -27,6 +27,7 @@ func (c *Cluster) noteWriteOfRun(call Call) {
 	}
 	a.lastWrite, a.lastWriter = call.Time, call.By
 	c.activity[call.By.Run] = a
+
 	if call.Op == PowerSet || endsBoot(call) {
 		c.noteChangeOfNode(call.By)
 	}
@@ -46,6 +47,7 @@ func (c *Cluster) lastChangeOf(r nodeRun) int {
 		isOfAction := func(a siteHook) bool { return a.changesNode() && a.ownsStep(record.Step) }
 		isChange := slices.Contains(c.activity[r.Run].changedIn, record.Step) ||
 			slices.ContainsFunc(r.facts.Actions, isOfAction)
+
 		if record.Type == journal.RecordWithdrawal {
 			isWithdrawn = true
 		}
@@ -69,6 +71,7 @@ func (c *Cluster) checkVerifiedBeforeUncordon(node, id, cordonedBy string) {
 	if first < 0 || first > last {
 		first = last
 	}
+
 	runs = runs[first : last+1]
 	run := runs[len(runs)-1]
 	for i, changer := range runs {
@@ -88,22 +91,24 @@ func (c *Cluster) listMissingVerifications(runs []nodeRun) (missing []string) {
 	changer, run := runs[0], runs[len(runs)-1]
 	changedAt := c.lastChangeOf(run)
 	healthyAt := run.succeededAt(stepid.Healthy)
-	for _, e := range slices.Concat(run.facts.PlatformChecks, changer.facts.Checks) {
-		switch passedAt := run.succeededAt(stepid.CheckPrefix + e.Name); {
-		case e.Before != ncn.Return || run.waivers[e.Name] != "":
+
+	for _, hook := range slices.Concat(run.facts.PlatformChecks, changer.facts.Checks) {
+		switch passedAt := run.succeededAt(stepid.CheckPrefix + hook.Name); {
+		case hook.Before != ncn.Return || run.waivers[hook.Name] != "":
 		case passedAt <= changedAt:
-			missing = append(missing, e.Name)
+			missing = append(missing, hook.Name)
 		case healthyAt > 0 && passedAt > healthyAt:
-			missing = append(missing, stepid.Healthy+" after "+e.Name)
+			missing = append(missing, stepid.Healthy+" after "+hook.Name)
 		}
 	}
-	for _, e := range changer.facts.Actions {
+
+	for _, hook := range changer.facts.Actions {
 		hasSettled := func(r nodeRun) bool {
-			isComplete := func(a siteHook) bool { return a.Name == e.Name && a.Complete }
-			return r.hasSettled(e) || slices.ContainsFunc(r.facts.Actions, isComplete)
+			isComplete := func(a siteHook) bool { return a.Name == hook.Name && a.Complete }
+			return r.hasSettled(hook) || slices.ContainsFunc(r.facts.Actions, isComplete)
 		}
-		if e.changesNode() && !slices.ContainsFunc(runs, hasSettled) {
-			missing = append(missing, e.Name)
+		if hook.changesNode() && !slices.ContainsFunc(runs, hasSettled) {
+			missing = append(missing, hook.Name)
 		}
 	}
 	return missing
@@ -118,9 +123,11 @@ func (c *Cluster) checkNewNodeWasCordoned(r runRecords) {
 	if m := c.machines[r.Target]; m != nil && m.kubeadm != nil && c.eraseCounts[r.Run] == 0 {
 		return // only an old system can have registered again
 	}
+
 	a := c.activity[r.Run]
 	registered, wasNeverCordoned := c.kube.NeverCordonedSince(r.Target)
-	if wasNeverCordoned && len(a.changedIn) > 0 && registered.After(a.firstWrite) && registered.Before(a.lastWrite) {
+	isDuringRun := registered.After(a.firstWrite) && registered.Before(a.lastWrite)
+	if wasNeverCordoned && len(a.changedIn) > 0 && isDuringRun {
 		c.addViolation("I20", "run %s ended %s, and has never cordoned the new Node of %s", r.Run, r.State, r.Target)
 	}
 }

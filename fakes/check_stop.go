@@ -66,10 +66,12 @@ func (m *Machine) checkMayStop(ctx context.Context, what string) {
 	if request.Force != "" {
 		return
 	}
-	m.c.checkMasterMayStop(m, what)
+	m.cluster.checkMasterMayStop(m, what)
 	m.checkCephToleratesLoss(what)
+
 	// A run of package ncn is judged by its request, in case it drains with another policy.
-	if m.c.notePlanOfCaller(ctx) == nil && m.drainPolicy != nil && m.c.kube.PeekNode(m.node.Name).Unschedulable {
+	isOwnProgram := m.cluster.notePlanOfCaller(ctx) == nil
+	if isOwnProgram && m.drainPolicy != nil && m.cluster.kube.PeekNode(m.node.Name).Unschedulable {
 		request.Drain = *m.drainPolicy
 	}
 	m.checkNoEvictablePods(request.Drain, what)
@@ -84,6 +86,7 @@ func (m *Machine) checkServiceMayStop(ctx context.Context, unit string) {
 	if allowsUnsafe(ctx) || m.stopRequestOf(ctx).Force != "" {
 		return
 	}
+
 	if isEtcd {
 		m.checkEtcdToleratesLoss("stops " + unit)
 	} else {
@@ -101,46 +104,49 @@ func (m *Machine) checkRunningCommand(check func(context.Context)) {
 
 // CheckShutdownCommand checks a command of a network server that reboots or shuts down the machine.
 func (m machineInternals) CheckShutdownCommand(what string) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	m.checkMayStop(context.Background(), what)
 }
 
 // CheckServiceStopCommand checks a command of a network server that stops a systemd unit.
 func (m machineInternals) CheckServiceStopCommand(unit string) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	m.checkServiceMayStop(context.Background(), unit)
 }
 
 // noteStopAccepted records that the machine will go down after Layout.PowerDelay. Without this
 // record, a program could stop all masters at once, because each would find the others still up.
 func (m *Machine) noteStopAccepted() {
-	m.disruption.stoppingBoot, m.disruption.stopsAt = m.boots, m.c.clock.Now().Add(m.c.layout.PowerDelay)
+	m.disruption.stoppingBoot = m.boots
+	m.disruption.stopsAt = m.cluster.clock.Now().Add(m.cluster.layout.PowerDelay)
 }
 
 // isStopping reports whether the machine has accepted a command that is about to end its boot.
 func (m *Machine) isStopping() bool {
-	return m.disruption.stoppingBoot == m.boots && !m.c.clock.Now().After(m.disruption.stopsAt)
+	return m.disruption.stoppingBoot == m.boots && !m.cluster.clock.Now().After(m.disruption.stopsAt)
 }
 
 // checkNoEvictablePods checks that the machine has no pods that a drain would evict (I15).
 func (m *Machine) checkNoEvictablePods(drain kube.Policy, what string) {
-	if !m.c.kube.IsKubeletRunning(m.node.Name) {
+	if !m.cluster.kube.IsKubeletRunning(m.node.Name) {
 		return
 	}
-	for _, p := range m.c.kube.ActivePods(m.node.Name) {
+
+	for _, p := range m.cluster.kube.ActivePods(m.node.Name) {
 		rule, named := drain.Namespaces[p.Namespace]
 		if !named {
 			rule = drain.Default
 		}
+
 		owner := p.ControlledBy()
 		isDaemonSetPod := owner != nil && owner.Kind == "DaemonSet"
 		stays := p.IsMirror() || p.ToleratesCordon || isDaemonSetPod || rule.Action == kube.Skip
 		if !stays && !p.IsFinished() {
-			m.c.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
+			m.cluster.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
 			return
 		}
 	}
@@ -151,14 +157,17 @@ func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
+
 	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm,
 	// Reboot_NCNs.md).
 	params, _ := c.bss.KernelCommandLine(m.node.XName)
 	installs := what == "is erased" || cmdline.NoWipeValue(params) != "1"
-	if global, ok := c.bss.BootData(bss.Global); ok && installs &&
-		global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
+	global, ok := c.bss.BootData(bss.Global)
+	isFirstMaster := ok && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name
+	if installs && isFirstMaster {
 		c.addViolation("I1", "%s %s, which is the first master", m.node.Name, what)
 	}
+
 	m.checkEtcdToleratesLoss(what)
 	if what == "is erased" && c.etcd.IsMemberRunning(m.node.Name) {
 		c.addViolation("I1", "the master %s is erased while it is a member of etcd", m.node.Name)
@@ -183,12 +192,15 @@ func (m *Machine) checkEtcdToleratesLoss(what string) {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
+
 	var out []string
-	members, votes := m.c.etcdMembersAfterPendingStops(), false
+	votes := false
+	members := m.cluster.etcdMembersAfterPendingStops()
 	for i, member := range members {
 		switch {
 		case member.Name == m.node.Name:
-			votes, members[i].Healthy = member.Healthy, false
+			votes = member.Healthy
+			members[i].Healthy = false
 		case !member.Healthy:
 			out = append(out, member.Name)
 		}
@@ -196,11 +208,12 @@ func (m *Machine) checkEtcdToleratesLoss(what string) {
 	if !votes || len(members) == 1 || etcd.FaultTolerance(members) >= 0 {
 		return
 	}
+
 	why := "it has only two members"
 	if len(out) > 0 {
 		why = strings.Join(out, ", ") + " is out"
 	}
-	m.c.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s", m.node.Name, what, why)
+	m.cluster.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s", m.node.Name, what, why)
 }
 
 // checkEtcdRemoval checks a removal that etcd has accepted; before has the earlier members. Each
@@ -210,7 +223,9 @@ func (c *Cluster) checkEtcdRemoval(ctx context.Context, before []etcd.Member, id
 	if !removed.Healthy || allowsUnsafe(ctx) {
 		return
 	}
-	left := len(slices.DeleteFunc(slices.Clone(before), func(m etcd.Member) bool { return !m.Healthy })) - 1
+
+	healthy := slices.DeleteFunc(slices.Clone(before), func(m etcd.Member) bool { return !m.Healthy })
+	left := len(healthy) - 1
 	masters := len(c.initialEtcdMembers)
 	isAnotherOut := left < masters-1
 	if isAnotherOut && left <= masters/2 {
@@ -222,16 +237,17 @@ func (c *Cluster) checkEtcdRemoval(ctx context.Context, before []etcd.Member, id
 // checkCephToleratesLoss checks that Ceph stays available without the machine's daemons (I1). As
 // with etcd, a cluster of one node is exempt.
 func (m *Machine) checkCephToleratesLoss(what string) {
-	if !m.runsCeph() || m.isStopping() || len(m.c.storage) == 1 {
+	if !m.runsCeph() || m.isStopping() || len(m.cluster.storage) == 1 {
 		return
 	}
+
 	var out []string
-	for _, other := range m.c.storage {
+	for _, other := range m.cluster.storage {
 		if !other.runsCeph() || other.isStopping() {
 			out = append(out, other.node.Name)
 		}
 	}
-	if loss := m.c.ceph.LossIfStopped(m.node.Name, out); loss != "" {
-		m.c.addViolation("I1", "the storage node %s %s, and Ceph loses %s", m.node.Name, what, loss)
+	if loss := m.cluster.ceph.LossIfStopped(m.node.Name, out); loss != "" {
+		m.cluster.addViolation("I1", "the storage node %s %s, and Ceph loses %s", m.node.Name, what, loss)
 	}
 }

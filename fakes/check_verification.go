@@ -32,21 +32,24 @@ type callerPlan struct {
 	facts             siteHooks
 	verificationSteps []string
 
-	source weak.Pointer[lifecycle.Plan] // two journals can have one ID
+	source weak.Pointer[lifecycle.Plan] // distinguishes plans with the same ID in different journals
 }
 
-// notePlanOfCaller returns nil unless a run of package ncn makes the call.
+// notePlanOfCaller parses, caches and returns the plan of the run that makes a call. It returns nil
+// unless the run belongs to package ncn.
 func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
 	executor, ok := ctx.Value(runenv.ExecutorKey{}).(interface{ Plan() *lifecycle.Plan })
 	if !ok || lifecycle.InDryRun(ctx) {
 		return nil
 	}
+
 	plan := executor.Plan()
 	op, ok := strings.CutPrefix(plan.Kind, "ncn.")
 	if !ok {
 		delete(c.plans, plan.ID)
 		return nil
 	}
+
 	if known := c.plans[plan.ID]; known == nil || known.source != weak.Make(plan) {
 		p := &callerPlan{op: ncn.Op(op), verificationSteps: listVerificationSteps(plan), source: weak.Make(plan)}
 		_ = json.Unmarshal(plan.Args, &p.spec) // a malformed plan permits nothing
@@ -56,7 +59,7 @@ func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
 	return c.plans[plan.ID]
 }
 
-// verification is what is pending for a machine since runs have changed it.
+// verification tracks the actions and checks that are pending since a run has changed a machine.
 type verification struct {
 	changedBy string                  // the last run; empty once the node may take pods
 	scripts   map[string]*pendingItem // by command
@@ -96,9 +99,9 @@ func (h siteHook) changesNode() bool {
 // listPending returns the commands that must still succeed before the given stage.
 func (v *verification) listPending(before ncn.CheckStage) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(v.scripts)), func(command string) bool {
-		d := v.scripts[command]
-		isDueLater := d.Before == ncn.NextNode && before == ncn.Return
-		return d.hasSucceeded || isDueLater
+		item := v.scripts[command]
+		isDueLater := item.Before == ncn.NextNode && before == ncn.Return
+		return item.hasSucceeded || isDueLater
 	})
 }
 
@@ -114,80 +117,109 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	if !isAction && !restartsOrErases(call) {
 		return
 	}
+
 	m.checkOwnerWasNotOverruled(call.By)
 	m.checkMayTakeOut(call.By.Run, plan)
-	p := &m.verification
-	if p.changedBy == "" && len(p.listPending(ncn.NextNode)) == 0 {
-		p.scripts = map[string]*pendingItem{}
+
+	v := &m.verification
+	if v.changedBy == "" && len(v.listPending(ncn.NextNode)) == 0 {
+		v.scripts = map[string]*pendingItem{}
 	}
-	for command, d := range p.scripts {
-		isCheck := d.Phase == ""
-		isUndoneByCall := d.Phase == ncn.Booted && !isAction
+	for command, item := range v.scripts {
+		isCheck := item.Phase == ""
+		isUndoneByCall := item.Phase == ncn.Booted && !isAction
 		if isCheck || command == call.Name || isUndoneByCall {
-			d.hasSucceeded = false
+			item.hasSucceeded = false
 		}
 	}
+
 	isPowerOp := plan.op == ncn.OpPowerOff || plan.op == ncn.OpPowerCycle
 	if isPowerOp || !slices.Contains(plan.op.CheckStages(), ncn.Shutdown) {
 		return // the caller of a power operation decides when the node takes pods
 	}
-	p.changedBy, p.isInProgress = call.By.Run, p.isInProgress && isAction
-	for _, e := range slices.Concat(plan.facts.Actions, plan.facts.Checks) {
-		isDue := e.Before == ncn.Return || e.Before == ncn.NextNode ||
-			e.changesNode() && !e.Complete && e.LeftOut == ""
-		mustRun := m.c.commands[e.command()] != nil && m.c.commands[e.command()+".check"] == nil
-		if isDue && mustRun && p.scripts[e.command()] == nil && plan.spec.Waive[e.Name] == "" {
-			p.scripts[e.command()] = &pendingItem{siteHook: e}
+
+	v.changedBy = call.By.Run
+	v.isInProgress = v.isInProgress && isAction
+	m.addPendingScripts(plan)
+}
+
+// addPendingScripts adds the plan's scripts that must succeed after a change of the machine.
+func (m *Machine) addPendingScripts(plan *callerPlan) {
+	scripts := m.verification.scripts
+	for _, hook := range slices.Concat(plan.facts.Actions, plan.facts.Checks) {
+		command := hook.command()
+		isDueAction := hook.changesNode() && !hook.Complete && hook.LeftOut == ""
+		isDue := isDueAction || hook.Before == ncn.Return || hook.Before == ncn.NextNode
+		mustRun := m.cluster.commands[command] != nil && m.cluster.commands[command+".check"] == nil
+		if isDue && mustRun && scripts[command] == nil && plan.spec.Waive[hook.Name] == "" {
+			scripts[command] = &pendingItem{siteHook: hook}
 		}
 	}
 }
 
-// completingPending returns a command that also notes its success. Unknown is a lost connection.
-func (c *Cluster) completingPending(name string, f CommandFunc) CommandFunc {
+// trackScriptResult wraps the script of an action or a check, so that its result is recorded in the
+// machine's verification. An action that loses its connection counts as successful.
+func (c *Cluster) trackScriptResult(name string, f CommandFunc) CommandFunc {
 	isActionOrCheck := strings.HasPrefix(name, "action.") || strings.HasPrefix(name, "check.")
 	if f == nil || !isActionOrCheck {
 		return f
 	}
+
 	return func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 		err := f(m, args, stdin, stdout, stderr)
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if len(args) == 0 || c.machines[args[0]] == nil {
 			return err
 		}
-		if d := c.machines[args[0]].verification.scripts[name]; d != nil {
-			d.hasRun = true
-			d.hasSucceeded = d.hasSucceeded || err == nil || d.Phase != "" && errors.Is(err, lifecycle.Unknown)
+		if item := c.machines[args[0]].verification.scripts[name]; item != nil {
+			item.hasRun = true
+			actionLostConnection := item.Phase != "" && errors.Is(err, lifecycle.Unknown)
+			item.hasSucceeded = item.hasSucceeded || err == nil || actionLostConnection
 		}
 		return err
 	}
 }
 
-// noteResult follows a run by its calls, including those that only read, or that fail.
+// noteResult tracks the progress of a run by its calls, including reads and failed calls.
 func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m, plan := c.machines[call.By.Target], c.notePlanOfCaller(ctx)
+
+	m := c.machines[call.By.Target]
+	plan := c.notePlanOfCaller(ctx)
 	if m == nil || plan == nil {
 		return
 	}
+
 	m.noteLimit(call.By)
-	switch p, step := &m.verification, call.By.Step; {
-	case err != nil && p.verifier == executorOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
-		p.openSince, p.givenUpAt = time.Time{}, time.Time{}
-	case err != nil:
+
+	v := &m.verification
+	if err != nil {
+		// A run that cannot reach Kubernetes is not expected to cordon or taint the node.
+		if v.verifier == executorOf(call.By) && strings.HasPrefix(string(call.Op), "kube.") {
+			v.openSince, v.givenUpAt = time.Time{}, time.Time{}
+		}
+		return
+	}
+
+	switch step := call.By.Step; {
 	case step == stepid.Unlock && plan.op == ncn.OpUnlock && plan.spec.Force != "":
-		*p, m.share.takenBy = verification{}, ""
+		*v = verification{}
+		m.share.takenBy = ""
 	case step == stepid.Unlock:
 		if call.Op == KubeUpdateObject {
-			p.verifier, p.givenUpAt = executorOf(call.By), c.clock.Now()
+			v.verifier = executorOf(call.By)
+			v.givenUpAt = c.clock.Now()
 			m.resetShareIfInService()
 		}
 	case step == stepid.Uncordon, strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
-		maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return plan.spec.Waive[d.Name] != "" })
-		if m.up && len(p.listPending(ncn.Return)) == 0 {
-			p.changedBy, p.isInProgress = "", false
-			maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return d.Before != ncn.NextNode })
+		maps.DeleteFunc(v.scripts, func(_ string, item *pendingItem) bool { return plan.spec.Waive[item.Name] != "" })
+		if m.up && len(v.listPending(ncn.Return)) == 0 {
+			v.changedBy = ""
+			v.isInProgress = false
+			maps.DeleteFunc(v.scripts, func(_ string, item *pendingItem) bool { return item.Before != ncn.NextNode })
 		}
 	case slices.Contains(plan.verificationSteps, step) && call.Name != "configmaps":
 		m.checkVerifierCordonsAgain(call.By)
@@ -212,50 +244,56 @@ func hasUnverifiedTaint(n kube.Node) bool {
 	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnverifiedTaint })
 }
 
-// isOpenUnverified ignores the taints of the site, so that masters are checked too.
+// isOpenUnverified reports whether a changed node is schedulable before it has been verified. It
+// ignores the site's own taints, so that masters are checked too.
 func (m *Machine) isOpenUnverified() bool {
-	if m.verification.changedBy == "" || m.c.limitOf == nil {
+	if m.verification.changedBy == "" || m.cluster.limitOf == nil {
 		return false
 	}
-	n := m.c.kube.PeekNode(m.node.Name)
-	return m.c.kube.IsNodeReady(m.node.Name) && !n.Unschedulable && !hasUnverifiedTaint(n)
+	n := m.cluster.kube.PeekNode(m.node.Name)
+	return m.cluster.kube.IsNodeReady(m.node.Name) && !n.Unschedulable && !hasUnverifiedTaint(n)
 }
 
 // checkScriptsPassed checks an uncordon by a run.
 func (m *Machine) checkScriptsPassed(run string) {
-	mayBeFunction := func(command string) bool { return m.c.limitOf == nil && !m.verification.scripts[command].hasRun }
-	if unpaid := slices.DeleteFunc(m.verification.listPending(ncn.Return), mayBeFunction); len(unpaid) > 0 {
-		m.c.addViolation("I20", "run %s uncordons %s, which run %s has changed, although %s has not succeeded since",
-			run, m.node.Name, m.verification.changedBy, strings.Join(unpaid, ", "))
+	mayBeFunction := func(command string) bool { return m.cluster.limitOf == nil && !m.verification.scripts[command].hasRun }
+	if pending := slices.DeleteFunc(m.verification.listPending(ncn.Return), mayBeFunction); len(pending) > 0 {
+		m.cluster.addViolation("I20",
+			"run %s uncordons %s, which run %s has changed, although %s has not succeeded since",
+			run, m.node.Name, m.verification.changedBy, strings.Join(pending, ", "))
 	}
 }
 
 // checkTakesNoPodsUnverified checks each new state of a Node. During a verification, the Node has
 // only its cordon, which an operator can undo.
 func (m *Machine) checkTakesNoPodsUnverified() {
-	p := &m.verification
-	isGivenUp := !p.givenUpAt.IsZero() && m.c.clock.Now().After(p.givenUpAt)
+	v := &m.verification
+	isGivenUp := !v.givenUpAt.IsZero() && m.cluster.clock.Now().After(v.givenUpAt)
+
 	switch {
 	case !m.isOpenUnverified():
-		p.openSince = time.Time{}
-	case !p.isInProgress || isGivenUp:
-		m.c.addViolation("I20", "%s takes pods, although run %s has changed it, and no verification is under way",
-			m.node.Name, p.changedBy)
+		v.openSince = time.Time{}
+	case !v.isInProgress || isGivenUp:
+		m.cluster.addViolation("I20", "%s takes pods, although run %s has changed it, and no verification is under way",
+			m.node.Name, v.changedBy)
 	}
 }
 
 // checkVerifierCordonsAgain checks a call that is made during a verification.
 func (m *Machine) checkVerifierCordonsAgain(by lifecycle.Execution) {
-	p, now := &m.verification, m.c.clock.Now()
-	if p.verifier != executorOf(by) {
-		p.verifier, p.openSince = executorOf(by), time.Time{}
+	v := &m.verification
+	now := m.cluster.clock.Now()
+	if v.verifier != executorOf(by) {
+		v.verifier = executorOf(by)
+		v.openSince = time.Time{}
 	}
+
 	switch {
 	case !m.isOpenUnverified():
-	case p.openSince.IsZero():
-		p.openSince = now
-	case now.Sub(p.openSince) > m.c.pollInterval:
-		m.c.addViolation("I20", "run %s continues with the verification of %s, and has not cordoned it again",
+	case v.openSince.IsZero():
+		v.openSince = now
+	case now.Sub(v.openSince) > m.cluster.pollInterval:
+		m.cluster.addViolation("I20", "run %s continues with the verification of %s, and has not cordoned it again",
 			by.Run, m.node.Name)
 	}
 }

@@ -71,6 +71,26 @@ type Layout struct {
 	EvictTime time.Duration
 }
 
+func (l Layout) withDefaults() Layout {
+	defaultTime := func(realistic time.Duration) time.Duration {
+		if l.Fast {
+			return time.Millisecond
+		}
+		return realistic
+	}
+	l.POST = cmp.Or(l.POST, defaultTime(90*time.Second))
+	l.Boot = cmp.Or(l.Boot, defaultTime(4*time.Minute))
+	l.Erase = cmp.Or(l.Erase, defaultTime(2*time.Second))
+	l.PowerDelay = cmp.Or(l.PowerDelay, defaultTime(3*time.Second))
+	if l.Pace == 0 {
+		l.Pace = max(1, float64(4*time.Minute)/float64(l.Boot))
+	}
+
+	l.Kubeadm = l.Kubeadm || l.Standalone > 0
+	l.Release = cmp.Or(l.Release, CSM16)
+	return l
+}
+
 // Cluster is one consistent cluster in memory: nodes with disks, files, power and firmware, their
 // boot parameters, and stored objects. Its masters and workers are nodes of a Kubernetes cluster. A
 // Cluster is safe for concurrent use.
@@ -139,23 +159,7 @@ type Cluster struct {
 // (metal.no-wipe=1). Nodes are named ncn-m001, ncn-w001, ncn-s001 and so on. Tests should prefer
 // [NewCluster], which reports violations.
 func New(layout Layout) *Cluster {
-	def := func(d *time.Duration, v time.Duration) {
-		if layout.Fast {
-			v = time.Millisecond
-		}
-		if *d == 0 {
-			*d = v
-		}
-	}
-	def(&layout.POST, 90*time.Second)
-	def(&layout.Boot, 4*time.Minute)
-	def(&layout.Erase, 2*time.Second)
-	def(&layout.PowerDelay, 3*time.Second)
-	layout.Kubeadm = layout.Kubeadm || layout.Standalone > 0
-	layout.Release = cmp.Or(layout.Release, CSM16)
-	if layout.Pace == 0 {
-		layout.Pace = max(1, float64(4*time.Minute)/float64(layout.Boot))
-	}
+	layout = layout.withDefaults()
 	c := &Cluster{
 		layout:        layout,
 		clock:         simenv.Clock{Pace: layout.Pace},
@@ -185,26 +189,52 @@ func New(layout Layout) *Cluster {
 		plans:             map[string]*callerPlan{},
 		runCache:          map[string]runRecords{},
 	}
+
 	c.watchedJournal = c.journal
 	c.kubeadmVersion = layout.Release.kubernetesVersion()
 	c.addReleaseImages()
 	c.ceph = memceph.New(cephHosts{c}, &c.clock, layout.Boot)
 	c.bss = membss.New(c.clock.Now)
+
 	if layout.Kubeadm {
 		c.initKubeadmSite()
 		c.lockFile = c.chooseLockFile()
-		return c
+	} else {
+		c.initCSMSite()
 	}
-	nodes := slices.Clone(layout.Nodes)
-	slot := 0
-	for _, group := range []struct {
+	return c
+}
+
+// initCSMSite creates the machines and the services of a CSM site.
+func (c *Cluster) initCSMSite() {
+	nodes := c.layout.csmNodes()
+	for _, n := range nodes {
+		c.addMachine(n)
+	}
+
+	c.seedGlobalBootData(nodes)
+	c.initJoinCommand()
+	c.initEtcd()
+	c.initCompute()
+	c.initKubernetes()
+	c.addInitialCPSPod()
+}
+
+// csmNodes returns the inventory of a CSM site, with 50 slots per cabinet.
+func (l Layout) csmNodes() []lifecycle.Node {
+	groups := []struct {
 		prefix string
 		role   lifecycle.Role
 		count  int
 	}{
-		{"ncn-m", lifecycle.Master, layout.Masters}, {"ncn-w", lifecycle.Worker, layout.Workers},
-		{"ncn-s", lifecycle.Storage, layout.Storage},
-	} {
+		{"ncn-m", lifecycle.Master, l.Masters},
+		{"ncn-w", lifecycle.Worker, l.Workers},
+		{"ncn-s", lifecycle.Storage, l.Storage},
+	}
+
+	nodes := slices.Clone(l.Nodes)
+	slot := 0
+	for _, group := range groups {
 		for i := range group.count {
 			slot++
 			xname := fmt.Sprintf("x%dc0s%db0n0", 3000+slot/50, slot%50)
@@ -216,16 +246,7 @@ func New(layout Layout) *Cluster {
 			})
 		}
 	}
-	for _, n := range nodes {
-		c.addMachine(n)
-	}
-	c.seedGlobalBootData(nodes)
-	c.initJoinCommand()
-	c.initEtcd()
-	c.initCompute()
-	c.initKubernetes()
-	c.addInitialCPSPod()
-	return c
+	return nodes
 }
 
 // TB is the part of testing.TB that [NewCluster] needs.
@@ -244,8 +265,9 @@ func NewCluster(tb TB, layout Layout) *Cluster {
 		tb.Helper()
 		defer c.removeLockFile()
 		c.ServeBoot(nil)
-		for _, b := range c.Check() {
-			tb.Errorf("%s", b)
+
+		for _, violation := range c.Check() {
+			tb.Errorf("%s", violation)
 		}
 		for _, f := range c.UnfiredFaults() {
 			tb.Errorf("no call triggered the injected fault: %s", f)
@@ -363,6 +385,7 @@ func (c *Cluster) Site() *ncn.Site {
 	if c.layout.Fast {
 		site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond
 	}
+
 	switch {
 	case c.lockFile != "":
 		c.configureStandaloneSite(site)

@@ -61,19 +61,19 @@ func (c *Cluster) Groups() crus.Groups { return c.compute.Groups() }
 // `-a -o show node [LIST]` and `update NodeName=LIST State=… Reason=…`, where LIST has names
 // separated by commas. SSH servers use Scontrol.
 func (m machineInternals) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
-	return m.c.compute.RunScontrol(args, stdout, stderr)
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+	return m.cluster.compute.RunScontrol(args, stdout, stderr)
 }
 
 // Squeue simulates `squeue --format=%N/%T/%i --nodelist=LIST` for jobs in any state. SSH servers
 // use Squeue.
 func (m machineInternals) Squeue(list string, stdout, stderr io.Writer) (status int) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
-	return m.c.compute.RunSqueue(list, stdout, stderr)
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+	return m.cluster.compute.RunSqueue(list, stdout, stderr)
 }
 
 // initCompute creates the compute nodes.

@@ -50,18 +50,20 @@ func (c *Cluster) addCFSComponent(m *Machine) {
 // cfs-state-reporter, components/state.py; config-framework-service, controllers/components.py.
 func (c *Cluster) CFS() csm.Configuration { return cfsClient{c} }
 
-type cfsClient struct{ c *Cluster }
+type cfsClient struct{ cluster *Cluster }
 
 // Component implements [csm.Configuration].
 func (c cfsClient) Component(ctx context.Context, xname string) (csm.Component, error) {
 	var found csm.Component
-	host := c.c.nodeNameOfXName(xname)
-	err := c.c.runCallUnderLock(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
-		comp := c.c.components[xname]
+	host := c.cluster.nodeNameOfXName(xname)
+	err := c.cluster.runCallUnderLock(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
+		comp := c.cluster.components[xname]
 		if comp == nil {
 			return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
 		}
-		if found = comp.now; call.fault.stale {
+
+		found = comp.now
+		if call.fault.stale {
 			found = comp.before
 		}
 		return nil
@@ -71,8 +73,8 @@ func (c cfsClient) Component(ctx context.Context, xname string) (csm.Component, 
 
 // CheckConfiguration implements [csm.Configuration].
 func (c cfsClient) CheckConfiguration(ctx context.Context, name string) error {
-	return c.c.runCallUnderLock(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
-		if !slices.Contains(c.c.configurations, name) {
+	return c.cluster.runCallUnderLock(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
+		if !slices.Contains(c.cluster.configurations, name) {
 			return lifecycle.NotFound.Errorf("Configuration %s could not be found", name)
 		}
 		return nil
@@ -81,23 +83,24 @@ func (c cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 
 // SetDesired implements [csm.Configuration]. Like CFS, it accepts an unknown configuration.
 func (c cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
-	host := c.c.nodeNameOfXName(xname)
-	return c.c.runCallUnderLock(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true},
-		func(*Call) error {
-			comp := c.c.components[xname]
-			if comp == nil {
-				return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
-			}
-			status := comp.now.Status
-			if name != comp.now.Desired || status == csm.FailedConfig { // the patch clears the error count
-				status = csm.Configuring
-			}
-			comp.setState(csm.Component{Status: status, Desired: name, Enabled: enabled})
-			if m := c.c.byXName[xname]; m != nil {
-				m.startCFSSession()
-			}
-			return nil
-		})
+	host := c.cluster.nodeNameOfXName(xname)
+	call := Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}
+	return c.cluster.runCallUnderLock(ctx, call, func(*Call) error {
+		comp := c.cluster.components[xname]
+		if comp == nil {
+			return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
+		}
+
+		status := comp.now.Status
+		if name != comp.now.Desired || status == csm.FailedConfig { // the patch clears the error count
+			status = csm.Configuring
+		}
+		comp.setState(csm.Component{Status: status, Desired: name, Enabled: enabled})
+		if m := c.cluster.byXName[xname]; m != nil {
+			m.startCFSSession()
+		}
+		return nil
+	})
 }
 
 // AddCFSConfiguration adds a configuration to CFS. A new cluster has management-23.11.
@@ -112,6 +115,7 @@ func (c *Cluster) SetCFSComponent(xname string, now csm.Component) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
+
 	comp := c.components[xname]
 	if comp == nil {
 		comp = &cfsComponent{now: now}
@@ -133,15 +137,18 @@ func (c *Cluster) nodeNameOfXName(xname string) string {
 // startStateReporter simulates cfs-state-reporter, which each boot starts. On a new storage node,
 // the reporter gets its token only after the node has joined Spire.
 func (m *Machine) startStateReporter() {
-	comp, boot := m.c.components[m.node.XName], m.boots
+	comp := m.cluster.components[m.node.XName]
+	boot := m.boots
 	if comp == nil || boot == 0 { // a new cluster is configured
 		return
 	}
+
 	m.retryUntil(func() bool { return !m.disabled[spireUnit] }, func() {
-		m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(reportDelay), func() {
+		m.cluster.clock.ScheduleAfter(m.cluster.clock.ScaleByPace(reportDelay), func() {
 			if boot != m.boots {
 				return
 			}
+
 			now := csm.Component{Status: csm.Configuring, Enabled: true, Desired: comp.now.Desired}
 			if now.Desired == "" {
 				now.Status = csm.Unconfigured
@@ -154,12 +161,14 @@ func (m *Machine) startStateReporter() {
 
 // startCFSSession simulates CFS's batcher, which configures each enabled component that is pending.
 func (m *Machine) startCFSSession() {
-	comp, boot := m.c.components[m.node.XName], m.boots
+	comp := m.cluster.components[m.node.XName]
+	boot := m.boots
 	if !comp.now.Enabled || comp.now.Status != csm.Configuring {
 		return
 	}
+
 	changes := comp.changes
-	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(configureTime), func() {
+	m.cluster.clock.ScheduleAfter(m.cluster.clock.ScaleByPace(configureTime), func() {
 		if boot == m.boots && changes == comp.changes {
 			m.configureDVSAndISCSI()
 			comp.setState(csm.Component{Status: csm.FullyConfigured, Enabled: true, Desired: comp.now.Desired})

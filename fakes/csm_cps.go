@@ -59,11 +59,11 @@ func (s *cpsState) addPod(node, state string) *csm.Projector {
 // call returns NotFound.
 func (c *Cluster) CPS() csm.Projection { return cpsClient{c} }
 
-type cpsClient struct{ c *Cluster }
+type cpsClient struct{ cluster *Cluster }
 
 // Projectors implements [csm.Projection].
 func (cc cpsClient) Projectors(ctx context.Context, nodes ...string) ([]csm.Projector, error) {
-	all, err := clusterInternals{cc.c}.ListCPSWorkers(ctx, nodes...)
+	all, err := clusterInternals{cc.cluster}.ListCPSWorkers(ctx, nodes...)
 	return slices.DeleteFunc(all, func(p csm.Projector) bool { return p.Pod == "" }), err
 }
 
@@ -74,17 +74,20 @@ func (c clusterInternals) ListCPSWorkers(ctx context.Context, nodes ...string) (
 	if len(nodes) == 1 {
 		call.Host = nodes[0]
 	}
+
 	var all []csm.Projector
 	err := c.runCallUnderLock(ctx, call, func(call *Call) error {
 		if c.cps.removed {
 			return cpsMissingError(call.Host)
 		}
+
 		machines := []*Machine{c.machines[call.Host]}
 		if machines[0] == nil {
 			machines = c.sortedMachines()
 		}
 		for _, m := range machines {
-			if m.node.Role != lifecycle.Worker || len(nodes) > 0 && !slices.Contains(nodes, m.node.Name) {
+			isSelected := len(nodes) == 0 || slices.Contains(nodes, m.node.Name)
+			if m.node.Role != lifecycle.Worker || !isSelected {
 				continue
 			}
 			p := csm.Projector{Node: m.node.Name}
@@ -100,7 +103,7 @@ func (c clusterInternals) ListCPSWorkers(ctx context.Context, nodes ...string) (
 
 // Project implements [csm.Projection].
 func (cc cpsClient) Project(ctx context.Context, node string) error {
-	c := cc.c
+	c := cc.cluster
 	return c.runCallUnderLock(ctx, Call{Op: CPSDeploy, Host: node, Writes: true}, func(*Call) error {
 		m := c.machines[node]
 		switch {
@@ -111,6 +114,7 @@ func (cc cpsClient) Project(ctx context.Context, node string) error {
 		case c.cps.pods[node] != nil:
 			return nil // the service ignores nodes with a projector
 		}
+
 		c.cps.addPod(node, projectorWaiting)
 		if m.bootFinished && m.up {
 			m.startPendingCPSPod()
@@ -149,16 +153,16 @@ func (c clusterInternals) HasCPS() bool {
 }
 
 // removeCPSPod removes the projector of a machine that goes down.
-func (m *Machine) removeCPSPod() { delete(m.c.cps.pods, m.node.Name) }
+func (m *Machine) removeCPSPod() { delete(m.cluster.cps.pods, m.node.Name) }
 
 // startPendingCPSPod starts a waiting projector of the node.
 func (m *Machine) startPendingCPSPod() {
-	pod := m.c.cps.pods[m.node.Name]
+	pod := m.cluster.cps.pods[m.node.Name]
 	if pod == nil || pod.State != projectorWaiting {
 		return
 	}
-	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(projectorStartTime), func() {
-		if m.c.cps.pods[m.node.Name] == pod && pod.State == projectorWaiting {
+	m.cluster.clock.ScheduleAfter(m.cluster.clock.ScaleByPace(projectorStartTime), func() {
+		if m.cluster.cps.pods[m.node.Name] == pod && pod.State == projectorWaiting {
 			pod.State = projectorRunning
 		}
 	})

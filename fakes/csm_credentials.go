@@ -55,7 +55,7 @@ func (c *Cluster) addBMCCredential(m *Machine) {
 // "bmc/<xname>". Credentials is safe for concurrent use.
 func (c *Cluster) Credentials() lifecycle.Credentials { return credentialStore{c} }
 
-type credentialStore struct{ c *Cluster }
+type credentialStore struct{ cluster *Cluster }
 
 // Credential implements [lifecycle.Credentials].
 func (s credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
@@ -64,5 +64,5 @@ func (s credentialStore) Credential(ctx context.Context, name string) (lifecycle
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf(
 			"unknown credential %.64q: only names of the form bmc/XNAME exist", name)
 	}
-	return clusterInternals{s.c}.BMCCredential(ctx, xname)
+	return clusterInternals{s.cluster}.BMCCredential(ctx, xname)
 }

@@ -26,16 +26,18 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 			return lifecycle.Invalid.Errorf("entry %d of %d names neither a host nor an image", i+1, len(dump))
 		}
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
+
 	c.bss.LoadDump(dump)
 	c.initJoinCommand() // the dump may name another first master
 	c.initEtcd()
+
 	for _, m := range c.machines {
-		if loaded := slices.ContainsFunc(dump, func(p membss.BootParams) bool {
-			return slices.Contains(p.Hosts, m.node.XName)
-		}); loaded && m.up {
+		namesMachine := func(p membss.BootParams) bool { return slices.Contains(p.Hosts, m.node.XName) }
+		if m.up && slices.ContainsFunc(dump, namesMachine) {
 			m.cmdline, _ = c.bss.KernelCommandLine(m.node.XName)
 			m.image = cmdline.Value(m.cmdline, "metal.server")
 		}
@@ -53,6 +55,7 @@ func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	if err := json.NewDecoder(r).Decode(&response); err != nil {
 		return nil, lifecycle.Invalid.Errorf("want the array that the search for management nodes returns: %w", err)
 	}
+
 	var nodes []lifecycle.Node
 	seen := map[string]bool{}
 	for _, h := range response {
@@ -66,6 +69,7 @@ func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 		seen[n.Name], seen[n.XName] = true, true
 		nodes = append(nodes, n)
 	}
+
 	slices.SortFunc(nodes, func(a, b lifecycle.Node) int { return strings.Compare(a.Name, b.Name) })
 	return nodes, nil
 }
@@ -76,6 +80,7 @@ func nodeFromSLS(h membss.SLSHardware) (lifecycle.Node, error) {
 	if aliases, _ := h.ExtraProperties["Aliases"].([]any); len(aliases) > 0 {
 		n.Name, _ = aliases[0].(string)
 	}
+
 	switch {
 	case h.XName == "" || h.Parent == "":
 		return n, fmt.Errorf("an entry needs Xname and Parent")
@@ -89,14 +94,17 @@ func nodeFromSLS(h membss.SLSHardware) (lifecycle.Node, error) {
 func (c clusterInternals) SLSHardwareOf(n lifecycle.Node) membss.SLSHardware {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	extra := map[string]any{"Aliases": []any{n.Name}, "Role": "Management", "SubRole": membss.FormatSubRole(n.Role)}
 	if comp, ok := c.bss.NodeView().ComponentByXName(n.XName); ok {
 		extra["NID"] = comp.NID
 	}
+
 	parent := n.BMC // in SLS, the parent is an xname and not an address
 	if i := strings.LastIndexByte(n.XName, 'n'); i > 0 {
 		parent = n.XName[:i]
 	}
+
 	return membss.SLSHardware{
 		Parent: parent, XName: n.XName, Type: "comptype_node", Class: "River", TypeString: "Node",
 		ExtraProperties: extra,
@@ -114,10 +122,12 @@ func (c clusterInternals) LoadHSM(r io.Reader) error {
 	if err := json.NewDecoder(r).Decode(&file); err != nil {
 		return lifecycle.Invalid.Errorf("want an HSM file with Components and IPAddresses: %w", err)
 	}
+
 	addresses := map[string]string{}
 	for ip, iface := range file.IPAddresses {
 		addresses[ip] = iface.ComponentID
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.bss.SetInventory(file.Components, addresses)

@@ -36,7 +36,7 @@ func (m *Machine) hasGossSuite(suite string) bool {
 	return m.bootFinished && gossSuiteBits[suite] != 0
 }
 
-// isGossSuiteFile reports whether the file of that name is one of a suite.
+// isGossSuiteFile reports whether name is the path of an installed suite.
 func (m *Machine) isGossSuiteFile(name string) bool {
 	suite, yaml := strings.CutSuffix(path.Base(name), ".yaml")
 	return yaml && path.Dir(name) == gossSuites && m.hasGossSuite(suite)
@@ -74,9 +74,9 @@ func (c clusterInternals) RequireSwitchPassword(password lifecycle.Secret) {
 // RunGoss simulates `goss -g .../SUITE.yaml validate --format json` with SW_ADMIN_PASSWORD, and
 // returns the output and exit status. ok is false for a suite that is not installed.
 func (m machineInternals) RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	if !m.hasGossSuite(suite) {
 		return nil, 0, false
 	}
@@ -84,7 +84,7 @@ func (m machineInternals) RunGoss(suite string, password lifecycle.Secret) (text
 	return run.text, run.status, true
 }
 
-// gossResult has those fields of a result of goss v0.4.10 that tell the outcome. The other fields
+// gossResult has the fields of a goss v0.4.10 result that describe the outcome. The other fields
 // would slow down every simulated run.
 type gossResult struct {
 	Successful bool   `json:"successful"`
@@ -105,6 +105,7 @@ func (t gossTest) render(passed bool) []byte {
 		r.Result = 1
 		r.Line = fmt.Sprintf("%s: %s: %s:\nExpected\n    1\nto equal\n    0", r.Type, r.ID, r.Property)
 	}
+
 	text, _ := json.Marshal(r)
 	return text
 }
@@ -118,12 +119,14 @@ var passedGossResults = sync.OnceValue(func() (results [][]byte) {
 })
 
 func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
-	failing, release, bit := m.c.goss.failing[m.node.Name], m.c.Release(), gossSuiteBits[suite]
-	unknown := maps.Clone(failing)
+	failing := m.cluster.goss.failing[m.node.Name]
+	unknown := maps.Clone(failing) // failing tests that the release does not have
+	bit := gossSuiteBits[suite]
+
 	var results [][]byte
 	failed := 0
 	for i, t := range gossTests {
-		if release < t.since || t.until != "" && release > t.until {
+		if !t.existsIn(m.cluster.Release()) {
 			continue
 		}
 		delete(unknown, t.title)
@@ -140,6 +143,7 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 		failed++
 		results = append(results, gossTest{title: title, id: title}.render(false))
 	}
+
 	text := fmt.Appendf(nil, `{"results":[%s],"summary":{"test-count":%d,"failed-count":%d}}`+"\n",
 		bytes.Join(results, []byte(",")), len(results), failed)
 	return gossRun{text: text, status: min(failed, 1)}
@@ -156,6 +160,7 @@ func (m *Machine) runValidateScript(args []string, stdin io.Reader, stdout, stde
 		}
 		return &exitError{69}
 	}
+
 	run := m.runGoss(suite, lifecycle.NewSecret(strings.TrimSuffix(string(line), "\n")))
 	_, _ = stdout.Write(run.text)
 	return nil

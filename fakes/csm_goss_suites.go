@@ -41,6 +41,11 @@ type gossTest struct {
 	since, until Release // "" means no limit
 }
 
+func (t gossTest) existsIn(release Release) bool {
+	isRemoved := t.until != "" && release > t.until
+	return release >= t.since && !isRemoved
+}
+
 // gossTests follows goss-testing/suites of Cray-HPE/csm-testing, in the branches release/1.2, 1.4
 // and 1.6. One result stands for all mounts, interfaces or properties that a test file covers.
 var gossTests = []gossTest{
@@ -129,7 +134,8 @@ var gossTests = []gossTest{
 // passesGossTest evaluates the tests of components that the cluster simulates. Other tests pass,
 // and so does the test of a service that the cluster does not have.
 func (m *Machine) passesGossTest(title string, password lifecycle.Secret) bool {
-	c, name := m.c, m.node.Name
+	c := m.cluster
+	name := m.node.Name
 	switch title {
 	case "bgp-neighbor":
 		return c.goss.password.Reveal() == "" || password.Reveal() == c.goss.password.Reveal()
@@ -160,6 +166,7 @@ func (c *Cluster) passesPodTest(title string) bool {
 	noGateway := func(fails func(*kube.Pod) bool) bool {
 		return !slices.ContainsFunc(c.kube.PodsWithPrefix("istio-system", "istio-ingressgateway"), fails)
 	}
+
 	switch title {
 	case "k8s-istio-pods-running":
 		return noGateway(func(p *kube.Pod) bool { return !isRunning(p) && p.Phase != kube.Succeeded })
@@ -198,6 +205,7 @@ func (c *Cluster) areServiceEtcdsHealthy() bool {
 			ready[cluster] = n
 		}
 	}
+
 	for _, n := range ready {
 		if n < 3 {
 			return false

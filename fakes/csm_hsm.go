@@ -33,14 +33,17 @@ func (c *Cluster) UnlockBMC(name string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.Locked = false })
 }
 
-// ReserveBMC reserves a BMC in HSM for the time life, or for ever if life is 0. ReserveBMC returns
+// ReserveBMC reserves a BMC in HSM for the time life, or forever if life is 0. ReserveBMC returns
 // the deputy key, with which other programs can work under the reservation.
 func (c clusterInternals) ReserveBMC(name, by, why string, life time.Duration) (deputyKey string) {
 	c.changeHSMLock(name, func(l *hsmLock) {
-		l.Reserved, l.By, l.Reason, l.Since, l.Until = true, by, why, c.clock.Now(), time.Time{}
+		l.Reserved = true
+		l.By, l.Reason = by, why
+		l.Since, l.Until = c.clock.Now(), time.Time{}
 		if life > 0 {
 			l.Until = l.Since.Add(life)
 		}
+
 		deputyKey = fmt.Sprintf("%s:dk:%s", c.bmcXNameOf(name), stableid.UUID("deputy key", name, l.Since))
 		l.deputyKey = deputyKey
 	})
@@ -54,7 +57,10 @@ func (c clusterInternals) ReleaseBMCReservation(name string) {
 
 // DisableBMCReservations ends a reservation, and prevents new ones, like an emergency power off.
 func (c clusterInternals) DisableBMCReservations(name string) {
-	c.changeHSMLock(name, func(l *hsmLock) { l.endReservation(); l.Disabled = true })
+	c.changeHSMLock(name, func(l *hsmLock) {
+		l.endReservation()
+		l.Disabled = true
+	})
 }
 
 // EnableBMCReservations permits reservations again after DisableBMCReservations.
@@ -73,7 +79,9 @@ func (c clusterInternals) RemoveNodeFromHSM(node string) {
 }
 
 func (l *hsmLock) endReservation() {
-	l.Reserved, l.deputyKey, l.Since, l.Until = false, "", time.Time{}, time.Time{}
+	l.Reserved = false
+	l.deputyKey = ""
+	l.Since, l.Until = time.Time{}, time.Time{}
 }
 
 // addHSMLocks adds a machine and its BMC to HSM.
@@ -100,6 +108,7 @@ func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
+
 	if l := c.locks[c.bmcXNameOf(name)]; l != nil {
 		change(l)
 		if !l.Locked && !l.Reserved {
@@ -126,6 +135,7 @@ func (c clusterInternals) ComponentLocks(
 			if l.Reserved && !l.Until.IsZero() && !c.clock.Now().Before(l.Until) {
 				l.endReservation()
 			}
+
 			lock := l.Lock
 			lock.OwnReservation = lock.Reserved && slices.Contains(keys, l.deputyKey)
 			found[xname] = lock
@@ -139,17 +149,18 @@ func (c clusterInternals) ComponentLocks(
 func (c *Cluster) hostOfComponents(xnames []string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	host := ""
 	for _, m := range c.machines {
 		bmc := m.bmcXName()
-		if bmc != "" && slices.ContainsFunc(xnames, func(x string) bool {
-			return x == bmc || strings.HasPrefix(x, bmc+"n")
-		}) {
-			if host != "" {
-				return ""
-			}
-			host = m.node.Name
+		isOfMachine := func(xname string) bool { return xname == bmc || strings.HasPrefix(xname, bmc+"n") }
+		if bmc == "" || !slices.ContainsFunc(xnames, isOfMachine) {
+			continue
 		}
+		if host != "" {
+			return ""
+		}
+		host = m.node.Name
 	}
 	return host
 }
@@ -160,8 +171,8 @@ func (c *Cluster) hostOfComponents(xnames []string) string {
 func (c *Cluster) Locks(deputyKeys ...string) power.Locks { return locksClient{c, deputyKeys} }
 
 type locksClient struct {
-	c    *Cluster
-	keys []string
+	cluster *Cluster
+	keys    []string
 }
 
 // LookupLock implements [power.Locks].
@@ -170,14 +181,22 @@ func (c locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock,
 		return power.Lock{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"the BMC has no name: HSM needs its xname"), bmc.String())
 	}
+
 	xnames := []string{bmc.Name, bmc.Name + "n0", bmc.Name + "n1", bmc.Name + "n2", bmc.Name + "n3"}
-	all, err := clusterInternals{c.c}.ComponentLocks(ctx, xnames, c.keys...)
-	if err == nil && len(all) == 0 {
-		err = lifecycle.Wrap(lifecycle.NotFound.Errorf("HSM knows neither the BMC nor any of its nodes"), bmc.Name)
-	}
+	all, err := clusterInternals{c.cluster}.ComponentLocks(ctx, xnames, c.keys...)
 	if err != nil {
 		return power.Lock{}, err
 	}
+	if len(all) == 0 {
+		err := lifecycle.NotFound.Errorf("HSM knows neither the BMC nor any of its nodes")
+		return power.Lock{}, lifecycle.Wrap(err, bmc.Name)
+	}
+	return mergeLocks(xnames, all), nil
+}
+
+// mergeLocks combines the locks of a BMC and its nodes. It returns the caller's own reservation
+// only if nothing else locks any of them.
+func mergeLocks(xnames []string, all map[string]power.Lock) power.Lock {
 	var lock, own power.Lock
 	for _, xname := range xnames {
 		switch l := all[xname]; {
@@ -186,15 +205,17 @@ func (c locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock,
 				Reserved: true, OwnReservation: true, By: l.By, Reason: l.Reason, Since: l.Since, Until: l.Until,
 			}
 		case l.Locked || l.Reserved || l.Disabled:
-			lock.Locked, lock.Disabled = lock.Locked || l.Locked, lock.Disabled || l.Disabled
+			lock.Locked = lock.Locked || l.Locked
+			lock.Disabled = lock.Disabled || l.Disabled
 			lock.By, lock.Reason = l.By, l.Reason
 			if l.Reserved {
 				lock.Reserved, lock.Since, lock.Until = true, l.Since, l.Until
 			}
 		}
 	}
+
 	if !lock.Locked && !lock.Reserved && !lock.Disabled {
-		return own, nil
+		return own
 	}
-	return lock, nil
+	return lock
 }

@@ -85,33 +85,32 @@ func (c *Cluster) hasBootImage(url string) bool {
 // (node-images, storage-ceph, metal/lib-1.5.sh). A cluster without storage nodes has its S3
 // elsewhere.
 func (c *Cluster) hasS3ServerExcept(without *Machine) bool {
-	elsewhere := true
 	for _, m := range c.storage {
 		if m != without && m.runsS3LoadBalancer() {
 			return true
 		}
-		elsewhere = false
 	}
-	return elsewhere
+	return len(c.storage) == 0
 }
 
 // S3HTTPStatus returns the status of an anonymous request from the machine to S3, or to its own
 // haproxy at 127.0.0.1. 0 means no response. Only the files in ncn-images are public.
 func (m machineInternals) S3HTTPStatus(url string) int {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.s3HTTPStatus(url)
 }
 
 func (m *Machine) s3HTTPStatus(url string) int {
 	local := url == "http://127.0.0.1/"
+	isBootFile := slices.Contains([]string{"kernel", "initrd", "filesystem.squashfs"}, path.Base(url))
+
 	switch {
-	case local && m.disabled[haproxyUnit], !local && !m.c.hasS3ServerExcept(nil):
+	case local && m.disabled[haproxyUnit], !local && !m.cluster.hasS3ServerExcept(nil):
 		return 0
 	case strings.Contains(url, "/boot-images/"):
 		return http.StatusForbidden
-	case local, m.c.hasBootImage(url) &&
-		slices.Contains([]string{"kernel", "initrd", "filesystem.squashfs"}, path.Base(url)):
+	case local, isBootFile && m.cluster.hasBootImage(url):
 		return http.StatusOK
 	}
 	return http.StatusNotFound

@@ -46,12 +46,14 @@ func (c *Cluster) EnableISCSIProjection(workers ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
+
 	if c.iscsiClients == nil {
 		c.iscsiClients = map[string]*iscsiClient{}
 		for _, n := range c.listManagedNodes() {
 			c.addISCSIClient(n.XName)
 		}
 	}
+
 	for _, name := range workers {
 		m := c.machines[name]
 		if m.iscsiPortal == "" {
@@ -62,8 +64,10 @@ func (c *Cluster) EnableISCSIProjection(workers ...string) {
 		for len(m.listLUNs()) < c.countProjectedImages() {
 			m.addLUN()
 		}
+
 		for _, client := range c.iscsiClients {
-			if client.sync(); client.usesISCSI() && client.sessionTo(m) == nil {
+			client.sync()
+			if client.usesISCSI() && client.sessionTo(m) == nil {
 				client.logIn(m)
 			}
 		}
@@ -109,7 +113,7 @@ func (m *Machine) iscsiTargetDir() string {
 
 // createISCSITarget simulates the layer of CFS, which leaves an existing target alone.
 func (m *Machine) createISCSITarget() {
-	m.c.kube.SetNodeLabel(m.node.Name, "iscsi", "sbps")
+	m.cluster.kube.SetNodeLabel(m.node.Name, "iscsi", "sbps")
 	if m.files[m.iscsiTargetDir()] == nil {
 		m.putFile(m.iscsiTargetDir()+"/enable", "1\n", 0o644)
 		m.putFile(m.iscsiTargetDir()+"/dynamic_sessions", "", 0o444)
@@ -119,9 +123,9 @@ func (m *Machine) createISCSITarget() {
 // scheduleLUNs simulates a scan of sbps-marshal.
 func (m *Machine) scheduleLUNs(after time.Duration) {
 	boot := m.boots
-	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(after), func() {
+	m.cluster.clock.ScheduleAfter(m.cluster.clock.ScaleByPace(after), func() {
 		switch {
-		case boot != m.boots || len(m.listLUNs()) >= m.c.countProjectedImages():
+		case boot != m.boots || len(m.listLUNs()) >= m.cluster.countProjectedImages():
 		case m.disabled[marshalUnit] || !m.isISCSITargetEnabled():
 			m.scheduleLUNs(scanInterval)
 		default:
@@ -132,14 +136,15 @@ func (m *Machine) scheduleLUNs(after time.Duration) {
 }
 
 func (m *Machine) addLUN() {
-	for _, client := range m.c.iscsiClients {
+	for _, client := range m.cluster.iscsiClients {
 		client.sync()
 	}
 	m.mkdirAll(m.lunDir(len(m.listLUNs())), 0o755)
+
 	for _, xname := range m.listISCSIClients() {
-		old := m.c.iscsiClients[xname].sessionTo(m)
-		if old.generation != m.generation && len(m.c.iscsiClients[xname].listDisks(old)) > 0 {
-			m.c.addViolation("I8", "%s has kept its iSCSI session to %s, whose LUNs have new numbers", xname,
+		old := m.cluster.iscsiClients[xname].sessionTo(m)
+		if old.generation != m.generation && len(m.cluster.iscsiClients[xname].listDisks(old)) > 0 {
+			m.cluster.addViolation("I8", "%s has kept its iSCSI session to %s, whose LUNs have new numbers", xname,
 				m.node.Name)
 		}
 	}
@@ -147,7 +152,7 @@ func (m *Machine) addLUN() {
 
 func (m *Machine) lunDir(lun int) string { return m.iscsiTargetDir() + "/lun/lun_" + strconv.Itoa(lun) }
 
-// listLUNs returns the image of each LUN. Each installation has another order.
+// listLUNs returns the image of each LUN. The order changes with each installation.
 func (m *Machine) listLUNs() (images []string) {
 	for lun := 0; m.files[m.lunDir(lun)] != nil; lun++ {
 		images = append(images, [lunCount]string{"pe", "compute", "uan"}[(lun+m.generation)%lunCount])
@@ -159,9 +164,11 @@ func (m *Machine) isISCSITargetEnabled() bool {
 	if m.iscsiPortal == "" {
 		return false
 	}
-	isLabeled := m.c.kube.NodeLabel(m.node.Name, "iscsi") == "sbps"
+
+	isLabeled := m.cluster.kube.NodeLabel(m.node.Name, "iscsi") == "sbps"
+	isSelected := isLabeled || m.cluster.Release() < CSM17
 	enable := m.files[m.iscsiTargetDir()+"/enable"]
-	return enable != nil && string(enable.Data) == "1\n" && (isLabeled || m.c.Release() < CSM17)
+	return isSelected && enable != nil && string(enable.Data) == "1\n"
 }
 
 func (m *Machine) acceptsISCSILogin() bool { return m.up && m.isISCSITargetEnabled() }
@@ -171,8 +178,9 @@ func (m *Machine) listISCSIClients() (xnames []string) {
 	if !m.acceptsISCSILogin() {
 		return nil
 	}
-	for xname, client := range m.c.iscsiClients {
-		if client.sync(); client.sessionTo(m) != nil {
+	for xname, client := range m.cluster.iscsiClients {
+		client.sync()
+		if client.sessionTo(m) != nil {
 			xnames = append(xnames, xname)
 		}
 	}
@@ -185,12 +193,14 @@ func (m *Machine) readISCSIAttribute(name string) (data []byte, ok bool) {
 	if m.iscsiPortal == "" || path.Dir(name) != m.iscsiTargetDir() || m.files[name] == nil {
 		return nil, false
 	}
-	if path.Base(name) == "enable" && m.isISCSITargetEnabled() {
-		return []byte("1\n"), true
-	}
+
 	if path.Base(name) == "enable" {
+		if m.isISCSITargetEnabled() {
+			return []byte("1\n"), true
+		}
 		return []byte("0\n"), true
 	}
+
 	for _, xname := range m.listISCSIClients() { // Linux, target_show_dynamic_sessions
 		entry := iqnPrefix + xname + "\n\x00"
 		if len(data)+len(entry) > 4096 {
@@ -210,9 +220,10 @@ func (m *Machine) runISCSIScript(name string, args []string, stdout io.Writer) {
 		}
 		return
 	}
+
 	for xname := range strings.SplitSeq(args[1], ",") {
 		var out strings.Builder
-		client, failure := m.c.connectToClient(xname)
+		client, failure := m.cluster.connectToClient(xname)
 		switch {
 		case client == nil:
 			out.WriteString(failure)
@@ -221,6 +232,7 @@ func (m *Machine) runISCSIScript(name string, args []string, stdout io.Writer) {
 		case client.changeSession(args[0], args[2], &out):
 			out.WriteString("state=done\n")
 		}
+
 		for line := range strings.Lines(out.String()) {
 			fmt.Fprintf(stdout, "%s: %s", xname, line)
 		}

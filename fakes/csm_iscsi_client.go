@@ -13,15 +13,16 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
-const logoutRecord = "/run/ncn-iscsi-" // of iscsi-change.sh, before the worker's name
+// logoutRecord, followed by a worker's name, is the file in which iscsi-change.sh records a logout.
+const logoutRecord = "/run/ncn-iscsi-"
 
 // iscsiClient is a compute or application node that reads its root file system by iSCSI: see
 // [Cluster.EnableISCSIProjection]. Its methods are safe for concurrent use.
 type iscsiClient struct {
-	c      *Cluster
-	system *Machine // has only files and services
-	boots  int      // of the compute node, when its sessions were made
-	hangs  bool
+	cluster *Cluster
+	system  *Machine // has only files and services
+	boots   int      // of the compute node, when its sessions were made
+	hangs   bool
 
 	sessions []*iscsiSession
 	lastID   int
@@ -41,10 +42,10 @@ func (s *iscsiSession) connectionDir() string {
 }
 
 func (c *Cluster) addISCSIClient(xname string) {
-	system := &Machine{c: c, node: lifecycle.Node{Name: xname, XName: xname}, files: map[string]*File{}}
+	system := &Machine{cluster: c, node: lifecycle.Node{Name: xname, XName: xname}, files: map[string]*File{}}
 	system.mkdirAll("/run", 0o755)
 	boots, _ := c.compute.System(xname)
-	c.iscsiClients[xname] = &iscsiClient{c: c, system: system, boots: boots}
+	c.iscsiClients[xname] = &iscsiClient{cluster: c, system: system, boots: boots}
 }
 
 // ISCSIClient returns the client with that xname, or nil.
@@ -60,20 +61,21 @@ func (c clusterInternals) ISCSIClient(xname string) simenv.ISCSIClient {
 // SetHung makes the client ignore SSH, or respond again. A hung client keeps its sessions and its
 // heartbeat. To turn a client off, use [Cluster.Compute].
 func (cl *iscsiClient) SetHung(hangs bool) {
-	cl.c.mu.Lock()
-	defer cl.c.mu.Unlock()
+	cl.cluster.mu.Lock()
+	defer cl.cluster.mu.Unlock()
 	cl.hangs = hangs
 }
 
 // Targets returns the workers whose images the client can read, in the order of their names: the
 // client has a disk for each LUN, and none is stale.
 func (cl *iscsiClient) Targets() (workers []string) {
-	cl.c.mu.Lock()
-	defer cl.c.mu.Unlock()
-	cl.c.clock.RunDueTimers()
+	cl.cluster.mu.Lock()
+	defer cl.cluster.mu.Unlock()
+	cl.cluster.clock.RunDueTimers()
+
 	cl.sync()
 	for _, s := range cl.sessions {
-		hasAllDisks := len(cl.listDisks(s)) >= max(cl.c.countProjectedImages(), 1)
+		hasAllDisks := len(cl.listDisks(s)) >= max(cl.cluster.countProjectedImages(), 1)
 		isCurrent := slices.Equal(s.images, s.target.listLUNs())
 		if hasAllDisks && isCurrent && s.target.acceptsISCSILogin() {
 			workers = append(workers, s.target.node.Name)
@@ -84,8 +86,7 @@ func (cl *iscsiClient) Targets() (workers []string) {
 }
 
 // ConnectToClient simulates ssh from a management node to an iSCSI client, for SSH servers. It
-// returns a machine that has only files, services and Iscsiadm, or else the message of
-// ssh.
+// returns a machine that has only files, services and Iscsiadm, or else ssh's error message.
 func (c clusterInternals) ConnectToClient(xname string) (m *Machine, failure string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,6 +107,7 @@ func (c *Cluster) connectToClient(xname string) (client *iscsiClient, failure st
 	case client.hangs:
 		return nil, "Connection timed out during banner exchange\n"
 	}
+
 	client.sync()
 	for _, s := range client.sessions {
 		state := "FAILED\n"
@@ -117,24 +119,28 @@ func (c *Cluster) connectToClient(xname string) (client *iscsiClient, failure st
 	return client, ""
 }
 
-func (cl *iscsiClient) usesISCSI() bool { return cl.isUp() && cl.c.countProjectedImages() > 0 }
+func (cl *iscsiClient) usesISCSI() bool { return cl.isUp() && cl.cluster.countProjectedImages() > 0 }
 
 func (cl *iscsiClient) isUp() bool {
-	_, isUp := cl.c.compute.System(cl.system.node.XName)
+	_, isUp := cl.cluster.compute.System(cl.system.node.XName)
 	return isUp || cl.system.node.XName == simenv.ApplicationNode
 }
 
 // sync applies a shutdown or a boot of the compute node.
 func (cl *iscsiClient) sync() {
-	boots, _ := cl.c.compute.System(cl.system.node.XName)
+	boots, _ := cl.cluster.compute.System(cl.system.node.XName)
 	if cl.isUp() && boots == cl.boots {
 		return
 	}
-	cl.boots, cl.sessions, cl.hangs = boots, nil, false
+
+	cl.boots = boots
+	cl.sessions = nil
+	cl.hangs = false
 	clear(cl.system.files)
 	clear(cl.system.disabled)
 	cl.system.mkdirAll("/run", 0o755)
-	for _, target := range cl.c.iscsiTargets {
+
+	for _, target := range cl.cluster.iscsiTargets {
 		if cl.usesISCSI() && target.acceptsISCSILogin() {
 			cl.logIn(target)
 		}
@@ -155,6 +161,7 @@ func (cl *iscsiClient) logIn(target *Machine) {
 	cl.lastID++
 	s := &iscsiSession{id: cl.lastID, target: target, generation: target.generation, images: target.listLUNs()}
 	cl.sessions = append(cl.sessions, s)
+
 	cl.system.putFile(s.dir()+"/targetname", iqnPrefix+target.node.Name+"\n", 0o444)
 	cl.system.putFile(s.dir()+"/state", "LOGGED_IN\n", 0o444)
 	cl.system.putFile(s.connectionDir()+"/persistent_address", target.iscsiPortal+"\n", 0o444)
@@ -183,10 +190,10 @@ func (cl *iscsiClient) listDisks(s *iscsiSession) (disks []*File) {
 //	iscsiadm -m discovery -t sendtargets -p PORTAL
 //	iscsiadm -m node -T TARGET -p PORTAL -l
 func (m machineInternals) Iscsiadm(args []string, stderr io.Writer) (status int) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
-	client := m.c.iscsiClients[m.node.XName]
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+	client := m.cluster.iscsiClients[m.node.XName]
 	if client == nil {
 		return 127
 	}
@@ -200,12 +207,13 @@ func (cl *iscsiClient) runIscsiadm(args string, stderr io.Writer) (status int) {
 		_, err := fmt.Sscanf(args+"\n", format+"\n", values...)
 		return err == nil
 	}
+
 	var message string
 	switch {
 	case matches("-m session -r %d -u", &id):
 		status, message = cl.endSession(id)
 	case matches("-m discovery -t sendtargets -p %s", &portal):
-		if target := cl.c.targetAtPortal(portal); target == nil || !target.acceptsISCSILogin() {
+		if target := cl.cluster.targetAtPortal(portal); target == nil || !target.acceptsISCSILogin() {
 			status, message = 4, "cannot make connection to "+portal
 		}
 	case matches("-m node -T %s -p %s -l", &name, &portal):
@@ -213,6 +221,7 @@ func (cl *iscsiClient) runIscsiadm(args string, stderr io.Writer) (status int) {
 	default:
 		status, message = 64, "the fake does not imitate these arguments: "+args
 	}
+
 	if status != 0 {
 		fmt.Fprintln(stderr, "iscsiadm:", message)
 	}
@@ -229,7 +238,7 @@ func (c *Cluster) targetAtPortal(portal string) *Machine {
 }
 
 func (cl *iscsiClient) startSession(name, portal string) (status int, message string) {
-	switch target := cl.c.targetAtPortal(portal); {
+	switch target := cl.cluster.targetAtPortal(portal); {
 	case target == nil || name != iqnPrefix+target.node.Name:
 		return 21, "No records found"
 	case cl.sessionTo(target) != nil:
@@ -252,6 +261,7 @@ func (cl *iscsiClient) endSession(id int) (status int, message string) {
 	if len(cl.listDisks(s)) > 0 {
 		return 28, "initiator reported error (28 - device or resource in use)"
 	}
+
 	cl.sessions = slices.Delete(cl.sessions, at, at+1)
 	maps.DeleteFunc(cl.system.files, func(name string, _ *File) bool {
 		return isPathUnder(s.dir(), name) || isPathUnder(s.connectionDir(), name)
@@ -261,10 +271,11 @@ func (cl *iscsiClient) endSession(id int) (status int, message string) {
 
 // mayLogOut simulates may_log_out of the clients' programs.
 func (cl *iscsiClient) mayLogOut(worker string, out io.Writer) bool {
-	own := cl.sessionTo(cl.c.machines[worker])
+	own := cl.sessionTo(cl.cluster.machines[worker])
 	if own == nil || len(cl.listDisks(own)) == 0 {
 		return true
 	}
+
 	isOtherPath := func(s *iscsiSession) bool {
 		return s != own && s.target.acceptsISCSILogin() && len(cl.listDisks(s)) > 0
 	}
@@ -272,6 +283,7 @@ func (cl *iscsiClient) mayLogOut(worker string, out io.Writer) bool {
 		fmt.Fprintln(out, "has no path to another worker")
 		return false
 	}
+
 	for _, unit := range []string{"iscsid.service", "multipathd.service"} {
 		if cl.system.disabled[unit] {
 			fmt.Fprintln(out, unit, "is not active")
@@ -302,7 +314,8 @@ func (cl *iscsiClient) changeSession(worker, action string, out io.Writer) bool 
 	if action == "login" {
 		fmt.Fprintln(out, "state=pending")
 	}
-	if s := cl.sessionTo(cl.c.machines[worker]); s != nil {
+
+	if s := cl.sessionTo(cl.cluster.machines[worker]); s != nil {
 		fmt.Fprintln(out, "state=pending")
 		if !cl.mayLogOut(worker, out) {
 			return false
@@ -316,16 +329,18 @@ func (cl *iscsiClient) changeSession(worker, action string, out io.Writer) bool 
 	if action == "logout" {
 		return true
 	}
+
 	portal := strings.Fields(string(cl.system.files[record].Data))[0]
 	isLoggedIn := cl.runIscsiadm("-m discovery -t sendtargets -p "+portal, out) == 0 &&
 		cl.runIscsiadm("-m node -T "+iqnPrefix+worker+" -p "+portal+" -l", out) == 0
 	if !isLoggedIn {
 		return false
 	}
-	if len(cl.listDisks(cl.sessionTo(cl.c.machines[worker]))) == 0 {
+	if len(cl.listDisks(cl.sessionTo(cl.cluster.machines[worker]))) == 0 {
 		fmt.Fprintln(out, "has no disks after the login")
 		return false
 	}
+
 	delete(cl.system.files, record)
 	return true
 }

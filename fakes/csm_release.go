@@ -70,18 +70,15 @@ func (r Release) NextImages() (kubernetes, storage ncn.ImageRef) { return r.imag
 func (r Release) imagesAtPatch(patch int) (kubernetes, storage ncn.ImageRef) {
 	if r == CSM12 {
 		version := []string{"0.1.109", "0.1.110"}[patch]
-		return ncn.ImageRef{
-				Path:    "ncn-images/k8s",
-				Version: version,
-			}, ncn.ImageRef{
-				Path:    "ncn-images/ceph",
-				Version: version,
-			}
+		kubernetes = ncn.ImageRef{Path: "ncn-images/k8s", Version: version}
+		storage = ncn.ImageRef{Path: "ncn-images/ceph", Version: version}
+		return kubernetes, storage
 	}
+
 	id := []string{"0-0000-4000-8000-000000000001", "0-0000-4000-8000-000000000002"}[patch]
-	return ncn.ImageRef{Path: "boot-images", Version: "c0ffee0" + id}, ncn.ImageRef{
-		Path: "boot-images", Version: "cef0000" + id,
-	}
+	kubernetes = ncn.ImageRef{Path: "boot-images", Version: "c0ffee0" + id}
+	storage = ncn.ImageRef{Path: "boot-images", Version: "cef0000" + id}
+	return kubernetes, storage
 }
 
 // initialImageForRole returns the image that a node of a new cluster runs.
@@ -96,9 +93,12 @@ func (r Release) initialImageForRole(role lifecycle.Role) ncn.ImageRef {
 // addReleaseImages registers the release's images in IMS, under the names that prerequisites.sh
 // gives them.
 func (c *Cluster) addReleaseImages() {
-	for patch, version := range map[Release][]string{
-		CSM14: {"0.4.41", "0.4.42"}, CSM16: {"6.2.29", "6.2.30"}, CSM17: {"7.2.12", "7.2.18"},
-	}[c.Release()] {
+	versions := map[Release][]string{
+		CSM14: {"0.4.41", "0.4.42"},
+		CSM16: {"6.2.29", "6.2.30"},
+		CSM17: {"7.2.12", "7.2.18"},
+	}
+	for patch, version := range versions[c.Release()] {
 		kubernetes, storage := c.Release().imagesAtPatch(patch)
 		c.bootImages["boot-images/"+kubernetes.Version] = "secure-kubernetes-" + version + "-x86_64.squashfs"
 		c.bootImages["boot-images/"+storage.Version] = "secure-storage-ceph-" + version + "-x86_64.squashfs"
@@ -123,9 +123,11 @@ func (r Release) workflowHookLabels() map[string]string {
 	if r <= CSM12 {
 		return nil
 	}
+
 	hooks := map[string]string{
-		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
-		"wait-for-cfs-after-rebuild": "after-each",
+		"move-critical-singleton-pods": "before-all",
+		"ensure-pg-pods-are-healthy":   "before-each",
+		"wait-for-cfs-after-rebuild":   "after-each",
 	}
 	switch r {
 	case CSM14:

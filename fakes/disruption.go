@@ -35,21 +35,23 @@ func (c *Cluster) ReturnToService(names ...string) {
 func (c clusterInternals) UnavailableNodes(ctx context.Context) ([]lifecycle.Disruption, error) {
 	var all []lifecycle.Disruption
 	err := c.runCallUnderLock(ctx, Call{Op: "out.read"}, func(*Call) error {
-		for _, o := range c.disruptions {
-			all = append(all, o)
+		for _, disruption := range c.disruptions {
+			all = append(all, disruption)
 		}
+
 		for _, m := range c.sortedMachines() {
-			o, isOut := c.kube.NodeDisruption(m.node.Name)
+			disruption, isOut := c.kube.NodeDisruption(m.node.Name)
 			switch _, taken := c.disruptions[m.node.Name]; {
 			case taken:
-			case !m.up && o.By == "":
+			case !m.up && disruption.By == "":
 				all = append(all, lifecycle.Disruption{Host: m.node.Name, Reason: "it is unreachable"})
 			case isOut:
-				all = append(all, o)
+				all = append(all, disruption)
 			}
 		}
 		return nil
 	})
+
 	slices.SortFunc(all, func(a, b lifecycle.Disruption) int { return strings.Compare(a.Host, b.Host) })
 	return all, err
 }

@@ -4,9 +4,9 @@
 // parameters boots the old image.
 //
 //	synctest.Test(t, func(t *testing.T) {
-//		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-//		w.LoseReply(fakes.PowerSet.On("ncn-w002"))
-//		site := w.Site()
+//		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+//		cluster.LoseReply(fakes.PowerSet.On("ncn-w002"))
+//		site := cluster.Site()
 //		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 //	})
 //

@@ -26,12 +26,12 @@ const (
 // join Kubernetes.
 func (c *Cluster) Etcd() etcd.Cluster { return etcdClient{c} }
 
-type etcdClient struct{ c *Cluster }
+type etcdClient struct{ cluster *Cluster }
 
 // Members implements [etcd.Cluster].
 func (c etcdClient) Members(ctx context.Context) (members []etcd.Member, err error) {
-	err = c.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
-		members, err = c.c.etcd.Members(ctx)
+	err = c.cluster.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
+		members, err = c.cluster.etcd.Members(ctx)
 		return err
 	})
 	return members, err
@@ -39,34 +39,33 @@ func (c etcdClient) Members(ctx context.Context) (members []etcd.Member, err err
 
 // Add implements [etcd.Cluster].
 func (c etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
-	host := c.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
-	err = c.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true},
-		func(*Call) error {
-			m, err = c.c.etcd.Add(ctx, peer)
-			return err
-		})
+	host := c.cluster.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
+	call := Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true}
+	err = c.cluster.runCallUnderLock(ctx, call, func(*Call) error {
+		m, err = c.cluster.etcd.Add(ctx, peer)
+		return err
+	})
 	return m, err
 }
 
 // Remove implements [etcd.Cluster].
 func (c etcdClient) Remove(ctx context.Context, id uint64) error {
-	host := c.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
-	return c.c.runCallUnderLock(ctx, Call{
-		Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true,
-	}, func(*Call) error {
-		before := c.c.etcdMembersAfterPendingStops()
-		if err := c.c.etcd.Remove(ctx, id); err != nil {
+	host := c.cluster.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
+	call := Call{Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true}
+	return c.cluster.runCallUnderLock(ctx, call, func(*Call) error {
+		before := c.cluster.etcdMembersAfterPendingStops()
+		if err := c.cluster.etcd.Remove(ctx, id); err != nil {
 			return err
 		}
-		c.c.checkEtcdRemoval(ctx, before, id)
+		c.cluster.checkEtcdRemoval(ctx, before, id)
 		return nil
 	})
 }
 
 // Snapshot implements [etcd.Cluster].
 func (c etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
-	return c.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error {
-		return c.c.etcd.Snapshot(ctx, w)
+	return c.cluster.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error {
+		return c.cluster.etcd.Snapshot(ctx, w)
 	})
 }
 
@@ -74,6 +73,7 @@ func (c etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
 func (c *Cluster) initEtcd() {
 	global, _ := c.bss.BootData(bss.Global)
 	records, _ := global.CloudInit.MetaData["host_records"].([]any)
+
 	var members []etcd.Member
 	for _, m := range c.sortedMachines() {
 		if m.node.Role != lifecycle.Master {
@@ -89,8 +89,10 @@ func (c *Cluster) initEtcd() {
 			}
 		}
 	}
+
 	if c.etcd == nil || len(members) > 0 {
-		c.etcd, c.initialEtcdMembers = memetcd.New(members...), members
+		c.etcd = memetcd.New(members...)
+		c.initialEtcdMembers = members
 	}
 }
 
@@ -98,6 +100,7 @@ func (c *Cluster) initEtcd() {
 func (c *Cluster) nodeOfEtcdMember(match func(etcd.Member) bool) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	now := c.etcd.PeekMembers()
 	if i := slices.IndexFunc(now, match); i >= 0 {
 		match = func(m etcd.Member) bool { return m.Peer == now[i].Peer }
@@ -110,25 +113,27 @@ func (c *Cluster) nodeOfEtcdMember(match func(etcd.Member) bool) string {
 
 // startEtcd starts the master's etcd member, unless its service is disabled.
 func (m *Machine) startEtcd() {
-	if m.c.etcd != nil && m.node.Role == lifecycle.Master && !m.disabled[etcdUnit] {
-		_ = m.c.etcd.Start(m.node.Name) // the list of members shows a failed start
+	if m.cluster.etcd != nil && m.node.Role == lifecycle.Master && !m.disabled[etcdUnit] {
+		_ = m.cluster.etcd.Start(m.node.Name) // the list of members shows a failed start
 	}
 }
 
 // retryEtcdJoin simulates cloud-init on a master, which tries to join etcd every 10 s, and calls
 // then afterwards.
 func (m *Machine) retryEtcdJoin(then func()) {
-	if m.c.etcd == nil || m.node.Role != lifecycle.Master || m.c.etcd.IsMemberRunning(m.node.Name) {
+	if m.cluster.etcd == nil || m.node.Role != lifecycle.Master || m.cluster.etcd.IsMemberRunning(m.node.Name) {
 		then()
 		return
 	}
+
 	m.startEtcd()
-	if m.c.etcd.IsMemberRunning(m.node.Name) {
+	if m.cluster.etcd.IsMemberRunning(m.node.Name) {
 		then()
 		return
 	}
+
 	boot := m.boots
-	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(10*time.Second), func() {
+	m.cluster.clock.ScheduleAfter(m.cluster.clock.ScaleByPace(10*time.Second), func() {
 		if boot == m.boots {
 			m.retryEtcdJoin(then)
 		}
@@ -138,9 +143,8 @@ func (m *Machine) retryEtcdJoin(then func()) {
 // replaceEtcdMember simulates the first boot of an erased master since CSM 1.5, which removes the
 // member with its address, and adds itself.
 func (m *Machine) replaceEtcdMember() {
-	if m.c.Release() < CSM16 || m.node.Role != lifecycle.Master ||
-		!strings.Contains(m.image, "/boot-images/") || !strings.Contains(m.cmdline, "metal.no-wipe=0") {
-		return
+	isArmedIMSImage := strings.Contains(m.image, "/boot-images/") && strings.Contains(m.cmdline, "metal.no-wipe=0")
+	if m.cluster.Release() >= CSM16 && m.node.Role == lifecycle.Master && isArmedIMSImage {
+		m.cluster.etcd.ReplaceMember(m.node.Name)
 	}
-	m.c.etcd.ReplaceMember(m.node.Name)
 }

@@ -18,19 +18,23 @@ import (
 // ended the script with SIGTERM. The caller holds the lock.
 func (m *Machine) runActionScript(script CommandFunc, args []string, stdin io.Reader) error {
 	input, _ := io.ReadAll(stdin)
-	record, boot := strings.TrimSpace(string(input)), m.bootID
+	record := strings.TrimSpace(string(input))
 	if m.files[record] != nil {
 		return &exitError{1}
 	}
+
+	boot := m.bootID
 	m.putFile(record+"/started", boot, 0o644)
 	status := 1 // if the handler does not return, as after t.Fatal
 	defer func() { m.putFile(record+"/status", strconv.Itoa(status), 0o644) }()
+
 	var output bytes.Buffer
 	err := func() error {
-		m.c.mu.Unlock()
-		defer m.c.mu.Lock()
+		m.cluster.mu.Unlock()
+		defer m.cluster.mu.Lock()
 		return script(m, args, stdin, &output, &output)
 	}()
+
 	status = 0
 	switch exit, exited := errors.AsType[*lifecycle.ExitError](err); {
 	case exited:
@@ -38,7 +42,7 @@ func (m *Machine) runActionScript(script CommandFunc, args []string, stdin io.Re
 		output.WriteString(exit.Stderr)
 	case errors.Is(err, lifecycle.Unknown):
 		if !m.up || m.bootID != boot {
-			status = 128 + 15
+			status = 128 + 15 // killed by SIGTERM
 		}
 	case err != nil:
 		status = 1
@@ -52,11 +56,12 @@ func (m *Machine) runActionScript(script CommandFunc, args []string, stdin io.Re
 func (m *Machine) printActionStatus(dir, key string, stdout io.Writer) {
 	running := false
 	for _, name := range m.filesUnder(dir) {
-		if path.Base(name) == "started" && string(m.files[name].Data) == m.bootID &&
-			m.files[path.Dir(name)+"/status"] == nil {
+		hasStartedInThisBoot := path.Base(name) == "started" && string(m.files[name].Data) == m.bootID
+		if hasStartedInThisBoot && m.files[path.Dir(name)+"/status"] == nil {
 			running = true
 		}
 	}
+
 	read := func(number int, file string) string {
 		data, _ := m.readFile(fmt.Sprintf("%s/%s.%d/%s", dir, key, number, file))
 		return string(data)
@@ -65,8 +70,9 @@ func (m *Machine) printActionStatus(dir, key string, stdout io.Writer) {
 	for read(last+1, "started") != "" {
 		last++
 	}
-	fmt.Fprintln(stdout, running, last, cmp.Or(read(last, "status"), "-1"),
-		last > 0 && read(last, "started") != m.bootID)
+
+	hasRebooted := last > 0 && read(last, "started") != m.bootID
+	fmt.Fprintln(stdout, running, last, cmp.Or(read(last, "status"), "-1"), hasRebooted)
 	output := read(last, "output")
 	fmt.Fprint(stdout, output[max(0, len(output)-4096):])
 }

@@ -27,8 +27,8 @@ func (m *Machine) printChangedFiles(identityFile string, paths []string, w io.Wr
 
 // PrintTarListing prints what a tar of the paths would contain.
 func (m machineInternals) PrintTarListing(paths []string, w io.Writer) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.printTarListing(paths, w)
 }
 
@@ -55,6 +55,7 @@ func newTarHeader(name string, f *File) (h *tar.Header, letter rune) {
 		Name: strings.TrimPrefix(name, "/"), Mode: tarMode(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime,
 		Format: tar.FormatGNU,
 	}
+
 	switch {
 	case f.Mode.IsDir():
 		h.Typeflag, h.Name, letter = tar.TypeDir, h.Name+"/", 'd'
@@ -89,6 +90,7 @@ func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) e
 			}
 		}
 	}
+
 	tw := tar.NewWriter(stdout)
 	for _, name := range names {
 		f := m.files[name]
@@ -120,30 +122,21 @@ func tarMode(mode fs.FileMode) int64 {
 func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) error {
 	arrived := map[string]*File{}
 	var list *File
-	tr := tar.NewReader(r)
+	archive := tar.NewReader(r)
 	for {
-		h, err := tr.Next()
+		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			break
+		}
+		var f *File
+		if err == nil {
+			f, err = readTarEntry(h, archive)
 		}
 		if err != nil {
 			fmt.Fprintln(stderr, "tar: Unexpected EOF in archive")
 			return &exitError{2}
 		}
-		f := &File{Mode: h.FileInfo().Mode() &^ fs.ModeType, UID: h.Uid, GID: h.Gid, ModTime: h.ModTime}
-		switch h.Typeflag {
-		case tar.TypeDir:
-			f.Mode |= fs.ModeDir
-		case tar.TypeSymlink:
-			f.Mode, f.Link = fs.ModeSymlink|0o777, h.Linkname
-		case tar.TypeFifo:
-			f.Mode |= fs.ModeNamedPipe
-		default:
-			if f.Data, err = io.ReadAll(tr); err != nil {
-				fmt.Fprintln(stderr, "tar: Unexpected EOF in archive")
-				return &exitError{2}
-			}
-		}
+
 		arrived[path.Clean("/"+h.Name)] = f
 		if path.Base(h.Name) == name {
 			list = f
@@ -153,11 +146,27 @@ func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) err
 		fmt.Fprintln(stderr, "the archive did not arrive whole; nothing was changed")
 		return &exitError{65}
 	}
+
 	steps := strings.Split(strings.TrimSuffix(string(list.Data), "\n"), "\n")
 	for i := 0; i+1 < len(steps); i += 2 {
 		m.applyRestoreStep(steps[i], steps[i+1], name, arrived)
 	}
 	return nil
+}
+
+func readTarEntry(h *tar.Header, content io.Reader) (f *File, err error) {
+	f = &File{Mode: h.FileInfo().Mode() &^ fs.ModeType, UID: h.Uid, GID: h.Gid, ModTime: h.ModTime}
+	switch h.Typeflag {
+	case tar.TypeDir:
+		f.Mode |= fs.ModeDir
+	case tar.TypeSymlink:
+		f.Mode, f.Link = fs.ModeSymlink|0o777, h.Linkname
+	case tar.TypeFifo:
+		f.Mode |= fs.ModeNamedPipe
+	default:
+		f.Data, err = io.ReadAll(content)
+	}
+	return f, err
 }
 
 // applyRestoreStep simulates one step of restore.sh.
@@ -172,7 +181,8 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
 			if isPathUnder(from, at) {
-				m.files[to+at[len(from):]], m.changed[f] = f, m.c.clock.Now()
+				m.files[to+at[len(from):]] = f
+				m.changed[f] = m.cluster.clock.Now()
 			}
 		}
 	case "mode":
@@ -202,7 +212,8 @@ func (m *Machine) printChecksums(paths []string, w io.Writer) {
 			fmt.Fprintf(w, "absent - %s\n", p)
 			continue
 		}
-		// the type is the first digit of the mode: inode(7)
+
+		// The first hex digit of the mode is the file type: see inode(7).
 		kind, sum := 0x8000, fmt.Sprintf("%x", sha256.Sum256(f.Data))
 		switch {
 		case f.Mode.IsDir():

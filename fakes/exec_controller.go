@@ -21,10 +21,11 @@ func (c *Cluster) ControllerExec(ctx context.Context, cmd lifecycle.Command) (li
 	}
 
 	var stdout, stderr bytes.Buffer
-	in, out := cmp.Or[io.Reader](cmd.Stdin, new(bytes.Buffer)), cmp.Or[io.Writer](cmd.Stdout, &stdout)
+	in := cmp.Or[io.Reader](cmd.Stdin, new(bytes.Buffer))
+	out := cmp.Or[io.Writer](cmd.Stdout, &stdout)
 	call := Call{Op: Exec, Host: ncn.Controller, Name: cmd.Name, Writes: !cmd.ReadOnly}
 	err := c.runCallUnderLock(ctx, call, func(call *Call) error {
-		m := &Machine{c: c, node: lifecycle.Node{Name: ncn.Controller}, files: map[string]*File{}}
+		m := &Machine{cluster: c, node: lifecycle.Node{Name: ncn.Controller}, files: map[string]*File{}}
 		if len(cmd.Args) > 0 {
 			m = cmp.Or(c.machines[cmd.Args[0]], m)
 		}

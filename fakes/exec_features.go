@@ -46,6 +46,7 @@ func (m *Machine) printCSMFeatures(stdout io.Writer) {
 			fmt.Fprintln(stdout, feature)
 		}
 	}
+
 	report("dvs", m.files[dvsModule] != nil)
 	report("prechecks", m.findPrechecksScript() != "")
 	report("image-cleanup", m.files[cleanupScript] != nil)
@@ -53,6 +54,7 @@ func (m *Machine) printCSMFeatures(stdout io.Writer) {
 	report("docs", m.files[promoteScript] != nil)
 	report("docs-rpm", m.files[simenv.DocsRPM] != nil)
 	report("iscsi-target", len(m.listLUNs()) > 0 && !m.disabled[marshalUnit] && m.isISCSITargetEnabled())
+
 	for _, name := range m.filesUnder(path.Dir(upgradeState)) {
 		release, file, _ := strings.Cut(strings.TrimPrefix(name, upgradeState), "/")
 		report("prepared-"+release, file == "prereqs.done")

@@ -18,7 +18,8 @@ func (m *Machine) runServicesScript(args []string, stdout, stderr io.Writer) err
 		return m.startServices(strings.Fields(args[1]), stderr)
 	}
 
-	s, dir := m.findService(args[1]), args[2]
+	s := m.findService(args[1])
+	dir := args[2]
 	switch {
 	case args[0] == "status":
 		m.printUnitState(s, stdout)
@@ -91,6 +92,7 @@ func (m *Machine) renumberFiles(dir string, uid int) {
 	if m.files[dir] == nil || m.files[dir].UID == 0 {
 		return
 	}
+
 	old := m.files[dir].UID
 	for _, name := range m.filesUnder(dir) {
 		if f := m.files[name]; f.UID == old {
@@ -103,10 +105,11 @@ func (m *Machine) printUnitState(s *Service, w io.Writer) {
 	if s == nil {
 		return
 	}
+
 	state := "stopped"
 	switch {
 	case s.isRunning:
-		state = fmt.Sprintf("running %.0f", m.c.clock.Now().Sub(s.startedAt).Seconds())
+		state = fmt.Sprintf("running %.0f", m.cluster.clock.Now().Sub(s.startedAt).Seconds())
 	case s.isSuspended:
 		state = "suspended"
 	}
@@ -117,12 +120,14 @@ func (m *Machine) printDataDir(dir string, w io.Writer) {
 	if dir == "" {
 		return
 	}
+
 	if len(m.filesUnder(m.resolveSymlinks(dir))) > 1 {
 		fmt.Fprintln(w, "data UNKNOWN UNKNOWN") // The machine has no account names.
 	}
 	if f := m.files[dir]; f != nil && f.Mode&fs.ModeSymlink != 0 {
 		fmt.Fprintln(w, "link")
 	}
+
 	for _, disk := range m.devices.Disks {
 		disk.WalkTree(func(d *blockdev.Device) {
 			if d.Mount != "" && isPathUnder(dir, d.Mount) {
@@ -130,6 +135,7 @@ func (m *Machine) printDataDir(dir string, w io.Writer) {
 			}
 		})
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(m.files)) {
 		if suffix, ok := strings.CutPrefix(name, dir+".replaced-"); ok && !strings.Contains(suffix, "/") {
 			fmt.Fprintln(w, "replaced", name)

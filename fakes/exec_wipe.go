@@ -31,16 +31,17 @@ func (m *Machine) startWipe(call *Call, args []string, stdin io.Reader, stdout i
 		fmt.Fprintln(stdout, "already")
 		return nil
 	}
+
 	input := map[string][]string{}
 	for lines := bufio.NewScanner(stdin); lines.Scan(); {
 		tag, v, _ := strings.Cut(lines.Text(), " ")
 		input[tag] = append(input[tag], v)
 	}
-	boot := m.boots
-	by := call.By
-	m.c.clock.ScheduleAfter(0, func() {
-		if boot == m.boots {
-			(&wipeProcess{m: m, dir: dir, run: run, by: by, input: input, boot: boot}).runWipe()
+
+	process := &wipeProcess{machine: m, dir: dir, run: run, by: call.By, input: input, boot: m.boots}
+	m.cluster.clock.ScheduleAfter(0, func() {
+		if process.boot == m.boots {
+			process.runWipe()
 		}
 	})
 	fmt.Fprintln(stdout, "started")
@@ -52,6 +53,7 @@ func (m *Machine) startWipe(call *Call, args []string, stdin io.Reader, stdout i
 func (m *Machine) raiseWipeEpoch(run, epoch string) bool {
 	dir := wipeDir + run
 	m.mkdirAll(dir, 0o700)
+
 	mine, _ := strconv.Atoi(epoch)
 	if b, err := m.readFile(dir + "/epoch"); err == nil {
 		if theirs, _ := strconv.Atoi(strings.TrimSpace(string(b))); theirs > mine {
@@ -64,30 +66,31 @@ func (m *Machine) raiseWipeEpoch(run, epoch string) bool {
 
 // wipeProcess is the background process of wipe-start.sh.
 type wipeProcess struct {
-	m     *Machine
-	dir   string
-	run   string
-	by    lifecycle.Execution
-	input map[string][]string
-	boot  int
+	machine *Machine
+	dir     string
+	run     string
+	by      lifecycle.Execution
+	input   map[string][]string
+	boot    int
 
 	erasing bool     // the first write has happened
 	undo    []func() // restarts the stopped services, in reverse order
 }
 
 func (p *wipeProcess) appendToStateFile(format string, args ...any) {
-	old, _ := p.m.readFile(p.dir + "/state")
-	p.m.putFile(p.dir+"/state", string(old)+fmt.Sprintf(format, args...)+"\n", 0o600)
+	old, _ := p.machine.readFile(p.dir + "/state")
+	p.machine.putFile(p.dir+"/state", string(old)+fmt.Sprintf(format, args...)+"\n", 0o600)
 }
 
 func (p *wipeProcess) runWipe() {
-	m := p.m
+	m := p.machine
 	if m.makeDir(p.dir+"/token", 0o700) != nil {
 		return
 	}
 	m.pid++
 	p.appendToStateFile("pid %d", m.pid)
 	m.putFile(p.dir+"/alive", "", 0o600) // marks the process as running
+
 	if why := p.checkIdentityAndDisks(); why != "" {
 		p.exitWithState("refused " + why)
 		return
@@ -106,46 +109,66 @@ func (p *wipeProcess) runWipe() {
 			return
 		}
 	}
+
+	// From here on, a failure cannot be undone.
 	m.mkdirAll("/var/lib/lifecycle", 0o700)
 	m.putFile(wipedMark, p.run+"\n", 0o600)
 	p.appendToStateFile("erasing")
+	if why := p.eraseStackedDevices(); why != "" {
+		p.exitWithState("failed " + why)
+		return
+	}
+	if why := p.erasePartitionTables(); why != "" {
+		p.exitWithState("failed " + why)
+		return
+	}
+	p.eraseDisks(p.input["disk"])
+}
+
+// eraseStackedDevices removes the volume groups, RAID arrays and LUKS containers. It returns the
+// reason for a failure, or "".
+func (p *wipeProcess) eraseStackedDevices() string {
+	m := p.machine
 	for _, group := range p.input["group"] {
 		if m.removeVolumeGroup(group) != nil {
-			p.exitWithState("failed volume group " + group + " is not removed")
-			return
+			return "volume group " + group + " is not removed"
 		}
 	}
+
 	for _, array := range p.input["array"] {
 		if m.devices.WipeSignatures(array) != nil {
-			p.exitWithState("failed " + array + " is not erased")
-			return
+			return array + " is not erased"
 		}
 		if m.devices.StopRAIDArray(array) != nil {
-			p.exitWithState("failed array " + array + " does not stop")
-			return
+			return "array " + array + " does not stop"
 		}
 	}
+
 	for _, crypt := range p.input["crypt"] {
 		if m.devices.WipeSignatures(crypt) != nil {
-			p.exitWithState("failed " + crypt + " is not erased")
-			return
+			return crypt + " is not erased"
 		}
 		if m.devices.CloseLUKSDevice(crypt) != nil {
-			p.exitWithState("failed the LUKS container " + crypt + " does not close")
-			return
+			return "the LUKS container " + crypt + " does not close"
 		}
 	}
+	return ""
+}
+
+// erasePartitionTables erases the tables of the disks that the running system still uses. It
+// returns the reason for a failure, or "".
+func (p *wipeProcess) erasePartitionTables() string {
+	m := p.machine
 	for _, disk := range p.input["table"] {
-		m.c.activeWipe = p
+		m.cluster.activeWipe = p
 		err := m.devices.ForceWipeSignatures(disk)
-		m.c.activeWipe = nil
+		m.cluster.activeWipe = nil
 		if err != nil {
-			p.exitWithState("failed the partition table of " + disk + " is not erased")
-			return
+			return "the partition table of " + disk + " is not erased"
 		}
 		p.appendToStateFile("erased %s", disk)
 	}
-	p.eraseDisks(p.input["disk"])
+	return ""
 }
 
 // checkDevicesFree makes all checks before the first write, and returns the reason of a refusal, or
@@ -153,8 +176,9 @@ func (p *wipeProcess) runWipe() {
 func (p *wipeProcess) checkDevicesFree() string {
 	const hidden = " is in use by what no list shows (ask fuser, and look into the containers)"
 	stacked := func(d blockdev.Device) bool { return strings.HasPrefix(d.Type, "raid") || d.Type == "crypt" }
+
 	for _, disk := range p.input["disk"] {
-		devices := p.m.devices.ListDevices(disk)
+		devices := p.machine.devices.ListDevices(disk)
 		if slices.ContainsFunc(devices, func(d blockdev.Device) bool { return d.Mount != "" }) {
 			return disk + " is mounted"
 		}
@@ -163,19 +187,21 @@ func (p *wipeProcess) checkDevicesFree() string {
 				return disk + " is held"
 			}
 		}
+
 		slices.SortFunc(devices, func(a, b blockdev.Device) int { return strings.Compare(b.Name, a.Name) })
 		for _, d := range devices {
 			if d.Unreadable {
 				return d.Name + " cannot be read"
 			}
-			if !slices.ContainsFunc(p.m.devices.ListDevices(d.Name), stacked) &&
-				p.m.devices.TryOpenExclusive(d.Name) != nil {
+			isHeldByStack := slices.ContainsFunc(p.machine.devices.ListDevices(d.Name), stacked)
+			if !isHeldByStack && p.machine.devices.TryOpenExclusive(d.Name) != nil {
 				return d.Name + hidden
 			}
 		}
 	}
+
 	for _, array := range slices.Concat(p.input["array"], p.input["crypt"]) {
-		if p.m.devices.TryOpenExclusive(array) != nil {
+		if p.machine.devices.TryOpenExclusive(array) != nil {
 			return array + hidden
 		}
 	}
@@ -193,19 +219,23 @@ func (p *wipeProcess) abortAndRestartServices(why string) {
 	p.exitWithState("failed " + why)
 }
 
+// checkIdentityAndDisks returns how the machine differs from the plan, or "".
 func (p *wipeProcess) checkIdentityAndDisks() string {
-	m := p.m
-	for _, id := range [][2]string{
-		{"xname", strings.Join(p.input["identity"], "")}, {"uuid", "/sys/class/dmi/id/product_uuid"},
+	m := p.machine
+	identities := []struct{ tag, file string }{
+		{"xname", strings.Join(p.input["identity"], "")},
+		{"uuid", "/sys/class/dmi/id/product_uuid"},
 		{"boot", "/proc/sys/kernel/random/boot_id"},
-	} {
-		tag := id[0]
-		got, _ := m.readFile(id[1])
-		want := strings.Join(p.input[tag], "\n")
-		if strings.TrimSpace(string(got)) != want || want == "" {
-			return fmt.Sprintf("this machine's %s is %s, the plan's is %s", tag, strings.TrimSpace(string(got)), want)
+	}
+	for _, id := range identities {
+		data, _ := m.readFile(id.file)
+		got := strings.TrimSpace(string(data))
+		want := strings.Join(p.input[id.tag], "\n")
+		if got != want || want == "" {
+			return fmt.Sprintf("this machine's %s is %s, the plan's is %s", id.tag, got, want)
 		}
 	}
+
 	if fmt.Sprintf("%x", sha256.Sum256(m.devices.CachedDiskReport())) != strings.Join(p.input["digest"], "\n") {
 		return "the disks are not as they were when they were judged"
 	}
@@ -215,29 +245,32 @@ func (p *wipeProcess) checkIdentityAndDisks() string {
 	return ""
 }
 
+// stopServicesAndUnmount releases the disks, and returns the reason for a failure, or "".
 func (p *wipeProcess) stopServicesAndUnmount() string {
 	for _, unit := range p.input["service"] {
 		if unit == "containerd.service" {
-			p.m.stopPods()
+			p.machine.stopPods()
 		}
-		p.m.setServiceEnabled(unit, false)
-		p.undo = append(p.undo, func() { p.m.setServiceEnabled(unit, true) })
+		p.machine.setServiceEnabled(unit, false)
+		p.undo = append(p.undo, func() { p.machine.setServiceEnabled(unit, true) })
 	}
+
 	for _, at := range p.input["umount"] {
 		var mounted []string
-		for line := range strings.Lines(string(p.m.devices.FormatProcMounts())) {
+		for line := range strings.Lines(string(p.machine.devices.FormatProcMounts())) {
 			if fields := strings.Fields(line); fields[1] == at {
 				mounted = fields
 			}
 		}
-		if p.m.devices.Unmount(at, p.m.hasPods) != nil {
+		if p.machine.devices.Unmount(at, p.machine.hasPods) != nil {
 			return at + " does not unmount"
 		}
-		p.undo = append(p.undo, func() { _ = p.m.devices.Mount(mounted[0], at, mounted[2], mounted[3]) })
+		p.undo = append(p.undo, func() { _ = p.machine.devices.Mount(mounted[0], at, mounted[2], mounted[3]) })
 	}
+
 	for _, group := range p.input["group"] {
-		p.undo = append(p.undo, func() { p.m.devices.ActivateVolumeGroup(group) })
-		if p.m.devices.DeactivateVolumeGroup(group) != nil {
+		p.undo = append(p.undo, func() { p.machine.devices.ActivateVolumeGroup(group) })
+		if p.machine.devices.DeactivateVolumeGroup(group) != nil {
 			return "volume group " + group + " is in use"
 		}
 	}
@@ -250,24 +283,27 @@ func (p *wipeProcess) eraseDisks(disks []string) {
 		p.exitWithState("done")
 		return
 	}
-	p.m.c.clock.ScheduleAfter(p.m.c.layout.Erase, func() {
-		if p.boot != p.m.boots {
+
+	p.machine.cluster.clock.ScheduleAfter(p.machine.cluster.layout.Erase, func() {
+		if p.boot != p.machine.boots {
 			return
 		}
-		p.m.c.activeWipe = p
-		defer func() { p.m.c.activeWipe = nil }()
-		devices := p.m.devices.ListDevices(disks[0])
+		p.machine.cluster.activeWipe = p
+		defer func() { p.machine.cluster.activeWipe = nil }()
+
+		devices := p.machine.devices.ListDevices(disks[0])
 		slices.Reverse(devices)
 		for _, d := range devices {
-			if p.m.devices.WipeSignatures(d.Name) != nil {
+			if p.machine.devices.WipeSignatures(d.Name) != nil {
 				p.exitWithState("failed " + d.Name + " is not erased")
 				return
 			}
 		}
-		if p.m.devices.ZapPartitionTable(disks[0]) != nil {
+		if p.machine.devices.ZapPartitionTable(disks[0]) != nil {
 			p.exitWithState("failed the partition table of " + disks[0] + " is not erased")
 			return
 		}
+
 		p.appendToStateFile("erased %s", disks[0])
 		p.eraseDisks(disks[1:])
 	})
@@ -275,7 +311,7 @@ func (p *wipeProcess) eraseDisks(disks []string) {
 
 func (p *wipeProcess) exitWithState(state string) {
 	p.appendToStateFile("%s", state)
-	delete(p.m.files, p.dir+"/alive")
+	delete(p.machine.files, p.dir+"/alive")
 }
 
 // printWipeStatus simulates wipe-status.sh.
@@ -287,6 +323,7 @@ func (m *Machine) printWipeStatus(run string, stdout io.Writer) {
 		fmt.Fprintln(stdout, "absent")
 		return
 	}
+
 	state, _ := m.readFile(dir + "/state")
 	_, _ = stdout.Write(state)
 	if _, err := m.statFile(dir + "/alive"); err == nil {

@@ -39,6 +39,12 @@ func (m Match) String() string {
 	return fmt.Sprintf("%s %s on %q after %d, %d times", m.Op, m.Name, m.Host, m.Skip, m.Count)
 }
 
+func (m Match) selects(call Call) bool {
+	matchesHost := m.Host == "" || m.Host == call.Host
+	matchesName := m.Name == "" || m.Name == call.Name
+	return m.Op == call.Op && matchesHost && matchesName
+}
+
 type fault struct {
 	Match
 	kind      lifecycle.Kind // the call fails, and has no effect
@@ -83,6 +89,7 @@ func (c *Cluster) addFault(f *fault) {
 	if f.Count == 0 {
 		f.Count = 1
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.faults = append(c.faults, f)
@@ -92,6 +99,7 @@ func (c *Cluster) addFault(f *fault) {
 func (c *Cluster) UnfiredFaults() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var names []string
 	for _, f := range c.faults {
 		if f.fired == 0 {
@@ -105,9 +113,9 @@ func (c *Cluster) UnfiredFaults() []string {
 func (c *Cluster) takeMatchingFault(call Call) fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, f := range c.faults {
-		if f.Op != call.Op || f.Count <= 0 || f.Host != "" && f.Host != call.Host ||
-			f.Name != "" && f.Name != call.Name {
+		if f.Count <= 0 || !f.selects(call) {
 			continue
 		}
 		if f.concernsEffect() && isKubeDryRun(call) {
@@ -117,6 +125,7 @@ func (c *Cluster) takeMatchingFault(call Call) fault {
 			f.Skip--
 			continue
 		}
+
 		f.Count--
 		f.fired++
 		return *f
@@ -134,12 +143,13 @@ func isKubeDryRun(call Call) bool {
 func (f fault) waitForDelay(ctx context.Context, call Call) error {
 	var timer <-chan time.Time
 	switch {
-	case f.hang:
+	case f.hang: // a nil timer never fires
 	case f.slow > 0:
 		timer = time.After(f.slow)
 	default:
 		return nil
 	}
+
 	select {
 	case <-timer:
 		return nil
@@ -159,12 +169,12 @@ func (c *Cluster) MisreportPower(m Match) { c.addFault(&fault{Match: m, lie: tru
 // misreportPowerState returns the wrong power state. If a run waits for this state, the checks
 // accept the response as an observation, because the run cannot detect the lie.
 func (m *Machine) misreportPowerState() power.State {
-	told := power.On
+	reported := power.On
 	if m.power == power.On {
-		told = power.Off
+		reported = power.Off
 	}
-	if m.pendingPower == told {
+	if m.pendingPower == reported {
 		m.pendingPower = ""
 	}
-	return told
+	return reported
 }

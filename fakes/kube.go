@@ -54,12 +54,14 @@ func (c *Cluster) initKubernetes() {
 	}
 	cfg.Namespaces = []string{workload.ProbeNamespace} // as if the shipped manifests were applied
 	cfg.OnPatchByRun = c.checkNodeChange
+
 	for _, m := range c.sortedMachines() {
 		cfg.Machines = append(cfg.Machines, kubemodel.Machine{
 			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearDisruption,
 			OnNodeChanged: m.checkTakesNoPodsUnverified, StaticPods: m.listStaticPods,
 		})
 	}
+
 	c.kube = kubemodel.New(c.newModelEnv(), cfg)
 	c.clock.OnEarlierTimer = c.kube.WakeWatchers
 }
@@ -70,7 +72,8 @@ func (m *Machine) stateForKubernetes() kubemodel.MachineState {
 		KubeletVersion: m.kubeletVersion, APIServerVersion: m.apiServerVersion,
 	}
 	if m.kubeadm != nil {
-		state.EtcdIsDown, state.KubeletTaints = !m.c.etcd.IsMemberRunning(m.node.Name), m.kubeadm.system.kubeletTaints
+		state.EtcdIsDown = !m.cluster.etcd.IsMemberRunning(m.node.Name)
+		state.KubeletTaints = m.kubeadm.system.kubeletTaints
 	}
 	return state
 }

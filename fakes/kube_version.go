@@ -20,12 +20,13 @@ func (r Release) kubernetesVersion() string {
 var kubernetesImageName = regexp.MustCompile(`kubernetes-(\d+\.\d+)\.\d`)
 
 // kubernetesVersionOfImage returns the version of Kubernetes in the image that an address names, or
-// "" if the image's path and name do not tell.
+// "" if neither the image's path nor its name identifies a release.
 func (c *Cluster) kubernetesVersionOfImage(url string) string {
 	image := imageInURL.FindString(url)
 	if strings.HasPrefix(image, "ncn-images/k8s/") {
 		return CSM12.kubernetesVersion()
 	}
+
 	match := kubernetesImageName.FindStringSubmatch(c.bootImages[image])
 	if match == nil {
 		return ""
@@ -46,8 +47,8 @@ func (c *Cluster) kubernetesVersionOfImage(url string) string {
 // installKubernetes gives the machine the kubelet of its new image, and the API server that
 // kubeadm-config names.
 func (m *Machine) installKubernetes() {
-	m.kubeletVersion = cmp.Or(m.c.kubernetesVersionOfImage(m.image), m.kubeletVersion)
-	m.apiServerVersion = m.c.kubeadmVersion
+	m.kubeletVersion = cmp.Or(m.cluster.kubernetesVersionOfImage(m.image), m.kubeletVersion)
+	m.apiServerVersion = m.cluster.kubeadmVersion
 }
 
 // applyKubeadmPreparation simulates the effect of CSM 1.6's prerequisites.sh on kubeadm-config. The
@@ -57,6 +58,7 @@ func (c *Cluster) applyKubeadmPreparation() {
 	if c.kubeadmVersion >= prepared { // all minor versions have two digits
 		return
 	}
+
 	isRecord := func(name string) bool {
 		return strings.HasPrefix(name, upgradeState+"1.6.") && path.Base(name) == "prereqs.done"
 	}
@@ -70,15 +72,15 @@ func (c *Cluster) applyKubeadmPreparation() {
 // UpgradeControlPlane simulates upgrade_control_plane.sh on the master: all API servers get the
 // version of this master's kubeadm.
 func (m machineInternals) UpgradeControlPlane() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.upgradeControlPlane()
 }
 
 func (m *Machine) upgradeControlPlane() {
-	m.c.kubeadmVersion = m.kubeletVersion
-	for _, other := range m.c.machines {
+	m.cluster.kubeadmVersion = m.kubeletVersion
+	for _, other := range m.cluster.machines {
 		other.apiServerVersion = m.kubeletVersion
 	}
-	m.c.kube.HandleControlPlaneUpgrade()
+	m.cluster.kube.HandleControlPlaneUpgrade()
 }

@@ -42,34 +42,42 @@ type kubeadmSite struct {
 	joins     kubeadmState
 }
 
-func (c *Cluster) initKubeadmSite() {
-	c.kubeadmVersion = kubeadmKubernetes
-	nodes := slices.Clone(c.layout.Nodes)
-	for _, group := range []struct {
+// kubeadmNodes returns the inventory of a kubeadm site.
+func (l Layout) kubeadmNodes() []lifecycle.Node {
+	groups := []struct {
 		prefix string
 		role   lifecycle.Role
 		count  int
 	}{
-		{"master", lifecycle.Master, c.layout.Masters},
-		{"worker", lifecycle.Worker, c.layout.Workers},
-		{"host", lifecycle.Standalone, c.layout.Standalone},
-	} {
+		{"master", lifecycle.Master, l.Masters},
+		{"worker", lifecycle.Worker, l.Workers},
+		{"host", lifecycle.Standalone, l.Standalone},
+	}
+
+	nodes := slices.Clone(l.Nodes)
+	for _, group := range groups {
 		for i := range group.count {
 			n := lifecycle.Node{Name: fmt.Sprint(group.prefix, i+1), Role: group.role}
 			n.Addr = fmt.Sprintf("10.77.%d.%d", len(nodes)/200, 11+len(nodes)%200)
-			if !c.layout.NoBMC {
+			if !l.NoBMC {
 				n.BMC = n.Name + "-bmc"
 			}
 			nodes = append(nodes, n)
 		}
 	}
-	for _, n := range nodes {
+	return nodes
+}
+
+func (c *Cluster) initKubeadmSite() {
+	c.kubeadmVersion = kubeadmKubernetes
+	for _, n := range c.layout.kubeadmNodes() {
 		c.addKubeadmMachine(n)
 		if n.Role == lifecycle.Master {
 			peer := "https://" + c.machines[n.Name].ipAddress() + ":2380"
 			c.initialEtcdMembers = append(c.initialEtcdMembers, etcd.Member{Name: n.Name, Peer: peer})
 		}
 	}
+
 	c.etcd = memetcd.New(c.initialEtcdMembers...)
 	c.initCompute()
 	c.initKubernetes()
@@ -79,7 +87,8 @@ func (c *Cluster) configureKubeadmSite(site *ncn.Site) {
 	site.Installer = c.Netboot(site.Journal)
 	site.Platform = ncn.Platform{Actions: []ncn.Action{kubeadm.Join(kubeadm.Config{})}, Note: kubeadm.Note}
 	if c.layout.NoBMC {
-		site.Power, site.NetworkFirst = nil, true
+		site.Power = nil
+		site.NetworkFirst = true
 	}
 }
 
@@ -107,6 +116,7 @@ func (c *Cluster) Netboot(journal journal.Journal) ncn.Installer {
 		AuthorizedKeys: []string{operatorKey},
 	})
 	c.ServeBoot(installer.Handler())
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.kubeadm.installer = installer
@@ -141,20 +151,20 @@ func (f imageFile) Sys() any                   { return nil }
 
 // netbootClient passes the calls of an installer through the cluster.
 type netbootClient struct {
-	c         *Cluster
+	cluster   *Cluster
 	installer ncn.Installer
 }
 
 func (n netbootClient) call(ctx context.Context, call Call, do func() error) error {
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
 	call.Writes = call.Op != InstallerRead
-	defer n.c.wakeGuards()
-	return clusterInternals{n.c}.Intercept(ctx, call, func(*Call) error { return do() })
+	defer n.cluster.wakeGuards()
+	return clusterInternals{n.cluster}.Intercept(ctx, call, func(*Call) error { return do() })
 }
 
-func (n netbootClient) Check(ctx context.Context, o ncn.InstallOrder) error {
-	call := Call{Op: InstallerRead, Host: o.Node.Name, Name: "check"}
-	return n.call(ctx, call, func() error { return n.installer.Check(ctx, o) })
+func (n netbootClient) Check(ctx context.Context, order ncn.InstallOrder) error {
+	call := Call{Op: InstallerRead, Host: order.Node.Name, Name: "check"}
+	return n.call(ctx, call, func() error { return n.installer.Check(ctx, order) })
 }
 
 func (n netbootClient) Status(ctx context.Context, node lifecycle.Node) (status ncn.InstallStatus, err error) {
@@ -165,19 +175,19 @@ func (n netbootClient) Status(ctx context.Context, node lifecycle.Node) (status 
 	return status, err
 }
 
-func (n netbootClient) Arm(ctx context.Context, o ncn.InstallOrder) error {
-	return n.call(ctx, Call{Op: InstallerArm, Host: o.Node.Name}, func() error {
-		n.c.noteOrder(ctx, o)
-		return n.installer.Arm(ctx, o)
+func (n netbootClient) Arm(ctx context.Context, order ncn.InstallOrder) error {
+	return n.call(ctx, Call{Op: InstallerArm, Host: order.Node.Name}, func() error {
+		n.cluster.noteOrder(ctx, order)
+		return n.installer.Arm(ctx, order)
 	})
 }
 
 func (n netbootClient) RequiresAdmission() bool { return n.installer.RequiresAdmission() }
 
-func (n netbootClient) Admit(ctx context.Context, o ncn.InstallOrder) error {
-	return n.call(ctx, Call{Op: InstallerAdmit, Host: o.Node.Name}, func() error {
-		n.c.noteOrder(ctx, o)
-		return n.installer.Admit(ctx, o)
+func (n netbootClient) Admit(ctx context.Context, order ncn.InstallOrder) error {
+	return n.call(ctx, Call{Op: InstallerAdmit, Host: order.Node.Name}, func() error {
+		n.cluster.noteOrder(ctx, order)
+		return n.installer.Admit(ctx, order)
 	})
 }
 
@@ -186,22 +196,23 @@ func (n netbootClient) Disarm(ctx context.Context, node lifecycle.Node) error {
 	return n.call(ctx, call, func() error { return n.installer.Disarm(ctx, node) })
 }
 
-// noteOrder tells the checks which run is responsible for the node's next installation.
-func (c *Cluster) noteOrder(ctx context.Context, o ncn.InstallOrder) {
+// noteOrder records which run is responsible for the node's next installation, for the checks.
+func (c *Cluster) noteOrder(ctx context.Context, order ncn.InstallOrder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	by, _ := lifecycle.ExecutionFrom(ctx)
-	if m := c.machines[o.Node.Name]; m != nil && m.kubeadm != nil {
-		m.kubeadm.armedBy, m.kubeadm.order = by.Run, o
+	if m := c.machines[order.Node.Name]; m != nil && m.kubeadm != nil {
+		m.kubeadm.armedBy = by.Run
+		m.kubeadm.order = order
 	}
 }
 
 // hasOpenOrder reports whether the boot server would start an installer on the machine.
 func (m *Machine) hasOpenOrder() bool {
-	if m.c.kubeadm.installer == nil {
+	if m.cluster.kubeadm.installer == nil {
 		return false
 	}
-	status, err := m.c.kubeadm.installer.Status(context.Background(), m.node)
+	status, err := m.cluster.kubeadm.installer.Status(context.Background(), m.node)
 	return err == nil && status.Next.Armed
 }
 
@@ -210,7 +221,8 @@ func (m *Machine) hasOpenOrder() bool {
 // without asking, installs the image without [ncn.StampFile], and clears the flag.
 func (c *Cluster) SetBuildFlag(ctx context.Context, node string, image ncn.ImageRef) error {
 	return c.withKubeadmMachine(ctx, Call{Op: InstallerArm, Host: node, Writes: true}, func(m *Machine, call *Call) {
-		m.kubeadm.buildFlag, m.kubeadm.armedBy = &image, call.By.Run
+		m.kubeadm.buildFlag = &image
+		m.kubeadm.armedBy = call.By.Run
 	})
 }
 

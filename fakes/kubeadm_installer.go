@@ -26,7 +26,7 @@ import (
 // InstallerFault is a fault of the installer on a kubeadm machine.
 type InstallerFault string
 
-// The faults. A machine whose installer hangs or has failed stays on until somebody restarts it.
+// The faults. A machine whose installer hangs or has failed stays on until it is restarted.
 const (
 	InstallerHangsBeforeAsking InstallerFault = "hangs before asking" // nothing is written
 	InstallerHangsAfterBegin   InstallerFault = "hangs after begin"   // the old system is erased
@@ -36,9 +36,9 @@ const (
 // BreakInstaller injects the fault into the next installer that the machine boots. The cluster must
 // be a kubeadm site.
 func (m *Machine) BreakInstaller(fault InstallerFault) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	m.kubeadm.installerFault = fault
 }
 
@@ -51,19 +51,23 @@ const networkLatency = 1013 * time.Microsecond
 func (m *Machine) requestBootServer(address, body string, then func(status int, reply string)) {
 	boot := m.boots
 	isSameBoot := func() bool {
-		m.c.clock.RunDueTimers()
+		m.cluster.clock.RunDueTimers()
 		return boot == m.boots
 	}
+
 	time.AfterFunc(networkLatency, func() {
-		m.c.mu.Lock()
-		server, isDue := m.c.kubeadm.server, isSameBoot()
-		m.c.mu.Unlock()
+		m.cluster.mu.Lock()
+		server := m.cluster.kubeadm.server
+		isDue := isSameBoot()
+		m.cluster.mu.Unlock()
 		if !isDue {
 			return
 		}
+
 		status, reply := m.callHandler(server, address, body)
-		m.c.mu.Lock()
-		defer m.c.mu.Unlock()
+
+		m.cluster.mu.Lock()
+		defer m.cluster.mu.Unlock()
 		if isSameBoot() {
 			then(status, reply)
 		}
@@ -75,15 +79,19 @@ func (m *Machine) callHandler(server http.Handler, address, body string) (status
 	if body == "" {
 		method = http.MethodGet
 	}
+	if server == nil {
+		return 0, ""
+	}
 	request, err := http.NewRequestWithContext(context.Background(), method, address, strings.NewReader(body))
-	if server == nil || err != nil {
+	if err != nil {
 		return 0, ""
 	}
 	request.RemoteAddr = net.JoinHostPort(m.ipAddress(), "49152")
 	request.RequestURI = request.URL.RequestURI()
+
 	response := &httpResponse{header: http.Header{}}
 	hasReturned := false
-	defer func() { m.c.hooks.hasServerExited.CompareAndSwap(false, !hasReturned) }()
+	defer func() { m.cluster.hooks.hasServerExited.CompareAndSwap(false, !hasReturned) }()
 	server.ServeHTTP(response, request)
 	hasReturned = true
 	return cmp.Or(response.status, http.StatusOK), response.String()
@@ -109,17 +117,17 @@ func (m *Machine) ipAddress() string {
 // bootFromNetwork starts the installer, or else calls giveUp.
 func (m *Machine) bootFromNetwork(giveUp func()) {
 	if m.kubeadm.buildFlag != nil {
-		m.scheduleInThisBoot(m.c.layout.Boot/4, m.installUnasked)
+		m.scheduleInThisBoot(m.cluster.layout.Boot/4, m.installWithoutGuard)
 		return
 	}
-	script := ipxeScript{m: m, giveUp: giveUp, settings: map[string]string{}}
+	script := ipxeScript{machine: m, giveUp: giveUp, settings: map[string]string{}}
 	script.chain(bootServerURL + "/boot/ipxe") // as DHCP names it
 }
 
 // ipxeScript interprets the commands set, chain, kernel, initrd, boot and exit. As in iPXE, a
 // download that fails ends the script.
 type ipxeScript struct {
-	m        *Machine
+	machine  *Machine
 	giveUp   func()
 	settings map[string]string
 	address  string // of the script
@@ -142,7 +150,7 @@ func (s *ipxeScript) resolve(address string) string {
 }
 
 func (s *ipxeScript) download(address string, then func(text string)) {
-	s.m.requestBootServer(s.resolve(address), "", func(status int, text string) {
+	s.machine.requestBootServer(s.resolve(address), "", func(status int, text string) {
 		if status == http.StatusOK {
 			then(text)
 		} else {
@@ -156,6 +164,7 @@ func (s *ipxeScript) run(lines []string) {
 		for name, value := range s.settings {
 			line = strings.ReplaceAll(line, "${"+name+"}", value)
 		}
+
 		words := append(strings.Fields(line), "", "")
 		switch words[0] {
 		case "set":
@@ -170,7 +179,7 @@ func (s *ipxeScript) run(lines []string) {
 			s.download(words[1], func(string) { s.run(lines[i+1:]) })
 			return
 		case "boot":
-			s.m.scheduleInThisBoot(s.m.c.layout.Boot/4, func() { s.m.startGuard(s.params) })
+			s.machine.scheduleInThisBoot(s.machine.cluster.layout.Boot/4, func() { s.machine.startGuard(s.params) })
 			return
 		case "exit":
 			s.giveUp()
@@ -180,7 +189,7 @@ func (s *ipxeScript) run(lines []string) {
 	s.giveUp()
 }
 
-// guard.sh repeats a request every 3 s, for ever. So that a test can let months pass, the simulated
+// guard.sh repeats a request every 3 s, forever. So that a test can let months pass, the simulated
 // guard slows down after some time, until a run calls the installer.
 const (
 	guardRetryInterval  = 3 * time.Second
@@ -189,7 +198,7 @@ const (
 
 // guard is one run of guard.sh, and of the installer around it.
 type guard struct {
-	m           *Machine
+	machine     *Machine
 	fault       InstallerFault
 	server      string
 	credentials string // the first lines of each request
@@ -200,10 +209,11 @@ func (m *Machine) startGuard(params string) {
 	ticket := cmdline.Value(params, "lifecycle.ticket")
 	secret := stableid.UUID("secret", m.node.Name, m.boots)
 	g := &guard{
-		m: m, fault: m.takeInstallerFault(), server: cmdline.Value(params, "lifecycle.url"),
+		machine: m, fault: m.takeInstallerFault(), server: cmdline.Value(params, "lifecycle.url"),
 		credentials: "ticket " + ticket + "\nsecret " + secret + "\n",
 	}
-	m.c.secrets = append(m.c.secrets, secret, cmp.Or(ticket, secret))
+	m.cluster.secrets = append(m.cluster.secrets, secret, cmp.Or(ticket, secret))
+
 	if g.fault != InstallerHangsBeforeAsking {
 		g.readTemplate(cmp.Or(cmdline.Value(params, "FAI_CONFIG_SRC"), cmdline.Value(params, "inst.ks")))
 	}
@@ -217,8 +227,8 @@ var (
 	mirrorMember = regexp.MustCompile(`(?:disk\d+|raid)\.`)
 )
 
-// readTemplate learns the layout from the install template, and then asks. FAI's archive is not
-// compressed, so it reads as a text.
+// readTemplate reads the disk layout from the install template, and then requests the disks. FAI's
+// archive is not compressed, so it can be searched as text.
 func (g *guard) readTemplate(address string) {
 	if address == "" {
 		g.askForDisks()
@@ -245,30 +255,34 @@ func (g *guard) post(path, body string, then func(isAccepted bool, reply string)
 
 // request repeats a request until the server decides.
 func (g *guard) request(address, body string, then func(isAccepted bool, reply string)) {
-	m, began := g.m, g.m.c.clock.Now()
+	m := g.machine
+	began := m.cluster.clock.Now()
 	decisions := []int{http.StatusOK, http.StatusBadRequest, http.StatusForbidden, http.StatusConflict}
+
 	var send func()
 	send = func() {
 		m.requestBootServer(address, body, func(status int, reply string) {
-			waited := m.c.clock.Now().Sub(began)
+			waited := m.cluster.clock.Now().Sub(began)
 			switch {
 			case slices.Contains(decisions, status):
 				then(status == http.StatusOK, reply)
 			case waited < guardSlowsDownAfter:
-				m.scheduleInThisBoot(m.c.clock.ScaleByPace(guardRetryInterval), send)
+				m.scheduleInThisBoot(m.cluster.clock.ScaleByPace(guardRetryInterval), send)
 			default:
-				sendOnce, boot := sync.OnceFunc(send), m.boots
+				sendOnce := sync.OnceFunc(send)
+				boot := m.boots
 				m.scheduleInThisBoot(waited, sendOnce)
-				m.c.guarded = append(m.c.guarded, m)
+				m.cluster.guarded = append(m.cluster.guarded, m)
 				m.kubeadm.wakeGuard = func() {
 					if boot == m.boots {
-						began = m.c.clock.Now()
+						began = m.cluster.clock.Now()
 						sendOnce()
 					}
 				}
 			}
 		})
 	}
+
 	send()
 }
 
@@ -276,6 +290,7 @@ func (g *guard) request(address, body string, then func(isAccepted bool, reply s
 func (c *Cluster) wakeGuards() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, m := range c.guarded {
 		if m.kubeadm != nil && m.kubeadm.wakeGuard != nil {
 			m.kubeadm.wakeGuard()
@@ -286,29 +301,32 @@ func (c *Cluster) wakeGuards() {
 }
 
 func (g *guard) askForDisks() {
-	body := "uuid " + g.m.uuid + "\n"
-	for _, d := range g.m.devices.Disks {
+	body := "uuid " + g.machine.uuid + "\n"
+	for _, d := range g.machine.devices.Disks {
 		if d.ReadOnly || d.Size == 0 {
 			continue
 		}
 		body += fmt.Sprintf("disk %s %d %s %s\n", d.Name, d.Size, cmp.Or(d.WWN, "-"), cmp.Or(d.Serial, "-"))
 	}
+
 	g.post("/boot/begin", body, func(isAccepted bool, reply string) {
 		if isAccepted {
 			g.install(reply)
 		} else {
-			g.m.powerOn()
+			g.machine.powerOn()
 		}
 	})
 }
 
 func (g *guard) install(reply string) {
-	m, values := g.m, map[string][]string{}
+	m := g.machine
+	values := map[string][]string{}
 	for line := range strings.Lines(reply) {
 		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		values[key] = append(values[key], value)
 	}
 	first := func(key string) string { return append(values[key], "")[0] }
+
 	var disks []*blockdev.Device
 	for _, name := range values["erase"] {
 		disks = append(disks, m.devices.FindDevice(name))
@@ -317,13 +335,16 @@ func (g *guard) install(reply string) {
 		g.halt("a planned disk is not the disk that was shown; nothing was written")
 		return
 	}
-	m.eraseForInstallation(disks, true)
+
+	m.checkInstallerMayErase(disks, admittedInstaller)
+	m.eraseForInstallation(disks)
 	if g.mirror > len(disks) {
 		g.halt("the task partition has failed")
 		return
 	}
+
 	image := ncn.ImageRef{Path: first("image-path"), Version: first("image-version")}
-	m.scheduleInThisBoot(m.c.layout.Boot, func() {
+	m.scheduleInThisBoot(m.cluster.layout.Boot, func() {
 		switch g.fault {
 		case InstallerHangsAfterBegin:
 		case InstallerFails:
@@ -336,45 +357,49 @@ func (g *guard) install(reply string) {
 	})
 }
 
-// halt reports a failure. The machine stays in the installer until somebody restarts it.
+// halt reports a failure. The machine stays in the installer until it is restarted.
 func (g *guard) halt(reason string) {
 	g.post("/boot/failed", "reason "+reason+"\n", func(bool, string) {})
 }
 
-// installUnasked simulates an installer without the guard, which takes the first disk. At its end,
+// installWithoutGuard simulates an installer that simply takes the first disk. At its end,
 // it clears the build flag, as a host of Foreman does by fetching /unattended/built.
-func (m *Machine) installUnasked() {
-	image, fault := m.kubeadm.buildFlag, m.takeInstallerFault()
+func (m *Machine) installWithoutGuard() {
+	image := m.kubeadm.buildFlag
+	fault := m.takeInstallerFault()
 	if image == nil || fault == InstallerHangsBeforeAsking || len(m.devices.Disks) == 0 {
 		return // Foreman serves the installer's configuration only in build mode
 	}
-	disk := m.devices.Disks[0]
-	m.eraseForInstallation([]*blockdev.Device{disk}, false)
+
+	firstDisk := []*blockdev.Device{m.devices.Disks[0]}
+	m.checkInstallerMayErase(firstDisk, unguardedInstaller)
+	m.eraseForInstallation(firstDisk)
 	m.kubeadm.buildFailure = ""
 	if fault == InstallerFails {
-		m.scheduleInThisBoot(m.c.layout.Boot, func() { m.kubeadm.buildFailure = "no space left on the disk" })
+		m.scheduleInThisBoot(m.cluster.layout.Boot, func() { m.kubeadm.buildFailure = "no space left on the disk" })
 	}
 	if fault != "" {
 		return
 	}
-	m.scheduleInThisBoot(m.c.layout.Boot, func() {
-		m.installKubeadmSystem([]*blockdev.Device{disk}, *image, []string{operatorKey})
+
+	m.scheduleInThisBoot(m.cluster.layout.Boot, func() {
+		m.installKubeadmSystem(firstDisk, *image, []string{operatorKey})
 		m.kubeadm.buildFlag = nil
 		m.powerOn()
 	})
 }
 
 // eraseForInstallation simulates the first write of an installer.
-func (m *Machine) eraseForInstallation(disks []*blockdev.Device, hasAsked bool) {
-	m.checkInstallerMayErase(disks, hasAsked)
+func (m *Machine) eraseForInstallation(disks []*blockdev.Device) {
 	m.leaveFilesOnDisks()
-	m.kubeadm.erasedAt = m.c.clock.EventTime()
+	m.kubeadm.erasedAt = m.cluster.clock.EventTime()
 	for _, d := range disks {
 		d.Signature, d.Label, d.Owner, d.Children = "", "", "", nil
 	}
+
 	if m.devices.FindFileSystem(m.kubeadm.system.rootUUID) != nil {
 		return
 	}
 	m.clearSystemState()
-	_ = m.c.etcd.Erase(m.node.Name) // a worker has no member
+	_ = m.cluster.etcd.Erase(m.node.Name) // a worker has no member
 }

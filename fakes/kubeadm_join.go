@@ -46,6 +46,7 @@ type joinToken struct {
 func (c clusterInternals) JoinTokens() (nodes []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, token := range c.kubeadm.joins.tokens {
 		if c.clock.Now().Before(token.expires) {
 			nodes = append(nodes, token.node)
@@ -64,9 +65,11 @@ func (m machineInternals) RunKubeadmScript(
 	stdout, stderr io.Writer,
 ) int {
 	input, _ := io.ReadAll(stdin)
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+
 	list := strings.Split(strings.TrimSuffix(string(input), "\n"), "\n")[1:]
 	switch name { // these also run on CSM nodes
 	case "ncn.volumes":
@@ -82,31 +85,37 @@ func (m machineInternals) RunKubeadmScript(
 		m.printFileUsers(list, stdout)
 		return 0
 	}
+
 	var err error
 	if args := strings.Split(string(input), "\n"); name == "ncn.services" {
 		err = m.runServicesScript(args, stdout, stderr)
 	} else {
 		err = m.runKubeadmScript(&Call{Name: name, ctx: ctx}, args, stdout, stderr)
 	}
+
+	if err == nil {
+		return 0
+	}
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		return exit.status
-	} else if err != nil {
-		return 255
 	}
-	return 0
+	return 255
 }
 
 func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io.Writer) error {
-	lines = append(lines, "", "")
+	lines = append(lines, "", "") // missing arguments are empty, as in a shell
 	if call.Name == "ncn.pod-files" {
 		m.printPodFiles(lines[0], lines[2:], stdout)
 		return nil
 	}
-	isOnMaster := slices.Contains([]string{"kubeadm.probe", "kubeadm.token", "kubeadm.revoke"}, call.Name)
-	if m.kubeadm == nil || isOnMaster && m.files[adminConf] == nil {
+
+	needsAdminConf := slices.Contains([]string{"kubeadm.probe", "kubeadm.token", "kubeadm.revoke"}, call.Name)
+	isAdminConfMissing := needsAdminConf && m.files[adminConf] == nil
+	if m.kubeadm == nil || isAdminConfMissing {
 		fmt.Fprintf(stderr, "failed to load admin kubeconfig: open %s: no such file or directory\n", adminConf)
 		return &exitError{1}
 	}
+
 	switch call.Name {
 	case "ncn.mounts":
 		m.printMounts(stdout)
@@ -126,11 +135,11 @@ func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io
 			}
 		}
 	case "kubeadm.token":
-		m.c.createJoinToken(lines[0], lines[1] == string(lifecycle.Master), stdout)
+		m.cluster.createJoinToken(lines[0], lines[1] == string(lifecycle.Master), stdout)
 	case "kubeadm.revoke":
-		maps.DeleteFunc(m.c.kubeadm.joins.tokens, func(_ string, t joinToken) bool { return t.node == lines[0] })
+		maps.DeleteFunc(m.cluster.kubeadm.joins.tokens, func(_ string, t joinToken) bool { return t.node == lines[0] })
 		if lines[1] == string(lifecycle.Master) {
-			m.c.kubeadm.joins.certificateKey = ""
+			m.cluster.kubeadm.joins.certificateKey = ""
 		}
 	case "kubeadm.join":
 		return m.runJoinScript(call, lines[0] == "yes", lines[1], stderr)
@@ -179,11 +188,13 @@ func (c *Cluster) createJoinToken(node string, uploadsCertificates bool, stdout 
 	random := func(purpose string) string {
 		return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, purpose, state.serial)))
 	}
+
 	if uploadsCertificates {
 		state.certificateKey = random("certificate key")
 		c.secrets = append(c.secrets, state.certificateKey)
 		fmt.Fprintln(stdout, "certificate-key", state.certificateKey)
 	}
+
 	secret := random("token")[:16]
 	token := random("token ID")[:6] + "." + secret
 	if state.tokens == nil {
@@ -191,6 +202,7 @@ func (c *Cluster) createJoinToken(node string, uploadsCertificates bool, stdout 
 	}
 	state.tokens[token] = joinToken{node, c.clock.Now().Add(tokenLifetime)}
 	c.secrets = append(c.secrets, secret)
+
 	fmt.Fprintf(stdout, "kubeadm join %s:6443 --token %s --discovery-token-ca-cert-hash sha256:%x \n",
 		controlPlaneHost, token, sha256.Sum256([]byte("the cluster's CA")))
 }
@@ -209,7 +221,7 @@ type joinConfiguration struct {
 // kubeadmJoin is one run of "kubeadm join", which outlives the caller's connection.
 type kubeadmJoin struct {
 	joinConfiguration
-	m          *Machine
+	machine    *Machine
 	isByRun    bool
 	hasKubelet bool // the phase kubelet-start is skipped
 	failure    string
@@ -221,20 +233,23 @@ func (m *Machine) runJoinScript(call *Call, isRegistered bool, config string, st
 	if m.joinStage() == "running" {
 		return &exitError{75}
 	}
+
 	j := &kubeadmJoin{
-		m: m, isByRun: call.By.Run != "", hasKubelet: isRegistered && m.files[kubeletConf] != nil,
+		machine: m, isByRun: call.By.Run != "", hasKubelet: isRegistered && m.files[kubeletConf] != nil,
 		ended: make(chan struct{}),
 	}
 	if err := json.Unmarshal([]byte(config), &j.joinConfiguration); err != nil {
 		fmt.Fprintln(stderr, "error: could not interpret the JoinConfiguration")
 		return &exitError{70}
 	}
-	m.kubeadm.system.joinStage, m.kubeadm.system.joiningBoot = "begun", m.bootID
-	m.scheduleInThisBoot(m.c.clock.ScaleByPace(7*time.Second), j.startKubelet)
+
+	m.kubeadm.system.joinStage = "begun"
+	m.kubeadm.system.joiningBoot = m.bootID
+	m.scheduleInThisBoot(m.cluster.clock.ScaleByPace(7*time.Second), j.startKubelet)
 
 	down := m.down
-	m.c.mu.Unlock()
-	defer m.c.mu.Lock()
+	m.cluster.mu.Unlock()
+	defer m.cluster.mu.Lock()
 	select {
 	case <-j.ended:
 	case <-down:
@@ -242,6 +257,7 @@ func (m *Machine) runJoinScript(call *Call, isRegistered bool, config string, st
 	case <-call.ctx.Done():
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf("no response: %w", call.ctx.Err()), m.node.Name)
 	}
+
 	if j.failure != "" {
 		fmt.Fprintln(stderr, "error execution phase", j.failure)
 		return &exitError{70}
@@ -250,18 +266,21 @@ func (m *Machine) runJoinScript(call *Call, isRegistered bool, config string, st
 }
 
 func (j *kubeadmJoin) end(failure string) {
-	j.failure, j.m.kubeadm.system.joiningBoot = failure, ""
+	j.failure = failure
+	j.machine.kubeadm.system.joiningBoot = ""
 	if failure == "" {
-		j.m.kubeadm.system.joinStage = "joined"
+		j.machine.kubeadm.system.joinStage = "joined"
 	}
 	close(j.ended)
 }
 
 // findRefusal simulates the phases up to kubelet-start, and returns their error, or "".
 func (j *kubeadmJoin) findRefusal() string {
-	c, name := j.m.c, j.m.node.Name
+	c := j.machine.cluster
+	name := j.machine.node.Name
 	token := c.kubeadm.joins.tokens[j.Discovery.BootstrapToken.Token]
 	isUnhealthy := func(member etcd.Member) bool { return !member.Healthy }
+
 	switch {
 	case !c.clock.EventTime().Before(token.expires):
 		return "preflight: couldn't validate the identity of the API Server: could not find a JWS signature"
@@ -278,21 +297,24 @@ func (j *kubeadmJoin) findRefusal() string {
 }
 
 func (j *kubeadmJoin) startKubelet() {
-	m := j.m
+	m := j.machine
 	if refusal := j.findRefusal(); refusal != "" {
 		j.end(refusal)
 		return
 	}
+
 	m.writeKubeadmFiles(j.ControlPlane != nil)
 	if !j.hasKubelet {
-		m.hasPods, m.kubeadm.system.kubeletTaints = true, j.kubeletTaints()
-		m.c.kube.HandleJoin(m.node.Name, j.isByRun)
+		m.hasPods = true
+		m.kubeadm.system.kubeletTaints = j.kubeletTaints()
+		m.cluster.kube.HandleJoin(m.node.Name, j.isByRun)
 	}
+
 	if j.ControlPlane == nil {
 		j.end("")
 		return
 	}
-	m.scheduleInThisBoot(m.c.clock.ScaleByPace(31*time.Second), j.joinControlPlane)
+	m.scheduleInThisBoot(m.cluster.clock.ScaleByPace(31*time.Second), j.joinControlPlane)
 }
 
 // kubeletTaints returns those of --register-with-taints. kubeadm sets that flag only for a worker,
@@ -308,6 +330,7 @@ func (j *kubeadmJoin) kubeletTaints() (taints []kube.Taint) {
 			taints = append(taints, kube.Taint{Key: key, Value: value, Effect: effect})
 		}
 	}
+
 	if taints == nil && j.ControlPlane == nil {
 		return j.NodeRegistration.Taints
 	}
@@ -315,14 +338,15 @@ func (j *kubeadmJoin) kubeletTaints() (taints []kube.Taint) {
 }
 
 func (j *kubeadmJoin) joinControlPlane() {
-	m, name := j.m, j.m.node.Name
+	m := j.machine
+	name := j.machine.node.Name
 	m.writeEtcdManifest()
-	m.c.etcd.ReplaceMember(name) // findRefusal has seen no stale member
-	if err := m.c.etcd.Start(name); err != nil {
+	m.cluster.etcd.ReplaceMember(name) // findRefusal has seen no stale member
+	if err := m.cluster.etcd.Start(name); err != nil {
 		j.end("control-plane-join/etcd: " + err.Error())
 		return
 	}
-	m.c.kube.HandleControlPlaneJoin(name, j.NodeRegistration.Taints)
+	m.cluster.kube.HandleControlPlaneJoin(name, j.NodeRegistration.Taints)
 	j.end("")
 }
 

@@ -13,8 +13,7 @@ func (m *Machine) printMounts(w io.Writer) {
 		disk.WalkTree(func(d *blockdev.Device) {
 			if d.Mount != "" && d.Mount != "[SWAP]" {
 				fmt.Fprintf(w, "mounted %s %s / %s %s rw,relatime\n", d.Mount, d.Name, d.UUID, d.Signature)
-				fmt.Fprintf(w, "fstab %s UUID=%s defaults\n",
-					d.Mount, d.UUID)
+				fmt.Fprintf(w, "fstab %s UUID=%s defaults\n", d.Mount, d.UUID)
 			}
 			if d.Bind != "" {
 				fmt.Fprintf(w, "mounted %s %s / %s %s rw,relatime\n", d.Bind, d.Name, d.UUID, d.Signature)
@@ -31,11 +30,13 @@ func (m *Machine) mountByUUID(target, uuid string, stderr io.Writer) error {
 		fmt.Fprintf(stderr, "mount: %s: can't find UUID=%s.\n", target, uuid)
 		return &exitError{1}
 	}
+
 	disk.WalkTree(func(d *blockdev.Device) {
 		if d.UUID == uuid {
 			d.Mount = target
 		}
 	})
+
 	for name, f := range m.kubeadm.unmounted[uuid] {
 		m.mkdirAll(target, 0o755)
 		m.files[target+name] = f
@@ -50,6 +51,7 @@ func (m *Machine) leaveFilesOnDisks() {
 	if m.kubeadm.unmounted == nil {
 		m.kubeadm.unmounted = map[string]map[string]*File{}
 	}
+
 	for name, f := range m.files {
 		d, at := m.findMountOf(name)
 		if d == nil || at == "/" {

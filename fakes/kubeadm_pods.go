@@ -28,6 +28,7 @@ func (m *Machine) printPodFiles(identityFile string, paths []string, w io.Writer
 	if m.files[ncn.StampFile] != nil {
 		fmt.Fprintln(w, "stamped")
 	}
+
 	since := cmp.Or(m.files[ncn.StampFile], m.files[identityFile], m.files[machineIDFile], &File{})
 	for _, name := range paths {
 		switch f, err := m.statFile(name); {
@@ -71,9 +72,13 @@ func renderSettings(data []byte) string {
 		Pod podManifest `yaml:",inline"`
 		Dir string      `yaml:"staticPodPath,omitempty"`
 	}
-	if yaml.Unmarshal(data, &settings) != nil || settings.Dir == "" && len(settings.Pod.Spec.Containers) == 0 {
+	if yaml.Unmarshal(data, &settings) != nil {
 		return ""
 	}
+	if settings.Dir == "" && len(settings.Pod.Spec.Containers) == 0 {
+		return ""
+	}
+
 	data, _ = yaml.Marshal(settings)
 	return string(data)
 }
@@ -126,11 +131,13 @@ func (m *Machine) listStaticPods() (all []kubemodel.StaticPod) {
 	if m.kubeadm == nil {
 		return nil
 	}
+
 	var config struct {
 		Dir string `yaml:"staticPodPath"`
 	}
 	data, _ := m.readFile(kubeletConfig)
 	_ = yaml.Unmarshal(data, &config)
+
 	for _, name := range m.listDir(path.Clean(cmp.Or(config.Dir, manifestDir))) {
 		var p podManifest
 		data, _ := m.readFile(name)
@@ -138,13 +145,14 @@ func (m *Machine) listStaticPods() (all []kubemodel.StaticPod) {
 		if stem == "" || yaml.Unmarshal(data, &p) != nil || p.Kind != "Pod" {
 			continue
 		}
+
 		namespace := "default"
 		if p.Metadata.Name == "" || slices.Contains(controlPlanePods(), stem) {
 			namespace = "kube-system"
 		}
 		all = append(all, kubemodel.StaticPod{
 			Namespace: cmp.Or(p.Metadata.Namespace, namespace), Name: cmp.Or(p.Metadata.Name, stem),
-			Fails: m.lacksFileOf(p), HostPaths: p.listWritablePaths(),
+			Fails: m.isMissingFileOf(p), HostPaths: p.listWritablePaths(),
 		})
 	}
 	return all
@@ -168,28 +176,41 @@ var (
 		`var/(tmp|log(/pods|/containers)?|lib/(etcd|containerd|kubelet/pods)))?$`)
 )
 
-// lacksFileOf reports whether a volume of the type File or Directory is missing (kubernetes,
+// isMissingFileOf reports whether a volume of the type File or Directory is missing (kubernetes,
 // pkg/volume/hostpath, checkType), or a file that a flag names.
-func (m *Machine) lacksFileOf(p podManifest) bool {
-	var needed []string
-	sources := map[string]string{}
+func (m *Machine) isMissingFileOf(p podManifest) bool {
+	needed := p.listInputFiles()
 	for _, v := range p.Spec.Volumes {
-		sources[v.Name] = v.HostPath.Path
-		if v.HostPath.Type == "Directory" && !unsimulatedDir.MatchString(path.Clean(v.HostPath.Path)) {
-			if f, err := m.statFile(m.resolveSymlinks(v.HostPath.Path)); err != nil || !f.Mode.IsDir() {
+		switch hostPath := v.HostPath; hostPath.Type {
+		case "File":
+			needed = append(needed, hostPath.Path)
+		case "Directory":
+			if !unsimulatedDir.MatchString(path.Clean(hostPath.Path)) && !m.isDir(m.resolveSymlinks(hostPath.Path)) {
 				return true
 			}
 		}
-		if v.HostPath.Type == "File" {
-			needed = append(needed, v.HostPath.Path)
-		}
 	}
+
+	return slices.ContainsFunc(needed, func(name string) bool {
+		_, err := m.statFile(name)
+		return err != nil && !unsimulatedFile.MatchString(name)
+	})
+}
+
+// listInputFiles returns the host paths of the files that the containers' flags name.
+func (p podManifest) listInputFiles() (files []string) {
+	sources := map[string]string{}
+	for _, v := range p.Spec.Volumes {
+		sources[v.Name] = v.HostPath.Path
+	}
+
 	for _, c := range p.Spec.Containers {
 		for _, word := range slices.Concat(c.Command, c.Args) {
 			flag := inputFlag.FindStringSubmatch(word)
 			if flag == nil {
 				continue
 			}
+
 			name, innermost := flag[1], ""
 			for _, at := range c.Mounts {
 				if isPathUnder(at.Path, flag[1]) && len(at.Path) > len(innermost) {
@@ -197,19 +218,16 @@ func (m *Machine) lacksFileOf(p podManifest) bool {
 					innermost = at.Path
 				}
 			}
-			needed = append(needed, name)
+			files = append(files, name)
 		}
 	}
-	return slices.ContainsFunc(needed, func(name string) bool {
-		_, err := m.statFile(name)
-		return err != nil && !unsimulatedFile.MatchString(name)
-	})
+	return files
 }
 
 // notifyKubelet lets the kubelet see a test's change of files.
 func (m *Machine) notifyKubelet() {
-	if m.kubeadm != nil && m.c.kube != nil {
+	if m.kubeadm != nil && m.cluster.kube != nil {
 		m.rememberClusterConfiguration()
-		m.c.kube.HandleFileChange(m.node.Name)
+		m.cluster.kube.HandleFileChange(m.node.Name)
 	}
 }

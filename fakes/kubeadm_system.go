@@ -48,7 +48,7 @@ type kubeadmSystem struct {
 
 func (c *Cluster) addKubeadmMachine(n lifecycle.Node) {
 	m := &Machine{
-		c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, pid: 1000, kubeadm: &kubeadmMachine{},
+		cluster: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, pid: 1000, kubeadm: &kubeadmMachine{},
 		boot: power.Boot{Device: power.DeviceNone}, isNetworkFirst: c.layout.NoBMC,
 		kubeletVersion: c.kubeadmVersion, apiServerVersion: c.kubeadmVersion,
 	}
@@ -57,10 +57,12 @@ func (c *Cluster) addKubeadmMachine(n lifecycle.Node) {
 	}
 	c.machines[n.Name], c.byBMC[cmp.Or(n.BMC, n.Name)] = m, m
 
+	// Unlike later installations, the first one has its data disk mounted.
 	data := m.devices.Disks[1].Children[0]
 	mount := data.Mount
 	m.installKubeadmSystem(m.devices.Disks[:1], ncn.ImageRef{}, []string{operatorKey})
 	data.Mount = mount
+
 	m.putFile("/root/.ssh/id_rsa", "private key of "+n.Name+"\n", 0o600)
 	if n.Role != lifecycle.Standalone {
 		m.writeKubeadmFiles(n.Role == lifecycle.Master)
@@ -68,6 +70,7 @@ func (c *Cluster) addKubeadmMachine(n lifecycle.Node) {
 	if n.Role == lifecycle.Master {
 		m.writeEtcdManifest()
 	}
+
 	m.knownHostKeys = []string{m.cachedPublicHostKey()}
 	m.startKubeadmSystem()
 }
@@ -81,12 +84,13 @@ func (m *Machine) installKubeadmSystem(targets []*blockdev.Device, image ncn.Ima
 	m.image = image.String()
 	m.kubeadm.system = kubeadmSystem{
 		rootUUID:   stableid.UUID("root", m.node.Name, m.generation),
-		isBootable: !slices.Contains(m.c.unbootable, m.image),
+		isBootable: !slices.Contains(m.cluster.unbootable, m.image),
 	}
 	m.devices.InstallRoot(targets, m.kubeadm.system.rootUUID)
-	if m.node.Role == lifecycle.Master && m.c.etcd != nil {
-		_ = m.c.etcd.Erase(m.node.Name)
+	if m.node.Role == lifecycle.Master && m.cluster.etcd != nil {
+		_ = m.cluster.etcd.Erase(m.node.Name)
 	}
+
 	m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
 	machineID := strings.ReplaceAll(stableid.UUID("machine-id", m.node.Name, m.generation), "-", "")
 	m.putFile(machineIDFile, machineID+"\n", 0o444)
@@ -107,13 +111,13 @@ func (m *Machine) bootKubeadmMachine(first power.Device) {
 	}
 }
 
-// bootFromDisk reports whether a disk has a boot loader.
+// bootFromDisk starts the installed system, and reports whether a disk has a boot loader.
 func (m *Machine) bootFromDisk() bool {
 	if m.devices.FindFileSystem(m.kubeadm.system.rootUUID) == nil {
 		return false
 	}
 	if m.kubeadm.system.isBootable {
-		m.scheduleInThisBoot(m.c.layout.Boot/8, m.startKubeadmSystem)
+		m.scheduleInThisBoot(m.cluster.layout.Boot/8, m.startKubeadmSystem)
 	}
 	return true
 }
@@ -124,19 +128,21 @@ func (m *Machine) startKubeadmSystem() {
 	m.startKernel("BOOT_IMAGE=/boot/vmlinuz root=UUID=" + m.kubeadm.system.rootUUID + " ro quiet")
 	m.mountMemoryFileSystems()
 	m.bootServices()
-	m.bootFinished, m.hasPods = true, m.files[kubeletConf] != nil
+	m.bootFinished = true
+	m.hasPods = m.files[kubeletConf] != nil
+
 	if m.files[etcdManifest] != nil {
 		m.startEtcd()
 	}
-	if m.hasPods && m.c.kube != nil {
-		m.c.kube.HandleMachineBoot(m.node.Name)
+	if m.hasPods && m.cluster.kube != nil {
+		m.cluster.kube.HandleMachineBoot(m.node.Name)
 	}
 	if m.node.Role == lifecycle.Standalone {
 		m.clearDisruption()
 	}
 }
 
-// stampOrMachineID returns the file whose birth tells the age of an installation, or nil.
+// stampOrMachineID returns the file whose birth time dates the installation, or nil.
 func (m *Machine) stampOrMachineID() *File {
 	return cmp.Or(m.files[ncn.StampFile], m.files[machineIDFile])
 }

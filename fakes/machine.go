@@ -17,9 +17,9 @@ import (
 // Machine is the hardware and operating system of one node. Its methods are safe for concurrent
 // use.
 type Machine struct {
-	c    *Cluster
-	node lifecycle.Node
-	uuid string
+	cluster *Cluster
+	node    lifecycle.Node
+	uuid    string
 
 	power         power.State
 	boot          power.Boot
@@ -69,7 +69,7 @@ type Machine struct {
 	kubeadm  *kubeadmMachine // nil at a site with CSM
 	hardware *realHardware   // real hardware that replaces this machine, or nil
 
-	unpermittedBoot string // the breach of I21, if the boot that a run has started erases the machine
+	unpermittedBoot string // the I21 violation to report if the boot that a run has started erases the machine
 
 	pendingPower   power.State         // target state of a power command, until a client reads this state
 	pendingPowerBy lifecycle.Execution // the step of that command
@@ -82,18 +82,22 @@ type Machine struct {
 }
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
-	m := &Machine{c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
+	m := &Machine{cluster: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
 	m.boot = power.Boot{Device: power.DeviceNone}
 	m.devices = disks.Set{
 		Disks: disks.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) },
 	}
 	m.layOutDisks()
+
 	image := bss.Image(c.Release().initialImageForRole(n.Role))
 	m.image = image.MetalServerURL("")
 	m.generation = 1
 	m.kubeletVersion, m.apiServerVersion = c.kubeadmVersion, c.kubeadmVersion
 	m.knownHostKeys = []string{m.cachedPublicHostKey()}
-	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
+
+	c.machines[n.Name] = m
+	c.byXName[n.XName] = m
+	c.byBMC[n.BMC] = m
 	if n.Role == lifecycle.Storage {
 		c.storage = append(c.storage, m)
 	}
@@ -104,6 +108,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	c.addCFSComponent(m)
 	c.addHSMLocks(m)
 	c.addBMCCredential(m)
+
 	m.startOS(params)
 	m.finishBoot()
 }
@@ -113,46 +118,46 @@ func (m *Machine) Name() string { return m.node.Name }
 
 // Generation returns how many times the operating system has been installed.
 func (m *Machine) Generation() int {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	return m.generation
 }
 
 // BootID returns the boot ID of the running system.
 func (m *Machine) BootID() string {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	return m.bootID
 }
 
 // HostKey returns the SSH host key of the running system.
 func (m *Machine) HostKey() ed25519.PrivateKey {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return stableid.HostKey(m.node.Name, m.generation)
 }
 
 // IsUp reports whether the operating system is up and reachable.
 func (m *Machine) IsUp() bool {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	return m.up
 }
 
 // ShutdownChan returns a channel that is closed when the present boot ends.
 func (m machineInternals) ShutdownChan() <-chan struct{} {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.down
 }
 
 // SetXName changes the xname that the machine reports, like a machine in the wrong slot.
 func (m machineInternals) SetXName(xname string) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.xname = xname
 	m.files["/etc/cray/xname"].Data = []byte(xname + "\n")
 }
@@ -165,53 +170,57 @@ func (m *Machine) BMC() string { return m.node.BMC }
 
 // PublicHostKey returns the running system's host key in authorized_keys format.
 func (m *Machine) PublicHostKey() string {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.cachedPublicHostKey()
 }
 
 // cachedPublicHostKey caches the key, because generating one is slow.
 func (m *Machine) cachedPublicHostKey() string {
 	if m.keyGeneration != m.generation {
-		m.key, m.keyGeneration = stableid.AuthorizedKey(stableid.HostKey(m.node.Name, m.generation)), m.generation
+		m.key = stableid.AuthorizedKey(stableid.HostKey(m.node.Name, m.generation))
+		m.keyGeneration = m.generation
 	}
 	return m.key
 }
 
 // NextPID returns the process ID for a new process.
 func (m machineInternals) NextPID() int {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.pid++
 	return m.pid
 }
 
 // UUID returns the UUID of the mainboard, which DMI and the BMC report.
 func (m *Machine) UUID() string {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.uuid
 }
 
 // ReplaceBoard gives the machine a new mainboard, with a new UUID and without a boot override. The
 // disks, the MAC addresses, the BMC's address and login, and the power state are unchanged.
 func (m *Machine) ReplaceBoard() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
-	m.uuid, m.boot = stableid.UUID("dmi", m.uuid), power.Boot{Device: power.DeviceNone}
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+	m.uuid = stableid.UUID("dmi", m.uuid)
+	m.boot = power.Boot{Device: power.DeviceNone}
 }
 
 // ReplaceDisks replaces the machine's disks with blank ones with new WWNs and serial numbers. All
 // files are lost, and so is a master's etcd data. USB media, the OSD disks of a storage node and
 // the data disk of a kubeadm machine are kept. The error is Precondition while the machine is on.
 func (m *Machine) ReplaceDisks() error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+
 	if m.power != power.Off {
 		return lifecycle.Wrap(lifecycle.Precondition.Errorf("the machine is on: turn it off"), m.node.Name)
 	}
+
 	for i, old := range m.devices.Disks {
 		isOSD := m.node.Role == lifecycle.Storage && i >= 2 // the system is on the first two disks
 		if old.Tran == "usb" || isOSD || disks.HasData(old) {
@@ -223,10 +232,11 @@ func (m *Machine) ReplaceDisks() error {
 		blank.WWN, blank.Serial = stableid.DiskWWNAndSerial(m.node.Name, old.Name, old.WWN)
 		m.devices.Disks[i] = blank
 	}
+
 	m.devices.ErasedTables = nil
 	m.clearSystemState()
 	if m.node.Role == lifecycle.Master {
-		_ = m.c.etcd.Erase(m.node.Name)
+		_ = m.cluster.etcd.Erase(m.node.Name)
 	}
 	return nil
 }

@@ -25,25 +25,28 @@ type File struct {
 	BirthTime time.Time
 }
 
+// maxSymlinks limits the length of a chain of symbolic links.
+const maxSymlinks = 8
+
 func (m *Machine) mkdirAll(name string, mode fs.FileMode) {
 	for d := name; d != "/" && d != "."; d = path.Dir(d) {
 		if _, ok := m.files[d]; !ok {
-			m.files[d] = &File{Mode: fs.ModeDir | mode.Perm() | mode&fs.ModeSticky, ModTime: m.c.clock.Now()}
+			m.files[d] = &File{Mode: fs.ModeDir | mode.Perm() | mode&fs.ModeSticky, ModTime: m.cluster.clock.Now()}
 		}
 	}
 }
 
 func (m *Machine) putFile(name, data string, mode fs.FileMode) {
 	m.mkdirAll(path.Dir(name), 0o755)
-	now := m.c.clock.EventTime()
+	now := m.cluster.clock.EventTime()
 	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: now, BirthTime: now}
 }
 
 // ReadFile returns the content of a file, including those in /proc and /sys. Symbolic links are
 // followed.
 func (m *Machine) ReadFile(name string) ([]byte, error) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.readFile(name)
 }
 
@@ -68,6 +71,7 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 			return []byte(d.Transport + "\n"), nil
 		}
 	}
+
 	f, err := m.statFile(name)
 	if err != nil {
 		return nil, err
@@ -80,8 +84,9 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 
 // Stat returns a copy of the file, following symbolic links.
 func (m *Machine) Stat(name string) (File, error) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
 	switch name {
 	case "/proc/cmdline", "/proc/sys/kernel/random/boot_id", "/proc/sys/kernel/hostname",
 		"/sys/class/dmi/id/product_uuid":
@@ -95,6 +100,7 @@ func (m *Machine) Stat(name string) (File, error) {
 	if m.isGossSuiteFile(name) {
 		return File{Mode: 0o644}, nil
 	}
+
 	f, err := m.statFile(name)
 	if err != nil {
 		return File{}, err
@@ -104,8 +110,8 @@ func (m *Machine) Stat(name string) (File, error) {
 
 // Lstat is [Machine.Stat] without following a symbolic link at the end of the path.
 func (m machineInternals) Lstat(name string) (File, error) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	f, ok := m.files[path.Clean(name)]
 	if !ok {
 		return File{}, &fs.PathError{Op: "lstat", Path: name, Err: fs.ErrNotExist}
@@ -115,7 +121,7 @@ func (m machineInternals) Lstat(name string) (File, error) {
 
 func (m *Machine) statFile(name string) (*File, error) {
 	name = path.Clean(name)
-	for range 8 {
+	for range maxSymlinks {
 		f, ok := m.files[name]
 		if !ok {
 			break
@@ -132,16 +138,23 @@ func (m *Machine) statFile(name string) (*File, error) {
 	return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 }
 
+func (m *Machine) isDir(name string) bool {
+	f, err := m.statFile(name)
+	return err == nil && f.Mode.IsDir()
+}
+
 // WriteFile creates or replaces a file whose directory exists.
 func (m *Machine) WriteFile(name string, f File) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
 	name = path.Clean(name)
-	if dir, err := m.statFile(path.Dir(name)); path.Dir(name) != "/" && (err != nil || !dir.Mode.IsDir()) {
+	if dir := path.Dir(name); dir != "/" && !m.isDir(dir) {
 		return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
+
 	f.Data = slices.Clone(f.Data)
-	f.ModTime = m.c.clock.Now()
+	f.ModTime = m.cluster.clock.Now()
 	m.files[name] = &f
 	m.notifyKubelet()
 	return nil
@@ -149,8 +162,8 @@ func (m *Machine) WriteFile(name string, f File) error {
 
 // Mkdir creates a directory, like mkdir(2). The parent must exist, and name must not.
 func (m machineInternals) Mkdir(name string, mode fs.FileMode) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.makeDir(name, mode)
 }
 
@@ -162,14 +175,16 @@ func (m *Machine) makeDir(name string, mode fs.FileMode) error {
 	if _, ok := m.files[path.Dir(name)]; !ok && path.Dir(name) != "/" {
 		return &fs.PathError{Op: "mkdir", Path: name, Err: fs.ErrNotExist}
 	}
-	m.files[name] = &File{Mode: fs.ModeDir | mode.Perm(), ModTime: m.c.clock.Now()}
+
+	m.files[name] = &File{Mode: fs.ModeDir | mode.Perm(), ModTime: m.cluster.clock.Now()}
 	return nil
 }
 
 // Remove removes a file or an empty directory.
 func (m *Machine) Remove(name string) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
 	name = path.Clean(name)
 	if _, ok := m.files[name]; !ok {
 		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrNotExist}
@@ -179,18 +194,19 @@ func (m *Machine) Remove(name string) error {
 			return &fs.PathError{Op: "remove", Path: name, Err: fmt.Errorf("directory not empty")}
 		}
 	}
+
 	delete(m.files, name)
 	m.notifyKubelet()
 	if name == etcdData && m.node.Role == lifecycle.Master {
-		_ = m.c.etcd.Erase(m.node.Name)
+		_ = m.cluster.etcd.Erase(m.node.Name)
 	}
 	return nil
 }
 
 // ListPathsUnder returns the paths at and under dir, sorted.
 func (m *Machine) ListPathsUnder(dir string) []string {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.filesUnder(dir)
 }
 
@@ -208,7 +224,7 @@ func (m *Machine) filesUnder(dir string) []string {
 // resolveSymlinks follows symbolic links at the end of the path. The resulting path may not exist.
 func (m *Machine) resolveSymlinks(name string) string {
 	name = path.Clean(name)
-	for range 8 {
+	for range maxSymlinks {
 		f, ok := m.files[name]
 		if !ok || f.Mode&fs.ModeSymlink == 0 {
 			break
@@ -231,6 +247,7 @@ func (m *Machine) checkParentDir(op, name string) error {
 	if dir == "/" {
 		return nil
 	}
+
 	f, err := m.statFile(dir)
 	switch {
 	case err != nil:
@@ -244,37 +261,40 @@ func (m *Machine) checkParentDir(op, name string) error {
 // CreateFile simulates open(2) with O_CREAT. CreateFile makes a missing file with the given mode,
 // and empties an existing one if truncate is set. Kernel files and block devices are refused.
 func (m machineInternals) CreateFile(name string, mode fs.FileMode, truncate bool) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
 	name = m.resolveSymlinks(name)
 	if err := m.checkParentDir("open", name); err != nil {
 		return err
 	}
+
 	f, ok := m.files[name]
 	switch {
-	case name == "/" || ok && f.Mode.IsDir():
+	case name == "/", ok && f.Mode.IsDir():
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
 	case ok && isPathUnder("/sys", name) && path.Base(name) == "delete": // of a SCSI disk
 	case m.devices.FindDevice(name) != nil || isPathUnder("/proc", name) || isPathUnder("/sys", name):
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EACCES}
 	case !ok:
-		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.c.clock.Now()}
+		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.cluster.clock.Now()}
 	case truncate:
-		f.Data, f.ModTime = nil, m.c.clock.Now()
+		f.Data, f.ModTime = nil, m.cluster.clock.Now()
 	}
 	return nil
 }
 
 // AppendToFile appends data to an existing file.
 func (m machineInternals) AppendToFile(name string, data []byte) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
 	f, ok := m.files[m.resolveSymlinks(name)]
 	if !ok || !f.Mode.IsRegular() {
 		return &fs.PathError{Op: "write", Path: name, Err: syscall.EBADF}
 	}
 	f.Data = append(f.Data, data...)
-	f.ModTime = m.c.clock.Now()
+	f.ModTime = m.cluster.clock.Now()
 	return nil
 }
 
@@ -282,17 +302,21 @@ func (m machineInternals) AppendToFile(name string, data []byte) error {
 // directories, like an archiver. PutFile replaces symbolic links without following them, and does
 // not replace a directory by a file. The caller must not change f.Data afterwards.
 func (m *Machine) PutFile(name string, f File) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
 	name = path.Clean(name)
-	if old, ok := m.files[name]; name == "/" || ok && old.Mode.IsDir() && !f.Mode.IsDir() {
+	old, exists := m.files[name]
+	replacesDir := exists && old.Mode.IsDir() && !f.Mode.IsDir()
+	if name == "/" || replacesDir {
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
 	}
 	if m.files == nil { // no system is installed
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EIO}
 	}
+
 	m.mkdirAll(path.Dir(name), 0o755)
-	m.changed[&f] = m.c.clock.Now()
+	m.changed[&f] = m.cluster.clock.Now()
 	m.files[name] = &f
 	m.notifyKubelet()
 	return nil
@@ -300,8 +324,9 @@ func (m *Machine) PutFile(name string, f File) error {
 
 // Rename simulates rename(2).
 func (m machineInternals) Rename(from, to string) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
 	from, to = path.Clean(from), path.Clean(to)
 	f, ok := m.files[from]
 	if !ok {
@@ -310,12 +335,16 @@ func (m machineInternals) Rename(from, to string) error {
 	if err := m.checkParentDir("rename", to); err != nil {
 		return err
 	}
-	if old, ok := m.files[to]; ok && old.Mode.IsDir() && (!f.Mode.IsDir() || len(m.filesUnder(to)) > 1) {
-		return &fs.PathError{Op: "rename", Path: to, Err: syscall.EEXIST}
+	if old, ok := m.files[to]; ok && old.Mode.IsDir() {
+		isEmpty := len(m.filesUnder(to)) <= 1
+		if !f.Mode.IsDir() || !isEmpty {
+			return &fs.PathError{Op: "rename", Path: to, Err: syscall.EEXIST}
+		}
 	}
 	if from != to && isPathUnder(from, to) {
 		return &fs.PathError{Op: "rename", Path: to, Err: errors.New("cannot move a directory into itself")}
 	}
+
 	for _, name := range m.filesUnder(from) {
 		f := m.files[name]
 		delete(m.files, name)
@@ -327,15 +356,16 @@ func (m machineInternals) Rename(from, to string) error {
 // FilesChangedAfter returns the files and links at and under dir that were created or changed after
 // a time, as find -cnewer does.
 func (m machineInternals) FilesChangedAfter(dir string, after time.Time) []string {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.filesChangedAfter(dir, after)
 }
 
 func (m *Machine) filesChangedAfter(dir string, after time.Time) []string {
 	return slices.DeleteFunc(m.filesUnder(dir), func(name string) bool {
 		f := m.files[name]
-		return f.Mode.IsDir() || !f.ModTime.After(after) && !m.changed[f].After(after)
+		isChanged := f.ModTime.After(after) || m.changed[f].After(after)
+		return f.Mode.IsDir() || !isChanged
 	})
 }
 

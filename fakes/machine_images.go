@@ -16,9 +16,9 @@ const pullImageCommand = "csm.pull-image"
 // PulledImages returns the sorted names of the pulled container images on the machine. An
 // installation removes all images.
 func (m machineInternals) PulledImages() []string {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	return slices.Sorted(maps.Keys(m.images))
 }
 
@@ -32,8 +32,8 @@ func (c clusterInternals) FailImagePull(image string) {
 // PullImage pulls an image and returns its constant ID, "sha256:…". Errors have the text of the
 // container runtime.
 func (m machineInternals) PullImage(image string) (id string, err error) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return m.pullImage(image)
 }
 
@@ -43,10 +43,11 @@ func (m *Machine) pullImage(image string) (id string, err error) {
 	case strings.ContainsAny(image, " \t\r\n\"") || strings.HasPrefix(image, "-"):
 		return "", fmt.Errorf(
 			"rpc error: code = Unknown desc = failed to parse image reference %q: invalid reference format", image)
-	case m.c.refusedImages[image] || m.c.refusedImages[name]:
+	case m.cluster.refusedImages[image] || m.cluster.refusedImages[name]:
 		return "", fmt.Errorf("rpc error: code = NotFound desc = failed to pull and unpack image %q: failed to "+
 			"resolve reference %q: %s: not found", name, name, name)
 	}
+
 	if m.images == nil {
 		m.images = map[string]bool{}
 	}
@@ -60,6 +61,7 @@ func (m *Machine) crictlPull(args []string, stdout, stderr io.Writer) error {
 		fmt.Fprintln(stderr, `FATA[0000] Image name cannot be empty`)
 		return &exitError{1}
 	}
+
 	id, err := m.pullImage(args[0])
 	if err != nil {
 		fmt.Fprintf(stderr, "FATA[0000] pulling image: %v\n", err)

@@ -51,7 +51,7 @@ func (c *Cluster) firstMaster() *Machine {
 	return c.machines[name]
 }
 
-// initJoinCommand equips the master that BSS names as the first one.
+// initJoinCommand writes the join commands on the first master.
 func (c *Cluster) initJoinCommand() {
 	if first := c.firstMaster(); first != nil {
 		first.runPromoteScript()
@@ -77,6 +77,7 @@ func (m *Machine) runRefreshScript() (uploadKey string) {
 	if uploadKey = m.readJoinFile("kubeadm.yaml"); uploadKey != "" {
 		m.putFile(certsSecret, uploadKey+"\n", 0o644)
 	}
+
 	token := m.readJoinFile("token") + "i"
 	join := "kubeadm join --token " + token
 	m.putFile(joinDir+"token", token+"\n", 0o644)
@@ -109,16 +110,21 @@ func (m *Machine) renewJoinCommand(stdout, stderr io.Writer) error {
 }
 
 // getsDeadJoinCommand reports whether the machine's first boot would copy a command with an expired
-// token now, or with a key that opens no certificates. The boot then retries that command for ever
+// token now, or with a key that opens no certificates. The boot then retries that command forever
 // (node-images, kubernetes-cloudinit.sh).
 func (m *Machine) getsDeadJoinCommand() bool {
-	first := m.c.firstMaster()
+	first := m.cluster.firstMaster()
 	if m.node.Role == lifecycle.Storage || first == nil || first == m {
 		return false
 	}
 	command, err := first.readFile(joinDir + "join-command")
+	if err != nil {
+		return false
+	}
+
 	token, _ := first.readFile(joinDir + "token")
+	isExpired := string(command) != "kubeadm join --token "+string(token)
 	_, key, _ := strings.Cut(first.readJoinFile("join-command-control-plane"), "--certificate-key ")
-	lacksCertificates := m.node.Role == lifecycle.Master && key != first.readJoinFile("kubeadm-certs")
-	return err == nil && (string(command) != "kubeadm join --token "+string(token) || lacksCertificates)
+	hasWrongKey := m.node.Role == lifecycle.Master && key != first.readJoinFile("kubeadm-certs")
+	return isExpired || hasWrongKey
 }

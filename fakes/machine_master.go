@@ -25,13 +25,16 @@ func (m *Machine) writeMasterFiles() {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
+
 	m.putFile("/etc/systemd/system/"+etcdUnit,
 		"[Service]\nExecStart=/usr/bin/etcd --name "+m.node.Name+" --initial-cluster-state new\n", 0o644)
 	m.putFile(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - "+
 		"--tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
 	m.writeCSMScript(csmScripts[0])
+
 	if m.node.Name == "ncn-m001" && m.generation == 1 {
-		m.putFile(simenv.DocsRPM, string(BuildEmptyRPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
+		rpm := BuildEmptyRPM("docs-csm", string(m.cluster.Release())+".0", "1", "noarch")
+		m.putFile(simenv.DocsRPM, string(rpm), 0o644)
 		m.writeDocsCSMScripts()
 	}
 	m.mkdirAll(etcdData, 0o700)
@@ -75,6 +78,7 @@ func (m *Machine) runCSMScript(places []string, stderr io.Writer) error {
 			return nil
 		}
 	}
+
 	fmt.Fprintf(stderr, "%s is not installed: install the package that has it\n", places[0])
 	return &exitError{66}
 }
@@ -93,10 +97,11 @@ func (m *Machine) restartEtcdWithoutData(args []string, stderr io.Writer) error 
 		fmt.Fprintln(stderr, "this is another machine, or another boot, than the plan is for")
 		return &exitError{65}
 	}
+
 	m.setServiceEnabled(etcdUnit, false)
 	mark := "/run/lifecycle/etcd/" + args[3]
 	if _, err := m.statFile(mark); err != nil {
-		_ = m.c.etcd.Erase(m.node.Name)
+		_ = m.cluster.etcd.Erase(m.node.Name)
 		m.mkdirAll(mark, 0o755)
 	}
 	m.setServiceEnabled(etcdUnit, true)

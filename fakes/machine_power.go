@@ -13,73 +13,78 @@ import (
 // else by its host.
 func (c *Cluster) Power() power.Controller { return hardwarePower{powerController{c}} }
 
-type powerController struct{ c *Cluster }
+type powerController struct{ cluster *Cluster }
 
 // machineOfBMC returns the machine behind a BMC, and the node's name for faults and records.
-func (c *Cluster) machineOfBMC(b power.BMC) (*Machine, string) {
+func (c *Cluster) machineOfBMC(bmc power.BMC) (*Machine, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, at := range []string{b.Host, b.Name} {
+
+	for _, at := range []string{bmc.Host, bmc.Name} {
 		if m := c.byBMC[at]; m != nil {
 			return m, m.node.Name
 		}
 	}
-	return nil, b.Name
+	return nil, bmc.Name
 }
 
 func (c powerController) withMachine(
-	ctx context.Context, b power.BMC, call Call, effect func(*Machine, *Call) error,
+	ctx context.Context, bmc power.BMC, call Call, effect func(*Machine, *Call) error,
 ) error {
-	m, name := c.c.machineOfBMC(b)
+	m, name := c.cluster.machineOfBMC(bmc)
 	call.Host = name
-	return c.c.runCallUnderLock(ctx, call, func(call *Call) error {
+	return c.cluster.runCallUnderLock(ctx, call, func(call *Call) error {
 		if m == nil {
-			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC responds at %q", b.Host), b.Name)
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC responds at %q", bmc.Host), bmc.Name)
 		}
 		return effect(m, call)
 	})
 }
 
-func (c powerController) State(ctx context.Context, b power.BMC) (power.State, error) {
+func (c powerController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	var state power.State
-	err := c.withMachine(ctx, b, Call{Op: PowerState}, func(m *Machine, call *Call) error {
+	err := c.withMachine(ctx, bmc, Call{Op: PowerState}, func(m *Machine, call *Call) error {
 		state = m.power
 		if call.fault.lie {
 			state = m.misreportPowerState()
 			return nil
 		}
-		c.c.notePowerStateRead(m)
+		c.cluster.notePowerStateRead(m)
 		return nil
 	})
 	return state, err
 }
 
-func (c powerController) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
+func (c powerController) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
-	err := c.withMachine(ctx, b, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
+	err := c.withMachine(ctx, bmc, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
 		id = m.uuid
 		return nil
 	})
 	return id, err
 }
 
-func (c powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	switch a {
+func (c powerController) Do(ctx context.Context, bmc power.BMC, action power.Action) error {
+	switch action {
 	case power.ActionOn, power.ActionOff, power.ActionSoftOff, power.ActionCycle, power.ActionReset:
 	default:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no action %q", a), b.Name)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no action %q", action), bmc.Name)
 	}
 	if err := lifecycle.CheckLease(ctx); err != nil { // as packages ipmi and redfish do
 		return err
 	}
-	return c.withMachine(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
-		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
-			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the chassis is off (completion code 0xd5)"), b.Name)
+
+	call := Call{Op: PowerSet, Writes: true, Detail: string(action)}
+	return c.withMachine(ctx, bmc, call, func(m *Machine, _ *Call) error {
+		isRestart := action == power.ActionCycle || action == power.ActionReset
+		if isRestart && m.power == power.Off {
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the chassis is off (completion code 0xd5)"), bmc.Name)
 		}
-		if a != power.ActionOn {
+
+		if action != power.ActionOn {
 			m.noteStopAccepted()
 		}
-		m.schedule(c.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
+		m.schedule(c.cluster.layout.PowerDelay, func() { m.applyPowerAction(action) })
 		return nil
 	})
 }
@@ -87,18 +92,17 @@ func (c powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 // Reboot simulates "systemctl reboot": the call returns at once (systemctl(1)), and the system goes
 // down after [Layout.PowerDelay]. The power stays on.
 func (m *Machine) Reboot() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	m.checkRunningCommand(func(ctx context.Context) { m.checkMayStop(ctx, "is rebooted") })
 	m.scheduleReboot()
 }
 
 func (m *Machine) scheduleReboot() {
 	m.noteStopAccepted()
-	boot := m.boots
-	m.schedule(m.c.layout.PowerDelay, func() {
-		if boot == m.boots && m.up && !m.ignoresShutdown {
+	m.scheduleInThisBoot(m.cluster.layout.PowerDelay, func() {
+		if m.up && !m.ignoresShutdown {
 			m.stopOS()
 			m.powerOn()
 		}
@@ -108,43 +112,38 @@ func (m *Machine) scheduleReboot() {
 // PowerOff simulates "systemctl poweroff": the call returns at once, and the system goes down after
 // [Layout.PowerDelay].
 func (m *Machine) PowerOff() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	m.checkRunningCommand(func(ctx context.Context) { m.checkMayStop(ctx, "is shut down") })
 	m.schedulePowerOff()
 }
 
 // Crash cuts the machine's power at once. The machine stays off until its BMC turns it on.
 func (m *Machine) Crash() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	m.applyPowerAction(power.ActionOff)
 }
 
 func (m *Machine) schedulePowerOff() {
 	m.noteStopAccepted()
-	boot := m.boots
-	m.schedule(m.c.layout.PowerDelay, func() {
-		if boot == m.boots {
-			m.applyPowerAction(power.ActionSoftOff)
-		}
-	})
+	m.scheduleInThisBoot(m.cluster.layout.PowerDelay, func() { m.applyPowerAction(power.ActionSoftOff) })
 }
 
 // PutNetworkFirst changes the firmware's boot order: without a boot override, the machine boots
 // from the network. Default: the disks come first.
 func (m *Machine) PutNetworkFirst() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.isNetworkFirst = true
 }
 
 // IgnoreShutdown makes the system ignore requests to shut down or reboot, like one that hangs.
 func (m *Machine) IgnoreShutdown() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.ignoresShutdown = true
 }
 
@@ -166,12 +165,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 	case power.ActionSoftOff:
 		if m.power == power.On && !m.ignoresShutdown {
 			m.stopOS()
-			boot := m.boots
-			m.schedule(shutdownDelays*m.c.layout.PowerDelay, func() {
-				if boot == m.boots {
-					m.losePower()
-				}
-			})
+			m.scheduleInThisBoot(shutdownDelays*m.cluster.layout.PowerDelay, m.losePower)
 		}
 	case power.ActionOn:
 		if m.power == power.Off {
@@ -189,26 +183,27 @@ func (m *Machine) applyPowerAction(action power.Action) {
 	}
 }
 
-func (c powerController) BootOverride(ctx context.Context, b power.BMC) (power.Boot, error) {
+func (c powerController) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var boot power.Boot
-	err := c.withMachine(ctx, b, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
+	err := c.withMachine(ctx, bmc, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
 		boot = m.boot
 		return nil
 	})
 	return boot, err
 }
 
-func (c powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+func (c powerController) SetBoot(ctx context.Context, bmc power.BMC, boot power.Boot) error {
 	switch boot.Device {
 	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
 	default:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no boot device %q", boot.Device), b.Name)
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no boot device %q", boot.Device), bmc.Name)
 	}
-	return c.withMachine(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)},
-		func(m *Machine, _ *Call) error {
-			m.boot = boot
-			return nil
-		})
+
+	call := Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)}
+	return c.withMachine(ctx, bmc, call, func(m *Machine, _ *Call) error {
+		m.boot = boot
+		return nil
+	})
 }
 
 // CheckWritePermitted permits every write. For locks, see [power.Guard].

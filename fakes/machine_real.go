@@ -21,34 +21,42 @@ type realHardware struct {
 // hardware with ReportUp and ReportDown. The faults Fail, Slow, Hang, LoseReply
 // and Ignore apply to calls to the hardware. Call ConnectHardware before any other call.
 func (m machineInternals) ConnectHardware(exec lifecycle.Runner, bmc power.Controller) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.hardware = &realHardware{Exec: exec, Power: bmc}
 }
 
 // ReportUp records that the hardware has booted with the kernel command line params, and that
-// cloud-init has finished. installed tells whether this boot installed the operating system.
+// cloud-init has finished. installed is true if this boot installed the operating system.
 func (m machineInternals) ReportUp(bootID, params string, installed bool) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+
 	m.stopOS()
-	m.power, m.bootID, m.cmdline, m.image = power.On, bootID, params, cmdline.Value(params, "metal.server")
+	m.power = power.On
+	m.bootID = bootID
+	m.cmdline = params
+	m.image = cmdline.Value(params, "metal.server")
+
 	if installed {
 		if cmdline.NoWipeValue(params) != "1" {
-			m.c.checkArmedBootHasRun(m.Machine)
+			m.cluster.checkArmedBootHasRun(m.Machine)
 		}
 		m.generation++
 		switch m.node.Role {
 		case lifecycle.Master:
-			_ = m.c.etcd.Erase(m.node.Name)
+			_ = m.cluster.etcd.Erase(m.node.Name)
 		case lifecycle.Storage:
-			m.c.ceph.SetDaemonsRunning(m.node.Name, false)
+			m.cluster.ceph.SetDaemonsRunning(m.node.Name, false)
 		}
 	}
-	m.up, m.bootFinished, m.down = true, true, make(chan struct{})
-	m.c.ceph.HandleDaemonStart(m.node.Name)
-	m.retryEtcdJoin(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
+
+	m.up = true
+	m.bootFinished = true
+	m.down = make(chan struct{})
+	m.cluster.ceph.HandleDaemonStart(m.node.Name)
+	m.retryEtcdJoin(func() { m.cluster.kube.HandleMachineBoot(m.node.Name) })
 	if !m.isKubernetesNode() {
 		m.clearDisruption()
 	}
@@ -58,9 +66,9 @@ func (m machineInternals) ReportUp(bootID, params string, installed bool) {
 
 // ReportDown records that the hardware's operating system has stopped.
 func (m machineInternals) ReportDown() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	m.stopOS()
 }
 
@@ -79,7 +87,7 @@ func (c *Cluster) machineOnRealHardware(name string) *Machine {
 func (m *Machine) callHardware(ctx context.Context, call Call, do func() error) error {
 	call.Host = m.node.Name
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
-	return clusterInternals{m.c}.Intercept(ctx, call, func(*Call) error { return do() })
+	return clusterInternals{m.cluster}.Intercept(ctx, call, func(*Call) error { return do() })
 }
 
 func (m *Machine) runOnHardware(
@@ -101,68 +109,74 @@ func (m *Machine) keepHostKeysOnHardware(ctx context.Context, node lifecycle.Nod
 // hardwarePower uses the BMCs of connected hardware, and the simulated ones of all other machines.
 type hardwarePower struct{ powerController }
 
-func (p hardwarePower) machineOnRealHardware(b power.BMC) *Machine {
-	_, name := p.c.machineOfBMC(b)
-	return p.c.machineOnRealHardware(name)
+func (p hardwarePower) machineOnRealHardware(bmc power.BMC) *Machine {
+	_, name := p.cluster.machineOfBMC(bmc)
+	return p.cluster.machineOnRealHardware(name)
 }
 
-func (p hardwarePower) State(ctx context.Context, b power.BMC) (state power.State, err error) {
-	m := p.machineOnRealHardware(b)
+func (p hardwarePower) State(ctx context.Context, bmc power.BMC) (state power.State, err error) {
+	m := p.machineOnRealHardware(bmc)
 	if m == nil {
-		return p.powerController.State(ctx, b)
+		return p.powerController.State(ctx, bmc)
 	}
+
 	err = m.callHardware(ctx, Call{Op: PowerState}, func() (err error) {
-		if state, err = m.hardware.Power.State(ctx, b); err == nil {
-			p.c.mu.Lock()
-			defer p.c.mu.Unlock()
-			m.power = state
-			p.c.notePowerStateRead(m)
+		state, err = m.hardware.Power.State(ctx, bmc)
+		if err != nil {
+			return err
 		}
-		return err
+
+		p.cluster.mu.Lock()
+		defer p.cluster.mu.Unlock()
+		m.power = state
+		p.cluster.notePowerStateRead(m)
+		return nil
 	})
 	return state, err
 }
 
-func (p hardwarePower) SystemUUID(ctx context.Context, b power.BMC) (id string, err error) {
-	m := p.machineOnRealHardware(b)
+func (p hardwarePower) SystemUUID(ctx context.Context, bmc power.BMC) (id string, err error) {
+	m := p.machineOnRealHardware(bmc)
 	if m == nil {
-		return p.powerController.SystemUUID(ctx, b)
+		return p.powerController.SystemUUID(ctx, bmc)
 	}
+
 	err = m.callHardware(ctx, Call{Op: PowerUUID}, func() (err error) {
-		id, err = power.SystemUUID(ctx, m.hardware.Power, b)
+		id, err = power.SystemUUID(ctx, m.hardware.Power, bmc)
 		return err
 	})
 	return id, err
 }
 
-func (p hardwarePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	m := p.machineOnRealHardware(b)
+func (p hardwarePower) Do(ctx context.Context, bmc power.BMC, action power.Action) error {
+	m := p.machineOnRealHardware(bmc)
 	if m == nil {
-		return p.powerController.Do(ctx, b, a)
+		return p.powerController.Do(ctx, bmc, action)
 	}
-	return m.callHardware(ctx, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func() error {
-		return m.hardware.Power.Do(ctx, b, a)
+	return m.callHardware(ctx, Call{Op: PowerSet, Writes: true, Detail: string(action)}, func() error {
+		return m.hardware.Power.Do(ctx, bmc, action)
 	})
 }
 
-func (p hardwarePower) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
-	m := p.machineOnRealHardware(b)
+func (p hardwarePower) BootOverride(ctx context.Context, bmc power.BMC) (boot power.Boot, err error) {
+	m := p.machineOnRealHardware(bmc)
 	if m == nil {
-		return p.powerController.BootOverride(ctx, b)
+		return p.powerController.BootOverride(ctx, bmc)
 	}
+
 	err = m.callHardware(ctx, Call{Op: PowerBoot}, func() (err error) {
-		boot, err = m.hardware.Power.BootOverride(ctx, b)
+		boot, err = m.hardware.Power.BootOverride(ctx, bmc)
 		return err
 	})
 	return boot, err
 }
 
-func (p hardwarePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	m := p.machineOnRealHardware(b)
+func (p hardwarePower) SetBoot(ctx context.Context, bmc power.BMC, boot power.Boot) error {
+	m := p.machineOnRealHardware(bmc)
 	if m == nil {
-		return p.powerController.SetBoot(ctx, b, boot)
+		return p.powerController.SetBoot(ctx, bmc, boot)
 	}
 	return m.callHardware(ctx, Call{Op: PowerSetBoot, Writes: true}, func() error {
-		return m.hardware.Power.SetBoot(ctx, b, boot)
+		return m.hardware.Power.SetBoot(ctx, bmc, boot)
 	})
 }

@@ -17,13 +17,26 @@ import (
 func BuildEmptyRPM(name, version, release, arch string) []byte {
 	var b bytes.Buffer
 	lead := make([]byte, 96)
-	copy(lead, []byte{0xed, 0xab, 0xee, 0xdb, 3, 0})
+	copy(lead, []byte{0xed, 0xab, 0xee, 0xdb, 3, 0}) // magic number, format 3.0
 	copy(lead[10:], name+"-"+version+"-"+release)
 	b.Write(lead)
+
 	writeRPMHeader(&b, nil) // a signature header without a signature
-	writeRPMHeader(&b, []rpmTag{{1000, name}, {1001, version}, {1002, release}, {1022, arch}})
+	writeRPMHeader(&b, []rpmTag{
+		{rpmTagName, name}, {rpmTagVersion, version}, {rpmTagRelease, release}, {rpmTagArch, arch},
+	})
 	return b.Bytes()
 }
+
+// Numbers from rpm's rpmtag.h.
+const (
+	rpmTagName    = 1000
+	rpmTagVersion = 1001
+	rpmTagRelease = 1002
+	rpmTagArch    = 1022
+
+	rpmStringType = 6
+)
 
 type rpmTag struct {
 	tag  uint32
@@ -33,10 +46,11 @@ type rpmTag struct {
 func writeRPMHeader(b *bytes.Buffer, tags []rpmTag) {
 	var index, store bytes.Buffer
 	for _, t := range tags {
-		_ = binary.Write(&index, binary.BigEndian, []uint32{t.tag, 6, uint32(store.Len()), 1})
+		_ = binary.Write(&index, binary.BigEndian, []uint32{t.tag, rpmStringType, uint32(store.Len()), 1})
 		store.WriteString(t.text + "\x00")
 	}
-	b.Write([]byte{0x8e, 0xad, 0xe8, 1, 0, 0, 0, 0})
+
+	b.Write([]byte{0x8e, 0xad, 0xe8, 1, 0, 0, 0, 0}) // magic number, version 1
 	_ = binary.Write(b, binary.BigEndian, []uint32{uint32(len(tags)), uint32(store.Len())})
 	b.Write(index.Bytes())
 	b.Write(store.Bytes())
@@ -55,18 +69,18 @@ func (c clusterInternals) LockRPMDatabase(node string, d time.Duration) {
 // InstalledPackage returns the name, version and architecture (NEVRA) of an installed package, and
 // whether it is installed. Only packages that a run has installed are known.
 func (m *Machine) InstalledPackage(name string) (nevra string, ok bool) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	nevra, ok = m.packages[name]
 	return nevra, ok
 }
 
 // InstallPackage simulates `rpm -Uvh --force`. Errors have the text of rpm.
 func (m machineInternals) InstallPackage(data []byte) error {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	return m.installRPM(data)
 }
 
@@ -79,6 +93,7 @@ func (m *Machine) installRPM(data []byte) error {
 	if err != nil {
 		return errors.New("not an rpm package (or package manifest)")
 	}
+
 	if m.packages == nil {
 		m.packages = map[string]string{}
 	}
@@ -92,10 +107,12 @@ func (m *Machine) installRPM(data []byte) error {
 // installDocsPackage simulates docs.sh.
 func (m *Machine) installDocsPackage(args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	data, err := io.ReadAll(stdin)
-	if err != nil || fmt.Sprintf("%x", sha256.Sum256(data)) != args[2] {
+	isComplete := err == nil && fmt.Sprintf("%x", sha256.Sum256(data)) == args[2]
+	if !isComplete {
 		fmt.Fprintln(stderr, "the package did not arrive whole")
 		return &exitError{65}
 	}
+
 	if err := m.installRPM(data); err != nil {
 		fmt.Fprintf(stderr, "error: %v\n", err)
 		return &exitError{75}

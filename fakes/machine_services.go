@@ -35,6 +35,7 @@ func (m *Machine) writeServiceFiles() {
 	if m.node.Role.InKubernetes() { // CSM's first boot runs kubeadm join.
 		m.putFile(kubeletConf, "kind: Config\n", 0o600)
 	}
+
 	switch m.node.Role {
 	case lifecycle.Master:
 		m.putFile(adminConf, kubeconfig, 0o600)
@@ -43,17 +44,19 @@ func (m *Machine) writeServiceFiles() {
 			m.putFile(encryptionDir+"default.yaml",
 				"resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
 			m.files[encryptionDir+"current.yaml"] = &File{
-				Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.clock.Now(),
+				Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.cluster.clock.Now(),
 			}
 		}
+
 	case lifecycle.Storage:
 		m.putFile(hostKeyFile, m.cachedPublicHostKey()+"\n", 0o644)
 		// metal-provision, node_images_ncn_metal
-		if m.c.Release() >= CSM16 && strings.Contains(m.image, "/boot-images/") {
+		if m.cluster.Release() >= CSM16 && strings.Contains(m.image, "/boot-images/") {
 			m.putFile(cleanupScript, "echo 'Nothing to remove.'\nexit 1\n", 0o755)
 		}
 		m.putFile("/srv/cray/scripts/metal/generate_haproxy_cfg.sh", "echo "+haproxyBackend+"\n", 0o755)
 		m.putFile("/srv/cray/scripts/metal/generate_keepalived_conf.sh", "echo "+virtualAddress+"\n", 0o755)
+
 		if m.generation == 1 {
 			m.putFile(adminConf, kubeconfig, 0o600)
 			m.setUpS3LoadBalancer()
@@ -90,8 +93,8 @@ func (m *Machine) runsS3LoadBalancer() bool {
 
 // CephUnits returns the units that `cephadm ls` lists.
 func (m machineInternals) CephUnits() (units []string) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	for _, daemon := range m.cephDaemons() {
 		units = append(units, "ceph-"+memceph.FSID+"@"+daemon)
 	}
@@ -113,7 +116,7 @@ func (c *Cluster) joinSpire() {
 	}
 }
 
-// encryptionKeys returns the master's configuration of encryption, or "" if that has no key.
+// encryptionKeys returns the master's encryption configuration, or "" if it contains no key.
 func (m *Machine) encryptionKeys() string {
 	if data, _ := m.readFile(encryptionDir + "current.yaml"); strings.Contains(string(data), "secret:") {
 		return string(data)
@@ -126,20 +129,21 @@ func (m *Machine) encryptionKeys() string {
 // reinstallation, the server needs that file back, and a restart (docs-csm, "Kubernetes
 // kube-apiserver Failing").
 func (m machineInternals) CanDecryptSecrets() bool {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	return m.canDecryptSecrets()
 }
 
 func (m *Machine) canDecryptSecrets() bool {
-	return m.up && (m.neededKeys == "" || m.loadedKeys == m.neededKeys)
+	hasKeys := m.neededKeys == "" || m.loadedKeys == m.neededKeys
+	return m.up && hasKeys
 }
 
 // RestartAPIServer makes the master's API server load its encryption keys.
 func (m machineInternals) RestartAPIServer() {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	m.loadedKeys = m.encryptionKeys()
 }
 
@@ -166,6 +170,7 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 		fmt.Fprintf(stderr, "%s: No such file or directory\n", file)
 		return &exitError{1}
 	}
+
 	switch name {
 	case "csm.http-status":
 		for _, url := range args[1:] {
@@ -183,7 +188,7 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 		data, _ = io.ReadAll(stdin)
 		m.putFile(adminConf, string(data), 0o600)
 	case "csm.spire-join":
-		m.c.joinSpire()
+		m.cluster.joinSpire()
 	}
 	return nil
 }
@@ -191,8 +196,8 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 // SetServiceEnabled enables and starts a service, or stops and disables it. SetServiceEnabled does
 // not kill processes.
 func (m *Machine) SetServiceEnabled(unit string, on bool) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	if !on {
 		m.checkRunningCommand(func(ctx context.Context) { m.checkServiceMayStop(ctx, unit) })
 	}
@@ -204,17 +209,21 @@ func (m *Machine) setServiceEnabled(unit string, on bool) {
 		m.disabled = map[string]bool{}
 	}
 	m.disabled[unit] = !on
-	m.hasPods = m.hasPods || on && unit == "kubelet.service"
+
+	if on && unit == "kubelet.service" {
+		m.hasPods = true
+	}
 	if unit == cephTarget {
 		_, err := m.statFile(cephConfig) // Ceph does not start without its files
-		m.c.ceph.SetDaemonsRunning(m.node.Name, on && err == nil)
+		m.cluster.ceph.SetDaemonsRunning(m.node.Name, on && err == nil)
 	}
-	switch {
-	case unit != etcdUnit || m.node.Role != lifecycle.Master:
-	case on:
-		m.startEtcd()
-	default:
-		_ = m.c.etcd.Stop(m.node.Name)
+
+	if unit == etcdUnit && m.node.Role == lifecycle.Master {
+		if on {
+			m.startEtcd()
+		} else {
+			_ = m.cluster.etcd.Stop(m.node.Name)
+		}
 	}
 }
 
@@ -222,14 +231,15 @@ func (m *Machine) setServiceEnabled(unit string, on bool) {
 // until [Machine.SetServiceEnabled] names the unit.
 func (m *Machine) hasEtcdUnit() bool {
 	_, isSet := m.disabled[etcdUnit]
-	isK3s := m.c.kube.NodeLabel(m.node.Name, "node.kubernetes.io/instance-type") == "k3s"
-	return m.files["/etc/systemd/system/"+etcdUnit] != nil && (isSet || !isK3s)
+	isK3s := m.cluster.kube.NodeLabel(m.node.Name, "node.kubernetes.io/instance-type") == "k3s"
+	isExpected := isSet || !isK3s
+	return isExpected && m.files["/etc/systemd/system/"+etcdUnit] != nil
 }
 
 // ServiceEnabled reports whether a service is running and starts at each boot.
 func (m *Machine) ServiceEnabled(unit string) bool {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
 	return !m.disabled[unit]
 }
 

@@ -46,6 +46,8 @@ func isPruned(patterns []string, name string) bool {
 	})
 }
 
+// locationOf returns the path under which a file is reported, such as /var/lib/redis for
+// /var/lib/redis/dump.rdb.
 func locationOf(name string) string {
 	shared := []string{
 		"/", "/home", "/media", "/mnt", "/opt", "/srv", "/usr", "/usr/local",

@@ -20,8 +20,9 @@ func (m *Machine) AddLocalVolume(name, dir string) error {
 			return err
 		}
 	}
-	// as in the Kubernetes concepts, "Volumes", local
-	return m.c.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
+
+	// The manifest follows the Kubernetes documentation (Concepts, "Volumes", local).
+	return m.cluster.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
 		"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": %[1]q}, "status": {"phase": "Bound"},
 		"spec": {"local": {"path": %[2]q}, "claimRef": {"namespace": "default", "name": %[1]q},
 			"persistentVolumeReclaimPolicy": "Retain",
@@ -41,6 +42,7 @@ func (m *Machine) printVolumes(paths []string, w io.Writer) {
 			}
 		})
 	}
+
 	for _, name := range paths {
 		resolved, links := m.resolvePath(name)
 		for _, link := range links {
@@ -52,8 +54,10 @@ func (m *Machine) printVolumes(paths []string, w io.Writer) {
 
 func (m *Machine) describeVolumePath(name string) string {
 	isContent := func(file string) bool {
-		return !isPathUnder(name+"/lost+found", file) && (file != name || !m.files[file].Mode.IsDir())
+		isOwnDir := file == name && m.files[file].Mode.IsDir()
+		return !isOwnDir && !isPathUnder(name+"/lost+found", file)
 	}
+
 	switch _, at := m.findMountOf(name); {
 	case m.devices.FindDevice(name) != nil:
 		return "device"
@@ -67,15 +71,18 @@ func (m *Machine) describeVolumePath(name string) string {
 
 // resolvePath follows the symbolic links in all parts of a path, as path_resolution(7) describes.
 func (m *Machine) resolvePath(name string) (resolved string, links []string) {
+	const maxLinks = 40 // as in Linux
+
 	resolved = "/"
 	for rest := strings.Split(name, "/"); len(rest) > 0; {
 		next := path.Join(resolved, rest[0])
 		rest = rest[1:]
 		f := m.files[next]
-		if f == nil || f.Mode&fs.ModeSymlink == 0 || len(links) == 40 {
+		if f == nil || f.Mode&fs.ModeSymlink == 0 || len(links) == maxLinks {
 			resolved = next
 			continue
 		}
+
 		links = append(links, next)
 		rest = append(strings.Split(f.Link, "/"), rest...)
 		if path.IsAbs(f.Link) {

@@ -19,7 +19,7 @@ import (
 // Every later image has the service too, and starts it at boot with an empty directory. The
 // service's user ID differs in each installation, because Debian assigns such IDs in order.
 type Service struct {
-	m         *Machine
+	machine   *Machine
 	unit, dir string
 
 	generation  int  // the last installation that has the unit
@@ -37,9 +37,10 @@ const dumpHeader = "REDIS"
 
 // AddService installs and starts a service with an absolute data directory. The machine must be up.
 func (m *Machine) AddService(unit, dir string) *Service {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	s := &Service{m: m, unit: withUnitSuffix(unit), dir: path.Clean(dir), isInImage: true}
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+
+	s := &Service{machine: m, unit: withUnitSuffix(unit), dir: path.Clean(dir), isInImage: true}
 	m.services = append(m.services, s)
 	if m.up {
 		s.install()
@@ -61,9 +62,9 @@ func (s *Service) SetData(data string) error {
 
 // Start simulates "systemctl start". The error is Precondition if the service fails.
 func (s *Service) Start() error {
-	s.m.c.mu.Lock()
-	defer s.m.c.mu.Unlock()
-	s.m.c.clock.RunDueTimers()
+	s.machine.cluster.mu.Lock()
+	defer s.machine.cluster.mu.Unlock()
+	s.machine.cluster.clock.RunDueTimers()
 	return s.start()
 }
 
@@ -72,55 +73,63 @@ func (s *Service) Stop() {
 	_ = s.whileRunning(s.stop) // Stopping a stopped unit succeeds.
 }
 
-// RemoveFromImage makes later installations lack the service.
+// RemoveFromImage removes the service from later installations.
 func (s *Service) RemoveFromImage() {
-	s.m.c.mu.Lock()
-	defer s.m.c.mu.Unlock()
+	s.machine.cluster.mu.Lock()
+	defer s.machine.cluster.mu.Unlock()
 	s.isInImage = false
 }
 
 func (s *Service) whileRunning(do func()) error {
-	s.m.c.mu.Lock()
-	defer s.m.c.mu.Unlock()
-	s.m.c.clock.RunDueTimers()
+	s.machine.cluster.mu.Lock()
+	defer s.machine.cluster.mu.Unlock()
+	s.machine.cluster.clock.RunDueTimers()
 	if !s.isRunning {
-		return lifecycle.Unavailable.Errorf("%s is not running on %s", s.unit, s.m.node.Name)
+		return lifecycle.Unavailable.Errorf("%s is not running on %s", s.unit, s.machine.node.Name)
 	}
 	do()
 	return nil
 }
 
-func (s *Service) isInstalled() bool { return s.generation == s.m.generation }
+func (s *Service) isInstalled() bool { return s.generation == s.machine.generation }
 func (s *Service) uid() int          { return 100 + s.generation }
 
 func (s *Service) install() {
-	s.generation = s.m.generation
-	s.m.mkdirAll(s.dir, 0o755)
-	s.m.files[s.dir] = &File{Mode: fs.ModeDir | 0o750, UID: s.uid(), GID: s.uid(), ModTime: s.m.c.clock.EventTime()}
+	s.generation = s.machine.generation
+	s.machine.mkdirAll(s.dir, 0o755)
+	s.machine.files[s.dir] = &File{
+		Mode:    fs.ModeDir | 0o750,
+		UID:     s.uid(),
+		GID:     s.uid(),
+		ModTime: s.machine.cluster.clock.EventTime(),
+	}
 }
 
 func (s *Service) start() error {
 	if s.isRunning {
 		return nil
 	}
-	if !s.m.up || !s.isInstalled() {
-		return lifecycle.Precondition.Errorf("%s is not available on %s", s.unit, s.m.node.Name)
+	if !s.machine.up || !s.isInstalled() {
+		return lifecycle.Precondition.Errorf("%s is not available on %s", s.unit, s.machine.node.Name)
 	}
 
 	s.starts++
 	defer func() { s.hasFailed = !s.isRunning }()
-	if dir := s.m.files[s.dir]; dir == nil || dir.UID != s.uid() {
+	if dir := s.machine.files[s.dir]; dir == nil || dir.UID != s.uid() {
 		return lifecycle.Precondition.Errorf("%s cannot open %s", s.unit, s.dir)
 	}
 
 	data, isValid := []byte(nil), true
-	if dump := s.m.files[s.dir+"/dump.rdb"]; dump != nil {
+	if dump := s.machine.files[s.dir+"/dump.rdb"]; dump != nil {
 		data, isValid = bytes.CutPrefix(dump.Data, []byte(dumpHeader))
 	}
 	if !isValid {
 		return lifecycle.Precondition.Errorf("%s cannot load %s/dump.rdb", s.unit, s.dir)
 	}
-	s.isRunning, s.startedAt, s.data = true, s.m.c.clock.EventTime(), string(data)
+
+	s.isRunning = true
+	s.startedAt = s.machine.cluster.clock.EventTime()
+	s.data = string(data)
 	return nil
 }
 
@@ -129,13 +138,13 @@ func (s *Service) stop() {
 		return
 	}
 	s.isRunning = false
-	if s.m.files[s.dir] != nil {
-		s.m.files[s.dir+"/dump.rdb"] = &File{
+	if s.machine.files[s.dir] != nil {
+		s.machine.files[s.dir+"/dump.rdb"] = &File{
 			Mode:    0o660,
 			Data:    []byte(dumpHeader + s.data),
 			UID:     s.uid(),
 			GID:     s.uid(),
-			ModTime: s.m.c.clock.EventTime(),
+			ModTime: s.machine.cluster.clock.EventTime(),
 		}
 	}
 }

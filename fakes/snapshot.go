@@ -17,46 +17,60 @@ func (c *Cluster) DescribeNodeState(name string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
+
 	m := c.machines[name]
 	if m == nil {
 		return ""
 	}
+
 	var b strings.Builder
-	e, _ := c.bss.BootData(m.node.XName)
+	bootData, _ := c.bss.BootData(m.node.XName)
 	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.bootFinished,
 		m.generation, m.image, m.boot)
-	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.knownHostKeys)
+	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n",
+		bootData.Params, bootData.Kernel, bootData.Initrd, m.knownHostKeys)
 	if m.kubeadm != nil {
 		fmt.Fprintf(&b, "armed %v\n", m.isArmed())
 	}
+
 	for _, d := range m.devices.ListDevices("") {
 		fmt.Fprintf(&b, "device %s %s %s %q at %q\n", d.Name, d.Type, d.WWN, d.Signature, d.Mount)
 	}
-	for _, f := range m.filesUnder("/") {
-		file := m.files[f]
-		if f == filesMark { // its second word is a backup's prefix, which has a time
-			stage, _, _ := strings.Cut(string(file.Data), " ")
-			file = &File{Mode: file.Mode, Data: []byte(stage)}
-		}
-		if f == ncn.StampFile { // its first line is the ID of an order
-			_, image, _ := strings.Cut(string(file.Data), "\n")
-			file = &File{Mode: file.Mode, Data: []byte(image)}
-		}
-		fmt.Fprintf(&b, "file %s %v %d:%d %.8x %s\n", f, file.Mode, file.UID, file.GID,
-			sha256.Sum256(file.Data), file.Link)
+	for _, name := range m.filesUnder("/") {
+		file := withoutVaryingContent(name, m.files[name])
+		fmt.Fprintf(&b, "file %s %v %d:%d %.8x %s\n",
+			name, file.Mode, file.UID, file.GID, sha256.Sum256(file.Data), file.Link)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.packages)) {
 		fmt.Fprintf(&b, "package %s\n", m.packages[name])
 	}
+
+	fmt.Fprintf(&b, "objects %v\n", c.stableBackupKeys(name))
+	c.kube.DescribeNode(&b, name)
+	return b.String()
+}
+
+// withoutVaryingContent returns a file without the parts that differ between equivalent runs.
+func withoutVaryingContent(name string, file *File) *File {
+	switch name {
+	case filesMark: // its second word is a backup's prefix, which has a time
+		stage, _, _ := strings.Cut(string(file.Data), " ")
+		return &File{Mode: file.Mode, Data: []byte(stage)}
+	case ncn.StampFile: // its first line is the ID of an order
+		_, image, _ := strings.Cut(string(file.Data), "\n")
+		return &File{Mode: file.Mode, Data: []byte(image)}
+	}
+	return file
+}
+
+// stableBackupKeys returns the sorted keys of a node's stored objects, without their random parts.
+func (c *Cluster) stableBackupKeys(node string) []string {
 	var keys []string
 	for key := range c.objects {
-		if hostOfBackupKey(key) == name {
+		if hostOfBackupKey(key) == node {
 			keys = append(keys, stripRandomArchiveSuffix(key))
 		}
 	}
 	slices.Sort(keys)
-	keys = slices.Compact(keys) // killed attempts leave archives without a manifest
-	fmt.Fprintf(&b, "objects %v\n", keys)
-	c.kube.DescribeNode(&b, name)
-	return b.String()
+	return slices.Compact(keys) // killed attempts leave archives without a manifest
 }

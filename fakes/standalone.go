@@ -27,7 +27,9 @@ func (c *Cluster) removeLockFile() {
 }
 
 func (c *Cluster) configureStandaloneSite(site *ncn.Site) {
-	site.Kube, site.Etcd, site.LockFile = nil, nil, c.lockFile
+	site.Kube = nil
+	site.Etcd = nil
+	site.LockFile = c.lockFile
 	if c.layout.NoBMC {
 		site.Power = nil
 	}
