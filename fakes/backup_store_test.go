@@ -8,6 +8,6 @@ import (
 )
 
 func TestBackupsConform(t *testing.T) {
-	w := fakes.New(fakes.Layout{})
-	backuptest.Run(t.Context(), t, w.Backups(), backuptest.Config{})
+	cluster := fakes.New(fakes.Layout{})
+	backuptest.Run(t.Context(), t, cluster.Backups(), backuptest.Config{})
 }

@@ -17,56 +17,75 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
-// The fake command line of Ceph responds as Ceph 16.2.15 did: testdata/ceph*.txt were recorded by
-// TestRecordCeph of internal/test/itest.
+// The fake ceph command responds as Ceph 16.2.15 did. TestRecordCeph in internal/test/itest has
+// recorded testdata/ceph*.txt.
 func TestCephAnswersAsRecorded(t *testing.T) {
-	requireCephResponds(t, "testdata/ceph.txt", 4)
-	requireCephResponds(t, "testdata/ceph-dead-host.txt", 3)
+	layouts := map[string]fakes.Layout{
+		"ceph.txt":           {Storage: 4},
+		"ceph-dead-host.txt": {Storage: 3},
+	}
+	for file, layout := range layouts {
+		t.Run(file, func(t *testing.T) {
+			recording, err := os.ReadFile("testdata/" + file)
+			require.NoError(t, err)
+
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.New(layout)
+				require.NoError(t, authorizeCeph(cluster))
+
+				commands := replayCeph(t, cluster, string(recording))
+
+				require.Greater(t, commands, 15)
+			})
+		})
+	}
 }
 
-func requireCephResponds(t *testing.T, file string, hosts int) {
-	record, err := os.ReadFile(file)
-	require.NoError(t, err)
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Storage: hosts})
-		require.NoError(t, authorizeCeph(w))
-		asked, command, want := 0, "", ""
-		for line := range strings.Lines(string(record)) {
-			switch {
-			case strings.HasPrefix(line, "# "):
-				changeCeph(t, w, strings.Fields(line)[1:])
-			case strings.HasPrefix(line, "$ ceph "):
-				command, want = strings.TrimSpace(strings.TrimPrefix(line, "$ ceph ")), ""
-			case strings.HasPrefix(line, "exit "):
-				asked++
-				stdout, stderr, status := w.RunCeph(strings.Fields(command)...)
-				got := stdout
-				if got != "" && !strings.HasSuffix(got, "\n") {
-					got += "\n"
-				}
-				for text := range strings.Lines(stderr) {
-					got += "stderr: " + text
-				}
-				require.Equal(t, line, fmt.Sprintf("exit %d\n", status), "%s: %s", command, got)
-				if strings.HasSuffix(command, "--format json") {
-					requireJSONSubset(t, decodeJSON(t, want), decodeJSON(t, got), command)
-					for _, state := range groupStatePattern.FindAllString(got, -1) {
-						require.Contains(t, want, state, command)
-					}
-				} else {
-					require.Equal(t, normalizeCephOutput(want), normalizeCephOutput(got), command)
-				}
-			default:
-				want += line
-			}
+// replayCeph checks each command of a recording, and returns their number. A line "# CHANGE"
+// changes the cluster. A line "$ ceph ARGS" is followed by the output and by "exit STATUS".
+func replayCeph(t *testing.T, cluster *fakes.Cluster, recording string) (commands int) {
+	var command, output string
+	for line := range strings.Lines(recording) {
+		switch {
+		case strings.HasPrefix(line, "# "):
+			changeCeph(t, cluster, strings.Fields(line)[1:])
+		case strings.HasPrefix(line, "$ ceph "):
+			command = strings.TrimSpace(strings.TrimPrefix(line, "$ ceph "))
+			output = ""
+		case strings.HasPrefix(line, "exit "):
+			commands++
+			requireCephResponse(t, cluster, command, output, line)
+		default:
+			output += line
 		}
-		require.Greater(t, asked, 15)
-	})
+	}
+	return commands
 }
 
-func authorizeCeph(w *fakes.Cluster) error {
-	key, _, _ := w.RunCeph("cephadm", "get-pub-key")
-	for _, m := range w.Machines() {
+func requireCephResponse(t *testing.T, cluster *fakes.Cluster, command, want, wantExit string) {
+	got, stderr, status := cluster.RunCeph(strings.Fields(command)...)
+	if got != "" && !strings.HasSuffix(got, "\n") {
+		got += "\n"
+	}
+	for line := range strings.Lines(stderr) {
+		got += "stderr: " + line
+	}
+
+	require.Equal(t, wantExit, fmt.Sprintf("exit %d\n", status), "%s: %s", command, got)
+	if !strings.HasSuffix(command, "--format json") {
+		require.Equal(t, normalizeCephOutput(want), normalizeCephOutput(got), command)
+		return
+	}
+
+	requireJSONSubset(t, decodeJSON(t, want), decodeJSON(t, got), command)
+	for _, state := range groupStatePattern.FindAllString(got, -1) {
+		require.Contains(t, want, state, command)
+	}
+}
+
+func authorizeCeph(cluster *fakes.Cluster) error {
+	key, _, _ := cluster.RunCeph("cephadm", "get-pub-key")
+	for _, m := range cluster.Machines() {
 		if err := m.WriteFile("/root/.ssh/authorized_keys", fakes.File{Data: []byte(key), Mode: 0o600}); err != nil {
 			return err
 		}
@@ -74,15 +93,15 @@ func authorizeCeph(w *fakes.Cluster) error {
 	return nil
 }
 
-func changeCeph(t *testing.T, w *fakes.Cluster, change []string) {
+func changeCeph(t *testing.T, cluster *fakes.Cluster, change []string) {
 	switch change[0] {
 	case "down":
-		w.Machine(change[1]).SetServiceEnabled("ceph.target", false)
+		cluster.Machine(change[1]).SetServiceEnabled("ceph.target", false)
 	case "up":
-		w.Machine(change[1]).SetServiceEnabled("ceph.target", true)
+		cluster.Machine(change[1]).SetServiceEnabled("ceph.target", true)
 	case "write", "undersized": // the fake always has objects, and notices a failure at once
 	case "renew":
-		m := w.Machine(change[1])
+		m := cluster.Machine(change[1])
 		m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			for _, d := range disks[2:] {
 				d.Children, d.Signature = nil, ""
@@ -90,7 +109,7 @@ func changeCeph(t *testing.T, w *fakes.Cluster, change []string) {
 			return disks
 		})
 		m.SetServiceEnabled("ceph.target", true)
-		w.RunCeph("orch", "host", "add", m.Name())
+		cluster.RunCeph("orch", "host", "add", m.Name())
 		time.Sleep(time.Hour)
 	case "moved":
 		time.Sleep(time.Hour)
@@ -101,7 +120,7 @@ func changeCeph(t *testing.T, w *fakes.Cluster, change []string) {
 
 var groupStatePattern = regexp.MustCompile(`"state":"[^"]*"`)
 
-// volatilePatterns are what differs between two clusters that are in the same state.
+// volatilePatterns match the output that differs between two clusters in the same state.
 var volatilePatterns = []struct {
 	pattern *regexp.Regexp
 	by      string
@@ -115,7 +134,7 @@ var volatilePatterns = []struct {
 	{regexp.MustCompile(`(?m)^(osd\.\d+ \w+ +\w+ +weight \d).*$`), "$1"},
 	{regexp.MustCompile(`,"num_ok_pgs".*}`), "}"},
 	{regexp.MustCompile(`\d+ (pgs|PGs)`), "N $1"},
-	// ceph asks again when its monitor went away
+	// The real command retries if its monitor goes away.
 	{regexp.MustCompile(`marked (in|out) (osd\.\d+)`), "$2 is already $1"},
 	{regexp.MustCompile(`ssh-rsa \S+`), "ssh-rsa KEY"},
 	{regexp.MustCompile(`addr \S+`), "addr ADDRESS"},
@@ -179,25 +198,31 @@ func findSameName(list []any, fake any) any {
 
 func TestOSDGetsANewEpochOnlyWhenItStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Storage: 3})
-		m, last := w.Machine("ncn-s001"), 0
+		cluster := fakes.New(fakes.Layout{Storage: 3})
+		m := cluster.Machine("ncn-s001")
+		last := 0
+		// hasStarted reports whether the epoch of osd.0 has grown since the previous call.
 		hasStarted := func() bool {
 			time.Sleep(time.Hour)
-			dump, _, _ := w.RunCeph("osd", "dump")
+			dump, _, _ := cluster.RunCeph("osd", "dump")
 			before := last
 			last, _ = strconv.Atoi(regexp.MustCompile(`osd\.0 .* up_from (\d+) `).FindStringSubmatch(dump)[1])
 			require.GreaterOrEqual(t, last, before)
 			return last > before
 		}
 		require.True(t, hasStarted())
-		w.Machine("ncn-s002").Reboot()
+
+		cluster.Machine("ncn-s002").Reboot()
 		m.SetServiceEnabled("ceph.target", true)
-		require.False(t, hasStarted())
+		require.False(t, hasStarted(), "the OSD was running all the time")
+
 		m.Reboot()
 		require.True(t, hasStarted())
+
 		m.SetServiceEnabled("ceph.target", false)
 		m.Reboot()
-		require.False(t, hasStarted())
+		require.False(t, hasStarted(), "a disabled OSD does not start at boot")
+
 		m.SetServiceEnabled("ceph.target", true)
 		require.True(t, hasStarted())
 	})

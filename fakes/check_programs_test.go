@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -57,8 +56,7 @@ func TestActionMayNotTurnAnotherNodeOff(t *testing.T) {
 
 		require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1")))
 
-		isWrongNode := func(v fakes.Violation) bool { return v.Invariant == "I2" }
-		require.True(t, slices.ContainsFunc(cluster.Check(), isWrongNode))
+		require.Contains(t, violatedInvariants(cluster), "I2")
 	})
 }
 
@@ -68,9 +66,11 @@ func TestFakesAcceptContinuedRebootWithShutdownCheck(t *testing.T) {
 	for failing := range len(stages) + len(rebootPhases()) {
 		t.Run(fmt.Sprint("hook ", failing), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster, isRepaired := fakes.NewCluster(t, smallKubeadm()), false
+				cluster := fakes.NewCluster(t, smallKubeadm())
 				cluster.HandleCommand("prepare", exitZero)
 				site := cluster.Site()
+
+				isRepaired := false
 				hook := func(i int, worker string) ncn.Func {
 					return func(ctx context.Context, task ncn.Task) error {
 						if i == failing && !isRepaired {
@@ -89,6 +89,7 @@ func TestFakesAcceptContinuedRebootWithShutdownCheck(t *testing.T) {
 						Do: hook(len(stages)+i, "worker2"),
 					})
 				}
+
 				require.Error(t, ncn.Reboot(t.Context(), site.Host("worker1"), ncn.WithID("patch")))
 
 				isRepaired = true
@@ -104,7 +105,8 @@ func TestSkipRuleOfADrainHoldsUntilTheUncordon(t *testing.T) {
 	for name, uncordons := range map[string]bool{"drained": false, "uncordoned since": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster, ctx := fakes.New(smallKubeadm()), t.Context()
+				cluster := fakes.New(smallKubeadm())
+				ctx := t.Context()
 				cluster.Kubernetes().AddWorkload(memkube.Workload{
 					Kind: "Deployment", Namespace: "shop", Name: "cache", Replicas: 1, On: []string{"worker1"},
 				})

@@ -31,18 +31,22 @@ func newOwnProgram(ctx context.Context, t *testing.T, layout fakes.Layout) ownPr
 	p := ownProgram{T: t, ctx: ctx, cluster: fakes.New(layout)}
 	nodes, err := p.cluster.Nodes(ctx)
 	require.NoError(t, err)
+
 	names := map[lifecycle.Role][]string{}
 	for _, n := range nodes {
 		names[n.Role] = append(names[n.Role], n.Name)
 	}
-	p.masters, p.workers, p.storage = names[lifecycle.Master], names[lifecycle.Worker], names[lifecycle.Storage]
+	p.masters = names[lifecycle.Master]
+	p.workers = names[lifecycle.Worker]
+	p.storage = names[lifecycle.Storage]
 
-	for name, effect := range map[string]func(*fakes.Machine){
+	commands := map[string]func(*fakes.Machine){
 		"reboot":    (*fakes.Machine).Reboot,
 		"poweroff":  (*fakes.Machine).PowerOff,
 		"stop-etcd": func(m *fakes.Machine) { m.SetServiceEnabled("etcd.service", false) },
 		"stop-ceph": func(m *fakes.Machine) { m.SetServiceEnabled("ceph.target", false) },
-	} {
+	}
+	for name, effect := range commands {
 		p.cluster.HandleCommand(name, func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
 			effect(m)
 			return nil
@@ -100,6 +104,10 @@ func (p ownProgram) removeFromEtcd(nodes ...string) {
 }
 
 func TestFakesReportAProgramThatCutsPowerUnsafely(t *testing.T) {
+	layouts := map[string]fakes.Layout{
+		"CSM":     {Masters: 3, Workers: 4, Storage: 5},
+		"kubeadm": {Kubeadm: true, Masters: 3, Workers: 4},
+	}
 	for _, row := range []struct {
 		name     string
 		want     string // the invariant; empty for a safe program
@@ -218,23 +226,23 @@ func TestFakesReportAProgramThatCutsPowerUnsafely(t *testing.T) {
 			}
 		}},
 	} {
-		for site, layout := range map[string]fakes.Layout{
-			"CSM":     {Masters: 3, Workers: 4, Storage: 5},
-			"kubeadm": {Kubeadm: true, Masters: 3, Workers: 4},
-		} {
+		for site, layout := range layouts {
 			if row.needsCSM && layout.Kubeadm {
 				continue
 			}
 			t.Run(row.name+"/"+site, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					p := newOwnProgram(t.Context(), t, layout)
+
 					row.program(p)
+
 					if row.want == "" {
 						require.Empty(t, p.cluster.Check())
 						return
 					}
 					require.Equal(t, []string{row.want}, slices.Compact(violatedInvariants(p.cluster)))
 
+					// The same program is accepted if it is unsafe on purpose.
 					deliberate := newOwnProgram(fakes.AllowUnsafe(t.Context()), t, layout)
 					row.program(deliberate)
 					require.Empty(t, deliberate.cluster.Check())

@@ -14,9 +14,10 @@ import (
 func TestRebuildWithAnOwnJournalBreaksNoInvariant(t *testing.T) {
 	csm := fakes.Layout{Masters: 3, Workers: 3, Storage: 3}
 	kubeadm := fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3}
-	for node, layout := range map[string]fakes.Layout{
+	layouts := map[string]fakes.Layout{
 		"ncn-w001": csm, "ncn-m002": csm, "ncn-s002": csm, "worker1": kubeadm, "master2": kubeadm,
-	} {
+	}
+	for node, layout := range layouts {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, layout)

@@ -1,7 +1,10 @@
 package fakes_test
 
 import (
+	"fmt"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -11,14 +14,17 @@ import (
 // An injected fault that no call triggers fails the test, and so does a violated invariant.
 func TestNewClusterReports(t *testing.T) {
 	tb := &fakeTB{}
-	w := fakes.NewCluster(tb, fakes.Layout{Workers: 1})
-	w.Fail(fakes.PowerSet.On("ncn-w001").Times(2), lifecycle.Unavailable)
-	w.RestrictWritesTo()
-	_ = w.Power().SetBoot(t.Context(), power.BMC{Host: w.Machine("ncn-w001").BMC()}, power.Boot{Device: power.PXE})
+	cluster := fakes.NewCluster(tb, fakes.Layout{Workers: 1})
+	cluster.Fail(fakes.PowerSet.On("ncn-w001").Times(2), lifecycle.Unavailable)
+	cluster.RestrictWritesTo() // no node may be changed
+	bmc := power.BMC{Host: cluster.Machine("ncn-w001").BMC()}
+	_ = cluster.Power().SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE})
+
 	tb.runCleanups()
-	if len(tb.errors) != 2 {
-		t.Errorf("want the broken I10 and the fault that never fired, got %v", tb.errors)
-	}
+
+	require.Len(t, tb.errors, 2)
+	require.Contains(t, tb.errors[0], "I10 broken")
+	require.Contains(t, tb.errors[1], "no call triggered the injected fault")
 }
 
 type fakeTB struct {
@@ -31,7 +37,7 @@ func (ft *fakeTB) Helper() {}
 func (ft *fakeTB) Cleanup(f func()) { ft.cleanup = append(ft.cleanup, f) }
 
 func (ft *fakeTB) Errorf(format string, args ...any) {
-	ft.errors = append(ft.errors, format)
+	ft.errors = append(ft.errors, fmt.Sprintf(format, args...))
 }
 
 func (ft *fakeTB) runCleanups() {

@@ -34,17 +34,18 @@ func readDump(t *testing.T, name string) []byte {
 // TestRealSystem builds a cluster like a real system from its dumps, and reboots a node of it.
 func TestRealSystem(t *testing.T) {
 	sls, entries := readDump(t, "sls-management-ncns.json"), readDump(t, "bss-bootparameters.json")
+
 	synctest.Test(t, func(t *testing.T) {
 		nodes, err := fakes.NodesFromSLS(bytes.NewReader(sls))
 		require.NoError(t, err)
 		require.Contains(t, nodes, lifecycle.Node{
 			Name: "ncn-w003", Role: lifecycle.Worker, XName: "x3000c0s11b0n0", BMC: "x3000c0s11b0",
 		})
-		c := fakes.NewCluster(t, fakes.Layout{Nodes: nodes})
-		require.NoError(t, c.LoadBSS(bytes.NewReader(entries)))
+		cluster := fakes.NewCluster(t, fakes.Layout{Nodes: nodes})
+		require.NoError(t, cluster.LoadBSS(bytes.NewReader(entries)))
 
 		// Loaded data are returned as by the real system, in its order.
-		all, err := fakeaccess.BootStoreOf(c).All(t.Context())
+		all, err := fakeaccess.BootStoreOf(cluster).All(t.Context())
 		require.NoError(t, err)
 		text, err := json.Marshal(all)
 		require.NoError(t, err)
@@ -53,25 +54,27 @@ func TestRealSystem(t *testing.T) {
 		require.NoError(t, json.Unmarshal(entries, &want))
 		require.Empty(t, cmp.Diff(want, got))
 
-		m := c.Machine("ncn-w003")
+		m := cluster.Machine("ncn-w003")
 		cmdline := func() string {
 			text, err := m.ReadFile("/proc/cmdline")
 			require.NoError(t, err)
 			return string(text)
 		}
 		require.Contains(t, cmdline(), "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109",
-			"an up machine runs what was loaded")
+			"a running machine gets the loaded parameters")
 		boot := m.BootID()
 
-		api := c.BSS()
+		api := cluster.BSS()
 		e, err := api.Get(t.Context(), "x3000c0s11b0n0")
 		require.NoError(t, err)
 		e.Params = strings.ReplaceAll(e.Params, "0.1.109", "0.1.110")
 		require.NoError(t, api.Put(t.Context(), e))
+
 		bmc := power.BMC{Host: "x3000c0s11b0"}
-		require.NoError(t, power.SetBoot(t.Context(), c.Power(), bmc, power.Boot{Device: power.PXE, EFI: true}))
-		require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), c.Power(), bmc))
+		require.NoError(t, power.SetBoot(t.Context(), cluster.Power(), bmc, power.Boot{Device: power.PXE, EFI: true}))
+		require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), cluster.Power(), bmc))
 		time.Sleep(10 * time.Minute)
+
 		require.NotEqual(t, boot, m.BootID())
 		require.Contains(t, cmdline(), "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.110")
 		require.Equal(t, 1, m.Generation(), "it was disarmed, so it kept its disks")
@@ -79,21 +82,28 @@ func TestRealSystem(t *testing.T) {
 }
 
 func TestLoadBSS(t *testing.T) {
-	c := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
-	s := fakeaccess.BootStoreOf(c)
-	other := findEntry(t, s, "x3000c0s1b0n0")
-	for name, text := range map[string]string{
-		"no JSON": `[{`, "no array": `{"hosts":["x"]}`,
-		"neither host nor image": `[{"hosts":["` + worker + `"],"params":"a=b"},{"params":"c=d"}]`,
-	} {
-		require.ErrorIs(t, c.LoadBSS(strings.NewReader(text)), lifecycle.Invalid, name)
-	}
-	require.NotEqual(t, "a=b", findEntry(t, s, worker).Params, "an array that is refused changes nothing")
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
+	store := fakeaccess.BootStoreOf(cluster)
+	other := findEntry(t, store, "x3000c0s1b0n0")
 
-	require.NoError(t, c.LoadBSS(strings.NewReader(`[{"kernel":"k","params":"of=kernel"},{"hosts":["`+worker+
-		`"],"kernel":"k","params":"metal.server=m metal.no-wipe=1"}]`)))
-	require.Equal(t, other, findEntry(t, s, "x3000c0s1b0n0"), "hosts that are not in the dump stay")
-	cmdline, err := c.Machine("ncn-w001").ReadFile("/proc/cmdline")
+	malformed := map[string]string{
+		"no JSON":                `[{`,
+		"no array":               `{"hosts":["x"]}`,
+		"neither host nor image": `[{"hosts":["` + worker + `"],"params":"a=b"},{"params":"c=d"}]`,
+	}
+	for name, text := range malformed {
+		t.Run(name, func(t *testing.T) {
+			require.ErrorIs(t, cluster.LoadBSS(strings.NewReader(text)), lifecycle.Invalid)
+		})
+	}
+	require.NotEqual(t, "a=b", findEntry(t, store, worker).Params, "an array that is refused changes nothing")
+
+	const dump = `[{"kernel":"k","params":"of=kernel"},` +
+		`{"hosts":["` + worker + `"],"kernel":"k","params":"metal.server=m metal.no-wipe=1"}]`
+	require.NoError(t, cluster.LoadBSS(strings.NewReader(dump)))
+
+	require.Equal(t, other, findEntry(t, store, "x3000c0s1b0n0"), "hosts that are not in the dump stay")
+	cmdline, err := cluster.Machine("ncn-w001").ReadFile("/proc/cmdline")
 	require.NoError(t, err)
 	require.Equal(t, "metal.server=m metal.no-wipe=1 of=kernel\n", string(cmdline))
 }
@@ -103,20 +113,36 @@ func TestNodesFromSLS(t *testing.T) {
 	nodes, err := fakes.NodesFromSLS(strings.NewReader(`null`)) // what SLS returns when it finds nothing
 	require.NoError(t, err)
 	require.Empty(t, nodes)
-	for name, tc := range map[string]struct{ text, want string }{
-		"no JSON":   {`{`, "want the array"},
-		"no alias":  {`[{"Parent":"p","Xname":"x1","ExtraProperties":{"SubRole":"Worker"}}]`, "x1"},
-		"no parent": {`[{"Xname":"x1","ExtraProperties":{"Aliases":["a"],"SubRole":"Worker"}}]`, "Parent"},
-		"other role": {
-			`[{"Parent":"p","Xname":"x1","ExtraProperties":{"Aliases":["uan01"],"SubRole":"UAN"}}]`, `"UAN"`,
+
+	malformed := map[string]struct{ text, want string }{
+		"no JSON": {text: `{`, want: "want the array"},
+		"no alias": {
+			text: `[{"Parent":"p","Xname":"x1","ExtraProperties":{"SubRole":"Worker"}}]`,
+			want: "x1",
 		},
-		"twice":        {`[` + good + `,` + good + `]`, "twice"},
-		"not a string": {`[{"Parent":"p","Xname":"x1","ExtraProperties":{"Aliases":[1],"SubRole":"Worker"}}]`, "x1"},
-	} {
-		_, err := fakes.NodesFromSLS(strings.NewReader(tc.text))
-		require.ErrorIs(t, err, lifecycle.Invalid, name)
-		require.ErrorContains(t, err, tc.want, name)
+		"no parent": {
+			text: `[{"Xname":"x1","ExtraProperties":{"Aliases":["a"],"SubRole":"Worker"}}]`,
+			want: "Parent",
+		},
+		"other role": {
+			text: `[{"Parent":"p","Xname":"x1","ExtraProperties":{"Aliases":["uan01"],"SubRole":"UAN"}}]`,
+			want: `"UAN"`,
+		},
+		"twice": {text: `[` + good + `,` + good + `]`, want: "twice"},
+		"not a string": {
+			text: `[{"Parent":"p","Xname":"x1","ExtraProperties":{"Aliases":[1],"SubRole":"Worker"}}]`,
+			want: "x1",
+		},
 	}
+	for name, tc := range malformed {
+		t.Run(name, func(t *testing.T) {
+			_, err := fakes.NodesFromSLS(strings.NewReader(tc.text))
+
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			require.ErrorContains(t, err, tc.want)
+		})
+	}
+
 	nodes, err = fakes.NodesFromSLS(strings.NewReader(`[` + good + `]`))
 	require.NoError(t, err)
 	require.Equal(t, []lifecycle.Node{
@@ -125,11 +151,13 @@ func TestNodesFromSLS(t *testing.T) {
 }
 
 func TestLoadHSM(t *testing.T) {
-	c := fakes.New(fakes.Layout{Masters: 1})
-	require.ErrorIs(t, fakeaccess.ClusterOf(c).LoadHSM(strings.NewReader(`[]`)), lifecycle.Invalid)
-	require.NoError(t, fakeaccess.ClusterOf(c).LoadHSM(
-		strings.NewReader(`{"Components":[{"ID":"x1","NID":7}],"IPAddresses":{"10.0.0.1":{"ComponentID":"x1"}}}`)))
-	require.NoError(t, fakeaccess.BootStoreOf(c).WithNodeView(t.Context(), "", func(v membss.NodeView) error {
+	cluster := fakes.New(fakes.Layout{Masters: 1})
+	require.ErrorIs(t, fakeaccess.ClusterOf(cluster).LoadHSM(strings.NewReader(`[]`)), lifecycle.Invalid)
+
+	const file = `{"Components":[{"ID":"x1","NID":7}],"IPAddresses":{"10.0.0.1":{"ComponentID":"x1"}}}`
+	require.NoError(t, fakeaccess.ClusterOf(cluster).LoadHSM(strings.NewReader(file)))
+
+	require.NoError(t, fakeaccess.BootStoreOf(cluster).WithNodeView(t.Context(), "", func(v membss.NodeView) error {
 		comp, ok := v.ComponentByNID(7)
 		require.True(t, ok)
 		require.Equal(t, "x1", comp.ID)
@@ -146,10 +174,11 @@ func FuzzNodesFromSLS(f *testing.F) {
 	f.Add(`[{"ExtraProperties":{"Aliases":[null]}}]`)
 	f.Fuzz(func(t *testing.T, text string) {
 		nodes, err := fakes.NodesFromSLS(strings.NewReader(text))
+
 		for _, n := range nodes {
-			if err != nil || lifecycle.CheckName(n.Name) != nil || n.XName == "" {
-				t.Fatalf("%+v, %v", n, err)
-			}
+			require.NoError(t, err, "an error comes without nodes")
+			require.NoError(t, lifecycle.CheckName(n.Name))
+			require.NotEmpty(t, n.XName)
 		}
 	})
 }
@@ -158,11 +187,11 @@ func FuzzLoadBSS(f *testing.F) {
 	f.Add(`[{"hosts":["Global"],"cloud-init":{"meta-data":{"a":1}}},{"kernel":"k"}]`)
 	f.Add(`null`)
 	f.Fuzz(func(t *testing.T, text string) {
-		c := fakes.New(fakes.Layout{})
-		if c.LoadBSS(strings.NewReader(text)) != nil {
+		cluster := fakes.New(fakes.Layout{})
+		if cluster.LoadBSS(strings.NewReader(text)) != nil {
 			return
 		}
-		if _, err := fakeaccess.BootStoreOf(c).All(t.Context()); err != nil {
+		if _, err := fakeaccess.BootStoreOf(cluster).All(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	})

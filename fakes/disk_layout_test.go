@@ -39,11 +39,12 @@ func (d documentedDevice) formatTree(indent string) []string {
 	return lines
 }
 
-// toDocumentedDevice is a device of a fake node as the documents would have it.
+// toDocumentedDevice converts a fake node's device to the format of the test data.
 func toDocumentedDevice(d *blockdev.Device) documentedDevice {
-	out := documentedDevice{Name: path.Base(d.Name), Type: d.Type, FSType: d.Signature, Label: d.Label,
-		Size: humanSize(d.Size), Tran: d.Tran,
-		Mountpoints: []string{d.Mount, d.Bind}}
+	out := documentedDevice{
+		Name: path.Base(d.Name), Type: d.Type, FSType: d.Signature, Label: d.Label,
+		Size: humanSize(d.Size), Tran: d.Tran, Mountpoints: []string{d.Mount, d.Bind},
+	}
 	if out.FSType == "gpt" { // lsblk's PTTYPE
 		out.FSType = ""
 	}
@@ -65,15 +66,17 @@ func humanSize(bytes int64) string {
 // Nodes have the disks of real ones: the tree, types, file systems, labels, mount points, sizes and
 // transports.
 func TestDisksAreThoseOfRealNodes(t *testing.T) {
-	w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 1, Storage: 1})
+	cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 1, Storage: 1})
 	uuid := regexp.MustCompile(`[0-9a-f]{8}(--[0-9a-f]{4}){3}--[0-9a-f]{12}`)
+
 	for role, node := range map[string]string{"master": "ncn-m001", "worker": "ncn-w001", "storage": "ncn-s001"} {
 		t.Run(role, func(t *testing.T) {
 			text, err := os.ReadFile("testdata/lsblk-" + role + ".json")
 			require.NoError(t, err)
 			var document struct{ Blockdevices []documentedDevice }
 			require.NoError(t, json.Unmarshal(text, &document))
-			m := w.Machine(node)
+
+			m := cluster.Machine(node)
 			var want, got []string
 			for _, d := range document.Blockdevices {
 				want = append(want, d.formatTree("")...)
@@ -81,6 +84,7 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 				require.NotNil(t, root, d.Name)
 				got = append(got, toDocumentedDevice(root).formatTree("")...)
 			}
+
 			anonymous := func(lines []string) string { return uuid.ReplaceAllString(strings.Join(lines, "\n"), "UUID") }
 			require.Empty(t, cmp.Diff(anonymous(want), anonymous(got)))
 			require.Len(t, fakeaccess.MachineOf(m).ListDevices(""), len(want))
@@ -97,11 +101,18 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 // Containerd's file system is busy below its overlay in CSM 1.2 to 1.5. In CSM 1.6 there is no
 // overlay.
 func TestContainerdMounts(t *testing.T) {
-	old := fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM14}).Machine("ncn-w001")
-	require.ErrorContains(t, fakeaccess.MachineOf(old).Unmount("/run/lib-containerd"), "target is busy")
-	require.NoError(t, fakeaccess.MachineOf(old).Unmount("/var/lib/containerd"))
-	require.NoError(t, fakeaccess.MachineOf(old).Unmount("/run/lib-containerd"))
-	now := fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM16}).Machine("ncn-w001")
-	require.ErrorContains(t, fakeaccess.MachineOf(now).Unmount("/run/lib-containerd"), "not mounted")
-	require.NoError(t, fakeaccess.MachineOf(now).Unmount("/var/lib/containerd"))
+	t.Run("CSM 1.4", func(t *testing.T) {
+		m := fakeaccess.MachineOf(fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM14}).Machine("ncn-w001"))
+
+		require.ErrorContains(t, m.Unmount("/run/lib-containerd"), "target is busy")
+		require.NoError(t, m.Unmount("/var/lib/containerd"))
+		require.NoError(t, m.Unmount("/run/lib-containerd"))
+	})
+
+	t.Run("CSM 1.6", func(t *testing.T) {
+		m := fakeaccess.MachineOf(fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM16}).Machine("ncn-w001"))
+
+		require.ErrorContains(t, m.Unmount("/run/lib-containerd"), "not mounted")
+		require.NoError(t, m.Unmount("/var/lib/containerd"))
+	})
 }

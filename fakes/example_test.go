@@ -22,9 +22,10 @@ import (
 func ExampleNewCluster() {
 	test := func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-			w.LoseReply(fakes.PowerSet.On("ncn-w002"))
-			if err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w002"), ncn.Worker); err != nil {
+			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+			cluster.LoseReply(fakes.PowerSet.On("ncn-w002"))
+
+			if err := ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w002"), ncn.Worker); err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -34,27 +35,30 @@ func ExampleNewCluster() {
 
 // Check names the invariant that a program has broken.
 func ExampleCluster_Check() {
-	w := fakes.New(fakes.Layout{Masters: 3})
+	cluster := fakes.New(fakes.Layout{Masters: 3})
+
 	for _, name := range []string{"ncn-m002", "ncn-m003"} {
-		_ = w.Power().Do(context.Background(), power.BMC{Host: w.Machine(name).BMC()}, power.ActionOff)
+		_ = cluster.Power().Do(context.Background(), power.BMC{Host: cluster.Machine(name).BMC()}, power.ActionOff)
 	}
-	for _, breach := range w.Check() {
-		fmt.Println(breach)
+
+	for _, violation := range cluster.Check() {
+		fmt.Println(violation)
 	}
 	// Output: I1 broken: the master ncn-m003 is turned off, and etcd loses its quorum: ncn-m002 is out
 }
 
 // A disruption budget blocks an eviction. The error has the API server's message.
 func ExampleCluster_Kube() {
-	w := fakes.New(fakes.Layout{Workers: 2})
-	w.Kubernetes().AddWorkload(memkube.Workload{
+	cluster := fakes.New(fakes.Layout{Workers: 2})
+	cluster.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
 	})
-	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+	cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
 	})
 
-	err := w.Kube().Evict(context.Background(), kube.PodRef{Namespace: "shop", Name: "db-0"}, nil)
+	err := cluster.Kube().Evict(context.Background(), kube.PodRef{Namespace: "shop", Name: "db-0"}, nil)
+
 	var blocked *kube.BlockedError
 	if errors.As(err, &blocked) {
 		fmt.Println(blocked)
@@ -64,20 +68,22 @@ func ExampleCluster_Kube() {
 
 // A test sets the configuration status of a node to pending, and the program reads it.
 func ExampleCluster_CFS() {
-	w := fakes.New(fakes.Layout{Workers: 1})
-	xname := w.Machine("ncn-w001").XName()
-	w.SetCFSComponent(xname, csm.Component{
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	xname := cluster.Machine("ncn-w001").XName()
+	cluster.SetCFSComponent(xname, csm.Component{
 		Status: csm.Configuring, Enabled: true, Desired: "management-23.11",
 	})
-	comp, err := w.CFS().Component(context.Background(), xname)
+
+	comp, err := cluster.CFS().Component(context.Background(), xname)
 	fmt.Println(comp.Desired, comp.Status, err)
 	// Output: management-23.11 pending <nil>
 }
 
 func ExampleCluster_CPS() {
-	w := fakes.New(fakes.Layout{Workers: 2})
-	w.SetCPSPodState("ncn-w002", "waiting")
-	all, err := w.CPS().Projectors(context.Background())
+	cluster := fakes.New(fakes.Layout{Workers: 2})
+	cluster.SetCPSPodState("ncn-w002", "waiting")
+
+	all, err := cluster.CPS().Projectors(context.Background())
 	for _, p := range all {
 		fmt.Println(p.Node, p.State)
 	}
@@ -96,6 +102,7 @@ func ExampleNew() {
 	if err := ncn.Reboot(context.Background(), cluster.Site().Host("ncn-w002")); err != nil {
 		log.Fatal(err)
 	}
+
 	fmt.Println("unused faults:", cluster.UnfiredFaults())
 	fmt.Println("violations:", cluster.Check())
 	// Output:

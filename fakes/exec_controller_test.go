@@ -42,7 +42,8 @@ func TestFakesDoNotRunControllerScriptsOnTheRealMachine(t *testing.T) {
 	for name, own := range hooks {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster, ranFor := fakes.NewCluster(t, smallKubeadm()), ""
+				cluster := fakes.NewCluster(t, smallKubeadm())
+				ranFor := ""
 				run := func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
 					ranFor = m.Name()
 					return nil
@@ -58,8 +59,9 @@ func TestFakesDoNotRunControllerScriptsOnTheRealMachine(t *testing.T) {
 				cluster.HandleCommand("check.own", run)
 				cluster.HandleCommand("action.own", run)
 				cluster.HandleCommand("action.own.check", check)
+
 				site := *cluster.Site()
-				site.Exec = struct{ lifecycle.Runner }{site.Exec}
+				site.Exec = struct{ lifecycle.Runner }{site.Exec} // a wrapper hides that the runner is a fake
 				site.Actions, site.Checks = own.Actions, own.Checks
 
 				require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1")))
@@ -84,7 +86,8 @@ func TestFakesDoNotRunControllerScriptsOnTheRealMachine(t *testing.T) {
 
 func TestFakesDoNotRunInstallerCommandsOnTheRealMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, state := fakes.NewCluster(t, fakes.Layout{Workers: 3}), "disarmed"
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		state := "disarmed"
 		var variables []string
 		cluster.HandleCommand("installer.check", exitZero)
 		cluster.HandleCommand("installer.status",
@@ -94,7 +97,8 @@ func TestFakesDoNotRunInstallerCommandsOnTheRealMachine(t *testing.T) {
 			})
 		cluster.HandleCommand("installer.arm",
 			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-				state, variables = "armed", args
+				state = "armed"
+				variables = args
 				return &lifecycle.ExitError{Status: 1}
 			})
 		cluster.HandleCommand("installer.disarm",
@@ -102,7 +106,9 @@ func TestFakesDoNotRunInstallerCommandsOnTheRealMachine(t *testing.T) {
 				state = "disarmed"
 				return nil
 			})
-		site, tool := cluster.Site(), []string{"/no/such/program"}
+
+		site := cluster.Site()
+		tool := []string{"/no/such/program"}
 		site.Installer = cmdinstall.New(cmdinstall.Config{Check: tool, Arm: tool, Status: tool, Disarm: tool})
 
 		err := ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker)

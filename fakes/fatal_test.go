@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"runtime"
 	"sync"
@@ -36,7 +37,9 @@ func fatalCases() map[string]func(ctx context.Context, assert func()) error {
 					return nil
 				})
 			}
-			site, spec := cluster.Site(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1", "worker2"}}
+
+			site := cluster.Site()
+			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1", "worker2"}}
 			setUp(cluster, site, assert)
 			if len(site.Conditions) > 0 {
 				spec.If = "own"
@@ -44,6 +47,7 @@ func fatalCases() map[string]func(ctx context.Context, assert func()) error {
 			return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
 		}
 	}
+
 	upgrade := func(setUp func(*fakes.Cluster, *crus.Session, func())) operation {
 		return func(ctx context.Context, assert func()) error {
 			cluster := fakes.New(fakes.Layout{Compute: 4})
@@ -52,8 +56,10 @@ func fatalCases() map[string]func(ctx context.Context, assert func()) error {
 			compute.CreateGroup("upgrading")
 			compute.CreateGroup("failed")
 			compute.CreateBOSTemplate("new", "all")
+
 			s := crus.Session{Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()}
-			s.Journal, s.Spec = cluster.Journal(), crus.Spec{
+			s.Journal = cluster.Journal()
+			s.Spec = crus.Spec{
 				StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", MaxFailed: 4,
 				UpgradeStepSize: 2, UpgradeTemplateID: "new", WorkloadManagerType: "slurm",
 			}
@@ -61,6 +67,7 @@ func fatalCases() map[string]func(ctx context.Context, assert func()) error {
 			return crus.Run(ctx, s)
 		}
 	}
+
 	inTransports := func(c *fakes.Cluster, assert func()) {
 		c.OnCall(func(fakes.Call) error { assert(); return nil }, nil)
 	}
@@ -133,10 +140,11 @@ func (assertingSpec) JobKind() string { return "own" }
 func assertingKind(assert func()) job.Kind {
 	plan := func(_ context.Context, host string) (*lifecycle.Plan, error) {
 		assert()
-		look := func(context.Context) error { assert(); return nil }
-		steps := []lifecycle.Step{{ID: "look", Effect: lifecycle.Read, Do: look}}
+		read := func(context.Context) error { assert(); return nil }
+		steps := []lifecycle.Step{{ID: "look", Effect: lifecycle.Read, Do: read}}
 		return &lifecycle.Plan{Kind: "own", Target: host, Steps: steps}, nil
 	}
+
 	return job.Define(job.Definition[assertingSpec, bool]{
 		Resolve: func(context.Context, *assertingSpec) (bool, error) { assert(); return true, nil },
 		Rollout: func(string, assertingSpec, bool) (*rollout.Rollout, error) {
@@ -163,6 +171,8 @@ func (j *assertingJournal) Signals(ctx context.Context, run string) ([]journal.R
 
 // A failed require or t.Fatal calls runtime.Goexit. synctest reports any goroutine that is left.
 func TestOperationReturnsAfterAFatalAssertionInACallback(t *testing.T) {
+	// Count the callbacks of an undisturbed operation. Then fail at some of them: only once, or
+	// from that call on.
 	points := level.Sample[int64](3, 40)
 	for name, operate := range fatalCases() {
 		var total atomic.Int64
@@ -170,7 +180,7 @@ func TestOperationReturnsAfterAFatalAssertionInACallback(t *testing.T) {
 		require.NotZero(t, total.Load(), name)
 
 		for first := int64(1); first <= total.Load(); first += total.Load()/points + 1 {
-			for how, last := range map[string]int64{"at": first, "from": 1 << 60} {
+			for how, last := range map[string]int64{"at": first, "from": math.MaxInt64} {
 				t.Run(fmt.Sprintf("%s/%s call %d", name, how, first), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)

@@ -26,35 +26,36 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
+// The defaults of fakes.Layout.
+const (
+	powerDelay = 3 * time.Second
+	postTime   = 90 * time.Second
+)
+
+const cordonedByKey = "lifecycle.ncnkit.io/cordoned-by"
+
 func TestKubeConforms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Masters: 1, Workers: 2, EvictTime: 100 * time.Millisecond})
-		d := w.Kubernetes()
+		cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 2, EvictTime: 100 * time.Millisecond})
+		admin := cluster.Kubernetes()
+
 		kubetest.Run(t, kubetest.Harness{
-			API:       w.Kube(),
+			API:       cluster.Kube(),
 			Node:      "ncn-w001",
-			AddPod:    func(_ context.Context, p kube.Pod) error { d.AddPod(p); return nil },
-			AddBudget: func(_ context.Context, b kube.PodDisruptionBudget) error { d.AddBudget(b); return nil },
+			AddPod:    func(_ context.Context, p kube.Pod) error { admin.AddPod(p); return nil },
+			AddBudget: func(_ context.Context, b kube.PodDisruptionBudget) error { admin.AddBudget(b); return nil },
 			Object: kube.ObjectQuery{
 				Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
 			},
-			Compact: d.CompactWatchHistory,
+			Compact: admin.CompactWatchHistory,
 		})
-		require.Empty(t, w.Check())
+
+		require.Empty(t, cluster.Check())
 	})
 }
 
-// runInBubble runs a test in a bubble, with a cluster that is checked at its end.
-func runInBubble(t *testing.T, layout fakes.Layout, test func(t *testing.T, w *fakes.Cluster, d memkube.Admin)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, layout)
-		test(t, w, w.Kubernetes())
-	})
-}
-
-func findPod(w *fakes.Cluster, namespace, name string) (kube.Pod, bool) {
-	for _, p := range w.Kubernetes().Pods() {
+func findPod(cluster *fakes.Cluster, namespace, name string) (kube.Pod, bool) {
+	for _, p := range cluster.Kubernetes().Pods() {
 		if p.Namespace == namespace && p.Name == name {
 			return p, true
 		}
@@ -62,14 +63,14 @@ func findPod(w *fakes.Cluster, namespace, name string) (kube.Pod, bool) {
 	return kube.Pod{}, false
 }
 
-// podPlacements tells on which nodes a workload's pods are, by the beginning of their names, and
-// whether they are ready.
-func podPlacements(w *fakes.Cluster, prefix string) []string {
+// podPlacements returns "NODE STATE" for each pod whose name has the prefix.
+func podPlacements(cluster *fakes.Cluster, prefix string) []string {
 	var all []string
-	for _, p := range w.Kubernetes().Pods() {
+	for _, p := range cluster.Kubernetes().Pods() {
 		if !strings.HasPrefix(p.Name, prefix) {
 			continue
 		}
+
 		state := string(p.Phase)
 		if ok, _ := p.Ready(); ok {
 			state = "ready"
@@ -84,14 +85,9 @@ func podPlacements(w *fakes.Cluster, prefix string) []string {
 
 func podRef(namespace, name string) kube.PodRef { return kube.PodRef{Namespace: namespace, Name: name} }
 
-func setPower(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
+func getNode(t *testing.T, cluster *fakes.Cluster, name string) kube.Node {
 	t.Helper()
-	require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), power.BMC{Host: w.Machine(node).BMC()}, a))
-}
-
-func getNode(t *testing.T, w *fakes.Cluster, name string) kube.Node {
-	t.Helper()
-	n, err := w.Kube().Node(t.Context(), name)
+	n, err := cluster.Kube().Node(t.Context(), name)
 	require.NoError(t, err)
 	return n
 }
@@ -105,86 +101,82 @@ func taintsOf(n kube.Node) []string {
 }
 
 func TestKubeNodes(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1},
-		func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
-			nodes, err := w.Kube().Nodes(t.Context())
-			require.NoError(t, err)
-			got := map[string][]string{}
-			for _, n := range nodes {
-				ok, _ := n.Ready()
-				require.True(t, ok, n.Name)
-				require.Equal(t, w.Machine(n.Name).BootID(), n.BootID)
-				got[n.Name] = taintsOf(n)
-			}
-			require.Empty(t, cmp.Diff(map[string][]string{
-				"ncn-m001": {"node-role.kubernetes.io/control-plane:NoSchedule"},
-				"ncn-w001": {"cps-pm-node:PreferNoSchedule"}, "ncn-w002": nil,
-			}, got), "storage nodes are not in Kubernetes")
-			require.Contains(t, nodes[0].Labels, "node-role.kubernetes.io/control-plane")
-			require.Equal(t, "True", nodes[1].Labels["cps-pm-node"])
-			p, ok := findPod(w, "kube-system", "kube-apiserver-ncn-m001")
-			require.True(t, ok)
-			require.True(t, p.IsMirror())
-		})
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1}, func(t *testing.T, cluster *fakes.Cluster) {
+		nodes, err := cluster.Kube().Nodes(t.Context())
+		require.NoError(t, err)
+
+		got := map[string][]string{}
+		for _, n := range nodes {
+			ok, _ := n.Ready()
+			require.True(t, ok, n.Name)
+			require.Equal(t, cluster.Machine(n.Name).BootID(), n.BootID)
+			got[n.Name] = taintsOf(n)
+		}
+		require.Empty(t, cmp.Diff(map[string][]string{
+			"ncn-m001": {"node-role.kubernetes.io/control-plane:NoSchedule"},
+			"ncn-w001": {"cps-pm-node:PreferNoSchedule"}, "ncn-w002": nil,
+		}, got), "storage nodes are not in Kubernetes")
+		require.Contains(t, nodes[0].Labels, "node-role.kubernetes.io/control-plane")
+		require.Equal(t, "True", nodes[1].Labels["cps-pm-node"])
+
+		p, ok := findPod(cluster, "kube-system", "kube-apiserver-ncn-m001")
+		require.True(t, ok)
+		require.True(t, p.IsMirror())
+	})
 }
 
+// A node whose machine goes down is NotReady after 40 s, and loses its pods after 5 more minutes.
 func TestKubeNodeWhoseMachineEnds(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
-		before := getNode(t, w, "ncn-w001")
-		setPower(t, w, "ncn-w001", power.ActionOff)
-		time.Sleep(3*time.Second + 39*time.Second)
-		ok, _ := getNode(t, w, "ncn-w001").Ready()
-		require.True(t, ok, "nobody has missed it yet")
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		before := getNode(t, cluster, "ncn-w001")
+
+		setPower(t, cluster, "ncn-w001", power.ActionOff)
+		time.Sleep(powerDelay + 39*time.Second)
+		ok, _ := getNode(t, cluster, "ncn-w001").Ready()
+		require.True(t, ok, "the node's grace period has not ended")
+
 		time.Sleep(2 * time.Second)
-		n := getNode(t, w, "ncn-w001")
+		n := getNode(t, cluster, "ncn-w001")
 		_, why := n.Ready()
 		require.Contains(t, why, "Unknown: NodeStatusUnknown Kubelet stopped posting node status.")
 		require.Contains(t, taintsOf(n), "node.kubernetes.io/unreachable:NoExecute")
 		require.Equal(t, before.BootID, n.BootID, "the Node keeps the kubelet's last report")
 		lostAt := n.Conditions[0].Since
 		require.WithinDuration(t, time.Now(), lostAt, 2*time.Second)
-		p, _ := findPod(w, "services", "cray-bos-etcd-0")
+
+		p, _ := findPod(cluster, "services", "cray-bos-etcd-0")
 		ok, _ = p.Ready()
 		require.False(t, ok, "the pods of a node that is lost are not ready")
 		require.True(t, p.Deleting.IsZero())
 
 		time.Sleep(5*time.Minute + 10*time.Second)
-		p, _ = findPod(w, "services", "cray-bos-etcd-0")
-		require.False(t, p.Deleting.IsZero(), "they are deleted when nobody tolerates that any more")
+		p, _ = findPod(cluster, "services", "cray-bos-etcd-0")
+		require.False(t, p.Deleting.IsZero(), "the pods are deleted when their toleration expires")
 		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready", "ncn-w002 ready"},
-			sortedCopy(podPlacements(w, "cray-bss")), "a ReplicaSet replaces at once")
-		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"),
-			"a StatefulSet does not, while the object is there")
-		require.Equal(t, lostAt, getNode(t, w, "ncn-w001").Conditions[0].Since)
+			sortedCopy(podPlacements(cluster, "cray-bss")), "a ReplicaSet replaces at once")
+		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready"}, podPlacements(cluster, "cray-bos-etcd"),
+			"a StatefulSet waits until the old pod is gone")
+		require.Equal(t, lostAt, getNode(t, cluster, "ncn-w001").Conditions[0].Since)
 
-		setPower(t, w, "ncn-w001", power.ActionOn)
-		time.Sleep(3*time.Second + 90*time.Second + 4*time.Minute + 11*time.Second)
-		n = getNode(t, w, "ncn-w001")
+		setPower(t, cluster, "ncn-w001", power.ActionOn)
+		time.Sleep(powerDelay + postTime + 4*time.Minute + 11*time.Second)
+		n = getNode(t, cluster, "ncn-w001")
 		ok, _ = n.Ready()
 		require.True(t, ok)
-		require.Equal(t, before.UID, n.UID, "the Node was there: it is the same")
+		require.Equal(t, before.UID, n.UID, "the kubelet reuses the existing Node")
 		require.NotEqual(t, before.BootID, n.BootID)
 		require.WithinRange(t, n.Conditions[0].Since, lostAt.Add(5*time.Minute), time.Now())
 		require.Equal(t, before.Labels, n.Labels)
 		require.Equal(t, taintsOf(before), taintsOf(n))
+
 		time.Sleep(15 * time.Second)
-		require.Equal(t, []string{"ready", "ready"}, podStates(podPlacements(w, "cray-bos-etcd")),
+		require.Equal(t, []string{"ready", "ready"}, podStates(podPlacements(cluster, "cray-bos-etcd")),
 			"the kubelet has ended the old one, and its successor runs")
-		require.Equal(t, []string{"ncn-w001 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(w, "weave-net")))
+		require.Equal(t, []string{"ncn-w001 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(cluster, "weave-net")))
 	})
 }
 
-func sortedCopy(s []string) []string {
-	out := append([]string(nil), s...)
-	for i := range out {
-		for j := i + 1; j < len(out); j++ {
-			if out[j] < out[i] {
-				out[i], out[j] = out[j], out[i]
-			}
-		}
-	}
-	return out
-}
+func sortedCopy(s []string) []string { return slices.Sorted(slices.Values(s)) }
 
 func podStates(s []string) []string {
 	var all []string
@@ -195,64 +187,72 @@ func podStates(s []string) []string {
 }
 
 func TestKubeRebootRestartsPods(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1},
-		func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			d.AddPod(kube.Pod{Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001"})
-			setPower(t, w, "ncn-w001", power.ActionCycle)
-			time.Sleep(3*time.Second + 3*time.Second + 5*time.Second + 11*time.Second)
-			require.Equal(t, []string{"ncn-w001 Running"}, podPlacements(w, "bare"), "the kubelet is up, and starts it")
-			time.Sleep(10 * time.Second)
-			require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(w, "bare"))
-		})
+	layout := fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1}
+	runInBubble(t, layout, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
+		admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001"})
+
+		setPower(t, cluster, "ncn-w001", power.ActionCycle)
+		const offTime, joinTime = 3 * time.Second, 11 * time.Second
+		time.Sleep(powerDelay + offTime + layout.POST + joinTime)
+		require.Equal(t, []string{"ncn-w001 Running"}, podPlacements(cluster, "bare"), "the pod is starting")
+
+		time.Sleep(10 * time.Second)
+		require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(cluster, "bare"))
+	})
 }
 
 func TestKubeNodeThatJoinsAgain(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		before := getNode(t, w, "ncn-w001")
-		setPower(t, w, "ncn-w001", power.ActionOff)
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		before := getNode(t, cluster, "ncn-w001")
+		setPower(t, cluster, "ncn-w001", power.ActionOff)
 		time.Sleep(time.Minute)
-		require.NoError(t, w.Kube().DeleteNode(t.Context(), "ncn-w001", before.UID))
-		_, err := w.Kube().Node(t.Context(), "ncn-w001")
-		require.ErrorIs(t, err, lifecycle.NotFound)
-		require.Equal(t, []string{"ncn-w001 Running", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"))
-		time.Sleep(21 * time.Second)
-		require.Equal(t, []string{"ncn-w002 Pending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"),
-			"now its successor comes to life")
 
-		setPower(t, w, "ncn-w001", power.ActionOn)
-		booted := 3*time.Second + 90*time.Second // from its disk
-		time.Sleep(booted + 6*time.Second)
-		n := getNode(t, w, "ncn-w001")
+		require.NoError(t, cluster.Kube().DeleteNode(t.Context(), "ncn-w001", before.UID))
+		_, err := cluster.Kube().Node(t.Context(), "ncn-w001")
+		require.ErrorIs(t, err, lifecycle.NotFound)
+		require.Equal(t, []string{"ncn-w001 Running", "ncn-w002 ready"}, podPlacements(cluster, "cray-bos-etcd"))
+
+		time.Sleep(21 * time.Second)
+		require.Equal(t, []string{"ncn-w002 Pending", "ncn-w002 ready"}, podPlacements(cluster, "cray-bos-etcd"),
+			"the orphaned pod is removed and replaced")
+
+		setPower(t, cluster, "ncn-w001", power.ActionOn)
+		time.Sleep(powerDelay + postTime + 6*time.Second)
+		n := getNode(t, cluster, "ncn-w001")
 		ok, why := n.Ready()
 		require.False(t, ok, "it is registered before it is ready")
 		require.Contains(t, why, "KubeletNotReady")
+
 		time.Sleep(5 * time.Second)
-		n = getNode(t, w, "ncn-w001")
+		n = getNode(t, cluster, "ncn-w001")
 		ok, _ = n.Ready()
 		require.True(t, ok)
 		require.NotEqual(t, before.UID, n.UID)
 		require.NotContains(t, n.Labels, "cps-pm-node", "the kubelet does not know what an administrator has set")
 		require.NotContains(t, n.Labels, "topology.kubernetes.io/zone")
 		require.Empty(t, n.Taints)
+
 		time.Sleep(10 * time.Second)
 		require.Equal(t, []string{"ncn-m001 ready", "ncn-w001 ready", "ncn-w002 ready"},
-			sortedCopy(podPlacements(w, "weave-net")))
-		_ = d
+			sortedCopy(podPlacements(cluster, "weave-net")))
 	})
 }
 
 // With any number of workers, each can be drained in turn, and all pods are ready again afterwards.
 func TestKubeContentCanBeDrained(t *testing.T) {
 	for _, workers := range []int{1, 2, 3, 20} {
-		t.Run(fmt.Sprint(workers), func(t *testing.T) {
-			runInBubble(t, fakes.Layout{Workers: workers}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+		t.Run(fmt.Sprint(workers, " workers"), func(t *testing.T) {
+			runInBubble(t, fakes.Layout{Workers: workers}, func(t *testing.T, cluster *fakes.Cluster) {
+				admin := cluster.Kubernetes()
 				for i := range min(workers, 4) {
 					name := fmt.Sprintf("ncn-w%03d", i+1)
-					d.Cordon(name, "ops")
-					drainNode(t, w, name)
-					d.Uncordon(name)
+					admin.Cordon(name, "ops")
+					drainNode(t, cluster, name)
+					admin.Uncordon(name)
 					time.Sleep(time.Minute)
-					for _, p := range d.Pods() {
+
+					for _, p := range admin.Pods() {
 						ok, why := p.Ready()
 						require.True(t, ok, "%s: %s", p.Ref(), why)
 					}
@@ -263,11 +263,11 @@ func TestKubeContentCanBeDrained(t *testing.T) {
 }
 
 // drainNode evicts what can be evicted until only the pods of DaemonSets are left.
-func drainNode(t *testing.T, w *fakes.Cluster, name string) {
+func drainNode(t *testing.T, cluster *fakes.Cluster, name string) {
 	t.Helper()
 	for range 60 {
 		left := 0
-		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Node: name})
+		list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{Node: name})
 		require.NoError(t, err)
 		for _, p := range list.Pods {
 			if p.ControlledBy().Kind == "DaemonSet" {
@@ -275,102 +275,95 @@ func drainNode(t *testing.T, w *fakes.Cluster, name string) {
 			}
 			left++
 			var blocked *kube.BlockedError
-			if err := w.Kube().Evict(t.Context(), p.Ref(), nil); err != nil && !errors.As(err, &blocked) {
+			if err := cluster.Kube().Evict(t.Context(), p.Ref(), nil); err != nil && !errors.As(err, &blocked) {
 				require.ErrorIs(t, err, lifecycle.NotFound)
 			}
 		}
+
 		if left == 0 {
 			return
 		}
 		time.Sleep(5 * time.Second)
 	}
-	t.Fatalf("%s cannot be drained: %v", name, w.Kubernetes().Pods())
+	t.Fatalf("%s cannot be drained: %v", name, cluster.Kubernetes().Pods())
 }
 
+// Each case evicts one of eight healthy pods.
 func TestKubeEviction(t *testing.T) {
-	const many, budget = "This pod has more than one PodDisruptionBudget, which the eviction subresource does " +
-		"not support.",
-		"Cannot evict pod as it would violate the pod's disruption budget. The disruption budget p needs 8 healthy " +
-			"pods and has 8 currently"
-	app := &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
-	b := func(change func(*kube.PodDisruptionBudget)) kube.PodDisruptionBudget {
-		b := kube.PodDisruptionBudget{Meta: kube.Meta{Name: "p"}, Selector: app}
-		change(&b)
-		return b
+	const (
+		severalBudgets = "This pod has more than one PodDisruptionBudget, which the eviction subresource does " +
+			"not support."
+		needsAll = "Cannot evict pod as it would violate the pod's disruption budget. " +
+			"The disruption budget p needs 8 healthy pods and has 8 currently"
+	)
+	web := &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
+	db := &kube.Selector{MatchLabels: map[string]string{"app": "db"}}
+	webByExpression := &kube.Selector{
+		MatchExpressions: []kube.Requirement{{Key: "app", Operator: "In", Values: []string{"web"}}},
 	}
 	notReady := []kube.Condition{{Type: "Ready", Status: "False"}}
-	for name, tt := range map[string]struct {
-		budgets []kube.PodDisruptionBudget
+
+	type budgets = []kube.PodDisruptionBudget
+	tests := map[string]struct {
+		budgets budgets         // named p and q
 		change  func(*kube.Pod) // of the pod that is evicted
-		blocked string
+		blocked string          // the expected message; empty if the eviction succeeds
 	}{
-		"no budget": {},
-		"allowed":   {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "7" })}},
-		"not allowed": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })}, blocked: budget,
+		"no budget":                {},
+		"allowed":                  {budgets: budgets{{Selector: web, MinAvailable: "7"}}},
+		"not allowed":              {budgets: budgets{{Selector: web, MinAvailable: "8"}}, blocked: needsAll},
+		"none may be unavailable":  {budgets: budgets{{Selector: web, MaxUnavailable: "0"}}, blocked: needsAll},
+		"at most 10%, rounded up":  {budgets: budgets{{Selector: web, MaxUnavailable: "10%"}}},
+		"at least 87%, which is 7": {budgets: budgets{{Selector: web, MinAvailable: "87%"}}},
+		"at least 88%, which is 8": {budgets: budgets{{Selector: web, MinAvailable: "88%"}}, blocked: needsAll},
+
+		"of other pods":    {budgets: budgets{{Selector: db, MinAvailable: "8"}}},
+		"without selector": {budgets: budgets{{MinAvailable: "8"}}},
+		"of all pods":      {budgets: budgets{{Selector: &kube.Selector{}, MinAvailable: "8"}}, blocked: needsAll},
+		"by expression":    {budgets: budgets{{Selector: webByExpression, MinAvailable: "8"}}, blocked: needsAll},
+		"two budgets": {
+			budgets: budgets{{Selector: web, MinAvailable: "0"}, {Selector: web, MinAvailable: "0"}},
+			blocked: severalBudgets,
 		},
-		"at most none away": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MaxUnavailable = "0" })}, blocked: budget,
-		},
-		"at most 10%, rounded up":  {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MaxUnavailable = "10%" })}},
-		"at least 87%, which is 7": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "87%" })}},
-		"at least 88%, which is 8": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "88%" })}, blocked: budget,
-		},
-		"of other pods": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) {
-			b.MinAvailable, b.Selector = "8", &kube.Selector{MatchLabels: map[string]string{"app": "db"}}
-		})}},
-		"without selector": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.Selector = "8", nil })}},
-		"of all pods": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.Selector = "8", &kube.Selector{} })},
-			blocked: budget,
-		},
-		"by expression": {budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) {
-			b.MinAvailable, b.Selector = "8", &kube.Selector{
-				MatchExpressions: []kube.Requirement{{Key: "app", Operator: "In", Values: []string{"web"}}},
-			}
-		})}, blocked: budget},
-		"two": {
-			budgets: []kube.PodDisruptionBudget{
-				b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "0" }),
-				b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.Name = "0", "q" }),
-			}, blocked: many,
-		},
+
 		"finished": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
-				p.Phase, p.Conditions = kube.Succeeded, notReady
-			},
+			budgets: budgets{{Selector: web, MinAvailable: "8"}},
+			change:  func(p *kube.Pod) { p.Phase, p.Conditions = kube.Succeeded, notReady },
 		},
 		"pending": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) {
-				p.Phase, p.Conditions = kube.Pending, notReady
-			},
+			budgets: budgets{{Selector: web, MinAvailable: "8"}},
+			change:  func(p *kube.Pod) { p.Phase, p.Conditions = kube.Pending, notReady },
 		},
 		"not ready, and the budget is met": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "7" })},
+			budgets: budgets{{Selector: web, MinAvailable: "7"}},
 			change:  func(p *kube.Pod) { p.Conditions = notReady },
 		},
-		"not ready, the budget is not met": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable = "8" })},
+		"not ready, and the budget is not met": {
+			budgets: budgets{{Selector: web, MinAvailable: "8"}},
 			change:  func(p *kube.Pod) { p.Conditions = notReady },
-			blocked: strings.Replace(budget, "has 8", "has 7", 1),
+			blocked: strings.Replace(needsAll, "has 8", "has 7", 1),
 		},
-		"not ready, and always let go then": {
-			budgets: []kube.PodDisruptionBudget{b(func(b *kube.PodDisruptionBudget) { b.MinAvailable, b.AlwaysEvictUnhealthy = "8", true })},
+		"not ready, and unhealthy pods may always be evicted": {
+			budgets: budgets{{Selector: web, MinAvailable: "8", AlwaysEvictUnhealthy: true}},
 			change:  func(p *kube.Pod) { p.Conditions = notReady },
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-				d.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "web", Replicas: 8})
-				for _, b := range tt.budgets {
-					d.AddBudget(b)
+			runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+				admin := cluster.Kubernetes()
+				admin.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "web", Replicas: 8})
+				for i, budget := range tt.budgets {
+					budget.Name = []string{"p", "q"}[i]
+					admin.AddBudget(budget)
 				}
 				if tt.change != nil {
-					d.ChangePod(podRef("default", "web-3"), tt.change)
+					admin.ChangePod(podRef("default", "web-3"), tt.change)
 				}
-				p, _ := findPod(w, "default", "web-3")
-				err := w.Kube().Evict(t.Context(), p.Ref(), nil)
+				p, _ := findPod(cluster, "default", "web-3")
+
+				err := cluster.Kube().Evict(t.Context(), p.Ref(), nil)
+
 				if tt.blocked == "" {
 					require.NoError(t, err)
 					return
@@ -386,56 +379,64 @@ func TestKubeEviction(t *testing.T) {
 }
 
 func TestKubeDeletion(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		ctx, api := t.Context(), w.Kube()
-		long := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "long"}, Node: "ncn-w001", GracePeriod: 20 * time.Second})
-		d.SetPodStopTime(long.Ref(), time.Hour)
-		stuck := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "stuck"}, Node: "ncn-w001"})
-		d.SetFinalizers(stuck.Ref(), "example.com/hold")
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
+		ctx := t.Context()
+		api := cluster.Kube()
+		long := admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "long"}, Node: "ncn-w001", GracePeriod: 20 * time.Second})
+		admin.SetPodStopTime(long.Ref(), time.Hour)
+		stuck := admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "stuck"}, Node: "ncn-w001"})
+		admin.SetFinalizers(stuck.Ref(), "example.com/hold")
+
 		require.NoError(t, api.Evict(ctx, long.Ref(), nil))
 		require.NoError(t, api.Evict(ctx, stuck.Ref(), nil))
 		require.NoError(t, api.Evict(ctx, stuck.Ref(), nil), "it is being deleted already")
 		time.Sleep(19 * time.Second)
-		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "long"))
+		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(cluster, "long"))
 		time.Sleep(2 * time.Second)
-		require.Empty(t, podPlacements(w, "long"), "its grace period is over")
+		require.Empty(t, podPlacements(cluster, "long"), "its grace period is over")
+
 		zero := time.Duration(0)
 		require.NoError(t, api.DeletePod(ctx, stuck.Ref(), &zero))
-		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "stuck"),
+		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(cluster, "stuck"),
 			"a finalizer holds it whatever the grace")
-		d.SetFinalizers(stuck.Ref())
-		require.Empty(t, podPlacements(w, "stuck"))
+		admin.SetFinalizers(stuck.Ref())
+		require.Empty(t, podPlacements(cluster, "stuck"))
 
-		off := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "off"}, Node: "ncn-w002"})
-		setPower(t, w, "ncn-w002", power.ActionOff)
+		off := admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "off"}, Node: "ncn-w002"})
+		setPower(t, cluster, "ncn-w002", power.ActionOff)
 		time.Sleep(4 * time.Second)
 		require.NoError(t, api.Evict(ctx, off.Ref(), nil))
 		time.Sleep(time.Hour)
-		require.Equal(t, []string{"ncn-w002 ending"}, podPlacements(w, "off"), "no kubelet ends it")
+		require.Equal(t, []string{"ncn-w002 ending"}, podPlacements(cluster, "off"), "no kubelet ends it")
 		require.NoError(t, api.DeletePod(ctx, off.Ref(), &zero))
-		require.Empty(t, podPlacements(w, "off"))
+		require.Empty(t, podPlacements(cluster, "off"))
 	})
 }
 
 func TestKubeScheduling(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 1}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		require.NoError(t, w.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil))
-		d.Cordon("ncn-w001", "ops")
-		n := getNode(t, w, "ncn-w001")
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 1}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
+		require.NoError(t, cluster.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil))
+		admin.Cordon("ncn-w001", "ops")
+		n := getNode(t, cluster, "ncn-w001")
 		require.Contains(t, taintsOf(n), "node.kubernetes.io/unschedulable:NoSchedule")
+
 		time.Sleep(time.Minute)
-		require.Equal(t, []string{"Pending"}, podPlacements(w, "cray-bos-etcd"), "masters take no such pods")
-		d.Uncordon("ncn-w001")
-		require.Equal(t, []string{"ncn-w001 Pending"}, podPlacements(w, "cray-bos-etcd"))
+		require.Equal(t, []string{"Pending"}, podPlacements(cluster, "cray-bos-etcd"), "masters take no such pods")
+
+		admin.Uncordon("ncn-w001")
+		require.Equal(t, []string{"ncn-w001 Pending"}, podPlacements(cluster, "cray-bos-etcd"))
 		time.Sleep(10 * time.Second)
-		require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(w, "cray-bos-etcd"))
+		require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(cluster, "cray-bos-etcd"))
 	})
 }
 
 func TestKubePostgres(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
 		record := func() map[string]string {
-			o, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{
+			o, err := cluster.Kube().Objects(t.Context(), kube.ObjectQuery{
 				Version: "v1", Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres",
 			})
 			require.NoError(t, err)
@@ -448,7 +449,7 @@ func TestKubePostgres(t *testing.T) {
 		}
 		roles := func() []string {
 			var all []string
-			for _, p := range d.Pods() {
+			for _, p := range admin.Pods() {
 				if p.Labels["cluster-name"] == "cray-smd-postgres" {
 					var s struct{ State, Role string }
 					if text := p.Annotations["status"]; text != "" {
@@ -460,6 +461,7 @@ func TestKubePostgres(t *testing.T) {
 			}
 			return all
 		}
+
 		time.Sleep(time.Hour)
 		require.Equal(t, "cray-smd-postgres-0", record()["leader"])
 		renewed, err := time.Parse(time.RFC3339, record()["renewTime"])
@@ -467,32 +469,37 @@ func TestKubePostgres(t *testing.T) {
 		require.Less(t, time.Since(renewed), 10*time.Second, "a leader renews its record")
 		require.Equal(t, []string{"0 running master", "1 running replica", "2 running replica"}, roles())
 
-		require.NoError(t, w.Kube().Evict(t.Context(), podRef("services", "cray-smd-postgres-0"), nil))
+		require.NoError(t, cluster.Kube().Evict(t.Context(), podRef("services", "cray-smd-postgres-0"), nil))
 		time.Sleep(3 * time.Second)
-		require.Equal(t, "cray-smd-postgres-0", record()["leader"], "nobody has taken over yet")
+		require.Equal(t, "cray-smd-postgres-0", record()["leader"], "no replica has taken over yet")
 		require.Equal(t, []string{"0", "1 running replica", "2 running replica"}, roles())
+
 		time.Sleep(10 * time.Second)
 		require.Equal(t, "cray-smd-postgres-1", record()["leader"])
 		require.Equal(t, []string{"0", "1 running master", "2 running replica"}, roles())
+
 		time.Sleep(10 * time.Second)
 		require.Equal(t, []string{"0 running replica", "1 running master", "2 running replica"}, roles())
 	})
 }
 
-// An API server of Kubernetes 1.36 first notes on the pod that it evicts it, and then deletes it.
+// The API server of Kubernetes 1.36 sets the condition DisruptionTarget before it deletes the pod.
 func TestKubeEvictionIsNoted(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
-		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "services"})
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "services"})
 		require.NoError(t, err)
 		p := list.Pods[0]
-		require.NoError(t, w.Kube().Evict(t.Context(), p.Ref(), nil))
+
+		require.NoError(t, cluster.Kube().Evict(t.Context(), p.Ref(), nil))
+
 		done := errors.New("done")
 		var first kube.Pod
-		err = w.Kube().WatchPods(t.Context(), kube.PodQuery{Namespace: "services"}, list.Version,
+		err = cluster.Kube().WatchPods(t.Context(), kube.PodQuery{Namespace: "services"}, list.Version,
 			func(c kube.PodChange) error {
 				first = c.Pod
 				return done
 			})
+
 		require.ErrorIs(t, err, done)
 		require.Equal(t, p.UID, first.UID)
 		require.True(t, first.Deleting.IsZero())
@@ -502,236 +509,291 @@ func TestKubeEvictionIsNoted(t *testing.T) {
 	})
 }
 
+// The cluster's timers fire on time even if a watch is its only client.
 func TestKubeWatchWakesWithTheWorld(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{})
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{})
 		require.NoError(t, err)
+
 		began := time.Now()
-		setPower(t, w, "ncn-w001", power.ActionOff) // nobody looks at the cluster but the watch
+		setPower(t, cluster, "ncn-w001", power.ActionOff)
 		done := errors.New("done")
-		err = w.Kube().WatchPods(t.Context(), kube.PodQuery{Node: "ncn-w001"}, list.Version,
+		err = cluster.Kube().WatchPods(t.Context(), kube.PodQuery{Node: "ncn-w001"}, list.Version,
 			func(c kube.PodChange) error {
 				if !c.Pod.Deleting.IsZero() {
 					return done
 				}
 				return nil
 			})
+
 		require.ErrorIs(t, err, done)
-		require.Equal(t, 3*time.Second+40*time.Second+5*time.Minute, time.Since(began))
-		_ = d
+		const untilNotReady, toleration = 40 * time.Second, 5 * time.Minute
+		require.Equal(t, powerDelay+untilNotReady+toleration, time.Since(began))
 	})
 }
 
+// Watches end and requests fail while the API server is down.
 func TestKubeAPIServerGoes(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
 		watch := func() chan error {
-			list, err := w.Kube().Pods(t.Context(), kube.PodQuery{})
+			list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{})
 			require.NoError(t, err)
 			ended := make(chan error, 1)
 			go func() {
-				ended <- w.Kube().WatchPods(t.Context(), kube.PodQuery{}, list.Version,
+				ended <- cluster.Kube().WatchPods(t.Context(), kube.PodQuery{}, list.Version,
 					func(kube.PodChange) error { return nil })
 			}()
 			synctest.Wait()
 			return ended
 		}
+
 		ended := watch()
-		d.StopAPIServer(time.Minute)
+		admin.StopAPIServer(time.Minute)
 		require.ErrorIs(t, <-ended, lifecycle.Unavailable)
-		_, err := w.Kube().Nodes(t.Context())
+		_, err := cluster.Kube().Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.ErrorIs(t, w.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil),
+		require.ErrorIs(t, cluster.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil),
 			lifecycle.Unavailable)
+
 		time.Sleep(time.Minute)
 		ended = watch()
-		d.EndWatches()
+		admin.EndWatches()
 		require.NoError(t, <-ended)
+
 		ended = watch()
-		setPower(t, w, "ncn-m001", power.ActionOff)
+		setPower(t, cluster, "ncn-m001", power.ActionOff)
 		require.ErrorIs(t, <-ended, lifecycle.Unavailable, "the API server runs on the masters")
-		_, err = w.Kube().Nodes(t.Context())
+		_, err = cluster.Kube().Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 	})
 }
 
 func TestKubeStaleReads(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
-		d.RemovePod(podRef("default", "a"))
-		w.ServeStale(fakes.KubeRead.Command("pods"))
-		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
+		admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
+		admin.RemovePod(podRef("default", "a"))
+
+		cluster.ServeStale(fakes.KubeRead.Command("pods"))
+		list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
 		require.NoError(t, err)
 		require.Len(t, list.Pods, 1, "the response is from before the removal")
-		list, err = w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
+
+		list, err = cluster.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
 		require.NoError(t, err)
 		require.Empty(t, list.Pods)
-		d.Cordon("ncn-w002", "ops")
-		d.Uncordon("ncn-w002")
-		w.ServeStale(fakes.KubeRead.On("ncn-w002"))
-		require.NotEmpty(t, getNode(t, w, "ncn-w002").Taints, "the taint went last")
+
+		admin.Cordon("ncn-w002", "ops")
+		admin.Uncordon("ncn-w002")
+		cluster.ServeStale(fakes.KubeRead.On("ncn-w002"))
+		require.NotEmpty(t, getNode(t, cluster, "ncn-w002").Taints, "the last write removed the taint")
 	})
 }
 
 func TestKubeFaults(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
-		w.LoseReply(fakes.KubeEvict.On("ncn-w001"))
-		require.ErrorIs(t, w.Kube().Evict(t.Context(), p.Ref(), nil), lifecycle.Unknown)
-		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "a"))
-		w.Fail(fakes.KubePatchNode.On("ncn-w001"), lifecycle.Unavailable)
-		yes := true
-		_, err := w.Kube().PatchNode(t.Context(), "ncn-w001", kube.NodePatch{Unschedulable: &yes})
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
+		p := admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
+
+		cluster.LoseReply(fakes.KubeEvict.On("ncn-w001"))
+		require.ErrorIs(t, cluster.Kube().Evict(t.Context(), p.Ref(), nil), lifecycle.Unknown)
+		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(cluster, "a"))
+
+		cluster.Fail(fakes.KubePatchNode.On("ncn-w001"), lifecycle.Unavailable)
+		_, err := cluster.Kube().PatchNode(t.Context(), "ncn-w001", kube.NodePatch{Unschedulable: new(true)})
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.False(t, getNode(t, w, "ncn-w001").Unschedulable)
-		w.Fail(fakes.KubeWatch.On(""), lifecycle.Unavailable)
-		require.ErrorIs(t, w.Kube().WatchPods(t.Context(), kube.PodQuery{}, "1", nil), lifecycle.Unavailable)
+		require.False(t, getNode(t, cluster, "ncn-w001").Unschedulable)
+
+		cluster.Fail(fakes.KubeWatch.On(""), lifecycle.Unavailable)
+		require.ErrorIs(t, cluster.Kube().WatchPods(t.Context(), kube.PodQuery{}, "1", nil), lifecycle.Unavailable)
 	})
 }
 
-// Each of these breaks an invariant.
+// The checks report the Kubernetes calls with which a run for ncn-w001 violates an invariant.
 func TestKubeJudges(t *testing.T) {
-	zero, no := time.Duration(0), false
-	for name, tt := range map[string]struct {
-		do   func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin)
-		want string
+	uncordon := func(ctx context.Context, t *testing.T, cluster *fakes.Cluster, node string) {
+		_, err := cluster.Kube().PatchNode(ctx, node, kube.NodePatch{Unschedulable: new(false)})
+		require.NoError(t, err)
+	}
+	addProtectedPod := func(admin memkube.Admin) kube.PodRef {
+		p := admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
+		admin.AddBudget(kube.PodDisruptionBudget{
+			Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1",
+		})
+		return p.Ref()
+	}
+	db := memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}}
+	noGrace := new(time.Duration(0))
+
+	tests := map[string]struct {
+		do   func(context.Context, *testing.T, *fakes.Cluster)
+		want string // the violated invariant, if any
 	}{
-		"an administrator's cordon undone": {func(
-			ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin,
-		) {
-			d.Cordon("ncn-w001", "ops")
-			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
-			require.NoError(t, err)
-		}, "I8"},
-		"another run's cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			d.ChangeNode("ncn-w001", func(n *kube.Node) {
-				n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "another 1"
-			})
-			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
-			require.NoError(t, err)
-		}, "I8"},
-		"its own cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			e, _ := lifecycle.ExecutionFrom(ctx)
-			d.ChangeNode("ncn-w001", func(n *kube.Node) {
-				n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, e.Run+" 1"
-			})
-			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
-			require.NoError(t, err)
-		}, ""},
-		"a cordon lost with the Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			d.Cordon("ncn-w001", "ops")
-			drainNode(t, w, "ncn-w001")
-			setPower(t, w, "ncn-w001", power.ActionCycle)
-			require.NoError(t, w.Kube().DeleteNode(ctx, "ncn-w001", ""))
-			time.Sleep(10 * time.Minute)
-			getNode(t, w, "ncn-w001")
-		}, "I8"},
-		"deleted past a budget": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
-			d.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
-			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
-		}, "I8"},
-		"deleted past a budget, by a rule": {func(
-			ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin,
-		) {
-			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
-			d.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
-			d.AllowBudgetOverride("default")
-			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
-		}, ""},
-		"a twin": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			d.AddWorkload(memkube.Workload{
-				Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
-			})
-			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
-		}, "I9"},
-		"no twin: the machine is off": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			d.AddWorkload(memkube.Workload{
-				Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
-			})
-			setPower(t, w, "ncn-w001", power.ActionOff)
-			time.Sleep(time.Minute)
-			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
-		}, ""},
-		"a twin by a deleted Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			require.NoError(t, w.Kube().DeleteNode(ctx, "ncn-w001", ""))
-			time.Sleep(time.Minute)
-		}, "I9"},
-		"a pod of another node evicted": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w002"})
-			require.NoError(t, w.Kube().Evict(ctx, p.Ref(), nil))
-		}, "I2"},
-		"another node patched": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			_, err := w.Kube().PatchNode(ctx, "ncn-w002", kube.NodePatch{Unschedulable: &no})
-			require.NoError(t, err)
-		}, "I2"},
-		"a node that nobody named": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-			w.RestrictWritesTo("ncn-w002")
-			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
-			require.NoError(t, err)
-		}, "I10"},
-	} {
+		"an administrator's cordon undone": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				cluster.Kubernetes().Cordon("ncn-w001", "ops")
+				uncordon(ctx, t, cluster, "ncn-w001")
+			},
+			want: "I8",
+		},
+		"another run's cordon undone": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				cordonAsRun(cluster, "ncn-w001", "another")
+				uncordon(ctx, t, cluster, "ncn-w001")
+			},
+			want: "I8",
+		},
+		"its own cordon undone": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				execution, _ := lifecycle.ExecutionFrom(ctx)
+				cordonAsRun(cluster, "ncn-w001", execution.Run)
+				uncordon(ctx, t, cluster, "ncn-w001")
+			},
+		},
+		"a cordon lost with the Node": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				cluster.Kubernetes().Cordon("ncn-w001", "ops")
+				drainNode(t, cluster, "ncn-w001")
+				setPower(t, cluster, "ncn-w001", power.ActionCycle)
+				require.NoError(t, cluster.Kube().DeleteNode(ctx, "ncn-w001", ""))
+				time.Sleep(10 * time.Minute)
+				getNode(t, cluster, "ncn-w001")
+			},
+			want: "I8",
+		},
+		"a pod deleted despite its budget": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				pod := addProtectedPod(cluster.Kubernetes())
+				require.NoError(t, cluster.Kube().DeletePod(ctx, pod, nil))
+			},
+			want: "I8",
+		},
+		"a pod deleted despite its budget, with permission": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				pod := addProtectedPod(cluster.Kubernetes())
+				cluster.Kubernetes().AllowBudgetOverride("default")
+				require.NoError(t, cluster.Kube().DeletePod(ctx, pod, nil))
+			},
+		},
+		"a running StatefulSet pod force-deleted": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				cluster.Kubernetes().AddWorkload(db)
+				require.NoError(t, cluster.Kube().DeletePod(ctx, podRef("default", "db-0"), noGrace))
+			},
+			want: "I9",
+		},
+		"a StatefulSet pod force-deleted while its machine is off": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				cluster.Kubernetes().AddWorkload(db)
+				setPower(t, cluster, "ncn-w001", power.ActionOff)
+				time.Sleep(time.Minute)
+				require.NoError(t, cluster.Kube().DeletePod(ctx, podRef("default", "db-0"), noGrace))
+			},
+		},
+		"a Node deleted while it runs a StatefulSet pod": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				require.NoError(t, cluster.Kube().DeleteNode(ctx, "ncn-w001", ""))
+				time.Sleep(time.Minute)
+			},
+			want: "I9",
+		},
+		"a pod of another node evicted": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				pod := cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w002"})
+				require.NoError(t, cluster.Kube().Evict(ctx, pod.Ref(), nil))
+			},
+			want: "I2",
+		},
+		"another node patched": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				uncordon(ctx, t, cluster, "ncn-w002")
+			},
+			want: "I2",
+		},
+		"an unselected node patched": {
+			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
+				cluster.RestrictWritesTo("ncn-w002")
+				uncordon(ctx, t, cluster, "ncn-w001")
+			},
+			want: "I10",
+		},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.New(fakes.Layout{Workers: 2})
+				cluster := fakes.New(fakes.Layout{Workers: 2})
 				plan := &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: []lifecycle.Step{{
 					ID: "do", Effect: lifecycle.Idempotent, Timeout: time.Hour,
 					Done: func(context.Context) (bool, error) { return false, nil },
-					Do:   func(ctx context.Context) error { tt.do(ctx, t, w, w.Kubernetes()); return nil },
+					Do:   func(ctx context.Context) error { tt.do(ctx, t, cluster); return nil },
 				}}}
-				require.NoError(t, engine.Run(t.Context(), plan, engine.WithJournal(w.Journal())))
-				got := ""
-				for _, b := range w.Check() {
-					if !strings.HasPrefix(got, b.Invariant) {
-						got += b.Invariant
-					}
-				}
-				require.Equal(t, tt.want, got, "%v", w.Check())
+
+				require.NoError(t, engine.Run(t.Context(), plan, engine.WithJournal(cluster.Journal())))
+
+				got := strings.Join(slices.Compact(violatedInvariants(cluster)), " ")
+				require.Equal(t, tt.want, got, "%v", cluster.Check())
 			})
 		})
 	}
 }
 
+// cordonAsRun cordons a node in the name of a run's first owner.
+func cordonAsRun(cluster *fakes.Cluster, node, run string) {
+	cluster.Kubernetes().ChangeNode(node, func(n *kube.Node) {
+		n.Unschedulable = true
+		n.Annotations[cordonedByKey] = run + " 1"
+	})
+}
+
+// UnavailableNodes lists the nodes that are out of service, except those that a run has cordoned.
 func TestKubeOut(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		w.TakeOutOfService("ops", "a broken switch", "ncn-w001")
-		d.Cordon("ncn-w002", "noc")
-		d.ChangeNode("ncn-w003", func(n *kube.Node) {
-			n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "run 1"
-		})
-		d.ChangeNode("ncn-w004", func(n *kube.Node) { n.Conditions[0].Status = "False" })
-		setPower(t, w, "ncn-w005", power.ActionOff)
+	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
+		cluster.TakeOutOfService("ops", "a broken switch", "ncn-w001")
+		admin.Cordon("ncn-w002", "noc")
+		cordonAsRun(cluster, "ncn-w003", "run")
+		admin.ChangeNode("ncn-w004", func(n *kube.Node) { n.Conditions[0].Status = "False" })
+		setPower(t, cluster, "ncn-w005", power.ActionOff)
 		time.Sleep(5 * time.Second)
-		out, err := fakeaccess.ClusterOf(w).UnavailableNodes(t.Context())
+
+		out, err := fakeaccess.ClusterOf(cluster).UnavailableNodes(t.Context())
+
 		require.NoError(t, err)
 		require.Empty(t, cmp.Diff([]lifecycle.Disruption{
-			{Host: "ncn-w001", By: "ops", Reason: "a broken switch"}, {Host: "ncn-w002", By: "noc", Reason: "cordoned"},
-			{Host: "ncn-w004", Reason: "NotReady"}, {Host: "ncn-w005", Reason: "it is unreachable"},
+			{Host: "ncn-w001", By: "ops", Reason: "a broken switch"},
+			{Host: "ncn-w002", By: "noc", Reason: "cordoned"},
+			{Host: "ncn-w004", Reason: "NotReady"},
+			{Host: "ncn-w005", Reason: "it is unreachable"},
 		}, out))
-		require.True(t, getNode(t, w, "ncn-w001").Unschedulable)
-		w.ReturnToService("ncn-w001")
-		require.False(t, getNode(t, w, "ncn-w001").Unschedulable)
+		require.True(t, getNode(t, cluster, "ncn-w001").Unschedulable)
+
+		cluster.ReturnToService("ncn-w001")
+		require.False(t, getNode(t, cluster, "ncn-w001").Unschedulable)
 	})
 }
 
 func TestKubeSetObject(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
-		require.NoError(t, d.SetObject(kube.Object{
-			JSON: []byte(
-				`{"apiVersion":"acid.zalan.do/v1","kind":"postgresql","metadata":{"name":"x","namespace":"y","labels":{"a":"b"}},"status":{"PostgresClusterStatus":"Running"}}`,
-			),
-		}))
-		got, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{
+	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, cluster *fakes.Cluster) {
+		admin := cluster.Kubernetes()
+		const manifest = `{"apiVersion":"acid.zalan.do/v1","kind":"postgresql",` +
+			`"metadata":{"name":"x","namespace":"y","labels":{"a":"b"}},"status":{"PostgresClusterStatus":"Running"}}`
+		require.NoError(t, admin.SetObject(kube.Object{JSON: []byte(manifest)}))
+
+		got, err := cluster.Kube().Objects(t.Context(), kube.ObjectQuery{
 			Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b",
 		})
 		require.NoError(t, err)
 		require.Len(t, got, 1)
 		require.Contains(t, string(got[0].JSON), `"PostgresClusterStatus":"Running"`)
-		d.RemoveObjects(kube.ObjectQuery{Group: "acid.zalan.do", Resource: "postgresqls", Namespace: "y"})
-		_, err = w.Kube().Objects(t.Context(), kube.ObjectQuery{
+
+		admin.RemoveObjects(kube.ObjectQuery{Group: "acid.zalan.do", Resource: "postgresqls", Namespace: "y"})
+		_, err = cluster.Kube().Objects(t.Context(), kube.ObjectQuery{
 			Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Namespace: "y", Name: "x",
 		})
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		require.ErrorIs(t, d.SetObject(kube.Object{JSON: []byte(`{}`)}), lifecycle.Invalid)
+
+		require.ErrorIs(t, admin.SetObject(kube.Object{JSON: []byte(`{}`)}), lifecycle.Invalid)
 	})
 }
 
@@ -739,36 +801,37 @@ func TestKubeSetObject(t *testing.T) {
 func TestKubeIsDeterministic(t *testing.T) {
 	run := func() (text string) {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.New(fakes.Layout{Masters: 3, Workers: 5})
+			cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 5})
 			for i := range 5 {
-				d := w.Kubernetes()
+				admin := cluster.Kubernetes()
 				var wg sync.WaitGroup
-				for _, p := range d.Pods() {
+				for _, p := range admin.Pods() {
 					if p.Node == fmt.Sprintf("ncn-w%03d", i+1) {
-						wg.Go(func() { _ = w.Kube().Evict(t.Context(), p.Ref(), nil) })
+						wg.Go(func() { _ = cluster.Kube().Evict(t.Context(), p.Ref(), nil) })
 						synctest.Wait() // as the simulator does: one after the other
 					}
 				}
 				wg.Wait()
 				time.Sleep(time.Minute)
 			}
-			text = fmt.Sprint(w.Kubernetes().Pods())
+			text = fmt.Sprint(cluster.Kubernetes().Pods())
 		})
 		return text
 	}
+
 	first := run()
 	require.Equal(t, first, run())
 }
 
 func FuzzKubeSelector(f *testing.F) {
-	for _, s := range []string{
-		"", "a=b", "a==b,c!=d", "a in (b,c),d notin (e)", "a,!b", "a in (", ",", "=", "a b", "()",
-	} {
+	seeds := []string{"", "a=b", "a==b,c!=d", "a in (b,c),d notin (e)", "a,!b", "a in (", ",", "=", "a b", "()"}
+	for _, s := range seeds {
 		f.Add(s)
 	}
-	w := fakes.New(fakes.Layout{Workers: 1})
+
+	cluster := fakes.New(fakes.Layout{Workers: 1})
 	f.Fuzz(func(t *testing.T, s string) {
-		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Labels: s})
+		list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{Labels: s})
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.Empty(t, list.Pods)
@@ -779,12 +842,13 @@ func FuzzKubeSelector(f *testing.F) {
 // Every change of an object, also the renewal of a Postgres leader, has its own version and a watch
 // event.
 func TestKubeVersionsMoveWithTheContent(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
+	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, cluster *fakes.Cluster) {
 		query := kubemodel.Query{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}
 		seen := map[string]string{} // by version
 		var first int64
+
 		for range 20 {
-			list, version, err := fakeaccess.ClusterOf(w).KubeStore().List(t.Context(), query, "")
+			list, version, err := fakeaccess.ClusterOf(cluster).KubeStore().List(t.Context(), query, "")
 			require.NoError(t, err)
 			require.Len(t, list, 1)
 			o := list[0].Object
@@ -798,24 +862,26 @@ func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		require.GreaterOrEqual(t, len(seen), 10, "a leader renews its record every 10 s")
-		told, enough := 0, errors.New("enough")
-		require.ErrorIs(
-			t,
-			fakeaccess.ClusterOf(w).KubeStore().Watch(t.Context(), query, first, "", func(kubemodel.Change) error {
-				if told++; told == len(seen)-1 {
-					return enough
-				}
-				return nil
-			}),
-			enough,
-		)
+
+		events := 0
+		sawAll := errors.New("saw all changes")
+		store := fakeaccess.ClusterOf(cluster).KubeStore()
+		err := store.Watch(t.Context(), query, first, "", func(kubemodel.Change) error {
+			events++
+			if events == len(seen)-1 {
+				return sawAll
+			}
+			return nil
+		})
+		require.ErrorIs(t, err, sawAll)
 	})
 }
 
 func TestLostReplySkipsADryRun(t *testing.T) {
-	w := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
-	node, _ := w.Kubernetes().Node("ncn-w001")
-	w.LoseReply(fakes.KubeDeleteNode.On(node.Name))
-	require.NoError(t, w.Kube().DryRun().DeleteNode(t.Context(), node.Name, node.UID))
-	require.ErrorIs(t, w.Kube().DeleteNode(t.Context(), node.Name, node.UID), lifecycle.Unknown)
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
+	node, _ := cluster.Kubernetes().Node("ncn-w001")
+	cluster.LoseReply(fakes.KubeDeleteNode.On(node.Name))
+
+	require.NoError(t, cluster.Kube().DryRun().DeleteNode(t.Context(), node.Name, node.UID))
+	require.ErrorIs(t, cluster.Kube().DeleteNode(t.Context(), node.Name, node.UID), lifecycle.Unknown)
 }

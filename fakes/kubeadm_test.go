@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
+// runOnKubeadmSite runs a subtest with a fake clock, and a cluster that may violate invariants.
 func runOnKubeadmSite(t *testing.T, name string, test func(*testing.T, *fakes.Cluster)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -27,14 +28,7 @@ func runOnKubeadmSite(t *testing.T, name string, test func(*testing.T, *fakes.Cl
 	})
 }
 
-func violatedInvariants(w *fakes.Cluster) (ids []string) {
-	for _, v := range w.Check() {
-		ids = append(ids, v.Invariant)
-	}
-	return ids
-}
-
-// rewritingRunner changes the input of commands.
+// rewritingRunner replaces a string in the input of kubeadm join.
 type rewritingRunner struct {
 	lifecycle.Runner
 	old, new string
@@ -51,57 +45,69 @@ func (r rewritingRunner) Run(ctx context.Context, n lifecycle.Node, c lifecycle.
 // carelessInstaller lets a node erase itself as soon as it is armed, whatever the order says.
 type carelessInstaller struct {
 	ncn.Installer
-	w *fakes.Cluster
+	cluster *fakes.Cluster
 }
 
 func (i carelessInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
-	return i.w.SetBuildFlag(ctx, o.Node.Name, ncn.ImageRef{})
+	return i.cluster.SetBuildFlag(ctx, o.Node.Name, ncn.ImageRef{})
 }
 
 func TestChecksOfAKubeadmSiteNoticeBreaches(t *testing.T) {
-	runOnKubeadmSite(t, "the data disk is erased", func(t *testing.T, w *fakes.Cluster) {
-		site := w.Site()
+	runOnKubeadmSite(t, "the data disk is erased", func(t *testing.T, cluster *fakes.Cluster) {
+		site := cluster.Site()
 		site.Installer = otherDisksInstaller{site.Installer}
+
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
-		require.Equal(t, []string{"I24", "I3", "I3"}, violatedInvariants(w))
+
+		require.Equal(t, []string{"I24", "I3", "I3"}, violatedInvariants(cluster))
 	})
-	runOnKubeadmSite(t, "a member of etcd is erased", func(t *testing.T, w *fakes.Cluster) {
-		site := w.Site()
-		site.Installer = carelessInstaller{site.Installer, w}
+
+	runOnKubeadmSite(t, "a member of etcd is erased", func(t *testing.T, cluster *fakes.Cluster) {
+		site := cluster.Site()
+		site.Installer = carelessInstaller{site.Installer, cluster}
+
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("master1"), ncn.Master, ncn.Accept("restart", "a lab")))
-		w.Machine("master1").Reboot()
+		cluster.Machine("master1").Reboot()
 		time.Sleep(time.Hour)
-		require.Subset(t, violatedInvariants(w), []string{"I1", "I7"})
+
+		require.Subset(t, violatedInvariants(cluster), []string{"I1", "I7"})
 	})
-	runOnKubeadmSite(t, "the backup and the permit are gone", func(t *testing.T, w *fakes.Cluster) {
-		site := w.Site()
-		w.OnCall(nil, func(c fakes.Call) error {
+
+	runOnKubeadmSite(t, "the backup and the permit are gone", func(t *testing.T, cluster *fakes.Cluster) {
+		site := cluster.Site()
+		cluster.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.InstallerAdmit {
-				objects, _ := w.Backups().List(t.Context(), "ncn-")
+				objects, _ := cluster.Backups().List(t.Context(), "ncn-")
 				for _, o := range objects {
-					require.NoError(t, w.Backups().Delete(t.Context(), o.Key))
+					require.NoError(t, cluster.Backups().Delete(t.Context(), o.Key))
 				}
 			}
 			return nil
 		})
+
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
-		require.Subset(t, violatedInvariants(w), []string{"I4", "I21"})
+
+		require.Subset(t, violatedInvariants(cluster), []string{"I4", "I21"})
 	})
-	runOnKubeadmSite(t, "the node joins without a Node and a taint", func(t *testing.T, w *fakes.Cluster) {
-		site := w.Site()
+
+	runOnKubeadmSite(t, "the node joins without a Node and a taint", func(t *testing.T, cluster *fakes.Cluster) {
+		site := cluster.Site()
 		site.PollInterval = time.Minute
 		site.Exec = rewritingRunner{site.Exec, "register-with-taints", "v"}
 		site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult && e.Step == "boot" {
-				w.Kubernetes().RemoveNode("worker1")
+				cluster.Kubernetes().RemoveNode("worker1")
 			}
 		}
+
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
-		require.Equal(t, []string{"I20"}, violatedInvariants(w))
+
+		require.Equal(t, []string{"I20"}, violatedInvariants(cluster))
 	})
-	runOnKubeadmSite(t, "the build flag stays", func(t *testing.T, w *fakes.Cluster) {
-		require.NoError(t, w.SetBuildFlag(t.Context(), "worker1", ncn.ImageRef{}))
-		require.Equal(t, []string{"I7"}, violatedInvariants(w))
+
+	runOnKubeadmSite(t, "the build flag stays", func(t *testing.T, cluster *fakes.Cluster) {
+		require.NoError(t, cluster.SetBuildFlag(t.Context(), "worker1", ncn.ImageRef{}))
+		require.Equal(t, []string{"I7"}, violatedInvariants(cluster))
 	})
 }
 
@@ -113,73 +119,75 @@ func (i otherDisksInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error 
 	return i.Installer.Arm(ctx, o)
 }
 
-// installByHand gives a node a new system, and returns a function that makes a token, waits, and
-// returns the output of kubeadm join.
-func installByHand(t *testing.T, w *fakes.Cluster, name string, role lifecycle.Role) func(time.Duration) string {
-	m := w.Machine(name)
-	require.NoError(t, w.SetBuildFlag(t.Context(), name, ncn.ImageRef{}))
+// installByHand reinstalls a node outside a run. The returned function runs kubeadm join with a
+// token of the given age, and returns its error output.
+func installByHand(t *testing.T, cluster *fakes.Cluster, name string, role lifecycle.Role) func(time.Duration) string {
+	m := cluster.Machine(name)
+	require.NoError(t, cluster.SetBuildFlag(t.Context(), name, ncn.ImageRef{}))
 	m.Reboot()
 	time.Sleep(time.Hour)
 	require.Equal(t, 2, m.Generation())
-	return func(after time.Duration) string {
-		var invitation, output strings.Builder
+
+	return func(tokenAge time.Duration) string {
+		var joinCommand, output strings.Builder
 		args := strings.NewReader(fmt.Sprintf("%s\n%s\n", name, role))
-		other := w.Machine("master3")
-		require.Zero(
-			t,
-			fakeaccess.MachineOf(other).RunKubeadmScript(t.Context(), "kubeadm.token", args, &invitation, io.Discard),
-		)
-		words := strings.Fields(invitation.String())
+		master := fakeaccess.MachineOf(cluster.Machine("master3"))
+		require.Zero(t, master.RunKubeadmScript(t.Context(), "kubeadm.token", args, &joinCommand, io.Discard))
+
+		words := strings.Fields(joinCommand.String())
 		config := fmt.Sprintf(`{"nodeRegistration":{"name":%q},"discovery":{"bootstrapToken":{"token":%q}}`,
 			name, words[len(words)-3])
 		if role == lifecycle.Master {
 			config += fmt.Sprintf(`,"controlPlane":{"certificateKey":%q}`, words[1])
 		}
-		time.Sleep(after)
-		fakeaccess.MachineOf(
-			m,
-		).RunKubeadmScript(
-			t.Context(),
-			"kubeadm.join",
-			strings.NewReader("no\n"+config+"}\n"),
-			&output,
-			&output,
-		)
+
+		time.Sleep(tokenAge)
+		input := strings.NewReader("no\n" + config + "}\n")
+		fakeaccess.MachineOf(m).RunKubeadmScript(t.Context(), "kubeadm.join", input, &output, &output)
 		time.Sleep(time.Minute)
 		return output.String()
 	}
 }
 
 func TestMachinesJoinAsWithKubeadm(t *testing.T) {
-	isReady := func(w *fakes.Cluster, name string) bool {
-		node, _ := w.Kubernetes().Node(name)
+	isReady := func(cluster *fakes.Cluster, name string) bool {
+		node, _ := cluster.Kubernetes().Node(name)
 		ready, _ := node.Ready()
 		return ready
 	}
-	runOnKubeadmSite(t, "worker", func(t *testing.T, w *fakes.Cluster) {
-		join := installByHand(t, w, "worker1", lifecycle.Worker)
-		require.False(t, isReady(w, "worker1"), "a new system does not join by itself")
-		require.Contains(t, join(time.Hour), "JWS signature")
+
+	runOnKubeadmSite(t, "worker", func(t *testing.T, cluster *fakes.Cluster) {
+		join := installByHand(t, cluster, "worker1", lifecycle.Worker)
+		require.False(t, isReady(cluster, "worker1"), "a new system does not join by itself")
+		require.Contains(t, join(time.Hour), "JWS signature", "the token has expired")
+
 		require.Empty(t, join(0))
-		require.True(t, isReady(w, "worker1"))
+		require.True(t, isReady(cluster, "worker1"))
+
 		require.Contains(t, join(0), "already exists")
 	})
-	runOnKubeadmSite(t, "master", func(t *testing.T, w *fakes.Cluster) {
-		members, err := w.Etcd().Members(t.Context())
+
+	runOnKubeadmSite(t, "master", func(t *testing.T, cluster *fakes.Cluster) {
+		members, err := cluster.Etcd().Members(t.Context())
 		require.NoError(t, err)
-		join := installByHand(t, w, "master1", lifecycle.Master)
-		require.Contains(t, join(0), "check-etcd")
-		require.NoError(t, w.Etcd().Remove(t.Context(), members[0].ID))
+		join := installByHand(t, cluster, "master1", lifecycle.Master)
+		require.Contains(t, join(0), "check-etcd", "etcd still has the old member")
+
+		require.NoError(t, cluster.Etcd().Remove(t.Context(), members[0].ID))
 		require.Empty(t, join(0))
-		tolerance, _ := w.FailureTolerance()
+		tolerance, _ := cluster.FailureTolerance()
 		require.Equal(t, 1, tolerance)
 	})
-	runOnKubeadmSite(t, "an old system registers again", func(t *testing.T, w *fakes.Cluster) {
-		w.Kubernetes().RemoveNode("master1")
-		require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), power.BMC{Name: "master1"}, power.ActionCycle))
+
+	runOnKubeadmSite(t, "an old system registers again", func(t *testing.T, cluster *fakes.Cluster) {
+		cluster.Kubernetes().RemoveNode("master1")
+
+		bmc := power.BMC{Name: "master1"}
+		require.NoError(t, cluster.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionCycle))
 		time.Sleep(time.Hour)
-		require.True(t, isReady(w, "master1"))
-		node, _ := w.Kubernetes().Node("master1")
+
+		require.True(t, isReady(cluster, "master1"))
+		node, _ := cluster.Kubernetes().Node("master1")
 		require.Empty(t, node.Taints, "only kubeadm marks a master")
 	})
 }
@@ -197,15 +205,18 @@ func (i mirroringInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
 
 func TestKubeadmInstallerMirrorsOnlyByOrder(t *testing.T) {
 	for _, mirror := range []int{0, 2} {
-		runOnKubeadmSite(t, fmt.Sprint(mirror), func(t *testing.T, w *fakes.Cluster) {
-			site, m := w.Site(), w.Machine("worker1")
+		runOnKubeadmSite(t, fmt.Sprint(mirror, " mirrored disks"), func(t *testing.T, cluster *fakes.Cluster) {
+			site := cluster.Site()
+			m := cluster.Machine("worker1")
 			site.Installer = mirroringInstaller{site.Installer, mirror}
 			m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				disks[1].Signature, disks[1].Children = "", nil
 				return disks
 			})
 			both := ncn.EraseDisks("wwn-"+m.BlockDevice("/dev/sda").WWN, "wwn-"+m.BlockDevice("/dev/sdb").WWN)
+
 			require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker, both))
+
 			members := 0
 			for _, name := range []string{"/dev/sda", "/dev/sdb"} {
 				disk := m.BlockDevice(name)

@@ -11,14 +11,14 @@ import (
 )
 
 // The fakes pass the same conformance suites as the real adapters.
-
 func TestPowerConforms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Workers: 1})
+		cluster := fakes.New(fakes.Layout{Workers: 1})
+
 		powertest.Run(t, powertest.Harness{
-			Controller:     w.Power(),
-			BMC:            power.BMC{Name: w.Machine("ncn-w001").BMC(), Host: w.Machine("ncn-w001").BMC()},
-			UUID:           w.Machine("ncn-w001").UUID(),
+			Controller:     cluster.Power(),
+			BMC:            power.BMC{Name: cluster.Machine("ncn-w001").BMC(), Host: cluster.Machine("ncn-w001").BMC()},
+			UUID:           cluster.Machine("ncn-w001").UUID(),
 			UnreachableBMC: power.BMC{Name: "x9", Host: "10.0.0.9"},
 			Timeout:        time.Minute,
 			PollInterval:   time.Second,

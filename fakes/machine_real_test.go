@@ -20,24 +20,28 @@ func TestRebootOfConnectedHardware(t *testing.T) {
 		const name = "ncn-w001"
 		outside := fakes.New(fakes.Layout{Workers: 1})
 		hardware := outside.Machine(name)
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		node := w.Machine(name)
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		node := cluster.Machine(name)
 		fakeaccess.MachineOf(node).ConnectHardware(outside.Exec(), outside.Power())
-		w.LoseReply(fakes.PowerSet.On(name))
+		cluster.LoseReply(fakes.PowerSet.On(name))
 
 		old := hardware.BootID()
 		go func() { // its firmware and its cloud-init
 			for hardware.BootID() == old || !hardware.IsUp() {
 				time.Sleep(time.Second)
 			}
-			_ = fakeaccess.BootStoreOf(w).WithNodeView(t.Context(), name, func(v membss.NodeView) error {
+
+			_ = fakeaccess.BootStoreOf(cluster).WithNodeView(t.Context(), name, func(v membss.NodeView) error {
 				v.RecordFetch(node.XName(), "bootscript")
 				return nil
 			})
 			cmdline, _ := hardware.ReadFile("/proc/cmdline")
-			fakeaccess.MachineOf(node).ReportUp(hardware.BootID(), string(cmdline), false)
+			const isReinstalled = false
+			fakeaccess.MachineOf(node).ReportUp(hardware.BootID(), string(cmdline), isReinstalled)
 		}()
-		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host(name)))
+
+		require.NoError(t, ncn.Reboot(t.Context(), cluster.Site().Host(name)))
+
 		require.NotEqual(t, old, hardware.BootID())
 		require.Equal(t, hardware.BootID(), node.BootID())
 		require.Equal(t, 1, node.Generation())

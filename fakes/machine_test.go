@@ -15,11 +15,13 @@ import (
 )
 
 func TestReplacedBoardHasAnotherUUID(t *testing.T) {
-	w := fakes.New(fakes.Layout{Workers: 1})
-	m := w.Machine("ncn-w001")
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	m := cluster.Machine("ncn-w001")
 	before := m.UUID()
+
 	m.ReplaceBoard()
-	after, err := power.SystemUUID(t.Context(), w.Power(), power.BMC{Host: m.BMC()})
+
+	after, err := power.SystemUUID(t.Context(), cluster.Power(), power.BMC{Host: m.BMC()})
 	require.NoError(t, err)
 	require.NotEqual(t, before, after)
 	dmi, err := m.ReadFile("/sys/class/dmi/id/product_uuid")
@@ -29,11 +31,13 @@ func TestReplacedBoardHasAnotherUUID(t *testing.T) {
 
 func TestReplacedDisksAreBlankAndOSDsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 3})
-		m := w.Machine("ncn-s002")
-		system, osd := *m.BlockDevice("/dev/sde"), fakeaccess.MachineOf(m).ListDevices("/dev/sdg")
-		require.ErrorIs(t, m.ReplaceDisks(), lifecycle.Precondition)
-		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), power.BMC{Host: m.BMC()}))
+		cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 3})
+		m := cluster.Machine("ncn-s002")
+		system := *m.BlockDevice("/dev/sde")
+		osd := fakeaccess.MachineOf(m).ListDevices("/dev/sdg")
+
+		require.ErrorIs(t, m.ReplaceDisks(), lifecycle.Precondition, "the machine is on")
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), power.BMC{Host: m.BMC()}))
 		require.NoError(t, m.ReplaceDisks())
 
 		require.NotEqual(t, system.WWN, m.BlockDevice("/dev/sde").WWN)
@@ -46,20 +50,24 @@ func TestReplacedDisksAreBlankAndOSDsStay(t *testing.T) {
 
 func TestBrokenImageNeverComesUp(t *testing.T) {
 	for _, device := range []power.Device{power.PXE, power.Disk} {
-		synctest.Test(t, func(t *testing.T) {
-			w := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 2})
-			m := w.Machine("ncn-w001")
-			bmc := power.BMC{Host: m.BMC()}
-			boot := func() bool {
-				require.NoError(t, power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: device}))
-				require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), w.Power(), bmc))
-				time.Sleep(time.Hour)
-				return m.IsUp()
-			}
-			w.BreakBootImage("ncn-images/k8s/0.1.110")
-			require.True(t, boot(), "another image is broken")
-			w.BreakBootImage("ncn-images/k8s/0.1.109")
-			require.False(t, boot())
+		t.Run(string(device), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 2})
+				m := cluster.Machine("ncn-w001")
+				bmc := power.BMC{Host: m.BMC()}
+				boot := func() bool {
+					require.NoError(t, power.SetBoot(t.Context(), cluster.Power(), bmc, power.Boot{Device: device}))
+					require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), cluster.Power(), bmc))
+					time.Sleep(time.Hour)
+					return m.IsUp()
+				}
+
+				cluster.BreakBootImage("ncn-images/k8s/0.1.110")
+				require.True(t, boot(), "another image is broken")
+
+				cluster.BreakBootImage("ncn-images/k8s/0.1.109")
+				require.False(t, boot())
+			})
 		})
 	}
 }
