@@ -4,7 +4,7 @@
 //
 //	srv, err := fakebmc.Serve(fakebmc.Config{
 //		BMC:      power.BMC{Name: "x3000c0s7b0"},
-//		Backend:  world.Power(),
+//		Backend:  cluster.Power(),
 //		Username: "root", Password: lifecycle.NewSecret("initial0"),
 //		OnEvent:  func(e fakebmc.Event) { log.Print(e) },
 //	})

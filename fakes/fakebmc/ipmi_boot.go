@@ -53,6 +53,7 @@ func (s *Server) handleSetBootOption(ctx context.Context, e *Event, req []byte) 
 	if len(e.Data) == 0 {
 		return nil, nil // only the lock bit, which is not kept
 	}
+
 	switch e.Param {
 	case paramClear:
 		s.mu.Lock()
@@ -77,6 +78,7 @@ func (s *Server) setBootFlags(ctx context.Context, raw []byte) error {
 	if len(raw) != flagsLen {
 		return types.CodeRequestDataLengthInvalid
 	}
+
 	// Store the bytes before calling the backend, whose write may succeed even if its response is
 	// lost.
 	s.mu.Lock()
@@ -87,6 +89,7 @@ func (s *Server) setBootFlags(ctx context.Context, raw []byte) error {
 		s.flags.stop = s.cfg.AfterFunc(flagsValidFor, func() { s.expireBootFlags(seq) })
 	}
 	s.mu.Unlock()
+
 	return s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, decodeBootFlags(raw))
 }
 
@@ -96,6 +99,7 @@ func (s *Server) expireBootFlags(seq int) {
 		return
 	}
 	defer s.calls.Done()
+
 	s.mu.Lock()
 	due := seq == s.flags.seq && s.flags.stop != nil
 	if due {
@@ -107,6 +111,7 @@ func (s *Server) expireBootFlags(seq int) {
 	if !due {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
 	defer cancel()
 	_ = s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, power.Boot{Device: power.DeviceNone})
@@ -119,6 +124,7 @@ func (s *Server) handleGetBootOption(ctx context.Context, e *Event, req []byte) 
 		return nil, types.CodeRequestDataTruncated
 	}
 	e.Param = int(req[0] & 0x7f)
+
 	switch e.Param {
 	case paramClear:
 		s.mu.Lock()
@@ -137,6 +143,7 @@ func (s *Server) handleGetBootOption(ctx context.Context, e *Event, req []byte) 
 	default:
 		return nil, types.CodeParameterNotSupported
 	}
+
 	const version = 1
 	return append([]byte{version, byte(e.Param)}, e.Data...), nil
 }
@@ -156,9 +163,18 @@ func (s *Server) bootFlagBytes(kept power.Boot) []byte {
 // ipmiBootDevices maps the boot device selectors of parameter 5. Devices without a constant in
 // package power have a name here.
 var ipmiBootDevices = map[byte]power.Device{
-	0x0: power.DeviceNone, 0x1: power.PXE, 0x2: power.Disk, 0x3: "disk-safe", 0x4: "diagnostic", 0x5: "cdrom",
+	0x0: power.DeviceNone,
+	0x1: power.PXE,
+	0x2: power.Disk,
+	0x3: "disk-safe",
+	0x4: "diagnostic",
+	0x5: "cdrom",
 	0x6: "bios-setup",
-	0x7: "remote-floppy", 0x8: "remote-cdrom", 0x9: "remote-media", 0xb: "remote-disk", 0xf: "floppy",
+	0x7: "remote-floppy",
+	0x8: "remote-cdrom",
+	0x9: "remote-media",
+	0xb: "remote-disk",
+	0xf: "floppy",
 }
 
 func decodeBootFlags(raw []byte) power.Boot {
@@ -189,6 +205,7 @@ func encodeBootFlags(b power.Boot) []byte {
 	if raw[0] == 0 {
 		return raw
 	}
+
 	if b.EFI {
 		raw[0] |= flagEFI
 	}

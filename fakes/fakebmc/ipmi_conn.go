@@ -28,7 +28,7 @@ const (
 // dropNextResponse selects.
 type packetConn struct {
 	transport.PacketConn
-	s *Server
+	server *Server
 
 	mu      sync.Mutex
 	opening map[string]uint32 // client address -> BMC session whose RAKP message 3 came last
@@ -36,7 +36,7 @@ type packetConn struct {
 }
 
 func newPacketConn(s *Server, conn transport.PacketConn) *packetConn {
-	return &packetConn{PacketConn: conn, s: s, opening: make(map[string]uint32), lose: make(map[string]bool)}
+	return &packetConn{PacketConn: conn, server: s, opening: make(map[string]uint32), lose: make(map[string]bool)}
 }
 
 func hasPayloadType(p []byte, t byte) bool {
@@ -46,11 +46,12 @@ func hasPayloadType(p []byte, t byte) bool {
 // ReadFrom reads a packet, and records the session that a client is opening.
 func (c *packetConn) ReadFrom(buf []byte) (int, net.Addr, error) {
 	n, addr, err := c.PacketConn.ReadFrom(buf)
-	for err == nil && c.s.cfg.SuiteZero && requestsCipherSuiteZero(buf[:n]) {
+	for err == nil && c.server.cfg.SuiteZero && requestsCipherSuiteZero(buf[:n]) {
 		if _, err = c.PacketConn.WriteTo(cipherSuiteZeroResponse(buf[:n]), addr); err == nil {
 			n, addr, err = c.PacketConn.ReadFrom(buf)
 		}
 	}
+
 	if err == nil && hasPayloadType(buf[:n], rakpMessage3) {
 		c.mu.Lock()
 		c.opening[addr.String()] = binary.LittleEndian.Uint32(buf[offData+4:])
@@ -64,7 +65,9 @@ func (c *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if hasPayloadType(p, rakpMessage4) && p[offData+rakpStatus] == 0 {
 		c.reportSessionOpened(addr.String())
 	}
-	if len(p) >= offData && p[offAuthType] == rmcpPlus && binary.LittleEndian.Uint32(p[offSession:]) != 0 {
+
+	isInSession := len(p) >= offData && p[offAuthType] == rmcpPlus && binary.LittleEndian.Uint32(p[offSession:]) != 0
+	if isInSession {
 		c.mu.Lock()
 		lost := c.lose[addr.String()]
 		delete(c.lose, addr.String())
@@ -73,6 +76,7 @@ func (c *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 			return len(p), nil
 		}
 	}
+
 	return c.PacketConn.WriteTo(p, addr)
 }
 
@@ -82,6 +86,7 @@ func (c *packetConn) dropNextResponse(addr net.Addr) {
 	if addr == nil {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lose[addr.String()] = true
@@ -95,33 +100,41 @@ func (c *packetConn) reportSessionOpened(addr string) {
 	if !ok {
 		return
 	}
-	sess, err := c.s.bmc.Sessions.Get(id)
+
+	sess, err := c.server.bmc.Sessions.Get(id)
 	if err != nil {
 		return
 	}
+
 	sess.ProcMu.Lock()
-	e := Event{BMC: c.s.cfg.BMC, Type: SessionOpened, Suite: cipherSuiteOf(sess.AuthAlg)}
+	e := Event{BMC: c.server.cfg.BMC, Type: SessionOpened, Suite: cipherSuiteOf(sess.AuthAlg)}
 	if sess.User != nil {
 		e.User = sess.User.Name
 	}
 	sess.ProcMu.Unlock()
-	c.s.cfg.OnEvent(e)
+
+	c.server.cfg.OnEvent(e)
 }
 
 // requestsCipherSuiteZero reports whether a packet asks for a session without any algorithm.
 func requestsCipherSuiteZero(p []byte) bool {
-	return hasPayloadType(p, openRequest) && len(p) >= offData+openLen && p[offData+12]|p[offData+20]|p[offData+28] == 0
+	if !hasPayloadType(p, openRequest) || len(p) < offData+openLen {
+		return false
+	}
+	authentication, integrity, confidentiality := p[offData+12], p[offData+20], p[offData+28]
+	return authentication == 0 && integrity == 0 && confidentiality == 0
 }
 
 // cipherSuiteZeroResponse returns the response that accepts cipher suite 0 (IPMI v2.0 §13.18).
 func cipherSuiteZeroResponse(p []byte) []byte {
 	request := p[offData:]
-	data := append([]byte{request[0], 0, 4, 0}, request[4:8]...)
-	data = append(data, 1, 0, 0, 0)
-	data = append(data, request[8:openLen]...)
-	return append([]byte{
-		0x06, 0, 0xff, 0x07, rmcpPlus, openRequest + 1, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0,
-	}, data...)
+	data := []byte{request[0], 0, 4, 0}        // message tag, no error, administrator privilege
+	data = append(data, request[4:8]...)       // the client's session ID
+	data = append(data, 1, 0, 0, 0)            // the BMC's session ID
+	data = append(data, request[8:openLen]...) // the requested algorithms
+
+	header := []byte{0x06, 0, 0xff, 0x07, rmcpPlus, openRequest + 1, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0}
+	return append(header, data...)
 }
 
 // cipherSuiteOf returns the cipher suite for an authentication algorithm, which differs for each

@@ -42,6 +42,7 @@ func (e Event) String() string {
 	case BootWritten, BootRead:
 		s += fmt.Sprintf(" %d: % x", e.Param, e.Data)
 	}
+
 	switch {
 	case e.Lost:
 		s += ": response lost"

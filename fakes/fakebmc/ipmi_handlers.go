@@ -30,29 +30,42 @@ func (s *Server) newHandlerRegistry() *handlers.Registry {
 	r.RegisterFunc(types.CommandChassisControl, s.adaptToIPMIHandler(s.handleChassisControl))
 	r.RegisterFunc(types.CommandSetSystemBootOptions, s.adaptToIPMIHandler(s.handleSetBootOption))
 	r.RegisterFunc(types.CommandGetSystemBootOptions, s.adaptToIPMIHandler(s.handleGetBootOption))
-	sessionSetup := handlers.NewRegistry()
-	handlers.RegisterSessionHandlers(sessionSetup)
-	end := types.CommandCloseSession
-	r.RegisterFunc(end,
-		func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
-			data, code, err := sessionSetup.Dispatch(ctx, h, uint8(end.NetFn), end.ID, req)
-			e := s.newEvent(h, SessionClosed)
-			e.Code = byte(code)
-			s.cfg.OnEvent(e)
-			return data, code, err
-		})
+
+	builtIn := handlers.NewRegistry()
+	handlers.RegisterSessionHandlers(builtIn)
+	r.RegisterFunc(types.CommandCloseSession, s.closeSessionHandler(builtIn))
 	if s.cfg.SuiteZero {
-		list := types.CommandGetChannelCipherSuites
-		r.RegisterFunc(list,
-			func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
-				data, code, err := sessionSetup.Dispatch(ctx, h, uint8(list.NetFn), list.ID, req)
-				if err == nil && code == types.CodeOK && len(req) > 2 && req[2]&0x3f == 0 {
-					data = append(data, 0xc0, 0x00, 0x00) // the list fits into one response
-				}
-				return data, code, err
-			})
+		r.RegisterFunc(types.CommandGetChannelCipherSuites, cipherSuitesWithZeroHandler(builtIn))
 	}
 	return r
+}
+
+// closeSessionHandler wraps go-ipmi's handler for Close Session, and reports the event.
+func (s *Server) closeSessionHandler(builtIn *handlers.Registry) ipmiHandler {
+	command := types.CommandCloseSession
+	return func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
+		data, code, err := builtIn.Dispatch(ctx, h, uint8(command.NetFn), command.ID, req)
+
+		e := s.newEvent(h, SessionClosed)
+		e.Code = byte(code)
+		s.cfg.OnEvent(e)
+		return data, code, err
+	}
+}
+
+// cipherSuitesWithZeroHandler wraps go-ipmi's handler for Get Channel Cipher Suites, and adds
+// suite 0 to the list.
+func cipherSuitesWithZeroHandler(builtIn *handlers.Registry) ipmiHandler {
+	command := types.CommandGetChannelCipherSuites
+	return func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
+		data, code, err := builtIn.Dispatch(ctx, h, uint8(command.NetFn), command.ID, req)
+
+		isFirstPage := len(req) > 2 && req[2]&0x3f == 0
+		if err == nil && code == types.CodeOK && isFirstPage {
+			data = append(data, 0xc0, 0x00, 0x00) // the list fits into one response
+		}
+		return data, code, err
+	}
 }
 
 // commandFunc serves one IPMI command. It fills in the event, and returns the response data or the
@@ -74,6 +87,7 @@ func (s *Server) adaptToIPMIHandler(do commandFunc) ipmiHandler {
 
 		e := s.newEvent(h, "")
 		data, err := do(ctx, &e, req)
+
 		code := completionCodeOf(err)
 		if shouldDropResponse(err) {
 			e.Lost = true
@@ -115,6 +129,7 @@ func completionCodeOf(err error) types.CompletionCode {
 	if errors.As(err, &code) {
 		return code
 	}
+
 	switch lifecycle.KindOf(err) {
 	case "":
 		return types.CodeOK
@@ -154,6 +169,7 @@ func (s *Server) handleChassisControl(ctx context.Context, e *Event, req []byte)
 		return nil, types.CodeRequestDataFieldInvalid
 	}
 	e.Action = action
+
 	s.mu.Lock()
 	s.flags.onChassisCommand()
 	s.mu.Unlock()

@@ -74,8 +74,9 @@ type Server struct {
 // Serve starts a BMC. Errors: Invalid for a bad Config, Unavailable if the address cannot be used.
 func Serve(cfg Config) (*Server, error) {
 	if err := cfg.validateAndSetDefaults(); err != nil {
-		return nil, err
+		return nil, lifecycle.Wrap(err, cfg.BMC.String())
 	}
+
 	conn, err := udp.Listen(cfg.Addr, udp.WithReadTimeout(0))
 	if err != nil {
 		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("choose another address: %w", err), cfg.BMC.String())
@@ -94,6 +95,7 @@ func serveOn(cfg Config, conn transport.PacketConn, addr string) (*Server, error
 		_ = conn.Close()
 		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("add user %s: %w", cfg.Username, err), cfg.BMC.String())
 	}
+
 	s.wire = newPacketConn(s, conn)
 	s.ipmi = server.NewServer(s.bmc, s.wire, server.WithHandlerRegistry(s.newHandlerRegistry()),
 		server.WithV15Disabled())
@@ -107,21 +109,18 @@ func serveOn(cfg Config, conn transport.PacketConn, addr string) (*Server, error
 func (c *Config) validateAndSetDefaults() error {
 	switch {
 	case c.Backend == nil:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
-			"Config.Backend is nil: set the power.Controller of the machine"), c.BMC.String())
+		return lifecycle.Invalid.Errorf("Config.Backend is nil: set the power.Controller of the machine")
 	case c.Username == "" || len(c.Username) > bmc.MaxUserNameLen:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("Config.Username must have 1 to %d bytes",
-			bmc.MaxUserNameLen), c.BMC.String())
+		return lifecycle.Invalid.Errorf("Config.Username must have 1 to %d bytes", bmc.MaxUserNameLen)
 	case len(c.Password.Reveal()) > bmc.MaxPasswordLen:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("Config.Password must have at most %d bytes",
-			bmc.MaxPasswordLen), c.BMC.String())
+		return lifecycle.Invalid.Errorf("Config.Password must have at most %d bytes", bmc.MaxPasswordLen)
 	}
 	for _, id := range c.Suites {
 		if id != 3 && id != 17 {
-			return lifecycle.Wrap(lifecycle.Invalid.Errorf("cipher suite %d cannot be served: want 3 or 17",
-				id), c.BMC.String())
+			return lifecycle.Invalid.Errorf("cipher suite %d cannot be served: want 3 or 17", id)
 		}
 	}
+
 	if c.Addr == "" {
 		c.Addr = defaultAddr
 	}
@@ -145,6 +144,7 @@ func newBMC(cfg Config) (*bmc.BMC, error) {
 	var guid [16]byte
 	sum := sha256.Sum256([]byte(cfg.BMC.String()))
 	copy(guid[:], sum[:])
+
 	b := bmc.New(bmc.DeviceInfo{DeviceID: 32, DeviceRevision: 1, FirmwareMajor: 1, IPMIVersion: 0x20}, guid, mock.New())
 	b.Sessions = bmc.NewSessionStoreWithOptions(clock.Real, bmc.WithMaxSessions(cfg.Sessions))
 	b.Sessions.SetOnRemove(b.SOL.DeactivateBySession)
@@ -156,13 +156,15 @@ func newBMC(cfg Config) (*bmc.BMC, error) {
 		slices.Sort(ids)
 		b.SetCipherSuites(ids)
 	}
-	user, err := b.Users.Add(2, cfg.Username)
+
+	const userID, lanChannel = 2, 1 // user 1 is the anonymous user
+	user, err := b.Users.Add(userID, cfg.Username)
 	if err != nil {
 		return nil, err
 	}
 	user.SetPassword([]byte(cfg.Password.Reveal()))
 	user.Enabled = true
-	user.ChannelAccess[1] = bmc.UserChannelAccess{MaxPrivilege: bmc.PrivilegeLevelAdministrator, Enabled: true}
+	user.ChannelAccess[lanChannel] = bmc.UserChannelAccess{MaxPrivilege: bmc.PrivilegeLevelAdministrator, Enabled: true}
 	return b, nil
 }
 
@@ -183,6 +185,7 @@ func (s *Server) Close() error {
 	s.closed = true
 	s.flags.stopExpiryTimer()
 	s.mu.Unlock()
+
 	s.cancel()
 	err := s.ipmi.Close()
 	s.calls.Wait()

@@ -24,6 +24,7 @@ func (s *Server) handleSystemGUID(ctx context.Context, e *Event, _ []byte) ([]by
 	if id == "" {
 		return nil, types.CodeInvalidCommand
 	}
+
 	guid, err := hex.DecodeString(strings.ReplaceAll(id, "-", ""))
 	if err != nil {
 		return nil, err
