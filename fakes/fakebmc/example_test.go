@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// fixedCredentials is Credentials with one fixed result.
+// fixedCredentials returns the same credential for every name.
 type fixedCredentials lifecycle.Credential
 
 func (c fixedCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -26,14 +25,20 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-func TestMain(m *testing.M) {
-	code := m.Run()
-	if err := goleak.Find(); err != nil && code == 0 {
-		fmt.Fprintln(os.Stderr, err)
-		code = 1
-	}
-	os.Exit(code)
-}
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// Boot option parameters (IPMI v2.0, table 28-14).
+const (
+	paramClear   = 3
+	paramAck     = 4
+	paramFlags   = 5
+	paramMailbox = 7 // not supported by the fake
+
+	dontClearOnTimeout = 0x08 // a bit of paramClear
+)
+
+// pxeFlags is a value of paramFlags: valid, UEFI, and boot once from the network.
+var pxeFlags = []byte{0xa0, 0x04, 0, 0, 0}
 
 var (
 	bmc    = power.BMC{Name: "x3000c0s7b0"}
@@ -94,6 +99,7 @@ func startIPMIServer(t *testing.T, backend power.Controller, change ...func(*fak
 	for _, f := range change {
 		f(&cfg)
 	}
+
 	s, err := fakebmc.Serve(cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
@@ -107,6 +113,7 @@ func openIPMISession(t *testing.T, addr string, suite types.CipherSuiteID) *clie
 	require.NoError(t, err)
 	port, err := strconv.Atoi(p)
 	require.NoError(t, err)
+
 	c, err := client.NewClient(host, port, "root", secret.Reveal())
 	require.NoError(t, err)
 	c.WithCipherSuiteID(suite).WithTimeout(time.Minute).WithRetry(0)
@@ -131,6 +138,7 @@ func openPipeSession(t *testing.T, cfg fakebmc.Config) (*fakebmc.Server, *client
 	srv, conn, err := fakebmc.ServePipe(cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+
 	c, err := client.NewClient("", 0, "root", secret.Reveal())
 	require.NoError(t, err)
 	c.WithUDPProxy(pipeDialer{conn}).WithCipherSuiteID(17).WithTimeout(responseTimeout).WithRetry(0)
@@ -159,43 +167,45 @@ func getBootOption(t *testing.T, c *client.Client, param byte) []byte {
 
 func TestOnEvent(t *testing.T) {
 	for _, suite := range []int{3, 17} {
-		t.Run(fmt.Sprint(suite), func(t *testing.T) {
-			var s eventRecorder
+		t.Run(fmt.Sprint("suite ", suite), func(t *testing.T) {
+			var recorder eventRecorder
 			m := &powertest.Machine{Initial: power.On}
-			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnEvent = s.recordEvent })
+			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnEvent = recorder.recordEvent })
 			c := openIPMISession(t, srv.Addr(), types.CipherSuiteID(suite))
 			require.Equal(t, 1, srv.SessionCount())
+
 			status, err := c.GetChassisStatus(t.Context())
 			require.NoError(t, err)
 			require.True(t, status.PowerIsOn)
 			_, err = c.ChassisControl(t.Context(), chassis.ChassisControlPowerCycle)
 			require.NoError(t, err)
-			require.NoError(t, setBootOption(t, c, 5, 0xa0, 0x04, 0, 0, 0))
-			require.Error(t, setBootOption(t, c, 7, 1))
-			getBootOption(t, c, 5)
+			require.NoError(t, setBootOption(t, c, paramFlags, pxeFlags...))
+			require.Error(t, setBootOption(t, c, paramMailbox, 1))
+			getBootOption(t, c, paramFlags)
 			_, err = c.ChassisControl(t.Context(), chassis.ChassisControlDiagnosticInterrupt)
 			require.Error(t, err)
 			closeSession(t, c)
 
-			e := func(what fakebmc.EventType) fakebmc.Event {
-				return fakebmc.Event{BMC: bmc, Type: what, User: "root", Suite: suite}
-			}
-			cycle, write, unknown, read, nmi := e(fakebmc.ChassisCommand), e(fakebmc.BootWritten),
-				e(fakebmc.BootWritten), e(fakebmc.BootRead), e(fakebmc.ChassisCommand)
-			cycle.Action = power.ActionCycle
-			write.Param, write.Data = 5, []byte{0xa0, 0x04, 0, 0, 0}
-			unknown.Param, unknown.Data, unknown.Code = 7, []byte{1}, 0x80
-			read.Param, read.Data = 5, []byte{0xa0, 0x04, 0, 0, 0}
-			nmi.Code = 0xcc
 			want := []fakebmc.Event{
-				e(fakebmc.SessionOpened), e(fakebmc.StatusRead), cycle, write, unknown, read, nmi,
-				e(fakebmc.SessionClosed),
+				{Type: fakebmc.SessionOpened},
+				{Type: fakebmc.StatusRead},
+				{Type: fakebmc.ChassisCommand, Action: power.ActionCycle},
+				{Type: fakebmc.BootWritten, Param: paramFlags, Data: pxeFlags},
+				{Type: fakebmc.BootWritten, Param: paramMailbox, Data: []byte{1}, Code: 0x80}, // not supported
+				{Type: fakebmc.BootRead, Param: paramFlags, Data: pxeFlags},
+				{Type: fakebmc.ChassisCommand, Code: 0xcc}, // invalid data field
+				{Type: fakebmc.SessionClosed},
 			}
-			if diff := cmp.Diff(want, s.recordedEvents()); diff != "" {
+			for i := range want {
+				want[i].BMC = bmc
+				want[i].User = "root"
+				want[i].Suite = suite
+			}
+			if diff := cmp.Diff(want, recorder.recordedEvents()); diff != "" {
 				t.Errorf("events (-want +got):\n%s", diff)
 			}
 			require.Equal(t, "x3000c0s7b0: boot option written by root (suite "+fmt.Sprint(suite)+") 7: 01: code 0x80",
-				s.recordedEvents()[4].String())
+				recorder.recordedEvents()[4].String())
 		})
 	}
 }
@@ -211,7 +221,9 @@ func TestRetransmissionExecutesTwice(t *testing.T) {
 		}}
 		_, c := openPipeSession(t, fakebmc.Config{Backend: m})
 		c.WithRetry(4)
+
 		_, err := c.ChassisControl(t.Context(), chassis.ChassisControlHardReset)
+
 		require.NoError(t, err)
 		closeSession(t, c)
 		require.Equal(t, []power.Action{power.ActionReset, power.ActionReset}, m.RecordedActions())
@@ -219,7 +231,7 @@ func TestRetransmissionExecutesTwice(t *testing.T) {
 }
 
 func TestBackendErrors(t *testing.T) {
-	for kind, code := range map[lifecycle.Kind]types.CompletionCode{
+	codes := map[lifecycle.Kind]types.CompletionCode{
 		lifecycle.Invalid:         0xcc,
 		lifecycle.Precondition:    0xd5,
 		lifecycle.Conflict:        0xd5,
@@ -228,25 +240,28 @@ func TestBackendErrors(t *testing.T) {
 		lifecycle.NotFound:        0xcb,
 		lifecycle.Unavailable:     0xc0,
 		lifecycle.Internal:        0xff,
-		lifecycle.Unknown:         0, // silence
+		lifecycle.Unknown:         0, // no response
 		lifecycle.Timeout:         0,
 		lifecycle.Canceled:        0,
-	} {
+	}
+	for kind, code := range codes {
 		t.Run(string(kind), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var s eventRecorder
+				var recorder eventRecorder
 				m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 					return true, kind.Errorf("no")
 				}}
-				_, c := openPipeSession(t, fakebmc.Config{Backend: m, OnEvent: s.recordEvent})
+				_, c := openPipeSession(t, fakebmc.Config{Backend: m, OnEvent: recorder.recordEvent})
+
 				_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
+
 				require.Error(t, err)
 				r, responded := types.IsResponseError(err)
 				require.Equal(t, code != 0, responded, "%v", err)
 				if responded {
 					require.Equal(t, code, r.CompletionCode())
 				}
-				require.Equal(t, !responded, s.recordedEvents()[1].Lost)
+				require.Equal(t, !responded, recorder.recordedEvents()[1].Lost)
 				closeSession(t, c)
 				require.Len(t, m.RecordedActions(), 1)
 			})
@@ -256,87 +271,102 @@ func TestBackendErrors(t *testing.T) {
 
 func TestBootFlags(t *testing.T) {
 	m := &powertest.Machine{}
-	var c manualTimers
-	srv := startIPMIServer(t, m, func(cfg *fakebmc.Config) { cfg.AfterFunc = c.afterFunc })
-	cl := openIPMISession(t, srv.Addr(), 17)
-	defer closeSession(t, cl)
+	var timers manualTimers
+	srv := startIPMIServer(t, m, func(cfg *fakebmc.Config) { cfg.AfterFunc = timers.afterFunc })
+	c := openIPMISession(t, srv.Addr(), types.CipherSuiteID17)
+	defer closeSession(t, c)
 
-	require.Equal(t, []byte{0, 0, 0, 0, 0}, getBootOption(t, cl, 5), "no override yet")
-	require.Equal(t, []byte{0}, getBootOption(t, cl, 3))
-	require.Equal(t, []byte{0, 0}, getBootOption(t, cl, 4))
-	require.NoError(t, setBootOption(t, cl, 3, 0x08))
-	require.NoError(t, setBootOption(t, cl, 4, 0x01, 0x01))
-	require.Equal(t, []byte{0x08}, getBootOption(t, cl, 3))
-	require.Equal(t, []byte{1, 1}, getBootOption(t, cl, 4))
+	require.Equal(t, []byte{0, 0, 0, 0, 0}, getBootOption(t, c, paramFlags), "no override yet")
+	require.Equal(t, []byte{0}, getBootOption(t, c, paramClear))
+	require.Equal(t, []byte{0, 0}, getBootOption(t, c, paramAck))
+	require.NoError(t, setBootOption(t, c, paramClear, dontClearOnTimeout))
+	require.NoError(t, setBootOption(t, c, paramAck, 0x01, 0x01))
+	require.Equal(t, []byte{dontClearOnTimeout}, getBootOption(t, c, paramClear))
+	require.Equal(t, []byte{1, 1}, getBootOption(t, c, paramAck))
 
 	// Every bit comes back, including those that power.Boot does not know.
 	raw := []byte{0xe0, 0x46, 0x20, 0x00, 0x03}
-	require.NoError(t, setBootOption(t, cl, 5, raw...))
-	require.Equal(t, raw, getBootOption(t, cl, 5))
+	require.NoError(t, setBootOption(t, c, paramFlags, raw...))
+	require.Equal(t, raw, getBootOption(t, c, paramFlags))
 	kept, err := m.BootOverride(t.Context(), bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.Boot{Device: power.PXE, EFI: true, Persistent: true}, kept)
 
 	// The machine has booted, and the override is used up: the backend decides.
 	require.NoError(t, m.SetBoot(t.Context(), bmc, power.Boot{Device: power.Disk, EFI: true}))
-	require.Equal(t, []byte{0xa0, 0x08, 0, 0, 0}, getBootOption(t, cl, 5))
+	require.Equal(t, []byte{0xa0, 0x08, 0, 0, 0}, getBootOption(t, c, paramFlags))
 	require.NoError(t, m.SetBoot(t.Context(), bmc, power.Boot{Device: power.DeviceNone}))
-	require.Equal(t, []byte{0, 0, 0, 0, 0}, getBootOption(t, cl, 5))
+	require.Equal(t, []byte{0, 0, 0, 0, 0}, getBootOption(t, c, paramFlags))
 
-	// too short, too long, a floppy that Machine has not
+	// Invalid flags: too short, too long, and a floppy drive, which the machine does not have.
 	for _, bad := range [][]byte{{0x80}, {0x80, 4, 0, 0, 0, 0}, {0x80, 0x3c, 0, 0, 0}} {
-		require.Error(t, setBootOption(t, cl, 5, bad...))
+		require.Error(t, setBootOption(t, c, paramFlags, bad...))
 	}
-	require.Empty(t, c.startedDurations())
+	require.Empty(t, timers.startedDurations())
 }
 
 // If the backend loses the UEFI bit, a read shows that instead of returning the written bytes.
 func TestBootFlagsLost(t *testing.T) {
 	m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}
 	srv := startIPMIServer(t, m)
-	c := openIPMISession(t, srv.Addr(), 17)
+	c := openIPMISession(t, srv.Addr(), types.CipherSuiteID17)
 	defer closeSession(t, c)
-	require.NoError(t, setBootOption(t, c, 5, 0xa0, 0x04, 0, 0, 0))
-	require.Equal(t, []byte{0x80, 0x04, 0, 0, 0}, getBootOption(t, c, 5))
+
+	require.NoError(t, setBootOption(t, c, paramFlags, pxeFlags...))
+	require.Equal(t, []byte{0x80, 0x04, 0, 0, 0}, getBootOption(t, c, paramFlags))
 }
 
 // IPMI v2.0 §28.12: without bit 3 of parameter 3, flags end 60 seconds after they were written,
 // unless a chassis command comes first.
 func TestFlagsExpire(t *testing.T) {
-	pxe := []byte{0xa0, 0x04, 0, 0, 0}
-	for _, tt := range []struct {
+	tests := []struct {
 		name    string
 		between func(*testing.T, *client.Client)
 		want    []byte
 	}{
-		// the valid bit goes, the rest stays
-		{"nothing happens", func(*testing.T, *client.Client) {}, []byte{0x20, 0x04, 0, 0, 0}},
-		{"a chassis command", func(t *testing.T, c *client.Client) {
-			_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
-			require.NoError(t, err)
-		}, pxe},
+		// Only the valid bit is cleared.
 		{
-			"the timer is disabled", func(t *testing.T, c *client.Client) {
-				require.NoError(t, setBootOption(t, c, 3, 0x08))
-			}, pxe,
+			name:    "nothing happens",
+			between: func(*testing.T, *client.Client) {},
+			want:    []byte{0x20, 0x04, 0, 0, 0},
 		},
 		{
-			"flags are written again", func(t *testing.T, c *client.Client) {
-				require.NoError(t, setBootOption(t, c, 5, pxe...))
-			}, pxe,
+			name: "a chassis command",
+			between: func(t *testing.T, c *client.Client) {
+				_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
+				require.NoError(t, err)
+			},
+			want: pxeFlags,
 		},
-	} {
+		{
+			name: "the timer is disabled",
+			between: func(t *testing.T, c *client.Client) {
+				require.NoError(t, setBootOption(t, c, paramClear, dontClearOnTimeout))
+			},
+			want: pxeFlags,
+		},
+		{
+			name: "flags are written again",
+			between: func(t *testing.T, c *client.Client) {
+				require.NoError(t, setBootOption(t, c, paramFlags, pxeFlags...))
+			},
+			want: pxeFlags,
+		},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &powertest.Machine{}
 			var clock manualTimers
 			srv := startIPMIServer(t, m, func(cfg *fakebmc.Config) { cfg.AfterFunc = clock.afterFunc })
-			c := openIPMISession(t, srv.Addr(), 17)
+			c := openIPMISession(t, srv.Addr(), types.CipherSuiteID17)
 			defer closeSession(t, c)
-			require.NoError(t, setBootOption(t, c, 5, pxe...))
+			require.NoError(t, setBootOption(t, c, paramFlags, pxeFlags...))
 			require.Equal(t, []time.Duration{60 * time.Second}, clock.startedDurations())
+
 			tt.between(t, c)
 			clock.fireFirst() // even when it was stopped too late
-			require.Equal(t, tt.want, getBootOption(t, c, 5))
+
+			require.Equal(t, tt.want, getBootOption(t, c, paramFlags))
 		})
 	}
 }
@@ -346,12 +376,14 @@ func TestFlagsExpireByThemselves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, c := openPipeSession(t, fakebmc.Config{Backend: &powertest.Machine{}})
 		defer closeSession(t, c)
-		require.NoError(t, setBootOption(t, c, 5, 0xa0, 0x04, 0, 0, 0))
+		require.NoError(t, setBootOption(t, c, paramFlags, pxeFlags...))
+
 		time.Sleep(time.Minute - time.Nanosecond)
-		require.Equal(t, []byte{0xa0, 0x04, 0, 0, 0}, getBootOption(t, c, 5))
+		require.Equal(t, pxeFlags, getBootOption(t, c, paramFlags))
+
 		time.Sleep(time.Nanosecond)
 		synctest.Wait()
-		require.Equal(t, []byte{0x20, 0x04, 0, 0, 0}, getBootOption(t, c, 5))
+		require.Equal(t, []byte{0x20, 0x04, 0, 0, 0}, getBootOption(t, c, paramFlags))
 	})
 }
 
@@ -362,6 +394,7 @@ func TestAbandonedSessionExpires(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		require.Error(t, c.Close(ctx), "nothing is sent")
+
 		time.Sleep(time.Minute)
 		require.Equal(t, 1, srv.SessionCount())
 		time.Sleep(10 * time.Second) // the standard's tolerance, and the server's polling interval
@@ -380,6 +413,7 @@ func TestBackendHangs(t *testing.T) {
 			ended <- ctx.Err()
 			return false, ctx.Err()
 		}}
+
 		_, c := openPipeSession(t, fakebmc.Config{Backend: m, CallTimeout: 50 * time.Millisecond})
 		_, err := c.GetChassisStatus(t.Context())
 		require.Error(t, err)
@@ -393,22 +427,26 @@ func TestBackendHangs(t *testing.T) {
 		require.Error(t, err)
 		require.ErrorIs(t, <-ended, context.Canceled)
 		require.Equal(t, time.Second, lasted)
-		_ = c.Close(context.WithoutCancel(t.Context())) // nobody is there to respond
+		_ = c.Close(context.WithoutCancel(t.Context())) // fails, because the server is closed
 	})
 }
 
 func TestInvalidConfig(t *testing.T) {
 	m := &powertest.Machine{}
-	for name, cfg := range map[string]fakebmc.Config{
+	tests := map[string]fakebmc.Config{
 		"no backend":    {Username: "root"},
 		"no user":       {Backend: m},
 		"long user":     {Backend: m, Username: "0123456789abcdefg"},
 		"long password": {Backend: m, Username: "root", Password: lifecycle.NewSecret("0123456789abcdefghijk")},
 		"suite":         {Backend: m, Username: "root", Suites: []int{0}},
-	} {
-		_, err := fakebmc.Serve(cfg)
-		require.ErrorIs(t, err, lifecycle.Invalid, name)
 	}
+	for name, cfg := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := fakebmc.Serve(cfg)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
+	}
+
 	_, err := fakebmc.Serve(fakebmc.Config{Backend: m, Username: "root", Addr: "192.0.2.1:1"})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	_, err = ipmirelay.New("nowhere", nil)
@@ -424,10 +462,12 @@ func TestThousandBMCsLeakNothing(t *testing.T) {
 	for i := range servers {
 		servers[i] = startIPMIServer(t, m)
 	}
-	c := openIPMISession(t, servers[n-1].Addr(), 17)
+
+	c := openIPMISession(t, servers[n-1].Addr(), types.CipherSuiteID17)
 	_, err := c.GetChassisStatus(t.Context())
 	require.NoError(t, err)
 	closeSession(t, c)
+
 	for _, s := range servers {
 		require.NoError(t, s.Close())
 		require.NoError(t, s.Close(), "twice")
@@ -435,10 +475,12 @@ func TestThousandBMCsLeakNothing(t *testing.T) {
 	require.NoError(t, goleak.Find(before))
 }
 
-func TestRelay(t *testing.T) {
+// startEchoServer returns the address of a UDP server that sends each datagram back.
+func startEchoServer(t *testing.T) string {
 	echo, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
-	defer echo.Close()
+	t.Cleanup(func() { _ = echo.Close() })
+
 	go func() {
 		buf := make([]byte, 100)
 		for {
@@ -449,8 +491,13 @@ func TestRelay(t *testing.T) {
 			_, _ = echo.WriteToUDP(buf[:n], addr)
 		}
 	}()
+	return echo.LocalAddr().String()
+}
+
+// The relay drops, duplicates and delays datagrams, and numbers its clients.
+func TestRelay(t *testing.T) {
 	var clients atomic.Int32
-	relay, err := ipmirelay.New(echo.LocalAddr().String(), func(p ipmirelay.Packet) ipmirelay.Verdict {
+	relay, err := ipmirelay.New(startEchoServer(t), func(p ipmirelay.Packet) ipmirelay.Verdict {
 		clients.Store(max(clients.Load(), int32(p.Client)))
 		switch {
 		case !p.ToBMC:
@@ -467,6 +514,7 @@ func TestRelay(t *testing.T) {
 		return ipmirelay.Verdict{}
 	})
 	require.NoError(t, err)
+
 	conn, err := net.Dial("udp", relay.Addr())
 	require.NoError(t, err)
 	defer conn.Close()
@@ -478,6 +526,7 @@ func TestRelay(t *testing.T) {
 		_, err := conn.Write([]byte(word))
 		require.NoError(t, err)
 	}
+
 	got := map[string]int{}
 	buf := make([]byte, 100)
 	for range 5 {
@@ -487,11 +536,13 @@ func TestRelay(t *testing.T) {
 		got[string(buf[:n])]++
 	}
 	require.Equal(t, map[string]int{"late": 1, "thrice": 3, "plain": 1}, got)
+
 	_, err = other.Write([]byte("plain"))
 	require.NoError(t, err)
 	_, err = other.Read(buf)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, clients.Load())
+
 	require.NoError(t, relay.Close())
 	require.NoError(t, relay.Close())
 }
