@@ -2,12 +2,12 @@
 // for each master. The servers share their state with [fakes.Cluster.Etcd]. They support
 // membership, health and snapshots, but no keys.
 //
-//	server, err := fakeetcd.Serve(world)
+//	server, err := fakeetcd.Serve(cluster)
 //	if err != nil {
 //		return err
 //	}
 //	defer server.Close()
-//	cluster := etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints()})
+//	client := etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints()})
 //
 // This package is unstable: its Go API may change in any minor release.
 package fakeetcd
@@ -45,7 +45,7 @@ type memberServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedClusterServer
 	pb.UnimplementedMaintenanceServer
-	s         *Server
+	server    *Server
 	name, url string
 	grpc      *grpc.Server
 }
@@ -64,16 +64,17 @@ func startServers(cluster *fakes.Cluster, scheme string, opts ...grpc.ServerOpti
 	if err != nil {
 		return nil, err
 	}
+
 	for _, n := range nodes {
 		if n.Role != lifecycle.Master {
 			continue
 		}
 		l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 		if err != nil {
-			return nil, errors.Join(lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), n.Name),
-				s.Close())
+			return nil, errors.Join(lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), n.Name), s.Close())
 		}
-		served := &memberServer{s: s, name: n.Name, url: scheme + l.Addr().String(), grpc: grpc.NewServer(opts...)}
+
+		served := &memberServer{server: s, name: n.Name, url: scheme + l.Addr().String(), grpc: grpc.NewServer(opts...)}
 		pb.RegisterKVServer(served.grpc, served)
 		pb.RegisterClusterServer(served.grpc, served)
 		pb.RegisterMaintenanceServer(served.grpc, served)
@@ -103,10 +104,11 @@ func (s *Server) Close() error {
 
 // listMembersIfHealthy returns the members, or an error unless the node runs a healthy member.
 func (s *memberServer) listMembersIfHealthy(ctx context.Context) ([]etcd.Member, *pb.ResponseHeader, error) {
-	members, err := s.s.cluster.Members(ctx)
+	members, err := s.server.cluster.Members(ctx)
 	if err != nil {
 		return nil, nil, status.Error(codes.Unavailable, err.Error())
 	}
+
 	i := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == s.name && m.Healthy })
 	if i < 0 {
 		return nil, nil, status.Error(codes.Unavailable, "connection refused")
@@ -132,7 +134,7 @@ func (s *memberServer) MemberList(ctx context.Context, _ *pb.MemberListRequest) 
 	list := &pb.MemberListResponse{Header: header}
 	for _, m := range members {
 		member := &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{m.Peer}}
-		for _, other := range s.s.nodes {
+		for _, other := range s.server.nodes {
 			if other.name == m.Name {
 				member.ClientURLs = []string{other.url}
 			}
@@ -147,19 +149,19 @@ func (s *memberServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*
 	if len(r.PeerURLs) != 1 {
 		return nil, rpctypes.ErrGRPCMemberBadURLs
 	}
-	m, err := s.s.cluster.Add(ctx, r.PeerURLs[0])
+	m, err := s.server.cluster.Add(ctx, r.PeerURLs[0])
 	return &pb.MemberAddResponse{Member: &pb.Member{ID: m.ID, PeerURLs: r.PeerURLs}}, toGRPCError(err)
 }
 
 // MemberRemove implements the service Cluster.
 func (s *memberServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	return &pb.MemberRemoveResponse{}, toGRPCError(s.s.cluster.Remove(ctx, r.ID))
+	return &pb.MemberRemoveResponse{}, toGRPCError(s.server.cluster.Remove(ctx, r.ID))
 }
 
 // Snapshot implements the service Maintenance.
 func (s *memberServer) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
 	var whole bytes.Buffer
-	if err := s.s.cluster.Snapshot(out.Context(), &whole); err != nil {
+	if err := s.server.cluster.Snapshot(out.Context(), &whole); err != nil {
 		return toGRPCError(err)
 	}
 	return out.Send(&pb.SnapshotResponse{Blob: whole.Bytes()})
