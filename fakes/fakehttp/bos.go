@@ -68,6 +68,7 @@ func (s *server) handleGetBOSTemplate(w http.ResponseWriter, r *http.Request) {
 		writeBOSError(w, err)
 		return
 	}
+
 	writeJSON(w, map[string]any{
 		"name": r.PathValue("name"), "enable_cfs": true, "boot_sets": map[string]bootSet{"compute": {groups}},
 	})
@@ -82,7 +83,9 @@ func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) 
 	}
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
-	if err := d.Decode(&body); err != nil || body.Name == "" || body.Template == "" {
+	err := d.Decode(&body)
+	isValid := err == nil && body.Name != "" && body.Template != ""
+	if !isValid {
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request",
 			fmt.Sprintf("Error parsing the data provided: %v", err))
 		return
@@ -91,6 +94,7 @@ func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) 
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates the operation reboot only")
 		return
 	}
+
 	session, err := s.internals.ComputeStore().CreateRebootSession(r.Context(), body.Name, body.Template, body.Limit)
 	if err != nil {
 		writeBOSError(w, err)
@@ -116,14 +120,13 @@ func (s *server) handleValidateBOSTemplate(w http.ResponseWriter, r *http.Reques
 
 func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
 	all, err := s.internals.ComputeStore().ListBootSessions(r.Context())
-	if i := slices.IndexFunc(
-		all,
-		func(b computemodel.BOSSession) bool { return b.Name == r.PathValue("name") },
-	); i >= 0 {
+
+	name := r.PathValue("name")
+	if i := slices.IndexFunc(all, func(b computemodel.BOSSession) bool { return b.Name == name }); i >= 0 {
 		writeBOSResult(w, all[i], err)
 		return
 	}
-	writeBOSError(w, cmp.Or(err, lifecycle.NotFound.Errorf("Session '%s' does not exist", r.PathValue("name"))))
+	writeBOSError(w, cmp.Or(err, lifecycle.NotFound.Errorf("Session '%s' does not exist", name)))
 }
 
 func (s *server) handleListBOSSessions(w http.ResponseWriter, r *http.Request) {
@@ -149,9 +152,11 @@ func (s *server) handleListBOSComponents(w http.ResponseWriter, r *http.Request)
 
 func (s *server) handleDisableBOSComponent(w http.ResponseWriter, r *http.Request) {
 	patch := computemodel.BOSComponent{ID: r.PathValue("xname"), Enabled: true}
-	if err := json.NewDecoder(r.Body).Decode(&patch); err != nil || patch.Enabled {
+	disables := json.NewDecoder(r.Body).Decode(&patch) == nil && !patch.Enabled
+	if !disables {
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates enabled: false only")
 		return
 	}
+
 	writeBOSResult(w, patch, s.internals.ComputeStore().DisableBootComponent(r.Context(), patch.ID, patch.Error))
 }

@@ -61,6 +61,7 @@ func (s *server) handleBootParameters(w http.ResponseWriter, r *http.Request) {
 		writeMethodNotAllowed(w, "GET,PUT,PATCH")
 		return
 	}
+
 	// Data after the first JSON value and unknown fields are ignored.
 	var p membss.BootParams
 	err := json.NewDecoder(r.Body).Decode(&p)
@@ -71,10 +72,11 @@ func (s *server) handleBootParameters(w http.ResponseWriter, r *http.Request) {
 		writeProblemJSON(w, http.StatusBadRequest, "Bad Request: "+err.Error())
 		return
 	}
+
 	write(w, r, p)
 }
 
-// invalidRequestError returns a Refusal with the service's text.
+// invalidRequestError returns an Invalid error with the service's text.
 func invalidRequestError(format string, args ...any) error {
 	return &membss.Error{Kind: lifecycle.Invalid, Detail: fmt.Sprintf(format, args...)}
 }
@@ -97,15 +99,17 @@ func (s *server) handleGetBootParams(w http.ResponseWriter, r *http.Request) {
 		writeProblemJSON(w, http.StatusBadRequest, err.Error())
 		return
 	}
+
 	var found []membss.BootParams
 	if all {
 		found, err = s.store.All(r.Context())
 	} else {
 		found, err = s.store.Find(r.Context(), sel)
 	}
-	switch no := asBSSError(err); {
-	case no != nil:
-		writeProblemJSON(w, no.Kind.HTTPStatus(), no.Detail)
+
+	switch bssErr := asBSSError(err); {
+	case bssErr != nil:
+		writeProblemJSON(w, bssErr.Kind.HTTPStatus(), bssErr.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -120,15 +124,19 @@ func parseHostSelection(r *http.Request) (sel membss.BootParams, all bool, err e
 	if err != nil {
 		return sel, false, invalidRequestError("Failed to receive request body: %v", err)
 	}
+
 	q := r.URL.Query()
-	names, macs, nids := strings.Join(q["name"], ","), strings.Join(q["mac"], ","), strings.Join(q["nid"], ",")
-	asked := names != "" || macs != "" || nids != ""
-	if len(body) == 0 && !asked {
+	names := strings.Join(q["name"], ",")
+	macs := strings.Join(q["mac"], ",")
+	nids := strings.Join(q["nid"], ",")
+	hasQuery := names != "" || macs != "" || nids != ""
+	if len(body) == 0 && !hasQuery {
 		return sel, true, nil
 	}
-	if err := json.Unmarshal(body, &sel); err != nil && !asked {
+	if err := json.Unmarshal(body, &sel); err != nil && !hasQuery {
 		return sel, false, invalidRequestError("Failed to interpret request body '%s': %v", body, err)
 	}
+
 	if names != "" {
 		sel.Hosts = append(sel.Hosts, strings.Split(names, ",")...)
 	}
@@ -178,9 +186,9 @@ func (s *server) runBeforeStoreHook() {
 
 func (s *server) handlePatchBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	err := s.store.Patch(r.Context(), p, s.runBeforeStoreHook)
-	switch no := asBSSError(err); {
-	case no != nil:
-		writeProblemJSON(w, http.StatusNotFound, "Not Found: "+no.Detail)
+	switch bssErr := asBSSError(err); {
+	case bssErr != nil:
+		writeProblemJSON(w, http.StatusNotFound, "Not Found: "+bssErr.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -191,9 +199,9 @@ func (s *server) handlePatchBootParams(w http.ResponseWriter, r *http.Request, p
 func (s *server) handleEndpointHistory(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	lines, err := s.store.EndpointHistory(r.Context(), strings.Join(q["name"], ""), strings.Join(q["endpoint"], ""))
-	switch no := asBSSError(err); {
-	case no != nil:
-		writeProblemJSON(w, http.StatusInternalServerError, no.Detail)
+	switch bssErr := asBSSError(err); {
+	case bssErr != nil:
+		writeProblemJSON(w, http.StatusInternalServerError, bssErr.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:

@@ -16,6 +16,7 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 	if s.Cluster.Release() >= fakes.CSM16 {
 		versions = append(versions, 3)
 	}
+
 	for _, version := range versions {
 		path := fmt.Sprintf("/v%d/components", version)
 		mux.HandleFunc("GET "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) {
@@ -27,6 +28,7 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 		mux.HandleFunc(fmt.Sprintf("GET /v%d/configurations/{name}", version), s.handleGetCFSConfiguration)
 		mux.HandleFunc(path+"/{xname}", handleCFSMethodNotAllowed)
 	}
+
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		writeCFSProblem(w, http.StatusNotFound, "Not Found", "The requested URL was not found on the server. "+
 			"If you entered the URL manually please check your spelling and try again.")
@@ -70,8 +72,8 @@ func (s *server) handleGetCFSComponent(w http.ResponseWriter, r *http.Request, v
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
-		writeCFSResponse(w, http.StatusOK,
-			cfsComponentJSON(version, xname, comp, r.URL.Query().Get("state_details") == "true"))
+		withDetails := r.URL.Query().Get("state_details") == "true"
+		writeCFSResponse(w, http.StatusOK, cfsComponentJSON(version, xname, comp, withDetails))
 	}
 }
 
@@ -80,13 +82,15 @@ func (s *server) handleGetCFSComponent(w http.ResponseWriter, r *http.Request, v
 func (s *server) handlePatchCFSComponent(w http.ResponseWriter, r *http.Request, version int) {
 	var body map[string]any
 	_ = json.NewDecoder(r.Body).Decode(&body) // a malformed body leaves the fields empty
-	name, ok := body[map[int]string{2: "desiredConfig", 3: "desired_config"}[version]].(string)
+	field := map[int]string{2: "desiredConfig", 3: "desired_config"}[version]
+	name, ok := body[field].(string)
 	enabled, isSet := body["enabled"].(bool)
 	if !ok || !isSet || len(body) != 2 {
 		writeCFSProblem(w, http.StatusBadRequest, "Bad Request",
 			"the fake only sets a desired configuration, together with enabled")
 		return
 	}
+
 	err := s.Cluster.CFS().SetDesired(r.Context(), r.PathValue("xname"), name, enabled)
 	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
 		writeInjectedFault(w, err)
@@ -115,10 +119,12 @@ func cfsComponentJSON(version int, xname string, comp csm.Component, details boo
 	if comp.Status == csm.FullyConfigured {
 		layers = append(layers, cfsLayerJSON(version))
 	}
+
 	if version == 2 {
 		return map[string]any{"id": xname, "configurationStatus": comp.Status, "desiredConfig": comp.Desired,
 			"enabled": comp.Enabled, "errorCount": comp.Errors, "state": layers, "tags": map[string]any{}}
 	}
+
 	data := map[string]any{"id": xname, "configuration_status": comp.Status, "desired_config": comp.Desired,
 		"enabled": comp.Enabled, "error_count": comp.Errors, "tags": map[string]any{}}
 	if details {
@@ -128,8 +134,10 @@ func cfsComponentJSON(version int, xname string, comp csm.Component, details boo
 }
 
 func cfsLayerJSON(version int) map[string]any {
-	const clone, commit = "https://api-gw-service-nmn.local/vcs/cray/csm-config-management.git",
-		"43ecfa8236bed625b54325ebb70916f55884b3a4"
+	const (
+		clone  = "https://api-gw-service-nmn.local/vcs/cray/csm-config-management.git"
+		commit = "43ecfa8236bed625b54325ebb70916f55884b3a4"
+	)
 	if version == 2 {
 		return map[string]any{
 			"cloneUrl": clone, "commit": commit, "playbook": "ncn-worker_nodes.yml", "sessionName": "batcher-1",

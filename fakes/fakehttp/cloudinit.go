@@ -20,6 +20,7 @@ func callerIP(r *http.Request) string {
 		parts := strings.Split(forwarded, ",")
 		return strings.TrimSpace(parts[len(parts)-1])
 	}
+
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
 		return r.RemoteAddr
@@ -33,13 +34,14 @@ var errNoKey = &membss.Error{Kind: lifecycle.NotFound, Detail: "Not Found"}
 // ("Global.first-master-hostname").
 func (s *server) handleMetaData(w http.ResponseWriter, r *http.Request) {
 	var value any
-	err := s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) (err error) {
-		value, err = metaDataForIP(v, callerIP(r), r.URL.Query()["key"])
+	err := s.store.WithNodeView(r.Context(), "", func(view membss.NodeView) (err error) {
+		value, err = metaDataForIP(view, callerIP(r), r.URL.Query()["key"])
 		return err
 	})
-	switch no := asBSSError(err); {
-	case no != nil:
-		writeProblemJSON(w, http.StatusNotFound, no.Detail)
+
+	switch bssErr := asBSSError(err); {
+	case bssErr != nil:
+		writeProblemJSON(w, http.StatusNotFound, bssErr.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -48,19 +50,21 @@ func (s *server) handleMetaData(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func metaDataForIP(v membss.NodeView, ip string, keys []string) (any, error) {
-	data := map[string]any{"Global": v.GlobalMetaData()}
+func metaDataForIP(view membss.NodeView, ip string, keys []string) (any, error) {
+	data := map[string]any{"Global": view.GlobalMetaData()}
 	var path []string
 	if len(keys) > 0 {
 		path = strings.Split(keys[0], ".")
 	}
+
 	if len(path) == 0 || path[0] != "Global" {
-		own, _ := cloudInitDataForIP(v, ip)
+		own, _ := cloudInitDataForIP(view, ip)
 		role, _ := own.MetaData["shasta-role"].(string)
-		merged := deepMerge(v.FirstBootData(role).CloudInit.MetaData, own.MetaData)
+		merged := deepMerge(view.FirstBootData(role).CloudInit.MetaData, own.MetaData)
 		merged["Global"] = data["Global"]
 		data = merged
 	}
+
 	var at any = data
 	for _, key := range path {
 		object, _ := at.(map[string]any)
@@ -75,20 +79,20 @@ func metaDataForIP(v membss.NodeView, ip string, keys []string) (any, error) {
 
 // cloudInitDataForIP returns the cloud-init data of the calling node, with the service's additions
 // to the meta-data. An unknown caller gets the data of "Default".
-func cloudInitDataForIP(v membss.NodeView, ip string) (membss.CloudInit, string) {
-	xname, known := v.XNameByIP(ip)
-	comp, found := v.ComponentByXName(xname)
-	data := v.FirstBootData(xname, comp.Role, "Default").CloudInit
+func cloudInitDataForIP(view membss.NodeView, ip string) (membss.CloudInit, string) {
+	xname, known := view.XNameByIP(ip)
+	comp, found := view.ComponentByXName(xname)
+	data := view.FirstBootData(xname, comp.Role, "Default").CloudInit
 	if data.MetaData == nil {
 		data.MetaData = map[string]any{}
 	}
-	data.MetaData["instance-id"] = v.NewInstanceID(xname)
+	data.MetaData["instance-id"] = view.NewInstanceID(xname)
 	if !known || !found {
 		return data, xname
 	}
-	for key, value := range map[string]string{
-		"local-hostname": xname, "shasta-type": comp.Role, "shasta-role": comp.SubRole,
-	} {
+
+	defaults := map[string]string{"local-hostname": xname, "shasta-type": comp.Role, "shasta-role": comp.SubRole}
+	for key, value := range defaults {
 		if data.MetaData[key] == nil {
 			data.MetaData[key] = value
 		}
@@ -115,22 +119,24 @@ func deepMerge(under, over map[string]any) map[string]any {
 // handleUserData responds to cloud-init with #cloud-config.
 func (s *server) handleUserData(w http.ResponseWriter, r *http.Request) {
 	var text string
-	err := s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) error {
-		own, xname := cloudInitDataForIP(v, callerIP(r))
+	err := s.store.WithNodeView(r.Context(), "", func(view membss.NodeView) error {
+		own, xname := cloudInitDataForIP(view, callerIP(r))
 		role, _ := own.MetaData["shasta-role"].(string)
-		merged := deepMerge(v.FirstBootData(role).CloudInit.UserData, own.UserData)
+		merged := deepMerge(view.FirstBootData(role).CloudInit.UserData, own.UserData)
 		if name := own.MetaData["local-hostname"]; merged["local-hostname"] == nil && name != nil {
 			merged["local-hostname"] = name
 		}
+
 		body, err := yaml.Marshal(merged) // go-yaml version 2, as in the real service
 		text = "#cloud-config\n" + string(body)
-		v.RecordFetch(xname, "user-data")
+		view.RecordFetch(xname, "user-data")
 		return err
 	})
 	if err != nil {
 		writeInjectedFault(w, err)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/yaml")
 	w.WriteHeader(http.StatusOK)
 	_, _ = io.WriteString(w, text)
@@ -138,15 +144,16 @@ func (s *server) handleUserData(w http.ResponseWriter, r *http.Request) {
 
 // handlePhoneHome stores a node's phone-home message.
 func (s *server) handlePhoneHome(w http.ResponseWriter, r *http.Request) {
-	var said membss.PhoneHome
-	if json.NewDecoder(r.Body).Decode(&said) != nil {
+	var message membss.PhoneHome
+	if json.NewDecoder(r.Body).Decode(&message) != nil {
 		writeProblemJSON(w, http.StatusBadRequest, "Bad Request")
 		return
 	}
-	stored, err := s.store.PhoneHome(r.Context(), callerIP(r), said, s.runBeforeStoreHook)
-	switch no := asBSSError(err); {
-	case no != nil:
-		writeProblemJSON(w, http.StatusNotFound, no.Detail)
+
+	stored, err := s.store.PhoneHome(r.Context(), callerIP(r), message, s.runBeforeStoreHook)
+	switch bssErr := asBSSError(err); {
+	case bssErr != nil:
+		writeProblemJSON(w, http.StatusNotFound, bssErr.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:

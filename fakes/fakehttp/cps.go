@@ -54,6 +54,7 @@ func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) 
 		s.writeCPSError(w, err)
 		return
 	}
+
 	response := []any{}
 	for _, host := range all {
 		response = append(response, map[string]any{
@@ -102,6 +103,7 @@ func (s *server) handlePutCPSDeployment(w http.ResponseWriter, r *http.Request) 
 		writeCPSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp does not imitate numpods")
 		return
 	}
+
 	var unknown error
 	for _, node := range body.Nodes {
 		switch err := s.Cluster.CPS().Project(r.Context(), node); {
@@ -112,6 +114,7 @@ func (s *server) handlePutCPSDeployment(w http.ResponseWriter, r *http.Request) 
 			return
 		}
 	}
+
 	if unknown != nil {
 		s.writeCPSError(w, unknown)
 		return

@@ -13,9 +13,9 @@
 // [Config.Bare] serves BSS and SLS without the gateway's prefixes. The package also serves Vault,
 // with a login for service accounts and the BMC credentials.
 //
-//	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+//	cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 //	server := httptest.NewServer(fakehttp.New(fakehttp.Config{
-//		Cluster:      world,
+//		Cluster:      cluster,
 //		ClientSecret: lifecycle.NewSecret("s3cr3t"),
 //		RequireToken: true,
 //		OnEvent:      func(e fakehttp.Event) { log.Print(e.Method, e.Path, e.Status) },

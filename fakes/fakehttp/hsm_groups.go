@@ -31,12 +31,6 @@ type resourceURI struct {
 	URI string `json:"uri"`
 }
 
-func writeJSONWithStatus(w http.ResponseWriter, status int, v any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v)
-}
-
 func (s *server) handleListGroupMembers(w http.ResponseWriter, r *http.Request) {
 	list, err := s.Cluster.Groups().Members(r.Context(), r.PathValue("label"))
 	if err != nil {
@@ -58,6 +52,7 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 		writeProblemJSON(w, http.StatusBadRequest, "invalid xname ID")
 		return
 	}
+
 	label := r.PathValue("label")
 	if err := s.internals.ComputeStore().SetGroupMembership(r.Context(), label, member.ID, true); err != nil {
 		writeGroupError(w, err)
@@ -67,8 +62,8 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleRemoveGroupMember(w http.ResponseWriter, r *http.Request) {
-	if err := s.internals.ComputeStore().SetGroupMembership(r.Context(), r.PathValue("label"), r.PathValue("xname"),
-		false); err != nil {
+	label, xname := r.PathValue("label"), r.PathValue("xname")
+	if err := s.internals.ComputeStore().SetGroupMembership(r.Context(), label, xname, false); err != nil {
 		writeGroupError(w, err)
 		return
 	}
@@ -81,11 +76,13 @@ func (s *server) handleListManagedNodes(w http.ResponseWriter, r *http.Request) 
 		ID, Type, Role, State string
 		NID                   int
 	}
+
 	nodes, err := s.Cluster.CSM().HSM.ManagedNodes(r.Context())
 	if err != nil {
 		writeInjectedFault(w, err)
 		return
 	}
+
 	all := []component{}
 	for i, n := range nodes {
 		c := component{ID: n.XName, Type: "Node", Role: "Compute", State: "Off", NID: i + 1}

@@ -30,6 +30,7 @@ func readComponentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok 
 		writeProblemJSON(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return nil, false
 	}
+
 	switch filter.ProcessingModel {
 	case "", "rigid":
 	case "flexible":
@@ -39,6 +40,7 @@ func readComponentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok 
 		writeProblemJSON(w, http.StatusBadRequest, "Invalid Processing Model")
 		return nil, false
 	}
+
 	for _, id := range filter.ComponentIDs {
 		if !hsmXName.MatchString(id) {
 			writeProblemJSON(w, http.StatusBadRequest, "Argument was not a valid xname ID")
@@ -59,6 +61,7 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
+
 	all, err := s.internals.ComponentLocks(r.Context(), ids)
 	if err != nil {
 		writeInjectedFault(w, err)
@@ -68,6 +71,7 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 		writeProblemJSON(w, http.StatusBadRequest, "Component not found")
 		return
 	}
+
 	type component struct {
 		ID                  string
 		Locked              bool
@@ -80,6 +84,7 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 		Components []component
 		NotFound   []string `json:",omitempty"`
 	}
+
 	for _, id := range ids {
 		l, known := all[id]
 		if !known {
@@ -87,7 +92,12 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		response.Components = append(response.Components, component{
-			id, l.Locked, l.Reserved, formatRFC3339(l.Since), formatRFC3339(l.Until), l.Disabled,
+			ID:                  id,
+			Locked:              l.Locked,
+			Reserved:            l.Reserved,
+			CreationTime:        formatRFC3339(l.Since),
+			ExpirationTime:      formatRFC3339(l.Until),
+			ReservationDisabled: l.Disabled,
 		})
 	}
 	writeJSON(w, response)
@@ -101,11 +111,6 @@ func formatRFC3339(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-func writeJSON(w http.ResponseWriter, v any) {
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v)
-}
-
 // handleCheckReservations serves POST /locks/service/reservations/check.
 func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request) {
 	var body struct{ DeputyKeys []struct{ ID, Key string } }
@@ -113,6 +118,11 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		writeProblemJSON(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return
 	}
+	if len(body.DeputyKeys) == 0 {
+		writeProblemJSON(w, http.StatusBadRequest, "Deputy Key required for operation")
+		return
+	}
+
 	type success struct {
 		ID, DeputyKey  string
 		CreationTime   string `json:",omitempty"`
@@ -123,6 +133,7 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		Success []success
 		Failure []failure
 	}{[]success{}, []failure{}}
+
 	for _, k := range body.DeputyKeys {
 		all, err := s.internals.ComponentLocks(r.Context(), []string{k.ID}, k.Key)
 		switch l := all[k.ID]; {
@@ -138,10 +149,6 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		default:
 			response.Failure = append(response.Failure, failure{k.ID, "NotFound"})
 		}
-	}
-	if len(body.DeputyKeys) == 0 {
-		writeProblemJSON(w, http.StatusBadRequest, "Deputy Key required for operation")
-		return
 	}
 	writeJSON(w, response)
 }

@@ -11,6 +11,7 @@ func (s *server) routeIMS(mux *http.ServeMux) {
 			writeInjectedFault(w, err)
 			return
 		}
+
 		link := map[string]any{"type": "s3", "path": "s3://boot-images/" + id + "/manifest.json"}
 		writeCFSResponse(w, http.StatusOK, map[string]any{"id": id, "name": name, "link": link})
 	})

@@ -20,23 +20,33 @@ func redactBody(contentType string, body []byte) string {
 		return ""
 	}
 	if mediaType, _, _ := mime.ParseMediaType(contentType); mediaType == "application/x-www-form-urlencoded" {
-		form, err := url.ParseQuery(string(body))
-		if err != nil {
-			return unparsedBodyPlaceholder(body)
-		}
-		for key := range form {
-			if secretKey.MatchString(key) {
-				form.Set(key, redacted)
-			}
-		}
-		return form.Encode()
+		return redactForm(body)
 	}
+	return redactJSON(body)
+}
+
+func redactForm(body []byte) string {
+	form, err := url.ParseQuery(string(body))
+	if err != nil {
+		return unparsedBodyPlaceholder(body)
+	}
+
+	for key := range form {
+		if secretKey.MatchString(key) {
+			form.Set(key, redacted)
+		}
+	}
+	return form.Encode()
+}
+
+func redactJSON(body []byte) string {
 	var v any
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.UseNumber()
 	if dec.Decode(&v) != nil || dec.More() {
 		return unparsedBodyPlaceholder(body)
 	}
+
 	if !redactSecretsInPlace(v) {
 		return string(body)
 	}
@@ -54,7 +64,8 @@ func redactSecretsInPlace(v any) (found bool) {
 	case map[string]any:
 		for key, member := range v {
 			if secretKey.MatchString(key) {
-				v[key], found = redacted, true
+				v[key] = redacted
+				found = true
 			} else {
 				found = redactSecretsInPlace(member) || found
 			}

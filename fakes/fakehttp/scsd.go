@@ -27,6 +27,7 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 		writeProblemJSON(w, http.StatusBadRequest, "ERROR: URL query parameter 'type' is invalid component type.")
 		return
 	}
+
 	xnames := strings.Split(list, ",")
 	for _, xname := range xnames {
 		if !componentXName.MatchString(xname) {
@@ -34,11 +35,13 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	known, err := s.internals.ComponentLocks(r.Context(), xnames)
 	if err != nil {
 		writeProblemJSON(w, http.StatusInternalServerError, "ERROR: problem getting component info from HSM.")
 		return
 	}
+
 	type target struct {
 		Xname      string
 		Username   string `json:",omitempty"`
@@ -51,6 +54,7 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 		if _, ok := known[xname]; !ok || strings.Contains(xname, "n") { // a node is not a BMC
 			continue
 		}
+
 		cred, err := s.internals.BMCCredential(r.Context(), xname)
 		switch lifecycle.KindOf(err) {
 		case "":

@@ -90,6 +90,7 @@ func New(cfg Config) http.Handler {
 			writeProblemJSON(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")
 		})
 	}
+
 	s := &server{
 		Config:      cfg,
 		internals:   fakeaccess.ClusterOf(cfg.Cluster),
@@ -97,24 +98,37 @@ func New(cfg Config) http.Handler {
 		tokens:      map[string]time.Time{},
 		vaultTokens: map[string]time.Time{},
 	}
+	return s.withEventReporting(s.newMux())
+}
+
+func (s *server) newMux() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc(tokenPath, s.handleTokenRequest)
-	if cfg.Bare {
+	if s.Bare {
 		s.routeBSS(mux)
 		s.routeSLS(mux)
-	} else {
-		for prefix, route := range map[string]func(*http.ServeMux){
-			"/apis/bss": s.routeBSS, "/apis/sls": s.routeSLS, "/apis/cfs": s.routeCFS, "/apis/v2/cps": s.routeCPS,
-			"/apis/smd": s.routeHSM, "/apis/scsd": s.routeSCSD, "/apis/bos": s.routeBOS, "/apis/ims": s.routeIMS,
-		} {
-			service := http.NewServeMux()
-			route(service)
-			mux.Handle(prefix+"/", s.requireBearerToken(http.StripPrefix(prefix, service)))
-		}
-		s.routeCloudInit(mux) // nodes use cloud-init without the gateway
-		s.routeVault(mux)
+		return mux
 	}
-	return s.withEventReporting(mux)
+
+	behindGateway := map[string]func(*http.ServeMux){
+		"/apis/bos":    s.routeBOS,
+		"/apis/bss":    s.routeBSS,
+		"/apis/cfs":    s.routeCFS,
+		"/apis/ims":    s.routeIMS,
+		"/apis/scsd":   s.routeSCSD,
+		"/apis/sls":    s.routeSLS,
+		"/apis/smd":    s.routeHSM,
+		"/apis/v2/cps": s.routeCPS,
+	}
+	for prefix, route := range behindGateway {
+		service := http.NewServeMux()
+		route(service)
+		mux.Handle(prefix+"/", s.requireBearerToken(http.StripPrefix(prefix, service)))
+	}
+
+	s.routeCloudInit(mux) // nodes use cloud-init without the gateway
+	s.routeVault(mux)
+	return mux
 }
 
 type server struct {
@@ -142,10 +156,13 @@ func (s *server) withEventReporting(next http.Handler) http.Handler {
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
+
 		response := &statusWriter{ResponseWriter: w}
 		next.ServeHTTP(response, r)
+
 		if s.OnEvent != nil {
-			event.Status, event.Body = response.status, redactBody(r.Header.Get("Content-Type"), body)
+			event.Status = response.status
+			event.Body = redactBody(r.Header.Get("Content-Type"), body)
 			s.OnEvent(event)
 		}
 	})
@@ -172,6 +189,17 @@ func (w *statusWriter) Write(b []byte) (int, error) {
 
 // Unwrap gives http.ResponseController access to the underlying writer.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func writeJSON(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(v)
+}
+
+func writeJSONWithStatus(w http.ResponseWriter, status int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(v)
+}
 
 // writeProblemJSON responds with an error in the form of the HMS services (RFC 9457).
 func writeProblemJSON(w http.ResponseWriter, status int, detail string) {

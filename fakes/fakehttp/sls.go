@@ -22,6 +22,7 @@ func writeSLSResponse(w http.ResponseWriter, v any) {
 		writeProblemJSON(w, http.StatusInternalServerError, "JSON marshal error")
 		return
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusOK)
 	_, _ = w.Write(text)
@@ -35,6 +36,7 @@ func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func(
 		writeInjectedFault(w, err)
 		return
 	}
+
 	s.mu.Lock()
 	if !s.slsSet {
 		s.slsSet = true
@@ -49,6 +51,7 @@ func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func(
 	}
 	all, err := slices.Clone(s.sls), s.slsErr
 	s.mu.Unlock()
+
 	if err != nil {
 		writeProblemJSON(w, http.StatusInternalServerError,
 			"fakehttp.Config.SLS is not valid SLS hardware JSON: "+err.Error())
@@ -90,6 +93,7 @@ func (s *server) handleSearchSLSHardware(w http.ResponseWriter, r *http.Request)
 		writeProblemJSON(w, http.StatusBadRequest, "no conditions/properties with which to search")
 		return
 	}
+
 	s.withSLSHardware(w, r, func(all []membss.SLSHardware) {
 		var found []membss.SLSHardware
 		for _, h := range all {

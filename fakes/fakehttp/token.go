@@ -21,10 +21,12 @@ func (s *server) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 		writeOAuthError(w, http.StatusBadRequest, "invalid_request", "the form cannot be parsed")
 		return
 	}
+
 	id, secret, basic := r.BasicAuth()
 	if !basic {
 		id, secret = r.PostForm.Get("client_id"), r.PostForm.Get("client_secret")
 	}
+
 	want := s.ClientSecret.Reveal()
 	switch grant := r.PostForm.Get("grant_type"); {
 	case grant == "":
@@ -46,6 +48,7 @@ func (s *server) issueToken(w http.ResponseWriter) {
 	s.mu.Lock()
 	s.tokens[token] = time.Now().Add(tokenLifetime)
 	s.mu.Unlock()
+
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = json.NewEncoder(w).Encode(map[string]any{
@@ -86,8 +89,10 @@ func (s *server) tokenRejectionReason(r *http.Request) string {
 	if !strings.EqualFold(scheme, "Bearer") || token == "" {
 		return "Jwt is missing"
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	expires, ok := s.tokens[token]
 	switch {
 	case !ok:

@@ -49,6 +49,7 @@ func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 		writeVaultError(w, http.StatusBadRequest, "error parsing JSON")
 		return
 	}
+
 	want := s.VaultJWT.Reveal()
 	switch {
 	case body.Role == "":
@@ -60,17 +61,28 @@ func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 	case want == "" || subtle.ConstantTimeCompare([]byte(body.JWT), []byte(want)) != 1:
 		writeVaultError(w, http.StatusForbidden, "permission denied")
 	default:
-		token := "hvs." + rand.Text() + rand.Text()
-		s.mu.Lock()
-		s.vaultTokens[token] = time.Now().Add(tokenLifetime)
-		s.mu.Unlock()
-		writeJSON(w, vaultResponse{RequestID: rand.Text(), Auth: map[string]any{
-			"client_token": token, "accessor": rand.Text(), "policies": []string{"default", s.VaultRole},
-			"token_policies": []string{"default", s.VaultRole}, "metadata": map[string]string{"role": s.VaultRole},
-			"lease_duration": int(tokenLifetime.Seconds()), "renewable": true, "entity_id": "", "token_type": "service",
-			"orphan": true,
-		}})
+		s.issueVaultToken(w)
 	}
+}
+
+func (s *server) issueVaultToken(w http.ResponseWriter) {
+	token := "hvs." + rand.Text() + rand.Text()
+	s.mu.Lock()
+	s.vaultTokens[token] = time.Now().Add(tokenLifetime)
+	s.mu.Unlock()
+
+	writeJSON(w, vaultResponse{RequestID: rand.Text(), Auth: map[string]any{
+		"client_token":   token,
+		"accessor":       rand.Text(),
+		"policies":       []string{"default", s.VaultRole},
+		"token_policies": []string{"default", s.VaultRole},
+		"metadata":       map[string]string{"role": s.VaultRole},
+		"lease_duration": int(tokenLifetime.Seconds()),
+		"renewable":      true,
+		"entity_id":      "",
+		"token_type":     "service",
+		"orphan":         true,
+	}})
 }
 
 // handleVaultBMCCredential serves GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault
@@ -83,11 +95,13 @@ func (s *server) handleVaultBMCCredential(w http.ResponseWriter, r *http.Request
 		writeVaultError(w, http.StatusForbidden, "permission denied")
 		return
 	}
+
 	xname := r.PathValue("xname")
 	cred, err := s.internals.BMCCredential(r.Context(), xname)
 	switch lifecycle.KindOf(err) {
 	case "":
-		writeJSON(w, vaultResponse{RequestID: rand.Text(), LeaseDuration: 2764800, Data: map[string]string{
+		const defaultLeaseSeconds = 32 * 24 * 60 * 60
+		writeJSON(w, vaultResponse{RequestID: rand.Text(), LeaseDuration: defaultLeaseSeconds, Data: map[string]string{
 			"Xname": xname, "URL": "", "Username": cred.Username, "Password": cred.Password.Reveal(),
 		}})
 	case lifecycle.NotFound:
