@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,48 +24,50 @@ const xname, desired = "x3000c0s2b0n0", "management-23.11" // of ncn-w001 in a c
 // TestConfigurationConforms runs one scenario against the in-memory fake, and against the HTTP
 // client with both API versions.
 func TestConfigurationConforms(t *testing.T) {
-	type face func(t *testing.T, w *fakes.Cluster) csm.Configuration
-	wire := func(t *testing.T, w *fakes.Cluster) csm.Configuration {
-		server := startTestServer(t, fakehttp.Config{Cluster: w})
-		return csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CFS
+	tests := map[string]struct {
+		release  fakes.Release
+		overHTTP bool
+	}{
+		"memory":  {release: fakes.CSM16},
+		"HTTP v3": {release: fakes.CSM16, overHTTP: true},
+		"HTTP v2": {release: fakes.CSM14, overHTTP: true},
 	}
-	for name, face := range map[string]face{
-		"face 1":        func(_ *testing.T, w *fakes.Cluster) csm.Configuration { return w.CFS() },
-		"v3":            wire,
-		"v2 of the old": wire,
-	} {
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			layout := fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16}
-			if strings.HasSuffix(name, "old") {
-				layout.Release = fakes.CSM14
+			cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Release: tt.release})
+			cfs := cluster.CFS()
+			if tt.overHTTP {
+				server := startTestServer(t, fakehttp.Config{Cluster: cluster})
+				cfs = csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CFS
 			}
-			w := fakes.NewCluster(t, layout)
-			cfs := face(t, w)
-			for _, want := range []csm.Component{
-				{Status: csm.FullyConfigured, Enabled: true, Desired: desired}, // in the beginning
+
+			states := []csm.Component{
+				{Status: csm.FullyConfigured, Enabled: true, Desired: desired}, // the initial state
 				{Status: csm.Configuring, Enabled: true, Desired: "a b/ü\"", Errors: 1},
 				{Status: csm.FailedConfig, Enabled: false, Desired: desired, Errors: 3},
 				{Status: csm.Unconfigured, Enabled: true},
-			} {
-				if want.Desired != desired || want.Errors > 0 {
-					w.SetCFSComponent(xname, want)
+			}
+			for i, want := range states {
+				if i > 0 {
+					cluster.SetCFSComponent(xname, want)
 				}
 				got, err := cfs.Component(t.Context(), xname)
 				require.NoError(t, err)
 				require.Empty(t, cmp.Diff(want, got))
 			}
+
 			_, err := cfs.Component(t.Context(), "x1000c0s0b0n0")
 			require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "Component x1000c0s0b0n0 could not be found")
 
-			w.Fail(fakes.CFSRead.On("ncn-w001"), lifecycle.Denied)
+			cluster.Fail(fakes.CFSRead.On("ncn-w001"), lifecycle.Denied)
 			_, err = cfs.Component(t.Context(), xname)
 			require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 
-			w.Hang(fakes.CFSRead.On("ncn-w001"))
+			cluster.Hang(fakes.CFSRead.On("ncn-w001"))
 			ctx, cancel := context.WithCancel(t.Context())
 			go func() {
-				for len(w.UnfiredFaults()) > 0 {
+				for len(cluster.UnfiredFaults()) > 0 {
 					time.Sleep(time.Millisecond)
 				}
 				cancel()
@@ -88,10 +89,12 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Status))
 	}})
 	cfs := csm.NewServices(csm.Config{Gateway: server.URL + "/", HTTP: server.Client()}).CFS
+
 	for range 2 {
 		_, err := cfs.Component(t.Context(), xname)
 		require.NoError(t, err)
 	}
+
 	mu.Lock()
 	got := slices.Clone(seen)
 	mu.Unlock()
@@ -104,19 +107,21 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 
 // TestCFSBodies checks the response bodies against the API document (api/openapi.yaml).
 func TestCFSBodies(t *testing.T) {
-	w := fakes.New(fakes.Layout{Masters: 1, Workers: 3, Release: fakes.CSM16})
-	w.SetCFSComponent("x3000c0s3b0n0", csm.Component{
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 3, Release: fakes.CSM16})
+	cluster.SetCFSComponent("x3000c0s3b0n0", csm.Component{
 		Status: csm.Configuring, Enabled: true, Desired: "other", Errors: 1,
 	})
-	w.SetCFSComponent("x3000c0s4b0n0", csm.Component{Status: csm.FailedConfig, Desired: desired, Errors: 3})
-	h := fakehttp.New(fakehttp.Config{Cluster: w})
+	cluster.SetCFSComponent("x3000c0s4b0n0", csm.Component{Status: csm.FailedConfig, Desired: desired, Errors: 3})
+	h := fakehttp.New(fakehttp.Config{Cluster: cluster})
+
 	pending2 := `{"id":"x3000c0s3b0n0","configurationStatus":"pending","desiredConfig":"other","enabled":true,"errorCount":1,"state":[],"tags":{}}`
 	pending3 := `{"id":"x3000c0s3b0n0","configuration_status":"pending","desired_config":"other","enabled":true,"error_count":1,"tags":{}}`
 	failed3 := `{"id":"x3000c0s4b0n0","configuration_status":"failed","desired_config":"` + desired +
 		`","enabled":false,"error_count":3,"tags":{}}`
 	notFound := `{"type":"about:blank","title":"Component not found.","detail":"Component x1 could not be found","status":404}`
 	noRoute := `{"type":"about:blank","title":"Not Found","detail":"The requested URL was not found on the server. If you entered the URL manually please check your spelling and try again.","status":404}`
-	for path, want := range map[string]struct {
+
+	tests := map[string]struct {
 		status int
 		body   string
 	}{
@@ -127,22 +132,30 @@ func TestCFSBodies(t *testing.T) {
 		"/v3/components/x1":                               {404, notFound},
 		"/v4/components/x1":                               {404, noRoute},
 		"/v3/components/x3000c0s4b0n0":                    {200, failed3},
-	} {
+	}
+	for path, want := range tests {
 		t.Run(path, func(t *testing.T) {
 			status, body := sendRequest(h, http.MethodGet, "/apis/cfs"+path, "")
+
 			require.Equal(t, want.status, status, body)
 			require.JSONEq(t, want.body, body)
 		})
 	}
-	for _, path := range []string{"/v3/components/x3000c0s3b0n0", "/v2/components/x3000c0s3b0n0"} {
-		for _, method := range []string{http.MethodDelete, http.MethodPut} {
-			status, _ := sendRequest(h, method, "/apis/cfs"+path, "{}")
-			require.Equal(t, http.StatusMethodNotAllowed, status)
+
+	t.Run("unsupported methods", func(t *testing.T) {
+		for _, path := range []string{"/v3/components/x3000c0s3b0n0", "/v2/components/x3000c0s3b0n0"} {
+			for _, method := range []string{http.MethodDelete, http.MethodPut} {
+				status, _ := sendRequest(h, method, "/apis/cfs"+path, "{}")
+				require.Equal(t, http.StatusMethodNotAllowed, status)
+			}
 		}
-	}
-	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet,
-		"/apis/cfs/v3/components/x3000c0s3b0n0", "")
-	require.Equal(t, http.StatusUnauthorized, status)
+	})
+
+	t.Run("missing token", func(t *testing.T) {
+		protected := fakehttp.New(fakehttp.Config{Cluster: cluster, RequireToken: true})
+		status, _ := sendRequest(protected, http.MethodGet, "/apis/cfs/v3/components/x3000c0s3b0n0", "")
+		require.Equal(t, http.StatusUnauthorized, status)
+	})
 }
 
 func ExampleNew_configuration() {

@@ -38,6 +38,7 @@ func TestClientConformance(t *testing.T) {
 					client := bss.New(bss.Config{
 						URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}},
 					})
+
 					return bsstest.Harness{API: client, Fetch: func(_ context.Context, host, endpoint string) error {
 						status, text := sendRequest(h, http.MethodGet, "/apis/bss/boot/v1/"+endpoint+"?name="+host, "")
 						if status != http.StatusOK {
@@ -62,25 +63,26 @@ func newClusterWithoutBootParams(t *testing.T) *fakes.Cluster {
 	}
 	hardware, err := json.Marshal(map[string]any{"Components": nodes})
 	require.NoError(t, err)
-	c := fakes.New(fakes.Layout{})
-	require.NoError(t, fakeaccess.ClusterOf(c).LoadHSM(bytes.NewReader(hardware)))
-	return c
+
+	cluster := fakes.New(fakes.Layout{})
+	require.NoError(t, fakeaccess.ClusterOf(cluster).LoadHSM(bytes.NewReader(hardware)))
+	return cluster
 }
 
 // newSlowlyStoringHandler returns a server whose BSS needs 2 ms between reading and storing.
-func newSlowlyStoringHandler(w *fakes.Cluster) http.Handler {
-	return fakehttp.New(fakehttp.WithBeforeStore(fakehttp.Config{Cluster: w}, func() {
+func newSlowlyStoringHandler(cluster *fakes.Cluster) http.Handler {
+	return fakehttp.New(fakehttp.WithBeforeStore(fakehttp.Config{Cluster: cluster}, func() {
 		time.Sleep(2 * time.Millisecond)
 	}))
 }
 
 // bssClientFactories returns a client factory for each implementation of the boot script service.
 // Each client acts as a separate process.
-func bssClientFactories(w *fakes.Cluster) map[string]func() bss.API {
-	h := newSlowlyStoringHandler(w)
+func bssClientFactories(cluster *fakes.Cluster) map[string]func() bss.API {
+	h := newSlowlyStoringHandler(cluster)
 	return map[string]func() bss.API{
-		"memory": w.BSS,
-		"wire": func() bss.API {
+		"memory": cluster.BSS,
+		"HTTP": func() bss.API {
 			return bss.New(bss.Config{
 				URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}},
 			})
@@ -90,13 +92,14 @@ func bssClientFactories(w *fakes.Cluster) map[string]func() bss.API {
 
 // Writers that share no lock overwrite one another's changes, and then repair them.
 func TestSeparateClientsLoseNoUpdate(t *testing.T) {
-	for _, face := range []string{"memory", "wire"} {
-		t.Run(face, func(t *testing.T) {
+	for _, transport := range []string{"memory", "HTTP"} {
+		t.Run(transport, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				client := bssClientFactories(fakes.New(fakes.Layout{}))[face]
+				client := bssClientFactories(fakes.New(fakes.Layout{}))[transport]
 				require.NoError(t, client().Put(t.Context(), bss.Entry{
 					Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"first": true}},
 				}))
+
 				const writers = 200
 				random := rand.New(rand.NewPCG(1, 2))
 				var wg sync.WaitGroup
@@ -113,6 +116,7 @@ func TestSeparateClientsLoseNoUpdate(t *testing.T) {
 					})
 				}
 				wg.Wait()
+
 				e, err := client().Get(t.Context(), bss.Global)
 				require.NoError(t, err)
 				require.Len(t, e.CloudInit.MetaData, writers+1)
@@ -124,18 +128,21 @@ func TestSeparateClientsLoseNoUpdate(t *testing.T) {
 // A node's phone-home call writes back the boot parameters that the service read earlier.
 func TestDisarmBesidePhoneHome(t *testing.T) {
 	const xname = "x3000c0s1b0n0"
-	layout := fakes.Layout{Workers: 1, POST: time.Second, Boot: 2 * time.Second, PowerDelay: time.Second}
-	boot := map[string]func(t *testing.T, w *fakes.Cluster){
+	layout := fakes.Layout{
+		Workers: 1, PhoneHome: true, POST: time.Second, Boot: 2 * time.Second, PowerDelay: time.Second,
+	}
+	// Each function makes the node phone home 4 s after it returns.
+	boots := map[string]func(t *testing.T, cluster *fakes.Cluster){
 		// Cloud-init ends 4 s after the command that turns the machine on.
-		"memory": func(t *testing.T, w *fakes.Cluster) {
-			bmc := power.BMC{Host: w.Machine("ncn-w001").BMC()}
-			require.NoError(t, w.Power().SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}))
-			require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
+		"memory": func(t *testing.T, cluster *fakes.Cluster) {
+			bmc := power.BMC{Host: cluster.Machine("ncn-w001").BMC()}
+			require.NoError(t, cluster.Power().SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}))
+			require.NoError(t, cluster.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
 			time.Sleep(time.Minute)
-			require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))
+			require.NoError(t, cluster.Power().Do(t.Context(), bmc, power.ActionOn))
 		},
-		"wire": func(t *testing.T, w *fakes.Cluster) {
-			h := newSlowlyStoringHandler(w)
+		"HTTP": func(t *testing.T, cluster *fakes.Cluster) {
+			h := newSlowlyStoringHandler(cluster)
 			time.AfterFunc(4*time.Second, func() {
 				status, text := sendRequest(h, http.MethodPost, "/phone-home", `{"hostname":"ncn-w001"}`,
 					"X-Forwarded-For", "10.252.1.4")
@@ -145,17 +152,20 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 			})
 		},
 	}
-	for face, boot := range boot {
+
+	for transport, boot := range boots {
 		for early := -3 * time.Millisecond; early <= 3*time.Millisecond; early += 500 * time.Microsecond {
-			t.Run(fmt.Sprint(face, early), func(t *testing.T) {
+			t.Run(fmt.Sprint(transport, early), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w := fakes.New(layout)
-					client := bssClientFactories(w)[face]()
+					cluster := fakes.New(layout)
+					client := bssClientFactories(cluster)[transport]()
 					require.NoError(t, bss.ArmDiskWipe(t.Context(), client, xname))
-					boot(t, w)
+
+					boot(t, cluster)
 					time.Sleep(4*time.Second - early)
 					require.NoError(t, bss.DisarmDiskWipe(t.Context(), client, xname))
 					time.Sleep(time.Minute)
+
 					e, err := client.Get(t.Context(), xname)
 					require.NoError(t, err)
 					require.False(t, bss.IsDiskWipeArmed(e))

@@ -26,26 +26,27 @@ func (ht handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
-	w := httptest.NewRecorder()
-	ht.h.ServeHTTP(w, r)
-	return w.Result(), nil
+	rec := httptest.NewRecorder()
+	ht.h.ServeHTTP(rec, r)
+	return rec.Result(), nil
 }
 
 // TestProjectionConforms runs one scenario against the in-memory fake and the HTTP client.
 func TestProjectionConforms(t *testing.T) {
-	for name, face := range map[string]func(w *fakes.Cluster) csm.Projection{
-		"face 1": func(w *fakes.Cluster) csm.Projection { return w.CPS() },
-		"wire": func(w *fakes.Cluster) csm.Projection {
+	clients := map[string]func(cluster *fakes.Cluster) csm.Projection{
+		"memory": func(cluster *fakes.Cluster) csm.Projection { return cluster.CPS() },
+		"HTTP": func(cluster *fakes.Cluster) csm.Projection {
 			return csm.NewServices(csm.Config{
 				Gateway: "http://gw.test",
-				HTTP:    &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}},
+				HTTP:    newInProcessClient(fakehttp.Config{Cluster: cluster}),
 			}).CPS
 		},
-	} {
+	}
+	for name, newClient := range clients {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-				cps := face(w)
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+				cps := newClient(cluster)
 				states := func(nodes ...string) string {
 					all, err := cps.Projectors(t.Context(), nodes...)
 					require.NoError(t, err)
@@ -56,26 +57,31 @@ func TestProjectionConforms(t *testing.T) {
 					}
 					return text
 				}
+
 				require.Equal(t, "ncn-w001 running\n", states())
 				require.Empty(t, states("ncn-w002", "ncn-w003"))
+
 				require.NoError(t, cps.Project(t.Context(), "ncn-w003"))
 				require.Equal(t, "ncn-w001 running\nncn-w003 waiting\n", states())
 				time.Sleep(10 * time.Second)
 				require.Equal(t, "ncn-w003 running\n", states("ncn-w003", "ncn-w002"))
-				w.SetCPSPodState("ncn-w002", "terminated")
+
+				cluster.SetCPSPodState("ncn-w002", "terminated")
 				require.Equal(t, "ncn-w002 terminated\n", states("ncn-w002"))
 
 				for _, node := range []string{"ncn-m001", "ncn-w009"} {
 					require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(cps.Project(t.Context(), node)), node)
 				}
-				w.LoseReply(fakes.CPSDeploy.On("ncn-w001"))
+
+				cluster.LoseReply(fakes.CPSDeploy.On("ncn-w001"))
 				err := cps.Project(t.Context(), "ncn-w001")
 				require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-				w.Fail(fakes.CPSRead.On(""), lifecycle.Denied)
+
+				cluster.Fail(fakes.CPSRead.On(""), lifecycle.Denied)
 				_, err = cps.Projectors(t.Context())
 				require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 
-				fakeaccess.ClusterOf(w).RemoveCPS()
+				fakeaccess.ClusterOf(cluster).RemoveCPS()
 				_, err = cps.Projectors(t.Context())
 				require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), "%v", err)
 				require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(cps.Project(t.Context(), "ncn-w002")))
@@ -86,23 +92,26 @@ func TestProjectionConforms(t *testing.T) {
 
 // Over a real socket, a lost response closes the connection.
 func TestCPSLosesAnswersOnTheWire(t *testing.T) {
-	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-	server := startTestServer(t, fakehttp.Config{Cluster: w})
+	cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+	server := startTestServer(t, fakehttp.Config{Cluster: cluster})
 	cps := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CPS
-	w.LoseReply(fakes.CPSDeploy.On("ncn-w002"))
+	cluster.LoseReply(fakes.CPSDeploy.On("ncn-w002"))
+
 	err := cps.Project(t.Context(), "ncn-w002")
+
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-	require.Len(t, w.Calls(), 1, "it is not sent again")
+	require.Len(t, cluster.Calls(), 1, "it is not sent again")
 	found, err := cps.Projectors(t.Context(), "ncn-w002")
 	require.NoError(t, err)
 	require.Len(t, found, 1)
 }
 
 func TestCPSBodies(t *testing.T) {
-	w := fakes.New(fakes.Layout{Masters: 1, Workers: 2})
-	found, err := w.CPS().Projectors(t.Context())
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 2})
+	found, err := cluster.CPS().Projectors(t.Context())
 	require.NoError(t, err)
-	h := fakehttp.New(fakehttp.Config{Cluster: w})
+	h := fakehttp.New(fakehttp.Config{Cluster: cluster})
+
 	const path = "/apis/v2/cps/deployment"
 	container := func(name string) string {
 		return `{"name":"` + name + `","readiness":true,"restartcount":0,"state":"running"}`
@@ -114,34 +123,43 @@ func TestCPSBodies(t *testing.T) {
 		return `{"type":"about:blank","title":"Not Found","detail":"` + node + `: there is no worker node ` + node +
 			`","status":404}`
 	}
-	for _, tt := range []struct {
+
+	tests := []struct {
 		method, query, body string
 		status              int
 		want                string
 	}{
-		{"GET", "", "", 200, "[" + one + "," + two + "]"},
-		{"GET", "?nodes=ncn-w002", "", 200, "[" + two + "]"},
-		{"GET", "?nodes=ncn-w002,ncn-w001", "", 200, "[" + one + "," + two + "]"},
-		{"GET", "?nodes=ncn-w002&nodes=ncn-w001", "", 200, "[" + one + "," + two + "]"},
-		{"GET", "?nodes=ncn-w009", "", 200, "[]"},
-		{"PUT", "", `{"nodes":[]}`, 200, ""},
-		{"PUT", "", `{"nodes":["ncn-w001"]}`, 200, ""},
-		{"PUT", "", `{"nodes":["ncn-w009","ncn-w002"]}`, 404, unknown("ncn-w009")},
+		{method: "GET", status: 200, want: "[" + one + "," + two + "]"},
+		{method: "GET", query: "?nodes=ncn-w002", status: 200, want: "[" + two + "]"},
+		{method: "GET", query: "?nodes=ncn-w002,ncn-w001", status: 200, want: "[" + one + "," + two + "]"},
+		{method: "GET", query: "?nodes=ncn-w002&nodes=ncn-w001", status: 200, want: "[" + one + "," + two + "]"},
+		{method: "GET", query: "?nodes=ncn-w009", status: 200, want: "[]"},
+		{method: "PUT", body: `{"nodes":[]}`, status: 200},
+		{method: "PUT", body: `{"nodes":["ncn-w001"]}`, status: 200},
+		{method: "PUT", body: `{"nodes":["ncn-w009","ncn-w002"]}`, status: 404, want: unknown("ncn-w009")},
 		{
-			"PUT", "", `nodes`, 400,
-			`{"type":"about:blank","title":"Bad Request","detail":"Request body is not valid JSON","status":400}`,
+			method: "PUT",
+			body:   `nodes`,
+			status: 400,
+			want:   `{"type":"about:blank","title":"Bad Request","detail":"Request body is not valid JSON","status":400}`,
 		},
 		{
-			"PUT", "", `{"numpods":3}`, 400,
-			`{"type":"about:blank","title":"Bad Request","detail":"fakehttp does not imitate numpods","status":400}`,
+			method: "PUT",
+			body:   `{"numpods":3}`,
+			status: 400,
+			want:   `{"type":"about:blank","title":"Bad Request","detail":"fakehttp does not imitate numpods","status":400}`,
 		},
 		{
-			"DELETE", "?nodes=ncn-w001", "", 405,
-			`{"type":"about:blank","title":"Method Not Allowed","detail":"fakehttp does not imitate this method","status":405}`,
+			method: "DELETE",
+			query:  "?nodes=ncn-w001",
+			status: 405,
+			want:   `{"type":"about:blank","title":"Method Not Allowed","detail":"fakehttp does not imitate this method","status":405}`,
 		},
-	} {
+	}
+	for _, tt := range tests {
 		t.Run(tt.method+tt.query+tt.body, func(t *testing.T) {
 			status, body := sendRequest(h, tt.method, path+tt.query, tt.body)
+
 			require.Equal(t, tt.status, status, body)
 			if tt.want == "" {
 				require.Empty(t, body)
@@ -150,13 +168,16 @@ func TestCPSBodies(t *testing.T) {
 			require.JSONEq(t, tt.want, body)
 		})
 	}
-	found, err = w.CPS().Projectors(t.Context())
+
+	found, err = cluster.CPS().Projectors(t.Context())
 	require.NoError(t, err)
 	require.Len(t, found, 2, "of several nodes, those that are known are served")
 
-	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet, path, "")
+	protected := fakehttp.New(fakehttp.Config{Cluster: cluster, RequireToken: true})
+	status, _ := sendRequest(protected, http.MethodGet, path, "")
 	require.Equal(t, http.StatusUnauthorized, status)
-	fakeaccess.ClusterOf(w).RemoveCPS()
+
+	fakeaccess.ClusterOf(cluster).RemoveCPS()
 	for _, method := range []string{http.MethodGet, http.MethodPut} {
 		status, body := sendRequest(h, method, path, `{"nodes":["ncn-w001"]}`)
 		require.Equal(t, http.StatusNotFound, status)

@@ -22,44 +22,50 @@ import (
 
 // crusTransportVariants returns the transports of a CRUS session: in memory, and the HTTP adapters
 // with scontrol on a node.
-func crusTransportVariants(w *fakes.Cluster) map[string]crus.Session {
-	client := &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}}
+func crusTransportVariants(cluster *fakes.Cluster) map[string]crus.Session {
+	client := &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: cluster})}}
 	groups := hsm.New(hsm.Config{URL: "http://gw.test/apis/smd/hsm/v2", HTTP: client})
 	return map[string]crus.Session{
-		"memory": {Groups: w.Groups(), Boot: w.BOS(), WLM: w.Slurm()},
-		"wire": {Groups: groups, Boot: bos.New(bos.Config{
-			URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups,
-		}),
-			WLM: slurm.New(slurm.Config{Runner: w.Exec(), Node: lifecycle.Node{Name: "ncn-w001"}, Names: groups})},
+		"memory": {Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()},
+		"HTTP": {
+			Groups: groups,
+			Boot:   bos.New(bos.Config{URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups}),
+			WLM: slurm.New(slurm.Config{
+				Runner: cluster.Exec(), Node: lifecycle.Node{Name: "ncn-w001"}, Names: groups,
+			}),
+		},
 	}
 }
 
 func newComputeSite(tb fakes.TB) (*fakes.Cluster, crustest.Site) {
-	w := fakes.NewCluster(tb, fakes.Layout{Workers: 1, Compute: 4})
-	c := w.Compute()
-	c.CreateGroup("all", c.Nodes()...)
+	cluster := fakes.NewCluster(tb, fakes.Layout{Workers: 1, Compute: 4})
+	compute := cluster.Compute()
+	compute.CreateGroup("all", compute.Nodes()...)
 	for _, label := range []string{"empty", "upgrading", "failed"} {
-		c.CreateGroup(label)
+		compute.CreateGroup(label)
 	}
-	c.CreateBOSTemplate("cos", "all")
-	return w, crustest.Site{
-		Nodes: c.Nodes(), Group: "empty", Template: "cos", PollInterval: time.Second, Timeout: time.Hour,
-		BootID:   func(node string) (string, error) { return strconv.Itoa(c.BootCount(node)), nil },
-		StartJob: func(node string) error { c.RunJobs(node, time.Minute); return nil },
+	compute.CreateBOSTemplate("cos", "all")
+
+	return cluster, crustest.Site{
+		Nodes: compute.Nodes(), Group: "empty", Template: "cos", PollInterval: time.Second, Timeout: time.Hour,
+		BootID:   func(node string) (string, error) { return strconv.Itoa(compute.BootCount(node)), nil },
+		StartJob: func(node string) error { compute.RunJobs(node, time.Minute); return nil },
 	}
 }
 
 func TestComputeConforms(t *testing.T) {
-	for _, face := range []string{"memory", "wire"} {
-		t.Run(face, func(t *testing.T) {
+	for _, transport := range []string{"memory", "HTTP"} {
+		t.Run(transport, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, site := newComputeSite(t)
-				s := crusTransportVariants(w)[face]
-				crustest.Groups(t, s.Groups, site)
-				crustest.WLM(t, s.WLM, site)
-				require.NoError(t, s.WLM.Drain(t.Context(), site.Nodes, "test"))
-				crustest.Boot(t, s.Boot, site)
-				require.Zero(t, w.Compute().BootCount(site.Nodes[2]), "it was not selected")
+				cluster, site := newComputeSite(t)
+				session := crusTransportVariants(cluster)[transport]
+
+				crustest.Groups(t, session.Groups, site)
+				crustest.WLM(t, session.WLM, site)
+				require.NoError(t, session.WLM.Drain(t.Context(), site.Nodes, "test"))
+				crustest.Boot(t, session.Boot, site)
+
+				require.Zero(t, cluster.Compute().BootCount(site.Nodes[2]), "it was not selected")
 			})
 		})
 	}
@@ -68,25 +74,29 @@ func TestComputeConforms(t *testing.T) {
 // TestSessionOverTheWire runs a session with the adapters, while responses are lost.
 func TestSessionOverTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, site := newComputeSite(t)
-		s := crusTransportVariants(w)["wire"]
-		s.Spec = crus.Spec{
+		cluster, site := newComputeSite(t)
+		session := crusTransportVariants(cluster)["HTTP"]
+		session.Spec = crus.Spec{
 			StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 2,
 			UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
 		}
-		c := w.Compute()
-		c.KeepAllNodesBusy(10 * time.Minute)
-		c.SetBootFault(site.Nodes[1], memcompute.NotConfigured)
-		w.LoseReply(fakes.Match{Op: fakes.BOSStart})
-		w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 3})
-		w.LoseReply(fakes.Exec.Command("slurm.update").Times(2))
-		w.Fail(fakes.Exec.Command("slurm.show").After(5).Times(9), lifecycle.Unavailable)
-		s.Journal = w.Journal()
-		require.ErrorAs(t, crus.Run(t.Context(), s), new(*crus.NodesError))
-		require.Equal(t, site.Nodes[1:2], c.GroupMembers("failed"))
-		require.Equal(t, 2, c.BootSessionCount())
-		for _, x := range site.Nodes {
-			require.Equal(t, 1, c.BootCount(x), x)
+
+		compute := cluster.Compute()
+		compute.KeepAllNodesBusy(10 * time.Minute)
+		compute.SetBootFault(site.Nodes[1], memcompute.NotConfigured)
+		cluster.LoseReply(fakes.Match{Op: fakes.BOSStart})
+		cluster.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 3})
+		cluster.LoseReply(fakes.Exec.Command("slurm.update").Times(2))
+		cluster.Fail(fakes.Exec.Command("slurm.show").After(5).Times(9), lifecycle.Unavailable)
+		session.Journal = cluster.Journal()
+
+		err := crus.Run(t.Context(), session)
+
+		require.ErrorAs(t, err, new(*crus.NodesError))
+		require.Equal(t, site.Nodes[1:2], compute.GroupMembers("failed"))
+		require.Equal(t, 2, compute.BootSessionCount())
+		for _, node := range site.Nodes {
+			require.Equal(t, 1, compute.BootCount(node), node)
 		}
 	})
 }
@@ -94,7 +104,7 @@ func TestSessionOverTheWire(t *testing.T) {
 // The upgrading group is empty until the session fills it, so a template that names the group
 // covers each node at its turn.
 func TestTemplateMayNameTheUpgradingGroup(t *testing.T) {
-	for name, row := range map[string]struct {
+	tests := map[string]struct {
 		groups    []string
 		isRefused bool
 	}{
@@ -102,32 +112,33 @@ func TestTemplateMayNameTheUpgradingGroup(t *testing.T) {
 		"with another group":  {groups: []string{"first", "upgrading"}},
 		"another empty group": {groups: []string{"first", "empty"}, isRefused: true},
 		"the failed group":    {groups: []string{"failed"}, isRefused: true},
-	} {
-		for _, face := range []string{"memory", "wire"} {
-			t.Run(name+"/"+face, func(t *testing.T) {
+	}
+	for name, row := range tests {
+		for _, transport := range []string{"memory", "HTTP"} {
+			t.Run(name+"/"+transport, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w, site := newComputeSite(t)
-					c := w.Compute()
-					c.CreateGroup("first", site.Nodes[0])
-					c.CreateBOSTemplate("new", row.groups...)
-					s := crusTransportVariants(w)[face]
-					s.Spec = crus.Spec{
+					cluster, site := newComputeSite(t)
+					compute := cluster.Compute()
+					compute.CreateGroup("first", site.Nodes[0])
+					compute.CreateBOSTemplate("new", row.groups...)
+					session := crusTransportVariants(cluster)[transport]
+					session.Spec = crus.Spec{
 						StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3,
 						UpgradeTemplateID: "new", WorkloadManagerType: "slurm",
 					}
-					s.Journal = w.Journal()
+					session.Journal = cluster.Journal()
 
-					err := crus.Run(t.Context(), s)
+					err := crus.Run(t.Context(), session)
 
 					if row.isRefused {
 						require.ErrorIs(t, err, lifecycle.Invalid)
-						require.Empty(t, w.Calls())
+						require.Empty(t, cluster.Calls())
 						return
 					}
 					require.NoError(t, err)
-					for _, x := range site.Nodes {
-						require.Equal(t, "new", c.LastBootedImage(x), x)
-						require.Equal(t, 1, c.BootCount(x), x)
+					for _, node := range site.Nodes {
+						require.Equal(t, "new", compute.LastBootedImage(node), node)
+						require.Equal(t, 1, compute.BootCount(node), node)
 					}
 				})
 			})

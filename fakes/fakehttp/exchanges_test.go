@@ -59,19 +59,22 @@ func readRecording(t *testing.T) recording {
 	data, err := os.ReadFile("testdata/bss-smd-sls-exchanges.md")
 	require.NoError(t, err)
 	text := string(data)
+
 	r := recording{sections: map[string][]exchange{}}
 	_, rest, ok := strings.Cut(text, "```json\n")
 	require.True(t, ok)
 	r.hsm, _, _ = strings.Cut(rest, "```")
+
 	section := ""
 	for _, m := range exchangeText.FindAllStringSubmatch(text, -1) {
+		letter, title, request, response := m[1], m[2], m[3], m[4]
 		switch {
-		case m[1] != "":
-			section = m[1]
-		case m[3] == "" && strings.Contains(m[2], "Second run"):
+		case letter != "":
+			section = letter
+		case request == "" && strings.Contains(title, "Second run"):
 			section += " with S3"
 		default:
-			r.sections[section] = append(r.sections[section], parseExchange(t, m[2], m[3], m[4]))
+			r.sections[section] = append(r.sections[section], parseExchange(t, title, request, response))
 		}
 	}
 	return r
@@ -91,6 +94,7 @@ func parseExchange(t *testing.T, title, request, response string) exchange {
 	if strings.TrimSpace(response) == "" {
 		return e
 	}
+
 	in := textproto.NewReader(bufio.NewReader(strings.NewReader(response)))
 	status, err := in.ReadLine()
 	require.NoError(t, err)
@@ -130,6 +134,7 @@ func comparableBody(body string) any {
 	for _, c := range volatileParts {
 		body = c.re.ReplaceAllString(body, c.by)
 	}
+
 	var v any
 	if json.Unmarshal([]byte(body), &v) == nil {
 		return v
@@ -137,34 +142,35 @@ func comparableBody(body string) any {
 	return body
 }
 
-// knownDifferences are the exchanges in which the fake does not respond as recorded, each with the
-// reason and with what makes the two responses comparable.
-var knownDifferences = map[string]struct {
-	reason string
-	adapt  func(any) any
-}{
-	"A: GET everything": {
-		"hms-bss ran on its store in memory, whose order within kernels, initrds and hosts is that of a Go map; " +
-			"the fake has " +
-			"the order of a service on etcd, which the dump of a real system has too",
-		func(v any) any {
-			group := func(e any) string {
-				m := e.(map[string]any)
-				switch {
-				case m["hosts"] != nil:
-					return "3"
-				case m["kernel"] == nil:
-					return "2"
-				}
-				return "1"
-			}
-			sortable := func(e any) string { text, _ := json.Marshal(e); return group(e) + string(text) }
-			list := slices.Clone(v.([]any))
-			ordered := slices.IsSortedFunc(list, func(a, b any) int { return strings.Compare(group(a), group(b)) })
-			slices.SortFunc(list, func(a, b any) int { return strings.Compare(sortable(a), sortable(b)) })
-			return map[string]any{"kernels, then initrds, then hosts": ordered, "entries": list}
-		},
-	},
+// knownDifferences lists the exchanges in which the fake does not respond as recorded, each with a
+// function that makes the two responses comparable.
+var knownDifferences = map[string]func(any) any{
+	// The recorded hms-bss used its in-memory store, which has a random order within each group.
+	// The fake has the order of a service on etcd, as in the dump of a real system.
+	"A: GET everything": sortWithinGroups,
+}
+
+// sortWithinGroups sorts BSS entries, and notes whether their groups were in the right order.
+func sortWithinGroups(entries any) any {
+	group := func(entry any) string {
+		fields := entry.(map[string]any)
+		switch {
+		case fields["hosts"] != nil:
+			return "3 host"
+		case fields["kernel"] == nil:
+			return "2 initrd"
+		}
+		return "1 kernel"
+	}
+	sortKey := func(entry any) string {
+		text, _ := json.Marshal(entry)
+		return group(entry) + string(text)
+	}
+
+	list := slices.Clone(entries.([]any))
+	ordered := slices.IsSortedFunc(list, func(a, b any) int { return strings.Compare(group(a), group(b)) })
+	slices.SortFunc(list, func(a, b any) int { return strings.Compare(sortKey(a), sortKey(b)) })
+	return map[string]any{"kernels, then initrds, then hosts": ordered, "entries": list}
 }
 
 // servedRequest matches the requests that this module or a booting node makes.
@@ -188,32 +194,47 @@ func TestRecordedExchanges(t *testing.T) {
 	rec := readRecording(t)
 	s3 := &fakehttp.S3{Endpoint: "http://127.0.0.1:9000", AccessKey: "foo"}
 	used := map[string]bool{}
-	for _, run := range []struct {
+
+	runs := []struct {
 		section string
 		count   int // in the document
 		served  int // of these, requests of a kind that this module or a node makes
 		cfg     fakehttp.Config
 	}{
-		{"A", 47, 36, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"}},
 		{
-			"A with S3", 7, 7, fakehttp.Config{
+			section: "A",
+			count:   47,
+			served:  36,
+			cfg:     fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"},
+		},
+		{
+			section: "A with S3",
+			count:   7,
+			served:  7,
+			cfg: fakehttp.Config{
 				ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778", S3: s3,
 			},
 		},
 		{
-			"D", 18, 11, fakehttp.Config{
+			section: "D",
+			count:   18,
+			served:  11,
+			cfg: fakehttp.Config{
 				ChainURL: "http://127.0.0.1:27788", AdvertiseURL: "127.0.0.1:27788", OpenCHAMI: true,
 			},
 		},
-		{"F", 10, 3, fakehttp.Config{SLS: recordedHardware(t, rec)}},
-	} {
+		{section: "F", count: 10, served: 3, cfg: fakehttp.Config{SLS: recordedHardware(t, rec)}},
+	}
+	for _, run := range runs {
 		t.Run(run.section, func(t *testing.T) {
 			exchanges := rec.sections[run.section]
 			require.Len(t, exchanges, run.count, "exchanges in the document")
-			run.cfg.Cluster, run.cfg.Bare = fakes.New(fakes.Layout{}), true
+			run.cfg.Cluster = fakes.New(fakes.Layout{})
+			run.cfg.Bare = true
 			require.NoError(t, fakeaccess.ClusterOf(run.cfg.Cluster).LoadHSM(strings.NewReader(rec.hsm)))
 			server := httptest.NewServer(fakehttp.New(run.cfg))
 			defer server.Close()
+
 			served := 0
 			for _, e := range exchanges {
 				if e.isCreationOfEntry() { // later responses contain the entry
@@ -226,11 +247,12 @@ func TestRecordedExchanges(t *testing.T) {
 				served++
 				name := run.section + ": " + e.title
 				used[name] = true
-				replayExchange(t, server, e, knownDifferences[name].adapt)
+				replayExchange(t, server, e, knownDifferences[name])
 			}
 			require.Equal(t, run.served, served, "replayed exchanges")
 		})
 	}
+
 	for name := range knownDifferences {
 		require.True(t, used[name], "a known difference names no exchange: %s", name)
 	}
@@ -243,11 +265,13 @@ func replayExchange(t *testing.T, server *httptest.Server, e exchange, adapt fun
 	if e.contentType != "" {
 		req.Header.Set("Content-Type", e.contentType)
 	}
+
 	res, err := server.Client().Do(req)
 	require.NoError(t, err, e.title)
 	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)
 	require.NoError(t, err, e.title)
+
 	if res.StatusCode != e.status {
 		t.Errorf("%s: status %d, recorded %d", e.title, res.StatusCode, e.status)
 	}
@@ -256,7 +280,7 @@ func replayExchange(t *testing.T, server *httptest.Server, e exchange, adapt fun
 			continue // sent in chunks, or with no body
 		}
 		if key == "Content-Length" && strings.Contains(e.reply, "LastUpdatedTime") {
-			continue // the fraction of the second is as long as it needs to be
+			continue // the fractional seconds vary in length
 		}
 		if diff := cmp.Diff(e.header.Get(key), res.Header.Get(key)); diff != "" {
 			t.Errorf("%s: header %s (-recorded +fake):\n%s", e.title, key, diff)
@@ -265,6 +289,7 @@ func replayExchange(t *testing.T, server *httptest.Server, e exchange, adapt fun
 	if got, want := res.Header.Get("Bss-Referral-Token") != "", e.header.Get("Bss-Referral-Token") != ""; got != want {
 		t.Errorf("%s: referral token %t, recorded %t", e.title, got, want)
 	}
+
 	want, got := comparableBody(e.reply), comparableBody(string(text))
 	if adapt != nil {
 		want, got = adapt(want), adapt(got)

@@ -39,71 +39,83 @@ func newInProcessClient(cfg fakehttp.Config) *http.Client {
 // TestLocksConform runs one scenario against the in-memory fake and the HTTP client. HSM reports
 // neither the owner nor the reason of a lock.
 func TestLocksConform(t *testing.T) {
-	for name, face := range map[string]func(w *fakes.Cluster, deputyKeys ...string) power.Locks{
-		"face 1": func(w *fakes.Cluster, deputyKeys ...string) power.Locks { return w.Locks(deputyKeys...) },
-		"wire": func(w *fakes.Cluster, deputyKeys ...string) power.Locks {
+	clients := map[string]func(cluster *fakes.Cluster, deputyKeys ...string) power.Locks{
+		"memory": func(cluster *fakes.Cluster, deputyKeys ...string) power.Locks { return cluster.Locks(deputyKeys...) },
+		"HTTP": func(cluster *fakes.Cluster, deputyKeys ...string) power.Locks {
 			ours := keys{}
 			for _, key := range deputyKeys {
 				xname, _, _ := strings.Cut(key, ":")
 				ours[xname] = key
 			}
 			return csm.NewLocks(csm.Config{
-				Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w}), DeputyKeys: ours,
+				Gateway:    "http://gw.test",
+				HTTP:       newInProcessClient(fakehttp.Config{Cluster: cluster}),
+				DeputyKeys: ours,
 			})
 		},
-	} {
+	}
+	for name, newClient := range clients {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 				bmc := power.BMC{Name: "x3000c0s2b0", Host: "10.1.0.2"}
-				sees := func(want power.Lock, deputyKeys ...string) {
+				requireLock := func(want power.Lock, deputyKeys ...string) {
 					t.Helper()
-					got, err := face(w, deputyKeys...).LookupLock(t.Context(), bmc)
+					got, err := newClient(cluster, deputyKeys...).LookupLock(t.Context(), bmc)
 					require.NoError(t, err)
 					require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreFields(power.Lock{}, "By", "Reason", "Remedy"),
 						cmpopts.EquateApproxTime(time.Second)))
 				}
-				sees(power.Lock{})
-				w.LockBMC("ncn-w001", "alice", "firmware")
-				w.LockBMC("ncn-w002", "alice", "")
-				sees(power.Lock{Locked: true})
-				w.LockBMC("x3000c0s2b0n0", "alice", "")
-				w.UnlockBMC("ncn-w001")
-				sees(power.Lock{Locked: true})
 
+				requireLock(power.Lock{})
+
+				// A lock on the BMC or on its node counts.
+				cluster.LockBMC("ncn-w001", "alice", "firmware")
+				cluster.LockBMC("ncn-w002", "alice", "")
+				requireLock(power.Lock{Locked: true})
+				cluster.LockBMC("x3000c0s2b0n0", "alice", "")
+				cluster.UnlockBMC("ncn-w001")
+				requireLock(power.Lock{Locked: true})
+
+				// A reservation is our own only with its deputy key, and until it expires.
 				now := time.Now()
-				key := fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "rebuild", time.Minute)
+				key := fakeaccess.ClusterOf(cluster).ReserveBMC("ncn-w001", "us", "rebuild", time.Minute)
 				reserved := power.Lock{Locked: true, Reserved: true, Since: now, Until: now.Add(time.Minute)}
-				sees(reserved)
-				sees(reserved, key+"x")
-				sees(power.Lock{Locked: true}, key)
-				w.UnlockBMC("x3000c0s2b0n0")
+				requireLock(reserved)
+				requireLock(reserved, key+"x")
+				requireLock(power.Lock{Locked: true}, key)
+				cluster.UnlockBMC("x3000c0s2b0n0")
 				ours := reserved
 				ours.Locked, ours.OwnReservation = false, true
-				sees(ours, key)
-				w.LockBMC("ncn-w001", "alice", "")
-				sees(ours, key)
+				requireLock(ours, key)
+				cluster.LockBMC("ncn-w001", "alice", "")
+				requireLock(ours, key)
+
 				time.Sleep(time.Minute)
-				sees(power.Lock{Locked: true}, key)
-				w.UnlockBMC("ncn-w001")
+				requireLock(power.Lock{Locked: true}, key)
+				cluster.UnlockBMC("ncn-w001")
 
-				key = fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "", 0)
-				sees(power.Lock{Reserved: true, OwnReservation: true, Since: time.Now()}, key)
-				fakeaccess.ClusterOf(w).ReleaseBMCReservation("ncn-w001")
-				sees(power.Lock{}, key)
-				key = fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "", 0)
-				fakeaccess.ClusterOf(w).DisableBMCReservations("ncn-w001")
-				sees(power.Lock{Disabled: true}, key)
-				fakeaccess.ClusterOf(w).EnableBMCReservations("ncn-w001")
-				sees(power.Lock{}, key)
+				// A reservation without a lifetime ends when it is released or disabled.
+				key = fakeaccess.ClusterOf(cluster).ReserveBMC("ncn-w001", "us", "", 0)
+				requireLock(power.Lock{Reserved: true, OwnReservation: true, Since: time.Now()}, key)
+				fakeaccess.ClusterOf(cluster).ReleaseBMCReservation("ncn-w001")
+				requireLock(power.Lock{}, key)
 
-				w.Fail(fakes.HSMLocks.On("ncn-w003").Times(1000), lifecycle.Unavailable)
-				_, err := face(w).LookupLock(t.Context(), power.BMC{Name: "x3000c0s4b0", Host: "10.1.0.4"})
+				key = fakeaccess.ClusterOf(cluster).ReserveBMC("ncn-w001", "us", "", 0)
+				fakeaccess.ClusterOf(cluster).DisableBMCReservations("ncn-w001")
+				requireLock(power.Lock{Disabled: true}, key)
+				fakeaccess.ClusterOf(cluster).EnableBMCReservations("ncn-w001")
+				requireLock(power.Lock{}, key)
+
+				cluster.Fail(fakes.HSMLocks.On("ncn-w003").Times(1000), lifecycle.Unavailable)
+				_, err := newClient(cluster).LookupLock(t.Context(), power.BMC{Name: "x3000c0s4b0", Host: "10.1.0.4"})
 				require.ErrorIs(t, err, lifecycle.Unavailable)
-				fakeaccess.ClusterOf(w).RemoveNodeFromHSM("ncn-w001")
-				_, err = face(w).LookupLock(t.Context(), bmc)
+
+				fakeaccess.ClusterOf(cluster).RemoveNodeFromHSM("ncn-w001")
+				_, err = newClient(cluster).LookupLock(t.Context(), bmc)
 				require.ErrorIs(t, err, lifecycle.NotFound)
-				_, err = face(w).LookupLock(t.Context(), power.BMC{Host: "10.1.0.2"})
+
+				_, err = newClient(cluster).LookupLock(t.Context(), power.BMC{Host: "10.1.0.2"})
 				require.ErrorIs(t, err, lifecycle.Invalid)
 			})
 		})
@@ -113,25 +125,27 @@ func TestLocksConform(t *testing.T) {
 // TestCredentialsConform runs one scenario against the in-memory fake and both HTTP services.
 func TestCredentialsConform(t *testing.T) {
 	jwt := lifecycle.NewSecret("the service account's token")
-	for name, face := range map[string]func(w *fakes.Cluster) lifecycle.Credentials{
-		"face 1": (*fakes.Cluster).Credentials,
-		"SCSD": func(w *fakes.Cluster) lifecycle.Credentials {
+	stores := map[string]func(cluster *fakes.Cluster) lifecycle.Credentials{
+		"memory": (*fakes.Cluster).Credentials,
+		"SCSD": func(cluster *fakes.Cluster) lifecycle.Credentials {
 			return csm.NewSCSD(csm.Config{
-				Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w}),
+				Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: cluster}),
 			})
 		},
-		"Vault": func(w *fakes.Cluster) lifecycle.Credentials {
-			hc := newInProcessClient(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: jwt})
-			return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc,
-				Tokens: csm.NewVaultLogin(csm.VaultLoginConfig{
-					URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: tokenSource{jwt},
-				})})
+		"Vault": func(cluster *fakes.Cluster) lifecycle.Credentials {
+			hc := newInProcessClient(fakehttp.Config{Cluster: cluster, VaultRole: "ncn", VaultJWT: jwt})
+			login := csm.NewVaultLogin(csm.VaultLoginConfig{
+				URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: tokenSource{jwt},
+			})
+			return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc, Tokens: login})
 		},
-	} {
+	}
+	for name, newClient := range stores {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-				creds := face(w)
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+				creds := newClient(cluster)
+
 				first, err := creds.Credential(t.Context(), "bmc/x3000c0s1b0")
 				require.NoError(t, err)
 				require.Equal(t, "root", first.Username)
@@ -141,21 +155,23 @@ func TestCredentialsConform(t *testing.T) {
 				require.Len(t, other.Password.Reveal(), 20)
 
 				rotated := lifecycle.Credential{Username: "admin", Password: lifecycle.NewSecret("another secret")}
-				w.SetBMCCredential("ncn-w001", rotated)
+				cluster.SetBMCCredential("ncn-w001", rotated)
 				again, err := creds.Credential(t.Context(), "bmc/x3000c0s1b0")
 				require.NoError(t, err)
 				require.Equal(t, rotated, again)
-				time.Sleep(10 * time.Minute) // every token has ended
+
+				time.Sleep(10 * time.Minute) // every token has expired
 				again, err = creds.Credential(t.Context(), "bmc/x3000c0s1b0")
 				require.NoError(t, err)
 				require.Equal(t, rotated, again)
 
-				w.SetBMCCredential("ncn-w001", lifecycle.Credential{})
+				cluster.SetBMCCredential("ncn-w001", lifecycle.Credential{})
 				for _, absent := range []string{"bmc/x3000c0s1b0", "bmc/x3000c0s9b0", "bmc/ncn-w001", "token"} {
 					_, err = creds.Credential(t.Context(), absent)
 					require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), absent)
 				}
-				w.Fail(fakes.CredentialRead.On("ncn-w002").Times(1000), lifecycle.Unavailable)
+
+				cluster.Fail(fakes.CredentialRead.On("ncn-w002").Times(1000), lifecycle.Unavailable)
 				_, err = creds.Credential(t.Context(), "bmc/x3000c0s2b0")
 				require.ErrorIs(t, err, lifecycle.Unavailable)
 				require.NotContains(t, err.Error(), other.Password.Reveal())
@@ -171,104 +187,148 @@ func (s tokenSource) Token(context.Context, bool) (lifecycle.Secret, error) { re
 // TestLocksAnswers checks HSM's exact responses (hms-smd, cmd/smd/smd-api.go, and its negative
 // tests of the locks).
 func TestLocksAnswers(t *testing.T) {
-	w := fakes.New(fakes.Layout{Workers: 2})
-	h := fakehttp.New(fakehttp.Config{Cluster: w})
+	cluster := fakes.New(fakes.Layout{Workers: 2})
+	h := fakehttp.New(fakehttp.Config{Cluster: cluster})
 	detail := func(status int, text string) string {
 		return fmt.Sprintf(`%d {"type":"about:blank","title":%q,"detail":%q,"status":%d}`+"\n", status,
 			http.StatusText(status), text, status)
 	}
-	for i, tt := range []struct{ path, body, want string }{
+
+	tests := []struct{ path, body, want string }{
 		{
-			"status", `{"ComponentIDs":["x3000c0s1b0"]}`,
-			`200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}]}` +
+			path: "status",
+			body: `{"ComponentIDs":["x3000c0s1b0"]}`,
+			want: `200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}]}` +
 				"\n",
 		},
 		{
-			"status", `{"ComponentIDs":["x3000c0s1b0","x3000c0s1b0n1"]}`,
-			`200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}],"NotFound":["x3000c0s1b0n1"]}` + "\n",
+			path: "status",
+			body: `{"ComponentIDs":["x3000c0s1b0","x3000c0s1b0n1"]}`,
+			want: `200 {"Components":[{"ID":"x3000c0s1b0","Locked":false,"Reserved":false,"ReservationDisabled":false}],"NotFound":["x3000c0s1b0n1"]}` + "\n",
 		},
-		{"status", `{"ComponentIDs":["x3000c0s9b0"]}`, detail(400, "Component not found")},
-		{"status", `{"ComponentIDs":["foo","bar"]}`, detail(400, "Argument was not a valid xname ID")},
-		{"status", `{"ProcessingModel":"fail"}`, detail(400, "Invalid Processing Model")},
-		{"service/reservations/check", `{}`, detail(400, "Deputy Key required for operation")},
+		{path: "status", body: `{"ComponentIDs":["x3000c0s9b0"]}`, want: detail(400, "Component not found")},
 		{
-			"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":""}]}`,
-			detail(400, "Deputy Key required for operation"),
+			path: "status",
+			body: `{"ComponentIDs":["foo","bar"]}`,
+			want: detail(400, "Argument was not a valid xname ID"),
+		},
+		{path: "status", body: `{"ProcessingModel":"fail"}`, want: detail(400, "Invalid Processing Model")},
+		{path: "service/reservations/check", body: `{}`, want: detail(400, "Deputy Key required for operation")},
+		{
+			path: "service/reservations/check",
+			body: `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":""}]}`,
+			want: detail(400, "Deputy Key required for operation"),
 		},
 		{
-			"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"x"}]}`,
-			`200 {"Success":[],"Failure":[{"ID":"x3000c0s1b0","Reason":"NotFound"}]}` + "\n",
+			path: "service/reservations/check",
+			body: `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"x"}]}`,
+			want: `200 {"Success":[],"Failure":[{"ID":"x3000c0s1b0","Reason":"NotFound"}]}` + "\n",
 		},
-	} {
-		status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+tt.path, tt.body)
-		require.Equal(t, tt.want, fmt.Sprintf("%d %s", status, text), "%d: %s %s", i, tt.path, tt.body)
 	}
-	for _, path := range []string{"status", "service/reservations/check"} {
-		status, _ := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+path, `{`)
-		require.Equal(t, 500, status, path)
-	}
-	key := fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "", "", 0)
-	_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check",
-		`{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
-	require.Contains(t, text, `{"Success":[{"ID":"x3000c0s1b0","DeputyKey":"`+key+`","CreationTime":"`)
-	w.LockBMC("ncn-w002", "", "")
-	_, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s2b0"]}`)
-	require.JSONEq(t,
-		`{"Components":[{"ID":"x3000c0s2b0","Locked":true,"Reserved":false,"ReservationDisabled":false}]}`, text)
+	for _, tt := range tests {
+		t.Run(tt.path+" "+tt.body, func(t *testing.T) {
+			status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+tt.path, tt.body)
 
-	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodPost,
-		"/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s1b0"]}`)
-	require.Equal(t, 401, status)
+			require.Equal(t, tt.want, fmt.Sprintf("%d %s", status, text))
+		})
+	}
+
+	t.Run("malformed JSON", func(t *testing.T) {
+		for _, path := range []string{"status", "service/reservations/check"} {
+			status, _ := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+path, `{`)
+			require.Equal(t, 500, status, path)
+		}
+	})
+
+	t.Run("valid deputy key", func(t *testing.T) {
+		key := fakeaccess.ClusterOf(cluster).ReserveBMC("ncn-w001", "", "", 0)
+		_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check",
+			`{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
+		require.Contains(t, text, `{"Success":[{"ID":"x3000c0s1b0","DeputyKey":"`+key+`","CreationTime":"`)
+	})
+
+	t.Run("locked BMC", func(t *testing.T) {
+		cluster.LockBMC("ncn-w002", "", "")
+		_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s2b0"]}`)
+		require.JSONEq(t,
+			`{"Components":[{"ID":"x3000c0s2b0","Locked":true,"Reserved":false,"ReservationDisabled":false}]}`, text)
+	})
+
+	t.Run("missing token", func(t *testing.T) {
+		status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: cluster, RequireToken: true}), http.MethodPost,
+			"/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s1b0"]}`)
+		require.Equal(t, 401, status)
+	})
 }
 
 // TestSecretsAnswers checks the exact responses of SCSD and Vault, and that events contain no
 // secrets.
 func TestSecretsAnswers(t *testing.T) {
-	w := fakes.New(fakes.Layout{Workers: 2})
-	w.SetBMCCredential("ncn-w001", lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")})
-	w.SetBMCCredential("ncn-w002", lifecycle.Credential{})
-	var wire []string
-	h := fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("j-w-t"),
-		OnEvent: func(e fakehttp.Event) { wire = append(wire, e.Path+" "+e.Body) }})
-	for query, want := range map[string]string{
+	cluster := fakes.New(fakes.Layout{Workers: 2})
+	root := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
+	cluster.SetBMCCredential("ncn-w001", root)
+	cluster.SetBMCCredential("ncn-w002", lifecycle.Credential{})
+	var events []string
+	h := fakehttp.New(fakehttp.Config{Cluster: cluster, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("j-w-t"),
+		OnEvent: func(e fakehttp.Event) { events = append(events, e.Path+" "+e.Body) }})
+
+	scsdResponses := map[string]string{
 		"targets=x3000c0s1b0&type=NodeBMC": `200 {"Targets":[{"Xname":"x3000c0s1b0","Username":"root","Password":"initial0","StatusCode":200,"StatusMsg":"OK"}]}` + "\n",
 		"targets=x3000c0s2b0,x3000c0s3b0":  `200 {"Targets":[{"Xname":"x3000c0s2b0","Username":"\u003cempty\u003e","Password":"\u003cempty\u003e","StatusCode":404,"StatusMsg":"Not Found"}]}` + "\n",
 		"targets=x3000c0s3b0":              `200 {"Targets":null}` + "\n",
 		"targets=x3000c0s1b0n0":            `200 {"Targets":null}` + "\n",
-	} {
-		status, text := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
-		require.Equal(t, want, fmt.Sprintf("%d %s", status, text), query)
 	}
-	for query, want := range map[string]int{
+	for query, want := range scsdResponses {
+		t.Run("SCSD "+query, func(t *testing.T) {
+			status, text := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
+
+			require.Equal(t, want, fmt.Sprintf("%d %s", status, text), query)
+		})
+	}
+
+	scsdErrors := map[string]int{
 		"": 400, "targets=": 400, "targets=foo": 500, "targets=x3000c0s1b0&type=a,b": 400,
-	} {
-		status, _ := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
-		require.Equal(t, want, status, query)
 	}
-	for body, want := range map[string]string{
+	for query, want := range scsdErrors {
+		t.Run("SCSD "+query, func(t *testing.T) {
+			status, _ := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
+			require.Equal(t, want, status, query)
+		})
+	}
+
+	refusedLogins := map[string]string{
 		`{"role":"ncn"}`:                  `400 {"errors":["missing jwt"]}`,
 		`{"jwt":"j-w-t"}`:                 `400 {"errors":["missing role"]}`,
 		`{"role":"other","jwt":"j-w-t"}`:  `400 {"errors":["invalid role name \"other\""]}`,
 		`{"role":"ncn","jwt":"j-w-t-x"}`:  `403 {"errors":["permission denied"]}`,
 		`{"role":"ncn","jwt":"j-w-t","x"`: `400 {"errors":["error parsing JSON"]}`,
-	} {
-		status, text := sendRequest(h, http.MethodPost, "/v1/auth/kubernetes/login", body)
-		require.Equal(t, want+"\n", fmt.Sprintf("%d %s", status, text), body)
 	}
+	for body, want := range refusedLogins {
+		t.Run("Vault login "+body, func(t *testing.T) {
+			status, text := sendRequest(h, http.MethodPost, "/v1/auth/kubernetes/login", body)
+			require.Equal(t, want+"\n", fmt.Sprintf("%d %s", status, text), body)
+		})
+	}
+
 	status, text := sendRequest(h, http.MethodPost, "/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
 	require.Equal(t, 200, status)
 	_, rest, _ := strings.Cut(text, `"client_token":"`)
 	token, _, _ := strings.Cut(rest, `"`)
 	for path, want := range map[string]int{"x3000c0s1b0": 200, "x3000c0s2b0": 404, "nothing": 404} {
-		status, _ := sendRequest(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", token)
-		require.Equal(t, want, status, path)
-		status, text := sendRequest(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", "another")
-		require.Equal(t, `403 {"errors":["permission denied"]}`+"\n", fmt.Sprintf("%d %s", status, text))
+		t.Run("Vault secret "+path, func(t *testing.T) {
+			status, _ := sendRequest(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", token)
+			require.Equal(t, want, status, path)
+
+			status, text := sendRequest(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", "another")
+			require.Equal(t, `403 {"errors":["permission denied"]}`+"\n", fmt.Sprintf("%d %s", status, text))
+		})
 	}
-	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn"}), http.MethodPost,
+
+	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: cluster, VaultRole: "ncn"}), http.MethodPost,
 		"/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
 	require.Equal(t, 403, status, "no JWT, no login")
-	all := strings.Join(wire, "\n")
+
+	all := strings.Join(events, "\n")
 	require.Contains(t, all, `"role":"ncn"`)
 	for _, secret := range []string{"j-w-t", "initial0", token} {
 		require.NotContains(t, all, secret)
