@@ -33,12 +33,14 @@ func toAPIObjectMeta(m kube.Meta, grace time.Duration) metav1.ObjectMeta {
 		Labels: m.Labels, Annotations: m.Annotations, Finalizers: m.Finalizers,
 		CreationTimestamp: metav1.NewTime(m.Created),
 	}
+
 	for _, o := range m.Owners {
 		controller := o.Controller
 		meta.OwnerReferences = append(meta.OwnerReferences, metav1.OwnerReference{
 			APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: types.UID(o.UID), Controller: &controller,
 		})
 	}
+
 	if !m.Deleting.IsZero() {
 		end := metav1.NewTime(m.Deleting.Add(grace))
 		seconds := int64(grace / time.Second)
@@ -71,15 +73,10 @@ func toAPINode(n kube.Node, address string) *corev1.Node {
 				{Type: corev1.NodeHostName, Address: n.Name},
 			},
 			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: 10250}},
-			NodeInfo: corev1.NodeSystemInfo{
-				MachineID: fmt.Sprintf("%08x%08x%08x%08x", hashName(n.Name), hashName(n.Name+"-"),
-					hashName(n.Name+"--"), hashName(n.Name+"---")),
-				BootID: n.BootID, KubeletVersion: n.KubeletVersion, KernelVersion: "6.4.0-150600.23.65-default",
-				OSImage: "SUSE Linux Enterprise Server 15 SP6", ContainerRuntimeVersion: "containerd://2.0.5",
-				OperatingSystem: "linux", Architecture: "amd64",
-			},
+			NodeInfo:        toAPINodeInfo(n),
 		},
 	}
+
 	for _, name := range n.Volumes {
 		node.Status.VolumesAttached = append(node.Status.VolumesAttached,
 			corev1.AttachedVolume{Name: corev1.UniqueVolumeName(name)})
@@ -90,11 +87,15 @@ func toAPINode(n kube.Node, address string) *corev1.Node {
 	}
 	for _, c := range n.Conditions {
 		node.Status.Conditions = append(node.Status.Conditions, corev1.NodeCondition{
-			Type: corev1.NodeConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason,
+			Type:               corev1.NodeConditionType(c.Type),
+			Status:             corev1.ConditionStatus(c.Status),
+			Reason:             c.Reason,
 			Message:            c.Message,
-			LastTransitionTime: metav1.NewTime(c.Since), LastHeartbeatTime: metav1.NewTime(c.Since),
+			LastTransitionTime: metav1.NewTime(c.Since),
+			LastHeartbeatTime:  metav1.NewTime(c.Since),
 		})
 	}
+
 	if n.BootID == "" && n.KubeletVersion == "" { // no kubelet has reported
 		node.Status.Addresses = nil
 	}
@@ -110,10 +111,28 @@ func toAPINode(n kube.Node, address string) *corev1.Node {
 	return node
 }
 
+func toAPINodeInfo(n kube.Node) corev1.NodeSystemInfo {
+	machineID := fmt.Sprintf("%08x%08x%08x%08x",
+		hashName(n.Name), hashName(n.Name+"-"), hashName(n.Name+"--"), hashName(n.Name+"---"))
+	return corev1.NodeSystemInfo{
+		MachineID:               machineID,
+		BootID:                  n.BootID,
+		KubeletVersion:          n.KubeletVersion,
+		KernelVersion:           "6.4.0-150600.23.65-default",
+		OSImage:                 "SUSE Linux Enterprise Server 15 SP6",
+		ContainerRuntimeVersion: "containerd://2.0.5",
+		OperatingSystem:         "linux",
+		Architecture:            "amd64",
+	}
+}
+
 // copyWritableNodeFields copies the fields that the cluster stores from a node that a client wrote.
 func copyWritableNodeFields(node *corev1.Node, n *kube.Node) {
-	n.Labels, n.Annotations, n.Unschedulable = node.Labels, node.Annotations, node.Spec.Unschedulable
-	n.ProviderID, n.Taints = node.Spec.ProviderID, nil
+	n.Labels, n.Annotations = node.Labels, node.Annotations
+	n.Unschedulable = node.Spec.Unschedulable
+	n.ProviderID = node.Spec.ProviderID
+
+	n.Taints = nil
 	for _, t := range node.Spec.Taints {
 		n.Taints = append(n.Taints, kube.Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)})
 	}
@@ -136,9 +155,13 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 		TypeMeta:   metav1.TypeMeta{Kind: "Pod", APIVersion: "v1"},
 		ObjectMeta: toAPIObjectMeta(p.Meta, p.GracePeriod),
 		Spec: corev1.PodSpec{
-			NodeName: p.Node, TerminationGracePeriodSeconds: &grace, RestartPolicy: restartPolicy(p),
-			DNSPolicy: corev1.DNSClusterFirst, SchedulerName: corev1.DefaultSchedulerName,
-			ServiceAccountName: "default",
+			NodeName:                      p.Node,
+			TerminationGracePeriodSeconds: &grace,
+			RestartPolicy:                 restartPolicy(p),
+			DNSPolicy:                     corev1.DNSClusterFirst,
+			SchedulerName:                 corev1.DefaultSchedulerName,
+			ServiceAccountName:            "default",
+			Volumes:                       toAPIVolumes(p),
 		},
 		Status: corev1.PodStatus{Phase: corev1.PodPhase(p.Phase), Reason: p.Reason, QOSClass: corev1.PodQOSBurstable},
 	}
@@ -150,35 +173,25 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 			},
 		}
 	}
-	for _, name := range p.EmptyDirs {
-		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{
-			Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
-		})
-	}
-	for i, dir := range p.HostPaths {
-		source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: dir}}
-		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: fmt.Sprint("host-", i), VolumeSource: source})
-	}
-	for _, name := range p.Claims {
-		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{
-			Name: name, VolumeSource: corev1.VolumeSource{
-				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name},
-			},
-		})
-	}
+
 	for _, c := range p.Conditions {
 		pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{
-			Type: corev1.PodConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason,
+			Type:               corev1.PodConditionType(c.Type),
+			Status:             corev1.ConditionStatus(c.Status),
+			Reason:             c.Reason,
 			Message:            c.Message,
 			LastTransitionTime: metav1.NewTime(c.Since),
 		})
 	}
 	if p.Node != "" {
 		started := metav1.NewTime(p.Created)
-		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, hostIP, generatePodIP(p)
-		pod.Status.HostIPs, pod.Status.PodIPs = []corev1.HostIP{{IP: pod.Status.HostIP}},
-			[]corev1.PodIP{{IP: pod.Status.PodIP}}
+		pod.Status.StartTime = &started
+		pod.Status.HostIP = hostIP
+		pod.Status.HostIPs = []corev1.HostIP{{IP: hostIP}}
+		pod.Status.PodIP = generatePodIP(p)
+		pod.Status.PodIPs = []corev1.PodIP{{IP: pod.Status.PodIP}}
 	}
+
 	for _, c := range p.Containers {
 		pod.Spec.Containers = append(pod.Spec.Containers, toAPIContainer(p, c))
 		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, toContainerStatus(p, c))
@@ -189,9 +202,27 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 	return pod
 }
 
+func toAPIVolumes(p kube.Pod) (volumes []corev1.Volume) {
+	for _, name := range p.EmptyDirs {
+		source := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
+		volumes = append(volumes, corev1.Volume{Name: name, VolumeSource: source})
+	}
+	for i, dir := range p.HostPaths {
+		source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: dir}}
+		volumes = append(volumes, corev1.Volume{Name: fmt.Sprint("host-", i), VolumeSource: source})
+	}
+	for _, name := range p.Claims {
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+		volumes = append(volumes, corev1.Volume{Name: name, VolumeSource: source})
+	}
+	return volumes
+}
+
 // restartPolicy returns Never for finished pods and those of Jobs, and Always for others.
 func restartPolicy(p kube.Pod) corev1.RestartPolicy {
-	if owner := p.ControlledBy(); p.IsFinished() || owner != nil && owner.Kind == "Job" {
+	owner := p.ControlledBy()
+	isJobPod := owner != nil && owner.Kind == "Job"
+	if isJobPod || p.IsFinished() {
 		return corev1.RestartPolicyNever
 	}
 	return corev1.RestartPolicyAlways
@@ -204,6 +235,7 @@ func toAPIContainer(p kube.Pod, c kube.Container) corev1.Container {
 			corev1.ResourceCPU: resource.MustParse("50m"), corev1.ResourceMemory: resource.MustParse("64Mi"),
 		}},
 	}
+
 	for _, name := range p.EmptyDirs {
 		container.VolumeMounts = append(container.VolumeMounts,
 			corev1.VolumeMount{Name: name, MountPath: "/var/run/" + name})
@@ -257,6 +289,7 @@ func toPodDisruptionBudget(b kube.PodDisruptionBudget) *policyv1.PodDisruptionBu
 		policy := policyv1.AlwaysAllow
 		budget.Spec.UnhealthyPodEvictionPolicy = &policy
 	}
+
 	status, reason := metav1.ConditionFalse, policyv1.InsufficientPodsReason
 	if b.Allowed > 0 {
 		status, reason = metav1.ConditionTrue, policyv1.SufficientPodsReason

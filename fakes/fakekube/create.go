@@ -14,53 +14,58 @@ import (
 )
 
 // handleCreate creates an object, and responds with the manifest.
-func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
-	if q.name != "" {
-		return methodNotSupportedError(q)
+func (h *Handler) handleCreate(w http.ResponseWriter, req *request) error {
+	if req.name != "" {
+		return methodNotSupportedError(req)
 	}
-	if _, err := checkContentType(q, mediaJSON); err != nil {
+	if _, err := checkContentType(req, mediaJSON); err != nil {
 		return err
 	}
 	var object metav1.PartialObjectMetadata
-	if err := json.Unmarshal(q.body, &object); err != nil {
+	if err := json.Unmarshal(req.body, &object); err != nil {
 		return badRequestError(err.Error())
 	}
-	q.name = object.Name
-	err := h.storeFor(q.isDryRun()).CreateObject(q.http.Context(), q.objectQuery(), q.body)
+
+	req.name = object.Name
+	err := h.storeFor(req.isDryRun()).CreateObject(req.http.Context(), req.objectQuery(), req.body)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
-		return apierrors.NewNotFound(schema.GroupResource{Resource: "namespaces"}, q.namespace)
+		return apierrors.NewNotFound(schema.GroupResource{Resource: "namespaces"}, req.namespace)
 	}
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
-		return apierrors.NewAlreadyExists(q.groupResource(), q.name)
+		return apierrors.NewAlreadyExists(req.groupResource(), req.name)
 	}
-	if err == nil {
-		respondRawJSON(w, http.StatusCreated, q.body)
+	if err != nil {
+		return err
 	}
-	return err
+
+	respondRawJSON(w, http.StatusCreated, req.body)
+	return nil
 }
 
 // handleUpdate replaces an object, and responds with the manifest.
-func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
-	if q.name == "" || q.isDryRun() {
-		return methodNotSupportedError(q)
+func (h *Handler) handleUpdate(w http.ResponseWriter, req *request) error {
+	if req.name == "" || req.isDryRun() {
+		return methodNotSupportedError(req)
 	}
-	if _, err := checkContentType(q, mediaJSON); err != nil {
+	if _, err := checkContentType(req, mediaJSON); err != nil {
 		return err
 	}
-	if err := h.store.UpdateObject(q.http.Context(), q.objectQuery(), q.body); err != nil {
+
+	if err := h.store.UpdateObject(req.http.Context(), req.objectQuery(), req.body); err != nil {
 		return err
 	}
-	respondRawJSON(w, http.StatusOK, q.body)
+	respondRawJSON(w, http.StatusOK, req.body)
 	return nil
 }
 
 // handleNodeCreate creates a node. Of its status, only the capacity is stored.
-func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
-	if q.name != "" {
-		return methodNotSupportedError(q)
+func (h *Handler) handleNodeCreate(w http.ResponseWriter, req *request) error {
+	if req.name != "" {
+		return methodNotSupportedError(req)
 	}
+
 	var node corev1.Node
-	if err := q.decodeBody(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
+	if err := req.decodeBody(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
 		return err
 	}
 	if node.Name == "" {
@@ -69,19 +74,23 @@ func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
 	if errs := validateNode(&node); len(errs) > 0 {
 		return apierrors.NewInvalid(schema.GroupKind{Kind: "Node"}, node.Name, errs)
 	}
+
 	n := kube.Node{Meta: kube.Meta{Name: node.Name}, Capacity: map[string]string{}}
 	for name, quantity := range node.Status.Capacity {
 		n.Capacity[string(name)] = quantity.String()
 	}
 	copyWritableNodeFields(&node, &n)
-	n, err := h.storeFor(q.isDryRun()).CreateNode(q.http.Context(), n, fieldManagerOf(q.http))
+
+	n, err := h.storeFor(req.isDryRun()).CreateNode(req.http.Context(), n, fieldManagerOf(req.http))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
-		return apierrors.NewAlreadyExists(q.groupResource(), node.Name)
+		return apierrors.NewAlreadyExists(req.groupResource(), node.Name)
 	}
-	if err == nil {
-		respondJSON(w, http.StatusCreated, toAPINode(n, ""))
+	if err != nil {
+		return err
 	}
-	return err
+
+	respondJSON(w, http.StatusCreated, toAPINode(n, ""))
+	return nil
 }
 
 func (r *request) objectQuery() kube.ObjectQuery {

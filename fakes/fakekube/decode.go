@@ -55,6 +55,7 @@ func (r *request) unmarshalBody(into requestBody, kind string) error {
 	if err != nil {
 		return err
 	}
+
 	if media == mediaProto {
 		err = unmarshalProto(r.body, into)
 	} else {
@@ -73,6 +74,7 @@ func unmarshalProto(b []byte, into requestBody) error {
 	if !ok {
 		return errors.New("provided data does not appear to be a protobuf message, expected prefix [107 56 115 0]")
 	}
+
 	var envelope runtime.Unknown
 	if err := envelope.Unmarshal(raw); err != nil {
 		return err

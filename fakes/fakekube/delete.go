@@ -16,84 +16,99 @@ import (
 )
 
 // handleDelete deletes one object.
-func (h *Handler) handleDelete(w http.ResponseWriter, q *request) error {
-	var options metav1.DeleteOptions
-	if len(q.body) > 0 {
-		if err := q.decodeDeleteOptions(&options); err != nil {
-			return err
-		}
-	}
-	if q.query.Has("gracePeriodSeconds") && options.GracePeriodSeconds == nil {
-		seconds, err := parseIntParam(q, "gracePeriodSeconds")
-		if err != nil {
-			return err
-		}
-		grace := int64(seconds)
-		options.GracePeriodSeconds = &grace
+func (h *Handler) handleDelete(w http.ResponseWriter, req *request) error {
+	options, err := parseDeleteOptions(req)
+	if err != nil {
+		return err
 	}
 	uid, version := deletePreconditions(options)
-	dry := slices.Contains(options.DryRun, metav1.DryRunAll)
-	if len(q.body) == 0 { // a body overrides the query (k8s.io/apiserver, handlers.DeleteResource)
-		dry = q.isDryRun()
+	isDryRun := slices.Contains(options.DryRun, metav1.DryRunAll)
+	if len(req.body) == 0 { // a body overrides the query (k8s.io/apiserver, handlers.DeleteResource)
+		isDryRun = req.isDryRun()
 	}
+
 	deleted := uid
-	if dry || version != "" || uid == "" { // the response has the object's UID
-		object, err := h.getIfPreconditionsMet(q, uid, version)
+	if isDryRun || version != "" || uid == "" { // the response has the object's UID
+		object, err := h.getIfPreconditionsMet(req, uid, version)
 		if err != nil {
 			return err
 		}
 		deleted = object.Meta().UID
 	}
-	if err := h.deleteFromStore(q, deleted, gracePeriodOf(options), dry); err != nil {
+
+	if err := h.deleteFromStore(req, deleted, gracePeriodOf(options), isDryRun); err != nil {
 		return err
 	}
-	writeSuccessStatus(w, q, http.StatusOK, deleted)
+	writeSuccessStatus(w, req, http.StatusOK, deleted)
 	return nil
 }
 
+// parseDeleteOptions reads the options from the body. The grace period may also be in the query.
+func parseDeleteOptions(req *request) (metav1.DeleteOptions, error) {
+	var options metav1.DeleteOptions
+	if len(req.body) > 0 {
+		if err := req.decodeDeleteOptions(&options); err != nil {
+			return options, err
+		}
+	}
+
+	if req.query.Has("gracePeriodSeconds") && options.GracePeriodSeconds == nil {
+		seconds, err := parseIntParam(req, "gracePeriodSeconds")
+		if err != nil {
+			return options, err
+		}
+		grace := int64(seconds)
+		options.GracePeriodSeconds = &grace
+	}
+	return options, nil
+}
+
 // deleteFromStore deletes the object that has that UID.
-func (h *Handler) deleteFromStore(q *request, uid string, grace *time.Duration, isDryRun bool) error {
+func (h *Handler) deleteFromStore(req *request, uid string, grace *time.Duration, isDryRun bool) error {
 	store := h.storeFor(isDryRun)
 	var err error
 	switch {
-	case q.kind.Writable() && isDryRun:
+	case req.kind.Writable() && isDryRun:
 		return nil
-	case q.kind.Writable():
-		err = store.DeleteObject(q.http.Context(), q.objectQuery(), uid)
-	case q.kind.Resource == "nodes":
-		err = store.DeleteNode(q.http.Context(), q.name, uid)
+	case req.kind.Writable():
+		err = store.DeleteObject(req.http.Context(), req.objectQuery(), uid)
+	case req.kind.Resource == "nodes":
+		err = store.DeleteNode(req.http.Context(), req.name, uid)
 	default:
-		err = store.DeletePod(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, grace)
+		pod := kube.PodRef{Namespace: req.namespace, Name: req.name, UID: uid}
+		err = store.DeletePod(req.http.Context(), pod, grace)
 	}
-	return h.toPreconditionConflict(q, uid, err)
+	return h.toPreconditionConflict(req, uid, err)
 }
 
 // toPreconditionConflict returns a Conflict as the API server's error for the failed precondition.
-func (h *Handler) toPreconditionConflict(q *request, uid string, err error) error {
+func (h *Handler) toPreconditionConflict(req *request, uid string, err error) error {
 	if lifecycle.KindOf(err) != lifecycle.Conflict || uid == "" {
 		return err
 	}
-	if _, told := h.getIfPreconditionsMet(q, uid, ""); told != nil {
-		return told
+	if _, preconditionErr := h.getIfPreconditionsMet(req, uid, ""); preconditionErr != nil {
+		return preconditionErr
 	}
 	return err
 }
 
 // getIfPreconditionsMet returns the object, or an error if it does not meet the preconditions of a
 // deletion.
-func (h *Handler) getIfPreconditionsMet(q *request, uid, version string) (kubemodel.AnyObject, error) {
-	object, err := h.getObject(q)
+func (h *Handler) getIfPreconditionsMet(req *request, uid, version string) (kubemodel.AnyObject, error) {
+	object, err := h.getObject(req)
 	if err != nil {
 		return object, err
 	}
-	meta, kind := object.Meta(), schema.GroupResource{Group: q.kind.Group, Resource: q.kind.Kind}
+
+	meta := object.Meta()
+	kind := schema.GroupResource{Group: req.kind.Group, Resource: req.kind.Kind}
 	switch {
 	case uid != "" && uid != meta.UID:
-		err = apierrors.NewConflict(kind, q.name,
+		err = apierrors.NewConflict(kind, req.name,
 			fmt.Errorf("the UID in the precondition (%s) does not match the UID in record (%s). "+
 				"The object might have been deleted and then recreated", uid, meta.UID))
 	case version != "" && version != meta.Version:
-		err = apierrors.NewConflict(kind, q.name, fmt.Errorf(
+		err = apierrors.NewConflict(kind, req.name, fmt.Errorf(
 			"the ResourceVersion in the precondition (%s) does not match the ResourceVersion in record (%s). "+
 				"The object might have been modified", version, meta.Version))
 	}

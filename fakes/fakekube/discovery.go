@@ -15,8 +15,8 @@ import (
 
 // serveHealthAndVersion responds to requests that need no token: for the version and the server's
 // health (ClusterRole system:public-info-viewer). It returns false for other requests.
-func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool {
-	switch q.http.URL.Path {
+func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, req *request) bool {
+	switch req.http.URL.Path {
 	case "/healthz", "/livez", "/readyz":
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte("ok"))
@@ -36,18 +36,19 @@ func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool 
 
 // serveDiscovery responds to discovery requests (Kubernetes API concepts, "Unaggregated
 // discovery"), and returns false for other requests.
-func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
-	path := strings.TrimSuffix(q.http.URL.Path, "/")
+func (h *Handler) serveDiscovery(w http.ResponseWriter, req *request) bool {
+	path := strings.TrimSuffix(req.http.URL.Path, "/")
 	if strings.HasPrefix(path, "/openapi/") {
-		return h.serveOpenAPI(w, q, path)
+		return h.serveOpenAPI(w, req, path)
 	}
+
 	served := h.servedResources()
 	var response any
 	switch parts := strings.Split(strings.TrimPrefix(path, "/"), "/"); {
 	case path == "/api":
 		response = metav1.APIVersions{TypeMeta: metav1.TypeMeta{Kind: "APIVersions"}, Versions: []string{"v1"},
 			ServerAddressByClientCIDRs: []metav1.ServerAddressByClientCIDR{
-				{ClientCIDR: "0.0.0.0/0", ServerAddress: q.http.Host},
+				{ClientCIDR: "0.0.0.0/0", ServerAddress: req.http.Host},
 			}}
 	case path == "/apis":
 		response = metav1.APIGroupList{
@@ -65,10 +66,11 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
 	case parts[0] == "apis" && len(parts) == 3:
 		response = apiResourceList(served, parts[1], parts[2])
 	}
+
 	if response == nil || response == (*metav1.APIResourceList)(nil) {
 		return false
 	}
-	if q.http.Method != http.MethodGet && q.http.Method != http.MethodHead {
+	if req.http.Method != http.MethodGet && req.http.Method != http.MethodHead {
 		return false
 	}
 	respondJSON(w, http.StatusOK, response)
@@ -97,22 +99,25 @@ func apiResourceList(served []kubemodel.APIResource, group, version string) *met
 		if r.Group != group || r.Version != version {
 			continue
 		}
+
 		list.GroupVersion = apiVersion(r)
 		served := metav1.APIResource{
 			Name: r.Resource, SingularName: strings.ToLower(r.Kind), Namespaced: r.Namespaced, Kind: r.Kind,
 			ShortNames: r.Short, Verbs: supportedVerbs(r),
 		}
-		if r.Group == "apps" || r.Group == "" && r.Resource == "pods" {
+		isPods := r.Group == "" && r.Resource == "pods"
+		if isPods || r.Group == "apps" {
 			served.Categories = []string{"all"} // kubectl get all
 		}
 		list.APIResources = append(list.APIResources, served)
-		if r.Group == "" && r.Resource == "pods" {
+		if isPods {
 			list.APIResources = append(list.APIResources, metav1.APIResource{
 				Name: "pods/eviction", Namespaced: true, Group: "policy", Version: "v1", Kind: "Eviction",
 				Verbs: metav1.Verbs{"create"},
 			})
 		}
 	}
+
 	if len(list.APIResources) == 0 {
 		return nil
 	}
@@ -135,11 +140,12 @@ func supportedVerbs(r kubemodel.APIResource) metav1.Verbs {
 }
 
 // serveOpenAPI responds with documents that have only paths and parameters. kubectl needs them
-// before it sends isDryRun or fieldValidation.
-func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) bool {
+// before it sends dryRun or fieldValidation.
+func (h *Handler) serveOpenAPI(w http.ResponseWriter, req *request, path string) bool {
 	served := h.servedResources()
 	if path == "/openapi/v2" {
-		if strings.Contains(q.http.Header.Get("Accept"), "application/com.github.proto-openapi.spec.v2@v1.0+protobuf") {
+		accept := req.http.Header.Get("Accept")
+		if strings.Contains(accept, "application/com.github.proto-openapi.spec.v2@v1.0+protobuf") {
 			w.Header().Set("Content-Type", "application/com.github.proto-openapi.spec.v2.v1.0+protobuf")
 			_, _ = w.Write(h.openAPIv2Proto())
 			return true
@@ -149,6 +155,7 @@ func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) b
 		})
 		return true
 	}
+
 	if path == "/openapi/v3" {
 		paths := map[string]any{}
 		for _, r := range served {
@@ -158,6 +165,7 @@ func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) b
 		respondJSON(w, http.StatusOK, map[string]any{"paths": paths})
 		return true
 	}
+
 	paths := map[string]any{}
 	for _, r := range served {
 		if path == "/openapi/v3/"+groupVersionPath(r) {
@@ -199,11 +207,13 @@ func addOpenAPIPaths(paths map[string]any, r kubemodel.APIResource) {
 		path += "/namespaces/{namespace}"
 	}
 	path = fmt.Sprintf("%s/%s/{name}", path, r.Resource)
+
 	operations := map[string]any{}
 	for method, verb := range map[string]string{"get": "get", "patch": "patch", "put": "update", "delete": "delete"} {
 		if !slices.Contains(supportedVerbs(r), verb) {
 			continue
 		}
+
 		operation := map[string]any{
 			"responses":           map[string]any{"200": map[string]string{"description": "OK"}},
 			"x-kubernetes-action": method,

@@ -3,9 +3,9 @@
 // Client-go, its informers, and kubectl get, describe, cordon, uncordon and drain work with this
 // API.
 //
-//	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+//	cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
 //	api := fakekube.New(fakekube.Config{
-//		Cluster: world,
+//		Cluster: cluster,
 //		Token:   lifecycle.NewSecret("s3cr3t"),
 //		OnEvent: func(e fakekube.Event) { log.Print(e.Verb, e.Resource, e.Status) },
 //	})

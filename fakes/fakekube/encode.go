@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"sync"
 
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -44,15 +42,20 @@ func (c *codec) encodeObject(o kubemodel.AnyObject) ([]byte, error) {
 			return b, nil
 		}
 	}
+
 	converted, err := c.toAPIObject(o)
 	if err != nil {
 		return nil, err
 	}
 	b, err := marshalJSON(converted)
-	if err == nil && cacheable {
+	if err != nil {
+		return nil, err
+	}
+
+	if cacheable {
 		c.putCached(id, b)
 	}
-	return b, err
+	return b, nil
 }
 
 // encodeObjects returns the objects as JSON.
@@ -71,6 +74,7 @@ func (c *codec) encodeObjects(list []kubemodel.AnyObject) ([][]byte, error) {
 func (c *codec) getCached(id cacheKey) ([]byte, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if b, ok := c.current[id]; ok {
 		return b, true
 	}
@@ -90,7 +94,8 @@ func (c *codec) putCached(id cacheKey, b []byte) {
 // putCachedLocked caches b. When the newer cache is full, the older one is dropped.
 func (c *codec) putCachedLocked(id cacheKey, b []byte) {
 	if c.size+len(b) > c.limit {
-		c.previous, c.current, c.size = c.current, map[cacheKey][]byte{}, 0
+		c.previous, c.current = c.current, map[cacheKey][]byte{}
+		c.size = 0
 	}
 	c.current[id] = b
 	c.size += len(b)
@@ -102,16 +107,20 @@ func withResourceVersion(o kubemodel.AnyObject, version int64) kubemodel.AnyObje
 	switch {
 	case o.Node != nil:
 		n := *o.Node
-		n.Version, o.Node = v, &n
+		n.Version = v
+		o.Node = &n
 	case o.Pod != nil:
 		p := *o.Pod
-		p.Version, o.Pod = v, &p
+		p.Version = v
+		o.Pod = &p
 	case o.Budget != nil:
 		b := *o.Budget
-		b.Version, o.Budget = v, &b
+		b.Version = v
+		o.Budget = &b
 	case o.Object != nil:
 		x := *o.Object
-		x.Version, o.Object = v, &x
+		x.Version = v
+		o.Object = &x
 	}
 	return o
 }
@@ -139,12 +148,14 @@ func jsonWithCurrentMetadata(o kube.Object) (json.RawMessage, error) {
 			return nil, fmt.Errorf("object %s/%s is not a JSON object: %w", o.Namespace, o.Name, err)
 		}
 	}
+
 	kept := map[string]json.RawMessage{}
 	if raw, ok := all["metadata"]; ok {
 		if err := json.Unmarshal(raw, &kept); err != nil {
 			return nil, fmt.Errorf("the metadata of %s/%s is not a JSON object: %w", o.Namespace, o.Name, err)
 		}
 	}
+
 	fresh, err := json.Marshal(toAPIObjectMeta(o.Meta, 0))
 	if err != nil {
 		return nil, err
@@ -155,7 +166,9 @@ func jsonWithCurrentMetadata(o kube.Object) (json.RawMessage, error) {
 	if err := json.Unmarshal(fresh, &kept); err != nil {
 		return nil, err
 	}
-	if all["metadata"], err = json.Marshal(kept); err != nil {
+
+	all["metadata"], err = json.Marshal(kept)
+	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(all)
@@ -186,5 +199,3 @@ func marshalJSON(object any) ([]byte, error) {
 	}
 	return bytes.Clone(bytes.TrimSuffix(b.Bytes(), []byte{'\n'})), nil
 }
-
-func typesUID(uid string) types.UID { return types.UID(uid) }

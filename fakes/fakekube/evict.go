@@ -12,34 +12,35 @@ import (
 )
 
 // handleEviction evicts a pod (API-initiated eviction).
-func (h *Handler) handleEviction(w http.ResponseWriter, q *request) error {
+func (h *Handler) handleEviction(w http.ResponseWriter, req *request) error {
 	var eviction policyv1.Eviction
-	if err := q.decodeBody(&eviction, policyv1.SchemeGroupVersion.WithKind("Eviction")); err != nil {
+	if err := req.decodeBody(&eviction, policyv1.SchemeGroupVersion.WithKind("Eviction")); err != nil {
 		return err
 	}
-	if eviction.Name != q.name {
-		return badRequestError(fmt.Sprintf("name in URL does not match name in Eviction object: %s, %s", q.name,
+	if eviction.Name != req.name {
+		return badRequestError(fmt.Sprintf("name in URL does not match name in Eviction object: %s, %s", req.name,
 			eviction.Name))
 	}
-	if eviction.Namespace != "" && eviction.Namespace != q.namespace {
+	if eviction.Namespace != "" && eviction.Namespace != req.namespace {
 		return badRequestError("the namespace of the provided object does not match the namespace sent on the request")
 	}
+
 	var options metav1.DeleteOptions
 	if eviction.DeleteOptions != nil {
 		options = *eviction.DeleteOptions
 	}
 	uid, version := deletePreconditions(options)
 	if version != "" {
-		if _, err := h.getIfPreconditionsMet(q, uid, version); err != nil {
+		if _, err := h.getIfPreconditionsMet(req, uid, version); err != nil {
 			return err
 		}
 	}
-	dry := q.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
-	err := h.store.Evict(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid},
-		gracePeriodOf(options), dry)
-	if err != nil {
-		return h.toPreconditionConflict(q, uid, err)
+
+	isDryRun := req.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
+	pod := kube.PodRef{Namespace: req.namespace, Name: req.name, UID: uid}
+	if err := h.store.Evict(req.http.Context(), pod, gracePeriodOf(options), isDryRun); err != nil {
+		return h.toPreconditionConflict(req, uid, err)
 	}
-	writeSuccessStatus(w, q, http.StatusCreated, "")
+	writeSuccessStatus(w, req, http.StatusCreated, "")
 	return nil
 }

@@ -9,13 +9,14 @@ import (
 )
 
 // handleGet responds to a request for one object.
-func (h *Handler) handleGet(w http.ResponseWriter, q *request) error {
-	object, err := h.getObject(q)
+func (h *Handler) handleGet(w http.ResponseWriter, req *request) error {
+	object, err := h.getObject(req)
 	if err != nil {
 		return err
 	}
-	if q.table {
-		table, err := h.codec.buildTable(q, []kubemodel.AnyObject{object}, true)
+
+	if req.table {
+		table, err := h.codec.buildTable(req, []kubemodel.AnyObject{object})
 		if err != nil {
 			return err
 		}
@@ -23,6 +24,7 @@ func (h *Handler) handleGet(w http.ResponseWriter, q *request) error {
 		respondJSON(w, http.StatusOK, table)
 		return nil
 	}
+
 	encoded, err := h.codec.encodeObject(object)
 	if err != nil {
 		return err
@@ -32,36 +34,36 @@ func (h *Handler) handleGet(w http.ResponseWriter, q *request) error {
 }
 
 // getObject returns the object in the request's path.
-func (h *Handler) getObject(q *request) (kubemodel.AnyObject, error) {
-	objects, _, err := h.readObjects(q, objectSelector{})
+func (h *Handler) getObject(req *request) (kubemodel.AnyObject, error) {
+	objects, _, err := h.readObjects(req, objectSelector{})
 	if err != nil {
 		return kubemodel.AnyObject{}, err
 	}
 	if len(objects) == 0 {
-		return kubemodel.AnyObject{}, apierrors.NewNotFound(q.groupResource(), q.name)
+		return kubemodel.AnyObject{}, apierrors.NewNotFound(req.groupResource(), req.name)
 	}
 	return objects[0], nil
 }
 
-// readObjects returns the objects for the request from the cluster. readObjects uses s only to
-// narrow the query, so callers must still apply s to the result.
-func (h *Handler) readObjects(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
-	asked := storeQuery(q)
+// readObjects returns the objects for the request from the cluster. The selector only narrows the
+// query, so callers must still apply it to the result.
+func (h *Handler) readObjects(req *request, selector objectSelector) ([]kubemodel.AnyObject, int64, error) {
+	query := storeQuery(req)
 	host := ""
-	if s.fields != nil {
-		if name := s.requiredFieldValue("metadata.name"); asked.Name == "" {
-			asked.Name = name
+	if selector.fields != nil {
+		if query.Name == "" {
+			query.Name = selector.requiredFieldValue("metadata.name")
 		}
-		host = s.requiredFieldValue("spec.nodeName")
-		asked.Node = host
+		host = selector.requiredFieldValue("spec.nodeName")
+		query.Node = host
 	}
-	if q.kind.Resource == "nodes" {
-		host = asked.Name
+	if req.kind.Resource == "nodes" {
+		host = query.Name
 	}
-	return h.store.List(q.http.Context(), asked, host)
+	return h.store.List(req.http.Context(), query, host)
 }
 
 // storeQuery returns the query for the request.
-func storeQuery(q *request) kubemodel.Query {
-	return kubemodel.Query{Group: q.kind.Group, Resource: q.kind.Resource, Namespace: q.namespace, Name: q.name}
+func storeQuery(req *request) kubemodel.Query {
+	return kubemodel.Query{Group: req.kind.Group, Resource: req.kind.Resource, Namespace: req.namespace, Name: req.name}
 }

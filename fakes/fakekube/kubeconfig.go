@@ -18,7 +18,7 @@ import (
 //	server := httptest.NewTLSServer(handler)
 //	fakekube.Kubeconfig(server.URL, token, server.Certificate())
 func Kubeconfig(url string, token lifecycle.Secret, signers ...*x509.Certificate) []byte {
-	cluster, user := map[string]any{"server": url}, map[string]string{}
+	cluster := map[string]any{"server": url}
 	if len(signers) > 0 {
 		var ca []byte
 		for _, c := range signers {
@@ -26,9 +26,12 @@ func Kubeconfig(url string, token lifecycle.Secret, signers ...*x509.Certificate
 		}
 		cluster["certificate-authority-data"] = ca
 	}
+
+	user := map[string]string{}
 	if !token.IsZero() {
 		user["token"] = token.Reveal()
 	}
+
 	b, _ := json.MarshalIndent(map[string]any{
 		"apiVersion": "v1", "kind": "Config", "current-context": "fake",
 		"clusters": []any{map[string]any{"name": "fake", "cluster": cluster}},

@@ -18,21 +18,23 @@ import (
 
 // handleList responds to a request for all objects of a kind, or for a chunk of them (Kubernetes
 // API concepts, "Retrieving large results sets in chunks").
-func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
-	s, err := parseSelection(q.kind, q.query)
+func (h *Handler) handleList(w http.ResponseWriter, req *request) error {
+	selector, err := parseSelection(req.kind, req.query)
 	if err != nil {
 		return err
 	}
-	limit, err := parseIntParam(q, "limit")
+	limit, err := parseIntParam(req, "limit")
 	if err != nil {
 		return err
 	}
-	chunk, err := h.readListPage(q, s, limit)
+
+	chunk, err := h.readListPage(req, selector, limit)
 	if err != nil {
 		return err
 	}
-	if q.table {
-		table, err := h.codec.buildTable(q, chunk.objects, true)
+
+	if req.table {
+		table, err := h.codec.buildTable(req, chunk.objects)
 		if err != nil {
 			return err
 		}
@@ -40,6 +42,7 @@ func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 		respondJSON(w, http.StatusOK, table)
 		return nil
 	}
+
 	items, err := h.codec.encodeObjects(chunk.objects)
 	if err != nil {
 		return err
@@ -48,9 +51,9 @@ func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 	if err != nil {
 		return err
 	}
-	respondRawJSON(w, http.StatusOK, fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":%s,"items":[`,
-		q.kind.Kind+"List", apiVersion(q.kind), meta),
-		bytes.Join(items, []byte{','}), []byte("]}\n"))
+	head := fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":%s,"items":[`,
+		req.kind.Kind+"List", apiVersion(req.kind), meta)
+	respondRawJSON(w, http.StatusOK, head, bytes.Join(items, []byte{','}), []byte("]}\n"))
 	return nil
 }
 
@@ -61,94 +64,96 @@ type listChunk struct {
 }
 
 // readListPage reads a list, or the rest of one, and returns at most limit objects.
-func (h *Handler) readListPage(q *request, s objectSelector, limit int) (listChunk, error) {
+func (h *Handler) readListPage(req *request, selector objectSelector, limit int) (listChunk, error) {
 	read := h.listAndCheckVersion
-	token := q.query.Get("continue")
+	token := req.query.Get("continue")
 	if token != "" {
 		read = h.continueList
 	}
-	all, version, err := read(q, s)
+	all, version, err := read(req, selector)
 	if err != nil {
 		return listChunk{}, err
 	}
+
 	objects := all
 	if at, err := parseContinueToken(token); err == nil {
 		objects = objectsAfter(all, at.key)
 	}
-	c := listChunk{objects: objects, meta: metav1.ListMeta{ResourceVersion: strconv.FormatInt(version, 10)}}
+
+	chunk := listChunk{objects: objects, meta: metav1.ListMeta{ResourceVersion: strconv.FormatInt(version, 10)}}
 	if limit > 0 && len(objects) > limit {
-		c.objects = objects[:limit]
-		c.meta.Continue = continueToken{version, sortKeyOf(objects[limit-1])}.String()
-		if left := int64(len(objects) - limit); s.matchesAll() {
-			c.meta.RemainingItemCount = &left
+		chunk.objects = objects[:limit]
+		chunk.meta.Continue = continueToken{version, sortKeyOf(objects[limit-1])}.String()
+		if left := int64(len(objects) - limit); selector.matchesAll() {
+			chunk.meta.RemainingItemCount = &left
 		}
-		h.pages.storeList(listKey{storeQuery(q), s.String(), version}, all)
+		h.pages.storeList(listKey{storeQuery(req), selector.String(), version}, all)
 	}
-	return c, nil
+	return chunk, nil
 }
 
 // listAndCheckVersion reads a list from the beginning, and checks the requested version.
-func (h *Handler) listAndCheckVersion(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
-	objects, version, err := h.listMatching(q, s)
+func (h *Handler) listAndCheckVersion(req *request, selector objectSelector) ([]kubemodel.AnyObject, int64, error) {
+	objects, version, err := h.listMatching(req, selector)
 	if err != nil {
 		return nil, 0, err
 	}
-	asked, err := parseIntParam(q, "resourceVersion")
+
+	requested, err := parseIntParam(req, "resourceVersion")
 	if err != nil {
 		return nil, 0, err
 	}
-	switch match := q.query.Get("resourceVersionMatch"); {
-	case int64(asked) > version:
-		return nil, 0, versionTooLargeError(int64(asked), version)
-	case match == "Exact" && asked != 0 && int64(asked) < version:
+	switch match := req.query.Get("resourceVersionMatch"); {
+	case int64(requested) > version:
+		return nil, 0, versionTooLargeError(int64(requested), version)
+	case match == "Exact" && requested != 0 && int64(requested) < version:
 		return nil, 0, apierrors.NewResourceExpired(
-			fmt.Sprintf("The resourceVersion for the provided list is too old: %d (%d)", asked, version))
+			fmt.Sprintf("The resourceVersion for the provided list is too old: %d (%d)", requested, version))
 	}
 	return objects, version, nil
 }
 
-func (h *Handler) listMatching(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
-	objects, version, err := h.readObjects(q, s)
+func (h *Handler) listMatching(req *request, selector objectSelector) ([]kubemodel.AnyObject, int64, error) {
+	objects, version, err := h.readObjects(req, selector)
 	if err != nil {
 		return nil, 0, err
 	}
-	return slices.DeleteFunc(objects, func(o kubemodel.AnyObject) bool { return !s.matchesObject(&o) }), version, nil
+	isUnselected := func(o kubemodel.AnyObject) bool { return !selector.matchesObject(&o) }
+	return slices.DeleteFunc(objects, isUnselected), version, nil
 }
 
 // continueList returns the list that a client has read in part. If the list is no longer stored,
 // the error is 410, with a token to read the rest of the current list.
-func (h *Handler) continueList(q *request, s objectSelector) ([]kubemodel.AnyObject, int64, error) {
-	at, err := parseContinueToken(q.query.Get("continue"))
+func (h *Handler) continueList(req *request, selector objectSelector) ([]kubemodel.AnyObject, int64, error) {
+	at, err := parseContinueToken(req.query.Get("continue"))
 	if err != nil {
 		return nil, 0, err
 	}
-	if version := q.query.Get("resourceVersion"); version != "" && version != "0" {
+	if version := req.query.Get("resourceVersion"); version != "" && version != "0" {
 		return nil, 0, badRequestError("specifying resource version is not allowed when using continue")
 	}
+
 	if at.version < 0 {
-		return h.listMatching(q, s)
+		return h.listMatching(req, selector)
 	}
-	if objects, ok := h.pages.loadList(listKey{storeQuery(q), s.String(), at.version}); ok {
+	if objects, ok := h.pages.loadList(listKey{storeQuery(req), selector.String(), at.version}); ok {
 		return objects, at.version, nil
 	}
+
 	expired := apierrors.NewResourceExpired(expiredContinueMessage)
 	expired.ErrStatus.Continue = continueToken{-1, at.key}.String()
 	return nil, 0, expired
 }
 
-const expiredContinueMessage = "The provided continue parameter is too old to display a consistent list result. You " +
-	"can start a new list without " +
-	"the continue parameter, or use the continue token in this response to retrieve the remainder of the " +
-	"results. Continuing " +
-	"with the provided token results in an inconsistent list - objects that were created, modified, or deleted " +
-	"between the " +
-	"time the first chunk was returned and now may show up in the list."
-
-func (s objectSelector) String() string { return s.labels.String() + ";" + s.fields.String() }
+const expiredContinueMessage = "The provided continue parameter is too old to display a consistent list result. " +
+	"You can start a new list without the continue parameter, or use the continue token in this response to " +
+	"retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - " +
+	"objects that were created, modified, or deleted between the time the first chunk was returned and now may " +
+	"show up in the list."
 
 // versionTooLargeError returns the error for a version in the future.
-func versionTooLargeError(asked, current int64) error {
-	err := apierrors.NewTimeoutError(fmt.Sprintf("Too large resource version: %d, current: %d", asked, current), 1)
+func versionTooLargeError(requested, current int64) error {
+	err := apierrors.NewTimeoutError(fmt.Sprintf("Too large resource version: %d, current: %d", requested, current), 1)
 	err.ErrStatus.Details.Causes = []metav1.StatusCause{
 		{Type: metav1.CauseTypeResourceVersionTooLarge, Message: "Too large resource version"},
 	}
@@ -156,8 +161,8 @@ func versionTooLargeError(asked, current int64) error {
 }
 
 // parseIntParam reads a parameter that is a number.
-func parseIntParam(q *request, name string) (int, error) {
-	text := q.query.Get(name)
+func parseIntParam(req *request, name string) (int, error) {
+	text := req.query.Get(name)
 	if text == "" {
 		return 0, nil
 	}
@@ -171,12 +176,22 @@ func parseIntParam(q *request, name string) (int, error) {
 // sortKey is the sort key of an object in a list.
 type sortKey struct{ Namespace, Name string }
 
-func sortKeyOf(o kubemodel.AnyObject) sortKey { m := o.Meta(); return sortKey{m.Namespace, m.Name} }
+func sortKeyOf(o kubemodel.AnyObject) sortKey {
+	meta := o.Meta()
+	return sortKey{meta.Namespace, meta.Name}
+}
+
+func (k sortKey) isAfter(other sortKey) bool {
+	if k.Namespace != other.Namespace {
+		return k.Namespace > other.Namespace
+	}
+	return k.Name > other.Name
+}
 
 // objectsAfter returns the objects that follow key.
-func objectsAfter(objects []kubemodel.AnyObject, at sortKey) []kubemodel.AnyObject {
+func objectsAfter(objects []kubemodel.AnyObject, key sortKey) []kubemodel.AnyObject {
 	for i, o := range objects {
-		if k := sortKeyOf(o); k.Namespace > at.Namespace || k.Namespace == at.Namespace && k.Name > at.Name {
+		if sortKeyOf(o).isAfter(key) {
 			return objects[i:]
 		}
 	}
@@ -206,7 +221,8 @@ func parseContinueToken(token string) (continueToken, error) {
 	if err == nil {
 		err = json.Unmarshal(b, &p)
 	}
-	if err != nil || p.V != "meta.k8s.io/v1" {
+	isValid := err == nil && p.V == "meta.k8s.io/v1"
+	if !isValid {
 		return continueToken{}, badRequestError("continue key is not valid: " + token)
 	}
 	return continueToken{p.RV, sortKey{p.Namespace, p.Name}}, nil
@@ -232,12 +248,14 @@ const maxCachedLists = 8
 func (c *listCache) storeList(name listKey, list []kubemodel.AnyObject) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.lists == nil {
 		c.lists = map[listKey][]kubemodel.AnyObject{}
 	}
 	if _, kept := c.lists[name]; kept {
 		return
 	}
+
 	if len(c.order) == maxCachedLists {
 		delete(c.lists, c.order[0])
 		c.order = c.order[1:]

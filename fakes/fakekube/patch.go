@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
@@ -22,50 +23,52 @@ import (
 )
 
 // handleNodePatch changes a node by a JSON patch, a merge patch or a strategic merge patch.
-func (h *Handler) handleNodePatch(w http.ResponseWriter, q *request) error {
-	media, err := checkContentType(q, string(types.JSONPatchType), string(types.MergePatchType),
+func (h *Handler) handleNodePatch(w http.ResponseWriter, req *request) error {
+	media, err := checkContentType(req, string(types.JSONPatchType), string(types.MergePatchType),
 		string(types.StrategicMergePatchType))
 	if err != nil {
 		return err
 	}
-	return h.applyNodeEdit(w, q, func(current []byte) ([]byte, error) {
-		return applyPatch(types.PatchType(media), current, q.body)
+	return h.applyNodeEdit(w, req, func(current []byte) ([]byte, error) {
+		return applyPatch(types.PatchType(media), current, req.body)
 	})
 }
 
 // handleNodeUpdate replaces a node.
-func (h *Handler) handleNodeUpdate(w http.ResponseWriter, q *request) error {
+func (h *Handler) handleNodeUpdate(w http.ResponseWriter, req *request) error {
 	var node corev1.Node
-	if err := q.decodeBody(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
+	if err := req.decodeBody(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
 		return err
 	}
 	edited, err := json.Marshal(&node)
 	if err != nil {
 		return err
 	}
-	return h.applyNodeEdit(w, q, func([]byte) ([]byte, error) { return edited, nil })
+	return h.applyNodeEdit(w, req, func([]byte) ([]byte, error) { return edited, nil })
 }
 
 // applyNodeEdit applies an edit to a node's JSON, and responds with the changed node.
-func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]byte) ([]byte, error)) error {
+func (h *Handler) applyNodeEdit(w http.ResponseWriter, req *request, edit func([]byte) ([]byte, error)) error {
 	change := func(n *kube.Node) error {
-		was := n.Unschedulable
+		wasCordoned := n.Unschedulable
 		if err := editAndValidateNode(n, edit); err != nil {
 			return err
 		}
 		switch {
 		case !n.Unschedulable:
 			n.CordonManager = ""
-		case !was:
-			n.CordonManager = fieldManagerOf(q.http)
+		case !wasCordoned:
+			n.CordonManager = fieldManagerOf(req.http)
 		}
 		return nil
 	}
-	node, err := h.storeFor(q.isDryRun()).UpdateNode(q.http.Context(), q.name, "", fieldManagerOf(q.http), change)
+
+	store := h.storeFor(req.isDryRun())
+	node, err := store.UpdateNode(req.http.Context(), req.name, "", fieldManagerOf(req.http), change)
 	if err != nil {
 		return err
 	}
-	return h.respondWithNode(w, node, !q.isDryRun())
+	return h.respondWithNode(w, node, !req.isDryRun())
 }
 
 // fieldManagerOf returns the client's field manager: the parameter fieldManager, or else the name
@@ -80,6 +83,7 @@ func (h *Handler) respondWithNode(w http.ResponseWriter, n kube.Node, stored boo
 		respondJSON(w, http.StatusOK, toAPINode(n, h.cfg.NodeAddrs[n.Name]))
 		return nil
 	}
+
 	b, err := h.codec.encodeObject(kubemodel.AnyObject{Version: "v1", Resource: "nodes", Node: &n})
 	if err != nil {
 		return err
@@ -98,6 +102,7 @@ func editAndValidateNode(n *kube.Node, edit func([]byte) ([]byte, error)) error 
 	if err != nil {
 		return err
 	}
+
 	var node corev1.Node
 	if err := json.Unmarshal(edited, &node); err != nil {
 		return badRequestError(fmt.Sprintf("Node in version \"v1\" cannot be handled as a Node: %v", err))
@@ -108,6 +113,7 @@ func editAndValidateNode(n *kube.Node, edit func([]byte) ([]byte, error)) error 
 	if errs := validateNode(&node); len(errs) > 0 {
 		return apierrors.NewInvalid(schema.GroupKind{Kind: "Node"}, n.Name, errs)
 	}
+
 	copyWritableNodeFields(&node, n)
 	return nil
 }
@@ -116,8 +122,11 @@ func editAndValidateNode(n *kube.Node, edit func([]byte) ([]byte, error)) error 
 // another version.
 func checkSameNodeAndVersion(current kube.Meta, node *corev1.Node) error {
 	nodes := schema.GroupResource{Resource: "nodes"}
+	isOtherKind := node.Kind != "" && node.Kind != "Node"
+	isOtherAPIVersion := node.APIVersion != "" && node.APIVersion != "v1"
+
 	switch {
-	case node.Kind != "" && node.Kind != "Node" || node.APIVersion != "" && node.APIVersion != "v1":
+	case isOtherKind, isOtherAPIVersion:
 		return badRequestError(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", node.Kind,
 			node.APIVersion))
 	case node.Name != "" && node.Name != current.Name:
@@ -136,23 +145,23 @@ func checkSameNodeAndVersion(current kube.Meta, node *corev1.Node) error {
 func validateNode(node *corev1.Node) field.ErrorList {
 	errs := metav1validation.ValidateLabels(node.Labels, field.NewPath("metadata", "labels"))
 	errs = append(errs, validation.ValidateAnnotations(node.Annotations, field.NewPath("metadata", "annotations"))...)
+
+	effects := []corev1.TaintEffect{
+		corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute,
+	}
 	seen := map[string]bool{}
 	for i, t := range node.Spec.Taints {
 		at := field.NewPath("spec", "taints").Index(i)
 		errs = append(errs, metav1validation.ValidateLabelName(t.Key, at.Child("key"))...)
-		switch t.Effect {
-		case corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute:
-		default:
-			errs = append(errs, field.NotSupported(at.Child("effect"), t.Effect,
-				[]corev1.TaintEffect{
-					corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute,
-				}))
+		if !slices.Contains(effects, t.Effect) {
+			errs = append(errs, field.NotSupported(at.Child("effect"), t.Effect, effects))
 		}
-		if twin := t.Key + ":" + string(t.Effect); seen[twin] {
+
+		id := t.Key + ":" + string(t.Effect)
+		if seen[id] {
 			errs = append(errs, field.Duplicate(at, t))
-		} else {
-			seen[twin] = true
 		}
+		seen[id] = true
 	}
 	return errs
 }
@@ -161,10 +170,11 @@ func validateNode(node *corev1.Node) field.ErrorList {
 // "Strategic Merge Patch").
 func applyPatch(kind types.PatchType, current, patch []byte) (edited []byte, err error) {
 	defer func() { // package strategicpatch panics for some malformed lists
-		if trouble := recover(); trouble != nil {
-			err = badRequestError(fmt.Sprintf("the patch cannot be applied: %v", trouble))
+		if cause := recover(); cause != nil {
+			err = badRequestError(fmt.Sprintf("the patch cannot be applied: %v", cause))
 		}
 	}()
+
 	switch kind {
 	case types.JSONPatchType:
 		operations, err := jsonpatch.DecodePatch(patch)

@@ -55,6 +55,7 @@ func (r *request) parsePath(served []kubemodel.APIResource) bool {
 	if slices.Contains(rest, "") {
 		return false
 	}
+
 	r.query = r.http.URL.Query()
 	if len(rest) > 2 && rest[0] == "namespaces" && rest[2] != "status" && rest[2] != "finalize" {
 		r.namespace, rest = rest[1], rest[2:]
@@ -62,6 +63,7 @@ func (r *request) parsePath(served []kubemodel.APIResource) bool {
 	if len(rest) > 3 {
 		return false
 	}
+
 	at := slices.IndexFunc(served, func(resource kubemodel.APIResource) bool {
 		return resource.Group == group && resource.Version == version && resource.Resource == rest[0]
 	})
@@ -75,9 +77,13 @@ func (r *request) parsePath(served []kubemodel.APIResource) bool {
 	if len(rest) > 2 {
 		r.subresource = rest[2]
 	}
-	if !r.kind.Namespaced && r.namespace != "" || r.kind.Namespaced && r.name != "" && r.namespace == "" {
+
+	hasExtraNamespace := !r.kind.Namespaced && r.namespace != ""
+	isMissingNamespace := r.kind.Namespaced && r.name != "" && r.namespace == ""
+	if hasExtraNamespace || isMissingNamespace {
 		return false
 	}
+
 	r.verb = requestVerb(r.http.Method, r.name != "", r.query)
 	return r.verb != ""
 }
@@ -123,11 +129,12 @@ func requestVerb(method string, named bool, query url.Values) string {
 
 // negotiateMediaType selects the form of the response: plain JSON, or a Table in JSON. Other forms
 // are refused with 406.
-func negotiateMediaType(q *request) error {
-	accept := q.http.Header.Get("Accept")
+func negotiateMediaType(req *request) error {
+	accept := req.http.Header.Get("Accept")
 	if accept == "" {
 		return nil
 	}
+
 	for _, clause := range strings.Split(accept, ",") {
 		media, params, err := mime.ParseMediaType(clause)
 		if err != nil {
@@ -136,11 +143,12 @@ func negotiateMediaType(q *request) error {
 		if media != "application/json" && media != "application/*" && media != "*/*" {
 			continue
 		}
+
 		switch {
 		case params["as"] == "":
 			return nil
 		case params["as"] == "Table" && params["g"] == "meta.k8s.io" && params["v"] == "v1":
-			q.table = q.verb == "get" || q.verb == "list" || q.verb == "watch"
+			req.table = req.verb == "get" || req.verb == "list" || req.verb == "watch"
 			return nil
 		}
 	}
@@ -148,12 +156,12 @@ func negotiateMediaType(q *request) error {
 }
 
 // checkContentType returns the body's media type, or an error if it is not accepted.
-func checkContentType(q *request, accepted ...string) (string, error) {
-	media, _, err := mime.ParseMediaType(q.http.Header.Get("Content-Type"))
+func checkContentType(req *request, accepted ...string) (string, error) {
+	media, _, err := mime.ParseMediaType(req.http.Header.Get("Content-Type"))
 	if err == nil && slices.Contains(accepted, media) {
 		return media, nil
 	}
-	return "", unsupportedMediaTypeError(q.http.Header.Get("Content-Type"), accepted)
+	return "", unsupportedMediaTypeError(req.http.Header.Get("Content-Type"), accepted)
 }
 
 func badRequestError(message string) error { return apierrors.NewBadRequest(message) }

@@ -18,6 +18,8 @@ type objectSelector struct {
 	fields fields.Selector
 }
 
+func (s objectSelector) String() string { return s.labels.String() + ";" + s.fields.String() }
+
 // selectableFields returns the selectable fields of a resource, besides metadata.name and
 // metadata.namespace (Kubernetes concepts, "Field Selectors").
 func selectableFields(kind kubemodel.APIResource) []string {
@@ -46,9 +48,13 @@ func parseSelection(kind kubemodel.APIResource, query url.Values) (objectSelecto
 	if err != nil {
 		return objectSelector{}, badRequestError(err.Error())
 	}
-	known := append(selectableFields(kind), "metadata.name", "metadata.namespace")
+
+	known := append(selectableFields(kind), "metadata.name")
+	if kind.Namespaced {
+		known = append(known, "metadata.namespace")
+	}
 	for _, r := range byField.Requirements() {
-		if !slices.Contains(known, r.Field) || r.Field == "metadata.namespace" && !kind.Namespaced {
+		if !slices.Contains(known, r.Field) {
 			return objectSelector{}, badRequestError(fmt.Sprintf(
 				"Unable to find %q that match label selector %q, field selector %q: field label not supported: %s",
 				kind.Group+"/"+kind.Version+", Resource="+kind.Resource, query.Get("labelSelector"),
@@ -93,6 +99,7 @@ func (f objectFields) Get(field string) string {
 	case "metadata.namespace":
 		return meta.Namespace
 	}
+
 	switch {
 	case f.o.Pod != nil && field == "spec.nodeName":
 		return f.o.Pod.Node

@@ -91,46 +91,48 @@ const maxBody = 3 << 20 // limit of the API server
 
 // ServeHTTP implements [http.Handler].
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	q := &request{event: Event{Time: time.Now(), Method: r.Method, Path: r.URL.RequestURI()}, http: r}
+	req := &request{event: Event{Time: time.Now(), Method: r.Method, Path: r.URL.RequestURI()}, http: r}
 	response := &statusWriter{ResponseWriter: w}
-	h.routeRequest(response, q)
-	if !q.reported {
-		q.event.Status = response.status
-		h.reportEvent(q)
+	h.routeRequest(response, req)
+	if !req.reported {
+		req.event.Status = response.status
+		h.reportEvent(req)
 	}
 }
 
 // reportEvent calls OnEvent for the request.
-func (h *Handler) reportEvent(q *request) {
-	q.reported = true
+func (h *Handler) reportEvent(req *request) {
+	req.reported = true
 	if h.cfg.OnEvent != nil {
-		h.cfg.OnEvent(q.event)
+		h.cfg.OnEvent(req.event)
 	}
 }
 
-func (h *Handler) routeRequest(w http.ResponseWriter, q *request) {
+func (h *Handler) routeRequest(w http.ResponseWriter, req *request) {
 	if h.cfg.Cluster == nil {
 		writeStatusError(w, apierrors.NewInternalError(errNoCluster))
 		return
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, q.http.Body, maxBody))
+
+	body, err := io.ReadAll(http.MaxBytesReader(w, req.http.Body, maxBody))
 	if err != nil {
 		writeStatusError(w, apierrors.NewRequestEntityTooLargeError("limit is 3145728"))
 		return
 	}
-	q.body, q.event.Body = body, string(body)
-	if h.serveHealthAndVersion(w, q) {
+	req.body, req.event.Body = body, string(body)
+
+	if h.serveHealthAndVersion(w, req) {
 		return
 	}
-	if !h.isAuthenticated(q.http) {
+	if !h.isAuthenticated(req.http) {
 		writeStatusError(w, apierrors.NewUnauthorized("Unauthorized"))
 		return
 	}
-	if h.serveDiscovery(w, q) {
+	if h.serveDiscovery(w, req) {
 		return
 	}
-	if err := h.serveResource(w, q); err != nil {
-		h.writeErrorOrDisconnect(w, q, err)
+	if err := h.serveResource(w, req); err != nil {
+		h.writeErrorOrDisconnect(w, req, err)
 	}
 }
 
@@ -144,51 +146,54 @@ func (h *Handler) isAuthenticated(r *http.Request) bool {
 }
 
 // serveResource responds to a request for a resource.
-func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
-	if !q.parsePath(h.servedResources()) {
+func (h *Handler) serveResource(w http.ResponseWriter, req *request) error {
+	if !req.parsePath(h.servedResources()) {
 		http.Error(w, "404 page not found", http.StatusNotFound)
 		return nil
 	}
-	q.event.Verb, q.event.Resource = q.verb, q.qualifiedResource()
-	if h.cfg.Allow != nil && !h.cfg.Allow(q.verb, q.kind.Group, q.kind.Resource, q.subresource, q.namespace) {
-		return forbiddenError(q, userName)
+	req.event.Verb, req.event.Resource = req.verb, req.qualifiedResource()
+
+	if h.cfg.Allow != nil && !h.cfg.Allow(req.verb, req.kind.Group, req.kind.Resource, req.subresource, req.namespace) {
+		return forbiddenError(req, userName)
 	}
-	if err := negotiateMediaType(q); err != nil {
+	if err := negotiateMediaType(req); err != nil {
 		return err
 	}
-	if q.subresource == "eviction" && q.kind.Resource == "pods" {
-		if q.verb != "create" {
-			return methodNotSupportedError(q)
+
+	if req.subresource == "eviction" && req.kind.Resource == "pods" {
+		if req.verb != "create" {
+			return methodNotSupportedError(req)
 		}
-		return h.handleEviction(w, q)
+		return h.handleEviction(w, req)
 	}
-	if q.subresource != "" {
+	if req.subresource != "" {
 		http.Error(w, "404 page not found", http.StatusNotFound)
 		return nil
 	}
-	switch node := q.kind.Group == "" && q.kind.Resource == "nodes"; {
-	case q.kind.Resource == accessReviewResource.Resource:
-		return h.handleAccessReview(w, q)
-	case q.verb == "get":
-		return h.handleGet(w, q)
-	case q.verb == "list":
-		return h.handleList(w, q)
-	case q.verb == "watch":
-		return h.handleWatch(w, q)
-	case q.verb == "patch" && node:
-		return h.handleNodePatch(w, q)
-	case q.verb == "update" && node:
-		return h.handleNodeUpdate(w, q)
-	case q.verb == "create" && node:
-		return h.handleNodeCreate(w, q)
-	case q.verb == "create" && slices.Contains(supportedVerbs(q.kind), q.verb):
-		return h.handleCreate(w, q)
-	case q.verb == "update" && q.kind.Writable():
-		return h.handleUpdate(w, q)
-	case q.verb == "delete" && slices.Contains(supportedVerbs(q.kind), q.verb):
-		return h.handleDelete(w, q)
+
+	switch isNode := req.kind.Group == "" && req.kind.Resource == "nodes"; {
+	case req.kind.Resource == accessReviewResource.Resource:
+		return h.handleAccessReview(w, req)
+	case req.verb == "get":
+		return h.handleGet(w, req)
+	case req.verb == "list":
+		return h.handleList(w, req)
+	case req.verb == "watch":
+		return h.handleWatch(w, req)
+	case req.verb == "patch" && isNode:
+		return h.handleNodePatch(w, req)
+	case req.verb == "update" && isNode:
+		return h.handleNodeUpdate(w, req)
+	case req.verb == "create" && isNode:
+		return h.handleNodeCreate(w, req)
+	case req.verb == "create" && slices.Contains(supportedVerbs(req.kind), req.verb):
+		return h.handleCreate(w, req)
+	case req.verb == "update" && req.kind.Writable():
+		return h.handleUpdate(w, req)
+	case req.verb == "delete" && slices.Contains(supportedVerbs(req.kind), req.verb):
+		return h.handleDelete(w, req)
 	}
-	return methodNotSupportedError(q)
+	return methodNotSupportedError(req)
 }
 
 func (h *Handler) storeFor(isDryRun bool) kubemodel.Store {
@@ -205,8 +210,10 @@ func (h *Handler) serverShutdownContext(r *http.Request) context.Context {
 	if !ok {
 		return h.ctx
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if _, seen := h.servers[server]; !seen {
 		ctx, cancel := context.WithCancel(h.ctx)
 		h.servers[server] = ctx

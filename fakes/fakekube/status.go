@@ -11,6 +11,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -18,10 +19,10 @@ import (
 
 var errNoCluster = errors.New("fakekube.Config has no Cluster")
 
-// writeErrorOrDisconnect responds with an error of this package, of the cluster, or of an armed
+// writeErrorOrDisconnect responds with an error of this package, of the cluster, or of an injected
 // fault.
-func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, q *request, err error) {
-	status := toStatusError(q, err)
+func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, req *request, err error) {
+	status := toStatusError(req, err)
 	if status == nil {
 		dropConnection(w)
 		return
@@ -31,7 +32,7 @@ func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, q *request, err 
 
 // toStatusError returns the API server's error for err; nil means that the client must not get a
 // response.
-func toStatusError(q *request, err error) *apierrors.StatusError {
+func toStatusError(req *request, err error) *apierrors.StatusError {
 	var status *apierrors.StatusError
 	if errors.As(err, &status) {
 		return status
@@ -44,15 +45,16 @@ func toStatusError(q *request, err error) *apierrors.StatusError {
 	if errors.As(err, &gone) {
 		return apierrors.NewResourceExpired("too old resource version: " + gone.Version)
 	}
+
 	switch kind := lifecycle.KindOf(err); kind {
 	case lifecycle.Unknown, lifecycle.Canceled, lifecycle.Timeout:
 		return nil
 	case lifecycle.NotFound:
-		return apierrors.NewNotFound(q.groupResource(), q.name)
+		return apierrors.NewNotFound(req.groupResource(), req.name)
 	case lifecycle.Conflict:
-		return apierrors.NewConflict(q.groupResource(), q.name, errModified)
+		return apierrors.NewConflict(req.groupResource(), req.name, errModified)
 	case lifecycle.Denied:
-		return apierrors.NewForbidden(q.groupResource(), q.name, err)
+		return apierrors.NewForbidden(req.groupResource(), req.name, err)
 	case lifecycle.Unauthenticated:
 		return apierrors.NewUnauthorized("Unauthorized")
 	case lifecycle.Invalid, lifecycle.Precondition:
@@ -77,10 +79,9 @@ func evictionBlockedError(b *kube.BlockedError) *apierrors.StatusError {
 			Reason: metav1.StatusReasonInternalError, Message: b.Message,
 		}}
 	}
-	status := apierrors.NewTooManyRequests(
-		budgetViolationMessage,
-		int(math.Ceil(time.Duration(b.RetryAfter).Seconds())),
-	)
+
+	retrySeconds := int(math.Ceil(time.Duration(b.RetryAfter).Seconds()))
+	status := apierrors.NewTooManyRequests(budgetViolationMessage, retrySeconds)
 	status.ErrStatus.Details.Causes = append(status.ErrStatus.Details.Causes, metav1.StatusCause{
 		Type: "DisruptionBudget", Message: strings.TrimPrefix(b.Message, budgetViolationMessage+" "),
 	})
@@ -88,18 +89,18 @@ func evictionBlockedError(b *kube.BlockedError) *apierrors.StatusError {
 }
 
 // forbiddenError returns the error of RBAC for a request without permission.
-func forbiddenError(q *request, user string) error {
+func forbiddenError(req *request, user string) error {
 	where := "at the cluster scope"
-	if q.namespace != "" {
-		where = fmt.Sprintf("in the namespace %q", q.namespace)
+	if req.namespace != "" {
+		where = fmt.Sprintf("in the namespace %q", req.namespace)
 	}
-	return apierrors.NewForbidden(q.groupResource(), q.name,
-		fmt.Errorf("User %q cannot %s resource %q in API group %q %s", user, q.verb, q.qualifiedResource(),
-			q.kind.Group, where))
+	return apierrors.NewForbidden(req.groupResource(), req.name,
+		fmt.Errorf("User %q cannot %s resource %q in API group %q %s", user, req.verb, req.qualifiedResource(),
+			req.kind.Group, where))
 }
 
-func methodNotSupportedError(q *request) error {
-	return apierrors.NewMethodNotSupported(q.groupResource(), q.verb)
+func methodNotSupportedError(req *request) error {
+	return apierrors.NewMethodNotSupported(req.groupResource(), req.verb)
 }
 
 func notAcceptableError() error {
@@ -110,11 +111,11 @@ func notAcceptableError() error {
 }
 
 func unsupportedMediaTypeError(got string, accepted []string) error {
-	message := "the body of the request was in an unknown format - accepted media types include: " + strings.Join(
-		accepted, ", ")
+	problem := "the body of the request was in an unknown format"
 	if got == "" {
-		message = "no content type was given - accepted media types include: " + strings.Join(accepted, ", ")
+		problem = "no content type was given"
 	}
+	message := problem + " - accepted media types include: " + strings.Join(accepted, ", ")
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusUnsupportedMediaType,
 		Reason: metav1.StatusReasonUnsupportedMediaType, Message: message,
@@ -132,13 +133,13 @@ func writeStatusError(w http.ResponseWriter, err *apierrors.StatusError) {
 }
 
 // writeSuccessStatus responds with a Status of Success.
-func writeSuccessStatus(w http.ResponseWriter, q *request, code int, uid string) {
+func writeSuccessStatus(w http.ResponseWriter, req *request, code int, uid string) {
 	status := metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
 	if code == http.StatusCreated {
 		status.Code = http.StatusCreated
 	} else {
 		status.Details = &metav1.StatusDetails{
-			Name: q.name, Group: q.kind.Group, Kind: q.kind.Resource, UID: typesUID(uid),
+			Name: req.name, Group: req.kind.Group, Kind: req.kind.Resource, UID: types.UID(uid),
 		}
 	}
 	respondJSON(w, code, status)

@@ -18,17 +18,17 @@ import (
 
 // buildTable returns objects as a Table, like the API server for kubectl get (Kubernetes API
 // concepts, "Receiving resources as Tables").
-func (c *codec) buildTable(q *request, list []kubemodel.AnyObject, head bool) (*metav1.Table, error) {
+func (c *codec) buildTable(req *request, list []kubemodel.AnyObject) (*metav1.Table, error) {
 	table := &metav1.Table{
-		TypeMeta: metav1.TypeMeta{Kind: "Table", APIVersion: "meta.k8s.io/v1"}, Rows: []metav1.TableRow{},
+		TypeMeta:          metav1.TypeMeta{Kind: "Table", APIVersion: "meta.k8s.io/v1"},
+		ColumnDefinitions: tableColumns(req.kind),
+		Rows:              []metav1.TableRow{},
 	}
-	if head {
-		table.ColumnDefinitions = tableColumns(q.kind)
-	}
+
 	for _, o := range list {
 		row := metav1.TableRow{Cells: c.tableCells(o)}
 		var err error
-		switch q.query.Get("includeObject") {
+		switch req.query.Get("includeObject") {
 		case "None":
 		case "Object":
 			row.Object.Raw, err = c.encodeObject(o)
@@ -43,11 +43,15 @@ func (c *codec) buildTable(q *request, list []kubemodel.AnyObject, head bool) (*
 	return table, nil
 }
 
-// encodeTableRow renders one object of a watch.
-func (c *codec) encodeTableRow(q *request, o kubemodel.AnyObject, head bool) ([]byte, error) {
-	table, err := c.buildTable(q, []kubemodel.AnyObject{o}, head)
+// encodeTableRow renders one object of a watch. Only the first row has the column definitions.
+func (c *codec) encodeTableRow(req *request, o kubemodel.AnyObject, isFirst bool) ([]byte, error) {
+	table, err := c.buildTable(req, []kubemodel.AnyObject{o})
 	if err != nil {
 		return nil, err
+	}
+
+	if !isFirst {
+		table.ColumnDefinitions = nil
 	}
 	table.ResourceVersion = o.Meta().Version
 	return marshalJSON(table)
@@ -82,6 +86,7 @@ func tableColumns(kind kubemodel.APIResource) []metav1.TableColumnDefinition {
 	case "secrets":
 		names = []string{"Name", "Type", "Data", "Age"}
 	}
+
 	definitions := make([]metav1.TableColumnDefinition, 0, len(names))
 	for _, name := range names {
 		d := metav1.TableColumnDefinition{Name: strings.TrimSuffix(name, "*"), Type: "string"}
@@ -100,33 +105,16 @@ func (c *codec) tableCells(o kubemodel.AnyObject) []any {
 	m := o.Meta()
 	switch {
 	case o.Node != nil:
-		status := toAPINode(*o.Node, c.nodeAddrs[m.Name]).Status
-		info := status.NodeInfo
-		return []any{m.Name, formatNodeStatus(*o.Node), formatNodeRoles(m.Labels), formatAge(m.Created),
-			info.KubeletVersion,
-			status.Addresses[0].Address, "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
+		return c.nodeCells(*o.Node)
 	case o.Pod != nil:
-		ready := 0
-		for _, c := range o.Pod.Containers {
-			if c.Ready {
-				ready++
-			}
-		}
-		ip, node := "<none>", "<none>"
-		if o.Pod.Node != "" {
-			ip, node = generatePodIP(*o.Pod), o.Pod.Node
-		}
-		return []any{
-			m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), formatPodStatus(*o.Pod),
-			fmt.Sprint(o.Pod.Restarts),
-			formatAge(m.Created), ip, node, "<none>", "<none>",
-		}
+		return podCells(*o.Pod)
 	case o.Budget != nil:
 		return []any{
 			m.Name, orNA(o.Budget.MinAvailable), orNA(o.Budget.MaxUnavailable), strconv.Itoa(o.Budget.Allowed),
 			formatAge(m.Created),
 		}
 	}
+
 	switch o.Resource {
 	case "configmaps":
 		return []any{m.Name, strconv.Itoa(countDataEntries(o.Object.JSON)), formatAge(m.Created)}
@@ -137,6 +125,33 @@ func (c *codec) tableCells(o kubemodel.AnyObject) []any {
 		}
 	}
 	return []any{m.Name, formatAge(m.Created)}
+}
+
+func (c *codec) nodeCells(n kube.Node) []any {
+	status := toAPINode(n, c.nodeAddrs[n.Name]).Status
+	info := status.NodeInfo
+	return []any{
+		n.Name, formatNodeStatus(n), formatNodeRoles(n.Labels), formatAge(n.Created), info.KubeletVersion,
+		status.Addresses[0].Address, "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion,
+	}
+}
+
+func podCells(p kube.Pod) []any {
+	ready := 0
+	for _, c := range p.Containers {
+		if c.Ready {
+			ready++
+		}
+	}
+	ip, node := "<none>", "<none>"
+	if p.Node != "" {
+		ip, node = generatePodIP(p), p.Node
+	}
+
+	return []any{
+		p.Name, fmt.Sprintf("%d/%d", ready, len(p.Containers)), formatPodStatus(p), fmt.Sprint(p.Restarts),
+		formatAge(p.Created), ip, node, "<none>", "<none>",
+	}
 }
 
 func formatNodeStatus(n kube.Node) string {

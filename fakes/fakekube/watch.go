@@ -23,49 +23,53 @@ const (
 
 // handleWatch sends changes until the client disconnects, the timeout ends, or the server is closed
 // (Kubernetes API concepts, "Efficient detection of changes").
-func (h *Handler) handleWatch(w http.ResponseWriter, q *request) error {
-	s, err := parseSelection(q.kind, q.query)
+func (h *Handler) handleWatch(w http.ResponseWriter, req *request) error {
+	selector, err := parseSelection(req.kind, req.query)
 	if err != nil {
 		return err
 	}
-	from, err := h.resolveWatchStart(q, s)
+	from, err := h.resolveWatchStart(req, selector)
 	if err != nil {
 		return err
 	}
-	serving := h.serverShutdownContext(q.http)
+
+	serving := h.serverShutdownContext(req.http)
 	if serving.Err() != nil {
 		return apierrors.NewServiceUnavailable("the server is shutting down")
 	}
-	ctx, cancel := context.WithTimeout(q.http.Context(), from.life)
+	ctx, cancel := context.WithTimeout(req.http.Context(), from.life)
 	defer cancel()
 	defer context.AfterFunc(serving, cancel)()
 
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-cache, private")
 	w.WriteHeader(http.StatusOK)
-	q.event.Status = http.StatusOK
-	h.reportEvent(q)
-	out := &watchStream{h: h, q: q, s: s, w: w, flush: http.NewResponseController(w), version: from.version}
+	req.event.Status = http.StatusOK
+	h.reportEvent(req)
+
+	out := &watchStream{
+		handler: h, req: req, selector: selector, w: w, flush: http.NewResponseController(w), version: from.version,
+	}
 	if err := out.sendInitialEvents(from); err != nil {
 		return nil // the client went away
 	}
-	if q.query.Get("allowWatchBookmarks") == "true" {
+	if req.query.Get("allowWatchBookmarks") == "true" {
 		defer out.startPeriodicBookmarks()()
 	}
-	out.sendFinalError(h.watchStore(ctx, q, s, from.version, out.sendChange))
+	out.sendFinalError(h.watchStore(ctx, req, selector, from.version, out.sendChange))
 	return nil
 }
 
 // watchStore calls on for each change after version.
 func (h *Handler) watchStore(
-	ctx context.Context, q *request, s objectSelector, version int64, on func(kubemodel.Change) error,
+	ctx context.Context, req *request, selector objectSelector, version int64, on func(kubemodel.Change) error,
 ) error {
-	asked := storeQuery(q)
-	if asked.Name == "" {
-		asked.Name = s.requiredFieldValue("metadata.name")
+	query := storeQuery(req)
+	if query.Name == "" {
+		query.Name = selector.requiredFieldValue("metadata.name")
 	}
-	asked.Node = s.requiredFieldValue("spec.nodeName")
-	return h.store.Watch(ctx, asked, version, asked.Node, on)
+	query.Node = selector.requiredFieldValue("spec.nodeName")
+	return h.store.Watch(ctx, query, version, query.Node, on)
 }
 
 // watchStart has the start version and the first objects of a watch.
@@ -77,50 +81,53 @@ type watchStart struct {
 }
 
 // resolveWatchStart returns the start version of the watch, and the objects to send first.
-func (h *Handler) resolveWatchStart(q *request, s objectSelector) (watchStart, error) {
-	b := watchStart{life: watchTimeout}
-	seconds, err := parseIntParam(q, "timeoutSeconds")
+func (h *Handler) resolveWatchStart(req *request, selector objectSelector) (watchStart, error) {
+	start := watchStart{life: watchTimeout}
+	seconds, err := parseIntParam(req, "timeoutSeconds")
 	if err != nil {
-		return b, err
+		return start, err
 	}
 	if seconds > 0 {
-		b.life = time.Duration(seconds) * time.Second
+		start.life = time.Duration(seconds) * time.Second
 	}
-	version, err := parseIntParam(q, "resourceVersion")
+
+	version, err := parseIntParam(req, "resourceVersion")
 	if err != nil {
-		return b, err
+		return start, err
 	}
-	b.version = int64(version)
-	streamed := q.query.Has("sendInitialEvents")
+	start.version = int64(version)
+
+	streamed := req.query.Has("sendInitialEvents")
 	if streamed {
-		if err := h.validateWatchList(q); err != nil {
-			return b, err
+		if err := h.validateWatchList(req); err != nil {
+			return start, err
 		}
-		b.listed = q.query.Get("sendInitialEvents") == "true"
+		start.listed = req.query.Get("sendInitialEvents") == "true"
 	}
-	if b.listed || b.version == 0 {
-		objects, current, err := h.listMatching(q, s)
+
+	if start.listed || start.version == 0 {
+		objects, current, err := h.listMatching(req, selector)
 		if err != nil {
-			return b, err
+			return start, err
 		}
-		if b.version > current {
-			return b, versionTooLargeError(b.version, current)
+		if start.version > current {
+			return start, versionTooLargeError(start.version, current)
 		}
-		b.version = current
-		if b.listed || !streamed {
-			b.objects = objects
+		start.version = current
+		if start.listed || !streamed {
+			start.objects = objects
 		}
 	}
-	return b, nil
+	return start, nil
 }
 
 // validateWatchList checks the parameters of a streamed list.
-func (h *Handler) validateWatchList(q *request) error {
+func (h *Handler) validateWatchList(req *request) error {
 	var errs field.ErrorList
 	if h.cfg.NoWatchList {
 		errs = append(errs, field.Forbidden(field.NewPath("sendInitialEvents"),
 			"sendInitialEvents is forbidden for watch unless the WatchList feature gate is enabled"))
-	} else if q.query.Get("resourceVersionMatch") != "NotOlderThan" {
+	} else if req.query.Get("resourceVersionMatch") != "NotOlderThan" {
 		errs = append(errs, field.Forbidden(field.NewPath("resourceVersionMatch"),
 			"sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"))
 	}
@@ -132,10 +139,10 @@ func (h *Handler) validateWatchList(q *request) error {
 
 // watchStream is the response to a watch.
 type watchStream struct {
-	h     *Handler
-	q     *request
-	s     objectSelector
-	flush *http.ResponseController
+	handler  *Handler
+	req      *request
+	selector objectSelector
+	flush    *http.ResponseController
 
 	mu      sync.Mutex
 	w       http.ResponseWriter
@@ -147,13 +154,15 @@ type watchStream struct {
 func (s *watchStream) sendInitialEvents(from watchStart) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, object := range from.objects {
 		if err := s.writeObjectEvent("ADDED", object); err != nil {
 			return err
 		}
 	}
 	if from.listed {
-		if err := s.sendBookmark(true); err != nil {
+		endMark := fmt.Sprintf(`,"annotations":{%q:"true"}`, metav1.InitialEventsAnnotationKey)
+		if err := s.sendBookmark(endMark); err != nil {
 			return err
 		}
 	}
@@ -163,13 +172,16 @@ func (s *watchStream) sendInitialEvents(from watchStart) error {
 // sendChange sends a change if it concerns the selection. Objects that begin to match are sent as
 // ADDED, and those that no longer match as DELETED.
 func (s *watchStream) sendChange(c kubemodel.Change) error {
-	before, now := s.s.matchesObject(c.Old), s.s.matchesObject(c.New)
+	before, now := s.selector.matchesObject(c.Old), s.selector.matchesObject(c.New)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.version = c.Version
 	if !before && !now {
 		return nil
 	}
+
 	var err error
 	switch {
 	case !before:
@@ -189,11 +201,11 @@ func (s *watchStream) sendChange(c kubemodel.Change) error {
 func (s *watchStream) writeObjectEvent(kind string, object kubemodel.AnyObject) error {
 	var encoded []byte
 	var err error
-	if s.q.table {
-		encoded, err = s.h.codec.encodeTableRow(s.q, object, !s.table)
+	if s.req.table {
+		encoded, err = s.handler.codec.encodeTableRow(s.req, object, !s.table)
 		s.table = true
 	} else {
-		encoded, err = s.h.codec.encodeObject(object)
+		encoded, err = s.handler.codec.encodeObject(object)
 	}
 	if err != nil {
 		return err
@@ -220,7 +232,7 @@ func (s *watchStream) startPeriodicBookmarks() (stop func()) {
 			select {
 			case <-ticker.C:
 				s.mu.Lock()
-				if s.sendBookmark(false) == nil {
+				if s.sendBookmark("") == nil {
 					_ = s.flush.Flush()
 				}
 				s.mu.Unlock()
@@ -229,30 +241,32 @@ func (s *watchStream) startPeriodicBookmarks() (stop func()) {
 			}
 		}
 	}()
-	return func() { ticker.Stop(); close(done); <-ended }
+
+	return func() {
+		ticker.Stop()
+		close(done)
+		<-ended
+	}
 }
 
-// sendBookmark sends the current version. listed marks the end of the first objects.
-func (s *watchStream) sendBookmark(listed bool) error {
-	annotations := ""
-	if listed {
-		annotations = fmt.Sprintf(`,"annotations":{%q:"true"}`, metav1.InitialEventsAnnotationKey)
-	}
+// sendBookmark sends the current version. annotations is appended to the metadata's JSON fields.
+func (s *watchStream) sendBookmark(annotations string) error {
 	return s.writeRawEvent("BOOKMARK",
 		fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"resourceVersion":%q,"creationTimestamp":null%s}}`,
-			s.q.kind.Kind, apiVersion(s.q.kind), strconv.FormatInt(s.version, 10), annotations))
+			s.req.kind.Kind, apiVersion(s.req.kind), strconv.FormatInt(s.version, 10), annotations))
 }
 
 // sendFinalError sends the error that ends a watch early.
 func (s *watchStream) sendFinalError(err error) {
-	if err == nil || s.q.http.Context().Err() != nil {
+	if err == nil || s.req.http.Context().Err() != nil {
 		return
 	}
-	status := toStatusError(s.q, err)
+	status := toStatusError(s.req, err)
 	if status == nil {
 		return
 	}
 	status.ErrStatus.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if encoded, err := marshalJSON(status.ErrStatus); err == nil && s.writeRawEvent("ERROR", encoded) == nil {
