@@ -31,6 +31,7 @@ func ExampleNew() {
 		return
 	}
 	client := kubeclient.NewFromConfig(kubeclient.Config{REST: config}) // or kubernetes.NewForConfig(config)
+
 	node, err := client.Node(context.Background(), "ncn-w002")
 	if err != nil {
 		fmt.Println(err)

@@ -3,7 +3,6 @@ package fakekube
 import (
 	"net/http"
 	"net/url"
-	"strconv"
 
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -12,17 +11,21 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// ParseRequestPath returns the verb, namespace, resource, name and subresource of a request.
-func ParseRequestPath(
-	method, uri string, served ...kubemodel.APIResource,
-) (verb, namespace, resource, name, subresource string, ok bool) {
+// ParsedPath is the result of ParseRequestPath.
+type ParsedPath struct{ Verb, Namespace, Resource, Name, Subresource string }
+
+// ParseRequestPath parses a request, and reports whether it is for one of the served resources.
+func ParseRequestPath(method, uri string, served ...kubemodel.APIResource) (ParsedPath, bool) {
 	u, err := url.ParseRequestURI(uri)
 	if err != nil {
-		return "", "", "", "", "", false
+		return ParsedPath{}, false
 	}
+
 	q := &request{http: &http.Request{Method: method, URL: u}}
-	ok = q.parsePath(served)
-	return q.verb, q.namespace, q.kind.Resource, q.name, q.subresource, ok
+	if !q.parsePath(served) {
+		return ParsedPath{}, false
+	}
+	return ParsedPath{q.verb, q.namespace, q.kind.Resource, q.name, q.subresource}, true
 }
 
 // MatchesSelectors reports whether the selectors match the object.
@@ -40,7 +43,7 @@ func ApplyNodePatch(n kube.Node, kind types.PatchType, patch []byte) (kube.Node,
 	return n, err
 }
 
-// RoundTripContinueToken makes a continue token, and reads it.
+// RoundTripContinueToken parses a continue token, and formats it again.
 func RoundTripContinueToken(token string) (again string, err error) {
 	p, err := parseContinueToken(token)
 	return p.String(), err
@@ -65,18 +68,13 @@ func CachedBytesAfter(limit, n int, o kubemodel.AnyObject) (bytes int, err error
 			return 0, err
 		}
 	}
+
 	for _, generation := range []map[cacheKey][]byte{c.current, c.previous} {
 		for _, b := range generation {
 			bytes += len(b)
 		}
 	}
 	return bytes, nil
-}
-
-// ParseResourceVersion returns the version of an object as a number.
-func ParseResourceVersion(m kube.Meta) int64 {
-	n, _ := strconv.ParseInt(m.Version, 10, 64)
-	return n
 }
 
 // ReadEviction reads an eviction in the form of that content type.

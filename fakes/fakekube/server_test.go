@@ -26,16 +26,17 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // newTestCluster returns a cluster with some pods.
 func newTestCluster(t *testing.T) *fakes.Cluster {
 	t.Helper()
-	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-	k := w.Kubernetes()
-	k.AddWorkload(memkube.Workload{
+	cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+	admin := cluster.Kubernetes()
+	admin.AddWorkload(memkube.Workload{
 		Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second,
 		StopTime: time.Millisecond,
 	})
-	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3,
-		Grace: time.Second, StopTime: time.Millisecond,
-		On: []string{"ncn-w001", "ncn-w002", "ncn-w003"}})
-	return w
+	admin.AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3, Grace: time.Second,
+		StopTime: time.Millisecond, On: []string{"ncn-w001", "ncn-w002", "ncn-w003"},
+	})
+	return cluster
 }
 
 // sendRequest sends one request straight to the handler, without a network.
@@ -52,44 +53,79 @@ func sendRequest(h http.Handler, method, path, body string, header ...string) *h
 func TestContentNegotiation(t *testing.T) {
 	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t)})
 	const proto, table = "application/vnd.kubernetes.protobuf", "application/json;as=Table;v=v1;g=meta.k8s.io"
-	for _, c := range []struct {
+
+	tests := []struct {
 		accept string
 		status int
 		kind   string
 	}{
-		{"", 200, "NodeList"},
-		{"*/*", 200, "NodeList"},
-		{proto + ",application/json", 200, "NodeList"},
-		{proto, 406, "Status"},
-		{"application/yaml", 406, "Status"},
-		{table + ",application/json", 200, "Table"},
-		{"application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json", 200, "NodeList"},
-		{"application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", 406, "Status"},
-	} {
-		response := sendRequest(h, "GET", "/api/v1/nodes", "", "Accept", c.accept)
-		require.Equal(t, c.status, response.Code, c.accept)
-		require.Equal(t, c.kind, responseKind(t, response), c.accept)
-		require.Equal(t, "application/json", response.Header().Get("Content-Type"))
+		{status: 200, kind: "NodeList"},
+		{accept: "*/*", status: 200, kind: "NodeList"},
+		{accept: proto + ",application/json", status: 200, kind: "NodeList"},
+		{accept: proto, status: 406, kind: "Status"},
+		{accept: "application/yaml", status: 406, kind: "Status"},
+		{accept: table + ",application/json", status: 200, kind: "Table"},
+		{
+			accept: "application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json",
+			status: 200,
+			kind:   "NodeList",
+		},
+		{
+			accept: "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io",
+			status: 406,
+			kind:   "Status",
+		},
 	}
-	for path, body := range map[string]string{
+	for _, tt := range tests {
+		t.Run("Accept: "+tt.accept, func(t *testing.T) {
+			response := sendRequest(h, "GET", "/api/v1/nodes", "", "Accept", tt.accept)
+
+			require.Equal(t, tt.status, response.Code)
+			require.Equal(t, tt.kind, responseKind(t, response))
+			require.Equal(t, "application/json", response.Header().Get("Content-Type"))
+		})
+	}
+
+	writes := map[string]string{
 		"/api/v1/nodes/ncn-w001":                                 "PATCH",
 		"/api/v1/namespaces/services/pods/db-0/eviction":         "POST",
 		"/api/v1/namespaces/services/pods/db-0":                  "DELETE",
 		"/apis/authorization.k8s.io/v1/selfsubjectaccessreviews": "POST",
-	} {
-		response := sendRequest(h, body, path, "a: b", "Content-Type", "application/yaml")
-		require.Equal(t, 415, response.Code, path)
-		require.Equal(t, "Status", responseKind(t, response))
 	}
-	for _, path := range []string{
+	for path, method := range writes {
+		t.Run("YAML body for "+path, func(t *testing.T) {
+			response := sendRequest(h, method, path, "a: b", "Content-Type", "application/yaml")
+
+			require.Equal(t, 415, response.Code)
+			require.Equal(t, "Status", responseKind(t, response))
+		})
+	}
+
+	unknownPaths := []string{
 		"/api/v2/nodes", "/apis/batch/v1/jobs", "/apis/batch", "/", "/api/v1/namespaces/services/pods/db-0/log",
-	} {
-		require.Equal(t, 404, sendRequest(h, "GET", path, "").Code, path)
 	}
-	require.Equal(t, 413, sendRequest(h, "PATCH", "/api/v1/nodes/ncn-w001", strings.Repeat("x", 4<<20), "Content-Type",
-		"application/merge-patch+json").Code)
-	require.Equal(t, "ok", sendRequest(h, "GET", "/readyz", "").Body.String())
-	require.Equal(t, 500, sendRequest(fakekube.New(fakekube.Config{}), "GET", "/api/v1/nodes", "").Code)
+	for _, path := range unknownPaths {
+		t.Run("unknown path "+path, func(t *testing.T) {
+			require.Equal(t, 404, sendRequest(h, "GET", path, "").Code)
+		})
+	}
+
+	t.Run("body above 3 MiB", func(t *testing.T) {
+		body := strings.Repeat("x", 4<<20)
+
+		response := sendRequest(h, "PATCH", "/api/v1/nodes/ncn-w001", body,
+			"Content-Type", "application/merge-patch+json")
+
+		require.Equal(t, 413, response.Code)
+	})
+
+	t.Run("health endpoint", func(t *testing.T) {
+		require.Equal(t, "ok", sendRequest(h, "GET", "/readyz", "").Body.String())
+	})
+
+	t.Run("no cluster", func(t *testing.T) {
+		require.Equal(t, 500, sendRequest(fakekube.New(fakekube.Config{}), "GET", "/api/v1/nodes", "").Code)
+	})
 }
 
 func responseKind(t *testing.T, response *httptest.ResponseRecorder) string {
@@ -101,14 +137,15 @@ func responseKind(t *testing.T, response *httptest.ResponseRecorder) string {
 
 // The server returns the Tables that kubectl get prints.
 func TestTables(t *testing.T) {
-	w := newTestCluster(t)
-	w.Kubernetes().Cordon("ncn-w001", "root")
-	h := fakekube.New(fakekube.Config{Cluster: w})
+	cluster := newTestCluster(t)
+	cluster.Kubernetes().Cordon("ncn-w001", "root")
+	h := fakekube.New(fakekube.Config{Cluster: cluster})
 	read := func(path string) (heads []string, rows map[string][]any) {
 		response := sendRequest(h, "GET", path, "", "Accept", "application/json;as=Table;v=v1;g=meta.k8s.io")
 		require.Equal(t, 200, response.Code)
 		var table metav1.Table
 		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &table))
+
 		rows = map[string][]any{}
 		for _, c := range table.ColumnDefinitions {
 			heads = append(heads, c.Name)
@@ -122,6 +159,7 @@ func TestTables(t *testing.T) {
 		}
 		return heads, rows
 	}
+
 	heads, rows := read("/api/v1/nodes")
 	require.Empty(t, cmp.Diff([]string{
 		"Name", "Status", "Roles", "Age", "Version", "Internal-IP", "External-IP", "OS-Image", "Kernel-Version",
@@ -129,12 +167,15 @@ func TestTables(t *testing.T) {
 	}, heads))
 	require.Equal(t, "Ready,SchedulingDisabled", rows["ncn-w001"][1])
 	require.Equal(t, "Ready", rows["ncn-w002"][1])
+
 	heads, rows = read("/api/v1/namespaces/services/pods")
 	require.Equal(t, "Node", heads[6])
 	require.Equal(t, "1/1", rows["db-0"][1])
 	require.Equal(t, "ncn-w001", rows["db-0"][6])
+
 	_, rows = read("/api/v1/namespaces/services/pods/db-0")
 	require.Len(t, rows, 1)
+
 	_, rows = read("/apis/apps/v1/statefulsets")
 	require.Contains(t, rows, "db")
 }
@@ -143,16 +184,20 @@ func TestAccessReview(t *testing.T) {
 	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), Allow: func(verb, _, resource, _, _ string) bool {
 		return resource == "selfsubjectaccessreviews" || verb == "get"
 	}})
+
 	for verb, want := range map[string]bool{"get": true, "delete": false} {
-		response := sendRequest(h, "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
-			fmt.Sprintf(
-				`{"kind":"SelfSubjectAccessReview","apiVersion":"authorization.k8s.io/v1","spec":{"resourceAttributes":{"verb":%q,"resource":"pods"}}}`,
-				verb,
-			), "Content-Type", "application/json")
-		require.Equal(t, 201, response.Code)
-		var review struct{ Status struct{ Allowed bool } }
-		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &review))
-		require.Equal(t, want, review.Status.Allowed, verb)
+		t.Run(verb, func(t *testing.T) {
+			const path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+			body := fmt.Sprintf(`{"kind":"SelfSubjectAccessReview","apiVersion":"authorization.k8s.io/v1",`+
+				`"spec":{"resourceAttributes":{"verb":%q,"resource":"pods"}}}`, verb)
+
+			response := sendRequest(h, "POST", path, body, "Content-Type", "application/json")
+
+			require.Equal(t, 201, response.Code)
+			var review struct{ Status struct{ Allowed bool } }
+			require.NoError(t, json.Unmarshal(response.Body.Bytes(), &review))
+			require.Equal(t, want, review.Status.Allowed, verb)
+		})
 	}
 }
 
@@ -162,10 +207,12 @@ func TestOnEvent(t *testing.T) {
 	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), OnEvent: func(e fakekube.Event) {
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Verb, " ", e.Resource, " ", e.Status, " ", e.Body))
 	}})
+
 	sendRequest(h, "GET", "/api/v1/pods?limit=1", "")
 	sendRequest(h, "POST", "/api/v1/namespaces/services/pods/none/eviction", `{"kind":"Eviction"}`, "Content-Type",
 		"application/json")
 	sendRequest(h, "GET", "/apis", "")
+
 	require.Empty(t, cmp.Diff([]string{
 		"GET /api/v1/pods?limit=1 list pods 200 ",
 		`POST /api/v1/namespaces/services/pods/none/eviction create pods/eviction 400 {"kind":"Eviction"}`,
@@ -176,13 +223,14 @@ func TestOnEvent(t *testing.T) {
 // A list of 10,000 pods takes well under a second the first time, and less when the pods are
 // cached.
 func BenchmarkList(b *testing.B) {
-	w := fakes.New(fakes.Layout{Masters: 1, Workers: 20})
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 20})
 	for i := range 10_000 {
-		w.Kubernetes().AddPod(kube.Pod{
+		cluster.Kubernetes().AddPod(kube.Pod{
 			Meta: kube.Meta{Namespace: "many", Name: fmt.Sprintf("p-%05d", i)}, Node: fmt.Sprintf("ncn-w%03d", 1+i%20),
 		})
 	}
-	h := fakekube.New(fakekube.Config{Cluster: w})
+	h := fakekube.New(fakekube.Config{Cluster: cluster})
+
 	for b.Loop() {
 		sendRequest(h, "GET", "/api/v1/pods", "")
 	}
