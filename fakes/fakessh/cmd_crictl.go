@@ -8,7 +8,6 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/imagename"
 )
 
@@ -17,51 +16,52 @@ const apiServerContainer = "5d1c0a7e9b3f4"
 // runCrictl simulates `crictl pull [--] IMAGE`, `crictl images`, `crictl pods --quiet` and `crictl
 // --timeout 60s stopp POD`, like version 1.22 with containerd. It also finds and stops the API
 // server.
-func runCrictl(c *invocation) int {
+func runCrictl(inv *invocation) int {
 	switch {
-	case len(c.args) == 0:
-		return c.failUnsupportedArgs()
-	case c.args[0] == "pull":
-		return crictlPull(c)
-	case c.argsEqual("ps", "--quiet", "--name", "^kube-apiserver$"):
-		c.printf("%s\n", apiServerContainer)
+	case len(inv.args) == 0:
+		return inv.failUnsupportedArgs()
+	case inv.args[0] == "pull":
+		return crictlPull(inv)
+	case inv.argsEqual("ps", "--quiet", "--name", "^kube-apiserver$"):
+		inv.printf("%s\n", apiServerContainer)
 		return 0
-	case c.argsEqual("stop", apiServerContainer):
-		c.sh.system.RestartAPIServer()
+	case inv.argsEqual("stop", apiServerContainer):
+		inv.sh.system.RestartAPIServer()
 		return 0
-	case c.argsEqual("images"):
-		return crictlImages(c)
-	case c.argsEqual("pods", "--quiet"):
-		for _, pod := range c.sh.system.RunningPodIDs() {
-			c.printf("%s\n", pod)
+	case inv.argsEqual("images"):
+		return crictlImages(inv)
+	case inv.argsEqual("pods", "--quiet"):
+		for _, pod := range inv.sh.system.RunningPodIDs() {
+			inv.printf("%s\n", pod)
 		}
 		return 0
-	case len(c.args) == 4 && c.argsStartWith("--timeout", "60s", "stopp"):
-		if !slices.Contains(c.sh.system.RunningPodIDs(), c.args[3]) {
-			return printLogrusFatal(c.err,
+	case len(inv.args) == 4 && inv.argsStartWith("--timeout", "60s", "stopp"):
+		if !slices.Contains(inv.sh.system.RunningPodIDs(), inv.args[3]) {
+			return printLogrusFatal(inv.err,
 				"stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find "+
 					"sandbox: not found")
 		}
-		c.sh.system.StopPods()
-		c.printf("Stopped sandbox %s\n", c.args[3])
+		inv.sh.system.StopPods()
+		inv.printf("Stopped sandbox %s\n", inv.args[3])
 		return 0
 	}
-	return c.failUnsupportedArgs()
+	return inv.failUnsupportedArgs()
 }
 
-func crictlPull(c *invocation) int {
-	_, rest, ok := (&invocation{args: c.args[1:]}).parseFlags()
+func crictlPull(inv *invocation) int {
+	_, rest, ok := (&invocation{args: inv.args[1:]}).parseFlags()
 	if !ok || len(rest) > 1 {
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
 	if len(rest) == 0 || rest[0] == "" {
-		return printLogrusFatal(c.err, "Image name cannot be empty")
+		return printLogrusFatal(inv.err, "Image name cannot be empty")
 	}
-	id, err := c.sh.system.PullImage(rest[0])
+
+	id, err := inv.sh.system.PullImage(rest[0])
 	if err != nil {
-		return printLogrusFatal(c.err, "pulling image: "+err.Error())
+		return printLogrusFatal(inv.err, "pulling image: "+err.Error())
 	}
-	c.printf("Image is up to date for %s\n", id)
+	inv.printf("Image is up to date for %s\n", id)
 	return 0
 }
 
@@ -72,12 +72,13 @@ func printLogrusFatal(w io.Writer, message string) int {
 	return 1
 }
 
-func crictlImages(c *invocation) int {
+func crictlImages(inv *invocation) int {
 	names := map[string]bool{}
-	for _, image := range fakeaccess.MachineOf(c.sh.m).PulledImages() {
+	for _, image := range inv.sh.system.PulledImages() {
 		names[imagename.Qualify(image)] = true
 	}
-	w := tabwriter.NewWriter(c.out, 20, 1, 3, ' ', 0)
+
+	w := tabwriter.NewWriter(inv.out, 20, 1, 3, ' ', 0)
 	_, _ = fmt.Fprintln(w, "IMAGE\tTAG\tIMAGE ID\tSIZE")
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		repository, tag := name, "<none>"
@@ -87,6 +88,7 @@ func crictlImages(c *invocation) int {
 		if name, _, byDigest := strings.Cut(repository, "@"); byDigest {
 			repository, tag = name, "<none>"
 		}
+
 		id := strings.TrimPrefix(imagename.ID(name), "sha256:")
 		_, _ = fmt.Fprintf(w, "%s\t%s\t%.13s\t%dMB\n", repository, tag, id, 10+int(id[0]))
 	}

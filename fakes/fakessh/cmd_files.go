@@ -13,34 +13,33 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // runMkdir simulates `mkdir [-p] DIRECTORY...`.
-func runMkdir(c *invocation) int {
-	set, dirs, ok := c.parseFlags("-p")
+func runMkdir(inv *invocation) int {
+	set, dirs, ok := inv.parseFlags("-p")
 	if !ok || len(dirs) == 0 {
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
+
 	status := 0
 	for _, dir := range dirs {
-		name := c.absPath(dir)
+		name := inv.absPath(dir)
 		if set["-p"] {
 			for _, above := range parentDirs(name) {
-				if err := c.sh.system.Mkdir(above, c.sh.applyUmask(0o777)|0o300); err != nil &&
-					!errors.Is(err, fs.ErrExist) {
-					return c.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
+				err := inv.sh.system.Mkdir(above, inv.sh.applyUmask(0o777)|0o300)
+				if err != nil && !errors.Is(err, fs.ErrExist) {
+					return inv.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
 				}
 			}
 		}
-		err := c.sh.system.Mkdir(name, c.sh.applyUmask(0o777))
-		if err != nil && set["-p"] && errors.Is(err, fs.ErrExist) {
-			if fi, serr := statFile(c.sh.m, name, true); serr == nil && fi.IsDir() {
-				err = nil
-			}
+
+		err := inv.sh.system.Mkdir(name, inv.sh.applyUmask(0o777))
+		if set["-p"] && errors.Is(err, fs.ErrExist) && isDir(inv.sh.machine, name) {
+			continue
 		}
 		if err != nil {
-			status = c.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
+			status = inv.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
 		}
 	}
 	return status
@@ -57,32 +56,34 @@ func parentDirs(name string) []string {
 }
 
 // runRm simulates `rm [-f] [-r] FILE...`, and -rf for both.
-func runRm(c *invocation) int {
-	set, files, ok := c.parseFlags("-f", "-r", "-rf")
+func runRm(inv *invocation) int {
+	set, files, ok := inv.parseFlags("-f", "-r", "-rf")
 	if !ok || len(files) == 0 {
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
-	force, recurse := set["-f"] || set["-rf"], set["-r"] || set["-rf"]
+	force := set["-f"] || set["-rf"]
+	recurse := set["-r"] || set["-rf"]
+
 	status := 0
 	for _, file := range files {
-		name := c.absPath(file)
-		fi, err := statFile(c.sh.m, name, false)
+		name := inv.absPath(file)
+		fi, err := lstatFile(inv.sh.machine, name)
 		switch {
 		case err != nil && force:
 		case err != nil:
-			status = c.failWithMessage(1, "cannot remove '%s': %s", file, errnoText(err))
+			status = inv.failWithMessage(1, "cannot remove '%s': %s", file, errnoText(err))
 		case name == "/":
-			status = c.failWithMessage(1, "it is dangerous to operate recursively on '/'")
+			status = inv.failWithMessage(1, "it is dangerous to operate recursively on '/'")
 		case fi.IsDir() && !recurse:
-			status = c.failWithMessage(1, "cannot remove '%s': Is a directory", file)
+			status = inv.failWithMessage(1, "cannot remove '%s': Is a directory", file)
 		default:
 			all := []string{name}
 			if fi.IsDir() {
-				all = c.sh.m.ListPathsUnder(name)
+				all = inv.sh.machine.ListPathsUnder(name)
 			}
 			for _, one := range slices.Backward(all) {
-				if err := c.sh.m.Remove(one); err != nil {
-					status = c.failWithMessage(1, "cannot remove '%s': %s", file, errnoText(err))
+				if err := inv.sh.machine.Remove(one); err != nil {
+					status = inv.failWithMessage(1, "cannot remove '%s': %s", file, errnoText(err))
 				}
 			}
 		}
@@ -91,37 +92,39 @@ func runRm(c *invocation) int {
 }
 
 // runMv simulates `mv [-f] SOURCE DEST`.
-func runMv(c *invocation) int {
-	_, files, ok := c.parseFlags("-f")
+func runMv(inv *invocation) int {
+	_, files, ok := inv.parseFlags("-f")
 	if !ok || len(files) != 2 {
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
-	from, to := c.absPath(files[0]), c.absPath(files[1])
-	if fi, err := statFile(c.sh.m, to, true); err == nil && fi.IsDir() {
+
+	from, to := inv.absPath(files[0]), inv.absPath(files[1])
+	if isDir(inv.sh.machine, to) {
 		to = path.Join(to, path.Base(from))
 	}
-	if err := c.sh.system.Rename(from, to); err != nil {
+	if err := inv.sh.system.Rename(from, to); err != nil {
 		if errors.Is(err, syscall.ENOENT) {
-			return c.failWithMessage(1, "cannot stat '%s': %s", files[0], errnoText(err))
+			return inv.failWithMessage(1, "cannot stat '%s': %s", files[0], errnoText(err))
 		}
-		return c.failWithMessage(1, "cannot move '%s' to '%s': %s", files[0], files[1], errnoText(err))
+		return inv.failWithMessage(1, "cannot move '%s' to '%s': %s", files[0], files[1], errnoText(err))
 	}
 	return 0
 }
 
 // runChmod simulates `chmod 0MODE FILE…`. MODE needs five digits, which also sets the complete mode
 // of a directory.
-func runChmod(c *invocation) int {
-	if len(c.args) < 2 || len(c.args[0]) != 5 {
-		return c.failUnsupportedArgs()
+func runChmod(inv *invocation) int {
+	if len(inv.args) < 2 || len(inv.args[0]) != 5 {
+		return inv.failUnsupportedArgs()
 	}
-	bits, err := strconv.ParseInt(c.args[0], 8, 64)
+	bits, err := strconv.ParseInt(inv.args[0], 8, 64)
 	if err != nil {
-		return c.failWithMessage(1, "invalid mode: '%s'", c.args[0])
+		return inv.failWithMessage(1, "invalid mode: '%s'", inv.args[0])
 	}
+
 	status := 0
-	for _, name := range c.args[1:] {
-		status = max(status, c.updateFileMetadata(name, func(f *fakes.File) {
+	for _, name := range inv.args[1:] {
+		status = max(status, inv.updateFileMetadata(name, func(f *fakes.File) {
 			f.Mode = f.Mode.Type() | (&tar.Header{Typeflag: tar.TypeReg, Mode: bits}).FileInfo().Mode()
 		}))
 	}
@@ -129,22 +132,22 @@ func runChmod(c *invocation) int {
 }
 
 // runChown simulates `chown UID:GID FILE`.
-func runChown(c *invocation) int {
+func runChown(inv *invocation) int {
 	var uid, gid int
-	if len(c.args) != 2 {
-		return c.failUnsupportedArgs()
+	if len(inv.args) != 2 {
+		return inv.failUnsupportedArgs()
 	}
-	if _, err := fmt.Sscanf(c.args[0], "%d:%d", &uid, &gid); err != nil {
-		return c.failUnsupportedArgs()
+	if _, err := fmt.Sscanf(inv.args[0], "%d:%d", &uid, &gid); err != nil {
+		return inv.failUnsupportedArgs()
 	}
-	return c.updateFileMetadata(c.args[1], func(f *fakes.File) { f.UID, f.GID = uid, gid })
+	return inv.updateFileMetadata(inv.args[1], func(f *fakes.File) { f.UID, f.GID = uid, gid })
 }
 
 func (inv *invocation) updateFileMetadata(name string, do func(*fakes.File)) int {
-	f, err := fakeaccess.MachineOf(inv.sh.m).Lstat(inv.absPath(name))
+	f, err := inv.sh.system.Lstat(inv.absPath(name))
 	if err == nil {
 		do(&f)
-		err = inv.sh.m.PutFile(inv.absPath(name), f)
+		err = inv.sh.machine.PutFile(inv.absPath(name), f)
 	}
 	if err != nil {
 		return inv.failWithMessage(1, "cannot access '%s': %s", name, errnoText(err))
@@ -153,36 +156,38 @@ func (inv *invocation) updateFileMetadata(name string, do func(*fakes.File)) int
 }
 
 // runHead simulates `head -c 1024 /dev/zero`.
-func runHead(c *invocation) int {
-	if !c.argsEqual("-c", "1024", "/dev/zero") {
-		return c.failUnsupportedArgs()
+func runHead(inv *invocation) int {
+	if !inv.argsEqual("-c", "1024", "/dev/zero") {
+		return inv.failUnsupportedArgs()
 	}
-	_, _ = c.out.Write(make([]byte, 1024))
+	_, _ = inv.out.Write(make([]byte, 1024))
 	return 0
 }
 
 // runStat simulates `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner.
-// The format %.9Y prints the modification time.
-func runStat(c *invocation) int {
-	if len(c.args) < 3 || c.args[0] != "-c" || !slices.Contains([]string{"%f:%u:%g", "%.9Y", "%.9W"}, c.args[1]) {
-		return c.failUnsupportedArgs()
+// The formats %.9Y and %.9W print the modification time and the birth time.
+func runStat(inv *invocation) int {
+	if len(inv.args) < 3 || inv.args[0] != "-c" || !slices.Contains([]string{"%f:%u:%g", "%.9Y", "%.9W"}, inv.args[1]) {
+		return inv.failUnsupportedArgs()
 	}
+
 	status := 0
-	for _, name := range c.args[2:] {
-		status = max(status, printStat(c, name))
+	for _, name := range inv.args[2:] {
+		status = max(status, printStat(inv, name))
 	}
 	return status
 }
 
-func printStat(c *invocation, name string) int {
-	f, err := fakeaccess.MachineOf(c.sh.m).Lstat(c.absPath(name))
+func printStat(inv *invocation, name string) int {
+	f, err := inv.sh.system.Lstat(inv.absPath(name))
 	if err != nil {
-		return c.failWithMessage(1, "cannot statx '%s': %s", name, errnoText(err))
+		return inv.failWithMessage(1, "cannot statx '%s': %s", name, errnoText(err))
 	}
-	if t, isTime := map[string]time.Time{"%.9Y": f.ModTime, "%.9W": f.BirthTime}[c.args[1]]; isTime {
-		c.printf("%d.%09d\n", max(0, t.Unix()), t.Nanosecond()) // 0 is an unknown time
+	if t, isTime := map[string]time.Time{"%.9Y": f.ModTime, "%.9W": f.BirthTime}[inv.args[1]]; isTime {
+		inv.printf("%d.%09d\n", max(0, t.Unix()), t.Nanosecond()) // 0 is an unknown time
 		return 0
 	}
+
 	kind := int64(0x8000)
 	switch {
 	case f.Mode.IsDir():
@@ -190,20 +195,24 @@ func printStat(c *invocation, name string) int {
 	case f.Mode&fs.ModeSymlink != 0:
 		kind = 0xa000
 	}
-	c.printf("%x:%d:%d\n", kind|specialModeBits(f.Mode)|int64(f.Mode.Perm()), f.UID, f.GID)
+	inv.printf("%x:%d:%d\n", kind|specialModeBits(f.Mode)|int64(f.Mode.Perm()), f.UID, f.GID)
 	return 0
 }
 
 // runReadlink simulates `readlink -n FILE`.
-func runReadlink(c *invocation) int {
-	if len(c.args) != 2 || c.args[0] != "-n" {
-		return c.failUnsupportedArgs()
+func runReadlink(inv *invocation) int {
+	if len(inv.args) != 2 || inv.args[0] != "-n" {
+		return inv.failUnsupportedArgs()
 	}
-	f, err := fakeaccess.MachineOf(c.sh.m).Lstat(c.absPath(c.args[1]))
-	if err != nil || f.Mode&fs.ModeSymlink == 0 {
+
+	f, err := inv.sh.system.Lstat(inv.absPath(inv.args[1]))
+	if err != nil {
 		return 1
 	}
-	c.printf("%s", f.Link)
+	if f.Mode&fs.ModeSymlink == 0 {
+		return 1
+	}
+	inv.printf("%s", f.Link)
 	return 0
 }
 
@@ -218,16 +227,17 @@ func listTree(m *fakes.Machine, name string) []string {
 }
 
 // runFind simulates `find PATH ( -type f -o -type l ) -cnewer FILE`.
-func runFind(c *invocation) int {
-	if len(c.args) != 10 || strings.Join(c.args[1:9], " ") != "( -type f -o -type l ) -cnewer" {
-		return c.failUnsupportedArgs()
+func runFind(inv *invocation) int {
+	if len(inv.args) != 10 || strings.Join(inv.args[1:9], " ") != "( -type f -o -type l ) -cnewer" {
+		return inv.failUnsupportedArgs()
 	}
-	since, err := c.sh.m.Stat(c.absPath(c.args[9]))
+
+	since, err := inv.sh.machine.Stat(inv.absPath(inv.args[9]))
 	if err != nil {
-		return c.failWithMessage(1, "'%s': %s", c.args[9], errnoText(err))
+		return inv.failWithMessage(1, "'%s': %s", inv.args[9], errnoText(err))
 	}
-	for _, name := range c.sh.system.FilesChangedAfter(c.absPath(c.args[0]), since.ModTime) {
-		fmt.Fprintln(c.out, name)
+	for _, name := range inv.sh.system.FilesChangedAfter(inv.absPath(inv.args[0]), since.ModTime) {
+		fmt.Fprintln(inv.out, name)
 	}
 	return 0
 }

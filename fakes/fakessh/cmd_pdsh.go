@@ -9,33 +9,35 @@ import (
 
 // runPdsh simulates `pdsh -R ssh -f N -t N -u N -w HOST,... COMMAND` for iSCSI clients, one after
 // the other. Like pdsh without -S, it succeeds although hosts fail.
-func runPdsh(c *invocation) int {
+func runPdsh(inv *invocation) int {
 	options := []string{"-R", "-f", "-t", "-u", "-w"}
-	if len(c.args) != 2*len(options)+1 || c.args[1] != "ssh" {
-		return c.failUnsupportedArgs()
+	if len(inv.args) != 2*len(options)+1 || inv.args[1] != "ssh" {
+		return inv.failUnsupportedArgs()
 	}
 	for i, option := range options {
-		if c.args[2*i] != option {
-			return c.failUnsupportedArgs()
+		if inv.args[2*i] != option {
+			return inv.failUnsupportedArgs()
 		}
 	}
-	hosts, text := c.args[len(c.args)-2], c.args[len(c.args)-1]
+	hosts, text := inv.args[len(inv.args)-2], inv.args[len(inv.args)-1]
 	if strings.Contains(text, "%") { // pdsh replaces %h and the like
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
+
 	for host := range strings.SplitSeq(hosts, ",") {
-		m, failure := fakeaccess.ClusterOf(c.sh.s.cfg.Cluster).ConnectToClient(host)
+		m, failure := fakeaccess.ClusterOf(inv.sh.server.cfg.Cluster).ConnectToClient(host)
 		stdout, stderr := new(bytes.Buffer), bytes.NewBufferString(failure)
 		if m != nil {
-			sh := c.sh.s.newShell(c.sh.boot, m)
+			sh := inv.sh.server.newShell(inv.sh.boot, m)
 			sh.runProgram(program{name: "bash", text: text}, streams{out: stdout, err: stderr})
 			sh.unregisterProcess()
 		}
+
 		for _, line := range splitLines(stdout.Bytes()) {
-			c.printf("%s: %s\n", host, line)
+			inv.printf("%s: %s\n", host, line)
 		}
 		for _, line := range splitLines(stderr.Bytes()) {
-			_, _ = c.err.Write([]byte(host + ": " + line + "\n"))
+			_, _ = inv.err.Write([]byte(host + ": " + line + "\n"))
 		}
 	}
 	return 0

@@ -2,89 +2,162 @@ package fakessh
 
 import (
 	"encoding/json"
+	"io"
 	"slices"
 	"strings"
 )
 
+// runSystemctl simulates the subcommands of systemctl that the scripts use. A machine's units have
+// a single state for being enabled and running.
+func runSystemctl(inv *invocation) int {
+	isForOneUnit := len(inv.args) == 3 && !strings.HasPrefix(inv.args[2], "-")
+
+	switch {
+	case inv.argsEqual("is-active", "--quiet", "ceph-*@*.service"):
+		return isActiveStatus(inv.sh.system.RunsCeph())
+	case len(inv.args) == 3 && inv.argsStartWith("is-active", "--quiet"):
+		return isActiveStatus(inv.sh.machine.ServiceEnabled(inv.args[2]))
+	case inv.argsEqual("is-system-running"):
+		inv.printf("running\n")
+
+	case inv.argsEqual("reboot"):
+		inv.sh.system.CheckShutdownCommand("is rebooted")
+		inv.sh.machine.Reboot()
+	case inv.argsEqual("poweroff"):
+		inv.sh.system.CheckShutdownCommand("is shut down")
+		inv.sh.machine.PowerOff()
+
+	case len(inv.args) == 2 && inv.argsStartWith("enable"):
+		inv.sh.machine.SetServiceEnabled(inv.args[1], true)
+	case isForOneUnit && inv.argsStartWith("enable", "--now"):
+		inv.sh.machine.SetServiceEnabled(inv.args[2], true)
+	case isForOneUnit && inv.argsStartWith("disable", "--now"):
+		inv.sh.system.CheckServiceStopCommand(inv.args[2])
+		inv.sh.machine.SetServiceEnabled(inv.args[2], false)
+
+	case inv.argsEqual("daemon-reload"), inv.argsStartWith("is-enabled", "--quiet"),
+		inv.argsStartWith("start"), inv.argsStartWith("stop"), inv.argsStartWith("restart"):
+	// These succeed without a simulated effect.
+	default:
+		return inv.failUnsupportedArgs()
+	}
+	return 0
+}
+
+// isActiveStatus returns the exit status of `systemctl is-active`.
+func isActiveStatus(isActive bool) int {
+	if isActive {
+		return 0
+	}
+	return 3
+}
+
+// runWicked simulates `wicked ifreload INTERFACE`. The machine has no interfaces.
+func runWicked(inv *invocation) int {
+	if len(inv.args) != 2 || inv.args[0] != "ifreload" {
+		return inv.failUnsupportedArgs()
+	}
+	return 0
+}
+
 // runCurl simulates `curl OPTION... --url URL`, with either --fail or a --write-out of the status.
-func runCurl(c *invocation) int {
-	n := len(c.args)
-	if n < 2 || c.args[n-2] != "--url" {
-		return c.failUnsupportedArgs()
+func runCurl(inv *invocation) int {
+	n := len(inv.args)
+	if n < 2 || inv.args[n-2] != "--url" {
+		return inv.failUnsupportedArgs()
 	}
-	status := c.sh.system.S3HTTPStatus(c.args[n-1])
-	if slices.Contains(c.args, `%{http_code}\n`) {
-		c.printf("%03d\n", status)
+
+	status := inv.sh.system.S3HTTPStatus(inv.args[n-1])
+	if slices.Contains(inv.args, `%{http_code}\n`) {
+		inv.printf("%03d\n", status)
 	}
+
 	switch {
 	case status == 0:
-		return 7
-	case status >= 400 && slices.Contains(c.args, "--fail"):
-		return 22
+		return 7 // CURLE_COULDNT_CONNECT
+	case status >= 400 && slices.Contains(inv.args, "--fail"):
+		return 22 // CURLE_HTTP_RETURNED_ERROR
 	}
 	return 0
 }
 
 // runKubectl lists secrets through the master's own API server.
-func runKubectl(c *invocation) int {
-	if strings.HasSuffix(c.args[len(c.args)-1], "/secrets/kubeadm-certs") {
-		if _, err := c.sh.m.Stat("/etc/cray/kubernetes/kubeadm-certs"); err != nil { // stands for the Secret
-			return c.failWithMessage(1, `Error from server (NotFound): secrets "kubeadm-certs" not found`)
+func runKubectl(inv *invocation) int {
+	if strings.HasSuffix(inv.args[len(inv.args)-1], "/secrets/kubeadm-certs") {
+		if _, err := inv.sh.machine.Stat("/etc/cray/kubernetes/kubeadm-certs"); err != nil { // stands for the Secret
+			return inv.failWithMessage(1, `Error from server (NotFound): secrets "kubeadm-certs" not found`)
 		}
 		return 0
 	}
-	if !slices.Contains(c.args, "https://127.0.0.1:6443") || !strings.HasSuffix(c.args[len(c.args)-1], "/secrets") {
-		return c.failUnsupportedArgs()
+
+	isLocal := slices.Contains(inv.args, "https://127.0.0.1:6443")
+	if !isLocal || !strings.HasSuffix(inv.args[len(inv.args)-1], "/secrets") {
+		return inv.failUnsupportedArgs()
 	}
-	if !c.sh.system.CanDecryptSecrets() {
-		return c.failWithMessage(1, "Internal error occurred: unable to transform key: no matching prefix found")
+	if !inv.sh.system.CanDecryptSecrets() {
+		return inv.failWithMessage(1, "Internal error occurred: unable to transform key: no matching prefix found")
 	}
-	c.printf(`{"kind":"SecretList"}` + "\n")
+	inv.printf(`{"kind":"SecretList"}` + "\n")
 	return 0
 }
 
-// runCephadm simulates `cephadm ls`, without the unused fields.
-func runCephadm(c *invocation) int {
-	if !c.argsEqual("ls") {
-		return c.failUnsupportedArgs()
+// runCeph simulates the Ceph administration command.
+func runCeph(inv *invocation) int {
+	if len(inv.args) == 0 {
+		return inv.failUnsupportedArgs()
 	}
+
+	stdout, stderr, status := inv.sh.server.cfg.Cluster.RunCeph(inv.args...)
+	inv.printf("%s", stdout)
+	_, _ = io.WriteString(inv.err, stderr)
+	return status
+}
+
+// runCephadm simulates `cephadm ls`, without the unused fields.
+func runCephadm(inv *invocation) int {
+	if !inv.argsEqual("ls") {
+		return inv.failUnsupportedArgs()
+	}
+
 	daemons := []map[string]string{}
-	for _, unit := range c.sh.system.CephUnits() {
+	for _, unit := range inv.sh.system.CephUnits() {
 		daemons = append(daemons, map[string]string{"style": "cephadm:v1", "systemd_unit": unit})
 	}
 	out, _ := json.MarshalIndent(daemons, "", "    ")
-	c.printf("%s\n", out)
+	inv.printf("%s\n", out)
 	return 0
 }
 
 // runSSHKeygen simulates `ssh-keygen -f FILE -R HOST`, for lines with one plain name.
-func runSSHKeygen(c *invocation) int {
-	if len(c.args) != 4 || c.args[0] != "-f" || c.args[2] != "-R" {
-		return c.failUnsupportedArgs()
+func runSSHKeygen(inv *invocation) int {
+	if len(inv.args) != 4 || inv.args[0] != "-f" || inv.args[2] != "-R" {
+		return inv.failUnsupportedArgs()
 	}
-	f, err := c.sh.m.Stat(c.args[1])
+
+	f, err := inv.sh.machine.Stat(inv.args[1])
 	if err == nil {
 		lines := slices.DeleteFunc(strings.Split(string(f.Data), "\n"), func(l string) bool {
-			return strings.HasPrefix(l, c.args[3]+" ")
+			return strings.HasPrefix(l, inv.args[3]+" ")
 		})
 		f.Data = []byte(strings.Join(lines, "\n"))
-		err = c.sh.m.WriteFile(c.args[1], f)
+		err = inv.sh.machine.WriteFile(inv.args[1], f)
 	}
 	if err != nil {
-		return c.failWithMessage(255, "Cannot stat %s: %s", c.args[1], errnoText(err))
+		return inv.failWithMessage(255, "Cannot stat %s: %s", inv.args[1], errnoText(err))
 	}
 	return 0
 }
 
 // runPodman simulates `podman pull IMAGE`.
-func runPodman(c *invocation) int {
-	if len(c.args) != 2 || c.args[0] != "pull" {
-		return c.failUnsupportedArgs()
+func runPodman(inv *invocation) int {
+	if len(inv.args) != 2 || inv.args[0] != "pull" {
+		return inv.failUnsupportedArgs()
 	}
-	id, err := c.sh.system.PullImage(c.args[1])
+
+	id, err := inv.sh.system.PullImage(inv.args[1])
 	if err != nil {
-		return c.failWithMessage(125, "%v", err)
+		return inv.failWithMessage(125, "%v", err)
 	}
-	c.printf("%s\n", id)
+	inv.printf("%s\n", id)
 	return 0
 }

@@ -10,34 +10,32 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // runTar simulates GNU tar 1.34, with only the options that the backup and restore scripts use.
-func runTar(c *invocation) int {
+func runTar(inv *invocation) int {
 	create := []string{
 		"--create", "--file=-", "--directory=/", "--numeric-owner", "--blocking-factor=128", "--sort=name",
-		"--no-unquote", "--quoting-style=literal",
-		"--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
+		"--no-unquote", "--quoting-style=literal", "--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
 	}
 	list := []string{
 		"--create", "--file=/dev/null", "--directory=/", "--numeric-owner", "-vvv", "--xattrs", "--xattrs-include=*",
-		"--quoting-style=c", "--no-unquote", "--warning=none",
-		"--exclude=.lifecycle-restore-*", "--",
+		"--quoting-style=c", "--no-unquote", "--warning=none", "--exclude=.lifecycle-restore-*", "--",
 	}
+
 	switch {
-	case len(c.args) > len(list) && slices.Equal(c.args[:len(list)], list):
-		c.sh.system.PrintTarListing(c.args[len(list):], c.out)
+	case len(inv.args) > len(list) && inv.argsStartWith(list...):
+		inv.sh.system.PrintTarListing(inv.args[len(list):], inv.out)
 		return 0
-	case len(c.args) > len(create) && slices.Equal(c.args[:len(create)], create):
-		return c.tarCreate(c.args[len(create):])
-	case c.argsEqual("--version"):
-		c.printf("tar (GNU tar) 1.34\n")
+	case len(inv.args) > len(create) && inv.argsStartWith(create...):
+		return inv.tarCreate(inv.args[len(create):])
+	case inv.argsEqual("--version"):
+		inv.printf("tar (GNU tar) 1.34\n")
 		return 0
-	case c.argsEqual("--extract", "--file=-", "--directory=/", "--numeric-owner", "-p"):
-		return c.tarExtract()
+	case inv.argsEqual("--extract", "--file=-", "--directory=/", "--numeric-owner", "-p"):
+		return inv.tarExtract()
 	}
-	return c.failUnsupportedArgs()
+	return inv.failUnsupportedArgs()
 }
 
 func (inv *invocation) tarCreate(paths []string) int {
@@ -47,15 +45,16 @@ func (inv *invocation) tarCreate(paths []string) int {
 		if strings.HasPrefix(arg, "/") || path.Clean(arg) != arg || strings.HasPrefix(arg, "..") {
 			return inv.failUnsupportedArgs()
 		}
-		names := listTree(inv.sh.m, "/"+arg)
+		names := listTree(inv.sh.machine, "/"+arg)
 		if len(names) == 0 {
 			status = inv.failWithMessage(2, "%s: Cannot stat: No such file or directory", arg)
 		}
+
 		for _, name := range names {
 			if inv.ctx.Err() != nil {
 				return 2
 			}
-			f, err := fakeaccess.MachineOf(inv.sh.m).Lstat(name)
+			f, err := inv.sh.system.Lstat(name)
 			if err != nil {
 				continue // deleted since the listing
 			}
@@ -64,6 +63,7 @@ func (inv *invocation) tarCreate(paths []string) int {
 			}
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		return inv.failWithMessage(2, "-: Cannot write: Broken pipe")
 	}
@@ -75,16 +75,22 @@ func (inv *invocation) tarCreate(paths []string) int {
 
 func writeTarMember(w *tar.Writer, name string, f fakes.File) error {
 	h := &tar.Header{
-		Name: strings.TrimPrefix(name, "/"), Mode: int64(f.Mode.Perm()) | specialModeBits(f.Mode), Uid: f.UID,
-		Gid: f.GID, ModTime: f.ModTime,
-		Format: tar.FormatGNU, Typeflag: tar.TypeReg, Size: int64(len(f.Data)),
+		Name:    strings.TrimPrefix(name, "/"),
+		Mode:    int64(f.Mode.Perm()) | specialModeBits(f.Mode),
+		Uid:     f.UID,
+		Gid:     f.GID,
+		ModTime: f.ModTime,
+		Format:  tar.FormatGNU,
 	}
 	switch {
 	case f.Mode.IsDir():
-		h.Typeflag, h.Name, h.Size = tar.TypeDir, h.Name+"/", 0
+		h.Typeflag, h.Name = tar.TypeDir, h.Name+"/"
 	case f.Mode&fs.ModeSymlink != 0:
-		h.Typeflag, h.Linkname, h.Size = tar.TypeSymlink, f.Link, 0
+		h.Typeflag, h.Linkname = tar.TypeSymlink, f.Link
+	default:
+		h.Typeflag, h.Size = tar.TypeReg, int64(len(f.Data))
 	}
+
 	if err := w.WriteHeader(h); err != nil {
 		return err
 	}
@@ -132,11 +138,14 @@ func (inv *invocation) tarExtract() int {
 	}
 }
 
+// extractTarMember writes one file. It returns only errors that end the extraction, and reports
+// the others through status.
 func (inv *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int) error {
 	if slices.Contains(strings.Split(h.Name, "/"), "..") {
 		*status = inv.failWithMessage(2, "%s: Member name contains '..'", h.Name)
 		return nil
 	}
+
 	name := path.Clean("/" + h.Name)
 	f := fakes.File{Mode: h.FileInfo().Mode(), UID: h.Uid, GID: h.Gid, ModTime: h.ModTime}
 	switch h.Typeflag {
@@ -153,7 +162,8 @@ func (inv *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int)
 		*status = inv.failWithMessage(64, "%s: fakessh does not imitate members of type %q", h.Name, h.Typeflag)
 		return nil
 	}
-	if err := inv.sh.m.PutFile(name, f); err != nil {
+
+	if err := inv.sh.machine.PutFile(name, f); err != nil {
 		*status = inv.failWithMessage(2, "%s: Cannot open: %s", h.Name, errnoText(err))
 	}
 	return nil

@@ -10,23 +10,24 @@ import (
 )
 
 // runCat simulates `cat [FILE]...`.
-func runCat(c *invocation) int {
-	_, files, ok := c.parseFlags()
+func runCat(inv *invocation) int {
+	_, files, ok := inv.parseFlags()
 	if !ok {
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
 	if len(files) == 0 {
-		_, _ = io.Copy(c.out, c.in)
+		_, _ = io.Copy(inv.out, inv.in)
 		return 0
 	}
+
 	status := 0
 	for _, name := range files {
-		data, err := c.sh.m.ReadFile(c.absPath(name))
+		data, err := inv.sh.machine.ReadFile(inv.absPath(name))
 		if err != nil {
-			status = c.failWithMessage(1, "%s: %s", name, errnoText(err))
+			status = inv.failWithMessage(1, "%s: %s", name, errnoText(err))
 			continue
 		}
-		_, _ = c.out.Write(data)
+		_, _ = inv.out.Write(data)
 	}
 	return status
 }
@@ -38,20 +39,20 @@ func (inv *invocation) readStdinLines() []string {
 }
 
 func splitLines(data []byte) []string {
-	text := strings.TrimSuffix(string(data), "\n")
-	if text == "" && len(data) == 0 {
+	if len(data) == 0 {
 		return nil
 	}
-	return strings.Split(text, "\n")
+	return strings.Split(strings.TrimSuffix(string(data), "\n"), "\n")
 }
 
 // runSort simulates `sort [-u] [-r]` in the C locale.
-func runSort(c *invocation) int {
-	set, files, ok := c.parseFlags("-u", "-r")
+func runSort(inv *invocation) int {
+	set, files, ok := inv.parseFlags("-u", "-r")
 	if !ok || len(files) > 0 {
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
-	lines := c.readStdinLines()
+
+	lines := inv.readStdinLines()
 	slices.Sort(lines)
 	if set["-u"] {
 		lines = slices.Compact(lines)
@@ -59,23 +60,25 @@ func runSort(c *invocation) int {
 	if set["-r"] {
 		slices.Reverse(lines)
 	}
+
 	for _, line := range lines {
-		c.printf("%s\n", line)
+		inv.printf("%s\n", line)
 	}
 	return 0
 }
 
 // runTr simulates `tr -d SET` and `tr SET1 SET2`, with sets of single characters and the escapes
 // \n, \t and \\.
-func runTr(c *invocation) int {
+func runTr(inv *invocation) int {
 	unescape := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\\`, `\`)
-	if len(c.args) != 2 || strings.ContainsAny(c.args[1], "[]-") {
-		return c.failUnsupportedArgs()
+	if len(inv.args) != 2 || strings.ContainsAny(inv.args[1], "[]-") {
+		return inv.failUnsupportedArgs()
 	}
-	data, _ := io.ReadAll(c.in)
-	if c.args[0] == "-d" {
-		set := unescape.Replace(c.args[1])
-		_, _ = c.out.Write(bytes.Map(func(r rune) rune {
+
+	data, _ := io.ReadAll(inv.in)
+	if inv.args[0] == "-d" {
+		set := unescape.Replace(inv.args[1])
+		_, _ = inv.out.Write(bytes.Map(func(r rune) rune {
 			if strings.ContainsRune(set, r) {
 				return -1
 			}
@@ -83,67 +86,86 @@ func runTr(c *invocation) int {
 		}, data))
 		return 0
 	}
-	from, to := unescape.Replace(c.args[0]), unescape.Replace(c.args[1])
-	if strings.ContainsAny(c.args[0], "[]-") || from == "" || to == "" {
-		return c.failUnsupportedArgs()
+
+	from, to := unescape.Replace(inv.args[0]), unescape.Replace(inv.args[1])
+	if strings.ContainsAny(inv.args[0], "[]-") || from == "" || to == "" {
+		return inv.failUnsupportedArgs()
 	}
 	for i, b := range data {
 		if at := strings.IndexByte(from, b); at >= 0 {
 			data[i] = to[min(at, len(to)-1)]
 		}
 	}
-	_, _ = c.out.Write(data)
+	_, _ = inv.out.Write(data)
 	return 0
 }
 
-// runGrep simulates `grep [-q] [-v] [-e PATTERN]... [PATTERN] [FILE]`.
-func runGrep(c *invocation) int {
-	var patterns []string
-	quiet, invert, given := false, false, false
-	args := c.args
-options:
+type grepOptions struct {
+	quiet, invert   bool
+	patterns, files []string
+}
+
+// parseGrepArgs reports false for arguments that are not simulated.
+func parseGrepArgs(args []string) (opts grepOptions, ok bool) {
 	for len(args) > 0 && strings.HasPrefix(args[0], "-") {
-		switch {
-		case args[0] == "-q":
-			quiet = true
-		case args[0] == "-v":
-			invert = true
-		case args[0] == "-e" && len(args) > 1:
-			patterns, given, args = append(patterns, args[1]), true, args[1:]
-		case args[0] == "--":
-			args = args[1:]
-			break options
-		default:
-			return c.failUnsupportedArgs()
-		}
+		flag := args[0]
 		args = args[1:]
-	}
-	if !given {
-		if len(args) == 0 {
-			return c.failUnsupportedArgs()
+		if flag == "--" {
+			break
 		}
-		patterns, args = args[:1], args[1:]
+
+		switch {
+		case flag == "-q":
+			opts.quiet = true
+		case flag == "-v":
+			opts.invert = true
+		case flag == "-e" && len(args) > 0:
+			opts.patterns = append(opts.patterns, args[0])
+			args = args[1:]
+		default:
+			return opts, false
+		}
 	}
-	var res []*regexp.Regexp
-	for _, pattern := range patterns {
+
+	if len(opts.patterns) == 0 {
+		if len(args) == 0 {
+			return opts, false
+		}
+		opts.patterns, args = args[:1], args[1:]
+	}
+	opts.files = args
+	return opts, true
+}
+
+// runGrep simulates `grep [-q] [-v] [-e PATTERN]... [PATTERN] [FILE]`.
+func runGrep(inv *invocation) int {
+	opts, ok := parseGrepArgs(inv.args)
+	if !ok {
+		return inv.failUnsupportedArgs()
+	}
+	var regexps []*regexp.Regexp
+	for _, pattern := range opts.patterns {
 		re, ok := compileBasicRegexp(pattern)
 		if !ok {
-			return c.failUnsupportedArgs()
+			return inv.failUnsupportedArgs()
 		}
-		res = append(res, re)
+		regexps = append(regexps, re)
 	}
-	lines, status := c.readGrepInput(args)
+
+	lines, status := inv.readGrepInput(opts.files)
 	if status != 0 {
 		return status
 	}
+
 	found := false
 	for _, line := range lines {
-		if slices.ContainsFunc(res, func(re *regexp.Regexp) bool { return re.MatchString(line) }) == invert {
+		matches := slices.ContainsFunc(regexps, func(re *regexp.Regexp) bool { return re.MatchString(line) })
+		if matches == opts.invert {
 			continue
 		}
 		found = true
-		if !quiet {
-			c.printf("%s\n", line)
+		if !opts.quiet {
+			inv.printf("%s\n", line)
 		}
 	}
 	if found {
@@ -157,7 +179,7 @@ func (inv *invocation) readGrepInput(files []string) ([]string, int) {
 	case 0:
 		return inv.readStdinLines(), 0
 	case 1:
-		data, err := inv.sh.m.ReadFile(inv.absPath(files[0]))
+		data, err := inv.sh.machine.ReadFile(inv.absPath(files[0]))
 		if err != nil {
 			return nil, inv.failWithMessage(2, "%s: %s", files[0], errnoText(err))
 		}
@@ -175,7 +197,9 @@ func compileBasicRegexp(pattern string) (*regexp.Regexp, bool) {
 		case '.', '*':
 			out.WriteByte(b)
 		case '^', '$':
-			if b == '^' && i > 0 || b == '$' && i < len(pattern)-1 {
+			isStartAnchor := b == '^' && i == 0
+			isEndAnchor := b == '$' && i == len(pattern)-1
+			if !isStartAnchor && !isEndAnchor {
 				out.WriteByte('\\')
 			}
 			out.WriteByte(b)
@@ -191,49 +215,53 @@ func compileBasicRegexp(pattern string) (*regexp.Regexp, bool) {
 			out.WriteString(regexp.QuoteMeta(string([]byte{b})))
 		}
 	}
+
 	re, err := regexp.Compile(out.String())
 	return re, err == nil
 }
 
 // runSha256sum simulates `sha256sum [FILE]...` (coreutils 9.1): a name with a backslash or newline
 // is escaped, and the line begins with a backslash then.
-func runSha256sum(c *invocation) int {
-	_, files, ok := c.parseFlags()
+func runSha256sum(inv *invocation) int {
+	_, files, ok := inv.parseFlags()
 	if !ok {
-		return c.failUnsupportedArgs()
+		return inv.failUnsupportedArgs()
 	}
 	if len(files) == 0 {
 		h := sha256.New()
-		_, _ = io.Copy(h, c.in)
-		c.printf("%x  -\n", h.Sum(nil))
+		_, _ = io.Copy(h, inv.in)
+		inv.printf("%x  -\n", h.Sum(nil))
 		return 0
 	}
+
 	escape := strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`)
 	status := 0
 	for _, name := range files {
-		data, err := c.sh.m.ReadFile(c.absPath(name))
+		data, err := inv.sh.machine.ReadFile(inv.absPath(name))
 		if err != nil {
-			status = c.failWithMessage(1, "%s: %s", name, errnoText(err))
+			status = inv.failWithMessage(1, "%s: %s", name, errnoText(err))
 			continue
 		}
-		mark, shown := "", escape.Replace(name)
+		mark := ""
+		shown := escape.Replace(name)
 		if shown != name {
 			mark = `\`
 		}
-		c.printf("%s%x  %s\n", mark, sha256.Sum256(data), shown)
+		inv.printf("%s%x  %s\n", mark, sha256.Sum256(data), shown)
 	}
 	return status
 }
 
 // runTail simulates `tail -c 4096 FILE`.
-func runTail(c *invocation) int {
-	if len(c.args) != 3 || !c.argsEqual("-c", "4096", c.args[2]) {
-		return c.failUnsupportedArgs()
+func runTail(inv *invocation) int {
+	if len(inv.args) != 3 || !inv.argsEqual("-c", "4096", inv.args[2]) {
+		return inv.failUnsupportedArgs()
 	}
-	data, err := c.sh.m.ReadFile(c.absPath(c.args[2]))
+
+	data, err := inv.sh.machine.ReadFile(inv.absPath(inv.args[2]))
 	if err != nil {
-		return c.failWithMessage(1, "cannot open '%s' for reading: %s", c.args[2], errnoText(err))
+		return inv.failWithMessage(1, "cannot open '%s' for reading: %s", inv.args[2], errnoText(err))
 	}
-	_, _ = c.out.Write(data[max(0, len(data)-4096):])
+	_, _ = inv.out.Write(data[max(0, len(data)-4096):])
 	return 0
 }

@@ -22,13 +22,14 @@ type invocation struct {
 	args     []string
 	dir      string
 	in       io.Reader
-	stdin    *os.File // in, when it is one
+	stdin    *os.File // the same as in if that is a file, and otherwise nil
 	out, err io.Writer
 }
 
 // lookupCommand returns the command of that name, or nil.
 func lookupCommand(name string) func(*invocation) int {
 	switch name {
+	// Text and files.
 	case "cat":
 		return runCat
 	case "sort":
@@ -61,6 +62,8 @@ func lookupCommand(name string) func(*invocation) int {
 		return runReadlink
 	case "tar":
 		return runTar
+
+		// Disks.
 	case "lsblk":
 		return runLsblk
 	case "findmnt":
@@ -89,8 +92,14 @@ func lookupCommand(name string) func(*invocation) int {
 		return runVgremove
 	case "mdadm":
 		return runMdadm
+	case "cryptsetup":
+		return runCryptsetup
+	case "eject":
+		return runEject
 	case "perl":
 		return runPerl
+
+		// Services and their tools.
 	case "crictl":
 		return runCrictl
 	case "podman":
@@ -100,26 +109,18 @@ func lookupCommand(name string) func(*invocation) int {
 	case "rpm":
 		return runRpm
 	case "scontrol":
-		return func(c *invocation) int { return c.sh.system.Scontrol(c.args, c.out, c.err) }
+		return func(inv *invocation) int { return inv.sh.system.Scontrol(inv.args, inv.out, inv.err) }
 	case "squeue":
-		return func(c *invocation) int {
-			_, list, _ := strings.Cut(strings.Join(c.args, " "), "--nodelist=")
-			return c.sh.system.Squeue(list, c.out, c.err)
+		return func(inv *invocation) int {
+			_, list, _ := strings.Cut(strings.Join(inv.args, " "), "--nodelist=")
+			return inv.sh.system.Squeue(list, inv.out, inv.err)
 		}
 	case "pdsh":
 		return runPdsh
 	case "iscsiadm":
-		return func(c *invocation) int { return c.sh.system.Iscsiadm(c.args, c.err) }
+		return func(inv *invocation) int { return inv.sh.system.Iscsiadm(inv.args, inv.err) }
 	case "systemctl":
 		return runSystemctl
-	case "setsid":
-		return runSetsid
-	case "sh", "bash":
-		return runSh
-	case "cryptsetup":
-		return runCryptsetup
-	case "eject":
-		return runEject
 	case "curl":
 		return runCurl
 	case "kubectl":
@@ -131,16 +132,25 @@ func lookupCommand(name string) func(*invocation) int {
 	case "getent": // machines have no addresses
 		return func(*invocation) int { return 2 }
 	case "fake-upgrade-control-plane": // in the fake upgrade_control_plane.sh
-		return func(c *invocation) int {
-			c.sh.system.UpgradeControlPlane()
+		return func(inv *invocation) int {
+			inv.sh.system.UpgradeControlPlane()
 			return 0
 		}
 	case "fake-spire-join": // the content of the fake fix-spire-on-storage.sh
-		return func(c *invocation) int { fakeaccess.ClusterOf(c.sh.s.cfg.Cluster).JoinSpire(); return 0 }
+		return func(inv *invocation) int {
+			fakeaccess.ClusterOf(inv.sh.server.cfg.Cluster).JoinSpire()
+			return 0
+		}
 	case "wicked":
 		return runWicked
 	case "ceph":
 		return runCeph
+
+	// Processes and shell built-ins.
+	case "setsid":
+		return runSetsid
+	case "sh", "bash":
+		return runSh
 	case "kill":
 		return runKill
 	case "sleep":
@@ -153,7 +163,7 @@ func lookupCommand(name string) func(*invocation) int {
 		return runUmask
 	case "command":
 		return runCommandBuiltin
-	case "true", "sync": // files of the machine survive a reset at once
+	case "true", "sync": // the machine has no write cache
 		return func(*invocation) int { return 0 }
 	case "false":
 		return func(*invocation) int { return 1 }
@@ -171,6 +181,13 @@ func (inv *invocation) failWithMessage(status int, format string, args ...any) i
 	return status
 }
 
+// failWithError writes the error of a machine's operation, which has the text of the real command,
+// and returns status.
+func (inv *invocation) failWithError(status int, err error) int {
+	_, _ = inv.err.Write([]byte(err.Error() + "\n"))
+	return status
+}
+
 // failUnsupportedArgs fails a command with unsupported arguments.
 func (inv *invocation) failUnsupportedArgs() int {
 	return inv.failWithMessage(64, "fakessh does not imitate these arguments: %q", inv.args)
@@ -178,6 +195,10 @@ func (inv *invocation) failUnsupportedArgs() int {
 
 // argsEqual reports whether the arguments are exactly these.
 func (inv *invocation) argsEqual(args ...string) bool { return slices.Equal(inv.args, args) }
+
+func (inv *invocation) argsStartWith(args ...string) bool {
+	return len(inv.args) >= len(args) && slices.Equal(inv.args[:len(args)], args)
+}
 
 func (inv *invocation) absPath(name string) string { return resolvePath(inv.dir, name) }
 
@@ -193,6 +214,7 @@ func errnoText(err error) string {
 	case errors.Is(err, fs.ErrExist):
 		return "File exists"
 	}
+
 	var pe *fs.PathError
 	if errors.As(err, &pe) {
 		err = pe.Err

@@ -15,7 +15,7 @@ import (
 
 // conn is a connection to a machine during one boot.
 type conn struct {
-	s       *Server
+	server  *Server
 	node    string // the node of the listener
 	machine *fakes.Machine
 	remote  string
@@ -27,6 +27,7 @@ type conn struct {
 // serveConn speaks SSH on an accepted connection until it ends.
 func (s *Server) serveConn(node string, raw net.Conn) {
 	defer func() { _ = raw.Close() }()
+
 	remote := raw.RemoteAddr().String()
 	m := fakeaccess.ClusterOf(s.cfg.Cluster).MachineAtAddress(node)
 	if m == nil {
@@ -37,11 +38,12 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 		s.reportEvent(Event{Type: Refused, Node: node, Remote: remote})
 		return
 	}
+
 	defer context.AfterFunc(boot.ctx, func() { _ = raw.Close() })()
 	s.reportEvent(Event{Type: Connected, Node: node, Remote: remote})
 	defer s.reportEvent(Event{Type: Closed, Node: node, Remote: remote})
 
-	c := &conn{s: s, node: node, machine: m, remote: remote, raw: raw, boot: boot}
+	c := &conn{server: s, node: node, machine: m, remote: remote, raw: raw, boot: boot}
 	config, err := c.serverConfig()
 	if err != nil {
 		return
@@ -50,12 +52,13 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 	if err != nil {
 		return
 	}
-	alive, gone := context.WithCancel(boot.ctx)
+
+	alive, cancel := context.WithCancel(boot.ctx)
 	c.alive = alive
-	defer gone()
+	defer cancel()
 	s.wg.Go(func() {
 		_ = sc.Wait()
-		gone()
+		cancel()
 	})
 	s.wg.Go(func() { ssh.DiscardRequests(requests) }) // responds to keep-alives
 	c.serveSessions(channels)
@@ -66,15 +69,15 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	config := &ssh.ServerConfig{
 		ServerVersion: "SSH-2.0-OpenSSH_9.2p1 fakessh",
 		// sshd refuses six keys by default (sshd_config(5)). Package ssh allows twice this number.
 		MaxAuthTries: 3,
 		PublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
-			if !slices.ContainsFunc(c.s.cfg.AuthorizedKeys, func(k ssh.PublicKey) bool {
-				return bytes.Equal(k.Marshal(), key.Marshal())
-			}) {
-				c.s.reportEvent(Event{
+			isOfferedKey := func(k ssh.PublicKey) bool { return bytes.Equal(k.Marshal(), key.Marshal()) }
+			if !slices.ContainsFunc(c.server.cfg.AuthorizedKeys, isOfferedKey) {
+				c.server.reportEvent(Event{
 					Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key),
 				})
 				return nil, errors.New("unknown key")
@@ -86,7 +89,7 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 		VerifiedPublicKeyCallback: func(
 			meta ssh.ConnMetadata, key ssh.PublicKey, perm *ssh.Permissions, _ string,
 		) (*ssh.Permissions, error) {
-			c.s.reportEvent(Event{
+			c.server.reportEvent(Event{
 				Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key),
 				Accepted: true,
 			})
@@ -105,6 +108,7 @@ func (c *conn) serveSessions(channels <-chan ssh.NewChannel) {
 			_ = offered.Reject(ssh.UnknownChannelType, "unknown channel type")
 			continue
 		}
+
 		select {
 		case open <- struct{}{}:
 		default:
@@ -116,7 +120,8 @@ func (c *conn) serveSessions(channels <-chan ssh.NewChannel) {
 			<-open
 			continue
 		}
-		c.s.wg.Go(func() {
+
+		c.server.wg.Go(func() {
 			defer func() { <-open }()
 			c.serveSession(ch, requests)
 		})
@@ -136,7 +141,8 @@ func (c *conn) serveSession(ch ssh.Channel, requests <-chan *ssh.Request) {
 			_ = req.Reply(false, nil)
 			return
 		}
-		c.s.wg.Go(func() { ssh.DiscardRequests(requests) })
+
+		c.server.wg.Go(func() { ssh.DiscardRequests(requests) })
 		c.handleExec(ch, req, msg.Command)
 		return
 	}

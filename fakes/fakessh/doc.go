@@ -3,9 +3,9 @@
 // the commands, files and devices of the fake machine. Tests therefore cover the real quoting and
 // control flow without touching the real machine.
 //
-//	world := fakes.New(fakes.Layout{Workers: 3})
+//	cluster := fakes.New(fakes.Layout{Workers: 3})
 //	server, err := fakessh.Serve(fakessh.Config{
-//		Cluster:        world,
+//		Cluster:        cluster,
 //		AuthorizedKeys: []ssh.PublicKey{signer.PublicKey()},
 //	})
 //	if err != nil {

@@ -25,65 +25,36 @@ type exitStatus int
 
 func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
-// handleExec runs one exec request, and applies armed faults.
+// noExitStatus is the status of a command that was refused, or whose connection was cut.
+const noExitStatus = -1
+
+// handleExec runs one exec request, and applies injected faults.
 func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
-	x := &execRequest{c: c, ch: ch, req: req}
+	exec := &execRequest{conn: c, ch: ch, req: req}
 	if script, ok := envelope.ParseCommandLine(text); ok {
-		text, x.hasEnvelope = script, true
+		text = script
+		exec.hasEnvelope = true
 	}
+
 	sum := sha256.Sum256([]byte(text))
 	first, _, _ := strings.Cut(text, "\n")
-	e := Event{
+	event := Event{
 		Type: Exec, Node: c.node, Remote: c.remote, Sum: hex.EncodeToString(sum[:]), FirstLine: first,
-		Name: c.s.cfg.Names[text],
+		Name: c.server.cfg.Names[text],
 	}
-	c.s.reportEvent(e)
+	c.server.reportEvent(event)
 
-	ran := false
-	err := fakeaccess.ClusterOf(
-		c.s.cfg.Cluster,
-	).Intercept(
-		c.alive,
-		fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name},
-		func(*fakes.Call) error {
-			ran = true
-			x.start()
-			if status := x.run(text); status != 0 {
-				return exitStatus(status)
-			}
-			return nil
-		},
-	)
-	var exit exitStatus
-	status, cut := 0, false
+	status, isCut := exec.runWithFaults(event.Name, text)
+
+	event.Type, event.Status = Exit, status
+	event.In, event.Out, event.Err = exec.in.Load(), exec.out.Load(), exec.err.Load()
+	c.server.reportEvent(event)
+
 	switch {
-	case c.boot.hasEnded():
-		cut = true
-	case errors.As(err, &exit):
-		status = int(exit)
-	case err == nil && !ran: // a fault reported success without running the command
-		x.start()
-	case err == nil:
-	case errors.Is(err, lifecycle.Unknown), c.alive.Err() != nil, ran:
-		cut = true
-	case errors.Is(err, lifecycle.Unavailable):
-		_ = req.Reply(false, nil)
-		status, cut = -1, false
-	default:
-		x.start()
-		_, _ = fmt.Fprintf(ch.Stderr(), "sh: %v\n", err)
-		status = 1
-	}
-	e.Type, e.Status, e.In, e.Out, e.Err = Exit, status, x.in.Load(), x.out.Load(), x.err.Load()
-	if cut {
-		e.Status = -1
-	}
-	c.s.reportEvent(e)
-	switch {
-	case cut:
+	case isCut:
 		c.closeAbruptly()
 	case status >= 0:
-		x.printEnvelope(x.id.Trailer(status))
+		exec.printEnvelope(exec.id.Trailer(status))
 		_ = ch.CloseWrite()
 		_, _ = ch.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
 	}
@@ -91,13 +62,50 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 
 // execRequest is the login shell of one exec request, and its three streams.
 type execRequest struct {
-	c            *conn
+	conn         *conn
 	ch           ssh.Channel
 	req          *ssh.Request
 	in, out, err atomic.Int64
 
 	hasEnvelope bool // the request is a script from package sshrun
 	id          envelope.ID
+}
+
+// runWithFaults passes the request through the cluster's hooks and faults. If isCut is true, the
+// caller must drop the connection.
+func (r *execRequest) runWithFaults(name, text string) (status int, isCut bool) {
+	hasRun := false
+	call := fakes.Call{Op: fakes.Exec, Host: r.conn.node, Name: name}
+	err := fakeaccess.ClusterOf(r.conn.server.cfg.Cluster).Intercept(r.conn.alive, call, func(*fakes.Call) error {
+		hasRun = true
+		r.start()
+		if status := r.run(text); status != 0 {
+			return exitStatus(status)
+		}
+		return nil
+	})
+
+	var exit exitStatus
+	switch {
+	case r.conn.boot.hasEnded():
+		return noExitStatus, true
+	case errors.As(err, &exit):
+		return int(exit), false
+	case err == nil:
+		if !hasRun { // a fault reported success without running the command
+			r.start()
+		}
+		return 0, false
+	case errors.Is(err, lifecycle.Unknown), r.conn.alive.Err() != nil, hasRun:
+		return noExitStatus, true
+	case errors.Is(err, lifecycle.Unavailable):
+		_ = r.req.Reply(false, nil)
+		return noExitStatus, false
+	default:
+		r.start()
+		_, _ = fmt.Fprintf(r.ch.Stderr(), "sh: %v\n", err)
+		return 1, false
+	}
 }
 
 // start accepts the request. It simulates the wrapper that sshrun puts around a script, so that
@@ -127,9 +135,11 @@ func (r *execRequest) run(text string) int {
 	} {
 		simulated[name] = core[name]
 	}
+
 	for name, script := range simulated {
 		if text == script {
-			return fakeaccess.MachineOf(r.c.machine).RunKubeadmScript(r.c.boot.ctx, name, r.ch, r.ch, r.ch.Stderr())
+			machine := fakeaccess.MachineOf(r.conn.machine)
+			return machine.RunKubeadmScript(r.conn.boot.ctx, name, r.ch, r.ch, r.ch.Stderr())
 		}
 	}
 	return r.runInNewShell(text)
@@ -143,12 +153,13 @@ func (r *execRequest) runInNewShell(text string) int {
 		_, _ = fmt.Fprintf(r.ch.Stderr(), "sh: %v\n", err)
 		return 255
 	}
-	r.c.s.wg.Go(func() {
+	r.conn.server.wg.Go(func() {
 		defer func() { _ = feed.Close() }()
 		_, _ = io.Copy(feed, &countingReader{r: r.ch, n: &r.in})
 	})
 	defer func() { _ = stdin.Close() }()
-	sh := r.c.s.newShell(r.c.boot.ctx, r.c.machine)
+
+	sh := r.conn.server.newShell(r.conn.boot.ctx, r.conn.machine)
 	defer sh.unregisterProcess()
 	return sh.runProgram(program{name: "sh", text: text}, streams{
 		in:  stdin,

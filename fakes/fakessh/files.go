@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
-// openFile opens a file of the machine's for a redirection.
+// openFile opens a file on the machine for a redirection.
 func (sh *shell) openFile(ctx context.Context, name string, flag int, _ fs.FileMode) (io.ReadWriteCloser, error) {
 	name = resolvePath(interp.HandlerCtx(ctx).Dir, name)
 	if flag&(os.O_WRONLY|os.O_RDWR) == 0 {
@@ -29,7 +29,7 @@ func (sh *shell) openFile(ctx context.Context, name string, flag int, _ fs.FileM
 	if err := sh.system.CreateFile(name, sh.applyUmask(0o666), flag&os.O_TRUNC != 0); err != nil {
 		return nil, err
 	}
-	return &appendWriter{m: sh.m, name: name}, nil
+	return &appendWriter{machine: sh.machine, name: name}, nil
 }
 
 // openFileAsPipe returns the file's content as a real pipe, which the interpreter requires for
@@ -38,10 +38,11 @@ func (sh *shell) openFileAsPipe(name string) (io.ReadWriteCloser, error) {
 	var data []byte
 	if name != "/dev/null" {
 		var err error
-		if data, err = sh.m.ReadFile(name); err != nil {
+		if data, err = sh.machine.ReadFile(name); err != nil {
 			return nil, asPathError(err, "open", name)
 		}
 	}
+
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
@@ -65,19 +66,19 @@ func asPathError(err error, op, name string) error {
 func (sh *shell) applyUmask(m fs.FileMode) fs.FileMode { return m &^ fs.FileMode(sh.umask.Load()) }
 
 func (sh *shell) handleStat(_ context.Context, name string, follow bool) (fs.FileInfo, error) {
-	return statFile(sh.m, name, follow)
+	if follow {
+		return statFile(sh.machine, name)
+	}
+	return lstatFile(sh.machine, name)
 }
 
-func statFile(m *fakes.Machine, name string, follow bool) (fs.FileInfo, error) {
+// statFile describes a file, following symbolic links.
+func statFile(m *fakes.Machine, name string) (fs.FileInfo, error) {
 	name = path.Clean(name)
 	if name == "/dev/null" {
 		return fileInfo{name, fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice | 0o666}}, nil
 	}
-	if !follow {
-		if f, err := fakeaccess.MachineOf(m).Lstat(name); err == nil {
-			return fileInfo{name, f}, nil
-		}
-	}
+
 	f, err := m.Stat(name)
 	if err != nil {
 		return nil, asPathError(err, "stat", name)
@@ -85,25 +86,40 @@ func statFile(m *fakes.Machine, name string, follow bool) (fs.FileInfo, error) {
 	return fileInfo{name, f}, nil
 }
 
+// lstatFile is statFile without following a symbolic link at the end of the path.
+func lstatFile(m *fakes.Machine, name string) (fs.FileInfo, error) {
+	name = path.Clean(name)
+	if f, err := fakeaccess.MachineOf(m).Lstat(name); err == nil && name != "/dev/null" {
+		return fileInfo{name, f}, nil
+	}
+	return statFile(m, name) // also knows devices and kernel files
+}
+
+func isDir(m *fakes.Machine, name string) bool {
+	info, err := statFile(m, name)
+	return err == nil && info.IsDir()
+}
+
 // checkFileExists permits all access to existing files, because the user is root.
 func (sh *shell) checkFileExists(_ context.Context, name string, _ interp.AccessMode) error {
-	_, err := statFile(sh.m, name, true)
+	_, err := statFile(sh.machine, name)
 	return err
 }
 
 func (sh *shell) readDir(_ context.Context, name string) ([]fs.DirEntry, error) {
 	name = path.Clean(name)
 	var entries []fs.DirEntry
-	for _, file := range sh.m.ListPathsUnder(name) {
+	for _, file := range sh.machine.ListPathsUnder(name) {
 		if file == name || path.Dir(file) != name {
 			continue
 		}
-		if fi, err := statFile(sh.m, file, false); err == nil {
+		if fi, err := lstatFile(sh.machine, file); err == nil {
 			entries = append(entries, fs.FileInfoToDirEntry(fi))
 		}
 	}
+
 	if entries == nil {
-		if _, err := statFile(sh.m, name, true); err != nil {
+		if _, err := statFile(sh.machine, name); err != nil {
 			return nil, err
 		}
 	}
@@ -133,11 +149,11 @@ func (i fileInfo) ModTime() time.Time { return i.file.ModTime }
 func (i fileInfo) IsDir() bool        { return i.file.Mode.IsDir() }
 func (i fileInfo) Sys() any           { return nil }
 
-// appendWriter appends to a file of the machine's. A writer still works after Close, because
+// appendWriter appends to a file on the machine. A writer still works after Close, because
 // another process may have inherited the file.
 type appendWriter struct {
-	m    *fakes.Machine
-	name string
+	machine *fakes.Machine
+	name    string
 }
 
 func (w *appendWriter) Read([]byte) (int, error) {
@@ -145,7 +161,7 @@ func (w *appendWriter) Read([]byte) (int, error) {
 }
 
 func (w *appendWriter) Write(p []byte) (int, error) {
-	if err := fakeaccess.MachineOf(w.m).AppendToFile(w.name, p); err != nil {
+	if err := fakeaccess.MachineOf(w.machine).AppendToFile(w.name, p); err != nil {
 		return 0, err
 	}
 	return len(p), nil

@@ -42,26 +42,26 @@ func (p *processTable) isAlive(m *fakes.Machine, pid int) bool {
 
 // shell is a process that runs an interpreter.
 type shell struct {
-	s      *Server
-	m      *fakes.Machine
-	system fakeaccess.Machine // of m
-	boot   context.Context
-	pid    int
-	umask  atomic.Uint32
+	server  *Server
+	machine *fakes.Machine
+	system  fakeaccess.Machine // the internals of machine
+	boot    context.Context
+	pid     int
+	umask   atomic.Uint32
 }
 
 func (s *Server) newShell(boot context.Context, m *fakes.Machine) *shell {
-	sh := &shell{s: s, m: m, system: fakeaccess.MachineOf(m), boot: boot, pid: s.procs.addProcess(m)}
+	sh := &shell{server: s, machine: m, system: fakeaccess.MachineOf(m), boot: boot, pid: s.procs.addProcess(m)}
 	sh.umask.Store(0o022)
 	return sh
 }
 
 // unregisterProcess removes the shell from the process table.
-func (sh *shell) unregisterProcess() { sh.s.procs.removeProcess(sh.m, sh.pid) }
+func (sh *shell) unregisterProcess() { sh.server.procs.removeProcess(sh.machine, sh.pid) }
 
 // newChildShell returns a new process that inherits the umask.
 func (sh *shell) newChildShell() *shell {
-	child := sh.s.newShell(sh.boot, sh.m)
+	child := sh.server.newShell(sh.boot, sh.machine)
 	child.umask.Store(sh.umask.Load())
 	return child
 }

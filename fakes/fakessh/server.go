@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"sync"
 	"time"
@@ -73,7 +74,7 @@ type Server struct {
 	addrs map[string]string
 	procs *processTable
 
-	wire sync.Mutex // held while OnEvent is called
+	eventMu sync.Mutex // held while OnEvent is called
 
 	mu        sync.Mutex
 	closed    bool
@@ -93,11 +94,13 @@ func Serve(cfg Config) (*Server, error) {
 	if cfg.Addr == "" {
 		cfg.Addr = "127.0.0.1:0"
 	}
+
 	s := &Server{
 		cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{},
 		boots: map[*fakes.Machine]machineBoot{},
 	}
 	s.base, s.stop = context.WithCancel(context.Background())
+
 	for _, m := range cfg.Cluster.Machines() {
 		l, err := (&net.ListenConfig{}).Listen(s.base, "tcp", cmp.Or(cfg.NodeAddrs[m.Name()], cfg.Addr))
 		if err != nil {
@@ -114,11 +117,7 @@ func Serve(cfg Config) (*Server, error) {
 
 // Addrs returns the address of each machine's listener by the node's name.
 func (s *Server) Addrs() map[string]string {
-	addrs := map[string]string{}
-	for name, addr := range s.addrs {
-		addrs[name] = addr
-	}
-	return addrs
+	return maps.Clone(s.addrs)
 }
 
 // Close closes all listeners and connections, ends all processes, and waits for them.
@@ -135,6 +134,7 @@ func (s *Server) Close() error {
 		_ = c.Close()
 	}
 	s.mu.Unlock()
+
 	s.stop()
 	s.wg.Wait()
 	return errors.Join(errs...)
@@ -154,6 +154,7 @@ func (s *Server) acceptConnections(node string, l net.Listener) {
 		if err != nil {
 			return
 		}
+
 		s.mu.Lock()
 		closed := s.closed
 		if !closed {
@@ -166,6 +167,7 @@ func (s *Server) acceptConnections(node string, l net.Listener) {
 			})
 		}
 		s.mu.Unlock()
+
 		if closed {
 			_ = c.Close()
 			return
@@ -177,8 +179,9 @@ func (s *Server) reportEvent(e Event) {
 	if s.cfg.OnEvent == nil {
 		return
 	}
-	s.wire.Lock()
-	defer s.wire.Unlock()
+
+	s.eventMu.Lock()
+	defer s.eventMu.Unlock()
 	e.Time = time.Now()
 	s.cfg.OnEvent(e)
 }
@@ -191,17 +194,19 @@ type machineBoot struct {
 
 // currentBoot returns the machine's present boot, and reports whether the machine is up.
 func (s *Server) currentBoot(m *fakes.Machine) (boot machineBoot, up bool) {
-	down := fakeaccess.MachineOf(
-		m,
-	).ShutdownChan() // call Down before Up, so that a shutdown between the calls is noticed
+	// Get the channel before calling IsUp, so that a shutdown between the two calls is noticed.
+	down := fakeaccess.MachineOf(m).ShutdownChan()
 	if !m.IsUp() {
 		return machineBoot{}, false
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if b := s.boots[m]; b.down == down {
 		return b, true
 	}
+
 	ctx, cancel := context.WithCancel(s.base)
 	s.boots[m] = machineBoot{down, ctx}
 	go func() {

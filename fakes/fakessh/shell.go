@@ -42,6 +42,7 @@ func (sh *shell) runProgram(p program, std streams) int {
 		_, _ = fmt.Fprintf(std.err, "%s: %v\n", p.name, err)
 		return 2
 	}
+
 	env := slices.Concat([]string{ // the last value of a name wins
 		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "USER=root", "LOGNAME=root", "SHELL=/bin/sh",
 		"UID=0", "EUID=0", "GID=0", "TMPDIR=/tmp",
@@ -62,6 +63,7 @@ func (sh *shell) runProgram(p program, std streams) int {
 		_, _ = fmt.Fprintf(std.err, "%s: %v\n", p.name, err)
 		return 2
 	}
+
 	err = runner.Run(sh.boot, file)
 	var status interp.ExitStatus
 	switch {
@@ -70,7 +72,7 @@ func (sh *shell) runProgram(p program, std streams) int {
 	case errors.As(err, &status):
 		return int(status)
 	case errors.Is(err, errKilled):
-		return 128 + 13
+		return 128 + 13 // killed by SIGPIPE
 	default:
 		_, _ = fmt.Fprintf(std.err, "%s: %v\n", p.name, err)
 		return 2
@@ -98,11 +100,13 @@ func sandboxScript(file *syntax.File) error {
 			refused = fmt.Errorf("%s: fakessh does not imitate %s", pos, what)
 		}
 	}
+
 	syntax.Walk(file, func(node syntax.Node) bool {
 		switch node := node.(type) {
 		case *syntax.ParamExp:
-			if node.Param != nil && (node.Param.Value == "$" || node.Param.Value == "PPID") {
-				node.Short, node.Param.Value = false, pidVariable
+			if node.Param != nil && slices.Contains([]string{"$", "PPID"}, node.Param.Value) {
+				node.Short = false
+				node.Param.Value = pidVariable
 			}
 		case *syntax.ProcSubst:
 			refuse(node.Pos(), "process substitution")
@@ -123,7 +127,9 @@ func sandboxScript(file *syntax.File) error {
 // hasTildeUser reports whether a literal may be expanded to another user's home directory.
 func hasTildeUser(text string) bool {
 	for i := range len(text) - 1 {
-		if text[i] == '~' && (i == 0 || text[i-1] == ':' || text[i-1] == '=') && text[i+1] != '/' && text[i+1] != ':' {
+		startsWord := i == 0 || text[i-1] == ':' || text[i-1] == '='
+		precedesName := text[i+1] != '/' && text[i+1] != ':'
+		if text[i] == '~' && startsWord && precedesName {
 			return true
 		}
 	}
@@ -136,6 +142,7 @@ func sandboxEvalText(text string) (string, error) {
 	if _, err := parseAndSandboxScript(text, "eval"); err != nil {
 		return "", err
 	}
+
 	file, err := syntax.NewParser().Parse(strings.NewReader(text), "eval") // like the interpreter
 	if err != nil {
 		return "", err
@@ -143,6 +150,7 @@ func sandboxEvalText(text string) (string, error) {
 	if err := sandboxScript(file); err != nil {
 		return "", err
 	}
+
 	var out strings.Builder
 	if err := syntax.NewPrinter().Print(&out, file); err != nil {
 		return "", err
@@ -161,6 +169,7 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 	if isBrokenPipe(hc.Stdout) {
 		return nil, errKilled
 	}
+
 	for args[0] == "command" {
 		if len(args) == 1 {
 			return []string{"true"}, nil
@@ -170,10 +179,10 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 		}
 		args = args[1:]
 	}
+
 	switch name := args[0]; name {
 	case ":", "break", "cd", "continue", "echo", "exec", "exit", "false", "getopts", "printf",
-		"read", "readonly",
-		"return", "set", "shift", "true", "unset", "wait":
+		"read", "readonly", "return", "set", "shift", "true", "unset", "wait":
 		return args, nil
 	case "[", "test":
 		if slices.Contains(args, "-O") || slices.Contains(args, "-G") || slices.Contains(args, "-N") {
@@ -205,7 +214,7 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 			return []string{refusedCommand, name, err.Error()}, nil //nolint:nilerr // refusedCommand prints the error
 		}
 		return append([]string{name, text}, args[2:]...), nil
-	case "kill", "pwd", "umask":
+	case "kill", "pwd", "umask": // the prefix hides the interpreter's own version, so execCommand gets the call
 		return append([]string{"\x00" + name}, args[1:]...), nil
 	default:
 		if interp.IsBuiltin(name) {
@@ -220,30 +229,36 @@ func (sh *shell) execCommand(ctx context.Context, args []string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	hc := interp.HandlerCtx(ctx)
-	call := &invocation{sh: sh, ctx: ctx, args: args[1:], dir: hc.Dir, in: hc.Stdin, out: hc.Stdout, err: hc.Stderr}
-	call.stdin, _ = hc.Stdin.(*os.File)
+	inv := &invocation{sh: sh, ctx: ctx, args: args[1:], dir: hc.Dir, in: hc.Stdin, out: hc.Stdout, err: hc.Stderr}
+	inv.stdin, _ = hc.Stdin.(*os.File)
 	if hc.Stdin == nil {
-		call.in = strings.NewReader("")
+		inv.in = strings.NewReader("")
 	}
 	if args[0] == refusedCommand {
 		_, _ = fmt.Fprintf(hc.Stderr, "sh: %s: %s\n", args[1], args[2])
 		return interp.ExitStatus(127)
 	}
-	call.name = strings.TrimPrefix(args[0], "\x00")
-	switch path.Dir(call.name) {
+
+	inv.name = strings.TrimPrefix(args[0], "\x00")
+	switch path.Dir(inv.name) {
 	case "/bin", "/sbin", "/usr/bin", "/usr/sbin":
-		call.name = path.Base(call.name)
+		inv.name = path.Base(inv.name)
 	}
-	f := lookupCommand(call.name)
-	if file, err := sh.m.Stat(call.name); f == nil && err == nil && file.Mode.IsRegular() && file.Mode&0o111 != 0 {
-		f, call.args = runSh, args // the machines' executable files are shell scripts
+
+	run := lookupCommand(inv.name)
+	file, err := sh.machine.Stat(inv.name)
+	isExecutable := err == nil && file.Mode.IsRegular() && file.Mode&0o111 != 0
+	if run == nil && isExecutable {
+		run, inv.args = runSh, args // the machines' executable files are shell scripts
 	}
-	if f == nil {
+	if run == nil {
 		_, _ = fmt.Fprintf(hc.Stderr, "sh: %s: not found\n", args[0])
 		return interp.ExitStatus(127)
 	}
-	if status := f(call); status != 0 {
+
+	if status := run(inv); status != 0 {
 		return interp.ExitStatus(status)
 	}
 	return nil
