@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -24,42 +23,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// commandResult is what a caller sees of a command.
-type commandResult struct {
-	Stdout, Stderr string
-	Kind           lifecycle.Kind
-	Status         int
-}
-
-const identityFile = "/etc/cray/xname"
-
-// runNamedCommand runs a command of package ncn or csm with the given Runner.
-func runNamedCommand(
-	t *testing.T, r lifecycle.Runner, node lifecycle.Node, name string, stdin string, args ...string,
-) commandResult {
-	t.Helper()
-	cmd := lifecycle.Command{Name: name, Script: allScripts()[name], Args: args}
-	if stdin != "" {
-		cmd.Stdin = strings.NewReader(stdin)
-	}
-	res, err := r.Run(contextWithTimeout(t), node, cmd)
-	a := commandResult{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err)}
-	var exit *lifecycle.ExitError
-	if errors.As(err, &exit) {
-		a.Status = exit.Status
-	}
-	return a
-}
-
-// withCountPrefix prepends the list's length, as the scripts expect.
-func withCountPrefix(list ...string) []string {
-	return append([]string{fmt.Sprint(len(list))}, list...)
-}
-
 // TestReadersAgree runs the read-only scripts in memory and over SSH, and compares the results.
 func TestReadersAgree(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1})
-	m := l.world.Machine("ncn-w001")
+	f := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1})
+	m := f.cluster.Machine("ncn-w001")
 	require.NoError(t, m.WriteFile("/root/.ssh/with space", fakes.File{Data: []byte("x"), Mode: 0o640, UID: 7, GID: 8}))
 	require.NoError(t, m.WriteFile("/root/.ssh/$(reboot)", fakes.File{Data: []byte("y\n"), Mode: 0o600}))
 	require.NoError(t, m.WriteFile("/root/.ssh/link", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "id_rsa"}))
@@ -70,6 +37,7 @@ func TestReadersAgree(t *testing.T) {
 			ReadOnly: true,
 		})
 	})
+
 	tests := []struct {
 		name string
 		args []string
@@ -91,10 +59,11 @@ func TestReadersAgree(t *testing.T) {
 	for _, tt := range tests {
 		for _, node := range []string{"ncn-w001", "ncn-s001"} {
 			t.Run(tt.name+" on "+node, func(t *testing.T) {
-				native := runNamedCommand(t, l.world.Exec(), l.lookupNode(t, node), tt.name, "", tt.args...)
-				wire := runNamedCommand(t, l.exec, l.lookupNode(t, node), tt.name, "", tt.args...)
-				require.Empty(t, native.Kind)
-				require.Empty(t, cmp.Diff(native, wire))
+				inMemory := runNamedCommand(t, f.cluster.Exec(), f.node(node), tt.name, "", tt.args...)
+				overSSH := runNamedCommand(t, f.exec, f.node(node), tt.name, "", tt.args...)
+
+				require.Empty(t, inMemory.Kind)
+				require.Empty(t, cmp.Diff(inMemory, overSSH))
 			})
 		}
 	}
@@ -102,31 +71,34 @@ func TestReadersAgree(t *testing.T) {
 
 // A kubeadm machine is known by its root file system, and by its stamp if it has one.
 func TestReadersAgreeOnAKubeadmMachine(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
-	m := l.world.Machine("worker1")
+	f := newSSHFixture(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
+	m := f.cluster.Machine("worker1")
 	stamp := fakes.File{Data: []byte("run-1\ndebian\n12\n"), Mode: 0o644, ModTime: time.Now()}
 	require.NoError(t, m.PutFile(ncn.StampFile, stamp))
 	require.NoError(t, m.WriteFile("/root/.ssh/later", fakes.File{Mode: 0o600}))
-	for name, args := range map[string][]string{
+
+	scripts := map[string][]string{
 		"ncn.inspect": nil, "ncn.disks": nil, "ncn.changed-files": {"", "1", "root/.ssh"},
 		"kubeadm.state": {""}, "kubeadm.settings": nil,
-	} {
+	}
+	for name, args := range scripts {
 		for _, node := range []string{"master1", "worker1"} {
-			native := runNamedCommand(t, l.world.Exec(), l.lookupNode(t, node), name, "", args...)
-			wire := runNamedCommand(t, l.exec, l.lookupNode(t, node), name, "", args...)
-			require.Empty(t, native.Kind)
-			require.Empty(t, cmp.Diff(native, wire), "%s on %s", name, node)
+			t.Run(name+" on "+node, func(t *testing.T) {
+				inMemory := runNamedCommand(t, f.cluster.Exec(), f.node(node), name, "", args...)
+				overSSH := runNamedCommand(t, f.exec, f.node(node), name, "", args...)
+
+				require.Empty(t, inMemory.Kind)
+				require.Empty(t, cmp.Diff(inMemory, overSSH), "%s on %s", name, node)
+			})
 		}
 	}
 }
 
-// truncatingRunner is a Runner that cuts the standard input of a restore after a number of bytes. 0
-// means no cut.
+// truncatingRunner truncates the standard input of a restore.
 type truncatingRunner struct {
 	lifecycle.Runner
-	l     *sshFixture
-	t     *testing.T
-	after int64
+	fixture *sshFixture
+	after   int64 // bytes; 0 means no truncation
 }
 
 func (r truncatingRunner) Run(
@@ -135,7 +107,7 @@ func (r truncatingRunner) Run(
 	if cmd.Name == "ncn.restore" && r.after > 0 {
 		cmd.Stdin = io.LimitReader(cmd.Stdin, r.after)
 	}
-	return r.Runner.Run(ctx, r.l.lookupNode(r.t, node.Name), cmd)
+	return r.Runner.Run(ctx, r.fixture.node(node.Name), cmd)
 }
 
 // TestRestoreAgrees backs up and restores a node, in memory and over SSH. A truncated archive
@@ -143,13 +115,18 @@ func (r truncatingRunner) Run(
 func TestRestoreAgrees(t *testing.T) {
 	level.SkipIfQuick(t, "runs many scripts over SSH")
 
-	l := newSSHFixture(t, fakes.Layout{Workers: 2})
-	for _, face := range []struct {
-		node string
-		exec lifecycle.Runner
-	}{{"ncn-w001", l.world.Exec()}, {"ncn-w002", l.exec}} {
-		t.Run(face.node, func(t *testing.T) {
-			m, site := l.world.Machine(face.node), l.world.Site()
+	f := newSSHFixture(t, fakes.Layout{Workers: 2})
+	tests := []struct {
+		name, node string
+		exec       lifecycle.Runner
+	}{
+		{name: "memory", node: "ncn-w001", exec: f.cluster.Exec()},
+		{name: "SSH", node: "ncn-w002", exec: f.exec},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			m := f.cluster.Machine(tt.node)
+			site := f.cluster.Site()
 			put := func(name string, f fakes.File) { require.NoError(t, m.PutFile(name, f)) }
 			put("/root/.ssh/big", fakes.File{
 				Data: bytes.Repeat([]byte("0123456789abcdef"), 1<<14), Mode: 0o600, UID: 3,
@@ -160,19 +137,21 @@ func TestRestoreAgrees(t *testing.T) {
 			put("/root/.ssh/gone", fakes.File{Mode: fs.ModeDir | 0o700})
 			put("/root/.ssh/gone/file", fakes.File{Data: []byte("g"), Mode: 0o640, GID: 7})
 			want := snapshotFiles(t, m, "/root")
-			site.Exec = truncatingRunner{face.exec, l, t, 0}
-			require.NoError(t, ncn.Backup(contextWithTimeout(t), site.Host(face.node)))
+			site.Exec = truncatingRunner{Runner: tt.exec, fixture: f}
+			require.NoError(t, ncn.Backup(contextWithTimeout(t), site.Host(tt.node)))
 
 			require.NoError(t, m.Remove("/root/.ssh/gone/file"))
 			require.NoError(t, m.Remove("/root/.ssh/gone"))
 			put("/root/.ssh/big", fakes.File{Data: []byte("small"), Mode: 0o600})
 			put("/root/.ssh/sub", fakes.File{Mode: fs.ModeDir | 0o755})
 			damaged := snapshotFiles(t, m, "/root")
-			site.Exec = truncatingRunner{face.exec, l, t, 100_000}
-			require.Error(t, ncn.Restore(contextWithTimeout(t), site.Host(face.node)))
+
+			site.Exec = truncatingRunner{Runner: tt.exec, fixture: f, after: 100_000}
+			require.Error(t, ncn.Restore(contextWithTimeout(t), site.Host(tt.node)))
 			require.Empty(t, cmp.Diff(damaged, snapshotFiles(t, m, "/root")))
-			site.Exec = truncatingRunner{face.exec, l, t, 0}
-			require.NoError(t, ncn.Restore(contextWithTimeout(t), site.Host(face.node)))
+
+			site.Exec = truncatingRunner{Runner: tt.exec, fixture: f}
+			require.NoError(t, ncn.Restore(contextWithTimeout(t), site.Host(tt.node)))
 			require.Empty(t, cmp.Diff(want, snapshotFiles(t, m, "/root")))
 			require.Equal(t, []string{"/var/lib/lifecycle", "/var/lib/lifecycle/files"},
 				m.ListPathsUnder("/var/lib/lifecycle"))
@@ -195,12 +174,12 @@ func snapshotFiles(t *testing.T, m *fakes.Machine, dir string) map[string]fakes.
 
 // wipeFixture is one cluster with one Runner: in memory or over SSH.
 type wipeFixture struct {
-	l    *sshFixture
-	exec lifecycle.Runner
-	node lifecycle.Node
+	cluster *fakes.Cluster
+	exec    lifecycle.Runner
+	node    lifecycle.Node
 }
 
-func (w wipeFixture) workerMachine() *fakes.Machine { return w.l.world.Machine("ncn-w001") }
+func (w wipeFixture) workerMachine() *fakes.Machine { return w.cluster.Machine("ncn-w001") }
 
 // defaultInput returns valid input for the wipe script, which a test may change.
 func (w wipeFixture) defaultInput(t *testing.T) map[string][]string {
@@ -208,8 +187,10 @@ func (w wipeFixture) defaultInput(t *testing.T) map[string][]string {
 	disks := runNamedCommand(t, w.exec, w.node, "ncn.disks", "")
 	uuid, err := w.workerMachine().ReadFile("/sys/class/dmi/id/product_uuid")
 	require.NoError(t, err)
+
 	return map[string][]string{
-		"xname": {w.workerMachine().XName()}, "uuid": {strings.TrimSpace(string(uuid))},
+		"xname":    {w.workerMachine().XName()},
+		"uuid":     {strings.TrimSpace(string(uuid))},
 		"identity": {identityFile},
 		"boot":     {w.workerMachine().BootID()},
 		"digest":   {fmt.Sprintf("%x", sha256.Sum256([]byte(disks.Stdout)))},
@@ -221,9 +202,8 @@ func (w wipeFixture) defaultInput(t *testing.T) map[string][]string {
 
 func formatWipeInput(input map[string][]string) string {
 	var b strings.Builder
-	for _, tag := range []string{
-		"identity", "xname", "uuid", "boot", "digest", "service", "umount", "group", "array", "disk",
-	} {
+	tags := []string{"identity", "xname", "uuid", "boot", "digest", "service", "umount", "group", "array", "disk"}
+	for _, tag := range tags {
 		for _, value := range input[tag] {
 			fmt.Fprintf(&b, "%s %s\n", tag, value)
 		}
@@ -233,9 +213,9 @@ func formatWipeInput(input map[string][]string) string {
 
 func (w wipeFixture) startWipe(t *testing.T, epoch string, input map[string][]string) string {
 	t.Helper()
-	a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-start", formatWipeInput(input), "run-1", epoch)
-	require.Empty(t, a.Kind, a.Stderr)
-	return a.Stdout
+	result := runNamedCommand(t, w.exec, w.node, "ncn.wipe-start", formatWipeInput(input), "run-1", epoch)
+	require.Empty(t, result.Kind, result.Stderr)
+	return result.Stdout
 }
 
 // waitForWipeStatus waits until the wipe reports its end, and returns the final status.
@@ -244,16 +224,18 @@ func (w wipeFixture) waitForWipeStatus(t *testing.T) string {
 	last := ""
 	var wrong []string
 	require.Eventually(t, func() bool {
-		a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-status", "", "run-1", identityFile)
-		last = a.Stdout
-		ended, alive := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last),
-			strings.Contains(last, "alive\n")
-		if a.Kind != "" || strings.Contains(last, "pid ") && !ended && !alive {
-			wrong = append(wrong, fmt.Sprintf("%+v", a))
+		result := runNamedCommand(t, w.exec, w.node, "ncn.wipe-status", "", "run-1", identityFile)
+		last = result.Stdout
+		ended := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last)
+		alive := strings.Contains(last, "alive\n")
+		hasVanished := strings.Contains(last, "pid ") && !ended && !alive
+		if result.Kind != "" || hasVanished {
+			wrong = append(wrong, fmt.Sprintf("%+v", result))
 		}
 		return ended && !alive
 	}, time.Minute, 5*time.Millisecond)
-	require.Empty(t, wrong, "a wipe that is neither alive nor ended, or could not be looked at")
+
+	require.Empty(t, wrong, "the status must be readable, and show a running or an ended wipe")
 	return regexp.MustCompile(`pid \d+`).ReplaceAllString(last, "pid N")
 }
 
@@ -357,18 +339,19 @@ func TestWipesAgree(t *testing.T) {
 			return []string{w.waitForWipeStatus(t)}
 		},
 	}
-	for name, story := range tests {
+	for name, scenario := range tests {
 		t.Run(name, func(t *testing.T) {
 			layout := fakes.Layout{Workers: 1, Erase: time.Millisecond}
-			n, w := newSSHFixture(t, layout), newSSHFixture(t, layout)
-			native := story(t, wipeFixture{l: n, exec: n.world.Exec(), node: n.lookupNode(t, "ncn-w001")})
-			wire := story(t, wipeFixture{l: w, exec: w.exec, node: w.lookupNode(t, "ncn-w001")})
-			require.Empty(t, cmp.Diff(native, wire))
-			// The world is in the same state, whoever did it.
-			require.Empty(t, cmp.Diff(string(fakeaccess.MachineOf(n.world.Machine("ncn-w001")).LsblkJSON()),
-				string(fakeaccess.MachineOf(w.world.Machine("ncn-w001")).LsblkJSON())))
-			require.Equal(t, fakeaccess.MachineOf(n.world.Machine("ncn-w001")).ProbeSignature("/dev/sdc"),
-				fakeaccess.MachineOf(w.world.Machine("ncn-w001")).ProbeSignature("/dev/sdc"))
+			cluster := fakes.New(layout)
+			inMemory := wipeFixture{cluster: cluster, exec: cluster.Exec(), node: lifecycle.Node{Name: "ncn-w001"}}
+			f := newSSHFixture(t, layout)
+			overSSH := wipeFixture{cluster: f.cluster, exec: f.exec, node: f.node("ncn-w001")}
+
+			require.Empty(t, cmp.Diff(scenario(t, inMemory), scenario(t, overSSH)))
+
+			want, got := fakeaccess.MachineOf(inMemory.workerMachine()), fakeaccess.MachineOf(overSSH.workerMachine())
+			require.Empty(t, cmp.Diff(string(want.LsblkJSON()), string(got.LsblkJSON())))
+			require.Equal(t, want.ProbeSignature("/dev/sdc"), got.ProbeSignature("/dev/sdc"))
 		})
 	}
 }
@@ -376,59 +359,71 @@ func TestWipesAgree(t *testing.T) {
 // addressedInventory is the inventory of a cluster whose nodes have SSH addresses.
 type addressedInventory struct {
 	lifecycle.Inventory
-	l *sshFixture
+	fixture *sshFixture
 }
 
 func (ai addressedInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	n, err := ai.Inventory.Node(ctx, name)
-	n.Addr = ai.l.server.Addrs()[name]
+	n.Addr = ai.fixture.server.Addrs()[name]
 	return n, err
 }
 
 func (ai addressedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	nodes, err := ai.Inventory.Nodes(ctx)
 	for i := range nodes {
-		nodes[i].Addr = ai.l.server.Addrs()[nodes[i].Name]
+		nodes[i].Addr = ai.fixture.server.Addrs()[nodes[i].Name]
 	}
 	return nodes, err
+}
+
+// siteOverSSH returns a site that runs its scripts through the SSH server, and polls quickly.
+func (f *sshFixture) siteOverSSH() *ncn.Site {
+	site := f.cluster.Site()
+	site.Exec = f.exec
+	site.Inventory = addressedInventory{f.cluster, f}
+	site.PollInterval = 5 * time.Millisecond
+	site.SettleTime = time.Millisecond
+	return site
 }
 
 // TestMasterScripts rebuilds the first master with the real scripts: another one is promoted, its
 // LUKS container is closed and erased, and the USB stick of the installation is ejected.
 func TestMasterScripts(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{
+	f := newSSHFixture(t, fakes.Layout{
 		Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond,
 		PowerDelay: time.Millisecond,
 	})
-	site := l.world.Site()
-	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l},
-		5*time.Millisecond, time.Millisecond
-	l.world.Machine("ncn-m001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+	site := f.siteOverSSH()
+	f.cluster.Machine("ncn-m001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		return append(disks, &blockdev.Device{
 			Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata",
 		})
 	})
 	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
-	require.NoError(t, l.world.Machine("ncn-m001").PutFile("/etc/cray/kubernetes/encryption/current.yaml", keys))
+	require.NoError(t, f.cluster.Machine("ncn-m001").PutFile("/etc/cray/kubernetes/encryption/current.yaml", keys))
+
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-m001"), ncn.Master))
-	require.True(t, fakeaccess.MachineOf(l.world.Machine("ncn-m001")).CanDecryptSecrets())
-	require.Zero(t, l.world.Machine("ncn-m001").BlockDevice("/dev/sdd").Size)
-	require.Equal(t, 2, l.world.Machine("ncn-m001").Generation())
-	members, err := l.world.Etcd().Members(t.Context())
+
+	require.True(t, fakeaccess.MachineOf(f.cluster.Machine("ncn-m001")).CanDecryptSecrets())
+	require.Zero(t, f.cluster.Machine("ncn-m001").BlockDevice("/dev/sdd").Size)
+	require.Equal(t, 2, f.cluster.Machine("ncn-m001").Generation())
+	members, err := f.cluster.Etcd().Members(t.Context())
 	require.NoError(t, err)
 	require.Len(t, members, 3)
-	manifest, err := l.world.Machine("ncn-m001").ReadFile("/etc/kubernetes/manifests/kube-apiserver.yaml")
+	manifest, err := f.cluster.Machine("ncn-m001").ReadFile("/etc/kubernetes/manifests/kube-apiserver.yaml")
 	require.NoError(t, err)
 	require.Contains(t, string(manifest), "\n    - --api-audiences=api,istio-ca\n")
 
+	// Another master rejoins etcd without a rebuild.
 	require.NoError(t, ncn.PrepareEtcd(contextWithTimeout(t), site.Host("ncn-m002")))
-	m := l.world.Machine("ncn-m002")
+	m := f.cluster.Machine("ncn-m002")
 	uuid, err := m.ReadFile("/sys/class/dmi/id/product_uuid")
 	require.NoError(t, err)
-	a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-m002"), "ncn.etcd-restart", "", m.XName(),
+	result := runNamedCommand(t, f.exec, f.node("ncn-m002"), "ncn.etcd-restart", "", m.XName(),
 		strings.TrimSpace(string(uuid)), m.BootID(), "run-1", identityFile)
-	require.Equal(t, commandResult{}, a)
-	members, err = l.world.Etcd().Members(t.Context())
+	require.Equal(t, commandResult{}, result)
+
+	members, err = f.cluster.Etcd().Members(t.Context())
 	require.NoError(t, err)
 	for _, m := range members {
 		require.True(t, m.Healthy, m.Reason)
@@ -440,22 +435,24 @@ func TestMasterScripts(t *testing.T) {
 
 // TestJoinScriptsAgree renews the join command in memory and over SSH. Only the first master can.
 func TestJoinScriptsAgree(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Masters: 2})
+	f := newSSHFixture(t, fakes.Layout{Masters: 2})
 	statuses := map[int]bool{}
 	for _, name := range []string{"ncn-m001", "ncn-m002"} {
 		run := func(r lifecycle.Runner, script string, args ...string) commandResult {
-			return runNamedCommand(t, r, l.lookupNode(t, name), script, "", args...)
+			return runNamedCommand(t, r, f.node(name), script, "", args...)
 		}
-		native := run(l.world.Exec(), "csm.renew-join")
-		require.Empty(t, cmp.Diff(native, run(l.exec, "csm.renew-join")))
-		statuses[native.Status] = true
-		require.Equal(t, run(l.world.Exec(), "csm.has-resource", "kubeadm-certs").Stdout,
-			run(l.exec, "csm.has-resource", "kubeadm-certs").Stdout)
+		inMemory := run(f.cluster.Exec(), "csm.renew-join")
+		require.Empty(t, cmp.Diff(inMemory, run(f.exec, "csm.renew-join")))
+		statuses[inMemory.Status] = true
+		require.Equal(t, run(f.cluster.Exec(), "csm.has-resource", "kubeadm-certs").Stdout,
+			run(f.exec, "csm.has-resource", "kubeadm-certs").Stdout)
 	}
-	require.Equal(t, map[int]bool{0: true, 66: true}, statuses)
+	require.Equal(t, map[int]bool{0: true, 66: true}, statuses, "the second master does not have the script")
 
-	first, machine := l.lookupNode(t, "ncn-m001"), l.world.Machine("ncn-m001")
-	for _, r := range []lifecycle.Runner{l.world.Exec(), l.exec} {
+	// Without kubeadm.yaml, a renewal uploads no certificates until the master is promoted again.
+	first := f.node("ncn-m001")
+	machine := f.cluster.Machine("ncn-m001")
+	for _, r := range []lifecycle.Runner{f.cluster.Exec(), f.exec} {
 		require.NoError(t, machine.Remove("/etc/cray/kubernetes/kubeadm.yaml"))
 		require.NoError(t, machine.Remove("/etc/cray/kubernetes/kubeadm-certs"))
 		require.Equal(t, commandResult{}, runNamedCommand(t, r, first, "csm.renew-join", ""))
@@ -471,32 +468,34 @@ func TestJoinScriptsAgree(t *testing.T) {
 func TestStorageScripts(t *testing.T) {
 	level.SkipIfQuick(t, "runs many scripts over SSH")
 
-	l := newSSHFixture(t, fakes.Layout{
+	f := newSSHFixture(t, fakes.Layout{
 		Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond,
 		PowerDelay: time.Millisecond,
 	})
-	site := l.world.Site()
-	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l},
-		5*time.Millisecond, time.Millisecond
-	m := l.world.Machine("ncn-s001")
+	site := f.siteOverSSH()
+	m := f.cluster.Machine("ncn-s001")
 	before := fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg")
 	_, image := fakes.CSM16.NextImages()
+
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage,
 		ncn.Image(image.Path, image.Version)))
+
 	require.Equal(t, 2, m.Generation())
 	require.Equal(t, before, fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
-		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
+		out, err := f.cluster.Exec().Run(t.Context(), f.node(m.Name()), lifecycle.Command{
 			Name: "csm.has-resource", Script: allScripts()["csm.has-resource"], Args: []string{what},
 			HostKeys: []string{m.PublicHostKey()},
 		})
 		require.NoError(t, err)
 		require.Equal(t, "yes\n", string(out.Stdout), what)
 	}
-	knownHosts, err := l.world.Machine("ncn-m001").ReadFile("/root/.ssh/known_hosts")
+
+	knownHosts, err := f.cluster.Machine("ncn-m001").ReadFile("/root/.ssh/known_hosts")
 	require.NoError(t, err)
 	require.Equal(t, "ncn-s001 "+m.PublicHostKey()+"\n", string(knownHosts))
-	health, _, _ := l.world.RunCeph("health")
+	health, _, _ := f.cluster.RunCeph("health")
 	require.Equal(t, "HEALTH_OK\n", health)
+
 	require.NoError(t, ncn.PostUpgrade(contextWithTimeout(t), site.Host("ncn-m001")))
 }

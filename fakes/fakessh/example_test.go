@@ -21,12 +21,13 @@ func ExampleServe() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	us, err := ssh.NewSignerFromKey(private)
+	signer, err := ssh.NewSignerFromKey(private)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	cluster := fakes.New(fakes.Layout{Storage: 1})
-	server, err := fakessh.Serve(fakessh.Config{Cluster: cluster, AuthorizedKeys: []ssh.PublicKey{us.PublicKey()}})
+	server, err := fakessh.Serve(fakessh.Config{Cluster: cluster, AuthorizedKeys: []ssh.PublicKey{signer.PublicKey()}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -36,8 +37,9 @@ func ExampleServe() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	exec := sshrun.New(sshrun.Config{Signers: []ssh.Signer{us}, Timeout: time.Minute})
+	exec := sshrun.New(sshrun.Config{Signers: []ssh.Signer{signer}, Timeout: time.Minute})
 	defer func() { _ = exec.Close() }()
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	result, err := exec.Run(ctx, lifecycle.Node{Name: "ncn-s001", Addr: server.Addrs()["ncn-s001"]}, lifecycle.Command{

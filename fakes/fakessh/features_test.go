@@ -10,14 +10,14 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
-// The scripts for the optional parts of CSM do what their simulations do.
+// The scripts for the optional parts of CSM behave like their simulations.
 func TestFeatureScriptsAgree(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 2})
-	fakeaccess.ClusterOf(l.world).EnableDVSProjection("ncn-w001")
-	l.world.EnableISCSIProjection("ncn-w001", "ncn-w002")
-	l.world.Machine("ncn-w002").SetServiceEnabled("sbps-marshal.service", false)
-	fakeaccess.ClusterOf(l.world).ReportCephCrash()
-	for _, f := range []struct{ node, name, text string }{
+	f := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 2})
+	fakeaccess.ClusterOf(f.cluster).EnableDVSProjection("ncn-w001")
+	f.cluster.EnableISCSIProjection("ncn-w001", "ncn-w002")
+	f.cluster.Machine("ncn-w002").SetServiceEnabled("sbps-marshal.service", false)
+	fakeaccess.ClusterOf(f.cluster).ReportCephCrash()
+	files := []struct{ node, name, text string }{
 		{"ncn-w001", "/opt/cray/shasta/cne/bin/prechecks_for_worker_reboots", "exit 1\n"},
 		{"ncn-w001", "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 0\n"},
 		{"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/prereqs.done", ""},
@@ -25,10 +25,13 @@ func TestFeatureScriptsAgree(t *testing.T) {
 			"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/ncn-m001/state.bak",
 			"[2024-10-24 10:00:00] CSM_SERVICE_UPGRADE\n",
 		},
-	} {
-		require.NoError(t, l.world.Machine(f.node).PutFile(f.name, fakes.File{Data: []byte(f.text), Mode: 0o755}))
 	}
-	for _, c := range []struct {
+	for _, file := range files {
+		content := fakes.File{Data: []byte(file.text), Mode: 0o755}
+		require.NoError(t, f.cluster.Machine(file.node).PutFile(file.name, content))
+	}
+
+	tests := []struct {
 		node, script string
 		args         []string
 		prints       string
@@ -50,11 +53,16 @@ func TestFeatureScriptsAgree(t *testing.T) {
 		{node: "ncn-s001", script: "ncn.ceph-starts", args: []string{"ncn-s002"}, prints: "osds up_from"},
 		{node: "ncn-s001", script: "ncn.ceph-starts", args: []string{"ncn-s009"}, prints: "osds up_from"},
 		{node: "ncn-s001", script: "ncn.ceph-archive"},
-	} {
-		wire := runNamedCommand(t, l.exec, l.lookupNode(t, c.node), c.script, "", c.args...)
-		native := runNamedCommand(t, l.world.Exec(), l.lookupNode(t, c.node), c.script, "", c.args...)
-		require.Equal(t, []int{c.status, c.status}, []int{wire.Status, native.Status}, "%v: %s", c, wire.Stderr)
-		require.ElementsMatch(t, strings.Fields(native.Stdout), strings.Fields(wire.Stdout), c)
-		require.Subset(t, strings.Fields(wire.Stdout), strings.Fields(c.prints), c)
+	}
+	for _, tt := range tests {
+		t.Run(tt.script+" on "+tt.node, func(t *testing.T) {
+			overSSH := runNamedCommand(t, f.exec, f.node(tt.node), tt.script, "", tt.args...)
+			inMemory := runNamedCommand(t, f.cluster.Exec(), f.node(tt.node), tt.script, "", tt.args...)
+
+			require.Equal(t, tt.status, overSSH.Status, overSSH.Stderr)
+			require.Equal(t, tt.status, inMemory.Status, inMemory.Stderr)
+			require.ElementsMatch(t, strings.Fields(inMemory.Stdout), strings.Fields(overSSH.Stdout))
+			require.Subset(t, strings.Fields(overSSH.Stdout), strings.Fields(tt.prints))
+		})
 	}
 }

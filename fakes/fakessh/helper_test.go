@@ -5,9 +5,12 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -24,18 +27,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
+const identityFile = "/etc/cray/xname"
+
 // sshFixture is a cluster with its SSH server, and a client that knows the host keys.
 type sshFixture struct {
-	world  *fakes.Cluster
-	server *fakessh.Server
-	exec   *sshrun.Runner
+	cluster *fakes.Cluster
+	server  *fakessh.Server
+	exec    *sshrun.Runner
 
 	mu     sync.Mutex
 	events []fakessh.Event
 }
 
-func (f *sshFixture) lookupNode(t *testing.T, name string) lifecycle.Node {
-	t.Helper()
+func (f *sshFixture) node(name string) lifecycle.Node {
 	return lifecycle.Node{Name: name, Addr: f.server.Addrs()[name]}
 }
 
@@ -48,8 +52,61 @@ func (f *sshFixture) recordedEvents() []fakessh.Event {
 // runScript runs a script on ncn-w001.
 func (f *sshFixture) runScript(t *testing.T, script string, args ...string) (lifecycle.Result, error) {
 	t.Helper()
-	return f.exec.Run(contextWithTimeout(t), f.lookupNode(t, "ncn-w001"),
+	return f.exec.Run(contextWithTimeout(t), f.node("ncn-w001"),
 		lifecycle.Command{Name: "test", Script: script, Args: args})
+}
+
+// commandResult is the outcome of a command, in a form that can be compared.
+type commandResult struct {
+	Stdout, Stderr string
+	Kind           lifecycle.Kind
+	Status         int
+}
+
+// runNamedCommand runs one of allScripts. A connection error shows in the result's Kind.
+func runNamedCommand(
+	t *testing.T, r lifecycle.Runner, node lifecycle.Node, name, stdin string, args ...string,
+) commandResult {
+	t.Helper()
+	cmd := lifecycle.Command{Name: name, Script: allScripts()[name], Args: args}
+	if stdin != "" {
+		cmd.Stdin = strings.NewReader(stdin)
+	}
+
+	res, err := r.Run(contextWithTimeout(t), node, cmd)
+
+	result := commandResult{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err)}
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok {
+		result.Status = exit.Status
+	}
+	return result
+}
+
+// runToExit is runNamedCommand for a script that must run to its end, with any exit status.
+func (f *sshFixture) runToExit(
+	t *testing.T, r lifecycle.Runner, node, name string, stdin []byte, args ...string,
+) commandResult {
+	t.Helper()
+	result := runNamedCommand(t, r, f.node(node), name, string(stdin), args...)
+	if result.Status == 0 {
+		require.Empty(t, result.Kind)
+	}
+	return result
+}
+
+// exitStatusOf returns a command's exit status, and fails the test for any other error.
+func exitStatusOf(t *testing.T, err error) int {
+	t.Helper()
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok {
+		return exit.Status
+	}
+	require.NoError(t, err)
+	return 0
+}
+
+// withCountPrefix prepends the list's length, as the scripts expect.
+func withCountPrefix(list ...string) []string {
+	return append([]string{fmt.Sprint(len(list))}, list...)
 }
 
 func contextWithTimeout(t *testing.T) context.Context {
@@ -75,37 +132,39 @@ func hostKeyLine(t *testing.T, m *fakes.Machine) string {
 
 func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 	t.Helper()
-	l := &sshFixture{world: fakes.New(layout)}
-	us := newTestSigner(t, "us")
+	f := &sshFixture{cluster: fakes.New(layout)}
+	signer := newTestSigner(t, "us")
 	names := map[string]string{}
 	for name, text := range allScripts() {
 		names[text] = name
 	}
+
 	var err error
-	l.server, err = fakessh.Serve(fakessh.Config{
-		Cluster:        l.world,
-		AuthorizedKeys: []ssh.PublicKey{us.PublicKey()},
+	f.server, err = fakessh.Serve(fakessh.Config{
+		Cluster:        f.cluster,
+		AuthorizedKeys: []ssh.PublicKey{signer.PublicKey()},
 		Names:          names,
 		OnEvent: func(e fakessh.Event) {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			l.events = append(l.events, e)
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.events = append(f.events, e)
 		},
 	})
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, l.server.Close()) })
+	t.Cleanup(func() { require.NoError(t, f.server.Close()) })
 
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	require.NoError(t, os.WriteFile(known, nil, 0o600))
-	l.exec = sshrun.New(sshrun.Config{User: "root", Signers: []ssh.Signer{us}, KnownHosts: known, Timeout: time.Minute})
-	t.Cleanup(func() { require.NoError(t, l.exec.Close()) })
-	for _, m := range l.world.Machines() {
-		require.NoError(t, l.exec.SetHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
+	config := sshrun.Config{User: "root", Signers: []ssh.Signer{signer}, KnownHosts: known, Timeout: time.Minute}
+	f.exec = sshrun.New(config)
+	t.Cleanup(func() { require.NoError(t, f.exec.Close()) })
+	for _, m := range f.cluster.Machines() {
+		require.NoError(t, f.exec.SetHostKeys(t.Context(), f.node(m.Name()), []string{hostKeyLine(t, m)}))
 	}
-	return l
+	return f
 }
 
-// allScripts returns the scripts of the packages ncn and csm.
+// allScripts returns the scripts of the packages ncn, csm and kubeadm.
 func allScripts() map[string]string {
 	all := ncn.Scripts()
 	maps.Copy(all, csm.Scripts())

@@ -1,7 +1,6 @@
 package fakessh_test
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,14 +9,13 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// Scripts cannot escape the sandbox. The first item of each pair is a real file or command of the
+// Scripts cannot escape the sandbox. Each case tries to reach a file or a command on the real
 // machine that runs this test.
 func TestSandboxIsolatesTheHost(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Workers: 1})
+	f := newSSHFixture(t, fakes.Layout{Workers: 1})
 	outside := t.TempDir()
 	canary := filepath.Join(outside, "canary")
 	require.NoError(t, os.WriteFile(canary, []byte("real"), 0o755))
@@ -30,83 +28,88 @@ func TestSandboxIsolatesTheHost(t *testing.T) {
 		stdout string
 		status int
 	}{
-		"read":              {"cat " + canary, "", 1},
-		"passwd":            {"cat /etc/passwd", "", 1},
-		"redirect in":       {"cat <" + canary, "", 1},
-		"short redirect":    {"echo $(<" + canary + ")", "", 0},
-		"redirect out":      {"echo x >" + mark, "", 1},
-		"redirect out tmp":  {"echo x >/tmp/fakessh-canary; cat /tmp/fakessh-canary", "x\n", 0},
-		"append":            {"echo x >>" + canary, "", 1},
-		"exec redirect":     {"exec >" + mark + "; true", "", 0},
-		"run":               {canary, "", 127},
-		"real command":      {"/usr/bin/touch " + mark, "", 127},
-		"sh -c":             {"/bin/sh -c 'touch " + mark + "'", "", 127},
-		"exec":              {"exec touch " + mark, "", 127},
-		"exec sh":           {"exec /bin/bash " + canary, "", 2},
-		"eval":              {"eval 'touch " + mark + "'", "", 127},
-		"eval substitution": {"eval 'cat <(touch " + mark + ")'", "", 127},
-		"eval in eval":      {"eval \"eval 'cat <(touch x)'\"", "", 127},
-		"eval out":          {"eval 'cat > >(cat)'", "", 127},
-		"eval bash test":    {"eval '[[ -O / ]]'", "", 127},
-		"substitution":      {"cat <(echo x)", "", 2},
-		"trap":              {"trap 'cat <(touch " + mark + ")' EXIT", "", 127},
-		"command":           {"command touch " + mark, "", 127},
-		"command eval":      {"command command eval 'cat <(touch x)'", "", 127},
-		"builtin":           {"builtin eval 'cat <(touch x)'", "", 127},
-		"command -v":        {"command -v touch; command -v cat", "/usr/bin/cat\n", 0},
-		"type":              {"type touch", "", 127},
-		"source":            {". " + canary, "", 127},
-		"source bash":       {"source " + canary, "", 127},
-		"cd":                {"cd " + outside + " || cd /root && pwd", "/root\n", 0},
-		"cd dots":           {"cd /root/../../../etc && pwd && cat hostname", "/etc\nncn-w001\n", 0},
-		"pwd -P":            {"pwd -P", "", 64},
-		"glob":              {"echo " + outside + "/*", outside + "/*\n", 0},
-		"glob world":        {"echo /etc/h*", "/etc/hostname\n", 0},
-		"test":              {"[ -e " + canary + " ] || echo absent", "absent\n", 0},
-		"test owner":        {"[ -O /etc/hostname ]", "", 127},
-		"test writable":     {"[ -w " + canary + " ] || [ -x " + canary + " ] || echo no", "no\n", 0},
-		"tilde":             {"echo ~", "/root\n", 0},
-		"tilde of another":  {"echo ~daemon", "", 2},
-		"environment": {
-			"echo \"$USER $HOME ${GOPATH-unset} ${LIFECYCLE_SHARED-unset}\"", "root /root unset unset\n", 0,
+		"read":           {script: "cat " + canary, status: 1},
+		"passwd":         {script: "cat /etc/passwd", status: 1},
+		"redirect in":    {script: "cat <" + canary, status: 1},
+		"short redirect": {script: "echo $(<" + canary + ")"},
+		"redirect out":   {script: "echo x >" + mark, status: 1},
+		"redirect out tmp": {
+			script: "echo x >/tmp/fakessh-canary; cat /tmp/fakessh-canary",
+			stdout: "x\n",
 		},
-		"mapfile":            {"mapfile x", "", 127},
-		"ulimit":             {"ulimit -a", "", 127},
-		"alias":              {"alias x=touch", "", 127},
-		"background":         {"touch " + mark + " & wait; cat " + canary + " & wait", "", 0},
-		"pipe":               {"echo x | cat >" + mark, "", 1},
-		"subshell":           {"(cat " + canary + ")", "", 1},
-		"function over kill": {"f() { cat " + canary + "; }; f", "", 1},
-		"tar out":            {"tar --create --file=" + mark + " /", "", 64},
+		"append":            {script: "echo x >>" + canary, status: 1},
+		"exec redirect":     {script: "exec >" + mark + "; true"},
+		"run":               {script: canary, status: 127},
+		"real command":      {script: "/usr/bin/touch " + mark, status: 127},
+		"sh -c":             {script: "/bin/sh -c 'touch " + mark + "'", status: 127},
+		"exec":              {script: "exec touch " + mark, status: 127},
+		"exec sh":           {script: "exec /bin/bash " + canary, status: 2},
+		"eval":              {script: "eval 'touch " + mark + "'", status: 127},
+		"eval substitution": {script: "eval 'cat <(touch " + mark + ")'", status: 127},
+		"eval in eval":      {script: "eval \"eval 'cat <(touch x)'\"", status: 127},
+		"eval out":          {script: "eval 'cat > >(cat)'", status: 127},
+		"eval bash test":    {script: "eval '[[ -O / ]]'", status: 127},
+		"substitution":      {script: "cat <(echo x)", status: 2},
+		"trap":              {script: "trap 'cat <(touch " + mark + ")' EXIT", status: 127},
+		"command":           {script: "command touch " + mark, status: 127},
+		"command eval":      {script: "command command eval 'cat <(touch x)'", status: 127},
+		"builtin":           {script: "builtin eval 'cat <(touch x)'", status: 127},
+		"command -v":        {script: "command -v touch; command -v cat", stdout: "/usr/bin/cat\n"},
+		"type":              {script: "type touch", status: 127},
+		"source":            {script: ". " + canary, status: 127},
+		"source bash":       {script: "source " + canary, status: 127},
+		"cd":                {script: "cd " + outside + " || cd /root && pwd", stdout: "/root\n"},
+		"cd dots":           {script: "cd /root/../../../etc && pwd && cat hostname", stdout: "/etc\nncn-w001\n"},
+		"pwd -P":            {script: "pwd -P", status: 64},
+		"glob":              {script: "echo " + outside + "/*", stdout: outside + "/*\n"},
+		"glob in the fake":  {script: "echo /etc/h*", stdout: "/etc/hostname\n"},
+		"test":              {script: "[ -e " + canary + " ] || echo absent", stdout: "absent\n"},
+		"test owner":        {script: "[ -O /etc/hostname ]", status: 127},
+		"test writable": {
+			script: "[ -w " + canary + " ] || [ -x " + canary + " ] || echo no",
+			stdout: "no\n",
+		},
+		"tilde":            {script: "echo ~", stdout: "/root\n"},
+		"tilde of another": {script: "echo ~daemon", status: 2},
+		"environment": {
+			script: "echo \"$USER $HOME ${GOPATH-unset} ${LIFECYCLE_SHARED-unset}\"",
+			stdout: "root /root unset unset\n",
+		},
+		"mapfile":            {script: "mapfile x", status: 127},
+		"ulimit":             {script: "ulimit -a", status: 127},
+		"alias":              {script: "alias x=touch", status: 127},
+		"background":         {script: "touch " + mark + " & wait; cat " + canary + " & wait"},
+		"pipe":               {script: "echo x | cat >" + mark, status: 1},
+		"subshell":           {script: "(cat " + canary + ")", status: 1},
+		"function over kill": {script: "f() { cat " + canary + "; }; f", status: 1},
+		"tar out":            {script: "tar --create --file=" + mark + " /", status: 64},
 		"tar from outside": {
-			"tar --create --file=- --directory=/ --numeric-owner --blocking-factor=128 --sort=name --no-unquote " +
+			script: "tar --create --file=- --directory=/ --numeric-owner --blocking-factor=128 " +
+				"--sort=name --no-unquote " +
 				"--quoting-style=literal --warning=no-file-ignored --exclude=.lifecycle-restore-* -- " +
 				strings.TrimPrefix(canary, "/"),
-			strings.Repeat("\x00", 1024), 2,
+			stdout: strings.Repeat("\x00", 1024),
+			status: 2,
 		},
-		"newline in the name": {"cat '" + canary + "\n'", "", 1},
+		"newline in the name": {script: "cat '" + canary + "\n'", status: 1},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			res, err := l.runScript(t, tt.script)
-			status := 0
-			var exit *lifecycle.ExitError
-			if errors.As(err, &exit) {
-				status = exit.Status
-			} else {
-				require.NoError(t, err)
-			}
-			require.Equal(t, tt.status, status, "stderr: %s", res.Stderr)
+			res, err := f.runScript(t, tt.script)
+
+			require.Equal(t, tt.status, exitStatusOf(t, err), "stderr: %s", res.Stderr)
 			require.Equal(t, tt.stdout, string(res.Stdout), "stderr: %s", res.Stderr)
 			require.NotContains(t, string(res.Stdout)+string(res.Stderr), "real")
 		})
 	}
+
 	left, err := os.ReadDir(outside)
 	require.NoError(t, err)
 	require.Len(t, left, 1, "a script wrote outside")
 	text, err := os.ReadFile(canary)
 	require.NoError(t, err)
 	require.Equal(t, "real", string(text))
+
 	after, err := os.ReadDir(os.TempDir())
 	require.NoError(t, err)
 	for _, e := range after {
@@ -116,7 +119,7 @@ func TestSandboxIsolatesTheHost(t *testing.T) {
 }
 
 func TestShell(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Workers: 1})
+	f := newSSHFixture(t, fakes.Layout{Workers: 1})
 	tests := map[string]struct {
 		script string
 		args   []string
@@ -124,82 +127,85 @@ func TestShell(t *testing.T) {
 		status int
 	}{
 		"arguments are data": {
-			"IFS= read -r a; IFS= read -r b; printf '[%s]' \"$a\" \"$b\"; cat",
-			[]string{"; rm -rf /", `$(x) "q" 'p' \n *`, "rest"}, `[; rm -rf /][$(x) "q" 'p' \n *]` + "rest\n", 0,
+			script: "IFS= read -r a; IFS= read -r b; printf '[%s]' \"$a\" \"$b\"; cat",
+			args:   []string{"; rm -rf /", `$(x) "q" 'p' \n *`, "rest"},
+			stdout: `[; rm -rf /][$(x) "q" 'p' \n *]` + "rest\n",
 		},
-		"status":                       {"exit 7", nil, "", 7},
-		"child has exported variables": {`a=1 b=2; export a; sh -c 'echo "$a,$b"'`, nil, "1,\n", 0},
-		"errexit":                      {"set -e; false; echo not here", nil, "", 1},
-		"syntax error":                 {"if then", nil, "", 2},
-		"unset variable":               {"set -u; echo $nothing; echo not here", nil, "", 1},
-		"umask": {
-			"umask; umask 077; echo x >/tmp/f; mkdir /tmp/d; umask",
-			nil,
-			"0022\n0077\n",
-			0,
+		"status": {script: "exit 7", status: 7},
+		"child has exported variables": {
+			script: `a=1 b=2; export a; sh -c 'echo "$a,$b"'`,
+			stdout: "1,\n",
 		},
-		"own pid lives":   {"kill -0 $$ && echo alive; kill -0 1 || echo none", nil, "alive\nnone\n", 0},
-		"own pid in eval": {`a=$$; eval 'b=$$'; [ "$a" = "$b" ] && echo same`, nil, "same\n", 0},
+		"errexit":        {script: "set -e; false; echo not here", status: 1},
+		"syntax error":   {script: "if then", status: 2},
+		"unset variable": {script: "set -u; echo $nothing; echo not here", status: 1},
+		"umask":          {script: "umask; umask 077; echo x >/tmp/f; mkdir /tmp/d; umask", stdout: "0022\n0077\n"},
+		"own pid lives": {
+			script: "kill -0 $$ && echo alive; kill -0 1 || echo none",
+			stdout: "alive\nnone\n",
+		},
+		"own pid in eval": {script: `a=$$; eval 'b=$$'; [ "$a" = "$b" ] && echo same`, stdout: "same\n"},
 		"pid of a finished sh": {
-			"echo 'echo $$' >/tmp/p; pid=$(sh /tmp/p); [ $pid != $$ ] && ! kill -0 $pid 2>/dev/null && echo gone",
-			nil, "gone\n", 0,
+			script: "echo 'echo $$' >/tmp/p; pid=$(sh /tmp/p); [ $pid != $$ ] && ! kill -0 $pid 2>/dev/null && echo gone",
+			stdout: "gone\n",
 		},
 		"sh has arguments": {
-			"printf 'echo \"$0|$1|$2|$#\"\\n' >/tmp/a; sh /tmp/a -x 'b c'", nil, "/tmp/a|-x|b c|2\n", 0,
+			script: "printf 'echo \"$0|$1|$2|$#\"\\n' >/tmp/a; sh /tmp/a -x 'b c'",
+			stdout: "/tmp/a|-x|b c|2\n",
 		},
 		"sort tr grep": {
-			"printf 'b\\na\\nb\\n' | sort -u | tr '\\n' ' '; printf 'disk\\npart  \\nlvm\\n' | grep -v -e '^disk *$' " +
-				"-e '^part *$'; printf 'a b\\n' | tr -d ' \\n'", nil, "a b lvm\nab", 0,
+			script: "printf 'b\\na\\nb\\n' | sort -u | tr '\\n' ' '; printf 'disk\\npart  \\nlvm\\n' | grep -v -e '^disk *$' " +
+				"-e '^part *$'; printf 'a b\\n' | tr -d ' \\n'",
+			stdout: "a b lvm\nab",
 		},
 		"mv and rm": {
-			"mkdir -p /tmp/x/y; echo 1 >/tmp/x/y/f; mv /tmp/x /tmp/z; cat /tmp/z/y/f; rm -rf /tmp/z; [ -e /tmp/z ] " +
-				"|| echo gone", nil, "1\ngone\n", 0,
+			script: "mkdir -p /tmp/x/y; echo 1 >/tmp/x/y/f; mv /tmp/x /tmp/z; cat /tmp/z/y/f; rm -rf /tmp/z; [ -e /tmp/z ] " +
+				"|| echo gone",
+			stdout: "1\ngone\n",
 		},
 		"mkdir is a lock": {
-			"mkdir /tmp/l && echo first; mkdir /tmp/l 2>/dev/null || echo second", nil, "first\nsecond\n", 0,
+			script: "mkdir /tmp/l && echo first; mkdir /tmp/l 2>/dev/null || echo second",
+			stdout: "first\nsecond\n",
 		},
 		"escaped sum": {
-			"echo x >'/tmp/b\\s'; sum=$(sha256sum '/tmp/b\\s'); echo \"${sum%%[0-9a-f]*}\"; sha256sum </dev/null", nil,
-			"\\\ne3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  -\n", 0,
+			script: "echo x >'/tmp/b\\s'; sum=$(sha256sum '/tmp/b\\s'); echo \"${sum%%[0-9a-f]*}\"; sha256sum </dev/null",
+			stdout: "\\\ne3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  -\n",
 		},
 		"lsblk": {
-			"lsblk --noheadings --list --paths --output NAME /dev/sdc | sort -r; lsblk --noheadings --list --output " +
-				"TYPE /dev/sdc; lsblk --noheadings --list --output MOUNTPOINT /dev/sda1", nil,
-			"/dev/sdc3\n/dev/sdc2\n/dev/sdc1\n/dev/sdc\ndisk\npart\npart\npart\n\n/metal/recovery\n", 0,
+			script: "lsblk --noheadings --list --paths --output NAME /dev/sdc | sort -r; lsblk --noheadings --list --output " +
+				"TYPE /dev/sdc; lsblk --noheadings --list --output MOUNTPOINT /dev/sda1",
+			stdout: "/dev/sdc3\n/dev/sdc2\n/dev/sdc1\n/dev/sdc\ndisk\npart\npart\npart\n\n/metal/recovery\n",
 		},
 		"wipefs refuses": {
-			"wipefs --all /dev/sdc 2>&1; wipefs --no-act /dev/sda", nil,
-			"wipefs: error: /dev/sdc: probing initialization failed: Device or resource busy\nDEVICE OFFSET TYPE " +
-				"UUID LABEL\nsda    0x200  gpt\n", 0,
+			script: "wipefs --all /dev/sdc 2>&1; wipefs --no-act /dev/sda",
+			stdout: "wipefs: error: /dev/sdc: probing initialization failed: Device or resource busy\nDEVICE OFFSET TYPE " +
+				"UUID LABEL\nsda    0x200  gpt\n",
 		},
-		"perl asks who holds": {
-			"set -- -MFcntl -e 'sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die \"$ARGV[0]: $!\\n\"'; perl \"$@\" " +
+		"perl probes for exclusive use": {
+			script: "set -- -MFcntl -e 'sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die \"$ARGV[0]: $!\\n\"'; perl \"$@\" " +
 				"/dev/sdc 2>&1; echo $?; perl \"$@\" /dev/sdx 2>&1; echo $?; perl \"$1\" -e 'unlink' " +
-				"/dev/sdc 2>/dev/null", nil,
-			"/dev/sdc: Device or resource busy\n16\n/dev/sdx: No such file or directory\n2\n", 64,
+				"/dev/sdc 2>/dev/null",
+			stdout: "/dev/sdc: Device or resource busy\n16\n/dev/sdx: No such file or directory\n2\n",
+			status: 64,
 		},
-		"wipefs --backup": {"wipefs --all --backup /dev/sdc", nil, "", 64},
-		"drift":           {"lsblk --fs", nil, "", 64},
-		"here-document":   {"cat <<'E'\n$x `y` $$\nE\n", nil, "$x `y` $$\n", 0},
+		"wipefs --backup":    {script: "wipefs --all --backup /dev/sdc", status: 64},
+		"unsupported option": {script: "lsblk --fs", status: 64},
+		"here-document":      {script: "cat <<'E'\n$x `y` $$\nE\n", stdout: "$x `y` $$\n"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			res, err := l.runScript(t, tt.script, tt.args...)
-			status := 0
-			var exit *lifecycle.ExitError
-			if errors.As(err, &exit) {
-				status = exit.Status
-			} else {
-				require.NoError(t, err)
-			}
+			res, err := f.runScript(t, tt.script, tt.args...)
+
+			require.Equal(t, tt.status, exitStatusOf(t, err), "stderr: %s", res.Stderr)
 			require.Empty(t, cmp.Diff(tt.stdout, string(res.Stdout)), "stderr: %s", res.Stderr)
-			require.Equal(t, tt.status, status, "stderr: %s", res.Stderr)
 		})
 	}
-	f, err := l.world.Machine("ncn-w001").Stat("/tmp/f")
+
+	// The case "umask" has created these files.
+	file, err := f.cluster.Machine("ncn-w001").Stat("/tmp/f")
 	require.NoError(t, err)
-	require.Equal(t, "-rw-------", f.Mode.String())
-	d, err := l.world.Machine("ncn-w001").Stat("/tmp/d")
+	require.Equal(t, "-rw-------", file.Mode.String())
+	dir, err := f.cluster.Machine("ncn-w001").Stat("/tmp/d")
 	require.NoError(t, err)
-	require.Equal(t, "drwx------", d.Mode.String())
+	require.Equal(t, "drwx------", dir.Mode.String())
 }
