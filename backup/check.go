@@ -3,11 +3,9 @@ package backup
 import (
 	"archive/tar"
 	"crypto/sha256"
-	"fmt"
 	"hash"
 	"io"
 	"iter"
-	"path"
 	"strings"
 	"time"
 
@@ -22,6 +20,7 @@ const (
 	maxSymlinkHops    = 40      // maximum number of links followed to resolve one link; MAXSYMLINKS of Linux
 	maxSymlinkLookups = 1 << 24 // maximum number of name lookups for all links of an archive
 	maxUnixTime       = 1 << 33 // seconds since 1970; the last time that ustar can store, in 2242
+	indexOverhead     = 64      // approximate bytes of memory per indexed name, in addition to the name
 )
 
 const limitRemedy = "back up fewer files, or raise the limit with backup.WithLimits"
@@ -35,20 +34,21 @@ func CheckHeaders(headers iter.Seq[*tar.Header], opts ...Option) error {
 	if headers == nil {
 		return lifecycle.Invalid.Errorf("the sequence of headers is nil: pass one")
 	}
-	j := newTarValidator(newOptions(opts), io.Discard)
-	room := j.limits.MaxBytes - emptyTarBytes
+
+	validator := newTarValidator(newOptions(opts), io.Discard)
+	room := validator.limits.MaxBytes - emptyTarBytes
 	for h := range headers {
-		e, err := j.validateEntry(h)
+		e, err := validator.validateEntry(h)
 		if err != nil {
 			return err
 		}
 		if e.Size > room-blockSize {
-			return preconditionErrorf("the files have more than %d bytes; %s", j.limits.MaxBytes, limitRemedy)
+			return preconditionErrorf("the files have more than %d bytes; %s", validator.limits.MaxBytes, limitRemedy)
 		}
 		room -= blockSize + roundUpToBlock(e.Size)
-		j.entries = append(j.entries, e)
+		validator.entries = append(validator.entries, e)
 	}
-	return j.checkCompletenessAndSymlinks()
+	return validator.checkCompletenessAndSymlinks()
 }
 
 func roundUpToBlock(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
@@ -87,7 +87,8 @@ func newTarValidator(o options, out io.Writer) *tarValidator {
 // expectManifest makes the validator refuse everything that differs from the manifest. The manifest
 // of a sealed backup lists entries only after the backup was decrypted.
 func (v *tarValidator) expectManifest(m Manifest) *tarValidator {
-	v.wantEntries, v.compareEntries = m.Entries, m.Sealed == nil || len(m.Entries) > 0
+	v.wantEntries = m.Entries
+	v.compareEntries = m.Sealed == nil || len(m.Entries) > 0
 	v.limits.MaxBytes = m.Bytes
 	// Create has checked the links' targets. Unpacking is safe with any target, because no entry
 	// can lie beneath a link.
@@ -101,6 +102,7 @@ func (v *tarValidator) expectManifest(m Manifest) *tarValidator {
 func (v *tarValidator) validateTar(r io.Reader) error {
 	in := &limitedReader{r: r, limit: v.limits.MaxBytes, hash: v.tarHash}
 	tr := tar.NewReader(in)
+
 	var end int64 // offset at which the previous entry ends
 	for {
 		h, err := tr.Next()
@@ -119,6 +121,7 @@ func (v *tarValidator) validateTar(r io.Reader) error {
 			return v.pickRootCause(in, err)
 		}
 	}
+
 	if in.n < end+2*blockSize {
 		return preconditionErrorf("the tar is truncated: it ends after %d entries without its end marker",
 			len(v.entries))
@@ -131,6 +134,7 @@ func (v *tarValidator) validateTar(r io.Reader) error {
 		return preconditionErrorf("the tar has stray bytes (its length is not a multiple of %d); check that "+
 			"nothing else writes to its stream, such as a background job of the login shell", blockSize)
 	}
+
 	v.tarBytes = in.n
 	return v.checkCompletenessAndSymlinks()
 }
@@ -172,6 +176,7 @@ func (v *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) erro
 	if err := v.out.WriteHeader(sanitizeHeader(h, e)); err != nil {
 		return err
 	}
+
 	if e.Type == File {
 		digest, err := v.copyAndHashContent(content, e)
 		if err != nil {
@@ -180,6 +185,7 @@ func (v *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) erro
 		e.SHA256 = digest
 		v.fileCount++
 	}
+
 	if v.compareEntries {
 		if want := v.wantEntries[len(v.entries)]; e.SHA256 != want.SHA256 {
 			return preconditionErrorf("the content of %q differs from the manifest", e.Path)
@@ -194,6 +200,7 @@ func (v *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) 
 	if !v.skipFileHashes {
 		r = io.TeeReader(r, digest)
 	}
+
 	n, err := io.CopyBuffer(v.out, r, v.buf)
 	if err != nil {
 		return "", err
@@ -201,6 +208,7 @@ func (v *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) 
 	if n != e.Size {
 		return "", preconditionErrorf("%q has %d bytes, its header says %d", e.Path, n, e.Size)
 	}
+
 	if v.skipFileHashes {
 		return "", nil
 	}
@@ -217,12 +225,12 @@ func sanitizeHeader(h *tar.Header, e Entry) *tar.Header {
 	if e.Type == Dir {
 		out.Name += "/"
 	}
+
 	for key, value := range h.PAXRecords {
 		switch {
 		case key == "mtime":
 			out.Format = tar.FormatPAX // keeps the fraction of the second
-		case strings.HasPrefix(key, "SCHILY.xattr.") || strings.HasPrefix(key, "SCHILY.acl.") ||
-			key == "RHT.security.selinux":
+		case isExtendedAttribute(key):
 			if out.PAXRecords == nil {
 				out.PAXRecords = map[string]string{}
 			}
@@ -230,6 +238,12 @@ func sanitizeHeader(h *tar.Header, e Entry) *tar.Header {
 		}
 	}
 	return out
+}
+
+// isExtendedAttribute reports whether a pax record holds an xattr, an ACL or an SELinux label.
+func isExtendedAttribute(key string) bool {
+	return strings.HasPrefix(key, "SCHILY.xattr.") || strings.HasPrefix(key, "SCHILY.acl.") ||
+		key == "RHT.security.selinux"
 }
 
 // clampModTime returns a time that every file system and tar format supports. The zero time, which
@@ -247,278 +261,3 @@ func clampModTime(t time.Time) time.Time {
 }
 
 func (v *tarValidator) writeEndMarker() error { return v.out.Close() }
-
-// validateEntry checks an entry before anything of it is written.
-func (v *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
-	e, err := v.parseEntry(h)
-	if err != nil {
-		return Entry{}, err
-	}
-	if len(v.entries) == v.limits.MaxEntries {
-		return Entry{}, preconditionErrorf("there are more than %d entries; %s", v.limits.MaxEntries, limitRemedy)
-	}
-	if !v.isRequested(e) {
-		return Entry{}, preconditionErrorf("%.200q is outside the requested paths; find out why the node sent it",
-			e.Path)
-	}
-	if err := v.addToIndex(e); err != nil {
-		return Entry{}, err
-	}
-	if v.compareEntries {
-		return e, v.compareWithManifest(e)
-	}
-	return e, nil
-}
-
-func (v *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
-	name, err := v.validateAndCleanPath(h.Name)
-	if err != nil {
-		return Entry{}, err
-	}
-	e := Entry{Path: name, Mode: Mode(h.Mode & 0o7777), UID: h.Uid, GID: h.Gid, Size: h.Size, Link: h.Linkname}
-	switch h.Typeflag {
-	case tar.TypeReg:
-		e.Type, e.Link = File, ""
-	case tar.TypeDir:
-		e.Type, e.Link = Dir, ""
-	case tar.TypeFifo:
-		e.Type, e.Link = FIFO, ""
-	case tar.TypeSymlink:
-		e.Type = Symlink
-	case tar.TypeLink:
-		e.Type = Hardlink
-		if e.Link, err = v.validateAndCleanPath(h.Linkname); err != nil {
-			return Entry{}, err
-		}
-	default:
-		return Entry{}, preconditionErrorf(
-			"%q is %s, which a backup cannot hold: remove it, or move it out of the backup's paths",
-			name, describeUnsupportedTarType(h.Typeflag))
-	}
-	return e, checkEntryConsistency(h, e)
-}
-
-// checkEntryConsistency refuses entries that contradict themselves, and files with special content.
-func checkEntryConsistency(h *tar.Header, e Entry) error {
-	switch {
-	case e.Type != File && e.Size != 0:
-		return preconditionErrorf("%q is a %s with content", e.Path, e.Type)
-	case e.Type != Dir && strings.HasSuffix(h.Name, "/"):
-		return preconditionErrorf("%q is a %s with the name of a directory", e.Path, e.Type)
-	case e.Type != Dir && e.Path == ".":
-		return preconditionErrorf("the root of the archive is a %s", e.Type)
-	case e.Size < 0 || e.UID < 0 || e.GID < 0:
-		return preconditionErrorf("%q has a negative size or owner", e.Path)
-	case e.Type == Symlink && !isValidLinkTarget(e.Link):
-		return preconditionErrorf("%q is a symbolic link with the invalid target %.100q: change or remove the link",
-			e.Path, e.Link)
-	}
-	for key := range h.PAXRecords {
-		switch {
-		case strings.HasPrefix(key, "GNU.sparse."):
-			return preconditionErrorf("%q is a sparse file: create the archive without --sparse", e.Path)
-		case key == "SCHILY.xattr.security.capability":
-			return preconditionErrorf("%q has file capabilities: create the archive without them", e.Path)
-		}
-	}
-	return nil
-}
-
-func describeUnsupportedTarType(flag byte) string {
-	switch flag {
-	case tar.TypeChar, tar.TypeBlock:
-		return "a device node"
-	case tar.TypeGNUSparse:
-		return "a sparse file"
-	case tar.TypeXGlobalHeader:
-		return "a global header"
-	}
-	return fmt.Sprintf("of type %q", flag)
-}
-
-// validateAndCleanPath returns a name as the manifest stores it, or refuses the name.
-func (v *tarValidator) validateAndCleanPath(name string) (string, error) {
-	switch {
-	case name == "" || len(name) > maxPathLen:
-		return "", preconditionErrorf("%.100q is empty or longer than %d bytes", name, maxPathLen)
-	case !isOneLine(name):
-		return "", preconditionErrorf("the name %.300q contains a newline: rename the file", name)
-	case name[0] == '/':
-		return "", preconditionErrorf("%.100q is an absolute path: archive relative to the root directory (tar -C / …)",
-			name)
-	}
-	depth := 0
-	for part := range strings.SplitSeq(name, "/") {
-		depth++
-		switch {
-		case part == "..":
-			return "", preconditionErrorf("%.100q leads out of the archive", name)
-		case len(part) > maxNameLen:
-			return "", preconditionErrorf("%.100q holds a name longer than %d bytes", name, maxNameLen)
-		case depth > v.limits.MaxDepth:
-			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more",
-				name, v.limits.MaxDepth)
-		}
-	}
-	return path.Clean(name), nil
-}
-
-func isValidLinkTarget(target string) bool {
-	return target != "" && len(target) <= maxPathLen && isOneLine(target)
-}
-
-// isOneLine reports whether a name can be passed to a script, which reads one name per line.
-func isOneLine(name string) bool {
-	return !strings.ContainsAny(name, "\n\x00")
-}
-
-// addToIndex adds an entry to the tree, and refuses duplicates.
-func (v *tarValidator) addToIndex(e Entry) error {
-	if at, ok := v.index[e.Path]; ok && (at != impliedDir || e.Type != Dir) {
-		return preconditionErrorf("%q is a duplicate, or is also a directory", e.Path)
-	}
-	if e.Type == Hardlink {
-		at, ok := v.index[e.Link]
-		isEarlier := ok && at != impliedDir
-		if !isEarlier || !v.entries[at].Type.canBeHardLinked() {
-			return preconditionErrorf("%q is a hard link to %.100q, which is not an earlier file in the archive",
-				e.Path, e.Link)
-		}
-	}
-	for dir := path.Dir(e.Path); dir != "."; dir = path.Dir(dir) {
-		at, ok := v.index[dir]
-		if ok && at != impliedDir && v.entries[at].Type != Dir {
-			return preconditionErrorf("%q lies beneath %q, which is a %s", e.Path, dir, v.entries[at].Type)
-		}
-		if ok {
-			break
-		}
-		v.index[dir] = impliedDir
-		v.nameMemory += 64 + int64(len(dir))
-	}
-	v.index[e.Path] = len(v.entries)
-	v.nameMemory += 64 + int64(len(e.Path)+len(e.Link))
-	if v.nameMemory > maxNameMemory {
-		return preconditionErrorf("the names of the entries take more than %d bytes", maxNameMemory)
-	}
-	return nil
-}
-
-// compareWithManifest refuses an entry that is not the next entry of the manifest.
-func (v *tarValidator) compareWithManifest(got Entry) error {
-	n := len(v.entries)
-	if n == len(v.wantEntries) {
-		return preconditionErrorf("the archive contains %q, but the manifest ends after %d entries", got.Path, n)
-	}
-	want := v.wantEntries[n]
-	got.SHA256 = want.SHA256 // known only after the content was read
-	if got != want {
-		return preconditionErrorf("entry %d is %s, but the manifest has %s", n+1, describeEntry(got),
-			describeEntry(want))
-	}
-	return nil
-}
-
-func describeEntry(e Entry) string {
-	s := fmt.Sprintf("%s %.200q mode %s owner %d:%d", e.Type, e.Path, e.Mode, e.UID, e.GID)
-	if e.Link != "" {
-		s += fmt.Sprintf(" to %.200q", e.Link)
-	}
-	if e.Type == File {
-		s += fmt.Sprintf(" of %d bytes", e.Size)
-	}
-	return s
-}
-
-// checkCompletenessAndSymlinks makes the checks that need all entries.
-func (v *tarValidator) checkCompletenessAndSymlinks() error {
-	if v.compareEntries && len(v.entries) < len(v.wantEntries) {
-		return preconditionErrorf("the archive ends after %d entries, the manifest lists %d: %q is missing",
-			len(v.entries), len(v.wantEntries), v.wantEntries[len(v.entries)].Path)
-	}
-	for _, e := range v.entries {
-		if e.Type != Symlink || v.allowsLink(e) {
-			continue
-		}
-		inside, err := v.resolvesInsideArchive(e)
-		if err != nil {
-			return err
-		}
-		if !inside && !v.isLinkTargetAllowed(e) {
-			refusal := preconditionErrorf("%q is a symbolic link to %.200q, which is not in the archive; "+
-				"back up its target too, or allow it with backup.AllowLinksTo", e.Path, e.Link)
-			return lifecycle.WrapOption(refusal, "backup.AllowLinksTo")
-		}
-	}
-	return nil
-}
-
-// resolvesInsideArchive follows a symbolic link as the kernel would if the archive were the root
-// directory, and reports whether it leads to an entry of the archive.
-func (v *tarValidator) resolvesInsideArchive(e Entry) (bool, error) {
-	at, todo := splitSymlinkTarget(e)
-	for hops := 0; len(todo) > 0; {
-		if v.symlinkLookups++; v.symlinkLookups > maxSymlinkLookups {
-			return false, preconditionErrorf("the symbolic links of the archive take too long to follow")
-		}
-		part := todo[0]
-		todo = todo[1:]
-		if part == "" || part == "." {
-			continue
-		}
-		if part == ".." && at == "." {
-			return false, preconditionErrorf("%q is a symbolic link out of the archive: %.200q", e.Path, e.Link)
-		}
-		at = path.Join(at, part)
-		if at == "." {
-			continue
-		}
-		i, ok := v.index[at]
-		if !ok {
-			return false, nil
-		}
-		if i == impliedDir || v.entries[i].Type == Dir || len(todo) == 0 {
-			continue
-		}
-		hops++
-		if v.entries[i].Type != Symlink || hops > maxSymlinkHops {
-			return false, nil
-		}
-		var first []string
-		at, first = splitSymlinkTarget(v.entries[i])
-		todo = append(first, todo...)
-	}
-	return at != "." || !path.IsAbs(e.Link), nil // "/" is the node's whole file system
-}
-
-// splitSymlinkTarget returns the directory where a symbolic link starts, and the names of its
-// target.
-func splitSymlinkTarget(e Entry) (from string, names []string) {
-	if path.IsAbs(e.Link) {
-		return ".", strings.Split(e.Link, "/")
-	}
-	return path.Dir(e.Path), strings.Split(e.Link, "/")
-}
-
-// isLinkTargetAllowed reports whether AllowLinksTo permits the link's target. The target is
-// compared as text, because files outside the archive are unknown: a target with ".." after another
-// name is not allowed.
-func (v *tarValidator) isLinkTargetAllowed(e Entry) bool {
-	target := e.Link
-	if !path.IsAbs(target) {
-		target = "/" + path.Join(path.Dir(e.Path), target)
-	}
-	down := strings.TrimLeft(e.Link, "./")
-	for part := range strings.SplitSeq(down, "/") {
-		if part == ".." {
-			return false
-		}
-	}
-	target = path.Clean(target)
-	for _, dir := range v.linksTo {
-		if target == dir || strings.HasPrefix(target, strings.TrimSuffix(dir, "/")+"/") {
-			return true
-		}
-	}
-	return false
-}

@@ -19,12 +19,13 @@ func CheckStoreRoundTrip(ctx context.Context, store Store) error {
 	if store == nil {
 		return errNilStore()
 	}
+
 	text := rand.Text()
 	key := "lifecycle-check/" + text
-	err := store.Put(ctx, key, strings.NewReader(text))
-	if err == nil {
-		err = errors.Join(checkObjectContent(ctx, store, key, text), store.Delete(ctx, key))
+	if err := store.Put(ctx, key, strings.NewReader(text)); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
+	err := errors.Join(checkObjectContent(ctx, store, key, text), store.Delete(ctx, key))
 	return lifecycle.Wrap(err, "")
 }
 
@@ -34,9 +35,13 @@ func checkObjectContent(ctx context.Context, store Store, key, want string) erro
 		return err
 	}
 	defer body.Close()
+
 	got, err := io.ReadAll(io.LimitReader(body, int64(len(want))+1))
-	if err == nil && string(got) != want {
-		err = lifecycle.Unavailable.Errorf("the store changed an object: do not use this store")
+	if err != nil {
+		return err
 	}
-	return err
+	if string(got) != want {
+		return lifecycle.Unavailable.Errorf("the store changed an object: do not use this store")
+	}
+	return nil
 }

@@ -3,21 +3,15 @@ package backup
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 
-	"github.com/klauspost/compress/zstd"
-
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
 // Info identifies the node and the run of a backup. Host and Run must be the same as in the prefix.
@@ -84,245 +78,155 @@ type Info struct {
 func Create(ctx context.Context, store Store, prefix string, info Info,
 	write func(ctx context.Context, w io.Writer) (absent []string, err error), opts ...Option,
 ) (Manifest, error) {
-	m, err := createBackup(ctx, store, prefix, info, write, newOptions(opts))
+	parsed, err := checkStoreAndParsePrefix(store, prefix)
+	if err != nil {
+		return Manifest{}, lifecycle.Wrap(err, info.Host)
+	}
+
+	c := creator{store: store, prefix: prefix, parsed: parsed, info: info, write: write, options: newOptions(opts)}
+	m, err := c.create(ctx)
 	return m, lifecycle.Wrap(err, info.Host)
 }
 
-func createBackup(ctx context.Context, store Store, prefix string, info Info,
-	write func(context.Context, io.Writer) ([]string, error), o options,
-) (Manifest, error) {
-	at, err := checkStoreAndParsePrefix(store, prefix)
+// creator holds the arguments of one call of [Create].
+type creator struct {
+	store   Store
+	prefix  string
+	parsed  parsedPrefix
+	info    Info
+	write   func(context.Context, io.Writer) (absent []string, err error)
+	options options
+}
+
+func (c creator) create(ctx context.Context) (Manifest, error) {
+	if err := c.checkArguments(); err != nil {
+		return Manifest{}, err
+	}
+
+	existing, found, err := c.findExistingBackup(ctx)
+	if err != nil {
+		return existing, err
+	}
+	if found {
+		return existing, nil
+	}
+
+	archive, err := c.storeArchive(ctx)
 	if err != nil {
 		return Manifest{}, err
 	}
-	if write == nil || at.host != info.Host || at.run != info.Run || !utf8.ValidString(info.XName) {
-		return Manifest{}, lifecycle.Invalid.Errorf(
-			"write is nil, or Info does not have the host and run of the prefix %s: correct the call", prefix)
+	return c.storeManifest(ctx, c.newManifest(archive))
+}
+
+func (c creator) checkArguments() error {
+	matchesPrefix := c.info.Host == c.parsed.host && c.info.Run == c.parsed.run
+	if c.write == nil || !matchesPrefix || !utf8.ValidString(c.info.XName) {
+		return lifecycle.Invalid.Errorf(
+			"write is nil, or Info does not have the host and run of the prefix %s: correct the call", c.prefix)
 	}
-	if len(info.Meta) > 0 && !json.Valid(info.Meta) {
-		return Manifest{}, lifecycle.Invalid.Errorf("Info.Meta is not JSON")
+	if len(c.info.Meta) > 0 && !json.Valid(c.info.Meta) {
+		return lifecycle.Invalid.Errorf("Info.Meta is not JSON")
 	}
-	if m, found, err := findExistingBackup(ctx, store, prefix, at, info, o); err != nil || found {
-		return m, err
-	}
-	name := newArchiveName()
-	m, err := compressAndStoreArchive(ctx, store, prefix+"/"+name, write, o)
-	if err != nil {
-		return Manifest{}, err
-	}
-	m.Archive = name
-	m.Meta = info.Meta
-	m.Partial = info.Partial
-	m.Base = info.Base
-	if info.InUse != nil {
-		m.InUse = sanitizeUTF8(info.InUse())
-	}
-	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersion, info.Host, info.XName, info.Run,
-		info.Created.UTC()
-	if info.Created.IsZero() {
-		m.Created = at.time
-	}
-	return writeManifest(ctx, store, prefix, at, info, m, o)
+	return nil
 }
 
 // findExistingBackup returns the complete backup that another attempt of the run has made.
-func findExistingBackup(
-	ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, o options,
-) (Manifest, bool, error) {
-	m, err := loadManifest(ctx, store, prefix, at, o)
+func (c creator) findExistingBackup(ctx context.Context) (Manifest, bool, error) {
+	m, err := loadManifest(ctx, c.store, c.prefix, c.parsed, c.options)
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return Manifest{}, false, nil
 	case lifecycle.KindOf(err) == lifecycle.Precondition:
 		return Manifest{}, false, lifecycle.Conflict.Errorf(
-			"%s already contains something else: %w; or check it, and remove it with backup.Remove", prefix, err)
+			"%s already contains something else: %w; or check it, and remove it with backup.Remove", c.prefix, err)
 	case err != nil:
 		return Manifest{}, false, err
-	case m.XName != info.XName:
+	case m.XName != c.info.XName:
 		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains a backup of machine %q, not of %q: "+
-			"find out which machine %s is", prefix, m.XName, info.XName, info.Host)
-	}
-	if store.Sealer() != nil && m.Sealed == nil {
+			"find out which machine %s is", c.prefix, m.XName, c.info.XName, c.info.Host)
+	case c.store.Sealer() != nil && m.Sealed == nil:
 		return Manifest{}, false, lifecycle.Conflict.Errorf(
-			"%s already contains this backup, unencrypted: remove it with backup.Remove", prefix)
+			"%s already contains this backup, unencrypted: remove it with backup.Remove", c.prefix)
 	}
-	whole, err := objectExists(ctx, store, prefix+"/"+m.archiveName())
-	if err == nil && !whole {
-		err = lifecycle.Conflict.Errorf(
-			"%s already contains a backup whose archive is missing: remove it with backup.Remove", prefix)
+
+	hasArchive, err := objectExists(ctx, c.store, c.prefix+"/"+m.archiveName())
+	if err != nil {
+		return m, false, err
 	}
-	return m, whole, err
+	if !hasArchive {
+		return m, false, lifecycle.Conflict.Errorf(
+			"%s already contains a backup whose archive is missing: remove it with backup.Remove", c.prefix)
+	}
+	return m, true, nil
 }
 
 func objectExists(ctx context.Context, store Store, key string) (bool, error) {
 	objects, err := store.List(ctx, key)
-	for _, o := range objects {
-		if o.Key == key {
-			return true, err
-		}
-	}
-	return false, err
-}
-
-// firstError keeps the first error of several goroutines, each of which fails when another does.
-type firstError struct {
-	once sync.Once
-	err  error
-	stop func()
-}
-
-func (f *firstError) recordError(err error) error {
 	if err != nil {
-		f.once.Do(func() { f.err = err; f.stop() })
+		return false, err
 	}
-	return err
+	return slices.ContainsFunc(objects, func(o Object) bool { return o.Key == key }), nil
 }
 
-// compressAndStoreArchive checks, compresses and stores the archive. Pipes connect three stages:
-// write, which runs in this goroutine, the validator with the compressor, and the store. Each stage
-// records its error before it closes its pipes, which ends the other stages.
-func compressAndStoreArchive(ctx context.Context, store Store, key string,
-	write func(context.Context, io.Writer) ([]string, error), o options,
-) (Manifest, error) {
-	wctx, stop := context.WithCancel(ctx)
-	defer stop()
-	first := firstError{stop: stop}
-	plainR, plainW := io.Pipe()
-	packedR, packedW := io.Pipe()
-	defer plainW.CloseWithError(errReaderStopped) // in case write panics
-
-	j, packed := newTarValidator(o, io.Discard), &countingWriter{w: packedW}
-	// hashed as the store reads, in parallel with compression
-	stored := &hashingContextReader{ctx: ctx, r: packedR, hash: sha256.New()}
-	var sealed *Sealing
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		err := first.recordError(guard.Call("compressing the archive", func() error {
-			out, how, err := newEncryptingWriter(ctx, store, packed)
-			sealed = how
-			if sealed != nil { // the manifest of a sealed backup lists no files, so hash the whole tar
-				j.tarHash, j.skipFileHashes = sha256.New(), true
-			}
-			if err == nil {
-				err = validateAndCompress(&hashingContextReader{ctx: ctx, r: plainR}, j, out)
-			}
-			return err
-		}))
-		plainR.CloseWithError(err)
-		packedW.CloseWithError(err)
-	})
-	wg.Go(func() {
-		err := first.recordError(guard.Call("Store.Put", func() error { return store.Put(ctx, key, stored) }))
-		if err == nil {
-			err = errReaderStopped
-		}
-		packedR.CloseWithError(err)
-	})
-	absent, err := write(wctx, plainW)
-	if err == nil {
-		err = o.checkRequiredPaths(absent)
-	}
-	plainW.CloseWithError(first.recordError(err))
-	wg.Wait()
-
-	absent = sanitizeUTF8(absent)
-	if errors.Is(first.err, errNoFiles) && len(absent) > 0 {
-		return Manifest{}, fmt.Errorf("%w; missing: %s", first.err, strings.Join(absent, ", "))
-	}
+func (c creator) newManifest(archive storedArchive) Manifest {
 	m := Manifest{
-		Bytes: j.tarBytes, ArchiveBytes: stored.n, ArchiveSHA256: hexDigest(stored.hash),
-		Absent: absent, Entries: j.entries, Sealed: sealed,
+		Version:       manifestVersion,
+		Host:          c.info.Host,
+		XName:         c.info.XName,
+		Run:           c.info.Run,
+		Created:       c.info.Created.UTC(),
+		Archive:       archive.name,
+		Bytes:         archive.content.tarBytes,
+		ArchiveBytes:  archive.size,
+		ArchiveSHA256: archive.digest,
+		Sealed:        archive.sealing,
+		Absent:        archive.absent,
+		Meta:          c.info.Meta,
+		Partial:       c.info.Partial,
+		Base:          c.info.Base,
 	}
-	if sealed != nil {
-		m.SHA256, m.Entries = hexDigest(j.tarHash), nil
+	if c.info.Created.IsZero() {
+		m.Created = c.parsed.time
 	}
-	return m, first.err
+	if c.info.InUse != nil {
+		m.InUse = sanitizeUTF8(c.info.InUse())
+	}
+
+	// Names and hashes would reveal information about encrypted files.
+	if archive.sealing != nil {
+		m.SHA256 = hexDigest(archive.content.tarHash)
+	} else {
+		m.Entries = archive.content.entries
+	}
+	return m
 }
 
-// checkRequiredPaths returns an error when a required path is absent.
-func (o options) checkRequiredPaths(absent []string) error {
-	for _, p := range o.required {
-		if slices.ContainsFunc(absent, func(a string) bool { return toArchivePath(a) == p }) {
-			return preconditionErrorf("nothing was stored, because the required path %q does not exist on the node: "+
-				"find out why, or do not require it", p)
-		}
-	}
-	return nil
-}
-
-// findEmptyRequiredDir returns a required directory without files, such as the mount point of a
-// volume that is not mounted.
-func (v *tarValidator) findEmptyRequiredDir() (dir string, ok bool) {
-	for _, p := range v.required {
-		if at, ok := v.index[p]; !ok || at == impliedDir || v.entries[at].Type != Dir {
-			continue
-		}
-		if !slices.ContainsFunc(v.entries, func(e Entry) bool {
-			return e.Type != Dir && (p == "." || strings.HasPrefix(e.Path, p+"/"))
-		}) {
-			return p, true
-		}
-	}
-	return "", false
-}
-
-// compressionWindow is the size of the compression window in bytes, which determines the memory
-// that a backup needs.
-const compressionWindow = 2 << 20
-
-var errNoFiles = errors.New(
-	"nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
-
-// validateAndCompress checks a plain tar while compressing it into out. If it refuses the tar, it
-// returns before the archive is complete, so that a refused archive is never stored.
-func validateAndCompress(plain io.Reader, j *tarValidator, out io.WriteCloser) error {
-	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressionWindow),
-		zstd.WithEncoderLevel(zstd.SpeedFastest))
-	if err != nil {
-		return err
-	}
-	if err := j.validateTar(io.TeeReader(plain, enc)); lifecycle.KindOf(err) == lifecycle.Precondition {
-		return preconditionErrorf("nothing was stored, because it could not be restored: %w", err)
-	} else if err != nil {
-		return err
-	}
-	if err := j.writeEndMarker(); err != nil {
-		return err
-	}
-	if j.fileCount == 0 && !j.allowEmpty {
-		return preconditionErrorf("%w", errNoFiles)
-	}
-	if dir, ok := j.findEmptyRequiredDir(); ok {
-		return preconditionErrorf("nothing was stored, because the required directory %q has no files: find out "+
-			"whether it is mounted, or do not require it", dir)
-	}
-	return errors.Join(enc.Close(), out.Close())
-}
-
-// writeManifest writes the manifest. If the write fails, it reads the manifest back, because the
-// response may have been lost, or another attempt may have been faster.
-func writeManifest(
-	ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, m Manifest, o options,
-) (Manifest, error) {
+// storeManifest writes the manifest, which completes the backup.
+func (c creator) storeManifest(ctx context.Context, m Manifest) (Manifest, error) {
 	data, err := encodeManifest(&m)
 	if err != nil {
 		return Manifest{}, err
 	}
-	if m, err = decodeManifest(data, o.limits.MaxEntries); err != nil {
+	m, err = decodeManifest(data, c.options.limits.MaxEntries)
+	if err != nil {
 		return Manifest{}, preconditionErrorf("the new manifest cannot be decoded: %w", err)
 	}
-	err = store.Put(ctx, prefix+manifestName, bytes.NewReader(data))
-	if err == nil {
+
+	putErr := c.store.Put(ctx, c.prefix+manifestName, bytes.NewReader(data))
+	if putErr == nil {
 		return m, nil
 	}
-	there, found, look := findExistingBackup(ctx, store, prefix, at, info, o)
-	if look != nil || !found {
-		return Manifest{}, err
+
+	// The response may have been lost, or another attempt may have been faster.
+	existing, found, _ := c.findExistingBackup(ctx)
+	if !found {
+		return Manifest{}, putErr
 	}
-	if there.Archive != m.Archive && lifecycle.KindOf(err) == lifecycle.Conflict {
-		_ = store.Delete(ctx, prefix+"/"+m.Archive) // no manifest refers to it; after a failure, Retain removes it
+	if existing.Archive != m.Archive && lifecycle.KindOf(putErr) == lifecycle.Conflict {
+		// No manifest refers to our archive. If Delete fails, ApplyRetentionPolicy removes it.
+		_ = c.store.Delete(ctx, c.prefix+"/"+m.Archive)
 	}
-	return there, nil
+	return existing, nil
 }
 
 func sanitizeUTF8(names []string) []string {

@@ -22,31 +22,36 @@ import (
 // Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and
 // Unavailable when dir cannot be written. After an error, dir may contain some of the files.
 func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Option) ([]Entry, error) {
-	at, err := checkStoreAndParsePrefix(store, prefix)
-	if err == nil && dir == "" {
-		err = lifecycle.Invalid.Errorf("the target directory is not set: pass its path")
-	}
+	parsed, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, at.host)
+		return nil, lifecycle.Wrap(err, "")
 	}
-	written, err := extractBackup(ctx, store, prefix, at, dir, newOptions(opts))
-	return written, lifecycle.Wrap(err, at.host)
+	if dir == "" {
+		err := lifecycle.Invalid.Errorf("the target directory is not set: pass its path")
+		return nil, lifecycle.Wrap(err, parsed.host)
+	}
+
+	written, err := extractBackup(ctx, store, prefix, parsed, dir, newOptions(opts))
+	return written, lifecycle.Wrap(err, parsed.host)
 }
 
 func extractBackup(
-	ctx context.Context, store Store, prefix string, at parsedPrefix, dir string, o options,
+	ctx context.Context, store Store, prefix string, parsed parsedPrefix, dir string, o options,
 ) ([]Entry, error) {
-	x := &extractor{}
-	_, err := restoreBackup(ctx, store, prefix, at, func(_ context.Context, r io.Reader, m Manifest) error {
+	ex := &extractor{}
+	unpack := func(_ context.Context, r io.Reader, m Manifest) error {
 		root, err := openExtractDir(dir)
 		if err != nil {
 			return err
 		}
 		defer root.Close()
-		x.root = root
-		return x.unpackTar(r, m, o)
-	}, o)
-	return x.written, err
+
+		ex.root = root
+		return ex.unpackTar(r, m, o)
+	}
+
+	_, err := restoreBackup(ctx, store, prefix, parsed, unpack, o)
+	return ex.written, err
 }
 
 func openExtractDir(dir string) (*os.Root, error) {
@@ -72,6 +77,7 @@ func checkPrivateEmptyDir(root *os.Root, dir string) error {
 	if info.Mode().Perm()&0o002 != 0 {
 		return preconditionErrorf("%s is world-writable, but the files are secret: name another directory", dir)
 	}
+
 	names, err := fs.ReadDir(root.FS(), ".")
 	if err != nil {
 		return newUnwritableError(err)
@@ -99,7 +105,7 @@ func (ex *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 	for i := 0; ; i++ {
 		h, err := tr.Next()
 		if err == io.EOF {
-			break
+			return ex.createSymlinks(tree)
 		}
 		if err != nil {
 			return err
@@ -107,6 +113,7 @@ func (ex *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 		if i >= len(m.Entries) {
 			return fmt.Errorf("the archive has more entries than the manifest, from entry %d", i+1)
 		}
+
 		e := m.Entries[i]
 		if e.Type == Hardlink && tree.entries[tree.index[e.Link]].Type == Symlink {
 			continue
@@ -115,13 +122,18 @@ func (ex *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}
 	}
-	for _, e := range m.Entries {
+}
+
+// createSymlinks creates the relative symbolic links that stay inside the archive.
+func (ex *extractor) createSymlinks(tree *tarValidator) error {
+	for _, e := range tree.entries {
 		if e.Type != Symlink || path.IsAbs(e.Link) {
 			continue
 		}
-		if inside, err := tree.resolvesInsideArchive(e); err != nil || !inside {
+		if inside, _ := tree.resolvesInsideArchive(e); !inside { // also skips a link that cannot be resolved
 			continue
 		}
+
 		if err := ex.root.Symlink(e.Link, e.Path); err != nil {
 			return newUnwritableError(err)
 		}
@@ -144,6 +156,7 @@ func (ex *extractor) writeEntry(e Entry, content io.Reader) error {
 	if err != nil {
 		return newUnwritableError(err)
 	}
+
 	switch e.Type {
 	case Symlink, FIFO:
 		return nil
@@ -157,6 +170,7 @@ func (ex *extractor) writeEntry(e Entry, content io.Reader) error {
 	if err != nil {
 		return newUnwritableError(err)
 	}
+
 	ex.written = append(ex.written, e)
 	return nil
 }

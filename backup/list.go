@@ -28,10 +28,11 @@ func List(ctx context.Context, store Store, host string) ([]Summary, error) {
 // [List].
 func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 	all, err := listBackups(ctx, store, host)
-	if err == nil && len(all) == 0 {
-		err = lifecycle.NotFound.Errorf("there is no complete backup of %s: take a backup first", host)
-	}
 	if err != nil {
+		return Summary{}, lifecycle.Wrap(err, host)
+	}
+	if len(all) == 0 {
+		err := lifecycle.NotFound.Errorf("there is no complete backup of %s: take a backup first", host)
 		return Summary{}, lifecycle.Wrap(err, host)
 	}
 	return all[0], nil
@@ -53,16 +54,17 @@ func listBackups(ctx context.Context, store Store, host string) ([]Summary, erro
 	if err != nil {
 		return nil, err
 	}
+
 	var all []Summary
-	for _, f := range groupByBackup(objects) {
-		if !f.hasManifest || len(f.archives) == 0 {
+	for _, stored := range groupByBackup(objects) {
+		if !stored.hasManifest || len(stored.archives) == 0 {
 			continue
 		}
-		sum := Summary{Prefix: f.Prefix, Host: f.host, Run: f.run, Time: f.time}
-		for _, o := range f.archives {
-			sum.ArchiveBytes += o.Size
+		summary := Summary{Prefix: stored.Prefix, Host: stored.host, Run: stored.run, Time: stored.time}
+		for _, o := range stored.archives {
+			summary.ArchiveBytes += o.Size
 		}
-		all = append(all, sum)
+		all = append(all, summary)
 	}
 	return all, nil
 }

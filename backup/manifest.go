@@ -35,7 +35,7 @@ type Manifest struct {
 	Bytes        int64     `json:"bytes"`             // size of the plain tar
 	SHA256       string    `json:"sha256,omitempty"`  // of the plain tar, in hex; set only for an encrypted archive
 	ArchiveBytes int64     `json:"archiveBytes"`
-	// of the stored archive, after compression and encryption, in hex
+	// ArchiveSHA256 is the hash of the stored archive, after compression and encryption, in hex.
 	ArchiveSHA256 string   `json:"archiveSHA256"`
 	Sealed        *Sealing `json:"sealed,omitempty"`  // nil: the archive is not encrypted
 	Absent        []string `json:"absent,omitempty"`  // requested paths that did not exist
@@ -134,7 +134,8 @@ func (e *Entry) UnmarshalJSON(data []byte) error {
 		return err
 	}
 	*e = Entry(in.plainEntry)
-	e.Path, e.Link = cmp.Or(string(in.RawPath), e.Path), cmp.Or(string(in.RawLink), e.Link)
+	e.Path = cmp.Or(string(in.RawPath), e.Path)
+	e.Link = cmp.Or(string(in.RawLink), e.Link)
 	return nil
 }
 
@@ -146,23 +147,24 @@ func (e *Entry) UnmarshalJSON(data []byte) error {
 // belongs to another host or was written by a newer version, Invalid for a malformed prefix, and
 // those of the store.
 func LoadManifest(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
-	at, err := checkStoreAndParsePrefix(store, prefix)
+	parsed, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
 		return Manifest{}, lifecycle.Wrap(err, "")
 	}
-	m, err := loadManifest(ctx, store, prefix, at, newOptions(opts))
-	return m, lifecycle.Wrap(err, at.host)
+	m, err := loadManifest(ctx, store, prefix, parsed, newOptions(opts))
+	return m, lifecycle.Wrap(err, parsed.host)
 }
 
 // archiveName returns the name of the archive beneath the prefix.
 func (m Manifest) archiveName() string { return cmp.Or(m.Archive, defaultArchiveName) }
 
-func loadManifest(ctx context.Context, store Store, prefix string, at parsedPrefix, o options) (Manifest, error) {
+func loadManifest(ctx context.Context, store Store, prefix string, parsed parsedPrefix, o options) (Manifest, error) {
 	r, err := store.Get(ctx, prefix+manifestName)
 	if err != nil {
 		return Manifest{}, err
 	}
 	defer r.Close()
+
 	src := &hashingContextReader{ctx: ctx, r: r}
 	data, err := io.ReadAll(io.LimitReader(src, maxManifestBytes+1))
 	if err != nil {
@@ -173,14 +175,15 @@ func loadManifest(ctx context.Context, store Store, prefix string, at parsedPref
 		return Manifest{}, preconditionErrorf("the manifest %s cannot be used: %w; use another backup",
 			prefix+manifestName, err)
 	}
+
 	if !archiveNamePattern.MatchString(m.archiveName()) {
 		return Manifest{}, preconditionErrorf("the manifest %s names an invalid archive %.100q; use another backup",
 			prefix+manifestName, m.Archive)
 	}
-	if m.Host != at.host || m.Run != at.run {
+	if m.Host != parsed.host || m.Run != parsed.run {
 		return Manifest{}, preconditionErrorf(
 			"the manifest %s is of host %q and run %q, not of %q and %q: objects were moved; use another backup",
-			prefix+manifestName, m.Host, m.Run, at.host, at.run)
+			prefix+manifestName, m.Host, m.Run, parsed.host, parsed.run)
 	}
 	return m, nil
 }
@@ -193,14 +196,15 @@ func encodeManifest(m *Manifest) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	sum := sha256.Sum256(data)
 	m.Sum = hex.EncodeToString(sum[:])
 	data, err = json.Marshal(m)
 	return append(data, '\n'), err
 }
 
-// decodeManifest accepts only the exact output of encode, so that every changed byte is noticed,
-// and stops after limit entries to limit memory.
+// decodeManifest accepts only the exact output of encodeManifest, so that every changed byte is
+// noticed. It stops after limit entries, to bound its memory.
 func decodeManifest(data []byte, limit int) (Manifest, error) {
 	type plain Manifest
 	var outer struct {
@@ -213,6 +217,7 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	if err := json.Unmarshal(data, &outer); err != nil {
 		return Manifest{}, corruptionError{fmt.Errorf("it is not valid manifest JSON: %w", err)}
 	}
+
 	m := Manifest(outer.plain)
 	if m.Version != manifestVersion {
 		return Manifest{}, fmt.Errorf("it has format version %d, but this program reads only version %d",
@@ -221,16 +226,19 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	if m.Sealed != nil && len(outer.Entries) > 0 {
 		return Manifest{}, errors.New("it lists entries, and says that the archive is encrypted")
 	}
-	var err error
-	if m.Entries, err = decodeEntries(outer.Entries, limit); err != nil {
-		return Manifest{}, err
-	}
-	canonical := m
-	again, err := encodeManifest(&canonical)
+
+	entries, err := decodeEntries(outer.Entries, limit)
 	if err != nil {
 		return Manifest{}, err
 	}
-	if !bytes.Equal(again, data) {
+	m.Entries = entries
+
+	canonical := m
+	encoded, err := encodeManifest(&canonical)
+	if err != nil {
+		return Manifest{}, err
+	}
+	if !bytes.Equal(encoded, data) {
 		return Manifest{}, corruptionError{errors.New("it was modified after it was written: checksum mismatch")}
 	}
 	return m, nil
@@ -247,17 +255,18 @@ func decodeEntries(data []byte, limit int) ([]Entry, error) {
 	if len(data) == 0 {
 		return nil, nil
 	}
-	d := json.NewDecoder(bytes.NewReader(data))
-	if _, err := d.Token(); err != nil {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	if _, err := decoder.Token(); err != nil {
 		return nil, corruptionError{err}
 	}
+
 	var entries []Entry
-	for d.More() {
+	for decoder.More() {
 		if len(entries) == limit {
 			return nil, fmt.Errorf("it lists more than %d entries; backup.WithLimits allows more", limit)
 		}
 		var e Entry
-		if err := d.Decode(&e); err != nil {
+		if err := decoder.Decode(&e); err != nil {
 			return nil, corruptionError{fmt.Errorf("entry %d: %w", len(entries)+1, err)}
 		}
 		entries = append(entries, e)

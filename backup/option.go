@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"path"
 	"strings"
 	"time"
@@ -105,18 +106,14 @@ func newOptions(opts []Option) options {
 			opt(&o)
 		}
 	}
+
 	if o.allowMissing {
 		o.required = nil
 	}
-	if o.limits.MaxEntries == 0 {
-		o.limits.MaxEntries = 1_000_000
-	}
-	if o.limits.MaxBytes == 0 {
-		o.limits.MaxBytes = defaultMaxBytes
-	}
-	if o.limits.MaxDepth == 0 {
-		o.limits.MaxDepth = 256
-	}
+
+	o.limits.MaxEntries = cmp.Or(o.limits.MaxEntries, 1_000_000)
+	o.limits.MaxBytes = cmp.Or(o.limits.MaxBytes, defaultMaxBytes)
+	o.limits.MaxDepth = cmp.Or(o.limits.MaxDepth, 256)
 	if o.allowsLink == nil {
 		o.allowsLink = func(Entry) bool { return false }
 	}

@@ -42,15 +42,26 @@ type parsedPrefix struct {
 
 func parsePrefix(prefix string) (parsedPrefix, error) {
 	parts := strings.Split(prefix, "/")
-	if len(parts) == 3 && parts[0] == rootPrefix && lifecycle.CheckName(parts[1]) == nil &&
-		len(parts[2]) > len(timeLayout)+1 {
-		stamp, run := parts[2][:len(timeLayout)], parts[2][len(timeLayout)+1:]
-		t, err := time.Parse(timeLayout, stamp)
-		if err == nil && runNamePattern.MatchString(run) && Prefix(parts[1], t, run) == prefix {
-			return parsedPrefix{parts[1], t, run}, nil
-		}
+	if len(parts) != 3 {
+		return parsedPrefix{}, newInvalidPrefixError(prefix)
 	}
-	return parsedPrefix{}, lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: "+
+
+	host := parts[1]
+	stamp, run, _ := strings.Cut(parts[2], "-")
+	t, err := time.Parse(timeLayout, stamp)
+	if err != nil {
+		return parsedPrefix{}, newInvalidPrefixError(prefix)
+	}
+
+	hasValidNames := lifecycle.CheckName(host) == nil && runNamePattern.MatchString(run)
+	if !hasValidNames || Prefix(host, t, run) != prefix {
+		return parsedPrefix{}, newInvalidPrefixError(prefix)
+	}
+	return parsedPrefix{host: host, time: t, run: run}, nil
+}
+
+func newInvalidPrefixError(prefix string) error {
+	return lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: "+
 		"expected %s/<host>/<time>-<run>, as returned by backup.Prefix", prefix, rootPrefix)
 }
 

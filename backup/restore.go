@@ -28,65 +28,77 @@ import (
 func Restore(ctx context.Context, store Store, prefix string,
 	sink func(ctx context.Context, tar io.Reader, m Manifest) error, opts ...Option,
 ) (Manifest, error) {
-	at, err := checkStoreAndParsePrefix(store, prefix)
-	if err == nil && sink == nil {
-		err = lifecycle.Invalid.Errorf("sink is nil: specify a function that unpacks the files")
-	}
+	parsed, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
-		return Manifest{}, lifecycle.Wrap(err, at.host)
+		return Manifest{}, lifecycle.Wrap(err, "")
 	}
-	m, err := restoreBackup(ctx, store, prefix, at, sink, newOptions(opts))
-	return m, lifecycle.Wrap(err, at.host)
+	if sink == nil {
+		err := lifecycle.Invalid.Errorf("sink is nil: specify a function that unpacks the files")
+		return Manifest{}, lifecycle.Wrap(err, parsed.host)
+	}
+
+	m, err := restoreBackup(ctx, store, prefix, parsed, sink, newOptions(opts))
+	return m, lifecycle.Wrap(err, parsed.host)
 }
 
-func restoreBackup(ctx context.Context, store Store, prefix string, at parsedPrefix,
+func restoreBackup(ctx context.Context, store Store, prefix string, parsed parsedPrefix,
 	sink func(context.Context, io.Reader, Manifest) error, o options,
 ) (Manifest, error) {
 	o.acceptSealed = false // without a key, nothing can be restored
-	m, err := verifyBackup(ctx, store, prefix, at, o)
+	m, err := verifyBackup(ctx, store, prefix, parsed, o)
 	if err != nil {
 		return Manifest{}, err
 	}
+
 	r, w := io.Pipe()
-	var sent error
+	var sendErr error
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		sent = guard.Call("the reading of the store", func() error {
-			// An empty write blocks until sink reads. Sink may take long to prepare, and servers
-			// drop idle downloads.
-			if _, err := w.Write(nil); err != nil && len(m.Entries) > 0 {
-				return err
-			}
-			j, err := readAndCompareArchive(ctx, store, prefix, m, o, w)
-			if err == nil {
-				_ = j.writeEndMarker() // all files were passed on; sink may ignore the end marker
-			}
-			return err
-		})
-		w.CloseWithError(sent)
+		sendErr = guard.Call("the reading of the store", func() error { return sendTar(ctx, store, prefix, m, o, w) })
+		w.CloseWithError(sendErr)
 	})
-	stop := sync.OnceFunc(func() { r.CloseWithError(errReaderStopped); wg.Wait() })
+	stop := sync.OnceFunc(func() {
+		r.CloseWithError(errReaderStopped)
+		wg.Wait()
+	})
 	defer stop() // in case sink panics
+
 	sinkErr := sink(ctx, r, m)
 	stop()
-	if err := pickRestoreError(sent, sinkErr); err != nil {
+	if err := pickRestoreError(sendErr, sinkErr); err != nil {
 		return Manifest{}, err
 	}
 	return m, nil
 }
 
+// sendTar reads the archive again, and writes the checked entries to the sink's pipe.
+func sendTar(ctx context.Context, store Store, prefix string, m Manifest, o options, w *io.PipeWriter) error {
+	// An empty write blocks until the sink reads. The sink may take long to prepare, and servers
+	// drop idle downloads.
+	if _, err := w.Write(nil); err != nil && len(m.Entries) > 0 {
+		return err
+	}
+
+	validator, err := readAndCompareArchive(ctx, store, prefix, m, o, w)
+	if err != nil {
+		return err
+	}
+	_ = validator.writeEndMarker() // all files were passed on; the sink may ignore the end marker
+	return nil
+}
+
 // pickRestoreError returns the cause of a failed restore: the error of sending the files, or that
 // of sink.
-func pickRestoreError(sent, sink error) error {
+func pickRestoreError(sendErr, sinkErr error) error {
 	switch {
-	case sent == nil:
-		return sink
-	case errors.Is(sent, errReaderStopped) && sink != nil:
-		return sink
-	case errors.Is(sent, errReaderStopped):
+	case sendErr == nil:
+		return sinkErr
+	case errors.Is(sendErr, errReaderStopped) && sinkErr != nil:
+		return sinkErr
+	case errors.Is(sendErr, errReaderStopped):
 		return lifecycle.Internal.Errorf("the restore ended before all files were passed on: restore again")
-	case lifecycle.KindOf(sent) == lifecycle.Precondition:
-		return lifecycle.Conflict.Errorf("the archive changed while it was restored: %w; restore again", sent)
+	case lifecycle.KindOf(sendErr) == lifecycle.Precondition:
+		return lifecycle.Conflict.Errorf("the archive changed while it was restored: %w; restore again", sendErr)
 	}
-	return sent
+	return sendErr
 }

@@ -1,10 +1,7 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -36,8 +33,8 @@ const (
 	Good    Condition = "good"    // verified in this call
 	Partial Condition = "partial" // verified, but without files, or marked by [Info].Partial
 	Damaged Condition = "damaged" // the archive differs from the manifest, or the manifest is damaged
-	// may be good: kept without being read, written by a newer version, encrypted for other keys,
-	// or refused by the options
+	// Unverified backups may be good: they were kept without being read, written by a newer
+	// version, encrypted for other keys, or refused by the options.
 	Unverified Condition = "unread"
 	Unfinished Condition = "unfinished" // an archive without a manifest
 )
@@ -86,9 +83,13 @@ func applyRetention(
 	if err := keep.validate(host); err != nil {
 		return nil, err
 	}
+
 	all, err := classifyBackups(ctx, store, host, keep, o)
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(all) == 0 {
+		return nil, nil
 	}
 	if !hasCondition(all, Good) {
 		if all[0].Condition == Partial { // the host may have no files
@@ -98,15 +99,17 @@ func applyRetention(
 			"the node has no usable backup, so none was removed: take one now; the newest, %s, is %s: %s",
 			all[0].Prefix, all[0].Condition, all[0].Reason)
 	}
+
 	markForRemoval(all, keep, o.now)
 	if err := checkKeptBackupsExist(ctx, store, host, all); err != nil {
-		return markRemovalFailed(all, all), err
+		markRemovalFailed(all)
+		return toRetentionResults(all), err
 	}
 	return removeMarked(ctx, store, all)
 }
 
 func hasCondition(all []storedBackup, c Condition) bool {
-	return slices.ContainsFunc(all, func(f storedBackup) bool { return f.Condition == c })
+	return slices.ContainsFunc(all, func(stored storedBackup) bool { return stored.Condition == c })
 }
 
 func (p RetentionPolicy) validate(host string) error {
@@ -117,237 +120,77 @@ func (p RetentionPolicy) validate(host string) error {
 		return lifecycle.Invalid.Errorf(
 			"the retention policy selects nothing: set KeepLast, KeepWithin, DropDamaged or DropUnfinished")
 	}
+
 	for _, prefix := range p.Prefixes {
-		at, err := parsePrefix(prefix)
+		parsed, err := parsePrefix(prefix)
 		if err != nil {
 			return err
 		}
-		if at.host != host {
+		if parsed.host != host {
 			return lifecycle.Invalid.Errorf("the retention policy lists %s, which is not a backup of %s", prefix, host)
 		}
 	}
 	return nil
 }
 
-// storedBackup is a backup in the store, or the remains of one.
-type storedBackup struct {
-	RetentionResult
-	parsedPrefix
-	hasManifest bool
-	base        string // see [Info]
-	archives    []Object
-
-	hadDirsInUse bool
-}
-
-// isConsistent reports whether the backup is good, and no directory was in use while it was taken.
-func (b storedBackup) isConsistent() bool { return b.Condition == Good && !b.hadDirsInUse }
-
-// lastModified returns the time of the latest archive, or that of the prefix, whichever is later.
-func (b storedBackup) lastModified() time.Time {
-	t := b.time
-	for _, o := range b.archives {
-		if o.Modified.After(t) {
-			t = o.Modified
-		}
-	}
-	return t
-}
-
-// classifyBackups returns all backups of host with their conditions, newest first. Other objects
-// are ignored.
-func classifyBackups(
-	ctx context.Context, store Store, host string, keep RetentionPolicy, o options,
-) ([]storedBackup, error) {
-	objects, err := listHostObjects(ctx, store, host)
-	if err != nil {
-		return nil, err
-	}
-
-	var all []storedBackup
-	s := retentionScan{keep: keep, now: o.now, listed: groupByBackup(objects)}
-	for i, f := range s.listed {
-		strays := f.archives
-		if f.hasManifest {
-			needsVerifying := func(m Manifest) bool { return s.needsVerifying(i, m) }
-			if strays, err = f.setCondition(ctx, store, o, needsVerifying); err != nil {
-				return nil, err
-			}
-			if f.Condition == Good && !f.Time.After(o.now) {
-				s.good = append(s.good, f)
-			}
-			all = append(all, f)
-		}
-		for _, o := range strays {
-			s := f
-			s.Archive, s.archives = strings.TrimPrefix(o.Key, f.Prefix+"/"), []Object{o}
-			s.Condition, s.Reason = Unfinished, "no manifest names it"
-			all = append(all, s)
-		}
-	}
-	return all, nil
-}
-
-// retentionScan decides, from the newest backup to the oldest, which archives have to be read.
-type retentionScan struct {
-	keep   RetentionPolicy
-	now    time.Time
-	listed []storedBackup // newest first
-	good   []storedBackup // verified so far, except those from the future
-}
-
-// needsVerifying reports whether any removal depends on the condition of the backup at index i.
-func (s retentionScan) needsVerifying(i int, m Manifest) bool {
-	if len(s.good) == 0 || s.mayRemove(i) {
-		return true
-	}
-	countsForLast := len(s.good) < s.keep.KeepLast
-	mayBeNewestConsistent := len(m.InUse) == 0 && !slices.ContainsFunc(s.good, storedBackup.isConsistent)
-	if !countsForLast && !mayBeNewestConsistent {
-		return false
-	}
-
-	// The backup would take the place of an older one, which a damaged backup must not do.
-	for older := i + 1; older < len(s.listed); older++ {
-		if s.mayRemove(older) {
-			return true
-		}
-	}
-	return false
-}
-
-// mayRemove reports whether the backup at index i could be removed, assuming that all newer backups
-// are good.
-func (s retentionScan) mayRemove(i int) bool {
-	f := s.listed[i]
-	f.Condition = Good
-	if s.keep.DropDamaged {
-		f.Condition = Damaged
-	}
-	isRemoved, _ := s.keep.shouldRemove(f, i+1, s.good[0].Time.Sub(f.Time), s.now)
-	return f.hasManifest && isRemoved
-}
-
-func groupByBackup(objects []Object) []storedBackup {
-	at := map[string]*storedBackup{}
-	for _, o := range objects {
-		prefix, isManifest := strings.CutSuffix(o.Key, manifestName)
-		if !isManifest {
-			prefix = path.Dir(o.Key)
-		}
-		where, err := parsePrefix(prefix)
-		if err != nil || !isManifest && !archiveNamePattern.MatchString(path.Base(o.Key)) {
-			continue
-		}
-		f := at[prefix]
-		if f == nil {
-			f = &storedBackup{RetentionResult: RetentionResult{Prefix: prefix, Time: where.time}, parsedPrefix: where}
-			at[prefix] = f
-		}
-		if isManifest {
-			f.hasManifest = true
-		} else {
-			f.archives = append(f.archives, o)
-		}
-	}
-	var all []storedBackup
-	for _, f := range at {
-		all = append(all, *f)
-	}
-	slices.SortFunc(all, func(a, b storedBackup) int {
-		return cmp.Or(b.time.Compare(a.time), cmp.Compare(b.run, a.run))
-	})
-	return all
-}
-
-// setCondition sets the condition of a backup that has a manifest, and returns the archives that
-// the manifest does not name. Errors that do not concern the backup itself are returned.
-func (b *storedBackup) setCondition(
-	ctx context.Context, store Store, o options, needsVerifying func(Manifest) bool,
-) (strays []Object, err error) {
-	m, err := loadManifest(ctx, store, b.Prefix, b.parsedPrefix, o)
-	if err == nil { // without a readable manifest, any of the archives may be the valid one
-		key := b.Prefix + "/" + m.archiveName()
-		strays = slices.DeleteFunc(b.archives, func(a Object) bool { return a.Key == key })
-		b.archives = []Object{{Key: key}} // the listing may be older than the archive
-		b.hadDirsInUse = len(m.InUse) > 0
-		if !needsVerifying(m) {
-			b.Condition, b.Reason = Unverified, "the retention policy keeps it in any condition"
-			return strays, nil
-		}
-		m, err = verifyArchive(ctx, store, b.Prefix, m, o)
-	}
-	switch {
-	case err == nil && (m.Partial || m.IsEmpty()):
-		b.Condition, b.Reason = Partial, "it is missing some of the host's files"
-		b.base = m.Base
-	case err == nil:
-		b.Condition = Good
-	case errors.As(err, new(corruptionError)):
-		b.Condition, b.Reason = Damaged, err.Error()
-	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound):
-		// NotFound: the backup was removed in the meantime
-		b.Condition, b.Reason = Unverified, err.Error()
-	default:
-		return nil, err
-	}
-	return strays, nil
-}
-
 // markForRemoval marks the backups to remove. At least one backup is good.
 func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
-	newestConsistent := slices.IndexFunc(all, func(f storedBackup) bool {
-		return f.isConsistent() && !f.Time.After(now)
+	newestConsistent := slices.IndexFunc(all, func(stored storedBackup) bool {
+		return stored.isConsistent() && !stored.Time.After(now)
 	})
-	good, newest := 0, now
+
+	goodCount := 0
+	newestGood := now
 	for i := range all {
-		f := &all[i]
-		if f.Condition == Good && !f.Time.After(now) {
-			if good == 0 {
-				newest = f.Time
+		stored := &all[i]
+		if stored.Condition == Good && !stored.Time.After(now) {
+			if goodCount == 0 {
+				newestGood = stored.Time
 			}
-			good++
+			goodCount++
 		}
-		rank := good
-		if f.Condition == Partial {
+
+		rank := goodCount
+		if stored.Condition == Partial {
 			rank++
 		}
-		if f.base != "" && good == 0 {
-			keep.Prefixes = append(slices.Clip(keep.Prefixes), f.base)
+		if stored.base != "" && goodCount == 0 {
+			keep.Prefixes = append(slices.Clip(keep.Prefixes), stored.base)
 		}
-		f.Removed, f.Reason = keep.shouldRemove(*f, rank, newest.Sub(f.Time), now)
-		if f.Removed && i == newestConsistent {
-			f.Removed, f.Reason = false, "newest good backup in which no directory was in use"
+
+		stored.Removed, stored.Reason = keep.shouldRemove(*stored, rank, newestGood.Sub(stored.Time), now)
+		if stored.Removed && i == newestConsistent {
+			stored.Removed, stored.Reason = false, "newest good backup in which no directory was in use"
 		}
 	}
 }
 
-// shouldRemove reports whether to remove a backup, and why. good is its rank among the good
+// shouldRemove reports whether to remove a backup, and why. rank is its position among the good
 // backups; the newest is 1. age is relative to the newest good backup, so that a wrong clock does
 // not make backups look old.
 func (p RetentionPolicy) shouldRemove(
-	f storedBackup, good int, age time.Duration, now time.Time,
+	stored storedBackup, rank int, age time.Duration, now time.Time,
 ) (removed bool, why string) {
 	switch {
-	case slices.Contains(p.Prefixes, f.Prefix):
-		return false, joinReasons("listed in the retention policy", f.Reason)
-	case f.Condition == Unverified:
-		return false, f.Reason
-	case f.Condition == Damaged:
-		return p.DropDamaged, f.Reason
-	case f.Condition == Unfinished && now.Sub(f.lastModified()) <= unfinishedAge:
-		return false, joinReasons(f.Reason, "the backup may still be in progress")
-	case f.Condition == Unfinished:
-		return p.DropUnfinished, f.Reason
-	case f.Time.After(now):
+	case slices.Contains(p.Prefixes, stored.Prefix):
+		return false, joinReasons("listed in the retention policy", stored.Reason)
+	case stored.Condition == Unverified:
+		return false, stored.Reason
+	case stored.Condition == Damaged:
+		return p.DropDamaged, stored.Reason
+	case stored.Condition == Unfinished && now.Sub(stored.lastModified()) <= unfinishedAge:
+		return false, joinReasons(stored.Reason, "the backup may still be in progress")
+	case stored.Condition == Unfinished:
+		return p.DropUnfinished, stored.Reason
+	case stored.Time.After(now):
 		return false, "the time is in the future, because a clock is or was wrong: remove the backup by hand"
-	case good == 1 && f.Condition == Partial:
-		return false, joinReasons(f.Reason, "no good backup is newer")
-	case good == 1:
+	case rank == 1 && stored.Condition == Partial:
+		return false, joinReasons(stored.Reason, "no good backup is newer")
+	case rank == 1:
 		return false, "newest good backup"
 	case p.KeepLast == 0 && p.KeepWithin == 0:
 		return false, "the retention policy has no limit on number or age"
-	case good <= p.KeepLast:
+	case rank <= p.KeepLast:
 		return false, "among the newest backups to keep"
 	case p.KeepWithin > 0 && age <= p.KeepWithin:
 		return false, "within the retention period"
@@ -366,15 +209,17 @@ func checkKeptBackupsExist(ctx context.Context, store Store, host string, all []
 	if err != nil {
 		return err
 	}
-	left := groupByBackup(objects)
-	for _, f := range all {
-		whole := func(now storedBackup) bool {
-			same := func(o Object) bool { return o.Key == f.archives[0].Key }
-			return now.Prefix == f.Prefix && now.hasManifest && slices.ContainsFunc(now.archives, same)
+
+	remaining := groupByBackup(objects)
+	for _, stored := range all {
+		isStillComplete := func(current storedBackup) bool {
+			isSameArchive := func(o Object) bool { return o.Key == stored.archives[0].Key }
+			return current.Prefix == stored.Prefix && current.hasManifest &&
+				slices.ContainsFunc(current.archives, isSameArchive)
 		}
-		if f.Condition == Good && !f.Removed && !slices.ContainsFunc(left, whole) {
+		if stored.Condition == Good && !stored.Removed && !slices.ContainsFunc(remaining, isStillComplete) {
 			return lifecycle.Conflict.Errorf(
-				"somebody else has removed %s in the meantime; nothing was removed here: try again", f.Prefix)
+				"somebody else has removed %s in the meantime; nothing was removed here: try again", stored.Prefix)
 		}
 	}
 	return nil
@@ -386,60 +231,70 @@ func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]Reten
 		if !all[i].Removed {
 			continue
 		}
-		again, err := changedSinceListing(ctx, store, all[i])
-		switch {
-		case err == nil && again:
-			all[i].Removed, all[i].Reason = false, "the backup is in progress"
-		case err == nil:
-			if all[i].Condition != Unfinished {
-				err = store.Delete(ctx, all[i].Prefix+manifestName)
-			}
-			if err == nil {
-				err = removeArchives(ctx, store, all[i])
-			}
-		}
-		if err != nil {
-			return markRemovalFailed(all[:i+1], all), err
+		if err := all[i].removeUnlessInProgress(ctx, store); err != nil {
+			markRemovalFailed(all[:i+1])
+			return toRetentionResults(all), err
 		}
 	}
 	return toRetentionResults(all), nil
 }
 
+func (b *storedBackup) removeUnlessInProgress(ctx context.Context, store Store) error {
+	changed, err := changedSinceListing(ctx, store, *b)
+	if err != nil {
+		return err
+	}
+	if changed {
+		b.Removed, b.Reason = false, "the backup is in progress"
+		return nil
+	}
+
+	if b.Condition != Unfinished {
+		if err := store.Delete(ctx, b.Prefix+manifestName); err != nil {
+			return err
+		}
+	}
+	return removeArchives(ctx, store, *b)
+}
+
 // changedSinceListing reports whether an unfinished archive has got a manifest or was replaced in
 // the meantime.
-func changedSinceListing(ctx context.Context, store Store, f storedBackup) (bool, error) {
-	if f.Condition != Unfinished {
+func changedSinceListing(ctx context.Context, store Store, stored storedBackup) (bool, error) {
+	if stored.Condition != Unfinished {
 		return false, nil
 	}
-	objects, err := store.List(ctx, f.Prefix+"/")
-	for _, now := range groupByBackup(objects) {
-		if now.hasManifest != f.hasManifest {
-			return true, err
+	objects, err := store.List(ctx, stored.Prefix+"/")
+	if err != nil {
+		return false, err
+	}
+
+	for _, current := range groupByBackup(objects) {
+		if current.hasManifest != stored.hasManifest {
+			return true, nil
 		}
 	}
 	for _, o := range objects {
-		if o.Key == f.archives[0].Key && !o.Modified.Equal(f.archives[0].Modified) {
-			return true, err
+		if o.Key == stored.archives[0].Key && !o.Modified.Equal(stored.archives[0].Modified) {
+			return true, nil
 		}
 	}
-	return false, err
+	return false, nil
 }
 
 // markRemovalFailed corrects the results of backups whose removal failed or was not attempted.
-func markRemovalFailed(some, all []storedBackup) []RetentionResult {
-	for i := range some {
-		if some[i].Removed {
-			some[i].Removed, some[i].Reason = false,
-				joinReasons(some[i].Reason, "the removal failed: the backup or a part of it still exists")
+func markRemovalFailed(backups []storedBackup) {
+	for i := range backups {
+		if stored := &backups[i]; stored.Removed {
+			stored.Removed = false
+			stored.Reason = joinReasons(stored.Reason, "the removal failed: the backup or a part of it still exists")
 		}
 	}
-	return toRetentionResults(all)
 }
 
 func toRetentionResults(all []storedBackup) []RetentionResult {
 	var out []RetentionResult
-	for _, f := range all {
-		out = append(out, f.RetentionResult)
+	for _, stored := range all {
+		out = append(out, stored.RetentionResult)
 	}
 	return out
 }

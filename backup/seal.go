@@ -38,11 +38,13 @@ func decryptArchive(ctx context.Context, store Store, src *hashingContextReader,
 	if m.Sealed == nil {
 		return src, nil
 	}
+
 	sealer := store.Sealer()
 	if sealer == nil {
 		err := errors.New("no encryption keys are configured")
 		return nil, missingKeyError{lifecycle.WrapOption(err, "Store.Sealer")}
 	}
+
 	r, err := sealer.Open(ctx, src, *m.Sealed)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, missingKeyError{err}
@@ -57,6 +59,7 @@ func newEncryptingWriter(ctx context.Context, store Store, w io.Writer) (io.Writ
 	if sealer == nil {
 		return nopWriteCloser{w}, nil, nil
 	}
+
 	out, s, err := sealer.Seal(ctx, w)
 	if err == nil && s.Algorithm == "" {
 		err = lifecycle.Internal.Errorf("the Sealer returned no Algorithm; nothing was stored: repair the Sealer")

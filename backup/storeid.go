@@ -23,12 +23,17 @@ var storeIDPattern = regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`)
 // Errors: those of [StoreID] and of the store.
 func InitStore(ctx context.Context, store Store) (string, error) {
 	id, err := readStoreID(ctx, store)
-	if errors.Is(err, lifecycle.NotFound) {
-		err = store.Put(ctx, storeIDKey, strings.NewReader(rand.Text()+"\n"))
-		if err == nil || errors.Is(err, lifecycle.Conflict) { // another program was first
-			id, err = readStoreID(ctx, store)
-		}
+	if !errors.Is(err, lifecycle.NotFound) {
+		return id, lifecycle.Wrap(err, "")
 	}
+
+	// A Conflict means that another program was first. Its ID is as good as ours.
+	err = store.Put(ctx, storeIDKey, strings.NewReader(rand.Text()+"\n"))
+	if err != nil && !errors.Is(err, lifecycle.Conflict) {
+		return "", lifecycle.Wrap(err, "")
+	}
+
+	id, err = readStoreID(ctx, store)
 	return id, lifecycle.Wrap(err, "")
 }
 
@@ -46,6 +51,7 @@ func readStoreID(ctx context.Context, store Store) (string, error) {
 	if store == nil {
 		return "", errNilStore()
 	}
+
 	body, err := store.Get(ctx, storeIDKey)
 	if err != nil {
 		return "", err
@@ -55,6 +61,7 @@ func readStoreID(ctx context.Context, store Store) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	id := strings.TrimSpace(string(text))
 	if !storeIDPattern.MatchString(id) {
 		return "", preconditionErrorf("the object %s is damaged: write the store's ID into it again", storeIDKey)

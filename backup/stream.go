@@ -28,6 +28,7 @@ func (r *hashingContextReader) Read(p []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
 	}
+
 	n, err := r.r.Read(p)
 	r.n += int64(n)
 	if n > 0 || err == io.EOF {
@@ -65,11 +66,13 @@ func (r *limitedReader) Read(p []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
 	}
+
 	n, err := r.r.Read(p)
 	r.n += int64(n)
 	if r.hash != nil {
 		r.hash.Write(p[:n])
 	}
+
 	if r.n > r.limit {
 		err = preconditionErrorf("the tar is larger than the permitted %d bytes", r.limit)
 	}

@@ -28,16 +28,16 @@ const maxDecompressionWindow = 32 << 20
 // or not safe to restore; Invalid for bad arguments; Unavailable when reading fails; and those of
 // the store. Each error describes the mismatch.
 func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
-	at, err := checkStoreAndParsePrefix(store, prefix)
+	parsed, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
 		return Manifest{}, lifecycle.Wrap(err, "")
 	}
-	m, err := verifyBackup(ctx, store, prefix, at, newOptions(opts))
-	return m, lifecycle.Wrap(err, at.host)
+	m, err := verifyBackup(ctx, store, prefix, parsed, newOptions(opts))
+	return m, lifecycle.Wrap(err, parsed.host)
 }
 
-func verifyBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, o options) (Manifest, error) {
-	m, err := loadManifest(ctx, store, prefix, at, o)
+func verifyBackup(ctx context.Context, store Store, prefix string, parsed parsedPrefix, o options) (Manifest, error) {
+	m, err := loadManifest(ctx, store, prefix, parsed, o)
 	if errors.Is(err, lifecycle.NotFound) {
 		return Manifest{}, preconditionErrorf(
 			"there is no complete backup under %s: %w; take a backup or select another one",
@@ -51,14 +51,14 @@ func verifyBackup(ctx context.Context, store Store, prefix string, at parsedPref
 
 // verifyArchive verifies the archive of a manifest, and returns the manifest with all entries.
 func verifyArchive(ctx context.Context, store Store, prefix string, m Manifest, o options) (Manifest, error) {
-	j, err := readAndCompareArchive(ctx, store, prefix, m, o, io.Discard)
+	validator, err := readAndCompareArchive(ctx, store, prefix, m, o, io.Discard)
 	switch {
 	case errors.As(err, new(missingKeyError)) && o.acceptSealed:
 		return m, nil
 	case err != nil:
 		return Manifest{}, err
 	}
-	m.Entries = j.entries
+	m.Entries = validator.entries
 	return m, nil
 }
 
@@ -73,6 +73,7 @@ func readAndCompareArchive(
 			"the archive has %d bytes, at most %d are accepted; backup.WithLimits allows more",
 			m.Bytes, o.limits.MaxBytes)
 	}
+
 	body, err := store.Get(ctx, key)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, corruptionError{preconditionErrorf("the archive %s is missing: %w; use another backup", key, err)}
@@ -81,60 +82,65 @@ func readAndCompareArchive(
 		return nil, err
 	}
 	defer body.Close()
+
 	src := &hashingContextReader{ctx: ctx, r: io.LimitReader(body, m.ArchiveBytes+1), hash: sha256.New()}
-	j := newTarValidator(o, dst).expectManifest(m)
+	validator := newTarValidator(o, dst).expectManifest(m)
 	archive, err := decryptArchive(ctx, store, src, m)
 	if err == nil {
-		err = decompressAndValidate(archive, j)
+		err = decompressAndValidate(archive, validator)
 	}
-	if err = classifyReadError(key, m, src, j, err); err != nil {
+	if err = classifyReadError(key, m, src, validator, err); err != nil {
 		return nil, err
 	}
-	return j, checkTarHash(m, key, j)
+	return validator, checkTarHash(m, key, validator)
 }
 
-func decompressAndValidate(archive io.Reader, j *tarValidator) error {
+func decompressAndValidate(archive io.Reader, validator *tarValidator) error {
 	dec, err := zstd.NewReader(archive, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 		zstd.WithDecoderMaxWindow(maxDecompressionWindow))
 	if err != nil {
 		return preconditionErrorf("%w", err)
 	}
 	defer dec.Close()
-	if err := j.validateTar(dec); err != nil {
+
+	if err := validator.validateTar(dec); err != nil {
 		return preconditionErrorf("%w", err)
 	}
 	return nil
 }
 
 // classifyReadError returns the cause of a failure: the store, the sink, the source of the keys, or
-// the archive. For the archive, blame also checks whether the stored data are undamaged.
-func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tarValidator, err error) error {
+// the archive. For the archive, it also checks whether the stored data is undamaged.
+func classifyReadError(key string, m Manifest, src *hashingContextReader, validator *tarValidator, err error) error {
 	switch {
 	case src.err != nil:
 		return newStoreReadError(key, src.err)
-	case j.sink.err != nil:
-		return j.sink.err
+	case validator.sink.err != nil:
+		return validator.sink.err
 	}
-	nobody := errors.As(err, new(missingKeyError))
-	if err != nil && !nobody && lifecycle.KindOf(err) != lifecycle.Precondition {
+
+	isKeyMissing := errors.As(err, new(missingKeyError))
+	if err != nil && !isKeyMissing && lifecycle.KindOf(err) != lifecycle.Precondition {
 		return err
 	}
-	differs := checkArchiveHash(m, key, src)
-	if differs != nil && !errors.As(differs, new(corruptionError)) {
-		return differs
+
+	hashErr := checkArchiveHash(m, key, src)
+	if hashErr != nil && !errors.As(hashErr, new(corruptionError)) {
+		return hashErr
 	}
 	switch {
-	case nobody && differs == nil:
+	case isKeyMissing && hashErr == nil:
 		return missingKeyError{preconditionErrorf(
 			"the archive %s matches its manifest, but it is encrypted for %s and cannot be decrypted here: %w; "+
 				"it may be impossible to restore: provide a matching private key (Go programs can accept the risk "+
 				"with backup.AcceptSealed)",
 			key, strings.Join(m.Sealed.Recipients, ", "), err)}
-	case nobody || err == nil:
-		return differs
+	case isKeyMissing || err == nil:
+		return hashErr
 	}
+
 	err = preconditionErrorf("the archive %s cannot be trusted: %w; use another backup", key, err)
-	if differs != nil {
+	if hashErr != nil {
 		err = corruptionError{err}
 	}
 	return err
@@ -162,15 +168,15 @@ func checkArchiveHash(m Manifest, key string, src *hashingContextReader) error {
 
 // checkTarHash compares the size and hash of the plain tar with the manifest. The entries were
 // compared while reading.
-func checkTarHash(m Manifest, key string, j *tarValidator) error {
+func checkTarHash(m Manifest, key string, validator *tarValidator) error {
 	digest := ""
-	if j.tarHash != nil {
-		digest = hexDigest(j.tarHash)
+	if validator.tarHash != nil {
+		digest = hexDigest(validator.tarHash)
 	}
-	if j.tarBytes != m.Bytes || digest != m.SHA256 {
+	if validator.tarBytes != m.Bytes || digest != m.SHA256 {
 		return preconditionErrorf(
 			"the tar in %s has %d bytes and SHA-256 %s, but the manifest has %d and %s; use another backup",
-			key, j.tarBytes, digest, m.Bytes, m.SHA256)
+			key, validator.tarBytes, digest, m.Bytes, m.SHA256)
 	}
 	return nil
 }

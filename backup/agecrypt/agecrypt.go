@@ -48,32 +48,29 @@ func (s *sealer) checkConfigured() error {
 
 // Get opens an object without decrypting it. Errors are those of the underlying store.
 func (s *sealer) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	err := s.checkConfigured()
-	var r io.ReadCloser
-	if err == nil {
-		r, err = s.store.Get(ctx, key)
+	if err := s.checkConfigured(); err != nil {
+		return nil, lifecycle.Wrap(err, "")
 	}
+	r, err := s.store.Get(ctx, key)
 	return r, lifecycle.Wrap(err, "")
 }
 
 // List lists objects. Errors are those of the underlying store.
 func (s *sealer) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	err := s.checkConfigured()
-	var objects []backup.Object
-	if err == nil {
-		objects, err = s.store.List(ctx, prefix)
+	if err := s.checkConfigured(); err != nil {
+		return nil, lifecycle.Wrap(err, "")
 	}
+	objects, err := s.store.List(ctx, prefix)
 	return objects, lifecycle.Wrap(err, "")
 }
 
 // Delete removes an object. Errors are those of the underlying store.
 func (s *sealer) Delete(ctx context.Context, key string) error {
-	err := s.checkConfigured()
-	if err == nil {
-		err = s.store.Delete(ctx, key)
+	if err := s.checkConfigured(); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(err, "")
+	return lifecycle.Wrap(s.store.Delete(ctx, key), "")
 }
 
-// Sealer returns the encryption with age.
+// Sealer returns the store itself, which encrypts with age.
 func (s *sealer) Sealer() backup.Sealer { return s }

@@ -30,12 +30,14 @@ func (s *sealer) newDecryptingReader(ctx context.Context, r io.Reader, sealing b
 		return nil, lifecycle.Precondition.Errorf("the archive is encrypted with %.100q, "+
 			"but this store supports only %s: use the store that created it", sealing.Algorithm, algorithm)
 	}
+
 	identities, err := s.loadIdentities(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	plain, err := age.Decrypt(r, identities...)
-	if none := new(age.NoIdentityMatchError); errors.As(err, &none) {
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, lifecycle.Precondition.Errorf("none of the %d identities in the credential %q decrypts the "+
 			"archive, which is encrypted for %s: add a matching private key",
 			len(identities), credentialName, strings.Join(sealing.Recipients, ", "))
@@ -54,6 +56,7 @@ func (s *sealer) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := age.ParseIdentities(strings.NewReader(c.Password.Reveal()))
 	if err != nil { // do not include err, which might quote a part of the key
 		return nil, lifecycle.Invalid.Errorf(

@@ -46,10 +46,12 @@ func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, erro
 		return nil, sealing, lifecycle.Invalid.Errorf(
 			"Recipients is empty: add the public keys that may decrypt the backup")
 	}
+
 	var all []age.Recipient
 	for i, text := range recipients {
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
-		if err != nil || len(parsed) != 1 || strings.TrimSpace(text) != text {
+		isOneKey := err == nil && len(parsed) == 1 && strings.TrimSpace(text) == text
+		if !isOneKey {
 			// Show neither the text nor age's error, because the text may be a private key by
 			// mistake.
 			return nil, sealing, lifecycle.Invalid.Errorf(
@@ -58,6 +60,7 @@ func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, erro
 		all = append(all, parsed...)
 		sealing.Recipients = append(sealing.Recipients, recipientFingerprint(text))
 	}
+
 	if _, err := age.Encrypt(io.Discard, all...); err != nil {
 		return nil, sealing, lifecycle.Invalid.Errorf(
 			"Recipients are incompatible: use either hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)

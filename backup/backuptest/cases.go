@@ -45,41 +45,43 @@ func checkErrorKind(kind lifecycle.Kind, what string, err error) error {
 	return fmt.Errorf("%s: want an error of kind %q, got %v", what, string(kind), err)
 }
 
-func (s suite) putString(ctx context.Context, rest, content string) error {
-	if err := s.store.Put(ctx, s.prefixedKey(rest), strings.NewReader(content)); err != nil {
-		return fmt.Errorf("Put %s: %w", s.prefixedKey(rest), err)
+func (s suite) putString(ctx context.Context, name, content string) error {
+	if err := s.store.Put(ctx, s.prefixedKey(name), strings.NewReader(content)); err != nil {
+		return fmt.Errorf("Put %s: %w", s.prefixedKey(name), err)
 	}
 	return nil
 }
 
 // checkObjectContent returns an error unless the object has that content.
-func (s suite) checkObjectContent(ctx context.Context, rest, content string) error {
-	r, err := s.store.Get(ctx, s.prefixedKey(rest))
+func (s suite) checkObjectContent(ctx context.Context, name, content string) error {
+	r, err := s.store.Get(ctx, s.prefixedKey(name))
 	if err != nil {
-		return fmt.Errorf("Get %s: %w", s.prefixedKey(rest), err)
+		return fmt.Errorf("Get %s: %w", s.prefixedKey(name), err)
 	}
+
 	got, err := io.ReadAll(r)
 	if err := errors.Join(err, r.Close()); err != nil {
-		return fmt.Errorf("reading %s: %w", s.prefixedKey(rest), err)
+		return fmt.Errorf("reading %s: %w", s.prefixedKey(name), err)
 	}
 	if string(got) != content {
-		return fmt.Errorf("%s holds %.100q, want %.100q", s.prefixedKey(rest), got, content)
+		return fmt.Errorf("%s holds %.100q, want %.100q", s.prefixedKey(name), got, content)
 	}
 	return nil
 }
 
 // checkObjectAbsent returns an error if the key exists.
-func (s suite) checkObjectAbsent(ctx context.Context, rest string) error {
-	r, err := s.store.Get(ctx, s.prefixedKey(rest))
+func (s suite) checkObjectAbsent(ctx context.Context, name string) error {
+	r, err := s.store.Get(ctx, s.prefixedKey(name))
 	if err == nil {
 		_ = r.Close()
 	}
-	if err := checkErrorKind(lifecycle.NotFound, "Get "+s.prefixedKey(rest), err); err != nil {
+	if err := checkErrorKind(lifecycle.NotFound, "Get "+s.prefixedKey(name), err); err != nil {
 		return err
 	}
-	objects, err := s.store.List(ctx, s.prefixedKey(rest))
+
+	objects, err := s.store.List(ctx, s.prefixedKey(name))
 	if err != nil || len(objects) != 0 {
-		return fmt.Errorf("List %s: want nothing, got %v, %v", s.prefixedKey(rest), objects, err)
+		return fmt.Errorf("List %s: want nothing, got %v, %v", s.prefixedKey(name), objects, err)
 	}
 	return nil
 }
@@ -93,6 +95,7 @@ func (s suite) testRoundTrip(ctx context.Context) error {
 			return err
 		}
 	}
+
 	r, err := s.store.Get(ctx, s.prefixedKey("a/b/c.txt"))
 	if err != nil {
 		return err
@@ -104,6 +107,7 @@ func (s suite) testExistingKeyConflicts(ctx context.Context) error {
 	if err := s.putString(ctx, "k", "first"); err != nil {
 		return err
 	}
+
 	err := s.store.Put(ctx, s.prefixedKey("k"), strings.NewReader("second"))
 	if err := checkErrorKind(lifecycle.Conflict, "the second Put", err); err != nil {
 		return err
@@ -130,14 +134,15 @@ func (r *failingReader) Read(p []byte) (int, error) {
 func (s suite) testFailingReaderStoresNothing(ctx context.Context) error {
 	for _, n := range []int{0, 1, 100, 1 << 20, s.PartSize, s.PartSize + 1, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("broken-%d", n)
-		if err := s.store.Put(ctx, s.prefixedKey(name),
-			&failingReader{n, errors.New("broken on purpose")}); err == nil {
+		reader := &failingReader{n: n, err: errors.New("broken on purpose")}
+		if err := s.store.Put(ctx, s.prefixedKey(name), reader); err == nil {
 			return fmt.Errorf("Put of a reader that failed after %d bytes succeeded", n)
 		}
 		if err := s.checkObjectAbsent(ctx, name); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
 	}
+
 	if err := s.putString(ctx, "broken-0", "whole"); err != nil {
 		return fmt.Errorf("after a failure: %w", err)
 	}
@@ -151,11 +156,14 @@ type oneByteReader struct {
 }
 
 func (r *oneByteReader) Read(p []byte) (int, error) {
-	if r.odd = !r.odd; r.odd || len(p) == 0 {
+	r.odd = !r.odd
+	if r.odd || len(p) == 0 {
 		return 0, nil
 	}
+
 	n := copy(p[:1], r.rest)
-	if r.rest = r.rest[n:]; r.rest == "" {
+	r.rest = r.rest[n:]
+	if r.rest == "" {
 		return n, io.EOF
 	}
 	return n, nil
@@ -169,7 +177,7 @@ func (s suite) testShortReads(ctx context.Context) error {
 	return s.checkObjectContent(ctx, "stutter", content)
 }
 
-// zeroReaderWithCallback yields n bytes, calls do once, and then yields another more bytes.
+// zeroReaderWithCallback yields n zero bytes, calls do once, and continues with more zero bytes.
 type zeroReaderWithCallback struct {
 	n, more int
 	do      func()
@@ -178,11 +186,13 @@ type zeroReaderWithCallback struct {
 func (r *zeroReaderWithCallback) Read(p []byte) (int, error) {
 	if r.n == 0 && r.do != nil {
 		r.do()
-		r.do, r.n, r.more = nil, r.more, 0
+		r.do = nil
+		r.n, r.more = r.more, 0
 	}
 	if r.n == 0 {
 		return 0, io.EOF
 	}
+
 	n := min(r.n, len(p))
 	clear(p[:n])
 	r.n -= n
@@ -192,11 +202,12 @@ func (r *zeroReaderWithCallback) Read(p []byte) (int, error) {
 func (s suite) testCancelDuringPut(ctx context.Context) error {
 	for _, n := range []int{0, 100, s.PartSize, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("middle-%d", n)
-		ended, end := context.WithCancel(ctx)
-		err := s.store.Put(ended, s.prefixedKey(name), &zeroReaderWithCallback{n: n, more: 1000, do: end})
-		end()
-		if err := checkErrorKind(lifecycle.Canceled, fmt.Sprintf("Put that was canceled after %d bytes", n),
-			err); err != nil {
+		canceled, cancel := context.WithCancel(ctx)
+		err := s.store.Put(canceled, s.prefixedKey(name), &zeroReaderWithCallback{n: n, more: 1000, do: cancel})
+		cancel()
+
+		action := fmt.Sprintf("Put that was canceled after %d bytes", n)
+		if err := checkErrorKind(lifecycle.Canceled, action, err); err != nil {
 			return err
 		}
 		if err := s.checkObjectAbsent(ctx, name); err != nil {
@@ -209,10 +220,11 @@ func (s suite) testCancelDuringPut(ctx context.Context) error {
 func (s suite) testPartialObjectIsInvisible(ctx context.Context) error {
 	for _, n := range []int{100, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("whole-%d", n)
-		var seen error
-		err := s.store.Put(ctx, s.prefixedKey(name),
-			&zeroReaderWithCallback{n: n, more: 1000, do: func() { seen = s.checkObjectAbsent(ctx, name) }})
-		if err := errors.Join(seen, err); err != nil {
+		var visibleErr error
+		reader := &zeroReaderWithCallback{n: n, more: 1000, do: func() { visibleErr = s.checkObjectAbsent(ctx, name) }}
+
+		err := s.store.Put(ctx, s.prefixedKey(name), reader)
+		if err := errors.Join(visibleErr, err); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
 		if err := s.checkObjectContent(ctx, name, strings.Repeat("\x00", n+1000)); err != nil {
@@ -223,19 +235,21 @@ func (s suite) testPartialObjectIsInvisible(ctx context.Context) error {
 }
 
 func (s suite) testCanceledContext(ctx context.Context) error {
-	ended, end := context.WithCancel(ctx)
-	end()
-	err := s.store.Put(ended, s.prefixedKey("late"), strings.NewReader("late"))
+	canceled, cancel := context.WithCancel(ctx)
+	cancel()
+
+	err := s.store.Put(canceled, s.prefixedKey("late"), strings.NewReader("late"))
 	if err := checkErrorKind(lifecycle.Canceled, "Put", err); err != nil {
 		return err
 	}
 	if err := s.checkObjectAbsent(ctx, "late"); err != nil {
 		return err
 	}
+
 	if err := s.putString(ctx, "late", "kept"); err != nil {
 		return err
 	}
-	err = s.store.Delete(ended, s.prefixedKey("late"))
+	err = s.store.Delete(canceled, s.prefixedKey("late"))
 	if err := checkErrorKind(lifecycle.Canceled, "Delete", err); err != nil {
 		return err
 	}
@@ -251,16 +265,17 @@ func (s suite) testConcurrentPuts(ctx context.Context) error {
 	return nil
 }
 
-func (s suite) checkOneConcurrentPutWins(ctx context.Context, prize string, n int) error {
+func (s suite) checkOneConcurrentPutWins(ctx context.Context, name string, n int) error {
 	const racers = 8
 	errs := make([]error, racers)
 	var wg sync.WaitGroup
 	for i := range racers {
 		wg.Go(func() {
-			errs[i] = s.store.Put(ctx, s.prefixedKey(prize), strings.NewReader(strings.Repeat(fmt.Sprint(i), n)))
+			errs[i] = s.store.Put(ctx, s.prefixedKey(name), strings.NewReader(strings.Repeat(fmt.Sprint(i), n)))
 		})
 	}
 	wg.Wait()
+
 	winner := -1
 	for i, err := range errs {
 		switch {
@@ -277,7 +292,7 @@ func (s suite) checkOneConcurrentPutWins(ctx context.Context, prize string, n in
 	if winner < 0 {
 		return errors.New("none of the concurrent Puts succeeded")
 	}
-	return s.checkObjectContent(ctx, prize, strings.Repeat(fmt.Sprint(winner), n))
+	return s.checkObjectContent(ctx, name, strings.Repeat(fmt.Sprint(winner), n))
 }
 
 func (s suite) testMissingKey(ctx context.Context) error {
@@ -287,6 +302,7 @@ func (s suite) testMissingKey(ctx context.Context) error {
 	if err := s.store.Delete(ctx, s.prefixedKey("absent")); err != nil {
 		return fmt.Errorf("Delete of a missing key: %w", err)
 	}
+
 	if err := s.putString(ctx, "dir/x", "x"); err != nil {
 		return err
 	}
@@ -320,17 +336,14 @@ func (s suite) testKeysArePreserved(ctx context.Context) error {
 		"20060102T150405Z-x",
 		strings.Repeat("p", 200), strings.Repeat("p", 199), strings.Repeat("q/", 20) + "q",
 	}
-	long := s.prefixedKey("")
-	for len(long) < 1024-150 {
-		long += strings.Repeat("l", 100) + "/"
-	}
-	long += strings.Repeat("l", 1024-len(long))
-	names = append(names, strings.TrimPrefix(long, s.prefixedKey("")))
+	names = append(names, s.longestName())
+
 	for _, name := range names {
 		if err := s.putString(ctx, name, "of "+name); err != nil {
 			return err
 		}
 	}
+
 	objects, err := s.store.List(ctx, s.prefixedKey(""))
 	if err != nil {
 		return fmt.Errorf("List: %w", err)
@@ -343,6 +356,7 @@ func (s suite) testKeysArePreserved(ctx context.Context) error {
 	if !slices.Equal(names, listed) {
 		return fmt.Errorf("List has %.200q, want %.200q", listed, names)
 	}
+
 	for _, name := range names {
 		if err := s.checkObjectContent(ctx, name, "of "+name); err != nil {
 			return err
@@ -351,17 +365,29 @@ func (s suite) testKeysArePreserved(ctx context.Context) error {
 	return nil
 }
 
-func (s suite) testInvalidKeysAreRejected(ctx context.Context) error {
-	odd := []string{
-		"", "/", ".", "..", "/etc/passwd", "../x", s.prefixedKey("../x"), s.prefixedKey("a/../../x"),
-		s.prefixedKey("a//b"), s.prefixedKey("a/"),
-		s.prefixedKey("./a"), s.prefixedKey(".hidden"), s.prefixedKey("a\x00b"), s.prefixedKey("a\nb"),
-		s.prefixedKey(`a\b`), s.prefixedKey("a b"), s.prefixedKey("ä"), s.prefixedKey("a%2Fb"),
-		s.prefixedKey("%2e%2e"), s.prefixedKey("a+b"), s.prefixedKey("a?b"), s.prefixedKey("a#b"), s.prefixedKey("a&b"),
-		s.prefixedKey("a:b"), s.prefixedKey("a*"), s.prefixedKey("~"), s.prefixedKey("a\x7f"),
-		s.prefixedKey("\xff"), s.prefixedKey(strings.Repeat("x", 201)), s.prefixedKey(strings.Repeat("x/", 600) + "x"),
+// longestName returns a name whose key, including the suite's prefix, has the maximum length.
+func (s suite) longestName() string {
+	const maxKeyLen = 1024
+	key := s.prefixedKey("")
+	for len(key) < maxKeyLen-150 {
+		key += strings.Repeat("l", 100) + "/"
 	}
-	for _, key := range odd {
+	key += strings.Repeat("l", maxKeyLen-len(key))
+	return strings.TrimPrefix(key, s.prefixedKey(""))
+}
+
+func (s suite) testInvalidKeysAreRejected(ctx context.Context) error {
+	invalidKeys := []string{"", "/", ".", "..", "/etc/passwd", "../x"}
+	invalidNames := []string{
+		"../x", "a/../../x", "a//b", "a/", "./a", ".hidden", "a\x00b", "a\nb", `a\b`, "a b", "ä", "a%2Fb",
+		"%2e%2e", "a+b", "a?b", "a#b", "a&b", "a:b", "a*", "~", "a\x7f", "\xff",
+		strings.Repeat("x", 201), strings.Repeat("x/", 600) + "x",
+	}
+	for _, name := range invalidNames {
+		invalidKeys = append(invalidKeys, s.prefixedKey(name))
+	}
+
+	for _, key := range invalidKeys {
 		err := s.store.Put(ctx, key, strings.NewReader("odd"))
 		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Put %.60q", key), err); err != nil {
 			return err
@@ -370,11 +396,12 @@ func (s suite) testInvalidKeysAreRejected(ctx context.Context) error {
 		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Get %.60q", key), err); err != nil {
 			return err
 		}
-		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Delete %.60q", key),
-			s.store.Delete(ctx, key)); err != nil {
+		err = s.store.Delete(ctx, key)
+		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Delete %.60q", key), err); err != nil {
 			return err
 		}
 	}
+
 	objects, err := s.store.List(ctx, s.Prefix+"/../")
 	if len(objects) > 0 {
 		return fmt.Errorf("List of a prefix that no key has: %v, %v", objects, err)
@@ -389,13 +416,15 @@ func (s suite) testListByPrefix(ctx context.Context) error {
 			return err
 		}
 	}
-	for prefix, keys := range map[string][]string{
+
+	keysByPrefix := map[string][]string{
 		"n-w1/":   {"n-w1/B", "n-w1/a-b", "n-w1/a.b", "n-w1/a/1", "n-w1/a/2", "n-w1/b"},
 		"n-w1":    {"n-w1/B", "n-w1/a-b", "n-w1/a.b", "n-w1/a/1", "n-w1/a/2", "n-w1/b", "n-w10/a"},
 		"n-w1/a":  {"n-w1/a-b", "n-w1/a.b", "n-w1/a/1", "n-w1/a/2"},
 		"n-w1/a/": {"n-w1/a/1", "n-w1/a/2"},
 		"n-w2/":   nil,
-	} {
+	}
+	for prefix, keys := range keysByPrefix {
 		objects, err := s.store.List(ctx, s.prefixedKey(prefix))
 		if err != nil {
 			return fmt.Errorf("List %s: %w", prefix, err)
@@ -412,12 +441,12 @@ func (s suite) testListByPrefix(ctx context.Context) error {
 func (s suite) checkListing(objects []backup.Object, keys, names []string) error {
 	var got []string
 	for _, o := range objects {
-		rest := strings.TrimPrefix(o.Key, s.prefixedKey(""))
-		got = append(got, rest)
+		name := strings.TrimPrefix(o.Key, s.prefixedKey(""))
+		got = append(got, name)
 		if o.Modified.IsZero() {
 			return fmt.Errorf("%s has no time", o.Key)
 		}
-		if size := slices.Index(names, rest); int64(size) != o.Size {
+		if size := slices.Index(names, name); int64(size) != o.Size {
 			return fmt.Errorf("%s has size %d, want %d", o.Key, o.Size, size)
 		}
 	}
@@ -435,10 +464,12 @@ func (s suite) testLongListing(ctx context.Context) error {
 			return err
 		}
 	}
+
 	objects, err := s.store.List(ctx, s.prefixedKey("many/"))
 	if err != nil {
 		return fmt.Errorf("List: %w", err)
 	}
+
 	if len(objects) != len(keys) {
 		return fmt.Errorf("List returned %d of %d objects", len(objects), len(keys))
 	}
@@ -455,11 +486,13 @@ func (s suite) testLargeObject(ctx context.Context) error {
 	if err := s.store.Put(ctx, s.prefixedKey("large"), stream()); err != nil {
 		return fmt.Errorf("Put: %w", err)
 	}
+
 	r, err := s.store.Get(ctx, s.prefixedKey("large"))
 	if err != nil {
 		return fmt.Errorf("Get: %w", err)
 	}
 	defer r.Close()
+
 	got, expected := sha256.New(), sha256.New()
 	n, err := io.Copy(got, r)
 	if err != nil || n != s.LargeObjectBytes {

@@ -1,6 +1,7 @@
 package backuptest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -33,23 +34,17 @@ type suite struct {
 // other objects, but none under cfg.Prefix. Run removes its objects.
 func Run(ctx context.Context, tb TB, store backup.Store, cfg Config) {
 	tb.Helper()
-	if cfg.Prefix == "" {
-		cfg.Prefix = "backuptest"
-	}
-	if cfg.LargeObjectBytes == 0 {
-		cfg.LargeObjectBytes = 32 << 20
-	}
-	if cfg.PartSize == 0 {
-		cfg.PartSize = 1 << 20
-	}
-	if cfg.ListedObjects == 0 {
-		cfg.ListedObjects = 40
-	}
+	cfg.Prefix = cmp.Or(cfg.Prefix, "backuptest")
+	cfg.LargeObjectBytes = cmp.Or(cfg.LargeObjectBytes, 32<<20)
+	cfg.PartSize = cmp.Or(cfg.PartSize, 1<<20)
+	cfg.ListedObjects = cmp.Or(cfg.ListedObjects, 40)
+
 	s := suite{cfg, store}
 	if err := s.checkNoObjects(ctx); err != nil {
 		tb.Errorf("before the first case: %v", err)
 		return
 	}
+
 	for _, c := range testCases {
 		if err := c.run(s, ctx); err != nil {
 			tb.Errorf("%s: %v", c.name, err)
@@ -60,7 +55,7 @@ func Run(ctx context.Context, tb TB, store backup.Store, cfg Config) {
 	}
 }
 
-func (s suite) prefixedKey(rest string) string { return s.Prefix + "/" + rest }
+func (s suite) prefixedKey(name string) string { return s.Prefix + "/" + name }
 
 func (s suite) checkNoObjects(ctx context.Context) error {
 	objects, err := s.store.List(ctx, s.prefixedKey(""))

@@ -21,6 +21,7 @@ func (s *dirStore) deleteObject(ctx context.Context, key string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	root, err := os.OpenRoot(s.dir)
 	if isNotExist(err) {
 		return nil
@@ -29,13 +30,18 @@ func (s *dirStore) deleteObject(ctx context.Context, key string) error {
 		return err
 	}
 	defer root.Close()
+
 	info, err := root.Lstat(key)
-	if isNotExist(err) || err == nil && !info.Mode().IsRegular() {
+	switch {
+	case isNotExist(err):
+		return nil
+	case err != nil:
+		return err
+	case !info.Mode().IsRegular():
 		return nil // a directory is not an object
 	}
-	if err == nil {
-		err = root.Remove(key)
-	}
+
+	err = root.Remove(key)
 	if isNotExist(err) {
 		return nil
 	}

@@ -51,7 +51,7 @@ func (s *dirStore) checkConfigured() error {
 	return nil
 }
 
-// classifyError adds a kind and the next thing to do to an error of the file system.
+// classifyError adds a kind and a remedy to a file system error.
 func (s *dirStore) classifyError(err error) error {
 	var known *lifecycle.Error
 	switch {

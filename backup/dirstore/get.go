@@ -24,6 +24,7 @@ func (s *dirStore) openObject(ctx context.Context, key string) (*os.File, error)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	root, err := os.OpenRoot(s.dir)
 	if isNotExist(err) {
 		return nil, newNotFoundError(key)
@@ -32,13 +33,17 @@ func (s *dirStore) openObject(ctx context.Context, key string) (*os.File, error)
 		return nil, err
 	}
 	defer root.Close()
+
 	info, err := root.Lstat(key) // check the type before opening: a FIFO would block
-	if isNotExist(err) || err == nil && !info.Mode().IsRegular() {
+	switch {
+	case isNotExist(err):
+		return nil, newNotFoundError(key)
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
 		return nil, newNotFoundError(key)
 	}
-	if err != nil {
-		return nil, err
-	}
+
 	f, err := root.Open(key)
 	if isNotExist(err) {
 		return nil, newNotFoundError(key)

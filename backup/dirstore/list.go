@@ -26,6 +26,7 @@ func (s *dirStore) listObjects(ctx context.Context, prefix string) ([]backup.Obj
 	if err := s.checkConfigured(); err != nil {
 		return nil, err
 	}
+
 	top := "."
 	if i := strings.LastIndexByte(prefix, '/'); i >= 0 {
 		top = prefix[:i]
@@ -33,6 +34,7 @@ func (s *dirStore) listObjects(ctx context.Context, prefix string) ([]backup.Obj
 			return nil, nil // no valid key has this prefix
 		}
 	}
+
 	root, err := os.OpenRoot(s.dir)
 	if isNotExist(err) {
 		return nil, nil
@@ -41,17 +43,19 @@ func (s *dirStore) listObjects(ctx context.Context, prefix string) ([]backup.Obj
 		return nil, err
 	}
 	defer root.Close()
+
 	var objects []backup.Object
 	err = fs.WalkDir(root.FS(), top, func(key string, d fs.DirEntry, err error) error {
 		if isNotExist(err) {
 			return nil // removed meanwhile
 		}
-		if err == nil {
-			err = ctx.Err()
-		}
 		if err != nil {
 			return err
 		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
 		o, ok := objectFromDirEntry(key, d)
 		if ok && strings.HasPrefix(key, prefix) {
 			objects = append(objects, o)
@@ -61,6 +65,7 @@ func (s *dirStore) listObjects(ctx context.Context, prefix string) ([]backup.Obj
 		}
 		return nil
 	})
+
 	slices.SortFunc(objects, func(a, b backup.Object) int { return cmp.Compare(a.Key, b.Key) })
 	return objects, err
 }

@@ -23,6 +23,7 @@ func (s *dirStore) putObject(ctx context.Context, key string, r io.Reader) error
 	if err := s.validateKey(key); err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
@@ -31,6 +32,7 @@ func (s *dirStore) putObject(ctx context.Context, key string, r io.Reader) error
 		return err
 	}
 	defer root.Close()
+
 	err = atomicfile.Create(root, key, tempDir+"/", 0o600, func(f *os.File) error {
 		_, err := io.Copy(s.wrapFile(f), &contextReader{ctx, r})
 		return err

@@ -12,19 +12,20 @@ import (
 // Delete removes the object under key. In a bucket with versioning, the object is only hidden, and
 // the bucket's rules decide when it is removed.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	full, err := s.validatedFullKey(key)
-	if err == nil {
-		err = ctx.Err()
-	}
-	if err == nil {
-		err = s.deleteObject(ctx, full)
-	}
-	return lifecycle.Wrap(err, "")
+	return lifecycle.Wrap(s.deleteObject(ctx, key), "")
 }
 
-func (s *Store) deleteObject(ctx context.Context, full string) error {
-	_, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
-		return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
+func (s *Store) deleteObject(ctx context.Context, key string) error {
+	fullKey, err := s.validatedFullKey(key)
+	if err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	_, err = s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
+		return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &fullKey})
 	})
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil

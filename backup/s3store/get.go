@@ -21,24 +21,26 @@ func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 }
 
 func (s *Store) openObject(ctx context.Context, key string) (io.ReadCloser, error) {
-	full, err := s.validatedFullKey(key)
+	fullKey, err := s.validatedFullKey(key)
 	if err != nil {
 		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.GetObjectOutput, error) {
-		return s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
+		return s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &fullKey})
 	})
 	if err != nil {
 		return nil, err
 	}
-	left := int64(-1)
+
+	size := int64(-1)
 	if out.ContentLength != nil {
-		left = *out.ContentLength
+		size = *out.ContentLength
 	}
-	return &objectReader{ctx: ctx, body: out.Body, key: key, remaining: left}, nil
+	return &objectReader{ctx: ctx, body: out.Body, key: key, remaining: size}, nil
 }
 
 // objectReader is an open object.
@@ -55,6 +57,7 @@ func (o *objectReader) Read(p []byte) (int, error) {
 	if err == nil {
 		n, err = o.body.Read(p)
 	}
+
 	if o.remaining >= 0 {
 		o.remaining = max(o.remaining-int64(n), 0)
 	}
@@ -64,6 +67,11 @@ func (o *objectReader) Read(p []byte) (int, error) {
 	if err == nil || err == io.EOF {
 		return n, err
 	}
+	return n, o.newCutOffError(err)
+}
+
+// newCutOffError classifies a failed read. The end of the context takes precedence over err.
+func (o *objectReader) newCutOffError(err error) error {
 	kind := lifecycle.KindOf(err)
 	switch {
 	case o.ctx.Err() != nil:
@@ -71,7 +79,7 @@ func (o *objectReader) Read(p []byte) (int, error) {
 	case kind == lifecycle.Internal:
 		kind = lifecycle.Unavailable
 	}
-	return n, kind.Errorf("%s was cut off: %w; try again", o.key, err)
+	return kind.Errorf("%s was cut off: %w; try again", o.key, err)
 }
 
 func (o *objectReader) Close() error { return o.body.Close() }

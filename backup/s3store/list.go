@@ -36,6 +36,7 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 	if !isValidKeyPrefix(prefix) {
 		return nil, nil
 	}
+
 	in := s3.ListObjectsV2Input{
 		Bucket: &s.cfg.Bucket, Prefix: aws.String(s.addKeyPrefix(prefix)), EncodingType: types.EncodingTypeUrl,
 	}
@@ -48,14 +49,16 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 		if err != nil {
 			return nil, err
 		}
+
 		for _, o := range page.Contents {
-			if key, ok := s.stripKeyPrefix(decodeListedKey(o.Key, page.EncodingType)); ok &&
-				strings.HasPrefix(key, prefix) {
+			key, ok := s.stripKeyPrefix(decodeListedKey(o.Key, page.EncodingType))
+			if ok && strings.HasPrefix(key, prefix) {
 				objects = append(objects, backup.Object{
 					Key: key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified),
 				})
 			}
 		}
+
 		if !aws.ToBool(page.IsTruncated) {
 			break
 		}
@@ -65,6 +68,7 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 		}
 		in.ContinuationToken = &next
 	}
+
 	slices.SortFunc(objects, func(a, b backup.Object) int { return cmp.Compare(a.Key, b.Key) })
 	return objects, nil
 }

@@ -18,19 +18,19 @@ import (
 
 // multipartUpload is a running multipart upload.
 type multipartUpload struct {
-	s       *Store
+	store   *Store
 	fullKey string
 	putID   string
 	id      string
-	in      *partReader
+	parts   *partReader
 
 	mu   sync.Mutex
 	done []types.CompletedPart
 }
 
 // putMultipart stores an object of several parts. The first part was read already.
-func (s *Store) putMultipart(ctx context.Context, full string, first part, in *partReader) error {
-	u := &multipartUpload{s: s, fullKey: full, putID: rand.Text(), in: in}
+func (s *Store) putMultipart(ctx context.Context, fullKey string, first part, parts *partReader) error {
+	u := &multipartUpload{store: s, fullKey: fullKey, putID: rand.Text(), parts: parts}
 	if err := u.createUpload(ctx); err != nil {
 		return err
 	}
@@ -41,16 +41,17 @@ func (s *Store) putMultipart(ctx context.Context, full string, first part, in *p
 }
 
 func (u *multipartUpload) createUpload(ctx context.Context) error {
-	out, err := s3client.CallWithKeyRefresh(ctx, u.s.client,
+	out, err := s3client.CallWithKeyRefresh(ctx, u.store.client,
 		func(ctx context.Context) (*s3.CreateMultipartUploadOutput, error) {
-			return u.s.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-				Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, ContentType: aws.String(contentType),
+			return u.store.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
+				Bucket: &u.store.cfg.Bucket, Key: &u.fullKey, ContentType: aws.String(contentType),
 				Metadata: map[string]string{putIDMetadataKey: u.putID},
 			})
 		})
 	if err != nil {
 		return err
 	}
+
 	u.id = aws.ToString(out.UploadId)
 	if u.id == "" {
 		return lifecycle.Unavailable.Errorf(
@@ -59,26 +60,28 @@ func (u *multipartUpload) createUpload(ctx context.Context) error {
 	return nil
 }
 
-// sendParts reads the parts and uploads several at once. When send returns, all uploads have ended.
+// sendParts reads the parts and uploads several at once. When it returns, all uploads have ended.
 func (u *multipartUpload) sendParts(ctx context.Context, p part) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var wg sync.WaitGroup
 	defer wg.Wait() // before stop
+
 	for {
-		now := p
+		current := p
 		wg.Go(func() {
-			defer u.in.releaseBuffer(now)
-			if err := u.sendPart(ctx, now); err != nil {
+			defer u.parts.releaseBuffer(current)
+			if err := u.sendPart(ctx, current); err != nil {
 				stop(err)
 			}
 		})
-		if now.last {
+		if current.last {
 			wg.Wait()
 			return context.Cause(ctx)
 		}
+
 		var err error
-		if p, err = u.in.nextPart(ctx); err != nil {
+		if p, err = u.parts.nextPart(ctx); err != nil {
 			stop(err)
 			return err
 		}
@@ -86,34 +89,37 @@ func (u *multipartUpload) sendParts(ctx context.Context, p part) error {
 }
 
 func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
-	md5 := u.s.optionalContentMD5(p.data)
-	out, err := s3client.CallWithKeyRefresh(ctx, u.s.client, func(ctx context.Context) (*s3.UploadPartOutput, error) {
-		return u.s.client.UploadPart(ctx, &s3.UploadPartInput{
-			Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, PartNumber: &p.number,
+	md5 := u.store.optionalContentMD5(p.data)
+	upload := func(ctx context.Context) (*s3.UploadPartOutput, error) {
+		return u.store.client.UploadPart(ctx, &s3.UploadPartInput{
+			Bucket: &u.store.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, PartNumber: &p.number,
 			Body: bytes.NewReader(p.data), ContentLength: aws.Int64(int64(len(p.data))), ContentMD5: md5,
 		}, s3client.RetryShortBody)
-	})
-	if err == nil && aws.ToString(out.ETag) == "" {
-		err = lifecycle.Unavailable.Errorf(
-			"the store accepted part %d of %s without an ETag: check for a proxy in between", p.number, u.fullKey)
 	}
+
+	out, err := s3client.CallWithKeyRefresh(ctx, u.store.client, upload)
 	if err != nil {
 		return err
 	}
+	if aws.ToString(out.ETag) == "" {
+		return lifecycle.Unavailable.Errorf(
+			"the store accepted part %d of %s without an ETag: check for a proxy in between", p.number, u.fullKey)
+	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.done = append(u.done, types.CompletedPart{ETag: out.ETag, PartNumber: aws.Int32(p.number)})
 	return nil
 }
 
-// completeUpload makes an object of the parts, unless the key exists.
+// completeUpload assembles the parts into an object, unless the key exists.
 func (u *multipartUpload) completeUpload(ctx context.Context) error {
 	slices.SortFunc(u.done, func(a, b types.CompletedPart) int { return cmp.Compare(*a.PartNumber, *b.PartNumber) })
-	err := withIfNoneMatchFallback(func(none *string) error {
-		_, err := s3client.CallWithKeyRefresh(ctx, u.s.client,
+	err := withIfNoneMatchFallback(func(ifNoneMatch *string) error {
+		_, err := s3client.CallWithKeyRefresh(ctx, u.store.client,
 			func(ctx context.Context) (*s3.CompleteMultipartUploadOutput, error) {
-				return u.s.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
-					Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, IfNoneMatch: none,
+				return u.store.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
+					Bucket: &u.store.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, IfNoneMatch: ifNoneMatch,
 					MultipartUpload: &types.CompletedMultipartUpload{Parts: u.done},
 				})
 			})
@@ -122,29 +128,30 @@ func (u *multipartUpload) completeUpload(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
+
 	// Abort the upload first, so that the result of the check is final.
 	err = u.abortAfterError(ctx, err)
-	return u.s.checkStoredDespiteError(ctx, u.fullKey, u.putID, err)
+	return u.store.checkStoredDespiteError(ctx, u.fullKey, u.putID, err)
 }
 
 // abortAfterError aborts the upload, and returns err, extended by a failure to abort.
 func (u *multipartUpload) abortAfterError(ctx context.Context, err error) error {
 	ctx, cancel := newCleanupContext(ctx)
 	defer cancel()
-	if left := u.s.abortUpload(ctx, u.fullKey, u.id); left != nil {
+	if abortErr := u.store.abortUpload(ctx, u.fullKey, u.id); abortErr != nil {
 		return lifecycle.KindOf(err).Errorf("%w; the upload could not be aborted either: %v; "+
 			"its parts take space until a rule of the bucket, or an upload after a day, removes them", err,
-			left)
+			abortErr)
 	}
 	return err
 }
 
 // abortUpload removes an upload and its parts. A missing upload is no error.
-func (s *Store) abortUpload(ctx context.Context, full, id string) error {
+func (s *Store) abortUpload(ctx context.Context, fullKey, id string) error {
 	_, err := s3client.CallWithKeyRefresh(ctx, s.client,
 		func(ctx context.Context) (*s3.AbortMultipartUploadOutput, error) {
 			return s.client.AbortMultipartUpload(ctx,
-				&s3.AbortMultipartUploadInput{Bucket: &s.cfg.Bucket, Key: &full, UploadId: &id})
+				&s3.AbortMultipartUploadInput{Bucket: &s.cfg.Bucket, Key: &fullKey, UploadId: &id})
 		})
 	if s3client.ErrorCode(err) == "NoSuchUpload" || lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil

@@ -22,81 +22,99 @@ type part struct {
 // parts.
 type partReader struct {
 	r         io.Reader
-	s         *Store
-	free      chan []byte
-	allocated int
-	lookahead []byte // the byte that was read ahead to detect the end
-	n         int32
-	total     int64
-	err       error // the error that ended the stream
+	store     *Store
+	free      chan []byte // buffers whose parts have been uploaded
+	allocated int         // number of full-size buffers
+	lookahead []byte      // the byte that was read ahead to detect the end
+	partCount int32       // parts read so far
+	total     int64       // bytes read so far
+	err       error       // the error that ended the stream
 }
 
 func newPartReader(r io.Reader, s *Store) *partReader {
-	return &partReader{r: r, s: s, free: make(chan []byte, s.cfg.Concurrency+1)}
+	return &partReader{r: r, store: s, free: make(chan []byte, s.cfg.Concurrency+1)}
 }
 
 // nextPart reads a part, and waits for a free buffer if necessary.
-func (in *partReader) nextPart(ctx context.Context) (part, error) {
-	var buf []byte
-	if in.n == 0 {
-		buf = in.s.alloc(firstReadSize)
-	} else {
-		var err error
-		if buf, err = in.acquireBuffer(ctx); err != nil {
-			return part{}, err
-		}
+func (pr *partReader) nextPart(ctx context.Context) (part, error) {
+	buf, err := pr.nextBuffer(ctx)
+	if err != nil {
+		return part{}, err
 	}
-	n := copy(buf, in.lookahead)
-	in.lookahead = nil
-	more, err := in.fillBuffer(ctx, buf[n:])
+
+	data, err := pr.readPartData(ctx, buf)
+	pr.partCount++
+	pr.total += int64(len(data))
+	isLast := err == io.EOF
+	if err != nil && !isLast {
+		return part{}, newNotStoredError(err)
+	}
+
+	needsTooManyParts := pr.partCount == maxParts && !isLast
+	if pr.total > pr.store.cfg.MaxObjectSize || needsTooManyParts {
+		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise "+
+			"Config.PartSize or Config.MaxObjectSize", pr.store.cfg.MaxObjectSize)
+	}
+	return part{number: pr.partCount, data: data, last: isLast}, nil
+}
+
+// nextBuffer returns a small buffer for the first part, and a full-size one for the others.
+func (pr *partReader) nextBuffer(ctx context.Context) ([]byte, error) {
+	if pr.partCount == 0 {
+		return pr.store.alloc(firstReadSize), nil
+	}
+	return pr.acquireBuffer(ctx)
+}
+
+// readPartData reads one part into buf, or into a larger copy. The last part comes with io.EOF.
+func (pr *partReader) readPartData(ctx context.Context, buf []byte) ([]byte, error) {
+	n := copy(buf, pr.lookahead)
+	pr.lookahead = nil
+
+	more, err := pr.fillBuffer(ctx, buf[n:])
 	n += more
-	for err == nil && int64(len(buf)) < in.s.cfg.PartSize {
-		buf = in.growFirstBuffer(ctx, buf)
-		more, err = in.fillBuffer(ctx, buf[n:])
+	for err == nil && int64(len(buf)) < pr.store.cfg.PartSize {
+		buf = pr.growFirstBuffer(ctx, buf)
+		more, err = pr.fillBuffer(ctx, buf[n:])
 		n += more
 	}
-	if err == nil {
-		var one [1]byte
-		more, err = in.fillBuffer(ctx, one[:])
-		in.lookahead = one[:more]
+	if err != nil {
+		return buf[:n], err
 	}
-	in.n++
-	in.total += int64(n)
-	p := part{number: in.n, data: buf[:n], last: err == io.EOF}
-	switch {
-	case err != nil && err != io.EOF:
-		return part{}, newNotStoredError(err)
-	case in.total > in.s.cfg.MaxObjectSize || in.n == maxParts && !p.last:
-		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise "+
-			"Config.PartSize or Config.MaxObjectSize", in.s.cfg.MaxObjectSize)
-	}
-	return p, nil
+
+	// The part is full. Read one more byte to find out whether it is the last part.
+	var next [1]byte
+	more, err = pr.fillBuffer(ctx, next[:])
+	pr.lookahead = next[:more]
+	return buf[:n], err
 }
 
 // growFirstBuffer returns a larger copy of buf, of at most the size of a part.
-func (in *partReader) growFirstBuffer(ctx context.Context, buf []byte) (larger []byte) {
-	if size := 8 * int64(len(buf)); size < in.s.cfg.PartSize {
-		larger = in.s.alloc(size)
+func (pr *partReader) growFirstBuffer(ctx context.Context, buf []byte) (larger []byte) {
+	if size := 8 * int64(len(buf)); size < pr.store.cfg.PartSize {
+		larger = pr.store.alloc(size)
 	} else {
-		larger, _ = in.acquireBuffer(ctx) // the first part never waits
+		larger, _ = pr.acquireBuffer(ctx) // the first part never waits
 	}
 	copy(larger, buf)
 	return larger
 }
 
 // acquireBuffer returns memory for one part.
-func (in *partReader) acquireBuffer(ctx context.Context) ([]byte, error) {
+func (pr *partReader) acquireBuffer(ctx context.Context) ([]byte, error) {
 	select {
-	case buf := <-in.free:
+	case buf := <-pr.free:
 		return buf, nil
 	default:
 	}
-	if in.allocated < cap(in.free) {
-		in.allocated++
-		return in.s.alloc(in.s.cfg.PartSize), nil
+
+	if pr.allocated < cap(pr.free) {
+		pr.allocated++
+		return pr.store.alloc(pr.store.cfg.PartSize), nil
 	}
+
 	select {
-	case buf := <-in.free:
+	case buf := <-pr.free:
 		return buf, nil
 	case <-ctx.Done():
 		return nil, newNotStoredError(context.Cause(ctx))
@@ -108,22 +126,22 @@ func newNotStoredError(err error) error {
 }
 
 // releaseBuffer makes the memory of a part available for reuse.
-func (in *partReader) releaseBuffer(p part) { in.free <- p.data[:cap(p.data)] }
+func (pr *partReader) releaseBuffer(p part) { pr.free <- p.data[:cap(p.data)] }
 
 // fillBuffer reads until buf is full, or returns an error, which is io.EOF at the end of the
 // stream.
-func (in *partReader) fillBuffer(ctx context.Context, buf []byte) (int, error) {
+func (pr *partReader) fillBuffer(ctx context.Context, buf []byte) (int, error) {
 	n := 0
-	for n < len(buf) && in.err == nil {
+	for n < len(buf) && pr.err == nil {
 		if ctx.Err() != nil {
 			return n, context.Cause(ctx)
 		}
 		var more int
-		more, in.err = in.r.Read(buf[n:])
+		more, pr.err = pr.r.Read(buf[n:])
 		n += more
 	}
 	if n < len(buf) {
-		return n, in.err
+		return n, pr.err
 	}
 	return n, nil
 }

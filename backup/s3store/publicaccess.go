@@ -19,25 +19,27 @@ const bucketCheckInterval = 10 * time.Minute
 
 // checkPrivateAndSweepUploads checks the bucket before the first Put into a top-level directory,
 // and again every ten minutes. A public bucket is refused, because backups contain keys and tokens.
-// checkPrivateAndSweepUploads also removes uploads of killed processes, which take space but appear
-// in no listing.
+// It also removes uploads of killed processes, which take space but appear in no listing.
 func (s *Store) checkPrivateAndSweepUploads(ctx context.Context, key string) error {
-	folder := key[:strings.IndexByte(key, '/')+1]
+	topDir := key[:strings.IndexByte(key, '/')+1]
 	s.checked.Lock()
 	maps.DeleteFunc(s.checked.at, func(_ string, at time.Time) bool { return time.Since(at) >= bucketCheckInterval })
-	_, recent := s.checked.at[folder]
+	_, recent := s.checked.at[topDir]
 	s.checked.Unlock()
 	if recent {
 		return nil
 	}
+
 	if err := s.checkBucketNotPublic(ctx, key); err != nil {
 		return err
 	}
-	brief, cancel := context.WithTimeout(ctx, 30*time.Second)
+
+	sweepCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	_, _ = s.abortStaleUploads(brief, abandonedAge)
+	_, _ = s.abortStaleUploads(sweepCtx, abandonedAge)
+
 	s.checked.Lock()
-	s.checked.at[folder] = time.Now()
+	s.checked.at[topDir] = time.Now()
 	s.checked.Unlock()
 	return nil
 }
@@ -54,14 +56,21 @@ func (s *Store) newPublicBucketError(why string) error {
 // inconclusive. The ACL shows what no unsigned read can: grants to every account of the service.
 func (s *Store) checkBucketNotPublic(ctx context.Context, key string) error {
 	block, err := s.getPublicAccessBlock(ctx)
-	if err == nil && !aws.ToBool(block.IgnorePublicAcls) {
-		err = s.checkACLNotPublic(ctx)
-	}
 	if err != nil {
 		return err
 	}
-	if denied, err := s.probeUnsignedRead(ctx, key); denied || err != nil {
+	if !aws.ToBool(block.IgnorePublicAcls) {
+		if err := s.checkACLNotPublic(ctx); err != nil {
+			return err
+		}
+	}
+
+	denied, err := s.probeUnsignedRead(ctx, key)
+	if err != nil {
 		return err
+	}
+	if denied {
+		return nil
 	}
 	return s.checkPolicyNotPublic(ctx)
 }
@@ -79,6 +88,7 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	if len(probe) > maxKeyLen {
 		return false, nil
 	}
+
 	defer func() {
 		ctx, cancel := newCleanupContext(ctx)
 		defer cancel()
@@ -88,6 +98,7 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	}()
 	switch err := s.putSinglePart(ctx, probe, []byte("This object may be deleted.\n")); lifecycle.KindOf(err) {
 	case "":
+		return s.readWithoutCredentials(ctx, probe)
 	case lifecycle.Denied:
 		return false, nil
 	case lifecycle.Unknown: // only the probe's outcome is unknown; the caller's object was not stored
@@ -95,12 +106,18 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	default:
 		return false, err
 	}
+}
+
+// readWithoutCredentials returns an error if anyone can read the probe object.
+func (s *Store) readWithoutCredentials(ctx context.Context, probe string) (denied bool, err error) {
+
 	unsigned := func(o *s3.Options) { o.Credentials = nil }
 	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &probe}, unsigned)
 	if err == nil {
 		_ = out.Body.Close()
 		return false, s.newPublicBucketError("an object could be read without credentials")
 	}
+
 	err = s3client.ClassifyError(ctx, err)
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.Unauthenticated:
@@ -131,8 +148,10 @@ func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlo
 	switch {
 	case err != nil && isUnsupportedOrDenied(err):
 		return types.PublicAccessBlockConfiguration{}, nil
-	case err != nil || out.PublicAccessBlockConfiguration == nil:
+	case err != nil:
 		return types.PublicAccessBlockConfiguration{}, err
+	case out.PublicAccessBlockConfiguration == nil:
+		return types.PublicAccessBlockConfiguration{}, nil
 	}
 	return *out.PublicAccessBlockConfiguration, nil
 }
@@ -145,10 +164,12 @@ func (s *Store) checkPolicyNotPublic(ctx context.Context) error {
 	switch {
 	case s3client.ErrorCode(err) == "NoSuchBucketPolicy", err != nil && isUnsupportedOrDenied(err):
 		return nil
-	case err == nil && out.PolicyStatus != nil && aws.ToBool(out.PolicyStatus.IsPublic):
+	case err != nil:
+		return err
+	case out.PolicyStatus != nil && aws.ToBool(out.PolicyStatus.IsPublic):
 		return s.newPublicBucketError("by its policy")
 	}
-	return err
+	return nil
 }
 
 func (s *Store) checkACLNotPublic(ctx context.Context) error {
@@ -161,9 +182,10 @@ func (s *Store) checkACLNotPublic(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
+
 	for _, g := range out.Grants {
-		if who, ok := publicGroupName(g.Grantee); ok {
-			return s.newPublicBucketError("its ACL grants " + string(g.Permission) + " to " + who)
+		if group, ok := publicGroupName(g.Grantee); ok {
+			return s.newPublicBucketError("its ACL grants " + string(g.Permission) + " to " + group)
 		}
 	}
 	return nil

@@ -30,7 +30,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 }
 
 func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
-	full, err := s.validatedFullKey(key)
+	fullKey, err := s.validatedFullKey(key)
 	if err != nil {
 		return err
 	}
@@ -40,34 +40,36 @@ func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
 	if err := ctx.Err(); err != nil {
 		return newNotStoredError(err)
 	}
+
 	if err := s.checkPrivateAndSweepUploads(ctx, key); err != nil {
 		return err
 	}
-	if err := s.checkKeyUnused(ctx, full); err != nil {
+	if err := s.checkKeyUnused(ctx, fullKey); err != nil {
 		return err
 	}
-	in := newPartReader(r, s)
-	first, err := in.nextPart(ctx)
+
+	parts := newPartReader(r, s)
+	first, err := parts.nextPart(ctx)
 	if err != nil {
 		return err
 	}
 	if first.last {
-		return s.putSinglePart(ctx, full, first.data)
+		return s.putSinglePart(ctx, fullKey, first.data)
 	}
-	return s.putMultipart(ctx, full, first, in)
+	return s.putMultipart(ctx, fullKey, first, parts)
 }
 
-func newKeyExistsError(full string) error {
-	return lifecycle.Conflict.Errorf("the object %s exists, and objects are never replaced: use another key", full)
+func newKeyExistsError(fullKey string) error {
+	return lifecycle.Conflict.Errorf("the object %s exists, and objects are never replaced: use another key", fullKey)
 }
 
 // putIDMetadataKey is the metadata that identifies the Put that wrote an object.
 const putIDMetadataKey = "lifecycle-put"
 
-// readPutID returns an object's marker, or a NotFound error.
-func (s *Store) readPutID(ctx context.Context, full string) (string, error) {
+// readPutID returns the ID of the Put that wrote an object, or a NotFound error.
+func (s *Store) readPutID(ctx context.Context, fullKey string) (string, error) {
 	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
-		return s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
+		return s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.cfg.Bucket, Key: &fullKey})
 	})
 	if err != nil {
 		return "", err
@@ -76,35 +78,40 @@ func (s *Store) readPutID(ctx context.Context, full string) (string, error) {
 }
 
 // checkKeyUnused returns an error if the object exists, before any data is read. If these
-// credentials may write but not read, absent returns nil, and the server decides later.
-func (s *Store) checkKeyUnused(ctx context.Context, full string) error {
-	_, err := s.readPutID(ctx, full)
+// credentials may write but not read, it returns nil, and the server decides later.
+func (s *Store) checkKeyUnused(ctx context.Context, fullKey string) error {
+	_, err := s.readPutID(ctx, fullKey)
 	switch {
 	case err == nil:
-		return newKeyExistsError(full)
+		return newKeyExistsError(fullKey)
 	case errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Denied):
 		return nil
 	}
 	return err
 }
 
-func (s *Store) putSinglePart(ctx context.Context, full string, data []byte) error {
-	mark := rand.Text()
-	err := s.putIfAbsent(ctx, full, data, mark)
+func (s *Store) putSinglePart(ctx context.Context, fullKey string, data []byte) error {
+	putID := rand.Text()
+	err := s.putIfAbsent(ctx, fullKey, data, putID)
 	if err == nil {
 		return nil
 	}
-	return s.checkStoredDespiteError(ctx, full, mark, err)
+	return s.checkStoredDespiteError(ctx, fullKey, putID, err)
 }
 
 // putIfAbsent stores an object in one request, unless the key exists.
-func (s *Store) putIfAbsent(ctx context.Context, full string, data []byte, mark string) error {
-	return withIfNoneMatchFallback(func(none *string) error {
+func (s *Store) putIfAbsent(ctx context.Context, fullKey string, data []byte, putID string) error {
+	return withIfNoneMatchFallback(func(ifNoneMatch *string) error {
 		_, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.PutObjectOutput, error) {
 			return s.client.PutObject(ctx, &s3.PutObjectInput{
-				Bucket: &s.cfg.Bucket, Key: &full, Body: bytes.NewReader(data), ContentMD5: s.optionalContentMD5(data),
-				ContentLength: aws.Int64(int64(len(data))), ContentType: aws.String(contentType),
-				IfNoneMatch: none, Metadata: map[string]string{putIDMetadataKey: mark},
+				Bucket:        &s.cfg.Bucket,
+				Key:           &fullKey,
+				Body:          bytes.NewReader(data),
+				ContentMD5:    s.optionalContentMD5(data),
+				ContentLength: aws.Int64(int64(len(data))),
+				ContentType:   aws.String(contentType),
+				IfNoneMatch:   ifNoneMatch,
+				Metadata:      map[string]string{putIDMetadataKey: putID},
 			}, s3client.RetryShortBody)
 		})
 		return err
@@ -141,23 +148,26 @@ func withIfNoneMatchFallback(request func(ifNoneMatch *string) error) error {
 
 // checkStoredDespiteError finds out whether an object was stored although the request failed. The
 // response may have been lost, and a retry refused because the object existed by then.
-// checkStoredDespiteError reads the object's marker, and does not send the object again (I9).
-func (s *Store) checkStoredDespiteError(ctx context.Context, full, mark string, err error) error {
+// It reads the object's put ID, and does not send the object again (I9).
+func (s *Store) checkStoredDespiteError(ctx context.Context, fullKey, putID string, err error) error {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound:
 		return err // the server rejected the request before storing anything
 	}
+
 	ctx, cancel := newCleanupContext(ctx)
 	defer cancel()
-	found, look := s.readPutID(ctx, full)
+	storedID, readErr := s.readPutID(ctx, fullKey)
 	switch {
-	case look == nil && found == mark:
+	case readErr == nil && storedID == putID:
 		return nil
-	case look == nil:
-		return newKeyExistsError(full)
-	case errors.Is(look, lifecycle.NotFound), errors.Is(look, lifecycle.Denied) && errors.Is(err, lifecycle.Conflict):
+	case readErr == nil:
+		return newKeyExistsError(fullKey)
+	case errors.Is(readErr, lifecycle.NotFound):
 		return err
+	case errors.Is(readErr, lifecycle.Denied) && errors.Is(err, lifecycle.Conflict):
+		return err // with write-only credentials, the server decides
 	}
 	return lifecycle.Unknown.Errorf("the object %s may have been stored: %w; and checking failed: %v; "+
-		"check again when the store responds", full, err, look)
+		"check again when the store responds", fullKey, err, readErr)
 }

@@ -29,8 +29,8 @@ type Config struct {
 	WebIdentity *WebIdentity
 
 	HTTP *http.Client // for CA bundle, proxy and tracing; its own Timeout is ignored; default: a plain client
-	// for a request without progress, ten times as long to complete a multipart upload; default: 1
-	// min
+	// Timeout limits a request that makes no progress. Completing a multipart upload may take ten
+	// times as long. Default: 1 min.
 	Timeout time.Duration
 
 	PartSize      int64 // bytes, 5 MiB to 1 GiB; an object has at most 10,000 parts; default: 27 MiB
@@ -46,6 +46,8 @@ type WebIdentity struct {
 	SessionName string // session name in the store's logs; default: "lifecycle"
 	Endpoint    string // STS endpoint; default: Config.Endpoint, or AWS in Region
 }
+
+func (web WebIdentity) isComplete() bool { return web.Tokens != nil && web.RoleARN != "" }
 
 const (
 	minPartSize, maxPartSize = 5 << 20, 1 << 30 // bytes; the lower limit is that of S3
@@ -89,6 +91,7 @@ func New(cfg Config) *Store {
 	cfg.PartSize = cmp.Or(cfg.PartSize, defaultPartSize)
 	cfg.Concurrency = cmp.Or(cfg.Concurrency, 1)
 	cfg.MaxObjectSize = cmp.Or(cfg.MaxObjectSize, cfg.PartSize*maxParts)
+
 	client := s3client.Config{
 		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
 		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: cfg.HTTP, Timeout: cfg.Timeout,
@@ -96,6 +99,7 @@ func New(cfg Config) *Store {
 	}
 	s := &Store{cfg: cfg, client: s3client.New(client), alloc: func(n int64) []byte { return make([]byte, n) }}
 	s.checked.at = map[string]time.Time{}
+
 	if err := cmp.Or(client.Check(), cfg.validate()); err != nil {
 		s.err = lifecycle.Invalid.Errorf("s3store.Config: %w", err)
 	}
@@ -114,7 +118,7 @@ func (cfg Config) validate() error {
 			cfg.Prefix)
 	case (cfg.Credentials == nil) == (cfg.WebIdentity == nil):
 		return fmt.Errorf("set either Credentials or WebIdentity, not both")
-	case cfg.WebIdentity != nil && (cfg.WebIdentity.Tokens == nil || cfg.WebIdentity.RoleARN == ""):
+	case cfg.WebIdentity != nil && !cfg.WebIdentity.isComplete():
 		return fmt.Errorf("WebIdentity is missing Tokens or RoleARN")
 	case cfg.PartSize < minPartSize || cfg.PartSize > maxPartSize:
 		return fmt.Errorf("PartSize is %d: must be %d to %d bytes", cfg.PartSize, minPartSize, maxPartSize)
@@ -137,12 +141,13 @@ func (s *Store) validatedFullKey(key string) (string, error) {
 	if err := backup.CheckKey(key); err != nil {
 		return "", err
 	}
-	full := s.addKeyPrefix(key)
-	if len(full) > maxKeyLen {
+
+	fullKey := s.addKeyPrefix(key)
+	if len(fullKey) > maxKeyLen {
 		return "", lifecycle.Invalid.Errorf("%.100q and the prefix %s are longer than %d bytes together",
 			key, s.cfg.Prefix, maxKeyLen)
 	}
-	return full, nil
+	return fullKey, nil
 }
 
 // addKeyPrefix adds Config.Prefix to the beginning of a key.
@@ -154,10 +159,10 @@ func (s *Store) addKeyPrefix(key string) string {
 }
 
 // stripKeyPrefix removes Config.Prefix from a full key.
-func (s *Store) stripKeyPrefix(full string) (string, bool) {
-	key, ok := full, true
+func (s *Store) stripKeyPrefix(fullKey string) (string, bool) {
+	key, ok := fullKey, true
 	if s.cfg.Prefix != "" {
-		key, ok = strings.CutPrefix(full, s.cfg.Prefix+"/")
+		key, ok = strings.CutPrefix(fullKey, s.cfg.Prefix+"/")
 	}
 	return key, ok && backup.CheckKey(key) == nil
 }

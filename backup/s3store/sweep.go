@@ -33,7 +33,8 @@ func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) 
 	if err != nil {
 		return 0, err
 	}
-	n := 0
+
+	aborted := 0
 	var failed []error
 	for _, u := range uploads {
 		if u.Initiated == nil || now.Sub(*u.Initiated) <= olderThan {
@@ -43,13 +44,14 @@ func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) 
 			failed = append(failed, err)
 			continue
 		}
-		n++
+		aborted++
 	}
+
 	if len(failed) > 0 {
-		return n, lifecycle.KindOf(failed[0]).Errorf("%d of %d uploads could not be aborted, try again: %w",
-			len(failed), n+len(failed), errors.Join(failed[:min(len(failed), 3)]...))
+		return aborted, lifecycle.KindOf(failed[0]).Errorf("%d of %d uploads could not be aborted, try again: %w",
+			len(failed), aborted+len(failed), errors.Join(failed[:min(len(failed), 3)]...))
 	}
-	return n, nil
+	return aborted, nil
 }
 
 // listMultipartUploads lists our uploads, and returns the server's time.
@@ -59,6 +61,7 @@ func (s *Store) listMultipartUploads(ctx context.Context) ([]types.MultipartUplo
 	if prefix == "" {
 		prefix = defaultSweepPrefix + "/"
 	}
+
 	in := s3.ListMultipartUploadsInput{Bucket: &s.cfg.Bucket, Prefix: &prefix, EncodingType: types.EncodingTypeUrl}
 	var all []types.MultipartUpload
 	for {
@@ -69,16 +72,18 @@ func (s *Store) listMultipartUploads(ctx context.Context) ([]types.MultipartUplo
 		if err != nil {
 			return nil, now, err
 		}
+
 		if at, ok := awsmiddleware.GetServerTime(page.ResultMetadata); ok {
 			now = at
 		}
 		for _, u := range page.Uploads {
-			full := decodeListedKey(u.Key, page.EncodingType)
-			if _, ok := s.stripKeyPrefix(full); ok && strings.HasPrefix(full, prefix) {
-				u.Key = &full
+			fullKey := decodeListedKey(u.Key, page.EncodingType)
+			if _, ok := s.stripKeyPrefix(fullKey); ok && strings.HasPrefix(fullKey, prefix) {
+				u.Key = &fullKey
 				all = append(all, u)
 			}
 		}
+
 		if !aws.ToBool(page.IsTruncated) {
 			return all, now, nil
 		}

@@ -24,6 +24,7 @@ func (cfg Config) newWebIdentityProvider(o s3.Options) func(context.Context, boo
 		AppID: o.AppID, Region: o.Region, HTTPClient: o.HTTPClient, Retryer: o.Retryer,
 		Credentials: aws.AnonymousCredentials{}, BaseEndpoint: endpoint,
 	})
+
 	return func(ctx context.Context, fresh bool) (aws.Credentials, error) {
 		got, err := web.exchangeToken(ctx, client, fresh)
 		if !fresh && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
@@ -38,6 +39,7 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 	if err != nil {
 		return aws.Credentials{}, lifecycle.KindOf(err).Errorf("no token for the role %s: %w", web.RoleARN, err)
 	}
+
 	text := token.Reveal()
 	session := cmp.Or(web.SessionName, "lifecycle")
 	out, err := client.AssumeRoleWithWebIdentity(ctx, &sts.AssumeRoleWithWebIdentityInput{
@@ -47,6 +49,7 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 		err = s3client.ClassifyError(ctx, err, text)
 		return aws.Credentials{}, lifecycle.KindOf(err).Errorf("the role %s: %w", web.RoleARN, err)
 	}
+
 	c := out.Credentials
 	if c == nil || aws.ToString(c.AccessKeyId) == "" || aws.ToString(c.SecretAccessKey) == "" {
 		return aws.Credentials{}, lifecycle.Unavailable.Errorf(
