@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -35,32 +36,44 @@ func storeForgedArchive(t testing.TB, store *memoryStore, data, packed []byte) {
 func TestConcatenatedFrames(t *testing.T) {
 	one, two := buildTar(t, fileEntry("a", "a")), buildTar(t, fileEntry("b", "b"))
 	tests := map[string]struct {
-		data   []byte // what the manifest speaks of
-		packed []byte
-		ok     bool
+		data     []byte // the tar that the manifest describes
+		packed   []byte
+		accepted bool
 	}{
 		"one tar in two frames": {
-			one, append(compressZstd(t, one[:700]), compressZstd(t, one[700:])...), true,
+			data: one, packed: append(compressZstd(t, one[:700]), compressZstd(t, one[700:])...), accepted: true,
 		},
-		"a second tar behind the first": {one, append(compressZstd(t, one), compressZstd(t, two)...), false},
+		"a second tar behind the first": {
+			data: one, packed: append(compressZstd(t, one), compressZstd(t, two)...), accepted: false,
+		},
 		"both in the manifest": {
-			append(bytes.Clone(one), two...), append(compressZstd(t, one), compressZstd(t, two)...), false,
+			data:     append(bytes.Clone(one), two...),
+			packed:   append(compressZstd(t, one), compressZstd(t, two)...),
+			accepted: false,
 		},
 		"zeros behind the first": {
-			one, append(compressZstd(t, one), compressZstd(t, make([]byte, 512))...), false,
+			data: one, packed: append(compressZstd(t, one), compressZstd(t, make([]byte, 512))...), accepted: false,
 		},
 		"a frame that is skipped": {
-			one, append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), compressZstd(t, one)...), true,
+			data:     one,
+			packed:   append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), compressZstd(t, one)...),
+			accepted: true,
 		},
-		"what is no frame behind the last": {one, append(compressZstd(t, one), "evil"...), false},
-		"a frame without its end":          {one, append(compressZstd(t, one), compressZstd(t, nil)[:3]...), false},
+		"garbage after the last frame": {
+			data: one, packed: append(compressZstd(t, one), "evil"...), accepted: false,
+		},
+		"a frame without its end": {
+			data: one, packed: append(compressZstd(t, one), compressZstd(t, nil)[:3]...), accepted: false,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
 			storeForgedArchive(t, store, tt.data, tt.packed)
+
 			_, err := backup.Verify(t.Context(), store, prefix)
-			if tt.ok {
+
+			if tt.accepted {
 				require.NoError(t, err)
 				return
 			}
@@ -72,28 +85,36 @@ func TestConcatenatedFrames(t *testing.T) {
 // An archive that needs too much memory is refused before the memory is allocated.
 func TestZstdWindow(t *testing.T) {
 	data := buildTar(t, fileEntry("noise", string(randomBytes(1<<20))))
-	for size, ok := range map[int]bool{32 << 20: true, 64 << 20: false, 512 << 20: false} {
-		var packed bytes.Buffer
-		enc, err := zstd.NewWriter(&packed, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(size))
-		require.NoError(t, err)
-		_, err = enc.Write(data) // in parts, so that the frame does not tell its size and need no window
-		require.NoError(t, err)
-		require.NoError(t, enc.Flush())
-		require.NoError(t, enc.Close())
-		store := newMemoryStore()
-		storeForgedArchive(t, store, data, packed.Bytes())
-		_, err = backup.Verify(t.Context(), store, prefix)
-		require.Equal(t, ok, err == nil, "window of %d: %v", size, err)
-		if !ok {
-			requireKind(t, lifecycle.Precondition, err)
-			require.ErrorContains(t, err, "window")
-		}
+	isAcceptedBySize := map[int]bool{32 << 20: true, 64 << 20: false, 512 << 20: false}
+	for size, accepted := range isAcceptedBySize {
+		t.Run(fmt.Sprintf("window of %d MiB", size>>20), func(t *testing.T) {
+			var packed bytes.Buffer
+			enc, err := zstd.NewWriter(&packed, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(size))
+			require.NoError(t, err)
+			_, err = enc.Write(data) // streamed: a frame of known size would need no window
+			require.NoError(t, err)
+			require.NoError(t, enc.Flush())
+			require.NoError(t, enc.Close())
+			store := newMemoryStore()
+			storeForgedArchive(t, store, data, packed.Bytes())
+
+			_, err = backup.Verify(t.Context(), store, prefix)
+
+			require.Equal(t, accepted, err == nil, "window of %d: %v", size, err)
+			if !accepted {
+				requireKind(t, lifecycle.Precondition, err)
+				require.ErrorContains(t, err, "window")
+			}
+		})
 	}
-	store := newMemoryStore()
-	mustCreate(t, store, data)
-	var head zstd.Header
-	require.NoError(t, head.Decode(store.objects[store.archiveKey(prefix)]))
-	require.LessOrEqual(t, head.WindowSize, uint64(8<<20), "what is made here needs little")
+
+	t.Run("Create uses a small window", func(t *testing.T) {
+		store := newMemoryStore()
+		mustCreate(t, store, data)
+		var head zstd.Header
+		require.NoError(t, head.Decode(store.objects[store.archiveKey(prefix)]))
+		require.LessOrEqual(t, head.WindowSize, uint64(8<<20))
+	})
 }
 
 func randomBytes(n int) []byte {
@@ -105,15 +126,18 @@ func randomBytes(n int) []byte {
 // Reading stops even if the store returns endless data.
 func TestEndlessArchive(t *testing.T) {
 	store := newMemoryStore()
-	m := mustCreate(t, store, buildTar(t, home...))
+	m := mustCreate(t, store, buildTar(t, sshDir...))
+
 	_, err := backup.Verify(t.Context(), trailingDataStore{store, zeroReader{}}, prefix)
 	requireKind(t, lifecycle.Precondition, err)
-	m.ArchiveBytes = 1<<63 - 1
+
+	m.ArchiveBytes = math.MaxInt64
 	store.objects[prefix+manifestKey] = marshalManifest(t, m)
 	_, err = backup.Verify(t.Context(), store, prefix)
 	requireKind(t, lifecycle.Precondition, err)
 }
 
+// trailingDataStore appends tail to every archive that is read.
 type trailingDataStore struct {
 	*memoryStore
 	tail io.Reader
@@ -130,16 +154,21 @@ func (s trailingDataStore) Get(ctx context.Context, key string) (io.ReadCloser, 
 // pausingStore pauses halfway through an archive, so that a test can change the target directory.
 type pausingStore struct {
 	*memoryStore
-	inside func()
+	onPause func()
 }
 
 func (s *pausingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	r, err := s.memoryStore.Get(ctx, key)
-	if err != nil || !strings.HasSuffix(key, ".tar.zst") || s.gets[key] < 2 {
-		return r, err
+	if err != nil {
+		return nil, err
 	}
+	isUnpacking := strings.HasSuffix(key, ".tar.zst") && s.gets[key] >= 2 // the first read only verifies
+	if !isUnpacking {
+		return r, nil
+	}
+
 	half := int64(len(s.objects[key]) / 2)
-	return io.NopCloser(io.MultiReader(io.LimitReader(r, half), &callbackReader{do: s.inside}, r)), nil
+	return io.NopCloser(io.MultiReader(io.LimitReader(r, half), &callbackReader{do: s.onPause}, r)), nil
 }
 
 type callbackReader struct{ do func() }
@@ -156,23 +185,24 @@ func TestExtractRace(t *testing.T) {
 		fileEntry("a/b/secret", "secret"),
 		fileEntry("last", "secret"), hardlinkEntry("a/hard", "a/first"), symlinkEntry("soft", "a/first"),
 	}
+	// Each case puts a symbolic link to the outside in the place that it names.
 	tests := map[string]func(t *testing.T, scratch, outside string){
-		"a directory to be": func(t *testing.T, scratch, outside string) {
+		"directory that does not exist yet": func(t *testing.T, scratch, outside string) {
 			require.NoError(t, os.Symlink(outside, filepath.Join(scratch, "a/b")))
 		},
-		"a directory that is": func(t *testing.T, scratch, outside string) {
+		"extracted directory": func(t *testing.T, scratch, outside string) {
 			require.NoError(t, os.Rename(filepath.Join(scratch, "a"), filepath.Join(scratch, "moved")))
 			require.NoError(t, os.Symlink(outside, filepath.Join(scratch, "a")))
 		},
-		"a relative one": func(t *testing.T, scratch, outside string) {
+		"directory, with a relative link": func(t *testing.T, scratch, outside string) {
 			rel, err := filepath.Rel(scratch, outside)
 			require.NoError(t, err)
 			require.NoError(t, os.Symlink(filepath.Join("..", rel), filepath.Join(scratch, "a/b")))
 		},
-		"a file": func(t *testing.T, scratch, outside string) {
+		"file, with a dangling link": func(t *testing.T, scratch, outside string) {
 			require.NoError(t, os.Symlink(filepath.Join(outside, "victim"), filepath.Join(scratch, "last")))
 		},
-		"a file that is there": func(t *testing.T, scratch, outside string) {
+		"file, with a link to an existing file": func(t *testing.T, scratch, outside string) {
 			require.NoError(t, os.Symlink(filepath.Join(outside, "there"), filepath.Join(scratch, "last")))
 		},
 		"the target of a hard link": func(t *testing.T, scratch, outside string) {
@@ -184,25 +214,28 @@ func TestExtractRace(t *testing.T) {
 			require.NoError(t, os.Symlink(outside, scratch))
 		},
 	}
-	for name, play := range tests {
+	for name, tamper := range tests {
 		t.Run(name, func(t *testing.T) {
 			outside, scratch := t.TempDir(), filepath.Join(t.TempDir(), "scratch")
 			require.NoError(t, os.WriteFile(filepath.Join(outside, "there"), []byte("mine"), 0o600))
 			mem := newMemoryStore()
 			mustCreate(t, mem, buildTar(t, items...))
-			played := false
-			store := &pausingStore{memoryStore: mem, inside: func() {
+
+			tampered := false
+			store := &pausingStore{memoryStore: mem, onPause: func() {
 				for range 6000 { // until Extract is half-way
 					if _, err := os.Stat(filepath.Join(scratch, "a/noise")); err == nil {
-						play(t, scratch, outside)
-						played = true
+						tamper(t, scratch, outside)
+						tampered = true
 						return
 					}
 					time.Sleep(5 * time.Millisecond)
 				}
 			}}
+
 			_, err := backup.Extract(t.Context(), store, prefix, scratch)
-			require.True(t, played)
+
+			require.True(t, tampered)
 			if err != nil {
 				requireKind(t, lifecycle.Unavailable, err)
 			}
@@ -220,10 +253,12 @@ func TestExtractRace(t *testing.T) {
 // directories private.
 func TestExtractPublicDirectory(t *testing.T) {
 	store := newMemoryStore()
-	mustCreate(t, store, buildTar(t, home...))
+	mustCreate(t, store, buildTar(t, sshDir...))
 	public := t.TempDir()
 	require.NoError(t, os.Chmod(public, 0o777)) //nolint:gosec // that is the test
+
 	_, err := backup.Extract(t.Context(), store, prefix, public)
+
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "is world-writable")
 	left, err := os.ReadDir(public)
@@ -237,9 +272,10 @@ func FuzzArchive(f *testing.F) {
 	for _, data := range maliciousTars(f) {
 		f.Add(compressZstd(f, data))
 	}
-	f.Add(compressZstd(f, buildTar(f, home...)))
+	f.Add(compressZstd(f, buildTar(f, sshDir...)))
 	f.Add([]byte(nil))
 	limits := backup.WithLimits(backup.Limits{MaxEntries: 100, MaxBytes: 1 << 20})
+
 	f.Fuzz(func(t *testing.T, packed []byte) {
 		dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(1<<20))
 		require.NoError(t, err)
@@ -247,10 +283,11 @@ func FuzzArchive(f *testing.F) {
 		dec.Close()
 		store := newMemoryStore()
 		storeForgedArchive(t, store, data, packed)
-		_, checked := backup.ValidateTar(t.Context(), bytes.NewReader(data), limits)
+		_, validateErr := backup.ValidateTar(t.Context(), bytes.NewReader(data), limits)
+
 		_, err = backup.Restore(t.Context(), store, prefix,
 			func(ctx context.Context, r io.Reader, m backup.Manifest) error {
-				require.NoError(t, checked, "what Check refuses is not handed on")
+				require.NoError(t, validateErr, "an invalid tar must not reach the sink")
 				got, err := backup.ValidateTar(ctx, r, limits)
 				require.Equal(t, fmt.Sprint(m.Entries), fmt.Sprint(got))
 				return err

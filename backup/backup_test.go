@@ -1,12 +1,8 @@
 package backup_test
 
 import (
-	"archive/tar"
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +15,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
-	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
@@ -42,106 +37,6 @@ const (
 	manifestKey = "/manifest.json"
 )
 
-// tarEntry is an entry of a tar in a test.
-type tarEntry struct {
-	tar.Header
-	content string
-}
-
-func fileEntry(name, content string) tarEntry {
-	return tarEntry{tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o600, Size: int64(len(content))}, content}
-}
-
-func dirEntry(name string) tarEntry {
-	return tarEntry{Header: tar.Header{Typeflag: tar.TypeDir, Name: name, Mode: 0o755}}
-}
-
-func symlinkEntry(name, target string) tarEntry {
-	return tarEntry{Header: tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target, Mode: 0o777}}
-}
-
-func hardlinkEntry(name, target string) tarEntry {
-	return tarEntry{Header: tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: target, Mode: 0o600}}
-}
-
-func buildTar(t testing.TB, items ...tarEntry) []byte {
-	t.Helper()
-	var b bytes.Buffer
-	w := tar.NewWriter(&b)
-	for _, it := range items {
-		require.NoError(t, w.WriteHeader(&it.Header))
-		_, err := io.WriteString(w, it.content)
-		require.NoError(t, err)
-	}
-	require.NoError(t, w.Close())
-	return b.Bytes()
-}
-
-var home = []tarEntry{
-	dirEntry("./root/.ssh/"),
-	fileEntry("./root/.ssh/authorized_keys", "ssh-ed25519 AAAA\n"),
-	fileEntry("./root/.ssh/id_ed25519", strings.Repeat("secret ", 100)),
-	symlinkEntry("./root/.ssh/id", "id_ed25519"),
-	hardlinkEntry("./root/.ssh/backup_keys", "./root/.ssh/authorized_keys"),
-}
-
-// newWriteFunc returns a write function for Create that writes this tar.
-func newWriteFunc(data []byte, absent ...string) func(context.Context, io.Writer) ([]string, error) {
-	return func(_ context.Context, w io.Writer) ([]string, error) {
-		_, err := w.Write(data)
-		return absent, err
-	}
-}
-
-func mustCreate(t testing.TB, store backup.Store, data []byte, opts ...backup.Option) backup.Manifest {
-	t.Helper()
-	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data), opts...)
-	require.NoError(t, err)
-	return m
-}
-
-func requireKind(t testing.TB, kind lifecycle.Kind, err error) {
-	t.Helper()
-	require.ErrorIs(t, err, kind)
-	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
-}
-
-func hexSum(data []byte) string {
-	s := sha256.Sum256(data)
-	return hex.EncodeToString(s[:])
-}
-
-func compressZstd(t testing.TB, data []byte) []byte {
-	t.Helper()
-	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
-	require.NoError(t, err)
-	return enc.EncodeAll(data, nil)
-}
-
-// storeForgedBackup stores an archive with a fully matching manifest, as an attacker with write
-// access could.
-func storeForgedBackup(t testing.TB, store *memoryStore, data []byte, entries []backup.Entry) {
-	t.Helper()
-	packed := compressZstd(t, data)
-	store.objects[store.archiveKey(prefix)] = packed
-	store.objects[prefix+manifestKey] = marshalManifest(t, backup.Manifest{
-		Version: backup.ManifestVersion, Host: info.Host, Run: info.Run, Created: created, Entries: entries,
-		Bytes: int64(len(data)), SHA256: hexSum(data), ArchiveBytes: int64(len(packed)), ArchiveSHA256: hexSum(packed),
-	})
-}
-
-// marshalManifest returns m with its sum, in the form that is stored.
-func marshalManifest(t testing.TB, m backup.Manifest) []byte {
-	t.Helper()
-	m.Sum = ""
-	data, err := json.Marshal(m)
-	require.NoError(t, err)
-	m.Sum = hexSum(data)
-	data, err = json.Marshal(m)
-	require.NoError(t, err)
-	return append(data, '\n')
-}
-
 func TestMemoryConformance(t *testing.T) {
 	backuptest.Run(t.Context(), t, newMemoryStore(), backuptest.Config{LargeObjectBytes: 1 << 20})
 }
@@ -150,27 +45,40 @@ func TestPrefix(t *testing.T) {
 	zone := time.FixedZone("", 3600)
 	require.Equal(t, "ncn-backups/ncn-w001/20260304T040607Z-r-1",
 		backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 8, zone), "r-1"))
-	for _, bad := range []string{
-		"", "ncn-backups", "ncn-backups/ncn-w001", "ncn-backups//20260304T040607Z-r",
-		"ncn-backups/../20260304T040607Z-r",
-		"ncn-backups/NCN/20260304T040607Z-r", "ncn-backups/ncn-w001/20260304T040607Z-",
-		"ncn-backups/ncn-w001/20260304T040607Z",
-		"ncn-backups/ncn-w001/20261304T040607Z-r", "ncn-backups/ncn-w001/20260304T040607Z-../x",
-		"ncn-backups/ncn-w001/20260304T040607Z-.r", "ncn-backups/ncn-w001/20260304T040607Zxr",
-		"x/ncn-w001/20260304T040607Z-r",
-		"ncn-backups/ncn-w001/20260304T040607Z-r/",
-	} {
-		_, err := backup.Verify(t.Context(), newMemoryStore(), bad)
-		requireKind(t, lifecycle.Invalid, err)
-		require.ErrorContains(t, err, "expected ncn-backups/<host>/<time>-<run>")
+
+	invalid := map[string]string{
+		"empty":                 "",
+		"root only":             "ncn-backups",
+		"host only":             "ncn-backups/ncn-w001",
+		"empty host":            "ncn-backups//20260304T040607Z-r",
+		"dot dot as host":       "ncn-backups/../20260304T040607Z-r",
+		"upper-case host":       "ncn-backups/NCN/20260304T040607Z-r",
+		"empty run":             "ncn-backups/ncn-w001/20260304T040607Z-",
+		"no run":                "ncn-backups/ncn-w001/20260304T040607Z",
+		"month 13":              "ncn-backups/ncn-w001/20261304T040607Z-r",
+		"path as run":           "ncn-backups/ncn-w001/20260304T040607Z-../x",
+		"run begins with a dot": "ncn-backups/ncn-w001/20260304T040607Z-.r",
+		"wrong separator":       "ncn-backups/ncn-w001/20260304T040607Zxr",
+		"wrong root":            "x/ncn-w001/20260304T040607Z-r",
+		"trailing slash":        "ncn-backups/ncn-w001/20260304T040607Z-r/",
+	}
+	for name, bad := range invalid {
+		t.Run(name, func(t *testing.T) {
+			_, err := backup.Verify(t.Context(), newMemoryStore(), bad)
+
+			requireKind(t, lifecycle.Invalid, err)
+			require.ErrorContains(t, err, "expected ncn-backups/<host>/<time>-<run>")
+		})
 	}
 }
 
 func TestCreate(t *testing.T) {
-	data := buildTar(t, home...)
+	data := buildTar(t, sshDir...)
 	store := newMemoryStore()
+
 	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data, "root/.ssh/config"),
 		backup.RequirePaths("root/.ssh"))
+
 	require.NoError(t, err)
 	packed := store.objects[store.archiveKey(prefix)]
 	want := backup.Manifest{
@@ -185,26 +93,28 @@ func TestCreate(t *testing.T) {
 			},
 			{
 				Path: "root/.ssh/id_ed25519", Type: backup.File, Mode: 0o600, Size: 700,
-				SHA256: hexSum([]byte(home[2].content)),
+				SHA256: hexSum([]byte(sshDir[2].content)),
 			},
 			{Path: "root/.ssh/id", Type: backup.Symlink, Mode: 0o777, Link: "id_ed25519"},
 			{Path: "root/.ssh/backup_keys", Type: backup.Hardlink, Mode: 0o600, Link: "root/.ssh/authorized_keys"},
 		},
 	}
 	require.Empty(t, cmp.Diff(want, m))
-	for what, call := range map[string]func(context.Context, backup.Store, string, ...backup.Option) (backup.Manifest, error){
-		"verify": backup.Verify, "load": backup.LoadManifest,
-	} {
-		got, err := call(t.Context(), store, prefix)
-		require.NoError(t, err, what)
-		require.Empty(t, cmp.Diff(want, got), what)
-	}
 	require.Equal(t, string(marshalManifest(t, want)), string(store.objects[prefix+manifestKey]))
+
+	verified, err := backup.Verify(t.Context(), store, prefix)
+	require.NoError(t, err)
+	require.Empty(t, cmp.Diff(want, verified))
+
+	loaded, err := backup.LoadManifest(t.Context(), store, prefix)
+	require.NoError(t, err)
+	require.Empty(t, cmp.Diff(want, loaded))
 }
 
 func TestCreateIsIdempotent(t *testing.T) {
 	store := newMemoryStore()
-	first := mustCreate(t, store, buildTar(t, home...))
+	first := mustCreate(t, store, buildTar(t, sshDir...))
+
 	second, err := backup.Create(t.Context(), store, prefix, info, func(context.Context, io.Writer) ([]string, error) {
 		return nil, errors.New("the node is wiped already")
 	})
@@ -213,26 +123,28 @@ func TestCreateIsIdempotent(t *testing.T) {
 
 	other := info
 	other.XName = "x3000c0s9b0n0"
-	_, err = backup.Create(t.Context(), store, prefix, other, newWriteFunc(buildTar(t, home...)))
+	_, err = backup.Create(t.Context(), store, prefix, other, newWriteFunc(buildTar(t, sshDir...)))
 	requireKind(t, lifecycle.Conflict, err)
 
 	store.objects[prefix+manifestKey] = []byte("{}")
-	_, err = backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
+	_, err = backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, sshDir...)))
 	requireKind(t, lifecycle.Conflict, err)
-	require.Contains(t, store.objects, store.archiveKey(prefix), "what is not understood is not removed")
+	require.Contains(t, store.objects, store.archiveKey(prefix), "the archive of an unreadable manifest is kept")
 }
 
 // A manifest whose archive was lost is kept until it is removed explicitly, because it looks like a
 // new one.
 func TestCreateWithoutArchive(t *testing.T) {
 	store := newMemoryStore()
-	mustCreate(t, store, buildTar(t, home...))
+	mustCreate(t, store, buildTar(t, sshDir...))
 	delete(store.objects, store.archiveKey(prefix))
-	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
+
+	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, sshDir...)))
 	requireKind(t, lifecycle.Conflict, err)
 	require.ErrorContains(t, err, "backup.Remove")
+
 	require.NoError(t, backup.Remove(t.Context(), store, prefix))
-	mustCreate(t, store, buildTar(t, home...))
+	mustCreate(t, store, buildTar(t, sshDir...))
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 }
@@ -242,30 +154,32 @@ func TestCreateConcurrently(t *testing.T) {
 	for range 50 {
 		store := newMemoryStore()
 		var wg sync.WaitGroup
-		made := make([]backup.Manifest, 4)
-		arrived := make(chan struct{}) // until all of them are under way
-		var under sync.WaitGroup
-		under.Add(len(made))
-		for i := range made {
+		manifests := make([]backup.Manifest, 4)
+		proceed := make(chan struct{}) // closed when all attempts are writing
+		var writing sync.WaitGroup
+		writing.Add(len(manifests))
+
+		for i := range manifests {
 			wg.Go(func() {
 				var err error
-				made[i], err = backup.Create(t.Context(), store, prefix, info,
+				manifests[i], err = backup.Create(t.Context(), store, prefix, info,
 					func(_ context.Context, w io.Writer) ([]string, error) {
-						under.Done()
-						<-arrived
+						writing.Done()
+						<-proceed
 						_, err := w.Write(buildTar(t, fileEntry("a", fmt.Sprint("of attempt ", i))))
 						return nil, err
 					})
-				_, bad := backup.Verify(t.Context(), store, prefix)
-				assert.NoError(t, errors.Join(err, bad))
+				_, verifyErr := backup.Verify(t.Context(), store, prefix)
+				assert.NoError(t, errors.Join(err, verifyErr))
 			})
 		}
-		under.Wait()
-		close(arrived)
+		writing.Wait()
+		close(proceed)
 		wg.Wait()
+
 		m, err := backup.Verify(t.Context(), store, prefix)
 		require.NoError(t, err)
-		for _, other := range made {
+		for _, other := range manifests {
 			require.Empty(t, cmp.Diff(m, other))
 		}
 		require.Len(t, store.objects, 2, "the others remove their archives")
@@ -273,7 +187,7 @@ func TestCreateConcurrently(t *testing.T) {
 }
 
 func TestCreateRefuses(t *testing.T) {
-	data := buildTar(t, home...)
+	data := buildTar(t, sshDir...)
 	broken := errors.New("connection lost")
 	tests := map[string]struct {
 		write func(context.Context, io.Writer) ([]string, error)
@@ -369,7 +283,9 @@ func TestCreateRefuses(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
+
 			_, err := backup.Create(t.Context(), store, prefix, info, tt.write, tt.opts...)
+
 			requireKind(t, tt.kind, err)
 			require.ErrorContains(t, err, tt.text)
 			require.Empty(t, store.objects, "nothing may be left")
@@ -380,37 +296,44 @@ func TestCreateRefuses(t *testing.T) {
 func TestCreateInvalid(t *testing.T) {
 	_, err := backup.Create(t.Context(), nil, prefix, info, newWriteFunc(nil))
 	requireKind(t, lifecycle.Invalid, err)
+
 	other := info
 	other.Host = "ncn-w002"
-	_, err = backup.Create(t.Context(), newMemoryStore(), prefix, other, newWriteFunc(buildTar(t, home...)))
+	_, err = backup.Create(t.Context(), newMemoryStore(), prefix, other, newWriteFunc(buildTar(t, sshDir...)))
 	requireKind(t, lifecycle.Invalid, err)
 }
 
 func TestCreateCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	store := newMemoryStore()
+
 	_, err := backup.Create(ctx, store, prefix, info, func(ctx context.Context, w io.Writer) ([]string, error) {
-		_, _ = w.Write(buildTar(t, home...)[:2000])
+		_, _ = w.Write(buildTar(t, sshDir...)[:2000])
 		cancel()
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
+
 	requireKind(t, lifecycle.Canceled, err)
 	require.Empty(t, store.objects)
 }
 
 func TestCreatePanic(t *testing.T) {
 	store := newMemoryStore()
+
 	require.PanicsWithValue(t, "boom", func() {
 		_, _ = backup.Create(t.Context(), store, prefix, info,
 			func(context.Context, io.Writer) ([]string, error) { panic("boom") })
 	})
+
 	require.Empty(t, store.objects)
 }
 
 func TestAllowEmpty(t *testing.T) {
 	store := newMemoryStore()
+
 	m := mustCreate(t, store, buildTar(t), backup.AllowEmpty())
+
 	require.Empty(t, m.Entries)
 	_, err := backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
@@ -423,38 +346,42 @@ func (nonReadingStore) Put(context.Context, string, io.Reader) error { return ni
 
 func TestStoreThatDoesNotRead(t *testing.T) {
 	_, err := backup.Create(t.Context(), nonReadingStore{newMemoryStore()}, prefix, info,
-		newWriteFunc(buildTar(t, home...)))
+		newWriteFunc(buildTar(t, sshDir...)))
+
 	require.ErrorContains(t, err, "not read to the end")
 }
 
 // I12: after a crash at any call, the next Create gives the same result as an uninterrupted one.
 func TestCreateResumes(t *testing.T) {
-	data := buildTar(t, home...)
+	data := buildTar(t, sshDir...)
 	want := mustCreate(t, newMemoryStore(), data)
 	sameFiles := cmpopts.IgnoreFields(backup.Manifest{}, "Archive", "Sum")
-	for _, late := range []bool{false, true} {
-		for k := 1; ; k++ {
-			store := newMemoryStore()
-			store.objects[store.archiveKey(prefix)] = []byte("left by an earlier attempt")
-			crash := &faultyStore{Store: store, after: k, late: late}
-			_, err := backup.Create(t.Context(), crash, prefix, info, newWriteFunc(data))
-			if crash.calls < k {
-				require.NoError(t, err)
-				require.Greater(t, k, 3, "every call must have been hit")
-				break
+	for name, losesResponse := range map[string]bool{"request is lost": false, "response is lost": true} {
+		t.Run(name, func(t *testing.T) {
+			for failingCall := 1; ; failingCall++ {
+				store := newMemoryStore()
+				store.objects[store.archiveKey(prefix)] = []byte("left by an earlier attempt")
+				crash := &faultyStore{Store: store, failFrom: failingCall, losesResponse: losesResponse}
+				_, err := backup.Create(t.Context(), crash, prefix, info, newWriteFunc(data))
+				if crash.calls < failingCall {
+					require.NoError(t, err)
+					require.Greater(t, failingCall, 3, "every call must have been hit")
+					break
+				}
+				requireKind(t, lifecycle.Unavailable, err)
+
+				got, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data))
+				require.NoError(t, err, "call %d", failingCall)
+				require.Empty(t, cmp.Diff(want, got, sameFiles))
+				got, err = backup.Verify(t.Context(), store, prefix)
+				require.NoError(t, err, "call %d", failingCall)
+				require.Empty(t, cmp.Diff(want, got, sameFiles))
 			}
-			requireKind(t, lifecycle.Unavailable, err)
-			got, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data))
-			require.NoError(t, err, "call %d, late %v", k, late)
-			require.Empty(t, cmp.Diff(want, got, sameFiles))
-			got, err = backup.Verify(t.Context(), store, prefix)
-			require.NoError(t, err, "call %d, late %v", k, late)
-			require.Empty(t, cmp.Diff(want, got, sameFiles))
-		}
+		})
 	}
 }
 
-// lostReplyStore stores the manifest and says that it failed.
+// lostReplyStore stores the manifest, but returns an error.
 type lostReplyStore struct{ *memoryStore }
 
 func (s lostReplyStore) Put(ctx context.Context, key string, r io.Reader) error {
@@ -468,11 +395,12 @@ func (s lostReplyStore) Put(ctx context.Context, key string, r io.Reader) error 
 // I9: after a lost response, Create reads the store to find the outcome.
 func TestLostReply(t *testing.T) {
 	_, err := backup.Create(t.Context(), lostReplyStore{newMemoryStore()}, prefix, info,
-		newWriteFunc(buildTar(t, home...)))
+		newWriteFunc(buildTar(t, sshDir...)))
+
 	require.NoError(t, err)
 }
 
-// racingManifestStore stores somebody else's manifest right before ours.
+// racingManifestStore stores another writer's manifest right before ours.
 type racingManifestStore struct {
 	*memoryStore
 	manifest []byte
@@ -487,10 +415,17 @@ func (s racingManifestStore) Put(ctx context.Context, key string, r io.Reader) e
 
 func TestCreateConflict(t *testing.T) {
 	theirs := mustCreate(t, newMemoryStore(), buildTar(t, fileEntry("f", "another time")))
-	for _, there := range [][]byte{[]byte("{}"), marshalManifest(t, theirs)} {
-		_, err := backup.Create(t.Context(), racingManifestStore{newMemoryStore(), there}, prefix, info,
-			newWriteFunc(buildTar(t, home...)))
-		requireKind(t, lifecycle.Conflict, err)
+	tests := map[string][]byte{
+		"unreadable manifest":          []byte("{}"),
+		"manifest without its archive": marshalManifest(t, theirs),
+	}
+	for name, manifest := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := backup.Create(t.Context(), racingManifestStore{newMemoryStore(), manifest}, prefix, info,
+				newWriteFunc(buildTar(t, sshDir...)))
+
+			requireKind(t, lifecycle.Conflict, err)
+		})
 	}
 }
 
@@ -506,6 +441,7 @@ func TestStoreDownWhileWriterWaits(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
+
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
@@ -514,7 +450,7 @@ func TestListLatestRemove(t *testing.T) {
 	add := func(host string, at time.Time, run string) string {
 		p := backup.Prefix(host, at, run)
 		_, err := backup.Create(t.Context(), store, p, backup.Info{Host: host, Run: run},
-			newWriteFunc(buildTar(t, home...)))
+			newWriteFunc(buildTar(t, sshDir...)))
 		require.NoError(t, err)
 		return p
 	}
@@ -535,6 +471,7 @@ func TestListLatestRemove(t *testing.T) {
 		{Prefix: middle, Host: "ncn-w001", Run: "c", Time: created, ArchiveBytes: size},
 		{Prefix: old, Host: "ncn-w001", Run: "b", Time: created, ArchiveBytes: size},
 	}, all))
+
 	latest, err := backup.Latest(t.Context(), store, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, newest, latest.Prefix)
@@ -560,8 +497,10 @@ func TestListLatestRemove(t *testing.T) {
 // Remove deletes the manifest first, so that the remains after a crash do not look complete.
 func TestRemoveOrder(t *testing.T) {
 	store := newMemoryStore()
-	mustCreate(t, store, buildTar(t, home...))
-	require.Error(t, backup.Remove(t.Context(), &faultyStore{Store: store, after: 2}, prefix))
+	mustCreate(t, store, buildTar(t, sshDir...))
+
+	require.Error(t, backup.Remove(t.Context(), &faultyStore{Store: store, failFrom: 2}, prefix))
+
 	all, err := backup.List(t.Context(), store, info.Host)
 	require.NoError(t, err)
 	require.Empty(t, all)

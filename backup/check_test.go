@@ -30,6 +30,7 @@ func maliciousTars(t testing.TB) map[string][]byte {
 	global := tarEntry{
 		Header: tar.Header{Typeflag: tar.TypeXGlobalHeader, Name: "g", PAXRecords: map[string]string{"comment": "x"}},
 	}
+
 	return map[string][]byte{
 		"absolute path":             buildTar(t, fileEntry("/etc/passwd", "x")),
 		"dot dot":                   buildTar(t, fileEntry("../etc/passwd", "x")),
@@ -108,9 +109,8 @@ func withMode(it tarEntry, mode int64) tarEntry {
 
 // withTypeFlag makes the first header one of another type, with a checksum that fits.
 func withTypeFlag(data []byte, flag byte) []byte {
-	data = bytes.Clone(data)
-	data[156] = flag
-	return fixHeaderChecksum(data)
+	const typeFlagOffset = 156
+	return withHeaderByte(data, typeFlagOffset, flag)
 }
 
 // withHeaderByte changes the byte at i of the first header.
@@ -120,6 +120,7 @@ func withHeaderByte(data []byte, i int, b byte) []byte {
 	return fixHeaderChecksum(data)
 }
 
+// fixHeaderChecksum recomputes the first header's checksum, whose own field counts as blank.
 func fixHeaderChecksum(data []byte) []byte {
 	copy(data[148:156], "        ")
 	n := 0
@@ -144,10 +145,11 @@ func TestCheckRefuses(t *testing.T) {
 			storeForgedBackup(t, store, data, matchingManifestEntries(data))
 			_, err = backup.Restore(t.Context(), store, prefix,
 				func(context.Context, io.Reader, backup.Manifest) error {
-					t.Error("a hostile archive was handed on")
+					t.Error("a hostile archive reached the sink")
 					return nil
 				})
 			requireKind(t, lifecycle.Precondition, err)
+
 			scratch := t.TempDir()
 			_, err = backup.Extract(t.Context(), store, prefix, scratch)
 			requireKind(t, lifecycle.Precondition, err)
@@ -157,7 +159,7 @@ func TestCheckRefuses(t *testing.T) {
 
 // A link that leaves the archive makes a backup incomplete, but not unsafe to unpack.
 func TestOnlyCreateChecksLinkTargets(t *testing.T) {
-	for name, data := range map[string][]byte{
+	tests := map[string][]byte{
 		"absolute symlink":           buildTar(t, symlinkEntry("l", "/etc/passwd")),
 		"symlink out":                buildTar(t, symlinkEntry("l", "../etc/passwd")),
 		"symlink out of a directory": buildTar(t, symlinkEntry("a/b/l", "../../../etc")),
@@ -168,7 +170,8 @@ func TestOnlyCreateChecksLinkTargets(t *testing.T) {
 		"out by two symlinks": buildTar(t, dirEntry("a/b"), symlinkEntry("a/b/up", "../.."),
 			symlinkEntry("a/b/l", "up/../etc")),
 		"symlink loop": buildTar(t, symlinkEntry("a", "b/x"), symlinkEntry("b", "a/x")),
-	} {
+	}
+	for name, data := range tests {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
 			_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data), backup.AllowEmpty())
@@ -214,11 +217,13 @@ func TestCheckHeadersAgreesWithCreateAtTheLimits(t *testing.T) {
 		headers = append(headers, &item.Header)
 	}
 
-	for _, limits := range []backup.Limits{
+	tests := []backup.Limits{
 		{MaxEntries: 3}, {MaxEntries: 2}, {MaxBytes: int64(len(data))}, {MaxBytes: int64(len(data)) - 1},
-	} {
-		t.Run(fmt.Sprint(limits), func(t *testing.T) {
+	}
+	for _, limits := range tests {
+		t.Run(fmt.Sprintf("%+v", limits), func(t *testing.T) {
 			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), backup.WithLimits(limits))
+
 			predicted := backup.CheckHeaders(slices.Values(headers), backup.WithLimits(limits))
 			require.Equal(t, lifecycle.KindOf(err), lifecycle.KindOf(predicted))
 		})
@@ -252,8 +257,9 @@ func matchingManifestEntries(data []byte) []backup.Entry {
 }
 
 func TestCheckAccepts(t *testing.T) {
-	owner := fileEntry("o", "x")
-	owner.Uid, owner.Gid, owner.Uname, owner.Mode = 167, 168, "ceph", 0o4755
+	owner := withMode(fileEntry("o", "x"), 0o4755)
+	owner.Uid, owner.Gid = 167, 168
+	owner.Uname = "ceph"
 	tests := map[string]struct {
 		items []tarEntry
 		opts  []backup.Option
@@ -315,7 +321,9 @@ func TestCheckAccepts(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			data := append(buildTar(t, tt.items...), make([]byte, 10240)...) // tar fills its records
+
 			entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), tt.opts...)
+
 			require.NoError(t, err)
 			var got []string
 			for _, e := range entries {
@@ -328,45 +336,60 @@ func TestCheckAccepts(t *testing.T) {
 
 func TestAllowLinksToRejectsEscapes(t *testing.T) {
 	allow := backup.AllowLinksTo("/dev", "/srv")
-	for _, items := range [][]tarEntry{
-		{symlinkEntry("l", "/dev/../etc/shadow")},
-		{symlinkEntry("l", "/device")},
-		{symlinkEntry("l", "/")},
-		{symlinkEntry("l", "../dev/x")},
-		{symlinkEntry("a/l", "../dev/../etc/shadow")},
-		{symlinkEntry("b", "/dev/x"), symlinkEntry("srv/l", "../b/../../etc")},
-	} {
-		_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, items...)), allow)
-		requireKind(t, lifecycle.Precondition, err)
+	tests := map[string][]tarEntry{
+		"dot dot after the allowed directory": {symlinkEntry("l", "/dev/../etc/shadow")},
+		"same prefix, other directory":        {symlinkEntry("l", "/device")},
+		"root directory":                      {symlinkEntry("l", "/")},
+		"above the root":                      {symlinkEntry("l", "../dev/x")},
+		"relative, with dot dot":              {symlinkEntry("a/l", "../dev/../etc/shadow")},
+		"through an allowed link":             {symlinkEntry("b", "/dev/x"), symlinkEntry("srv/l", "../b/../../etc")},
+	}
+	for name, items := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, items...)), allow)
+			requireKind(t, lifecycle.Precondition, err)
+		})
 	}
 }
 
 func TestCheckLimits(t *testing.T) {
-	data := buildTar(t, fileEntry("a", "x"), fileEntry("b", "x"))
-	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data),
-		backup.WithLimits(backup.Limits{MaxEntries: 2, MaxBytes: int64(len(data))}))
-	require.NoError(t, err)
-	for _, l := range []backup.Limits{{MaxEntries: 1}, {MaxBytes: int64(len(data)) - 1}} {
-		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(data), backup.WithLimits(l))
-		requireKind(t, lifecycle.Precondition, err)
-	}
+	twoFiles := buildTar(t, fileEntry("a", "x"), fileEntry("b", "x"))
+	size := int64(len(twoFiles))
 	deep := buildTar(t, fileEntry("a/b/c", "x"))
-	for depth, ok := range map[int]bool{2: false, 3: true} {
-		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(deep),
-			backup.WithLimits(backup.Limits{MaxDepth: depth}))
-		require.Equal(t, ok, err == nil, "%v", err)
+	tests := map[string]struct {
+		data   []byte
+		limits backup.Limits
+		want   lifecycle.Kind // empty if the tar is accepted
+	}{
+		"exactly at the limits": {data: twoFiles, limits: backup.Limits{MaxEntries: 2, MaxBytes: size}},
+		"one entry too many":    {data: twoFiles, limits: backup.Limits{MaxEntries: 1}, want: lifecycle.Precondition},
+		"one byte too many": {
+			data:   twoFiles,
+			limits: backup.Limits{MaxBytes: size - 1},
+			want:   lifecycle.Precondition,
+		},
+		"at the maximum depth": {data: deep, limits: backup.Limits{MaxDepth: 3}},
+		"one level too deep":   {data: deep, limits: backup.Limits{MaxDepth: 2}, want: lifecycle.Precondition},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(tt.data), backup.WithLimits(tt.limits))
+
+			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+		})
 	}
 }
 
 // A truncated tar is refused, both when it is stored and when it is read.
 func TestTruncatedAnywhere(t *testing.T) {
-	data := buildTar(t, home...)
+	data := buildTar(t, sshDir...)
 	for n := range len(data) {
 		_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data[:n]))
 		requireKind(t, lifecycle.Precondition, err)
 	}
+
 	store := newMemoryStore()
-	for n := 0; n < len(data); n += 97 {
+	for n := 0; n < len(data); n += 97 { // a sample, because Create is slower
 		_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data[:n]))
 		requireKind(t, lifecycle.Precondition, err)
 		require.Empty(t, store.objects)
@@ -376,15 +399,18 @@ func TestTruncatedAnywhere(t *testing.T) {
 // Two concatenated tars are refused, and so is a forged end marker.
 func TestCheckRefusesConcatenatedTars(t *testing.T) {
 	one, two := buildTar(t, fileEntry("a", "a")), buildTar(t, fileEntry("b", "b"))
-	for name, data := range map[string][]byte{
+	tests := map[string][]byte{
 		"end to end":     append(bytes.Clone(one), two...),
 		"one zero block": append(bytes.Clone(one[:len(one)-512]), two...),
 		"after a record": append(append(bytes.Clone(one), make([]byte, 10240)...), two...),
-	} {
-		entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
-		require.Error(t, err, name)
-		requireKind(t, lifecycle.Precondition, err)
-		require.Empty(t, entries)
+	}
+	for name, data := range tests {
+		t.Run(name, func(t *testing.T) {
+			entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
+
+			requireKind(t, lifecycle.Precondition, err)
+			require.Empty(t, entries)
+		})
 	}
 }
 
@@ -401,6 +427,7 @@ func TestPAXSizeHidesNothing(t *testing.T) {
 
 	store := newMemoryStore()
 	mustCreate(t, store, data)
+
 	_, err := backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 		all, err := io.ReadAll(r)
 		require.NoError(t, err)
@@ -413,24 +440,30 @@ func TestPAXSizeHidesNothing(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// Modification times are clamped to the years 1970 to 2242.
 func TestTimesAreSane(t *testing.T) {
-	for value, want := range map[string]int64{
+	tests := map[string]int64{
 		"-1": 0, "-62135596801": 0, "1700000000.5": 1700000000, "99999999999999": 1 << 33, "-0.5": 0,
-	} {
-		store := newMemoryStore()
-		mustCreate(t, store, buildTarWithPAXRecord(t, "mtime", value, fileEntry("f", "x")))
-		_, err := backup.Restore(t.Context(), store, prefix,
-			func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-				headers, _, err := readTar(r)
-				require.Equal(t, want, headers[0].ModTime.Unix(), value)
-				return err
-			})
-		require.NoError(t, err)
+	}
+	for value, want := range tests {
+		t.Run("mtime "+value, func(t *testing.T) {
+			store := newMemoryStore()
+			mustCreate(t, store, buildTarWithPAXRecord(t, "mtime", value, fileEntry("f", "x")))
+
+			_, err := backup.Restore(t.Context(), store, prefix,
+				func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+					headers, _, err := readTar(r)
+					require.Equal(t, want, headers[0].ModTime.Unix(), value)
+					return err
+				})
+			require.NoError(t, err)
+		})
 	}
 }
 
 // Following links takes a bounded number of lookups, however many links there are.
 func TestSymlinkResolutionIsBounded(t *testing.T) {
+	// 2000 links lead into a chain of long links, which is just short of the limit of 40 hops.
 	items := []tarEntry{fileEntry("x/f", "x")}
 	long := strings.Repeat("./", 1500)
 	for i := range 39 {
@@ -440,25 +473,28 @@ func TestSymlinkResolutionIsBounded(t *testing.T) {
 	for i := range 2000 {
 		items = append(items, symlinkEntry(fmt.Sprintf("m%d", i), "l1/f"))
 	}
+
 	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, items...)))
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "too long to follow")
 }
 
 func FuzzCheck(f *testing.F) {
-	f.Add(buildTar(f, home...))
+	f.Add(buildTar(f, sshDir...))
 	for _, data := range maliciousTars(f) {
 		f.Add(data)
 	}
 	f.Add(buildTarWithPAXRecord(f, "mtime", "-1.5", fileEntry("f", "x")))
 	f.Add(buildTarWithPAXRecord(f, "size", "1", fileEntry("f", "xx")))
 	limits := backup.WithLimits(backup.Limits{MaxEntries: 100, MaxBytes: 1 << 20})
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		want, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), limits)
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 			return
 		}
+
 		// An accepted archive can be stored, verified and restored, and unpacks to the same
 		// entries.
 		store := newMemoryStore()

@@ -48,6 +48,7 @@ func ExampleCreate() {
 	// motd 8
 }
 
+// Verify detects a backup whose archive has been lost.
 func ExampleVerify() {
 	ctx := context.Background()
 	storeDir, err := os.MkdirTemp("", "backups")
@@ -72,7 +73,7 @@ func ExampleVerify() {
 	fmt.Println(len(m.Entries), err)
 
 	if err := store.Delete(ctx, prefix+"/"+m.Archive); err != nil {
-		fmt.Println(err)
+		log.Fatal(err)
 	}
 	_, err = backup.Verify(ctx, store, prefix)
 	fmt.Println(errors.Is(err, lifecycle.Precondition))
@@ -81,6 +82,7 @@ func ExampleVerify() {
 	// true
 }
 
+// Pass the files of a verified backup to a function that unpacks them.
 func ExampleRestore() {
 	ctx := context.Background()
 	storeDir, err := os.MkdirTemp("", "backups")
@@ -115,12 +117,12 @@ func ExampleRestore() {
 		}
 	})
 	if err != nil {
-		fmt.Println(err)
+		log.Fatal(err)
 	}
 	// Output: restoring motd
 }
 
-// A restore is rehearsed before it is needed.
+// Rehearse a restore by unpacking a backup into a local directory.
 func ExampleExtract() {
 	ctx := context.Background()
 	storeDir, err := os.MkdirTemp("", "backups")
@@ -143,15 +145,13 @@ func ExampleExtract() {
 
 	scratch, err := os.MkdirTemp("", "rehearsal")
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 	defer os.RemoveAll(scratch)
 
 	written, err := backup.Extract(ctx, store, prefix, scratch)
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 	for _, e := range written {
 		content, err := os.ReadFile(scratch + "/" + e.Path)
@@ -162,6 +162,7 @@ func ExampleExtract() {
 	// <nil>
 }
 
+// Find the newest backup of a node.
 func ExampleLatest() {
 	ctx := context.Background()
 	storeDir, err := os.MkdirTemp("", "backups")
@@ -184,6 +185,7 @@ func ExampleLatest() {
 
 	latest, err := backup.Latest(ctx, store, "ncn-w001")
 	fmt.Println(latest.Run, latest.Time, err)
+
 	_, err = backup.Latest(ctx, store, "ncn-w002")
 	fmt.Println(err)
 	// Output:
@@ -191,7 +193,7 @@ func ExampleLatest() {
 	// ncn-w002: there is no complete backup of ncn-w002: take a backup first
 }
 
-// Old backups are removed by a policy.
+// Keep the two newest backups of a node, and remove the others.
 func ExampleApplyRetentionPolicy() {
 	ctx := context.Background()
 	storeDir, err := os.MkdirTemp("", "backups")
@@ -210,13 +212,13 @@ func ExampleApplyRetentionPolicy() {
 		prefix := backup.Prefix("ncn-w001", time.Date(2026, 3, day, 5, 6, 7, 0, time.UTC), "rebuild-8")
 		_, err := backup.Create(ctx, store, prefix, backup.Info{Host: "ncn-w001", Run: "rebuild-8"}, writeTar)
 		if err != nil {
-			fmt.Println(err)
-			return
+			log.Fatal(err)
 		}
 	}
 
 	_, err = backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{})
 	fmt.Println(err)
+
 	all, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2})
 	for _, b := range all {
 		fmt.Println(b.Time.Format(time.DateOnly), b.Condition, b.Removed, b.Reason)

@@ -9,11 +9,11 @@ import (
 
 const ManifestVersion = manifestVersion
 
-// ValidateTar makes the checks of an archive on a plain tar, and returns its entries.
+// ValidateTar runs the archive checks on a plain tar, and returns its entries.
 func ValidateTar(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
-	j := newTarValidator(newOptions(opts), io.Discard)
-	if err := j.validateTar(&hashingContextReader{ctx: ctx, r: r}); err != nil {
+	validator := newTarValidator(newOptions(opts), io.Discard)
+	if err := validator.validateTar(&hashingContextReader{ctx: ctx, r: r}); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	return j.entries, nil
+	return validator.entries, nil
 }

@@ -18,9 +18,9 @@ func TestLoad(t *testing.T) {
 	_, err = backup.LoadManifest(t.Context(), nil, prefix)
 	requireKind(t, lifecycle.Invalid, err)
 
-	good := mustCreate(t, store, buildTar(t, home...))
+	good := mustCreate(t, store, buildTar(t, sshDir...))
 	text := string(marshalManifest(t, good))
-	for what, bad := range map[string]string{
+	tests := map[string]string{
 		"nothing":         "",
 		"no JSON":         "archive",
 		"no manifest":     "{}",
@@ -33,35 +33,46 @@ func TestLoad(t *testing.T) {
 		"another machine": strings.Replace(text, info.XName, "x3000c0s8b0n0", 1),
 		"entries no list": `{"version":1,"entries":{"a":1}}`,
 		"many entries":    `{"version":1,"entries":[` + strings.Repeat("{},", 50) + "{}]}",
-	} {
-		store.objects[prefix+manifestKey] = []byte(bad)
-		_, err = backup.LoadManifest(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 20}))
-		require.Error(t, err, what)
-		requireKind(t, lifecycle.Precondition, err)
+	}
+	for name, bad := range tests {
+		t.Run(name, func(t *testing.T) {
+			store.objects[prefix+manifestKey] = []byte(bad)
+
+			_, err = backup.LoadManifest(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 20}))
+
+			requireKind(t, lifecycle.Precondition, err)
+		})
 	}
 }
 
 func TestMode(t *testing.T) {
 	for text, want := range map[string]backup.Mode{"0644": 0o644, "4755": 0o4755, "0000": 0} {
-		var m backup.Mode
-		require.NoError(t, m.UnmarshalText([]byte(text)))
-		require.Equal(t, want, m)
-		require.Equal(t, text, fmt.Sprint(m))
+		t.Run(text, func(t *testing.T) {
+			var m backup.Mode
+			require.NoError(t, m.UnmarshalText([]byte(text)))
+			require.Equal(t, want, m)
+			require.Equal(t, text, fmt.Sprint(m))
+		})
 	}
-	var m backup.Mode
+
 	for _, bad := range []string{"", "9", "-1", "10000", "0x1", "0o644"} {
-		require.Error(t, m.UnmarshalText([]byte(bad)), bad)
+		t.Run("invalid "+bad, func(t *testing.T) {
+			var m backup.Mode
+			require.Error(t, m.UnmarshalText([]byte(bad)), bad)
+		})
 	}
 }
 
 func FuzzLoad(f *testing.F) {
 	store := newMemoryStore()
-	f.Add(marshalManifest(f, mustCreate(f, store, buildTar(f, home...))))
+	f.Add(marshalManifest(f, mustCreate(f, store, buildTar(f, sshDir...))))
 	f.Add([]byte(`{"version":1,"entries":[{}]}`))
 	f.Add([]byte(`{"version":1,"host":"ncn-w001","run":"run-1","entries":null,"sum":""}`))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		store := newMemoryStore()
 		store.objects[prefix+manifestKey] = data
+
 		m, err := backup.LoadManifest(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 50}))
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)

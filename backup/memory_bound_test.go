@@ -33,7 +33,7 @@ func (s *discardStore) Put(ctx context.Context, key string, r io.Reader) error {
 
 // memoryPeak records the largest growth of heap and stacks.
 type memoryPeak struct {
-	n      int
+	n      int // bytes since the last sample
 	before uint64
 	most   uint64
 }
@@ -49,8 +49,10 @@ func memoryInUse() uint64 {
 	return m.HeapInuse + m.StackInuse
 }
 
+// Write samples the memory use after every 512 KiB.
 func (p *memoryPeak) Write(b []byte) (int, error) {
-	if p.n += len(b); p.n >= 512<<10 {
+	p.n += len(b)
+	if p.n >= 512<<10 {
 		p.n = 0
 		p.most = max(p.most, memoryInUse())
 	}
@@ -60,7 +62,7 @@ func (p *memoryPeak) Write(b []byte) (int, error) {
 // peakMiB returns the largest growth in MiB.
 func (p *memoryPeak) peakMiB(t *testing.T) int64 {
 	t.Helper()
-	require.NotZero(t, p.most, "nobody looked")
+	require.NotZero(t, p.most, "memory use was never sampled")
 	return (int64(p.most) - int64(p.before)) >> 20
 }
 
@@ -70,13 +72,15 @@ func TestCreateGiB(t *testing.T) {
 
 	size := level.Size[int64](256<<20, 1<<30, 1<<30)
 	store := &discardStore{Store: newMemoryStore(), peak: newMemoryPeak()}
+
 	m, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
 		return nil, writeLarge(w, "large", size, sparseReader{rand.NewChaCha8([32]byte{1})})
 	})
+
 	require.NoError(t, err)
 	require.EqualValues(t, size, m.Entries[0].Size)
 	require.Equal(t, store.n, m.ArchiveBytes)
-	require.Greater(t, store.n, size/32, "it did come through")
+	require.Greater(t, store.n, size/32, "the random sixteenth of the data cannot be compressed")
 	mib := store.peak.peakMiB(t)
 	t.Logf("%d MiB, peak of %d MiB", size>>20, mib)
 	require.Less(t, mib, int64(64))

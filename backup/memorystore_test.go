@@ -2,6 +2,7 @@ package backup_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io"
 	"maps"
@@ -18,7 +19,7 @@ import (
 type memoryStore struct {
 	mu      sync.Mutex
 	objects map[string][]byte
-	changed func(key string, n int, data []byte) []byte // what the nth Get of a key sees; nil: what is there
+	changed func(key string, n int, data []byte) []byte // if set, replaces the data of the nth Get of a key
 	gets    map[string]int
 }
 
@@ -26,7 +27,7 @@ func newMemoryStore() *memoryStore {
 	return &memoryStore{objects: map[string][]byte{}, gets: map[string]int{}}
 }
 
-// archiveKey returns the key of the archive beneath a prefix, or one that an archive may have.
+// archiveKey returns the key of the archive beneath a prefix, or the default key if it has none.
 func (m *memoryStore) archiveKey(prefix string) string {
 	for _, key := range slices.Sorted(maps.Keys(m.objects)) {
 		if strings.HasPrefix(key, prefix+"/archive") {
@@ -40,6 +41,7 @@ func (m *memoryStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
+
 	data, err := io.ReadAll(r)
 	if err == nil {
 		err = ctx.Err()
@@ -47,6 +49,7 @@ func (m *memoryStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, ok := m.objects[key]; ok {
@@ -60,12 +63,14 @@ func (m *memoryStore) Get(_ context.Context, key string) (io.ReadCloser, error) 
 	if err := backup.CheckKey(key); err != nil {
 		return nil, err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	data, ok := m.objects[key]
 	if !ok {
 		return nil, lifecycle.NotFound.Errorf("no object %s", key)
 	}
+
 	m.gets[key]++
 	if m.changed != nil {
 		data = m.changed(key, m.gets[key], data)
@@ -92,6 +97,7 @@ func (m *memoryStore) Delete(ctx context.Context, key string) error {
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.objects, key)
@@ -100,14 +106,13 @@ func (m *memoryStore) Delete(ctx context.Context, key string) error {
 
 func (*memoryStore) Sealer() backup.Sealer { return nil }
 
-// faultyStore is a store whose calls fail from the nth on, as after a crash. With late set, the nth
-// call has its effect and only its response is lost.
+// faultyStore is a store whose calls fail from some point on, as after a crash.
 type faultyStore struct {
 	backup.Store
-	mu    sync.Mutex
-	after int
-	late  bool
-	calls int
+	mu            sync.Mutex
+	failFrom      int  // number of the first call that fails, from 1
+	losesResponse bool // that call takes effect, and only its response is lost
+	calls         int
 }
 
 // nextCallBehavior reports whether the call may have its effect, and whether it may respond.
@@ -115,7 +120,11 @@ func (f *faultyStore) nextCallBehavior() (effect, response bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
-	return f.calls < f.after || f.late && f.calls == f.after, f.calls < f.after
+	if f.calls == f.failFrom {
+		return f.losesResponse, false
+	}
+	isUp := f.calls < f.failFrom
+	return isUp, isUp
 }
 
 var errDown = lifecycle.Unavailable.Errorf("the store is down")
@@ -126,10 +135,12 @@ func (f *faultyStore) Put(ctx context.Context, key string, r io.Reader) error {
 		_, _ = io.CopyN(io.Discard, r, 100) // dies in the middle
 		return errDown
 	}
-	if err := f.Store.Put(ctx, key, r); err != nil || response {
-		return err
+
+	err := f.Store.Put(ctx, key, r)
+	if !response {
+		return cmp.Or(err, errDown)
 	}
-	return errDown
+	return err
 }
 
 func (f *faultyStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
@@ -151,8 +162,10 @@ func (f *faultyStore) Delete(ctx context.Context, key string) error {
 	if !effect {
 		return errDown
 	}
-	if err := f.Store.Delete(ctx, key); err != nil || response {
-		return err
+
+	err := f.Store.Delete(ctx, key)
+	if !response {
+		return cmp.Or(err, errDown)
 	}
-	return errDown
+	return err
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,23 +45,27 @@ func readTar(r io.Reader) (headers []tar.Header, contents map[string]string, err
 		if err != nil {
 			return headers, contents, err
 		}
+
 		data, err := io.ReadAll(tr)
 		if err != nil {
 			return headers, contents, err
 		}
-		headers, contents[h.Name] = append(headers, *h), string(data)
+		headers = append(headers, *h)
+		contents[h.Name] = string(data)
 	}
 }
 
 func TestRestore(t *testing.T) {
 	rich := fileEntry("./etc/ceph/ceph.conf", "[global]\n")
-	rich.Uid, rich.Gid, rich.Uname, rich.Gname = 167, 167, "ceph", "ceph"
+	rich.Uid, rich.Gid = 167, 167
+	rich.Uname, rich.Gname = "ceph", "ceph"
 	rich.ModTime = time.Unix(1700000000, 123000000)
 	rich.Format = tar.FormatPAX
 	rich.PAXRecords = map[string]string{"SCHILY.xattr.user.k": "v", "comment": "dropped"}
-	data := buildTar(t, append([]tarEntry{rich}, home...)...)
+	data := buildTar(t, append([]tarEntry{rich}, sshDir...)...)
 	store := newMemoryStore()
 	want := mustCreate(t, store, data)
+
 	var headers []tar.Header
 	m, err := backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, m backup.Manifest) error {
 		require.Empty(t, cmp.Diff(want, m))
@@ -69,11 +74,13 @@ func TestRestore(t *testing.T) {
 		entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(all))
 		require.NoError(t, err)
 		require.Empty(t, cmp.Diff(want.Entries, entries))
+
 		var contents map[string]string
 		headers, contents, err = readTar(bytes.NewReader(all))
 		require.Equal(t, "[global]\n", contents["etc/ceph/ceph.conf"])
 		return err
 	})
+
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(want, m))
 	require.Empty(t, cmp.Diff(tar.Header{
@@ -89,6 +96,7 @@ func TestRestore(t *testing.T) {
 func TestRestoreInvalid(t *testing.T) {
 	_, err := backup.Restore(t.Context(), newMemoryStore(), prefix, nil)
 	requireKind(t, lifecycle.Invalid, err)
+
 	_, err = backup.Extract(t.Context(), newMemoryStore(), prefix, "")
 	requireKind(t, lifecycle.Invalid, err)
 }
@@ -96,41 +104,35 @@ func TestRestoreInvalid(t *testing.T) {
 // If the archive changes after verification, changed entries are not passed on, and the reader
 // returns an error.
 func TestRestoreSecondPass(t *testing.T) {
-	good := buildTar(t, home...)
-	other := append([]tarEntry(nil), home...)
+	good := buildTar(t, sshDir...)
+	other := slices.Clone(sshDir)
 	other[2] = fileEntry("./root/.ssh/id_ed25519", strings.Repeat("SECRET ", 100))
-	hostileItems := append([]tarEntry{fileEntry("../etc/passwd", "x")}, home...)
-	owner := append([]tarEntry(nil), home...)
+	hostileItems := append([]tarEntry{fileEntry("../etc/passwd", "x")}, sshDir...)
+	owner := slices.Clone(sshDir)
 	owner[4].Uname = "root" // not in the manifest, but in the hash
 	packed := compressZstd(t, good)
-	tests := map[string]struct {
-		second []byte
-		kind   lifecycle.Kind
-	}{
-		"other content": {compressZstd(t, buildTar(t, other...)), lifecycle.Conflict},
-		"hostile entry": {compressZstd(t, buildTar(t, hostileItems...)), lifecycle.Conflict},
-		"only the hash": {compressZstd(t, buildTar(t, owner...)), lifecycle.Conflict},
-		"cut off":       {packed[:len(packed)-10], lifecycle.Conflict},
-		"last byte": {
-			append(bytes.Clone(packed[:len(packed)-1]), packed[len(packed)-1]^1), lifecycle.Conflict,
-		},
-		"other packing": {append(bytes.Clone(packed), "\x50\x2a\x4d\x18\x00\x00\x00\x00"...), lifecycle.Conflict},
-		"gone":          {nil, lifecycle.Conflict},
-		"an entry at the end": {
-			compressZstd(t, buildTar(t, append(append([]tarEntry(nil), home...), fileEntry("x", "x"))...)),
-			lifecycle.Conflict,
-		},
+	const emptySkippableFrame = "\x50\x2a\x4d\x18\x00\x00\x00\x00" // of zstd
+	tests := map[string][]byte{
+		"other content":       compressZstd(t, buildTar(t, other...)),
+		"hostile entry":       compressZstd(t, buildTar(t, hostileItems...)),
+		"only the hash":       compressZstd(t, buildTar(t, owner...)),
+		"cut off":             packed[:len(packed)-10],
+		"last byte":           append(bytes.Clone(packed[:len(packed)-1]), packed[len(packed)-1]^1),
+		"other packing":       append(bytes.Clone(packed), emptySkippableFrame...),
+		"gone":                nil,
+		"an entry at the end": compressZstd(t, buildTar(t, append(slices.Clone(sshDir), fileEntry("x", "x"))...)),
 	}
-	for name, tt := range tests {
+	for name, secondRead := range tests {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
 			mustCreate(t, store, good)
 			store.changed = func(key string, n int, data []byte) []byte {
 				if strings.HasSuffix(key, ".tar.zst") && n == 2 {
-					return tt.second
+					return secondRead
 				}
 				return data
 			}
+
 			_, err := backup.Restore(t.Context(), store, prefix,
 				func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 					headers, _, err := readTar(r)
@@ -139,9 +141,10 @@ func TestRestoreSecondPass(t *testing.T) {
 					for _, h := range headers {
 						require.True(t, strings.HasPrefix(h.Name, "root/.ssh/"), h.Name)
 					}
-					return nil // hides it
+					return nil // Restore must fail even if the sink hides the error
 				})
-			requireKind(t, tt.kind, err)
+
+			requireKind(t, lifecycle.Conflict, err)
 			require.ErrorContains(t, err, "restore again")
 		})
 	}
@@ -149,32 +152,43 @@ func TestRestoreSecondPass(t *testing.T) {
 
 func TestRestoreSink(t *testing.T) {
 	store := newMemoryStore()
-	mustCreate(t, store, buildTar(t, home...))
+	mustCreate(t, store, buildTar(t, sshDir...))
 	denied := lifecycle.Denied.Errorf("no")
 	tests := map[string]struct {
 		sink func(context.Context, io.Reader, backup.Manifest) error
 		want error
 	}{
-		"fails at once": {func(context.Context, io.Reader, backup.Manifest) error { return denied }, denied},
-		"fails at the end": {func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-			_, _ = io.Copy(io.Discard, r)
-			return denied
-		}, denied},
-		"stops without saying so": {func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-			_, err := io.CopyN(io.Discard, r, 1000)
-			return err
-		}, lifecycle.Internal},
-		"stops at the end marker": {func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-			tr := tar.NewReader(r)
-			for {
-				if _, err := tr.Next(); err != nil {
-					if errors.Is(err, io.EOF) {
-						return nil
+		"fails at once": {
+			sink: func(context.Context, io.Reader, backup.Manifest) error { return denied }, want: denied,
+		},
+		"fails at the end": {
+			sink: func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+				_, _ = io.Copy(io.Discard, r)
+				return denied
+			},
+			want: denied,
+		},
+		"stops early without an error": {
+			sink: func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+				_, err := io.CopyN(io.Discard, r, 1000)
+				return err
+			},
+			want: lifecycle.Internal,
+		},
+		"stops at the end marker": {
+			sink: func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+				tr := tar.NewReader(r)
+				for {
+					if _, err := tr.Next(); err != nil {
+						if errors.Is(err, io.EOF) {
+							return nil
+						}
+						return err
 					}
-					return err
 				}
-			}
-		}, nil},
+			},
+			want: nil,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -182,6 +196,7 @@ func TestRestoreSink(t *testing.T) {
 			require.ErrorIs(t, err, tt.want)
 		})
 	}
+
 	require.Panics(t, func() {
 		_, _ = backup.Restore(t.Context(), store, prefix,
 			func(context.Context, io.Reader, backup.Manifest) error { panic("boom") })
@@ -194,12 +209,14 @@ func TestExtract(t *testing.T) {
 	items := append([]tarEntry{
 		suid, symlinkEntry("osd/block", "/dev/ceph/osd"), symlinkEntry("osd/same", "block"),
 		symlinkEntry("osd/su", "/bin/su"),
-	}, home...)
+	}, sshDir...)
 	dev := []backup.Option{backup.AllowLinksTo("/dev")}
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, items...), dev...)
 	scratch := filepath.Join(t.TempDir(), "new")
+
 	written, err := backup.Extract(t.Context(), store, prefix, scratch, dev...)
+
 	require.NoError(t, err)
 	got := map[string]string{}
 	for _, e := range written {
@@ -212,18 +229,20 @@ func TestExtract(t *testing.T) {
 		"root/.ssh/id_ed25519": "-rw-------", "root/.ssh/id": "Lrwxrwxrwx", "root/.ssh/backup_keys": "-rw-------",
 		"osd/same": "Lrwxrwxrwx",
 	}, got))
-	for name, want := range map[string]string{"id": home[2].content, "backup_keys": home[1].content} {
+
+	for name, want := range map[string]string{"id": sshDir[2].content, "backup_keys": sshDir[1].content} {
 		content, err := os.ReadFile(filepath.Join(scratch, "root/.ssh", name))
 		require.NoError(t, err)
 		require.Equal(t, want, string(content))
 	}
 	require.NoFileExists(t, filepath.Join(scratch, "osd/block"))
 	_, err = os.Lstat(filepath.Join(scratch, "osd/su"))
-	require.ErrorIs(t, err, os.ErrNotExist, "it would lead to this machine's own")
+	require.ErrorIs(t, err, os.ErrNotExist, "an absolute link would lead to this machine's /bin/su")
 
 	_, err = backup.Extract(t.Context(), store, prefix, scratch, dev...)
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "not empty")
+
 	_, err = backup.Extract(t.Context(), store, prefix, filepath.Join(scratch, "bin/su"), dev...)
 	requireKind(t, lifecycle.Unavailable, err)
 }

@@ -2,7 +2,6 @@ package backup_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -23,56 +22,63 @@ const day = 24 * time.Hour
 // retentionFixture is a store of backups of one host, made 0, 1, 2, … days before now.
 type retentionFixture struct {
 	*memoryStore
-	now  time.Time
-	made []string // prefixes, newest first
+	now      time.Time
+	prefixes []string // prefixes, newest first
 }
 
-// newRetentionFixture makes one backup per letter: g is good, d damaged, l without its archive, m
-// with a manifest that is not whole, v of a newer version, x refused by the options, u
-// unfinished, e empty, p partial, and i good with a directory in use.
+// newRetentionFixture makes one backup per letter, newest first:
+//
+//	g  good                        i  good, but a directory was in use
+//	p  partial                     e  empty
+//	d  damaged archive             l  lost archive
+//	m  truncated manifest          u  unfinished: no manifest
+//	v  written by a newer version  x  exceeds the default limits
 func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 	t.Helper()
-	s := &retentionFixture{memoryStore: newMemoryStore(), now: created.Add(100 * day)}
+	fixture := &retentionFixture{memoryStore: newMemoryStore(), now: created.Add(100 * day)}
 	for i, letter := range letters {
 		run := fmt.Sprintf("run-%d", i)
-		p := backup.Prefix(info.Host, s.now.Add(-time.Duration(i)*day), run)
-		s.made = append(s.made, p)
-		items, opts := home, []backup.Option(nil)
-		if letter == 'x' {
-			items = []tarEntry{fileEntry(strings.Repeat("d/", 256)+"f", "x")}
-			opts = []backup.Option{backup.WithLimits(backup.Limits{MaxDepth: 257})}
-		}
-		if letter == 'e' {
-			items, opts = nil, []backup.Option{backup.AllowEmpty()}
-		}
+		p := backup.Prefix(info.Host, fixture.now.Add(-time.Duration(i)*day), run)
+		fixture.prefixes = append(fixture.prefixes, p)
+
+		items := sshDir
 		about := backup.Info{Host: info.Host, Run: run, Partial: letter == 'p'}
-		if letter == 'i' {
+		var opts []backup.Option
+		switch letter {
+		case 'x':
+			items = []tarEntry{fileEntry(strings.Repeat("d/", 256)+"f", "x")}
+			opts = append(opts, backup.WithLimits(backup.Limits{MaxDepth: 257}))
+		case 'e':
+			items = nil
+			opts = append(opts, backup.AllowEmpty())
+		case 'i':
 			about.InUse = func() []string { return []string{"/home"} }
 		}
-		m, err := backup.Create(t.Context(), s, p, about, newWriteFunc(buildTar(t, items...)), opts...)
+		m, err := backup.Create(t.Context(), fixture, p, about, newWriteFunc(buildTar(t, items...)), opts...)
 		require.NoError(t, err)
+
 		switch letter {
 		case 'd':
-			s.objects[s.archiveKey(p)][40] ^= 1
+			fixture.objects[fixture.archiveKey(p)][40] ^= 1
 		case 'l':
-			delete(s.objects, s.archiveKey(p))
+			delete(fixture.objects, fixture.archiveKey(p))
 		case 'm':
-			s.objects[p+manifestKey] = s.objects[p+manifestKey][:100]
+			fixture.objects[p+manifestKey] = fixture.objects[p+manifestKey][:100]
 		case 'v':
 			m.Version = 3
-			s.objects[p+manifestKey] = marshalManifest(t, m)
+			fixture.objects[p+manifestKey] = marshalManifest(t, m)
 		case 'u':
-			delete(s.objects, p+manifestKey)
+			delete(fixture.objects, p+manifestKey)
 		}
 	}
-	return s
+	return fixture
 }
 
 // describeRemaining returns one character per backup: "+" if it exists, "-" if it is gone, "?" if a
 // part is left.
 func (f *retentionFixture) describeRemaining() string {
 	var b strings.Builder
-	for _, p := range f.made {
+	for _, p := range f.prefixes {
 		_, archive := f.objects[f.archiveKey(p)]
 		_, manifest := f.objects[p+manifestKey]
 		switch {
@@ -87,8 +93,8 @@ func (f *retentionFixture) describeRemaining() string {
 	return b.String()
 }
 
-// formatRetentionResults returns the results in the letters of newRetentionFixture. A capital
-// letter means removed.
+// formatRetentionResults returns one letter per result: good, partial, damaged, unfinished, or n
+// for not verified. A capital letter means removed.
 func formatRetentionResults(all []backup.RetentionResult) string {
 	var b strings.Builder
 	for _, r := range all {
@@ -106,38 +112,38 @@ func formatRetentionResults(all []backup.RetentionResult) string {
 
 func TestRetain(t *testing.T) {
 	tests := map[string]struct {
-		stock string
-		keep  backup.RetentionPolicy
-		want  string
+		stored string // one letter per backup, newest first: see newRetentionFixture
+		keep   backup.RetentionPolicy
+		want   string // their conditions; n is not verified, and a capital letter is removed
 	}{
-		"the last":            {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
+		"KeepLast":            {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
 		"more than there are": {"gg", backup.RetentionPolicy{KeepLast: 9}, "gn"},
-		"within":              {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gnnGG"},
+		"KeepWithin":          {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gnnGG"},
 		"only the last ones are read": {
 			"gdggggg", backup.RetentionPolicy{KeepWithin: 5 * day, KeepLast: 2}, "gdgnnnG",
 		},
-		"the newest one without use stays": {"iiigg", backup.RetentionPolicy{KeepLast: 1}, "gGGgG"},
-		"unless a newer one is good":       {"iiggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gngGG"},
+		"newest consistent backup stays":   {"iiigg", backup.RetentionPolicy{KeepLast: 1}, "gGGgG"},
+		"older consistent backups go":      {"iiggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gngGG"},
 		"a damaged one is no substitute":   {"idpig", backup.RetentionPolicy{KeepWithin: 2 * day}, "gdpGg"},
-		"within or the last":               {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
+		"KeepWithin or KeepLast":           {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
 		"the newest good one always stays": {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
-		"also when it is the only one":     {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},
+		"the only backup stays":            {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},
 		"damaged ones do not count":        {"dgdgg", backup.RetentionPolicy{KeepLast: 2}, "dgdgG"},
 		"partial ones do not count":        {"ppgpgpg", backup.RetentionPolicy{KeepLast: 2}, "ppgpgPG"},
 		"partial ones are not the newest":  {"ppg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ppg"},
 		"damaged ones on request":          {"dgdgl", backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, "DgDgD"},
 		"damaged ones only":                {"dggg", backup.RetentionPolicy{DropDamaged: true}, "Dggg"},
-		"a manifest that is not whole":     {"mg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "Dg"},
+		"truncated manifest":               {"mg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "Dg"},
 		"a newer version may be good":      {"vgvg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
-		"what the options refuse may be":   {"xgxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
+		"one over the limits may be good":  {"xgxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
 		"unfinished ones stay":             {"uguu", backup.RetentionPolicy{KeepLast: 1}, "uguu"},
 		"old unfinished ones on request": {
 			"uuguu", backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}, "uugUU",
 		},
-		"everything that is no good": {
+		"damaged and unfinished ones on request": {
 			"dugldu", backup.RetentionPolicy{DropDamaged: true, DropUnfinished: true}, "DugDDU",
 		},
-		"what is not good is not the last": {
+		"only good backups count for KeepLast": {
 			"duvxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}, "Dunng",
 		},
 		"the newest good one is an old one": {
@@ -146,17 +152,20 @@ func TestRetain(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := newRetentionFixture(t, tt.stock)
-			done, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now))
+			fixture := newRetentionFixture(t, tt.stored)
+
+			done, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, tt.keep, backup.AsOf(fixture.now))
+
 			require.NoError(t, err)
 			require.Equal(t, tt.want, formatRetentionResults(done))
-			left := s.describeRemaining()
+			left := fixture.describeRemaining()
 			for i, r := range done {
-				require.Equal(t, s.made[i], r.Prefix)
+				require.Equal(t, fixture.prefixes[i], r.Prefix)
 				require.NotEmpty(t, r.Reason)
 				require.Equal(t, r.Removed, left[i] == '-', "%s of %s", r.Prefix, left)
 			}
-			_, err = backup.Verify(t.Context(), s, s.made[strings.IndexByte(tt.stock, 'g')])
+
+			_, err = backup.Verify(t.Context(), fixture, fixture.prefixes[strings.IndexByte(tt.stored, 'g')])
 			require.NoError(t, err, "the newest good one")
 		})
 	}
@@ -165,141 +174,157 @@ func TestRetain(t *testing.T) {
 // Without a good backup, nothing is removed, because a damaged backup may be all that is left.
 func TestRetainWithoutGoodBackup(t *testing.T) {
 	for _, letters := range []string{"d", "u", "uuu", "dmlvxu"} {
-		s := newRetentionFixture(t, letters)
-		before := maps.Clone(s.objects)
-		keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
-		all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
-		requireKind(t, lifecycle.Precondition, err)
-		require.ErrorContains(t, err, "no usable backup")
-		require.Len(t, all, len(letters))
-		require.Equal(t, strings.ToLower(formatRetentionResults(all)), formatRetentionResults(all))
-		require.Empty(t, cmp.Diff(before, s.objects))
+		t.Run(letters, func(t *testing.T) {
+			fixture := newRetentionFixture(t, letters)
+			before := maps.Clone(fixture.objects)
+			keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
+
+			later := backup.AsOf(fixture.now.Add(9 * day))
+			results, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, keep, later)
+
+			requireKind(t, lifecycle.Precondition, err)
+			require.ErrorContains(t, err, "no usable backup")
+			require.Len(t, results, len(letters))
+			for _, r := range results {
+				require.False(t, r.Removed, r.Prefix)
+			}
+			require.Empty(t, cmp.Diff(before, fixture.objects))
+		})
 	}
-	all, err := backup.ApplyRetentionPolicy(t.Context(), newMemoryStore(), info.Host,
-		backup.RetentionPolicy{KeepLast: 1})
-	require.NoError(t, err, "a new node has no backup")
-	require.Empty(t, all)
+
+	t.Run("empty store", func(t *testing.T) {
+		results, err := backup.ApplyRetentionPolicy(t.Context(), newMemoryStore(), info.Host,
+			backup.RetentionPolicy{KeepLast: 1})
+		require.NoError(t, err, "a new node has no backup")
+		require.Empty(t, results)
+	})
 }
 
 // I10: an empty or invalid policy never selects all backups.
 func TestRetainInvalid(t *testing.T) {
-	s := newRetentionFixture(t, "ggg")
-	before := maps.Clone(s.objects)
-	for what, call := range map[string]func() error{
-		"empty policy": func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{}) },
-		"names only":   func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Prefixes: s.made}) },
-		"negative number": func() error {
-			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: -1, KeepWithin: day})
+	fixture := newRetentionFixture(t, "ggg")
+	before := maps.Clone(fixture.objects)
+	tests := map[string]struct {
+		store backup.Store
+		host  string
+		keep  backup.RetentionPolicy
+	}{
+		"empty policy":     {fixture, info.Host, backup.RetentionPolicy{}},
+		"names only":       {fixture, info.Host, backup.RetentionPolicy{Prefixes: fixture.prefixes}},
+		"negative number":  {fixture, info.Host, backup.RetentionPolicy{KeepLast: -1, KeepWithin: day}},
+		"negative time":    {fixture, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: -1}},
+		"no host":          {fixture, "", backup.RetentionPolicy{KeepLast: 1}},
+		"all hosts":        {fixture, "*", backup.RetentionPolicy{KeepLast: 1}},
+		"path as host":     {fixture, "../ncn-w001", backup.RetentionPolicy{KeepLast: 1}},
+		"no store":         {nil, info.Host, backup.RetentionPolicy{KeepLast: 1}},
+		"malformed prefix": {fixture, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{"x"}}},
+		"prefix of another host": {
+			fixture,
+			"ncn-w002",
+			backup.RetentionPolicy{KeepLast: 1, Prefixes: fixture.prefixes[:1]},
 		},
-		"negative time": func() error {
-			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: -1})
-		},
-		"no host":   func() error { return retainError(t, s, "", backup.RetentionPolicy{KeepLast: 1}) },
-		"all hosts": func() error { return retainError(t, s, "*", backup.RetentionPolicy{KeepLast: 1}) },
-		"no store":  func() error { return retainError(t, nil, info.Host, backup.RetentionPolicy{KeepLast: 1}) },
-		"not a prefix": func() error {
-			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{"x"}})
-		},
-		"of another host": func() error {
-			return retainError(t, s, "ncn-w002", backup.RetentionPolicy{KeepLast: 1, Prefixes: s.made[:1]})
-		},
-		"an empty prefix": func() error {
-			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{""}})
-		},
-		"climbing as host": func() error {
-			return retainError(t, s, "../ncn-w001", backup.RetentionPolicy{KeepLast: 1})
-		},
-	} {
-		requireKind(t, lifecycle.Invalid, call())
-		require.Empty(t, cmp.Diff(before, s.objects), what)
+		"empty prefix": {fixture, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{""}}},
 	}
-}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := backup.ApplyRetentionPolicy(t.Context(), tt.store, tt.host, tt.keep)
 
-func retainError(t testing.TB, s backup.Store, host string, keep backup.RetentionPolicy) error {
-	if shelf, ok := s.(*retentionFixture); ok && shelf == nil {
-		s = nil
+			requireKind(t, lifecycle.Invalid, err)
+			require.Empty(t, cmp.Diff(before, fixture.objects))
+		})
 	}
-	_, err := backup.ApplyRetentionPolicy(t.Context(), s, host, keep)
-	return err
 }
 
 func TestRetainKeepsNamedPrefixes(t *testing.T) {
-	s := newRetentionFixture(t, "gggdu")
+	fixture := newRetentionFixture(t, "gggdu")
 	keep := backup.RetentionPolicy{
-		KeepLast: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]},
+		KeepLast:       1,
+		DropDamaged:    true,
+		DropUnfinished: true,
+		Prefixes:       []string{fixture.prefixes[2], fixture.prefixes[3], fixture.prefixes[4]},
 	}
-	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
+
+	results, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, keep, backup.AsOf(fixture.now))
+
 	require.NoError(t, err)
-	require.Equal(t, "gGnnu", formatRetentionResults(all))
-	require.Equal(t, "+-++?", s.describeRemaining())
+	require.Equal(t, "gGnnu", formatRetentionResults(results))
+	require.Equal(t, "+-++?", fixture.describeRemaining())
 }
 
 // A backup with a time in the future, from a wrong clock, does not displace newer backups.
 func TestRetainWithFutureTimestamps(t *testing.T) {
-	s := newRetentionFixture(t, "ggggg")
-	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
-	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1},
+	fixture := newRetentionFixture(t, "ggggg")
+	now := fixture.now.Add(-36 * time.Hour) // the newest two are in the future
+
+	results, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, backup.RetentionPolicy{KeepLast: 1},
 		backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "gggGG", formatRetentionResults(all))
-	require.Equal(t, "+++--", s.describeRemaining())
-	require.Contains(t, all[1].Reason, "a clock is or was wrong")
+	require.Equal(t, "gggGG", formatRetentionResults(results))
+	require.Equal(t, "+++--", fixture.describeRemaining())
+	require.Contains(t, results[1].Reason, "a clock is or was wrong")
 
-	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host,
+	results, err = backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host,
 		backup.RetentionPolicy{KeepLast: 1, KeepWithin: time.Hour}, backup.AsOf(now.Add(-100*day)))
 	require.NoError(t, err)
-	require.Equal(t, "ggg", formatRetentionResults(all), "with a clock that stands long ago, nothing is removed")
-	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepWithin: day},
+	require.Equal(t, "ggg", formatRetentionResults(results), "with a clock that is far behind, nothing is removed")
+
+	results, err = backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, backup.RetentionPolicy{KeepWithin: day},
 		backup.AsOf(now.Add(1000*day)))
 	require.NoError(t, err)
-	require.Equal(t, "gnG", formatRetentionResults(all), "one that is far ahead makes nothing old")
+	require.Equal(t, "gnG", formatRetentionResults(results), "a clock that is far ahead does not age the backups")
 }
 
 // Backups of other hosts, and other objects, are left alone.
 func TestRetainIgnoresForeignObjects(t *testing.T) {
-	s := newRetentionFixture(t, "ggg")
+	fixture := newRetentionFixture(t, "ggg")
 	foreign := []string{
 		"ncn-backups/ncn-w0010/20200304T050607Z-run-1/archive.tar.zst", "ncn-backups/ncn-w001/junk/archive.tar.zst",
-		"ncn-backups/ncn-w001/archive.tar.zst", "ncn-backups/ncn-w001/notes.txt", s.made[2] + "/notes.txt",
+		"ncn-backups/ncn-w001/archive.tar.zst", "ncn-backups/ncn-w001/notes.txt", fixture.prefixes[2] + "/notes.txt",
 	}
 	for _, key := range foreign {
-		s.objects[key] = []byte("x")
+		fixture.objects[key] = []byte("x")
 	}
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
-	_, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
+
+	_, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, keep, backup.AsOf(fixture.now))
+
 	require.NoError(t, err)
-	require.Equal(t, "+--", s.describeRemaining())
+	require.Equal(t, "+--", fixture.describeRemaining())
 	for _, key := range foreign {
-		require.Contains(t, s.objects, key)
+		require.Contains(t, fixture.objects, key)
 	}
 }
 
 // Old archives of killed attempts are removed, and the good backup next to them is kept.
 func TestRetainOrphanedArchives(t *testing.T) {
-	s := newRetentionFixture(t, "gg")
-	old := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXYZ.tar.zst"
-	fresh := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXY2.tar.zst"
-	s.objects[old], s.objects[fresh] = []byte("half of one"), []byte("its manifest is still to come")
-	now := s.now.Add(9 * day)
-	store := fixedTimeStore{s, func(key string) time.Time {
+	fixture := newRetentionFixture(t, "gg")
+	old := fixture.prefixes[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXYZ.tar.zst"
+	fresh := fixture.prefixes[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXY2.tar.zst"
+	fixture.objects[old] = []byte("half of one")
+	fixture.objects[fresh] = []byte("its manifest is still to come")
+	now := fixture.now.Add(9 * day)
+	store := fixedTimeStore{fixture, func(key string) time.Time {
 		if key == fresh {
 			return now.Add(-time.Hour)
 		}
-		return s.now
+		return fixture.now
 	}}
-	all, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2},
+
+	results, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2},
 		backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "guun", formatRetentionResults(all))
-	all, err = backup.ApplyRetentionPolicy(t.Context(), store, info.Host,
+	require.Equal(t, "guun", formatRetentionResults(results))
+
+	results, err = backup.ApplyRetentionPolicy(t.Context(), store, info.Host,
 		backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}, backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "guUn", formatRetentionResults(all))
-	require.Equal(t, s.made[0]+"/"+all[2].Archive, old)
-	require.NotContains(t, s.objects, old)
-	require.Contains(t, s.objects, fresh)
-	for _, p := range s.made {
-		_, err = backup.Verify(t.Context(), s, p)
+	require.Equal(t, "guUn", formatRetentionResults(results))
+	require.Equal(t, fixture.prefixes[0]+"/"+results[2].Archive, old)
+	require.NotContains(t, fixture.objects, old)
+	require.Contains(t, fixture.objects, fresh)
+
+	for _, p := range fixture.prefixes {
+		_, err = backup.Verify(t.Context(), fixture, p)
 		require.NoError(t, err)
 	}
 }
@@ -322,7 +347,7 @@ func (s fixedTimeStore) List(ctx context.Context, prefix string) ([]backup.Objec
 // makes it count as a day old.
 func TestRetainKeepsBackupInProgress(t *testing.T) {
 	keep := backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		modified time.Duration // before now
 		want     string
 	}{
@@ -330,29 +355,37 @@ func TestRetainKeepsBackupInProgress(t *testing.T) {
 		"written a day ago":         {day, "?+"},
 		"written long ago":          {day + time.Second, "-+"},
 		"written in the future":     {-time.Hour, "?+"},
-		"the store tells no time":   {1000 * day, "-+"},
+		"the store reports no time": {1000 * day, "-+"},
 		"written more than a month": {31 * day, "-+"},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := newRetentionFixture(t, "ug")
-			now := s.now.Add(40 * day)
-			store := fixedTimeStore{s, func(string) time.Time { return now.Add(-tt.modified) }}
+			fixture := newRetentionFixture(t, "ug")
+			now := fixture.now.Add(40 * day)
+			store := fixedTimeStore{fixture, func(string) time.Time { return now.Add(-tt.modified) }}
+
 			_, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep, backup.AsOf(now))
+
 			require.NoError(t, err)
-			require.Equal(t, tt.want, s.describeRemaining())
+			require.Equal(t, tt.want, fixture.describeRemaining())
 		})
 	}
 
-	s := newRetentionFixture(t, "ug")
-	lists := 0
-	store := fixedTimeStore{s, func(string) time.Time { // its run is resumed while the others are verified
-		lists++
-		return s.now.Add(time.Duration(lists) * time.Minute)
-	}}
-	all, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
-	require.NoError(t, err)
-	require.Equal(t, "ug", formatRetentionResults(all))
-	require.Equal(t, "?+", s.describeRemaining())
+	t.Run("archive is rewritten during verification", func(t *testing.T) {
+		fixture := newRetentionFixture(t, "ug")
+		lists := 0
+		store := fixedTimeStore{fixture, func(string) time.Time {
+			lists++
+			return fixture.now.Add(time.Duration(lists) * time.Minute)
+		}}
+
+		later := backup.AsOf(fixture.now.Add(9 * day))
+		results, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep, later)
+
+		require.NoError(t, err)
+		require.Equal(t, "ug", formatRetentionResults(results))
+		require.Equal(t, "?+", fixture.describeRemaining())
+	})
 }
 
 // If the store fails during verification, nothing is removed. A later failure or a crash leaves no
@@ -360,64 +393,77 @@ func TestRetainKeepsBackupInProgress(t *testing.T) {
 func TestRetainInterrupted(t *testing.T) {
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 	removing := false
-	for k := 1; ; k++ {
-		s := newRetentionFixture(t, "ggdugu")
-		later := backup.AsOf(s.now.Add(day))
-		crash := &faultyStore{Store: s, after: k}
-		all, err := backup.ApplyRetentionPolicy(t.Context(), crash, info.Host, keep, later)
-		if crash.calls < k {
+	for failingCall := 1; ; failingCall++ {
+		fixture := newRetentionFixture(t, "ggdugu")
+		later := backup.AsOf(fixture.now.Add(day))
+		crash := &faultyStore{Store: fixture, failFrom: failingCall}
+
+		results, err := backup.ApplyRetentionPolicy(t.Context(), crash, info.Host, keep, later)
+		if crash.calls < failingCall {
 			require.NoError(t, err)
 			require.True(t, removing, "a call that removes must have been hit")
 			break
 		}
+
 		requireKind(t, lifecycle.Unavailable, err)
-		for i, r := range all {
-			require.Equal(t, r.Removed, s.describeRemaining()[i] == '-', "call %d: %s, %s", k, r.Prefix,
-				s.describeRemaining())
+		for i, r := range results {
+			require.Equal(t, r.Removed, fixture.describeRemaining()[i] == '-', "call %d: %s, %s", failingCall, r.Prefix,
+				fixture.describeRemaining())
 			removing = removing || r.Removed
 		}
-		for _, p := range s.made {
-			_, archive := s.objects[s.archiveKey(p)]
-			_, manifest := s.objects[p+manifestKey]
-			require.False(t, manifest && !archive, "call %d: a manifest points to nothing", k)
+		for _, p := range fixture.prefixes {
+			_, archive := fixture.objects[fixture.archiveKey(p)]
+			_, manifest := fixture.objects[p+manifestKey]
+			require.False(t, manifest && !archive, "call %d: a manifest points to nothing", failingCall)
 		}
-		_, err = backup.Verify(t.Context(), s, s.made[0])
-		require.NoError(t, err, "call %d", k)
-		_, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, later)
+
+		_, err = backup.Verify(t.Context(), fixture, fixture.prefixes[0])
+		require.NoError(t, err, "call %d", failingCall)
+		_, err = backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, keep, later)
 		require.NoError(t, err)
-		require.Equal(t, "+-----", s.describeRemaining(), "call %d", k)
+		require.Equal(t, "+-----", fixture.describeRemaining(), "call %d", failingCall)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	s := newRetentionFixture(t, "gg")
-	_, err := backup.ApplyRetentionPolicy(ctx, s, info.Host, keep)
-	requireKind(t, lifecycle.Canceled, err)
-	require.Equal(t, "++", s.describeRemaining())
+
+	t.Run("canceled", func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		fixture := newRetentionFixture(t, "gg")
+
+		_, err := backup.ApplyRetentionPolicy(ctx, fixture, info.Host, keep)
+
+		requireKind(t, lifecycle.Canceled, err)
+		require.Equal(t, "++", fixture.describeRemaining())
+	})
 }
 
 // deletingStore removes the newest backup once all were read.
 type deletingStore struct {
 	*retentionFixture
-	gets, all int
+	gets        int
+	deleteAtGet int
 }
 
 func (s *deletingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	r, err := s.retentionFixture.Get(ctx, key)
-	if s.gets++; s.gets == s.all {
-		delete(s.objects, s.archiveKey(s.made[0]))
-		delete(s.objects, s.made[0]+manifestKey)
+	s.gets++
+	if s.gets == s.deleteAtGet {
+		delete(s.objects, s.archiveKey(s.prefixes[0]))
+		delete(s.objects, s.prefixes[0]+manifestKey)
 	}
 	return r, err
 }
 
-// Retain checks again that the kept backup exists before it removes another.
+// ApplyRetentionPolicy checks again that the kept backup exists before it removes another.
 func TestRetainNewestVanishes(t *testing.T) {
-	s := newRetentionFixture(t, "ggg")
-	all, err := backup.ApplyRetentionPolicy(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host,
-		backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(s.now))
+	fixture := newRetentionFixture(t, "ggg")
+	store := &deletingStore{retentionFixture: fixture, deleteAtGet: 6} // three manifests and three archives
+
+	results, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host,
+		backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(fixture.now))
+
 	requireKind(t, lifecycle.Conflict, err)
-	require.Equal(t, "ggg", formatRetentionResults(all))
-	require.Equal(t, "-++", s.describeRemaining())
+	require.Equal(t, "ggg", formatRetentionResults(results))
+	require.Equal(t, "-++", fixture.describeRemaining())
 }
 
 // For any store and policy: the newest good backup is kept, damaged and unfinished ones are removed
@@ -433,27 +479,32 @@ func TestRetainInvariants(t *testing.T) {
 			KeepLast: r.IntN(4), KeepWithin: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0,
 			DropUnfinished: r.IntN(2) == 0,
 		}
-		s := newRetentionFixture(t, letters.String())
+		fixture := newRetentionFixture(t, letters.String())
 		where := fmt.Sprintf("round %d: %s, %+v", round, letters.String(), keep)
-		_, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
-		var kind lifecycle.Kind
-		if errors.As(err, &kind) {
+
+		_, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, keep, backup.AsOf(fixture.now))
+		if kind := lifecycle.KindOf(err); kind != "" {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Invalid, lifecycle.Precondition}, kind, where)
 		}
-		left, good := s.describeRemaining(), 0
+
+		left := fixture.describeRemaining()
+		newestGood := strings.IndexByte(letters.String(), 'g')
+		hasGood := newestGood >= 0
+		hasLimit := keep.KeepLast > 0 || keep.KeepWithin > 0
+		good := 0
 		for i, letter := range letters.String() {
 			gone := left[i] == '-'
 			switch letter {
 			case 'g':
 				good++
-				young := time.Duration(i-strings.IndexByte(letters.String(), 'g'))*day <= keep.KeepWithin &&
-					keep.KeepWithin > 0
-				want := good > 1 && good > keep.KeepLast && !young && (keep.KeepLast > 0 || keep.KeepWithin > 0)
+				isRecent := keep.KeepWithin > 0 && time.Duration(i-newestGood)*day <= keep.KeepWithin
+				want := hasLimit && good > 1 && good > keep.KeepLast && !isRecent
 				require.Equal(t, want, gone, where)
 			case 'd', 'l', 'm':
-				require.Equal(t, keep.DropDamaged && strings.Contains(letters.String(), "g"), gone, where)
+				require.Equal(t, keep.DropDamaged && hasGood, gone, where)
 			case 'u':
-				require.Equal(t, keep.DropUnfinished && strings.Contains(letters.String(), "g") && i > 1, gone, where)
+				isOlderThanADay := i > 1
+				require.Equal(t, keep.DropUnfinished && hasGood && isOlderThanADay, gone, where)
 			default:
 				require.False(t, gone, where)
 			}
@@ -461,36 +512,38 @@ func TestRetainInvariants(t *testing.T) {
 	}
 }
 
-// Two concurrent calls of Retain have the same result as one.
+// Two concurrent calls of ApplyRetentionPolicy have the same result as one.
 func TestRetainTwice(t *testing.T) {
-	s := newRetentionFixture(t, "gggdg")
+	fixture := newRetentionFixture(t, "gggdg")
+
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := backup.ApplyRetentionPolicy(t.Context(), s.memoryStore, info.Host,
-				backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, backup.AsOf(s.now))
+			_, err := backup.ApplyRetentionPolicy(t.Context(), fixture.memoryStore, info.Host,
+				backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, backup.AsOf(fixture.now))
 			done <- err
 		}()
 	}
+
 	for range 2 {
 		if err := <-done; err != nil { // one may find that the other was there first
 			require.Contains(t, []lifecycle.Kind{lifecycle.Conflict, lifecycle.Unavailable},
 				lifecycle.KindOf(err), "%v", err)
 		}
 	}
-	require.Equal(t, "++---", s.describeRemaining())
+	require.Equal(t, "++---", fixture.describeRemaining())
 }
 
 func TestBackupWithoutFilesReplacesNoOther(t *testing.T) {
-	s := newRetentionFixture(t, "eegg")
-	results, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1},
-		backup.AsOf(s.now), backup.AllowEmpty())
+	fixture := newRetentionFixture(t, "eegg")
+	results, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, backup.RetentionPolicy{KeepLast: 1},
+		backup.AsOf(fixture.now), backup.AllowEmpty())
 	require.NoError(t, err)
 	require.Equal(t, "ppgG", formatRetentionResults(results))
 
-	s = newRetentionFixture(t, "pe") // a host without files
-	results, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1},
-		backup.AsOf(s.now), backup.AllowEmpty())
+	fixture = newRetentionFixture(t, "pe") // a host without files
+	results, err = backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, backup.RetentionPolicy{KeepLast: 1},
+		backup.AsOf(fixture.now), backup.AllowEmpty())
 	require.NoError(t, err)
 	require.Equal(t, "pp", formatRetentionResults(results))
 }

@@ -20,25 +20,26 @@ import (
 // marker.
 type fakeSealerStore struct {
 	*memoryStore
-	locked   error // what Open says; nil: it opens
-	noReader error // what Seal says
+	openErr error // returned by Open
+	sealErr error // returned by Seal
 }
 
-const xorMask = 0xa5 // what every byte is changed with; the end mark is a byte of its own
+const xorMask = 0xa5 // applied to every byte except those of the end marker
 
-func (fss *fakeSealerStore) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
-	return &xorWriter{w}, backup.Sealing{Algorithm: "box", Recipients: []string{"me"}}, fss.noReader
+func (s *fakeSealerStore) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
+	return &xorWriter{w}, backup.Sealing{Algorithm: "box", Recipients: []string{"me"}}, s.sealErr
 }
 
-func (fss *fakeSealerStore) Sealer() backup.Sealer { return fss }
+func (s *fakeSealerStore) Sealer() backup.Sealer { return s }
 
-func (fss *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reader, error) {
-	if s.Algorithm != "box" {
+func (s *fakeSealerStore) Open(_ context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
+	if sealing.Algorithm != "box" {
 		return nil, lifecycle.Precondition.Errorf("not a box")
 	}
-	if fss.locked != nil {
-		return nil, fss.locked
+	if s.openErr != nil {
+		return nil, s.openErr
 	}
+
 	data, err := io.ReadAll(r)
 	if err != nil {
 		return nil, err
@@ -46,6 +47,7 @@ func (fss *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealin
 	if !bytes.HasSuffix(data, []byte("END")) {
 		return nil, lifecycle.Precondition.Errorf("no end")
 	}
+
 	data = data[:len(data)-3]
 	for i := range data {
 		data[i] ^= xorMask
@@ -71,8 +73,9 @@ func (w *xorWriter) Close() error {
 var errNoKey = lifecycle.NotFound.Errorf("no key")
 
 func TestSealed(t *testing.T) {
-	data := buildTar(t, home...)
+	data := buildTar(t, sshDir...)
 	store := &fakeSealerStore{memoryStore: newMemoryStore()}
+
 	m := mustCreate(t, store, data)
 	require.Empty(t, cmp.Diff(backup.Manifest{
 		Version: 1, Host: info.Host, XName: info.XName, Run: info.Run, Created: created, Archive: m.Archive,
@@ -81,7 +84,8 @@ func TestSealed(t *testing.T) {
 		ArchiveSHA256: hexSum(store.objects[store.archiveKey(prefix)]), Sum: m.Sum,
 		Sealed: &backup.Sealing{Algorithm: "box", Recipients: []string{"me"}},
 	}, m))
-	require.NotContains(t, string(store.objects[prefix+manifestKey]), "authorized_keys", "names tell of what is in it")
+	require.NotContains(t, string(store.objects[prefix+manifestKey]), "authorized_keys", "file names are secret too")
+
 	again := mustCreate(t, store, nil)
 	require.Empty(t, cmp.Diff(m, again))
 
@@ -90,6 +94,7 @@ func TestSealed(t *testing.T) {
 	opened, err := backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(want, opened.Entries))
+
 	restored, err := backup.Restore(t.Context(), store, prefix,
 		func(ctx context.Context, r io.Reader, m backup.Manifest) error {
 			got, err := backup.ValidateTar(ctx, r)
@@ -99,6 +104,7 @@ func TestSealed(t *testing.T) {
 		})
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(opened, restored))
+
 	written, err := backup.Extract(t.Context(), store, prefix, t.TempDir())
 	require.NoError(t, err)
 	require.Len(t, written, len(want))
@@ -107,81 +113,106 @@ func TestSealed(t *testing.T) {
 // Without a key, only the stored bytes can be compared, which is not enough for I4.
 func TestSealedWithoutIdentity(t *testing.T) {
 	mem := newMemoryStore()
-	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
-	for what, store := range map[string]backup.Store{
-		"no key": &fakeSealerStore{memoryStore: mem, locked: errNoKey}, "a store that cannot open": mem,
-	} {
-		_, err := backup.Verify(t.Context(), store, prefix)
-		requireKind(t, lifecycle.Precondition, err)
-		require.ErrorContains(t, err, "matches its manifest, but it is encrypted for me", what)
-		require.ErrorContains(t, err, "it may be impossible to restore")
+	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, sshDir...))
+	tests := map[string]backup.Store{
+		"no key": &fakeSealerStore{memoryStore: mem, openErr: errNoKey}, "a store that cannot open": mem,
+	}
+	for name, store := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := backup.Verify(t.Context(), store, prefix)
+			requireKind(t, lifecycle.Precondition, err)
+			require.ErrorContains(t, err, "matches its manifest, but it is encrypted for me")
+			require.ErrorContains(t, err, "it may be impossible to restore")
 
-		m, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-		require.NoError(t, err, what)
-		require.Empty(t, m.Entries)
-		_, err = backup.Restore(t.Context(), store, prefix, func(context.Context, io.Reader, backup.Manifest) error {
-			t.Error("there is nothing to hand on")
-			return nil
-		}, backup.AcceptSealed())
-		requireKind(t, lifecycle.Precondition, err)
-		_, err = backup.Extract(t.Context(), store, prefix, t.TempDir(), backup.AcceptSealed())
-		requireKind(t, lifecycle.Precondition, err)
+			m, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
+			require.NoError(t, err)
+			require.Empty(t, m.Entries)
+
+			sink := func(context.Context, io.Reader, backup.Manifest) error {
+				t.Error("the sink must not be called")
+				return nil
+			}
+			_, err = backup.Restore(t.Context(), store, prefix, sink, backup.AcceptSealed())
+			requireKind(t, lifecycle.Precondition, err)
+			_, err = backup.Extract(t.Context(), store, prefix, t.TempDir(), backup.AcceptSealed())
+			requireKind(t, lifecycle.Precondition, err)
+		})
 	}
 }
 
 // Every changed byte is detected, with or without a key.
 func TestSealedDamage(t *testing.T) {
 	mem := newMemoryStore()
-	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
+	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, sshDir...))
 	good := mem.objects[mem.archiveKey(prefix)]
-	for _, store := range []backup.Store{
-		&fakeSealerStore{memoryStore: mem}, &fakeSealerStore{memoryStore: mem, locked: errNoKey},
-	} {
-		for i := range good {
-			changed := bytes.Clone(good)
-			changed[i] ^= 1
-			for _, bad := range [][]byte{changed, good[:i], append(bytes.Clone(good), good[i])} {
-				mem.objects[mem.archiveKey(prefix)] = bad
-				_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-				requireKind(t, lifecycle.Precondition, err)
-				require.NotContains(t, err.Error(), "matches its manifest")
+	stores := map[string]backup.Store{
+		"with the key":  &fakeSealerStore{memoryStore: mem},
+		"without a key": &fakeSealerStore{memoryStore: mem, openErr: errNoKey},
+	}
+	for name, store := range stores {
+		t.Run(name, func(t *testing.T) {
+			for i := range good {
+				changed := bytes.Clone(good)
+				changed[i] ^= 1
+				for _, bad := range [][]byte{changed, good[:i], append(bytes.Clone(good), good[i])} {
+					mem.objects[mem.archiveKey(prefix)] = bad
+					_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
+					requireKind(t, lifecycle.Precondition, err)
+					require.NotContains(t, err.Error(), "matches its manifest")
+				}
 			}
-		}
-		mem.objects[mem.archiveKey(prefix)] = good
-		_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-		require.NoError(t, err)
+
+			mem.objects[mem.archiveKey(prefix)] = good
+			_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
+			require.NoError(t, err)
+		})
 	}
 }
 
 func TestSealedErrors(t *testing.T) {
 	mem := newMemoryStore()
-	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
-	for _, kind := range []lifecycle.Kind{
+	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, sshDir...))
+	tests := []lifecycle.Kind{
 		lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid, lifecycle.Precondition,
-	} {
-		store := &fakeSealerStore{memoryStore: mem, locked: kind.Errorf("no")}
-		_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-		requireKind(t, kind, err)
 	}
-	store := &fakeSealerStore{
-		memoryStore: newMemoryStore(), noReader: lifecycle.Invalid.Errorf("no recipient"),
-	}
-	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
-	requireKind(t, lifecycle.Invalid, err)
-	require.Empty(t, store.objects)
-	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: newMemoryStore()}, prefix, info,
-		newWriteFunc(buildTar(t, home...)[:2000]))
-	requireKind(t, lifecycle.Precondition, err)
+	for _, kind := range tests {
+		t.Run("Open fails as "+string(kind), func(t *testing.T) {
+			store := &fakeSealerStore{memoryStore: mem, openErr: kind.Errorf("no")}
 
-	// A run whose first attempt stored in plain is not continued as if it had sealed.
-	plain := newMemoryStore()
-	mustCreate(t, plain, buildTar(t, home...))
-	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix, info,
-		newWriteFunc(buildTar(t, home...)))
-	requireKind(t, lifecycle.Conflict, err)
-	require.ErrorContains(t, err, "unencrypted")
-	_, err = backup.Verify(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix)
-	require.NoError(t, err, "what was stored before encryption was set up is still read")
+			_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
+			requireKind(t, kind, err)
+		})
+	}
+
+	t.Run("Seal fails", func(t *testing.T) {
+		store := &fakeSealerStore{
+			memoryStore: newMemoryStore(), sealErr: lifecycle.Invalid.Errorf("no recipient"),
+		}
+
+		_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, sshDir...)))
+
+		requireKind(t, lifecycle.Invalid, err)
+		require.Empty(t, store.objects)
+	})
+
+	t.Run("truncated tar", func(t *testing.T) {
+		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: newMemoryStore()}, prefix, info,
+			newWriteFunc(buildTar(t, sshDir...)[:2000]))
+		requireKind(t, lifecycle.Precondition, err)
+	})
+
+	t.Run("the first attempt was not encrypted", func(t *testing.T) {
+		plain := newMemoryStore()
+		mustCreate(t, plain, buildTar(t, sshDir...))
+
+		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix, info,
+			newWriteFunc(buildTar(t, sshDir...)))
+		requireKind(t, lifecycle.Conflict, err)
+		require.ErrorContains(t, err, "unencrypted")
+
+		_, err = backup.Verify(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix)
+		require.NoError(t, err, "backups from before encryption remain readable")
+	})
 }
 
 // The manifest of a sealed backup must not list entries, and a backup counts as sealed only if its
@@ -189,8 +220,8 @@ func TestSealedErrors(t *testing.T) {
 func TestSealedManifest(t *testing.T) {
 	mem := newMemoryStore()
 	store := &fakeSealerStore{memoryStore: mem}
-	good := mustCreate(t, store, buildTar(t, home...))
-	for what, change := range map[string]func(*backup.Manifest){
+	good := mustCreate(t, store, buildTar(t, sshDir...))
+	tests := map[string]func(*backup.Manifest){
 		"sealed, with entries": func(m *backup.Manifest) {
 			m.Entries = []backup.Entry{{Path: "f", Type: backup.File}}
 		},
@@ -198,40 +229,48 @@ func TestSealedManifest(t *testing.T) {
 		"sealed in another way": func(m *backup.Manifest) { m.Sealed = &backup.Sealing{Algorithm: "x"} },
 		"another tar":           func(m *backup.Manifest) { m.SHA256 = strings.Repeat("0", 64) },
 		"more bytes":            func(m *backup.Manifest) { m.Bytes += 512 },
-	} {
-		m := good
-		change(&m)
-		mem.objects[prefix+manifestKey] = marshalManifest(t, m)
-		_, err := backup.Verify(t.Context(), store, prefix)
-		require.Error(t, err, what)
-		requireKind(t, lifecycle.Precondition, err)
+	}
+	for name, change := range tests {
+		t.Run(name, func(t *testing.T) {
+			m := good
+			change(&m)
+			mem.objects[prefix+manifestKey] = marshalManifest(t, m)
+
+			_, err := backup.Verify(t.Context(), store, prefix)
+
+			requireKind(t, lifecycle.Precondition, err)
+		})
 	}
 }
 
-// Retain counts a backup that it cannot decrypt as good only with AcceptSealed.
+// ApplyRetentionPolicy counts a backup that it cannot decrypt as good only with AcceptSealed.
 func TestSealedRetain(t *testing.T) {
 	mem := newMemoryStore()
 	for i := range 3 {
 		run := string(rune('a' + i))
 		p := backup.Prefix(info.Host, created.AddDate(0, 0, i), run)
 		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: mem}, p,
-			backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, home...)))
+			backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, sshDir...)))
 		require.NoError(t, err)
 	}
-	locked := &fakeSealerStore{memoryStore: mem, locked: errNoKey}
+	openErr := &fakeSealerStore{memoryStore: mem, openErr: errNoKey}
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
-	all, err := backup.ApplyRetentionPolicy(t.Context(), locked, info.Host, keep)
+
+	all, err := backup.ApplyRetentionPolicy(t.Context(), openErr, info.Host, keep)
 	requireKind(t, lifecycle.Precondition, err)
 	require.Equal(t, "nnn", formatRetentionResults(all))
+
 	before := maps.Clone(mem.objects)
-	all, err = backup.ApplyRetentionPolicy(t.Context(), locked, info.Host, keep, backup.AcceptSealed())
+	all, err = backup.ApplyRetentionPolicy(t.Context(), openErr, info.Host, keep, backup.AcceptSealed())
 	require.NoError(t, err)
 	require.Equal(t, "gGG", formatRetentionResults(all))
+
 	mem.objects = before
 	all, err = backup.ApplyRetentionPolicy(t.Context(), &fakeSealerStore{memoryStore: mem}, info.Host, keep)
 	require.NoError(t, err)
 	require.Equal(t, "gGG", formatRetentionResults(all))
+
 	_, err = backup.ApplyRetentionPolicy(t.Context(),
-		&fakeSealerStore{memoryStore: mem, locked: errors.New("vault is down")}, info.Host, keep)
+		&fakeSealerStore{memoryStore: mem, openErr: errors.New("vault is down")}, info.Host, keep)
 	requireKind(t, lifecycle.Internal, err)
 }

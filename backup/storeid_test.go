@@ -10,7 +10,8 @@ import (
 )
 
 func TestStoreKeepsItsID(t *testing.T) {
-	ctx, store := t.Context(), newMemoryStore()
+	ctx := t.Context()
+	store := newMemoryStore()
 	_, err := backup.StoreID(ctx, store)
 	require.ErrorIs(t, err, lifecycle.NotFound)
 
@@ -19,6 +20,7 @@ func TestStoreKeepsItsID(t *testing.T) {
 	again, err := backup.InitStore(ctx, store)
 	require.NoError(t, err)
 	require.Equal(t, id, again)
+
 	other, err := backup.InitStore(ctx, newMemoryStore())
 	require.NoError(t, err)
 	require.NotEqual(t, id, other)

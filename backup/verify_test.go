@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"path"
 	"runtime"
 	"strings"
 	"testing"
@@ -21,34 +22,42 @@ import (
 // I4: every changed or missing byte of a backup is detected.
 func TestVerifyFindsDamage(t *testing.T) {
 	store := newMemoryStore()
-	mustCreate(t, store, buildTar(t, home...))
-	for _, key := range []string{store.archiveKey(prefix), prefix + manifestKey} {
-		good := store.objects[key]
-		verify := func() error {
-			_, err := backup.Verify(t.Context(), store, prefix)
-			return err
-		}
-		for i := range good {
-			for _, bit := range []byte{0x01, 0x20, 0x80} { // 0x20 is the case of a letter
-				bad := bytes.Clone(good)
-				bad[i] ^= bit
-				store.objects[key] = bad
+	mustCreate(t, store, buildTar(t, sshDir...))
+	for name, key := range map[string]string{"archive": store.archiveKey(prefix), "manifest": prefix + manifestKey} {
+		t.Run(name, func(t *testing.T) {
+			good := store.objects[key]
+			verify := func() error {
+				_, err := backup.Verify(t.Context(), store, prefix)
+				return err
+			}
+
+			// Change each byte, cut the object off there, and drop the byte.
+			for i := range good {
+				for _, bit := range []byte{0x01, 0x20, 0x80} { // 0x20 is the case of a letter
+					bad := bytes.Clone(good)
+					bad[i] ^= bit
+					store.objects[key] = bad
+					requireKind(t, lifecycle.Precondition, verify())
+				}
+				store.objects[key] = good[:i]
+				requireKind(t, lifecycle.Precondition, verify())
+				store.objects[key] = append(bytes.Clone(good[:i]), good[i+1:]...)
 				requireKind(t, lifecycle.Precondition, verify())
 			}
-			store.objects[key] = good[:i]
+
+			// Append data. The fourth tail is a zstd frame that decoders skip.
+			for _, tail := range []string{"\x00", "x", "\n", "\x50\x2a\x4d\x18\x00\x00\x00\x00", string(good)} {
+				store.objects[key] = append(bytes.Clone(good), tail...)
+				requireKind(t, lifecycle.Precondition, verify())
+			}
+
+			store.objects[key] = good
+			require.NoError(t, verify())
+
+			delete(store.objects, key)
 			requireKind(t, lifecycle.Precondition, verify())
-			store.objects[key] = append(bytes.Clone(good[:i]), good[i+1:]...)
-			requireKind(t, lifecycle.Precondition, verify())
-		}
-		for _, tail := range []string{"\x00", "x", "\n", "\x50\x2a\x4d\x18\x00\x00\x00\x00", string(good)} {
-			store.objects[key] = append(bytes.Clone(good), tail...)
-			requireKind(t, lifecycle.Precondition, verify())
-		}
-		store.objects[key] = good
-		require.NoError(t, verify())
-		delete(store.objects, key)
-		requireKind(t, lifecycle.Precondition, verify())
-		store.objects[key] = good
+			store.objects[key] = good
+		})
 	}
 }
 
@@ -64,36 +73,49 @@ func TestVerifyReportsMismatch(t *testing.T) {
 		text    string
 	}{
 		"content": {
-			buildTar(t, fileEntry("a", "two"), dirEntry("d"), symlinkEntry("l", "a")), good,
-			`the content of "a" differs`,
+			data:    buildTar(t, fileEntry("a", "two"), dirEntry("d"), symlinkEntry("l", "a")),
+			entries: good,
+			text:    `the content of "a" differs`,
 		},
 		"size": {
-			buildTar(t, fileEntry("a", "oned"), dirEntry("d"), symlinkEntry("l", "a")), good,
-			`of 4 bytes, but the manifest has file "a" mode 0600 owner 0:0 of 3 bytes`,
+			data:    buildTar(t, fileEntry("a", "oned"), dirEntry("d"), symlinkEntry("l", "a")),
+			entries: good,
+			text:    `of 4 bytes, but the manifest has file "a" mode 0600 owner 0:0 of 3 bytes`,
 		},
-		"missing":  {buildTar(t, fileEntry("a", "one"), dirEntry("d")), good, `"l" is missing`},
-		"one more": {data, good[:2], `the archive contains "l", but the manifest ends after 2 entries`},
+		"missing": {
+			data: buildTar(t, fileEntry("a", "one"), dirEntry("d")), entries: good, text: `"l" is missing`,
+		},
+		"one more": {
+			data: data, entries: good[:2], text: `the archive contains "l", but the manifest ends after 2 entries`,
+		},
 		"order": {
-			buildTar(t, dirEntry("d"), fileEntry("a", "one"), symlinkEntry("l", "a")), good, `entry 1 is dir "d"`,
+			data:    buildTar(t, dirEntry("d"), fileEntry("a", "one"), symlinkEntry("l", "a")),
+			entries: good,
+			text:    `entry 1 is dir "d"`,
 		},
 		"set-ID": {
-			buildTar(t, setID, dirEntry("d"), symlinkEntry("l", "a")), good,
-			`mode 4600 owner 0:0 of 3 bytes, but the manifest has file "a" mode 0600`,
+			data:    buildTar(t, setID, dirEntry("d"), symlinkEntry("l", "a")),
+			entries: good,
+			text:    `mode 4600 owner 0:0 of 3 bytes, but the manifest has file "a" mode 0600`,
 		},
 		"link": {
-			buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "d")), good,
-			`to "d", but the manifest has`,
+			data:    buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "d")),
+			entries: good,
+			text:    `to "d", but the manifest has`,
 		},
 		"other type": {
-			buildTar(t, fileEntry("a", "one"), fileEntry("d", ""), symlinkEntry("l", "a")), good,
-			`the manifest has dir "d"`,
+			data:    buildTar(t, fileEntry("a", "one"), fileEntry("d", ""), symlinkEntry("l", "a")),
+			entries: good,
+			text:    `the manifest has dir "d"`,
 		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
 			storeForgedBackup(t, store, tt.data, tt.entries)
+
 			_, err := backup.Verify(t.Context(), store, prefix)
+
 			requireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, tt.text)
 			require.ErrorContains(t, err, "use another backup")
@@ -103,7 +125,7 @@ func TestVerifyReportsMismatch(t *testing.T) {
 
 func TestVerifyManifest(t *testing.T) {
 	store := newMemoryStore()
-	good := mustCreate(t, store, buildTar(t, home...))
+	good := mustCreate(t, store, buildTar(t, sshDir...))
 	tests := map[string]struct {
 		change func(*backup.Manifest)
 		text   string
@@ -118,7 +140,7 @@ func TestVerifyManifest(t *testing.T) {
 		"archive hash":   {func(m *backup.Manifest) { m.ArchiveSHA256 = strings.Repeat("0", 64) }, "SHA-256"},
 		"archive size":   {func(m *backup.Manifest) { m.ArchiveBytes++ }, "as in the manifest"},
 		"nothing in it":  {func(m *backup.Manifest) { m.Entries = nil }, "the manifest ends after 0 entries"},
-		"archives exchange": {
+		"hash of another file": {
 			func(m *backup.Manifest) { m.Entries[1].SHA256 = m.Entries[2].SHA256 }, "differs from the manifest",
 		},
 	}
@@ -128,11 +150,14 @@ func TestVerifyManifest(t *testing.T) {
 			m.Entries = append([]backup.Entry(nil), good.Entries...)
 			tt.change(&m)
 			store.objects[prefix+manifestKey] = marshalManifest(t, m)
+
 			_, err := backup.Verify(t.Context(), store, prefix)
+
 			requireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, tt.text)
 		})
 	}
+
 	store.objects[prefix+manifestKey] = marshalManifest(t, good)
 	_, err := backup.Verify(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 2}))
 	requireKind(t, lifecycle.Precondition, err)
@@ -142,12 +167,16 @@ func TestVerifyManifest(t *testing.T) {
 // A lost connection to the store does not count as a damaged backup, because a retry may help.
 func TestVerifyUnavailable(t *testing.T) {
 	store := newMemoryStore()
-	mustCreate(t, store, buildTar(t, home...))
+	mustCreate(t, store, buildTar(t, sshDir...))
 	for _, key := range []string{".tar.zst", manifestKey} {
-		_, err := backup.Verify(t.Context(), disconnectingStore{store, key}, prefix)
-		requireKind(t, lifecycle.Unavailable, err)
-		require.ErrorContains(t, err, "connection reset")
+		t.Run("while reading "+path.Base(key), func(t *testing.T) {
+			_, err := backup.Verify(t.Context(), disconnectingStore{store, key}, prefix)
+
+			requireKind(t, lifecycle.Unavailable, err)
+			require.ErrorContains(t, err, "connection reset")
+		})
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := backup.Verify(ctx, store, prefix)
@@ -175,10 +204,12 @@ func (connResetReader) Read([]byte) (int, error) { return 0, errors.New("connect
 // Databases preallocate their logs, so an archive can consist almost entirely of zeros.
 func TestArchiveOfZerosIsAccepted(t *testing.T) {
 	store := newMemoryStore()
+
 	_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
 		return nil, writeLarge(w, "wal", 80<<20, zeroReader{})
 	})
 	require.NoError(t, err)
+
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 }
@@ -197,7 +228,7 @@ func (s sparseReader) Read(p []byte) (int, error) {
 	return len(p), err
 }
 
-// heapSamplingStore looks at the heap while an archive passes.
+// heapSamplingStore samples the heap size while an archive is written or read.
 type heapSamplingStore struct {
 	backup.Store
 	peak *uint64
@@ -218,14 +249,15 @@ func (s heapSamplingStore) Get(ctx context.Context, key string) (io.ReadCloser, 
 	}{io.TeeReader(r, &heapPeak{peak: s.peak}), r}, nil
 }
 
-// heapPeak remembers how large the heap was at most.
+// heapPeak records the largest heap size, sampled after every MiB.
 type heapPeak struct {
 	n    int
 	peak *uint64
 }
 
 func (h *heapPeak) Write(p []byte) (int, error) {
-	if h.n += len(p); h.n >= 1<<20 {
+	h.n += len(p)
+	if h.n >= 1<<20 {
 		h.n = 0
 		*h.peak = max(*h.peak, currentHeapBytes())
 	}
@@ -239,27 +271,29 @@ func currentHeapBytes() uint64 {
 }
 
 func TestBoundedMemory(t *testing.T) {
-	level.SkipIfQuick(t, "streams up to 1 GiB")
+	level.SkipIfQuick(t, "streams 128 MiB")
 
 	const size = 128 << 20
 	var peak uint64
 	store := heapSamplingStore{dirstore.New(dirstore.Config{Dir: t.TempDir()}), &peak}
-	bounded := func(what string, run func() error) {
+	requireBounded := func(name string, run func() error) {
 		runtime.GC()
 		before := currentHeapBytes()
 		peak = 0
 		require.NoError(t, run())
 		require.NotZero(t, peak)
-		require.Less(t, int64(peak)-int64(before), int64(64<<20), "%s must not keep the stream in memory", what)
+		require.Less(t, int64(peak)-int64(before), int64(64<<20), "%s must not keep the stream in memory", name)
 	}
-	bounded("create", func() error {
+
+	requireBounded("create", func() error {
 		_, err := backup.Create(t.Context(), store, prefix, info,
 			func(_ context.Context, w io.Writer) ([]string, error) {
 				return nil, writeLarge(w, "large", size, sparseReader{rand.NewChaCha8([32]byte{1})})
 			})
 		return err
 	})
-	bounded("restore", func() error {
+
+	requireBounded("restore", func() error {
 		_, err := backup.Restore(t.Context(), store, prefix,
 			func(_ context.Context, r io.Reader, m backup.Manifest) error {
 				require.EqualValues(t, size, m.Entries[0].Size)

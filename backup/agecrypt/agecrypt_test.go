@@ -42,6 +42,11 @@ type stubCredentials struct {
 	err  error
 }
 
+// withIdentities returns credentials whose entry "age" has the given text.
+func withIdentities(text string) *stubCredentials {
+	return &stubCredentials{keys: map[string]string{"age": text}}
+}
+
 func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	if c.err != nil {
 		return lifecycle.Credential{}, c.err
@@ -90,6 +95,7 @@ func TestConformance(t *testing.T) {
 	public, _ := newKeyPair(t)
 	store := agecrypt.New(dirstore.New(dirstore.Config{Dir: t.TempDir()}),
 		agecrypt.Config{Recipients: []string{public}})
+
 	backuptest.Run(t.Context(), t, store, backuptest.Config{})
 }
 
@@ -116,22 +122,27 @@ func TestRoundTrip(t *testing.T) {
 	hybrid, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
 	public, private := newKeyPair(t)
-	for name, key := range map[string][2]string{
-		"X25519": {public, private}, "hybrid": {hybrid.Recipient().String(), hybrid.String()},
+	tests := map[string]struct{ public, private string }{
+		"X25519":               {public, private},
+		"hybrid":               {hybrid.Recipient().String(), hybrid.String()},
 		"a file with comments": {public, "# created: today\n# public key: " + public + "\n\n" + private + "\n"},
-	} {
+	}
+	for name, key := range tests {
 		t.Run(name, func(t *testing.T) {
 			disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
-			keys := &stubCredentials{keys: map[string]string{"age": key[1]}}
-			store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{key[0]}, Identities: keys})
+			keys := withIdentities(key.private)
+			store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{key.public}, Identities: keys})
+
 			_, err := backup.Create(t.Context(), store, prefix, info, writeTar)
 			require.NoError(t, err)
+
 			m, err := backup.Verify(t.Context(), store, prefix)
 			require.NoError(t, err)
 			require.Equal(t, &backup.Sealing{
-				Algorithm: "age-encryption.org/v1", Recipients: []string{agecrypt.RecipientFingerprint(key[0])},
+				Algorithm: "age-encryption.org/v1", Recipients: []string{agecrypt.RecipientFingerprint(key.public)},
 			}, m.Sealed)
 			require.Equal(t, "root/.ssh/id_ed25519", m.Entries[0].Path)
+
 			_, err = backup.Restore(t.Context(), store, prefix,
 				func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 					data, err := io.ReadAll(r)
@@ -142,7 +153,7 @@ func TestRoundTrip(t *testing.T) {
 
 			for _, object := range []string{prefix + "/" + m.Archive, prefix + "/manifest.json"} {
 				text := readRawObject(t, disk, object)
-				for _, hidden := range []string{content, "id_ed25519", key[0], key[1]} {
+				for _, hidden := range []string{content, "id_ed25519", key.public, key.private} {
 					require.NotContains(t, text, hidden)
 				}
 			}
@@ -157,6 +168,7 @@ func TestArchiveOpensWithAgeAndZstd(t *testing.T) {
 	m, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}}), prefix,
 		info, writeTar)
 	require.NoError(t, err)
+
 	id, err := age.ParseX25519Identity(private)
 	require.NoError(t, err)
 	plain, err := age.Decrypt(strings.NewReader(readRawObject(t, disk, prefix+"/"+m.Archive)), id)
@@ -164,6 +176,7 @@ func TestArchiveOpensWithAgeAndZstd(t *testing.T) {
 	dec, err := zstd.NewReader(plain, zstd.WithDecoderConcurrency(1))
 	require.NoError(t, err)
 	defer dec.Close()
+
 	h, err := tar.NewReader(dec).Next()
 	require.NoError(t, err)
 	require.Equal(t, "root/.ssh/id_ed25519", h.Name)
@@ -177,42 +190,56 @@ func TestOpenErrors(t *testing.T) {
 	_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix,
 		info, writeTar)
 	require.NoError(t, err)
+
 	down := lifecycle.Unavailable.Errorf("sealed")
 	tests := map[string]struct {
 		keys     lifecycle.Credentials
-		kind     lifecycle.Kind // "": it opens
+		kind     lifecycle.Kind // empty if Verify succeeds
 		text     string
 		accepted bool // with AcceptSealed
 	}{
-		"the identity": {&stubCredentials{keys: map[string]string{"age": private}}, "", "", true},
-		"an old one and the one": {
-			&stubCredentials{keys: map[string]string{"age": other + "\n" + private}}, "", "", true,
+		"matching identity": {keys: withIdentities(private), accepted: true},
+		"old and matching identity": {
+			keys: withIdentities(other + "\n" + private), accepted: true,
 		},
-		"no credentials":     {nil, lifecycle.Precondition, "it may be impossible to restore", true},
-		"no such credential": {&stubCredentials{}, lifecycle.Precondition, `no credential "age"`, true},
+		"no credentials": {
+			kind: lifecycle.Precondition, text: "it may be impossible to restore", accepted: true,
+		},
+		"no such credential": {
+			keys: &stubCredentials{}, kind: lifecycle.Precondition, text: `no credential "age"`, accepted: true,
+		},
 		"another identity": {
-			&stubCredentials{keys: map[string]string{"age": other}}, lifecycle.Precondition,
-			"none of the 1 identities", false,
+			keys: withIdentities(other),
+			kind: lifecycle.Precondition,
+			text: "none of the 1 identities",
 		},
-		"no identity in it": {
-			&stubCredentials{keys: map[string]string{"age": "hunter2"}}, lifecycle.Invalid,
-			"is not an age identity", false,
+		"password instead of an identity": {
+			keys: withIdentities("hunter2"),
+			kind: lifecycle.Invalid,
+			text: "is not an age identity",
 		},
-		"nothing in it": {
-			&stubCredentials{keys: map[string]string{"age": ""}}, lifecycle.Invalid, "is not an age identity", false,
+		"empty credential": {
+			keys: withIdentities(""),
+			kind: lifecycle.Invalid,
+			text: "is not an age identity",
 		},
 		"a mistyped identity": {
-			&stubCredentials{keys: map[string]string{"age": private[:len(private)-1] + "x"}}, lifecycle.Invalid,
-			"is not an age identity", false,
+			keys: withIdentities(private[:len(private)-1] + "x"),
+			kind: lifecycle.Invalid,
+			text: "is not an age identity",
 		},
 		"a public key instead": {
-			&stubCredentials{keys: map[string]string{"age": public}}, lifecycle.Invalid,
-			"is not an age identity", false,
+			keys: withIdentities(public),
+			kind: lifecycle.Invalid,
+			text: "is not an age identity",
 		},
-		"who keeps them is down": {&stubCredentials{err: down}, lifecycle.Unavailable, "sealed", false},
+		"credential source is down": {
+			keys: &stubCredentials{err: down}, kind: lifecycle.Unavailable, text: "sealed",
+		},
 		"a plug-in that executes": {
-			&stubCredentials{keys: map[string]string{"age": "AGE-PLUGIN-EVIL-1QQQQ"}}, lifecycle.Invalid,
-			"is not an age identity", false,
+			keys: withIdentities("AGE-PLUGIN-EVIL-1QQQQ"),
+			kind: lifecycle.Invalid,
+			text: "is not an age identity",
 		},
 	}
 	for name, tt := range tests {
@@ -225,18 +252,22 @@ func TestOpenErrors(t *testing.T) {
 				requireKind(t, tt.kind, err)
 				require.ErrorContains(t, err, tt.text)
 			}
-			_, accepted := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-			require.Equal(t, tt.accepted, accepted == nil, "%v", accepted)
+
+			_, acceptErr := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
+			require.Equal(t, tt.accepted, acceptErr == nil, "%v", acceptErr)
+
 			for _, hidden := range []string{private, private[20:40], other, "hunter2", "QQQQ"} { // I13
-				require.NotContains(t, fmt.Sprintf("%v %+v %#v", err, err, accepted), hidden)
+				require.NotContains(t, fmt.Sprintf("%v %+v %#v", err, err, acceptErr), hidden)
 			}
 		})
 	}
+
 	store := agecrypt.New(disk, agecrypt.Config{
-		Recipients: recipients, Identities: &stubCredentials{keys: map[string]string{"age": private}},
+		Recipients: recipients, Identities: withIdentities(private),
 	})
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
+
 	_, err = store.Sealer().Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, `encrypted with "gpg"`)
@@ -246,16 +277,25 @@ func TestInvalidConfig(t *testing.T) {
 	public, private := newKeyPair(t)
 	hybrid, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
-	for name, recipients := range map[string][]string{
-		"none": nil, "an empty one": {""}, "no key": {"age1x"}, "a private key": {private},
-		"two in one": {public + "\n" + public},
-		"a comment":  {"# key"}, "with a blank": {" " + public}, "one good, one not": {public, "x"},
-		"kinds that do not go together": {public, hybrid.Recipient().String()}, "ssh": {"ssh-ed25519 AAAA"},
-	} {
+	tests := map[string][]string{
+		"no recipients":            nil,
+		"empty recipient":          {""},
+		"malformed key":            {"age1x"},
+		"private key":              {private},
+		"two keys in one":          {public + "\n" + public},
+		"comment":                  {"# key"},
+		"leading blank":            {" " + public},
+		"second key is invalid":    {public, "x"},
+		"X25519 mixed with hybrid": {public, hybrid.Recipient().String()},
+		"SSH key":                  {"ssh-ed25519 AAAA"},
+	}
+	for name, recipients := range tests {
 		t.Run(name, func(t *testing.T) {
 			disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
+
 			_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix,
 				info, writeTar)
+
 			requireKind(t, lifecycle.Invalid, err)
 			require.ErrorContains(t, err, "Recipients")
 			require.NotContains(t, err.Error(), private[16:])
@@ -264,13 +304,16 @@ func TestInvalidConfig(t *testing.T) {
 			require.Empty(t, objects)
 		})
 	}
-	store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}})
-	requireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader("")))
-	requireKind(t, lifecycle.Invalid, store.Delete(t.Context(), "k"))
-	_, err = store.Get(t.Context(), "k")
-	requireKind(t, lifecycle.Invalid, err)
-	_, err = store.List(t.Context(), "")
-	requireKind(t, lifecycle.Invalid, err)
+
+	t.Run("nil store", func(t *testing.T) {
+		store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}})
+		requireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader("")))
+		requireKind(t, lifecycle.Invalid, store.Delete(t.Context(), "k"))
+		_, err = store.Get(t.Context(), "k")
+		requireKind(t, lifecycle.Invalid, err)
+		_, err = store.List(t.Context(), "")
+		requireKind(t, lifecycle.Invalid, err)
+	})
 }
 
 // nonSealingWrapper wraps a store and hides its Sealer.
@@ -282,7 +325,9 @@ func TestWrappedStoreEncrypts(t *testing.T) {
 	public, _ := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}})
+
 	manifest, err := backup.Create(t.Context(), struct{ backup.Store }{store}, prefix, info, writeTar)
+
 	require.NoError(t, err)
 	require.NotNil(t, manifest.Sealed)
 }
@@ -292,14 +337,18 @@ func TestWrappedStoreNeverStoresPlaintext(t *testing.T) {
 	public, _ := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}})
+
 	_, err := backup.Create(t.Context(), nonSealingWrapper{store}, prefix, info, writeTar)
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "not encrypted")
+
 	for _, short := range []string{"", "age", "age-encryption.org/v2\n"} {
 		requireKind(t, lifecycle.Precondition, store.Put(t.Context(), archiveKey, strings.NewReader(short)))
 	}
+
 	broken := lifecycle.Unavailable.Errorf("gone")
 	requireKind(t, lifecycle.Unavailable, store.Put(t.Context(), archiveKey, errorReader{broken}))
+
 	objects, err := disk.List(t.Context(), "")
 	require.NoError(t, err)
 	require.Empty(t, objects)
@@ -313,25 +362,27 @@ func (r errorReader) Read([]byte) (int, error) { return 0, r.err }
 func TestOpenAuthenticates(t *testing.T) {
 	public, private := newKeyPair(t)
 	store := agecrypt.New(nil, agecrypt.Config{
-		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
+		Recipients: []string{public}, Identities: withIdentities(private),
 	})
 	var sealed bytes.Buffer
-	w, how, err := store.Sealer().Seal(t.Context(), &sealed)
+	w, sealing, err := store.Sealer().Seal(t.Context(), &sealed)
 	require.NoError(t, err)
 	_, err = io.WriteString(w, content)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
 	read := func(data []byte) (string, error) {
-		r, err := store.Sealer().Open(t.Context(), bytes.NewReader(data), how)
+		r, err := store.Sealer().Open(t.Context(), bytes.NewReader(data), sealing)
 		if err != nil {
 			return "", err
 		}
 		all, err := io.ReadAll(r)
 		return string(all), err
 	}
+
 	got, err := read(sealed.Bytes())
 	require.NoError(t, err)
 	require.Equal(t, content, got)
+
 	for i := range sealed.Len() {
 		bad := bytes.Clone(sealed.Bytes())
 		bad[i] ^= 1
@@ -341,6 +392,7 @@ func TestOpenAuthenticates(t *testing.T) {
 		_, err = read(sealed.Bytes()[:i])
 		require.Error(t, err, "cut off at %d", i)
 	}
+
 	_, err = read(append(bytes.Clone(sealed.Bytes()), 0))
 	require.Error(t, err)
 }
@@ -351,6 +403,7 @@ func TestConfigIsSafeToPrint(t *testing.T) {
 	cfg := agecrypt.Config{
 		Recipients: []string{"age1x"}, Identities: lifecycle.Credentials(keyCredentials{lifecycle.NewSecret(private)}),
 	}
+
 	var log bytes.Buffer
 	slog.New(slog.NewTextHandler(&log, nil)).Info("config", "config", cfg)
 	require.NotContains(t, log.String()+fmt.Sprintf("%v %+v %#v", cfg, cfg, agecrypt.New(nil, cfg)), private)
@@ -362,22 +415,24 @@ func (c keyCredentials) Credential(context.Context, string) (lifecycle.Credentia
 	return lifecycle.Credential{Password: c.Key}, nil
 }
 
-// FuzzOpen gives Open any bytes.
+// FuzzOpen passes arbitrary bytes to Open.
 func FuzzOpen(f *testing.F) {
 	public, private := newKeyPair(f)
 	store := agecrypt.New(nil, agecrypt.Config{
-		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
+		Recipients: []string{public}, Identities: withIdentities(private),
 	})
 	var sealed bytes.Buffer
-	w, how, err := store.Sealer().Seal(f.Context(), &sealed)
+	w, sealing, err := store.Sealer().Seal(f.Context(), &sealed)
 	require.NoError(f, err)
 	_, err = io.WriteString(w, content)
 	require.NoError(f, errors.Join(err, w.Close()))
+
 	f.Add(sealed.Bytes())
 	f.Add([]byte("age-encryption.org/v1\n-> scrypt AAAA 62\nAAAA\n--- AAAA\n"))
 	f.Add([]byte("age-encryption.org/v1\n" + strings.Repeat("-> X25519 A\nA\n", 100)))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
-		r, err := store.Sealer().Open(t.Context(), bytes.NewReader(data), how)
+		r, err := store.Sealer().Open(t.Context(), bytes.NewReader(data), sealing)
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 			return

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"testing/fstest"
 	"time"
@@ -29,14 +30,13 @@ func ExampleNew() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "backups")
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	key, err := age.GenerateX25519Identity() // as age-keygen does
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 
 	prefix := backup.Prefix("ncn-w001", time.Now(), "rebuild-7")
@@ -50,9 +50,9 @@ func ExampleNew() {
 	disk := dirstore.New(dirstore.Config{Dir: dir})
 	sealing := agecrypt.Config{Recipients: []string{key.Recipient().String()}}
 	if _, err := backup.Create(ctx, agecrypt.New(disk, sealing), prefix, info, writeTar); err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
+
 	_, err = backup.Verify(ctx, agecrypt.New(disk, sealing), prefix)
 	fmt.Println("without the identity:", lifecycle.KindOf(err))
 

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 )
@@ -36,9 +35,13 @@ func listFileModes(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	require.NoError(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
-		if err != nil || name == dir {
+		if err != nil {
 			return err
 		}
+		if name == dir {
+			return nil
+		}
+
 		st, err := d.Info()
 		out[strings.TrimPrefix(name, dir+"/")] = st.Mode().String()
 		return err
@@ -49,33 +52,45 @@ func listFileModes(t *testing.T, dir string) map[string]string {
 func TestFilePermissionsArePrivate(t *testing.T) {
 	dir := t.TempDir()
 	store := dirstore.New(dirstore.Config{Dir: dir})
+
 	require.NoError(t, store.Put(t.Context(), "a/b/secret", strings.NewReader("x")))
+
 	require.Equal(t, map[string]string{
 		".tmp": "drwx------", "a": "drwx------", "a/b": "drwx------", "a/b/secret": "-rw-------",
 	}, listFileModes(t, dir))
 }
 
 func TestNoDirectory(t *testing.T) {
-	for name, store := range map[string]backup.Store{"empty": dirstore.New(dirstore.Config{})} {
+	t.Run("Dir is empty", func(t *testing.T) {
+		store := dirstore.New(dirstore.Config{})
+
 		_, err := store.Get(t.Context(), "k")
 		requireKind(t, lifecycle.Invalid, err)
 		_, err = store.List(t.Context(), "")
 		requireKind(t, lifecycle.Invalid, err)
-		requireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader(name)))
+		requireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader("x")))
 		requireKind(t, lifecycle.Invalid, store.Delete(t.Context(), "k"))
-	}
-	store := dirstore.New(dirstore.Config{Dir: filepath.Join(t.TempDir(), "not-yet")})
-	_, err := store.Get(t.Context(), "k")
-	requireKind(t, lifecycle.NotFound, err)
-	objects, err := store.List(t.Context(), "")
-	require.NoError(t, err)
-	require.Empty(t, objects)
-	require.NoError(t, store.Delete(t.Context(), "k"))
+	})
 
-	file := filepath.Join(t.TempDir(), "file")
-	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	requireKind(t, lifecycle.Unavailable,
-		dirstore.New(dirstore.Config{Dir: file}).Put(t.Context(), "k", strings.NewReader("")))
+	t.Run("Dir does not exist yet", func(t *testing.T) {
+		store := dirstore.New(dirstore.Config{Dir: filepath.Join(t.TempDir(), "not-yet")})
+
+		_, err := store.Get(t.Context(), "k")
+		requireKind(t, lifecycle.NotFound, err)
+		objects, err := store.List(t.Context(), "")
+		require.NoError(t, err)
+		require.Empty(t, objects)
+		require.NoError(t, store.Delete(t.Context(), "k"))
+	})
+
+	t.Run("Dir is a file", func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "file")
+		require.NoError(t, os.WriteFile(file, nil, 0o600))
+
+		err := dirstore.New(dirstore.Config{Dir: file}).Put(t.Context(), "k", strings.NewReader(""))
+
+		requireKind(t, lifecycle.Unavailable, err)
+	})
 }
 
 // fullDiskWriter fails like a full disk after n bytes.
@@ -96,23 +111,30 @@ func (f *fullDiskWriter) Write(p []byte) (int, error) {
 }
 
 func TestDiskFails(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		errno syscall.Errno
 		text  string
 	}{
 		{syscall.ENOSPC, "no space left in"},
 		{syscall.EDQUOT, "no space left in"},
 		{syscall.EIO, "check its disk"},
-	} {
-		dir := t.TempDir()
-		store := dirstore.New(dirstore.Config{Dir: dir})
-		dirstore.WrapFileWriter(store, func(w io.Writer) io.Writer { return &fullDiskWriter{w, 1000, tt.errno} })
-		err := store.Put(t.Context(), "d/k", strings.NewReader(strings.Repeat("x", 5000)))
-		requireKind(t, lifecycle.Unavailable, err)
-		require.ErrorIs(t, err, tt.errno)
-		require.ErrorContains(t, err, tt.text)
-		require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir),
-			"no partial object, no temporary file")
+	}
+	for _, tt := range tests {
+		t.Run(tt.errno.Error(), func(t *testing.T) {
+			dir := t.TempDir()
+			store := dirstore.New(dirstore.Config{Dir: dir})
+			dirstore.WrapFileWriter(store, func(w io.Writer) io.Writer {
+				return &fullDiskWriter{w: w, n: 1000, errno: tt.errno}
+			})
+
+			err := store.Put(t.Context(), "d/k", strings.NewReader(strings.Repeat("x", 5000)))
+
+			requireKind(t, lifecycle.Unavailable, err)
+			require.ErrorIs(t, err, tt.errno)
+			require.ErrorContains(t, err, tt.text)
+			require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir),
+				"no partial object, no temporary file")
+		})
 	}
 }
 
@@ -120,16 +142,21 @@ func TestDiskFails(t *testing.T) {
 func TestReaderFails(t *testing.T) {
 	dir := t.TempDir()
 	store := dirstore.New(dirstore.Config{Dir: dir})
-	for err, kind := range map[error]lifecycle.Kind{
+	tests := map[error]lifecycle.Kind{
 		lifecycle.Denied.Errorf("no"): lifecycle.Denied,
 		context.DeadlineExceeded:      lifecycle.Timeout,
 		errors.New("other"):           lifecycle.Internal,
-		syscall.ENOSPC:                lifecycle.Internal, // of the far side
-	} {
-		got := store.Put(t.Context(), "k", io.MultiReader(strings.NewReader("x"), errorReader{err}))
-		requireKind(t, kind, got)
-		require.ErrorIs(t, got, err)
+		syscall.ENOSPC:                lifecycle.Internal, // the sender's disk is full, not the store's
 	}
+	for err, kind := range tests {
+		t.Run(err.Error(), func(t *testing.T) {
+			got := store.Put(t.Context(), "k", io.MultiReader(strings.NewReader("x"), errorReader{err}))
+
+			requireKind(t, kind, got)
+			require.ErrorIs(t, got, err)
+		})
+	}
+
 	require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir))
 }
 
@@ -146,9 +173,11 @@ func TestStaleTempFilesAreRemoved(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte("half"), 0o600))
 		require.NoError(t, os.Chtimes(path, time.Now().Add(-age), time.Now().Add(-age)))
 	}
+
 	objects, err := store.List(t.Context(), "")
 	require.NoError(t, err)
 	require.Empty(t, objects)
+
 	require.NoError(t, store.Put(t.Context(), "k", strings.NewReader("x")))
 	require.NoFileExists(t, filepath.Join(dir, ".tmp", "old"))
 	require.FileExists(t, filepath.Join(dir, ".tmp", "young"))
@@ -168,11 +197,13 @@ func TestForeignFiles(t *testing.T) {
 	objects, err := store.List(t.Context(), "")
 	require.NoError(t, err)
 	require.Empty(t, objects)
+
 	for _, key := range []string{"link", "fifo", "out"} {
 		_, err = store.Get(t.Context(), key)
 		requireKind(t, lifecycle.NotFound, err)
 		requireKind(t, lifecycle.Conflict, store.Put(t.Context(), key, strings.NewReader("x")))
 	}
+
 	_, err = store.Get(t.Context(), "out/f")
 	require.Error(t, err)
 	require.Error(t, store.Put(t.Context(), "out/g", strings.NewReader("x")))
@@ -184,10 +215,12 @@ func TestForeignFiles(t *testing.T) {
 func TestKeyRunsThroughObject(t *testing.T) {
 	store := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	require.NoError(t, store.Put(t.Context(), "a", strings.NewReader("x")))
+
 	requireKind(t, lifecycle.Conflict, store.Put(t.Context(), "a/b", strings.NewReader("x")))
 	_, err := store.Get(t.Context(), "a/b")
 	requireKind(t, lifecycle.NotFound, err)
 	require.NoError(t, store.Delete(t.Context(), "a/b"))
+
 	objects, err := store.List(t.Context(), "a/")
 	require.NoError(t, err)
 	require.Empty(t, objects)

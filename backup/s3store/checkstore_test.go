@@ -11,27 +11,31 @@ import (
 )
 
 func TestCheckStore(t *testing.T) {
-	for _, tt := range []struct {
-		name string
-		d    dialect
-		op   string
-		f    fault
-		kind lifecycle.Kind
-		left int
+	denied := errorResponseFault(403, "AccessDenied")
+	tests := []struct {
+		name    string
+		dialect dialect
+		op      string // the operation that gets the fault
+		fault   fault
+		kind    lifecycle.Kind
+		left    int // objects and uploads that remain
 	}{
-		{"good", dialect{}, "", nil, "", 0},
-		{"no bucket", dialect{}, "PutObject", errorResponseFault(404, "NoSuchBucket"), lifecycle.Invalid, 0},
-		{"public", dialect{policy: "public", unsigned: 200}, "", nil, lifecycle.Precondition, 0},
-		{"read only", dialect{}, "PutObject", errorResponseFault(403, "AccessDenied"), lifecycle.Denied, 0},
-		{"write only", dialect{}, "GetObject", errorResponseFault(403, "AccessDenied"), lifecycle.Denied, 0},
-		{"no deletes", dialect{}, "DeleteObject", errorResponseFault(403, "AccessDenied"), lifecycle.Denied, 1},
-	} {
+		{name: "good"},
+		{name: "no bucket", op: "PutObject", fault: errorResponseFault(404, "NoSuchBucket"), kind: lifecycle.Invalid},
+		{name: "public", dialect: dialect{policy: "public", unsignedStatus: 200}, kind: lifecycle.Precondition},
+		{name: "read only", op: "PutObject", fault: denied, kind: lifecycle.Denied},
+		{name: "write only", op: "GetObject", fault: denied, kind: lifecycle.Denied},
+		{name: "no deletes", op: "DeleteObject", fault: denied, kind: lifecycle.Denied, left: 1},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s, srv := newStoreAndServer(t, tt.d)
-			if tt.f != nil {
-				srv.injectFaults(tt.op, tt.f)
+			store, srv := newStoreAndServer(t, tt.dialect)
+			if tt.fault != nil {
+				srv.injectFaults(tt.op, tt.fault)
 			}
-			err := backup.CheckStoreRoundTrip(t.Context(), s)
+
+			err := backup.CheckStoreRoundTrip(t.Context(), store)
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			objects, uploads := srv.countObjectsAndUploads()
 			require.Equal(t, tt.left, objects+uploads)
@@ -40,7 +44,7 @@ func TestCheckStore(t *testing.T) {
 }
 
 func TestCheckStoreFindsDamage(t *testing.T) {
-	s, srv := newStoreAndServer(t, dialect{})
+	store, srv := newStoreAndServer(t, dialect{})
 	srv.injectFaults("PutObject", func(w http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
 		effect(w)
 		srv.mu.Lock()
@@ -49,5 +53,6 @@ func TestCheckStoreFindsDamage(t *testing.T) {
 			o.data[0] = '?'
 		}
 	})
-	requireKind(t, lifecycle.Unavailable, backup.CheckStoreRoundTrip(t.Context(), s))
+
+	requireKind(t, lifecycle.Unavailable, backup.CheckStoreRoundTrip(t.Context(), store))
 }

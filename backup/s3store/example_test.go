@@ -19,6 +19,7 @@ func ExampleNew() {
 			"s3": {Username: os.Getenv("S3_ACCESS_KEY"), Password: lifecycle.NewSecret(os.Getenv("S3_SECRET_KEY"))},
 		},
 	})
+
 	backups, err := backup.List(context.Background(), store, "ncn-w001")
 	if err != nil {
 		log.Fatal(err)

@@ -30,7 +30,7 @@ type dialect struct {
 	oddETag             bool   // not the MD5, as with encryption
 	noETag              bool   // of parts
 	policy, acl, block  string // "public", "private", "none", "denied", "unknown", "failing"; block also "all"
-	unsigned            int    // status of an unsigned read of an object; 0 means 403
+	unsignedStatus      int    // status of an unsigned read of an object; 0 means 403
 	publicPrefix        string // of the keys that an unsigned read gets
 	page                int    // entries of a listing; 0 means 1000
 	skew                time.Duration
@@ -38,6 +38,8 @@ type dialect struct {
 	// Google Cloud Storage and some proxies change Accept-Encoding before the signature is checked
 	// (siderolabs/talos-backup, issue 64; aws/aws-sdk-go-v2, issue 1816).
 	rewritesAcceptEncoding bool
+
+	usesTLS bool
 }
 
 // fault replaces a response. Calling effect executes the request and writes the normal response.
@@ -60,7 +62,7 @@ type pendingUpload struct {
 type fakeS3 struct {
 	dialect
 	*httptest.Server
-	known func(accessKey string) bool // nil means all
+	known func(accessKey string) bool // nil accepts every key
 
 	mu      sync.Mutex
 	objects map[string]storedObject
@@ -71,13 +73,13 @@ type fakeS3 struct {
 	ids     int
 }
 
-func newFakeS3(t *testing.T, d dialect, tls bool) *fakeS3 {
+func newFakeS3(t *testing.T, d dialect) *fakeS3 {
 	t.Helper()
 	s := &fakeS3{
 		dialect: d, objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{},
 		faults: map[string][]fault{},
 	}
-	if tls {
+	if d.usesTLS {
 		s.Server = httptest.NewTLSServer(s)
 	} else {
 		s.Server = httptest.NewServer(s)
@@ -86,7 +88,7 @@ func newFakeS3(t *testing.T, d dialect, tls bool) *fakeS3 {
 	return s
 }
 
-// injectFaults arms faults of an operation.
+// injectFaults queues faults, one for each of the next requests for an operation.
 func (s *fakeS3) injectFaults(op string, faults ...fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,7 +120,7 @@ func operationName(r *http.Request, key string) string {
 	switch {
 	case r.URL.Path == "/":
 		return "AssumeRole"
-	case strings.Contains(key, "~"): // apart, so that faults and counts are about the caller's objects
+	case strings.Contains(key, "~"): // named separately, so that faults and counts ignore probes
 		return strings.ToUpper(r.Method[:1]) + strings.ToLower(r.Method[1:]) + "Probe"
 	case key == "" && q.Has("policyStatus"):
 		return "GetBucketPolicyStatus"
@@ -147,6 +149,7 @@ func operationName(r *http.Request, key string) string {
 func (s *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/"+bucket), "/")
 	op := operationName(r, key)
+
 	s.mu.Lock()
 	s.ops = append(s.ops, op)
 	s.seen = append(s.seen, r.Clone(r.Context()))
@@ -155,6 +158,7 @@ func (s *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		f, s.faults[op] = queue[0], queue[1:]
 	}
 	s.mu.Unlock()
+
 	effect := func(w http.ResponseWriter) { s.handleOperation(w, r, op, key) }
 	w.Header().Set("Date", time.Now().Add(s.skew).UTC().Format(http.TimeFormat))
 	if f != nil {
@@ -216,33 +220,14 @@ func (s *fakeS3) handleOperation(w http.ResponseWriter, r *http.Request, op, key
 	if err != nil {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Header.Get("Authorization") == "" && op != "AssumeRole" {
-		if _, exists := s.objects[key]; exists && s.unsigned == 200 && strings.HasPrefix(key, s.publicPrefix) {
-			s.handleGet(w, key)
-		} else if s.unsigned > 200 {
-			writeS3Error(w, s.unsigned, "")
-		} else {
-			writeS3Error(w, 403, "AccessDenied")
-		}
+
+	if !s.checkAccess(w, r, op, key) || !s.checkBodyIntegrity(w, r, body) {
 		return
 	}
-	if s.rewritesAcceptEncoding && strings.Contains(r.Header.Get("Authorization"), "accept-encoding") {
-		writeS3Error(w, 403, "SignatureDoesNotMatch") // the header is among the SignedHeaders
-		return
-	}
-	if s.known != nil && op != "AssumeRole" && !s.known(accessKey(r)) {
-		writeS3Error(w, 403, "InvalidAccessKeyId")
-		return
-	}
-	if !strings.HasPrefix(r.URL.Path, "/"+bucket) && op != "AssumeRole" {
-		writeS3Error(w, 404, "NoSuchBucket")
-		return
-	}
-	if !s.checkBodyIntegrity(w, r, body) {
-		return
-	}
+
 	switch strings.Replace(op, "Probe", "Object", 1) {
 	case "GetBucketPolicyStatus", "GetBucketAcl", "GetPublicAccessBlock", "GetBucketVersioning":
 		s.handleBucketConfig(w, op)
@@ -260,13 +245,47 @@ func (s *fakeS3) handleOperation(w http.ResponseWriter, r *http.Request, op, key
 	case "CreateMultipartUpload":
 		s.ids++
 		id := fmt.Sprintf("upload-%06d", s.ids)
-		s.uploads[id] = &pendingUpload{key, r.Header.Get(markerHeader), map[int][]byte{}, time.Now().Add(s.skew)}
+		s.uploads[id] = &pendingUpload{
+			key: key, marker: r.Header.Get(markerHeader), parts: map[int][]byte{}, began: time.Now().Add(s.skew),
+		}
 		writeXML(w, struct {
 			XMLName xml.Name `xml:"InitiateMultipartUploadResult"`
 			ID      string   `xml:"UploadId"`
 		}{ID: id})
 	default:
 		s.handleUpload(w, r, op, body)
+	}
+}
+
+// checkAccess reports whether a request may proceed. Otherwise, it has written the response.
+func (s *fakeS3) checkAccess(w http.ResponseWriter, r *http.Request, op, key string) bool {
+	authorization := r.Header.Get("Authorization")
+	switch {
+	case s.rewritesAcceptEncoding && strings.Contains(authorization, "accept-encoding"):
+		writeS3Error(w, 403, "SignatureDoesNotMatch") // the header is among the SignedHeaders
+	case op == "AssumeRole":
+		return true
+	case authorization == "":
+		s.handleUnsignedRead(w, key)
+	case s.known != nil && !s.known(accessKey(r)):
+		writeS3Error(w, 403, "InvalidAccessKeyId")
+	case !strings.HasPrefix(r.URL.Path, "/"+bucket):
+		writeS3Error(w, 404, "NoSuchBucket")
+	default:
+		return true
+	}
+	return false
+}
+
+func (s *fakeS3) handleUnsignedRead(w http.ResponseWriter, key string) {
+	_, exists := s.objects[key]
+	switch {
+	case exists && s.unsignedStatus == 200 && strings.HasPrefix(key, s.publicPrefix):
+		s.handleGet(w, key)
+	case s.unsignedStatus > 200:
+		writeS3Error(w, s.unsignedStatus, "")
+	default:
+		writeS3Error(w, 403, "AccessDenied")
 	}
 }
 
@@ -281,18 +300,18 @@ func accessKey(r *http.Request) string {
 // checkBodyIntegrity checks the digests of a request like a strict server.
 func (s *fakeS3) checkBodyIntegrity(w http.ResponseWriter, r *http.Request, body []byte) bool {
 	for name := range r.Header {
-		if strings.HasPrefix(name, "X-Amz-Checksum-") || name == "X-Amz-Trailer" ||
-			name == "X-Amz-Sdk-Checksum-Algorithm" ||
-			name == "Content-Encoding" {
-			if !s.acceptsChecksums {
-				writeS3Error(w, 501, "NotImplemented")
-				return false
-			}
+		isNewChecksum := strings.HasPrefix(name, "X-Amz-Checksum-") || name == "X-Amz-Trailer" ||
+			name == "X-Amz-Sdk-Checksum-Algorithm" || name == "Content-Encoding"
+		if isNewChecksum && !s.acceptsChecksums {
+			writeS3Error(w, 501, "NotImplemented")
+			return false
 		}
 	}
+
 	sum := md5.Sum(body)
-	if sent := r.Header.Get("Content-Md5"); sent != "" && sent != base64.StdEncoding.EncodeToString(sum[:]) &&
-		!s.ignoresMD5 {
+	sent := r.Header.Get("Content-Md5")
+	isDamaged := sent != "" && sent != base64.StdEncoding.EncodeToString(sum[:])
+	if isDamaged && !s.ignoresMD5 {
 		writeS3Error(w, 400, "BadDigest")
 		return false
 	}
@@ -303,6 +322,8 @@ func (s *fakeS3) handleBucketConfig(w http.ResponseWriter, op string) {
 	setting := map[string]string{
 		"GetBucketPolicyStatus": s.policy, "GetBucketAcl": s.acl, "GetPublicAccessBlock": s.block,
 	}[op]
+	isUnset := setting == "" || setting == "none"
+
 	switch {
 	case op == "GetBucketVersioning":
 		_, _ = io.WriteString(w, "<VersioningConfiguration/>")
@@ -317,7 +338,7 @@ func (s *fakeS3) handleBucketConfig(w http.ResponseWriter, op string) {
 	case op == "GetPublicAccessBlock":
 		_, _ = io.WriteString(w, "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls>"+
 			"<RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>")
-	case op == "GetBucketPolicyStatus" && (setting == "" || setting == "none"):
+	case op == "GetBucketPolicyStatus" && isUnset:
 		writeS3Error(w, 404, "NoSuchBucketPolicy")
 	case op == "GetBucketPolicyStatus":
 		fmt.Fprintf(w, "<PolicyStatus><IsPublic>%t</IsPublic></PolicyStatus>", setting == "public")
@@ -371,6 +392,7 @@ func (s *fakeS3) handleGet(w http.ResponseWriter, key string) {
 		writeS3Error(w, 404, "NoSuchKey")
 		return
 	}
+
 	w.Header().Set("ETag", o.etag)
 	w.Header().Set(markerHeader, o.marker)
 	w.Header().Set("Content-Length", strconv.Itoa(len(o.data)))
@@ -384,6 +406,7 @@ func (s *fakeS3) handleUpload(w http.ResponseWriter, r *http.Request, op string,
 		writeS3Error(w, 404, "NoSuchUpload")
 		return
 	}
+
 	switch op {
 	case "UploadPart":
 		n, _ := strconv.Atoi(r.URL.Query().Get("partNumber"))
@@ -405,6 +428,7 @@ func (s *fakeS3) handleCompleteUpload(
 	if !s.checkPrecondition(w, r, u.key) {
 		return
 	}
+
 	var want struct {
 		Part []struct {
 			PartNumber int
@@ -415,15 +439,18 @@ func (s *fakeS3) handleCompleteUpload(
 		writeS3Error(w, 400, "MalformedXML")
 		return
 	}
+
 	var data []byte
 	for i, p := range want.Part {
 		part, ok := u.parts[p.PartNumber]
-		if !ok || p.ETag != s.computeETag(part) || i+1 < len(want.Part) && len(part) < 5<<20 {
+		isTooSmall := i+1 < len(want.Part) && len(part) < 5<<20 // only the last part may be smaller
+		if !ok || p.ETag != s.computeETag(part) || isTooSmall {
 			writeS3Error(w, 400, "InvalidPart")
 			return
 		}
 		data = append(data, part...)
 	}
+
 	s.objects[u.key] = storedObject{data, u.marker, `"composite-1"`, time.Now()}
 	delete(s.uploads, id)
 	writeXML(w, struct {
@@ -439,6 +466,7 @@ func (s *fakeS3) paginateNames(names []string, after string) (page []string, mor
 	if found {
 		i++
 	}
+
 	size := s.page
 	if size == 0 {
 		size = 1000
@@ -458,6 +486,7 @@ func (s *fakeS3) listObjects(w http.ResponseWriter, q url.Values) {
 		}
 	}
 	page, more := s.paginateNames(names, q.Get("continuation-token"))
+
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<ListBucketResult><EncodingType>url</EncodingType><IsTruncated>%t</IsTruncated>", more)
 	for _, key := range page {
@@ -484,6 +513,7 @@ func (s *fakeS3) listUploads(w http.ResponseWriter, q url.Values) {
 		after = q.Get("key-marker") + " " + q.Get("upload-id-marker")
 	}
 	page, more := s.paginateNames(names, after)
+
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<ListMultipartUploadsResult><EncodingType>url</EncodingType><IsTruncated>%t</IsTruncated>", more)
 	for _, name := range page {
