@@ -21,10 +21,12 @@ func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	if err := validateArgs(ctl, bmc, opts); err != nil {
 		return err
 	}
+
 	o := newOptions(opts)
 	if err := waitForKnownState(ctx, ctl, bmc, o); err != nil {
 		return err
 	}
+
 	ctx = context.WithoutCancel(ctx)
 	if err := turnOffAndSettle(ctx, ctl, bmc, o, o.settleTime); err != nil {
 		return err
@@ -34,13 +36,17 @@ func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 
 // waitForKnownState polls until the BMC reports any state.
 func waitForKnownState(ctx context.Context, ctl Controller, bmc BMC, o options) error {
-	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, p *poller) error {
 		for {
-			s, err := w.pollState(ctx)
-			if err != nil || s != "" {
+			state, err := p.pollState(ctx)
+			if err != nil {
 				return err
 			}
-			if err := w.waitForNextPoll(ctx, "to report its state"); err != nil {
+			if state != "" {
+				return nil
+			}
+
+			if err := p.waitForNextPoll(ctx, "to report its state"); err != nil {
 				return err
 			}
 		}

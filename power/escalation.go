@@ -16,60 +16,93 @@ type escalationStep struct {
 // escalationSteps lists the commands that lead to target, mildest first. All are safe to repeat.
 func (o options) escalationSteps(target State) []escalationStep {
 	action := ActionOn
-	var rungs []escalationStep
+	var steps []escalationStep
 	if target == Off {
 		action = ActionOff
 		if o.isSoftFirst {
-			rungs = append(rungs, escalationStep{ActionSoftOff, o.grace})
+			steps = append(steps, escalationStep{ActionSoftOff, o.grace})
 		}
 	}
+
 	for range maxSends {
-		rungs = append(rungs, escalationStep{action, o.retryIntervalOr(defaultRetryInterval)})
+		steps = append(steps, escalationStep{action, o.retryIntervalOr(defaultRetryInterval)})
 	}
-	return rungs
+	return steps
 }
 
 // driveToState brings a machine to target, and returns when the BMC has confirmed the state.
 func driveToState(ctx context.Context, ctl Controller, bmc BMC, target State, o options) error {
-	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
-		rungs := o.escalationSteps(target)
-		var due time.Time      // when the next command may be sent
-		var graceEnd time.Time // deadline for a soft shutdown that the BMC refuses temporarily
+	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, p *poller) error {
+		e := escalation{poller: p, steps: o.escalationSteps(target), forceCheck: o.forceCheck}
 		for {
-			seen, err := w.pollState(ctx)
-			if err != nil || seen == target {
+			state, err := p.pollState(ctx)
+			if err != nil {
 				return err
 			}
+			if state == target {
+				return nil
+			}
+
 			// Send nothing while the state is unknown: the machine may be in the target state.
-			if seen != "" && len(rungs) > 0 && !time.Now().Before(due) {
-				if o.isSoftFirst && o.forceCheck != nil && rungs[0].action == ActionOff {
-					if err := o.forceCheck(ctx); err != nil {
-						return err
-					}
-				}
-				had, err := w.sendCommand(ctx, rungs[0].action)
-				if had && rungs[0].action == ActionOff {
-					o.forceCheck = nil // only once accepted: after a refusal, the check must run again
-				}
-				switch {
-				case err != nil && rungs[0].action == ActionSoftOff && o.shutdownFallback == nil &&
-					lifecycle.KindOf(err) == lifecycle.Invalid:
-					rungs = rungs[1:] // the BMC has no soft shutdown, and force is allowed
-				case err != nil:
+			if state != "" && e.isCommandDue() {
+				if err := e.sendNextCommand(ctx); err != nil {
 					return err
-				case had:
-					due = time.Now().Add(rungs[0].wait)
-					rungs = rungs[1:]
-					w.interval = o.initialPoll
-				case rungs[0].action == ActionSoftOff && graceEnd.IsZero():
-					graceEnd = time.Now().Add(o.grace)
-				case rungs[0].action == ActionSoftOff && !time.Now().Before(graceEnd):
-					rungs = rungs[1:]
 				}
 			}
-			if err := w.waitForNextPoll(ctx, "to be "+string(target)); err != nil {
+
+			if err := p.waitForNextPoll(ctx, "to be "+string(target)); err != nil {
 				return err
 			}
 		}
 	})
+}
+
+// escalation tracks the progress through a list of steps.
+type escalation struct {
+	poller     *poller
+	steps      []escalationStep            // remaining
+	due        time.Time                   // when the next command may be sent
+	graceEnd   time.Time                   // deadline for a soft shutdown that the BMC refuses temporarily
+	forceCheck func(context.Context) error // nil once a forced power-off has been sent
+}
+
+func (e *escalation) isCommandDue() bool {
+	return len(e.steps) > 0 && !time.Now().Before(e.due)
+}
+
+// sendNextCommand sends the command of the current step. After a temporary refusal, the step
+// remains current, and is tried again after the next poll.
+func (e *escalation) sendNextCommand(ctx context.Context) error {
+	o := e.poller.options
+	step := e.steps[0]
+	isForced := step.action == ActionOff
+	isSoft := step.action == ActionSoftOff
+
+	if isForced && o.isSoftFirst && e.forceCheck != nil {
+		if err := e.forceCheck(ctx); err != nil {
+			return err
+		}
+	}
+
+	sent, err := e.poller.sendCommand(ctx, step.action)
+	if sent && isForced {
+		e.forceCheck = nil // only once accepted: after a refusal, the check must run again
+	}
+
+	isUnsupported := lifecycle.KindOf(err) == lifecycle.Invalid
+	switch {
+	case isSoft && isUnsupported && o.shutdownFallback == nil:
+		e.steps = e.steps[1:] // the BMC has no soft shutdown, and force is allowed
+	case err != nil:
+		return err
+	case sent:
+		e.due = time.Now().Add(step.wait)
+		e.steps = e.steps[1:]
+		e.poller.interval = o.initialPoll
+	case isSoft && e.graceEnd.IsZero():
+		e.graceEnd = time.Now().Add(o.grace)
+	case isSoft && !time.Now().Before(e.graceEnd):
+		e.steps = e.steps[1:] // the BMC has refused for the whole grace period
+	}
+	return nil
 }

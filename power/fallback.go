@@ -34,16 +34,6 @@ type chain struct {
 	preferences map[operationKey]preference
 }
 
-// operationKey identifies an operation on a BMC.
-type operationKey struct{ name, host, op string }
-
-// preference records the Controller that succeeded last, and since when it has succeeded.
-type preference struct {
-	index         int
-	at            time.Time
-	requestedBoot Boot // the last requested override
-}
-
 var _ Controller = (*chain)(nil)
 
 // Fallback returns a Controller that tries the given ones in order until one succeeds:
@@ -75,6 +65,7 @@ func Fallback(controllers ...Controller) Controller {
 	for _, ctl := range controllers {
 		count[controllerTypeName(ctl)]++
 	}
+
 	for i, ctl := range controllers {
 		name := controllerTypeName(ctl)
 		if count[name] > 1 {
@@ -91,19 +82,19 @@ func controllerTypeName(ctl Controller) string {
 
 // State implements [Controller].
 func (c *chain) State(ctx context.Context, bmc BMC) (state State, err error) {
-	err = c.tryControllers(ctx, "State", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.read(ctx, "State", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		state, err = ctl.State(ctx, bmc)
 		return err
-	}, nil)
+	})
 	return state, err
 }
 
 // BootOverride implements [Controller].
 func (c *chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error) {
-	err = c.tryControllers(ctx, "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.read(ctx, "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		kept, err = ctl.BootOverride(ctx, bmc)
 		return err
-	}, nil)
+	})
 	return kept, err
 }
 
@@ -113,8 +104,10 @@ func (c *chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
 	if err = c.validate(bmc); err != nil {
 		return err
 	}
+
 	for _, ctl := range c.controllers {
-		if err = ctl.CheckWritePermitted(ctx, bmc); err == nil || !shouldTryNextController(ctx, err, true) {
+		err = ctl.CheckWritePermitted(ctx, bmc)
+		if !isTransportSpecific(err) {
 			return err
 		}
 	}
@@ -123,27 +116,28 @@ func (c *chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
 
 // Do implements [Controller].
 func (c *chain) Do(ctx context.Context, bmc BMC, a Action) error {
-	found := func(context.Context) writeOutcome { return outcomeUnknown }
-	if target, ok := map[Action]State{ActionOn: On, ActionOff: Off}[a]; ok {
-		found = func(ctx context.Context) writeOutcome {
-			state, err := c.State(ctx, bmc)
-			return toWriteOutcome(state == target, err)
+	send := func(ctx context.Context, ctl Controller) error { return ctl.Do(ctx, bmc, a) }
+	checkOutcome := func(ctx context.Context) writeOutcome {
+		target, isVerifiable := map[Action]State{ActionOn: On, ActionOff: Off}[a]
+		if !isVerifiable {
+			return outcomeUnknown
 		}
+		state, err := c.State(ctx, bmc)
+		return toWriteOutcome(state == target, err)
 	}
-	return c.tryControllers(ctx, string(a), bmc, func(ctx context.Context, ctl Controller) error {
-		return ctl.Do(ctx, bmc, a)
-	}, found)
+	return c.tryControllers(ctx, string(a), bmc, send, checkOutcome)
 }
 
 // SetBoot implements [Controller].
 func (c *chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
 	c.switchControllerOnBootRewrite(bmc, b)
-	return c.tryControllers(ctx, "SetBoot", bmc, func(ctx context.Context, ctl Controller) error {
-		return ctl.SetBoot(ctx, bmc, b)
-	}, func(ctx context.Context) writeOutcome {
+
+	send := func(ctx context.Context, ctl Controller) error { return ctl.SetBoot(ctx, bmc, b) }
+	checkOutcome := func(ctx context.Context) writeOutcome {
 		kept, err := c.BootOverride(ctx, bmc)
 		return toWriteOutcome(kept.Matches(b), err)
-	})
+	}
+	return c.tryControllers(ctx, "SetBoot", bmc, send, checkOutcome)
 }
 
 // writeOutcome is the result of the check after a write with an unknown outcome.
@@ -165,44 +159,64 @@ func toWriteOutcome(reached bool, err error) writeOutcome {
 	return outcomeNotApplied
 }
 
-// tryControllers calls the controllers one by one. For a write, found checks whether the write took
-// effect; for a read, found is nil.
+// read calls the controllers one by one, for an operation that changes nothing.
+func (c *chain) read(ctx context.Context, op string, bmc BMC, call func(context.Context, Controller) error) error {
+	return c.tryControllers(ctx, op, bmc, call, nil)
+}
+
+// tryControllers calls the controllers one by one. For a write, checkOutcome finds out whether the
+// write took effect; for a read, it is nil.
 func (c *chain) tryControllers(
-	ctx context.Context, what string, bmc BMC, call func(context.Context, Controller) error,
-	found func(context.Context) writeOutcome,
+	ctx context.Context, op string, bmc BMC, call func(context.Context, Controller) error,
+	checkOutcome func(context.Context) writeOutcome,
 ) error {
 	if err := c.validate(bmc); err != nil {
 		return err
 	}
+
+	isWrite := checkOutcome != nil
 	var attempts []attempt
-	order := c.controllerOrder(bmc, what)
+	order := c.controllerOrder(bmc, op)
 	for n, i := range order {
 		if ctx.Err() != nil && n > 0 {
 			break
 		}
-		share, cancel := splitDeadline(ctx, len(order)-n)
-		err := call(share, c.controllers[i])
+
+		attemptCtx, cancel := splitDeadline(ctx, len(order)-n)
+		err := call(attemptCtx, c.controllers[i])
 		cancel()
 		if err == nil {
-			c.rememberWorkingController(bmc, what, i)
+			c.rememberWorkingController(bmc, op, i)
 			return nil
 		}
+
 		attempts = append(attempts, attempt{c.names[i], err})
-		doubt := found != nil && !errorProvesNoEffect(err) && lifecycle.KindOf(err) != lifecycle.Canceled
-		if doubt {
-			switch found(ctx) {
+		isInDoubt := isWrite && mayHaveTakenEffect(err)
+		if isInDoubt {
+			switch checkOutcome(ctx) {
 			case outcomeApplied:
-				c.rememberWorkingController(bmc, what, i)
+				c.rememberWorkingController(bmc, op, i)
 				return nil
 			case outcomeUnknown:
-				return joinAttemptErrors(bmc, attempts, true)
+				return joinAttemptErrors(bmc, attempts, isWrite)
 			}
 		}
-		if !doubt && !shouldTryNextController(ctx, err, found != nil) {
+		if !isInDoubt && !shouldTryNextController(ctx, err, isWrite) {
 			break
 		}
 	}
-	return joinAttemptErrors(bmc, attempts, found != nil)
+	return joinAttemptErrors(bmc, attempts, isWrite)
+}
+
+// mayHaveTakenEffect reports whether the outcome of a failed write has to be checked.
+func mayHaveTakenEffect(err error) bool {
+	return !errorProvesNoEffect(err) && lifecycle.KindOf(err) != lifecycle.Canceled
+}
+
+// isTransportSpecific reports whether err is a refusal that another Controller might not get.
+func isTransportSpecific(err error) bool {
+	kind := lifecycle.KindOf(err)
+	return kind == lifecycle.Invalid || kind == lifecycle.Unavailable || kind == lifecycle.Unauthenticated
 }
 
 func (c *chain) validate(bmc BMC) error {
@@ -218,14 +232,12 @@ func (c *chain) validate(bmc BMC) error {
 }
 
 // shouldTryNextController reports whether another Controller may succeed.
-func shouldTryNextController(ctx context.Context, err error, write bool) bool {
+func shouldTryNextController(ctx context.Context, err error, isWrite bool) bool {
 	switch lifecycle.KindOf(err) {
-	case lifecycle.Invalid, lifecycle.Unavailable, lifecycle.Unauthenticated:
-		return true
 	case lifecycle.Timeout, lifecycle.Canceled: // only the attempt's share of the time may have run out
-		return !write && ctx.Err() == nil
+		return !isWrite && ctx.Err() == nil
 	}
-	return false
+	return isTransportSpecific(err)
 }
 
 // splitDeadline limits an attempt to its share of the remaining time.
@@ -238,36 +250,34 @@ func splitDeadline(ctx context.Context, parts int) (context.Context, context.Can
 }
 
 // joinAttemptErrors returns the error for all attempts.
-func joinAttemptErrors(bmc BMC, attempts []attempt, write bool) error {
+func joinAttemptErrors(bmc BMC, attempts []attempt, isWrite bool) error {
 	all := &multierror.Error{ErrorFormat: func([]error) string {
-		var said []string
+		var messages []string
 		for _, a := range attempts {
-			said = append(said, fmt.Sprintf("%s: %v", a.controller, a.err))
+			messages = append(messages, fmt.Sprintf("%s: %v", a.controller, a.err))
 		}
-		return strings.Join(said, "; ")
+		return strings.Join(messages, "; ")
 	}}
 	for _, a := range attempts {
 		all.Errors = append(all.Errors, a.err)
 	}
-	kind := combinedErrorKind(attempts, write)
+
+	kind := combinedErrorKind(attempts, isWrite)
 	return &lifecycle.Error{Host: bmc.String(), Kind: kind, Err: all}
 }
 
 // combinedErrorKind returns the kind of the error for all attempts.
-func combinedErrorKind(attempts []attempt, write bool) lifecycle.Kind {
-	last := lifecycle.KindOf(attempts[len(attempts)-1].err)
+func combinedErrorKind(attempts []attempt, isWrite bool) lifecycle.Kind {
 	seen := map[lifecycle.Kind]bool{}
 	for _, a := range attempts {
-		kind := lifecycle.KindOf(a.err)
-		if write && !errorProvesNoEffect(a.err) && kind != lifecycle.Canceled {
+		if isWrite && mayHaveTakenEffect(a.err) {
 			return lifecycle.Unknown
 		}
-		seen[kind] = true
+		seen[lifecycle.KindOf(a.err)] = true
 	}
-	switch last {
-	case lifecycle.Invalid, lifecycle.Unavailable, lifecycle.Unauthenticated:
-	default:
-		return last
+
+	if last := attempts[len(attempts)-1].err; !isTransportSpecific(last) {
+		return lifecycle.KindOf(last)
 	}
 	for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Unauthenticated} {
 		if seen[kind] {
@@ -275,64 +285,4 @@ func combinedErrorKind(attempts []attempt, write bool) lifecycle.Kind {
 		}
 	}
 	return lifecycle.Invalid
-}
-
-// newOperationKey returns the key of an operation in chain.preferences. Reading and writing a boot
-// override share a key.
-func newOperationKey(bmc BMC, what string) operationKey {
-	if what == "SetBoot" {
-		what = "Boot"
-	}
-	return operationKey{bmc.Name, bmc.Host, what}
-}
-
-// controllerOrder lists the controllers for an operation: first the one that succeeded last, then
-// the others.
-func (c *chain) controllerOrder(bmc BMC, what string) []int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	all := make([]int, 0, len(c.controllers))
-	first, ok := c.preferences[newOperationKey(bmc, what)]
-	if ok = ok && time.Since(first.at) < preferenceTTL; ok {
-		all = append(all, first.index)
-	}
-	for i := range c.controllers {
-		if !ok || i != first.index {
-			all = append(all, i)
-		}
-	}
-	return all
-}
-
-// switchControllerOnBootRewrite starts with the next controller when the same override is written
-// again soon.
-func (c *chain) switchControllerOnBootRewrite(bmc BMC, b Boot) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	k := newOperationKey(bmc, "SetBoot")
-	last := c.preferences[k]
-	if last.requestedBoot == b && time.Since(last.at) < bootRewriteWindow {
-		last.index = (last.index + 1) % len(c.controllers)
-	}
-	last.requestedBoot = b
-	c.preferences[k] = last
-}
-
-// rememberWorkingController records which controller succeeded, with the time of its first success
-// in a row, so that the preferred controller is tried again even if calls are frequent. For a boot
-// override the time is that of the last write, so that the same controller reads the override back.
-func (c *chain) rememberWorkingController(bmc BMC, what string, index int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	k, now := newOperationKey(bmc, what), time.Now()
-	if old, ok := c.preferences[k]; ok && what != "SetBoot" && old.index == index && now.Sub(old.at) < preferenceTTL {
-		return
-	}
-	for old := range c.preferences {
-		if len(c.preferences) < maxPreferences {
-			break
-		}
-		delete(c.preferences, old) // any entry: losing one only changes the order of attempts
-	}
-	c.preferences[k] = preference{index, now, c.preferences[k].requestedBoot}
 }

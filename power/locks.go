@@ -19,7 +19,7 @@ const lockTimeout = 10 * time.Second
 // unlocked.
 type Lock struct {
 	Locked         bool // nobody may change the power state
-	Reserved       bool // somebody has reserved the machine
+	Reserved       bool // the machine is reserved
 	OwnReservation bool // the reservation is the caller's own, and has just been confirmed
 	Disabled       bool // reservations are disabled, by an administrator or after an emergency power off
 
@@ -32,22 +32,23 @@ type Lock struct {
 
 // String returns a short description: "locked by alice (firmware update)".
 func (l Lock) String() string {
-	var what []string
-	for _, part := range []struct {
-		is   bool
-		text string
-	}{
-		{l.Locked, "locked"}, {l.Reserved && l.OwnReservation, "reserved by us"},
-		{l.Reserved && !l.OwnReservation, "reserved"}, {l.Disabled, "closed to reservations"},
-	} {
-		if part.is {
-			what = append(what, part.text)
-		}
+	var states []string
+	if l.Locked {
+		states = append(states, "locked")
 	}
-	if len(what) == 0 {
+	if l.Reserved && l.OwnReservation {
+		states = append(states, "reserved by us")
+	} else if l.Reserved {
+		states = append(states, "reserved")
+	}
+	if l.Disabled {
+		states = append(states, "closed to reservations")
+	}
+	if len(states) == 0 {
 		return "not locked"
 	}
-	s := strings.Join(what, ", ")
+
+	s := strings.Join(states, ", ")
 	if l.By != "" {
 		s += fmt.Sprintf(" by %.100s", l.By)
 	}
@@ -91,7 +92,8 @@ type GuardOption func(*lockCheckingController)
 // its reservations are disabled.
 func AllowLocked(because string) GuardOption {
 	return func(g *lockCheckingController) {
-		g.allowLockedReason, g.err = because, cmp.Or(g.err, requireReason("AllowLocked", because))
+		g.allowLockedReason = because
+		g.err = cmp.Or(g.err, requireReason("AllowLocked", because))
 	}
 }
 
@@ -101,7 +103,8 @@ func AllowLocked(because string) GuardOption {
 // response, writes are still refused.
 func AllowLockServiceDown(because string) GuardOption {
 	return func(g *lockCheckingController) {
-		g.serviceDownReason, g.err = because, cmp.Or(g.err, requireReason("AllowLockServiceDown", because))
+		g.serviceDownReason = because
+		g.err = cmp.Or(g.err, requireReason("AllowLockServiceDown", because))
 	}
 }
 
@@ -111,19 +114,17 @@ func AllowLockServiceDown(because string) GuardOption {
 func AllowUnlisted(because string, names ...string) GuardOption {
 	names = slices.Clone(names)
 	return func(g *lockCheckingController) {
-		g.allowUnlistedReason, g.unlistedNames, g.err = because, names,
-			cmp.Or(g.err, requireReason("AllowUnlisted", because))
-		if len(names) == 0 {
-			g.err = cmp.Or(
-				g.err,
-				lifecycle.Invalid.Errorf("AllowUnlisted names no BMC: name the BMCs that may be unknown"),
-			)
+		g.allowUnlistedReason = because
+		g.unlistedNames = names
+		g.err = cmp.Or(g.err, requireReason("AllowUnlisted", because))
+		if g.err == nil && len(names) == 0 {
+			g.err = lifecycle.Invalid.Errorf("AllowUnlisted names no BMC: name the BMCs that may be unknown")
 		}
 	}
 }
 
-func requireReason(option, because string) error {
-	if strings.TrimSpace(because) == "" {
+func requireReason(option, reason string) error {
+	if strings.TrimSpace(reason) == "" {
 		return lifecycle.Invalid.Errorf("the reason of %s is empty: state why the override is needed", option)
 	}
 	return nil
@@ -167,13 +168,17 @@ type lockCheckingController struct {
 	ctl   Controller
 	locks Locks
 
-	allowLockedReason, serviceDownReason, allowUnlistedReason string // "" refuses such a write
-	unlistedNames                                             []string
-	record                                                    func(context.Context, Override) error
-	err                                                       error // error in the options, returned by every call
+	// The reasons given to the Allow options. An empty reason refuses such writes.
+	allowLockedReason   string
+	serviceDownReason   string
+	allowUnlistedReason string
+
+	unlistedNames []string
+	record        func(context.Context, Override) error
+	err           error // error in the options, returned by every call
 }
 
-// State asks the BMC.
+// State implements [Controller]. A read needs no lookup of the lock.
 func (c *lockCheckingController) State(ctx context.Context, bmc BMC) (State, error) {
 	if err := c.validate(bmc); err != nil {
 		return "", err
@@ -181,7 +186,7 @@ func (c *lockCheckingController) State(ctx context.Context, bmc BMC) (State, err
 	return c.ctl.State(ctx, bmc)
 }
 
-// BootOverride asks the BMC.
+// BootOverride implements [Controller]. A read needs no lookup of the lock.
 func (c *lockCheckingController) BootOverride(ctx context.Context, bmc BMC) (Boot, error) {
 	if err := c.validate(bmc); err != nil {
 		return Boot{}, err
@@ -228,32 +233,39 @@ func (c *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BM
 // authorizeWrite returns an error if a write is refused. The error's kind tells the caller that
 // nothing was sent.
 func (c *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
-	against, because, err := c.lookUpAndCheckLock(ctx, bmc, write)
-	if err != nil || against == "" || c.record == nil {
+	objection, reason, err := c.lookUpAndCheckLock(ctx, bmc, write)
+	if err != nil {
 		return err
 	}
-	if err := c.record(ctx, Override{BMC: bmc, Write: write, Refusal: against, Reason: because}); err != nil {
-		return lifecycle.Wrap(lifecycle.Unavailable.Errorf(
-			"%q was not sent, because the override (%s) could not be recorded: %w", write, against, err), bmc.String())
+	if objection == "" || c.record == nil {
+		return nil
+	}
+
+	if err := c.record(ctx, Override{BMC: bmc, Write: write, Refusal: objection, Reason: reason}); err != nil {
+		err = lifecycle.Unavailable.Errorf(
+			"%q was not sent, because the override (%s) could not be recorded: %w", write, objection, err)
+		return lifecycle.Wrap(err, bmc.String())
 	}
 	return nil
 }
 
-// lookUpAndCheckLock looks up the lock. For a permitted write it returns the overridden objection
-// and the reason, if any; else the refusal.
+// lookUpAndCheckLock returns an error if the lock forbids the write. If only an Allow option
+// permits the write, it returns the overridden objection and the option's reason.
 func (c *lockCheckingController) lookUpAndCheckLock(
 	ctx context.Context, bmc BMC, write string,
-) (against, because string, err error) {
+) (objection, reason string, err error) {
 	if err := c.validate(bmc); err != nil {
 		return "", "", err
 	}
-	asked, cancel := context.WithTimeout(ctx, lockTimeout)
-	lock, err := c.locks.LookupLock(asked, bmc)
+
+	lookupCtx, cancel := context.WithTimeout(ctx, lockTimeout)
+	lock, err := c.locks.LookupLock(lookupCtx, bmc)
 	cancel()
-	if ended := ctx.Err(); ended != nil {
+	if ctxErr := ctx.Err(); ctxErr != nil {
 		return "", "", lifecycle.Wrap(lifecycle.Unavailable.Errorf(
-			"%q was not sent: stopped while its lock was looked up: %w", write, ended), bmc.String())
+			"%q was not sent: stopped while its lock was looked up: %w", write, ctxErr), bmc.String())
 	}
+
 	if err != nil {
 		return c.allowOrRefuseUnknownLock(bmc, write, err)
 	}
@@ -263,8 +275,8 @@ func (c *lockCheckingController) lookUpAndCheckLock(
 // checkLockAllowsWrite decides about a write after the lock was looked up.
 func (c *lockCheckingController) checkLockAllowsWrite(
 	bmc BMC, write string, lock Lock,
-) (against, because string, err error) {
-	free := func(how string) string {
+) (objection, reason string, err error) {
+	withRemedy := func(how string) string {
 		if lock.Remedy != "" {
 			return how + " (" + lock.Remedy + ")"
 		}
@@ -274,18 +286,21 @@ func (c *lockCheckingController) checkLockAllowsWrite(
 		err := lifecycle.Conflict.Errorf("the BMC is %s, so %q was not sent: %s", lock, write, advice)
 		return lifecycle.Wrap(err, bmc.String())
 	}
+
 	switch {
 	case lock.Reserved && lock.OwnReservation:
 		return "", "", nil
 	case lock.Reserved:
-		return "", "", refuse(free("wait for the end of that work, or have the reservation removed"))
+		return "", "", refuse(withRemedy("wait for the end of that work, or have the reservation removed"))
 	case lock.Disabled:
-		return "", "", refuse(free("find out why, and have reservations enabled again"))
+		return "", "", refuse(withRemedy("find out why, and have reservations enabled again"))
 	case lock.Locked && c.allowLockedReason != "":
 		return lock.String(), c.allowLockedReason, nil
 	case lock.Locked:
-		err := refuse(free("have it unlocked") + ", or work under a reservation of your own; a site that keeps all " +
-			"its nodes locked can use power.AllowLocked")
+		err := refuse(
+			withRemedy("have it unlocked") + ", or work under a reservation of your own; a site that keeps all " +
+				"its nodes locked can use power.AllowLocked",
+		)
 		return "", "", lifecycle.WrapOption(err, "power.AllowLocked")
 	}
 	return "", "", nil
@@ -294,8 +309,9 @@ func (c *lockCheckingController) checkLockAllowsWrite(
 // allowOrRefuseUnknownLock decides about a write after the lookup of the lock failed.
 func (c *lockCheckingController) allowOrRefuseUnknownLock(
 	bmc BMC, write string, cause error,
-) (against, because string, err error) {
-	kind, advice := lifecycle.KindOf(cause), "make sure that the lock can be looked up"
+) (objection, reason string, err error) {
+	kind := lifecycle.KindOf(cause)
+	advice := "make sure that the lock can be looked up"
 	switch {
 	case kind == lifecycle.NotFound && c.allowUnlistedReason != "" && slices.Contains(c.unlistedNames, bmc.String()):
 		return "the lock is unknown: " + cause.Error(), c.allowUnlistedReason, nil
@@ -309,6 +325,7 @@ func (c *lockCheckingController) allowOrRefuseUnknownLock(
 		advice = "retry later, or use power.AllowLockServiceDown if nobody else can be working on the node"
 		cause = lifecycle.WrapOption(cause, "power.AllowLockServiceDown")
 	}
+
 	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable
 	}

@@ -13,9 +13,9 @@ import (
 
 // poller polls one BMC until it reaches a state, and holds the observations so far.
 type poller struct {
-	ctl Controller
-	bmc BMC
-	o   options
+	ctl     Controller
+	bmc     BMC
+	options options
 
 	caller   context.Context // distinguishes the caller's cancellation from our own deadline
 	start    time.Time
@@ -31,47 +31,52 @@ type poller struct {
 func runWithPoller(
 	ctx context.Context, ctl Controller, bmc BMC, o options, f func(context.Context, *poller) error,
 ) error {
-	w := &poller{ctl: ctl, bmc: bmc, o: o, caller: ctx, start: time.Now(), interval: o.initialPoll}
+	p := &poller{ctl: ctl, bmc: bmc, options: o, caller: ctx, start: time.Now(), interval: o.initialPoll}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	return f(ctx, w)
+	return f(ctx, p)
 }
 
 // pollState reads the state once. A temporary failure is stored in p.lastErr, and the state is "".
 func (p *poller) pollState(ctx context.Context) (State, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	s, err := p.ctl.State(ctx, p.bmc)
+
+	state, err := p.ctl.State(ctx, p.bmc)
 	p.lastErr = err
-	if err == nil {
-		p.lastState = s
-		return s, nil
-	}
-	if isPermanent(err) {
+	switch {
+	case isPermanent(err):
 		return "", lifecycle.Wrap(err, p.bmc.String())
+	case err != nil:
+		return "", nil
 	}
-	return "", nil
+
+	p.lastState = state
+	return state, nil
 }
 
 // sendCommand sends one command, and reports whether the BMC may have received it. After false and
 // a nil error, the command can be sent again at the next poll.
-func (p *poller) sendCommand(ctx context.Context, a Action) (had bool, err error) {
-	call, cancel := context.WithTimeout(ctx, callTimeout)
+func (p *poller) sendCommand(ctx context.Context, a Action) (sent bool, err error) {
+	callCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err = p.ctl.Do(call, p.bmc, a)
+	err = p.ctl.Do(callCtx, p.bmc, a)
 	p.lastCommandErr = err
+
 	lacksSoftOff := a == ActionSoftOff && lifecycle.KindOf(err) == lifecycle.Invalid
+	isCanceledByWrapper := lifecycle.KindOf(err) == lifecycle.Canceled && callCtx.Err() == nil
 	switch {
-	case lacksSoftOff && p.o.shutdownFallback != nil:
+	case lacksSoftOff && p.options.shutdownFallback != nil:
 		p.lastCommandErr = nil
-		if err := p.o.shutdownFallback(ctx); err != nil {
+		if err := p.options.shutdownFallback(ctx); err != nil {
 			return false, err
 		}
-	case isPermanent(err), lifecycle.KindOf(err) == lifecycle.Canceled && call.Err() == nil: // canceled by a wrapper
+	case isPermanent(err), isCanceledByWrapper:
 		return false, lifecycle.Wrap(err, p.bmc.String())
 	case isTemporaryRefusal(err):
 		return false, nil
 	}
+
 	p.sends++
 	return true, nil
 }
@@ -79,9 +84,10 @@ func (p *poller) sendCommand(ctx context.Context, a Action) (had bool, err error
 // waitForNextPoll waits until the next poll and reports progress. When the wait is over, it returns
 // an error.
 func (p *poller) waitForNextPoll(ctx context.Context, want string) error {
-	p.o.progress(p.bmc.String()+" "+want, p.describeProgress())
+	p.options.progress(p.bmc.String()+" "+want, p.describeProgress())
+
 	interval := p.interval
-	p.interval = min(2*p.interval, max(p.o.maxPoll, p.o.initialPoll))
+	p.interval = min(2*p.interval, max(p.options.maxPoll, p.options.initialPoll))
 	if clock.Sleep(ctx, interval) != nil {
 		return p.timeoutError(want)
 	}
@@ -90,14 +96,18 @@ func (p *poller) waitForNextPoll(ctx context.Context, want string) error {
 
 // timeoutError returns the error for a wait that has ended, with the last observations.
 func (p *poller) timeoutError(want string) error {
-	kind, how := lifecycle.Timeout, fmt.Sprintf("waited %v", time.Since(p.start).Round(time.Millisecond))
+	kind := lifecycle.Timeout
+	how := fmt.Sprintf("waited %v", time.Since(p.start).Round(time.Millisecond))
 	cause := cmp.Or(p.lastErr, p.lastCommandErr)
 	if err := p.caller.Err(); err != nil {
-		kind, how, cause = lifecycle.KindOf(err), "stopped waiting", err
+		kind = lifecycle.KindOf(err)
+		how = "stopped waiting"
+		cause = err
 	}
 	if cause == nil {
 		cause = errors.New("look at the machine's console and at the BMC's event log")
 	}
+
 	return lifecycle.Wrap(kind.Errorf("%s for the machine of the BMC at %s %s; %s: %w",
 		how, p.bmc.Host, want, p.describeLastState(), cause), p.bmc.String())
 }

@@ -57,13 +57,16 @@ func (b Boot) String() string {
 	if b.Device == DeviceNone || b.Device == "" {
 		return "no override"
 	}
-	firmware, scope := "legacy", "next boot only"
+
+	firmware := "legacy"
 	switch {
 	case b.FirmwareUnknown:
 		firmware = "unknown firmware"
 	case b.EFI:
 		firmware = "UEFI"
 	}
+
+	scope := "next boot only"
 	if b.Persistent {
 		scope = "persistent"
 	}
@@ -73,8 +76,15 @@ func (b Boot) String() string {
 // Matches reports whether b, as read from a BMC, is the wanted override. An unknown firmware
 // matches any. Without a device, the other fields are ignored.
 func (b Boot) Matches(want Boot) bool {
-	return b.Device == want.Device &&
-		(b.Device == DeviceNone || b.Persistent == want.Persistent && (b.FirmwareUnknown || b.EFI == want.EFI))
+	if b.Device != want.Device {
+		return false
+	}
+	if b.Device == DeviceNone {
+		return true
+	}
+
+	firmwareMatches := b.FirmwareUnknown || b.EFI == want.EFI
+	return firmwareMatches && b.Persistent == want.Persistent
 }
 
 // BMC identifies a baseboard management controller. For a node of an inventory, call [BMCOf].

@@ -26,38 +26,41 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 	if err := validateArgs(ctl, bmc, opts); err != nil {
 		return err
 	}
-	return runWithPoller(ctx, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {
+
+	return runWithPoller(ctx, ctl, bmc, newOptions(opts), func(ctx context.Context, p *poller) error {
 		for {
-			kept, err := w.writeAndVerifyBootOverride(ctx, b)
+			kept, err := p.writeAndVerifyBootOverride(ctx, b)
 			switch {
 			case err != nil:
-				w.clearUnwantedPersistentOverride(ctx, b, kept)
+				p.clearUnwantedPersistentOverride(ctx, b, kept)
 				return err
-			case w.o.acceptsOverride(kept, b):
+			case p.options.acceptsOverride(kept, b):
 				return nil
-			case w.sends < maxSends:
+			case p.sends < maxSends:
 				continue
-			case w.lastErr != nil:
-				return lifecycle.Wrap(w.lastErr, bmc.String())
+			case p.lastErr != nil:
+				return lifecycle.Wrap(p.lastErr, bmc.String())
 			}
+
+			note := p.clearUnwantedPersistentOverride(ctx, b, kept)
 			lost := lifecycle.Unavailable.Errorf(
 				"cannot set the boot override to %q: the BMC still reports %q after %d attempts%s: %w",
-				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept), adviceForLostOverride(b, kept))
+				b, kept, p.sends, note, adviceForLostOverride(b, kept))
 			return lifecycle.Wrap(lost, bmc.String())
 		}
 	})
 }
 
 // acceptsOverride reports whether the override that the BMC keeps serves as the requested one.
-func (o options) acceptsOverride(kept, asked Boot) bool {
+func (o options) acceptsOverride(kept, requested Boot) bool {
 	if o.allowsPersistence && kept.Persistent {
-		asked.Persistent = true
+		requested.Persistent = true
 	}
-	return kept.Matches(asked)
+	return kept.Matches(requested)
 }
 
-func adviceForLostOverride(asked, kept Boot) error {
-	if kept.Device == asked.Device && !kept.FirmwareUnknown && kept.EFI != asked.EFI {
+func adviceForLostOverride(requested, kept Boot) error {
+	if kept.Device == requested.Device && !kept.FirmwareUnknown && kept.EFI != requested.EFI {
 		advice := errors.New("request the firmware mode that the BMC reports, if the machine can boot in that mode")
 		return lifecycle.WrapOption(advice, "Boot.EFI")
 	}
@@ -66,10 +69,11 @@ func adviceForLostOverride(asked, kept Boot) error {
 
 // clearUnwantedPersistentOverride removes a one-time override that the BMC made persistent, and
 // returns a note for the error.
-func (p *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kept Boot) string {
-	if asked.Persistent || !kept.Persistent || kept.Device == DeviceNone {
+func (p *poller) clearUnwantedPersistentOverride(ctx context.Context, requested, kept Boot) string {
+	if requested.Persistent || !kept.Persistent || kept.Device == DeviceNone {
 		return ""
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	if err := p.ctl.SetBoot(ctx, p.bmc, Boot{Device: DeviceNone}); err != nil {
@@ -82,22 +86,26 @@ func (p *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kep
 // retry interval is over.
 func (p *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept Boot, err error) {
 	want := "to keep the boot override " + b.String()
-	call, cancel := context.WithTimeout(ctx, callTimeout)
-	err = p.ctl.SetBoot(call, p.bmc, b)
+	callCtx, cancel := context.WithTimeout(ctx, callTimeout)
+	err = p.ctl.SetBoot(callCtx, p.bmc, b)
 	cancel()
 	p.lastErr = err
 	switch {
-	case err != nil && isPermanent(err):
+	case isPermanent(err):
 		return kept, lifecycle.Wrap(err, p.bmc.String())
 	case isTemporaryRefusal(err):
 		return kept, p.waitForNextPoll(ctx, want) // nothing was written, so reading back would prove nothing
 	}
+
 	p.sends++
-	p.interval = p.o.initialPoll
-	for end := time.Now().Add(p.o.retryIntervalOr(bootRetryInterval)); ; {
+	p.interval = p.options.initialPoll
+	for end := time.Now().Add(p.options.retryIntervalOr(bootRetryInterval)); ; {
 		kept, err = p.readBootOverride(ctx)
-		if err != nil || p.o.acceptsOverride(kept, b) || !time.Now().Before(end) {
+		if err != nil {
 			return kept, err
+		}
+		if p.options.acceptsOverride(kept, b) || !time.Now().Before(end) {
+			return kept, nil
 		}
 		if err := p.waitForNextPoll(ctx, want); err != nil {
 			return kept, err
@@ -109,6 +117,7 @@ func (p *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept B
 func (p *poller) readBootOverride(ctx context.Context) (Boot, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	kept, err := p.ctl.BootOverride(ctx, p.bmc)
 	p.lastErr = err
 	switch {

@@ -12,7 +12,7 @@ import (
 // briefly; TurnOff then turns it off again. No command is sent if the machine is already off. By
 // default, the operating system is not shut down first; see [WithSoftShutdownFirst].
 //
-// Retries and errors are as for [TurnOn]. Conflict also means that somebody else turned the machine
+// Retries and errors are as for [TurnOn]. Conflict can also mean that the machine was turned back
 // on three times. Only a nil error guarantees that the machine is off: before you fence a node,
 // check for nil.
 func TurnOff(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
@@ -29,14 +29,20 @@ func turnOffAndSettle(ctx context.Context, ctl Controller, bmc BMC, o options, d
 		if err := driveToState(ctx, ctl, bmc, Off, o); err != nil {
 			return err
 		}
-		if stayed, err := staysOff(ctx, ctl, bmc, o, d); err != nil || stayed {
+
+		stayed, err := staysOff(ctx, ctl, bmc, o, d)
+		if err != nil {
 			return err
 		}
+		if stayed {
+			return nil
+		}
 	}
-	return lifecycle.Wrap(lifecycle.Conflict.Errorf(
+
+	err := lifecycle.Conflict.Errorf(
 		"the machine was powered off %d times, but came back on within %v each time: find out what is powering it on",
-		maxSends,
-		d), bmc.String())
+		maxSends, d)
+	return lifecycle.Wrap(err, bmc.String())
 }
 
 // staysOff watches a machine that is off, and reports whether it is still off after d.
@@ -44,19 +50,23 @@ func staysOff(
 	ctx context.Context, ctl Controller, bmc BMC, o options, d time.Duration,
 ) (stayed bool, err error) {
 	o.timeout += d // the BMC may be out of reach at the end of d
-	err = runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, w *poller) error {
-		w.lastState = Off
+	err = runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, p *poller) error {
+		p.lastState = Off
 		for end := time.Now().Add(d); ; {
 			if left := time.Until(end); left > 0 {
-				w.interval = min(w.interval, left)
+				p.interval = min(p.interval, left)
 			}
-			if err := w.waitForNextPoll(ctx, "to stay off for "+d.String()); err != nil {
+			if err := p.waitForNextPoll(ctx, "to stay off for "+d.String()); err != nil {
 				return err
 			}
-			seen, err := w.pollState(ctx)
-			stayed = seen == Off
-			if err != nil || seen == On || stayed && !time.Now().Before(end) {
+
+			state, err := p.pollState(ctx)
+			if err != nil {
 				return err
+			}
+			stayed = state == Off && !time.Now().Before(end)
+			if stayed || state == On {
+				return nil
 			}
 		}
 	})

@@ -21,6 +21,7 @@ func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
 	if err := validateArgs(ctl, bmc, nil); err != nil {
 		return "", err
 	}
+
 	text, err := ctl.SystemUUID(ctx, bmc)
 	if err != nil {
 		return "", err
@@ -58,13 +59,15 @@ func (c *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (strin
 // SystemUUID implements [Controller]. When a Controller has no UUID, the next one is tried.
 func (c *chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) {
 	var absent bool
-	err = c.tryControllers(ctx, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
-		if id, err = SystemUUID(ctx, ctl, bmc); err == nil && id == "" {
+	err = c.read(ctx, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
+		id, err = SystemUUID(ctx, ctl, bmc)
+		if err == nil && id == "" {
 			absent = true
 			return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC reports no UUID"), bmc.String())
 		}
 		return err
-	}, nil)
+	})
+
 	if absent && lifecycle.KindOf(err) == lifecycle.Invalid { // the other Controllers do not support this BMC either
 		return "", nil
 	}
@@ -90,11 +93,11 @@ func (u uuid) String() string {
 // isPlaceholder reports whether u is one repeated byte, such as the 00 and FF with which SMBIOS
 // says "not set" (DSP0134 §7.2.1), or a default that board makers leave in their firmware.
 func (u uuid) isPlaceholder() bool {
-	return len(slices.Compact(slices.Clone(u[:]))) == 1 ||
-		u.equalInAnyByteOrder(uuid{0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9}) || // AMI
-		u.equalInAnyByteOrder(uuid{
-			0x12, 0x34, 0x56, 0x78, 0x12, 0x34, 0x56, 0x78, 0x90, 0xab, 0xcd, 0xde, 0xef, 0xaa, 0xbb, 0xcc,
-		})
+	amiDefault := uuid{0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9}
+	sample := uuid{0x12, 0x34, 0x56, 0x78, 0x12, 0x34, 0x56, 0x78, 0x90, 0xab, 0xcd, 0xde, 0xef, 0xaa, 0xbb, 0xcc}
+
+	isOneRepeatedByte := len(slices.Compact(slices.Clone(u[:]))) == 1
+	return isOneRepeatedByte || u.equalInAnyByteOrder(amiDefault) || u.equalInAnyByteOrder(sample)
 }
 
 // equalInAnyByteOrder compares two UUIDs, each of which may have been read in the order of SMBIOS

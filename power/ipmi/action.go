@@ -26,10 +26,12 @@ func (c *controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 	if !ok {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown action %q", string(a)), bmc.String())
 	}
+
 	return c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
 		if err := lifecycle.CheckLease(ctx); err != nil { // the login may have taken long
 			return err
 		}
+
 		sent, err := s.sendCommandOnce(ctx, func(ctx context.Context) error {
 			_, err := s.client.ChassisControl(ctx, control)
 			return err

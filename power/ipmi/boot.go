@@ -37,36 +37,62 @@ func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 	if err != nil {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), bmc.String())
 	}
+
 	return c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
-		for _, option := range []func(context.Context) error{
-			s.newBootOptionSetter(paramClear, []byte{dontClearOnTimeout}),
-			// BIOS and POST have not handled the flags yet; 0 would mean that they have
-			s.newBootOptionSetter(paramAck, []byte{0x01, 0x01}),
-		} {
-			err := s.queryWithRetry(ctx, option) // safe to repeat: this does not write the override yet
-			if _, responded := completionCodeOf(err); err != nil && !responded {
-				return wrapCommandError(bmc, "the boot override", false, err)
-			}
+		if err := s.prepareBootOptions(ctx); err != nil {
+			const sent = false // the override itself has not been written yet
+			return wrapCommandError(bmc, "the boot override", sent, err)
 		}
+
 		if b.Device == power.DeviceNone {
-			flags[0] = s.readFirmwareFlag(ctx)
+			sent, err := s.clearBootFlags(ctx, flags)
+			return wrapCommandError(bmc, "the boot override", sent, err)
 		}
-		sent, err := s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
-		code, refused := completionCodeOf(err)
-		mayKeepOldFlags := err == nil || refused && code.errorKind(true) == lifecycle.Invalid
-		if b.Device == power.DeviceNone && mayKeepOldFlags {
-			// A BMC may refuse or ignore flags that are not valid. Remove only the device then.
-			switch kept, readErr := s.readBootFlags(ctx); {
-			case readErr != nil: // the response to the write stands
-			case kept.Device == power.DeviceNone:
-				return nil
-			default:
-				flags = validBootFlags(0, power.Boot{EFI: kept.EFI})
-				sent, err = s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
-			}
-		}
+		sent, err := s.writeBootFlags(ctx, flags)
 		return wrapCommandError(bmc, "the boot override", sent, err)
 	})
+}
+
+// prepareBootOptions writes parameters 3 and 4. It fails only if the BMC does not respond.
+func (s *session) prepareBootOptions(ctx context.Context) error {
+	setters := []func(context.Context) error{
+		s.newBootOptionSetter(paramClear, []byte{dontClearOnTimeout}),
+		// BIOS and POST have not handled the flags yet; 0 would mean that they have.
+		s.newBootOptionSetter(paramAck, []byte{0x01, 0x01}),
+	}
+	for _, set := range setters {
+		err := s.queryWithRetry(ctx, set) // safe to repeat: this does not write the override yet
+		if _, responded := completionCodeOf(err); err != nil && !responded {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *session) writeBootFlags(ctx context.Context, flags []byte) (sent bool, err error) {
+	return s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
+}
+
+// clearBootFlags removes the override by writing flags that are not marked valid.
+func (s *session) clearBootFlags(ctx context.Context, flags []byte) (sent bool, err error) {
+	flags[0] = s.readFirmwareFlag(ctx)
+	sent, err = s.writeBootFlags(ctx, flags)
+	code, refused := completionCodeOf(err)
+	isUnsupported := refused && code.commandErrorKind() == lifecycle.Invalid
+	if err != nil && !isUnsupported {
+		return sent, err
+	}
+
+	// A BMC may refuse or ignore flags that are not valid. Remove only the device then.
+	kept, readErr := s.readBootFlags(ctx)
+	if readErr != nil {
+		return sent, err // the response to the write stands
+	}
+	if kept.Device == power.DeviceNone {
+		return sent, nil
+	}
+	const noDevice = 0
+	return s.writeBootFlags(ctx, validBootFlags(noDevice, power.Boot{EFI: kept.EFI}))
 }
 
 // CheckWritePermitted permits every write. For locks, see [power.Guard].
@@ -85,9 +111,9 @@ func (s *session) newBootOptionSetter(param types.BootOptionParamSelector, data 
 // standard's table, such as "cdrom", or by number. Kinds as for State.
 func (c *controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
-	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
+	err := c.withSession(ctx, bmc, func(sessionCtx context.Context, s *session) error {
 		var err error
-		kept, err = s.readBootFlags(within)
+		kept, err = s.readBootFlags(sessionCtx)
 		return wrapQueryError(bmc, "report its boot override", ctx.Err(), err)
 	})
 	return kept, err
@@ -119,9 +145,18 @@ func (s *session) readFirmwareFlag(ctx context.Context) (flag byte) {
 
 // deviceNames are the boot device selectors of the standard's table 28-14.
 var deviceNames = map[byte]power.Device{
-	0x0: power.DeviceNone, 0x1: power.PXE, 0x2: power.Disk, 0x3: "disk-safe", 0x4: "diagnostic", 0x5: "cdrom",
+	0x0: power.DeviceNone,
+	0x1: power.PXE,
+	0x2: power.Disk,
+	0x3: "disk-safe",
+	0x4: "diagnostic",
+	0x5: "cdrom",
 	0x6: "bios-setup",
-	0x7: "remote-floppy", 0x8: "remote-cdrom", 0x9: "remote-media", 0xb: "remote-disk", 0xf: "floppy",
+	0x7: "remote-floppy",
+	0x8: "remote-cdrom",
+	0x9: "remote-media",
+	0xb: "remote-disk",
+	0xf: "floppy",
 }
 
 // encodeBootFlags returns the bytes of parameter 5.
@@ -154,6 +189,7 @@ func decodeBootFlags(flags []byte, invalid bool) power.Boot {
 	if invalid || len(flags) < 2 || flags[0]&flagValid == 0 {
 		return power.Boot{Device: power.DeviceNone}
 	}
+
 	selector := flags[1] >> 2 & 0x0f
 	device, ok := deviceNames[selector]
 	if !ok {

@@ -27,9 +27,9 @@ func completionCodeOf(err error) (completionCode, bool) {
 	return 0, false
 }
 
-// errorKind returns the error kind of a code, for a query or for a command. Some codes leave open
-// whether a command was executed.
-func (c completionCode) errorKind(command bool) lifecycle.Kind {
+// commandErrorKind returns the error kind of a code in response to a command. Some codes leave open
+// whether the command was executed.
+func (c completionCode) commandErrorKind() lifecycle.Kind {
 	switch types.CompletionCode(c) {
 	case types.CodeNotSupported: // 0xd5: not supported in present state
 		return lifecycle.Precondition
@@ -47,23 +47,28 @@ func (c completionCode) errorKind(command bool) lifecycle.Kind {
 		types.CodeSubFnDisabled:
 		return lifecycle.Invalid
 	}
-	if command { // a timeout, a duplicate, an unspecified error, a vendor's own code, …
-		return lifecycle.Unknown
+	return lifecycle.Unknown // a timeout, a duplicate, an unspecified error, a vendor's own code, …
+}
+
+// queryErrorKind returns the error kind of a code in response to a query, which is safe to repeat.
+func (c completionCode) queryErrorKind() lifecycle.Kind {
+	if kind := c.commandErrorKind(); kind != lifecycle.Unknown {
+		return kind
 	}
 	return lifecycle.Unavailable
 }
 
 // wrapQueryError returns the error for a failed query.
-func wrapQueryError(bmc power.BMC, what string, ended, err error) error {
+func wrapQueryError(bmc power.BMC, what string, ctxErr, err error) error {
 	code, ok := completionCodeOf(err)
 	switch {
 	case err == nil:
 		return nil
 	case ok:
-		return lifecycle.Wrap(code.errorKind(false).Errorf("the BMC refused to %s: %s", what, code), bmc.String())
-	case ended != nil:
+		return lifecycle.Wrap(code.queryErrorKind().Errorf("the BMC refused to %s: %s", what, code), bmc.String())
+	case ctxErr != nil:
 		return lifecycle.Wrap(
-			lifecycle.KindOf(ended).Errorf("stopped before the BMC responded: %w", ended),
+			lifecycle.KindOf(ctxErr).Errorf("stopped before the BMC responded: %w", ctxErr),
 			bmc.String(),
 		)
 	}
@@ -77,11 +82,11 @@ func wrapCommandError(bmc power.BMC, what string, sent bool, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case ok && code.errorKind(true) == lifecycle.Unknown:
+	case ok && code.commandErrorKind() == lifecycle.Unknown:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
 			"the BMC did not confirm %s: %s; check the machine before retrying", what, code), bmc.String())
 	case ok:
-		return lifecycle.Wrap(code.errorKind(true).Errorf("the BMC rejected %s: %s", what, code), bmc.String())
+		return lifecycle.Wrap(code.commandErrorKind().Errorf("the BMC rejected %s: %s", what, code), bmc.String())
 	case sent:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
 			"%s was sent and got no response; check the machine before retrying: %w", what, err), bmc.String())

@@ -1,6 +1,7 @@
 package ipmi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -75,27 +76,21 @@ type peerState struct {
 // machine's state forbids a command; Unavailable when the BMC is unreachable or busy; Unknown for a
 // command that was sent and got no response; Canceled and Timeout.
 func New(cfg Config) power.Controller {
-	c := &controller{dial: new(net.Dialer).DialContext}
 	if len(cfg.CipherSuites) == 0 {
 		cfg.CipherSuites = []int{17, 3}
 	}
-	if cfg.Privilege == "" {
-		cfg.Privilege = Administrator
-	}
-	if cfg.Port == 0 {
-		cfg.Port = defaultPort
-	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = defaultTimeout
-	}
-	c.cfg, c.configErr = cfg, cfg.validate()
-	return c
+	cfg.Privilege = cmp.Or(cfg.Privilege, Administrator)
+	cfg.Port = cmp.Or(cfg.Port, defaultPort)
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
+
+	return &controller{cfg: cfg, configErr: cfg.validate(), dial: new(net.Dialer).DialContext}
 }
 
 func (cfg Config) validate() error {
 	if cfg.Credentials == nil {
 		return lifecycle.Invalid.Errorf("Config.Credentials is nil: specify the source of the BMCs' passwords")
 	}
+
 	for _, id := range cfg.CipherSuites {
 		if id != 17 && id != 3 {
 			return lifecycle.Invalid.Errorf(
@@ -105,6 +100,7 @@ func (cfg Config) validate() error {
 			)
 		}
 	}
+
 	if _, ok := privileges[cfg.Privilege]; !ok {
 		return lifecycle.Invalid.Errorf("unknown privilege level %q: must be user, operator or administrator",
 			string(cfg.Privilege))

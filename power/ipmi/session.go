@@ -34,11 +34,13 @@ func (c *controller) withSession(
 	if c.configErr != nil {
 		return c.configErr
 	}
+
 	p, err := c.peers.Acquire(ctx, bmc, c.cfg.Port)
 	if err != nil {
 		return err
 	}
 	defer p.Release()
+
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -60,10 +62,12 @@ func (c *controller) loginWithRetry(ctx context.Context, bmc power.BMC, p *peer)
 	if err := p.Login.Load(ctx, c.cfg.Credentials, bmc, checkCredentialLength); err != nil {
 		return nil, err
 	}
+
 	s, err := c.openSession(ctx, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) != lifecycle.Unauthenticated || !p.Login.RefetchAfterRejection(ctx) {
 		return s, err
 	}
+
 	s, err = c.openSession(ctx, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		p.Login.Invalidate()
@@ -75,48 +79,63 @@ func (c *controller) loginWithRetry(ctx context.Context, bmc power.BMC, p *peer)
 func (c *controller) openSession(
 	ctx context.Context, bmc power.BMC, p *peer, cred lifecycle.Credential,
 ) (*session, error) {
-	suites := c.cfg.CipherSuites
-	if last := p.State.suite; last != 0 {
-		suites = slices.Concat([]int{last},
-			slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == last }))
-	}
-	var last error
-	again := p.State.rakp4Failures == 0
-	for _, d := range retryTimeouts {
+	suites := preferSuite(c.cfg.CipherSuites, p.State.suite)
+	mayRetryStale := p.State.rakp4Failures == 0
+
+	var noResponseErr error
+	for _, timeout := range retryTimeouts {
 		var refusal error
-		last = nil
+		noResponseErr = nil
 		for _, suite := range suites {
-			s, err := c.tryOpenSession(ctx, bmc, p.Addr, cred, suite, d)
-			if again && errors.Is(err, errStaleSession) && ctx.Err() == nil {
-				again = false // a BMC may count more attempts as wrong passwords, and lock the user out
-				s, err = c.tryOpenSession(ctx, bmc, p.Addr, cred, suite, d)
+			s, err := c.tryOpenSession(ctx, bmc, p.Addr, cred, suite, timeout)
+			if mayRetryStale && errors.Is(err, errStaleSession) && ctx.Err() == nil {
+				mayRetryStale = false // a BMC may count more attempts as wrong passwords, and lock the user out
+				s, err = c.tryOpenSession(ctx, bmc, p.Addr, cred, suite, timeout)
 			}
+
 			var refused suiteRefusedError
 			switch {
 			case err == nil:
-				p.State.suite, p.State.rakp4Failures = suite, 0
+				p.State.suite = suite
+				p.State.rakp4Failures = 0
 				return s, nil
 			case errors.As(err, &refused):
 				refusal = moreHopefulRefusal(refusal, refused.error)
 				continue
 			case errors.Is(err, errStaleSession):
-				// a repeated failure is not caused by the network, so the caller must not retry
-				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 {
-					err = lifecycle.Wrap(lifecycle.Denied.Errorf(
-						"each session is refused in the last step of its setup: %w", err), bmc.String())
-				}
-				return nil, err
+				return nil, p.State.recordStaleSession(bmc, err)
 			case !errors.Is(err, errNoResponse) || ctx.Err() != nil:
 				return nil, err
 			}
-			last = err
-			break
+			noResponseErr = err
+			break // start over with a longer timeout
 		}
-		if last == nil { // the BMC has refused every suite
+
+		if noResponseErr == nil { // the BMC has refused every suite
 			return nil, refusal
 		}
 	}
-	return nil, last
+	return nil, noResponseErr
+}
+
+// preferSuite returns suites with the preferred one first. 0 means no preference.
+func preferSuite(suites []int, preferred int) []int {
+	if preferred == 0 {
+		return suites
+	}
+	others := slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == preferred })
+	return slices.Concat([]int{preferred}, others)
+}
+
+// recordStaleSession counts a refusal in RAKP message 4, and returns the error for the caller. A
+// repeated refusal is not caused by the network, so it becomes Denied, which is not retried.
+func (s *peerState) recordStaleSession(bmc power.BMC, err error) error {
+	s.rakp4Failures++
+	if s.rakp4Failures == 1 {
+		return err
+	}
+	err = lifecycle.Denied.Errorf("each session is refused in the last step of its setup: %w", err)
+	return lifecycle.Wrap(err, bmc.String())
 }
 
 // moreHopefulRefusal returns the refusal of the suite that is closer to working. If a BMC has no
@@ -137,7 +156,7 @@ var (
 // tryOpenSession makes one attempt to open a session. After a failure, no socket and no goroutine
 // is left.
 func (c *controller) tryOpenSession(
-	ctx context.Context, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, d time.Duration,
+	ctx context.Context, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, timeout time.Duration,
 ) (*session, error) {
 	conn, err := c.dial(ctx, "udp", addr)
 	if err != nil {
@@ -148,7 +167,8 @@ func (c *controller) tryOpenSession(
 		_ = conn.Close()
 		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), bmc.String())
 	}
-	s.client.WithTimeout(d)
+
+	s.client.WithTimeout(timeout)
 	if err := s.callWithRecover(ctx, s.client.Connect); err != nil {
 		s.close(ctx)
 		err = s.conn.sessionSetupError(bmc, addr, cred.Username, suite, err)
@@ -171,13 +191,15 @@ func newSession(conn net.Conn, cred lifecycle.Credential, suite int, level types
 	if err != nil {
 		return nil, err
 	}
-	w := &sessionConn{Conn: conn, auth: auth, integrity: integrity, password: cred.Password.Reveal()}
-	w.parse = func(p []byte) {
+
+	guarded := &sessionConn{Conn: conn, auth: auth, integrity: integrity, password: cred.Password.Reveal()}
+	guarded.parse = func(p []byte) {
 		_ = cl.ParseRmcpResponse(context.Background(), p, types.CommandNone, discardResponse{})
 	}
+
 	// No retransmission by the library: it would repeat commands, and confuse session setup.
-	cl.WithUDPProxy(w).WithRetry(0).WithCipherSuiteID(id).WithMaxPrivilegeLevel(level)
-	return &session{client: cl, conn: w}, nil
+	cl.WithUDPProxy(guarded).WithRetry(0).WithCipherSuiteID(id).WithMaxPrivilegeLevel(level)
+	return &session{client: cl, conn: guarded}, nil
 }
 
 // discardResponse is a response that accepts any data.
@@ -202,10 +224,10 @@ func (s *session) callWithRecover(ctx context.Context, exchange func(context.Con
 }
 
 // queryWithRetry sends a query, and retries when no response comes.
-func (s *session) queryWithRetry(ctx context.Context, question func(context.Context) error) (err error) {
-	for _, d := range retryTimeouts {
-		s.client.WithTimeout(d)
-		err = s.callWithRecover(ctx, question)
+func (s *session) queryWithRetry(ctx context.Context, query func(context.Context) error) (err error) {
+	for _, timeout := range retryTimeouts {
+		s.client.WithTimeout(timeout)
+		err = s.callWithRecover(ctx, query)
 		if _, responded := completionCodeOf(err); err == nil || responded || ctx.Err() != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package ipmi
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -62,7 +63,7 @@ type sessionConn struct {
 	consoleSessionID uint32
 	algorithms       [3]byte // requested in Open Session
 	isOpenRefused    bool    // Open Session was refused, or granted with other algorithms
-	rand             []byte
+	rand             []byte  // our random number; after RAKP message 2, the session integrity key
 	role             byte
 	username         string
 	k1               []byte // integrity key, nil until the session is up
@@ -92,25 +93,31 @@ func (c *sessionConn) Write(p []byte) (int, error) {
 	if len(p) < offData || p[offAuthType] != authRMCPPlus {
 		return c.Conn.Write(p)
 	}
+
 	data := p[offData:]
-	switch t := p[offType] & maskType; {
+	switch payloadType := p[offType] & maskType; {
 	case binary.LittleEndian.Uint32(p[offSession:]) != 0:
 		seq := binary.LittleEndian.Uint32(p[offSeq:])
 		if seq == c.revoked {
 			return 0, errRevoked
 		}
-		c.seq, c.idle = seq, false
-	case t == typeOpen && len(data) >= 8:
-		c.setup, c.expectedType = true, t+1
+		c.seq = seq
+		c.idle = false
+	case payloadType == typeOpen && len(data) >= 8:
+		c.setup = true
+		c.expectedType = typeOpenResponse
 		c.consoleSessionID = binary.LittleEndian.Uint32(data[4:])
 		c.algorithms = parseAlgorithms(data, algorithmsInRequest)
 	case c.isOpenRefused: // go-ipmi would continue with any algorithms, even with none
 		return 0, errOtherAlgorithms
-	case t == typeRAKP1 && len(data) >= 28:
-		c.expectedType = t + 1
-		c.rand, c.role, c.username = append([]byte(nil), data[8:24]...), data[24], string(data[28:])
-	case t == typeRAKP3: // go-ipmi sends message 3 only after it has verified message 2
-		c.expectedType, c.passwordProved = t+1, true
+	case payloadType == typeRAKP1 && len(data) >= 28:
+		c.expectedType = typeRAKP2
+		c.rand = bytes.Clone(data[8:24])
+		c.role = data[24]
+		c.username = string(data[28:])
+	case payloadType == typeRAKP3: // go-ipmi sends message 3 only after it has verified message 2
+		c.expectedType = typeRAKP4
+		c.passwordProved = true
 	}
 	return c.Conn.Write(p)
 }
@@ -119,8 +126,11 @@ func (c *sessionConn) Write(p []byte) (int, error) {
 func (c *sessionConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(p)
-		if err != nil || c.validateIncomingPacket(p[:n]) {
+		if err != nil {
 			return n, err
+		}
+		if c.validateIncomingPacket(p[:n]) {
+			return n, nil
 		}
 	}
 }
@@ -131,6 +141,7 @@ func (c *sessionConn) validateIncomingPacket(p []byte) bool {
 	if !parsesWithoutPanic(c.parse, p) {
 		return false
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -141,36 +152,41 @@ func (c *sessionConn) validateIncomingPacket(p []byte) bool {
 	case len(p) < offData+2:
 		return false
 	}
-	if t := p[offType] & maskType; t == typeCommand {
+
+	payloadType := p[offType] & maskType
+	switch {
+	case payloadType == typeCommand:
 		return c.isAuthenticPacket(p)
-	} else if t != c.expectedType {
+	case payloadType != c.expectedType:
 		return false // a late response to an earlier request
-	}
-	if p[offType]&flagEncrypted != 0 {
+	case p[offType]&flagEncrypted != 0:
 		return false // the response to a repeated RAKP message 3, whose status cannot be read
 	}
-	c.trackRAKPHandshake(p[offType]&maskType, p[offData:])
+
+	c.trackRAKPHandshake(payloadType, p[offData:])
 	return true
 }
 
 // trackRAKPHandshake follows session setup. It reads the BMC's random number from RAKP message 2,
 // and derives the integrity key when message 4 confirms the session.
-func (c *sessionConn) trackRAKPHandshake(t byte, data []byte) {
-	if data[1] != 0 {
-		c.status, c.isOpenRefused = data[1], t == typeOpenResponse
+func (c *sessionConn) trackRAKPHandshake(payloadType byte, data []byte) {
+	if status := data[1]; status != 0 {
+		c.status = status
+		c.isOpenRefused = payloadType == typeOpenResponse
 		return
 	}
+
 	c.expectedType = 0
 	switch {
-	case t == typeOpenResponse:
+	case payloadType == typeOpenResponse:
 		c.isOpenRefused = parseAlgorithms(data, algorithmsInResponse) != c.algorithms
-	case t == typeRAKP2 && len(data) >= 24:
+	case payloadType == typeRAKP2 && len(data) >= 24:
 		sik, err := crypto.DeriveSIK(c.auth, c.rand, data[8:24], c.role, c.username,
 			crypto.PadPassword20([]byte(c.password)))
 		if err == nil {
 			c.rand = sik
 		}
-	case t == typeRAKP4:
+	case payloadType == typeRAKP4:
 		if k1, err := crypto.DeriveK1(c.auth, c.rand); err == nil {
 			c.k1 = k1
 		}
@@ -197,6 +213,7 @@ func (c *sessionConn) isAuthenticPacket(p []byte) bool {
 	if p[offType]&(flagEncrypted|flagAuthentic) != flagEncrypted|flagAuthentic {
 		return false
 	}
+
 	size, ok := crypto.IntegrityAuthCodeLen(c.integrity)
 	if !ok || len(p) < offData+size {
 		return false

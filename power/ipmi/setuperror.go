@@ -26,6 +26,7 @@ func (c *sessionConn) sessionSetupError(bmc power.BMC, addr, user string, suite 
 		return lifecycle.Wrap(kind.Errorf("the BMC at "+strings.ReplaceAll(addr, "%", "%%")+" "+format,
 			args...), bmc.String())
 	}
+
 	status, proved := c.handshakeRefusalStatus()
 	if proved && staleSessionStatuses[status] {
 		return fail(lifecycle.Unavailable,
@@ -34,6 +35,7 @@ func (c *sessionConn) sessionSetupError(bmc power.BMC, addr, user string, suite 
 				"over LAN: %w",
 			describeRMCPStatus(status), user, errStaleSession)
 	}
+
 	switch status {
 	case types.RmcpStatusCodeNoErrors:
 		if c.wasSuiteRefused() {
@@ -90,11 +92,12 @@ func (c *sessionConn) setupErrorWithoutStatus(
 		return fail(lifecycle.Unauthenticated,
 			"does not know user %q, or not with this password: check the credential bmc/%s", user, bmc)
 	}
+
 	code, responded := completionCodeOf(err)
-	// of Set Session Privilege Level, §22.18
-	level := code >= 0x80 && code <= 0x82 || code.errorKind(false) == lifecycle.Denied
+	isLevelCode := code >= 0x80 && code <= 0x82 // of Set Session Privilege Level, §22.18
+	isLevelRefused := isLevelCode || code.queryErrorKind() == lifecycle.Denied
 	switch {
-	case responded && level && c.isSessionOpen():
+	case responded && isLevelRefused && c.isSessionOpen():
 		return fail(lifecycle.Denied,
 			"does not give user %q this privilege level (%s): choose a lower Config.Privilege", user, code)
 	case responded:

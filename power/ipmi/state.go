@@ -11,8 +11,8 @@ import (
 // no free session; Timeout and Canceled when ctx ends before the response.
 func (c *controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	state := power.Off
-	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
-		err := s.queryWithRetry(within, func(ctx context.Context) error {
+	err := c.withSession(ctx, bmc, func(sessionCtx context.Context, s *session) error {
+		err := s.queryWithRetry(sessionCtx, func(ctx context.Context) error {
 			status, err := s.client.GetChassisStatus(ctx)
 			if err == nil && status.PowerIsOn {
 				state = power.On

@@ -14,15 +14,15 @@ import (
 // the standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Errors are those of State.
 func (c *controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
-	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
-		err := s.queryWithRetry(within, func(ctx context.Context) error {
+	err := c.withSession(ctx, bmc, func(sessionCtx context.Context, s *session) error {
+		err := s.queryWithRetry(sessionCtx, func(ctx context.Context) error {
 			response, err := s.client.GetSystemGUID(ctx)
 			if err == nil {
 				id = formatGUID(response.GUID)
 			}
 			return err
 		})
-		if code, ok := completionCodeOf(err); ok && code.errorKind(false) == lifecycle.Invalid {
+		if code, ok := completionCodeOf(err); ok && code.queryErrorKind() == lifecycle.Invalid {
 			return nil
 		}
 		return wrapQueryError(bmc, "report its machine's UUID", ctx.Err(), err)

@@ -1,6 +1,7 @@
 package powertest
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -65,6 +66,7 @@ func (m *Machine) State(ctx context.Context, _ power.BMC) (power.State, error) {
 	if _, err := m.recordCallAndRunHook(ctx, Call{Op: State}); err != nil {
 		return "", err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.currentState(), nil
@@ -76,6 +78,7 @@ func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	if !effect {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	at := time.Now().Add(m.Delay)
@@ -102,6 +105,7 @@ func (m *Machine) BootOverride(ctx context.Context, _ power.BMC) (power.Boot, er
 	if _, err := m.recordCallAndRunHook(ctx, Call{Op: Boot}); err != nil {
 		return power.Boot{}, err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.boot.Device == "" {
@@ -116,12 +120,14 @@ func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) erro
 	if !effect {
 		return err
 	}
+
 	switch b.Device {
 	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
 	default:
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown device %q",
 			string(b.Device)), bmc.String())
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.BootFilter != nil {
@@ -138,6 +144,7 @@ func (*Machine) CheckWritePermitted(context.Context, power.BMC) error { return n
 func (m *Machine) Calls(ops ...Op) []Call {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var out []Call
 	for _, c := range m.calls {
 		for _, op := range ops {
@@ -161,19 +168,22 @@ func (m *Machine) RecordedActions() []power.Action {
 	return out
 }
 
-// recordCallAndRunHook records a call and asks the hook about it.
+// recordCallAndRunHook records a call, and returns the result of Hook for it.
 func (m *Machine) recordCallAndRunHook(ctx context.Context, c Call) (effect bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
+
 	m.mu.Lock()
 	if m.count == nil {
 		m.count = make(map[Op]int)
 	}
 	m.count[c.Op]++
-	c.N, c.At = m.count[c.Op], time.Now()
+	c.N = m.count[c.Op]
+	c.At = time.Now()
 	m.calls = append(m.calls, c)
 	m.mu.Unlock()
+
 	if m.Hook == nil {
 		return true, nil
 	}
@@ -183,11 +193,9 @@ func (m *Machine) recordCallAndRunHook(ctx context.Context, c Call) (effect bool
 // currentState applies the changes that are due, and returns the state.
 func (m *Machine) currentState() power.State {
 	if m.state == "" {
-		m.state = power.Off
-		if m.Initial != "" {
-			m.state = m.Initial
-		}
+		m.state = cmp.Or(m.Initial, power.Off)
 	}
+
 	slices.SortStableFunc(m.pending, func(a, b stateChange) int { return a.at.Compare(b.at) })
 	for len(m.pending) > 0 && !m.pending[0].at.After(time.Now()) {
 		m.state = m.pending[0].state

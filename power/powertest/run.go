@@ -1,6 +1,7 @@
 package powertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -24,7 +25,7 @@ type TB interface {
 type Harness struct {
 	Controller power.Controller
 	BMC        power.BMC
-	// the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
+	// UUID is the machine's SMBIOS UUID, which the BMC must report. Empty accepts any, or none.
 	UUID           string
 	UnreachableBMC power.BMC     // an address without a BMC; if Host is empty, that test is skipped
 	Timeout        time.Duration // time limit for the effect of a command; default: 10 s
@@ -43,12 +44,9 @@ type Harness struct {
 // Run tests h.Controller. After Run, the machine is on and has no boot override.
 func Run(tb TB, h Harness) {
 	tb.Helper()
-	if h.Timeout == 0 {
-		h.Timeout = 10 * time.Second
-	}
-	if h.PollInterval == 0 {
-		h.PollInterval = 10 * time.Millisecond
-	}
+	h.Timeout = cmp.Or(h.Timeout, 10*time.Second)
+	h.PollInterval = cmp.Or(h.PollInterval, 10*time.Millisecond)
+
 	s := suite{TB: tb, Harness: h}
 	s.testInvalidArguments()
 	s.testOnAndOff()
@@ -64,6 +62,7 @@ func Run(tb TB, h Harness) {
 	if h.UnreachableBMC.Host != "" {
 		s.testUnreachableBMC()
 	}
+
 	err := s.Controller.SetBoot(tb.Context(), h.BMC, power.Boot{Device: power.DeviceNone})
 	if err != nil && !s.lacksBootOverride(err) {
 		tb.Errorf("clear the boot override at the end: %v", err)
@@ -103,6 +102,7 @@ func (s suite) mustReadState() power.State {
 		time.Sleep(s.PollInterval)
 		got, err = s.Controller.State(s.Context(), s.BMC)
 	}
+
 	if err != nil {
 		s.Fatalf("State: %v", err)
 	}
@@ -140,6 +140,7 @@ func (s suite) driveToState(want power.State) {
 	if s.mustReadState() == want {
 		return
 	}
+
 	a := power.ActionOn
 	if want == power.Off {
 		a = power.ActionOff
@@ -155,6 +156,7 @@ func (s suite) assertErrorKind(what string, err error, want ...lifecycle.Kind) {
 	if !errors.As(err, &e) && !errors.Is(err, context.Canceled) {
 		s.Errorf("%s: %v (%T) is not a *lifecycle.Error", what, err, err)
 	}
+
 	for _, k := range want {
 		if lifecycle.KindOf(err) == k {
 			return
@@ -166,9 +168,11 @@ func (s suite) assertErrorKind(what string, err error, want ...lifecycle.Kind) {
 func (s suite) testInvalidArguments() {
 	s.Helper()
 	before := s.mustReadState()
+
 	s.assertErrorKind("an unknown action", s.Controller.Do(s.Context(), s.BMC, "explode"), lifecycle.Invalid)
 	s.assertErrorKind("an unknown device", s.Controller.SetBoot(s.Context(), s.BMC, power.Boot{Device: "toaster"}),
 		lifecycle.Invalid)
+
 	if got := s.mustReadState(); got != before {
 		s.Errorf("an unknown action turned the machine %s", got)
 	}
@@ -225,6 +229,7 @@ func (s suite) testCycle() {
 		s.assertErrorKind("cycle of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
 		s.waitForState(power.Off, "a refused cycle")
 	}
+
 	s.driveToState(power.On)
 	s.mustSendAction(power.ActionCycle)
 	s.waitForState(power.On, "cycle")
@@ -237,6 +242,7 @@ func (s suite) testReset() {
 		s.Fatalf("Do(%s): %v", power.ActionReset, err)
 	}
 	s.waitForState(power.On, "reset")
+
 	s.driveToState(power.Off)
 	err := s.Controller.Do(s.Context(), s.BMC, power.ActionReset)
 	if !s.ResetIgnored {
@@ -281,13 +287,15 @@ func (s suite) assertBootRoundTrip(want power.Boot) {
 		}
 		return
 	}
+
 	want.EFI = want.EFI && !s.LosesEFI
-	want.Persistent = s.OnlyPersist || want.Persistent && !s.LosesPersist
-	var got power.Boot
+	keepsPersistence := want.Persistent && !s.LosesPersist
+	want.Persistent = s.OnlyPersist || keepsPersistence
+
 	for end := time.Now().Add(s.Timeout); ; time.Sleep(s.PollInterval) {
 		isLast := time.Now().After(end)
-		var err error
-		if got, err = s.Controller.BootOverride(s.Context(), s.BMC); err != nil {
+		got, err := s.Controller.BootOverride(s.Context(), s.BMC)
+		if err != nil {
 			s.Errorf("Boot after SetBoot(%v): %v", want, err)
 			return
 		}
@@ -306,9 +314,11 @@ func (s suite) testCanceledContext() {
 	s.driveToState(power.On)
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
+
 	_, err := s.Controller.State(ctx, s.BMC)
 	s.assertErrorKind("State under a canceled context", err, lifecycle.Canceled)
 	s.assertErrorKind("Do under a canceled context", s.Controller.Do(ctx, s.BMC, power.ActionOff), lifecycle.Canceled)
+
 	if got := s.mustReadState(); got != power.On {
 		s.Errorf("a command under a canceled context turned the machine %s", got)
 	}
@@ -331,6 +341,7 @@ func (s suite) testConcurrentReads() {
 		})
 	}
 	wg.Wait()
+
 	if err := errors.Join(errs...); err != nil {
 		s.Errorf("%d goroutines asking %d times each: %v", goroutines, each, err)
 	}
@@ -345,7 +356,7 @@ func (s suite) testPowerFunctions() {
 		power.WithSettleTime(s.PollInterval),
 	}
 	boot := power.Boot{Device: power.PXE, EFI: !s.LosesEFI}
-	for _, step := range []struct {
+	steps := []struct {
 		name string
 		do   func() error
 		want power.State
@@ -354,7 +365,9 @@ func (s suite) testPowerFunctions() {
 		{"SetBoot", func() error { return s.checkSetBoot(boot, wait) }, power.Off},
 		{"TurnOn", func() error { return power.TurnOn(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
 		{"Cycle", func() error { return power.Cycle(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
-	} {
+	}
+
+	for _, step := range steps {
 		if err := step.do(); err != nil {
 			s.Errorf("power.%s: %v", step.name, err)
 		} else if got := s.mustReadState(); got != step.want {
@@ -384,6 +397,7 @@ func (s suite) testUnreachableBMC() {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)
 	defer cancel()
+
 	_, err := s.Controller.State(ctx, s.UnreachableBMC)
 	s.assertErrorKind("State of an unreachable BMC", err, lifecycle.Unavailable, lifecycle.Timeout)
 	err = s.Controller.Do(ctx, s.UnreachableBMC, power.ActionOff)

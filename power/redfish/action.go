@@ -2,7 +2,6 @@ package redfish
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -40,33 +39,37 @@ var resetTypes = map[power.Action][]string{
 // shutdown. Temporary refusals, such as an iLO's during the power-on self-test, are Precondition or
 // Unavailable regardless of their HTTP status, so the functions of package power retry them.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	words, ok := resetTypes[a]
+	candidates, ok := resetTypes[a]
 	if !ok {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unknown action %q", string(a)), bmc.String())
 	}
-	return c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readComputerSystem(ctx)
+
+	return c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
+		system, err := s.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
-		before := powerStateOf(m.jsonObject)
-		if before == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
-			return t.errorf(lifecycle.Precondition, "the machine is off, %s was not sent: turn it on instead", a)
+		before := powerStateOf(system.jsonObject)
+		isRestart := a == power.ActionCycle || a == power.ActionReset
+		if isRestart && before == power.Off {
+			return s.errorf(lifecycle.Precondition, "the machine is off, %s was not sent: turn it on instead", a)
 		}
-		target, word, err := t.findResetAction(ctx, m, a, words)
+
+		target, resetType, err := s.findResetAction(ctx, system, a, candidates)
 		if err != nil {
 			return err
 		}
 		if err := lifecycle.CheckLease(ctx); err != nil { // the login and the reads may have taken long
 			return err
 		}
-		reply, err := t.sendCommand(ctx, "the command "+string(a)+" (ResetType "+word+")",
-			request{method: http.MethodPost, path: target, body: map[string]string{"ResetType": word}})
+
+		reply, err := s.sendCommand(ctx, "the command "+string(a)+" (ResetType "+resetType+")",
+			request{method: http.MethodPost, path: target, body: map[string]string{"ResetType": resetType}})
+		isRefused := reply.status == http.StatusConflict || reply.status == http.StatusBadRequest
 		switch {
 		case err == nil && reply.status == http.StatusAccepted:
-			return t.checkTaskFailsEarly(ctx, reply)
-		case (reply.status == http.StatusConflict || reply.status == http.StatusBadRequest) &&
-			isAlreadyInState(a, before):
+			return s.checkTaskFailsEarly(ctx, reply)
+		case isRefused && isAlreadyInState(a, before):
 			return nil
 		}
 		return err
@@ -75,16 +78,21 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 
 // isAlreadyInState reports whether the machine is in the state that the action leads to.
 func isAlreadyInState(a power.Action, before power.State) bool {
-	return a == power.ActionOn && before == power.On ||
-		(a == power.ActionOff || a == power.ActionSoftOff) && before == power.Off
+	switch a {
+	case power.ActionOn:
+		return before == power.On
+	case power.ActionOff, power.ActionSoftOff:
+		return before == power.Off
+	}
+	return false
 }
 
-// findResetAction returns the path for a reset, and the first of words that the BMC supports. If
-// the BMC lists no words, the first is used.
+// findResetAction returns the path for a reset, and the first of the candidate reset types that the
+// BMC supports. If the BMC lists no types, the first candidate is used.
 func (s *session) findResetAction(
-	ctx context.Context, m resource, a power.Action, words []string,
-) (target, word string, err error) {
-	action := m.jsonObject.getObject("Actions").getObject("#ComputerSystem.Reset")
+	ctx context.Context, system resource, a power.Action, candidates []string,
+) (target, resetType string, err error) {
+	action := system.getObject("Actions").getObject("#ComputerSystem.Reset")
 	link := action.getString("target")
 	if link == "" {
 		return "", "", s.errorf(lifecycle.Invalid,
@@ -93,6 +101,7 @@ func (s *session) findResetAction(
 	if target, err = resolveLocalLink(link, s.addr); err != nil {
 		return "", "", s.errorf(lifecycle.Invalid, "%w", err)
 	}
+
 	listed, known := action.getStrings("ResetType@Redfish.AllowableValues")
 	if info := action.getString("@Redfish.ActionInfo"); !known && info != "" {
 		if listed, known, err = s.readAllowedResetTypes(ctx, info); err != nil {
@@ -100,16 +109,17 @@ func (s *session) findResetAction(
 		}
 	}
 	if !known {
-		return target, words[0], nil
+		return target, candidates[0], nil
 	}
-	for _, w := range words {
-		if slices.Contains(listed, w) {
-			return target, w, nil
+
+	for _, candidate := range candidates {
+		if slices.Contains(listed, candidate) {
+			return target, candidate, nil
 		}
 	}
 	return "", "", s.errorf(lifecycle.Invalid,
 		"the BMC at %s cannot do %s, which is ResetType %s; it offers %s: use another transport",
-		s.addr, a, strings.Join(words, " or "), sanitizeLine(strings.Join(listed, ", ")))
+		s.addr, a, strings.Join(candidates, " or "), sanitizeLine(strings.Join(listed, ", ")))
 }
 
 // readAllowedResetTypes reads the supported ResetTypes from the ActionInfo resource, which some
@@ -122,6 +132,7 @@ func (s *session) readAllowedResetTypes(ctx context.Context, link string) (liste
 	if err != nil {
 		return nil, false, err
 	}
+
 	for _, p := range info.getObjects("Parameters") {
 		if p.getString("Name") == "ResetType" {
 			listed, known = p.getStrings("AllowableValues")
@@ -137,44 +148,47 @@ func (s *session) checkTaskFailsEarly(ctx context.Context, accepted response) er
 	if err != nil {
 		return nil // the command was accepted; the monitor is optional
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
 	for pause := initialBackoff / 4; sleepIfTimeRemains(ctx, pause); pause *= 2 {
-		a, err := s.sendAuthenticated(ctx, request{method: http.MethodGet, path: path})
-		switch {
-		case err != nil || a.status == http.StatusNotFound || a.status == http.StatusGone ||
-			a.status == http.StatusForbidden:
-			return nil // as above
-		case a.status > 299 && a.status != http.StatusServiceUnavailable:
-			return s.errorf(lifecycle.Unknown,
-				"the BMC at %s accepted the command and failed with %d%s: check the machine before retrying", s.addr,
-				a.status, s.redactedErrorText(a))
+		isPending, err := s.pollTask(ctx, path)
+		if err != nil {
+			return err
 		}
-		o, err := parseStrictJSONObject(a.body)
-		if err != nil && a.status == http.StatusAccepted {
-			continue
-		}
-		switch state := o.getString("TaskState"); state {
-		case "Exception", "Killed", "Cancelled":
-			return s.errorf(lifecycle.Unknown,
-				"the BMC at %s accepted the command, and its task ended as %s: check the machine before retrying",
-				s.addr, state)
-		case "Completed":
-			return nil
-		}
-		if a.status != http.StatusAccepted && a.status != http.StatusServiceUnavailable &&
-			o.getString("TaskState") == "" {
+		if !isPending {
 			return nil
 		}
 	}
 	return nil
 }
 
-// canTryNextBootPatch reports whether err is a refusal after which another form can be tried.
-func canTryNextBootPatch(err error) bool {
-	switch lifecycle.KindOf(err) {
-	case lifecycle.Invalid, lifecycle.Conflict, lifecycle.NotFound:
-		return !errors.Is(err, errTooLarge)
+// pollTask reads a task monitor once. It returns an error only if the task has failed: the monitor
+// is optional, so one that cannot be read is treated like a completed task.
+func (s *session) pollTask(ctx context.Context, path string) (isPending bool, err error) {
+	reply, err := s.sendAuthenticated(ctx, request{method: http.MethodGet, path: path})
+	isBusy := reply.status == http.StatusServiceUnavailable
+	switch {
+	case err != nil:
+		return false, nil
+	case reply.status == http.StatusNotFound, reply.status == http.StatusGone, reply.status == http.StatusForbidden:
+		return false, nil
+	case reply.status > 299 && !isBusy:
+		return false, s.errorf(lifecycle.Unknown,
+			"the BMC at %s accepted the command and failed with %d%s: check the machine before retrying",
+			s.addr, reply.status, s.redactedErrorText(reply))
 	}
-	return false
+
+	task, _ := parseStrictJSONObject(reply.body) // a body that is not JSON has no TaskState
+	switch state := task.getString("TaskState"); state {
+	case "Exception", "Killed", "Cancelled":
+		return false, s.errorf(lifecycle.Unknown,
+			"the BMC at %s accepted the command, and its task ended as %s: check the machine before retrying",
+			s.addr, state)
+	case "Completed":
+		return false, nil
+	case "":
+		return reply.status == http.StatusAccepted || isBusy, nil
+	}
+	return true, nil
 }

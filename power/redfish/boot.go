@@ -2,6 +2,7 @@ package redfish
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"slices"
@@ -28,12 +29,12 @@ var bootTargets = map[power.Device]string{
 // Errors are those of [Controller.State], plus Invalid for a BMC without a boot override.
 func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
-	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readComputerSystem(ctx)
+	err := c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
+		system, err := s.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
-		kept, err = t.readBootOverride(ctx, m)
+		kept, err = s.readBootOverride(ctx, system)
 		return err
 	})
 	return kept, err
@@ -41,16 +42,19 @@ func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boo
 
 // readBootOverride finds the override for the next boot. The settings object is read first if it
 // has accepted an override before; otherwise only if the System has none.
-func (s *session) readBootOverride(ctx context.Context, m resource) (power.Boot, error) {
-	shown := m.jsonObject.getObject("Boot")
+func (s *session) readBootOverride(ctx context.Context, system resource) (power.Boot, error) {
+	shown := system.getObject("Boot")
 	own, _ := decodeBootOverride(shown)
-	if settings := pendingSettingsLink(m); settings != "" && (s.usesSettingsObject || own.Device == power.DeviceNone) {
+
+	mayBePending := s.usesSettingsObject || own.Device == power.DeviceNone
+	if settings := pendingSettingsLink(system); settings != "" && mayBePending {
 		pending, err := s.readLinkedResource(ctx, settings)
 		if err != nil && !isResourceMissing(err) {
 			return own, err
 		}
-		shown = applyPendingSettings(shown, pending.jsonObject.getObject("Boot"))
+		shown = applyPendingSettings(shown, pending.getObject("Boot"))
 	}
+
 	kept, ok := decodeBootOverride(shown)
 	if !ok {
 		return kept, s.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", s.addr)
@@ -78,26 +82,33 @@ func isResourceMissing(err error) bool {
 	return kind == lifecycle.NotFound || kind == lifecycle.Invalid
 }
 
-func pendingSettingsLink(m resource) string {
-	return m.jsonObject.getObject("@Redfish.Settings").getObject("SettingsObject").getString("@odata.id")
+func pendingSettingsLink(system resource) string {
+	return system.getObject("@Redfish.Settings").getObject("SettingsObject").getString("@odata.id")
 }
 
-// decodeBootOverride reads the property Boot; ok is false if that does not tell whether there is an
-// override.
+// decodeBootOverride reads the property Boot. ok is false if the property is too incomplete to show
+// whether there is an override.
 func decodeBootOverride(boot jsonObject) (b power.Boot, ok bool) {
 	_, hasTarget := boot["BootSourceOverrideTarget"]
 	_, hasEnabled := boot["BootSourceOverrideEnabled"]
-	target, enabled := boot.getString("BootSourceOverrideTarget"), boot.getString("BootSourceOverrideEnabled")
-	if target == "" || target == "None" || enabled != "Once" && enabled != "Continuous" {
-		return power.Boot{Device: power.DeviceNone}, hasTarget && (hasEnabled || target == "None")
+	target := boot.getString("BootSourceOverrideTarget")
+	enabled := boot.getString("BootSourceOverrideEnabled")
+
+	isEnabled := enabled == "Once" || enabled == "Continuous"
+	if target == "None" {
+		return power.Boot{Device: power.DeviceNone}, true
 	}
+	if target == "" || !isEnabled {
+		return power.Boot{Device: power.DeviceNone}, hasTarget && hasEnabled
+	}
+
 	mode := boot.getString("BootSourceOverrideMode")
 	b = power.Boot{
 		Device: power.Device(strings.ToLower(sanitizeLine(target))), Persistent: enabled == "Continuous",
 		EFI: mode == "UEFI", FirmwareUnknown: mode == "",
 	}
-	for device, word := range bootTargets {
-		if word == target {
+	for device, name := range bootTargets {
+		if name == target {
 			b.Device = device
 		}
 	}
@@ -108,13 +119,9 @@ func decodeBootOverride(boot jsonObject) (b power.Boot, ok bool) {
 type bootPatch map[string]string
 
 func (p bootPatch) withoutField(name string) bootPatch {
-	less := bootPatch{}
-	for k, v := range p {
-		if k != name {
-			less[k] = v
-		}
-	}
-	return less
+	reduced := maps.Clone(p)
+	delete(reduced, name)
+	return reduced
 }
 
 // bootPatchVariants returns the forms in which BMCs accept an override, the standard's form first.
@@ -132,6 +139,7 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 		}
 		return append([]bootPatch{all, all.withoutField(target)}, withoutMode...)
 	}
+
 	if b.Persistent {
 		all["BootSourceOverrideEnabled"] = "Continuous"
 	}
@@ -150,12 +158,12 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 //
 //	BMC                                       what SetBoot does
 //	follows the standard                      PATCH of the System with target, firmware and persistence
-//	refuses BootSourceOverrideMode (HPE)      without it; Boot shows the firmware that the BMC claims
-//	has no BootSourceOverrideMode             without it; Boot sets FirmwareUnknown
+//	refuses BootSourceOverrideMode (HPE)      without it; BootOverride shows the firmware that the BMC claims
+//	has no BootSourceOverrideMode             without it; BootOverride sets FirmwareUnknown
 //	refuses the target None (iLO)             clears the override without the target
 //	wants the mode, or resets a missing one   clears the override with the mode that the BMC shows
 //	wants If-Match (428, 412)                 with the ETag, and without W/ where it takes that only
-//	keeps overrides in @Redfish.Settings      PATCH of that object, which Boot reads (ASRock)
+//	keeps overrides in @Redfish.Settings      PATCH of that object, which BootOverride reads (ASRock)
 //	keeps Once as Continuous (sushy-emulator) nothing: see power.WithPersistenceAllowed, or power.Fallback continues
 //	has no such target, or 501                nothing: Invalid, so that power.Fallback continues
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
@@ -163,18 +171,20 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("unsupported boot device %q: must be none, pxe or disk",
 			string(b.Device)), bmc.String())
 	}
-	return c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readComputerSystem(ctx)
+
+	return c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
+		system, err := s.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
-		if listed, known := m.jsonObject.getObject("Boot").getStrings(
-			"BootSourceOverrideTarget@Redfish.AllowableValues"); known &&
-			b.Device != power.DeviceNone && !slices.Contains(listed, bootTargets[b.Device]) {
-			return t.errorf(lifecycle.Invalid, "the BMC at %s cannot boot from %s; it offers %s: use another transport",
-				t.addr, b.Device, sanitizeLine(strings.Join(listed, ", ")))
+
+		listed, known := system.getObject("Boot").getStrings("BootSourceOverrideTarget@Redfish.AllowableValues")
+		isOffered := b.Device == power.DeviceNone || slices.Contains(listed, bootTargets[b.Device])
+		if known && !isOffered {
+			return s.errorf(lifecycle.Invalid, "the BMC at %s cannot boot from %s; it offers %s: use another transport",
+				s.addr, b.Device, sanitizeLine(strings.Join(listed, ", ")))
 		}
-		return t.tryBootPatches(ctx, m, b)
+		return s.tryBootPatches(ctx, system, b)
 	})
 }
 
@@ -184,14 +194,14 @@ func (*Controller) CheckWritePermitted(context.Context, power.BMC) error { retur
 // bootResource is a resource that accepts an override.
 type bootResource struct {
 	path     string
-	settings bool
+	settings bool // the @Redfish.Settings object, not the System itself
 }
 
-func (s *session) bootPatchTargets(m resource) []bootResource {
-	all := []bootResource{{path: m.path}}
-	if link := pendingSettingsLink(m); link != "" {
+func (s *session) bootPatchTargets(system resource) []bootResource {
+	all := []bootResource{{path: system.path}}
+	if link := pendingSettingsLink(system); link != "" {
 		if path, err := resolveLocalLink(link, s.addr); err == nil {
-			all = append(all, bootResource{path, true})
+			all = append(all, bootResource{path: path, settings: true})
 		}
 	}
 	if s.usesSettingsObject {
@@ -200,19 +210,20 @@ func (s *session) bootPatchTargets(m resource) []bootResource {
 	return all
 }
 
-// tryBootPatches tries the places and forms until the override can be read back.
-func (s *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) error {
+// tryBootPatches tries each resource and form until the override can be read back.
+func (s *session) tryBootPatches(ctx context.Context, system resource, b power.Boot) error {
 	var refusals []string
 	accepted := false
-	for _, p := range s.bootPatchTargets(m) {
-		shown := m.jsonObject.getObject("Boot")
-		if p.settings && b.Device == power.DeviceNone {
-			if pending, err := s.readResource(ctx, p.path); err == nil { // else the System's mode stands
-				shown = applyPendingSettings(shown, pending.jsonObject.getObject("Boot"))
+	for _, target := range s.bootPatchTargets(system) {
+		shown := system.getObject("Boot")
+		if target.settings && b.Device == power.DeviceNone {
+			if pending, err := s.readResource(ctx, target.path); err == nil { // else the System's mode stands
+				shown = applyPendingSettings(shown, pending.getObject("Boot"))
 			}
 		}
-		for _, o := range bootPatchVariants(b, shown) {
-			err := s.patchBootOverride(ctx, p.path, o)
+
+		for _, patch := range bootPatchVariants(b, shown) {
+			err := s.patchBootOverride(ctx, target.path, patch)
 			switch {
 			case err == nil:
 				accepted = true
@@ -226,13 +237,15 @@ func (s *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 			default:
 				return err
 			}
-			if s.bootOverrideWasApplied(ctx, m, p, b) {
-				s.usesSettingsObject = p.settings
+
+			if s.bootOverrideWasApplied(ctx, system, target, b) {
+				s.usesSettingsObject = target.settings
 				return nil
 			}
 			break // the remaining forms are for BMCs that refuse this one
 		}
 	}
+
 	if accepted {
 		return nil
 	}
@@ -241,34 +254,53 @@ func (s *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 }
 
 // bootOverrideWasApplied reports whether the override can be read back.
-func (s *session) bootOverrideWasApplied(ctx context.Context, m resource, p bootResource, b power.Boot) bool {
-	r, err := s.readResource(ctx, p.path)
-	kept, ok := decodeBootOverride(applyPendingSettings(m.jsonObject.getObject("Boot"), r.jsonObject.getObject("Boot")))
-	return err == nil && ok && kept.Matches(b)
+func (s *session) bootOverrideWasApplied(ctx context.Context, system resource, target bootResource, b power.Boot) bool {
+	r, err := s.readResource(ctx, target.path)
+	if err != nil {
+		return false
+	}
+	kept, ok := decodeBootOverride(applyPendingSettings(system.getObject("Boot"), r.getObject("Boot")))
+	return ok && kept.Matches(b)
 }
 
 // patchBootOverride writes an override, with an ETag if the BMC requires one (DSP0266, ETags).
-func (s *session) patchBootOverride(ctx context.Context, path string, o bootPatch) error {
+func (s *session) patchBootOverride(ctx context.Context, path string, patch bootPatch) error {
 	const what = "the boot override"
-	r := request{method: http.MethodPatch, path: path, body: map[string]any{"Boot": o}}
-	a, err := s.sendCommand(ctx, what, r)
-	if !requiresETag(a) {
+	r := request{method: http.MethodPatch, path: path, body: map[string]any{"Boot": patch}}
+	reply, err := s.sendCommand(ctx, what, r)
+	if !requiresETag(reply) {
 		return err
 	}
-	now, readErr := s.readResource(ctx, path)
-	if readErr != nil || now.etag == "" {
+
+	current, readErr := s.readResource(ctx, path)
+	hasETag := readErr == nil && current.etag != ""
+	if !hasETag {
+		return err // the refusal stands
+	}
+	r.ifMatch = current.etag
+	reply, err = s.sendCommand(ctx, what, r)
+	if !requiresETag(reply) || !strings.HasPrefix(current.etag, "W/") {
 		return err
 	}
-	r.ifMatch = now.etag
-	if a, err = s.sendCommand(ctx, what, r); !requiresETag(a) || !strings.HasPrefix(now.etag, "W/") {
-		return err
-	}
-	r.ifMatch = strings.TrimPrefix(now.etag, "W/")
+
+	// Some BMCs accept their own weak ETag only without its prefix.
+	r.ifMatch = strings.TrimPrefix(current.etag, "W/")
 	_, err = s.sendCommand(ctx, what, r)
 	return err
 }
 
-func requiresETag(a response) bool {
-	return a.status == http.StatusPreconditionFailed || a.status == http.StatusPreconditionRequired ||
-		a.status == http.StatusBadRequest && a.hasMessageID("PreconditionRequired", "HeaderMissing")
+func requiresETag(reply response) bool {
+	if reply.status == http.StatusBadRequest {
+		return reply.hasMessageID("PreconditionRequired", "HeaderMissing")
+	}
+	return reply.status == http.StatusPreconditionFailed || reply.status == http.StatusPreconditionRequired
+}
+
+// canTryNextBootPatch reports whether err is a refusal after which another form can be tried.
+func canTryNextBootPatch(err error) bool {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Invalid, lifecycle.Conflict, lifecycle.NotFound:
+		return !errors.Is(err, errTooLarge)
+	}
+	return false
 }

@@ -36,6 +36,7 @@ func parseStrictJSONObject(body []byte) (jsonObject, error) {
 	case first != json.Delim('{'):
 		return nil, errors.New("the response is JSON, but not an object")
 	}
+
 	o, err := parseObject(dec, 1)
 	if err != nil {
 		return nil, err
@@ -54,10 +55,12 @@ func parseObject(dec *json.Decoder, depth int) (jsonObject, error) {
 			return nil, errors.New("the response is not JSON")
 		}
 		key, _ := name.(string)
-		if _, twice := o[key]; twice {
+		if _, isDuplicate := o[key]; isDuplicate {
 			return nil, fmt.Errorf("the response has %q twice", sanitizeLine(key))
 		}
-		if o[key], err = parseValue(dec, depth); err != nil {
+
+		o[key], err = parseValue(dec, depth)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -65,14 +68,16 @@ func parseObject(dec *json.Decoder, depth int) (jsonObject, error) {
 }
 
 func parseValue(dec *json.Decoder, depth int) (any, error) {
-	t, err := dec.Token()
+	token, err := dec.Token()
 	if err != nil {
 		return nil, errors.New("the response is not JSON")
 	}
-	if depth >= maxDepth && (t == json.Delim('{') || t == json.Delim('[')) {
+	isNested := token == json.Delim('{') || token == json.Delim('[')
+	if isNested && depth >= maxDepth {
 		return nil, fmt.Errorf("the response is more than %d levels deep", maxDepth)
 	}
-	switch t {
+
+	switch token {
 	case json.Delim('{'):
 		return parseObject(dec, depth+1)
 	case json.Delim('['):
@@ -86,7 +91,7 @@ func parseValue(dec *json.Decoder, depth int) (any, error) {
 		}
 		return list, readClosingDelimiter(dec)
 	}
-	return t, nil
+	return token, nil
 }
 
 // readClosingDelimiter reads the end of an object or array.
@@ -138,22 +143,28 @@ func (o jsonObject) getObjects(name string) (all []jsonObject) {
 // resolveLocalLink returns the path of a link from the BMC at addr, if the link stays in that BMC's
 // Redfish service.
 func resolveLocalLink(link, addr string) (string, error) {
-	elsewhere := fmt.Errorf("the BMC's link %q leads out of its Redfish service: it is not followed",
+	errNotLocal := fmt.Errorf("the BMC's link %q leads out of its Redfish service: it is not followed",
 		sanitizeLine(link))
 	if link == "" || len(link) > maxPath || strings.ContainsAny(link, "\\\x00\r\n\t ") {
-		return "", elsewhere
+		return "", errNotLocal
 	}
+
 	u, err := url.Parse(link)
-	if err != nil || u.Opaque != "" || u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" ||
-		!isRedfishPath(u.Path) {
-		return "", elsewhere
+	if err != nil {
+		return "", errNotLocal
+	}
+	hasExtraParts := u.Opaque != "" || u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != ""
+	if hasExtraParts || !isRedfishPath(u.Path) {
+		return "", errNotLocal
 	}
 	if u.Scheme == "" && u.Host == "" {
 		return u.EscapedPath(), nil
 	}
+
 	host, err := bmcpeer.JoinHostPort(u.Host, defaultPort)
-	if u.Scheme != "https" || err != nil || host != addr {
-		return "", elsewhere
+	isSameBMC := err == nil && u.Scheme == "https" && host == addr
+	if !isSameBMC {
+		return "", errNotLocal
 	}
 	return u.EscapedPath(), nil
 }
@@ -161,8 +172,8 @@ func resolveLocalLink(link, addr string) (string, error) {
 // isRedfishPath reports whether a path is one of the Redfish service.
 func isRedfishPath(p string) bool {
 	clean := strings.TrimSuffix(p, "/")
-	return (clean == "/redfish/v1" || strings.HasPrefix(clean, "/redfish/v1/")) && path.Clean(clean) == clean &&
-		!strings.Contains(p, "\\")
+	isUnderRoot := clean == "/redfish/v1" || strings.HasPrefix(clean, "/redfish/v1/")
+	return isUnderRoot && path.Clean(clean) == clean && !strings.Contains(p, "\\")
 }
 
 // sanitizeLine shortens text from a BMC to one printable line.

@@ -115,6 +115,7 @@ func (cfg Config) validate() error {
 	case cfg.MaxBody < 0:
 		return invalid("Config.MaxBody must be positive, not %d", cfg.MaxBody)
 	}
+
 	for name, pins := range cfg.Pins {
 		if len(pins) == 0 {
 			return invalid("Config.Pins has no fingerprint for %s", name)
@@ -133,14 +134,18 @@ func (cfg Config) checkTransportVerifiesTLS(invalid func(string, ...any) error) 
 	if cfg.HTTP == nil || cfg.HTTP.Transport == nil {
 		return nil
 	}
-	t, ok := cfg.HTTP.Transport.(*http.Transport)
+
+	t, isStandard := cfg.HTTP.Transport.(*http.Transport)
+	hasTrustSettings := cfg.Roots != nil || len(cfg.Pins) > 0
 	switch {
-	case !ok && (cfg.Roots != nil || len(cfg.Pins) > 0):
+	case !isStandard && hasTrustSettings:
 		return invalid("Config.Roots and Pins have no effect on a %T: leave them empty, and check certificates in "+
 			"that transport", cfg.HTTP.Transport)
-	case ok && t.TLSClientConfig != nil && t.TLSClientConfig.InsecureSkipVerify:
+	case !isStandard:
+		return nil
+	case t.TLSClientConfig != nil && t.TLSClientConfig.InsecureSkipVerify:
 		return invalid("Config.HTTP accepts any certificate, so anybody could impersonate the BMC: use Roots or Pins")
-	case ok && (t.DialTLSContext != nil || t.DialTLS != nil): //nolint:staticcheck // the deprecated field is refused too
+	case t.DialTLSContext != nil || t.DialTLS != nil: //nolint:staticcheck // the deprecated field is refused too
 		return invalid("Config.HTTP makes its own TLS connections, which bypass Roots and Pins: use DialContext")
 	}
 	return nil
@@ -153,7 +158,6 @@ func (c *Controller) Close() error {
 	return nil
 }
 
-// closeConnections closes the connections.
 func (p *peer) closeConnections() {
 	if p.transport != nil {
 		p.transport.CloseIdleConnections()

@@ -39,22 +39,25 @@ func (c *Controller) withSession(
 	if c.configErr != nil {
 		return c.configErr
 	}
+
 	p, err := c.peers.Acquire(ctx, bmc, c.cfg.Port)
 	if err != nil {
 		return err
 	}
 	defer p.Release()
 	p.State.resetIfRenamed(bmc.String(), p.Addr, c.cfg)
+
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 
-	t := &session{peer: &p.State, cred: &p.Login, cfg: c.cfg, bmc: bmc}
-	if err := t.cred.Load(ctx, c.cfg.Credentials, bmc, validateUsername); err != nil {
+	s := &session{peer: &p.State, cred: &p.Login, cfg: c.cfg, bmc: bmc}
+	if err := s.cred.Load(ctx, c.cfg.Credentials, bmc, validateUsername); err != nil {
 		return err
 	}
-	defer t.logout(ctx)
-	err = f(ctx, t)
+	defer s.logout(ctx)
+
+	err = f(ctx, s)
 	if end := caller.Err(); end != nil && lifecycle.KindOf(err) == lifecycle.Unavailable {
 		return lifecycle.Wrap(lifecycle.KindOf(end).Errorf("stopped before the BMC responded: %w", end), bmc.String())
 	}
@@ -79,9 +82,9 @@ func (s *session) sendAuthenticated(ctx context.Context, r request) (response, e
 		return response{}, s.refusal
 	}
 
-	a, err := s.sendWithLogin(ctx, r)
-	if err == nil && a.status == http.StatusUnauthorized {
-		a, err = s.retryAfter401(ctx, r, a)
+	reply, err := s.sendWithLogin(ctx, r)
+	if err == nil && reply.status == http.StatusUnauthorized {
+		reply, err = s.retryAfter401(ctx, r, reply)
 	}
 	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		s.refusal = err
@@ -90,14 +93,14 @@ func (s *session) sendAuthenticated(ctx context.Context, r request) (response, e
 		return response{}, err
 	}
 
-	if a.status >= 200 && a.status <= 299 { // a busy BMC sends other statuses before it authenticates
+	if reply.isSuccess() { // a busy BMC sends other statuses before it authenticates
 		s.cred.MarkAccepted()
 		s.auth = Basic
 		if s.token != "" {
 			s.auth = Session
 		}
 	}
-	return a, nil
+	return reply, nil
 }
 
 // sendWithLogin sends a request, and opens a session for it if the BMC needs one.
@@ -107,11 +110,11 @@ func (s *session) sendWithLogin(ctx context.Context, r request) (response, error
 	}
 
 	if s.authMethod() == Basic {
-		a, err := s.sendOnce(ctx, r)
+		reply, err := s.sendOnce(ctx, r)
 		isMethodKnown := s.cfg.Auth != "" || s.auth != ""
-		wantsSession := a.status == http.StatusUnauthorized && !offersBasic(a.header)
+		wantsSession := reply.status == http.StatusUnauthorized && !offersBasic(reply.header)
 		if isMethodKnown || !wantsSession {
-			return a, err
+			return reply, err
 		}
 	}
 
@@ -133,11 +136,11 @@ func (s *session) retryAfter401(ctx context.Context, r request, rejection respon
 		}
 	}
 
-	a, err := s.sendOnce(ctx, r)
-	if err == nil && a.status == http.StatusUnauthorized {
-		return response{}, s.unauthenticatedError(a)
+	reply, err := s.sendOnce(ctx, r)
+	if err == nil && reply.status == http.StatusUnauthorized {
+		return response{}, s.unauthenticatedError(reply)
 	}
-	return a, err
+	return reply, err
 }
 
 // authMethod returns the authentication method of the next request.
@@ -152,9 +155,9 @@ func (s *session) authMethod() Auth {
 }
 
 // renewAuthentication prepares the retry of a request that got a 401.
-func (s *session) renewAuthentication(ctx context.Context, a response) error {
+func (s *session) renewAuthentication(ctx context.Context, reply response) error {
 	if s.token == "" {
-		return s.preparePasswordRetry(ctx, s.unauthenticatedError(a))
+		return s.preparePasswordRetry(ctx, s.unauthenticatedError(reply))
 	}
 
 	// The session has probably expired. If the 401 was spurious, the session still uses one of the
@@ -200,11 +203,11 @@ func (s *session) preparePasswordRetry(ctx context.Context, refused error) error
 }
 
 // unauthenticatedError returns the error for a refused user or password.
-func (s *session) unauthenticatedError(a response) error {
+func (s *session) unauthenticatedError(reply response) error {
 	s.cred.Invalidate()
 	return s.errorf(lifecycle.Unauthenticated,
 		"the BMC at %s does not know user %q, or not with this password%s: check the credential bmc/%s",
-		s.addr, s.cred.Username, s.redactedErrorText(a), s.bmc)
+		s.addr, s.cred.Username, s.redactedErrorText(reply), s.bmc)
 }
 
 // offersBasic reports whether a 401 offers basic authentication.
@@ -219,42 +222,58 @@ func offersBasic(h http.Header) bool {
 
 // login opens a session (DSP0266, Session login).
 func (s *session) login(ctx context.Context) error {
-	path := s.sessionsPath
-	if path == "" {
+	if s.sessionsPath == "" {
 		if err := s.discoverServicePaths(ctx); err != nil {
 			return err
 		}
-		path = s.sessionsPath
 	}
-	r := request{method: http.MethodPost, path: path, anonymous: true,
-		body: map[string]string{"UserName": s.cred.Username, "Password": s.cred.Password.Reveal()}}
-	a, err := s.sendOnce(ctx, r)
-	if l := asTransportError(err); l != nil && l.reusedConn {
-		a, err = s.sendOnce(ctx, r) // the BMC had closed the idle connection; a superfluous session expires
+
+	r := request{
+		method: http.MethodPost, path: s.sessionsPath, anonymous: true,
+		body: map[string]string{"UserName": s.cred.Username, "Password": s.cred.Password.Reveal()},
 	}
+	reply, err := s.sendOnce(ctx, r)
+	if transportErr := asTransportError(err); transportErr != nil && transportErr.reusedConn {
+		reply, err = s.sendOnce(ctx, r) // the BMC had closed the idle connection; a superfluous session expires
+	}
+
 	switch {
 	case err != nil:
 		return s.noResponseError(ctx, "open a session", err)
-	case a.status == http.StatusUnauthorized || a.status == http.StatusForbidden ||
-		a.status == http.StatusBadRequest && !a.isSessionLimitReached() && a.temporaryRefusalKind() == "":
-		return s.unauthenticatedError(a)
-	case a.status < 200 || a.status > 299 || a.isSessionLimitReached():
+	case reply.rejectsLogin():
+		return s.unauthenticatedError(reply)
+	case !reply.isSuccess() || reply.isSessionLimitReached():
 		return s.errorf(lifecycle.Unavailable,
 			"the BMC at %s refuses a new session (%d)%s: close an unused session, or wait for one to expire",
-			s.addr, a.status, s.redactedErrorText(a))
+			s.addr, reply.status, s.redactedErrorText(reply))
 	}
-	link := a.header.Get("Location")
-	if o, err := parseStrictJSONObject(a.body); link == "" && err == nil {
+	return s.adoptSession(reply)
+}
+
+// rejectsLogin reports whether the response to a login refuses the user or the password.
+func (r response) rejectsLogin() bool {
+	if r.status == http.StatusBadRequest {
+		return !r.isSessionLimitReached() && r.temporaryRefusalKind() == ""
+	}
+	return r.status == http.StatusUnauthorized || r.status == http.StatusForbidden
+}
+
+// adoptSession stores the token and the location from the response to a successful login.
+func (s *session) adoptSession(reply response) error {
+	link := reply.header.Get("Location")
+	if o, err := parseStrictJSONObject(reply.body); link == "" && err == nil {
 		link = o.getString("@odata.id")
 	}
-	session, err := resolveLocalLink(link, s.addr)
-	token := a.header.Get("X-Auth-Token")
-	if err != nil || token == "" {
+	path, err := resolveLocalLink(link, s.addr)
+	token := reply.header.Get("X-Auth-Token")
+	isUsable := err == nil && token != ""
+	if !isUsable {
 		return s.errorf(lifecycle.Invalid,
 			"the BMC at %s opened a session without returning its token or location: use Config.Auth basic, or "+
 				"upgrade its firmware", s.addr)
 	}
-	s.token, s.sessionPath = token, session
+
+	s.token, s.sessionPath = token, path
 	s.cred.MarkAccepted()
 	return nil
 }

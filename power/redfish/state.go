@@ -16,15 +16,17 @@ import (
 // unreachable or busy; Timeout and Canceled when ctx ends before the response.
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	var state power.State
-	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readComputerSystem(ctx)
+	err := c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
+		system, err := s.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
-		if state = powerStateOf(m.jsonObject); state == "" {
-			return t.errorf(lifecycle.Unavailable,
+
+		state = powerStateOf(system.jsonObject)
+		if state == "" {
+			return s.errorf(lifecycle.Unavailable,
 				"the BMC at %s shows the PowerState %q, which is neither On nor Off: look again soon",
-				t.addr, sanitizeLine(m.getString("PowerState")))
+				s.addr, sanitizeLine(system.getString("PowerState")))
 		}
 		return nil
 	})

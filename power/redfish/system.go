@@ -22,21 +22,28 @@ type resource struct {
 
 // discoverServicePaths reads the service root, which needs no authentication.
 func (s *session) discoverServicePaths(ctx context.Context) error {
-	o, a, err := s.getWithRetry(ctx, request{method: http.MethodGet, path: rootPath, anonymous: true}, s.sendOnce)
+	root, reply, err := s.getWithRetry(
+		ctx,
+		request{method: http.MethodGet, path: rootPath, anonymous: true},
+		s.sendOnce,
+	)
 	switch {
-	case a.status == http.StatusNotFound:
+	case reply.status == http.StatusNotFound:
 		return s.errorf(lifecycle.Invalid,
 			"the BMC at %s does not speak Redfish, or it is disabled: enable it, or use package ipmi", s.addr)
 	case err != nil:
 		return err
 	}
+
 	s.sessionsPath = sessionsPath
-	if link := o.getObject("Links").getObject("Sessions").getString("@odata.id"); link != "" {
-		if s.sessionsPath, err = resolveLocalLink(link, s.addr); err != nil {
+	if link := root.getObject("Links").getObject("Sessions").getString("@odata.id"); link != "" {
+		s.sessionsPath, err = resolveLocalLink(link, s.addr)
+		if err != nil {
 			return s.errorf(lifecycle.Invalid, "%w", err)
 		}
 	}
-	link := o.getObject("Systems").getString("@odata.id")
+
+	link := root.getObject("Systems").getString("@odata.id")
 	if link == "" {
 		return s.errorf(lifecycle.Invalid,
 			"the BMC at %s has no Systems: check that the address is that of a machine's BMC, not of a "+
@@ -54,11 +61,18 @@ func (s *session) discoverServicePaths(ctx context.Context) error {
 func (s *session) readComputerSystem(ctx context.Context) (resource, error) {
 	if s.systemPath != "" {
 		r, err := s.readResource(ctx, s.systemPath)
-		if lifecycle.KindOf(err) != lifecycle.NotFound {
-			return s.checkSystemIdentity(r, err)
+		if err == nil {
+			return r, s.confirmSystemIdentity(r)
 		}
-		s.systemPath, s.usesSettingsObject = "", false // the path has changed, for example after a firmware upgrade
+		if lifecycle.KindOf(err) != lifecycle.NotFound {
+			return resource{}, err
+		}
+
+		// The path has changed, for example after a firmware upgrade.
+		s.systemPath = ""
+		s.usesSettingsObject = false
 	}
+
 	if err := s.discoverServicePaths(ctx); err != nil {
 		return resource{}, err
 	}
@@ -66,6 +80,7 @@ func (s *session) readComputerSystem(ctx context.Context) (resource, error) {
 	if err != nil {
 		return resource{}, err
 	}
+
 	members := o.getObjects("Members")
 	if len(members) == 0 {
 		return resource{}, s.errorf(lifecycle.Unavailable,
@@ -78,51 +93,54 @@ func (s *session) readComputerSystem(ctx context.Context) (resource, error) {
 // GPU baseboard is a System too, and does not respond while the machine is off.
 func (s *session) selectSystem(ctx context.Context, members []jsonObject) (resource, error) {
 	var others []string
-	var unread error
+	var readErr error
 	for i, m := range members[:min(len(members), maxSystems)] {
 		path, err := resolveLocalLink(m.getString("@odata.id"), s.addr)
 		if err != nil {
 			return resource{}, s.errorf(lifecycle.Invalid, "%w", err)
 		}
+
 		limit := s.cfg.Timeout
 		if end, ok := ctx.Deadline(); ok && i < len(members)-1 {
 			limit = time.Until(end) / 2 // leaves time for the members after one that hangs
 		}
-		reading, cancel := context.WithTimeout(ctx, limit)
-		r, err := s.readResource(reading, path)
+		readCtx, cancel := context.WithTimeout(ctx, limit)
+		r, err := s.readResource(readCtx, path)
 		cancel()
-		switch {
-		case err == nil && (len(members) == 1 || s.isConfiguredSystem(r.jsonObject)):
-			s.systemPath = path
-			return s.checkSystemIdentity(r, nil)
-		case err == nil:
-			others = append(others, describeSystem(r.jsonObject))
-		case len(members) == 1 || lifecycle.KindOf(err) == lifecycle.Unauthenticated:
-			return resource{}, err
-		default:
-			others, unread = append(others, sanitizeLine(path)+" cannot be read"), cmp.Or(unread, err)
+
+		isOnlySystem := len(members) == 1
+		if err != nil {
+			if isOnlySystem || lifecycle.KindOf(err) == lifecycle.Unauthenticated {
+				return resource{}, err
+			}
+			others = append(others, sanitizeLine(path)+" cannot be read")
+			readErr = cmp.Or(readErr, err)
+			continue
 		}
+		if isOnlySystem || s.isConfiguredSystem(r.jsonObject) {
+			s.systemPath = path
+			return r, s.confirmSystemIdentity(r)
+		}
+		others = append(others, describeSystem(r.jsonObject))
 	}
-	if unread != nil && s.cfg.Systems[s.name] != "" {
-		return resource{}, unread // that member may be the machine
+
+	if readErr != nil && s.cfg.Systems[s.name] != "" {
+		return resource{}, readErr // that member may be the machine
 	}
 	return resource{}, s.errorf(lifecycle.Invalid,
 		"the BMC at %s has %d systems: set Config.Systems of %s to the UUID or serial number of one: %s",
 		s.addr, len(members), s.name, strings.Join(others, "; "))
 }
 
-// checkSystemIdentity refuses a machine that is not the one of Config.Systems.
-func (s *session) checkSystemIdentity(r resource, err error) (resource, error) {
-	if err != nil {
-		return r, err
-	}
+// confirmSystemIdentity refuses a machine other than that of Config.Systems, and forgets its path.
+func (s *session) confirmSystemIdentity(r resource) error {
 	if s.cfg.Systems[s.name] != "" && !s.isConfiguredSystem(r.jsonObject) {
 		s.systemPath = ""
-		return r, s.errorf(lifecycle.Invalid,
+		return s.errorf(lifecycle.Invalid,
 			"the machine of the BMC at %s is not the one of Config.Systems, nothing was sent: it has %s",
 			s.addr, describeSystem(r.jsonObject))
 	}
-	return r, nil
+	return nil
 }
 
 // isConfiguredSystem reports whether a System matches Config.Systems.
@@ -143,14 +161,11 @@ func describeSystem(o jsonObject) string {
 
 // readResource reads one resource with its ETag.
 func (s *session) readResource(ctx context.Context, path string) (resource, error) {
-	o, a, err := s.getJSONObject(ctx, path)
+	o, reply, err := s.getJSONObject(ctx, path)
 	if err != nil {
 		return resource{}, err
 	}
-	etag := a.header.Get("ETag")
-	if etag == "" {
-		etag = o.getString("@odata.etag")
-	}
+	etag := cmp.Or(reply.header.Get("ETag"), o.getString("@odata.etag"))
 	return resource{path: path, etag: etag, jsonObject: o}, nil
 }
 

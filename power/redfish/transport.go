@@ -24,46 +24,55 @@ var errPinMismatch = errors.New("its certificate matches no fingerprint in Confi
 
 // initHTTPClient makes the HTTP client of one BMC, with its own connection and certificate check.
 func (p *peer) initHTTPClient(cfg Config) {
-	var trip http.RoundTripper
-	t := &http.Transport{}
+	transport := &http.Transport{}
 	if cfg.HTTP != nil && cfg.HTTP.Transport != nil {
 		own, ok := cfg.HTTP.Transport.(*http.Transport)
 		if !ok {
-			trip = cfg.HTTP.Transport
-		} else {
-			t = own.Clone()
+			p.client = &http.Client{Transport: cfg.HTTP.Transport, CheckRedirect: allowSameHostRedirect}
+			return
 		}
+		transport = own.Clone()
 	}
-	if trip == nil {
-		if t.TLSClientConfig == nil {
-			t.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
-		}
-		if cfg.Roots != nil {
-			t.TLSClientConfig.RootCAs = cfg.Roots
-		}
-		if pins := cfg.Pins[p.name]; len(pins) > 0 {
-			t.TLSClientConfig.InsecureSkipVerify = true // the pin replaces the check of the certificate chain
-			t.TLSClientConfig.VerifyConnection = newPinVerifier(pins)
-		}
-		// Use one connection, and no HTTP/2, which repeats requests by itself.
-		t.ForceAttemptHTTP2, t.TLSNextProto = false, map[string]func(string, *tls.Conn) http.RoundTripper{}
-		t.MaxConnsPerHost, t.MaxIdleConnsPerHost = 1, 1
-		t.IdleConnTimeout = cfg.IdleTimeout
-		t.MaxResponseHeaderBytes, t.TLSHandshakeTimeout = maxHeader, min(cfg.Timeout, dialTimeout)
-		if t.DialContext == nil {
-			t.DialContext = (&net.Dialer{Timeout: min(cfg.Timeout, dialTimeout)}).DialContext
-		}
-		t.DisableCompression = true // a small compressed response could grow huge
-		p.transport, trip = t, t
+
+	p.configureTransport(transport, cfg)
+	p.transport = transport
+	p.client = &http.Client{Transport: transport, CheckRedirect: allowSameHostRedirect}
+}
+
+// configureTransport sets the certificate check and the limits for this BMC.
+func (p *peer) configureTransport(transport *http.Transport, cfg Config) {
+	if transport.TLSClientConfig == nil {
+		transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	p.client = &http.Client{Transport: trip, CheckRedirect: allowSameHostRedirect}
+	if cfg.Roots != nil {
+		transport.TLSClientConfig.RootCAs = cfg.Roots
+	}
+	if pins := cfg.Pins[p.name]; len(pins) > 0 {
+		transport.TLSClientConfig.InsecureSkipVerify = true // the pin replaces the check of the certificate chain
+		transport.TLSClientConfig.VerifyConnection = newPinVerifier(pins)
+	}
+
+	// Use one connection, and no HTTP/2, which repeats requests by itself.
+	transport.ForceAttemptHTTP2 = false
+	transport.TLSNextProto = map[string]func(string, *tls.Conn) http.RoundTripper{}
+	transport.MaxConnsPerHost = 1
+	transport.MaxIdleConnsPerHost = 1
+
+	transport.IdleConnTimeout = cfg.IdleTimeout
+	transport.TLSHandshakeTimeout = min(cfg.Timeout, dialTimeout)
+	if transport.DialContext == nil {
+		transport.DialContext = (&net.Dialer{Timeout: min(cfg.Timeout, dialTimeout)}).DialContext
+	}
+
+	transport.MaxResponseHeaderBytes = maxHeader
+	transport.DisableCompression = true // a small compressed response could grow huge
 }
 
 // allowSameHostRedirect permits redirects of reads, within the same host.
 func allowSameHostRedirect(req *http.Request, via []*http.Request) error {
 	from := via[0]
-	if from.Method != http.MethodGet || req.URL.Host != from.URL.Host || req.URL.Scheme != from.URL.Scheme ||
-		len(via) > maxRedirect || !isRedfishPath(req.URL.Path) {
+	staysInService := req.URL.Host == from.URL.Host && req.URL.Scheme == from.URL.Scheme && isRedfishPath(req.URL.Path)
+	if from.Method != http.MethodGet || !staysInService || len(via) > maxRedirect {
 		return http.ErrUseLastResponse
 	}
 	return nil
@@ -77,6 +86,7 @@ func newPinVerifier(pins []string) func(tls.ConnectionState) error {
 			want = append(want, f)
 		}
 	}
+
 	return func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
 			return errPinMismatch

@@ -10,10 +10,10 @@ import (
 // omits this optional property. Errors are those of [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
-	err := c.withSession(ctx, bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readComputerSystem(ctx)
+	err := c.withSession(ctx, bmc, func(ctx context.Context, s *session) error {
+		system, err := s.readComputerSystem(ctx)
 		if err == nil {
-			id = sanitizeLine(m.getString("UUID"))
+			id = sanitizeLine(system.getString("UUID"))
 		}
 		return err
 	})

@@ -10,19 +10,27 @@ import (
 // JoinHostPort returns "host:port" for "host" or "host:port", with port as the default. A malformed
 // host name or port is an error.
 func JoinHostPort(host string, port int) (string, error) {
-	h, p, err := net.SplitHostPort(host)
+	name, portText, err := net.SplitHostPort(host)
 	if err != nil {
-		h, p = strings.TrimSuffix(strings.TrimPrefix(host, "["), "]"), strconv.Itoa(port)
+		name = strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
+		portText = strconv.Itoa(port)
 	}
-	n, err := strconv.ParseUint(p, 10, 16)
-	if err != nil || n == 0 {
+
+	portNumber, err := strconv.ParseUint(portText, 10, 16)
+	isValidPort := err == nil && portNumber != 0
+	if !isValidPort || !isValidHost(name) {
 		return "", invalidAddressError(host)
 	}
-	ip, err := netip.ParseAddr(h)
-	if err != nil && !hasOnlyHostNameChars(h) || ip.Zone() != "" && !hasOnlyHostNameChars(ip.Zone()) {
-		return "", invalidAddressError(host)
+	return net.JoinHostPort(strings.ToLower(name), strconv.FormatUint(portNumber, 10)), nil
+}
+
+// isValidHost reports whether host is a host name, or an IP address with an optional zone.
+func isValidHost(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	if err != nil {
+		return hasOnlyHostNameChars(host)
 	}
-	return net.JoinHostPort(strings.ToLower(h), strconv.FormatUint(n, 10)), nil
+	return ip.Zone() == "" || hasOnlyHostNameChars(ip.Zone())
 }
 
 // hasOnlyHostNameChars reports whether a name has only characters of host names.

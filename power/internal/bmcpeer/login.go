@@ -28,9 +28,11 @@ func (cc *CachedCredential) Load(
 	ctx context.Context, source lifecycle.Credentials, bmc power.BMC, check Check,
 ) error {
 	name := "bmc/" + bmc.String()
-	if cc.wasCached = cc.valid && cc.name == name; cc.wasCached {
+	cc.wasCached = cc.valid && cc.name == name
+	if cc.wasCached {
 		return nil
 	}
+
 	*cc = CachedCredential{source: source, check: check, name: name}
 	return lifecycle.Wrap(cc.fetchCredential(ctx), bmc.String())
 }
@@ -47,7 +49,9 @@ func (cc *CachedCredential) fetchCredential(ctx context.Context) error {
 	if err := cc.check(cc.name, c); err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
 	}
-	cc.Credential, cc.valid = c, true
+
+	cc.Credential = c
+	cc.valid = true
 	return nil
 }
 
@@ -67,10 +71,13 @@ func (cc *CachedCredential) Invalidate() { cc.valid = false }
 func (cc *CachedCredential) RefetchAfterRejection(ctx context.Context) bool {
 	refused := cc.Credential
 	cc.accepted = false
-	f, isCache := cc.source.(lifecycle.Invalidator)
+
+	cache, isCache := cc.source.(lifecycle.Invalidator)
 	if isCache {
-		f.Invalidate(cc.name)
+		cache.Invalidate(cc.name)
 	}
-	cc.valid = (cc.wasCached || isCache) && cc.fetchCredential(ctx) == nil && cc.Credential != refused
+
+	mayBeStale := cc.wasCached || isCache
+	cc.valid = mayBeStale && cc.fetchCredential(ctx) == nil && cc.Credential != refused
 	return cc.valid
 }

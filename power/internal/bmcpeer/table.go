@@ -38,6 +38,7 @@ func (t *PeerTable[S]) Acquire(ctx context.Context, bmc power.BMC, port int) (*P
 	if err := ctx.Err(); err != nil {
 		return nil, InterruptedError(err, bmc, "ask the BMC")
 	}
+
 	found, _ := t.peers.LoadOrStore(addr, &Peer[S]{Addr: addr, lock: make(chan struct{}, 1)})
 	p := found.(*Peer[S])
 	select {
@@ -45,6 +46,7 @@ func (t *PeerTable[S]) Acquire(ctx context.Context, bmc power.BMC, port int) (*P
 	case <-ctx.Done():
 		return nil, InterruptedError(ctx.Err(), bmc, "wait for the end of another operation on this BMC")
 	}
+
 	if t.closed.Load() {
 		p.Release()
 		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("the controller is closed: create a new one"), bmc.String())
