@@ -37,6 +37,7 @@ func (p *pdu) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	if _, err := p.State(ctx, bmc); err != nil {
 		return err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.outlets[bmc.Host] = power.State(a) // return Unknown if a request was sent, and got no response
@@ -67,9 +68,11 @@ func (printingTB) Fatalf(format string, args ...any) { log.Panicf(format, args..
 func ExampleController() {
 	ctl := &pdu{outlets: map[string]power.State{"pdu1/3": power.Off}}
 	outlet := power.BMC{Host: "pdu1/3"}
+
 	powertest.Run(printingTB{}, powertest.Harness{
 		Controller: ctl, BMC: outlet, NoCycle: true, ResetIgnored: true, NoSoftOff: true, LosesBoot: true,
 	})
+
 	fmt.Println(ctl.State(context.Background(), outlet))
 	// Output: on <nil>
 }

@@ -17,8 +17,10 @@ import (
 func ExampleTurnOn() {
 	var ctl power.Controller = &powertest.Machine{}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
+
 	err := power.TurnOn(context.Background(), ctl, bmc, power.WithPollInterval(time.Millisecond, time.Second),
 		power.WithProgress(func(waitingFor, why string) { fmt.Printf("waiting for %s: %s\n", waitingFor, why) }))
+
 	state, _ := ctl.State(context.Background(), bmc)
 	fmt.Println(err, state)
 	// Output:
@@ -32,7 +34,9 @@ func ExampleTurnOff() {
 		return c.Op != powertest.Do, nil
 	}}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
+
 	err := power.TurnOff(context.Background(), ctl, bmc, power.WithTimeout(20*time.Millisecond))
+
 	fmt.Println("is it off?", err == nil)
 	fmt.Println("timed out?", errors.Is(err, lifecycle.Timeout))
 	// Output:
@@ -42,9 +46,11 @@ func ExampleTurnOff() {
 
 func ExampleCycle() {
 	ctl := &powertest.Machine{Initial: power.On}
+
 	err := power.Cycle(context.Background(), ctl, power.BMC{Host: "10.1.0.7"},
 		power.WithPollInterval(20*time.Millisecond, time.Second),
 		power.WithSettleTime(10*time.Millisecond))
+
 	fmt.Println(err, ctl.RecordedActions())
 	// Output: <nil> [off on]
 }
@@ -52,7 +58,9 @@ func ExampleCycle() {
 func ExampleSetBoot() {
 	ctl := &powertest.Machine{}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
+
 	err := power.SetBoot(context.Background(), ctl, bmc, power.Boot{Device: power.PXE, EFI: true})
+
 	kept, _ := ctl.BootOverride(context.Background(), bmc)
 	fmt.Println(err, kept)
 	// Output: <nil> pxe, UEFI, next boot only
@@ -60,10 +68,11 @@ func ExampleSetBoot() {
 
 // The name selects the BMC's credential, so the address alone is not enough.
 func ExampleBMCOf() {
-	for _, node := range []lifecycle.Node{
+	nodes := []lifecycle.Node{
 		{Name: "ncn-w001", XName: "x3000c0s7b0n0", BMC: "10.1.0.7"},
 		{Name: "worker1", BMC: "10.1.0.8"},
-	} {
+	}
+	for _, node := range nodes {
 		bmc := power.BMCOf(node)
 		fmt.Println(bmc.Name, "at", bmc.Host)
 	}
@@ -72,6 +81,7 @@ func ExampleBMCOf() {
 	// 10.1.0.8 at 10.1.0.8
 }
 
+// A Guard refuses commands for a locked BMC, unless an option allows them.
 func ExampleGuard() {
 	cluster := fakes.New(fakes.Layout{Workers: 1})
 	cluster.LockManagementNodes()

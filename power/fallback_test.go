@@ -20,9 +20,9 @@ import (
 
 // chainFixture is one machine behind two transports, and the recorded attempts.
 type chainFixture struct {
-	machine *powertest.Machine
-	chain   power.Controller
-	said    []string
+	machine  *powertest.Machine
+	chain    power.Controller
+	attempts []string // "OPERATION by CONTROLLER: ERROR KIND"
 }
 
 // hookedController is one of two transports to the same machine, with its own hook.
@@ -40,18 +40,23 @@ func (hc *hookedController) callWithHook(ctx context.Context, c powertest.Call, 
 		if c.Op == powertest.Do {
 			what = string(c.Action)
 		}
-		hc.fixture.said = append(hc.fixture.said, fmt.Sprintf("%s by %d: %s", what, hc.number, lifecycle.KindOf(err)))
+		attempt := fmt.Sprintf("%s by %d: %s", what, hc.number, lifecycle.KindOf(err))
+		hc.fixture.attempts = append(hc.fixture.attempts, attempt)
 	}()
+
 	hc.count[c.Op]++
 	c.N = hc.count[c.Op]
-	if hc.hook != nil {
-		effect, err := hc.hook(ctx, c)
-		if effect && err != nil {
-			_ = do()
-		}
-		if !effect || err != nil {
-			return err
-		}
+	if hc.hook == nil {
+		return do()
+	}
+
+	effect, err := hc.hook(ctx, c)
+	if !effect {
+		return err
+	}
+	if err != nil {
+		_ = do() // the response is lost
+		return err
 	}
 	return do()
 }
@@ -85,13 +90,15 @@ func (hc *hookedController) SetBoot(ctx context.Context, bmc power.BMC, b power.
 }
 
 func newChainFixture(m *powertest.Machine, first, second hook) *chainFixture {
-	p := &chainFixture{machine: m}
-	p.chain = power.Fallback(&hookedController{m, p, 1, first, map[powertest.Op]int{}},
-		&hookedController{m, p, 2, second, map[powertest.Op]int{}})
-	return p
+	fixture := &chainFixture{machine: m}
+	fixture.chain = power.Fallback(
+		&hookedController{Machine: m, fixture: fixture, number: 1, hook: first, count: map[powertest.Op]int{}},
+		&hookedController{Machine: m, fixture: fixture, number: 2, hook: second, count: map[powertest.Op]int{}},
+	)
+	return fixture
 }
 
-// failAlways fails every call of these kinds.
+// failAlways fails every call of these operations, withEffect or withoutEffect.
 func failAlways(effect bool, kind lifecycle.Kind, ops ...powertest.Op) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		for _, op := range ops {
@@ -112,105 +119,159 @@ func TestFallback(t *testing.T) {
 	setBoot := func(ctx context.Context, c power.Controller) error {
 		return c.SetBoot(ctx, node, power.Boot{Device: power.PXE})
 	}
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name          string
 		first, second hook
 		do            func(context.Context, power.Controller) error
 		kind          lifecycle.Kind
-		said          []string
+		attempts      []string
 		sent          []power.Action
 	}{
-		{name: "the first serves", do: off, said: []string{"off by 1: "}, sent: actionList(power.ActionOff)},
+		{name: "the first succeeds", do: off, attempts: []string{"off by 1: "}, sent: actionList(power.ActionOff)},
 		{
-			name: "not implemented", first: failAlways(false, lifecycle.Invalid, powertest.Do), do: off,
-			said: []string{"off by 1: invalid", "off by 2: "}, sent: actionList(power.ActionOff),
+			name:     "not implemented",
+			first:    failAlways(withoutEffect, lifecycle.Invalid, powertest.Do),
+			do:       off,
+			attempts: []string{"off by 1: invalid", "off by 2: "},
+			sent:     actionList(power.ActionOff),
 		},
 		{
-			name: "unreachable", first: failAlways(false, lifecycle.Unavailable, powertest.State), do: state,
-			said: []string{"State by 1: unavailable", "State by 2: "},
+			name:     "unreachable",
+			first:    failAlways(withoutEffect, lifecycle.Unavailable, powertest.State),
+			do:       state,
+			attempts: []string{"State by 1: unavailable", "State by 2: "},
 		},
 		{
-			name: "not let in", first: failAlways(false, lifecycle.Unauthenticated, powertest.Do), do: off,
-			said: []string{"off by 1: unauthenticated", "off by 2: "}, sent: actionList(power.ActionOff),
+			name:     "unauthenticated",
+			first:    failAlways(withoutEffect, lifecycle.Unauthenticated, powertest.Do),
+			do:       off,
+			attempts: []string{"off by 1: unauthenticated", "off by 2: "},
+			sent:     actionList(power.ActionOff),
 		},
 		{
-			name: "locked: the word stands", first: failAlways(false, lifecycle.Conflict, powertest.Do), do: off,
-			kind: lifecycle.Conflict, said: []string{"off by 1: conflict"},
+			name:     "locked: the refusal is final",
+			first:    failAlways(withoutEffect, lifecycle.Conflict, powertest.Do),
+			do:       off,
+			kind:     lifecycle.Conflict,
+			attempts: []string{"off by 1: conflict"},
 		},
 		{
-			name: "certificate not trusted: nobody is driven to a weaker protocol", first: failAlways(false,
-				lifecycle.Denied, powertest.Do), do: off, kind: lifecycle.Denied, said: []string{"off by 1: denied"},
+			name:     "certificate not trusted: no fallback to a weaker protocol",
+			first:    failAlways(withoutEffect, lifecycle.Denied, powertest.Do),
+			do:       off,
+			kind:     lifecycle.Denied,
+			attempts: []string{"off by 1: denied"},
 		},
 		{
-			name: "precondition: the word stands", first: failAlways(false, lifecycle.Precondition, powertest.Do),
-			do: do(power.ActionReset), kind: lifecycle.Precondition, said: []string{"reset by 1: precondition"},
+			name:     "precondition: the refusal is final",
+			first:    failAlways(withoutEffect, lifecycle.Precondition, powertest.Do),
+			do:       do(power.ActionReset),
+			kind:     lifecycle.Precondition,
+			attempts: []string{"reset by 1: precondition"},
 		},
 		{
-			name: "unknown, and it happened", first: failAlways(true, lifecycle.Unknown, powertest.Do), do: off,
-			said: []string{"off by 1: outcome unknown", "State by 1: "}, sent: actionList(power.ActionOff),
+			name:     "unknown, and it happened",
+			first:    failAlways(withEffect, lifecycle.Unknown, powertest.Do),
+			do:       off,
+			attempts: []string{"off by 1: outcome unknown", "State by 1: "},
+			sent:     actionList(power.ActionOff),
 		},
 		{
-			name: "unknown, and it did not happen", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off,
-			said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: "},
-			sent: actionList(power.ActionOff),
-		},
-		{name: "unknown, and the second cannot", first: failAlways(false, lifecycle.Unknown, powertest.Do),
-			second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Unknown,
-			said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: invalid"}},
-		{name: "unknown, and nobody can look", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off,
-			kind: lifecycle.Unknown,
-			said: []string{"off by 1: outcome unknown", "State by 1: unavailable", "State by 2: unavailable"}},
-		{
-			name:  "a reset of which nobody knows is not sent again",
-			first: failAlways(true, lifecycle.Unknown, powertest.Do), do: do(power.ActionReset),
-			kind: lifecycle.Unknown, said: []string{"reset by 1: outcome unknown"}, sent: actionList(power.ActionReset),
+			name:     "unknown, and it did not happen",
+			first:    failAlways(withoutEffect, lifecycle.Unknown, powertest.Do),
+			do:       off,
+			attempts: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: "},
+			sent:     actionList(power.ActionOff),
 		},
 		{
-			name: "nor a cycle", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionCycle),
-			kind: lifecycle.Unknown, said: []string{"cycle by 1: outcome unknown"},
+			name:     "unknown, and the second cannot",
+			first:    failAlways(withoutEffect, lifecycle.Unknown, powertest.Do),
+			second:   failAlways(withoutEffect, lifecycle.Invalid, powertest.Do),
+			do:       off,
+			kind:     lifecycle.Unknown,
+			attempts: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: invalid"},
 		},
 		{
-			name: "nor a request to the operating system", first: failAlways(false, lifecycle.Unknown, powertest.Do),
-			do: do(power.ActionSoftOff), kind: lifecycle.Unknown, said: []string{"soft-off by 1: outcome unknown"},
+			name: "unknown, and the state cannot be read",
+			first: combineHooks(
+				failAlways(withoutEffect, lifecycle.Unknown, powertest.Do),
+				failAlways(withoutEffect, lifecycle.Unavailable, powertest.State),
+			),
+			second:   failAlways(withoutEffect, lifecycle.Unavailable, powertest.State),
+			do:       off,
+			kind:     lifecycle.Unknown,
+			attempts: []string{"off by 1: outcome unknown", "State by 1: unavailable", "State by 2: unavailable"},
 		},
 		{
-			name:  "an error that promises nothing is taken for the worst",
-			first: failAlways(false, lifecycle.Internal, powertest.Do), do: do(power.ActionReset),
-			kind: lifecycle.Unknown, said: []string{"reset by 1: internal"},
+			name:     "reset with unknown outcome is not repeated",
+			first:    failAlways(withEffect, lifecycle.Unknown, powertest.Do),
+			do:       do(power.ActionReset),
+			kind:     lifecycle.Unknown,
+			attempts: []string{"reset by 1: outcome unknown"},
+			sent:     actionList(power.ActionReset),
 		},
 		{
-			name: "boot override unknown, and it is there", first: failAlways(true, lifecycle.Unknown,
-				powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: "},
+			name:     "cycle with unknown outcome is not repeated",
+			first:    failAlways(withoutEffect, lifecycle.Unknown, powertest.Do),
+			do:       do(power.ActionCycle),
+			kind:     lifecycle.Unknown,
+			attempts: []string{"cycle by 1: outcome unknown"},
 		},
 		{
-			name:  "boot override unknown, and it is not",
-			first: failAlways(false, lifecycle.Unknown, powertest.SetBoot), do: setBoot,
-			said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: ", "SetBoot by 2: "},
+			name:     "soft-off with unknown outcome is not repeated",
+			first:    failAlways(withoutEffect, lifecycle.Unknown, powertest.Do),
+			do:       do(power.ActionSoftOff),
+			kind:     lifecycle.Unknown,
+			attempts: []string{"soft-off by 1: outcome unknown"},
 		},
 		{
-			name: "both unreachable: again may help", first: failAlways(false, lifecycle.Unavailable, powertest.State),
-			second: failAlways(false, lifecycle.Unauthenticated, powertest.State), do: state,
-			kind: lifecycle.Unavailable, said: []string{"State by 1: unavailable", "State by 2: unauthenticated"},
+			name:     "internal error counts as unknown outcome",
+			first:    failAlways(withoutEffect, lifecycle.Internal, powertest.Do),
+			do:       do(power.ActionReset),
+			kind:     lifecycle.Unknown,
+			attempts: []string{"reset by 1: internal"},
 		},
 		{
-			name: "neither implements it", first: failAlways(false, lifecycle.Invalid, powertest.Do),
-			second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Invalid,
-			said: []string{"off by 1: invalid", "off by 2: invalid"},
+			name:     "boot override unknown, and it is there",
+			first:    failAlways(withEffect, lifecycle.Unknown, powertest.SetBoot),
+			do:       setBoot,
+			attempts: []string{"SetBoot by 1: outcome unknown", "Boot by 1: "},
 		},
-	} {
+		{
+			name:     "boot override unknown, and it is not",
+			first:    failAlways(withoutEffect, lifecycle.Unknown, powertest.SetBoot),
+			do:       setBoot,
+			attempts: []string{"SetBoot by 1: outcome unknown", "Boot by 1: ", "SetBoot by 2: "},
+		},
+		{
+			name:     "both unreachable: a retry may help",
+			first:    failAlways(withoutEffect, lifecycle.Unavailable, powertest.State),
+			second:   failAlways(withoutEffect, lifecycle.Unauthenticated, powertest.State),
+			do:       state,
+			kind:     lifecycle.Unavailable,
+			attempts: []string{"State by 1: unavailable", "State by 2: unauthenticated"},
+		},
+		{
+			name:     "neither implements it",
+			first:    failAlways(withoutEffect, lifecycle.Invalid, powertest.Do),
+			second:   failAlways(withoutEffect, lifecycle.Invalid, powertest.Do),
+			do:       off,
+			kind:     lifecycle.Invalid,
+			attempts: []string{"off by 1: invalid", "off by 2: invalid"},
+		},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			first, second := tt.first, tt.second
-			if tt.name == "unknown, and nobody can look" {
-				first = combineHooks(first, failAlways(false, lifecycle.Unavailable, powertest.State))
-				second = failAlways(false, lifecycle.Unavailable, powertest.State)
-			}
-			p := newChainFixture(newMachineOn(), first, second)
-			err := tt.do(t.Context(), p.chain)
+			fixture := newChainFixture(newMachineOn(), tt.first, tt.second)
+
+			err := tt.do(t.Context(), fixture.chain)
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			if diff := cmp.Diff(tt.said, p.said); diff != "" {
+			if diff := cmp.Diff(tt.attempts, fixture.attempts); diff != "" {
 				t.Errorf("attempts (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.sent, p.machine.RecordedActions()); diff != "" {
+			if diff := cmp.Diff(tt.sent, fixture.machine.RecordedActions()); diff != "" {
 				t.Errorf("commands (-want +got):\n%s", diff)
 			}
 		})
@@ -230,9 +291,11 @@ func combineHooks(a, b hook) hook {
 
 // The error has the details of each attempt.
 func TestFallbackError(t *testing.T) {
-	p := newChainFixture(newMachineOn(), failAlways(false, lifecycle.Unavailable, powertest.State),
-		failAlways(false, lifecycle.Unauthenticated, powertest.State))
-	_, err := p.chain.State(t.Context(), node)
+	fixture := newChainFixture(newMachineOn(), failAlways(withoutEffect, lifecycle.Unavailable, powertest.State),
+		failAlways(withoutEffect, lifecycle.Unauthenticated, powertest.State))
+
+	_, err := fixture.chain.State(t.Context(), node)
+
 	require.EqualError(t, err,
 		"x3000c0s7b0: power_test.hookedController 1: unavailable of State; power_test.hookedController 2: "+
 			"unauthenticated of State")
@@ -247,71 +310,85 @@ func TestFallbackError(t *testing.T) {
 func TestFallbackPrefersLastWorkingController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := true
-		p := newChainFixture(newMachineOn(), func(_ context.Context, c powertest.Call) (bool, error) {
+		fixture := newChainFixture(newMachineOn(), func(_ context.Context, c powertest.Call) (bool, error) {
 			if down && c.Op != powertest.Boot {
 				return false, lifecycle.Unavailable.Errorf("down")
 			}
 			return true, nil
 		}, nil)
-		ask := func() {
-			_, err := p.chain.State(t.Context(), node)
+		readState := func() {
+			_, err := fixture.chain.State(t.Context(), node)
 			require.NoError(t, err)
 		}
-		ask()
+
+		readState()
 		down = false
-		ask()
-		_, err := p.chain.State(t.Context(), power.BMC{Name: "other", Host: "10.9.9.9"})
+		readState()
+		_, err := fixture.chain.State(t.Context(), power.BMC{Name: "other", Host: "10.9.9.9"})
 		require.NoError(t, err)
-		require.Equal(t, []string{"State by 1: unavailable", "State by 2: ", "State by 2: ", "State by 1: "}, p.said)
+		want := []string{"State by 1: unavailable", "State by 2: ", "State by 2: ", "State by 1: "}
+		require.Equal(t, want, fixture.attempts)
 
 		time.Sleep(9 * time.Minute)
-		ask()
+		readState()
 		time.Sleep(time.Minute)
-		p.said = nil
-		ask()
-		require.Equal(t, []string{"State by 1: "}, p.said,
-			"the preferred one has another chance, though the other was asked all the time")
+		fixture.attempts = nil
+		readState()
+		require.Equal(t, []string{"State by 1: "}, fixture.attempts,
+			"the first controller is tried again, although the second was in constant use")
 
-		down, p.said = true, nil
-		require.NoError(t, power.SetBoot(t.Context(), p.chain, node, power.Boot{Device: power.PXE}))
-		require.Equal(t, []string{"SetBoot by 1: unavailable", "SetBoot by 2: ", "Boot by 2: "}, p.said)
+		down = true
+		fixture.attempts = nil
+		require.NoError(t, power.SetBoot(t.Context(), fixture.chain, node, power.Boot{Device: power.PXE}))
+		require.Equal(t, []string{"SetBoot by 1: unavailable", "SetBoot by 2: ", "Boot by 2: "}, fixture.attempts)
 	})
 }
 
 // A transport that hangs leaves time for the next.
 func TestFallbackSplitsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newChainFixture(newMachineOn(), hangFirstCalls(powertest.State, many), nil)
+		fixture := newChainFixture(newMachineOn(), hangFirstCalls(powertest.State, many), nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		start := time.Now()
-		_, err := p.chain.State(ctx, node)
+
+		_, err := fixture.chain.State(ctx, node)
+
 		require.NoError(t, err)
 		require.Equal(t, 15*time.Second, time.Since(start))
 	})
 }
 
 func TestFallbackInvalid(t *testing.T) {
-	for _, c := range []power.Controller{power.Fallback(), power.Fallback(newMachineOn(), nil)} {
-		_, err := c.State(t.Context(), node)
-		require.ErrorIs(t, err, lifecycle.Invalid)
-		require.ErrorIs(t, c.Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
+	tests := map[string]power.Controller{
+		"no controllers": power.Fallback(),
+		"nil controller": power.Fallback(newMachineOn(), nil),
+	}
+	for name, c := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := c.State(t.Context(), node)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			require.ErrorIs(t, c.Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
+		})
 	}
 }
 
 func TestFallbackConforms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{Delay: 3 * time.Second, OffFor: 2 * time.Second}
-		lame := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
+		unsupported := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			return false, lifecycle.Invalid.Errorf("not implemented")
 		}}
-		powertest.Run(t, powertest.Harness{Controller: power.Fallback(lame, m), BMC: node, Timeout: 20 * time.Second})
+		ctl := power.Fallback(unsupported, m)
+
+		powertest.Run(t, powertest.Harness{Controller: ctl, BMC: node, Timeout: 20 * time.Second})
 	})
 }
 
 // Fallback remembers a limited number of BMCs, and is safe for concurrent use.
 func TestFallbackMemoryIsBounded(t *testing.T) {
 	c := power.Fallback(newMachineOn())
+
 	var wg sync.WaitGroup
 	for g := range 4 {
 		wg.Go(func() {
@@ -325,6 +402,7 @@ func TestFallbackMemoryIsBounded(t *testing.T) {
 		})
 	}
 	wg.Wait()
+
 	// An export_test.go would make go test recompile ncn and the fakes for this one line.
 	require.LessOrEqual(t, reflect.ValueOf(c).Elem().FieldByName("preferences").Len(), 4096)
 }
@@ -334,6 +412,7 @@ func ExampleFallback() {
 		return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC returns 503"), "x3000c0s7b0")
 	}}
 	ctl := power.Fallback(broken, &powertest.Machine{Initial: power.On}) // redfish.New(…), ipmi.New(…)
+
 	state, err := ctl.State(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"})
 	fmt.Println(state, err)
 	// Output: on <nil>

@@ -30,7 +30,7 @@ func fixedLocks(l power.Lock) locksFunc {
 
 func failingLocks(kind lifecycle.Kind) locksFunc {
 	return func(context.Context, power.BMC) (power.Lock, error) {
-		return power.Lock{}, kind.Errorf("the books say nothing")
+		return power.Lock{}, kind.Errorf("injected failure")
 	}
 }
 
@@ -48,45 +48,67 @@ func TestGuard(t *testing.T) {
 	locked := power.Lock{Locked: true, By: "alice", Reason: "firmware", Remedy: "cray unlock it"}
 	theirs := power.Lock{Locked: true, Reserved: true, Since: noon, Until: noon.Add(time.Hour)}
 	closed := power.Lock{Disabled: true}
-	by, without, unlisted := power.AllowLocked("policy"), power.AllowLockServiceDown("HSM is down"),
-		power.AllowUnlisted("site network", "x3000c0s7b0")
-	for _, tt := range []struct {
+	allowLocked := power.AllowLocked("policy")
+	allowServiceDown := power.AllowLockServiceDown("HSM is down")
+	allowUnlisted := power.AllowUnlisted("site network", "x3000c0s7b0")
+	allowAll := []power.GuardOption{allowLocked, allowServiceDown, allowUnlisted}
+
+	tests := []struct {
 		name    string
 		locks   power.Locks
 		opts    []power.GuardOption
 		kind    lifecycle.Kind // "" passes
 		message []string
-		against string // of the override that is recorded
-		because string
+		refusal string // of the override that is recorded
+		reason  string
 	}{
 		{name: "free", locks: fixedLocks(power.Lock{})},
 		{
-			name: "free, with every option", locks: fixedLocks(power.Lock{}),
-			opts: []power.GuardOption{by, without, unlisted},
+			name:  "free, with every option",
+			locks: fixedLocks(power.Lock{}),
+			opts:  allowAll,
 		},
-		{name: "locked", locks: fixedLocks(locked), kind: lifecycle.Conflict, message: []string{
-			`x3000c0s7b0: the BMC is locked by alice (firmware), so "`,
-			`" was not sent: have it unlocked (cray unlock it)`, "reservation of your own", "power.AllowLocked"}},
 		{
-			name: "locked, without a remedy", locks: fixedLocks(power.Lock{Locked: true}), kind: lifecycle.Conflict,
+			name:  "locked",
+			locks: fixedLocks(locked),
+			kind:  lifecycle.Conflict,
+			message: []string{
+				`x3000c0s7b0: the BMC is locked by alice (firmware), so "`,
+				`" was not sent: have it unlocked (cray unlock it)`, "reservation of your own", "power.AllowLocked"},
+		},
+		{
+			name:    "locked, without a remedy",
+			locks:   fixedLocks(power.Lock{Locked: true}),
+			kind:    lifecycle.Conflict,
 			message: []string{"have it unlocked, or"},
 		},
 		{
-			name: "locked, allowed", locks: fixedLocks(locked), opts: []power.GuardOption{by},
-			against: "locked by alice (firmware)", because: "policy",
+			name:    "locked, allowed",
+			locks:   fixedLocks(locked),
+			opts:    []power.GuardOption{allowLocked},
+			refusal: "locked by alice (firmware)",
+			reason:  "policy",
 		},
 		{
-			name: "locked, other things allowed", locks: fixedLocks(locked),
-			opts: []power.GuardOption{without, unlisted}, kind: lifecycle.Conflict,
+			name:  "locked, other things allowed",
+			locks: fixedLocks(locked),
+			opts:  []power.GuardOption{allowServiceDown, allowUnlisted},
+			kind:  lifecycle.Conflict,
 		},
-		{name: "reserved by somebody", locks: fixedLocks(theirs), kind: lifecycle.Conflict,
+		{
+			name:  "reserved by another user",
+			locks: fixedLocks(theirs),
+			kind:  lifecycle.Conflict,
 			message: []string{
 				"the BMC is locked, reserved since 2026-11-20T12:00:00Z until 2026-11-20T13:00:00Z",
 				"wait for the end of that work",
-			}},
+			},
+		},
 		{
-			name: "reserved by somebody, locks allowed", locks: fixedLocks(theirs),
-			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict,
+			name:  "reserved by another user, locks allowed",
+			locks: fixedLocks(theirs),
+			opts:  allowAll,
+			kind:  lifecycle.Conflict,
 		},
 		{name: "reserved by us", locks: fixedLocks(power.Lock{Reserved: true, OwnReservation: true})},
 		{
@@ -94,97 +116,151 @@ func TestGuard(t *testing.T) {
 			locks: fixedLocks(power.Lock{Locked: true, Reserved: true, OwnReservation: true}),
 		},
 		{
-			name:  "ours without a reservation is nothing",
-			locks: fixedLocks(power.Lock{Locked: true, OwnReservation: true}), kind: lifecycle.Conflict,
+			name:  "OwnReservation without Reserved has no effect",
+			locks: fixedLocks(power.Lock{Locked: true, OwnReservation: true}),
+			kind:  lifecycle.Conflict,
 		},
 		{
-			name: "closed", locks: fixedLocks(closed), kind: lifecycle.Conflict,
+			name:    "closed",
+			locks:   fixedLocks(closed),
+			kind:    lifecycle.Conflict,
 			message: []string{"the BMC is closed to reservations", "find out why"},
 		},
 		{
-			name: "closed, locks allowed", locks: fixedLocks(power.Lock{Locked: true, Disabled: true}),
-			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict,
+			name:  "closed, locks allowed",
+			locks: fixedLocks(power.Lock{Locked: true, Disabled: true}),
+			opts:  allowAll,
+			kind:  lifecycle.Conflict,
 		},
 
 		{
-			name: "unknown", locks: failingLocks(lifecycle.NotFound), kind: lifecycle.NotFound,
-			message: []string{"AllowUnlisted", "the books say nothing"},
-		},
-		{name: "unknown, named", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{unlisted},
-			against: "the lock is unknown: the books say nothing", because: "site network"},
-		{
-			name: "unknown, another named", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{
-				by, without, power.AllowUnlisted("x", "x3000c0s7b1"),
-			}, kind: lifecycle.NotFound,
+			name:    "unknown",
+			locks:   failingLocks(lifecycle.NotFound),
+			kind:    lifecycle.NotFound,
+			message: []string{"AllowUnlisted", "injected failure"},
 		},
 		{
-			name: "not there", locks: failingLocks(lifecycle.Unavailable), kind: lifecycle.Unavailable,
-			message: []string{"AllowLockServiceDown", "the books say nothing"},
+			name:    "unknown, named",
+			locks:   failingLocks(lifecycle.NotFound),
+			opts:    []power.GuardOption{allowUnlisted},
+			refusal: "the lock is unknown: injected failure",
+			reason:  "site network",
 		},
-		{name: "not there, allowed", locks: failingLocks(lifecycle.Unavailable), opts: []power.GuardOption{without},
-			against: "the lock cannot be looked up: the books say nothing", because: "HSM is down"},
 		{
-			name: "not there, other things allowed", locks: failingLocks(lifecycle.Unavailable),
-			opts: []power.GuardOption{by, unlisted}, kind: lifecycle.Unavailable,
+			name:  "unknown, another named",
+			locks: failingLocks(lifecycle.NotFound),
+			opts: []power.GuardOption{
+				allowLocked, allowServiceDown, power.AllowUnlisted("x", "x3000c0s7b1"),
+			},
+			kind: lifecycle.NotFound,
+		},
+		{
+			name:    "service is down",
+			locks:   failingLocks(lifecycle.Unavailable),
+			kind:    lifecycle.Unavailable,
+			message: []string{"AllowLockServiceDown", "injected failure"},
+		},
+		{
+			name:    "service is down, allowed",
+			locks:   failingLocks(lifecycle.Unavailable),
+			opts:    []power.GuardOption{allowServiceDown},
+			refusal: "the lock cannot be looked up: injected failure",
+			reason:  "HSM is down",
+		},
+		{
+			name:  "service is down, other things allowed",
+			locks: failingLocks(lifecycle.Unavailable),
+			opts:  []power.GuardOption{allowLocked, allowUnlisted},
+			kind:  lifecycle.Unavailable,
 		},
 		{name: "too slow", locks: failingLocks(lifecycle.Timeout), kind: lifecycle.Unavailable},
-		{name: "too slow, allowed", locks: failingLocks(lifecycle.Timeout), opts: []power.GuardOption{without},
-			against: "the lock cannot be looked up: the books say nothing", because: "HSM is down"},
 		{
-			name: "refuses us", locks: failingLocks(lifecycle.Denied), opts: []power.GuardOption{by, without, unlisted},
-			kind: lifecycle.Denied,
+			name:    "too slow, allowed",
+			locks:   failingLocks(lifecycle.Timeout),
+			opts:    []power.GuardOption{allowServiceDown},
+			refusal: "the lock cannot be looked up: injected failure",
+			reason:  "HSM is down",
 		},
 		{
-			name: "does not know us", locks: failingLocks(lifecycle.Unauthenticated),
-			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unauthenticated,
+			name:  "lookup is denied",
+			locks: failingLocks(lifecycle.Denied),
+			opts:  allowAll,
+			kind:  lifecycle.Denied,
 		},
 		{
-			name: "nonsense", locks: failingLocks(lifecycle.Invalid), opts: []power.GuardOption{by, without, unlisted},
-			kind: lifecycle.Invalid,
+			name:  "lookup is unauthenticated",
+			locks: failingLocks(lifecycle.Unauthenticated),
+			opts:  allowAll,
+			kind:  lifecycle.Unauthenticated,
 		},
 		{
-			name: "nonsense of no kind", locks: failingLocks(lifecycle.Internal),
-			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable,
+			name:  "invalid response",
+			locks: failingLocks(lifecycle.Invalid),
+			opts:  allowAll,
+			kind:  lifecycle.Invalid,
 		},
 		{
-			name: "an unknown outcome is not one of the command", locks: failingLocks(lifecycle.Unknown),
-			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable,
+			name:  "internal error",
+			locks: failingLocks(lifecycle.Internal),
+			opts:  allowAll,
+			kind:  lifecycle.Unavailable,
 		},
 		{
-			name: "canceled by itself", locks: failingLocks(lifecycle.Canceled),
-			opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable,
+			name:  "Unknown of the lookup is not passed on",
+			locks: failingLocks(lifecycle.Unknown),
+			opts:  allowAll,
+			kind:  lifecycle.Unavailable,
+		},
+		{
+			name:  "canceled by itself",
+			locks: failingLocks(lifecycle.Canceled),
+			opts:  allowAll,
+			kind:  lifecycle.Unavailable,
 		},
 
 		{name: "no locks", kind: lifecycle.Invalid, message: []string{"power.Locks"}},
 		{
-			name: "no reason", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowLocked(" ")},
-			kind: lifecycle.Invalid, message: []string{"the reason of AllowLocked is empty"},
+			name:    "no reason",
+			locks:   fixedLocks(power.Lock{}),
+			opts:    []power.GuardOption{power.AllowLocked(" ")},
+			kind:    lifecycle.Invalid,
+			message: []string{"the reason of AllowLocked is empty"},
 		},
 		{
-			name: "no reason for going without", locks: fixedLocks(power.Lock{}),
-			opts: []power.GuardOption{power.AllowLockServiceDown("")}, kind: lifecycle.Invalid,
+			name:  "AllowLockServiceDown without a reason",
+			locks: fixedLocks(power.Lock{}),
+			opts:  []power.GuardOption{power.AllowLockServiceDown("")},
+			kind:  lifecycle.Invalid,
 		},
 		{
-			name: "no reason for the unlisted", locks: fixedLocks(power.Lock{}),
-			opts: []power.GuardOption{power.AllowUnlisted("", "x")}, kind: lifecycle.Invalid,
+			name:  "AllowUnlisted without a reason",
+			locks: fixedLocks(power.Lock{}),
+			opts:  []power.GuardOption{power.AllowUnlisted("", "x")},
+			kind:  lifecycle.Invalid,
 		},
 		{
-			name: "none unlisted is not all", locks: failingLocks(lifecycle.NotFound),
-			opts: []power.GuardOption{power.AllowUnlisted("because")}, kind: lifecycle.Invalid,
+			name:    "AllowUnlisted without names",
+			locks:   failingLocks(lifecycle.NotFound),
+			opts:    []power.GuardOption{power.AllowUnlisted("because")},
+			kind:    lifecycle.Invalid,
 			message: []string{"names no BMC"},
 		},
-	} {
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			machine := newMachineOn()
 			var seen []power.Override
-			ctl := power.Guard(machine, tt.locks,
-				append(tt.opts, power.OnOverride(func(_ context.Context, o power.Override) error {
-					require.Len(t, machine.Calls(), len(seen), "it is told before anything is sent")
-					seen = append(seen, o)
-					return nil
-				}))...)
+			record := power.OnOverride(func(_ context.Context, o power.Override) error {
+				require.Len(t, machine.Calls(), len(seen), "the override is recorded before the write")
+				seen = append(seen, o)
+				return nil
+			})
+			ctl := power.Guard(machine, tt.locks, append(tt.opts, record)...)
+
+			errs := tryAllWrites(t, ctl)
+
 			refused := 0
-			for name, err := range tryAllWrites(t, ctl) {
+			for name, err := range errs {
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%s: %v", name, err)
 				for _, part := range tt.message {
 					require.ErrorContains(t, err, part)
@@ -193,21 +269,16 @@ func TestGuard(t *testing.T) {
 					refused++
 				}
 			}
-			require.Len(t, machine.Calls(), 2-refused, "what is refused is not sent, and what passes is sent once")
-			if tt.against == "" {
+			require.Len(t, machine.Calls(), len(errs)-refused, "only permitted writes are sent, once each")
+
+			if tt.refusal == "" {
 				require.Empty(t, seen)
 				return
 			}
 			require.Empty(t, cmp.Diff([]power.Override{
-				{BMC: node, Write: "off", Refusal: tt.against, Reason: tt.because},
-				{BMC: node, Write: "boot from pxe, UEFI, next boot only", Refusal: tt.against, Reason: tt.because},
-			}, seen, cmp.Transformer("sorted", func(all []power.Override) map[string]power.Override {
-				byWrite := map[string]power.Override{}
-				for _, o := range all {
-					byWrite[o.Write] = o
-				}
-				return byWrite
-			})))
+				{BMC: node, Write: "off", Refusal: tt.refusal, Reason: tt.reason},
+				{BMC: node, Write: "boot from pxe, UEFI, next boot only", Refusal: tt.refusal, Reason: tt.reason},
+			}, seen))
 		})
 	}
 }
@@ -219,6 +290,7 @@ func TestGuardReads(t *testing.T) {
 		t.Error("a read asks for the lock")
 		return power.Lock{}, nil
 	}))
+
 	state, err := ctl.State(t.Context(), node)
 	require.NoError(t, err)
 	require.Equal(t, power.On, state)
@@ -226,14 +298,18 @@ func TestGuardReads(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, machine.Calls(), 2)
 
-	for name, bad := range map[string]power.Controller{
+	tests := map[string]power.Controller{
 		"no controller": power.Guard(nil, fixedLocks(power.Lock{})), "no locks": power.Guard(machine, nil),
-	} {
-		_, err = bad.State(t.Context(), node)
-		require.ErrorIs(t, err, lifecycle.Invalid, name)
-		_, err = bad.BootOverride(t.Context(), node)
-		require.ErrorIs(t, err, lifecycle.Invalid, name)
 	}
+	for name, bad := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := bad.State(t.Context(), node)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			_, err = bad.BootOverride(t.Context(), node)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
+	}
+
 	require.ErrorIs(t, power.Guard(nil, fixedLocks(power.Lock{})).Do(t.Context(), node, power.ActionOn),
 		lifecycle.Invalid)
 	require.Len(t, machine.Calls(), 2)
@@ -245,6 +321,7 @@ func TestGuardRefusesUnrecordedOverride(t *testing.T) {
 	full := errors.New("the disk is full")
 	ctl := power.Guard(machine, fixedLocks(power.Lock{Locked: true}), power.AllowLocked("policy"),
 		power.OnOverride(func(context.Context, power.Override) error { return full }))
+
 	for _, err := range tryAllWrites(t, ctl) {
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorIs(t, err, full)
@@ -253,7 +330,7 @@ func TestGuardRefusesUnrecordedOverride(t *testing.T) {
 }
 
 // A source of locks that hangs leaves time for the command. When the caller's context ends during
-// the lookup, the error tells that nothing was sent.
+// the lookup, the error shows that nothing was sent.
 func TestGuardHangs(t *testing.T) {
 	hangs := locksFunc(func(ctx context.Context, _ power.BMC) (power.Lock, error) {
 		<-ctx.Done()
@@ -288,21 +365,25 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		machine := newMachineOn()
 		start := time.Now()
 		ctl := power.Guard(machine, fixedLocks(power.Lock{Locked: true, By: "alice"}))
-		for name, err := range map[string]error{
+
+		errs := map[string]error{
 			"TurnOff": power.TurnOff(t.Context(), ctl, node),
 			"Cycle":   power.Cycle(t.Context(), ctl, node),
 			"SetBoot": power.SetBoot(t.Context(), ctl, node, power.Boot{Device: power.PXE}),
-		} {
+		}
+		for name, err := range errs {
 			require.ErrorIs(t, err, lifecycle.Conflict, name)
 			require.ErrorContains(t, err, "locked by alice", name)
 		}
+
 		require.NoError(t, power.TurnOn(t.Context(), ctl, node), "it is on already: nothing is to be sent")
 		require.Zero(t, time.Since(start))
 		require.Empty(t, machine.Calls(powertest.Do, powertest.SetBoot))
 
-		asked := 0
+		lookups := 0
 		ctl = power.Guard(machine, locksFunc(func(ctx context.Context, bmc power.BMC) (power.Lock, error) {
-			if asked++; asked <= 3 {
+			lookups++
+			if lookups <= 3 {
 				return failingLocks(lifecycle.Unavailable)(ctx, bmc)
 			}
 			return power.Lock{}, nil
@@ -314,6 +395,7 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "commands sent: 0")
 		require.ErrorContains(t, err, "AllowLockServiceDown")
+
 		err = power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)).Do(t.Context(), node, power.ActionCycle)
 		require.ErrorIs(t, err, lifecycle.Unavailable, "not Unknown: nothing was sent")
 	})
@@ -322,41 +404,47 @@ func TestVerbsBehindAGuard(t *testing.T) {
 // A write that the Guard refuses does not reach the cluster.
 func TestGuardOfACluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-		bmc := power.BMC{Name: "x3000c0s2b0", Host: w.Machine("ncn-w001").BMC()}
-		neighbour := power.BMC{Name: "x3000c0s3b0", Host: w.Machine("ncn-w002").BMC()}
-		ctl := power.Guard(w.Power(), w.Locks())
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		bmc := power.BMC{Name: "x3000c0s2b0", Host: cluster.Machine("ncn-w001").BMC()}
+		neighbour := power.BMC{Name: "x3000c0s3b0", Host: cluster.Machine("ncn-w002").BMC()}
+		ctl := power.Guard(cluster.Power(), cluster.Locks())
 		undrained := fakes.AllowUnsafe(t.Context())
-		refuses := func(kind lifecycle.Kind, part string) {
+		requireRefused := func(kind lifecycle.Kind, part string) {
 			t.Helper()
-			before := len(w.Calls())
-			for name, err := range map[string]error{
+			before := len(cluster.Calls())
+			errs := map[string]error{
 				"SetBoot": power.SetBoot(t.Context(), ctl, bmc, power.Boot{Device: power.PXE}),
 				"TurnOff": power.TurnOff(t.Context(), ctl, bmc),
-			} {
+			}
+			for name, err := range errs {
 				require.Equal(t, kind, lifecycle.KindOf(err), "%s: %v", name, err)
 				require.ErrorContains(t, err, part, name)
 			}
-			require.Len(t, w.Calls(), before)
+			require.Len(t, cluster.Calls(), before)
 		}
-		w.LockBMC("ncn-w001", "alice", "firmware")
-		refuses(lifecycle.Conflict, "locked by alice (firmware)")
+
+		cluster.LockBMC("ncn-w001", "alice", "firmware")
+		requireRefused(lifecycle.Conflict, "locked by alice (firmware)")
 		require.NoError(t, power.TurnOff(undrained, ctl, neighbour), "its neighbour is not locked")
 		require.NoError(t, power.TurnOn(t.Context(), ctl, neighbour))
 
-		key := fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "rebuild", time.Hour)
-		refuses(lifecycle.Conflict, "reserved by us (rebuild)")
-		require.NoError(t, power.TurnOff(undrained, power.Guard(w.Power(), w.Locks(key)), bmc))
-		require.NoError(t, power.TurnOn(t.Context(), power.Guard(w.Power(), w.Locks(key)), bmc))
-		fakeaccess.ClusterOf(w).DisableBMCReservations("ncn-w001")
-		w.UnlockBMC("ncn-w001")
-		refuses(lifecycle.Conflict, "closed to reservations")
-		fakeaccess.ClusterOf(w).EnableBMCReservations("ncn-w001")
-		w.LockBMC("x3000c0s2b0n0", "bob", "")
-		refuses(lifecycle.Conflict, "locked by bob")
-		fakeaccess.ClusterOf(w).RemoveNodeFromHSM("ncn-w001")
-		refuses(lifecycle.NotFound, "AllowUnlisted")
-		w.Fail(fakes.HSMLocks.On("ncn-w002").Times(2), lifecycle.Unavailable)
-		require.NoError(t, power.TurnOff(undrained, ctl, neighbour), "HSM was away for a moment")
+		key := fakeaccess.ClusterOf(cluster).ReserveBMC("ncn-w001", "us", "rebuild", time.Hour)
+		requireRefused(lifecycle.Conflict, "reserved by us (rebuild)")
+		require.NoError(t, power.TurnOff(undrained, power.Guard(cluster.Power(), cluster.Locks(key)), bmc))
+		require.NoError(t, power.TurnOn(t.Context(), power.Guard(cluster.Power(), cluster.Locks(key)), bmc))
+
+		fakeaccess.ClusterOf(cluster).DisableBMCReservations("ncn-w001")
+		cluster.UnlockBMC("ncn-w001")
+		requireRefused(lifecycle.Conflict, "closed to reservations")
+
+		fakeaccess.ClusterOf(cluster).EnableBMCReservations("ncn-w001")
+		cluster.LockBMC("x3000c0s2b0n0", "bob", "")
+		requireRefused(lifecycle.Conflict, "locked by bob")
+
+		fakeaccess.ClusterOf(cluster).RemoveNodeFromHSM("ncn-w001")
+		requireRefused(lifecycle.NotFound, "AllowUnlisted")
+
+		cluster.Fail(fakes.HSMLocks.On("ncn-w002").Times(2), lifecycle.Unavailable)
+		require.NoError(t, power.TurnOff(undrained, ctl, neighbour), "a brief outage of HSM is retried")
 	})
 }

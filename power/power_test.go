@@ -3,9 +3,7 @@ package power_test
 import (
 	"context"
 	"fmt"
-	"runtime"
-	"strings"
-	"sync/atomic"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,11 +20,17 @@ var node = power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 
 type hook = func(ctx context.Context, c powertest.Call) (bool, error)
 
-// failFirstCalls fails the first n calls of op. If effect is true, the calls still take effect.
+// Whether a call that fails still takes effect, as it does when only its response is lost.
+const (
+	withEffect    = true
+	withoutEffect = false
+)
+
+// failFirstCalls fails the first n calls of op, withEffect or withoutEffect.
 func failFirstCalls(op powertest.Op, n int, effect bool, kind lifecycle.Kind) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N <= n {
-			return effect, kind.Errorf("the %s failed as told", op)
+			return effect, kind.Errorf("the %s failed on purpose", op)
 		}
 		return true, nil
 	}
@@ -50,139 +54,244 @@ func hangFirstCalls(op powertest.Op, n int) hook {
 
 var errNoForce = lifecycle.Wrap(lifecycle.Precondition.Errorf("the node has pods"), node.Name)
 
-const many = 1 << 30
+const many = 1 << 30 // more calls than any test makes
 
 func newMachineOn() *powertest.Machine  { return &powertest.Machine{Initial: power.On} }
 func newMachineOff() *powertest.Machine { return &powertest.Machine{} }
 
+// TurnOn, TurnOff and Cycle send only the commands that are needed, however the BMC misbehaves.
 func TestVerbs(t *testing.T) {
-	type verb = func(context.Context, power.Controller, power.BMC, ...power.Option) error
-	var (
-		turnOn, turnOff, cycle verb = power.TurnOn, power.TurnOff, power.Cycle
-	)
-	with := func(v verb, opts ...power.Option) verb {
+	type operation = func(context.Context, power.Controller, power.BMC, ...power.Option) error
+	with := func(op operation, opts ...power.Option) operation {
 		return func(ctx context.Context, ctl power.Controller, bmc power.BMC, _ ...power.Option) error {
-			return v(ctx, ctl, bmc, opts...)
+			return op(ctx, ctl, bmc, opts...)
 		}
 	}
-	acts := func(a ...power.Action) []power.Action { return a }
-	for _, tt := range []struct {
+	tests := []struct {
 		name    string
 		machine *powertest.Machine
 		hook    hook
 		delay   time.Duration
-		do      verb
+		do      operation
 		kind    lifecycle.Kind
 		message string // part of the error's text
 		sent    []power.Action
 		state   power.State // at the end
 		atMost  time.Duration
 	}{
-		{name: "on already: nothing is sent", machine: newMachineOn(), do: turnOn, state: power.On},
-		{name: "off already: nothing is sent", machine: newMachineOff(), do: turnOff, state: power.Off},
+		{name: "on already: nothing is sent", machine: newMachineOn(), do: power.TurnOn, state: power.On},
+		{name: "off already: nothing is sent", machine: newMachineOff(), do: power.TurnOff, state: power.Off},
 		{
-			name: "on", machine: newMachineOff(), do: turnOn, sent: acts(power.ActionOn), state: power.On,
-			atMost: time.Second,
+			name:    "on",
+			machine: newMachineOff(),
+			do:      power.TurnOn,
+			sent:    actionList(power.ActionOn),
+			state:   power.On,
+			atMost:  time.Second,
 		},
 		{
-			name: "off", machine: newMachineOn(), do: turnOff, sent: acts(power.ActionOff), state: power.Off,
-			atMost: 11 * time.Second,
+			name:    "off",
+			machine: newMachineOn(),
+			do:      power.TurnOff,
+			sent:    actionList(power.ActionOff),
+			state:   power.Off,
+			atMost:  11 * time.Second,
 		},
 		{
-			name: "late, but within the quiet interval", machine: newMachineOff(), delay: 15 * time.Second, do: turnOn,
-			sent: acts(power.ActionOn), state: power.On, atMost: 20 * time.Second,
+			name:    "late, but within the retry interval",
+			machine: newMachineOff(),
+			delay:   15 * time.Second,
+			do:      power.TurnOn,
+			sent:    actionList(power.ActionOn),
+			state:   power.On,
+			atMost:  20 * time.Second,
 		},
 		{
-			name: "accepted and ignored once", machine: newMachineOff(), hook: ignoreFirstCommands(1), do: turnOn,
-			sent: acts(power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second,
+			name:    "accepted and ignored once",
+			machine: newMachineOff(),
+			hook:    ignoreFirstCommands(1),
+			do:      power.TurnOn,
+			sent:    actionList(power.ActionOn, power.ActionOn),
+			state:   power.On,
+			atMost:  30 * time.Second,
 		},
-		{name: "ignored for ever: three commands, then Timeout", machine: newMachineOn(),
-			hook: ignoreFirstCommands(many), do: turnOff, kind: lifecycle.Timeout,
+		{
+			name:    "ignored for ever: three commands, then Timeout",
+			machine: newMachineOn(),
+			hook:    ignoreFirstCommands(many),
+			do:      power.TurnOff,
+			kind:    lifecycle.Timeout,
 			message: "waited 2m0s for the machine of the BMC at 10.1.0.7 to be off; last seen on, commands sent: 3",
-			sent:    acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On, atMost: 2 * time.Minute},
-		{
-			name: "the response is lost: seen, not sent again", machine: newMachineOff(), hook: failFirstCalls(
-				powertest.Do, 1, true, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn), state: power.On,
+			sent:    actionList(power.ActionOff, power.ActionOff, power.ActionOff),
+			state:   power.On,
+			atMost:  2 * time.Minute,
 		},
 		{
-			name: "the command is lost: sent again", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 1,
-				false, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On,
-		},
-		{name: "no session for commands: not counted as sent", machine: newMachineOff(),
-			hook: failFirstCalls(powertest.Do, 5, false, lifecycle.Unavailable), do: turnOn,
-			sent:  acts(power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn),
-			state: power.On, atMost: 30 * time.Second},
-		{
-			name: "unreachable for a while", machine: newMachineOff(), hook: failFirstCalls(powertest.State, 4, false,
-				lifecycle.Unavailable), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute,
-		},
-		{name: "never reachable: nothing is sent", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many,
-			false, lifecycle.Unavailable), do: turnOn, kind: lifecycle.Timeout,
-			message: "it never reported its state, commands sent: 0: the State failed as told",
-			atMost:  2 * time.Minute},
-		{
-			name: "one question hangs", machine: newMachineOff(), hook: hangFirstCalls(powertest.State, 1), do: turnOn,
-			sent: acts(power.ActionOn), state: power.On, atMost: time.Minute,
+			name:    "the response is lost: seen, not sent again",
+			machine: newMachineOff(),
+			hook:    failFirstCalls(powertest.Do, 1, withEffect, lifecycle.Unknown),
+			do:      power.TurnOn,
+			sent:    actionList(power.ActionOn),
+			state:   power.On,
 		},
 		{
-			name: "wrong password ends at once", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many,
-				false, lifecycle.Unauthenticated), do: turnOn, kind: lifecycle.Unauthenticated, atMost: time.Nanosecond,
+			name:    "the command is lost: sent again",
+			machine: newMachineOff(),
+			hook:    failFirstCalls(powertest.Do, 1, withoutEffect, lifecycle.Unknown),
+			do:      power.TurnOn,
+			sent:    actionList(power.ActionOn, power.ActionOn),
+			state:   power.On,
 		},
 		{
-			name: "refused for now, then accepted", machine: newMachineOn(),
-			hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Precondition), do: turnOff,
-			sent: acts(power.ActionOff, power.ActionOff), state: power.Off, atMost: 40 * time.Second,
+			name:    "no session for commands: not counted as sent",
+			machine: newMachineOff(),
+			hook:    failFirstCalls(powertest.Do, 5, withoutEffect, lifecycle.Unavailable),
+			do:      power.TurnOn,
+			sent:    slices.Repeat(actionList(power.ActionOn), 6),
+			state:   power.On,
+			atMost:  30 * time.Second,
 		},
 		{
-			name: "denied", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Denied),
-			do: turnOff, kind: lifecycle.Denied, sent: acts(power.ActionOff), state: power.On,
+			name:    "unreachable for a while",
+			machine: newMachineOff(),
+			hook:    failFirstCalls(powertest.State, 4, withoutEffect, lifecycle.Unavailable),
+			do:      power.TurnOn,
+			sent:    actionList(power.ActionOn),
+			state:   power.On,
+			atMost:  time.Minute,
+		},
+		{
+			name:    "never reachable: nothing is sent",
+			machine: newMachineOff(),
+			hook:    failFirstCalls(powertest.State, many, withoutEffect, lifecycle.Unavailable),
+			do:      power.TurnOn,
+			kind:    lifecycle.Timeout,
+			message: "it never reported its state, commands sent: 0: the State failed on purpose",
+			atMost:  2 * time.Minute,
+		},
+		{
+			name:    "one query hangs",
+			machine: newMachineOff(),
+			hook:    hangFirstCalls(powertest.State, 1),
+			do:      power.TurnOn,
+			sent:    actionList(power.ActionOn),
+			state:   power.On,
+			atMost:  time.Minute,
+		},
+		{
+			name:    "wrong password ends at once",
+			machine: newMachineOff(),
+			hook:    failFirstCalls(powertest.State, many, withoutEffect, lifecycle.Unauthenticated),
+			do:      power.TurnOn,
+			kind:    lifecycle.Unauthenticated,
+			atMost:  time.Nanosecond,
+		},
+		{
+			name:    "refused for now, then accepted",
+			machine: newMachineOn(),
+			hook:    failFirstCalls(powertest.Do, 1, withoutEffect, lifecycle.Precondition),
+			do:      power.TurnOff,
+			sent:    actionList(power.ActionOff, power.ActionOff),
+			state:   power.Off,
+			atMost:  40 * time.Second,
+		},
+		{
+			name:    "denied",
+			machine: newMachineOn(),
+			hook:    failFirstCalls(powertest.Do, many, withoutEffect, lifecycle.Denied),
+			do:      power.TurnOff,
+			kind:    lifecycle.Denied,
+			sent:    actionList(power.ActionOff),
+			state:   power.On,
 		},
 
 		{
-			name: "soft first, obeyed", machine: newMachineOn(), delay: 30 * time.Second,
-			do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff),
-			state: power.Off, atMost: 50 * time.Second,
+			name:    "soft first, obeyed",
+			machine: newMachineOn(),
+			delay:   30 * time.Second,
+			do:      with(power.TurnOff, power.WithSoftShutdownFirst(time.Minute)),
+			sent:    actionList(power.ActionSoftOff),
+			state:   power.Off,
+			atMost:  50 * time.Second,
 		},
 		{
-			name: "soft first, ignored, then hard", machine: newMachineOn(), hook: ignoreFirstCommands(1),
-			do:   with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
-			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 80 * time.Second,
+			name:    "soft first, ignored, then hard",
+			machine: newMachineOn(),
+			hook:    ignoreFirstCommands(1),
+			do:      with(power.TurnOff, power.WithSoftShutdownFirst(time.Minute)),
+			sent:    actionList(power.ActionSoftOff, power.ActionOff),
+			state:   power.Off,
+			atMost:  80 * time.Second,
 		},
-		{name: "soft first, not implemented: hard at the next look", machine: newMachineOn(), hook: failFirstCalls(
-			powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
-			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 15 * time.Second},
 		{
-			name: "soft first, force is refused", machine: newMachineOn(), hook: ignoreFirstCommands(many),
-			do: with(turnOff, power.WithSoftShutdownFirst(time.Minute),
+			name:    "soft first, not implemented: hard at the next poll",
+			machine: newMachineOn(),
+			hook:    failFirstCalls(powertest.Do, 1, withoutEffect, lifecycle.Invalid),
+			do:      with(power.TurnOff, power.WithSoftShutdownFirst(time.Minute)),
+			sent:    actionList(power.ActionSoftOff, power.ActionOff),
+			state:   power.Off,
+			atMost:  15 * time.Second,
+		},
+		{
+			name:    "soft first, force is refused",
+			machine: newMachineOn(),
+			hook:    ignoreFirstCommands(many),
+			do: with(power.TurnOff, power.WithSoftShutdownFirst(time.Minute),
 				power.WithCheckBeforeForceOff(func(context.Context) error { return errNoForce })),
-			kind: lifecycle.Precondition, sent: acts(power.ActionSoftOff), state: power.On,
+			kind:  lifecycle.Precondition,
+			sent:  actionList(power.ActionSoftOff),
+			state: power.On,
 		},
 
 		{
-			name: "cycle", machine: newMachineOn(), do: cycle, sent: acts(power.ActionOff, power.ActionOn),
-			state: power.On, atMost: 10 * time.Second,
+			name:    "cycle",
+			machine: newMachineOn(),
+			do:      power.Cycle,
+			sent:    actionList(power.ActionOff, power.ActionOn),
+			state:   power.On,
+			atMost:  10 * time.Second,
 		},
 		{
-			name: "cycle of a machine that is off", machine: newMachineOff(), do: cycle, sent: acts(power.ActionOn),
-			state: power.On, atMost: 10 * time.Second,
+			name:    "cycle of a machine that is off",
+			machine: newMachineOff(),
+			do:      power.Cycle,
+			sent:    actionList(power.ActionOn),
+			state:   power.On,
+			atMost:  10 * time.Second,
 		},
 		{
-			name: "cycle: off is ignored", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: cycle,
-			sent: acts(power.ActionOff, power.ActionOff, power.ActionOn), state: power.On, atMost: time.Minute,
+			name:    "cycle: off is ignored",
+			machine: newMachineOn(),
+			hook:    ignoreFirstCommands(1),
+			do:      power.Cycle,
+			sent:    actionList(power.ActionOff, power.ActionOff, power.ActionOn),
+			state:   power.On,
+			atMost:  time.Minute,
 		},
 		{
-			name: "cycle: never off, so never on", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: cycle,
-			kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On,
+			name:    "cycle: never off, so never on",
+			machine: newMachineOn(),
+			hook:    ignoreFirstCommands(many),
+			do:      power.Cycle,
+			kind:    lifecycle.Timeout,
+			sent:    actionList(power.ActionOff, power.ActionOff, power.ActionOff),
+			state:   power.On,
 		},
 		{
-			name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftShutdownFirst(time.Minute)),
-			sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On,
+			name:    "cycle soft",
+			machine: newMachineOn(),
+			do:      with(power.Cycle, power.WithSoftShutdownFirst(time.Minute)),
+			sent:    actionList(power.ActionSoftOff, power.ActionOn),
+			state:   power.On,
 		},
-	} {
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := tt.machine
-				m.Hook, m.Delay = tt.hook, tt.delay
+				m.Hook = tt.hook
+				m.Delay = tt.delay
+
 				start := time.Now()
 				err := tt.do(t.Context(), m, node)
 				took := time.Since(start)
@@ -215,15 +324,18 @@ func TestVerbs(t *testing.T) {
 
 func TestInvalid(t *testing.T) {
 	ctx := t.Context()
-	for name, err := range map[string]error{
+	tests := map[string]error{
 		"nil controller": power.TurnOn(ctx, nil, node),
 		"no host":        power.TurnOff(ctx, newMachineOn(), power.BMC{Name: "x3000c0s7b0"}),
 		"cycle":          power.Cycle(ctx, nil, node),
 		"set boot":       power.SetBoot(ctx, nil, node, power.Boot{Device: power.PXE}),
 		"device":         power.SetBoot(ctx, newMachineOn(), node, power.Boot{Device: "toaster"}),
 		"no device":      power.SetBoot(ctx, newMachineOn(), node, power.Boot{}),
-	} {
-		require.ErrorIs(t, err, lifecycle.Invalid, name)
+	}
+	for name, err := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
 	}
 }
 
@@ -235,6 +347,7 @@ func TestCanceled(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(7*time.Second, cancel)
 		start := time.Now()
+
 		err := power.TurnOff(ctx, m, node)
 		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err))
 		require.ErrorContains(t, err, "last seen on, commands sent: 1")
@@ -242,7 +355,7 @@ func TestCanceled(t *testing.T) {
 
 		ctx, cancel = context.WithCancel(t.Context())
 		time.AfterFunc(2*time.Second, cancel)
-		m.Hook = failFirstCalls(powertest.State, many, false, lifecycle.Unavailable)
+		m.Hook = failFirstCalls(powertest.State, many, withoutEffect, lifecycle.Unavailable)
 		require.ErrorIs(t, power.Cycle(ctx, m, node), lifecycle.Canceled, "nothing was sent yet")
 		require.Len(t, m.Calls(powertest.Do), 1)
 	})
@@ -250,25 +363,28 @@ func TestCanceled(t *testing.T) {
 
 // controllerVariants returns Controllers for one machine, which must all behave alike.
 func controllerVariants(m *powertest.Machine) map[string]power.Controller {
-	deaf := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
+	unreachable := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
 		return false, lifecycle.Unavailable.Errorf("no Redfish here")
 	}}
-	return map[string]power.Controller{"alone": m, "fallback": power.Fallback(deaf, m)}
+	return map[string]power.Controller{"alone": m, "fallback": power.Fallback(unreachable, m)}
 }
 
 // Canceling the context does not leave the machine off.
 func TestCycleTurnsOnAfterCancel(t *testing.T) {
 	for name := range controllerVariants(nil) {
-		for _, gone := range []time.Duration{
+		deadlines := []time.Duration{
 			time.Millisecond, 2 * time.Second, 4 * time.Second, 9 * time.Second, 11 * time.Second,
-		} {
-			t.Run(fmt.Sprint(name, " ", gone), func(t *testing.T) {
+		}
+		for _, deadline := range deadlines {
+			t.Run(fmt.Sprint(name, " ", deadline), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					m := newMachineOn()
 					m.Delay = 3 * time.Second
-					ctx, cancel := context.WithTimeout(t.Context(), gone)
+					ctx, cancel := context.WithTimeout(t.Context(), deadline)
 					defer cancel()
+
 					err := power.Cycle(ctx, controllerVariants(m)[name], node)
+
 					time.Sleep(time.Minute)
 					state, _ := m.State(t.Context(), node)
 					require.Equal(t, power.On, state)
@@ -295,7 +411,9 @@ func TestTurnOffDuringAnothersRestart(t *testing.T) {
 						m.Delay, m.OffFor = time.Second, 5*time.Second
 						go func() { _ = restart(t.Context(), m) }()
 						time.Sleep(after)
+
 						require.NoError(t, power.TurnOff(t.Context(), controllerVariants(m)[name], node))
+
 						time.Sleep(time.Minute)
 						state, _ := m.State(t.Context(), node)
 						require.Equal(t, power.Off, state)
@@ -304,17 +422,22 @@ func TestTurnOffDuringAnothersRestart(t *testing.T) {
 			}
 		}
 	}
-	synctest.Test(t, func(t *testing.T) {
-		m := newMachineOn()
-		m.Hook = func(_ context.Context, c powertest.Call) (bool, error) {
-			if c.Op == powertest.Do && c.Action == power.ActionOff {
-				time.AfterFunc(5*time.Second, func() { _ = m.Do(context.Background(), node, power.ActionOn) })
+
+	t.Run("turned on again every time", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMachineOn()
+			m.Hook = func(_ context.Context, c powertest.Call) (bool, error) {
+				if c.Op == powertest.Do && c.Action == power.ActionOff {
+					time.AfterFunc(5*time.Second, func() { _ = m.Do(context.Background(), node, power.ActionOn) })
+				}
+				return true, nil
 			}
-			return true, nil
-		}
-		err := power.TurnOff(t.Context(), m, node)
-		require.ErrorIs(t, err, lifecycle.Conflict)
-		require.ErrorContains(t, err, "find out what is powering it on")
+
+			err := power.TurnOff(t.Context(), m, node)
+
+			require.ErrorIs(t, err, lifecycle.Conflict)
+			require.ErrorContains(t, err, "find out what is powering it on")
+		})
 	})
 }
 
@@ -323,18 +446,20 @@ func TestProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachineOn()
 		m.Delay = 9 * time.Second
-		type said struct {
-			At               time.Duration
-			WaitingFor, Why_ string
+		type report struct {
+			At              time.Duration
+			WaitingFor, Why string
 		}
-		var got []said
+		var got []report
 		start := time.Now()
+
 		err := power.Cycle(t.Context(), m, node, power.WithSettleTime(3*time.Second),
 			power.WithProgress(func(waitingFor, why string) {
-				got = append(got, said{time.Since(start), waitingFor, why})
+				got = append(got, report{time.Since(start), waitingFor, why})
 			}))
+
 		require.NoError(t, err)
-		want := []said{
+		want := []report{
 			{0, "x3000c0s7b0 to be off", "last seen on, commands sent: 1"},
 			{1 * time.Second, "x3000c0s7b0 to be off", "last seen on, commands sent: 1"},
 			{3 * time.Second, "x3000c0s7b0 to be off", "last seen on, commands sent: 1"},
@@ -356,7 +481,9 @@ func TestProgress(t *testing.T) {
 func TestSettleTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachineOn()
+
 		require.NoError(t, power.Cycle(t.Context(), m, node, power.WithSettleTime(42*time.Second)))
+
 		calls := m.Calls(powertest.Do)
 		require.Len(t, calls, 2)
 		require.GreaterOrEqual(t, calls[1].At.Sub(calls[0].At), 42*time.Second)
@@ -368,9 +495,11 @@ func TestOptions(t *testing.T) {
 		m := newMachineOff()
 		m.Hook = ignoreFirstCommands(many)
 		start := time.Now()
+
 		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second),
 			power.WithPollInterval(100*time.Millisecond, 200*time.Millisecond),
 			power.WithRetryInterval(2*time.Second), power.WithProgress(nil))
+
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.Equal(t, 10*time.Second, time.Since(start))
 		sent := m.Calls(powertest.Do)
@@ -378,77 +507,122 @@ func TestOptions(t *testing.T) {
 		for i := 1; i < len(sent); i++ {
 			require.InDelta(t, 2*time.Second, sent[i].At.Sub(sent[i-1].At), float64(200*time.Millisecond))
 		}
-		looks := m.Calls(powertest.State)
-		require.InDelta(t, 50, len(looks), 8, "looks in 10 s, 200 ms apart")
+		polls := m.Calls(powertest.State)
+		require.InDelta(t, 50, len(polls), 8, "polls in 10 s, 200 ms apart")
 	})
 }
 
 func TestSetBoot(t *testing.T) {
 	pxe := power.Boot{Device: power.PXE, EFI: true}
-	for _, tt := range []struct {
+	tests := []struct {
 		name    string
 		keep    func(power.Boot) power.Boot
 		hook    hook
 		want    power.Boot
 		kind    lifecycle.Kind
 		message string
-		writes  int
+		writes  int // -1: any number, until the deadline
 	}{
 		{name: "kept", want: pxe, writes: 1},
-		{name: "cleared", want: power.Boot{Device: power.DeviceNone, EFI: true}, writes: 1,
-			keep: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} }},
-		{name: "UEFI is lost", want: pxe, writes: 3, kind: lifecycle.Unavailable,
+		{
+			name:   "cleared",
+			want:   power.Boot{Device: power.DeviceNone, EFI: true},
+			writes: 1,
+			keep:   func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} },
+		},
+		{
+			name:    "UEFI is lost",
+			want:    pxe,
+			writes:  3,
+			kind:    lifecycle.Unavailable,
 			keep:    func(b power.Boot) power.Boot { b.EFI = false; return b },
-			message: `"pxe, UEFI, next boot only": the BMC still reports "pxe, legacy, next boot only" after 3 attempts`},
-		{name: "persistence is lost", want: power.Boot{
-			Device: power.Disk, Persistent: true,
-		}, writes: 3, kind: lifecycle.Unavailable,
-			keep: func(b power.Boot) power.Boot { b.Persistent = false; return b }},
-		{name: "the write is ignored once", want: pxe, writes: 2,
+			message: `"pxe, UEFI, next boot only": the BMC still reports "pxe, legacy, next boot only" after 3 attempts`,
+		},
+		{
+			name: "persistence is lost",
+			want: power.Boot{
+				Device: power.Disk, Persistent: true,
+			},
+			writes: 3,
+			kind:   lifecycle.Unavailable,
+			keep:   func(b power.Boot) power.Boot { b.Persistent = false; return b },
+		},
+		{
+			name:   "the write is ignored once",
+			want:   pxe,
+			writes: 2,
 			hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				return c.Op != powertest.SetBoot || c.N > 1, nil
-			}},
+			},
+		},
 		{
-			name: "the response is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, true, lifecycle.Unknown),
+			name:   "the response is lost",
+			want:   pxe,
+			hook:   failFirstCalls(powertest.SetBoot, 1, withEffect, lifecycle.Unknown),
 			writes: 1,
 		},
 		{
-			name: "the write is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, false, lifecycle.Unknown),
+			name:   "the write is lost",
+			want:   pxe,
+			hook:   failFirstCalls(powertest.SetBoot, 1, withoutEffect, lifecycle.Unknown),
 			writes: 2,
 		},
 		{
-			name: "not written: an old override proves nothing", want: pxe,
-			hook: failFirstCalls(powertest.SetBoot, 2, true, lifecycle.Unavailable), writes: 3,
+			name:   "not written: an old override proves nothing",
+			want:   pxe,
+			hook:   failFirstCalls(powertest.SetBoot, 2, withEffect, lifecycle.Unavailable),
+			writes: 3,
 		},
 		{
-			name: "reading fails for a while", want: pxe,
-			hook: failFirstCalls(powertest.Boot, 2, false, lifecycle.Unavailable), writes: 1,
+			name:   "reading fails for a while",
+			want:   pxe,
+			hook:   failFirstCalls(powertest.Boot, 2, withoutEffect, lifecycle.Unavailable),
+			writes: 1,
 		},
 		{
-			name: "reading always fails", want: pxe, hook: failFirstCalls(powertest.Boot, many, false,
-				lifecycle.Unavailable), writes: 3, kind: lifecycle.Unavailable, message: "the Boot failed as told",
+			name:    "reading always fails",
+			want:    pxe,
+			hook:    failFirstCalls(powertest.Boot, many, withoutEffect, lifecycle.Unavailable),
+			writes:  3,
+			kind:    lifecycle.Unavailable,
+			message: "the Boot failed on purpose",
 		},
 		{
-			name: "refused", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Denied),
-			writes: 1, kind: lifecycle.Denied,
+			name:   "refused",
+			want:   pxe,
+			hook:   failFirstCalls(powertest.SetBoot, many, withoutEffect, lifecycle.Denied),
+			writes: 1,
+			kind:   lifecycle.Denied,
 		},
 		{
-			name: "refused for now", want: pxe,
-			hook: failFirstCalls(powertest.SetBoot, 10, false, lifecycle.Precondition), writes: 11,
+			name:   "refused for now",
+			want:   pxe,
+			hook:   failFirstCalls(powertest.SetBoot, 10, withoutEffect, lifecycle.Precondition),
+			writes: 11,
 		},
 		{
-			name: "refused for ever", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false,
-				lifecycle.Precondition), writes: -1, kind: lifecycle.Timeout, message: "the SetBoot failed as told",
+			name:    "refused for ever",
+			want:    pxe,
+			hook:    failFirstCalls(powertest.SetBoot, many, withoutEffect, lifecycle.Precondition),
+			writes:  -1,
+			kind:    lifecycle.Timeout,
+			message: "the SetBoot failed on purpose",
 		},
 		{
-			name: "never reachable", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false,
-				lifecycle.Unavailable), writes: -1, kind: lifecycle.Timeout,
+			name:   "never reachable",
+			want:   pxe,
+			hook:   failFirstCalls(powertest.SetBoot, many, withoutEffect, lifecycle.Unavailable),
+			writes: -1,
+			kind:   lifecycle.Timeout,
 		},
-	} {
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := &powertest.Machine{BootFilter: tt.keep, Hook: tt.hook}
+
 				err := power.SetBoot(t.Context(), m, node, tt.want)
+
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "error: %v", err)
 				if tt.message != "" {
 					require.ErrorContains(t, err, tt.message)
@@ -466,7 +640,9 @@ func TestSetBoot(t *testing.T) {
 func TestSetBootClearsUnaskedPersistence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.Persistent = true; return b }}
+
 		err := power.SetBoot(t.Context(), m, node, power.Boot{Device: power.PXE, EFI: true})
+
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorContains(t, err, `still reports "pxe, UEFI, persistent" after 3 attempts and was told to clear it`)
 		kept, err := m.BootOverride(t.Context(), node)
@@ -480,170 +656,6 @@ func TestBMCString(t *testing.T) {
 	require.Equal(t, "10.1.0.7", power.BMC{Host: "10.1.0.7"}.String())
 }
 
-func TestMachineConforms(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		powertest.Run(t, powertest.Harness{
-			Controller: &powertest.Machine{Delay: 3 * time.Second, OffFor: 2 * time.Second}, BMC: node,
-		})
-	})
-}
-
-// The suite checks that a BMC differs exactly as its Harness declares.
-func TestSuiteChecksDeclaredDifferences(t *testing.T) {
-	for _, tt := range []struct {
-		name    string
-		machine *powertest.Machine
-		known   powertest.Harness
-	}{
-		{"loses UEFI and persistence", &powertest.Machine{
-			BootFilter: func(b power.Boot) power.Boot { return power.Boot{Device: b.Device} },
-		},
-			powertest.Harness{LosesEFI: true, LosesPersist: true}},
-		{"loses the override", &powertest.Machine{
-			BootFilter: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} },
-		},
-			powertest.Harness{LosesBoot: true}},
-		{"has no cycle and no soft-off",
-			&powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-				if c.Action == power.ActionCycle || c.Action == power.ActionSoftOff {
-					return false, lifecycle.Invalid.Errorf("0xcc")
-				}
-				return true, nil
-			}}, powertest.Harness{NoCycle: true, NoSoftOff: true}},
-		{"shows PoweringOn for a while", newTransitioningMachine(), powertest.Harness{}},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				h := tt.known
-				h.Controller, h.BMC = tt.machine, node
-				powertest.Run(t, h)
-			})
-		})
-	}
-	synctest.Test(t, func(t *testing.T) {
-		powertest.Run(t, powertest.Harness{
-			Controller: cycleTurnsOnController{&powertest.Machine{}}, BMC: node, CycleTurnsOn: true,
-		})
-	})
-}
-
-// newTransitioningMachine returns a machine whose BMC reports neither on nor off for two polls
-// after each command, like Redfish's PoweringOn.
-func newTransitioningMachine() *powertest.Machine {
-	var looks atomic.Int32
-	return &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-		switch {
-		case c.Op == powertest.Do:
-			looks.Store(2)
-		case c.Op == powertest.State && looks.Add(-1) >= 0:
-			return false, lifecycle.Unavailable.Errorf("PoweringOn")
-		}
-		return true, nil
-	}}
-}
-
-// recordingTB is a TB that notes failures instead of failing.
-type recordingTB struct {
-	ctx  context.Context
-	said []string
-}
-
-func (*recordingTB) Helper()                    {}
-func (r *recordingTB) Context() context.Context { return r.ctx }
-func (r *recordingTB) Errorf(format string, args ...any) {
-	r.said = append(r.said, fmt.Sprintf(format, args...))
-}
-func (r *recordingTB) Fatalf(format string, args ...any) {
-	r.Errorf(format, args...)
-	runtime.Goexit()
-}
-
-// The suite finds every fault: each of these machines has one.
-func TestSuiteDetectsFaultyMachines(t *testing.T) {
-	itself := func(m *powertest.Machine) power.Controller { return m }
-	for _, tt := range []struct {
-		name, want string
-		machine    *powertest.Machine
-		as         func(*powertest.Machine) power.Controller
-	}{
-		{
-			"deaf", "the machine is not on within 10s after on",
-			&powertest.Machine{Hook: ignoreFirstCommands(many)}, itself,
-		},
-		{
-			"mute", "State: the State failed as told",
-			&powertest.Machine{Hook: failFirstCalls(powertest.State, many, false, lifecycle.Unavailable)}, itself,
-		},
-		{
-			"forgetful", "Boot = no override, want pxe, UEFI, persistent",
-			&powertest.Machine{BootFilter: func(power.Boot) power.Boot { return power.Boot{} }}, itself,
-		},
-		{
-			"loses UEFI", "Boot = pxe, legacy, persistent, want pxe, UEFI, persistent",
-			&powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}, itself,
-		},
-		{
-			"no session left", "goroutines asking 20 times each", &powertest.Machine{},
-			func(m *powertest.Machine) power.Controller { return &singleCallerController{Machine: m} },
-		},
-		{
-			"cycles what is off", "cycle of a machine that is off: kind", &powertest.Machine{},
-			func(m *powertest.Machine) power.Controller { return cycleTurnsOnController{m} },
-		},
-		{
-			"deaf to cancellation", "under a canceled context", &powertest.Machine{},
-			func(m *powertest.Machine) power.Controller { return contextIgnoringController{m} },
-		},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := &recordingTB{ctx: t.Context()}
-				done := make(chan struct{})
-				go func() {
-					defer close(done)
-					powertest.Run(r, powertest.Harness{
-						Controller: tt.as(tt.machine), BMC: node, PollInterval: time.Second,
-					})
-				}()
-				<-done
-				require.Contains(t, strings.Join(r.said, "\n"), tt.want)
-			})
-		})
-	}
-}
-
-// singleCallerController refuses concurrent queries.
-type singleCallerController struct {
-	*powertest.Machine
-	busy atomic.Bool
-}
-
-func (c *singleCallerController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
-	if !c.busy.CompareAndSwap(false, true) {
-		return "", lifecycle.Unavailable.Errorf("no session left")
-	}
-	defer c.busy.Store(false)
-	time.Sleep(time.Millisecond)
-	return c.Machine.State(ctx, bmc)
-}
-
-// cycleTurnsOnController turns a machine on when asked to cycle it.
-type cycleTurnsOnController struct{ *powertest.Machine }
-
-func (c cycleTurnsOnController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	if a == power.ActionCycle {
-		a = power.ActionOn
-	}
-	return c.Machine.Do(ctx, bmc, a)
-}
-
-// contextIgnoringController ignores its context.
-type contextIgnoringController struct{ *powertest.Machine }
-
-func (c contextIgnoringController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	return c.Machine.Do(context.WithoutCancel(ctx), bmc, a)
-}
-
 // newPowerStrip returns a device that can only switch on and off.
 func newPowerStrip() *powertest.Machine {
 	return &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
@@ -654,19 +666,13 @@ func newPowerStrip() *powertest.Machine {
 	}}
 }
 
-func TestPowerStripCanConform(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		powertest.Run(t, powertest.Harness{
-			Controller: newPowerStrip(), BMC: node, NoCycle: true, NoSoftOff: true, ResetIgnored: true, LosesBoot: true,
-		})
-	})
-}
-
 func TestFailedShutdownFallbackCutsNoPower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		strip := newPowerStrip()
+
 		err := power.TurnOff(t.Context(), strip, node, power.WithSoftShutdownFirst(time.Minute),
 			power.WithShutdownFallback(func(context.Context) error { return lifecycle.Invalid }))
+
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.NotContains(t, strip.RecordedActions(), power.ActionOff)
 	})

@@ -3,7 +3,6 @@ package ipmi_test
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -11,7 +10,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
-	"github.com/ncnkit/lifecycle/internal/test/ipmirelay"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
@@ -20,54 +18,57 @@ import (
 type cachingCredentials struct {
 	source lifecycle.Credentials
 
-	mu     sync.Mutex
-	kept   map[string]lifecycle.Credential
-	forgot []string
+	mu          sync.Mutex
+	cached      map[string]lifecycle.Credential
+	invalidated []string
 }
 
-func (c *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
+func (c *cachingCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if cred, ok := c.kept[what]; ok {
+	if cred, ok := c.cached[name]; ok {
 		return cred, nil
 	}
-	cred, err := c.source.Credential(ctx, what)
+	cred, err := c.source.Credential(ctx, name)
 	if err == nil {
-		c.kept[what] = cred
+		c.cached[name] = cred
 	}
 	return cred, err
 }
 
-func (c *cachingCredentials) Invalidate(what string) {
+func (c *cachingCredentials) Invalidate(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forgot = append(c.forgot, what)
-	delete(c.kept, what)
+	c.invalidated = append(c.invalidated, name)
+	delete(c.cached, name)
 }
 
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the
 // new password.
 func TestStalePasswordIsInvalidated(t *testing.T) {
-	for when, first := range map[string]bool{"at first": true, "later": false} {
+	for when, isStaleAtStart := range map[string]bool{"at first": true, "later": false} {
 		t.Run(when, func(t *testing.T) {
-			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
-			m.source = r.vault
-			rotate := r.prepareRotation(t, "canary-new")
+			cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
+			f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: cache})
+			cache.source = f.vault
+			rotate := f.prepareRotation(t, "canary-new")
+
 			synctest.Test(t, func(t *testing.T) {
 				old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
-				if !first {
-					_, err := r.ctl.State(t.Context(), r.bmc)
+				if !isStaleAtStart {
+					_, err := f.ctl.State(t.Context(), f.bmc)
 					require.NoError(t, err)
-					r.vault.asked = 0
-					old = m.kept["bmc/"+name]
+					f.vault.lookups = 0
+					old = cache.cached["bmc/"+bmcName]
 					rotate()
 				}
-				m.kept["bmc/"+name] = old
-				_, err := r.ctl.State(t.Context(), r.bmc)
+				cache.cached["bmc/"+bmcName] = old
+
+				_, err := f.ctl.State(t.Context(), f.bmc)
+
 				require.NoError(t, err)
-				require.Equal(t, []string{"bmc/" + name}, m.forgot)
-				require.Equal(t, 1, r.vault.asked)
+				require.Equal(t, []string{"bmc/" + bmcName}, cache.invalidated)
+				require.Equal(t, 1, f.vault.lookups)
 			})
 		})
 	}
@@ -87,23 +88,19 @@ func (f *bmcFixture) prepareRotation(t *testing.T, password string) (rotate func
 
 // When the vault has no newer password, the Controller does not log in a second time.
 func TestUnchangedPasswordIsNotRetried(t *testing.T) {
-	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
-	var setups atomic.Int32
-	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
-		if p.ToBMC && p.Type == openSession {
-			setups.Add(1)
-		}
-		return ipmirelay.Verdict{}
-	}
-	m.source = r.vault
-	r.vault.respond = func(int) (lifecycle.Credential, error) {
+	cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
+	f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: cache})
+	setups := f.countSessionSetups()
+	cache.source = f.vault
+	f.vault.respond = func(int) (lifecycle.Credential, error) {
 		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
 	}
+
 	synctest.Test(t, func(t *testing.T) {
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		_, err := f.ctl.State(t.Context(), f.bmc)
+
 		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
-		require.Equal(t, 2, r.vault.asked)
-		require.EqualValues(t, 1, setups.Load(), "more may lock the user out")
+		require.Equal(t, 2, f.vault.lookups)
+		require.EqualValues(t, 1, setups.Load(), "more attempts may lock the user out")
 	})
 }

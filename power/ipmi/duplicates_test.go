@@ -20,6 +20,7 @@ import (
 const (
 	openSession = 0x10
 	rakp1       = 0x12
+	rakp2       = 0x13
 	rakp3       = 0x14
 )
 
@@ -30,19 +31,22 @@ func TestRepeatedSetup(t *testing.T) {
 		for name, always := range map[string]bool{"once": false, "always": true} {
 			t.Run(fmt.Sprintf("message %#x, %s", message, name), func(t *testing.T) {
 				var tries atomic.Int32
-				r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
+				f := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
 					func(c *fakebmc.Config) { c.Sessions = 8 })
-				r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+				f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 					if p.ToBMC && p.Type == openSession {
 						tries.Add(1)
 					}
-					if p.ToBMC && p.Type == message && (always || p.Client == 1) {
+					isAffected := always || p.Client == 1
+					if p.ToBMC && p.Type == message && isAffected {
 						return ipmirelay.Verdict{Duplicates: 1}
 					}
 					return ipmirelay.Verdict{}
 				}
+
 				synctest.Test(t, func(t *testing.T) {
-					state, err := r.ctl.State(t.Context(), r.bmc)
+					state, err := f.ctl.State(t.Context(), f.bmc)
+
 					if always && message == rakp1 {
 						require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 						require.ErrorContains(t, err, "accepted the password")
@@ -51,7 +55,7 @@ func TestRepeatedSetup(t *testing.T) {
 						require.Equal(t, power.On, state)
 					}
 					require.LessOrEqual(t, tries.Load(), int32(2), "a BMC may lock the user out")
-					require.Equal(t, 1, r.vault.asked, "the credential is not asked for again")
+					require.Equal(t, 1, f.vault.lookups, "the credential is not asked for again")
 				})
 			})
 		}
@@ -61,18 +65,20 @@ func TestRepeatedSetup(t *testing.T) {
 // A BMC that computes RAKP message 3 otherwise (ipmitool's "intelplus" and "sun") refuses every
 // login after message 2.
 func TestBMCThatRefusesEveryLogin(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{},
+	f := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{},
 		func(c *fakebmc.Config) { c.Sessions = 64 })
 	var logins atomic.Int32
-	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+	f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		if p.Type == rakp3 {
 			logins.Add(1)
-			p.Data[25] ^= 1
+			p.Data[25] ^= 1 // in the authentication code
 		}
 		return ipmirelay.Verdict{}
 	}
+
 	synctest.Test(t, func(t *testing.T) {
-		err := power.TurnOn(t.Context(), r.ctl, r.bmc)
+		err := power.TurnOn(t.Context(), f.ctl, f.bmc)
+
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.LessOrEqual(t, logins.Load(), int32(3), "refused logins: the BMC locks the user out")
 	})
@@ -85,9 +91,19 @@ func TestEncryptedSetupResponseIsIgnored(t *testing.T) {
 		p := append([]byte{6, 0, 0xff, 7, 6, payloadType, 0, 0, 0, 0, 0, 0, 0, 0, 32, 0, 0, 0x09}, make([]byte, 30)...)
 		return append(append(p, 0xff, 0xff, 2, 7), make([]byte, 16)...)
 	}
-	for flags, want := range map[byte]bool{0: true, 0xc0: false} {
-		taken, err := ipmi.AcceptsLastPacket([][]byte{packet(rakp3)}, [][]byte{packet((rakp3 + 1) | flags)})
-		require.NoError(t, err)
-		require.Equal(t, want, taken, "flags %#x", flags)
+	tests := map[string]struct {
+		flags    byte
+		accepted bool
+	}{
+		"plain":     {flags: 0, accepted: true},
+		"encrypted": {flags: 0xc0, accepted: false},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			accepted, err := ipmi.AcceptsLastPacket([][]byte{packet(rakp3)}, [][]byte{packet((rakp3 + 1) | tt.flags)})
+
+			require.NoError(t, err)
+			require.Equal(t, tt.accepted, accepted)
+		})
 	}
 }

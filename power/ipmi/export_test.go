@@ -2,6 +2,7 @@ package ipmi
 
 import (
 	"errors"
+	"io"
 	"net"
 
 	"github.com/ncnkit/lifecycle"
@@ -26,31 +27,27 @@ func EncodeBootFlags(b power.Boot) ([]byte, error) { return encodeBootFlags(b) }
 func JoinAddress(host string, port int) (string, error) { return bmcpeer.JoinHostPort(host, port) }
 
 // AcceptsLastPacket feeds packets to a session before, during and after its setup, and reports
-// whether the last was taken.
-func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {
+// whether the last was accepted.
+func AcceptsLastPacket(sent, received [][]byte) (accepted bool, err error) {
 	near, far := net.Pipe()
 	defer near.Close()
 	defer far.Close()
-	go func() {
-		buf := make([]byte, 1<<16)
-		for {
-			if _, err := far.Read(buf); err != nil {
-				return
-			}
-		}
-	}()
-	s, err := newSession(near, lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}, 17,
-		privileges[Administrator])
+	go func() { _, _ = io.Copy(io.Discard, far) }()
+
+	const cipherSuite = 17
+	credential := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
+	s, err := newSession(near, credential, cipherSuite, privileges[Administrator])
 	if err != nil {
 		return false, err
 	}
+
 	for i, p := range received {
 		if i < len(sent) {
 			if _, err := s.conn.Write(sent[i]); err != nil && !errors.Is(err, errOtherAlgorithms) {
 				return false, err
 			}
 		}
-		taken = s.conn.validateIncomingPacket(p)
+		accepted = s.conn.validateIncomingPacket(p)
 	}
-	return taken, nil
+	return accepted, nil
 }

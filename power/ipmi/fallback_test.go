@@ -31,6 +31,7 @@ func (f *bmcFixture) serveRedfish(
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+
 	noDialTimeout := &http.Client{Transport: &http.Transport{
 		DialContext:       new(net.Dialer).DialContext,
 		DisableKeepAlives: true, // an open socket would stop the fake clock
@@ -69,56 +70,72 @@ func (c recordingController) BootOverride(ctx context.Context, bmc power.BMC) (p
 
 // Fallback uses IPMI when Redfish fails.
 func TestFallbackToIPMI(t *testing.T) {
-	bmc := power.BMC{Name: name, Host: "127.0.0.1"} // each Controller adds its own port
-	for _, tt := range []struct {
+	const viaRedfish, viaIPMI = "*redfish.Controller", "*ipmi.controller"
+	bmc := power.BMC{Name: bmcName, Host: "127.0.0.1"} // each Controller adds its own port
+	tests := []struct {
 		name        string
 		personality redfishserver.Personality
-		closed      bool // Redfish is not reachable
-		boot        string
-		off         string
+		closed      bool   // Redfish is not reachable
+		boot        string // the controller that writes the boot override
+		off         string // the controller that turns the machine off
 	}{
-		{"Redfish obeys", redfishserver.Personality{}, false, "*redfish.Controller", "*redfish.Controller"},
+		{name: "Redfish obeys", personality: redfishserver.Personality{}, boot: viaRedfish, off: viaRedfish},
 		{
-			"Redfish has no ForceOff", redfishserver.Personality{ResetTypes: []string{"On"}}, false, "*redfish.Controller",
-			"*ipmi.controller",
+			name:        "Redfish has no ForceOff",
+			personality: redfishserver.Personality{ResetTypes: []string{"On"}},
+			boot:        viaRedfish,
+			off:         viaIPMI,
 		},
 		{
-			"Redfish has no boot override", redfishserver.Personality{NotImplemented: []string{"Boot"}}, false,
-			"*ipmi.controller", "*redfish.Controller",
+			name:        "Redfish has no boot override",
+			personality: redfishserver.Personality{NotImplemented: []string{"Boot"}},
+			boot:        viaIPMI,
+			off:         viaRedfish,
 		},
 		{
-			"Redfish keeps Once as Continuous", redfishserver.Personality{OnceIsContinuous: true}, false, "*ipmi.controller",
-			"*redfish.Controller",
+			name:        "Redfish keeps Once as Continuous",
+			personality: redfishserver.Personality{OnceIsContinuous: true},
+			boot:        viaIPMI,
+			off:         viaRedfish,
 		},
-		{"Redfish is down", redfishserver.Personality{}, true, "*ipmi.controller", "*ipmi.controller"},
-	} {
+		{
+			name:        "Redfish is down",
+			personality: redfishserver.Personality{},
+			closed:      true,
+			boot:        viaIPMI,
+			off:         viaIPMI,
+		},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-			srv, first := r.serveRedfish(t, tt.personality)
+			f := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+			srv, first := f.serveRedfish(t, tt.personality)
 			if tt.closed {
 				require.NoError(t, srv.Close())
 			}
 			served := map[string]string{}
-			ctl := power.Fallback(recordingController{first, served}, recordingController{r.ctl, served})
+			ctl := power.Fallback(recordingController{first, served}, recordingController{f.ctl, served})
+
 			synctest.Test(t, func(t *testing.T) {
 				require.NoError(t, power.SetBoot(t.Context(), ctl, bmc, power.Boot{Device: power.PXE, EFI: true}))
 				require.NoError(t, power.TurnOff(t.Context(), ctl, bmc))
 				require.NoError(t, power.TurnOn(t.Context(), ctl, bmc))
 			})
+
 			require.Equal(t, tt.boot, served["SetBoot"])
-			require.Equal(t, tt.boot, served["Boot"], "read by who wrote it")
+			require.Equal(t, tt.boot, served["Boot"], "the override is read through the controller that wrote it")
 			require.Equal(t, tt.off, served["off"])
-			require.Equal(t, []power.Action{power.ActionOff, power.ActionOn}, r.machine.RecordedActions())
+			require.Equal(t, []power.Action{power.ActionOff, power.ActionOn}, f.machine.RecordedActions())
 		})
 	}
+
 	t.Run("conforms", func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{Initial: power.On, Delay: 5 * time.Millisecond}, ipmi.Config{})
-		_, first := r.serveRedfish(
-			t,
-			redfishserver.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}},
-		)
+		f := newBMCFixture(t, &powertest.Machine{Initial: power.On, Delay: 5 * time.Millisecond}, ipmi.Config{})
+		limited := redfishserver.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}}
+		_, first := f.serveRedfish(t, limited)
+
 		synctest.Test(t, func(t *testing.T) {
-			powertest.Run(t, powertest.Harness{Controller: power.Fallback(first, r.ctl), BMC: bmc})
+			powertest.Run(t, powertest.Harness{Controller: power.Fallback(first, f.ctl), BMC: bmc})
 		})
 	})
 }

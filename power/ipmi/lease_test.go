@@ -16,11 +16,13 @@ import (
 
 func TestPausedControllerSendsNoPowerCommand(t *testing.T) {
 	machine := &powertest.Machine{}
-	r := newBMCFixture(t, machine, ipmi.Config{})
+	f := newBMCFixture(t, machine, ipmi.Config{})
+
 	synctest.Test(t, func(t *testing.T) {
 		err := leasetest.RunPaused(t.Context(), func(ctx context.Context) error {
-			return r.ctl.Do(ctx, r.bmc, power.ActionOn)
+			return f.ctl.Do(ctx, f.bmc, power.ActionOn)
 		})
+
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		require.Empty(t, machine.RecordedActions())
 	})

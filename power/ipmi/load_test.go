@@ -23,9 +23,9 @@ import (
 // perBMCCredentials returns the right password, except for BMCs whose name asks for a wrong one.
 type perBMCCredentials struct{}
 
-func (perBMCCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
+func (perBMCCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	cred := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
-	if strings.HasSuffix(what, "-wrong") {
+	if strings.HasSuffix(name, "-wrong") {
 		cred.Password = lifecycle.NewSecret("canary-wrong")
 	}
 	return cred, nil
@@ -48,12 +48,18 @@ func countOpenSockets() (n int) {
 func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 	level.SkipIfQuick(t, "takes thousands of operations")
 
-	const operations, bmcs, wrong = 2_000, 50, 1
+	const (
+		operations = 2_000
+		bmcs       = 50
+		wrong      = 1 // index of the BMC that gets a wrong password
+	)
 	machine := &powertest.Machine{Initial: power.On}
 	lossy := &network{t: t, bmcs: map[string]*fakebmc.Server{}}
 	lossy.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
-		return ipmirelay.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2 && p.Client%100 == 50}
+		isCommandResponse := !p.ToBMC && p.Session != 0 && p.Seq == commandSeq
+		return ipmirelay.Verdict{Drop: isCommandResponse && p.Client%100 == 50} // one session in 100
 	}
+
 	var all []power.BMC
 	for i := range bmcs {
 		bmc := power.BMC{Name: fmt.Sprint("b", i), Host: fmt.Sprintf("10.1.0.%d:623", i)}
@@ -82,9 +88,10 @@ func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 		}
 		wg.Wait()
 	})
+
 	t.Logf("%v", kinds)
 	for _, kind := range []lifecycle.Kind{"", lifecycle.Unauthenticated, lifecycle.Canceled} {
-		require.NotZero(t, kinds[kind], "%q is among them", kind)
+		require.NotZero(t, kinds[kind], "no operation ended as %q", kind)
 	}
 	require.Greater(t, kinds[""], operations*85/100)
 	for i, bmc := range all {
@@ -98,10 +105,11 @@ func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 // runNthOperation runs the operation that n selects. One in forty is canceled before it starts.
 func runNthOperation(ctx context.Context, ctl power.Controller, bmc power.BMC, n int) error {
 	if n%40 == 39 {
-		given, cancel := context.WithCancel(ctx)
+		canceled, cancel := context.WithCancel(ctx)
 		cancel()
-		ctx = given
+		ctx = canceled
 	}
+
 	switch n % 4 {
 	case 0:
 		return ctl.Do(ctx, bmc, power.ActionOn)

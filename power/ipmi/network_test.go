@@ -34,12 +34,14 @@ func (n *network) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 		<-ctx.Done() // a read with the same deadline can end before ctx does
 		return nil, ctx.Err()
 	}
+
 	near, far := net.Pipe()
 	srv, ok := n.bmcs[addr]
 	if !ok {
 		go func() { _, _ = io.Copy(io.Discard, far) }()
 		return near, nil
 	}
+
 	socket, err := net.Dial("udp", srv.Addr())
 	if err != nil {
 		return nil, err
@@ -51,6 +53,7 @@ func (n *network) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 // forward passes the requests of one client to the BMC, and the responses back.
 func (n *network) forward(client, bmc net.Conn, number int) {
 	defer bmc.Close()
+
 	responses := make(chan []byte, 1024) // like a socket's buffer
 	done := make(chan struct{})
 	defer close(done)
@@ -64,18 +67,22 @@ func (n *network) forward(client, bmc net.Conn, number int) {
 			}
 		}
 	}()
+
 	buf := make([]byte, 4096)
 	for {
 		size, err := client.Read(buf)
 		if err != nil {
 			return
 		}
-		request := parsePacket(buf[:size], true, number)
+
+		request := parsePacket(buf[:size], number)
+		request.ToBMC = true
 		if n.forge != nil {
 			for _, forged := range n.forge(request) {
 				responses <- forged
 			}
 		}
+
 		copies, _ := n.applyRule(request)
 		for range copies {
 			response, err := exchange(bmc, request.Data)
@@ -83,7 +90,7 @@ func (n *network) forward(client, bmc net.Conn, number int) {
 				n.t.Error(err)
 				return
 			}
-			n.deliver(parsePacket(response, false, number), responses)
+			n.deliver(parsePacket(response, number), responses)
 		}
 	}
 }
@@ -119,14 +126,15 @@ func exchange(bmc net.Conn, request []byte) ([]byte, error) {
 	if err := bmc.SetReadDeadline(time.Now().Add(time.Minute)); err != nil { // a socket counts real time
 		return nil, err
 	}
+
 	response := make([]byte, 1024)
 	size, err := bmc.Read(response)
 	return response[:size], err
 }
 
 // parsePacket reads the RMCP+ header of a datagram (IPMI v2.0 §13.6).
-func parsePacket(data []byte, toBMC bool, client int) ipmirelay.Packet {
-	p := ipmirelay.Packet{ToBMC: toBMC, Client: client, Data: slices.Clone(data)}
+func parsePacket(data []byte, client int) ipmirelay.Packet {
+	p := ipmirelay.Packet{Client: client, Data: slices.Clone(data)}
 	if len(data) >= 16 && data[4] == 0x06 {
 		p.Type = data[5] & 0x3f
 		p.Session = binary.LittleEndian.Uint32(data[6:])

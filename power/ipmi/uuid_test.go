@@ -11,13 +11,20 @@ import (
 )
 
 func TestSystemUUID(t *testing.T) {
-	// without a UUID, the BMC does not support the command
-	for _, want := range []string{"00112233-4455-4677-8899-aabbccddeeff", ""} {
-		r := newBMCFixture(t, &powertest.Machine{UUID: want}, ipmi.Config{})
-		synctest.Test(t, func(t *testing.T) {
-			got, err := r.ctl.SystemUUID(t.Context(), r.bmc)
-			require.NoError(t, err)
-			require.Equal(t, want, got)
+	tests := map[string]string{
+		"supported":     "00112233-4455-4677-8899-aabbccddeeff",
+		"not supported": "", // without a UUID, the fake BMC refuses the command
+	}
+	for name, want := range tests {
+		t.Run(name, func(t *testing.T) {
+			f := newBMCFixture(t, &powertest.Machine{UUID: want}, ipmi.Config{})
+
+			synctest.Test(t, func(t *testing.T) {
+				got, err := f.ctl.SystemUUID(t.Context(), f.bmc)
+
+				require.NoError(t, err)
+				require.Equal(t, want, got)
+			})
 		})
 	}
 }

@@ -19,29 +19,32 @@ import (
 // device (IPMI v2.0, table 28-14, parameter 5, byte 1).
 func TestClearedOverrideDoesNotAskForALegacyBoot(t *testing.T) {
 	const valid, efi = 0x80, 0x20
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		effect bool // of the first attempt to clear
 		err    error
 		want   byte
 	}{
-		"standard":                         {true, nil, efi}, // OpenBMC stores the firmware all the same
-		"ignores flags that are not valid": {false, nil, valid | efi},
-		"refuses flags that are not valid": {false, lifecycle.Invalid, valid | efi},
-	} {
+		"standard":                         {effect: true, want: efi}, // OpenBMC stores the firmware all the same
+		"ignores flags that are not valid": {want: valid | efi},
+		"refuses flags that are not valid": {err: lifecycle.Invalid, want: valid | efi},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			m := &powertest.Machine{Hook: func(_ context.Context, call powertest.Call) (bool, error) {
 				if call.Op == powertest.SetBoot && call.N == 2 {
-					return c.effect, c.err
+					return tt.effect, tt.err
 				}
 				return true, nil
 			}}
-			r := newBMCFixture(t, m, ipmi.Config{})
+			f := newBMCFixture(t, m, ipmi.Config{})
+
 			synctest.Test(t, func(t *testing.T) {
-				require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.PXE, EFI: true}))
-				require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.DeviceNone}))
+				require.NoError(t, power.SetBoot(t.Context(), f.ctl, f.bmc, power.Boot{Device: power.PXE, EFI: true}))
+				require.NoError(t, power.SetBoot(t.Context(), f.ctl, f.bmc, power.Boot{Device: power.DeviceNone}))
 			})
-			writes := r.eventsOfKind(fakebmc.BootWritten)
-			require.Equal(t, []byte{c.want, 0, 0, 0, 0}, writes[len(writes)-1].Data)
+
+			writes := f.eventsOfKind(fakebmc.BootWritten)
+			require.Equal(t, []byte{tt.want, 0, 0, 0, 0}, writes[len(writes)-1].Data)
 		})
 	}
 }
@@ -59,6 +62,7 @@ func (f *bmcFixture) editOpenSession(request, respond func(payload []byte)) {
 	}
 }
 
+// replaceRefusal changes the status with which the BMC refuses Open Session.
 func replaceRefusal(status byte) func([]byte) {
 	return func(response []byte) {
 		if response[1] != 0 {
@@ -69,19 +73,21 @@ func replaceRefusal(status byte) func([]byte) {
 
 // The default suites are 17, then 3. Not every BMC declines 17 with "no matching cipher suite".
 func TestDefaultSuitesReachABMCWithSuite3(t *testing.T) {
-	for name, c := range map[string]struct{ request, respond func([]byte) }{
+	tests := map[string]struct{ request, respond func([]byte) }{
 		"control": {},
 		// pyghmi grants every session, with the algorithms of suite 3 (serversession.py).
 		"responds with other algorithms": {request: func(p []byte) { p[12], p[20], p[28] = 1, 1, 1 }},
 		"returns invalid role":           {respond: replaceRefusal(0x09)},
 		"returns no resources":           {respond: replaceRefusal(0x01)},
 		"returns illegal parameter":      {respond: replaceRefusal(0x12)},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
-			r.editOpenSession(c.request, c.respond)
+			f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
+			f.editOpenSession(tt.request, tt.respond)
+
 			synctest.Test(t, func(t *testing.T) {
-				_, err := r.ctl.State(t.Context(), r.bmc)
+				_, err := f.ctl.State(t.Context(), f.bmc)
 				require.NoError(t, err)
 			})
 		})
@@ -89,8 +95,8 @@ func TestDefaultSuitesReachABMCWithSuite3(t *testing.T) {
 }
 
 func TestSessionWithOtherAlgorithmsGetsNoLogin(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
-	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+	f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
+	f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		if p.Type == openSession+1 {
 			p.Data[16+32] = 0 // no encryption
 		}
@@ -99,38 +105,42 @@ func TestSessionWithOtherAlgorithmsGetsNoLogin(t *testing.T) {
 		}
 		return ipmirelay.Verdict{}
 	}
+
 	synctest.Test(t, func(t *testing.T) {
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		_, err := f.ctl.State(t.Context(), f.bmc)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	})
 }
 
 func TestBusyBMCWithOnlySuite17IsTriedAgain(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{17} })
-	r.editOpenSession(nil, func(response []byte) {
+	f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{17} })
+	f.editOpenSession(nil, func(response []byte) {
 		if response[1] == 0 {
 			response[1] = 0x01 // no free session
 		}
 	})
+
 	synctest.Test(t, func(t *testing.T) {
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		_, err := f.ctl.State(t.Context(), f.bmc)
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	})
 }
 
 // The client never uses cipher suite 0, even if the BMC offers it.
 func TestNeverSuiteZero(t *testing.T) {
-	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.SuiteZero = true })
-	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
-		if p.ToBMC && p.Type == 0x10 && p.Data[28] == 0 {
+	f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.SuiteZero = true })
+	f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+		if p.ToBMC && p.Type == openSession && p.Data[28] == 0 {
 			t.Error("asked for a session without authentication")
 		}
 		return ipmirelay.Verdict{}
 	}
+
 	synctest.Test(t, func(t *testing.T) {
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		_, err := f.ctl.State(t.Context(), f.bmc)
 		require.NoError(t, err)
-		_, err = ipmi.New(ipmi.Config{Credentials: r.vault, CipherSuites: []int{0}}).State(t.Context(), r.bmc)
+
+		_, err = ipmi.New(ipmi.Config{Credentials: f.vault, CipherSuites: []int{0}}).State(t.Context(), f.bmc)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	})
 }

@@ -44,7 +44,8 @@ func TestPowerSuiteRejectsAControllerThatToggles(t *testing.T) {
 	for _, action := range []power.Action{power.ActionOn, power.ActionOff, power.ActionSoftOff} {
 		t.Run(string(action), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster, result := fakes.New(fakes.Layout{Workers: 1}), &verdict{T: t}
+				cluster := fakes.New(fakes.Layout{Workers: 1})
+				result := &verdict{T: t}
 				harness := powertest.Harness{
 					Controller: powerButton{cluster.Power(), action},
 					BMC:        power.BMC{Host: cluster.Machine("ncn-w001").BMC()},

@@ -2,8 +2,6 @@ package redfish_test
 
 import (
 	"context"
-	"net/http"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -20,56 +18,58 @@ import (
 type cachingCredentials struct {
 	source lifecycle.Credentials
 
-	mu     sync.Mutex
-	kept   map[string]lifecycle.Credential
-	forgot []string
+	mu          sync.Mutex
+	cached      map[string]lifecycle.Credential
+	invalidated []string
 }
 
-func (c *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
+func (c *cachingCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if cred, ok := c.kept[what]; ok {
+	if cred, ok := c.cached[name]; ok {
 		return cred, nil
 	}
-	cred, err := c.source.Credential(ctx, what)
+	cred, err := c.source.Credential(ctx, name)
 	if err == nil {
-		c.kept[what] = cred
+		c.cached[name] = cred
 	}
 	return cred, err
 }
 
-func (c *cachingCredentials) Invalidate(what string) {
+func (c *cachingCredentials) Invalidate(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forgot = append(c.forgot, what)
-	delete(c.kept, what)
+	c.invalidated = append(c.invalidated, name)
+	delete(c.cached, name)
 }
 
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the
 // new password.
 func TestStalePasswordIsInvalidated(t *testing.T) {
-	for when, first := range map[string]bool{"at first": true, "later": false} {
+	for when, isStaleAtStart := range map[string]bool{"at first": true, "later": false} {
 		runInBubble(t, when, func(t *testing.T) {
-			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-			r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
-				func(c *redfish.Config) { c.Credentials = m })
-			m.source = r.vault
+			cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
+			f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
+				func(c *redfish.Config) { c.Credentials = cache })
+			cache.source = f.vault
 			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
-			if !first {
-				_, err := r.ctl.State(t.Context(), r.bmc)
+			if !isStaleAtStart {
+				_, err := f.ctl.State(t.Context(), f.bmc)
 				require.NoError(t, err)
-				r.vault.asked = 0
-				old = m.kept["bmc/"+name]
-				r.vault.respond = func(int) (lifecycle.Credential, error) {
+				f.vault.lookups = 0
+				old = cache.cached["bmc/"+bmcName]
+				f.vault.respond = func(int) (lifecycle.Credential, error) {
 					return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-new")}, nil
 				}
-				r.srv.SetPassword(lifecycle.NewSecret("canary-new"))
+				f.srv.SetPassword(lifecycle.NewSecret("canary-new"))
 			}
-			m.kept["bmc/"+name] = old
-			_, err := r.ctl.State(t.Context(), r.bmc)
+			cache.cached["bmc/"+bmcName] = old
+
+			_, err := f.ctl.State(t.Context(), f.bmc)
+
 			require.NoError(t, err)
-			require.Equal(t, []string{"bmc/" + name}, m.forgot)
-			require.Equal(t, 1, r.vault.asked)
+			require.Equal(t, []string{"bmc/" + bmcName}, cache.invalidated)
+			require.Equal(t, 1, f.vault.lookups)
 		})
 	}
 }
@@ -77,32 +77,33 @@ func TestStalePasswordIsInvalidated(t *testing.T) {
 // When the vault has no newer password, the Controller does not log in a second time.
 func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
-			func(c *redfish.Config) { c.Credentials = m })
-		m.source = r.vault
-		r.vault.respond = func(int) (lifecycle.Credential, error) {
+		cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
+			func(c *redfish.Config) { c.Credentials = cache })
+		cache.source = f.vault
+		f.vault.respond = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
 		}
-		_, err := r.ctl.State(t.Context(), r.bmc)
+
+		_, err := f.ctl.State(t.Context(), f.bmc)
+
 		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
-		require.Equal(t, 2, r.vault.asked)
-		refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e redfishserver.Event) bool {
-			return e.Status != http.StatusUnauthorized
-		})
-		require.Len(t, refused, 1, "more may lock the user out")
+		require.Equal(t, 2, f.vault.lookups)
+		require.Equal(t, 1, f.count401s(), "more attempts may lock the user out")
 	})
 }
 
 // The cache is also cleared for BMCs that only support sessions.
 func TestStalePasswordIsInvalidatedWithSessionAuth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{SessionOnly: true},
-			func(c *redfish.Config) { c.Credentials = m })
-		m.source = r.vault
-		m.kept["bmc/"+name] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
-		_, err := r.ctl.State(t.Context(), r.bmc)
-		require.NoError(t, err, "forgot %v", m.forgot)
+		cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{SessionOnly: true},
+			func(c *redfish.Config) { c.Credentials = cache })
+		cache.source = f.vault
+		cache.cached["bmc/"+bmcName] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
+
+		_, err := f.ctl.State(t.Context(), f.bmc)
+
+		require.NoError(t, err, "invalidated: %v", cache.invalidated)
 	})
 }

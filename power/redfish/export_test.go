@@ -21,6 +21,6 @@ func ResolveLocalLink(link, addr string) (string, error) { return resolveLocalLi
 
 // RedactedErrorText returns the text that an error would quote from this response body.
 func RedactedErrorText(body []byte) string {
-	t := &session{peer: &peer{}, cred: &bmcpeer.CachedCredential{}}
-	return t.redactedErrorText(response{body: body})
+	s := &session{peer: &peer{}, cred: &bmcpeer.CachedCredential{}}
+	return s.redactedErrorText(response{body: body})
 }

@@ -22,10 +22,17 @@ import (
 )
 
 const (
-	rootDoc    = `{"RedfishVersion":"1.8.0","Systems":{"@odata.id":"/redfish/v1/Systems"},"Links":{"Sessions":{"@odata.id":"/redfish/v1/SessionService/Sessions"}}}`
+	rootDoc = `{"RedfishVersion":"1.8.0","Systems":{"@odata.id":"/redfish/v1/Systems"},` +
+		`"Links":{"Sessions":{"@odata.id":"/redfish/v1/SessionService/Sessions"}}}`
 	systemsDoc = `{"Members":[{"@odata.id":"/redfish/v1/Systems/1"}]}`
-	systemDoc  = `{"Id":"1","PowerState":"On","Actions":{"#ComputerSystem.Reset":{"target":"/redfish/v1/Systems/1/Actions/ComputerSystem.Reset","ResetType@Redfish.AllowableValues":["On","ForceOff"]}},
-		"Boot":{"BootSourceOverrideTarget":"None","BootSourceOverrideEnabled":"Disabled"}}`
+	systemDoc  = `{"Id":"1","PowerState":"On","Actions":{"#ComputerSystem.Reset":{` +
+		`"target":"/redfish/v1/Systems/1/Actions/ComputerSystem.Reset",` +
+		`"ResetType@Redfish.AllowableValues":["On","ForceOff"]}},` +
+		`"Boot":{"BootSourceOverrideTarget":"None","BootSourceOverrideEnabled":"Disabled"}}`
+
+	systemsPath = "/redfish/v1/Systems"
+	systemPath  = "/redfish/v1/Systems/1"
+	resetRoute  = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
 )
 
 // newScriptedHandler uses the given handlers for "METHOD /path", and responds to other requests
@@ -39,13 +46,13 @@ func newScriptedHandler(handlers map[string]http.HandlerFunc) http.HandlerFunc {
 			h(w, r)
 			return
 		}
+
 		doc, ok := docs[r.Method+" "+r.URL.Path]
 		if !ok {
 			w.WriteHeader(http.StatusNotFound)
 			return
 		}
-		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write([]byte(doc))
+		jsonHandler(doc)(w, r)
 	}
 }
 
@@ -60,7 +67,7 @@ func newInMemoryController(t *testing.T, handlers map[string]http.HandlerFunc) (
 	})
 	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, HTTP: &http.Client{Transport: transport}})
 	t.Cleanup(func() { require.NoError(t, ctl.Close()) })
-	return ctl, power.BMC{Name: name, Host: "10.1.0.7"}
+	return ctl, power.BMC{Name: bmcName, Host: "10.1.0.7"}
 }
 
 // startScriptedBMC serves newScriptedHandler over TLS.
@@ -70,9 +77,10 @@ func startScriptedBMC(t *testing.T, handlers map[string]http.HandlerFunc) (bmc p
 	t.Cleanup(srv.Close)
 	u, err := url.Parse(srv.URL)
 	require.NoError(t, err)
-	return power.BMC{Name: name, Host: u.Host}, srv
+	return power.BMC{Name: bmcName, Host: u.Host}, srv
 }
 
+// newTestController returns a Controller that trusts the certificate of srv.
 func newTestController(t *testing.T, srv *httptest.Server, change ...func(*redfish.Config)) *redfish.Controller {
 	t.Helper()
 	transport, ok := srv.Client().Transport.(*http.Transport)
@@ -80,9 +88,10 @@ func newTestController(t *testing.T, srv *httptest.Server, change ...func(*redfi
 	cfg := redfish.Config{
 		Credentials: &countingCredentials{}, Roots: transport.TLSClientConfig.RootCAs, Timeout: time.Minute,
 	}
-	for _, f := range change {
-		f(&cfg)
+	for _, apply := range change {
+		apply(&cfg)
 	}
+
 	ctl := redfish.New(cfg)
 	t.Cleanup(func() { require.NoError(t, ctl.Close()) })
 	return ctl
@@ -98,13 +107,14 @@ func jsonHandler(doc string) http.HandlerFunc {
 // Hostile and malformed responses end with an error that names the problem.
 func TestHostileAnswers(t *testing.T) {
 	elsewhere := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		t.Errorf("somebody else was asked for %s with %q", r.URL, r.Header)
+		t.Errorf("another host received a request for %s with %q", r.URL, r.Header)
 	}))
-	defer elsewhere.Close()
+	t.Cleanup(elsewhere.Close) // after the parallel subtests
 	member := func(link string) http.HandlerFunc {
 		return jsonHandler(fmt.Sprintf(`{"Members":[{"@odata.id":%q}]}`, link))
 	}
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name    string
 		path    string
 		handler http.HandlerFunc
@@ -112,96 +122,222 @@ func TestHostileAnswers(t *testing.T) {
 		message string
 	}{
 		{
-			"huge body", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"On","x":"` + strings.Repeat("x",
-				2<<20) + `"}`), lifecycle.Invalid, "larger than Config.MaxBody",
+			name:    "huge body",
+			path:    systemPath,
+			handler: jsonHandler(`{"PowerState":"On","x":"` + strings.Repeat("x", 2<<20) + `"}`),
+			kind:    lifecycle.Invalid,
+			message: "larger than Config.MaxBody",
 		},
-		{"endless chunks", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
-			_, _ = w.Write([]byte(`{"PowerState":"On"`))
-			for r.Context().Err() == nil {
-				if _, err := w.Write([]byte(strings.Repeat(" ", 1<<12))); err != nil {
-					return
+		{
+			name: "endless chunks",
+			path: systemPath,
+			handler: func(w http.ResponseWriter, r *http.Request) {
+				_, _ = w.Write([]byte(`{"PowerState":"On"`))
+				for r.Context().Err() == nil {
+					if _, err := w.Write([]byte(strings.Repeat(" ", 1<<12))); err != nil {
+						return
+					}
 				}
-			}
-		}, lifecycle.Invalid, "larger than Config.MaxBody"},
-		{
-			"deep", "/redfish/v1/Systems/1", jsonHandler(
-				strings.Repeat(`{"a":`, 5000) + "1" + strings.Repeat("}", 5000)), lifecycle.Invalid, "levels deep",
+			},
+			kind:    lifecycle.Invalid,
+			message: "larger than Config.MaxBody",
 		},
 		{
-			"deep array", "/redfish/v1/Systems/1", jsonHandler(`{"a":` + strings.Repeat("[", 5000) + strings.Repeat("]",
-				5000) + "}"), lifecycle.Invalid, "levels deep",
-		},
-		{"NaN", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"On","x":NaN}`), lifecycle.Invalid, "not JSON"},
-		{
-			"a name twice", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"Off","PowerState":"On"}`),
-			lifecycle.Invalid, `"PowerState" twice`,
+			name:    "deep",
+			path:    systemPath,
+			handler: jsonHandler(strings.Repeat(`{"a":`, 5000) + "1" + strings.Repeat("}", 5000)),
+			kind:    lifecycle.Invalid,
+			message: "levels deep",
 		},
 		{
-			"another spelling", "/redfish/v1/Systems/1", jsonHandler(`{"powerstate":"On"}`), lifecycle.Unavailable,
-			"neither On nor Off",
+			name:    "deep array",
+			path:    systemPath,
+			handler: jsonHandler(`{"a":` + strings.Repeat("[", 5000) + strings.Repeat("]", 5000) + "}"),
+			kind:    lifecycle.Invalid,
+			message: "levels deep",
 		},
 		{
-			"another type", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":true}`), lifecycle.Unavailable,
-			"neither On nor Off",
+			name:    "NaN",
+			path:    systemPath,
+			handler: jsonHandler(`{"PowerState":"On","x":NaN}`),
+			kind:    lifecycle.Invalid,
+			message: "not JSON",
 		},
 		{
-			"two documents", "/redfish/v1/Systems/1", jsonHandler(systemDoc + systemDoc), lifecycle.Invalid,
-			"has data after",
-		},
-		{"a list", "/redfish/v1/Systems/1", jsonHandler(`[]`), lifecycle.Invalid, "not an object"},
-		{"nothing", "/redfish/v1/Systems/1", jsonHandler(``), lifecycle.Invalid, "empty"},
-		{"half", "/redfish/v1/Systems/1", jsonHandler(systemDoc[:40]), lifecycle.Invalid, "JSON"},
-		{"HTML", "/redfish/v1/Systems/1", func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Type", "text/html")
-			_, _ = w.Write([]byte(systemDoc))
-		}, lifecycle.Invalid, "text/html instead of JSON"},
-		{"header bomb", "/redfish/v1/Systems/1", func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("X", strings.Repeat("x", 1<<20))
-		}, lifecycle.Unavailable, "exceeded"},
-		{"redirect", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
-			http.Redirect(w, r, elsewhere.URL+"/redfish/v1/Systems/1", http.StatusTemporaryRedirect)
-		}, lifecycle.Invalid, "307"},
-		{"redirect out of the service", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
-			http.Redirect(w, r, "/admin", http.StatusFound)
-		}, lifecycle.Invalid, "302"},
-		{"redirect in a circle", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
-			http.Redirect(w, r, r.URL.Path, http.StatusFound)
-		}, lifecycle.Invalid, "302"},
-		{
-			"link to another host", "/redfish/v1/Systems", member(elsewhere.URL + "/redfish/v1/Systems/1"),
-			lifecycle.Invalid, "is not followed",
+			name:    "a name twice",
+			path:    systemPath,
+			handler: jsonHandler(`{"PowerState":"Off","PowerState":"On"}`),
+			kind:    lifecycle.Invalid,
+			message: `"PowerState" twice`,
 		},
 		{
-			"link without a scheme", "/redfish/v1/Systems", member(strings.TrimPrefix(elsewhere.URL,
-				"https:") + "/redfish/v1/Systems/1"), lifecycle.Invalid, "is not followed",
-		},
-		{"link upwards", "/redfish/v1/Systems", member("/redfish/v1/../../etc"), lifecycle.Invalid, "is not followed"},
-		{
-			"link upwards, escaped", "/redfish/v1/Systems", member("/redfish/v1/%2e%2e/%2e%2e/etc"), lifecycle.Invalid,
-			"is not followed",
+			name:    "another spelling",
+			path:    systemPath,
+			handler: jsonHandler(`{"powerstate":"On"}`),
+			kind:    lifecycle.Unavailable,
+			message: "neither On nor Off",
 		},
 		{
-			"link with a query", "/redfish/v1/Systems", member("/redfish/v1/Systems/1?x=y"), lifecycle.Invalid,
-			"is not followed",
+			name:    "another type",
+			path:    systemPath,
+			handler: jsonHandler(`{"PowerState":true}`),
+			kind:    lifecycle.Unavailable,
+			message: "neither On nor Off",
 		},
 		{
-			"link with a user", "/redfish/v1/Systems", member("https://me@bmc/redfish/v1/Systems/1"), lifecycle.Invalid,
-			"is not followed",
+			name:    "two documents",
+			path:    systemPath,
+			handler: jsonHandler(systemDoc + systemDoc),
+			kind:    lifecycle.Invalid,
+			message: "has data after",
 		},
 		{
-			"long link", "/redfish/v1/Systems", member("/redfish/v1/Systems/" + strings.Repeat("1", 5000)),
-			lifecycle.Invalid, "is not followed",
+			name:    "a list",
+			path:    systemPath,
+			handler: jsonHandler(`[]`),
+			kind:    lifecycle.Invalid,
+			message: "not an object",
 		},
-		{"no link", "/redfish/v1/Systems", jsonHandler(`{"Members":[{}]}`), lifecycle.Invalid, "is not followed"},
-		{"no members", "/redfish/v1/Systems", jsonHandler(`{"Members":[]}`), lifecycle.Unavailable, "lists no System"},
-		{"no Redfish", "/redfish/v1/", http.NotFound, lifecycle.Invalid, "does not speak Redfish"},
-		{"no systems", "/redfish/v1/", jsonHandler(`{}`), lifecycle.Invalid, "has no Systems"},
-		{"gone", "/redfish/v1/Systems/1", http.NotFound, lifecycle.NotFound, "404"},
-	} {
+		{name: "nothing", path: systemPath, handler: jsonHandler(``), kind: lifecycle.Invalid, message: "empty"},
+		{
+			name:    "half",
+			path:    systemPath,
+			handler: jsonHandler(systemDoc[:40]),
+			kind:    lifecycle.Invalid,
+			message: "JSON",
+		},
+		{
+			name: "HTML",
+			path: systemPath,
+			handler: func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Type", "text/html")
+				_, _ = w.Write([]byte(systemDoc))
+			},
+			kind:    lifecycle.Invalid,
+			message: "text/html instead of JSON",
+		},
+		{
+			name: "header bomb",
+			path: systemPath,
+			handler: func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("X", strings.Repeat("x", 1<<20))
+			},
+			kind:    lifecycle.Unavailable,
+			message: "exceeded",
+		},
+		{
+			name: "redirect",
+			path: systemPath,
+			handler: func(w http.ResponseWriter, r *http.Request) {
+				http.Redirect(w, r, elsewhere.URL+"/redfish/v1/Systems/1", http.StatusTemporaryRedirect)
+			},
+			kind:    lifecycle.Invalid,
+			message: "307",
+		},
+		{
+			name: "redirect out of the service",
+			path: systemPath,
+			handler: func(w http.ResponseWriter, r *http.Request) {
+				http.Redirect(w, r, "/admin", http.StatusFound)
+			},
+			kind:    lifecycle.Invalid,
+			message: "302",
+		},
+		{
+			name: "redirect in a circle",
+			path: systemPath,
+			handler: func(w http.ResponseWriter, r *http.Request) {
+				http.Redirect(w, r, r.URL.Path, http.StatusFound)
+			},
+			kind:    lifecycle.Invalid,
+			message: "302",
+		},
+		{
+			name:    "link to another host",
+			path:    systemsPath,
+			handler: member(elsewhere.URL + "/redfish/v1/Systems/1"),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "link without a scheme",
+			path:    systemsPath,
+			handler: member(strings.TrimPrefix(elsewhere.URL, "https:") + systemPath),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "link upwards",
+			path:    systemsPath,
+			handler: member("/redfish/v1/../../etc"),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "link upwards, escaped",
+			path:    systemsPath,
+			handler: member("/redfish/v1/%2e%2e/%2e%2e/etc"),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "link with a query",
+			path:    systemsPath,
+			handler: member("/redfish/v1/Systems/1?x=y"),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "link with a user",
+			path:    systemsPath,
+			handler: member("https://me@bmc/redfish/v1/Systems/1"),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "long link",
+			path:    systemsPath,
+			handler: member("/redfish/v1/Systems/" + strings.Repeat("1", 5000)),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "no link",
+			path:    systemsPath,
+			handler: jsonHandler(`{"Members":[{}]}`),
+			kind:    lifecycle.Invalid,
+			message: "is not followed",
+		},
+		{
+			name:    "no members",
+			path:    systemsPath,
+			handler: jsonHandler(`{"Members":[]}`),
+			kind:    lifecycle.Unavailable,
+			message: "lists no System",
+		},
+		{
+			name:    "no Redfish",
+			path:    "/redfish/v1/",
+			handler: http.NotFound,
+			kind:    lifecycle.Invalid,
+			message: "does not speak Redfish",
+		},
+		{
+			name:    "no systems",
+			path:    "/redfish/v1/",
+			handler: jsonHandler(`{}`),
+			kind:    lifecycle.Invalid,
+			message: "has no Systems",
+		},
+		{name: "gone", path: systemPath, handler: http.NotFound, kind: lifecycle.NotFound, message: "404"},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{"GET " + tt.path: tt.handler})
+
 			_, err := newTestController(t, srv).State(t.Context(), bmc)
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, tt.message)
 			require.NotContains(t, err.Error(), "canary")
@@ -214,8 +350,8 @@ func TestHostileAnswers(t *testing.T) {
 // A response that trickles in ends with Config.Timeout.
 func TestTricklingResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{})
-		r.net.handler = newScriptedHandler(map[string]http.HandlerFunc{
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{})
+		f.net.handler = newScriptedHandler(map[string]http.HandlerFunc{
 			"GET /redfish/v1/Systems/1": func(w http.ResponseWriter, _ *http.Request) {
 				conn, _, _ := w.(http.Hijacker).Hijack()
 				_, err := conn.Write([]byte("HTTP/1.1 200 OK\r\n\r\n"))
@@ -226,7 +362,9 @@ func TestTricklingResponse(t *testing.T) {
 			},
 		})
 		start := time.Now()
-		_, err := r.ctl.State(t.Context(), r.bmc)
+
+		_, err := f.ctl.State(t.Context(), f.bmc)
+
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 		require.ErrorContains(t, err, "in time")
 		require.NotContains(t, err.Error(), "canary")
@@ -245,7 +383,9 @@ func TestHugeRetryAfter(t *testing.T) {
 			},
 		})
 		start := time.Now()
+
 		_, err := ctl.State(t.Context(), bmc)
+
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 		require.ErrorContains(t, err, "503")
 		require.NotContains(t, err.Error(), "canary")
@@ -263,14 +403,15 @@ func TestHarmlessRedirect(t *testing.T) {
 		},
 		"GET /redfish/v1/Systems/": jsonHandler(systemsDoc),
 	})
+
 	state, err := newTestController(t, srv).State(t.Context(), bmc)
+
 	require.NoError(t, err)
 	require.Equal(t, power.On, state)
 }
 
-// Responses to a command.
+// Whatever the response, a command is sent once, and its error has the right kind and no secrets.
 func TestHostileCommandAnswers(t *testing.T) {
-	const reset = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
 	status := func(code int, body string, header ...string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			for i := 0; i+1 < len(header); i += 2 {
@@ -285,61 +426,95 @@ func TestHostileCommandAnswers(t *testing.T) {
 		require.NoError(t, err)
 		return fmt.Sprintf(`{"error":{"code":"x","@Message.ExtendedInfo":[%s]}}`, entry)
 	}
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name    string
 		handler http.HandlerFunc
 		kind    lifecycle.Kind
 		message string
 	}{
-		{"204", status(204, ""), "", ""},
-		{"200 and garbage", status(200, "<html>"), "", ""},
-		{"200 and an endless body", func(w http.ResponseWriter, r *http.Request) {
-			for r.Context().Err() == nil {
-				if _, err := w.Write(make([]byte, 1<<12)); err != nil {
-					return
+		{name: "204", handler: status(204, "")},
+		{name: "200 and garbage", handler: status(200, "<html>")},
+		{
+			name: "200 and an endless body",
+			handler: func(w http.ResponseWriter, r *http.Request) {
+				for r.Context().Err() == nil {
+					if _, err := w.Write(make([]byte, 1<<12)); err != nil {
+						return
+					}
 				}
-			}
-		}, "", ""},
-		{"redirect", status(307, "", "Location", "https://192.0.2.1/redfish/v1/"), lifecycle.Invalid, "307"},
-		{
-			"400, words",
-			status(400, info("Base.1.0.ActionParameterNotSupported",
-				"The value \n ForceOff \x1b[31mis not supported.")), lifecycle.Invalid,
-			"(The value ForceOff [31mis not supported.)",
+			},
 		},
 		{
-			"400, state", status(400, info("iLO.2.14.InvalidOperationForSystemState", "")), lifecycle.Precondition,
-			"InvalidOperationForSystemState",
+			name:    "redirect",
+			handler: status(307, "", "Location", "https://192.0.2.1/redfish/v1/"),
+			kind:    lifecycle.Invalid,
+			message: "307",
 		},
 		{
-			"400, the password in the words", status(400, info("x", "root:"+password+" is not allowed")),
-			lifecycle.Invalid, "root:[redacted] is not allowed",
+			name: "400, control characters in the message",
+			handler: status(400, info("Base.1.0.ActionParameterNotSupported",
+				"The value \n ForceOff \x1b[31mis not supported.")),
+			kind:    lifecycle.Invalid,
+			message: "(The value ForceOff [31mis not supported.)",
 		},
-		{"400, endless words", status(400, info("x", strings.Repeat("no ", 10000))), lifecycle.Invalid, "no no"},
-		{"403", status(403, ""), lifecycle.Denied, "role Operator"},
-		{"404", status(404, ""), lifecycle.NotFound, "404"},
-		{"409", status(409, ""), lifecycle.Precondition, "409"},
-		{"423", status(423, ""), lifecycle.Conflict, "423"},
-		{"429", status(429, ""), lifecycle.Unavailable, "429"},
-		{"500", status(500, ""), lifecycle.Unknown, "does not say whether it did"},
-		{"501", status(501, ""), lifecycle.Invalid, "501"},
-		{"502", status(502, "<html>"), lifecycle.Unknown, "502"},
-		{"503 of the BMC", status(503, "", "Retry-After", "30"), lifecycle.Unavailable, "503"},
-		{"503 of something before it", status(503, "<html>"), lifecycle.Unknown, "503"},
-		{"503 with an internal error", status(503, `{"error": {"code": "Base.1.0.InternalError", "message": "x"}}`),
-			lifecycle.Unknown, "503"},
-		{"202, no monitor", status(202, ""), "", ""},
-		{"202, a monitor elsewhere", status(202, "", "Location", "https://192.0.2.1/redfish/v1/Tasks/1"), "", ""},
-	} {
+		{
+			name:    "400, state",
+			handler: status(400, info("iLO.2.14.InvalidOperationForSystemState", "")),
+			kind:    lifecycle.Precondition,
+			message: "InvalidOperationForSystemState",
+		},
+		{
+			name:    "400, the password in the message",
+			handler: status(400, info("x", "root:"+password+" is not allowed")),
+			kind:    lifecycle.Invalid,
+			message: "root:[redacted] is not allowed",
+		},
+		{
+			name:    "400, very long message",
+			handler: status(400, info("x", strings.Repeat("no ", 10000))),
+			kind:    lifecycle.Invalid,
+			message: "no no",
+		},
+		{name: "403", handler: status(403, ""), kind: lifecycle.Denied, message: "role Operator"},
+		{name: "404", handler: status(404, ""), kind: lifecycle.NotFound, message: "404"},
+		{name: "409", handler: status(409, ""), kind: lifecycle.Precondition, message: "409"},
+		{name: "423", handler: status(423, ""), kind: lifecycle.Conflict, message: "423"},
+		{name: "429", handler: status(429, ""), kind: lifecycle.Unavailable, message: "429"},
+		{name: "500", handler: status(500, ""), kind: lifecycle.Unknown, message: "does not say whether it did"},
+		{name: "501", handler: status(501, ""), kind: lifecycle.Invalid, message: "501"},
+		{name: "502", handler: status(502, "<html>"), kind: lifecycle.Unknown, message: "502"},
+		{
+			name:    "503 of the BMC",
+			handler: status(503, "", "Retry-After", "30"),
+			kind:    lifecycle.Unavailable,
+			message: "503",
+		},
+		{name: "503 of a proxy", handler: status(503, "<html>"), kind: lifecycle.Unknown, message: "503"},
+		{
+			name:    "503 with an internal error",
+			handler: status(503, `{"error": {"code": "Base.1.0.InternalError", "message": "x"}}`),
+			kind:    lifecycle.Unknown,
+			message: "503",
+		},
+		{name: "202, no monitor", handler: status(202, "")},
+		{
+			name:    "202, a monitor elsewhere",
+			handler: status(202, "", "Location", "https://192.0.2.1/redfish/v1/Tasks/1"),
+		},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			var sent atomic.Int32
 			bmc, srv := startScriptedBMC(t,
-				map[string]http.HandlerFunc{reset: func(w http.ResponseWriter, r *http.Request) {
+				map[string]http.HandlerFunc{resetRoute: func(w http.ResponseWriter, r *http.Request) {
 					sent.Add(1)
 					tt.handler(w, r)
 				}})
+
 			err := newTestController(t, srv).Do(t.Context(), bmc, power.ActionOff)
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.EqualValues(t, 1, sent.Load(), "a command is sent once, whatever comes back")
 			if err != nil {
@@ -354,34 +529,45 @@ func TestHostileCommandAnswers(t *testing.T) {
 
 // The failure of an accepted task is reported.
 func TestTask(t *testing.T) {
-	const reset, monitor = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset",
-		"/redfish/v1/TaskService/TaskMonitors/1"
-	for _, tt := range []struct {
+	const monitor = "/redfish/v1/TaskService/TaskMonitors/1"
+	tests := []struct {
 		name      string
-		responses []string // "status body", the last stays
+		responses []string // "status body"; the last one is repeated
 		kind      lifecycle.Kind
-		asked     int
+		minPolls  int
 	}{
-		{"done", []string{"202 {\"TaskState\":\"Running\"}", "204 "}, "", 2},
+		{name: "done", responses: []string{"202 {\"TaskState\":\"Running\"}", "204 "}, minPolls: 2},
 		{
-			"a task, not a monitor", []string{"200 {\"TaskState\":\"Running\"}", "200 {\"TaskState\":\"Completed\"}"},
-			"", 2,
+			name:      "a task, not a monitor",
+			responses: []string{"200 {\"TaskState\":\"Running\"}", "200 {\"TaskState\":\"Completed\"}"},
+			minPolls:  2,
 		},
-		{"exception", []string{"200 {\"TaskState\":\"Exception\"}"}, lifecycle.Unknown, 1},
-		{"failed", []string{"202 ", "400 {\"error\":{\"message\":\"no power\"}}"}, lifecycle.Unknown, 2},
-		{"gone", []string{"404 "}, "", 1},
-		{"for ever", []string{"202 "}, "", 5},
-	} {
+		{
+			name:      "exception",
+			responses: []string{"200 {\"TaskState\":\"Exception\"}"},
+			kind:      lifecycle.Unknown,
+			minPolls:  1,
+		},
+		{
+			name:      "failed",
+			responses: []string{"202 ", "400 {\"error\":{\"message\":\"no power\"}}"},
+			kind:      lifecycle.Unknown,
+			minPolls:  2,
+		},
+		{name: "gone", responses: []string{"404 "}, minPolls: 1},
+		{name: "for ever", responses: []string{"202 "}, minPolls: 4},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var asked atomic.Int32
+				var polls atomic.Int32
 				ctl, bmc := newInMemoryController(t, map[string]http.HandlerFunc{
-					reset: func(w http.ResponseWriter, _ *http.Request) {
+					resetRoute: func(w http.ResponseWriter, _ *http.Request) {
 						w.Header().Set("Location", monitor)
 						w.WriteHeader(http.StatusAccepted)
 					},
 					"GET " + monitor: func(w http.ResponseWriter, _ *http.Request) {
-						n := min(int(asked.Add(1)), len(tt.responses)) - 1
+						n := min(int(polls.Add(1)), len(tt.responses)) - 1
 						var code int
 						_, body, _ := strings.Cut(tt.responses[n], " ")
 						_, _ = fmt.Sscan(tt.responses[n], &code)
@@ -390,9 +576,11 @@ func TestTask(t *testing.T) {
 					},
 				})
 				start := time.Now()
+
 				err := ctl.Do(t.Context(), bmc, power.ActionOff)
+
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-				require.GreaterOrEqual(t, int(asked.Load()), min(tt.asked, 4))
+				require.GreaterOrEqual(t, int(polls.Load()), tt.minPolls)
 				require.Less(t, time.Since(start), 5*time.Second)
 			})
 		})
@@ -404,32 +592,40 @@ func TestSystemSelection(t *testing.T) {
 	two := jsonHandler(`{"Members":[{"@odata.id":"/redfish/v1/Systems/2"},{"@odata.id":"/redfish/v1/Systems/1"}]}`)
 	second := jsonHandler(`{"Id":"2","UUID":"BBBB","SerialNumber":"S2","PowerState":"Off"}`)
 	first := jsonHandler(`{"Id":"1","UUID":"AAAA","SerialNumber":"S1","PowerState":"On"}`)
-	for _, tt := range []struct {
-		name, want string
-		members    http.HandlerFunc
-		state      power.State
-		message    string
+	tests := []struct {
+		name, selector string
+		members        http.HandlerFunc
+		state          power.State
+		message        string
 	}{
-		{"by UUID", "aaaa", two, power.On, ""},
-		{"by serial number", "S2", two, power.Off, ""},
-		{"by Id", "2", two, power.Off, ""},
+		{name: "by UUID", selector: "aaaa", members: two, state: power.On},
+		{name: "by serial number", selector: "S2", members: two, state: power.Off},
+		{name: "by Id", selector: "2", members: two, state: power.Off},
 		{
-			"not named", "", two, "",
-			`has 2 systems: set Config.Systems of x3000c0s7b0 to the UUID or serial number of one: Id "2", UUID "BBBB", serial number "S2"; Id "1"`,
+			name:    "not named",
+			members: two,
+			message: `has 2 systems: set Config.Systems of x3000c0s7b0 to the UUID or serial number of one: ` +
+				`Id "2", UUID "BBBB", serial number "S2"; Id "1"`,
 		},
-		{"not there", "S3", two, "", "has 2 systems"},
-		{"one, checked", "AAAA", jsonHandler(systemsDoc), power.On, ""},
+		{name: "not there", selector: "S3", members: two, message: "has 2 systems"},
+		{name: "one, checked", selector: "AAAA", members: jsonHandler(systemsDoc), state: power.On},
 		{
-			"one, another machine", "BBBB", jsonHandler(systemsDoc), "",
-			"is not the one of Config.Systems, nothing was sent",
+			name:     "one, another machine",
+			selector: "BBBB",
+			members:  jsonHandler(systemsDoc),
+			message:  "is not the one of Config.Systems, nothing was sent",
 		},
-	} {
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{
 				"GET /redfish/v1/Systems": tt.members, "GET /redfish/v1/Systems/1": first,
 				"GET /redfish/v1/Systems/2": second,
 			})
-			ctl := newTestController(t, srv, func(c *redfish.Config) { c.Systems = map[string]string{name: tt.want} })
+			ctl := newTestController(t, srv, func(c *redfish.Config) {
+				c.Systems = map[string]string{bmcName: tt.selector}
+			})
+
 			for range 2 {
 				state, err := ctl.State(t.Context(), bmc)
 				if tt.message != "" {
@@ -465,9 +661,11 @@ func TestPathsChange(t *testing.T) {
 		"GET /redfish/v1/Systems/Self": jsonHandler(`{"PowerState":"Off"}`),
 	})
 	ctl := newTestController(t, srv)
+
 	state, err := ctl.State(t.Context(), bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.On, state)
+
 	moved.Store(true)
 	state, err = ctl.State(t.Context(), bmc)
 	require.NoError(t, err)

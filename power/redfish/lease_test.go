@@ -16,10 +16,12 @@ import (
 func TestPausedControllerSendsNoPowerCommand(t *testing.T) {
 	runInBubble(t, "on", func(t *testing.T) {
 		machine := &powertest.Machine{}
-		r := newBMCFixture(t, machine, redfishserver.Personality{})
+		f := newBMCFixture(t, machine, redfishserver.Personality{})
+
 		err := leasetest.RunPaused(t.Context(), func(ctx context.Context) error {
-			return r.ctl.Do(ctx, r.bmc, power.ActionOn)
+			return f.ctl.Do(ctx, f.bmc, power.ActionOn)
 		})
+
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		require.Empty(t, machine.RecordedActions())
 	})

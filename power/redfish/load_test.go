@@ -27,18 +27,18 @@ import (
 
 // fleet is many BMCs, over both transports.
 type fleet struct {
-	redfish []*redfishserver.Server
-	viaRF   []power.BMC
-	viaIPMI []power.BMC
-	pins    map[string][]string
-	creds   *countingCredentials
+	redfish    []*redfishserver.Server
+	viaRedfish []power.BMC
+	viaIPMI    []power.BMC
+	pins       map[string][]string
+	creds      *countingCredentials
 }
 
 func newFleet(tb testing.TB, n int) *fleet {
 	tb.Helper()
 	f := &fleet{pins: map[string][]string{}, creds: &countingCredentials{}}
 	secret := lifecycle.NewSecret(password)
-	var cert *tls.Certificate // one for all: a key for each takes its time
+	var cert *tls.Certificate // shared, because generating keys is slow
 	for i := range n {
 		bmc := power.BMC{Name: fmt.Sprintf("x3000c0s%db0", i)}
 		m := &powertest.Machine{Initial: power.On}
@@ -49,11 +49,13 @@ func newFleet(tb testing.TB, n int) *fleet {
 		tb.Cleanup(func() { _ = rf.Close() })
 		cert = rf.Certificate()
 		f.pins[bmc.Name] = []string{rf.Fingerprint()}
+
 		ip, err := fakebmc.Serve(fakebmc.Config{BMC: bmc, Backend: m, Username: user, Password: secret})
 		require.NoError(tb, err)
 		tb.Cleanup(func() { _ = ip.Close() })
+
 		f.redfish = append(f.redfish, rf)
-		f.viaRF = append(f.viaRF, power.BMC{Name: bmc.Name, Host: rf.Addr()})
+		f.viaRedfish = append(f.viaRedfish, power.BMC{Name: bmc.Name, Host: rf.Addr()})
 		f.viaIPMI = append(f.viaIPMI, power.BMC{Name: bmc.Name, Host: ip.Addr()})
 	}
 	return f
@@ -74,8 +76,9 @@ func readAllStates(ctx context.Context, ctl power.Controller, all []power.BMC) e
 // once.
 func (f *fleet) countConnections() (now, crowded int) {
 	for _, s := range f.redfish {
-		n, m := s.ConnectionCounts()
-		if now += n; m > 1 {
+		open, peak := s.ConnectionCounts()
+		now += open
+		if peak > 1 {
 			crowded++
 		}
 	}
@@ -90,20 +93,22 @@ func TestPollingManyBMCsLeaksNoSockets(t *testing.T) {
 	const strays = 5 // other tests on this machine may dial a port that their own server had before
 	f := newFleet(t, n)
 	before := countOpenFiles(t)
+
 	// No timeout expires: the fake clock does not advance while the client reads from a socket.
 	synctest.Test(t, func(t *testing.T) {
 		noDialTimeout := &http.Client{Transport: &http.Transport{DialContext: new(net.Dialer).DialContext}}
 		ctl := redfish.New(redfish.Config{Credentials: f.creds, Pins: f.pins, HTTP: noDialTimeout})
 		defer ctl.Close()
 		for range 5 {
-			require.NoError(t, readAllStates(t.Context(), ctl, f.viaRF))
+			require.NoError(t, readAllStates(t.Context(), ctl, f.viaRedfish))
 			now, crowded := f.countConnections()
 			require.LessOrEqual(t, now, n+strays)
 			require.LessOrEqual(t, crowded, strays)
 		}
-		require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "both ends are ours")
+		require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "this process has both ends")
 		require.NoError(t, ctl.Close())
 	})
+
 	require.Eventually(t, func() bool {
 		now, _ := f.countConnections()
 		return now == 0
@@ -122,30 +127,31 @@ func countOpenFiles(t *testing.T) int {
 // go test -run '^$' -bench Sweep ./power/redfish
 func BenchmarkSweep(b *testing.B) {
 	f := newFleet(b, 200)
-	for _, bb := range []struct {
+	newRedfish := func() (power.Controller, func() error) {
+		c := redfish.New(redfish.Config{Credentials: f.creds, Pins: f.pins})
+		return c, c.Close
+	}
+	newIPMI := func() (power.Controller, func() error) {
+		return ipmi.New(ipmi.Config{Credentials: f.creds}), func() error { return nil }
+	}
+
+	benchmarks := []struct {
 		name string
-		make func() (power.Controller, func() error)
+		open func() (power.Controller, func() error)
 		all  []power.BMC
-		cold bool
+		cold bool // each iteration has a new Controller
 	}{
-		{"redfish/cold", func() (power.Controller, func() error) {
-			c := redfish.New(redfish.Config{Credentials: f.creds, Pins: f.pins})
-			return c, c.Close
-		}, f.viaRF, true},
-		{"redfish/warm", func() (power.Controller, func() error) {
-			c := redfish.New(redfish.Config{Credentials: f.creds, Pins: f.pins})
-			return c, c.Close
-		}, f.viaRF, false},
-		{"ipmi", func() (power.Controller, func() error) {
-			return ipmi.New(ipmi.Config{Credentials: f.creds}), func() error { return nil }
-		}, f.viaIPMI, false},
-	} {
+		{name: "redfish/cold", open: newRedfish, all: f.viaRedfish, cold: true},
+		{name: "redfish/warm", open: newRedfish, all: f.viaRedfish},
+		{name: "ipmi", open: newIPMI, all: f.viaIPMI},
+	}
+	for _, bb := range benchmarks {
 		b.Run(bb.name, func(b *testing.B) {
-			ctl, closeAll := bb.make()
+			ctl, closeAll := bb.open()
 			for b.Loop() {
 				if bb.cold {
 					require.NoError(b, closeAll())
-					ctl, closeAll = bb.make()
+					ctl, closeAll = bb.open()
 				}
 				require.NoError(b, readAllStates(b.Context(), ctl, bb.all))
 			}
@@ -165,32 +171,35 @@ func TestOperationsAreSerializedPerBMC(t *testing.T) {
 			}
 			return true, nil
 		}}
-		r := newBMCFixture(t, m, redfishserver.Personality{})
+		f := newBMCFixture(t, m, redfishserver.Personality{})
 		first := make(chan error, 1)
 		go func() {
-			_, err := r.ctl.State(t.Context(), r.bmc)
+			_, err := f.ctl.State(t.Context(), f.bmc)
 			first <- err
 		}()
 		<-entered
+
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		start := time.Now()
-		_, err := r.ctl.State(ctx, r.bmc)
+		_, err := f.ctl.State(ctx, f.bmc)
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
 		require.ErrorContains(t, err, "another operation on this BMC")
 		require.Equal(t, 50*time.Millisecond, time.Since(start))
 
 		closed := make(chan error, 1)
-		go func() { closed <- r.ctl.Close() }()
+		go func() { closed <- f.ctl.Close() }()
 		synctest.Wait()
 		require.Empty(t, closed, "closed while an operation was under way")
+
 		close(release)
 		require.NoError(t, <-first)
 		require.NoError(t, <-closed)
-		_, err = r.ctl.State(t.Context(), r.bmc)
+
+		_, err = f.ctl.State(t.Context(), f.bmc)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorContains(t, err, "is closed")
-		require.NoError(t, r.ctl.Close())
+		require.NoError(t, f.ctl.Close())
 	})
 }
 
@@ -206,26 +215,29 @@ func TestCanceledCallReturnsAtOnce(t *testing.T) {
 			return false, context.Canceled
 		}}
 	}
-	for _, tt := range []struct {
+	tests := []struct {
 		hangs powertest.Op
 		want  lifecycle.Kind
-	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}} {
+	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}}
+	for _, tt := range tests {
 		runInBubble(t, string(tt.hangs), func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
-			r := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), redfishserver.Personality{},
+			f := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), redfishserver.Personality{},
 				func(c *redfish.Config) { c.Auth = redfish.Session })
-			err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
+
+			err := f.ctl.Do(ctx, f.bmc, power.ActionOff)
+
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
-			require.Zero(t, time.Since(r.machine.Calls(tt.hangs)[0].At))
-			require.Zero(t, r.srv.SessionCount(), "closed all the same")
+			require.Zero(t, time.Since(f.machine.Calls(tt.hangs)[0].At))
+			require.Zero(t, f.srv.SessionCount(), "the session is closed anyway")
 		})
 	}
 }
 
 func TestInvalid(t *testing.T) {
 	good := &countingCredentials{}
-	pin := map[string][]string{name: {"00"}}
-	for what, tt := range map[string]struct {
+	pin := map[string][]string{bmcName: {"00"}}
+	tests := map[string]struct {
 		cfg  redfish.Config
 		host string
 	}{
@@ -236,22 +248,29 @@ func TestInvalid(t *testing.T) {
 		"negative body":    {redfish.Config{Credentials: good, MaxBody: -1}, "127.0.0.1"},
 		"port":             {redfish.Config{Credentials: good, Port: 70000}, "127.0.0.1"},
 		"short pin":        {redfish.Config{Credentials: good, Pins: pin}, "127.0.0.1"},
-		"no pin":           {redfish.Config{Credentials: good, Pins: map[string][]string{name: nil}}, "127.0.0.1"},
+		"no pin":           {redfish.Config{Credentials: good, Pins: map[string][]string{bmcName: nil}}, "127.0.0.1"},
 		"any certificate": {
 			redfish.Config{Credentials: good, HTTP: &http.Client{Transport: newInsecureTransport()}}, "127.0.0.1",
 		},
-		"pins past a RoundTripper": {redfish.Config{Credentials: good, HTTP: &http.Client{
-			Transport: roundTripFunc(nil),
+		"pins with a custom RoundTripper": {
+			redfish.Config{
+				Credentials: good,
+				HTTP:        &http.Client{Transport: roundTripFunc(nil)},
+				Pins:        map[string][]string{bmcName: {fmt.Sprintf("%064d", 0)}},
+			},
+			"127.0.0.1",
 		},
-			Pins: map[string][]string{name: {fmt.Sprintf("%064d", 0)}}}, "127.0.0.1"},
 		"no host":      {redfish.Config{Credentials: good}, ""},
 		"path in host": {redfish.Config{Credentials: good}, "bmc/redfish"},
 		"URL":          {redfish.Config{Credentials: good}, "https://bmc"},
 		"user in host": {redfish.Config{Credentials: good}, "me@bmc"},
 		"port 0":       {redfish.Config{Credentials: good}, "bmc:0"},
-	} {
-		t.Run(what, func(t *testing.T) {
-			ctl, bmc := redfish.New(tt.cfg), power.BMC{Name: name, Host: tt.host}
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			ctl := redfish.New(tt.cfg)
+			bmc := power.BMC{Name: bmcName, Host: tt.host}
+
 			_, err := ctl.State(t.Context(), bmc)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorIs(t, ctl.Do(t.Context(), bmc, power.ActionOn), lifecycle.Invalid)
@@ -261,7 +280,8 @@ func TestInvalid(t *testing.T) {
 			require.NoError(t, ctl.Close())
 		})
 	}
-	require.Zero(t, good.asked, "nothing is asked for what cannot be used")
+
+	require.Zero(t, good.lookups, "invalid calls look up no credentials")
 }
 
 type roundTripFunc func(*http.Request) (*http.Response, error)
@@ -276,16 +296,19 @@ func newInsecureTransport() *http.Transport {
 func TestRoundTripper(t *testing.T) {
 	bmc, srv := startScriptedBMC(t, nil)
 	var lost bool
-	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{},
-		HTTP: &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
-			if r.Method == http.MethodPost {
-				lost = true
-				return nil, errors.New("lost")
-			}
-			return srv.Client().Transport.RoundTrip(r)
-		})}})
+	losesCommands := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		if r.Method == http.MethodPost {
+			lost = true
+			return nil, errors.New("lost")
+		}
+		return srv.Client().Transport.RoundTrip(r)
+	})
+	client := &http.Client{Transport: losesCommands}
+	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, HTTP: client})
 	defer ctl.Close()
+
 	err := ctl.Do(t.Context(), bmc, power.ActionOff)
+
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	require.True(t, lost)
 }
@@ -293,21 +316,19 @@ func TestRoundTripper(t *testing.T) {
 // No password is sent to a BMC with an untrusted certificate.
 func TestUntrustedCertificateGetsNoPassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(
-			t,
-			&powertest.Machine{},
-			redfishserver.Personality{},
-			func(c *redfish.Config) { c.Roots = nil },
-		)
-		err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
+		withoutRoots := func(c *redfish.Config) { c.Roots = nil }
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{}, withoutRoots)
+
+		err := f.ctl.Do(t.Context(), f.bmc, power.ActionOn)
+
 		require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 		require.ErrorContains(t, err, "set Config.Roots, or verify its fingerprint and add it to Config.Pins")
-		require.Empty(t, r.requestsWithMethod("GET", "POST"))
+		require.Empty(t, f.requestsWithMethod("GET", "POST"))
 	})
 
 	// After a refused connection, nothing was sent.
 	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}})
 	defer ctl.Close()
-	err := ctl.Do(t.Context(), power.BMC{Name: name, Host: "127.0.0.1:1"}, power.ActionOn)
+	err := ctl.Do(t.Context(), power.BMC{Name: bmcName, Host: "127.0.0.1:1"}, power.ActionOn)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 }

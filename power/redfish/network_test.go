@@ -35,6 +35,7 @@ type network struct {
 func newNetwork(t *testing.T, cert *tls.Certificate, h http.Handler) *network {
 	n := &network{listener: bufconn.Listen(1 << 16), handler: h}
 	t.Cleanup(func() { _ = n.listener.Close() })
+
 	go func() {
 		for {
 			conn, err := n.listener.Accept()
@@ -65,15 +66,18 @@ func (n *network) serve(conn net.Conn) {
 	n.addOpen(1)
 	defer n.addOpen(-1)
 	defer conn.Close()
+
 	requests := bufio.NewReader(conn)
 	for {
 		r, err := http.ReadRequest(requests)
 		if err != nil {
 			return
 		}
+
 		w := hijackableRecorder{httptest.NewRecorder(), conn}
 		n.handler.ServeHTTP(w, r)
 		_ = r.Body.Close()
+
 		response := w.Result()
 		response.ContentLength = int64(w.Body.Len())
 		if response.Write(conn) != nil {

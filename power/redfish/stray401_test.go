@@ -42,27 +42,30 @@ func (f *bmcFixture) count401s() (count int) {
 
 func TestOperationSurvivesOneRejectionOfAPasswordThatHasWorked(t *testing.T) {
 	kubeadm := fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3}
-	for _, tt := range []struct {
+	tests := []struct {
 		name, node string
 		layout     fakes.Layout
 		operation  func(context.Context, ncn.Host, ...ncn.Option) error
 		generation int
 	}{
-		{"reboot", "worker2", kubeadm, ncn.Reboot, 1},
-		{"rebuild", "worker2", kubeadm, ncn.Rebuild, 2},
-		{"rebuild on CSM", "ncn-w002", fakes.Layout{Workers: 3}, ncn.Rebuild, 2},
-	} {
+		{name: "reboot", node: "worker2", layout: kubeadm, operation: ncn.Reboot, generation: 1},
+		{name: "rebuild", node: "worker2", layout: kubeadm, operation: ncn.Rebuild, generation: 2},
+		{
+			name:       "rebuild on CSM",
+			node:       "ncn-w002",
+			layout:     fakes.Layout{Workers: 3},
+			operation:  ncn.Rebuild,
+			generation: 2,
+		},
+	}
+	for _, tt := range tests {
 		run := func(t *testing.T, rejected ...int) (requests int) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, tt.layout)
 				node, err := cluster.Node(t.Context(), tt.node)
 				require.NoError(t, err)
-				bmc := newVendorBMC(
-					t,
-					cluster.Power(),
-					power.BMCOf(node),
-					redfishserver.Personality{Stray401s: rejected},
-				)
+				personality := redfishserver.Personality{Stray401s: rejected}
+				bmc := newVendorBMC(t, cluster.Power(), power.BMCOf(node), personality)
 				site := cluster.Site()
 				login := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
 				site.Power = redfish.New(redfish.Config{
@@ -92,7 +95,7 @@ func TestCommandsTakeEffectOnceDespiteStray401s(t *testing.T) {
 	run := func(t *testing.T, p redfishserver.Personality) (requests int) {
 		synctest.Test(t, func(t *testing.T) {
 			machine := &powertest.Machine{Initial: power.On}
-			bmc := newVendorBMC(t, machine, power.BMC{Name: name, Host: "10.1.0.7"}, p)
+			bmc := newVendorBMC(t, machine, power.BMC{Name: bmcName, Host: "10.1.0.7"}, p)
 			ctl := bmc.newController()
 
 			require.NoError(t, ctl.SetBoot(t.Context(), bmc.bmc, pxe))
@@ -112,7 +115,8 @@ func TestCommandsTakeEffectOnceDespiteStray401s(t *testing.T) {
 			p := redfishserver.Personality{SessionOnly: sessionOnly, HasTasks: true}
 			for at := run(t, p); at > 1; at-- {
 				// Four requests later, the first retry has succeeded, even with a new session.
-				for _, p.Stray401s = range [][]int{{at}, {at, at + 4}} {
+				for _, rejected := range [][]int{{at}, {at, at + 4}} {
+					p.Stray401s = rejected
 					t.Run(fmt.Sprint("requests ", p.Stray401s), func(t *testing.T) { run(t, p) })
 				}
 			}
@@ -123,9 +127,9 @@ func TestCommandsTakeEffectOnceDespiteStray401s(t *testing.T) {
 func TestSessionWhoseTokenWasRejectedIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := redfishserver.Personality{SessionOnly: true, Sessions: 1, Stray401s: []int{2}}
-		r := newBMCFixture(t, &powertest.Machine{}, p)
+		f := newBMCFixture(t, &powertest.Machine{}, p)
 
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		_, err := f.ctl.State(t.Context(), f.bmc)
 
 		require.NoError(t, err, "the only session slot must be free for the second login")
 	})
@@ -134,14 +138,14 @@ func TestSessionWhoseTokenWasRejectedIsClosed(t *testing.T) {
 func TestWrongPasswordIsSentOnce(t *testing.T) {
 	for _, auth := range []redfish.Auth{"", redfish.Basic, redfish.Session} {
 		runInBubble(t, fmt.Sprintf("auth %q", auth), func(t *testing.T) {
-			r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
+			f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
 				func(c *redfish.Config) { c.Auth = auth })
-			r.srv.SetPassword(lifecycle.NewSecret("canary-other"))
+			f.srv.SetPassword(lifecycle.NewSecret("canary-other"))
 
-			err := power.TurnOn(t.Context(), r.ctl, r.bmc)
+			err := power.TurnOn(t.Context(), f.ctl, f.bmc)
 
 			require.ErrorIs(t, err, lifecycle.Unauthenticated)
-			require.Equal(t, 1, r.count401s())
+			require.Equal(t, 1, f.count401s())
 		})
 	}
 }
@@ -149,26 +153,22 @@ func TestWrongPasswordIsSentOnce(t *testing.T) {
 // A busy BMC responds without having checked the password.
 func TestBusyResponseDoesNotShowThatThePasswordWorks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bmc := newVendorBMC(
-			t,
-			&powertest.Machine{},
-			power.BMC{Name: name, Host: "10.1.0.7"},
-			redfishserver.Personality{},
-		)
+		address := power.BMC{Name: bmcName, Host: "10.1.0.7"}
+		bmc := newVendorBMC(t, &powertest.Machine{}, address, redfishserver.Personality{})
 		bmc.SetPassword(lifecycle.NewSecret("canary-other"))
 		attempts := 0
 		busyAtFirst := roundTripFunc(func(r *http.Request) (*http.Response, error) {
 			if r.Header.Get("Authorization") == "" {
 				return bmc.RoundTrip(r)
 			}
-			if attempts++; attempts == 1 {
+			attempts++
+			if attempts == 1 {
 				return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody}, nil
 			}
 			return bmc.RoundTrip(r)
 		})
-		ctl := redfish.New(
-			redfish.Config{Credentials: &countingCredentials{}, HTTP: &http.Client{Transport: busyAtFirst}},
-		)
+		client := &http.Client{Transport: busyAtFirst}
+		ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, HTTP: client})
 
 		_, err := ctl.State(t.Context(), bmc.bmc)
 
@@ -179,81 +179,81 @@ func TestBusyResponseDoesNotShowThatThePasswordWorks(t *testing.T) {
 
 func TestChangedPasswordCostsOneExtraAttempt(t *testing.T) {
 	forEachAuth(t, func(t *testing.T, sessionOnly bool) {
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{SessionOnly: sessionOnly})
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{SessionOnly: sessionOnly})
+		_, err := f.ctl.State(t.Context(), f.bmc)
 		require.NoError(t, err)
-		r.srv.SetPassword(lifecycle.NewSecret("canary-other"))
-		before := r.count401s()
+		f.srv.SetPassword(lifecycle.NewSecret("canary-other"))
+		before := f.count401s()
 
 		const callers = 3
 		var wg sync.WaitGroup
 		for range callers {
-			wg.Go(func() { assert.ErrorIs(t, power.TurnOn(t.Context(), r.ctl, r.bmc), lifecycle.Unauthenticated) })
+			wg.Go(func() { assert.ErrorIs(t, power.TurnOn(t.Context(), f.ctl, f.bmc), lifecycle.Unauthenticated) })
 		}
 		wg.Wait()
 
-		require.Equal(t, callers+1, r.count401s()-before, "one attempt for each caller, and one retry in all")
+		require.Equal(t, callers+1, f.count401s()-before, "one attempt for each caller, and one retry in all")
 	})
 }
 
 // SetBoot ignores a failed read-back, and would go on to write the settings object.
 func TestOperationSendsNothingAfterItsPasswordWasRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r *bmcFixture
+		var f *bmcFixture
 		machine := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.Op == powertest.SetBoot {
-				r.srv.SetPassword(lifecycle.NewSecret("canary-other"))
+				f.srv.SetPassword(lifecycle.NewSecret("canary-other"))
 			}
 			return true, nil
 		}}
-		r = newBMCFixture(t, machine, redfishserver.Personality{ReadOnlySettings: true})
+		f = newBMCFixture(t, machine, redfishserver.Personality{ReadOnlySettings: true})
 
-		require.NoError(t, r.ctl.SetBoot(t.Context(), r.bmc, pxe), "the BMC has accepted the override")
+		require.NoError(t, f.ctl.SetBoot(t.Context(), f.bmc, pxe), "the BMC has accepted the override")
 
-		require.Equal(t, 2, r.count401s())
+		require.Equal(t, 2, f.count401s())
 	})
 }
 
 func TestNewPasswordThatHasNeverWorkedIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{})
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{})
+		_, err := f.ctl.State(t.Context(), f.bmc)
 		require.NoError(t, err)
-		r.srv.SetPassword(lifecycle.NewSecret("canary-other"))
-		r.vault.respond = func(int) (lifecycle.Credential, error) {
+		f.srv.SetPassword(lifecycle.NewSecret("canary-other"))
+		f.vault.respond = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-typo")}, nil
 		}
 
-		_, err = r.ctl.State(t.Context(), r.bmc)
+		_, err = f.ctl.State(t.Context(), f.bmc)
 
 		require.ErrorIs(t, err, lifecycle.Unauthenticated)
-		require.Equal(t, 2, r.count401s(), "the old password once, and the new one once")
+		require.Equal(t, 2, f.count401s(), "the old password once, and the new one once")
 	})
 }
 
 // The vault may run on the node that is being rebuilt.
 func TestPasswordStaysCachedAfterAStray401(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{Stray401s: []int{3}})
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{Stray401s: []int{3}})
+		_, err := f.ctl.State(t.Context(), f.bmc)
 		require.NoError(t, err)
-		r.vault.respond = func(int) (lifecycle.Credential, error) { return lifecycle.Credential{}, lifecycle.Unavailable }
+		f.vault.respond = func(int) (lifecycle.Credential, error) { return lifecycle.Credential{}, lifecycle.Unavailable }
 
 		for range 2 {
-			_, err = r.ctl.State(t.Context(), r.bmc)
+			_, err = f.ctl.State(t.Context(), f.bmc)
 			require.NoError(t, err)
 		}
 
-		require.Equal(t, 1, r.count401s())
+		require.Equal(t, 1, f.count401s())
 	})
 }
 
 func TestStray401IsRetriedWithinAShortTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{Stray401s: []int{2}},
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{Stray401s: []int{2}},
 			func(c *redfish.Config) { c.Timeout = time.Second })
 
-		_, err := r.ctl.State(t.Context(), r.bmc)
+		_, err := f.ctl.State(t.Context(), f.bmc)
 
 		require.NoError(t, err)
 	})
@@ -261,11 +261,11 @@ func TestStray401IsRetriedWithinAShortTimeout(t *testing.T) {
 
 func TestCancellationBeforeTheRetryDoesNotBlameThePassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{Stray401s: []int{2}})
+		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{Stray401s: []int{2}})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 
-		_, err := r.ctl.State(ctx, r.bmc)
+		_, err := f.ctl.State(ctx, f.bmc)
 
 		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 	})
@@ -274,12 +274,12 @@ func TestCancellationBeforeTheRetryDoesNotBlameThePassword(t *testing.T) {
 func TestResetIsNotRetriedAfterTheLeaseWasLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		machine := &powertest.Machine{}
-		r := newBMCFixture(t, machine, redfishserver.Personality{Stray401s: []int{3}}) // two reads, then the reset
+		f := newBMCFixture(t, machine, redfishserver.Personality{Stray401s: []int{3}}) // two reads, then the reset
 		owner := journal.NewMemory().Process("old")
 		var err error
 		step := lifecycle.Step{ID: "send", Effect: lifecycle.OneShot, Do: func(ctx context.Context) error {
 			time.AfterFunc(time.Second, owner.ExpireLeases) // during the pause before the retry
-			err = r.ctl.Do(ctx, r.bmc, power.ActionOn)
+			err = f.ctl.Do(ctx, f.bmc, power.ActionOn)
 			return err
 		}}
 		plan := &lifecycle.Plan{ID: "paused", Kind: "test", Target: "n1", Steps: []lifecycle.Step{step}}

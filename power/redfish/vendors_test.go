@@ -69,20 +69,21 @@ func (v *vendorBMC) newController() power.Controller {
 func withVendor(t *testing.T, p redfishserver.Personality, f func(*testing.T, *vendorBMC, *powertest.Machine)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On}
-		f(t, newVendorBMC(t, m, power.BMC{Name: name, Host: "10.1.0.7"}, p), m)
+		f(t, newVendorBMC(t, m, power.BMC{Name: bmcName, Host: "10.1.0.7"}, p), m)
 	})
 }
 
-func busyPersonality(of string, status int, id string) redfishserver.Personality {
+// busyPersonality refuses the matching requests for 90 seconds, with this status and message ID.
+func busyPersonality(match string, status int, id string) redfishserver.Personality {
 	return redfishserver.Personality{
-		Busy: redfishserver.BusyResponse{Match: of, For: 90 * time.Second, Status: status, MessageID: id},
+		Busy: redfishserver.BusyResponse{Match: match, For: 90 * time.Second, Status: status, MessageID: id},
 	}
 }
 
 func TestRebuildBehindVendors(t *testing.T) {
 	ilo4 := busyPersonality(`"On"`, 400, "iLO.0.10.InvalidOperationForSystemState")
 	ilo4.Busy.ILO4 = true
-	for name, p := range map[string]redfishserver.Personality{
+	tests := map[string]redfishserver.Personality{
 		"control":                    {},
 		"no firmware mode":           {NoMode: true},
 		"iLO 4 not ready after off":  ilo4,
@@ -94,7 +95,8 @@ func TestRebuildBehindVendors(t *testing.T) {
 		"wants If-Match":             {WantsIfMatch: true},
 		"no target None":             {RejectsTargetNone: true},
 		"GPU board":                  {GPUBoard: true},
-	} {
+	}
+	for name, p := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var violations []string
@@ -103,11 +105,13 @@ func TestRebuildBehindVendors(t *testing.T) {
 						"I16 broken: ncn-w001 is erased, and its BMC has never accepted a boot override",
 					}
 				}
-				w := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
+				cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
 					"the fakes cannot see an override that waits in a settings object", violations...)
-				m, site := w.Machine("ncn-w001"), w.Site()
-				site.Power = newVendorBMC(t, w.Power(),
-					power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}, p).newController()
+				machine := cluster.Machine("ncn-w001")
+				site := cluster.Site()
+				site.Power = newVendorBMC(t, cluster.Power(),
+					power.BMC{Name: strings.TrimSuffix(machine.XName(), "n0"), Host: machine.BMC()}, p).newController()
+
 				require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
 			})
 		})
@@ -117,24 +121,30 @@ func TestRebuildBehindVendors(t *testing.T) {
 // An iLO refuses an override during the machine's self-test, and other BMCs have similar busy
 // periods.
 func TestOverrideWaitsForPOST(t *testing.T) {
-	for _, p := range []redfishserver.Personality{
+	tests := []redfishserver.Personality{
 		busyPersonality("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"),
 		busyPersonality("PATCH", 400, "Base.1.18.ResourceInStandby"),
 		busyPersonality("PATCH", 500, "IDRAC.2.7.SYS518"), busyPersonality("PATCH", 409, "Vendor.1.0.Unlisted"),
 		busyPersonality("", 400, "IDRAC.1.6.SWC0700"),
-	} {
-		withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
-			require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), p.Busy.MessageID)
-			kept, err := m.BootOverride(t.Context(), v.bmc)
-			require.NoError(t, err)
-			require.Equal(t, pxe, kept)
+	}
+	for _, p := range tests {
+		t.Run(p.Busy.MessageID, func(t *testing.T) {
+			withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
+				require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe))
+
+				kept, err := m.BootOverride(t.Context(), v.bmc)
+				require.NoError(t, err)
+				require.Equal(t, pxe, kept)
+			})
 		})
 	}
-	withVendor(t, busyPersonality("PATCH", 400, "Base.1.8.PropertyUnknown"),
-		func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-			require.ErrorIs(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), lifecycle.Invalid,
-				"other refusals are final")
+
+	t.Run("other refusals are final", func(t *testing.T) {
+		p := busyPersonality("PATCH", 400, "Base.1.8.PropertyUnknown")
+		withVendor(t, p, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+			require.ErrorIs(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), lifecycle.Invalid)
 		})
+	})
 }
 
 // If the BMC keeps refusing a shutdown, force is used after the grace period, and not before.
@@ -142,8 +152,10 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 	p := busyPersonality("GracefulShutdown", 400, "iLO.2.15.InvalidOperationForSystemState")
 	withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 		began := time.Now()
+
 		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc,
 			power.WithSoftShutdownFirst(time.Minute)))
+
 		require.Equal(t, actionList(power.ActionOff), m.RecordedActions())
 		require.Greater(t, time.Since(began), time.Minute)
 	})
@@ -151,36 +163,39 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 
 // A new process turns a machine on whose GPU board does not respond.
 func TestSilentGPUBoard(t *testing.T) {
-	for _, hangs := range []string{"", "/redfish/v1/Systems/HGX_Baseboard_0"} {
-		withVendor(
-			t,
-			redfishserver.Personality{GPUBoard: true},
-			func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+	p := redfishserver.Personality{GPUBoard: true}
+	tests := map[string]string{"board fails": "", "board hangs": "/redfish/v1/Systems/HGX_Baseboard_0"}
+	for name, hangs := range tests {
+		t.Run(name, func(t *testing.T) {
+			withVendor(t, p, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
 				require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc))
 				v.hangs = hangs
+
 				require.NoError(t, power.TurnOn(t.Context(), v.newController(), v.bmc))
-			},
-		)
+			})
+		})
 	}
-	withVendor(t, redfishserver.Personality{GPUBoard: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-		v.hangs = "/redfish/v1/Systems/1"
-		_, err := v.newController().State(t.Context(), v.bmc)
-		require.ErrorIs(t, err, lifecycle.Unavailable, "the board does not stand in for a silent machine")
+
+	t.Run("machine hangs", func(t *testing.T) {
+		withVendor(t, p, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+			v.hangs = "/redfish/v1/Systems/1"
+
+			_, err := v.newController().State(t.Context(), v.bmc)
+
+			require.ErrorIs(t, err, lifecycle.Unavailable, "the board does not stand in for a silent machine")
+		})
 	})
 }
 
 func TestClearWithoutTargetNone(t *testing.T) {
-	withVendor(
-		t,
-		redfishserver.Personality{RejectsTargetNone: true},
-		func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-			require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe))
-			require.NoError(
-				t,
-				power.SetBoot(t.Context(), v.newController(), v.bmc, power.Boot{Device: power.DeviceNone}),
-			)
-		},
-	)
+	p := redfishserver.Personality{RejectsTargetNone: true}
+	withVendor(t, p, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+		require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe))
+
+		err := power.SetBoot(t.Context(), v.newController(), v.bmc, power.Boot{Device: power.DeviceNone})
+
+		require.NoError(t, err)
+	})
 }
 
 // Cray EX blades call the clean shutdown "Off".
@@ -189,44 +204,59 @@ func TestBladeShutsDownCleanly(t *testing.T) {
 	withVendor(t, blade, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc,
 			power.WithSoftShutdownFirst(time.Minute)))
+
 		require.Equal(t, actionList(power.ActionSoftOff), m.RecordedActions())
 	})
 }
 
 func TestAbsentPropertyIsUnknown(t *testing.T) {
 	const enabled, target = `"BootSourceOverrideEnabled":"Once"`, `"BootSourceOverrideTarget":"Pxe"`
-	for boot, want := range map[string]bool{
-		enabled + "," + target: true,
-		enabled + "," + target + `,"BootSourceOverrideMode":null`:     true,
-		enabled + "," + target + `,"BootSourceOverrideMode":"Legacy"`: false,
-	} {
-		kept, _, ok := redfish.DecodeSystem([]byte(`{"Boot":{` + boot + `}}`))
-		require.True(t, ok, boot)
-		require.Equal(t, want, kept.Matches(pxe), boot)
+	tests := map[string]struct {
+		mode        string
+		matchesUEFI bool
+	}{
+		"mode is absent": {matchesUEFI: true},
+		"mode is null":   {mode: `,"BootSourceOverrideMode":null`, matchesUEFI: true},
+		"mode is Legacy": {mode: `,"BootSourceOverrideMode":"Legacy"`, matchesUEFI: false},
 	}
-	_, _, ok := redfish.DecodeSystem([]byte(`{"Boot":{` + target + `}}`))
-	require.False(t, ok, "the override may or may not be enabled")
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			kept, _, ok := redfish.DecodeSystem([]byte(`{"Boot":{` + enabled + "," + target + tt.mode + `}}`))
 
-	withVendor(
-		t,
-		redfishserver.Personality{ResetTypes: []string{}},
-		func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
-			require.ErrorContains(t, v.newController().Do(t.Context(), v.bmc, power.ActionOff), "400",
-				"an empty list forbids nothing: the BMC decides")
-		},
-	)
+			require.True(t, ok)
+			require.Equal(t, tt.matchesUEFI, kept.Matches(pxe))
+		})
+	}
+
+	t.Run("enabled is absent", func(t *testing.T) {
+		_, _, ok := redfish.DecodeSystem([]byte(`{"Boot":{` + target + `}}`))
+
+		require.False(t, ok, "the override may or may not be enabled")
+	})
+
+	t.Run("no reset types are listed", func(t *testing.T) {
+		p := redfishserver.Personality{ResetTypes: []string{}}
+		withVendor(t, p, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+			err := v.newController().Do(t.Context(), v.bmc, power.ActionOff)
+
+			require.ErrorContains(t, err, "400", "an empty list forbids nothing: the BMC decides")
+		})
+	})
 }
 
 // rebuildBehind rebuilds a worker whose BMC has the personality and the override earlier, and
 // returns the override afterwards.
 func rebuildBehind(t *testing.T, p redfishserver.Personality, earlier power.Boot) power.Boot {
-	w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-	m, site := w.Machine("ncn-w001"), w.Site()
-	bmc := power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}
-	require.NoError(t, w.Power().SetBoot(t.Context(), bmc, earlier))
-	site.Power = newVendorBMC(t, w.Power(), bmc, p).newController()
-	require.NoError(t, ncn.Rebuild(t.Context(), site.Host(m.Name()), ncn.Worker))
-	kept, err := w.Power().BootOverride(t.Context(), bmc)
+	cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+	machine := cluster.Machine("ncn-w001")
+	site := cluster.Site()
+	bmc := power.BMC{Name: strings.TrimSuffix(machine.XName(), "n0"), Host: machine.BMC()}
+	require.NoError(t, cluster.Power().SetBoot(t.Context(), bmc, earlier))
+	site.Power = newVendorBMC(t, cluster.Power(), bmc, p).newController()
+
+	require.NoError(t, ncn.Rebuild(t.Context(), site.Host(machine.Name()), ncn.Worker))
+
+	kept, err := cluster.Power().BootOverride(t.Context(), bmc)
 	require.NoError(t, err)
 	return kept
 }
@@ -240,8 +270,10 @@ func TestBMCThatWantsAllThreeBootProperties(t *testing.T) {
 
 func TestOverrideThatBecomesContinuousIsUndoneAfterTheBoot(t *testing.T) {
 	for _, earlier := range []power.Boot{{Device: power.DeviceNone}, {Device: "cdrom", EFI: true, Persistent: true}} {
-		synctest.Test(t, func(t *testing.T) {
-			require.Equal(t, earlier, rebuildBehind(t, redfishserver.Personality{OnceIsContinuous: true}, earlier))
+		t.Run(earlier.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				require.Equal(t, earlier, rebuildBehind(t, redfishserver.Personality{OnceIsContinuous: true}, earlier))
+			})
 		})
 	}
 }
@@ -257,10 +289,12 @@ func (m *modeResetter) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPatch {
 		return m.vendorBMC.RoundTrip(r)
 	}
+
 	var sent bytes.Buffer
 	r = r.Clone(r.Context())
 	r.Body = io.NopCloser(io.TeeReader(r.Body, &sent))
 	response, err := m.vendorBMC.RoundTrip(r)
+
 	var patch struct{ Boot map[string]string }
 	if err == nil && response.StatusCode == http.StatusNoContent && json.Unmarshal(sent.Bytes(), &patch) == nil {
 		m.mode = cmp.Or(patch.Boot["BootSourceOverrideMode"], "reset")
@@ -280,6 +314,7 @@ func TestClearingAnOverrideKeepsTheMode(t *testing.T) {
 				bmc := &modeResetter{vendorBMC: v}
 				client := &http.Client{Transport: bmc}
 				ctl := redfish.New(redfish.Config{HTTP: client, Credentials: &countingCredentials{}})
+
 				for _, mode := range []string{"UEFI", "Legacy"} {
 					for _, b := range []power.Boot{{Device: power.PXE, EFI: mode == "UEFI"}, {Device: power.DeviceNone}} {
 						require.NoError(t, power.SetBoot(t.Context(), ctl, v.bmc, b))
