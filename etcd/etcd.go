@@ -64,12 +64,14 @@ func FindMember(members []Member, name, peer string) (Member, error) {
 		return Member{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"the member's name or peer URL is empty: set both"), name)
 	}
+
 	var found []Member
 	for _, m := range members {
 		if m.Name == name || haveCommonPeerURL(m.Peer, peer) {
 			found = append(found, m)
 		}
 	}
+
 	switch {
 	case len(found) == 0:
 		return Member{}, lifecycle.Wrap(lifecycle.NotFound.Errorf("no etcd member has the peer URL %s", peer), name)

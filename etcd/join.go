@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -29,38 +30,43 @@ func AddMemberIfAbsent(ctx context.Context, c Cluster, peer string, old uint64) 
 }
 
 func addMember(ctx context.Context, c Cluster, peer string, old uint64) (joined Member, err error) {
-	err = retryWithCurrentMembers(ctx, c, "etcd to accept the new member",
-		func(ctx context.Context, members []Member) (bool, error, error) {
-			if old != 0 && hasMemberID(members, old) {
-				return false, nil, lifecycle.Conflict.Errorf(
-					"%s is still a member under its old ID %x: call etcd.RemoveMemberSafely first", peer, old)
+	tryToAdd := func(ctx context.Context, members []Member) (done bool, refusal, err error) {
+		if old != 0 && hasMemberID(members, old) {
+			return false, nil, lifecycle.Conflict.Errorf(
+				"%s is still a member under its old ID %x: call etcd.RemoveMemberSafely first", peer, old)
+		}
+		for _, m := range members {
+			if haveCommonPeerURL(m.Peer, peer) {
+				joined = m
+				return true, nil, nil
 			}
-			for _, m := range members {
-				if haveCommonPeerURL(m.Peer, peer) {
-					joined = m
-					return true, nil, nil
-				}
-			}
-			if err := checkQuorumAfterJoin(members, peer); err != nil {
-				return false, err, nil
-			}
-			joined, err = c.Add(ctx, peer)
-			switch {
-			case errors.Is(err, lifecycle.Precondition), errors.Is(err, lifecycle.Conflict):
-				// after a Conflict, the next attempt finds the member
-				return false, err, nil
-			}
-			return err == nil, nil, err
-		})
+		}
+		if err := checkQuorumAfterJoin(members, peer); err != nil {
+			return false, err, nil
+		}
+
+		joined, err = c.Add(ctx, peer)
+		switch {
+		case errors.Is(err, lifecycle.Precondition), errors.Is(err, lifecycle.Conflict):
+			return false, err, nil // after a Conflict, the next attempt finds the member
+		case err != nil:
+			return false, nil, err
+		}
+		return true, nil, nil
+	}
+
+	err = retryWithCurrentMembers(ctx, c, "etcd to accept the new member", tryToAdd)
 	return joined, err
 }
 
 // checkQuorumAfterJoin returns an error if adding an unstarted voter would cost the cluster its
 // quorum.
 func checkQuorumAfterJoin(members []Member, peer string) error {
-	if FaultTolerance(append(members[:len(members):len(members)], Member{Peer: peer})) >= 0 {
+	afterJoin := slices.Concat(members, []Member{{Peer: peer}})
+	if FaultTolerance(afterJoin) >= 0 {
 		return nil
 	}
+
 	if err := checkAllHealthy(members); err != nil {
 		return lifecycle.Precondition.Errorf("%s would cost the etcd cluster its quorum: %w", peer, err)
 	}

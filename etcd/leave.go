@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -28,33 +29,30 @@ func RemoveMemberSafely(ctx context.Context, c Cluster, m Member) error {
 }
 
 func removeMember(ctx context.Context, c Cluster, m Member) error {
-	return retryWithCurrentMembers(ctx, c, "etcd to allow the member's removal",
-		func(ctx context.Context, members []Member) (bool, error, error) {
-			if !hasMemberID(members, m.ID) {
-				return true, nil, nil
-			}
-			if err := checkMembershipAllowsLeave(members, m); err != nil {
-				return false, nil, err
-			}
-			if err := checkAllHealthy(withoutMember(members, m)); err != nil {
-				return false, err, nil
-			}
-			err := c.Remove(ctx, m.ID)
-			switch {
-			case errors.Is(err, lifecycle.NotFound):
-				return true, nil, nil
-			case errors.Is(err, lifecycle.Precondition):
-				return false, err, nil
-			}
-			return err == nil, nil, err
-		})
+	tryToRemove := func(ctx context.Context, members []Member) (done bool, refusal, err error) {
+		if !hasMemberID(members, m.ID) {
+			return true, nil, nil
+		}
+		if err := checkMembershipAllowsLeave(members, m); err != nil {
+			return false, nil, err
+		}
+		if err := checkAllHealthy(withoutMember(members, m)); err != nil {
+			return false, err, nil
+		}
+
+		err = c.Remove(ctx, m.ID)
+		switch {
+		case err == nil, errors.Is(err, lifecycle.NotFound):
+			return true, nil, nil
+		case errors.Is(err, lifecycle.Precondition):
+			return false, err, nil
+		}
+		return false, nil, err
+	}
+
+	return retryWithCurrentMembers(ctx, c, "etcd to allow the member's removal", tryToRemove)
 }
 
 func hasMemberID(members []Member, id uint64) bool {
-	for _, m := range members {
-		if m.ID == id {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(members, func(m Member) bool { return m.ID == id })
 }

@@ -19,11 +19,12 @@ type attemptFunc func(ctx context.Context, members []Member) (done bool, refusal
 
 // retryWithCurrentMembers repeats an attempt, each time with a new member list, until it is done.
 func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, try attemptFunc) error {
-	var last, lost error // the last refusal, and the last write whose response was lost
+	var lastRefusal error
+	var lostErr error // of the last write whose response was lost
 	err := lifecycle.Wait(ctx, what, pollInterval, waitTimeout, func(ctx context.Context) (bool, string, error) {
 		done, refusal, err := attemptWithCurrentMembers(ctx, c, try)
 		if lifecycle.KindOf(err) == lifecycle.Unknown {
-			lost = err
+			lostErr = err
 		}
 		if isTemporary(err) {
 			refusal, err = err, nil
@@ -31,19 +32,21 @@ func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, try at
 		if refusal == nil {
 			return done, "", err
 		}
-		if last == nil || ctx.Err() == nil { // a call that the deadline interrupted has no useful error
-			last = refusal
+
+		if lastRefusal == nil || ctx.Err() == nil { // a call that the deadline interrupted has no useful error
+			lastRefusal = refusal
 		}
 		return false, refusal.Error(), nil
 	})
+
 	switch kind := lifecycle.KindOf(err); {
 	case kind != lifecycle.Timeout && kind != lifecycle.Canceled:
 		return err
-	case lost != nil:
+	case lostErr != nil:
 		return lifecycle.Unknown.Errorf("the request may or may not have been applied; it is safe to retry: %w",
-			lost)
-	case kind == lifecycle.Timeout && last != nil && ctx.Err() == nil:
-		return lifecycle.KindOf(last).Errorf("waited %v: %w", waitTimeout, last)
+			lostErr)
+	case kind == lifecycle.Timeout && lastRefusal != nil && ctx.Err() == nil:
+		return lifecycle.KindOf(lastRefusal).Errorf("waited %v: %w", waitTimeout, lastRefusal)
 	}
 	return err
 }
@@ -51,6 +54,7 @@ func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, try at
 func attemptWithCurrentMembers(ctx context.Context, c Cluster, try attemptFunc) (done bool, refusal, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	members, err := c.Members(ctx)
 	if err != nil {
 		return false, nil, err

@@ -18,7 +18,10 @@ func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
 	if r == nil {
 		return 0, lifecycle.Invalid.Errorf("the reader is nil: pass the snapshot")
 	}
-	hash, buf, held := sha256.New(), make([]byte, 64<<10), 0 // held counts the trailing bytes that may be the checksum
+
+	hash := sha256.New()
+	buf := make([]byte, 64<<10)
+	held := 0 // trailing bytes in buf that may be the checksum, and are not hashed yet
 	for {
 		n, err := r.Read(buf[held:])
 		size += int64(n)
@@ -34,10 +37,12 @@ func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
 			return size, lifecycle.Wrap(err, "")
 		}
 	}
+
 	// The database consists of whole pages, so the size reveals a snapshot without its checksum,
 	// whatever its last bytes are.
 	const page = 512
-	if size <= sha256.Size || size%page != sha256.Size || !bytes.Equal(hash.Sum(nil), buf[:held]) {
+	hasValidSize := size > sha256.Size && size%page == sha256.Size
+	if !hasValidSize || !bytes.Equal(hash.Sum(nil), buf[:held]) {
 		return size, lifecycle.Invalid.Errorf(
 			"the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)
 	}

@@ -45,32 +45,32 @@ func PredictTolerance(members, out []Member) (now int, while []int) {
 // Errors: Precondition, which names the members that must be repaired first; Conflict when the
 // member with m's ID has a different peer URL.
 func CheckCanLeave(members []Member, m Member) error {
-	err := checkMembershipAllowsLeave(members, m)
-	if err == nil {
-		err = checkAllHealthy(withoutMember(members, m))
+	if err := checkMembershipAllowsLeave(members, m); err != nil {
+		return lifecycle.Wrap(err, m.Name)
 	}
-	return lifecycle.Wrap(err, m.Name)
+	return lifecycle.Wrap(checkAllHealthy(withoutMember(members, m)), m.Name)
 }
 
 // checkMembershipAllowsLeave returns an error for problems that waiting cannot fix: a changed peer
 // URL, duplicate members, or too few voters.
 func checkMembershipAllowsLeave(members []Member, m Member) error {
-	others := withoutMember(members, m)
 	for i, a := range members {
 		if a.ID == m.ID && !haveCommonPeerURL(a.Peer, m.Peer) {
 			return lifecycle.Conflict.Errorf("the etcd member %x has the peer URL %s, not %s: read the members again",
 				a.ID, a.Peer, m.Peer)
 		}
 		for _, b := range members[:i] {
-			if a.ID == b.ID || haveCommonPeerURL(a.Peer, b.Peer) || a.Name != "" && a.Name == b.Name {
+			haveSameName := a.Name != "" && a.Name == b.Name
+			if a.ID == b.ID || haveCommonPeerURL(a.Peer, b.Peer) || haveSameName {
 				return lifecycle.Precondition.Errorf(
 					"etcd has duplicate members: %s at %s and %s at %s; remove the wrong one with etcdctl",
 					b, b.Peer, a, a.Peer)
 			}
 		}
 	}
+
 	voters := 0
-	for _, other := range others {
+	for _, other := range withoutMember(members, m) {
 		if !other.Learner {
 			voters++
 		}
@@ -102,6 +102,7 @@ func checkAllHealthy(members []Member) error {
 			problems = append(problems, fmt.Sprintf("%s is a learner; promote it, or remove it", m))
 		}
 	}
+
 	if len(problems) == 0 {
 		return nil
 	}

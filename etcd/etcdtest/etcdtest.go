@@ -29,13 +29,14 @@ type Nodes interface {
 }
 
 // Run tests a cluster of three healthy members, and leaves it with three healthy members.
-func Run(tb TB, c etcd.Cluster, nodes Nodes) {
+func Run(tb TB, cluster etcd.Cluster, nodes Nodes) {
 	tb.Helper()
-	s := suite{TB: tb, c: c, nodes: nodes}
+	s := suite{TB: tb, cluster: cluster, nodes: nodes}
 	members := s.waitAllHealthy()
 	if len(members) != 3 {
 		s.Fatalf("the suite needs 3 members, got %v", members)
 	}
+
 	s.testRejectsInvalidChanges(members)
 	s.testCanceledContext(members)
 	s.testSnapshot()
@@ -46,13 +47,15 @@ func Run(tb TB, c etcd.Cluster, nodes Nodes) {
 	s.waitAllHealthy()
 }
 
-const waitTimeout = time.Minute // for elections, and for members that start
-const pollInterval = 500 * time.Millisecond
+const (
+	waitTimeout  = time.Minute // for elections, and for members that start
+	pollInterval = 500 * time.Millisecond
+)
 
 type suite struct {
 	TB
-	c     etcd.Cluster
-	nodes Nodes
+	cluster etcd.Cluster
+	nodes   Nodes
 }
 
 // listMembers returns the members as soon as the cluster responds, which may take an election.
@@ -72,7 +75,7 @@ func (s suite) waitAllHealthy() []etcd.Member {
 func (s suite) waitForMembersCondition(what string, holds func([]etcd.Member) bool) []etcd.Member {
 	s.Helper()
 	for end := time.Now().Add(waitTimeout); ; time.Sleep(pollInterval) {
-		members, err := s.c.Members(s.Context())
+		members, err := s.cluster.Members(s.Context())
 		if err == nil && holds(members) {
 			return members
 		}
@@ -101,17 +104,20 @@ func (s suite) assertErrorKind(what string, err error, want ...lifecycle.Kind) {
 
 func (s suite) testRejectsInvalidChanges(members []etcd.Member) {
 	s.Helper()
-	_, err := s.c.Add(s.Context(), "no URL")
+	_, err := s.cluster.Add(s.Context(), "no URL")
 	s.assertErrorKind("Add of a peer that is no URL", err, lifecycle.Invalid)
-	// a cluster that has just started refuses all changes
+
+	// A cluster that has just started refuses all changes, so wait for the final answer.
 	for end := time.Now().Add(waitTimeout); ; time.Sleep(100 * time.Millisecond) {
-		_, err = s.c.Add(s.Context(), members[0].Peer)
+		_, err = s.cluster.Add(s.Context(), members[0].Peer)
 		if !errors.Is(err, lifecycle.Precondition) || time.Now().After(end) {
 			break
 		}
 	}
 	s.assertErrorKind("Add of a peer URL that a member has", err, lifecycle.Conflict)
-	s.assertErrorKind("Remove of an unknown ID", s.c.Remove(s.Context(), 12345), lifecycle.NotFound)
+
+	s.assertErrorKind("Remove of an unknown ID", s.cluster.Remove(s.Context(), 12345), lifecycle.NotFound)
+
 	if after := s.listMembers(); len(after) != len(members) {
 		s.Errorf("refused calls changed the members from %v to %v", members, after)
 	}
@@ -121,10 +127,12 @@ func (s suite) testCanceledContext(members []etcd.Member) {
 	s.Helper()
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
-	_, err := s.c.Members(ctx)
+
+	_, err := s.cluster.Members(ctx)
 	s.assertErrorKind("Members under a canceled context", err, lifecycle.Canceled)
-	s.assertErrorKind("Remove under a canceled context", s.c.Remove(ctx, members[0].ID), lifecycle.Canceled,
+	s.assertErrorKind("Remove under a canceled context", s.cluster.Remove(ctx, members[0].ID), lifecycle.Canceled,
 		lifecycle.Unknown)
+
 	if after := s.listMembers(); len(after) != len(members) {
 		s.Errorf("a call under a canceled context changed the members from %v to %v", members, after)
 	}
@@ -133,11 +141,12 @@ func (s suite) testCanceledContext(members []etcd.Member) {
 func (s suite) testSnapshot() {
 	s.Helper()
 	var b bytes.Buffer
-	s.requireNoError("Snapshot", s.c.Snapshot(s.Context(), &b))
+	s.requireNoError("Snapshot", s.cluster.Snapshot(s.Context(), &b))
 	if _, err := etcd.VerifySnapshotChecksum(&b); err != nil {
 		s.Errorf("Snapshot wrote an invalid snapshot: %v", err)
 	}
-	if err := s.c.Snapshot(s.Context(), fullDiskWriter{}); !errors.Is(err, errFull) {
+
+	if err := s.cluster.Snapshot(s.Context(), fullDiskWriter{}); !errors.Is(err, errFull) {
 		s.Errorf("Snapshot to a writer that fails: %v, want the writer's error", err)
 	}
 }
@@ -150,29 +159,32 @@ func (fullDiskWriter) Write([]byte) (int, error) { return 0, errFull }
 
 var _ io.Writer = fullDiskWriter{}
 
-// testRebuildMember removes a member, erases it and adds it again. Leave and Join are each called
-// twice.
+// testRebuildMember removes a member, erases it and adds it again. Removing and adding are each
+// done twice, because they must be safe to repeat.
 func (s suite) testRebuildMember(m etcd.Member) {
 	s.Helper()
 	for range 2 {
-		s.requireNoError("Leave", etcd.RemoveMemberSafely(s.Context(), s.c, m))
+		s.requireNoError("Leave", etcd.RemoveMemberSafely(s.Context(), s.cluster, m))
 	}
 	for _, other := range s.listMembers() {
 		if other.ID == m.ID || other.Peer == m.Peer {
 			s.Fatalf("%v is still a member after Leave", m)
 		}
 	}
+
 	s.requireNoError("erase "+m.Name, s.nodes.Erase(m.Name))
-	joined, err := etcd.AddMemberIfAbsent(s.Context(), s.c, m.Peer, m.ID)
+	joined, err := etcd.AddMemberIfAbsent(s.Context(), s.cluster, m.Peer, m.ID)
 	s.requireNoError("Join", err)
 	if joined.ID == m.ID || joined.ID == 0 || joined.Name != "" || joined.Peer != m.Peer {
 		s.Errorf("Join of %+v returned %+v, want another ID, the same peer URL and no name yet", m, joined)
 	}
-	again, err := etcd.AddMemberIfAbsent(s.Context(), s.c, m.Peer, m.ID)
+
+	again, err := etcd.AddMemberIfAbsent(s.Context(), s.cluster, m.Peer, m.ID)
 	s.requireNoError("Join again", err)
 	if again.ID != joined.ID {
 		s.Errorf("a second Join added another member: %v, then %v", joined, again)
 	}
+
 	members := s.listMembers()
 	if len(members) != 3 || etcd.FaultTolerance(members) != 0 {
 		s.Errorf("with a member that is yet to start: %+v, want 3 members and a tolerance of 0", members)
@@ -181,12 +193,15 @@ func (s suite) testRebuildMember(m etcd.Member) {
 		if other.ID != joined.ID {
 			s.assertErrorKind("CheckCanLeave of a second member", etcd.CheckCanLeave(members, other),
 				lifecycle.Precondition)
-			s.assertErrorKind("Remove of a second member", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
+			err := s.cluster.Remove(s.Context(), other.ID)
+			s.assertErrorKind("Remove of a second member", err, lifecycle.Precondition)
 		}
 	}
+
 	s.requireNoError("start "+m.Name, s.nodes.Start(m.Name))
 	for _, member := range s.waitAllHealthy() {
-		if member.Peer == m.Peer && (member.ID != joined.ID || member.Name != m.Name) {
+		isAsJoined := member.ID == joined.ID && member.Name == m.Name
+		if member.Peer == m.Peer && !isAsJoined {
 			s.Errorf("%v came back as %v, want the member %v", m, member, joined)
 		}
 	}
@@ -199,12 +214,14 @@ func (s suite) testStoppedMember(members []etcd.Member) {
 	down := members[1]
 	s.requireNoError("stop "+down.Name, s.nodes.Stop(down.Name))
 	s.waitMemberDown(down)
+
 	for _, other := range members {
 		if other.ID != down.ID {
-			s.assertErrorKind("Remove of a healthy member while another is down", s.c.Remove(s.Context(), other.ID),
-				lifecycle.Precondition)
+			err := s.cluster.Remove(s.Context(), other.ID)
+			s.assertErrorKind("Remove of a healthy member while another is down", err, lifecycle.Precondition)
 		}
 	}
+
 	s.requireNoError("start "+down.Name, s.nodes.Start(down.Name))
 }
 
@@ -222,7 +239,9 @@ func (s suite) waitMemberDown(down etcd.Member) {
 	s.Helper()
 	s.waitForMembersCondition("only "+down.String()+" to be down", func(members []etcd.Member) bool {
 		for _, m := range members {
-			if m.Healthy == (m.ID == down.ID) || m.Healthy != (m.Reason == "") {
+			wantHealthy := m.ID != down.ID
+			wantReason := !wantHealthy
+			if m.Healthy != wantHealthy || (m.Reason != "") != wantReason {
 				return false
 			}
 		}
@@ -236,10 +255,12 @@ func (s suite) testWithoutQuorum(members []etcd.Member) {
 	for _, m := range members[:2] {
 		s.requireNoError("stop "+m.Name, s.nodes.Stop(m.Name))
 	}
-	_, err := s.c.Members(s.Context())
+
+	_, err := s.cluster.Members(s.Context())
 	s.assertErrorKind("Members without a quorum", err, lifecycle.Unavailable)
-	_, err = s.c.Add(s.Context(), "http://127.0.0.1:1")
+	_, err = s.cluster.Add(s.Context(), "http://127.0.0.1:1")
 	s.assertErrorKind("Add without a quorum", err, lifecycle.Unavailable, lifecycle.Precondition, lifecycle.Unknown)
+
 	for _, m := range members[:2] {
 		s.requireNoError("start "+m.Name, s.nodes.Start(m.Name))
 	}

@@ -14,8 +14,9 @@ import (
 
 // Names of the secrets in [Config].Credentials.
 const (
-	ClientCredential = "etcd-client" // Username is the client certificate, Password its key, both as PEM
-	// Password is the PEM certificate of the CA that signs the server certificates
+	// ClientCredential has the client certificate as Username and its key as Password, both as PEM.
+	ClientCredential = "etcd-client"
+	// CACredential has the PEM certificate of the CA that signs server certificates as Password.
 	CACredential = "etcd-ca"
 )
 
@@ -56,11 +57,11 @@ func (c *cluster) tlsLoginConfig() etcdconn.Login {
 }
 
 // dialEndpoint returns a client for one endpoint.
-func (c *cluster) dialEndpoint(endpoint string, secure *tls.Config) (*clientv3.Client, error) {
+func (c *cluster) dialEndpoint(endpoint string, tlsConfig *tls.Config) (*clientv3.Client, error) {
 	cfg := etcdconn.NewFailFastConfig(endpoint)
 	cfg.DialOptions = append(cfg.DialOptions, c.dialOptions...)
 	if etcdconn.IsHTTPS(endpoint) {
-		cfg.TLS = secure
+		cfg.TLS = tlsConfig
 	}
 	return clientv3.New(cfg)
 }

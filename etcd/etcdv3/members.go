@@ -2,6 +2,7 @@ package etcdv3
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,14 +14,15 @@ import (
 // Members implements [etcd.Cluster]. When a member is unreachable, the call takes up to twice
 // [Config].Timeout. It returns Conflict if the endpoints belong to different clusters.
 func (c *cluster) Members(ctx context.Context) ([]etcd.Member, error) {
-	v, err := c.probeCluster(ctx)
+	view, err := c.probeCluster(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	members := make([]etcd.Member, len(v.members))
-	for i, m := range v.members {
+
+	members := make([]etcd.Member, len(view.members))
+	for i, m := range view.members {
 		members[i] = convertMember(m)
-		members[i].Reason = v.unhealthyReason(m)
+		members[i].Reason = view.unhealthyReason(m)
 		members[i].Healthy = members[i].Reason == ""
 	}
 	return members, nil
@@ -28,20 +30,20 @@ func (c *cluster) Members(ctx context.Context) ([]etcd.Member, error) {
 
 // unhealthyReason returns why a member is not healthy.
 func (v clusterView) unhealthyReason(m *etcdserverpb.Member) string {
-	a := v.statusOfMember(m.ID)
+	status := v.statusOfMember(m.ID)
 	switch {
 	case m.Name == "":
 		return "it has not started"
-	case a != nil && a.err != nil:
-		return a.err.Error()
-	case a != nil:
-		return a.alarms
+	case status != nil && status.err != nil:
+		return status.err.Error()
+	case status != nil:
+		return status.alarms
 	}
-	for _, a := range v.statuses { // if the member's own URL did not respond, that error is the reason
-		for _, url := range m.ClientURLs {
-			if a.endpoint == url && a.err != nil {
-				return url + ": " + a.err.Error()
-			}
+
+	// If the member's own URL did not respond, that error is the reason.
+	for _, status := range v.statuses {
+		if status.err != nil && slices.Contains(m.ClientURLs, status.endpoint) {
+			return status.endpoint + ": " + status.err.Error()
 		}
 	}
 	return "none of its client URLs leads to this member: " + strings.Join(m.ClientURLs, ", ")

@@ -22,7 +22,9 @@ func (c *cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 			"%q is not a peer URL: expected a URL such as https://10.252.1.9:2380: %w",
 			peer, err)
 	}
-	err = c.changeMembership(ctx, 0, func(ctx context.Context, client *clientv3.Client) error {
+
+	const noLeavingMember = 0
+	err = c.changeMembership(ctx, noLeavingMember, func(ctx context.Context, client *clientv3.Client) error {
 		response, err := client.MemberAdd(ctx, urls)
 		if err == nil {
 			added = convertMember(response.Member)
@@ -35,10 +37,11 @@ func (c *cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 // Remove implements [etcd.Cluster]. If the member is the leader, Remove first moves the leadership
 // to another healthy voter. It removes the member even if that fails.
 func (c *cluster) Remove(ctx context.Context, id uint64) error {
-	return lifecycle.Wrap(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
+	err := c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
 		_, err := client.MemberRemove(ctx, id)
 		return err
-	}), "")
+	})
+	return lifecycle.Wrap(err, "")
 }
 
 // changeMembership sends a membership change once, to a healthy member other than the leaving one.
@@ -46,32 +49,35 @@ func (c *cluster) Remove(ctx context.Context, id uint64) error {
 func (c *cluster) changeMembership(
 	ctx context.Context, leaving uint64, send func(context.Context, *clientv3.Client) error,
 ) error {
-	v, err := c.probeCluster(ctx)
+	view, err := c.probeCluster(ctx)
 	if err != nil {
 		return err
 	}
-	if own := v.statusOfMember(leaving); leaving != 0 && own != nil && own.leader == leaving {
-		c.tryToMoveLeader(ctx, v, own)
+
+	if own := view.statusOfMember(leaving); leaving != 0 && own != nil && own.leader == leaving {
+		c.tryToMoveLeader(ctx, view, own)
 		// A new leader ignores membership changes until it has applied its log. The linearizable
 		// reads of a probe wait for that.
-		v, err = c.probeCluster(ctx)
+		view, err = c.probeCluster(ctx)
 		if err != nil {
 			return err
 		}
 	}
 
-	i := slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil && a.member != leaving })
+	i := slices.IndexFunc(view.statuses, func(s endpointStatus) bool { return s.participates() && s.member != leaving })
 	if i < 0 {
 		return lifecycle.Precondition.Errorf("no other member of the etcd cluster responds: repair the others first")
 	}
-	err = c.withEndpointClient(ctx, v.statuses[i].endpoint, v.tls, send)
+
+	endpoint := view.statuses[i].endpoint
+	err = c.withEndpointClient(ctx, endpoint, view.tls, send)
 	switch lifecycle.KindOf(err) {
 	case "", lifecycle.NotFound, lifecycle.Conflict, lifecycle.Precondition, lifecycle.Invalid, lifecycle.Denied,
 		lifecycle.Unauthenticated:
 		return err
 	}
-	return lifecycle.Unknown.Errorf("the request was sent to %s, and its response was lost: %w", v.statuses[i].endpoint,
-		unwrapCause(err))
+	return lifecycle.Unknown.Errorf(
+		"the request was sent to %s, and its response was lost: %w", endpoint, unwrapCause(err))
 }
 
 // handoverTimeout leaves most of the caller's time for the removal itself. A handover normally
@@ -81,9 +87,9 @@ const handoverTimeout = 5 * time.Second
 // tryToMoveLeader asks the leader to hand over to a healthy voter. Without a handover, the cluster
 // accepts no writes from the leader's removal until the next election. That pause is short, so a
 // failure is ignored.
-func (c *cluster) tryToMoveLeader(ctx context.Context, v clusterView, leader *endpointStatus) {
-	i := slices.IndexFunc(v.members, func(m *etcdserverpb.Member) bool {
-		return m.ID != leader.member && !m.IsLearner && v.unhealthyReason(m) == ""
+func (c *cluster) tryToMoveLeader(ctx context.Context, view clusterView, leader *endpointStatus) {
+	i := slices.IndexFunc(view.members, func(m *etcdserverpb.Member) bool {
+		return m.ID != leader.member && !m.IsLearner && view.unhealthyReason(m) == ""
 	})
 	if i < 0 {
 		return
@@ -91,8 +97,8 @@ func (c *cluster) tryToMoveLeader(ctx context.Context, v clusterView, leader *en
 
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	_ = c.withEndpointClient(ctx, leader.endpoint, v.tls, func(ctx context.Context, client *clientv3.Client) error {
-		_, err := client.MoveLeader(ctx, v.members[i].ID)
+	_ = c.withEndpointClient(ctx, leader.endpoint, view.tls, func(ctx context.Context, client *clientv3.Client) error {
+		_, err := client.MoveLeader(ctx, view.members[i].ID)
 		return err
 	})
 }

@@ -37,6 +37,8 @@ type endpointStatus struct {
 	err      error // why the member does not participate in the cluster
 }
 
+func (s endpointStatus) participates() bool { return s.err == nil }
+
 // probeCluster probes every configured endpoint, and then the client URLs of members that no
 // endpoint reached.
 func (c *cluster) probeCluster(ctx context.Context) (clusterView, error) {
@@ -44,40 +46,42 @@ func (c *cluster) probeCluster(ctx context.Context) (clusterView, error) {
 		return clusterView{}, err
 	}
 
-	secure, err := c.tlsLoginConfig().LoadTLSConfig(ctx, c.cfg.Endpoints)
+	tlsConfig, err := c.tlsLoginConfig().LoadTLSConfig(ctx, c.cfg.Endpoints)
 	if err != nil {
 		return clusterView{}, err
 	}
-	v := clusterView{tls: secure, statuses: c.probeEndpoints(ctx, c.cfg.Endpoints, secure)}
+	view := clusterView{tls: tlsConfig, statuses: c.probeEndpoints(ctx, c.cfg.Endpoints, tlsConfig)}
 	if err := ctx.Err(); err != nil {
-		return v, err
+		return view, err
 	}
-	first := slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil })
+
+	first := slices.IndexFunc(view.statuses, endpointStatus.participates)
 	if first < 0 {
-		return v, noQuorumError(v.statuses)
+		return view, noQuorumError(view.statuses)
 	}
-	for _, a := range v.statuses {
-		if a.err == nil && a.cluster != v.statuses[first].cluster {
-			return v, lifecycle.Conflict.Errorf(
+	for _, status := range view.statuses {
+		if status.participates() && status.cluster != view.statuses[first].cluster {
+			return view, lifecycle.Conflict.Errorf(
 				"%s and %s belong to different etcd clusters: find out which one is wrong, and stop etcd there",
-				v.statuses[first].endpoint, a.endpoint)
+				view.statuses[first].endpoint, status.endpoint)
 		}
 	}
-	v.members = v.statuses[first].members
+	view.members = view.statuses[first].members
+
 	var urls []string
-	for _, m := range v.members {
-		if v.statusOfMember(m.ID) == nil {
+	for _, m := range view.members {
+		if view.statusOfMember(m.ID) == nil {
 			urls = append(urls, m.ClientURLs...)
 		}
 	}
-	v.statuses = append(v.statuses, c.probeEndpoints(ctx, urls, secure)...)
-	return v, ctx.Err()
+	view.statuses = append(view.statuses, c.probeEndpoints(ctx, urls, tlsConfig)...)
+	return view, ctx.Err()
 }
 
 // statusOfMember returns the probe result of a member, or nil.
 func (v clusterView) statusOfMember(id uint64) *endpointStatus {
-	for i, a := range v.statuses {
-		if a.member == id {
+	for i, status := range v.statuses {
+		if status.member == id {
 			return &v.statuses[i]
 		}
 	}
@@ -85,46 +89,51 @@ func (v clusterView) statusOfMember(id uint64) *endpointStatus {
 }
 
 // noQuorumError returns the error for the case that no endpoint participates in a cluster.
-func noQuorumError(responses []endpointStatus) error {
-	var said []string
-	kind := lifecycle.KindOf(responses[0].err)
-	for _, a := range responses {
-		said = append(said, fmt.Sprintf("%s: %v", a.endpoint, a.err))
-		if lifecycle.KindOf(a.err) != kind {
+func noQuorumError(statuses []endpointStatus) error {
+	var problems []string
+	kind := lifecycle.KindOf(statuses[0].err)
+	for _, status := range statuses {
+		problems = append(problems, fmt.Sprintf("%s: %v", status.endpoint, status.err))
+		if lifecycle.KindOf(status.err) != kind {
 			kind = lifecycle.Unavailable
 		}
 	}
+
 	if kind == lifecycle.Timeout {
 		kind = lifecycle.Unavailable
 	}
-	return kind.Errorf("etcd has no quorum, or cannot be reached: %s", strings.Join(said, "; "))
+	return kind.Errorf("etcd has no quorum, or cannot be reached: %s", strings.Join(problems, "; "))
 }
 
-func (c *cluster) probeEndpoints(ctx context.Context, endpoints []string, secure *tls.Config) []endpointStatus {
-	responses := make([]endpointStatus, len(endpoints))
+func (c *cluster) probeEndpoints(ctx context.Context, endpoints []string, tlsConfig *tls.Config) []endpointStatus {
+	statuses := make([]endpointStatus, len(endpoints))
 	var wg sync.WaitGroup
 	for i, endpoint := range endpoints {
-		wg.Go(func() { responses[i] = c.probeEndpoint(ctx, endpoint, secure) })
+		wg.Go(func() { statuses[i] = c.probeEndpoint(ctx, endpoint, tlsConfig) })
 	}
 	wg.Wait()
-	return responses
+	return statuses
 }
 
-func (c *cluster) probeEndpoint(ctx context.Context, endpoint string, secure *tls.Config) endpointStatus {
-	a := endpointStatus{endpoint: endpoint}
-	a.err = c.withEndpointClient(ctx, endpoint, secure, func(ctx context.Context, client *clientv3.Client) error {
+func (c *cluster) probeEndpoint(ctx context.Context, endpoint string, tlsConfig *tls.Config) endpointStatus {
+	result := endpointStatus{endpoint: endpoint}
+	probe := func(ctx context.Context, client *clientv3.Client) error {
 		maintenance := clientv3.NewMaintenanceFromMaintenanceClient(
 			etcdserverpb.NewMaintenanceClient(client.ActiveConnection()), client)
 		status, err := maintenance.Status(ctx, endpoint) // responds without a quorum too
 		if err != nil {
 			return err
 		}
-		a.cluster, a.member, a.leader = status.Header.GetClusterId(), status.Header.GetMemberId(), status.Leader
+		result.cluster = status.Header.GetClusterId()
+		result.member = status.Header.GetMemberId()
+		result.leader = status.Leader
 		for _, problem := range status.Errors {
 			if strings.Contains(problem, "alarm:") {
-				a.alarms += strings.Join(strings.Fields(problem), " ") + "; see etcdctl alarm list"
+				result.alarms += strings.Join(strings.Fields(problem), " ") + "; see etcdctl alarm list"
 			}
 		}
+
+		// A linearizable read needs the quorum, and ensures that the member list is current.
 		if _, err := client.Get(ctx, "health"); err != nil && !errors.Is(err, rpctypes.ErrPermissionDenied) {
 			return err
 		}
@@ -132,26 +141,31 @@ func (c *cluster) probeEndpoint(ctx context.Context, endpoint string, secure *tl
 		if err != nil {
 			return err
 		}
-		a.members = list.Members
+		result.members = list.Members
 		return nil
-	})
-	return a
+	}
+
+	result.err = c.withEndpointClient(ctx, endpoint, tlsConfig, probe)
+	return result
 }
 
 // withEndpointClient calls f with a client for one endpoint. Errors are classified as for a read.
 func (c *cluster) withEndpointClient(
-	ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error,
+	ctx context.Context, endpoint string, tlsConfig *tls.Config, f func(context.Context, *clientv3.Client) error,
 ) error {
-	client, err := c.dialEndpoint(endpoint, secure)
+	client, err := c.dialEndpoint(endpoint, tlsConfig)
 	if err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
 	}
 	defer func() { _ = client.Close() }()
-	call, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+
+	callCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	err = f(call, client)
-	// gRPC's timer may fire first
-	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.GRPCCode(err) == codes.DeadlineExceeded) {
+	err = f(callCtx, client)
+
+	// gRPC's timer may fire before that of the context.
+	hasTimedOut := callCtx.Err() != nil || etcdconn.GRPCCode(err) == codes.DeadlineExceeded
+	if err != nil && hasTimedOut && ctx.Err() == nil {
 		return lifecycle.Timeout.Errorf("no response in %v", c.cfg.Timeout)
 	}
 	return c.tlsLoginConfig().ClassifyError(err)

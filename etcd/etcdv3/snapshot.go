@@ -18,28 +18,32 @@ func (c *cluster) Snapshot(ctx context.Context, w io.Writer) error {
 }
 
 func (c *cluster) streamSnapshot(ctx context.Context, w io.Writer) error {
-	v, err := c.probeCluster(ctx)
+	view, err := c.probeCluster(ctx)
 	if err != nil {
 		return err
 	}
-	from := v.statuses[slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil })].endpoint
-	client, err := c.dialEndpoint(from, v.tls)
+
+	endpoint := view.statuses[slices.IndexFunc(view.statuses, endpointStatus.participates)].endpoint
+	client, err := c.dialEndpoint(endpoint, view.tls)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = client.Close() }()
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := lifecycle.Unavailable.Errorf("%s sent nothing for %v", from, c.cfg.Timeout)
-	idle := time.AfterFunc(c.cfg.Timeout, func() { cancel(silent) })
+	errStalled := lifecycle.Unavailable.Errorf("%s sent nothing for %v", endpoint, c.cfg.Timeout)
+	idle := time.AfterFunc(c.cfg.Timeout, func() { cancel(errStalled) })
 	defer idle.Stop()
+
 	stream, err := client.SnapshotWithVersion(ctx)
 	if err == nil {
 		defer stream.Snapshot.Close()
-		_, err = etcd.VerifySnapshotChecksum(io.TeeReader(&idleTimeoutReader{stream.Snapshot, idle, c.cfg.Timeout}, w))
+		reader := &idleTimeoutReader{r: stream.Snapshot, timer: idle, limit: c.cfg.Timeout}
+		_, err = etcd.VerifySnapshotChecksum(io.TeeReader(reader, w))
 	}
-	if err != nil && errors.Is(context.Cause(ctx), silent) {
-		return silent
+	if err != nil && errors.Is(context.Cause(ctx), errStalled) {
+		return errStalled
 	}
 	return c.tlsLoginConfig().ClassifyError(err)
 }
