@@ -26,7 +26,8 @@ func (c *laxCluster) Add(context.Context, string) (etcd.Member, error) {
 func (c *laxCluster) Remove(context.Context, uint64) error { return c.write() }
 
 func (c *laxCluster) write() error {
-	if c.writes++; c.writes == 1 {
+	c.writes++
+	if c.writes == 1 {
 		return c.firstErr
 	}
 	return nil
@@ -44,37 +45,51 @@ func TestQuorumIsKeptWithoutTheChecksOfEtcd(t *testing.T) {
 	removeByID := func(ctx context.Context, c etcd.Cluster) error {
 		return etcd.RemoveMemberSafely(ctx, c, etcd.Member{ID: 1})
 	}
-	sick := func(c *laxCluster) { c.members[1].Healthy = false }
-	responses := func(kind lifecycle.Kind) func(*laxCluster) { return func(c *laxCluster) { c.firstErr = kind } }
-	for name, row := range map[string]struct {
+	oneUnhealthy := func(c *laxCluster) { c.members[1].Healthy = false }
+	failFirstWrite := func(kind lifecycle.Kind) func(*laxCluster) { return func(c *laxCluster) { c.firstErr = kind } }
+
+	tests := map[string]struct {
 		call    func(context.Context, etcd.Cluster) error
 		members int
 		change  func(*laxCluster)
 		want    lifecycle.Kind
 		writes  int
 	}{
-		"add to two":                      {add, 2, nil, "", 1},
-		"add to one":                      {add, 1, nil, refused, 0},
-		"add to three with one sick":      {add, 3, sick, refused, 0},
-		"add to three with one unstarted": {add, 3, func(c *laxCluster) { c.members[1].Name = "" }, refused, 0},
-		"add to four with one sick":       {add, 4, sick, "", 1},
-		"add again after a conflict":      {add, 2, responses(lifecycle.Conflict), "", 2},
-		"remove from three":               {remove, 3, nil, "", 1},
-		"remove from two":                 {remove, 2, nil, refused, 0},
-		"remove from five with one sick":  {remove, 5, sick, refused, 0},
-		"remove without a peer URL":       {removeByID, 3, nil, lifecycle.Invalid, 0},
-		"remove a replaced member":        {remove, 3, func(c *laxCluster) { c.members[0].ID = 9 }, "", 0},
-		"remove a member that just left":  {remove, 3, responses(lifecycle.NotFound), "", 1},
-	} {
+		"add to two":                      {call: add, members: 2, writes: 1},
+		"add to one":                      {call: add, members: 1, want: refused, writes: 0},
+		"add to three with one unhealthy": {call: add, members: 3, change: oneUnhealthy, want: refused, writes: 0},
+		"add to three with one unstarted": {
+			call: add, members: 3, change: func(c *laxCluster) { c.members[1].Name = "" }, want: refused, writes: 0,
+		},
+		"add to four with one unhealthy": {call: add, members: 4, change: oneUnhealthy, writes: 1},
+		"add again after a conflict": {
+			call: add, members: 2, change: failFirstWrite(lifecycle.Conflict), writes: 2,
+		},
+		"remove from three": {call: remove, members: 3, writes: 1},
+		"remove from two":   {call: remove, members: 2, want: refused, writes: 0},
+		"remove from five with one unhealthy": {
+			call: remove, members: 5, change: oneUnhealthy, want: refused, writes: 0,
+		},
+		"remove without a peer URL": {call: removeByID, members: 3, want: lifecycle.Invalid, writes: 0},
+		"remove a replaced member": {
+			call: remove, members: 3, change: func(c *laxCluster) { c.members[0].ID = 9 }, writes: 0,
+		},
+		"remove a member that just left": {
+			call: remove, members: 3, change: failFirstWrite(lifecycle.NotFound), writes: 1,
+		},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := &laxCluster{members: newHealthyVoters(row.members)}
-				if row.change != nil {
-					row.change(c)
+				c := &laxCluster{members: newHealthyVoters(tt.members)}
+				if tt.change != nil {
+					tt.change(c)
 				}
-				err := row.call(t.Context(), c)
-				require.Equal(t, row.want, lifecycle.KindOf(err), "%v", err)
-				require.Equal(t, row.writes, c.writes)
+
+				err := tt.call(t.Context(), c)
+
+				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+				require.Equal(t, tt.writes, c.writes)
 			})
 		})
 	}
@@ -85,7 +100,9 @@ func TestCanceledWaitDoesNotHideALostResponse(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		c := &laxCluster{members: newHealthyVoters(3), firstErr: lifecycle.Unknown}
+
 		require.ErrorIs(t, etcd.RemoveMemberSafely(ctx, c, c.members[0]), lifecycle.Unknown)
+
 		c.members[1].Healthy = false
 		require.ErrorIs(t, etcd.RemoveMemberSafely(ctx, c, c.members[0]), lifecycle.Canceled)
 	})
@@ -93,9 +110,13 @@ func TestCanceledWaitDoesNotHideALostResponse(t *testing.T) {
 
 func TestLeavingMemberIsNotCountedAsAnother(t *testing.T) {
 	members := newHealthyVoters(2)
-	for _, leaving := range []etcd.Member{{ID: members[0].ID}, {Peer: members[0].Peer}} {
-		_, while := etcd.PredictTolerance(members, []etcd.Member{leaving})
-		require.Equal(t, []int{-1}, while, "%+v", leaving)
+	tests := map[string]etcd.Member{"by ID": {ID: members[0].ID}, "by peer": {Peer: members[0].Peer}}
+	for name, leaving := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, while := etcd.PredictTolerance(members, []etcd.Member{leaving})
+
+			require.Equal(t, []int{-1}, while, "one of two voters is no quorum")
+		})
 	}
 }
 
@@ -103,6 +124,7 @@ func TestFindMemberDoesNotGuess(t *testing.T) {
 	members := newHealthyVoters(3)
 	_, err := etcd.FindMember(members, members[0].Name, "")
 	require.ErrorIs(t, err, lifecycle.Invalid)
+
 	members[2].Name = members[0].Name
 	_, err = etcd.FindMember(members, members[0].Name, members[0].Peer)
 	require.ErrorIs(t, err, lifecycle.Conflict)

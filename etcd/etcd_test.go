@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/bits"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -36,28 +37,38 @@ func newHealthyVoters(n int) []etcd.Member {
 
 func TestConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(newHealthyVoters(3)...)
-		etcdtest.Run(t, c, c)
+		cluster := memetcd.New(newHealthyVoters(3)...)
+		etcdtest.Run(t, cluster, cluster)
 	})
 }
 
 // The fault tolerance agrees with measurements on real etcd.
 func TestToleranceTable(t *testing.T) {
-	for n, want := range map[int][3]int{
-		2: {0, 0, -1}, 3: {1, 0, 0}, 4: {1, 1, 0}, 5: {2, 1, 1}, 6: {2, 2, 1}, 7: {3, 2, 2},
-	} {
-		members := newHealthyVoters(n)
-		removed := members[1:]
-		joining := append(removed[:n-1:n-1], etcd.Member{ID: 99, Peer: members[0].Peer})
-		require.Equal(t, want, [3]int{
-			etcd.FaultTolerance(members), etcd.FaultTolerance(removed), etcd.FaultTolerance(joining),
-		}, "%d members", n)
-		now, while := etcd.PredictTolerance(members, members)
-		require.Equal(t, want[0], now)
-		for _, tolerance := range while {
-			require.Equal(t, want[2], tolerance)
-		}
-		require.Equal(t, want[2] >= 0, etcd.CheckCanLeave(members, members[0]) == nil, "%d members", n)
+	tests := []struct{ voters, allUp, oneRemoved, oneJoining int }{
+		{voters: 2, allUp: 0, oneRemoved: 0, oneJoining: -1},
+		{voters: 3, allUp: 1, oneRemoved: 0, oneJoining: 0},
+		{voters: 4, allUp: 1, oneRemoved: 1, oneJoining: 0},
+		{voters: 5, allUp: 2, oneRemoved: 1, oneJoining: 1},
+		{voters: 6, allUp: 2, oneRemoved: 2, oneJoining: 1},
+		{voters: 7, allUp: 3, oneRemoved: 2, oneJoining: 2},
+	}
+	for _, tt := range tests {
+		t.Run(fmt.Sprint(tt.voters, " voters"), func(t *testing.T) {
+			members := newHealthyVoters(tt.voters)
+			removed := members[1:]
+			joining := slices.Concat(removed, []etcd.Member{{ID: 99, Peer: members[0].Peer}})
+
+			require.Equal(t, tt.allUp, etcd.FaultTolerance(members))
+			require.Equal(t, tt.oneRemoved, etcd.FaultTolerance(removed))
+			require.Equal(t, tt.oneJoining, etcd.FaultTolerance(joining))
+
+			now, while := etcd.PredictTolerance(members, members)
+			require.Equal(t, tt.allUp, now)
+			require.Equal(t, slices.Repeat([]int{tt.oneJoining}, tt.voters), while)
+
+			keepsQuorum := tt.oneJoining >= 0
+			require.Equal(t, keepsQuorum, etcd.CheckCanLeave(members, members[0]) == nil)
+		})
 	}
 }
 
@@ -70,6 +81,7 @@ func bruteForceTolerance(members []etcd.Member) int {
 			up = append(up, m.Healthy && m.Name != "")
 		}
 	}
+
 	tolerance := len(up)
 	for failing := range 1 << len(up) {
 		alive, failed := 0, 0
@@ -107,31 +119,36 @@ func TestRandomMembers(t *testing.T) {
 				m.Peer = members[r.IntN(len(members))].Peer
 			}
 		}
+
 		if want := bruteForceTolerance(members); want >= 0 {
 			require.Equal(t, want, etcd.FaultTolerance(members), "%+v", members)
 		} else {
 			require.Negative(t, etcd.FaultTolerance(members), "%+v", members)
 		}
+
 		m := members[0]
 		if etcd.CheckCanLeave(members, m) != nil {
 			continue
 		}
 		allowed++
 		require.GreaterOrEqual(t, bruteForceTolerance(members[1:]), 0, "%+v", members)
-		require.GreaterOrEqual(t, bruteForceTolerance(
-			append(members[1:len(members):len(members)], etcd.Member{Peer: m.Peer})), 0, "%+v", members)
+		rejoining := slices.Concat(members[1:], []etcd.Member{{Peer: m.Peer}})
+		require.GreaterOrEqual(t, bruteForceTolerance(rejoining), 0, "%+v", members)
 		for _, other := range members[1:] {
 			require.True(t, other.Healthy && other.Name != "" && !other.Learner && other.Peer != m.Peer, "%+v", members)
 		}
 	}
-	require.Greater(t, allowed, 1000)
+
+	require.Greater(t, allowed, 1000, "enough random clusters must allow a member to leave")
 }
 
 func TestPreviewWithUnavailableMembers(t *testing.T) {
 	members := newHealthyVoters(3)
+
 	now, while := etcd.PredictTolerance(members[1:], members) // the first has left already
 	require.Equal(t, 0, now)
 	require.Equal(t, []int{0, 0, 0}, while)
+
 	members[2].Healthy = false
 	now, while = etcd.PredictTolerance(members, members)
 	require.Equal(t, 0, now)
@@ -140,48 +157,59 @@ func TestPreviewWithUnavailableMembers(t *testing.T) {
 }
 
 func TestCheckCanLeaveRefuses(t *testing.T) {
-	for name, row := range map[string]struct {
+	tests := map[string]struct {
 		members int
-		change  func([]etcd.Member) []etcd.Member
+		change  func([]etcd.Member)
 		want    string
 	}{
-		"the last member":  {1, nil, "last member"},
-		"a cluster of two": {2, nil, "cluster of two"},
+		"the last member":  {members: 1, want: "last member"},
+		"a cluster of two": {members: 2, want: "cluster of two"},
 		"another is unhealthy": {
-			3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[1].Reason = false, "alarm NOSPACE"; return m },
-			"ncn-m002 (2) is not healthy: alarm NOSPACE",
+			members: 3,
+			change:  func(m []etcd.Member) { m[1].Healthy, m[1].Reason = false, "alarm NOSPACE" },
+			want:    "ncn-m002 (2) is not healthy: alarm NOSPACE",
 		},
 		"another is unknown": {
-			3, func(m []etcd.Member) []etcd.Member { m[1].Healthy = false; return m },
-			"health of ncn-m002 (2) is unknown",
+			members: 3,
+			change:  func(m []etcd.Member) { m[1].Healthy = false },
+			want:    "health of ncn-m002 (2) is unknown",
 		},
 		"another is not started": {
-			3, func(m []etcd.Member) []etcd.Member { m[1].Name = ""; return m },
-			"https://10.252.1.5:2380 (2) was added and has not started",
+			members: 3,
+			change:  func(m []etcd.Member) { m[1].Name = "" },
+			want:    "https://10.252.1.5:2380 (2) was added and has not started",
 		},
-		"another is a learner": {4, func(m []etcd.Member) []etcd.Member { m[1].Learner = true; return m }, "learner"},
+		"another is a learner": {
+			members: 4, change: func(m []etcd.Member) { m[1].Learner = true }, want: "learner",
+		},
 		"a duplicate name": {
-			4, func(m []etcd.Member) []etcd.Member { m[1].Name = m[2].Name; return m }, "duplicate",
+			members: 4, change: func(m []etcd.Member) { m[1].Name = m[2].Name }, want: "duplicate",
 		},
 		"a duplicate peer URL": {
-			4, func(m []etcd.Member) []etcd.Member { m[1].Peer = m[0].Peer; return m }, "duplicate",
+			members: 4, change: func(m []etcd.Member) { m[1].Peer = m[0].Peer }, want: "duplicate",
 		},
-		"a duplicate ID": {4, func(m []etcd.Member) []etcd.Member { m[1].ID = m[2].ID; return m }, "duplicate"},
+		"a duplicate ID": {members: 4, change: func(m []etcd.Member) { m[1].ID = m[2].ID }, want: "duplicate"},
 		"the quorum is lost": {
-			3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[2].Healthy = false, false; return m }, "ncn-m003",
+			members: 3,
+			change:  func(m []etcd.Member) { m[1].Healthy, m[2].Healthy = false, false },
+			want:    "ncn-m003",
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			members := newHealthyVoters(row.members)
+			members := newHealthyVoters(tt.members)
 			m := members[0]
-			if row.change != nil {
-				members = row.change(members)
+			if tt.change != nil {
+				tt.change(members)
 			}
+
 			err := etcd.CheckCanLeave(members, m)
+
 			require.ErrorIs(t, err, lifecycle.Precondition)
-			require.ErrorContains(t, err, row.want)
+			require.ErrorContains(t, err, tt.want)
 		})
 	}
+
 	moved := newHealthyVoters(3)
 	moved[0].Peer = "https://10.252.1.99:2380"
 	require.ErrorIs(t, etcd.CheckCanLeave(moved, newHealthyVoters(3)[0]), lifecycle.Conflict)
@@ -190,231 +218,273 @@ func TestCheckCanLeaveRefuses(t *testing.T) {
 func TestFindMember(t *testing.T) {
 	members := newHealthyVoters(3)
 	members[1].Name = ""
-	for _, row := range []struct {
+	const unknownPeer = "https://10.252.1.99:2380"
+	tests := map[string]struct {
 		name, peer string
-		want       uint64
+		wantID     uint64
 		kind       lifecycle.Kind
 	}{
-		{"ncn-m001", members[0].Peer, 1, ""},
-		{"ncn-m002", members[1].Peer, 2, ""}, // has not started
-		{"ncn-m004", "https://10.252.1.99:2380", 0, lifecycle.NotFound},
-		{"ncn-m001", "https://10.252.1.99:2380", 0, lifecycle.Conflict}, // by name alone
-		{"ncn-m004", members[0].Peer, 0, lifecycle.Conflict},            // the URL of another node
-		{"ncn-m001", members[2].Peer, 0, lifecycle.Conflict},            // of two members
-		{"", members[0].Peer, 0, lifecycle.Invalid},
-	} {
-		m, err := etcd.FindMember(members, row.name, row.peer)
-		require.Equal(t, row.kind, lifecycle.KindOf(err), "%+v: %v", row, err)
-		require.Equal(t, row.want, m.ID)
+		"started":               {name: "ncn-m001", peer: members[0].Peer, wantID: 1},
+		"not started":           {name: "ncn-m002", peer: members[1].Peer, wantID: 2},
+		"no member":             {name: "ncn-m004", peer: unknownPeer, kind: lifecycle.NotFound},
+		"only the name matches": {name: "ncn-m001", peer: unknownPeer, kind: lifecycle.Conflict},
+		"URL of another node":   {name: "ncn-m004", peer: members[0].Peer, kind: lifecycle.Conflict},
+		"two members match":     {name: "ncn-m001", peer: members[2].Peer, kind: lifecycle.Conflict},
+		"no name":               {peer: members[0].Peer, kind: lifecycle.Invalid},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			m, err := etcd.FindMember(members, tt.name, tt.peer)
+
+			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+			require.Equal(t, tt.wantID, m.ID)
+		})
 	}
 }
 
 // withThreeMembers runs f in a synctest bubble, on a cluster of three members.
-func withThreeMembers(t *testing.T, f func(t *testing.T, c *memetcd.Cluster, members []etcd.Member)) {
+func withThreeMembers(t *testing.T, f func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(newHealthyVoters(3)...)
-		members, err := c.Members(t.Context())
+		cluster := memetcd.New(newHealthyVoters(3)...)
+		members, err := cluster.Members(t.Context())
 		require.NoError(t, err)
-		f(t, c, members)
+		f(t, cluster, members)
 	})
 }
 
 // replaceMember removes a member, erases its data, and adds it again.
 func replaceMember(
-	ctx context.Context, c etcd.Cluster, old etcd.Member, erase func(context.Context) error,
+	ctx context.Context, cluster etcd.Cluster, old etcd.Member, erase func(context.Context) error,
 ) (etcd.Member, error) {
-	if err := etcd.RemoveMemberSafely(ctx, c, old); err != nil {
+	if err := etcd.RemoveMemberSafely(ctx, cluster, old); err != nil {
 		return etcd.Member{}, err
 	}
 	if err := erase(ctx); err != nil {
 		return etcd.Member{}, err
 	}
-	return etcd.AddMemberIfAbsent(ctx, c, old.Peer, old.ID)
+	return etcd.AddMemberIfAbsent(ctx, cluster, old.Peer, old.ID)
 }
 
 // After a lost response, there is exactly one member per master.
 func TestLostResponses(t *testing.T) {
 	for _, call := range []memetcd.Call{memetcd.CallAdd, memetcd.CallRemove, memetcd.CallMembers} {
-		for _, had := range []bool{true, false} {
-			t.Run(fmt.Sprintf("%s, effect %v", call, had), func(t *testing.T) {
-				withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
+		for _, takesEffect := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s, effect %v", call, takesEffect), func(t *testing.T) {
+				withThreeMembers(t, func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member) {
 					lost := 0
-					c.Hook = func(_ context.Context, now memetcd.Call, effect func() error) error {
+					cluster.Hook = func(_ context.Context, now memetcd.Call, effect func() error) error {
 						if now != call || lost == 2 {
 							return effect()
 						}
 						lost++
-						if had {
+						if takesEffect {
 							_ = effect()
 						}
 						return lifecycle.Unknown.Errorf("connection reset")
 					}
-					joined, err := replaceMember(t.Context(), c, members[1],
-						func(context.Context) error { return c.Erase("ncn-m002") })
+
+					joined, err := replaceMember(t.Context(), cluster, members[1],
+						func(context.Context) error { return cluster.Erase("ncn-m002") })
+
 					require.NoError(t, err)
 					require.Positive(t, lost)
-					assertPrepared(t, c, members[1], joined)
+					requireCanRejoin(t, cluster, members[1], joined)
 				})
 			})
 		}
 	}
 }
 
-// assertPrepared checks that a member is out and may come back, under another ID.
-func assertPrepared(t *testing.T, c *memetcd.Cluster, old, joined etcd.Member) {
+// requireCanRejoin checks that a member was replaced by an unstarted one, and starts that.
+func requireCanRejoin(t *testing.T, cluster *memetcd.Cluster, old, joined etcd.Member) {
 	t.Helper()
-	now, err := c.Members(t.Context())
+	now, err := cluster.Members(t.Context())
 	require.NoError(t, err)
 	require.Len(t, now, 3)
+
 	m, err := etcd.FindMember(now, old.Name, old.Peer)
 	require.NoError(t, err)
 	require.Equal(t, joined.ID, m.ID)
 	require.NotEqual(t, old.ID, m.ID)
 	require.Empty(t, m.Name)
-	require.NoError(t, c.Start(old.Name))
+	require.NoError(t, cluster.Start(old.Name))
 }
 
 // After a crash before or after any call, both functions can be called again.
 func TestRemoveAndAddResumeAfterACrash(t *testing.T) {
 	const calls = 5 // members and remove, stop, members and add
 	for crash := range 2 * calls {
-		withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
-			ctx, kill := context.WithCancel(t.Context())
-			n := 0
-			call := func(effect func() error) error {
-				n++
-				if n != crash/2+1 {
-					return effect()
+		crashingCall := crash/2 + 1
+		takesEffect := crash%2 == 1
+		t.Run(fmt.Sprintf("call %d, effect %v", crashingCall, takesEffect), func(t *testing.T) {
+			withThreeMembers(t, func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member) {
+				ctx, kill := context.WithCancel(t.Context())
+				n := 0
+				call := func(effect func() error) error {
+					n++
+					if n != crashingCall {
+						return effect()
+					}
+					defer kill()
+					if takesEffect {
+						return effect()
+					}
+					return context.Canceled
 				}
-				defer kill()
-				if crash%2 == 1 {
-					return effect()
+				cluster.Hook = func(_ context.Context, _ memetcd.Call, effect func() error) error {
+					return call(effect)
 				}
-				return context.Canceled
-			}
-			c.Hook = func(_ context.Context, _ memetcd.Call, effect func() error) error { return call(effect) }
-			stop := func(context.Context) error { return call(func() error { return c.Erase("ncn-m002") }) }
-			_, err := replaceMember(ctx, c, members[1], stop)
-			require.Equal(t, crash == 2*calls-1, err == nil, "crash %d: %v", crash, err)
-			joined, err := replaceMember(t.Context(), c, members[1], stop)
-			require.NoError(t, err, "crash %d", crash)
-			assertPrepared(t, c, members[1], joined)
+				stop := func(context.Context) error { return call(func() error { return cluster.Erase("ncn-m002") }) }
+
+				_, err := replaceMember(ctx, cluster, members[1], stop)
+				isComplete := crashingCall == calls && takesEffect
+				require.Equal(t, isComplete, err == nil, "%v", err)
+
+				joined, err := replaceMember(t.Context(), cluster, members[1], stop)
+				require.NoError(t, err)
+				requireCanRejoin(t, cluster, members[1], joined)
+			})
 		})
 	}
 }
 
 // A request without a response is Unknown if the members cannot be read again (I9).
 func TestOutcomeUnknown(t *testing.T) {
-	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
-		away := false
-		c.Hook = func(_ context.Context, call memetcd.Call, effect func() error) error {
+	withThreeMembers(t, func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member) {
+		isUnreachable := false
+		cluster.Hook = func(_ context.Context, call memetcd.Call, effect func() error) error {
 			if call != memetcd.CallMembers {
-				away = true
+				isUnreachable = true
 				_ = effect()
 				return lifecycle.Unknown.Errorf("connection reset")
 			}
-			if away {
+			if isUnreachable {
 				return lifecycle.Unavailable.Errorf("connection refused")
 			}
 			return effect()
 		}
-		require.ErrorIs(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]), lifecycle.Unknown)
-		c.Hook = nil
-		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]))
+
+		require.ErrorIs(t, etcd.RemoveMemberSafely(t.Context(), cluster, members[0]), lifecycle.Unknown)
+
+		cluster.Hook = nil
+		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), cluster, members[0]))
 	})
 }
 
-// Leave waits for other members that are down, and then names them.
+// RemoveMemberSafely waits for other members that are down, and then names them.
 func TestLeaveWaitsForOtherMembers(t *testing.T) {
-	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
-		require.NoError(t, c.Stop("ncn-m003"))
+	withThreeMembers(t, func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member) {
+		require.NoError(t, cluster.Stop("ncn-m003"))
 		began := time.Now()
-		err := etcd.RemoveMemberSafely(t.Context(), c, members[1])
+
+		err := etcd.RemoveMemberSafely(t.Context(), cluster, members[1])
+
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "ncn-m003")
 		require.Equal(t, time.Minute, time.Since(began))
-		time.AfterFunc(10*time.Second, func() { _ = c.Start("ncn-m003") })
-		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[1]))
+
+		time.AfterFunc(10*time.Second, func() { _ = cluster.Start("ncn-m003") })
+		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), cluster, members[1]))
 	})
 }
 
 func TestPermanentRefusalsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(newHealthyVoters(2)...)
-		members, err := c.Members(t.Context())
+		cluster := memetcd.New(newHealthyVoters(2)...)
+		members, err := cluster.Members(t.Context())
 		require.NoError(t, err)
 		began := time.Now()
-		require.ErrorContains(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]), "cluster of two")
+
+		require.ErrorContains(t, etcd.RemoveMemberSafely(t.Context(), cluster, members[0]), "cluster of two")
 		require.Zero(t, time.Since(began))
 	})
 }
 
 // A node can join while another voter is down, if the cluster keeps its quorum.
 func TestJoinWithAnotherVoterDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(newHealthyVoters(5)...)
-		members, err := c.Members(t.Context())
-		require.NoError(t, err)
-		time.Sleep(10 * time.Second)
-		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]))
-		require.NoError(t, c.Stop("ncn-m002"))
-		_, err = etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
-		require.NoError(t, err)
+	t.Run("five members keep their quorum", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := memetcd.New(newHealthyVoters(5)...)
+			members, err := cluster.Members(t.Context())
+			require.NoError(t, err)
+			time.Sleep(10 * time.Second)
+			require.NoError(t, etcd.RemoveMemberSafely(t.Context(), cluster, members[0]))
+			require.NoError(t, cluster.Stop("ncn-m002"))
+
+			_, err = etcd.AddMemberIfAbsent(t.Context(), cluster, members[0].Peer, members[0].ID)
+			require.NoError(t, err)
+		})
 	})
-	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
-		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]))
-		require.NoError(t, c.Stop("ncn-m002"))
-		_, err := etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
-		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.ErrorContains(t, err, "ncn-m002")
-		time.AfterFunc(20*time.Second, func() { _ = c.Start("ncn-m002") })
-		_, err = etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
-		require.NoError(t, err)
+
+	t.Run("three members must wait", func(t *testing.T) {
+		withThreeMembers(t, func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member) {
+			require.NoError(t, etcd.RemoveMemberSafely(t.Context(), cluster, members[0]))
+			require.NoError(t, cluster.Stop("ncn-m002"))
+
+			_, err := etcd.AddMemberIfAbsent(t.Context(), cluster, members[0].Peer, members[0].ID)
+			require.ErrorIs(t, err, lifecycle.Unavailable)
+			require.ErrorContains(t, err, "ncn-m002")
+
+			time.AfterFunc(20*time.Second, func() { _ = cluster.Start("ncn-m002") })
+			_, err = etcd.AddMemberIfAbsent(t.Context(), cluster, members[0].Peer, members[0].ID)
+			require.NoError(t, err)
+		})
 	})
 }
 
 // An erased member never comes back under its old ID.
 func TestJoinRefusesTheOldID(t *testing.T) {
-	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
-		require.NoError(t, c.Erase("ncn-m001"))
-		require.ErrorIs(t, c.Start("ncn-m001"), lifecycle.Conflict, "real etcd starts it")
-		_, err := etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
+	withThreeMembers(t, func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member) {
+		require.NoError(t, cluster.Erase("ncn-m001"))
+		require.ErrorIs(t, cluster.Start("ncn-m001"), lifecycle.Conflict, "the fake refuses; real etcd would start")
+
+		_, err := etcd.AddMemberIfAbsent(t.Context(), cluster, members[0].Peer, members[0].ID)
+
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		require.ErrorContains(t, err, "call etcd.RemoveMemberSafely first")
 	})
 }
 
 func TestInvalidArguments(t *testing.T) {
-	c := memetcd.New(newHealthyVoters(3)...)
-	_, join := etcd.AddMemberIfAbsent(t.Context(), nil, "https://10.252.1.4:2380", 0)
-	_, noPeer := etcd.AddMemberIfAbsent(t.Context(), c, "", 0)
-	for _, err := range []error{
-		join, noPeer, etcd.RemoveMemberSafely(t.Context(), c, etcd.Member{Peer: "https://10.252.1.4:2380"}),
-	} {
-		require.ErrorIs(t, err, lifecycle.Invalid)
-	}
+	cluster := memetcd.New(newHealthyVoters(3)...)
+
+	_, err := etcd.AddMemberIfAbsent(t.Context(), nil, "https://10.252.1.4:2380", 0)
+	require.ErrorIs(t, err, lifecycle.Invalid, "no cluster")
+
+	_, err = etcd.AddMemberIfAbsent(t.Context(), cluster, "", 0)
+	require.ErrorIs(t, err, lifecycle.Invalid, "no peer URL")
+
+	err = etcd.RemoveMemberSafely(t.Context(), cluster, etcd.Member{Peer: "https://10.252.1.4:2380"})
+	require.ErrorIs(t, err, lifecycle.Invalid, "no member ID")
 }
 
 func TestCheckSnapshot(t *testing.T) {
 	for _, pages := range []int{0, 1, 8, 300} {
-		data := bytes.Repeat([]byte("0123456789abcdef"), pages*512/16)
-		sum := sha256.Sum256(data)
-		whole := string(data) + string(sum[:])
-		for _, r := range []io.Reader{
-			strings.NewReader(whole), iotest.HalfReader(strings.NewReader(whole)),
-			iotest.DataErrReader(strings.NewReader(whole)),
-		} {
-			size, err := etcd.VerifySnapshotChecksum(r)
-			require.Equal(t, pages > 0, err == nil, "%d pages: %v", pages, err)
-			require.EqualValues(t, len(whole), size)
-		}
-		for _, damaged := range []string{
-			"", whole[:len(whole)-1], whole[:len(data)], whole + "x", "x" + whole[1:], whole + whole,
-		} {
-			_, err := etcd.VerifySnapshotChecksum(iotest.OneByteReader(strings.NewReader(damaged)))
-			require.ErrorIs(t, err, lifecycle.Invalid)
-		}
+		t.Run(fmt.Sprint(pages, " pages"), func(t *testing.T) {
+			data := bytes.Repeat([]byte("0123456789abcdef"), pages*512/16)
+			sum := sha256.Sum256(data)
+			whole := string(data) + string(sum[:])
+
+			readers := []io.Reader{
+				strings.NewReader(whole), iotest.HalfReader(strings.NewReader(whole)),
+				iotest.DataErrReader(strings.NewReader(whole)),
+			}
+			for _, r := range readers {
+				size, err := etcd.VerifySnapshotChecksum(r)
+				require.Equal(t, pages > 0, err == nil, "only an empty database is refused: %v", err)
+				require.EqualValues(t, len(whole), size)
+			}
+
+			damagedCopies := []string{
+				"", whole[:len(whole)-1], whole[:len(data)], whole + "x", "x" + whole[1:], whole + whole,
+			}
+			for _, damaged := range damagedCopies {
+				_, err := etcd.VerifySnapshotChecksum(iotest.OneByteReader(strings.NewReader(damaged)))
+				require.ErrorIs(t, err, lifecycle.Invalid)
+			}
+		})
 	}
+
 	_, err := etcd.VerifySnapshotChecksum(iotest.ErrReader(io.ErrClosedPipe))
 	require.ErrorIs(t, err, io.ErrClosedPipe)
 }

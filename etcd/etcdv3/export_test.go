@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// NewWithDialer returns a Client that connects through dial.
+// NewWithDialer returns a Cluster that connects through dial.
 func NewWithDialer(cfg Config, dial func(ctx context.Context, addr string) (net.Conn, error)) etcd.Cluster {
 	c := New(cfg)
 	c.(*cluster).dialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}

@@ -36,14 +36,14 @@ type grpcMember struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedClusterServer
 	pb.UnimplementedMaintenanceServer
-	w          *grpcCluster
+	cluster    *grpcCluster
 	name, addr string
 
-	cluster  uint64                      // ID; 0 is that of all
-	alarms   []string                    // as Status reports them
-	read     func(context.Context)       // what a linearizable read waits for
-	handover func(context.Context) error // a fault of MoveLeader
-	snapshot func(whole []byte) []byte   // what is sent
+	clusterID uint64                      // 0 unless the member belongs to a foreign cluster
+	alarms    []string                    // as Status reports them
+	read      func(context.Context)       // called before a linearizable read, and may block it
+	handover  func(context.Context) error // a fault of MoveLeader
+	snapshot  func(whole []byte) []byte   // changes the snapshot that is sent
 
 	mu       sync.Mutex
 	id       uint64
@@ -57,14 +57,15 @@ func newGRPCCluster(t *testing.T) *grpcCluster {
 		{Name: "ncn-m001", Peer: "http://10.252.1.4:2380"}, {Name: "ncn-m002", Peer: "http://10.252.1.5:2380"},
 		{Name: "ncn-m003", Peer: "http://10.252.1.6:2380"},
 	}
-	w := &grpcCluster{Cluster: memetcd.New(nodes...)}
+
+	cluster := &grpcCluster{Cluster: memetcd.New(nodes...)}
 	for _, n := range nodes {
-		s := &grpcMember{w: w, name: n.Name, addr: n.Name + ":2379"}
-		w.servers = append(w.servers, s)
+		s := &grpcMember{cluster: cluster, name: n.Name, addr: n.Name + ":2379"}
+		cluster.servers = append(cluster.servers, s)
 		s.startServing()
 		t.Cleanup(s.stopServing)
 	}
-	return w
+	return cluster
 }
 
 func (c *grpcCluster) clientURLs() []string {
@@ -132,28 +133,35 @@ func (c *grpcCluster) Resume(name string) error {
 
 func (gm *grpcMember) startServing() {
 	l := bufconn.Listen(64 << 10)
-	g := grpc.NewServer(grpc.UnaryInterceptor(
-		func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-			gm.mu.Lock()
-			paused := gm.paused
-			gm.mu.Unlock()
-			if paused != nil {
-				select {
-				case <-paused:
-				case <-ctx.Done():
-				}
-			}
-			return handle(ctx, req)
-		}))
+	g := grpc.NewServer(grpc.UnaryInterceptor(gm.waitWhilePaused))
 	pb.RegisterKVServer(g, gm)
 	pb.RegisterClusterServer(g, gm)
 	pb.RegisterMaintenanceServer(g, gm)
+
 	gm.mu.Lock()
 	gm.listener = l
 	gm.grpc = g
 	gm.id = 0
 	gm.mu.Unlock()
+
 	go func() { _ = g.Serve(l) }()
+}
+
+// waitWhilePaused is an interceptor that holds each request until the member is resumed.
+func (gm *grpcMember) waitWhilePaused(
+	ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
+	gm.mu.Lock()
+	paused := gm.paused
+	gm.mu.Unlock()
+
+	if paused != nil {
+		select {
+		case <-paused:
+		case <-ctx.Done():
+		}
+	}
+	return handle(ctx, req)
 }
 
 func (gm *grpcMember) stopServing() {
@@ -171,12 +179,16 @@ func (gm *grpcMember) responseHeader(members []etcd.Member) *pb.ResponseHeader {
 			gm.id = m.ID
 		}
 	}
-	return &pb.ResponseHeader{ClusterId: gm.cluster + 1, MemberId: gm.id}
+	return &pb.ResponseHeader{ClusterId: gm.clusterID + 1, MemberId: gm.id}
 }
 
 func (gm *grpcMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	members, _ := gm.w.Members(ctx)
-	return &pb.StatusResponse{Header: gm.responseHeader(members), Errors: gm.alarms, Leader: gm.w.leader.Load()}, nil
+	members, _ := gm.cluster.Members(ctx)
+	return &pb.StatusResponse{
+		Header: gm.responseHeader(members),
+		Errors: gm.alarms,
+		Leader: gm.cluster.leader.Load(),
+	}, nil
 }
 
 // MoveLeader works only on the leader (etcd, server/etcdserver/api/v3rpc/maintenance.go).
@@ -184,7 +196,7 @@ func (gm *grpcMember) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (
 	if gm.handover != nil {
 		return nil, gm.handover(ctx)
 	}
-	if !gm.w.leader.CompareAndSwap(gm.responseHeader(nil).MemberId, r.TargetID) {
+	if !gm.cluster.leader.CompareAndSwap(gm.responseHeader(nil).MemberId, r.TargetID) {
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	return &pb.MoveLeaderResponse{}, nil
@@ -194,20 +206,21 @@ func (gm *grpcMember) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeR
 	if gm.read != nil {
 		gm.read(ctx)
 	}
-	members, err := gm.w.Members(ctx)
+
+	members, err := gm.cluster.Members(ctx)
 	if err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == gm.name }) {
-		return nil, rpctypes.ErrGRPCStopped // a removed member ends
+		return nil, rpctypes.ErrGRPCStopped // a removed member exits
 	}
 	return &pb.RangeResponse{Header: gm.responseHeader(members)}, toGRPCError(err)
 }
 
 func (gm *grpcMember) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	members, err := gm.w.Members(ctx)
+	members, err := gm.cluster.Members(ctx)
 	list := &pb.MemberListResponse{Header: gm.responseHeader(members)}
 	for _, m := range members {
 		member := &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{m.Peer}}
 		if m.Name != "" {
-			member.ClientURLs = []string{"http://" + gm.w.memberByName(m.Name).addr}
+			member.ClientURLs = []string{"http://" + gm.cluster.memberByName(m.Name).addr}
 		}
 		list.Members = append(list.Members, member)
 	}
@@ -215,24 +228,25 @@ func (gm *grpcMember) MemberList(ctx context.Context, _ *pb.MemberListRequest) (
 }
 
 func (gm *grpcMember) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
-	m, err := gm.w.Add(ctx, r.PeerURLs[0])
+	m, err := gm.cluster.Add(ctx, r.PeerURLs[0])
 	return &pb.MemberAddResponse{Member: &pb.Member{ID: m.ID, PeerURLs: r.PeerURLs}}, toGRPCError(err)
 }
 
 func (gm *grpcMember) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	gm.w.leaderAtRemoval.Store(gm.w.leader.Load())
-	return &pb.MemberRemoveResponse{}, toGRPCError(gm.w.Remove(ctx, r.ID))
+	gm.cluster.leaderAtRemoval.Store(gm.cluster.leader.Load())
+	return &pb.MemberRemoveResponse{}, toGRPCError(gm.cluster.Remove(ctx, r.ID))
 }
 
 func (gm *grpcMember) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
 	var b bytes.Buffer
-	if err := gm.w.Cluster.Snapshot(out.Context(), &b); err != nil {
+	if err := gm.cluster.Cluster.Snapshot(out.Context(), &b); err != nil {
 		return toGRPCError(err)
 	}
 	whole := b.Bytes()
 	if gm.snapshot != nil {
 		whole = gm.snapshot(whole)
 	}
+
 	for part := range slices.Chunk(whole, 1000) {
 		if err := out.Send(&pb.SnapshotResponse{Blob: part}); err != nil {
 			return err

@@ -13,7 +13,7 @@ import (
 
 func TestLeaderHandsOverBeforeItIsRemoved(t *testing.T) {
 	const leaving, second, third = 0, 1, 2
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		leader, wantLeader int
 		handover           func(context.Context) error
 	}{
@@ -27,7 +27,8 @@ func TestLeaderHandsOverBeforeItIsRemoved(t *testing.T) {
 			leader: leaving, wantLeader: leaving,
 			handover: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				servers := newGRPCCluster(t)
