@@ -16,7 +16,7 @@ import (
 
 // Config configures a client.
 type Config struct {
-	// base URL with any prefix, before /boot/v1: "https://api-gw-service-nmn.local/apis/bss"
+	// URL is the part before /boot/v1, such as "https://api-gw-service-nmn.local/apis/bss".
 	URL string
 	// HTTP sets the CA bundle, proxy, tracing, and the timeout of each request attempt. Default: a
 	// plain client, and 30 s.
@@ -68,11 +68,13 @@ func (c *client) getEntry(ctx context.Context, host string) (Entry, error) {
 	if err := CheckHostName(host); err != nil {
 		return Entry{}, err
 	}
+
 	var entries []Entry
 	r := httpx.Request{Method: http.MethodGet, Path: bootParametersPath, Query: url.Values{"name": {host}}}
 	if _, err := c.http.Do(ctx, r, &entries); err != nil {
 		return Entry{}, err
 	}
+
 	// The response may be null, or contain other hosts, whose entries must not be edited.
 	for _, e := range entries {
 		if slices.ContainsFunc(e.Hosts, func(h string) bool { return strings.EqualFold(h, host) }) {
@@ -92,6 +94,7 @@ func (c *client) patchEntry(ctx context.Context, p Patch) error {
 	if err := CheckHostName(p.Host); err != nil {
 		return err
 	}
+
 	body := struct {
 		Hosts     []string        `json:"hosts"`
 		Params    string          `json:"params,omitempty"`
@@ -122,6 +125,7 @@ func (c *client) putEntry(ctx context.Context, e Entry) error {
 	if err := CheckHostName(e.Hosts[0]); err != nil {
 		return err
 	}
+
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPut, Path: bootParametersPath, JSON: e}, nil)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusBadRequest &&
@@ -147,6 +151,7 @@ func (c *client) readLastFetchTime(ctx context.Context, host, endpoint string) (
 		return 0, lifecycle.Invalid.Errorf(
 			"%q is not recorded by BSS: must be %s or %s", endpoint, BootScript, UserData)
 	}
+
 	var history []struct {
 		Name     string `json:"name"`
 		Endpoint string `json:"endpoint"`
@@ -159,6 +164,7 @@ func (c *client) readLastFetchTime(ctx context.Context, host, endpoint string) (
 	if _, err := c.http.Do(ctx, r, &history); err != nil {
 		return 0, err
 	}
+
 	var last int64
 	for _, h := range history {
 		if strings.EqualFold(h.Name, host) && h.Endpoint == endpoint {

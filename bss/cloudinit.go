@@ -52,11 +52,9 @@ func DeleteMetaData(e *Entry, dotted string) error {
 
 func splitDottedKey(dotted string) ([]string, error) {
 	parts := strings.Split(dotted, ".")
-	for _, part := range parts {
-		if part == "" || len(parts) > maxDepth {
-			return nil, lifecycle.Invalid.Errorf(
-				"%q is not a dotted key: expected 1 to %d names with single dots between them", dotted, maxDepth)
-		}
+	if len(parts) > maxDepth || slices.Contains(parts, "") {
+		return nil, lifecycle.Invalid.Errorf(
+			"%q is not a dotted key: expected 1 to %d names with single dots between them", dotted, maxDepth)
 	}
 	return parts, nil
 }
@@ -66,6 +64,7 @@ func lookupDottedKey(m map[string]any, dotted string) (any, bool) {
 	if err != nil {
 		return nil, false
 	}
+
 	for _, part := range parts[:len(parts)-1] {
 		m, _ = m[part].(map[string]any)
 	}
@@ -78,6 +77,7 @@ func setDottedKey(root *map[string]any, dotted string, value any) error {
 	if err != nil {
 		return err
 	}
+
 	value, err = normalizeJSON(value)
 	if err != nil {
 		return lifecycle.Invalid.Errorf("the value of %s cannot be written as JSON: %w", dotted, err)
@@ -87,17 +87,20 @@ func setDottedKey(root *map[string]any, dotted string, value any) error {
 			"the value of %s is or contains null, which BSS does not store: remove the null, or delete the key",
 			dotted)
 	}
-	last := len(parts) - 1
+
 	// Check all parents before creating any.
+	last := len(parts) - 1
 	m := *root
 	for i, part := range parts[:last] {
-		next, there := m[part]
-		if _, object := next.(map[string]any); there && !object {
+		parent, exists := m[part]
+		child, isObject := parent.(map[string]any)
+		if exists && !isObject {
 			return lifecycle.Invalid.Errorf("%s is not an object, so %s cannot be set in it",
 				strings.Join(parts[:i+1], "."), dotted)
 		}
-		m, _ = next.(map[string]any)
+		m = child
 	}
+
 	if *root == nil {
 		*root = map[string]any{}
 	}
@@ -119,6 +122,7 @@ func deleteDottedKey(m map[string]any, dotted string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, part := range parts[:len(parts)-1] {
 		m, _ = m[part].(map[string]any)
 	}
@@ -133,6 +137,7 @@ func normalizeJSON(v any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.UseNumber()
 	var out any

@@ -18,7 +18,6 @@ import (
 // that a patch cannot express are an error.
 func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 	p := Patch{Host: host}
-	var names []string
 	switch {
 	case !slices.Equal(before.Hosts, after.Hosts), !slices.Equal(before.MACs, after.MACs),
 		!slices.Equal(before.NIDs, after.NIDs):
@@ -27,7 +26,8 @@ func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 	case before.CloudInit.PhoneHome != after.CloudInit.PhoneHome:
 		return p, nil, newInvalidUpdateError(host, "phone-home is reported by the node, and cannot be patched: use Put")
 	}
-	for _, f := range []struct {
+
+	fields := []struct {
 		name          string
 		before, after string
 		to            *string
@@ -35,7 +35,9 @@ func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 		{"params", before.Params, after.Params, &p.Params},
 		{"kernel", before.Kernel, after.Kernel, &p.Kernel},
 		{"initrd", before.Initrd, after.Initrd, &p.Initrd},
-	} {
+	}
+	var names []string
+	for _, f := range fields {
 		if f.before == f.after {
 			continue
 		}
@@ -45,18 +47,21 @@ func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 		*f.to = f.after
 		names = append(names, f.name)
 	}
+
 	changed, err := diffCloudInit(host, &p, before.CloudInit, after.CloudInit)
 	return p, append(names, changed...), err
 }
 
 func checkStringFieldChange(host, name, before, after string) error {
 	// Check only changed values: a bad old value must not prevent disarming a node.
-	unfit := func(s string) bool { return !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) }
+	breaksBootScript := func(s string) bool {
+		return !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl)
+	}
 	switch {
 	case after == "":
 		return newInvalidUpdateError(host,
 			"the service cannot clear "+name+", because it ignores empty values: use Put")
-	case unfit(after) && !unfit(before):
+	case breaksBootScript(after) && !breaksBootScript(before):
 		return newInvalidUpdateError(host,
 			name+" has a control character or is not UTF-8, and would break the boot script: correct it")
 	}
@@ -64,18 +69,20 @@ func checkStringFieldChange(host, name, before, after string) error {
 }
 
 func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, error) {
-	patch := map[string]any{}
-	var names []string
-	for _, part := range []struct {
+	parts := []struct {
 		name          string
 		before, after map[string]any
 	}{
 		{"meta-data", before.MetaData, after.MetaData},
 		{"user-data", before.UserData, after.UserData},
-	} {
+	}
+
+	patch := map[string]any{}
+	var names []string
+	for _, part := range parts {
 		changed := map[string]any{}
-		if bad := buildMergePatch(part.name, part.before, part.after, changed, &names); bad != "" {
-			return nil, newInvalidUpdateError(host, "cloud-init "+bad+
+		if nullPath := buildMergePatch(part.name, part.before, part.after, changed, &names); nullPath != "" {
+			return nil, newInvalidUpdateError(host, "cloud-init "+nullPath+
 				" would be or contain null, which BSS does not store: leave the null out, or delete the key")
 		}
 		if len(changed) > 0 {
@@ -85,6 +92,7 @@ func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, er
 	if len(patch) == 0 {
 		return nil, nil
 	}
+
 	raw, err := json.Marshal(patch)
 	if err != nil {
 		return nil, lifecycle.Wrap(lifecycle.Invalid.Errorf("cloud-init cannot be written as JSON: %w", err), host)
@@ -95,35 +103,38 @@ func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, er
 
 // buildMergePatch fills patch with the RFC 7386 merge patch from before to after, and returns the
 // path of a value that such a patch cannot express, or "".
-func buildMergePatch(path string, before, after, patch map[string]any, names *[]string) (bad string) {
+func buildMergePatch(path string, before, after, patch map[string]any, names *[]string) (nullPath string) {
 	for _, key := range slices.Sorted(maps.Keys(before)) {
 		if _, kept := after[key]; !kept {
 			patch[key] = nil
 			*names = append(*names, path+"."+key)
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(after)) {
-		at := path + "." + key
-		was, there := before[key]
-		now := after[key]
-		if there && equalJSON(was, now) {
+		keyPath := path + "." + key
+		oldValue, existed := before[key]
+		newValue := after[key]
+		if existed && equalJSON(oldValue, newValue) {
 			continue
 		}
-		a, wasObject := was.(map[string]any)
-		b, isObject := now.(map[string]any)
+
+		oldObject, wasObject := oldValue.(map[string]any)
+		newObject, isObject := newValue.(map[string]any)
 		if wasObject && isObject {
 			sub := map[string]any{}
-			if bad := buildMergePatch(at, a, b, sub, names); bad != "" {
-				return bad
+			if nullPath := buildMergePatch(keyPath, oldObject, newObject, sub, names); nullPath != "" {
+				return nullPath
 			}
 			patch[key] = sub
 			continue
 		}
-		if hasNull(now) {
-			return at
+
+		if hasNull(newValue) {
+			return keyPath
 		}
-		patch[key] = now
-		*names = append(*names, at)
+		patch[key] = newValue
+		*names = append(*names, keyPath)
 	}
 	return ""
 }
@@ -141,6 +152,7 @@ func equalJSON(a, b any) bool {
 		b, ok := b.([]any)
 		return ok && slices.EqualFunc(a, b, equalJSON)
 	}
+
 	switch b.(type) {
 	case json.Number, map[string]any, []any:
 		return false

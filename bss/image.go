@@ -42,14 +42,14 @@ var (
 // Check returns an Invalid error unless the image has one of the forms listed at [Image]. The check
 // is strict because Path and Version end up on a kernel command line.
 func (i Image) Check() error {
-	_, older := imageFamilies[i.Path]
+	_, isLegacy := imageFamilies[i.Path]
 	switch {
 	case i.Path == imsPath && imageIDPattern.MatchString(i.Version):
-	case older && versionPattern.MatchString(i.Version) && !doubleDotPattern.MatchString(i.Version):
+	case isLegacy && versionPattern.MatchString(i.Version) && !doubleDotPattern.MatchString(i.Version):
 	case i.Path == imsPath:
 		return lifecycle.Invalid.Errorf(
 			"the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
-	case older:
+	case isLegacy:
 		return lifecycle.Invalid.Errorf("%q is not an image version: expected a version such as 0.1.110", i.Version)
 	default:
 		return lifecycle.Invalid.Errorf(
@@ -73,13 +73,21 @@ func (i Image) MetalServerURL(present string) string {
 	if strings.HasPrefix(i.Path, imsPath) {
 		return "s3://" + i.Path + "/" + i.Version + "/rootfs"
 	}
-	server := defaultServer
-	u, err := url.Parse(present)
-	if err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.User == nil &&
-		hostPortPattern.MatchString(u.Host) {
-		server = u.Scheme + "://" + u.Host
+	return metalServerOrigin(present) + "/" + i.Path + "/" + i.Version
+}
+
+// metalServerOrigin returns the scheme and host of an http(s) URL, or else the default server.
+func metalServerOrigin(address string) string {
+	u, err := url.Parse(address)
+	if err != nil {
+		return defaultServer
 	}
-	return server + "/" + i.Path + "/" + i.Version
+
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	if !isHTTP || u.User != nil || !hostPortPattern.MatchString(u.Host) {
+		return defaultServer
+	}
+	return u.Scheme + "://" + u.Host
 }
 
 // SetImage sets the kernel, the initrd and the one metal.server of e for img, and keeps the rest of
@@ -92,6 +100,7 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	if err := img.Check(); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
+
 	want := "k8s"
 	switch role {
 	case lifecycle.Master, lifecycle.Worker:
@@ -100,15 +109,18 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	default:
 		return lifecycle.Invalid.Errorf("there are no images for the role %q: must be master, worker or storage", role)
 	}
-	if family, older := imageFamilies[img.Path]; older && family != want {
+	if family, isLegacy := imageFamilies[img.Path]; isLegacy && family != want {
 		return lifecycle.Invalid.Errorf("%s is not for a %s node: use %s/%s", img.Path,
 			role, path.Dir(img.Path), want)
 	}
+
 	p := ParseParams(e.Params)
 	present, _ := p.Get(metalServer)
 	if err := p.Set(metalServer, img.MetalServerURL(present)); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	e.Params, e.Kernel, e.Initrd = p.String(), img.KernelURL(), img.InitrdURL()
+	e.Params = p.String()
+	e.Kernel = img.KernelURL()
+	e.Initrd = img.InitrdURL()
 	return nil
 }

@@ -51,6 +51,7 @@ func setNoWipe(ctx context.Context, api API, xname, value string) error {
 	if !nodeXNamePattern.MatchString(xname) {
 		return lifecycle.Invalid.Errorf("%q is not the xname of a node: expected an xname such as x3000c0s7b0n0", xname)
 	}
+
 	err := Update(ctx, api, xname, func(e *Entry) error {
 		p := ParseParams(e.Params)
 		if err := p.Set(noWipeKey, value); err != nil {

@@ -39,6 +39,7 @@ func ParseParams(line string) Params {
 			p.tail = lead
 			break
 		}
+
 		n := firstParamLen(rest)
 		p.words = append(p.words, kernelParam{lead, rest[:n]})
 		line = rest[n:]
@@ -118,11 +119,13 @@ func (p *Params) Set(key, value string) error {
 	if err := p.validateParam(key, value); err != nil {
 		return err
 	}
+
 	first := slices.IndexFunc(p.words, func(w kernelParam) bool { return w.hasKey(key) })
 	if first < 0 {
 		p.appendWord(key + "=" + value)
 		return nil
 	}
+
 	words := slices.Clone(p.words[:first+1])
 	words[first].text = key + "=" + value
 	for _, w := range p.words[first+1:] {
@@ -154,6 +157,7 @@ func (p *Params) Remove(key string) bool {
 	if len(words) == len(p.words) {
 		return false
 	}
+
 	if len(words) > 0 {
 		words[0].lead = p.words[0].lead // keep the blanks at the beginning of the line
 	}
@@ -188,10 +192,12 @@ func isValidParamValue(value string) bool {
 			return false
 		}
 	}
-	bad := func(r rune) bool {
-		return r == '"' || r == utf8.RuneError || !unicode.IsPrint(r) || (r == ' ' && !quoted)
+
+	isForbidden := func(r rune) bool {
+		endsWord := r == ' ' && !quoted
+		return endsWord || r == '"' || r == utf8.RuneError || !unicode.IsPrint(r)
 	}
-	return !strings.ContainsFunc(inner, bad)
+	return !strings.ContainsFunc(inner, isForbidden)
 }
 
 // hasBalancedQuotes reports whether the quotes of the line match, so that a word can be appended.

@@ -11,6 +11,16 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
+const (
+	maxAttempts = 8
+	minPause    = 100 * time.Millisecond
+	maxPause    = 5 * time.Second
+
+	// settleTime is longer than the time between reading and storing an entry in the service, which
+	// is a few milliseconds on etcd.
+	settleTime = 500 * time.Millisecond
+)
+
 // Update changes the entry of host, and makes sure that the change persists. Update reads the
 // entry, calls edit with a copy, writes only the changed fields, and reads the entry again after
 // half a second. If the change was lost, Update tries up to 8 times, 0.1 to 5 s apart. If edit
@@ -36,15 +46,20 @@ func Update(ctx context.Context, api API, host string, edit func(*Entry) error) 
 	if err := u.validate(); err != nil {
 		return err
 	}
+
 	for n := range maxAttempts {
 		if n > 0 {
 			if err := u.waitBackoff(ctx, n); err != nil {
 				return err
 			}
 		}
+
 		done, err := u.patchOnceAndVerify(ctx)
-		if done || err != nil {
+		if err != nil {
 			return err
+		}
+		if done {
+			return nil
 		}
 	}
 	return u.attemptsExhaustedError()
@@ -83,6 +98,7 @@ func (u *updater) patchOnceAndVerify(ctx context.Context) (done bool, err error)
 		return false, lifecycle.Wrap(err, u.host)
 	}
 	defer unlock()
+
 	patch, err := u.readAndDiff(ctx)
 	if err != nil {
 		return false, u.handleReadError(ctx, err)
@@ -90,19 +106,20 @@ func (u *updater) patchOnceAndVerify(ctx context.Context) (done bool, err error)
 	if len(u.pendingFields) == 0 {
 		return true, nil
 	}
+
 	u.unverified = true
 	u.lastErr = u.api.Patch(ctx, patch)
 	switch kind := lifecycle.KindOf(u.lastErr); kind {
-	case "", lifecycle.Unknown, lifecycle.Unavailable:
+	case "", lifecycle.Unknown, lifecycle.Unavailable: // reading back shows whether the write happened
 	case lifecycle.NotFound, lifecycle.Invalid:
 		return false, u.errorf(kind,
 			"the service has the entry, but refuses to change %s: %w; some versions of OpenCHAMI/bss do: store the "+
-				"whole entry with Put, "+
-				"then read it back, because they may drop its cloud-init data",
+				"whole entry with Put, then read it back, because they may drop its cloud-init data",
 			u.pendingFieldNames(), u.lastErr)
 	default:
 		return false, u.wrapError(u.lastErr)
 	}
+
 	if err := u.sleepOrCancel(ctx, settleTime, "to see whether "+u.pendingFieldNames()+" stays"); err != nil {
 		return false, err
 	}
@@ -122,6 +139,7 @@ func (u *updater) readAndDiff(ctx context.Context) (Patch, error) {
 		return Patch{}, u.errorf(lifecycle.Internal, "the entry cannot be copied: %w", err)
 	}
 	u.unverified = false
+
 	after := cloneEntry(before)
 	if err := u.edit(&after); err != nil {
 		return Patch{}, err
@@ -178,16 +196,6 @@ func (u *updater) attemptsExhaustedError() error {
 		"the change of %s was lost %d times: find out which other program writes this entry, or whether the service "+
 			"drops this field", missing, maxAttempts)
 }
-
-const (
-	maxAttempts = 8
-	minPause    = 100 * time.Millisecond
-	maxPause    = 5 * time.Second
-
-	// settleTime is longer than the time between reading and storing an entry in the service, which
-	// is a few milliseconds on etcd.
-	settleTime = 500 * time.Millisecond
-)
 
 // waitBackoff waits before attempt n, counted from 0.
 func (u *updater) waitBackoff(ctx context.Context, n int) error {

@@ -128,9 +128,12 @@ func testMissingEntry(tb TB, h Harness) {
 	ctx := tb.Context()
 	_, err := h.API.Get(ctx, node)
 	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
-	assertErrorKind(tb, "Patch", h.API.Patch(ctx, bss.Patch{Host: node, Params: "a=b"}), lifecycle.NotFound)
+
+	err = h.API.Patch(ctx, bss.Patch{Host: node, Params: "a=b"})
+	assertErrorKind(tb, "Patch", err, lifecycle.NotFound)
 	_, err = h.API.Get(ctx, node)
 	assertErrorKind(tb, "Get after Patch", err, lifecycle.NotFound)
+
 	err = bss.Update(ctx, h.API, node, func(e *bss.Entry) error { e.Params = "a=b"; return nil })
 	assertErrorKind(tb, "Update", err, lifecycle.NotFound)
 }
@@ -138,14 +141,16 @@ func testMissingEntry(tb TB, h Harness) {
 func testInvalidNames(tb TB, h Harness) {
 	ctx := tb.Context()
 	mustPut(tb, h.API, newSampleEntry())
+
 	for _, host := range []string{"", node + ",Global", "a b", "../x", "x\n"} {
 		_, err := h.API.Get(ctx, host)
 		assertErrorKind(tb, fmt.Sprintf("Get(%q)", host), err, lifecycle.Invalid)
-		assertErrorKind(tb, fmt.Sprintf("Patch(%q)", host), h.API.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}),
-			lifecycle.Invalid)
-		assertErrorKind(tb, fmt.Sprintf("Put(%q)", host), h.API.Put(ctx, bss.Entry{Hosts: []string{host}}),
-			lifecycle.Invalid)
+		err = h.API.Patch(ctx, bss.Patch{Host: host, Params: "a=b"})
+		assertErrorKind(tb, fmt.Sprintf("Patch(%q)", host), err, lifecycle.Invalid)
+		err = h.API.Put(ctx, bss.Entry{Hosts: []string{host}})
+		assertErrorKind(tb, fmt.Sprintf("Put(%q)", host), err, lifecycle.Invalid)
 	}
+
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
@@ -153,6 +158,7 @@ func testCanceledContext(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 	ctx, cancel := context.WithCancel(tb.Context())
 	cancel()
+
 	_, err := h.API.Get(ctx, node)
 	assertErrorKind(tb, "Get", err, lifecycle.Canceled)
 }
@@ -164,12 +170,14 @@ func testPutCreates(tb TB, h Harness) {
 	}
 	mustPut(tb, h.API, global)
 	mustPut(tb, h.API, newSampleEntry())
+
 	assertStoredEntry(tb, h.API, global)
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
 func testPutReplaces(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
+
 	only := bss.Entry{Hosts: []string{node}, Params: "only=this"}
 	mustPut(tb, h.API, only)
 	assertStoredEntry(tb, h.API, only)
@@ -179,16 +187,19 @@ func testPutNeedsOneHost(tb TB, h Harness) {
 	assertErrorKind(tb, "Put without a host", h.API.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
 	assertErrorKind(tb, "Put with two", h.API.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}),
 		lifecycle.Invalid)
+
 	_, err := h.API.Get(tb.Context(), node)
 	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
 }
 
 func testPatchScalars(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
+
 	e := newSampleEntry()
 	e.Params = "metal.no-wipe=0 rd.luks"
 	mustPatch(tb, h.API, bss.Patch{Host: node, Params: e.Params})
 	assertStoredEntry(tb, h.API, e)
+
 	e.Kernel, e.Initrd = "s3://boot-images/b/kernel", "s3://boot-images/b/initrd"
 	mustPatch(tb, h.API, bss.Patch{Host: node, Kernel: e.Kernel, Initrd: e.Initrd})
 	assertStoredEntry(tb, h.API, e)
@@ -196,8 +207,10 @@ func testPatchScalars(tb TB, h Harness) {
 
 func testPatchDoesNotClear(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
+
 	mustPatch(tb, h.API, bss.Patch{Host: node})
 	assertStoredEntry(tb, h.API, newSampleEntry())
+
 	err := bss.Update(tb.Context(), h.API, node, func(e *bss.Entry) error { e.Params = ""; return nil })
 	assertErrorKind(tb, "Update", err, lifecycle.Invalid)
 	assertStoredEntry(tb, h.API, newSampleEntry())
@@ -205,8 +218,10 @@ func testPatchDoesNotClear(tb TB, h Harness) {
 
 func testPatchMergesCloudInit(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
+
 	mustPatch(tb, h.API, bss.Patch{Host: node, CloudInit: json.RawMessage(
 		`{"meta-data":{"wipe":null,"nested":{"b":"3","c":"4"},"new":"n"},"user-data":{"runcmd":["three"]}}`)})
+
 	e := newSampleEntry()
 	delete(e.CloudInit.MetaData, "wipe")
 	e.CloudInit.MetaData["nested"] = map[string]any{"a": "1", "b": "3", "c": "4"}
@@ -223,9 +238,11 @@ func testPatchIgnoresNull(tb TB, h Harness) {
 
 func testPatchChangesValueType(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
+
 	mustPatch(tb, h.API, bss.Patch{
 		Host: node, CloudInit: json.RawMessage(`{"meta-data":{"wipe":{"osds":"no"},"nested":"flat"}}`),
 	})
+
 	e := newSampleEntry()
 	e.CloudInit.MetaData["wipe"] = map[string]any{"osds": "no"}
 	e.CloudInit.MetaData["nested"] = "flat"
@@ -237,6 +254,7 @@ func testNumbersKeepText(tb TB, h Harness) {
 		Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"mtu": 1376}},
 	})
 	mustPatch(tb, h.API, bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(`{"meta-data":{"pods":{"max":200}}}`)})
+
 	e, err := h.API.Get(tb.Context(), bss.Global)
 	if err != nil {
 		tb.Fatalf("Get: %v", err)
@@ -252,6 +270,7 @@ func testEntriesAreCopied(tb TB, h Harness) {
 	mine := newSampleEntry()
 	mustPut(tb, h.API, mine)
 	mine.CloudInit.MetaData["nested"].(map[string]any)["a"] = "changed after Put"
+
 	e, err := h.API.Get(tb.Context(), node)
 	if err != nil {
 		tb.Fatalf("Get: %v", err)
@@ -261,20 +280,26 @@ func testEntriesAreCopied(tb TB, h Harness) {
 	if len(nested) == 0 || len(runcmd) == 0 || len(e.Hosts) == 0 {
 		tb.Fatalf("Get after Put: the host or cloud-init data are gone: %s", mustMarshalEntry(tb, e))
 	}
-	nested["a"], runcmd[0], e.Hosts[0] = "changed after Get", "changed", "changed"
+
+	nested["a"] = "changed after Get"
+	runcmd[0] = "changed"
+	e.Hosts[0] = "changed"
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
 func testLastFetch(tb TB, h Harness) {
 	ctx := tb.Context()
 	mustPut(tb, h.API, newSampleEntry())
+
 	for _, endpoint := range []string{bss.BootScript, bss.UserData} {
 		if at, err := h.API.LastFetchTime(ctx, node, endpoint); at != 0 || err != nil {
 			tb.Errorf("LastFetch(%s) before any boot: %d, %v; want 0", endpoint, at, err)
 		}
 	}
+
 	_, err := h.API.LastFetchTime(ctx, node, "bootscripts")
 	assertErrorKind(tb, "LastFetch of an endpoint that is not recorded", err, lifecycle.Invalid)
+
 	if h.Fetch == nil {
 		return
 	}
@@ -298,9 +323,11 @@ func testUpdate(tb TB, h Harness) {
 			bss.DeleteMetaData(e, "wipe"),
 			bss.SetUserData(e, "ntp.enabled", true))
 	}
+
 	if err := bss.Update(tb.Context(), h.API, node, edit); err != nil {
 		tb.Fatalf("Update: %v", err)
 	}
+
 	e := newSampleEntry()
 	if err := edit(&e); err != nil {
 		tb.Fatalf("edit: %v", err)
@@ -311,6 +338,7 @@ func testUpdate(tb TB, h Harness) {
 func testConcurrentUpdates(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 	e := newSampleEntry()
+
 	var wg sync.WaitGroup
 	errs := make([]error, 4)
 	for i := range errs {
@@ -323,6 +351,7 @@ func testConcurrentUpdates(tb TB, h Harness) {
 		})
 	}
 	wg.Wait()
+
 	if err := errors.Join(errs...); err != nil {
 		tb.Errorf("Update: %v", err)
 	}
@@ -335,6 +364,7 @@ func testLock(tb TB, h Harness) {
 		tb.Fatalf("Lock: %v", err)
 	}
 	defer unlock()
+
 	ctx, cancel := context.WithTimeout(tb.Context(), 20*time.Millisecond)
 	defer cancel()
 	if unlockSecond, err := h.API.Lock(ctx, node); err == nil {
@@ -345,14 +375,21 @@ func testLock(tb TB, h Harness) {
 
 func testArmAndDisarm(tb TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
-	for _, step := range []struct {
+	steps := []struct {
 		name  string
 		do    func(context.Context, bss.API, string) error
 		value string
-	}{{"Arm", bss.ArmDiskWipe, "0"}, {"Arm again", bss.ArmDiskWipe, "0"}, {"Disarm", bss.DisarmDiskWipe, "1"}} {
+	}{
+		{"Arm", bss.ArmDiskWipe, "0"},
+		{"Arm again", bss.ArmDiskWipe, "0"},
+		{"Disarm", bss.DisarmDiskWipe, "1"},
+	}
+
+	for _, step := range steps {
 		if err := step.do(tb.Context(), h.API, node); err != nil {
 			tb.Fatalf("%s: %v", step.name, err)
 		}
+
 		e, err := h.API.Get(tb.Context(), node)
 		if err != nil {
 			tb.Fatalf("Get: %v", err)
