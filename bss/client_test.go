@@ -28,11 +28,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // recordingTB records failures of the suite, to test that the suite finds faults.
 type recordingTB struct {
 	bsstest.TB
-	said []string
+	failures []string
 }
 
 func (rt *recordingTB) Errorf(format string, args ...any) {
-	rt.said = append(rt.said, fmt.Sprintf(format, args...))
+	rt.failures = append(rt.failures, fmt.Sprintf(format, args...))
 }
 
 func (rt *recordingTB) Fatalf(format string, args ...any) {
@@ -41,15 +41,15 @@ func (rt *recordingTB) Fatalf(format string, args ...any) {
 }
 
 // runSuite returns the failures of the conformance suite.
-func runSuite(t *testing.T, open func() bss.API) (said string) {
+func runSuite(t *testing.T, open func() bss.API) (failures string) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &recordingTB{TB: t}
 		var wg sync.WaitGroup
 		wg.Go(func() { bsstest.Run(f, func() bsstest.Harness { return bsstest.Harness{API: open()} }) })
 		wg.Wait()
-		said = strings.Join(f.said, "\n")
+		failures = strings.Join(f.failures, "\n")
 	})
-	return said
+	return failures
 }
 
 // clearingService is a faulty API that clears a field for an empty string.
@@ -65,8 +65,9 @@ func (c clearingService) Patch(ctx context.Context, p bss.Patch) error {
 }
 
 func TestConformanceFindsAWrongFake(t *testing.T) {
-	said := runSuite(t, func() bss.API { return clearingService{newFakeService()} })
-	require.Contains(t, said, "patch does not clear: ")
+	failures := runSuite(t, func() bss.API { return clearingService{newFakeService()} })
+
+	require.Contains(t, failures, "patch does not clear: ")
 }
 
 // cloudInitDroppingService drops cloud-init data on PUT, as some versions of OpenCHAMI/bss do.
@@ -78,9 +79,10 @@ func (s cloudInitDroppingService) Put(ctx context.Context, e bss.Entry) error {
 }
 
 func TestConformanceFailsWithoutCloudInitData(t *testing.T) {
-	said := runSuite(t, func() bss.API { return cloudInitDroppingService{newFakeService()} })
-	require.Contains(t, said, "put creates Global and nodes: ")
-	require.NotContains(t, said, "put needs exactly one host: ")
+	failures := runSuite(t, func() bss.API { return cloudInitDroppingService{newFakeService()} })
+
+	require.Contains(t, failures, "put creates Global and nodes: ")
+	require.NotContains(t, failures, "put needs exactly one host: ")
 }
 
 // fixedEntryHandler responds to GET with a fixed entry until the first PATCH, and then with the
@@ -104,9 +106,10 @@ func (h *fixedEntryHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, "["+h.body+"]\n")
 }
 
+// recordingTokenSource returns a stale token unless a fresh one is requested.
 type recordingTokenSource struct {
 	mu    sync.Mutex
-	calls []bool
+	calls []bool // the argument fresh of each call
 }
 
 func (t *recordingTokenSource) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) {
@@ -129,68 +132,154 @@ func TestClientErrorKinds(t *testing.T) {
 		_, err := c.LastFetchTime(ctx, xname, bss.BootScript)
 		return err
 	}
-	body := func(status int, kind, text string) http.HandlerFunc {
+
+	respond := func(status int, kind, text string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", kind)
 			w.WriteHeader(status)
 			_, _ = io.WriteString(w, text)
 		}
 	}
-	const js, pj = "application/json; charset=UTF-8", "application/problem+json"
-	for _, tc := range []struct {
-		name   string
-		h      http.Handler
-		do     func(context.Context, bss.API) error
-		kind   lifecycle.Kind
-		phrase string
+	const jsonType, problemType = "application/json; charset=UTF-8", "application/problem+json"
+	tests := []struct {
+		name    string
+		handler http.Handler
+		do      func(context.Context, bss.API) error
+		kind    lifecycle.Kind
+		phrase  string
 	}{
-		{"null", body(200, js, "null\n"), get, lifecycle.NotFound, "xname"},
-		{"empty list", body(200, js, "[]\n"), get, lifecycle.NotFound, ""},
-		{"somebody else's", body(200, js, `[{"hosts":["x9000c0s0b0n0"],"params":"a"}]`), get, lifecycle.NotFound, ""},
+		{name: "null", handler: respond(200, jsonType, "null\n"), do: get, kind: lifecycle.NotFound, phrase: "xname"},
+		{name: "empty list", handler: respond(200, jsonType, "[]\n"), do: get, kind: lifecycle.NotFound},
 		{
-			"unknown host", body(404, pj, `{"detail":"Cannot find boot parameters for requested Hosts"}`), get,
-			lifecycle.NotFound, "Cannot find",
-		},
-		{"hello", body(200, "text/plain", "Hello World!\n"), get, lifecycle.Invalid, "URL"},
-		{"hello to a patch", body(200, "text/plain", "Hello World!\n"), patch, lifecycle.Invalid, "URL"},
-		{"hello to a put", body(200, "text/plain", "Hello World!\n"), put, lifecycle.Invalid, "URL"},
-		{"hello to a history", body(200, "text/plain", "Hello World!\n"), fetch, lifecycle.Invalid, "URL"},
-		{"a login page", body(200, "text/html", "<html>"), get, lifecycle.Invalid, "URL"},
-		{"denied", body(403, "text/plain", "RBAC: access denied"), get, lifecycle.Denied, "RBAC"},
-		{"unauthenticated", body(401, "text/plain", "Jwt is expired"), get, lifecycle.Unauthenticated, "secret"},
-		{
-			"bad request", body(400, pj, `{"detail":"Bad Request: unexpected EOF"}`), put, lifecycle.Invalid,
-			"unexpected EOF",
+			name:    "entry of another host",
+			handler: respond(200, jsonType, `[{"hosts":["x9000c0s0b0n0"],"params":"a"}]`),
+			do:      get,
+			kind:    lifecycle.NotFound,
 		},
 		{
-			"exists", body(400, pj, `{"detail":"Bad Request: Already exists: x"}`), put, lifecycle.Conflict,
-			"Already exists",
+			name:    "unknown host",
+			handler: respond(404, problemType, `{"detail":"Cannot find boot parameters for requested Hosts"}`),
+			do:      get,
+			kind:    lifecycle.NotFound,
+			phrase:  "Cannot find",
 		},
-		{"broken", body(500, pj, `{"detail":"store"}`), patch, lifecycle.Unavailable, "store"},
-		{"a gateway", body(504, "text/plain", "upstream request timeout"), patch, lifecycle.Unknown, "took effect"},
-		{"absent", body(404, pj, `{"detail":"Key /params/x does not exist"}`), patch, lifecycle.NotFound, ""},
-		{"too large", body(200, js, "["+strings.Repeat(" ", 9<<20)+"]"), get, lifecycle.Invalid, "size limit"},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				err := tc.do(t.Context(), newClientForHandler(tc.h))
-				require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
-				require.ErrorContains(t, err, tc.phrase)
-			})
+		{
+			name:    "hello",
+			handler: respond(200, "text/plain", "Hello World!\n"),
+			do:      get,
+			kind:    lifecycle.Invalid,
+			phrase:  "URL",
+		},
+		{
+			name:    "hello to a patch",
+			handler: respond(200, "text/plain", "Hello World!\n"),
+			do:      patch,
+			kind:    lifecycle.Invalid,
+			phrase:  "URL",
+		},
+		{
+			name:    "hello to a put",
+			handler: respond(200, "text/plain", "Hello World!\n"),
+			do:      put,
+			kind:    lifecycle.Invalid,
+			phrase:  "URL",
+		},
+		{
+			name:    "hello to a history",
+			handler: respond(200, "text/plain", "Hello World!\n"),
+			do:      fetch,
+			kind:    lifecycle.Invalid,
+			phrase:  "URL",
+		},
+		{
+			name:    "a login page",
+			handler: respond(200, "text/html", "<html>"),
+			do:      get,
+			kind:    lifecycle.Invalid,
+			phrase:  "URL",
+		},
+		{
+			name:    "denied",
+			handler: respond(403, "text/plain", "RBAC: access denied"),
+			do:      get,
+			kind:    lifecycle.Denied,
+			phrase:  "RBAC",
+		},
+		{
+			name:    "unauthenticated",
+			handler: respond(401, "text/plain", "Jwt is expired"),
+			do:      get,
+			kind:    lifecycle.Unauthenticated,
+			phrase:  "secret",
+		},
+		{
+			name:    "bad request",
+			handler: respond(400, problemType, `{"detail":"Bad Request: unexpected EOF"}`),
+			do:      put,
+			kind:    lifecycle.Invalid,
+			phrase:  "unexpected EOF",
+		},
+		{
+			name:    "exists",
+			handler: respond(400, problemType, `{"detail":"Bad Request: Already exists: x"}`),
+			do:      put,
+			kind:    lifecycle.Conflict,
+			phrase:  "Already exists",
+		},
+		{
+			name:    "broken",
+			handler: respond(500, problemType, `{"detail":"store"}`),
+			do:      patch,
+			kind:    lifecycle.Unavailable,
+			phrase:  "store",
+		},
+		{
+			name:    "a gateway",
+			handler: respond(504, "text/plain", "upstream request timeout"),
+			do:      patch,
+			kind:    lifecycle.Unknown,
+			phrase:  "took effect",
+		},
+		{
+			name:    "absent",
+			handler: respond(404, problemType, `{"detail":"Key /params/x does not exist"}`),
+			do:      patch,
+			kind:    lifecycle.NotFound,
+		},
+		{
+			name:    "too large",
+			handler: respond(200, jsonType, "["+strings.Repeat(" ", 9<<20)+"]"),
+			do:      get,
+			kind:    lifecycle.Invalid,
+			phrase:  "size limit",
+		},
+	}
+	for _, tt := range tests {
+		runInSynctest(t, tt.name, func(t *testing.T) {
+			err := tt.do(t.Context(), newClientForHandler(tt.handler))
+
+			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+			require.ErrorContains(t, err, tt.phrase)
 		})
 	}
 }
 
 func TestClientValidatesBeforeSending(t *testing.T) {
-	c := newClientForHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("asked") }))
+	c := newClientForHandler(
+		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request was sent") }),
+	)
+
 	_, err := c.Get(t.Context(), "a\nb")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.NotContains(t, err.Error(), "\n")
+
 	require.ErrorIs(t, c.Patch(t.Context(), bss.Patch{Host: "a,b"}), lifecycle.Invalid)
 	require.ErrorIs(t, c.Put(t.Context(), bss.Entry{MACs: []string{"98:03:9b:bb:a9:94"}, Kernel: "k"}),
 		lifecycle.Invalid)
+
 	_, err = c.LastFetchTime(t.Context(), xname, "zzz")
 	require.ErrorIs(t, err, lifecycle.Invalid)
+
 	_, err = bss.New(bss.Config{}).Get(t.Context(), xname)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "configuration")
@@ -199,10 +288,10 @@ func TestClientValidatesBeforeSending(t *testing.T) {
 func TestClientRefreshesItsTokenOnce(t *testing.T) {
 	service := newFakeService(newWorkerEntry())
 	var mu sync.Mutex
-	var asked []string
+	var requests []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
-		asked = append(asked, r.Method+" "+r.Header.Get("Authorization"))
+		requests = append(requests, r.Method+" "+r.Header.Get("Authorization"))
 		mu.Unlock()
 		if r.Header.Get("Authorization") != "Bearer canary-fresh" {
 			http.Error(w, "the token canary-stale has expired", http.StatusUnauthorized)
@@ -213,10 +302,12 @@ func TestClientRefreshesItsTokenOnce(t *testing.T) {
 	defer server.Close()
 	source := &recordingTokenSource{}
 	c := bss.New(bss.Config{URL: server.URL + "/apis/bss/", HTTP: server.Client(), Tokens: source})
+
 	require.NoError(t, c.Patch(t.Context(), bss.Patch{Host: xname, Kernel: "k"}))
+
 	mu.Lock()
 	defer mu.Unlock()
-	require.Equal(t, []string{"PATCH Bearer canary-stale", "PATCH Bearer canary-fresh"}, asked)
+	require.Equal(t, []string{"PATCH Bearer canary-stale", "PATCH Bearer canary-fresh"}, requests)
 	require.Equal(t, []bool{false, true}, source.calls)
 	require.Equal(t, 1, service.countPatches())
 }
@@ -231,6 +322,7 @@ func TestClientDoesNotRepeatAWrite(t *testing.T) {
 			service.newHandler().ServeHTTP(w, r)
 			return
 		}
+
 		service.newHandler().ServeHTTP(httptest.NewRecorder(), r)
 		conn, _, err := w.(http.Hijacker).Hijack()
 		if err == nil {
@@ -239,12 +331,15 @@ func TestClientDoesNotRepeatAWrite(t *testing.T) {
 	}))
 	defer server.Close()
 	c := bss.New(bss.Config{URL: server.URL + "/apis/bss", HTTP: server.Client()})
+
 	err := c.Patch(t.Context(), bss.Patch{Host: xname, Params: "a=b"})
+
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	require.Equal(t, 1, service.countPatches())
+
 	drop.Store(1)
 	require.NoError(t, bss.Update(t.Context(), c, xname, func(e *bss.Entry) error { e.Params = "c=d"; return nil }))
-	require.Equal(t, 2, service.countPatches(), "Update looked and found it")
+	require.Equal(t, 2, service.countPatches(), "Update reads the change back instead of sending it again")
 }
 
 func TestClientIsUnavailableWhenNothingWasSent(t *testing.T) {
@@ -255,9 +350,11 @@ func TestClientIsUnavailableWhenNothingWasSent(t *testing.T) {
 	}}}
 	synctest.Test(t, func(t *testing.T) {
 		c := bss.New(bss.Config{URL: "http://user:canary-pw@gw.test/apis/bss", HTTP: hc})
+
 		err := c.Patch(t.Context(), bss.Patch{Host: xname, Params: "a=b"})
+
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
 		require.NotContains(t, err.Error(), "canary")
-		require.Greater(t, dials, 1, "what was never sent is tried again")
+		require.Greater(t, dials, 1, "a request that was never sent is retried")
 	})
 }

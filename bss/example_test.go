@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
+// Change a node's cloud-init meta-data. Update returns once it has read the change back.
 func ExampleUpdate() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1})
@@ -19,6 +20,7 @@ func ExampleUpdate() {
 		return bss.SetMetaData(e, "ntp.servers", []string{"ncn-m001"})
 	})
 	fmt.Println(err)
+
 	e, _ := svc.Get(ctx, xname)
 	servers, _ := bss.GetMetaData(e, "ntp.servers")
 	fmt.Println(servers)
@@ -36,6 +38,7 @@ func ExampleDisarmDiskWipe() {
 	_ = bss.ArmDiskWipe(ctx, svc, xname) // its next boot would erase its disks
 	e, _ := svc.Get(ctx, xname)
 	fmt.Println("armed:", bss.IsDiskWipeArmed(e))
+
 	_ = bss.DisarmDiskWipe(ctx, svc, xname)
 	e, _ = svc.Get(ctx, xname)
 	fmt.Println("armed:", bss.IsDiskWipeArmed(e))
@@ -44,6 +47,7 @@ func ExampleDisarmDiskWipe() {
 	// armed: false
 }
 
+// Select the image from which a node boots next.
 func ExampleSetImage() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1})
@@ -54,12 +58,14 @@ func ExampleSetImage() {
 	err := bss.Update(ctx, svc, xname, func(e *bss.Entry) error {
 		return bss.SetImage(e, lifecycle.Worker, img)
 	})
+
 	e, _ := svc.Get(ctx, xname)
 	server, _ := bss.ParseParams(e.Params).Get("metal.server")
 	fmt.Println(err, e.Kernel, server)
 	// Output: <nil> s3://ncn-images/k8s/0.1.110/kernel http://rgw-vip.nmn/ncn-images/k8s/0.1.110
 }
 
+// Edit a kernel command line. The other parameters keep their order.
 func ExampleParams() {
 	p := bss.ParseParams("ip=mgmt0:auto6 ip=mgmt1:auto6 metal.no-wipe=0 root=live:LABEL=SQFSRAID quiet")
 	_ = p.Set("metal.no-wipe", "1")

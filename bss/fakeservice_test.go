@@ -24,26 +24,27 @@ type fakeService struct {
 	writes []bss.Patch // in the order of arrival
 	gets   int
 
-	lose    int                                         // so many patches are acknowledged and forgotten
-	onPatch func(n int, apply func() error) error       // decides about patch n, counted from 1
-	onGet   func(n int, e bss.Entry) (bss.Entry, error) // decides about get n, counted from 1
+	losePatches int                                         // number of patches to acknowledge without storing
+	onPatch     func(n int, apply func() error) error       // intercepts patch n, counted from 1
+	onGet       func(n int, e bss.Entry) (bss.Entry, error) // intercepts get n, counted from 1
 }
 
 func newFakeService(entries ...bss.Entry) *fakeService {
 	cluster := fakes.New(fakes.Layout{})
-	t := &fakeService{API: cluster.BSS(), cluster: cluster}
+	service := &fakeService{API: cluster.BSS(), cluster: cluster}
 	for _, e := range entries {
-		_ = t.Put(context.Background(), e) // a test fails without its entry
+		_ = service.Put(context.Background(), e) // a test fails without its entry
 	}
-	return t
+	return service
 }
 
-// Lock excludes nobody, as if each caller had its own process.
+// Lock never blocks, as if each caller had its own process.
 func (*fakeService) Lock(context.Context, string) (func(), error) { return func() {}, nil }
 
 func (s *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.gets++
 	e, err := s.API.Get(ctx, host)
 	if err == nil && s.onGet != nil {
@@ -55,9 +56,11 @@ func (s *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
 func (s *fakeService) Patch(ctx context.Context, p bss.Patch) error {
 	s.mu.Lock()
 	s.writes = append(s.writes, p)
-	n, lost := len(s.writes), s.lose > 0
-	s.lose--
+	n := len(s.writes)
+	lost := s.losePatches > 0
+	s.losePatches--
 	s.mu.Unlock()
+
 	apply := func() error {
 		if lost {
 			return nil
@@ -85,11 +88,13 @@ func (s *fakeService) countPatches() int {
 	return len(slices.DeleteFunc(s.cluster.Calls(), func(c fakes.Call) bool { return c.Op != fakes.BSSPatch }))
 }
 
+// copyEntry returns a deep copy, made through JSON. On failure, Params has the error.
 func copyEntry(e bss.Entry) bss.Entry {
 	b, err := json.Marshal(e)
 	if err != nil {
 		return bss.Entry{Params: err.Error()}
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.UseNumber()
 	var out bss.Entry

@@ -21,7 +21,7 @@ func TestParamsEdits(t *testing.T) {
 	remove := func(key string) func(*bss.Params) error {
 		return func(p *bss.Params) error { p.Remove(key); return nil }
 	}
-	for _, tc := range []struct {
+	tests := []struct {
 		name, line string
 		edit       func(*bss.Params) error
 		want       string
@@ -49,32 +49,40 @@ func TestParamsEdits(t *testing.T) {
 		{"remove repeated", "ip=1 a ip=2 b ip", remove("ip"), "a b"},
 		{"remove absent", " a  b ", remove("k"), " a  b "},
 		{"remove flag", "a append b", remove("append"), "a b"},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			p := bss.ParseParams(tc.line)
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			p := bss.ParseParams(tt.line)
 			copied := p
-			require.NoError(t, tc.edit(&p))
-			require.Equal(t, tc.want, p.String())
-			require.Equal(t, tc.line, copied.String(), "a copy is independent")
+
+			require.NoError(t, tt.edit(&p))
+
+			require.Equal(t, tt.want, p.String())
+			require.Equal(t, tt.line, copied.String(), "a copy is independent")
 		})
 	}
 }
 
 func TestParamsReads(t *testing.T) {
 	p := bss.ParseParams(`ip=a ip=b rd.luks root=live:LABEL=X q="b c" "r=d e" ip`)
+
 	require.Equal(t, []string{"a", "b", ""}, p.Values("ip"))
+
 	for key, want := range map[string]string{"rd.luks": "", "root": "live:LABEL=X", "q": "b c", "r": "d e", "ip": ""} {
-		got, ok := p.Get(key)
-		require.True(t, ok, key)
-		require.Equal(t, want, got, key)
+		t.Run(key, func(t *testing.T) {
+			got, ok := p.Get(key)
+			require.True(t, ok)
+			require.Equal(t, want, got)
+		})
 	}
+
 	_, ok := p.Get("c")
 	require.False(t, ok)
 	require.Empty(t, p.Values("LABEL"))
 }
 
 func TestParamsRefuses(t *testing.T) {
-	for _, tc := range []struct{ name, line, key, value string }{
+	tests := []struct{ name, line, key, value string }{
 		{"blank", "a", "k", "b c"},
 		{"tab", "a", "k", "b\tc"},
 		{"newline in quotes", "a", "k", "\"b\nc\""},
@@ -91,13 +99,16 @@ func TestParamsRefuses(t *testing.T) {
 		{"key with blank", "a", "k x", "v"},
 		{"key that ends a boot command", "a", "||", "v"},
 		{"line not closed", `a="b`, "k", "v"},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			p := bss.ParseParams(tc.line)
-			require.ErrorIs(t, p.Set(tc.key, tc.value), lifecycle.Invalid)
-			require.Equal(t, tc.line, p.String())
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			p := bss.ParseParams(tt.line)
+
+			require.ErrorIs(t, p.Set(tt.key, tt.value), lifecycle.Invalid)
+			require.Equal(t, tt.line, p.String())
 		})
 	}
+
 	p := bss.ParseParams(`a="b`)
 	require.ErrorIs(t, p.Set("k", "v"), lifecycle.Invalid)
 }
@@ -110,6 +121,7 @@ func loadRecordedEntries(t *testing.T) []bss.Entry {
 		t.Skip("LIFECYCLE_SHARED is not set: the entries of a real system are NOT checked; set it to the directory " +
 			"that holds data/bss-bootparameters.json")
 	}
+
 	b, err := os.ReadFile(filepath.Join(shared, "data", "bss-bootparameters.json"))
 	require.NoError(t, err)
 	var entries []bss.Entry
@@ -123,9 +135,11 @@ func TestParamsOfARealSystem(t *testing.T) {
 		if e.Params == "" {
 			continue
 		}
+
 		p := bss.ParseParams(e.Params)
 		require.Equal(t, e.Params, p.String())
 		require.Equal(t, strings.Fields(e.Params), strings.Fields(p.String()))
+
 		before := strings.Fields(e.Params)
 		_, had := p.Get("metal.no-wipe")
 		require.NoError(t, p.Set("metal.no-wipe", "0"))
@@ -134,6 +148,7 @@ func TestParamsOfARealSystem(t *testing.T) {
 			require.Equal(t, append(before, "metal.no-wipe=0"), after)
 			continue
 		}
+
 		require.Len(t, after, len(before))
 		changed := 0
 		for i := range before {
@@ -151,16 +166,19 @@ func FuzzParams(f *testing.F) {
 	f.Add(`ip=1 q="b c" ip=2  `, "ip", `"x y"`)
 	f.Add(`"k=1 2`, "k", "v")
 	f.Add("k k=1 \t\n k", "k", "")
+
 	f.Fuzz(func(t *testing.T, line, key, value string) {
 		p := bss.ParseParams(line)
 		if p.String() != line {
 			t.Fatalf("not lossless: %q became %q", line, p.String())
 		}
+
 		removed := p
 		removed.Remove(key)
 		if again := bss.ParseParams(removed.String()); len(again.Values(key)) > 0 {
 			t.Fatalf("%q still has %q after Remove: %q", line, key, removed.String())
 		}
+
 		if err := p.Set(key, value); err != nil {
 			if p.String() != line {
 				t.Fatalf("a refused Set changed %q to %q", line, p.String())
@@ -172,6 +190,7 @@ func FuzzParams(f *testing.F) {
 		if diff := cmp.Diff([]string{plain}, again.Values(key)); diff != "" {
 			t.Fatalf("Set(%q, %q) on %q gave %q: %s", key, value, line, p.String(), diff)
 		}
+
 		again.Remove(key)
 		if a, b := strings.Fields(again.String()), strings.Fields(removed.String()); cmp.Diff(a, b) != "" {
 			t.Fatalf("Set(%q) on %q changed other words: %q, %q", key, line, a, b)
