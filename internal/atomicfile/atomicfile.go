@@ -25,15 +25,16 @@ var (
 
 // Create calls write with a temporary file, syncs the file, links it to name, and syncs all
 // directories of name. If name exists from the start, Create does not call write. The file gets the
-// permissions perm, and new directories get them with the right to search.
+// permissions perm. New directories also get the execute bit wherever perm has the read bit.
 //
 // tempPrefix is the beginning of the temporary file's path in root, such as ".tmp/" or
 // "dir/.part-". Create removes files with this prefix that are a day old. The file system must
 // support hard links.
 func Create(root *os.Root, name, tempPrefix string, perm fs.FileMode, write func(*os.File) error) error {
-	if _, err := root.Lstat(name); err == nil { // saves a useless write; the link decides
+	if _, err := root.Lstat(name); err == nil { // only an optimization: Link is the atomic check
 		return ErrExists
 	}
+
 	removeStaleTempFiles(root, tempPrefix)
 	temp := tempPrefix + rand.Text()
 	if err := makeParents(root, temp, perm); err != nil {
@@ -45,12 +46,14 @@ func Create(root *os.Root, name, tempPrefix string, perm fs.FileMode, write func
 	}
 	defer root.Remove(temp)
 	defer f.Close() // if write fails or panics
+
 	if err := write(f); err != nil {
 		return err
 	}
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
+
 	if err := makeParents(root, name, perm); err != nil {
 		return err
 	}
@@ -66,7 +69,8 @@ func Create(root *os.Root, name, tempPrefix string, perm fs.FileMode, write func
 }
 
 func makeParents(root *os.Root, name string, perm fs.FileMode) error {
-	err := root.MkdirAll(path.Dir(name), perm|perm&0o444>>2)
+	executeBits := (perm & 0o444) >> 2
+	err := root.MkdirAll(path.Dir(name), perm|executeBits)
 	if errors.Is(err, fs.ErrExist) || errors.Is(err, syscall.ENOTDIR) {
 		return fmt.Errorf("%w: %w", ErrParentIsFile, err)
 	}
@@ -98,6 +102,7 @@ func removeStaleTempFiles(root *os.Root, tempPrefix string) {
 	if info, err := root.Stat(path.Clean(dir)); err != nil || !info.IsDir() { // opening a pipe would wait
 		return
 	}
+
 	entries, _ := fs.ReadDir(root.FS(), path.Clean(dir))
 	for _, e := range entries {
 		if !strings.HasPrefix(e.Name(), prefix) {
