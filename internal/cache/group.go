@@ -13,8 +13,8 @@ import (
 // SingleFlight runs one fetch at a time for each key. The zero SingleFlight is ready, and safe for
 // concurrent use.
 //
-// Unlike singleflight.Group, a SingleFlight keeps no memory for callers that have given up. Anybody
-// can call a boot server, and a read from a dead NFS server never ends.
+// Unlike singleflight.Group, a SingleFlight keeps no memory for callers that have given up. That
+// matters in a boot server, which anyone can call, and whose reads from NFS may hang forever.
 type SingleFlight[K comparable, V any] struct {
 	Limit int // of running fetches; 0 means no limit
 
@@ -38,6 +38,7 @@ func (sf *SingleFlight[K, V]) Do(
 	if f == nil {
 		return none, lifecycle.Unavailable.Errorf("%d other files are being read or generated: try again", sf.Limit)
 	}
+
 	select {
 	case <-f.done:
 		return f.value, f.err
@@ -52,24 +53,32 @@ func (sf *SingleFlight[K, V]) joinOrStartFetch(
 ) *flight[V] {
 	sf.mu.Lock()
 	defer sf.mu.Unlock()
-	if f := sf.flights[key]; f != nil || sf.Limit > 0 && len(sf.flights) >= sf.Limit {
+
+	if f := sf.flights[key]; f != nil {
 		return f
 	}
+	if sf.Limit > 0 && len(sf.flights) >= sf.Limit {
+		return nil
+	}
+
 	if sf.flights == nil {
 		sf.flights = map[K]*flight[V]{}
 	}
 	f := &flight[V]{done: make(chan struct{})}
 	sf.flights[key] = f
-	guard.Go(ctx, "a fetch", func() (err error) {
+
+	run := func() (err error) {
 		f.value, err = fetch(context.WithoutCancel(ctx))
 		return err
-	}, func(err error) {
+	}
+	finish := func(err error) {
 		f.err = err
 		sf.mu.Lock()
 		delete(sf.flights, key)
 		sf.mu.Unlock()
 		close(f.done)
-	})
+	}
+	guard.Go(ctx, "a fetch", run, finish)
 	return f
 }
 
@@ -82,6 +91,7 @@ func (sf *SingleFlight[K, V]) Wait(ctx context.Context) error {
 			break
 		}
 		sf.mu.Unlock()
+
 		if running == nil {
 			return nil
 		}

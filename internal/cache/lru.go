@@ -42,6 +42,7 @@ func (l *LRU[K, V]) Get(key K) (value V) {
 	if it == nil {
 		return value
 	}
+
 	if !it.used.Load() { // an unnecessary write would invalidate the cache lines of other CPUs
 		it.used.Store(true)
 	}
@@ -54,12 +55,14 @@ func (l *LRU[K, V]) Put(key K, value V, bytes int64) {
 	it := &item[K, V]{key: key, value: value, cost: bytes + ItemOverhead}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if old := l.items[key]; old != nil {
 		l.removeItem(old)
 	}
 	if it.cost > l.max {
 		return
 	}
+
 	for l.bytes+it.cost > l.max {
 		l.evictOne()
 	}

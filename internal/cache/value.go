@@ -28,10 +28,11 @@ func NewValue[T any]() *Value[T] { return &Value[T]{fetchLock: make(chan struct{
 func (v *Value[T]) Get(
 	ctx context.Context, fresh bool, what string, fetch func(context.Context) (T, time.Time, error),
 ) (T, error) {
-	value, count, ok := v.cachedValue()
+	value, fetchesBefore, ok := v.cachedValue()
 	if ok && !fresh {
 		return value, nil
 	}
+
 	var none T
 	select {
 	case v.fetchLock <- struct{}{}:
@@ -39,15 +40,20 @@ func (v *Value[T]) Get(
 	case <-ctx.Done():
 		return none, lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for %s: %w", what, ctx.Err())
 	}
-	value, now, ok := v.cachedValue()
-	if ok && (!fresh || now != count) { // another caller has fetched a value meanwhile
+
+	// Another caller may have fetched a value while this one waited for the lock.
+	value, fetchesNow, ok := v.cachedValue()
+	isFreshEnough := !fresh || fetchesNow != fetchesBefore
+	if ok && isFreshEnough {
 		return value, nil
 	}
+
 	dropped := v.invalidationCount()
 	value, until, err := fetch(ctx)
 	if err != nil {
 		return none, err
 	}
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.fetched++
