@@ -16,7 +16,7 @@ func TestHungFetchCostsNoMemoryPerCaller(t *testing.T) {
 	var g SingleFlight[string, int]
 	hung := make(chan struct{})
 	defer close(hung)
-	gone, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	heap := func() int64 {
 		var m runtime.MemStats
@@ -25,9 +25,11 @@ func TestHungFetchCostsNoMemoryPerCaller(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 	before := heap()
+
 	for range 100_000 {
-		_, _ = g.Do(gone, "a", func(context.Context) (int, error) { <-hung; return 0, nil })
+		_, _ = g.Do(canceled, "a", func(context.Context) (int, error) { <-hung; return 0, nil })
 	}
+
 	require.Less(t, heap()-before, int64(1<<20))
 }
 
@@ -35,15 +37,18 @@ func TestHungFetchesAreLimited(t *testing.T) {
 	g := SingleFlight[int, int]{Limit: 2}
 	hung := make(chan struct{})
 	fetch := func(context.Context) (int, error) { <-hung; return 7, nil }
-	gone, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
+
+	// The third call joins the first fetch, so two are running.
 	for _, key := range []int{1, 2, 1} {
-		_, err := g.Do(gone, key, fetch)
+		_, err := g.Do(canceled, key, fetch)
 		require.ErrorIs(t, err, context.Canceled)
 	}
-	_, err := g.Do(gone, 3, fetch)
+	_, err := g.Do(canceled, 3, fetch)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorIs(t, g.Wait(gone), context.Canceled)
+	require.ErrorIs(t, g.Wait(canceled), context.Canceled)
+
 	close(hung)
 	require.NoError(t, g.Wait(t.Context()))
 	got, err := g.Do(t.Context(), 3, fetch)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newTestLRU returns a cache that holds so many values of so many bytes.
+// newTestLRU returns a cache with room for the given number of values of the given size.
 func newTestLRU(values, bytes int64) *LRU[string, string] {
 	return NewLRU[string, string](values * (bytes + ItemOverhead))
 }
@@ -33,27 +33,33 @@ func TestLRUKeepsRecentlyUsedEntries(t *testing.T) {
 		c.Put(fmt.Sprint("old", i), "x", 100)
 	}
 	require.Equal(t, "x", c.Get("old3"))
+
 	for i := range 9 {
 		c.Put(fmt.Sprint("new", i), "x", 100)
 		require.True(t, isConsistent(c))
 	}
+
 	require.Equal(t, "x", c.Get("old3"), "it was used")
 	require.Empty(t, c.Get("old0"))
 	for i := range 9 {
 		require.Equal(t, "x", c.Get(fmt.Sprint("new", i)), i)
 	}
+
 	c.Remove("old3")
 	require.Empty(t, c.Get("old3"))
+
 	c.Put("new1", "y", 100)
 	require.Equal(t, "y", c.Get("new1"))
+
 	c.Put("new1", "whale", 1<<20)
-	require.Empty(t, c.Get("new1"), "neither the old one nor what does not fit")
+	require.Empty(t, c.Get("new1"), "an oversized value is not stored, but removes the old one")
 	require.True(t, isConsistent(c))
 }
 
 func TestLRUStaysInItsBound(t *testing.T) {
 	c := newTestLRU(50, 1000)
 	rnd := rand.New(rand.NewPCG(1, 2))
+
 	for range 20_000 {
 		name := fmt.Sprint(rnd.IntN(200))
 		switch rnd.IntN(4) {
@@ -67,11 +73,13 @@ func TestLRUStaysInItsBound(t *testing.T) {
 			}
 		}
 	}
+
 	require.True(t, isConsistent(c))
 }
 
 func TestLRUIsSafeForConcurrentUse(t *testing.T) {
 	c := newTestLRU(20, 100)
+
 	var all sync.WaitGroup
 	for g := range 4 {
 		all.Go(func() {
@@ -84,5 +92,6 @@ func TestLRUIsSafeForConcurrentUse(t *testing.T) {
 		})
 	}
 	all.Wait()
+
 	require.True(t, isConsistent(c))
 }
