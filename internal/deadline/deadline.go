@@ -43,8 +43,12 @@ func WithTimeout(parent context.Context, limit time.Duration) (context.Context, 
 func Transfer(ctx context.Context, what string, stall time.Duration, move func(context.Context) error) (err error) {
 	for t := innermost(ctx); t != nil; t = innermost(t.Context) {
 		t.pause()
-		defer func() { t.resume(!lifecycle.KindOf(err).Temporary()) }()
+		defer func() {
+			extend := !lifecycle.KindOf(err).Temporary()
+			t.resume(extend)
+		}()
 	}
+
 	moving, cancel := newTimeout(ctx, stall, true)
 	defer cancel()
 
@@ -75,6 +79,7 @@ func newTimeout(parent context.Context, limit time.Duration, isTransfer bool) (*
 		Context: parent, limit: limit, isTransfer: isTransfer, done: make(chan struct{}),
 		end: time.Now().Add(limit), callbacks: map[*func()]bool{},
 	}
+
 	t.timer = time.AfterFunc(limit, func() { t.finish(context.DeadlineExceeded) })
 	stop := context.AfterFunc(parent, t.followParent)
 	return t, func() {
@@ -94,6 +99,7 @@ func (t *timeout) pause() {
 	}
 }
 
+// resume ends a pause. If extend is set, the deadline moves by the length of the pause.
 func (t *timeout) resume(extend bool) {
 	t.mu.Lock()
 	t.transfers--
@@ -183,6 +189,7 @@ func (t *timeout) AfterFunc(f func()) (stop func() bool) {
 	} else {
 		t.callbacks[&f] = true
 	}
+
 	return func() bool {
 		t.mu.Lock()
 		defer t.mu.Unlock()
