@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/deadline"
 )
 
+// A transfer makes progress for an hour inside a 10-minute timeout, and then ends in various ways.
 func TestTimeoutAroundATransfer(t *testing.T) {
 	succeed := func(context.Context) error { return nil }
 	fail := func(context.Context) error { return lifecycle.Unavailable }
@@ -19,17 +20,22 @@ func TestTimeoutAroundATransfer(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		end         func(context.Context) error
 		callerLimit time.Duration
 		want        lifecycle.Kind
-		expires     time.Duration
+		expires     time.Duration // when the enclosing timeout ends
 	}{
-		"success does not count":   {succeed, 9 * time.Hour, "", 70 * time.Minute},
-		"temporary failure counts": {fail, 9 * time.Hour, lifecycle.Unavailable, time.Hour},
-		"stall":                    {stall, 9 * time.Hour, lifecycle.Timeout, 90 * time.Minute},
-		"caller's deadline":        {stall, 65 * time.Minute, lifecycle.Timeout, 65 * time.Minute},
-	} {
+		"success does not count": {end: succeed, callerLimit: 9 * time.Hour, expires: 70 * time.Minute},
+		"temporary failure counts": {
+			end: fail, callerLimit: 9 * time.Hour, want: lifecycle.Unavailable, expires: time.Hour,
+		},
+		"stall": {end: stall, callerLimit: 9 * time.Hour, want: lifecycle.Timeout, expires: 90 * time.Minute},
+		"caller's deadline": {
+			end: stall, callerLimit: 65 * time.Minute, want: lifecycle.Timeout, expires: 65 * time.Minute,
+		},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
@@ -49,6 +55,7 @@ func TestTimeoutAroundATransfer(t *testing.T) {
 					}
 					return tt.end(ctx)
 				})
+
 				require.Equal(t, tt.want, lifecycle.KindOf(err))
 				require.ErrorIs(t, stall(ctx), context.DeadlineExceeded)
 				require.Equal(t, tt.expires, time.Since(began))
@@ -61,7 +68,9 @@ func TestCancellationIsVisibleAtOnce(t *testing.T) {
 	parent, cancel := context.WithCancelCause(t.Context())
 	ctx, stop := deadline.WithTimeout(parent, time.Hour)
 	defer stop()
+
 	cancel(lifecycle.Conflict)
+
 	require.ErrorIs(t, ctx.Err(), context.Canceled)
 	require.ErrorIs(t, context.Cause(ctx), lifecycle.Conflict)
 }
