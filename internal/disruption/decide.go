@@ -30,15 +30,15 @@ type Verdict struct {
 
 // Decide determines whether a reservation can be granted now. A reservation that is not in the
 // table yet is treated as last in the queue. Decide is a pure function.
-func (t Table) Decide(c Reservation) Verdict {
-	counts := t.tallyWithout(c.Owner)
-	if v := counts.judge(c); v.Reason != "" || !counts.queues(c) {
+func (t Table) Decide(r Reservation) Verdict {
+	counts := t.tallyWithout(r.Owner)
+	if v := counts.judge(r); v.Reason != "" || !counts.queues(r) {
 		return v
 	}
 
 	var yields Verdict
 	for _, earlier := range t.Reservations {
-		if earlier.Owner == c.Owner {
+		if earlier.Owner == r.Owner {
 			break
 		}
 		if earlier.Granted || !counts.queues(earlier) {
@@ -48,7 +48,7 @@ func (t Table) Decide(c Reservation) Verdict {
 		case v.Reason == "":
 			// The earlier reservation is granted only when its owner next polls, so granting this
 			// one must leave room for it.
-			out := slices.Concat(counts.owned, subjectsOf(counts.idleLocksAgainst(earlier)), []Subject{c.Subject})
+			out := slices.Concat(counts.owned, subjectsOf(counts.idleLocksAgainst(earlier)), []Subject{r.Subject})
 			if earlier.findBrokenRule(out) != nil {
 				yields = yieldTo(earlier)
 			}
@@ -58,7 +58,7 @@ func (t Table) Decide(c Reservation) Verdict {
 		}
 	}
 
-	if v := counts.judge(c); v.Reason != "" {
+	if v := counts.judge(r); v.Reason != "" {
 		return v
 	}
 	return yields
@@ -81,14 +81,14 @@ type tally struct {
 
 func (t Table) tallyWithout(owner string) *tally {
 	counts := &tally{table: t, holders: map[string]Reservation{}}
-	for _, c := range t.Reservations {
-		if c.Granted && c.Owner != owner {
-			counts.grant(c)
+	for _, r := range t.Reservations {
+		if r.Granted && r.Owner != owner {
+			counts.grant(r)
 		}
 	}
-	for _, e := range t.Locks {
-		if _, isOwned := counts.holders[e.Node]; !isOwned && e.Counts() {
-			counts.idle = append(counts.idle, e)
+	for _, lock := range t.Locks {
+		if _, isOwned := counts.holders[lock.Node]; !isOwned && lock.Counts() {
+			counts.idle = append(counts.idle, lock)
 		}
 	}
 	for _, d := range t.Drains {
@@ -99,18 +99,18 @@ func (t Table) tallyWithout(owner string) *tally {
 	return counts
 }
 
-func (t *tally) grant(c Reservation) {
-	t.holders[c.Node] = c
-	if c.Need != NodeOnly || t.table.Lock(c.Node) != nil || t.table.Drain(c.Node) != nil {
-		t.owned = append(t.owned, c.Subject)
+func (t *tally) grant(r Reservation) {
+	t.holders[r.Node] = r
+	if r.Need != NodeOnly || t.table.Lock(r.Node) != nil || t.table.Drain(r.Node) != nil {
+		t.owned = append(t.owned, r.Subject)
 	}
 }
 
 // queues reports whether a reservation must wait behind earlier ones. If its node already counts
 // against the limits it skips the queue, because the earlier reservations may be waiting for that
 // very node.
-func (t *tally) queues(c Reservation) bool {
-	return c.Need == Capacity && !t.hasCountedLock(c.Node) && t.table.Drain(c.Node) == nil
+func (t *tally) queues(r Reservation) bool {
+	return r.Need == Capacity && !t.hasCountedLock(r.Node) && t.table.Drain(r.Node) == nil
 }
 
 func (t *tally) hasCountedLock(node string) bool {
@@ -121,54 +121,54 @@ func (t *tally) hasCountedLock(node string) bool {
 func (t *tally) all() []Subject { return slices.Concat(t.owned, subjectsOf(t.idle)) }
 
 // judge returns the verdict on a reservation without considering the queue.
-func (t *tally) judge(c Reservation) Verdict {
-	if holder, isHeld := t.holders[c.Node]; isHeld {
+func (t *tally) judge(r Reservation) Verdict {
+	if holder, isHeld := t.holders[r.Node]; isHeld {
 		return Verdict{Reason: "another job is working on the node: " + holder.String(), Holder: &holder}
 	}
-	idle := t.idleLocksAgainst(c)
-	if drain := t.table.Drain(c.Node); drain != nil && drain.HasSlot {
-		c.Limits = Limits{Total: math.MaxInt} // only the per-role rule still applies
+	idle := t.idleLocksAgainst(r)
+	if drain := t.table.Drain(r.Node); drain != nil && drain.HasSlot {
+		r.Limits = Limits{Total: math.MaxInt} // only the per-role rule still applies
 	}
 
-	if broken := c.findBrokenRule(subjectsOf(idle)); broken != nil {
-		isUnrelated := func(e Lock) bool { return !slices.Contains(broken.nodes, e.Subject) }
+	if broken := r.findBrokenRule(subjectsOf(idle)); broken != nil {
+		isUnrelated := func(lock Lock) bool { return !slices.Contains(broken.nodes, lock.Subject) }
 		return Verdict{Reason: broken.String(), Stuck: slices.DeleteFunc(idle, isUnrelated), Setting: broken.setting}
 	}
-	if broken := c.findBrokenRule(slices.Concat(t.owned, subjectsOf(idle))); broken != nil {
+	if broken := r.findBrokenRule(slices.Concat(t.owned, subjectsOf(idle))); broken != nil {
 		return Verdict{Reason: broken.String()}
 	}
 	return Verdict{}
 }
 
 // idleLocksAgainst returns the ownerless locks that count against a reservation.
-func (t *tally) idleLocksAgainst(c Reservation) []Lock {
-	if c.Need != Capacity {
+func (t *tally) idleLocksAgainst(r Reservation) []Lock {
+	if r.Need != Capacity {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(t.idle), func(e Lock) bool { return !t.countsAgainst(e, c) })
+	return slices.DeleteFunc(slices.Clone(t.idle), func(lock Lock) bool { return !t.countsAgainst(lock, r) })
 }
 
-// countsAgainst reports whether the ownerless lock e counts against reservation c. The exceptions
+// countsAgainst reports whether an ownerless lock counts against reservation r. The exceptions
 // ensure that nodes that are already out of service can be repaired, no matter what else is out of
 // service.
-func (t *tally) countsAgainst(e Lock, c Reservation) bool {
-	isPeer := e.Role == c.Role && e.Role.HasQuorum()
-	isBetweenOps := e.Rebuilds && e.End == HandedOver
-	isAlreadyOut := c.Degraded || !t.queues(c)
+func (t *tally) countsAgainst(lock Lock, r Reservation) bool {
+	isPeer := lock.Role == r.Role && lock.Role.HasQuorum()
+	isBetweenOps := lock.Rebuilds && lock.End == HandedOver
+	isAlreadyOut := r.Degraded || !t.queues(r)
 	switch {
-	case e.End == Drained:
+	case lock.End == Drained:
 		return !isAlreadyOut
-	case c.Degraded && !isPeer && !isBetweenOps:
+	case r.Degraded && !isPeer && !isBetweenOps:
 		return false
-	case !t.hasCountedLock(c.Node):
+	case !t.hasCountedLock(r.Node):
 		return true
 	}
 
 	// When both nodes are locked, the one in the worse state goes first. So does a peer that a
 	// running action may take down at any moment.
-	own := t.table.Lock(c.Node)
-	isPeerAtRisk := isPeer && e.MayRunAction() && !own.MayRunAction()
-	return e.severity() > own.severity() || isPeerAtRisk
+	own := t.table.Lock(r.Node)
+	isPeerAtRisk := isPeer && lock.MayRunAction() && !own.MayRunAction()
+	return lock.severity() > own.severity() || isPeerAtRisk
 }
 
 // brokenRule is a rule that a reservation would break, with the nodes that count against it.
@@ -217,8 +217,8 @@ func (r Reservation) findBrokenRule(out []Subject) *brokenRule {
 func (l Limits) total() int { return max(l.Total, 1) }
 
 func subjectsOf(locks []Lock) (subjects []Subject) {
-	for _, e := range locks {
-		subjects = append(subjects, e.Subject)
+	for _, lock := range locks {
+		subjects = append(subjects, lock.Subject)
 	}
 	return subjects
 }

@@ -59,13 +59,13 @@ func (d Drain) isInEffectOn(n kube.Node) bool {
 // It returns the same errors as Keep.
 func (h *Hold) RecordDrain(ctx context.Context, wasCordoned bool) error {
 	defer h.enter()()
-	return h.update(ctx, func(r *Table, c *Reservation) error {
-		if err := h.checkOwnsNode(*r); err != nil {
+	return h.update(ctx, func(table *Table, r *Reservation) error {
+		if err := h.checkOwnsNode(*table); err != nil {
 			return err
 		}
-		if r.Drain(c.Node) == nil {
-			hasSlot := c.Need == Capacity && !c.Degraded
-			r.Drains = append(r.Drains, Drain{Subject: c.Subject, HasSlot: hasSlot, WasCordoned: wasCordoned})
+		if table.Drain(r.Node) == nil {
+			hasSlot := r.Need == Capacity && !r.Degraded
+			table.Drains = append(table.Drains, Drain{Subject: r.Subject, HasSlot: hasSlot, WasCordoned: wasCordoned})
 		}
 		return nil
 	})

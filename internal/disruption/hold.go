@@ -86,37 +86,40 @@ type Request struct {
 func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 	defer h.enter()()
 	h.reservation.Subject = req.Subject
-	covers := func(c Reservation) bool {
-		isSufficient := c.Need == Capacity || req.Need != Capacity
-		return c.Granted && isSufficient
+	covers := func(r Reservation) bool {
+		isSufficient := r.Need == Capacity || req.Need != Capacity
+		return r.Granted && isSufficient
 	}
 	if covers(h.reservation) && h.isFresh() {
 		return Verdict{}, nil
 	}
 
-	err = h.update(ctx, func(r *Table, c *Reservation) error {
-		if recorded := r.reservationOf(c.Owner); recorded != nil && covers(*recorded) {
-			v, *c = Verdict{}, *recorded
+	err = h.update(ctx, func(table *Table, r *Reservation) error {
+		if recorded := table.reservationOf(r.Owner); recorded != nil && covers(*recorded) {
+			v, *r = Verdict{}, *recorded
 			return nil
 		}
-		c.Need, c.Erases, c.Degraded, c.Limits = req.Need, req.Erases, req.Degraded, req.Limits
-		if c.Need == Capacity {
-			if err := r.RemoveEndedDrains(ctx, h.nodes); err != nil {
+		r.Need = req.Need
+		r.Erases = req.Erases
+		r.Degraded = req.Degraded
+		r.Limits = req.Limits
+		if r.Need == Capacity {
+			if err := table.RemoveEndedDrains(ctx, h.nodes); err != nil {
 				return err
 			}
 		}
-		if !c.Degraded {
-			c.Limits.Total -= r.countUnrecorded(req.Unavailable, c.Node)
+		if !r.Degraded {
+			r.Limits.Total -= table.countUnrecorded(req.Unavailable, r.Node)
 		}
 
-		v = r.Decide(*c)
-		if c.Need == Capacity && isRecent(h.deletedAt) {
+		v = table.Decide(*r)
+		if r.Need == Capacity && isRecent(h.deletedAt) {
 			v = Verdict{Reason: "the lock table was deleted, and other jobs may not have restored their locks yet"}
 		}
-		c.Granted = v.Reason == ""
-		if c.Granted {
-			r.removeReservation(c.Owner) // update appends it again, which keeps grants in order
-			r.removeDeadWaiters(c.Node)
+		r.Granted = v.Reason == ""
+		if r.Granted {
+			table.removeReservation(r.Owner) // update appends it again, which keeps grants in order
+			table.removeDeadWaiters(r.Node)
 		}
 		return nil
 	})
@@ -134,37 +137,39 @@ func (t Table) countUnrecorded(nodes []string, own string) (count int) {
 }
 
 // Keep confirms that the run still owns the node that it is about to change or has changed, and
-// writes the lock e unless it is nil. Keep does no I/O if the lock is unchanged and the last
+// writes the lock unless it is nil. Keep does no I/O if the lock is unchanged and the last
 // heartbeat is recent.
 //
 // Errors: Conflict with [ErrDisplaced], [ErrEnded] or [ErrBusy], and any error from [Update].
-func (h *Hold) Keep(ctx context.Context, e *Lock) error {
+func (h *Hold) Keep(ctx context.Context, lock *Lock) error {
 	defer h.enter()()
-	if e == nil {
-		e = h.lock
+	if lock == nil {
+		lock = h.lock
 	}
-	if h.reservation.Stamp != "" && h.isFresh() && reflect.DeepEqual(e, h.lock) {
+	if h.reservation.Stamp != "" && h.isFresh() && reflect.DeepEqual(lock, h.lock) {
 		return nil
 	}
-	return h.keep(ctx, e)
+	return h.keep(ctx, lock)
 }
 
-func (h *Hold) keep(ctx context.Context, e *Lock) error {
+func (h *Hold) keep(ctx context.Context, lock *Lock) error {
 	began := time.Now()
-	err := h.update(ctx, func(r *Table, c *Reservation) error {
-		if err := h.checkOwnsNode(*r); err != nil {
+	err := h.update(ctx, func(table *Table, r *Reservation) error {
+		if err := h.checkOwnsNode(*table); err != nil {
 			return err
 		}
-		if c.Need == Capacity && c.Stamp == "" && r.Holder(c.Node) == nil {
+		if r.Need == Capacity && r.Stamp == "" && table.Holder(r.Node) == nil {
 			return lifecycle.Conflict.Errorf(
 				"this job's lock on the node expired before it made any change, and it is possible that %w", ErrBusy)
 		}
-		c.Granted, c.Stamp, c.Need = true, h.run.Stamp, cmp.Or(c.Need, h.run.Need)
+		r.Granted = true
+		r.Stamp = h.run.Stamp
+		r.Need = cmp.Or(r.Need, h.run.Need)
 
 		// A heartbeat passes h.lock. It may restore a missing lock, but must not overwrite one.
-		wouldOverwrite := e == h.lock && r.Lock(c.Node) != nil
-		if e != nil && !wouldOverwrite {
-			r.SetLock(c.Node, e)
+		wouldOverwrite := lock == h.lock && table.Lock(r.Node) != nil
+		if lock != nil && !wouldOverwrite {
+			table.SetLock(r.Node, lock)
 		}
 		return nil
 	})
@@ -173,7 +178,7 @@ func (h *Hold) keep(ctx context.Context, e *Lock) error {
 	earlier := h.lastKeep.Load()
 	switch {
 	case err == nil:
-		h.lock = e
+		h.lock = lock
 	case errors.Is(err, lifecycle.Conflict):
 		last.lost = err
 	case earlier != nil:
@@ -211,13 +216,13 @@ func (h *Hold) Check(ctx context.Context) error {
 
 // checkOwnsNode returns a Conflict error if the run has lost its node. A missing lock is accepted
 // if the whole table was deleted, so that the run can write its lock again.
-func (h *Hold) checkOwnsNode(r Table) error {
+func (h *Hold) checkOwnsNode(table Table) error {
 	const advice = "continue this job to plan the node again"
-	lock, holder := r.Lock(h.reservation.Node), r.Holder(h.reservation.Node)
+	lock, holder := table.Lock(h.reservation.Node), table.Holder(h.reservation.Node)
 	isInherited := lock != nil && h.run.Inherited != nil && lock.Stamp == h.run.Inherited.Stamp
 	isLockGone := lock == nil && h.lock != nil
-	matchesUID := h.run.LockTableUID == "" || r.UID == h.run.LockTableUID
-	isSameTable := r.UID != "" && matchesUID
+	matchesUID := h.run.LockTableUID == "" || table.UID == h.run.LockTableUID
+	isSameTable := table.UID != "" && matchesUID
 
 	switch {
 	case lock != nil && lock.Stamp != h.run.Stamp && !isInherited:
@@ -234,9 +239,9 @@ func (h *Hold) checkOwnsNode(r Table) error {
 func (h *Hold) End(ctx context.Context) error {
 	defer h.enter()()
 	h.lock = nil
-	return h.update(ctx, func(r *Table, c *Reservation) error {
-		err := h.checkOwnsNode(*r)
-		r.SetLock(c.Node, nil)
+	return h.update(ctx, func(table *Table, r *Reservation) error {
+		err := h.checkOwnsNode(*table)
+		table.SetLock(r.Node, nil)
 		return err
 	})
 }
@@ -258,11 +263,11 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout/2)
 	defer cancel()
-	leave := func(r *Table) error {
-		h.takeOverReservation(r)
-		r.removeReservation(h.reservation.Owner)
-		if e := r.Lock(h.reservation.Node); undo && e != nil && e.Stamp == h.run.Stamp {
-			r.SetLock(e.Node, h.run.Inherited)
+	leave := func(table *Table) error {
+		h.takeOverReservation(table)
+		table.removeReservation(h.reservation.Owner)
+		if lock := table.Lock(h.reservation.Node); undo && lock != nil && lock.Stamp == h.run.Stamp {
+			table.SetLock(lock.Node, h.run.Inherited)
 		}
 		return nil
 	}
@@ -280,12 +285,12 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 // IsRecorded reads the lock table and reports whether this owner holds the node.
 func (h *Hold) IsRecorded(ctx context.Context) bool {
 	defer h.enter()()
-	r, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.store)
+	table, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.store)
 	if err != nil {
 		return false
 	}
-	holder := r.Holder(h.reservation.Node)
-	return holder != nil && holder.Owner == h.reservation.Owner && h.checkOwnsNode(r) == nil
+	holder := table.Holder(h.reservation.Node)
+	return holder != nil && holder.Owner == h.reservation.Owner && h.checkOwnsNode(table) == nil
 }
 
 // IsFresh reports whether the last heartbeat is recent enough that no other owner can hold the
@@ -309,20 +314,20 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	began := time.Now()
 	isBeatDue := !h.isFresh() || began.Sub(h.renewed) >= BeatInterval
 	var reservation Reservation
-	r, err := Update(ctx, h.store, h.reservation.Node, func(r *Table) error {
-		h.lapses.removeLapsedReservations(r, h.reservation.Owner, time.Now())
-		h.takeOverReservation(r)
-		if h.hasJoined && h.run.LockTableUID != "" && r.UID != h.run.LockTableUID {
+	table, err := Update(ctx, h.store, h.reservation.Node, func(table *Table) error {
+		h.lapses.removeLapsedReservations(table, h.reservation.Owner, time.Now())
+		h.takeOverReservation(table)
+		if h.hasJoined && h.run.LockTableUID != "" && table.UID != h.run.LockTableUID {
 			h.deletedAt = began
 		}
 		reservation = h.reservation
-		if err := change(r, &reservation); err != nil {
+		if err := change(table, &reservation); err != nil {
 			return err
 		}
 		if isBeatDue {
 			reservation.Beat, reservation.Renewed = h.reservation.Beat+1, began.UTC().Truncate(time.Second)
 		}
-		r.setReservation(reservation)
+		table.setReservation(reservation)
 		return nil
 	})
 
@@ -339,7 +344,9 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	case isBeatDue:
 		h.renewed = began
 	}
-	h.reservation, h.hasJoined, h.run.LockTableUID = reservation, true, r.UID
+	h.reservation = reservation
+	h.hasJoined = true
+	h.run.LockTableUID = table.UID
 	h.startBeats(ctx)
 	return nil
 }
@@ -347,13 +354,13 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 // takeOverReservation takes over the reservation of the job's previous owner, which the journal has
 // replaced with this one. A job in another journal can have the same ID, so a reservation stamped
 // by a different run is not changed: that run has already changed something.
-func (h *Hold) takeOverReservation(r *Table) {
-	if h.hasJoined || r.reservationOf(h.reservation.Owner) != nil {
+func (h *Hold) takeOverReservation(table *Table) {
+	if h.hasJoined || table.reservationOf(h.reservation.Owner) != nil {
 		return
 	}
-	earlier := find(r.Reservations, func(c Reservation) bool {
-		isOtherRun := c.Stamp != "" && c.Stamp != h.run.Stamp
-		return c.Node == h.reservation.Node && c.Job == h.reservation.Job && !isOtherRun
+	earlier := find(table.Reservations, func(r Reservation) bool {
+		isOtherRun := r.Stamp != "" && r.Stamp != h.run.Stamp
+		return r.Node == h.reservation.Node && r.Job == h.reservation.Job && !isOtherRun
 	})
 	if earlier != nil {
 		earlier.Owner = h.reservation.Owner
@@ -389,9 +396,9 @@ func (h *Hold) beatIfDue(ctx context.Context) error {
 	case h.lastKeep.Load() != nil:
 		return h.keep(ctx, h.lock)
 	}
-	return h.update(ctx, func(r *Table, c *Reservation) error {
-		recorded := r.reservationOf(c.Owner)
-		c.Granted = recorded != nil && recorded.Granted // an expired reservation must queue again
+	return h.update(ctx, func(table *Table, r *Reservation) error {
+		recorded := table.reservationOf(r.Owner)
+		r.Granted = recorded != nil && recorded.Granted // an expired reservation must queue again
 		return nil
 	})
 }

@@ -32,18 +32,18 @@ type beat struct {
 // count.
 func (w *lapseWatch) restart() { w.seen = nil }
 
-func (w *lapseWatch) removeLapsedReservations(r *Table, ownOwner string, now time.Time) {
+func (w *lapseWatch) removeLapsedReservations(table *Table, ownOwner string, now time.Time) {
 	if now.Sub(w.lastObserved) > trustedFor {
 		w.restart()
 	}
-	seen := make(map[beat]time.Time, len(r.Reservations))
-	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool {
-		since, isKnown := w.seen[beat{c.Owner, c.Beat}]
+	seen := make(map[beat]time.Time, len(table.Reservations))
+	table.Reservations = slices.DeleteFunc(table.Reservations, func(r Reservation) bool {
+		since, isKnown := w.seen[beat{r.Owner, r.Beat}]
 		if !isKnown {
 			since = now
 		}
-		seen[beat{c.Owner, c.Beat}] = since
-		return c.Owner != ownOwner && now.Sub(since) >= LapseAfter
+		seen[beat{r.Owner, r.Beat}] = since
+		return r.Owner != ownOwner && now.Sub(since) >= LapseAfter
 	})
 	w.seen, w.lastObserved = seen, now
 }
@@ -56,7 +56,7 @@ func SeemsDead(renewed time.Time) bool { return time.Since(renewed) >= LapseAfte
 // does not run long enough to see them expire. This is safe: an owner that is still alive simply
 // queues again.
 func (t *Table) removeDeadWaiters(node string) {
-	t.Reservations = slices.DeleteFunc(t.Reservations, func(c Reservation) bool {
-		return c.Node == node && !c.Granted && SeemsDead(c.Renewed)
+	t.Reservations = slices.DeleteFunc(t.Reservations, func(r Reservation) bool {
+		return r.Node == node && !r.Granted && SeemsDead(r.Renewed)
 	})
 }

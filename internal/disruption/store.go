@@ -49,8 +49,8 @@ func Query() kube.ObjectQuery {
 func Read(ctx context.Context, api kube.Objects) (Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	r, _, err := read(ctx, api)
-	return r, err
+	table, _, err := read(ctx, api)
+	return table, err
 }
 
 func read(ctx context.Context, api kube.Objects) (Table, kube.Object, error) {
@@ -63,9 +63,9 @@ func read(ctx context.Context, api kube.Objects) (Table, kube.Object, error) {
 	case len(objects) != 1:
 		return Table{}, kube.Object{}, lifecycle.Unavailable.Errorf("the API did not return the lock table")
 	}
-	r, err := Decode(objects[0].JSON)
-	r.UID = objects[0].UID
-	return r, objects[0], err
+	table, err := Decode(objects[0].JSON)
+	table.UID = objects[0].UID
+	return table, objects[0], err
 }
 
 // Update applies change to the lock table and returns the updated table. After a conflict or a lost
@@ -85,19 +85,19 @@ func Update(ctx context.Context, api Store, writer string, change func(*Table) e
 		if err != nil {
 			return old, err
 		}
-		r := Table{Locks: slices.Clone(old.Locks), Reservations: slices.Clone(old.Reservations), UID: old.UID}
-		r.Drains = slices.Clone(old.Drains)
-		r.BrokenWorkloads = slices.Clone(old.BrokenWorkloads)
-		if err := change(&r); err != nil {
-			return r, err
+		table := Table{Locks: slices.Clone(old.Locks), Reservations: slices.Clone(old.Reservations), UID: old.UID}
+		table.Drains = slices.Clone(old.Drains)
+		table.BrokenWorkloads = slices.Clone(old.BrokenWorkloads)
+		if err := change(&table); err != nil {
+			return table, err
 		}
-		if reflect.DeepEqual(r, old) {
-			return r, nil
+		if reflect.DeepEqual(table, old) {
+			return table, nil
 		}
 
-		switch err = write(ctx, api, object, r); {
-		case err == nil && r.UID != "":
-			return r, nil
+		switch err = write(ctx, api, object, table); {
+		case err == nil && table.UID != "":
+			return table, nil
 		case err == nil: // the ConfigMap was just created; read it again to get its UID
 		case !isRaceOrLostResponse(err):
 			return old, fmt.Errorf("cannot write the lock table: %w", err)
@@ -145,11 +145,12 @@ func jitter(key string, ceiling time.Duration) time.Duration {
 	return time.Duration(crc32.ChecksumIEEE([]byte(key))) % ceiling
 }
 
-func write(ctx context.Context, api Store, old kube.Object, r Table) error {
-	entries, err := encode(r, old.JSON)
+func write(ctx context.Context, api Store, old kube.Object, table Table) error {
+	entries, err := encode(table, old.JSON)
 	if err != nil {
 		return err
 	}
+
 	type metadata struct {
 		Name        string            `json:"name"`
 		UID         string            `json:"uid,omitempty"`
@@ -171,6 +172,7 @@ func write(ctx context.Context, api Store, old kube.Object, r Table) error {
 	default:
 		err = api.UpdateObject(ctx, Query(), manifest)
 	}
+
 	isDeniedByRBAC := errors.Is(err, lifecycle.Denied) && !errors.Is(err, fs.ErrPermission)
 	if isDeniedByRBAC {
 		return lifecycle.Denied.Errorf("the account needs the Role %s in %s: %w", Name, Namespace, err)

@@ -192,12 +192,12 @@ type Reservation struct {
 
 // Lock returns the lock of a node, or nil.
 func (t Table) Lock(node string) *Lock {
-	return find(t.Locks, func(e Lock) bool { return e.Node == node })
+	return find(t.Locks, func(lock Lock) bool { return lock.Node == node })
 }
 
 // Holder returns the granted reservation on a node, or nil.
 func (t Table) Holder(node string) *Reservation {
-	return find(t.Reservations, func(c Reservation) bool { return c.Granted && c.Node == node })
+	return find(t.Reservations, func(r Reservation) bool { return r.Granted && r.Node == node })
 }
 
 // Counts reports whether the node counts against a reservation's limits.
@@ -211,43 +211,43 @@ func (t Table) Counts(node string) bool {
 
 // GrantedBefore returns the nodes whose disruptions were granted before the given node's.
 func (t Table) GrantedBefore(node string) (nodes []string) {
-	for _, c := range t.Reservations {
-		if c.Granted && c.Node == node {
+	for _, r := range t.Reservations {
+		if r.Granted && r.Node == node {
 			break
 		}
-		if c.Granted && c.Need == Capacity {
-			nodes = append(nodes, c.Node)
+		if r.Granted && r.Need == Capacity {
+			nodes = append(nodes, r.Node)
 		}
 	}
 	return nodes
 }
 
-// SetLock replaces a node's lock, or removes it if e is nil.
-func (t *Table) SetLock(node string, e *Lock) {
+// SetLock replaces a node's lock, or removes it if lock is nil.
+func (t *Table) SetLock(node string, lock *Lock) {
 	switch old := t.Lock(node); {
-	case e == nil:
-		t.Locks = slices.DeleteFunc(t.Locks, func(e Lock) bool { return e.Node == node })
+	case lock == nil:
+		t.Locks = slices.DeleteFunc(t.Locks, func(other Lock) bool { return other.Node == node })
 	case old == nil:
-		t.Locks = append(t.Locks, *e)
+		t.Locks = append(t.Locks, *lock)
 	default:
-		*old = *e
+		*old = *lock
 	}
 }
 
 func (t Table) reservationOf(owner string) *Reservation {
-	return find(t.Reservations, func(c Reservation) bool { return c.Owner == owner })
+	return find(t.Reservations, func(r Reservation) bool { return r.Owner == owner })
 }
 
-func (t *Table) setReservation(c Reservation) {
-	if old := t.reservationOf(c.Owner); old != nil {
-		*old = c
+func (t *Table) setReservation(r Reservation) {
+	if old := t.reservationOf(r.Owner); old != nil {
+		*old = r
 	} else {
-		t.Reservations = append(t.Reservations, c)
+		t.Reservations = append(t.Reservations, r)
 	}
 }
 
 func (t *Table) removeReservation(owner string) {
-	t.Reservations = slices.DeleteFunc(t.Reservations, func(c Reservation) bool { return c.Owner == owner })
+	t.Reservations = slices.DeleteFunc(t.Reservations, func(r Reservation) bool { return r.Owner == owner })
 }
 
 func find[T any](list []T, matches func(T) bool) *T {
