@@ -46,12 +46,13 @@ func TestConcurrentWritersOfAFileLoseNoLock(t *testing.T) {
 }
 
 func TestUnreadableFileIsNeverOverwritten(t *testing.T) {
-	for name, text := range map[string]string{
+	tests := map[string]string{
 		"another file":  "cluster: web\n",
 		"empty":         "",
 		"damaged table": `{"metadata":{"uid":"1"},"data":{"locks.json":"{"}}`,
 		"newer format":  `{"metadata":{"uid":"1"},"data":{"locks.json":"{\"version\":2}"}}`,
-	} {
+	}
+	for name, text := range tests {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "locks")
 			require.NoError(t, os.WriteFile(path, []byte(text), 0o600))

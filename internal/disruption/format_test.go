@@ -17,8 +17,8 @@ type configMapData struct {
 	BinaryData map[string][]byte `json:"binaryData"`
 }
 
-func readConfigMap(t *testing.T, w world) (data configMapData) {
-	objects, err := w.Kube().Objects(t.Context(), disruption.Query())
+func readConfigMap(t *testing.T, cluster testCluster) (data configMapData) {
+	objects, err := cluster.Kube().Objects(t.Context(), disruption.Query())
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(objects[0].JSON, &data))
 	return data
@@ -31,17 +31,19 @@ func TestPinnedLockTableIsUnderstood(t *testing.T) {
 	table, err := disruption.Decode(newManifest(t, string(pinned)))
 	require.NoError(t, err)
 
-	withWorld(t, func(t *testing.T, w world) {
-		_, err := disruption.Update(t.Context(), w.Kube(), "1", func(r *disruption.Table) error {
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		_, err := disruption.Update(t.Context(), cluster.Kube(), "1", func(r *disruption.Table) error {
 			table.UID = r.UID
 			*r = table
 			return nil
 		})
+
 		require.NoError(t, err)
-		require.JSONEq(t, string(pinned), readConfigMap(t, w).Data["locks.json"])
+		require.JSONEq(t, string(pinned), readConfigMap(t, cluster).Data["locks.json"])
 	})
 }
 
+// Each field named x stands for one that a newer version of the program has written.
 func TestUpdatePreservesUnknownFields(t *testing.T) {
 	const subject = `"role":"worker","job":"j","op":"reboot","since":"0001-01-01T00:00:00Z"`
 	const beat = `"need":"node","renewed":"0001-01-01T00:00:00Z"`
@@ -64,13 +66,14 @@ func TestUpdatePreservesUnknownFields(t *testing.T) {
 		"drains":[{"node":"d",SUBJECT,"x":5}],
 		"brokenWorkloads":[{"workload":{WORKLOAD,"x":6},"node":"a","failedOn":"b","x":7}]}`)
 
-	withWorld(t, func(t *testing.T, w world) {
-		require.NoError(t, w.Kube().CreateObject(t.Context(), disruption.Query(), toJSON(t, map[string]any{
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		require.NoError(t, cluster.Kube().CreateObject(t.Context(), disruption.Query(), toJSON(t, map[string]any{
 			"apiVersion": "v1", "kind": "ConfigMap", "metadata": map[string]string{"name": disruption.Name},
 			"data":       map[string]string{"locks.json": before, "other": "text"},
 			"binaryData": map[string][]byte{"blob": {1}},
 		})))
-		_, err := disruption.Update(t.Context(), w.Kube(), "1", func(r *disruption.Table) error {
+
+		_, err := disruption.Update(t.Context(), cluster.Kube(), "1", func(r *disruption.Table) error {
 			subject := r.Lock("b").Subject
 			r.SetLock("a", nil)
 			r.SetLock("b", &disruption.Lock{
@@ -84,7 +87,7 @@ func TestUpdatePreservesUnknownFields(t *testing.T) {
 		})
 		require.NoError(t, err)
 
-		got := readConfigMap(t, w)
+		got := readConfigMap(t, cluster)
 		require.JSONEq(t, after, got.Data["locks.json"])
 		require.Contains(t, got.Data["locks.json"], "9007199254740993", "numbers must not be rounded")
 		require.Equal(t, "text", got.Data["other"])
@@ -93,17 +96,24 @@ func TestUpdatePreservesUnknownFields(t *testing.T) {
 }
 
 func TestNewerFormatIsRefusedAndNotOverwritten(t *testing.T) {
-	for _, table := range []string{`{"version":2}`, `{"locks":{"of":"another type"},"version":2}`} {
-		withWorld(t, func(t *testing.T, w world) {
-			d := w.newOwner("1", "wa1")
-			require.NoError(t, w.Kube().CreateObject(t.Context(), disruption.Query(), newManifest(t, table)))
-			require.Equal(t, string(lifecycle.Precondition), d.try(), table)
-			d.Leave(t.Context(), true)
+	tests := map[string]string{
+		"only the version differs": `{"version":2}`,
+		"a field has another type": `{"locks":{"of":"another type"},"version":2}`,
+	}
+	for name, table := range tests {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				run := cluster.newOwner("1", "wa1")
+				require.NoError(t, cluster.Kube().CreateObject(t.Context(), disruption.Query(), newManifest(t, table)))
 
-			_, err := disruption.Read(t.Context(), w.Kube())
-			require.ErrorIs(t, err, disruption.ErrNewerFormat)
-			require.NotContains(t, err.Error(), "delete")
-			require.Equal(t, table, readConfigMap(t, w).Data["locks.json"])
+				require.Equal(t, string(lifecycle.Precondition), run.try())
+				run.Leave(t.Context(), undoLock)
+
+				_, err := disruption.Read(t.Context(), cluster.Kube())
+				require.ErrorIs(t, err, disruption.ErrNewerFormat)
+				require.NotContains(t, err.Error(), "delete")
+				require.Equal(t, table, readConfigMap(t, cluster).Data["locks.json"])
+			})
 		})
 	}
 }

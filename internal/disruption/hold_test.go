@@ -20,29 +20,37 @@ import (
 
 const poll = 5 * time.Second
 
-type world struct {
+// The last argument of Hold.Leave.
+const (
+	keepLock = false
+	undoLock = true // the run has changed nothing
+)
+
+// testCluster is a fake cluster with helpers for its lock table.
+type testCluster struct {
 	*fakes.Cluster
 	t *testing.T
 }
 
-// withWorld fails if a heartbeat outlives Leave, because the bubble then cannot end.
-func withWorld(t *testing.T, test func(*testing.T, world)) {
-	synctest.Test(t, func(t *testing.T) { test(t, world{fakes.NewCluster(t, fakes.Layout{Workers: 1}), t}) })
+// withCluster runs test in a synctest bubble. The test fails if a heartbeat outlives Leave, because
+// the bubble then cannot end.
+func withCluster(t *testing.T, test func(*testing.T, testCluster)) {
+	synctest.Test(t, func(t *testing.T) { test(t, testCluster{fakes.NewCluster(t, fakes.Layout{Workers: 1}), t}) })
 }
 
-func (w world) read() disruption.Table {
-	r, err := disruption.Read(w.t.Context(), w.Kube())
-	require.NoError(w.t, err)
-	return r
+func (c testCluster) readTable() disruption.Table {
+	table, err := disruption.Read(c.t.Context(), c.Kube())
+	require.NoError(c.t, err)
+	return table
 }
 
-// change edits the lock table as another program would.
-func (w world) change(edit func(*disruption.Table)) {
-	_, err := disruption.Update(w.t.Context(), w.Kube(), "other", func(r *disruption.Table) error {
-		edit(r)
+// editTable edits the lock table as another program would.
+func (c testCluster) editTable(edit func(*disruption.Table)) {
+	_, err := disruption.Update(c.t.Context(), c.Kube(), "other", func(table *disruption.Table) error {
+		edit(table)
 		return nil
 	})
-	require.NoError(w.t, err)
+	require.NoError(c.t, err)
 }
 
 // link is one owner's connection to the API.
@@ -60,43 +68,50 @@ func (l *link) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, 
 	return l.API.Objects(ctx, q)
 }
 
+// owner is a run that competes for a node.
 type owner struct {
 	*disruption.Hold
 	link    link
-	w       world
+	cluster testCluster
 	request disruption.Request
 	lock    *disruption.Lock
 }
 
 // newOwner plans a run, whose stamp is the name of its job.
-func (w world) newOwner(job, node string) *owner {
-	s, planned := subject(node), w.read()
+func (c testCluster) newOwner(job, node string) *owner {
+	planned := c.readTable()
+	s := subject(node)
 	s.Job = job
-	d := &owner{
-		link: link{API: w.Kube()}, w: w, request: disruption.Request{Subject: s, Need: disruption.Capacity},
-		lock: &disruption.Lock{Subject: s, Stamp: job, Stage: disruption.Changed},
+	o := &owner{
+		link:    link{API: c.Kube()},
+		cluster: c,
+		request: disruption.Request{Subject: s, Need: disruption.Capacity},
+		lock:    &disruption.Lock{Subject: s, Stamp: job, Stage: disruption.Changed},
 	}
-	d.Hold = disruption.NewHold(&d.link, &d.link)
+	o.Hold = disruption.NewHold(&o.link, &o.link)
+
 	run := disruption.Run{
 		Stamp:        job,
 		Need:         disruption.Capacity,
 		Inherited:    planned.Lock(node),
 		LockTableUID: planned.UID,
 	}
-	d.Bind(s, run, nil)
-	w.t.Cleanup(func() { d.Leave(w.t.Context(), false) })
-	return d
+	o.Bind(s, run, nil)
+	c.t.Cleanup(func() { o.Leave(c.t.Context(), keepLock) })
+	return o
 }
 
+// try asks for the grant once. It returns the kind of the error, or the verdict in the words of
+// describe.
 func (o *owner) try() string {
-	v, err := o.Try(o.w.t.Context(), o.request)
+	v, err := o.Try(o.cluster.t.Context(), o.request)
 	if err != nil {
 		return string(lifecycle.KindOf(err))
 	}
 	return describe(v)
 }
 
-// wait returns the time until the grant, or the limit.
+// wait polls for the grant for at most limit, and returns how long it has waited.
 func (o *owner) wait(limit time.Duration) time.Duration {
 	began := time.Now()
 	for o.try() != "granted" && time.Since(began) < limit {
@@ -105,298 +120,356 @@ func (o *owner) wait(limit time.Duration) time.Duration {
 	return time.Since(began)
 }
 
+// takeOut gets the grant and writes the lock, as a run does before it changes its node.
 func (o *owner) takeOut() *owner {
-	require.Equal(o.w.t, "granted", o.try())
-	require.NoError(o.w.t, o.Keep(o.w.t.Context(), o.lock))
+	require.Equal(o.cluster.t, "granted", o.try())
+	require.NoError(o.cluster.t, o.Keep(o.cluster.t.Context(), o.lock))
 	return o
 }
 
+func (o *owner) disconnect() { o.link.isCut.Store(true) }
+func (o *owner) reconnect()  { o.link.isCut.Store(false) }
+
 func TestLiveOwnerKeepsItsNodeUntilItLeaves(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		first, second := w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa1")
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		first := cluster.newOwner("1", "wa1").takeOut()
+		second := cluster.newOwner("2", "wa1")
+
 		require.Equal(t, 10*time.Minute, second.wait(10*time.Minute))
 		require.True(t, first.IsFresh())
+
 		require.NoError(t, first.End(t.Context()))
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		first.Leave(ended, false)
+		first.Leave(ended, keepLock)
 		require.Equal(t, "granted", second.try())
-		second.Leave(ended, false)
+
+		second.Leave(ended, keepLock)
 		time.Sleep(time.Hour)
-		require.Empty(t, w.read().Reservations)
-		require.Empty(t, w.read().Locks)
+		require.Empty(t, cluster.readTable().Reservations)
+		require.Empty(t, cluster.readTable().Locks)
 	})
 }
 
 func TestReservationLapsesAndLockStays(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.newOwner("1", "wa1").takeOut().link.isCut.Store(true)
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.newOwner("1", "wa1").takeOut().disconnect()
 		time.Sleep(time.Hour)
-		next := w.newOwner("2", "wa2")
+		next := cluster.newOwner("2", "wa2")
+
 		next.wait(disruption.LapseAfter - poll)
 		require.Equal(t, "waits", next.try())
+
 		next.wait(poll)
 		require.Equal(t, "stuck wa1", next.try())
 	})
 }
 
 func TestTimeWithoutTheAPIDoesNotCount(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.newOwner("1", "wa1").takeOut().link.isCut.Store(true)
-		heir := w.newOwner("2", "wa1")
-		heir.wait(disruption.LapseAfter - 2*poll)
-		heir.link.isCut.Store(true)
-		heir.wait(3 * poll)
-		heir.link.isCut.Store(false)
-		require.Equal(t, disruption.LapseAfter, heir.wait(time.Hour))
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.newOwner("1", "wa1").takeOut().disconnect()
+		successor := cluster.newOwner("2", "wa1")
+		successor.wait(disruption.LapseAfter - 2*poll)
+
+		successor.disconnect()
+		successor.wait(3 * poll)
+		successor.reconnect()
+
+		require.Equal(t, disruption.LapseAfter, successor.wait(time.Hour))
 	})
 }
 
-// The API may have been down while nobody looked, so missing heartbeats prove nothing.
+// The API may have been down between two distant polls, so missing heartbeats prove nothing.
 func TestTimeWithoutPollingDoesNotCount(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.newOwner("1", "wa1").takeOut().link.isCut.Store(true)
-		heir := w.newOwner("2", "wa1")
-		heir.wait(poll)
-		heir.Leave(t.Context(), false) // stops its heartbeats, which also read the lock table
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.newOwner("1", "wa1").takeOut().disconnect()
+		successor := cluster.newOwner("2", "wa1")
+		successor.wait(poll)
+
+		successor.Leave(t.Context(), keepLock) // stops its heartbeats, which also read the lock table
 		time.Sleep(time.Hour)
-		require.Equal(t, disruption.LapseAfter, heir.wait(time.Hour))
+
+		require.Equal(t, disruption.LapseAfter, successor.wait(time.Hour))
 	})
 }
 
 func TestOwnerLearnsThatItHasLostItsNode(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		writes, ends, leaves, undoes bool
 		want                         error
 	}{
-		"the heir plans":              {want: disruption.ErrBusy},
-		"the heir works":              {writes: true, want: disruption.ErrDisplaced},
-		"the heir has failed":         {writes: true, leaves: true, want: disruption.ErrDisplaced},
-		"the heir has succeeded":      {writes: true, ends: true, leaves: true, want: disruption.ErrEnded},
-		"the heir has made no change": {writes: true, leaves: true, undoes: true},
-	} {
+		"the successor plans":              {want: disruption.ErrBusy},
+		"the successor works":              {writes: true, want: disruption.ErrDisplaced},
+		"the successor has failed":         {writes: true, leaves: true, want: disruption.ErrDisplaced},
+		"the successor has succeeded":      {writes: true, ends: true, leaves: true, want: disruption.ErrEnded},
+		"the successor has made no change": {writes: true, leaves: true, undoes: true},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			withWorld(t, func(t *testing.T, w world) {
-				ctx, old, heir := t.Context(), w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa1")
-				old.link.isCut.Store(true)
-				require.Equal(t, disruption.LapseAfter, heir.wait(time.Hour))
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				ctx := t.Context()
+				old := cluster.newOwner("1", "wa1").takeOut()
+				successor := cluster.newOwner("2", "wa1")
+				old.disconnect()
+				require.Equal(t, disruption.LapseAfter, successor.wait(time.Hour))
 				require.False(t, old.IsFresh())
 				require.NoError(t, old.Check(ctx), "the API may need the node")
+
 				if tt.writes {
-					heir.takeOut()
+					successor.takeOut()
 				}
 				if tt.ends {
-					require.NoError(t, heir.End(ctx))
+					require.NoError(t, successor.End(ctx))
 				}
 				if tt.leaves {
-					heir.Leave(ctx, tt.undoes)
+					successor.Leave(ctx, tt.undoes)
 				}
-				left := w.read().Locks
+				left := cluster.readTable().Locks
 
-				old.link.isCut.Store(false)
+				old.reconnect()
 				require.ErrorIs(t, old.Keep(ctx, nil), tt.want)
-				old.link.isCut.Store(true)
+				old.disconnect()
 				require.ErrorIs(t, old.Check(ctx), tt.want, "a loss is remembered")
-				old.link.isCut.Store(false)
+				old.reconnect()
+
 				if tt.want != nil {
 					_ = old.End(ctx)
 					old.Leave(ctx, tt.writes)
 				}
-				require.Equal(t, left, w.read().Locks)
+				require.Equal(t, left, cluster.readTable().Locks)
 			})
 		})
 	}
 }
 
 func TestReservationThatLapsesBeforeTheFirstChangeQueuesAgain(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		slow, next := w.newOwner("1", "wa1"), w.newOwner("2", "wa2")
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		slow := cluster.newOwner("1", "wa1")
+		next := cluster.newOwner("2", "wa2")
 		require.Equal(t, "granted", slow.try())
-		slow.link.isCut.Store(true)
+
+		slow.disconnect()
 		require.Equal(t, disruption.LapseAfter, next.wait(time.Hour))
-		slow.link.isCut.Store(false)
+		slow.reconnect()
 		time.Sleep(disruption.BeatInterval)
+
 		require.ErrorIs(t, slow.Keep(t.Context(), slow.lock), disruption.ErrBusy)
 		require.Equal(t, "waits", slow.try())
-		require.Empty(t, w.read().Locks)
+		require.Empty(t, cluster.readTable().Locks)
+
 		slow.wait(10 * time.Minute)
-		next.Leave(t.Context(), false)
+		next.Leave(t.Context(), keepLock)
 		require.NoError(t, slow.takeOut().Check(t.Context()))
 	})
 }
 
 func TestNextOwnerOfARunDoesNotWait(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		old := w.newOwner("1", "wa1").takeOut()
-		namesake := w.newOwner("of another journal", "wa1")
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		old := cluster.newOwner("1", "wa1").takeOut()
+		namesake := cluster.newOwner("of another journal", "wa1")
 		namesake.request.Job = "1"
 		require.Equal(t, "held", namesake.try())
-		w.newOwner("1", "wa1").takeOut()
+
+		cluster.newOwner("1", "wa1").takeOut()
 		time.Sleep(disruption.BeatInterval + poll)
 		require.ErrorIs(t, old.Check(t.Context()), disruption.ErrBusy)
 	})
 }
 
 func TestLostResponsesLeaveOneReservation(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.LoseReply(fakes.KubeCreateObject.On(""))
-		w.LoseReply(fakes.KubeUpdateObject.On("").Times(3))
-		d := w.newOwner("1", "wa1").takeOut()
-		require.Len(t, w.read().Reservations, 1)
-		require.Equal(t, []disruption.Lock{*d.lock}, w.read().Locks)
-		require.NoError(t, d.End(t.Context()))
-		d.Leave(t.Context(), false)
-		require.Empty(t, w.read().Reservations)
-		require.Empty(t, w.read().Locks)
-		require.Empty(t, w.UnfiredFaults())
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.LoseReply(fakes.KubeCreateObject.On(""))
+		cluster.LoseReply(fakes.KubeUpdateObject.On("").Times(3))
+
+		run := cluster.newOwner("1", "wa1").takeOut()
+		require.Len(t, cluster.readTable().Reservations, 1)
+		require.Equal(t, []disruption.Lock{*run.lock}, cluster.readTable().Locks)
+
+		require.NoError(t, run.End(t.Context()))
+		run.Leave(t.Context(), keepLock)
+		require.Empty(t, cluster.readTable().Reservations)
+		require.Empty(t, cluster.readTable().Locks)
+		require.Empty(t, cluster.UnfiredFaults())
 	})
 }
 
 func TestUnwrittenReservationIsNotGranted(t *testing.T) {
-	for fault, want := range map[lifecycle.Kind]lifecycle.Kind{
+	tests := map[lifecycle.Kind]lifecycle.Kind{
 		lifecycle.Denied: lifecycle.Denied, lifecycle.Unknown: lifecycle.Unavailable,
 		lifecycle.Conflict: lifecycle.Unavailable, lifecycle.NotFound: lifecycle.Unavailable,
-	} {
-		withWorld(t, func(t *testing.T, w world) {
-			w.Fail(fakes.KubeCreateObject.On("").Times(999), fault)
-			d := w.newOwner("1", "wa1")
-			require.Equal(t, string(want), d.try())
-			require.False(t, d.IsFresh())
+	}
+	for fault, want := range tests {
+		t.Run(string(fault), func(t *testing.T) {
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				cluster.Fail(fakes.KubeCreateObject.On("").Times(999), fault)
+				run := cluster.newOwner("1", "wa1")
+
+				require.Equal(t, string(want), run.try())
+				require.False(t, run.IsFresh())
+			})
 		})
 	}
 }
 
 func TestHeartbeatsRestoreADeletedLockTable(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		first, second := w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa2")
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		first := cluster.newOwner("1", "wa1").takeOut()
+		second := cluster.newOwner("2", "wa2")
 		second.request.Limits.Total = 2
 		second.takeOut()
-		require.NoError(t, w.Kube().DeleteObject(t.Context(), disruption.Query(), w.read().UID))
+
+		require.NoError(t, cluster.Kube().DeleteObject(t.Context(), disruption.Query(), cluster.readTable().UID))
 		time.Sleep(disruption.BeatInterval + poll)
-		require.ElementsMatch(t, []disruption.Lock{*first.lock, *second.lock}, w.read().Locks)
-		require.Equal(t, "held", w.newOwner("3", "wa1").try())
+
+		require.ElementsMatch(t, []disruption.Lock{*first.lock, *second.lock}, cluster.readTable().Locks)
+		require.Equal(t, "held", cluster.newOwner("3", "wa1").try())
 	})
 }
 
 func TestUnavailableNodeCountsOnce(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.newOwner("1", "wa1").takeOut()
-		d := w.newOwner("2", "wa2")
-		d.request.Limits.Total, d.request.Unavailable = 2, []string{"wa3"}
-		require.Equal(t, "waits", d.try())
-		d.request.Unavailable = []string{"wa1", "wa2"}
-		require.Equal(t, "granted", d.try())
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.newOwner("1", "wa1").takeOut()
+		run := cluster.newOwner("2", "wa2")
+		run.request.Limits.Total = 2
+
+		run.request.Unavailable = []string{"wa3"}
+		require.Equal(t, "waits", run.try())
+
+		run.request.Unavailable = []string{"wa1", "wa2"}
+		require.Equal(t, "granted", run.try())
 	})
 }
 
 func TestOnlyACapacityGrantCoversTakingTheNodeDown(t *testing.T) {
 	for _, need := range []disruption.Need{disruption.NodeOnly, disruption.Repair} {
-		withWorld(t, func(t *testing.T, w world) {
-			first, second := w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa2")
-			first.request.Need, second.request.Need = need, need
-			require.Equal(t, "granted", first.try())
-			require.Equal(t, disruption.Capacity, w.read().Holder("wa1").Need, "a smaller need keeps the larger grant")
-			require.Equal(t, "granted", second.try())
+		t.Run(string(need), func(t *testing.T) {
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				first := cluster.newOwner("1", "wa1").takeOut()
+				second := cluster.newOwner("2", "wa2")
+				first.request.Need, second.request.Need = need, need
 
-			second.request.Need = disruption.Capacity
-			require.Equal(t, "waits", second.try(), need)
-			require.False(t, second.IsFresh())
+				require.Equal(t, "granted", first.try())
+				holder := cluster.readTable().Holder("wa1")
+				require.Equal(t, disruption.Capacity, holder.Need, "a smaller need keeps the larger grant")
+				require.Equal(t, "granted", second.try())
+
+				second.request.Need = disruption.Capacity
+				require.Equal(t, "waits", second.try())
+				require.False(t, second.IsFresh())
+			})
 		})
 	}
 }
 
 func TestStaleGrantIsNotTrusted(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		d := w.newOwner("1", "wa1").takeOut()
-		d.link.isCut.Store(true)
-		require.Equal(t, "granted", d.try())
-		require.NoError(t, d.Keep(t.Context(), nil))
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		run := cluster.newOwner("1", "wa1").takeOut()
+		run.disconnect()
+
+		require.Equal(t, "granted", run.try())
+		require.NoError(t, run.Keep(t.Context(), nil))
 
 		time.Sleep(disruption.LapseAfter / 2)
-		require.Equal(t, string(lifecycle.Unavailable), d.try())
-		require.ErrorIs(t, d.Keep(t.Context(), nil), lifecycle.Unavailable)
+		require.Equal(t, string(lifecycle.Unavailable), run.try())
+		require.ErrorIs(t, run.Keep(t.Context(), nil), lifecycle.Unavailable)
 	})
 }
 
 func TestCheckRereadsTheLockTableAfterAStall(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		d := w.newOwner("1", "wa1")
-		d.Bind(d.request.Subject, disruption.Run{Stamp: "1", Need: disruption.Repair}, nil)
-		w.newOwner("2", "wa2").takeOut()
-		d.link.latency = disruption.LapseAfter
-		_ = d.Keep(t.Context(), nil) // the heartbeats begin only after this call
-		d.link.latency = 0
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		run := cluster.newOwner("1", "wa1")
+		run.Bind(run.request.Subject, disruption.Run{Stamp: "1", Need: disruption.Repair}, nil)
+		cluster.newOwner("2", "wa2").takeOut()
+		run.link.latency = disruption.LapseAfter
+		_ = run.Keep(t.Context(), nil) // the heartbeats begin only after this call
+		run.link.latency = 0
 
-		w.change(func(r *disruption.Table) { r.SetLock("wa1", new(failed("wa1"))) })
-		require.ErrorIs(t, d.Check(t.Context()), disruption.ErrDisplaced)
+		cluster.editTable(func(table *disruption.Table) { table.SetLock("wa1", new(failed("wa1"))) })
+		require.ErrorIs(t, run.Check(t.Context()), disruption.ErrDisplaced)
 	})
 }
 
 func TestIsRecordedOnlyWhileTheOwnerOwnsTheNode(t *testing.T) {
-	for name, change := range map[string]func(*disruption.Table){
-		"the reservation has lapsed":        func(r *disruption.Table) { r.Reservations = nil },
-		"another owner has the reservation": func(r *disruption.Table) { r.Reservations[0].Owner = "other" },
-		"another run has the lock":          func(r *disruption.Table) { r.Locks[0].Stamp = "other" },
-		"the node was unlocked":             func(r *disruption.Table) { r.Locks = nil },
-	} {
-		withWorld(t, func(t *testing.T, w world) {
-			d := w.newOwner("1", "wa1").takeOut()
-			require.True(t, d.IsRecorded(t.Context()))
-			w.change(change)
-			require.False(t, d.IsRecorded(t.Context()), name)
+	tests := map[string]func(*disruption.Table){
+		"the reservation has lapsed":        func(table *disruption.Table) { table.Reservations = nil },
+		"another owner has the reservation": func(table *disruption.Table) { table.Reservations[0].Owner = "other" },
+		"another run has the lock":          func(table *disruption.Table) { table.Locks[0].Stamp = "other" },
+		"the node was unlocked":             func(table *disruption.Table) { table.Locks = nil },
+	}
+	for name, change := range tests {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				run := cluster.newOwner("1", "wa1").takeOut()
+				require.True(t, run.IsRecorded(t.Context()))
+
+				cluster.editTable(change)
+
+				require.False(t, run.IsRecorded(t.Context()))
+			})
 		})
 	}
 }
 
 func TestResumedRunRestoresItsLockOnlyIfTheLockTableWasDeleted(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		run  disruption.Run
 		want error
 	}{
-		"the lock table was recreated":       {disruption.Run{LockTableUID: "deleted"}, nil},
-		"the disruption is known to be over": {disruption.Run{LockTableUID: "deleted", IsOver: true}, disruption.ErrEnded},
-		"there was no record at planning":    {disruption.Run{}, disruption.ErrEnded},
-	} {
-		withWorld(t, func(t *testing.T, w world) {
-			w.newOwner("2", "wa2").takeOut()
-			d := w.newOwner("1", "wa1")
-			tt.run.Stamp, tt.run.Need = d.lock.Stamp, disruption.Capacity
-			d.Bind(d.request.Subject, tt.run, d.lock)
-			require.ErrorIs(t, d.Keep(t.Context(), nil), tt.want, name)
-			require.Equal(t, tt.want == nil, w.read().Lock("wa1") != nil, name)
+		"the lock table was recreated": {disruption.Run{LockTableUID: "deleted"}, nil},
+		"the disruption is known to be over": {
+			disruption.Run{LockTableUID: "deleted", IsOver: true},
+			disruption.ErrEnded,
+		},
+		"there was no table at planning": {disruption.Run{}, disruption.ErrEnded},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				cluster.newOwner("2", "wa2").takeOut()
+				run := cluster.newOwner("1", "wa1")
+				tt.run.Stamp, tt.run.Need = run.lock.Stamp, disruption.Capacity
+				run.Bind(run.request.Subject, tt.run, run.lock)
+
+				require.ErrorIs(t, run.Keep(t.Context(), nil), tt.want)
+				require.Equal(t, tt.want == nil, cluster.readTable().Lock("wa1") != nil)
+			})
 		})
 	}
 }
 
 func TestDeletedLockTableDoesNotLetAWaiterPassTheLimit(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.newOwner("1", "wa1").takeOut()
-		d := w.newOwner("2", "wa2")
-		require.Equal(t, "waits", d.try())
-		require.NoError(t, w.Kube().DeleteObject(t.Context(), disruption.Query(), w.read().UID))
-		require.Equal(t, disruption.LapseAfter, d.wait(disruption.LapseAfter))
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.newOwner("1", "wa1").takeOut()
+		run := cluster.newOwner("2", "wa2")
+		require.Equal(t, "waits", run.try())
+
+		require.NoError(t, cluster.Kube().DeleteObject(t.Context(), disruption.Query(), cluster.readTable().UID))
+
+		require.Equal(t, disruption.LapseAfter, run.wait(disruption.LapseAfter))
 	})
 }
 
 func TestHeartbeatDoesNotOverwriteTheLock(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		d := w.newOwner("1", "wa1").takeOut()
-		w.change(func(r *disruption.Table) { r.Locks[0].End = disruption.Skipped })
-		time.Sleep(2 * disruption.BeatInterval)
-		require.Equal(t, disruption.Skipped, w.read().Locks[0].End)
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		run := cluster.newOwner("1", "wa1").takeOut()
 
-		tainted := *d.lock
+		cluster.editTable(func(table *disruption.Table) { table.Locks[0].End = disruption.Skipped })
+		time.Sleep(2 * disruption.BeatInterval)
+		require.Equal(t, disruption.Skipped, cluster.readTable().Locks[0].End)
+
+		tainted := *run.lock
 		tainted.NeedsTaint = true
-		require.NoError(t, d.Keep(t.Context(), &tainted))
-		require.Equal(t, []disruption.Lock{tainted}, w.read().Locks)
+		require.NoError(t, run.Keep(t.Context(), &tainted))
+		require.Equal(t, []disruption.Lock{tainted}, cluster.readTable().Locks)
 	})
 }
 
 func TestRunInheritsOnlyTheLockThatItWasPlannedWith(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.newOwner("1", "wa1").takeOut().Leave(t.Context(), false)
-		late := w.newOwner("2", "wa1")
-		w.newOwner("3", "wa1").takeOut().Leave(t.Context(), false)
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.newOwner("1", "wa1").takeOut().Leave(t.Context(), keepLock)
+		late := cluster.newOwner("2", "wa1")
+		cluster.newOwner("3", "wa1").takeOut().Leave(t.Context(), keepLock)
+
 		require.Equal(t, "granted", late.try())
 		require.ErrorIs(t, late.Keep(t.Context(), nil), disruption.ErrDisplaced)
 		require.False(t, late.IsFresh())
@@ -404,48 +477,55 @@ func TestRunInheritsOnlyTheLockThatItWasPlannedWith(t *testing.T) {
 }
 
 func TestOwnerTakesOverOnlyTheReservationOfItsJobAndNode(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		require.Equal(t, "granted", w.newOwner("1", "wa1").try())
-		require.Equal(t, "held", w.newOwner("2", "wa1").try())
-		require.Equal(t, "waits", w.newOwner("1", "wa2").try())
-		require.Equal(t, "granted", w.newOwner("1", "wa1").try())
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		require.Equal(t, "granted", cluster.newOwner("1", "wa1").try())
+
+		require.Equal(t, "held", cluster.newOwner("2", "wa1").try())
+		require.Equal(t, "waits", cluster.newOwner("1", "wa2").try())
+		require.Equal(t, "granted", cluster.newOwner("1", "wa1").try())
 	})
 }
 
 func TestHeartbeatDoesNotGrantAWaitingReservation(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.newOwner("1", "wa1").takeOut()
-		d := w.newOwner("2", "wa2")
-		require.Equal(t, "waits", d.try())
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.newOwner("1", "wa1").takeOut()
+		run := cluster.newOwner("2", "wa2")
+		require.Equal(t, "waits", run.try())
+
 		time.Sleep(2 * disruption.BeatInterval)
-		require.NoError(t, d.Check(t.Context()))
-		require.Equal(t, "waits", d.try())
+
+		require.NoError(t, run.Check(t.Context()))
+		require.Equal(t, "waits", run.try())
 	})
 }
 
 func TestGrantRemovesOnlyDeadWaitersForItsNode(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
+	withCluster(t, func(t *testing.T, cluster testCluster) {
 		alive := func(c *disruption.Reservation) { c.Owner, c.Renewed = "alive", time.Now().UTC() }
 		kept := []disruption.Reservation{reservation("wa1", 1, alive), reservation("wa2", 1), held("wa3")}
-		w.change(func(r *disruption.Table) {
-			r.Reservations = append([]disruption.Reservation{reservation("wa1", 1)}, kept...)
+		cluster.editTable(func(table *disruption.Table) {
+			table.Reservations = append([]disruption.Reservation{reservation("wa1", 1)}, kept...)
 		})
-		d := w.newOwner("1", "wa1")
-		d.request.Need = disruption.Repair
-		require.Equal(t, "granted", d.try())
-		require.Equal(t, append(kept, *w.read().Holder("wa1")), w.read().Reservations)
+		run := cluster.newOwner("1", "wa1")
+		run.request.Need = disruption.Repair
+
+		require.Equal(t, "granted", run.try())
+
+		require.Equal(t, append(kept, *cluster.readTable().Holder("wa1")), cluster.readTable().Reservations)
 	})
 }
 
 func TestRacingOwnersKeepTheLimit(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
+	withCluster(t, func(t *testing.T, cluster testCluster) {
 		var owners sync.WaitGroup
 		var granted atomic.Int32
+
 		for i := range 20 {
-			d := w.newOwner(fmt.Sprint(i), fmt.Sprint("wa", i))
-			d.request.Limits.Total, d.link.latency = 3, 10*time.Millisecond
+			run := cluster.newOwner(fmt.Sprint(i), fmt.Sprint("wa", i))
+			run.request.Limits.Total = 3
+			run.link.latency = 10 * time.Millisecond
 			owners.Go(func() {
-				if got := d.try(); got == "granted" {
+				if got := run.try(); got == "granted" {
 					granted.Add(1)
 				} else {
 					assert.Equal(t, "waits", got)
@@ -453,7 +533,8 @@ func TestRacingOwnersKeepTheLimit(t *testing.T) {
 			})
 		}
 		owners.Wait()
+
 		require.EqualValues(t, 3, granted.Load())
-		require.Len(t, w.read().Reservations, 20)
+		require.Len(t, cluster.readTable().Reservations, 20)
 	})
 }

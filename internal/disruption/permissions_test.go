@@ -1,6 +1,7 @@
 package disruption_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,7 +12,7 @@ import (
 )
 
 func TestCheckPermissionsAcceptsOnlyRejectionsThatFollowAuthorization(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		op             fakes.Op
 		response, want lifecycle.Kind
 	}{
@@ -22,10 +23,16 @@ func TestCheckPermissionsAcceptsOnlyRejectionsThatFollowAuthorization(t *testing
 		{fakes.KubeUpdateObject, lifecycle.Conflict, ""},
 		{fakes.KubeUpdateObject, lifecycle.NotFound, ""},
 		{fakes.KubeUpdateObject, lifecycle.Denied, lifecycle.Denied},
-	} {
-		withWorld(t, func(t *testing.T, w world) {
-			w.Fail(tt.op.On(""), tt.response)
-			require.Equal(t, tt.want, lifecycle.KindOf(disruption.CheckPermissions(t.Context(), w.Kube())), "%v", tt)
+	}
+	for _, tt := range tests {
+		t.Run(fmt.Sprint(tt.op, " returns ", tt.response), func(t *testing.T) {
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				cluster.Fail(tt.op.On(""), tt.response)
+
+				err := disruption.CheckPermissions(t.Context(), cluster.Kube())
+
+				require.Equal(t, tt.want, lifecycle.KindOf(err))
+			})
 		})
 	}
 }

@@ -3,6 +3,7 @@ package disruption_test
 import (
 	"context"
 	"encoding/json"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -34,13 +35,17 @@ func newManifest(t testing.TB, table string) []byte {
 
 func TestDamagedLockTableIsNotOverwritten(t *testing.T) {
 	for _, table := range corruptTables {
-		withWorld(t, func(t *testing.T, w world) {
-			d := w.newOwner("1", "wa1")
-			require.NoError(t, w.Kube().CreateObject(t.Context(), disruption.Query(), newManifest(t, table)))
-			require.Equal(t, string(lifecycle.Precondition), d.try(), table)
-			d.Leave(t.Context(), true)
-			_, err := disruption.Read(t.Context(), w.Kube())
-			require.ErrorContains(t, err, "delete configmap", table)
+		t.Run(strconv.Quote(table), func(t *testing.T) {
+			withCluster(t, func(t *testing.T, cluster testCluster) {
+				run := cluster.newOwner("1", "wa1")
+				require.NoError(t, cluster.Kube().CreateObject(t.Context(), disruption.Query(), newManifest(t, table)))
+
+				require.Equal(t, string(lifecycle.Precondition), run.try())
+				run.Leave(t.Context(), undoLock)
+
+				_, err := disruption.Read(t.Context(), cluster.Kube())
+				require.ErrorContains(t, err, "delete configmap")
+			})
 		})
 	}
 }
@@ -54,19 +59,14 @@ func TestEmptyReplyIsNotAnEmptyLockTable(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
-// FuzzDecode checks that any text is refused, or gives a record that can be written back.
+// FuzzDecode checks that any text is refused, or gives a table that can be written back.
 func FuzzDecode(f *testing.F) {
-	f.Add(
-		string(
-			toJSON(
-				f,
-				with(held("ma1"), reservation("wa1", 2, oneZone), failed("mb1", disruption.PendingItem{MayRun: true})),
-			),
-		),
-	)
+	valid := tableOf(held("ma1"), reservation("wa1", 2, oneZone), failed("mb1", disruption.PendingItem{MayRun: true}))
+	f.Add(string(toJSON(f, valid)))
 	for _, table := range corruptTables {
 		f.Add(table)
 	}
+
 	f.Fuzz(func(t *testing.T, table string) {
 		r, err := disruption.Decode(newManifest(t, table))
 		if err != nil {
@@ -74,6 +74,7 @@ func FuzzDecode(f *testing.F) {
 			require.Zero(t, r)
 			return
 		}
+
 		written := string(toJSON(t, r))
 		again, err := disruption.Decode(newManifest(t, written))
 		require.NoError(t, err)
@@ -85,12 +86,14 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestDeniedWriteNamesTheRole(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
-		w.Fail(fakes.Match{Op: fakes.KubeCreateObject}, lifecycle.Denied)
-		_, err := disruption.Update(t.Context(), w.Kube(), "1", func(r *disruption.Table) error {
+	withCluster(t, func(t *testing.T, cluster testCluster) {
+		cluster.Fail(fakes.Match{Op: fakes.KubeCreateObject}, lifecycle.Denied)
+
+		_, err := disruption.Update(t.Context(), cluster.Kube(), "1", func(r *disruption.Table) error {
 			r.Locks = []disruption.Lock{{}}
 			return nil
 		})
+
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.ErrorContains(t, err, "Role lifecycle-maintenance-locks in kube-system")
 	})
@@ -98,7 +101,7 @@ func TestDeniedWriteNamesTheRole(t *testing.T) {
 
 // Hold.Leave has only ten seconds, and must not spend them all in the queue.
 func TestHungWriterDoesNotBlockTheOtherRunsOfItsJob(t *testing.T) {
-	withWorld(t, func(t *testing.T, w world) {
+	withCluster(t, func(t *testing.T, cluster testCluster) {
 		job := jobscope.New(t.Context())
 		lock := func(node string) func(*disruption.Table) error {
 			return func(r *disruption.Table) error {
@@ -106,16 +109,16 @@ func TestHungWriterDoesNotBlockTheOtherRunsOfItsJob(t *testing.T) {
 				return nil
 			}
 		}
-		w.Hang(fakes.KubeCreateObject.On(""))
+		cluster.Hang(fakes.KubeCreateObject.On(""))
 		var hung sync.WaitGroup
 		defer hung.Wait()
-		hung.Go(func() { _, _ = disruption.Update(job, w.Kube(), "wa1", lock("wa1")) })
+		hung.Go(func() { _, _ = disruption.Update(job, cluster.Kube(), "wa1", lock("wa1")) })
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(job, 10*time.Second)
 		defer cancel()
 		began := time.Now()
 
-		table, err := disruption.Update(ctx, w.Kube(), "wa2", lock("wa2"))
+		table, err := disruption.Update(ctx, cluster.Kube(), "wa2", lock("wa2"))
 
 		require.NoError(t, err)
 		require.NotNil(t, table.Lock("wa2"))

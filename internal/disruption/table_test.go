@@ -9,24 +9,25 @@ import (
 )
 
 func TestLockTableCountsNodesThatAreOut(t *testing.T) {
-	for name, tt := range map[string]struct {
-		table disruption.Table
-		want  bool
+	tests := map[string]struct {
+		table  disruption.Table
+		counts bool
 	}{
-		"waiting":      {with(reservation("wa1", 1)), false},
-		"granted":      {with(held("wa1")), true},
-		"under repair": {with(held("wa1", repair)), true},
-		"only locked":  {with(held("wa1", nodeOnly)), false},
-		"failed":       {with(failed("wa1")), true},
-		"skipped":      {with(skipped("wa1")), false},
-	} {
-		require.Equal(t, tt.want, tt.table.Counts("wa1"), name)
+		"waiting":      {table: tableOf(reservation("wa1", 1))},
+		"granted":      {table: tableOf(held("wa1")), counts: true},
+		"under repair": {table: tableOf(held("wa1", repair)), counts: true},
+		"only locked":  {table: tableOf(held("wa1", nodeOnly))},
+		"failed":       {table: tableOf(failed("wa1")), counts: true},
+		"skipped":      {table: tableOf(skipped("wa1"))},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) { require.Equal(t, tt.counts, tt.table.Counts("wa1")) })
 	}
 }
 
 func TestGrantedBeforeListsOnlyEarlierCapacityGrants(t *testing.T) {
-	r := with(reservation("wa1", 1), held("wa2"), held("wa3", nodeOnly), held("wa1"), held("wa4"))
-	require.Equal(t, []string{"wa2"}, r.GrantedBefore("wa1"))
+	table := tableOf(reservation("wa1", 1), held("wa2"), held("wa3", nodeOnly), held("wa1"), held("wa4"))
+	require.Equal(t, []string{"wa2"}, table.GrantedBefore("wa1"))
 }
 
 func TestPendingItemIsDoneOnlyForAKnownBoot(t *testing.T) {
