@@ -134,6 +134,7 @@ func (b *Blockers) writeChanges() {
 		if hasEnded {
 			settle = minSettleTime
 		}
+
 		var due <-chan time.Time
 		if present == recorded {
 			staleSince = time.Time{}
@@ -141,6 +142,7 @@ func (b *Blockers) writeChanges() {
 			staleSince = cmp.Or(staleSince, time.Now())
 			due = time.After(min(settle, maxSettleRounds*settle-time.Since(staleSince)))
 		}
+
 		select {
 		case <-b.closed:
 			return
@@ -153,7 +155,8 @@ func (b *Blockers) writeChanges() {
 			} else if !b.sleep(maxSettleTime) {
 				return
 			}
-			settle, staleSince = min(2*settle, maxSettleTime), time.Time{}
+			settle = min(2*settle, maxSettleTime)
+			staleSince = time.Time{}
 		}
 	}
 }

@@ -30,21 +30,20 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, reason st
 	if status.State != lifecycle.StateOpen {
 		return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State), status.Target)
 	}
-	if err := c.Journal.Signal(ctx, id, journal.Request{
-		Action: journal.ActionCancel, Actor: c.Actor, Reason: reason, Time: c.Now().UTC(),
-	}); err != nil {
+
+	request := journal.Request{Action: journal.ActionCancel, Actor: c.Actor, Reason: reason, Time: c.Now().UTC()}
+	if err := c.Journal.Signal(ctx, id, request); err != nil {
 		return lifecycle.Wrap(err, status.Target)
 	}
+
 	err = Resume(ctx, id, planner, opts...)
 	var held *lifecycle.LockedError
 	switch {
 	case errors.As(err, &held) && held.Run == id, lifecycle.StateOf(err) == lifecycle.StateCanceled:
 		return nil
 	case err == nil:
-		return lifecycle.Wrap(
-			lifecycle.Precondition.Errorf("run %s completed before it could be canceled", id),
-			status.Target,
-		)
+		tooLate := lifecycle.Precondition.Errorf("run %s completed before it could be canceled", id)
+		return lifecycle.Wrap(tooLate, status.Target)
 	case lifecycle.StateOf(err) == "": // the run was not continued here
 		now, readErr := journal.ReadStatus(ctx, c.Journal, id)
 		switch {
@@ -53,6 +52,7 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, reason st
 		case readErr == nil && now.State != lifecycle.StateOpen:
 			return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, now.State), now.Target)
 		}
+
 		recorded := fmt.Errorf("the cancellation is recorded and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
 		stateErr := &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: recorded}

@@ -26,26 +26,30 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 	if err := validatePlan(p); err != nil {
 		return nil, err
 	}
-	d := newExecutor(NewConfig(opts...), p)
+
+	e := newExecutor(NewConfig(opts...), p)
 	ctx = context.WithValue(ctx, runenv.DryRunKey{}, true)
+
 	var out []StepPreview
 	changes := false // an earlier step changes something
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		if ctx.Err() != nil {
 			return out, lifecycle.Wrap(ctx.Err(), p.Target)
 		}
-		f := StepPreview{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
-		f.Verdict, f.Err = d.dryRunStep(ctx, s)
-		if f.Err != nil {
-			f.Detail = d.messageOf(f.Err)
+
+		preview := StepPreview{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
+		preview.Verdict, preview.Err = e.dryRunStep(ctx, s)
+		if preview.Err != nil {
+			preview.Detail = e.messageOf(preview.Err)
 		}
-		if changes && f.Verdict == lifecycle.OutcomeAlreadyDone {
-			f.Verdict = lifecycle.OutcomeCheckedLater
+
+		if changes && preview.Verdict == lifecycle.OutcomeAlreadyDone {
+			preview.Verdict = lifecycle.OutcomeCheckedLater
 		}
-		if s.Effect != lifecycle.Read && f.Verdict != lifecycle.OutcomeAlreadyDone {
+		if s.Effect != lifecycle.Read && preview.Verdict != lifecycle.OutcomeAlreadyDone {
 			changes = true
 		}
-		out = append(out, f)
+		out = append(out, preview)
 	}
 	return out, nil
 }
@@ -53,6 +57,7 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 func (e *executor) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	ctx, cancel := e.stepContextWithTimeout(parent, s)
 	defer cancel()
+
 	if s.Done != nil {
 		done, err := s.Done(ctx)
 		switch {
@@ -64,6 +69,7 @@ func (e *executor) dryRunStep(parent context.Context, s lifecycle.Step) (lifecyc
 			return lifecycle.OutcomeAlreadyDone, nil
 		}
 	}
+
 	if s.Precondition != nil {
 		switch err := s.Precondition(ctx); {
 		case errors.Is(err, lifecycle.NotYet):
@@ -72,6 +78,7 @@ func (e *executor) dryRunStep(parent context.Context, s lifecycle.Step) (lifecyc
 			return lifecycle.OutcomeRefused, err
 		}
 	}
+
 	if s.Effect == lifecycle.Read {
 		return lifecycle.OutcomeCheckedLater, nil
 	}

@@ -104,6 +104,7 @@ func (e *executor) withInterruptibleWaits(
 	if e.intents[s.ID] || e.isInFinally() {
 		return read(ctx)
 	}
+
 	var mu sync.Mutex
 	var interruption error
 	isOver := false // a goroutine of the step may outlive read
@@ -118,6 +119,7 @@ func (e *executor) withInterruptibleWaits(
 		}
 		return interruption
 	}))
+
 	mu.Lock()
 	defer mu.Unlock()
 	isOver = true

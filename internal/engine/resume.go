@@ -67,19 +67,19 @@ func resumeOrRetryRun(
 		return err
 	}
 
-	d := newExecutor(c, p)
-	d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner)
+	e := newExecutor(c, p)
+	e.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner)
 	if err != nil {
 		return lifecycle.Wrap(err, was.Target)
 	}
 	// Another process may have executed the run between the first read and Acquire.
 	if records, err = c.Journal.Records(ctx, id); err != nil {
-		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
+		return errors.Join(lifecycle.Wrap(err, was.Target), e.releaseLease(ctx))
 	}
 	next := journal.Record{Type: journal.RecordResume}
 	err = checkCanResumeOrRetry(records, isRetry)
 	if err == nil && isRetry {
-		if !was.ReadOnly && d.lease.Epoch > records[len(records)-1].Epoch+1 {
+		if !was.ReadOnly && e.lease.Epoch > records[len(records)-1].Epoch+1 {
 			err = checkTargetUnchangedSince(ctx, c.Journal, was.Target, records[len(records)-1])
 		}
 		var requests []journal.Request
@@ -90,26 +90,26 @@ func resumeOrRetryRun(
 		records = append(records, next)
 	}
 	if err != nil {
-		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
+		return errors.Join(lifecycle.Wrap(err, was.Target), e.releaseLease(ctx))
 	}
 
-	d.resumed = true
-	d.replayRecords(records)
-	next.Plan, err = d.reconcilePlan(records, isRetry)
+	e.resumed = true
+	e.replayRecords(records)
+	next.Plan, err = e.reconcilePlan(records, isRetry)
 	if err != nil {
-		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
+		return errors.Join(lifecycle.Wrap(err, was.Target), e.releaseLease(ctx))
 	}
-	if err := d.appendRecord(ctx, next); err != nil {
+	if err := e.appendRecord(ctx, next); err != nil {
 		return errors.Join(
 			&lifecycle.Error{
 				Host: was.Target,
 				Kind: lifecycle.KindOf(err),
 				Err:  &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: err},
 			},
-			d.releaseLease(ctx),
+			e.releaseLease(ctx),
 		)
 	}
-	return d.executePlan(ctx)
+	return e.executePlan(ctx)
 }
 
 // checkTargetUnchangedSince returns an error if a later run has changed the target, because a
@@ -166,15 +166,14 @@ func (e *executor) replayRecords(records []journal.Record) {
 			e.results[r.Step] = r
 			e.inherited[r.Step] = true
 		case journal.RecordRetry:
-			maps.DeleteFunc(
-				e.results,
-				func(_ string, r journal.Record) bool { return r.Outcome == lifecycle.OutcomeFailed },
-			)
+			hasFailed := func(_ string, r journal.Record) bool { return r.Outcome == lifecycle.OutcomeFailed }
+			maps.DeleteFunc(e.results, hasFailed)
 			for _, s := range e.plan.Finally {
 				delete(e.results, s.ID)
 			}
 			e.resetTemporarySteps()
-			e.endingCause, e.oldRequests = nil, r.OldRequests
+			e.endingCause = nil
+			e.oldRequests = r.OldRequests
 		case journal.RecordEnding:
 			e.endingCause = &lifecycle.Error{Kind: r.Kind, Err: r.Err()}
 			e.oldRequests = r.OldRequests

@@ -39,24 +39,24 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 	if err := validatePlan(p); err != nil {
 		return err
 	}
-	d := newExecutor(NewConfig(opts...), p)
+	e := newExecutor(NewConfig(opts...), p)
 	record := planRecord(p)
-	lease, err := d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner)
+	lease, err := e.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, e.Owner)
 	if err != nil {
 		return lifecycle.Wrap(err, p.Target)
 	}
-	d.lease = lease
+	e.lease = lease
 
-	if _, err := d.Journal.Records(ctx, p.ID); !errors.Is(err, lifecycle.NotFound) {
+	if _, err := e.Journal.Records(ctx, p.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
 			err = lifecycle.Wrap(
 				lifecycle.Conflict.Errorf("run %s exists: resume it, or make a new plan", p.ID),
 				p.Target,
 			)
 		}
-		return errors.Join(lifecycle.Wrap(err, p.Target), d.releaseLease(ctx))
+		return errors.Join(lifecycle.Wrap(err, p.Target), e.releaseLease(ctx))
 	}
-	if err := d.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: record}); err != nil {
+	if err := e.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: record}); err != nil {
 		state := lifecycle.StateRefused
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the run is then open
 			state = lifecycle.StateOpen
@@ -66,10 +66,10 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 				Host: p.Target, Kind: lifecycle.KindOf(err),
 				Err: &lifecycle.StateError{Run: p.ID, IsHostRun: true, State: state, Err: err},
 			},
-			d.releaseLease(ctx),
+			e.releaseLease(ctx),
 		)
 	}
-	return d.executePlan(ctx)
+	return e.executePlan(ctx)
 }
 
 // executor is one execution of a plan under one lease.
@@ -173,6 +173,7 @@ func (e *executor) runSteps(ctx context.Context) error {
 	if e.endingCause != nil {
 		return e.endingCause // the run was already ending before a crash
 	}
+
 	for i, s := range e.plan.Steps {
 		e.currentStep = i + 1
 		if r, ok := e.results[s.ID]; ok {
@@ -182,6 +183,7 @@ func (e *executor) runSteps(ctx context.Context) error {
 			// The step failed before a crash.
 			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: r.Err()}
 		}
+
 		err := cmp.Or(e.SafePoint(ctx), e.divergence.checkNotReached(i))
 		if err == nil {
 			err = e.enterReservation(ctx, s)
@@ -193,6 +195,7 @@ func (e *executor) runSteps(ctx context.Context) error {
 			}
 			return err
 		}
+
 		if err := e.repeatInheritedGuards(ctx, i); err != nil {
 			return err
 		}
@@ -346,6 +349,7 @@ func (e *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		Kind:    lifecycle.Canceled,
 		Message: "the step had started but had not taken effect when the run was canceled",
 	}
+
 	done := false
 	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: inspect the target", s.ID)
 	if s.Done != nil {
@@ -368,6 +372,7 @@ func (e *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		})
 		cancel()
 	}
+
 	switch {
 	case checkErr != nil && ctx.Err() != nil:
 		return stopError{checkErr}
@@ -375,9 +380,12 @@ func (e *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeUnchanged}
 	case checkErr != nil && s.Effect == lifecycle.OneShot:
 		checkErr = fmt.Errorf("%w; %w", checkErr, lifecycle.ErrNeedsAttention)
-		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, e.messageOf(checkErr), journal.CausesOf(checkErr)
+		rec.Kind = lifecycle.Unknown
+		rec.Message = e.messageOf(checkErr)
+		rec.Causes = journal.CausesOf(checkErr)
 		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, checkErr)}
 	}
+
 	if err := e.recordResult(ctx, s, rec); err != nil {
 		return err
 	}
@@ -454,13 +462,14 @@ func (e *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 		return "", lifecycle.Unknown.Errorf(
 			"step %s had started, but no check can tell whether it took effect: inspect the target", s.ID)
 	}
+
 	if s.Precondition != nil {
-		if _, err := e.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
-			return true, s.Precondition(ctx)
-		}); err != nil {
+		check := func(ctx context.Context) (bool, error) { return true, s.Precondition(ctx) }
+		if _, err := e.runCheckWithRetry(ctx, s, check); err != nil {
 			return "", err
 		}
 	}
+
 	if s.Effect == lifecycle.Read {
 		return lifecycle.OutcomeDone, s.Do(ctx)
 	}
@@ -489,6 +498,7 @@ func (e *executor) checkEffectAfterError(
 		}
 		return "", err
 	}
+
 	ctx, cancel := e.stepContextWithTimeout(parent, s)
 	defer cancel()
 	done, checkErr := e.runCheckWithRetry(ctx, s, s.Done)
@@ -557,6 +567,7 @@ func (e *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 	if err := e.recordEarlyEndCause(ctx, cause); err != nil {
 		return lifecycle.StateOpen, chainErrors(all, err)
 	}
+
 	if e.changed {
 		for i, s := range e.plan.Finally {
 			e.currentStep = len(e.plan.Steps) + i + 1
@@ -569,13 +580,16 @@ func (e *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 				return lifecycle.StateOpen, chainErrors(all, err)
 			}
 			if err != nil {
-				all, state = chainErrors(all, e.withoutRepeatedCause(s, err)), lifecycle.StateNeedsAttention
+				all = chainErrors(all, e.withoutRepeatedCause(s, err))
+				state = lifecycle.StateNeedsAttention
 			}
 		}
 	}
+
 	if e.changed && lifecycle.KindOf(all) == lifecycle.Precondition {
 		all = &lifecycle.Error{Kind: lifecycle.Incomplete, Err: all}
 	}
+
 	rec := journal.Record{Type: journal.RecordEnd, State: state}
 	if all != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(all), e.messageOf(all)
@@ -694,14 +708,18 @@ func (e *executor) stepReached(state lifecycle.State) int {
 
 // validatePlan returns an error for a plan that cannot be run.
 func validatePlan(p *lifecycle.Plan) error {
+	invalid := func(format string, args ...any) error {
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf(format, args...), p.Target)
+	}
 	switch {
 	case p == nil:
 		return lifecycle.Invalid.Errorf("the plan is nil")
 	case p.ID == "" || p.Kind == "" || p.Target == "":
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("a plan needs an ID, a kind and a target"), p.Target)
+		return invalid("a plan needs an ID, a kind and a target")
 	case len(p.Steps) == 0:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("the plan %s has no steps", p.Kind), p.Target)
+		return invalid("the plan %s has no steps", p.Kind)
 	}
+
 	seen := map[string]bool{}
 	isValidGuard := func(s lifecycle.Step) bool {
 		guardsLaterStep := s.Guards != s.ID && !seen[s.Guards] && hasStep(p, s.Guards)
@@ -710,27 +728,14 @@ func validatePlan(p *lifecycle.Plan) error {
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		switch {
 		case s.ID == "" || seen[s.ID]:
-			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID),
-				p.Target,
-			)
+			return invalid("the plan %s has a duplicate or empty step ID: %q", p.Kind, s.ID)
 		case s.Guards != "" && !isValidGuard(s):
-			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf(
-					"step %s guards %q: only a read step can guard, and it must guard a later step",
-					s.ID,
-					s.Guards,
-				),
-				p.Target,
-			)
+			return invalid("step %s guards %q: only a read step can guard, and it must guard a later step",
+				s.ID, s.Guards)
 		case s.Do == nil:
-			return lifecycle.Wrap(lifecycle.Invalid.Errorf("step %s has no Do: set it", s.ID), p.Target)
+			return invalid("step %s has no Do: set it", s.ID)
 		case s.Effect != lifecycle.Read && s.Effect != lifecycle.Idempotent && s.Effect != lifecycle.OneShot:
-			return lifecycle.Wrap(
-				lifecycle.Invalid.Errorf("step %s has the effect %q: must be read, idempotent or one-shot",
-					s.ID, s.Effect),
-				p.Target,
-			)
+			return invalid("step %s has the effect %q: must be read, idempotent or one-shot", s.ID, s.Effect)
 		}
 		seen[s.ID] = true
 	}
@@ -752,13 +757,13 @@ func planRecord(p *lifecycle.Plan) *journal.PlanRecord {
 		}
 		return out
 	}
+
 	r := &journal.PlanRecord{
 		Kind: p.Kind, Target: p.Target, Args: p.Args, Facts: p.Facts, Steps: list(p.Steps), Finally: list(p.Finally),
 	}
-	writes := slices.ContainsFunc(
-		slices.Concat(p.Steps, p.Finally),
-		func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read },
-	)
+
+	isWrite := func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read }
+	writes := slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), isWrite)
 	if !writes && !p.Exclusive {
 		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix
 		r.ReadOnly, r.Lock = true, fmt.Sprintf("reader-%x", sum[:12])

@@ -42,33 +42,36 @@ func matchesRecord(s lifecycle.Step, r journal.StepRecord) bool {
 // reconcilePlan adapts the executor's plan to the replayed records. It returns the plan to record,
 // or nil if the steps match the recorded ones.
 func (e *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journal.PlanRecord, error) {
-	var was journal.PlanRecord
+	var recorded journal.PlanRecord
 	for _, r := range records {
 		if r.Plan != nil {
-			was = *r.Plan
+			recorded = *r.Plan
 		}
 	}
-	is := planRecord(e.plan)
+
+	planned := planRecord(e.plan)
 	switch {
-	case was.Kind != is.Kind:
+	case recorded.Kind != planned.Kind:
 		return nil, lifecycle.Conflict.Errorf(
-			"the run has the kind %s, but the planner returned the kind %s", was.Kind, is.Kind)
-	case slices.EqualFunc(e.plan.Steps, was.Steps, matchesRecord) &&
-		slices.EqualFunc(e.plan.Finally, was.Finally, matchesRecord):
+			"the run has the kind %s, but the planner returned the kind %s", recorded.Kind, planned.Kind)
+	case slices.EqualFunc(e.plan.Steps, recorded.Steps, matchesRecord) &&
+		slices.EqualFunc(e.plan.Finally, recorded.Finally, matchesRecord):
 		return nil, nil
-	case isRetry && was.LeaseTarget() != is.LeaseTarget():
+	case isRetry && recorded.LeaseTarget() != planned.LeaseTarget():
 		return nil, lifecycle.Conflict.Errorf("the steps of this program need another lock; submit a new job")
 	}
+
 	e.plan = new(*e.plan)
 	if isRetry {
-		e.plan.Steps = e.withoutPassedNewSteps(was.Steps)
+		e.plan.Steps = e.withoutPassedNewSteps(recorded.Steps)
 	} else {
-		e.followRecordedSteps(was.Steps)
-		e.keepRecordedFinally(was.Finally)
+		e.followRecordedSteps(recorded.Steps)
+		e.keepRecordedFinally(recorded.Finally)
 	}
+
 	now := planRecord(e.plan)
-	was.Steps, was.Finally = now.Steps, now.Finally
-	return &was, nil
+	recorded.Steps, recorded.Finally = now.Steps, now.Finally
+	return &recorded, nil
 }
 
 func (e *executor) hasSucceeded(s lifecycle.Step) bool {
