@@ -28,18 +28,27 @@ func TestFenceAsksForTheLease(t *testing.T) {
 		_ = engine.Run(t.Context(), plan, engine.WithJournal(j))
 		return n
 	}
-	require.Equal(t, 1, countEffects(journal.NewDir(t.TempDir()), func() {}))
 
-	shared := journal.NewMemory()
-	old := shared.Process("old")
-	require.Zero(t, countEffects(old, func() {
-		old.ExpireLeases()
-		_, err := shared.Acquire(t.Context(), "n1", "r1", "new")
-		require.NoError(t, err)
-	}), "effects while another owner has the lease")
+	t.Run("the lease is intact", func(t *testing.T) {
+		require.Equal(t, 1, countEffects(journal.NewDir(t.TempDir()), func() {}))
+	})
 
-	dir := filepath.Join(t.TempDir(), "journal")
-	require.Zero(t, countEffects(journal.NewDir(dir), func() {
-		require.NoError(t, os.Rename(dir, dir+"-moved"))
-	}), "effects after the journal was moved away")
+	t.Run("another owner has the lease", func(t *testing.T) {
+		shared := journal.NewMemory()
+		old := shared.Process("old")
+		takeOver := func() {
+			old.ExpireLeases()
+			_, err := shared.Acquire(t.Context(), "n1", "r1", "new")
+			require.NoError(t, err)
+		}
+
+		require.Zero(t, countEffects(old, takeOver))
+	})
+
+	t.Run("the journal was moved", func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "journal")
+		move := func() { require.NoError(t, os.Rename(dir, dir+"-moved")) }
+
+		require.Zero(t, countEffects(journal.NewDir(dir), move))
+	})
 }

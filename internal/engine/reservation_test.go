@@ -37,79 +37,94 @@ func newReservedPlan() (*scriptedPlan, *lifecycle.Plan) {
 
 // takeEffects returns and forgets the calls of Do and of the reservation.
 func (s *scriptedPlan) takeEffects() string {
-	isQuestion := func(c string) bool { return strings.HasPrefix(c, "done ") || strings.HasPrefix(c, "before ") }
-	effects := slices.DeleteFunc(s.calls, isQuestion)
+	isCheck := func(c string) bool { return strings.HasPrefix(c, "done ") || strings.HasPrefix(c, "before ") }
+	effects := slices.DeleteFunc(s.calls, isCheck)
 	s.calls = nil
 	return strings.Join(effects, ", ")
 }
 
 func TestReservationPrecedesEachStep(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		failAt string
 		kind   lifecycle.Kind
 		state  lifecycle.State
-		then   string
+		then   string // the calls after "enter b"
 	}{
-		"granted":                 {"", "", lifecycle.StateDone, "do b, enter c, do c, do z, leave unused=false"},
-		"refused before a change": {"b", lifecycle.Precondition, lifecycle.StateRefused, "leave unused=true"},
+		"granted": {state: lifecycle.StateDone, then: "do b, enter c, do c, do z, leave unused=false"},
+		"refused before a change": {
+			failAt: "b", kind: lifecycle.Precondition,
+			state: lifecycle.StateRefused, then: "leave unused=true",
+		},
 		"lost after a change": {
-			"c", lifecycle.Conflict, lifecycle.StateFailed, "do b, enter c, do z, leave unused=false",
+			failAt: "c", kind: lifecycle.Conflict,
+			state: lifecycle.StateFailed, then: "do b, enter c, do z, leave unused=false",
 		},
 		"no response after a change": {
-			"c", lifecycle.Unavailable, lifecycle.StateOpen, "do b, enter c, leave unused=false",
+			failAt: "c", kind: lifecycle.Unavailable,
+			state: lifecycle.StateOpen, then: "do b, enter c, leave unused=false",
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s, p := newReservedPlan()
-			s.fail["enter "+tt.failAt] = tt.kind
+			script, p := newReservedPlan()
+			script.fail["enter "+tt.failAt] = tt.kind
+
 			err := engine.Run(t.Context(), p)
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err))
 			require.Equal(t, tt.state, lifecycle.StateOf(err))
-			require.Equal(t, "enter a, do a, enter b, "+tt.then, s.takeEffects())
+			require.Equal(t, "enter a, do a, enter b, "+tt.then, script.takeEffects())
 		})
 	}
 }
 
 func TestRunThatIsInterruptedInItsReservationResumes(t *testing.T) {
-	s, p := newReservedPlan()
-	in := engine.WithJournal(journal.NewMemory())
+	script, p := newReservedPlan()
+	withJournal := engine.WithJournal(journal.NewMemory())
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	s.on["enter b"] = func(context.Context) { interrupt() }
-	s.fail["enter b"] = context.Canceled
-	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(engine.Run(ctx, p, in)))
-	require.Equal(t, "enter a, do a, enter b, leave unused=false", s.takeEffects())
+	script.on["enter b"] = func(context.Context) { interrupt() }
+	script.fail["enter b"] = context.Canceled
 
-	clear(s.fail)
-	require.NoError(t, engine.Resume(t.Context(), p.ID, plannerOf(p), in))
-	require.Contains(t, s.takeEffects(), "enter b, do b, enter c, do c, do z, leave unused=false")
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(engine.Run(ctx, p, withJournal)))
+	require.Equal(t, "enter a, do a, enter b, leave unused=false", script.takeEffects())
+
+	clear(script.fail)
+	require.NoError(t, engine.Resume(t.Context(), p.ID, plannerOf(p), withJournal))
+	require.Contains(t, script.takeEffects(), "enter b, do b, enter c, do c, do z, leave unused=false")
 }
 
 func TestFenceAsksForTheReservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, p := newReservedPlan()
+		script, p := newReservedPlan()
 		var responses []lifecycle.Kind
-		s.on["do b"] = func(ctx context.Context) {
-			for _, s.fail["check"] = range []error{lifecycle.Conflict, nil} {
+		script.on["do b"] = func(ctx context.Context) {
+			for _, result := range []error{lifecycle.Conflict, nil} {
+				script.fail["check"] = result
 				responses = append(responses, lifecycle.KindOf(lifecycle.CheckLease(ctx)))
 			}
 		}
+
 		require.NoError(t, engine.Run(t.Context(), p))
+
 		require.Equal(t, []lifecycle.Kind{lifecycle.Conflict, ""}, responses)
 	})
 }
 
 func TestPanicOfTheReservationStopsTheStep(t *testing.T) {
-	s, p := newReservedPlan()
-	s.on["enter a"] = func(context.Context) { panic("a bug") }
-	s.on["leave unused=true"] = s.on["enter a"]
+	script, p := newReservedPlan()
+	script.on["enter a"] = func(context.Context) { panic("a bug") }
+	script.on["leave unused=true"] = script.on["enter a"]
+
 	require.ErrorContains(t, engine.Run(t.Context(), p), "a bug")
-	require.Equal(t, "enter a, leave unused=true", s.takeEffects())
+	require.Equal(t, "enter a, leave unused=true", script.takeEffects())
 }
 
 func TestDryRunReservesNothing(t *testing.T) {
-	s, p := newReservedPlan()
+	script, p := newReservedPlan()
+
 	_, err := engine.DryRun(t.Context(), p)
+
 	require.NoError(t, err)
-	require.NotRegexp(t, "enter|leave", s.takeEffects())
+	require.NotRegexp(t, "enter|leave", script.takeEffects())
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,12 +19,14 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// scriptedPlan is a plan whose steps record their calls and return what the test sets.
+// scriptedPlan is a plan whose steps record their calls and return what the test sets. The steps
+// are a (Read), b (Idempotent), c (OneShot), and z in Finally. The calls of step a are named
+// "done a" (Done), "before a" (Precondition) and "do a" (Do).
 type scriptedPlan struct {
 	calls []string
-	done  map[string]bool  // what Done returns
-	fail  map[string]error // by "before a", "do a", "done a"
-	on    map[string]func(context.Context)
+	done  map[string]bool                  // what Done returns
+	fail  map[string]error                 // by call: its error
+	on    map[string]func(context.Context) // by call: runs before it returns
 }
 
 func (s *scriptedPlan) recordCall(ctx context.Context, what, id string) error {
@@ -66,6 +69,7 @@ func newScriptedPlan() *scriptedPlan {
 	return &scriptedPlan{done: map[string]bool{}, fail: map[string]error{}, on: map[string]func(context.Context){}}
 }
 
+// expectedCalls returns the calls of steps that run in full.
 func expectedCalls(ids ...string) []string {
 	var out []string
 	for _, id := range ids {
@@ -79,54 +83,54 @@ func newTestError(kind lifecycle.Kind) error {
 }
 
 func TestRunStates(t *testing.T) {
-	for name, c := range map[string]struct {
-		set   func(*scriptedPlan)
-		state lifecycle.State
-		kind  lifecycle.Kind
-		calls []string
+	tests := map[string]struct {
+		arrange func(*scriptedPlan)
+		state   lifecycle.State
+		kind    lifecycle.Kind
+		calls   []string
 	}{
 		"all done": {
-			set: func(*scriptedPlan) {}, state: lifecycle.StateDone, calls: expectedCalls("a", "b", "c", "z"),
+			arrange: func(*scriptedPlan) {}, state: lifecycle.StateDone, calls: expectedCalls("a", "b", "c", "z"),
 		},
-		"what is in place is skipped": {
-			set: func(s *scriptedPlan) { s.done["b"] = true }, state: lifecycle.StateDone,
+		"a step that is already done is skipped": {
+			arrange: func(s *scriptedPlan) { s.done["b"] = true }, state: lifecycle.StateDone,
 			calls: slices.Concat(expectedCalls("a"), []string{"done b"}, expectedCalls("c", "z")),
 		},
 		"a precondition at first: refused, and no Finally": {
-			set:   func(s *scriptedPlan) { s.fail["before b"] = newTestError(lifecycle.Precondition) },
-			state: lifecycle.StateRefused, kind: lifecycle.Precondition,
+			arrange: func(s *scriptedPlan) { s.fail["before b"] = newTestError(lifecycle.Precondition) },
+			state:   lifecycle.StateRefused, kind: lifecycle.Precondition,
 			calls: slices.Concat(expectedCalls("a"), []string{"done b", "before b"}),
 		},
 		"a precondition later: failed, and Finally runs": {
-			set:   func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
-			state: lifecycle.StateFailed, kind: lifecycle.Incomplete,
+			arrange: func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
+			state:   lifecycle.StateFailed, kind: lifecycle.Incomplete,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done c", "before c"}, expectedCalls("z")),
 		},
 		"a step fails": {
-			set:   func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Denied) },
-			state: lifecycle.StateFailed, kind: lifecycle.Denied,
+			arrange: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Denied) },
+			state:   lifecycle.StateFailed, kind: lifecycle.Denied,
 			calls: slices.Concat(expectedCalls("a", "b"), expectedCalls("z")),
 		},
-		"a lost response is looked for, and found": {
-			set: func(s *scriptedPlan) {
+		"a response is lost, and Done finds the effect": {
+			arrange: func(s *scriptedPlan) {
 				s.fail["do c"] = newTestError(lifecycle.Unknown)
 				s.on["do c"] = func(context.Context) { s.done["c"] = true }
 			},
 			state: lifecycle.StateDone,
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
-		"a lost response is looked for, and it did not happen": {
-			set:   func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) },
-			state: lifecycle.StateFailed, kind: lifecycle.Timeout,
+		"a response is lost, and Done finds no effect": {
+			arrange: func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) },
+			state:   lifecycle.StateFailed, kind: lifecycle.Timeout,
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
-		"an unknown outcome is known when it was looked at": {
-			set:   func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Unknown) },
-			state: lifecycle.StateFailed, kind: lifecycle.Unavailable,
+		"Done resolves the unknown outcome of an idempotent step": {
+			arrange: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Unknown) },
+			state:   lifecycle.StateFailed, kind: lifecycle.Unavailable,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done b"}, expectedCalls("z")),
 		},
-		"a lost response, and looking fails": {
-			set: func(s *scriptedPlan) {
+		"a response is lost, and Done fails": {
+			arrange: func(s *scriptedPlan) {
 				s.fail["do c"] = newTestError(lifecycle.Unavailable)
 				s.on["do c"] = func(context.Context) { s.fail["done c"] = newTestError(lifecycle.Denied) }
 			},
@@ -134,59 +138,65 @@ func TestRunStates(t *testing.T) {
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"Finally fails": {
-			set: func(s *scriptedPlan) {
+			arrange: func(s *scriptedPlan) {
 				s.fail["do c"] = newTestError(lifecycle.Denied)
 				s.fail["do z"] = newTestError(lifecycle.Unavailable)
 			},
 			state: lifecycle.StateNeedsAttention, kind: lifecycle.Denied,
 			calls: slices.Concat(expectedCalls("a", "b", "c", "z"), []string{"done z"}),
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := newScriptedPlan()
-			c.set(s)
+			script := newScriptedPlan()
+			tt.arrange(script)
 			j := journal.NewMemory()
-			err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j))
-			require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
-			if c.kind != "" {
-				require.ErrorIs(t, err, c.kind)
+
+			err := engine.Run(t.Context(), script.newPlan(), engine.WithJournal(j))
+
+			require.Equal(t, tt.state, lifecycle.StateOf(err), "%v", err)
+			if tt.kind != "" {
+				require.ErrorIs(t, err, tt.kind)
 			}
-			if diff := cmp.Diff(c.calls, s.calls); diff != "" {
+			if diff := cmp.Diff(tt.calls, script.calls); diff != "" {
 				t.Errorf("calls (-want +got):\n%s", diff)
 			}
 			status, err := journal.ReadStatus(t.Context(), j, "run-1")
 			require.NoError(t, err)
-			require.Equal(t, c.state, status.State)
+			require.Equal(t, tt.state, status.State)
 		})
 	}
 }
 
 // The journal has the intent before the effect, and the result after it.
 func TestRunRecords(t *testing.T) {
-	s := newScriptedPlan()
+	script := newScriptedPlan()
 	j := journal.NewMemory()
 	seen := func(ctx context.Context) {
 		records, err := j.Records(ctx, "run-1")
 		require.NoError(t, err)
 		last := records[len(records)-1]
-		s.calls = append(s.calls, fmt.Sprintf("journal has %s of %s", last.Type, last.Step))
+		script.calls = append(script.calls, fmt.Sprintf("journal has %s of %s", last.Type, last.Step))
 	}
-	s.on["do b"], s.on["before c"] = seen, seen
-	require.NoError(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j), lifecycle.WithActor("ops"),
+	script.on["do b"], script.on["before c"] = seen, seen
+
+	require.NoError(t, engine.Run(t.Context(), script.newPlan(), engine.WithJournal(j), lifecycle.WithActor("ops"),
 		lifecycle.WithRequestID("r-9")))
-	require.Contains(t, s.calls, "journal has intent of b")
-	require.Contains(t, s.calls, "journal has result of b")
+
+	require.Contains(t, script.calls, "journal has intent of b")
+	require.Contains(t, script.calls, "journal has result of b")
+
 	records, err := j.Records(t.Context(), "run-1")
 	require.NoError(t, err)
 	var got []string
 	for _, r := range records {
 		require.Equal(t, "ops", r.Actor)
 		require.Equal(t, "r-9", r.Request)
-		got = append(got, fmt.Sprintf("%s %s%s%s", r.Type, r.Step, r.Outcome, r.State))
+		got = append(got, strings.Join(strings.Fields(fmt.Sprintln(r.Type, r.Step, r.Outcome, r.State)), " "))
 	}
 	want := []string{
-		"plan ", "result adone", "intent b", "result bdone", "intent c", "result cdone", "intent z",
-		"result zdone", "end done",
+		"plan", "result a done", "intent b", "result b done", "intent c", "result c done", "intent z",
+		"result z done", "end done",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("records (-want +got):\n%s", diff)
@@ -194,37 +204,48 @@ func TestRunRecords(t *testing.T) {
 }
 
 func TestRunRefusesBadPlans(t *testing.T) {
-	for name, change := range map[string]func(*lifecycle.Plan){
+	tests := map[string]func(*lifecycle.Plan){
 		"no ID":          func(p *lifecycle.Plan) { p.ID = "" },
 		"no steps":       func(p *lifecycle.Plan) { p.Steps = nil },
 		"one ID twice":   func(p *lifecycle.Plan) { p.Finally[0].ID = "a" },
 		"nothing to do":  func(p *lifecycle.Plan) { p.Steps[1].Do = nil },
 		"unknown effect": func(p *lifecycle.Plan) { p.Steps[1].Effect = "" },
-	} {
+	}
+	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := newScriptedPlan()
-			p := s.newPlan()
+			script := newScriptedPlan()
+			p := script.newPlan()
 			change(p)
+
 			require.ErrorIs(t, engine.Run(t.Context(), p), lifecycle.Invalid)
-			require.Empty(t, s.calls)
+			require.Empty(t, script.calls)
 		})
 	}
 }
 
-// runUntilCrash runs the plan until the record that f names is durable, and ends the controller
-// there.
-func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, f func(journal.Record) bool) {
+func isIntentOf(step string) func(journal.Record) bool {
+	return func(r journal.Record) bool { return r.Type == journal.RecordIntent && r.Step == step }
+}
+
+func isResultOf(step string) func(journal.Record) bool {
+	return func(r journal.Record) bool { return r.Type == journal.RecordResult && r.Step == step }
+}
+
+// runUntilCrash runs the plan, and kills the controller once a matching record is durable. It
+// forgets the calls up to then.
+func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, matches func(journal.Record) bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	first := j.Process("first")
 	j.OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
-		if !before && f(r) {
+		if !before && matches(r) {
 			first.Kill()
 			cancel()
 			return errors.New("killed")
 		}
 		return nil
 	})
+
 	require.Error(t, engine.Run(ctx, s.newPlan(), engine.WithJournal(first)))
 	j.OnAppend(nil)
 	s.calls = nil
@@ -237,50 +258,47 @@ func newTestPlanner(s *scriptedPlan) lifecycle.Planner {
 	}
 }
 
+// planned is the call that newTestPlanner records.
 const planned = `planner test {"a":1} {"f":2}`
 
 func TestResume(t *testing.T) {
-	result := func(step string) func(journal.Record) bool {
-		return func(r journal.Record) bool { return r.Type == journal.RecordResult && r.Step == step }
-	}
-	intent := func(step string) func(journal.Record) bool {
-		return func(r journal.Record) bool { return r.Type == journal.RecordIntent && r.Step == step }
-	}
-	for name, c := range map[string]struct {
-		at    func(journal.Record) bool
-		set   func(*scriptedPlan)
-		state lifecycle.State
-		calls []string
+	tests := map[string]struct {
+		at      func(journal.Record) bool
+		arrange func(*scriptedPlan)
+		state   lifecycle.State
+		calls   []string
 	}{
-		"a result is neither run nor looked at again": {
-			at: result("b"), state: lifecycle.StateDone, calls: expectedCalls("c", "z"),
+		"a step with a result is not checked again": {
+			at: isResultOf("b"), state: lifecycle.StateDone, calls: expectedCalls("c", "z"),
 		},
-		"an intent is looked at, and it had happened": {
-			at: intent("c"), set: func(s *scriptedPlan) { s.done["c"] = true }, state: lifecycle.StateDone,
+		"the interrupted step took effect": {
+			at: isIntentOf("c"), arrange: func(s *scriptedPlan) { s.done["c"] = true }, state: lifecycle.StateDone,
 			calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
 		},
-		"an intent is looked at, and it had not happened": {
-			at: intent("c"), state: lifecycle.StateDone, calls: expectedCalls("c", "z"),
+		"the interrupted step had no effect": {
+			at: isIntentOf("c"), state: lifecycle.StateDone, calls: expectedCalls("c", "z"),
 		},
-		"an intent that cannot be looked at": {
-			at: intent("c"), set: func(s *scriptedPlan) {
-				s.fail["done c"] = newTestError(lifecycle.Denied)
-			}, state: lifecycle.StateUnknown,
-			calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
+		"the interrupted step cannot be checked": {
+			at: isIntentOf("c"), arrange: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) },
+			state: lifecycle.StateUnknown, calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
 		},
 		"in Finally": {
-			at: intent("z"), state: lifecycle.StateDone, calls: expectedCalls("z"),
+			at: isIntentOf("z"), state: lifecycle.StateDone, calls: expectedCalls("z"),
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s, j := newScriptedPlan(), journal.NewMemory()
-			runUntilCrash(t, s, j, c.at)
-			if c.set != nil {
-				c.set(s)
+			script := newScriptedPlan()
+			j := journal.NewMemory()
+			runUntilCrash(t, script, j, tt.at)
+			if tt.arrange != nil {
+				tt.arrange(script)
 			}
-			err := engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j))
-			require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
-			if diff := cmp.Diff(slices.Concat([]string{planned}, c.calls), s.calls); diff != "" {
+
+			err := engine.Resume(t.Context(), "run-1", newTestPlanner(script), engine.WithJournal(j))
+
+			require.Equal(t, tt.state, lifecycle.StateOf(err), "%v", err)
+			if diff := cmp.Diff(slices.Concat([]string{planned}, tt.calls), script.calls); diff != "" {
 				t.Errorf("calls (-want +got):\n%s", diff)
 			}
 		})
@@ -289,18 +307,21 @@ func TestResume(t *testing.T) {
 
 // A failed run that crashes in its Finally steps resumes there, and ends failed.
 func TestResumeAfterFailure(t *testing.T) {
-	s, j := newScriptedPlan(), journal.NewMemory()
-	s.fail["do c"] = newTestError(lifecycle.Denied)
-	runUntilCrash(t, s, j, func(r journal.Record) bool { return r.Step == "z" })
-	delete(s.fail, "do c")
-	err := engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j))
+	script := newScriptedPlan()
+	j := journal.NewMemory()
+	script.fail["do c"] = newTestError(lifecycle.Denied)
+	runUntilCrash(t, script, j, func(r journal.Record) bool { return r.Step == "z" })
+	delete(script.fail, "do c")
+
+	err := engine.Resume(t.Context(), "run-1", newTestPlanner(script), engine.WithJournal(j))
+
 	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Denied)
-	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("z")), s.calls)
+	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("z")), script.calls)
 }
 
 func TestResumeRefuses(t *testing.T) {
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		planner func(*scriptedPlan) lifecycle.Planner
 		run     string
 		kind    lifecycle.Kind
@@ -309,138 +330,150 @@ func TestResumeRefuses(t *testing.T) {
 		"no planner": {
 			run: "run-1", planner: func(*scriptedPlan) lifecycle.Planner { return nil }, kind: lifecycle.Invalid,
 		},
-		"other steps": {run: "run-1", kind: lifecycle.Conflict,
-			planner: func(s *scriptedPlan) lifecycle.Planner {
-				return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-					p := s.newPlan()
-					p.Steps[1].ID = "x"
-					return p, nil
-				}
-			}},
-		"a step more": {run: "run-1", kind: lifecycle.Conflict,
-			planner: func(s *scriptedPlan) lifecycle.Planner {
-				return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-					p := s.newPlan()
-					p.Finally = append(p.Finally, s.newStep("y", lifecycle.Read))
-					return p, nil
-				}
-			}},
-	} {
+		"a renamed step": {run: "run-1", kind: lifecycle.Conflict, planner: func(s *scriptedPlan) lifecycle.Planner {
+			p := s.newPlan()
+			p.Steps[1].ID = "x"
+			return plannerOf(p)
+		}},
+		"an extra step": {run: "run-1", kind: lifecycle.Conflict, planner: func(s *scriptedPlan) lifecycle.Planner {
+			p := s.newPlan()
+			p.Finally = append(p.Finally, s.newStep("y", lifecycle.Read))
+			return plannerOf(p)
+		}},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s, j := newScriptedPlan(), journal.NewMemory()
-			runUntilCrash(t, s, j, func(r journal.Record) bool { return r.Step == "a" })
-			err := engine.Resume(t.Context(), c.run, c.planner(s), engine.WithJournal(j))
-			require.ErrorIs(t, err, c.kind)
-			require.Equal(t, c.kind == lifecycle.Conflict, engine.NeedsOnlyNewSteps(err))
-			require.NotContains(t, s.calls, "do b")
+			script := newScriptedPlan()
+			j := journal.NewMemory()
+			runUntilCrash(t, script, j, func(r journal.Record) bool { return r.Step == "a" })
+
+			err := engine.Resume(t.Context(), tt.run, tt.planner(script), engine.WithJournal(j))
+
+			require.ErrorIs(t, err, tt.kind)
+			require.Equal(t, tt.kind == lifecycle.Conflict, engine.NeedsOnlyNewSteps(err))
+			require.NotContains(t, script.calls, "do b")
 		})
 	}
 }
 
 func TestResumeEndedRun(t *testing.T) {
-	s, j := newScriptedPlan(), journal.NewMemory()
-	require.NoError(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j)))
-	require.ErrorIs(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)),
+	script := newScriptedPlan()
+	j := journal.NewMemory()
+	require.NoError(t, engine.Run(t.Context(), script.newPlan(), engine.WithJournal(j)))
+
+	require.ErrorIs(t, engine.Resume(t.Context(), "run-1", newTestPlanner(script), engine.WithJournal(j)),
 		lifecycle.Precondition)
-	require.ErrorIs(t, engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j)), lifecycle.Conflict,
+	require.ErrorIs(t, engine.Run(t.Context(), script.newPlan(), engine.WithJournal(j)), lifecycle.Conflict,
 		"the same run again")
 }
 
 // A canceled context interrupts the run, which stays open. Resume checks whether the interrupted
 // step took effect.
 func TestInterrupted(t *testing.T) {
-	s, j := newScriptedPlan(), journal.NewMemory()
+	script := newScriptedPlan()
+	j := journal.NewMemory()
 	ctx, cancel := context.WithCancel(t.Context())
-	s.on["do c"] = func(context.Context) { cancel() }
-	s.fail["do c"] = context.Canceled
-	err := engine.Run(ctx, s.newPlan(), engine.WithJournal(j))
+	script.on["do c"] = func(context.Context) { cancel() }
+	script.fail["do c"] = context.Canceled
+
+	err := engine.Run(ctx, script.newPlan(), engine.WithJournal(j))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Canceled)
-	delete(s.fail, "do c")
-	delete(s.on, "do c")
-	s.calls = nil
-	require.NoError(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s), engine.WithJournal(j)))
-	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
+
+	delete(script.fail, "do c")
+	delete(script.on, "do c")
+	script.calls = nil
+	require.NoError(t, engine.Resume(t.Context(), "run-1", newTestPlanner(script), engine.WithJournal(j)))
+	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), script.calls)
 }
 
-// A request to cancel reaches a run that somebody is executing at its next safe point.
+// A request to cancel reaches a run in another process at its next safe point.
 func TestCancelWhileExecuted(t *testing.T) {
-	s, j := newScriptedPlan(), journal.NewMemory()
+	script := newScriptedPlan()
+	j := journal.NewMemory()
 	other := j.Process("other")
-	s.on["do b"] = func(ctx context.Context) {
-		require.NoError(t, engine.Cancel(ctx, "run-1", newTestPlanner(s), "no more", engine.WithJournal(other),
+	script.on["do b"] = func(ctx context.Context) {
+		require.NoError(t, engine.Cancel(ctx, "run-1", newTestPlanner(script), "no more", engine.WithJournal(other),
 			lifecycle.WithActor("ops")))
 	}
-	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j.Process("owner")))
+
+	err := engine.Run(t.Context(), script.newPlan(), engine.WithJournal(j.Process("owner")))
+
 	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 	require.ErrorContains(t, err, "ops: no more")
-	require.NotContains(t, s.calls, "do c")
-	require.Contains(t, s.calls, "do z")
+	require.NotContains(t, script.calls, "do c")
+	require.Contains(t, script.calls, "do z")
 }
 
 // Canceling a run that was killed inside a step first checks whether the step took effect, so that
 // every intent has a result (I14).
 func TestCancelAfterCrashInAStep(t *testing.T) {
-	for name, c := range map[string]struct {
-		set   func(*scriptedPlan)
-		step  string
-		state lifecycle.State
-		want  lifecycle.Outcome
+	tests := map[string]struct {
+		arrange func(*scriptedPlan)
+		step    string
+		state   lifecycle.State
+		want    lifecycle.Outcome
 	}{
 		"it had happened": {
-			set: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.StateCanceled,
+			arrange: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.StateCanceled,
 			want: lifecycle.OutcomeUnchanged,
 		},
-		"it happens a moment later": {set: func(s *scriptedPlan) {
-			looks := 0
-			s.on["done c"] = func(context.Context) { looks++; s.done["c"] = looks > 3 }
+		"it happens a moment later": {arrange: func(s *scriptedPlan) {
+			checks := 0
+			s.on["done c"] = func(context.Context) { checks++; s.done["c"] = checks > 3 }
 		}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeUnchanged},
 		"it had not happened": {
-			set: func(*scriptedPlan) {}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed,
+			arrange: func(*scriptedPlan) {}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed,
 		},
 		"an idempotent step": {
-			set: func(*scriptedPlan) {}, step: "b", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed,
+			arrange: func(*scriptedPlan) {}, step: "b", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed,
 		},
-		"it cannot be looked at": {
-			set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, step: "c",
+		"it cannot be checked": {
+			arrange: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, step: "c",
 			state: lifecycle.StateUnknown, want: lifecycle.OutcomeFailed,
 		},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			t.Log(name)
-			s, j := newScriptedPlan(), journal.NewMemory()
-			runUntilCrash(t, s, j, func(r journal.Record) bool {
-				return r.Type == journal.RecordIntent && r.Step == c.step
-			})
-			c.set(s)
-			err := engine.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", engine.WithJournal(j))
-			if c.state == lifecycle.StateCanceled {
-				require.NoError(t, err)
-			} else {
-				require.Equal(t, c.state, lifecycle.StateOf(err))
-			}
-			require.NotContains(t, s.calls, "do "+c.step)
-			require.Contains(t, s.calls, "do z", "Finally runs")
-			status, err := journal.ReadStatus(t.Context(), j, "run-1")
-			require.NoError(t, err)
-			require.Equal(t, c.state, status.State)
-			for _, step := range status.Steps {
-				require.False(t, step.Begun, "%s has an intent without a result", step.ID)
-				if step.ID == c.step {
-					require.Equal(t, c.want, step.Outcome)
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				script := newScriptedPlan()
+				j := journal.NewMemory()
+				runUntilCrash(t, script, j, isIntentOf(tt.step))
+				tt.arrange(script)
+
+				err := engine.Cancel(t.Context(), "run-1", newTestPlanner(script), "no more", engine.WithJournal(j))
+
+				if tt.state == lifecycle.StateCanceled {
+					require.NoError(t, err)
+				} else {
+					require.Equal(t, tt.state, lifecycle.StateOf(err))
 				}
-			}
+				require.NotContains(t, script.calls, "do "+tt.step)
+				require.Contains(t, script.calls, "do z", "Finally runs")
+
+				status, err := journal.ReadStatus(t.Context(), j, "run-1")
+				require.NoError(t, err)
+				require.Equal(t, tt.state, status.State)
+				for _, step := range status.Steps {
+					require.False(t, step.Begun, "%s has an intent without a result", step.ID)
+					if step.ID == tt.step {
+						require.Equal(t, tt.want, step.Outcome)
+					}
+				}
+			})
 		})
 	}
 }
 
 // A dry run calls Done and Precondition, and neither Do nor the journal.
 func TestDryRun(t *testing.T) {
-	s := newScriptedPlan()
-	s.done["b"] = true
-	s.fail["before c"] = lifecycle.NotYet
-	s.fail["before z"] = newTestError(lifecycle.Precondition)
-	previews, err := engine.DryRun(t.Context(), s.newPlan(), engine.WithJournal(untouchableJournal{}))
+	script := newScriptedPlan()
+	script.done["b"] = true
+	script.fail["before c"] = lifecycle.NotYet
+	script.fail["before z"] = newTestError(lifecycle.Precondition)
+
+	previews, err := engine.DryRun(t.Context(), script.newPlan(), engine.WithJournal(untouchableJournal{}))
+
 	require.NoError(t, err)
 	var got []lifecycle.Outcome
 	for _, f := range previews {
@@ -452,7 +485,7 @@ func TestDryRun(t *testing.T) {
 		lifecycle.OutcomeCheckedLater,
 		lifecycle.OutcomeRefused,
 	}, got)
-	for _, call := range s.calls {
+	for _, call := range script.calls {
 		require.NotContains(t, call, "do ")
 	}
 }
@@ -460,14 +493,14 @@ func TestDryRun(t *testing.T) {
 // untouchableJournal is a journal that must not be touched.
 type untouchableJournal struct{ journal.Journal }
 
-// A wait tells observers what it waits for, and names it when it times out (I11).
+// A wait reports its blocker to observers, and names it when it times out (I11).
 func TestWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScriptedPlan()
+		script := newScriptedPlan()
 		var waited []string
-		s.on["do b"] = func(ctx context.Context) {
+		script.on["do b"] = func(ctx context.Context) {
 			n := 0
-			s.fail["do b"] = lifecycle.Wait(ctx, "the node to respond", time.Second, time.Minute,
+			script.fail["do b"] = lifecycle.Wait(ctx, "the node to respond", time.Second, time.Minute,
 				func(context.Context) (bool, string, error) {
 					n++
 					if n > 30 {
@@ -476,50 +509,54 @@ func TestWait(t *testing.T) {
 					return false, "it is booting", nil
 				})
 		}
-		err := engine.Run(t.Context(), s.newPlan(), lifecycle.WithObserver(func(e lifecycle.Event) {
+
+		err := engine.Run(t.Context(), script.newPlan(), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
 				waited = append(waited, e.Step+": "+e.Detail)
 			}
 		}))
+
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(
-			t,
-			err,
-			"timed out after 1m0s waiting for the node to respond: unavailable here",
-		)
+		require.ErrorContains(t, err, "timed out after 1m0s waiting for the node to respond: unavailable here")
 		require.Equal(t, []string{
 			"b: the node to respond: it is booting", "b: the node to respond: unavailable here",
 		}, waited)
 	})
 }
 
-// A wait that ends early, because its caller's time is over, tells how long it took.
+// A wait that ends early, at its caller's deadline, reports how long it really took.
 func TestWaitHonorsCallerDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
+
 		err := lifecycle.Wait(ctx, "the node to respond", time.Second, time.Minute,
 			func(context.Context) (bool, string, error) {
 				return false, "it is booting", nil
 			})
+
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "timed out after 2s waiting for the node to respond: it is booting")
 	})
 }
 
+// CheckLease fails once a second owner has taken over the run in the middle of a step.
 func TestCheckLease(t *testing.T) {
-	s, j := newScriptedPlan(), journal.NewMemory()
+	script := newScriptedPlan()
+	j := journal.NewMemory()
 	first, second := j.Process("first"), j.Process("second")
-	s.on["do b"] = func(ctx context.Context) {
+	script.on["do b"] = func(ctx context.Context) {
 		require.NoError(t, lifecycle.CheckLease(ctx))
 		first.ExpireLeases()
-		s.on["do b"] = nil
-		s.fail["do b"] = nil
-		require.NoError(t, engine.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(s),
+		script.on["do b"] = nil
+		script.fail["do b"] = nil
+		require.NoError(t, engine.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(script),
 			engine.WithJournal(second)))
-		s.fail["do b"] = lifecycle.CheckLease(ctx)
+		script.fail["do b"] = lifecycle.CheckLease(ctx)
 	}
-	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(first))
+
+	err := engine.Run(t.Context(), script.newPlan(), engine.WithJournal(first))
+
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "the run is the other owner's")
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
@@ -531,9 +568,10 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 	for name, changed := range map[string]bool{"half-way": true, "at the beginning": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				began, looks := time.Now(), 0
+				began := time.Now()
+				checks := 0
 				away := func(context.Context) (bool, error) {
-					looks++
+					checks++
 					if time.Since(began) < 3*time.Minute {
 						return false, newTestError(lifecycle.Unavailable)
 					}
@@ -546,7 +584,9 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 				if changed {
 					p.Steps = append([]lifecycle.Step{{ID: "a", Effect: lifecycle.Idempotent, Do: nothing}}, p.Steps...)
 				}
+
 				err := engine.Run(t.Context(), p, engine.WithJournal(journal.NewMemory()))
+
 				if changed {
 					require.NoError(t, err)
 					require.InDelta(t, 180, time.Since(began).Seconds(), 5)
@@ -554,14 +594,14 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 				}
 				require.ErrorIs(t, err, lifecycle.Unavailable)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-				require.Equal(t, 1, looks)
+				require.Equal(t, 1, checks)
 			})
 		})
 	}
 }
 
 func TestEventString(t *testing.T) {
-	for want, e := range map[string]lifecycle.Event{
+	tests := map[string]lifecycle.Event{
 		"job j: reboot begins":   {Type: lifecycle.EventJob, Job: "j", Operation: "reboot"},
 		"n1: node 1 of 2 begins": {Type: lifecycle.EventHost, Job: "j", Node: "n1", Index: 1, Total: 2},
 		"job j: reboot ended: done": {
@@ -583,15 +623,19 @@ func TestEventString(t *testing.T) {
 			Type: lifecycle.EventResult, Node: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods",
 			Outcome: lifecycle.OutcomeDone,
 		},
-	} {
-		require.Equal(t, want, e.String())
+	}
+	for want, e := range tests {
+		t.Run(want, func(t *testing.T) { require.Equal(t, want, e.String()) })
 	}
 }
 
 func TestCheckThatUsesUpTheTimeoutKeepsItsError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, cause := newScriptedPlan(), lifecycle.Timeout.Errorf("the node is still on")
-		s.on["done z"], s.fail["done z"] = func(ctx context.Context) { <-ctx.Done() }, cause
-		require.ErrorIs(t, engine.Run(t.Context(), s.newPlan()), cause)
+		script := newScriptedPlan()
+		cause := lifecycle.Timeout.Errorf("the node is still on")
+		script.on["done z"] = func(ctx context.Context) { <-ctx.Done() }
+		script.fail["done z"] = cause
+
+		require.ErrorIs(t, engine.Run(t.Context(), script.newPlan()), cause)
 	})
 }
