@@ -30,7 +30,10 @@ var errorKinds = []struct {
 // ClassifyError adds a kind to an error of the client. A connection error is Unavailable; after a
 // write, the caller must treat it as Unknown.
 func (l Login) ClassifyError(err error) error {
-	if err == nil || lifecycle.KindOf(err) != lifecycle.Internal {
+	if err == nil {
+		return nil
+	}
+	if lifecycle.KindOf(err) != lifecycle.Internal { // already classified
 		return err
 	}
 	for _, k := range errorKinds {
@@ -38,18 +41,18 @@ func (l Login) ClassifyError(err error) error {
 			return k.kind.Errorf("%w", err)
 		}
 	}
+
 	text := err.Error()
 	if s, ok := status.FromError(err); ok {
 		text = s.Message()
 	}
-	switch {
+	switch code := GRPCCode(err); {
 	case strings.Contains(text, "x509: "):
 		return lifecycle.Denied.Errorf(
 			"the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", l.CA, text)
 	case strings.Contains(text, "remote error: tls: "):
 		return lifecycle.Unauthenticated.Errorf("the server does not accept the credential %q: %s", l.Client, text)
-	case GRPCCode(err) == codes.Unavailable || GRPCCode(err) == codes.DeadlineExceeded ||
-		GRPCCode(err) == codes.Canceled:
+	case code == codes.Unavailable, code == codes.DeadlineExceeded, code == codes.Canceled:
 		return lifecycle.Unavailable.Errorf("%s", text)
 	}
 	return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"slices"
 	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -41,19 +42,16 @@ func (l Login) LoadTLSConfig(ctx context.Context, endpoints []string) (*tls.Conf
 	if len(endpoints) == 0 {
 		return nil, lifecycle.Invalid.Errorf("there is no endpoint: set Endpoints, such as https://ncn-m001.nmn:2379")
 	}
-	secure := 0
 	for _, endpoint := range endpoints {
-		switch {
-		case IsHTTPS(endpoint):
-			secure++
-		case !strings.HasPrefix(endpoint, "http://"):
+		if !IsHTTPS(endpoint) && !strings.HasPrefix(endpoint, "http://") {
 			return nil, lifecycle.Invalid.Errorf(
 				"the endpoint %q is not a URL: expected a URL such as https://ncn-m001.nmn:2379", endpoint)
 		}
 	}
-	if secure == 0 {
+	if !slices.ContainsFunc(endpoints, IsHTTPS) {
 		return nil, nil
 	}
+
 	if l.Credentials == nil {
 		return nil, lifecycle.Invalid.Errorf("https endpoints need Credentials, with %q and %q", l.Client, l.CA)
 	}
@@ -65,6 +63,7 @@ func (l Login) LoadTLSConfig(ctx context.Context, endpoints []string) (*tls.Conf
 	if err != nil {
 		return nil, err
 	}
+
 	pair, err := tls.X509KeyPair([]byte(client.Username), []byte(client.Password.Reveal()))
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the credential %q is not a certificate with its key in PEM: %w",
