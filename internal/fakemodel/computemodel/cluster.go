@@ -2,7 +2,6 @@ package computemodel
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -38,14 +37,14 @@ type Config struct {
 }
 
 // Admin implements [memcompute.Admin].
-type Admin struct{ c *Cluster }
+type Admin struct{ cluster *Cluster }
 
 // Admin returns the actions of tests and administrators.
 func (c *Cluster) Admin() *Admin { return &Admin{c} }
 
 // Store has the records of BOS and the groups of HSM, for HTTP servers. Injected faults apply to
 // its methods. A Store is safe for concurrent use.
-type Store struct{ c *Cluster }
+type Store struct{ cluster *Cluster }
 
 // Store returns the records of BOS and the groups of HSM.
 func (c *Cluster) Store() Store { return Store{c} }
@@ -56,9 +55,9 @@ type Cluster struct {
 	env simenv.Env
 	cfg Config
 
-	nodes  []*computeNode
-	byID   map[string]*computeNode // by xname
-	byName map[string]*computeNode // by the name in Slurm
+	nodes   []*computeNode
+	byXName map[string]*computeNode // by xname
+	byName  map[string]*computeNode // by the name in Slurm
 
 	groups          map[string][]string // label -> xnames
 	templates       map[string][]string // name -> labels of the template's groups
@@ -76,16 +75,15 @@ type Cluster struct {
 
 // computeNode is a diskless node.
 type computeNode struct {
-	c     *Cluster
-	xname string
-	nid   int
-	name  string    // in Slurm
-	up    bool      // slurmd runs
-	boots int       // completed boots
-	life  int       // changes whenever the node goes off or comes up, which ends the timers of its boot
-	since time.Time // start of the running system
-	image string    // template of the last boot
-	fault string    // fault of the next boots
+	cluster    *Cluster
+	xname      string
+	name       string    // in Slurm
+	up         bool      // slurmd runs
+	boots      int       // completed boots
+	generation int       // incremented when the node goes off or comes up, to invalidate pending timers
+	since      time.Time // start of the running system
+	image      string    // template of the last boot
+	fault      string    // fault of the next boots
 
 	boot    power.Boot // the BMC's boot override
 	booting bool       // turned on by its BMC, and not up yet
@@ -110,21 +108,45 @@ const (
 
 // New returns compute nodes that are up and idle.
 func New(env simenv.Env, cfg Config) *Cluster {
-	c := &Cluster{env: env, cfg: cfg, byID: map[string]*computeNode{}, byName: map[string]*computeNode{},
-		groups:    map[string][]string{},
-		templates: map[string][]string{}, sessions: map[string]*bosSession{}, templateErrors: map[string]string{}}
+	c := &Cluster{
+		env:            env,
+		cfg:            cfg,
+		byXName:        map[string]*computeNode{},
+		byName:         map[string]*computeNode{},
+		groups:         map[string][]string{},
+		templates:      map[string][]string{},
+		sessions:       map[string]*bosSession{},
+		templateErrors: map[string]string{},
+	}
 	for i := range cfg.Nodes {
-		n := &computeNode{c: c, nid: i + 1, up: true, since: c.env.Now().Add(-24 * time.Hour).Truncate(time.Second),
-			image: "the first image",
-			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
-		n.name, n.bootTime = fmt.Sprintf("nid%06d", n.nid), c.cfg.Boot
-		n.bos = BOSComponent{ID: n.xname}
-		n.bos.Status.Status = "stable"
-		n.slurm.booted = n.since
-		c.nodes = append(c.nodes, n)
-		c.byID[n.xname], c.byName[n.name] = n, n
+		c.addNode(i)
 	}
 	return c
+}
+
+// addNode adds the node with index i, which has been up for a day.
+func (c *Cluster) addNode(i int) {
+	n := &computeNode{
+		cluster:  c,
+		xname:    fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2),
+		name:     fmt.Sprintf("nid%06d", i+1),
+		up:       true,
+		since:    c.env.Now().Add(-24 * time.Hour).Truncate(time.Second),
+		image:    "the first image",
+		bootTime: c.cfg.Boot,
+	}
+	n.bos.ID = n.xname
+	n.bos.Status.Status = "stable"
+	n.slurm.booted = n.since
+
+	c.nodes = append(c.nodes, n)
+	c.byXName[n.xname] = n
+	c.byName[n.name] = n
+}
+
+// schedulePaced calls run after a delay of the real service, scaled by the pace of the cluster.
+func (c *Cluster) schedulePaced(delay time.Duration, run func()) {
+	c.env.ScheduleAfter(c.env.ScaleByPace(delay), run)
 }
 
 // XNames returns the xnames of all nodes. The caller holds the lock.
@@ -138,7 +160,7 @@ func (c *Cluster) XNames() (xnames []string) {
 // System returns the number of a node's completed boots, and whether the node is up. The caller
 // holds the lock.
 func (c *Cluster) System(xname string) (boots int, isUp bool) {
-	if n := c.byID[xname]; n != nil {
+	if n := c.byXName[xname]; n != nil {
 		return n.boots, n.up
 	}
 	return 0, false
@@ -147,8 +169,8 @@ func (c *Cluster) System(xname string) (boots int, isUp bool) {
 // shutDownAndKillJob ends the node's system and job.
 func (n *computeNode) shutDownAndKillJob() {
 	if job := n.slurm.job; job != "" {
-		n.c.killedJobs = append(n.c.killedJobs, job)
-		n.c.env.AddViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
+		n.cluster.killedJobs = append(n.cluster.killedJobs, job)
+		n.cluster.env.AddViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
 		n.slurm.job = ""
 	}
 	n.turnOff()
@@ -156,7 +178,7 @@ func (n *computeNode) shutDownAndKillJob() {
 
 func (n *computeNode) turnOff() {
 	n.up = false
-	n.life++
+	n.generation++
 	n.scheduleNotResponding()
 }
 
@@ -164,114 +186,10 @@ func (n *computeNode) turnOff() {
 func (n *computeNode) finishBoot(since time.Time) {
 	n.up, n.since = true, since.Truncate(time.Second)
 	n.boots++
-	n.life++
+	n.generation++
 	if n.fault != memcompute.NeverRegisters {
 		n.registerAfterBoot()
 	}
-}
-
-// withLockedCluster calls f with the lock held.
-func (a *Admin) withLockedCluster(f func(*Cluster)) {
-	a.c.env.Lock()
-	defer a.c.env.Unlock()
-	a.c.env.RunDueTimers()
-	f(a.c)
-}
-
-// withNode calls f with the node of that xname; fakes.Cluster.Check reports an unknown xname.
-func (a *Admin) withNode(xname string, f func(*computeNode)) {
-	a.withLockedCluster(func(all *Cluster) {
-		n := all.byID[xname]
-		if n == nil {
-			a.c.env.AddViolation("the test", "there is no compute node %s", xname)
-			return
-		}
-		f(n)
-	})
-}
-
-// Nodes implements [memcompute.Admin].
-func (a *Admin) Nodes() (xnames []string) {
-	a.withLockedCluster(func(all *Cluster) {
-		for _, n := range all.nodes {
-			xnames = append(xnames, n.xname)
-		}
-	})
-	return xnames
-}
-
-// LastBootedImage implements [memcompute.Admin].
-func (a *Admin) LastBootedImage(xname string) (image string) {
-	a.withNode(xname, func(n *computeNode) { image = n.image })
-	return image
-}
-
-// BootCount implements [memcompute.Admin].
-func (a *Admin) BootCount(xname string) (boots int) {
-	a.withNode(xname, func(n *computeNode) { boots = n.boots })
-	return boots
-}
-
-// SetBootFault implements [memcompute.Admin].
-func (a *Admin) SetBootFault(xname, how string) {
-	a.withNode(xname, func(n *computeNode) { n.fault = how })
-}
-
-// SetBootTime implements [memcompute.Admin].
-func (a *Admin) SetBootTime(xname string, d time.Duration) {
-	a.withNode(xname, func(n *computeNode) { n.bootTime = d })
-}
-
-// DisableInHSM implements [memcompute.Admin].
-func (a *Admin) DisableInHSM(xname string) { a.SetBootFault(xname, disabledInHSM) }
-
-// PowerOff implements [memcompute.Admin].
-func (a *Admin) PowerOff(xname string) {
-	a.withNode(xname, func(n *computeNode) { n.turnOff() })
-}
-
-// CreateGroup implements [memcompute.Admin].
-func (a *Admin) CreateGroup(label string, xnames ...string) {
-	a.withLockedCluster(func(all *Cluster) { all.groups[label] = slices.Clone(xnames) })
-}
-
-// GroupMembers implements [memcompute.Admin].
-func (a *Admin) GroupMembers(label string) (xnames []string) {
-	a.withLockedCluster(func(all *Cluster) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
-	return xnames
-}
-
-// CreateBOSTemplate implements [memcompute.Admin].
-func (a *Admin) CreateBOSTemplate(name string, groups ...string) {
-	a.withLockedCluster(func(all *Cluster) { all.templates[name] = groups })
-}
-
-// MarkTemplateInvalid implements [memcompute.Admin].
-func (a *Admin) MarkTemplateInvalid(name, why string) {
-	a.withLockedCluster(func(all *Cluster) { all.templateErrors[name] = why })
-}
-
-// StallBOS implements [memcompute.Admin].
-func (a *Admin) StallBOS(d time.Duration) {
-	a.withLockedCluster(func(all *Cluster) { all.bosStalledUntil = a.c.env.Now().Add(d) })
-}
-
-// BootSessionCount implements [memcompute.Admin].
-func (a *Admin) BootSessionCount() (count int) {
-	a.withLockedCluster(func(all *Cluster) { count = len(all.sessions) })
-	return count
-}
-
-// KilledJobs implements [memcompute.Admin].
-func (a *Admin) KilledJobs() (jobs []string) {
-	a.withLockedCluster(func(all *Cluster) { jobs = slices.Clone(all.killedJobs) })
-	return jobs
-}
-
-// PeakDrainedNodes implements [memcompute.Admin].
-func (a *Admin) PeakDrainedNodes() (most int) {
-	a.withLockedCluster(func(all *Cluster) { most = all.maxUnavailable })
-	return most
 }
 
 func (c *Cluster) unknownNodeError(xname string) error {

@@ -13,16 +13,16 @@ import (
 func (a *Admin) BMC(xname string) power.BMC { return power.BMC{Name: xname, Host: xname + "-bmc"} }
 
 // Power implements [memcompute.Admin].
-func (a *Admin) Power() power.Controller { return powerController{a.c} }
+func (a *Admin) Power() power.Controller { return powerController{a.cluster} }
 
-type powerController struct{ c *Cluster }
+type powerController struct{ cluster *Cluster }
 
 func (c powerController) withNode(
 	ctx context.Context, b power.BMC, call simenv.Call, effect func(*computeNode) error,
 ) error {
 	call.Host = b.Name
-	return c.c.env.RunCall(ctx, call, func(*simenv.Call) error {
-		n := c.c.byID[b.Name]
+	return c.cluster.env.RunCall(ctx, call, func(*simenv.Call) error {
+		n := c.cluster.byXName[b.Name]
 		if n == nil || b.Host != b.Name+"-bmc" {
 			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC responds at %q", b.Host), b.Name)
 		}
@@ -48,14 +48,14 @@ func (c powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 		switch {
 		case n.fault == memcompute.IgnoresReboot:
 		case a == power.ActionOff, a == power.ActionSoftOff:
-			c.c.env.ScheduleAfter(c.c.cfg.PowerDelay, func() {
+			c.cluster.env.ScheduleAfter(c.cluster.cfg.PowerDelay, func() {
 				if n.up || n.booting {
 					n.booting = false
 					n.shutDownAndKillJob()
 				}
 			})
 		case a == power.ActionOn:
-			c.c.env.ScheduleAfter(c.c.cfg.PowerDelay, func() {
+			c.cluster.env.ScheduleAfter(c.cluster.cfg.PowerDelay, func() {
 				if !n.up && !n.booting {
 					n.powerOn()
 				}
@@ -70,23 +70,25 @@ func (c powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 // powerOn starts a network boot.
 func (n *computeNode) powerOn() {
 	n.booting = true
-	life := n.life
+	generation := n.generation
 	if n.fault == memcompute.NeverBoots {
 		return
 	}
-	n.c.env.ScheduleAfter(n.c.cfg.POST, func() {
-		if n.life != life || !n.booting {
+
+	n.cluster.env.ScheduleAfter(n.cluster.cfg.POST, func() {
+		if n.generation != generation || !n.booting {
 			return
 		}
-		n.c.cfg.BSS.RecordFetch(n.xname, "bootscript")
-		entry, _ := n.c.cfg.BSS.BootData(n.xname)
-		kernel := n.c.env.EventTime()
-		n.c.env.ScheduleAfter(n.bootTime, func() {
-			if n.life != life || !n.booting {
+
+		n.cluster.cfg.BSS.RecordFetch(n.xname, "bootscript")
+		entry, _ := n.cluster.cfg.BSS.BootData(n.xname)
+		kernelStart := n.cluster.env.EventTime()
+		n.cluster.env.ScheduleAfter(n.bootTime, func() {
+			if n.generation != generation || !n.booting {
 				return
 			}
 			n.booting, n.image = false, entry.Kernel
-			n.finishBoot(kernel)
+			n.finishBoot(kernelStart)
 		})
 	})
 }

@@ -1,17 +1,11 @@
 package computemodel
 
 import (
-	"context"
 	"fmt"
-	"io"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
-	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
 // slurmNode is slurmctld's record of a node.
@@ -28,10 +22,11 @@ type slurmNode struct {
 	rebootIssued  bool            // REBOOT_ISSUED
 	invalid       bool            // INVALID_REG
 	hungJob       string          // the job of this ID stays COMPLETING
-	pings         int
+	pings         int             // incremented at each contact with the node, to invalidate pending timers
 
-	changed       time.Time // last change of drained and reason
-	previousDrain [2]string // their values before that change
+	// The last change of drained and reason, which a killed slurmctld may lose.
+	changed                         time.Time
+	previousDrained, previousReason string
 }
 
 func (s *slurmNode) isCompleting() bool { return s.job != "" && s.job == s.hungJob }
@@ -49,6 +44,7 @@ func (s *slurmNode) formatState() string {
 	case s.job != "":
 		state = "ALLOCATED"
 	}
+
 	if s.drained == "DRAIN" { // the order is that of node_state_flags in slurm_protocol_defs.c
 		state += "+DRAIN"
 	}
@@ -72,20 +68,21 @@ func (s *slurmNode) formatState() string {
 
 // scheduleNotResponding schedules slurmctld's reaction to a node that stops responding.
 func (n *computeNode) scheduleNotResponding() {
-	life, pings := n.life, n.slurm.pings
-	gone := func(f func()) func() {
+	generation, pings := n.generation, n.slurm.pings
+	ifStillUnreachable := func(f func()) func() {
 		return func() {
-			if n.life == life && n.slurm.pings == pings && n.slurm.power == "" {
+			if n.generation == generation && n.slurm.pings == pings && n.slurm.power == "" {
 				f()
 			}
 		}
 	}
-	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmNoResponseDelay), gone(func() { n.slurm.notResponding = true }))
-	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmTimeout), gone(func() {
+
+	n.cluster.schedulePaced(slurmNoResponseDelay, ifStillUnreachable(func() { n.slurm.notResponding = true }))
+	n.cluster.schedulePaced(slurmTimeout, ifStillUnreachable(func() {
 		n.slurm.notResponding, n.slurm.down = true, true
 		n.slurm.job = "" // set_node_down_ptr in src/slurmctld/node_mgr.c
 		if n.slurm.reason == "" {
-			n.slurm.reason = n.c.reasonWithUserAndTime("Not responding")
+			n.slurm.reason = n.cluster.reasonWithUserAndTime("Not responding")
 		}
 	}))
 }
@@ -108,6 +105,7 @@ func (n *computeNode) registerAfterBoot() {
 	if s.power == poweredDown {
 		n.setDrainState(s.drained, "")
 	}
+
 	s.invalid = n.fault == memcompute.LowMemory
 	switch {
 	case s.invalid:
@@ -116,10 +114,11 @@ func (n *computeNode) registerAfterBoot() {
 		s.down = false
 	case s.power == poweringUp:
 	case s.reason == "" || strings.HasPrefix(s.reason, "Not responding"):
-		s.down, s.reason = true, n.c.reasonWithUserAndTime("Node unexpectedly rebooted")
+		s.down, s.reason = true, n.cluster.reasonWithUserAndTime("Node unexpectedly rebooted")
 	default:
 		s.down = true
 	}
+
 	s.power = ""
 	s.rebootIssued = s.rebootIssued && s.invalid
 	n.registerWithSlurm()
@@ -129,26 +128,30 @@ func (n *computeNode) registerAfterBoot() {
 func (n *computeNode) rejectRegistration(reason string) {
 	switch s := &n.slurm; {
 	case !s.down && s.drained == "":
-		n.setDrainState("DRAIN", n.c.reasonWithUserAndTime(reason))
-	case n.c.slurmConfig.ReplacesReason:
-		n.setDrainState(s.drained, n.c.reasonWithUserAndTime(reason))
+		n.setDrainState("DRAIN", n.cluster.reasonWithUserAndTime(reason))
+	case n.cluster.slurmConfig.ReplacesReason:
+		n.setDrainState(s.drained, n.cluster.reasonWithUserAndTime(reason))
 	}
 }
 
 // startNextJob starts the next job if there is one and the node is available.
 func (n *computeNode) startNextJob() {
-	w, s := n.c, &n.slurm
-	if w.jobLength == 0 && len(s.queue) == 0 || !n.up || s.formatState() != "IDLE" || s.job != "" {
+	c, s := n.cluster, &n.slurm
+	hasWork := c.jobLength != 0 || len(s.queue) > 0
+	isAvailable := n.up && s.formatState() == "IDLE" && s.job == ""
+	if !hasWork || !isAvailable {
 		s.queue = nil
 		return
 	}
+
 	s.pings++
-	job, length := fmt.Sprintf("%s-%d", n.name, s.pings), w.jobLength
+	job, length := fmt.Sprintf("%s-%d", n.name, s.pings), c.jobLength
 	if len(s.queue) > 0 {
 		length, s.queue = s.queue[0], s.queue[1:]
 	}
+
 	s.job = job
-	n.c.env.ScheduleAfter(length, func() {
+	n.cluster.env.ScheduleAfter(length, func() {
 		if s.job == job && n.up {
 			s.job = ""
 			n.startNextJob()
@@ -162,16 +165,19 @@ func (c *Cluster) reasonWithUserAndTime(reason string) string {
 
 // setDrainState changes the drain state and reason of a node.
 func (n *computeNode) setDrainState(drained, reason string) {
-	s, w := &n.slurm, n.c
+	s, c := &n.slurm, n.cluster
 	if s.isDrainedForUpgrade() {
-		w.unavailable--
+		c.unavailable--
 	}
-	s.previousDrain, s.changed = [2]string{s.drained, s.reason}, n.c.env.Now()
+
+	s.changed = n.cluster.env.Now()
+	s.previousDrained, s.previousReason = s.drained, s.reason
 	s.drained, s.reason = drained, reason
 	if s.isDrainedForUpgrade() {
-		w.unavailable++
+		c.unavailable++
 	}
-	w.maxUnavailable = max(w.maxUnavailable, w.unavailable)
+
+	c.maxUnavailable = max(c.maxUnavailable, c.unavailable)
 }
 
 // isDrainedForUpgrade reports whether the node is drained for an upgrade.
@@ -183,21 +189,23 @@ func (s *slurmNode) isDrainedForUpgrade() bool {
 // error, or "".
 func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 	s := &n.slurm
-	if s.invalid && (state == "RESUME" || state == "UNDRAIN") { // _valid_node_state_change in node_mgr.c
-		return "slurm_update error: Invalid node state specified"
+	returnsToService := state == "RESUME" || state == "UNDRAIN"
+	if s.invalid && returnsToService { // _valid_node_state_change in node_mgr.c
+		return invalidStateText
 	}
+
 	switch state {
 	case "DRAIN", "FAIL", "DOWN":
 		if reason == "" {
 			return "You must specify a reason when DOWNING or DRAINING a node. Request denied"
 		}
 		if state == "DOWN" {
-			s.down, s.reason = true, n.c.reasonWithUserAndTime(reason)
+			s.down, s.reason = true, n.cluster.reasonWithUserAndTime(reason)
 			s.job = ""
 			return ""
 		}
 		if s.drained != state || strings.Split(s.reason, " [")[0] != reason { // an unchanged reason keeps its time
-			n.setDrainState(state, n.c.reasonWithUserAndTime(reason))
+			n.setDrainState(state, n.cluster.reasonWithUserAndTime(reason))
 		}
 		return ""
 	case "POWER_UP":
@@ -215,314 +223,34 @@ func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 		return ""
 	case "RESUME":
 		if s.drained == "" && !s.down {
-			return "slurm_update error: Invalid node state specified"
+			return invalidStateText
 		}
-		n.setDrainState("", "")
-		s.down, s.notResponding, s.booted = false, true, time.Time{}
-		s.rebootIssued = false
-		s.pings++
-		if !n.up {
-			n.scheduleNotResponding()
-			return ""
-		}
-		pings := s.pings
-		n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmPingDelay), func() {
-			if s.pings == pings && n.up && n.fault != memcompute.NeverRegisters {
-				n.registerWithSlurm()
-			}
-		})
+		n.resume()
 		return ""
 	}
-	return "slurm_update error: Invalid node state specified"
+	return invalidStateText
 }
 
-// formatScontrolLine returns a node in the form of `scontrol -o show node` of Slurm 22.05.
-func (n *computeNode) formatScontrolLine() string {
+const invalidStateText = "slurm_update error: Invalid node state specified"
+
+// resume returns the node to service. It counts as not responding until it has registered again.
+func (n *computeNode) resume() {
 	s := &n.slurm
-	stamp := func(t time.Time) string {
-		if t.IsZero() {
-			return "None"
-		}
-		return t.UTC().Format("2006-01-02T15:04:05")
+	n.setDrainState("", "")
+	s.down = false
+	s.notResponding = true
+	s.booted = time.Time{}
+	s.rebootIssued = false
+	s.pings++
+
+	if !n.up {
+		n.scheduleNotResponding()
+		return
 	}
-	alloc, tres := 0, ""
-	if s.job != "" {
-		alloc, tres = 2, "cpu=2"
-	}
-	text := fmt.Sprintf("NodeName=%s Arch=x86_64 CoresPerSocket=2  CPUAlloc=%d CPUEfctv=2 CPUTot=2 CPULoad=0.01 "+
-		"AvailableFeatures=(null) "+
-		"ActiveFeatures=(null) Gres=(null) NodeAddr=%s NodeHostName=%s Version=22.05.8 OS=Linux "+
-		"5.14.21-150400.24.46_12.0.72-cray_shasta_c #1 SMP "+
-		"RealMemory=1000 AllocMem=0 FreeMem=900 Sockets=1 Boards=1 State=%s ThreadsPerCore=1 TmpDisk=0 Weight=1 "+
-		"Owner=N/A MCS_label=N/A "+
-		"Partitions=batch  BootTime=%s SlurmdStartTime=%s LastBusyTime=%s CfgTRES=cpu=2,mem=1000M,billing=2 "+
-		"AllocTRES=%s CapWatts=n/a "+
-		"CurrentWatts=0 AveWatts=0 ExtSensorsJoules=n/s ExtSensorsWatts=0 ExtSensorsTemp=n/s", n.name, alloc, n.name,
-		n.name, s.formatState(),
-		stamp(s.booted), stamp(n.since), stamp(n.since), tres)
-	if s.reason != "" {
-		text += " Reason=" + s.reason
-	}
-	return text
-}
-
-// RunScontrol simulates the command scontrol: see Scontrol in package fakes. The caller holds the
-// lock.
-func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status int) {
-	if slices.Equal(args, []string{"--version"}) {
-		fmt.Fprintln(stdout, "slurm-wlm 22.05.8")
-		return 0
-	}
-	if len(args) > 0 && args[0] == "-a" { // no partition is hidden
-		args = args[1:]
-	}
-	isConfig := slices.Equal(args, []string{"show", "config"})
-	isNodes := (len(args) == 3 || len(args) == 4) && slices.Equal(args[:3], []string{"-o", "show", "node"})
-	show := isConfig || isNodes
-	update := len(args) >= 3 && args[0] == "update" && strings.HasPrefix(args[1], "NodeName=")
-	switch {
-	case !show && !update:
-		fmt.Fprintf(stderr, "the fake scontrol does not support these arguments: %q\n", args)
-		return 1
-	case c.env.Now().Before(c.slurmDownUntil) && show:
-		fmt.Fprintln(stderr, "slurm_load_node error: Unable to contact slurm controller (connect failure)")
-		return 1
-	case c.env.Now().Before(c.slurmDownUntil):
-		fmt.Fprintln(stderr, "slurm_update error: Unable to contact slurm controller (connect failure)")
-		return 1
-	case update && c.slurmConfig.IsUnprivileged:
-		fmt.Fprintln(stderr, deniedText)
-		return 1
-	case isConfig:
-		c.printSlurmConfig(stdout)
-		return 0
-	case show && len(args) == 3:
-		for _, n := range c.nodes {
-			fmt.Fprintln(stdout, n.formatScontrolLine())
-		}
-		return 0
-	case show:
-		for name := range strings.SplitSeq(args[3], ",") {
-			if n := c.byName[name]; n != nil {
-				fmt.Fprintln(stdout, n.formatScontrolLine())
-			} else {
-				fmt.Fprintf(stdout, "Node %s not found\n", name)
-				status = 1
-			}
-		}
-		return status
-	}
-	var state, reason string
-	for _, arg := range args[2:] {
-		switch name, value, _ := strings.Cut(arg, "="); name {
-		case "State":
-			state = value
-		case "Reason":
-			reason = value
-		}
-	}
-	said := ""
-	for name := range strings.SplitSeq(strings.TrimPrefix(args[1], "NodeName="), ",") {
-		if n := c.byName[name]; n == nil {
-			said = "slurm_update error: Invalid node name specified"
-		} else if text := n.applyScontrolUpdate(state, reason); text != "" {
-			said = text // the other nodes are still changed
-		}
-	}
-	if said != "" {
-		fmt.Fprintln(stderr, said)
-		return 1
-	}
-	return 0
-}
-
-// RunSqueue simulates the command squeue: see Squeue in package fakes. The caller holds the lock.
-func (c *Cluster) RunSqueue(list string, stdout, stderr io.Writer) (status int) {
-	if c.env.Now().Before(c.slurmDownUntil) {
-		fmt.Fprintln(stderr, "slurm_load_jobs error: Unable to contact slurm controller (connect failure)")
-		return 1
-	}
-	for name := range strings.SplitSeq(list, ",") {
-		switch n := c.byName[name]; {
-		case n == nil || n.slurm.job == "":
-		case n.slurm.isCompleting():
-			fmt.Fprintf(stdout, "%s/COMPLETING/%s\n", name, n.slurm.job)
-		default:
-			fmt.Fprintf(stdout, "%s/RUNNING/%s\n", name, n.slurm.job)
-		}
-	}
-	return 0
-}
-
-// Slurm returns the client that fakes.Cluster.Slurm describes.
-func (c *Cluster) Slurm() crus.WLM { return slurmClient{c} }
-
-type slurmClient struct{ c *Cluster }
-
-func (c slurmClient) forEachNode(
-	ctx context.Context, op string, xnames []string, effect func(*computeNode) string,
-) error {
-	call := simenv.Call{Op: op, Writes: op == OpSlurmUpdate}
-	if call.Writes {
-		call.Detail = strings.Join(xnames, ",")
-	}
-	return c.c.env.RunCall(ctx, call, func(*simenv.Call) error {
-		if c.c.env.Now().Before(c.c.slurmDownUntil) {
-			return lifecycle.Unavailable.Errorf("Unable to contact slurm controller (connect failure)")
-		}
-		if call.Writes && c.c.slurmConfig.IsUnprivileged {
-			return deniedError()
-		}
-		var err error
-		for _, x := range xnames {
-			n := c.c.byID[x]
-			if n == nil && op == OpSlurmUpdate {
-				err = c.c.unknownNodeError(x)
-				continue
-			}
-			if n == nil {
-				n = &computeNode{xname: x}
-			}
-			if said := effect(n); said != "" {
-				err = lifecycle.Wrap(lifecycle.Internal.Errorf("%s", said), x)
-			}
-		}
-		return err
-	})
-}
-
-// PartitionNodes implements [crus.WLM]. All nodes are in the partition batch.
-func (c slurmClient) PartitionNodes(ctx context.Context, name string) ([]string, error) {
-	if err := c.forEachNode(ctx, OpSlurmRead, nil, nil); err != nil {
-		return nil, err
-	}
-	if name != "batch" {
-		return nil, lifecycle.NotFound.Errorf("no node is in the partition %q", name)
-	}
-	return c.c.Admin().Nodes(), nil
-}
-
-// NodeStates implements [crus.WLM].
-func (c slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
-	nodes := make([]crus.Node, 0, len(xnames))
-	err := c.forEachNode(ctx, OpSlurmRead, xnames, func(n *computeNode) string {
-		s := &n.slurm
-		node := crus.Node{Name: n.xname}
-		if n.name != "" {
-			node = crus.Node{
-				Name: n.xname, State: s.formatState(), Busy: s.job != "",
-				Idle:       s.job == "" && !s.unknown && !s.rebootIssued,
-				Responding: !s.unknown && !s.notResponding && !s.rebootIssued && s.power == "",
-				Down:       s.down, Drained: s.drained != "", Booted: s.booted,
-				Rebooting: s.rebootIssued, Asleep: s.power == poweredDown, Invalid: s.invalid,
-			}
-		}
-		if s.isCompleting() {
-			node.CompletingJobs = s.job
-		}
-		if reason, stamp, ok := strings.Cut(s.reason, " [root@"); ok {
-			node.Reason = reason
-			node.ReasonTime, _ = time.Parse(bosTimeFormat+"]", stamp)
-		}
-		nodes = append(nodes, node)
-		return ""
-	})
-	return nodes, err
-}
-
-// Drain implements [crus.WLM].
-func (c slurmClient) Drain(ctx context.Context, xnames []string, reason string) error {
-	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
-		return n.applyScontrolUpdate("DRAIN", reason)
-	})
-}
-
-// Resume implements [crus.WLM].
-func (c slurmClient) Resume(ctx context.Context, xnames []string) error {
-	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
-		if n.slurm.drained == "" && !n.slurm.down {
-			return ""
-		}
-		return n.applyScontrolUpdate("RESUME", "")
-	})
-}
-
-// Undrain implements [crus.WLM].
-func (c slurmClient) Undrain(ctx context.Context, xnames []string) error {
-	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
-		return n.applyScontrolUpdate("UNDRAIN", "")
-	})
-}
-
-// Fail implements [crus.WLM].
-func (c slurmClient) Fail(ctx context.Context, xnames []string, reason string) error {
-	return c.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
-		return n.applyScontrolUpdate("FAIL", reason)
-	})
-}
-
-// KeepAllNodesBusy implements [memcompute.Admin].
-func (a *Admin) KeepAllNodesBusy(length time.Duration) {
-	a.withLockedCluster(func(all *Cluster) {
-		all.jobLength = length
-		for _, n := range all.nodes {
-			n.startNextJob()
-		}
-	})
-}
-
-// RunJobs implements [memcompute.Admin].
-func (a *Admin) RunJobs(xname string, lengths ...time.Duration) {
-	a.withNode(xname, func(n *computeNode) {
-		n.slurm.queue = lengths
-		n.startNextJob()
-	})
-}
-
-// HangJob implements [memcompute.Admin].
-func (a *Admin) HangJob(xname, id string) {
-	a.withNode(xname, func(n *computeNode) { n.slurm.job, n.slurm.hungJob = id, id })
-}
-
-// SetDownInSlurm implements [memcompute.Admin].
-func (a *Admin) SetDownInSlurm(xname, reason string) {
-	a.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DOWN", reason) })
-}
-
-// Drain implements [memcompute.Admin].
-func (a *Admin) Drain(xname, reason string) {
-	a.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DRAIN", reason) })
-}
-
-// SlurmState implements [memcompute.Admin].
-func (a *Admin) SlurmState(xname string) (state, reason string) {
-	a.withNode(xname, func(n *computeNode) { state, reason = n.slurm.formatState(), n.slurm.reason })
-	return state, reason
-}
-
-// KillAndRestartSlurmctld implements [memcompute.Admin].
-func (a *Admin) KillAndRestartSlurmctld(away time.Duration) {
-	a.withLockedCluster(func(all *Cluster) {
-		now := a.c.env.Now()
-		all.slurmDownUntil = now.Add(away)
-		for _, n := range all.nodes {
-			s := &n.slurm
-			if now.Sub(s.changed) < slurmSaveDelay {
-				n.setDrainState(s.previousDrain[0], s.previousDrain[1])
-			}
-			s.unknown = true
-			s.pings++
-			pings := s.pings
-			a.c.env.ScheduleAfter(away+3*time.Second, func() {
-				switch {
-				case s.pings != pings:
-				case n.up && n.fault != memcompute.NeverRegisters:
-					n.registerWithSlurm()
-				default: // slurmctld 22.05.8 shows BootTime=None until a node has registered again
-					s.unknown, s.booted = false, time.Time{}
-					n.scheduleNotResponding()
-				}
-			})
+	pings := s.pings
+	n.cluster.schedulePaced(slurmPingDelay, func() {
+		if s.pings == pings && n.up && n.fault != memcompute.NeverRegisters {
+			n.registerWithSlurm()
 		}
 	})
 }
