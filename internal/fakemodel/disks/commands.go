@@ -13,31 +13,28 @@ import (
 // mounts.
 func (s *Set) Unmount(at string, hasPods bool) error {
 	found := false
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) {
-			found = found || at != "" && (d.Mount == at || d.Overlay == at || d.Bind == at)
-		})
-	}
-	if !found {
+	s.walkDevices(func(d *blockdev.Device) {
+		found = found || d.Mount == at || d.Overlay == at || d.Bind == at
+	})
+	if at == "" || !found {
 		return commandErrorf("umount: %s: not mounted.", at)
 	}
+
 	var busy error
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) {
-			for _, mount := range []*string{&d.Overlay, &d.Bind, &d.Mount} {
-				switch {
-				case *mount == "" || !isPathUnder(at, *mount):
-				case mount == &d.Mount && d.Overlay != "":
-					busy = commandErrorf("umount: %s: target is busy.", at)
-				default:
-					*mount = ""
-					if hasPods && mount == &d.Mount {
-						s.inPods = append(s.inPods, d.Name)
-					}
+	s.walkDevices(func(d *blockdev.Device) {
+		for _, mount := range []*string{&d.Overlay, &d.Bind, &d.Mount} {
+			switch {
+			case *mount == "" || !isPathUnder(at, *mount):
+			case mount == &d.Mount && d.Overlay != "":
+				busy = commandErrorf("umount: %s: target is busy.", at)
+			default:
+				*mount = ""
+				if hasPods && mount == &d.Mount {
+					s.inPods = append(s.inPods, d.Name)
 				}
 			}
-		})
-	}
+		}
+	})
 	return busy
 }
 
@@ -45,16 +42,15 @@ func (s *Set) Unmount(at string, hasPods bool) error {
 func (s *Set) Mount(source, at, kind, options string) error {
 	_, upper, _ := strings.Cut(options, "upperdir=")
 	found := false
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) {
-			switch {
-			case kind == "overlay" && d.Mount != "" && isPathUnder(d.Mount, upper):
-				d.Overlay, found = at, true
-			case kind != "overlay" && d.Name == source:
-				d.Mount, found = at, true
-			}
-		})
-	}
+	s.walkDevices(func(d *blockdev.Device) {
+		switch {
+		case kind == "overlay" && d.Mount != "" && isPathUnder(d.Mount, upper):
+			d.Overlay, found = at, true
+		case kind != "overlay" && d.Name == source:
+			d.Mount, found = at, true
+		}
+	})
+
 	if !found {
 		return commandErrorf("mount: %s: special device %s does not exist.", at, source)
 	}
@@ -66,8 +62,8 @@ func (s *Set) DeactivateVolumeGroup(group string) error {
 	prefix := "/dev/mapper/" + strings.ReplaceAll(group, "-", "--") + "-"
 	busy := ""
 	for _, d := range s.ListDevices("") {
-		if d.Type == "lvm" && strings.HasPrefix(d.Name, prefix) &&
-			(d.Mount != "" || slices.Contains(s.inPods, d.Name) || d.Held) {
+		isInUse := d.Mount != "" || slices.Contains(s.inPods, d.Name) || d.Held
+		if d.Type == "lvm" && strings.HasPrefix(d.Name, prefix) && isInUse {
 			busy = d.Name
 		}
 	}
@@ -75,17 +71,16 @@ func (s *Set) DeactivateVolumeGroup(group string) error {
 		return commandErrorf("  Logical volume %s/%s contains a filesystem in use.", group,
 			strings.TrimPrefix(busy, prefix))
 	}
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) {
-			d.Children = slices.DeleteFunc(d.Children, func(volume *blockdev.Device) bool {
-				off := volume.Type == "lvm" && strings.HasPrefix(volume.Name, prefix)
-				if off {
-					s.inactive = append(s.inactive, inactiveVolume{group, d, volume})
-				}
-				return off
-			})
+
+	s.walkDevices(func(d *blockdev.Device) {
+		d.Children = slices.DeleteFunc(d.Children, func(volume *blockdev.Device) bool {
+			off := volume.Type == "lvm" && strings.HasPrefix(volume.Name, prefix)
+			if off {
+				s.inactive = append(s.inactive, inactiveVolume{group, d, volume})
+			}
+			return off
 		})
-	}
+	})
 	return nil
 }
 
@@ -115,22 +110,22 @@ func (s *Set) RemoveVolumeGroup(group string) error {
 	if !found {
 		return commandErrorf("  Volume group %q not found", group)
 	}
+
 	if err := s.DeactivateVolumeGroup(group); err != nil {
 		return err
 	}
+
 	s.inactive = slices.DeleteFunc(s.inactive, func(v inactiveVolume) bool {
 		if v.group == group {
 			v.on.Owner = "-"
 		}
 		return v.group == group
 	})
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) {
-			if VolumeGroup(d) == group {
-				d.Owner = "-"
-			}
-		})
-	}
+	s.walkDevices(func(d *blockdev.Device) {
+		if VolumeGroup(d) == group {
+			d.Owner = "-"
+		}
+	})
 	return nil
 }
 
@@ -144,6 +139,7 @@ func (s *Set) StopRAIDArray(name string) error {
 		return fmt.Errorf("mdadm: Cannot get exclusive access to %s:Perhaps a running process, mounted filesystem or "+
 			"active volume group?", name)
 	}
+
 	s.dropChildDevices(func(d *blockdev.Device) bool { return d.Name == name })
 	return nil
 }
@@ -173,14 +169,11 @@ func (s *Set) Eject(name string) error {
 
 // dropChildDevices removes all matching devices that are on top of others.
 func (s *Set) dropChildDevices(match func(*blockdev.Device) bool) {
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) { d.Children = slices.DeleteFunc(d.Children, match) })
-	}
+	s.walkDevices(func(d *blockdev.Device) { d.Children = slices.DeleteFunc(d.Children, match) })
 }
 
 // IsInUse reports whether the kernel would refuse an exclusive open of the device with EBUSY,
-// because it is mounted, or because a device other than a partition is on top of it. isDeviceBusy
-// also checks the disk of a partition.
+// because it is mounted, or because a device other than a partition is on top of it.
 func (s *Set) IsInUse(d *blockdev.Device) bool {
 	if d.Mount != "" || d.Bind != "" || d.Held || slices.Contains(s.inPods, d.Name) {
 		return true
@@ -197,7 +190,8 @@ func (s *Set) IsInUse(d *blockdev.Device) bool {
 // also blocks its partitions.
 func (s *Set) isDeviceBusy(d *blockdev.Device) bool {
 	disk := s.DiskOf(d.Name)
-	return s.IsInUse(d) || d.Type == "part" && disk != nil && disk.Held
+	isOnHeldDisk := d.Type == "part" && disk != nil && disk.Held
+	return s.IsInUse(d) || isOnHeldDisk
 }
 
 // TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL, and returns nil if the device is
@@ -225,8 +219,9 @@ func (s *Set) WipeSignatures(name string) error {
 	if d.Unreadable { // libblkid finds nothing
 		return nil
 	}
+
 	d.Signature, d.Label, d.Owner = "", "", ""
-	// only writes to disks are checked, after their arrays were stopped
+	// Only writes to disks are checked, after their arrays were stopped.
 	if !strings.HasPrefix(d.Type, "raid") && d.Type != "crypt" {
 		s.OnErase(d)
 	}

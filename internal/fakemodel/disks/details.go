@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 )
 
-// PrintDetails prints the lines that mounts.sh has from lsblk 2.38.1, and from vgs and lvs of LVM
-// 2.03.16. Partitions have no type, and all volumes are linear.
+// PrintDetails prints the lines that mounts.sh collects from lsblk 2.38.1, and from vgs and lvs of
+// LVM 2.03.16. Partitions have no type, and all volumes are linear.
 func (s *Set) PrintDetails(w io.Writer) {
 	groups := map[string]map[string]int64{}
 	for _, d := range s.ListDevices("") {
@@ -24,6 +24,7 @@ func (s *Set) PrintDetails(w io.Writer) {
 			groups[group] = sizes
 		}
 	}
+
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
 		sizes := groups[group]
 		fmt.Fprintln(w, "group", group, len(sizes))
@@ -41,8 +42,10 @@ func (s *Set) listVolumeSizes(member *blockdev.Device) map[string]int64 {
 			volumes = append(volumes, v.volume)
 		}
 	}
+
 	sizes := map[string]int64{}
 	for _, v := range volumes {
+		// The device mapper names a volume GROUP-VOLUME, and doubles the hyphens within both parts.
 		sizes[path.Base(strings.NewReplacer("--", "-", "-", "/").Replace(v.Name))] = v.Size
 	}
 	for _, name := range member.InactiveVolumes {

@@ -38,6 +38,13 @@ func (s *Set) rootDevices() []*blockdev.Device {
 	return append([]*blockdev.Device{image}, s.Disks...)
 }
 
+// walkDevices visits the disks and all devices on top of them.
+func (s *Set) walkDevices(visit func(*blockdev.Device)) {
+	for _, disk := range s.Disks {
+		disk.WalkTree(visit)
+	}
+}
+
 // FindDevice returns the device of that path, or nil.
 func (s *Set) FindDevice(name string) *blockdev.Device {
 	var found *blockdev.Device
@@ -60,6 +67,7 @@ func (s *Set) ListDevices(name string) []blockdev.Device {
 			roots = []*blockdev.Device{d}
 		}
 	}
+
 	var out []blockdev.Device
 	for _, root := range roots {
 		root.WalkTree(func(d *blockdev.Device) { out = append(out, *d) })
@@ -80,8 +88,10 @@ func VolumeGroup(d *blockdev.Device) string {
 	if d.Signature != "LVM2_member" {
 		return ""
 	}
+
 	for _, child := range d.Children {
 		if d.Owner == "" && child.Type == "lvm" {
+			// The name of the group ends at the first hyphen that is not doubled.
 			group, _, _ := strings.Cut(strings.ReplaceAll(path.Base(child.Name), "--", "\x00"), "-")
 			return strings.ReplaceAll(group, "\x00", "-")
 		}

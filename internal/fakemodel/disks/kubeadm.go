@@ -21,17 +21,18 @@ func NewKubeadmDisks(node string) []*blockdev.Device {
 			Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: "sata", WWN: wwn, Serial: serial, Model: model,
 		}
 	}
-	data := disk("b", containerDisk, "SAMSUNG_MZ7LH1T9")
-	format(
-		data,
-		blockdev.Device{Signature: "xfs", Label: dataLabel, UUID: stableid.UUID("data", node), Mount: "/srv/data"},
-	)
-	return []*blockdev.Device{disk("a", systemDisk, "SAMSUNG_MZ7LH480"), data}
+
+	data := disk("b", containerDiskSize, "SAMSUNG_MZ7LH1T9")
+	fs := blockdev.Device{Signature: "xfs", Label: dataLabel, UUID: stableid.UUID("data", node), Mount: "/srv/data"}
+	format(data, fs)
+	return []*blockdev.Device{disk("a", systemDiskSize, "SAMSUNG_MZ7LH480"), data}
 }
 
 // format gives the disk one partition with a file system.
 func format(d *blockdev.Device, fs blockdev.Device) {
-	fs.Name, fs.Type, fs.Size = d.Name+"1", "part", d.Size-2<<20
+	fs.Name = d.Name + "1"
+	fs.Type = "part"
+	fs.Size = d.Size - 2<<20
 	if strings.HasPrefix(d.Name, "/dev/nvme") {
 		fs.Name = d.Name + "p1"
 	}
@@ -46,14 +47,14 @@ func HasData(d *blockdev.Device) bool {
 // InstallRoot creates a root file system on one disk, or on a RAID1 of several, as the template for
 // FAI in package netboot does. The new system mounts nothing else.
 func (s *Set) InstallRoot(disks []*blockdev.Device, uuid string) {
-	for _, other := range s.Disks {
-		other.WalkTree(func(d *blockdev.Device) { d.Mount = "" })
-	}
+	s.walkDevices(func(d *blockdev.Device) { d.Mount = "" })
+
 	root := blockdev.Device{Signature: "ext4", UUID: uuid, Mount: "/"}
 	if len(disks) == 1 {
 		format(disks[0], root)
 		return
 	}
+
 	for number := 127; root.Name == "" || s.FindDevice(root.Name) != nil; number-- { // as mdadm does
 		root.Name = fmt.Sprint("/dev/md", number)
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	systemDisk    = 480_103_981_056
-	containerDisk = 1_920_383_410_176
+	systemDiskSize    = 480_103_981_056
+	containerDiskSize = 1_920_383_410_176
 )
 
 // OSDDiskSize is the size of a storage node's OSD disks, in bytes.
@@ -26,7 +26,8 @@ func NewBlankDisks(n lifecycle.Node) []*blockdev.Device {
 			Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model,
 		}
 	}
-	system := func(letter string) *blockdev.Device { return disk(letter, systemDisk, "sata", "SAMSUNG_MZ7LH480") }
+	system := func(letter string) *blockdev.Device { return disk(letter, systemDiskSize, "sata", "SAMSUNG_MZ7LH480") }
+
 	switch n.Role {
 	case lifecycle.Master:
 		return []*blockdev.Device{system("a"), system("b"), system("c")}
@@ -34,7 +35,7 @@ func NewBlankDisks(n lifecycle.Node) []*blockdev.Device {
 		osd := func(letter string) *blockdev.Device { return disk(letter, OSDDiskSize, "sas", "SAMSUNG_MZILT3T8") }
 		return []*blockdev.Device{system("e"), system("f"), osd("g"), osd("h")}
 	}
-	return []*blockdev.Device{system("a"), system("b"), disk("c", containerDisk, "sata", "SAMSUNG_MZ7LH1T9")}
+	return []*blockdev.Device{system("a"), system("b"), disk("c", containerDiskSize, "sata", "SAMSUNG_MZ7LH1T9")}
 }
 
 // Installation describes how [Set.LayOutDisks] formats the disks.
@@ -55,6 +56,7 @@ func (s *Set) LayOutDisks(in Installation) {
 	if len(s.Disks) < 2 {
 		return
 	}
+
 	if empty(s.Disks[0]) && empty(s.Disks[1]) {
 		layOutSystemRAID(s.Disks[0], s.Disks[1], in.Role)
 	}
@@ -76,8 +78,7 @@ func (s *Set) LayOutDisks(in Installation) {
 // layOutSystemRAID creates the arrays of the system on two disks (dracut-metal-mdsquash), and the
 // role's volumes on the last array (cloud-init).
 func layOutSystemRAID(a, b *blockdev.Device, role lifecycle.Role) {
-	a.Signature, b.Signature = "gpt", "gpt"
-	for i, array := range []*blockdev.Device{
+	arrays := []*blockdev.Device{
 		{
 			Name: "/dev/md124", Type: "raid1", Size: 499_056_640, Signature: "vfat", Label: "BOOTRAID",
 			Mount: "/metal/recovery",
@@ -94,11 +95,17 @@ func layOutSystemRAID(a, b *blockdev.Device, role lifecycle.Role) {
 			Name: "/dev/md127", Type: "raid0", Size: 299_720_769_536, Signature: "LVM2_member", Owner: "metalvg0",
 			Children: logicalVolumesForRole(role),
 		},
-	} {
-		member := []blockdev.Device{
-			{Size: 499_122_176}, {Size: 24_498_929_664, Label: "SQFS"}, {Size: 150_000_893_952, Label: "ROOT"},
-			{Size: 150_000_893_952, Label: "AUX"},
-		}[i]
+	}
+	members := []blockdev.Device{ // the partition below each array
+		{Size: 499_122_176},
+		{Size: 24_498_929_664, Label: "SQFS"},
+		{Size: 150_000_893_952, Label: "ROOT"},
+		{Size: 150_000_893_952, Label: "AUX"},
+	}
+
+	a.Signature, b.Signature = "gpt", "gpt"
+	for i, array := range arrays {
+		member := members[i]
 		for _, disk := range []*blockdev.Device{a, b} {
 			disk.Children = append(disk.Children, &blockdev.Device{
 				Name: fmt.Sprintf("%s%d", disk.Name, i+1), Type: "part", Size: member.Size,
@@ -126,6 +133,7 @@ func logicalVolumesForRole(role lifecycle.Role) []*blockdev.Device {
 			Label: label, Mount: mount,
 		}
 	}
+
 	if role != lifecycle.Storage {
 		return []*blockdev.Device{volume("CRAYS3CACHE", 200, "ext4", "/var/lib/s3fs_cache")}
 	}
@@ -139,13 +147,12 @@ func logicalVolumesForRole(role lifecycle.Role) []*blockdev.Device {
 // CreateMissingLogicalVolumes creates the volumes on the array AUX if there are none, like
 // cloud-init.
 func (s *Set) CreateMissingLogicalVolumes(role lifecycle.Role) {
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) {
-			if d.Name == "/dev/md127" && len(d.Children) == 0 {
-				d.Signature, d.Owner, d.Children = "LVM2_member", "metalvg0", logicalVolumesForRole(role)
-			}
-		})
-	}
+	s.walkDevices(func(d *blockdev.Device) {
+		if d.Name == "/dev/md127" && len(d.Children) == 0 {
+			d.Signature, d.Owner = "LVM2_member", "metalvg0"
+			d.Children = logicalVolumesForRole(role)
+		}
+	})
 }
 
 // layOutContainerDisk simulates dracut-metal-dmk8s.
@@ -172,23 +179,27 @@ func layOutContainerDisk(disk *blockdev.Device, mountContainerd bool) {
 
 // layOutEtcdDisk simulates dracut-metal-luksetcd.
 func layOutEtcdDisk(disk *blockdev.Device) {
+	volume := &blockdev.Device{
+		Name: "/dev/mapper/etcdvg0-ETCDK8S", Type: "lvm", Size: 32 << 30, Signature: "xfs", Label: "ETCDK8S",
+		Mount: "/run/lib-etcd", Overlay: "/var/lib/etcd",
+	}
+	decrypted := &blockdev.Device{
+		Name: "/dev/mapper/ETCDLVM", Type: "crypt", Size: disk.Size - 16<<20, Signature: "LVM2_member",
+		Children: []*blockdev.Device{volume},
+	}
+
 	disk.Signature, disk.Label = "crypto_LUKS", "ETCDLVM"
-	disk.Children = []*blockdev.Device{{Name: "/dev/mapper/ETCDLVM", Type: "crypt", Size: disk.Size - 16<<20,
-		Signature: "LVM2_member", Children: []*blockdev.Device{
-			{
-				Name: "/dev/mapper/etcdvg0-ETCDK8S", Type: "lvm", Size: 32 << 30, Signature: "xfs", Label: "ETCDK8S",
-				Mount: "/run/lib-etcd", Overlay: "/var/lib/etcd",
-			},
-		}}}
+	disk.Children = []*blockdev.Device{decrypted}
 }
 
 // LayOutOSD creates an OSD on an empty disk, like Ceph.
 func LayOutOSD(disk *blockdev.Device, fsid string, osd int) {
-	group, volume := stableid.UUID("ceph", disk.WWN), stableid.UUID("osd-block", disk.WWN)
+	group := strings.ReplaceAll(stableid.UUID("ceph", disk.WWN), "-", "--")
+	volume := strings.ReplaceAll(stableid.UUID("osd-block", disk.WWN), "-", "--")
+
 	disk.Signature = "LVM2_member"
 	disk.Children = []*blockdev.Device{{
-		Name: "/dev/mapper/ceph--" + strings.ReplaceAll(group, "-",
-			"--") + "-osd--block--" + strings.ReplaceAll(volume, "-", "--"),
+		Name: "/dev/mapper/ceph--" + group + "-osd--block--" + volume,
 		Type: "lvm", Size: disk.Size - 4<<20, Signature: "ceph_bluestore",
 		Tags: fmt.Sprintf("ceph.cluster_fsid=%s,ceph.cluster_name=ceph,ceph.osd_id=%d,ceph.type=block", fsid, osd),
 	}}

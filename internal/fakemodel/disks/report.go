@@ -28,15 +28,24 @@ type lsblkDevice struct {
 }
 
 func toLsblkDevice(d *blockdev.Device) *lsblkDevice {
-	null := func(s string) *string {
+	nullIfEmpty := func(s string) *string {
 		if s == "" {
 			return nil
 		}
 		return &s
 	}
-	out := &lsblkDevice{Name: d.Name, Type: d.Type, Size: d.Size, Tran: null(d.Tran), WWN: null(d.WWN),
-		Serial: null(d.Serial),
-		Model:  null(d.Model), RO: d.ReadOnly, Mountpoint: null(d.Mount)}
+
+	out := &lsblkDevice{
+		Name:       d.Name,
+		Type:       d.Type,
+		Size:       d.Size,
+		Tran:       nullIfEmpty(d.Tran),
+		WWN:        nullIfEmpty(d.WWN),
+		Serial:     nullIfEmpty(d.Serial),
+		Model:      nullIfEmpty(d.Model),
+		RO:         d.ReadOnly,
+		Mountpoint: nullIfEmpty(d.Mount),
+	}
 	for _, child := range d.Children {
 		out.Children = append(out.Children, toLsblkDevice(child))
 	}
@@ -59,9 +68,7 @@ func (s *Set) LsblkJSON() []byte {
 // CachedDiskReport returns the output of disks.sh, cached until a device changes.
 func (s *Set) CachedDiskReport() []byte {
 	var key []byte
-	for _, root := range s.Disks {
-		root.WalkTree(func(d *blockdev.Device) { key = appendCacheKey(d, key) })
-	}
+	s.walkDevices(func(d *blockdev.Device) { key = appendCacheKey(d, key) })
 	if string(key) != s.diskReportKey {
 		s.diskReport, s.diskReportKey = s.formatDiskReport(), string(key)
 	}
@@ -83,46 +90,57 @@ func appendCacheKey(d *blockdev.Device, key []byte) []byte {
 
 func (s *Set) formatDiskReport() []byte {
 	out := s.LsblkJSON()
+
 	var names []string
 	for _, d := range s.ListDevices("") {
 		names = append(names, d.Name)
 	}
 	sort.Strings(names)
 	for _, name := range slices.Compact(names) {
-		d := s.FindDevice(name)
-		tell := func(what, value string) {
-			if value != "" {
-				out = fmt.Appendf(out, "%s %s %s\n", what, name, value)
-			}
-		}
-		switch {
-		case d.Unreadable:
-			tell("signature", "unreadable")
-			continue
-		case d.Signature == "":
-			out = fmt.Appendf(out, "signature %s\n", name)
-		default:
-			tell("signature", d.Signature)
-		}
-		switch group := VolumeGroup(d); {
-		case group == "-":
-			tell("owner", "-")
-		case group != "":
-			tell("owner", group+" used -")
-		case d.Signature == "linux_raid_member" && d.Owner != "":
-			tell("owner", "MD_NAME="+d.Owner)
-		case d.Signature != "linux_raid_member" && d.Signature != "LVM2_member" &&
-			!strings.HasPrefix(d.Signature, "gpt"):
-			tell("label", d.Label)
-		}
-		if strings.HasPrefix(name, "/dev/nvme") {
-			tell("transport", d.Transport)
-		}
+		out = appendDeviceReport(out, s.FindDevice(name))
 	}
+
 	for _, d := range s.ListDevices("") {
 		if d.Overlay == "/var/lib/containerd" || d.Overlay == "/var/lib/etcd" {
 			out = fmt.Appendf(out, "overlay %s %s/overlayfs\n", d.Overlay, d.Mount)
 		}
+	}
+	return out
+}
+
+// appendDeviceReport appends the lines that disks.sh prints about one device.
+func appendDeviceReport(out []byte, d *blockdev.Device) []byte {
+	name := d.Name
+	addLine := func(what, value string) {
+		if value != "" {
+			out = fmt.Appendf(out, "%s %s %s\n", what, name, value)
+		}
+	}
+
+	switch {
+	case d.Unreadable:
+		addLine("signature", "unreadable")
+		return out
+	case d.Signature == "":
+		out = fmt.Appendf(out, "signature %s\n", name)
+	default:
+		addLine("signature", d.Signature)
+	}
+
+	switch group := VolumeGroup(d); {
+	case group == "-":
+		addLine("owner", "-")
+	case group != "":
+		addLine("owner", group+" used -")
+	case d.Signature == "linux_raid_member" && d.Owner != "":
+		addLine("owner", "MD_NAME="+d.Owner)
+	case d.Signature != "linux_raid_member" && d.Signature != "LVM2_member" &&
+		!strings.HasPrefix(d.Signature, "gpt"):
+		addLine("label", d.Label)
+	}
+
+	if strings.HasPrefix(name, "/dev/nvme") {
+		addLine("transport", d.Transport)
 	}
 	return out
 }
@@ -137,6 +155,7 @@ func (s *Set) FormatProcMounts() []byte {
 			out = fmt.Appendf(out, "%s %s %s %s 0 0\n", source, at, kind, options)
 		}
 	}
+
 	for _, d := range s.ListDevices("") {
 		line(d.Name, d.Mount, d.Signature, "rw,relatime")
 		line(d.Name, d.Bind, d.Signature, "rw,relatime")
