@@ -9,7 +9,7 @@ import (
 )
 
 func TestQualify(t *testing.T) {
-	for image, want := range map[string]string{
+	tests := map[string]string{
 		"nginx":                               "docker.io/library/nginx:latest",
 		"nginx:1.27":                          "docker.io/library/nginx:1.27",
 		"sonatype/nexus3:3.38":                "docker.io/sonatype/nexus3:3.38",
@@ -17,7 +17,10 @@ func TestQualify(t *testing.T) {
 		"localhost/nexus":                     "localhost/nexus:latest",
 		"registry:5000/a/b/nexus":             "registry:5000/a/b/nexus:latest",
 		"artifactory.algol60.net/n:1@sha256:": "artifactory.algol60.net/n:1@sha256:",
-	} {
-		require.Equal(t, want, imagename.Qualify(image), image)
+	}
+	for image, want := range tests {
+		t.Run(image, func(t *testing.T) {
+			require.Equal(t, want, imagename.Qualify(image))
+		})
 	}
 }
