@@ -2,12 +2,18 @@ package kubemodel
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/ncnkit/lifecycle/internal/fakemodel/labelsel"
 	"github.com/ncnkit/lifecycle/kube"
 )
+
+func (c *Cluster) addBudget(b kube.PodDisruptionBudget) {
+	it := c.insertRecord(c.budgets, &record{AnyObject: AnyObject{Budget: &b}})
+	c.queueBudgetUpdate(it)
+}
 
 // updateBudgetStatus simulates the disruption controller, which updates the status of a budget. The
 // controllers run directly after each change, so each eviction sees the effect of the earlier ones,
@@ -16,14 +22,16 @@ func (c *Cluster) updateBudgetStatus(it *item) {
 	if !c.isStored(it) {
 		return
 	}
+
 	b := *it.rec.Budget
 	b.Expected, b.Healthy, b.Desired = c.countBudgetPods(&b)
 	b.Allowed = max(0, b.Healthy-b.Desired)
 	if b.Expected == 0 {
 		b.Allowed = 0
 	}
-	if was := it.rec.Budget; b.Expected == was.Expected && b.Healthy == was.Healthy && b.Desired == was.Desired &&
-		b.Allowed == was.Allowed {
+
+	old := it.rec.Budget
+	if b.Expected == old.Expected && b.Healthy == old.Healthy && b.Desired == old.Desired && b.Allowed == old.Allowed {
 		return
 	}
 	c.storeNewVersion(it, &record{
@@ -36,7 +44,7 @@ func (c *Cluster) updateBudgetStatus(it *item) {
 // counted there.
 func (c *Cluster) countBudgetPods(b *kube.PodDisruptionBudget) (expected, healthy, desired int) {
 	pods, wanted := 0, 0
-	var sets []*workload
+	var owners []*workload
 	for _, it := range c.pods.inNamespace(b.Namespace) {
 		p := it.rec.Pod
 		if !labelsel.Matches(b.Selector, p.Labels) {
@@ -46,11 +54,12 @@ func (c *Cluster) countBudgetPods(b *kube.PodDisruptionBudget) (expected, health
 		if p.Deleting.IsZero() && hasReadyCondition(p.Conditions) {
 			healthy++
 		}
-		if it.workload != nil && !containsWorkload(sets, it.workload) {
-			sets = append(sets, it.workload)
+		if it.workload != nil && !slices.Contains(owners, it.workload) {
+			owners = append(owners, it.workload)
 			wanted += it.workload.desiredReplicas()
 		}
 	}
+
 	switch {
 	case b.MaxUnavailable != "":
 		return wanted, healthy, max(0, wanted-parseIntOrPercent(b.MaxUnavailable, wanted))
@@ -58,15 +67,6 @@ func (c *Cluster) countBudgetPods(b *kube.PodDisruptionBudget) (expected, health
 		return wanted, healthy, parseIntOrPercent(b.MinAvailable, wanted)
 	}
 	return pods, healthy, parseIntOrPercent(b.MinAvailable, pods)
-}
-
-func containsWorkload(sets []*workload, s *workload) bool {
-	for _, other := range sets {
-		if other == s {
-			return true
-		}
-	}
-	return false
 }
 
 func (w *workload) desiredReplicas() int {
@@ -101,6 +101,7 @@ func (c *Cluster) evictionRefusalReason(it *item) string {
 	if !p.Deleting.IsZero() || p.IsFinished() || p.Phase == kube.Pending {
 		return ""
 	}
+
 	var found *kube.PodDisruptionBudget
 	for _, b := range c.budgets.inNamespace(it.namespace) {
 		if !labelsel.Matches(b.rec.Budget.Selector, p.Labels) {
@@ -111,13 +112,13 @@ func (c *Cluster) evictionRefusalReason(it *item) string {
 		}
 		found = b.rec.Budget
 	}
-	switch {
-	case found == nil:
+	if found == nil || found.Allowed > 0 {
 		return ""
-	case !hasReadyCondition(p.Conditions) &&
-		(found.AlwaysEvictUnhealthy || found.Desired > 0 && found.Healthy >= found.Desired):
-		return ""
-	case found.Allowed > 0:
+	}
+
+	hasEnoughHealthyPods := found.Desired > 0 && found.Healthy >= found.Desired
+	mayEvictUnhealthy := found.AlwaysEvictUnhealthy || hasEnoughHealthyPods
+	if !hasReadyCondition(p.Conditions) && mayEvictUnhealthy {
 		return ""
 	}
 	return budgetViolationMessage + " " + fmt.Sprintf(budgetCauseFormat, found.Name, found.Desired, found.Healthy)

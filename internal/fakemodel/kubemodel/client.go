@@ -15,12 +15,13 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-type client struct{ s Store }
+// client implements [kube.API] on a Store, without HTTP.
+type client struct{ store Store }
 
 // Node implements [kube.Nodes].
 func (c client) Node(ctx context.Context, name string) (kube.Node, error) {
 	var node *kube.Node
-	_, err := c.s.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name,
+	_, err := c.store.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name,
 		func(_ *Cluster, r *record) { node = r.Node })
 	switch {
 	case err != nil:
@@ -34,7 +35,7 @@ func (c client) Node(ctx context.Context, name string) (kube.Node, error) {
 // Nodes implements [kube.Nodes].
 func (c client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	var nodes []kube.Node
-	_, err := c.s.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) {
+	_, err := c.store.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) {
 		nodes = append(nodes, *r.Node)
 	})
 	return nodes, err
@@ -46,12 +47,14 @@ func (c client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (k
 		return kube.Node{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"a patch that replaces the taints needs a resource version"), name)
 	}
+
 	// Like kubeclient, use the cordon's field manager only for a patch of the cordon.
 	manager := kube.FieldManager
 	if p.Unschedulable == nil {
 		manager += "-settings"
 	}
-	return c.s.updateNode(ctx, name, p.Version, manager, describePatch(p), func(n *kube.Node) error {
+
+	return c.store.updateNode(ctx, name, p.Version, manager, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
 			n.Unschedulable, n.CordonManager = *p.Unschedulable, ""
 			if n.Unschedulable {
@@ -81,19 +84,17 @@ func applyMapPatch(m map[string]string, changes map[string]*string) map[string]s
 	return m
 }
 
-// describePatch describes a patch, for records. The order of the keys is fixed.
+// describePatch describes a patch for the call log, with sorted keys.
 func describePatch(p kube.NodePatch) string {
 	var parts []string
 	if p.Unschedulable != nil {
 		parts = append(parts, fmt.Sprintf("unschedulable=%v", *p.Unschedulable))
 	}
-	for _, part := range []struct {
-		what string
-		keys map[string]*string
-	}{{"label", p.Labels}, {"annotation", p.Annotations}} {
-		for _, key := range slices.Sorted(maps.Keys(part.keys)) {
-			parts = append(parts, part.what+" "+key)
-		}
+	for _, key := range slices.Sorted(maps.Keys(p.Labels)) {
+		parts = append(parts, "label "+key)
+	}
+	for _, key := range slices.Sorted(maps.Keys(p.Annotations)) {
+		parts = append(parts, "annotation "+key)
 	}
 	if p.Taints != nil {
 		parts = append(parts, "taints")
@@ -103,13 +104,13 @@ func describePatch(p kube.NodePatch) string {
 
 // CreateNode implements [kube.Nodes].
 func (c client) CreateNode(ctx context.Context, n kube.Node) error {
-	_, err := c.s.CreateNode(ctx, n, kube.FieldManager)
+	_, err := c.store.CreateNode(ctx, n, kube.FieldManager)
 	return err
 }
 
 // DeleteNode implements [kube.Nodes].
 func (c client) DeleteNode(ctx context.Context, name, uid string) error {
-	return c.s.DeleteNode(ctx, name, uid)
+	return c.store.DeleteNode(ctx, name, uid)
 }
 
 // podFilter is a parsed [kube.PodQuery].
@@ -128,8 +129,8 @@ func newPodFilter(q kube.PodQuery) (podFilter, error) {
 }
 
 func (f podFilter) matchesPod(p *kube.Pod) bool {
-	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) &&
-		(f.phase == "" || p.Phase == f.phase) && labelsel.MatchesAll(f.labels, p.Labels)
+	return matchesFilter(f.namespace, p.Namespace) && matchesFilter(f.node, p.Node) &&
+		matchesFilter(f.phase, p.Phase) && labelsel.MatchesAll(f.labels, p.Labels)
 }
 
 // Pods implements [kube.Pods].
@@ -138,13 +139,14 @@ func (c client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error)
 	if err != nil {
 		return kube.PodList{}, err
 	}
+
 	var list kube.PodList
-	version, err := c.s.forEachObject(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node,
-		func(_ *Cluster, r *record) {
-			if filter.matchesPod(r.Pod) {
-				list.Pods = append(list.Pods, *r.Pod)
-			}
-		})
+	query := Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}
+	version, err := c.store.forEachObject(ctx, query, q.Node, func(_ *Cluster, r *record) {
+		if filter.matchesPod(r.Pod) {
+			list.Pods = append(list.Pods, *r.Pod)
+		}
+	})
 	list.Version = strconv.FormatInt(version, 10)
 	return list, err
 }
@@ -160,32 +162,33 @@ func (c client) WatchPods(ctx context.Context, q kube.PodQuery, version string, 
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("invalid resource version %q: use the version of a list",
 			version), q.Node)
 	}
-	return c.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node,
-		func(change Change) error {
-			switch {
-			case change.New != nil && filter.matchesPod(change.New.Pod):
-				return on(kube.PodChange{Pod: *change.New.Pod})
-			case change.Old != nil && filter.matchesPod(change.Old.Pod): // the pod is gone, or no longer matches
-				p := *change.Old.Pod
-				p.Version = strconv.FormatInt(change.Version, 10)
-				return on(kube.PodChange{Deleted: true, Pod: p})
-			}
-			return nil
-		})
+
+	query := Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}
+	return c.store.Watch(ctx, query, from, q.Node, func(change Change) error {
+		switch {
+		case change.New != nil && filter.matchesPod(change.New.Pod):
+			return on(kube.PodChange{Pod: *change.New.Pod})
+		case change.Old != nil && filter.matchesPod(change.Old.Pod): // the pod is gone, or no longer matches
+			p := *change.Old.Pod
+			p.Version = strconv.FormatInt(change.Version, 10)
+			return on(kube.PodChange{Deleted: true, Pod: p})
+		}
+		return nil
+	})
 }
 
 // Evict implements [kube.Pods].
 func (c client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	return c.s.Evict(ctx, p, grace, false)
+	return c.store.Evict(ctx, p, grace, false)
 }
 
 // DeletePod implements [kube.Pods].
 func (c client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	return c.s.DeletePod(ctx, p, grace)
+	return c.store.DeletePod(ctx, p, grace)
 }
 
 // DryRun implements [kube.API].
-func (c client) DryRun() kube.DryRunner { return client{c.s.DryRun()} }
+func (c client) DryRun() kube.DryRunner { return client{c.store.DryRun()} }
 
 // EvictionLimiter sets no limit.
 func (client) EvictionLimiter() kube.EvictionLimiter { return kube.EvictionLimiter{} }
@@ -194,7 +197,7 @@ func (client) EvictionLimiter() kube.EvictionLimiter { return kube.EvictionLimit
 func (c client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisruptionBudget, error) {
 	var budgets []kube.PodDisruptionBudget
 	q := Query{Group: "policy", Resource: "poddisruptionbudgets", Namespace: namespace}
-	_, err := c.s.forEachObject(ctx, q, "", func(_ *Cluster, r *record) { budgets = append(budgets, *r.Budget) })
+	_, err := c.store.forEachObject(ctx, q, "", func(_ *Cluster, r *record) { budgets = append(budgets, *r.Budget) })
 	return budgets, err
 }
 
@@ -207,16 +210,19 @@ func (c client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("%w", err)
 	}
-	var objects []kube.Object
+
 	query := Query{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
-	if t := c.s.findResource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
-		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // an unknown resource makes the call fail
+	resource := c.store.findResource(q.Group, q.Resource)
+	if resource.Resource == "" || !matchesFilter(q.Version, resource.Version) {
+		query.Group = q.Group + "/" + q.Version // no such group exists, so the call fails
 	}
-	_, err = c.s.forEachObject(ctx, query, "", func(k *Cluster, r *record) {
+
+	var objects []kube.Object
+	_, err = c.store.forEachObject(ctx, query, "", func(cluster *Cluster, r *record) {
 		if !labelsel.MatchesAll(labels, r.objectMeta().Labels) {
 			return
 		}
-		o := k.copyObject(r)
+		o := cluster.copyObject(r)
 		if o.Node != nil { // the JSON has only the name and the labels
 			meta := map[string]any{"name": o.Node.Name, "labels": o.Node.Labels}
 			text, _ := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": meta})
@@ -226,6 +232,7 @@ func (c client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 			objects = append(objects, *o.Object)
 		}
 	})
+
 	if err == nil && q.Name != "" && len(objects) == 0 {
 		return nil, lifecycle.NotFound.Errorf("%s %q not found", q.Resource, q.Name)
 	}
@@ -234,23 +241,23 @@ func (c client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 
 // CreateObject implements [kube.ObjectWriter].
 func (c client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	return c.s.CreateObject(ctx, q, manifest)
+	return c.store.CreateObject(ctx, q, manifest)
 }
 
 // UpdateObject implements [kube.ObjectWriter].
 func (c client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	return c.s.UpdateObject(ctx, q, manifest)
+	return c.store.UpdateObject(ctx, q, manifest)
 }
 
 // DeleteObject implements [kube.ObjectWriter].
 func (c client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
-	return c.s.DeleteObject(ctx, q, uid)
+	return c.store.DeleteObject(ctx, q, uid)
 }
 
 func (s Store) findResource(group, resource string) APIResource {
-	s.k.env.Lock()
-	defer s.k.env.Unlock()
-	if t := s.k.findTable(group, resource); t != nil {
+	s.cluster.env.Lock()
+	defer s.cluster.env.Unlock()
+	if t := s.cluster.findTable(group, resource); t != nil {
 		return t.APIResource
 	}
 	return APIResource{}

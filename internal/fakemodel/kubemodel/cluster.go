@@ -21,8 +21,8 @@ type Cluster struct {
 	sortedMachines []*machine
 
 	version    int64 // of the store: resourceVersion
-	uids       int
-	suffixes   int
+	uids       int   // number of UIDs generated
+	suffixes   int   // number of pod name suffixes generated
 	log        []changeLogEntry
 	oldest     int64         // the oldest version for a watch
 	watchEpoch int           // counts how often all watches were ended
@@ -38,12 +38,12 @@ type Cluster struct {
 	namespaces *table
 	endpoints  *table
 
-	workloads  []*workload // the workloads, in the order in which they were added
-	patroni    []*patroniCluster
-	unbound    []*item            // pods without a node, in the order of their creation
-	podsByNode map[string][]*item // sorted; the API server's cache has an index of spec.nodeName too
-	outNodes   []*item            // cordoned, or not ready
-	instant    bool               // new pods are ready at once
+	workloads        []*workload // the workloads, in the order in which they were added
+	patroni          []*patroniCluster
+	unbound          []*item            // pods without a node, in the order of their creation
+	podsByNode       map[string][]*item // sorted; the API server's cache has an index of spec.nodeName too
+	unavailableNodes []*item            // cordoned, or not ready
+	instant          bool               // new pods are ready at once
 
 	dirty           bool // a controller has work to do
 	needsScheduling bool // the scheduler has work to do
@@ -55,56 +55,72 @@ type Cluster struct {
 
 // New returns a healthy cluster, with a node for each master and worker, and a few services.
 func New(env simenv.Env, cfg Config) *Cluster {
-	k := &Cluster{
-		env: env, cfg: cfg, podsByNode: map[string][]*item{}, cordons: map[string]string{},
-		overrides: map[string]bool{},
+	c := &Cluster{
+		env:        env,
+		cfg:        cfg,
+		machines:   map[string]*machine{},
+		uptimes:    map[string]kubeletUptime{},
+		podsByNode: map[string][]*item{},
+		cordons:    map[string]string{},
+		overrides:  map[string]bool{},
 	}
-	k.uptimes = map[string]kubeletUptime{}
-	k.namespaces = k.addTable(APIResource{"", "v1", "namespaces", "Namespace", false, []string{"ns"}})
-	k.nodes = k.addTable(APIResource{"", "v1", "nodes", "Node", false, []string{"no"}})
-	k.pods = k.addTable(APIResource{"", "v1", "pods", "Pod", true, []string{"po"}})
-	k.endpoints = k.addTable(APIResource{"", "v1", "endpoints", "Endpoints", true, []string{"ep"}})
-	k.budgets = k.addTable(APIResource{
-		"policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget", true, []string{"pdb"},
-	})
-	for _, r := range []APIResource{
-		{"", "v1", "configmaps", "ConfigMap", true, []string{"cm"}},
-		{"", "v1", "secrets", "Secret", true, nil},
-		{"", "v1", "events", "Event", true, []string{"ev"}},
-		{"apps", "v1", "daemonsets", "DaemonSet", true, []string{"ds"}},
-		{"apps", "v1", "deployments", "Deployment", true, []string{"deploy"}},
-		{"apps", "v1", "replicasets", "ReplicaSet", true, []string{"rs"}},
-		{"apps", "v1", "statefulsets", "StatefulSet", true, []string{"sts"}},
-		{"coordination.k8s.io", "v1", "leases", "Lease", true, nil},
-		{"", "v1", "persistentvolumes", "PersistentVolume", false, []string{"pv"}},
-		{"storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", false, nil},
-		{"acid.zalan.do", "v1", "postgresqls", "postgresql", true, []string{"pg"}},
-		{"etcd.database.coreos.com", "v1beta2", "etcdclusters", "EtcdCluster", true, []string{"etcd"}},
-		{"cray-nls.hpe.com", "v1", "hooks", "Hook", true, nil},
-	} {
-		k.addTable(r)
-	}
-	k.machines = map[string]*machine{}
 	for _, spec := range cfg.Machines {
 		m := &machine{Machine: spec}
-		k.machines[m.Node.Name], k.sortedMachines = m, append(k.sortedMachines, m)
+		c.machines[m.Node.Name] = m
+		c.sortedMachines = append(c.sortedMachines, m)
 	}
-	k.addDefaultNodesAndWorkloads()
-	return k
+
+	c.addDefaultTables()
+	c.addDefaultNodesAndWorkloads()
+	return c
+}
+
+// addDefaultTables adds an empty table for each resource that the API server serves from the start.
+func (c *Cluster) addDefaultTables() {
+	const namespaced, clusterScoped = true, false
+	c.namespaces = c.addTable(APIResource{"", "v1", "namespaces", "Namespace", clusterScoped, []string{"ns"}})
+	c.nodes = c.addTable(APIResource{"", "v1", "nodes", "Node", clusterScoped, []string{"no"}})
+	c.pods = c.addTable(APIResource{"", "v1", "pods", "Pod", namespaced, []string{"po"}})
+	c.endpoints = c.addTable(APIResource{"", "v1", "endpoints", "Endpoints", namespaced, []string{"ep"}})
+	c.budgets = c.addTable(APIResource{
+		"policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget", namespaced, []string{"pdb"},
+	})
+
+	others := []APIResource{
+		{"", "v1", "configmaps", "ConfigMap", namespaced, []string{"cm"}},
+		{"", "v1", "secrets", "Secret", namespaced, nil},
+		{"", "v1", "events", "Event", namespaced, []string{"ev"}},
+		{"apps", "v1", "daemonsets", "DaemonSet", namespaced, []string{"ds"}},
+		{"apps", "v1", "deployments", "Deployment", namespaced, []string{"deploy"}},
+		{"apps", "v1", "replicasets", "ReplicaSet", namespaced, []string{"rs"}},
+		{"apps", "v1", "statefulsets", "StatefulSet", namespaced, []string{"sts"}},
+		{"coordination.k8s.io", "v1", "leases", "Lease", namespaced, nil},
+		{"", "v1", "persistentvolumes", "PersistentVolume", clusterScoped, []string{"pv"}},
+		{"storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", clusterScoped, nil},
+		{"acid.zalan.do", "v1", "postgresqls", "postgresql", namespaced, []string{"pg"}},
+		{"etcd.database.coreos.com", "v1beta2", "etcdclusters", "EtcdCluster", namespaced, []string{"etcd"}},
+		{"cray-nls.hpe.com", "v1", "hooks", "Hook", namespaced, nil},
+	}
+	for _, r := range others {
+		c.addTable(r)
+	}
 }
 
 // Admin returns the actions of tests and administrators.
 func (c *Cluster) Admin() Admin { return Admin{c} }
 
 // Store returns the objects, for HTTP servers.
-func (c *Cluster) Store() Store { return Store{k: c} }
+func (c *Cluster) Store() Store { return Store{cluster: c} }
 
 // API returns a client of the cluster.
 func (c *Cluster) API() kube.API { return client{c.Store()} }
 
 // scheduleAfter calls run after d, and then runs the controllers.
 func (c *Cluster) scheduleAfter(d time.Duration, run func()) {
-	c.env.ScheduleAfter(d, func() { run(); c.runControllers() })
+	c.env.ScheduleAfter(d, func() {
+		run()
+		c.runControllers()
+	})
 }
 
 // scaleByPace returns d, a time of a real cluster, divided by the pace.
@@ -116,6 +132,12 @@ func (c *Cluster) WakeWatchers() {
 		close(c.changed)
 		c.changed = nil
 	}
+}
+
+// endWatches makes the API server close all open watches.
+func (c *Cluster) endWatches() {
+	c.watchEpoch++
+	c.WakeWatchers()
 }
 
 // checkAPIServerUp returns an error if the API server is down. The API server runs on the masters,
@@ -138,16 +160,19 @@ func (c *Cluster) notifyControllers(it *item, old, rec *record) {
 	case c.pods:
 		c.updatePodIndexes(it, old, rec)
 	case c.nodes:
-		c.outNodes = slices.DeleteFunc(c.outNodes, func(other *item) bool { return other == it })
-		if rec != nil && c.isStored(it) && (rec.Node.Unschedulable || !hasReadyCondition(rec.Node.Conditions)) {
-			c.outNodes = append(c.outNodes, it)
+		c.unavailableNodes = slices.DeleteFunc(c.unavailableNodes, func(other *item) bool { return other == it })
+		if rec != nil && c.isStored(it) && isOutOfService(rec.Node) {
+			c.unavailableNodes = append(c.unavailableNodes, it)
 		}
+
 		c.dirty, c.needsScheduling = true, true
-		for _, s := range c.workloads {
-			s.dirty = s.dirty || s.isPerNode()
+		for _, w := range c.workloads {
+			w.dirty = w.dirty || w.isPerNode()
 		}
 	}
 }
+
+func isOutOfService(n *kube.Node) bool { return n.Unschedulable || !hasReadyCondition(n.Conditions) }
 
 func (c *Cluster) updatePodIndexes(it *item, old, rec *record) {
 	c.dirty = true
@@ -160,37 +185,37 @@ func (c *Cluster) updatePodIndexes(it *item, old, rec *record) {
 		i, _ := on.searchIndex(it.namespace, it.name)
 		c.podsByNode[rec.Pod.Node] = slices.Insert(on.items, i, it)
 	}
+
 	if it.workload != nil {
 		it.workload.dirty = true
 		if rec == nil {
 			it.workload.removePod(it)
 		}
 	}
+
 	for _, b := range c.budgets.inNamespace(it.namespace) {
-		if old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels) ||
-			rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels) {
+		wasCovered := old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels)
+		isCovered := rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels)
+		if wasCovered || isCovered {
 			c.queueBudgetUpdate(b)
 		}
 	}
 }
 
 func (c *Cluster) queueBudgetUpdate(b *item) {
-	for _, other := range c.dirtyBudgets {
-		if other == b {
-			return
-		}
+	if !slices.Contains(c.dirtyBudgets, b) {
+		c.dirtyBudgets = append(c.dirtyBudgets, b)
 	}
-	c.dirtyBudgets = append(c.dirtyBudgets, b)
 }
 
 // runControllers runs the controllers until none has work to do.
 func (c *Cluster) runControllers() {
 	for c.dirty {
 		c.dirty = false
-		for _, s := range c.workloads {
-			if s.dirty {
-				s.dirty = false
-				s.createMissingPods()
+		for _, w := range c.workloads {
+			if w.dirty {
+				w.dirty = false
+				w.createMissingPods()
 			}
 		}
 		c.syncCordonTaints()
@@ -199,6 +224,7 @@ func (c *Cluster) runControllers() {
 			p.reconcileMembers()
 		}
 	}
+
 	for _, b := range c.dirtyBudgets {
 		c.updateBudgetStatus(b)
 	}

@@ -49,12 +49,13 @@ type Config struct {
 	OnPatchByRun func(by lifecycle.Execution, old, changed kube.Node)
 }
 
-// Machine is the machine below a node. Both functions are required, and run with the lock held.
+// Machine is the machine that a node runs on. Its functions run with the lock held, and all but
+// StaticPods are required.
 type Machine struct {
 	Node        lifecycle.Node
 	State       func() MachineState
 	OnNodeReady func() // called when the node becomes ready after a boot
-	// OnNodeChanged is called after each change of the Node. Required.
+	// OnNodeChanged is called after each change of the Node.
 	OnNodeChanged func()
 	// StaticPods reads the manifests. nil means none.
 	StaticPods func() []StaticPod

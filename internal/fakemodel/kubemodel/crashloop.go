@@ -22,13 +22,13 @@ type crashLoop struct {
 
 // SetCrashLoop implements [memkube.Admin].
 func (a Admin) SetCrashLoop(p kube.PodRef, lifetime time.Duration) {
-	a.withPod(p, func(k *Cluster, it *item) {
+	a.withPod(p, func(c *Cluster, it *item) {
 		it.crashLoop = nil
 		if lifetime > 0 {
 			it.crashLoop = &crashLoop{lifetime: lifetime}
 		}
 		if hasReadyCondition(it.rec.Pod.Conditions) {
-			k.scheduleCrash(it)
+			c.scheduleCrash(it)
 		}
 	})
 }
@@ -39,6 +39,7 @@ func (c *Cluster) scheduleCrash(it *item) {
 	if loop == nil {
 		return
 	}
+
 	isRunning := func() bool {
 		return c.isStored(it) && it.started == start && c.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero()
 	}

@@ -35,24 +35,25 @@ func (s Store) createPod(ctx context.Context, q kube.ObjectQuery, manifest json.
 		return lifecycle.Invalid.Errorf("the manifest does not describe the Pod %q", q.Name)
 	}
 
-	k := s.k
+	c := s.cluster
 	call := simenv.Call{Op: OpCreatePod, Host: m.Spec.NodeName, Name: q.Namespace + "/" + q.Name, Writes: !s.isDryRun}
-	return k.env.RunCall(ctx, call, func(*simenv.Call) error {
-		if err := k.checkAPIServerUp(call.Host); err != nil {
+	return c.env.RunCall(ctx, call, func(*simenv.Call) error {
+		if err := c.checkAPIServerUp(call.Host); err != nil {
 			return err
 		}
 		switch {
-		case k.namespaces.findItem("", q.Namespace) == nil:
+		case c.namespaces.findItem("", q.Namespace) == nil:
 			return lifecycle.NotFound.Errorf("namespaces %q not found", q.Namespace)
 		case len(m.Spec.Containers) == 0:
 			return lifecycle.Invalid.Errorf("Pod %q is invalid: spec.containers: Required value", q.Name)
-		case k.pods.findItem(q.Namespace, q.Name) != nil:
+		case c.pods.findItem(q.Namespace, q.Name) != nil:
 			return lifecycle.Conflict.Errorf("pods %q already exists", q.Name)
 		case s.isDryRun:
 			return nil
 		}
-		k.addClientPod(q.Namespace, m)
-		k.runControllers()
+
+		c.addClientPod(q.Namespace, m)
+		c.runControllers()
 		return nil
 	})
 }
@@ -69,6 +70,7 @@ func (c *Cluster) addClientPod(namespace string, m podManifest) {
 	for _, o := range m.Metadata.OwnerReferences {
 		p.Owners = append(p.Owners, kube.Owner(o))
 	}
+
 	isImageMissing := false
 	for _, container := range m.Spec.Containers {
 		p.Containers = append(p.Containers, kube.Container{Name: container.Name, Image: container.Image})

@@ -23,12 +23,14 @@ func (c *Cluster) addDefaultNodesAndWorkloads() {
 			workers = append(workers, m)
 		}
 	}
+
 	c.runWithoutDelays(func() {
 		for _, m := range c.sortedMachines {
 			if m.isKubernetesNode() {
 				c.addReadyNode(m, len(workers) > 0 && m == workers[0])
 			}
 		}
+
 		if c.cfg.Kubeadm {
 			c.addKubeadmWorkloads(len(workers))
 			return
@@ -40,10 +42,12 @@ func (c *Cluster) addDefaultNodesAndWorkloads() {
 			c.addSampleWorkloads(min(3, len(workers)))
 		}
 	})
+
 	for _, name := range c.cfg.Namespaces {
 		c.addNamespace(name)
 	}
-	c.log, c.oldest = nil, c.version
+	c.log = nil // watches cannot see the setup
+	c.oldest = c.version
 }
 
 // addReadyNode adds a node with the site's labels. The first worker also gets a taint and an
@@ -51,14 +55,10 @@ func (c *Cluster) addDefaultNodesAndWorkloads() {
 func (c *Cluster) addReadyNode(m *machine, first bool) {
 	m.kubelet = true
 	c.uptimes[m.Node.Name] = kubeletUptime{from: c.now()}
+
 	c.updateNode(c.registerNode(m), func(n *kube.Node) {
 		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", cmp.Or(m.Node.XName, "rack1"))
-		n.Conditions = []kube.Condition{
-			{
-				Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status",
-				Since: c.now(),
-			},
-		}
+		n.Conditions = []kube.Condition{kubeletReadyCondition(c.now())}
 		if first {
 			n.Annotations["site.ncnkit.io/contact"] = "hardware team"
 		}
@@ -84,13 +84,13 @@ func (c *Cluster) addSystemPods() {
 		Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker",
 		Labels: map[string]string{"component": "speaker"},
 	})
+
 	if len(c.masters) == 0 {
 		return
 	}
 	for _, name := range []string{"kube-apiserver", "kube-controller-manager"} {
-		c.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{
-			"component": name, "tier": "control-plane",
-		}})
+		labels := map[string]string{"component": name, "tier": "control-plane"}
+		c.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: labels})
 	}
 }
 
@@ -102,6 +102,7 @@ func (c *Cluster) addKubeadmWorkloads(workers int) {
 		w.Containers = []kube.Container{{Name: w.Name, Image: image}}
 		c.addWorkload(w)
 	}
+
 	for _, name := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
 		labels := map[string]string{"component": name, "tier": "control-plane"}
 		c.addWorkload(memkube.Workload{Kind: staticPods, Namespace: system, Name: name, Labels: labels})
@@ -114,6 +115,7 @@ func (c *Cluster) addKubeadmWorkloads(workers int) {
 		memkube.Workload{Kind: daemonSet, Namespace: "kube-flannel", Name: "flannel", ToleratesAllTaints: true},
 		"ghcr.io/flannel-io/flannel:v0.27.4",
 	)
+
 	if workers == 0 {
 		return
 	}
@@ -123,11 +125,10 @@ func (c *Cluster) addKubeadmWorkloads(workers int) {
 	}, "registry.k8s.io/coredns/coredns:v1.12.1")
 	add(memkube.Workload{Kind: deployment, Namespace: "default", Name: "web", Replicas: min(3, workers)}, "nginx:1.29")
 	if workers > 1 {
-		budget := kube.PodDisruptionBudget{
+		c.addBudget(kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}},
-		}
-		c.queueBudgetUpdate(c.insertRecord(c.budgets, &record{AnyObject: AnyObject{Budget: &budget}}))
+		})
 	}
 }
 
@@ -135,9 +136,11 @@ func (c *Cluster) addKubeadmWorkloads(workers int) {
 func (c *Cluster) addSampleWorkloads(n int) {
 	const services = "services"
 	budget := func(b kube.PodDisruptionBudget, name string, labels map[string]string) {
-		b.Meta, b.Selector = kube.Meta{Namespace: services, Name: name}, &kube.Selector{MatchLabels: labels}
-		c.queueBudgetUpdate(c.insertRecord(c.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
+		b.Meta = kube.Meta{Namespace: services, Name: name}
+		b.Selector = &kube.Selector{MatchLabels: labels}
+		c.addBudget(b)
 	}
+
 	labels := map[string]string{"app.kubernetes.io/name": "cray-bss"}
 	c.addWorkload(
 		memkube.Workload{Kind: deployment, Namespace: services, Name: "cray-bss", Replicas: n, Labels: labels},
@@ -147,29 +150,28 @@ func (c *Cluster) addSampleWorkloads(n int) {
 	}
 
 	labels = map[string]string{"app": "etcd", "etcd_cluster": "cray-bos-etcd"}
-	c.addWorkload(
-		memkube.Workload{Kind: statefulSet, Namespace: services, Name: "cray-bos-etcd", Replicas: n, Labels: labels,
-			Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"},
-			Containers: []kube.Container{{
-				Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}},
-	)
+	const etcdImage = "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"
+	c.addWorkload(memkube.Workload{
+		Kind: statefulSet, Namespace: services, Name: "cray-bos-etcd", Replicas: n, Labels: labels,
+		Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"},
+		Containers:  []kube.Container{{Name: "etcd", Image: etcdImage}},
+	})
 	budget(kube.PodDisruptionBudget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
 	if c.cfg.EtcdClusterObjects {
-		c.addObject(c.findTable("etcd.database.coreos.com", "etcdclusters"),
-			kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
-				"spec": json.RawMessage(
-					fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
-				"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
-			})
+		meta := kube.Meta{Namespace: services, Name: "cray-bos-etcd"}
+		c.addObject(c.findTable("etcd.database.coreos.com", "etcdclusters"), meta, map[string]json.RawMessage{
+			"spec":   fmt.Appendf(nil, `{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n),
+			"status": fmt.Appendf(nil, `{"phase":"Running","size":%d}`, n),
+		})
 	}
-	c.addWorkflowHookObjects()
 
+	c.addWorkflowHookObjects()
 	c.addPatroniCluster(services, "cray-smd-postgres", n)
 
+	const precachedImages = `{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\n` +
+		`registry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`
 	c.addObject(c.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"},
-		map[string]json.RawMessage{"data": json.RawMessage(
-			`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`,
-		)})
+		map[string]json.RawMessage{"data": json.RawMessage(precachedImages)})
 }
 
 // addWorkflowHookObjects adds the objects of Config.Hooks.

@@ -1,6 +1,7 @@
 package kubemodel
 
 import (
+	"cmp"
 	"encoding/json"
 	"strings"
 	"time"
@@ -38,6 +39,7 @@ func (c *Cluster) objectJSON(r *record, m kube.Meta) json.RawMessage {
 	if r.Group != "" {
 		apiVersion = r.Group + "/" + r.Version
 	}
+
 	doc := map[string]any{"apiVersion": apiVersion, "kind": t.Kind, "metadata": toObjectMetaJSON(m)}
 	for key, value := range r.body {
 		doc[key] = value
@@ -69,9 +71,16 @@ type ownerRefJSON struct {
 
 func toObjectMetaJSON(m kube.Meta) objectMetaJSON {
 	created := m.Created.UTC().Truncate(time.Second)
-	doc := objectMetaJSON{Name: m.Name, Namespace: m.Namespace, UID: m.UID, ResourceVersion: m.Version,
+	doc := objectMetaJSON{
+		Name:              m.Name,
+		Namespace:         m.Namespace,
+		UID:               m.UID,
+		ResourceVersion:   m.Version,
 		CreationTimestamp: &created,
-		Labels:            m.Labels, Annotations: m.Annotations, Finalizers: m.Finalizers}
+		Labels:            m.Labels,
+		Annotations:       m.Annotations,
+		Finalizers:        m.Finalizers,
+	}
 	for _, o := range m.Owners {
 		doc.OwnerReferences = append(doc.OwnerReferences, ownerRefJSON(o))
 	}
@@ -92,27 +101,23 @@ func (c *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 	if err := json.Unmarshal(o.JSON, &head); err != nil || head.Kind == "" || head.APIVersion == "" {
 		return nil, nil, lifecycle.Invalid.Errorf("the object's JSON needs apiVersion and kind (%v)", err)
 	}
-	m, d := o.Meta, head.Metadata
-	set := func(to *string, from string) {
-		if *to == "" {
-			*to = from
-		}
+
+	o.Name = cmp.Or(o.Name, head.Metadata.Name)
+	o.Namespace = cmp.Or(o.Namespace, head.Metadata.Namespace)
+	if o.Labels == nil {
+		o.Labels = head.Metadata.Labels
 	}
-	set(&m.Name, d.Name)
-	set(&m.Namespace, d.Namespace)
-	if m.Labels == nil {
-		m.Labels = d.Labels
+	if o.Annotations == nil {
+		o.Annotations = head.Metadata.Annotations
 	}
-	if m.Annotations == nil {
-		m.Annotations = d.Annotations
-	}
-	if m.Name == "" {
+	if o.Name == "" {
 		return nil, nil, lifecycle.Invalid.Errorf("the object has no name")
 	}
+
 	for _, key := range []string{"apiVersion", "kind", "metadata"} {
 		delete(body, key)
 	}
-	o.Meta, o.JSON = m, nil
+	o.JSON = nil
 	return c.getOrAddTable(head.APIVersion, head.Kind), &record{AnyObject: AnyObject{Object: &o}, body: body}, nil
 }
 
@@ -123,10 +128,12 @@ func (c *Cluster) getOrAddTable(apiVersion, kind string) *table {
 	if !ok {
 		group, version = "", apiVersion
 	}
+
 	for _, t := range c.tables {
 		if t.Group == group && t.Kind == kind {
 			return t
 		}
 	}
-	return c.addTable(APIResource{group, version, strings.ToLower(kind) + "s", kind, true, nil})
+	resource := strings.ToLower(kind) + "s"
+	return c.addTable(APIResource{Group: group, Version: version, Resource: resource, Kind: kind, Namespaced: true})
 }

@@ -35,6 +35,8 @@ func (c *Cluster) syncMirrorPods(m *machine) (starting []*item) {
 	}
 	before := m.manifests
 	m.manifests = m.StaticPods()
+
+	// Delete the pods whose manifests are gone, and retry those that failed.
 	for _, old := range before {
 		at := slices.IndexFunc(m.manifests, func(p StaticPod) bool {
 			return p.Namespace == old.Namespace && p.Name == old.Name
@@ -47,8 +49,10 @@ func (c *Cluster) syncMirrorPods(m *machine) (starting []*item) {
 			starting = append(starting, it)
 		}
 	}
+
+	// Create the pods of new manifests.
 	for _, p := range m.manifests {
-		isWorkload := func(s *workload) bool { return s.Kind == staticPods && s.Name == p.Name }
+		isWorkload := func(w *workload) bool { return w.Kind == staticPods && w.Name == p.Name }
 		if c.findMirrorPod(m, p) != nil || slices.ContainsFunc(c.workloads, isWorkload) {
 			continue
 		}
@@ -65,4 +69,33 @@ func (c *Cluster) isFailingMirrorPod(it *item) bool {
 	m := c.machines[it.rec.Pod.Node]
 	return m != nil &&
 		slices.ContainsFunc(m.manifests, func(p StaticPod) bool { return p.Fails && c.findMirrorPod(m, p) == it })
+}
+
+// HandleControlPlaneUpgrade simulates the kubelets after the manifests of their static pods have
+// changed. The pods stay ready.
+func (c *Cluster) HandleControlPlaneUpgrade() {
+	for _, m := range c.masters {
+		if m.kubelet {
+			c.syncStaticPods(m)
+		}
+	}
+	c.runControllers()
+}
+
+// syncStaticPods gives the static pods of a machine the version in their manifests.
+func (c *Cluster) syncStaticPods(m *machine) {
+	for _, w := range c.workloads {
+		it := w.byNode[m.Node.Name]
+		if w.Kind != staticPods || it == nil {
+			continue
+		}
+		if want := m.staticContainers(w.Name); it.rec.Pod.Containers[0].Image != want[0].Image {
+			c.updatePod(it, func(p *kube.Pod) { p.Containers = want })
+		}
+	}
+}
+
+// staticContainers returns the containers of a master's static pod, such as kube-apiserver.
+func (m *machine) staticContainers(name string) []kube.Container {
+	return []kube.Container{{Name: name, Image: "k8s.gcr.io/" + name + ":" + m.State().APIServerVersion}}
 }

@@ -1,6 +1,7 @@
 package kubemodel
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -18,21 +19,19 @@ const (
 )
 
 // addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits
-// for the scheduler.
-func (c *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
-	it := c.insertPod(p, s, takes)
+// for the scheduler. The owner may be nil, and a stopTime of 0 means podStopTime.
+func (c *Cluster) addPod(p kube.Pod, owner *workload, stopTime time.Duration) *item {
+	it := c.insertPod(p, owner, stopTime)
 	c.placePod(it)
 	return it
 }
 
-func (c *Cluster) insertPod(p kube.Pod, s *workload, takes time.Duration) *item {
-	if takes == 0 {
-		takes = c.scaleByPace(podStopTime)
-	}
+func (c *Cluster) insertPod(p kube.Pod, owner *workload, stopTime time.Duration) *item {
 	it := c.insertRecord(c.pods, &record{AnyObject: AnyObject{Pod: &p}})
-	it.workload, it.stopTime = s, takes
-	if s != nil {
-		s.pods = append(s.pods, it)
+	it.stopTime = cmp.Or(stopTime, c.scaleByPace(podStopTime))
+	it.workload = owner
+	if owner != nil {
+		owner.pods = append(owner.pods, it)
 	}
 	return it
 }
@@ -55,6 +54,7 @@ func (c *Cluster) schedulePods() {
 	}
 	c.needsScheduling = false
 	c.checkUnverifiedNodesTakeNoPods()
+
 	left := c.unbound[:0]
 	for _, it := range slices.Clone(c.unbound) {
 		if !c.isStored(it) {
@@ -82,13 +82,15 @@ func (c *Cluster) chooseLeastLoadedNode(it *item) string {
 			}
 		}
 	}
+
 	best := ""
 	for _, n := range c.nodes.items {
 		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) || !it.workload.allowsNode(n.name, siblings[n.name]) {
 			continue
 		}
-		if best == "" || siblings[n.name] < siblings[best] ||
-			siblings[n.name] == siblings[best] && len(c.podsByNode[n.name]) < len(c.podsByNode[best]) {
+		hasFewerSiblings := siblings[n.name] < siblings[best]
+		winsTie := siblings[n.name] == siblings[best] && len(c.podsByNode[n.name]) < len(c.podsByNode[best])
+		if best == "" || hasFewerSiblings || winsTie {
 			best = n.name
 		}
 	}
@@ -96,11 +98,13 @@ func (c *Cluster) chooseLeastLoadedNode(it *item) string {
 }
 
 func canScheduleOnNode(n *kube.Node, p *kube.Pod) bool {
-	if n.Unschedulable && !p.ToleratesCordon || !n.Deleting.IsZero() || !hasReadyCondition(n.Conditions) {
+	isBlockedByCordon := n.Unschedulable && !p.ToleratesCordon
+	if isBlockedByCordon || !n.Deleting.IsZero() || !hasReadyCondition(n.Conditions) {
 		return false
 	}
 	return !slices.ContainsFunc(n.Taints, func(t kube.Taint) bool {
-		return t.Key != cordonTaint && (t.Effect == "NoSchedule" || t.Effect == "NoExecute")
+		repelsPods := t.Effect == "NoSchedule" || t.Effect == "NoExecute"
+		return t.Key != cordonTaint && repelsPods
 	})
 }
 
@@ -124,11 +128,12 @@ func (c *Cluster) startPod(it *item) {
 		c.runPod(it)
 		return
 	}
-	takes := podStartTime
+
+	delay := podStartTime
 	if it.isImageMissing {
-		takes = sandboxTime
+		delay = sandboxTime
 	}
-	c.scheduleAfter(c.scaleByPace(takes), func() {
+	c.scheduleAfter(c.scaleByPace(delay), func() {
 		if c.isStored(it) && it.started == start && c.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
 			c.runPod(it)
 		}
@@ -137,9 +142,11 @@ func (c *Cluster) startPod(it *item) {
 
 func (c *Cluster) markPodReady(it *item) {
 	isEtcd := it.workload != nil && it.workload.Kind == staticPods && it.workload.Name == "etcd"
-	if isEtcd && c.machines[it.rec.Pod.Node].State().EtcdIsDown || c.isFailingMirrorPod(it) {
+	isFailingEtcd := isEtcd && c.machines[it.rec.Pod.Node].State().EtcdIsDown
+	if isFailingEtcd || c.isFailingMirrorPod(it) {
 		return
 	}
+
 	since := c.now()
 	if c.instant {
 		since = since.Add(-initialPodAge)
@@ -209,9 +216,9 @@ func (c *Cluster) deletePod(it *item, grace time.Duration) {
 }
 
 // stopPodAfter simulates the kubelet that ends a pod's containers.
-func (c *Cluster) stopPodAfter(it *item, takes time.Duration) {
+func (c *Cluster) stopPodAfter(it *item, delay time.Duration) {
 	start := it.started
-	c.scheduleAfter(takes, func() {
+	c.scheduleAfter(delay, func() {
 		if c.isStored(it) && it.started == start && c.podHasRunningKubelet(it) {
 			c.handlePodStopped(it)
 		}
@@ -225,6 +232,7 @@ func (c *Cluster) handlePodStopped(it *item) {
 		c.removeItem(it)
 		return
 	}
+
 	c.markPodNotReady(it, "PodCompleted", "")
 	if c.kubeletFinishesDeletedPods(it) && !it.rec.Pod.IsFinished() {
 		c.updatePod(it, func(p *kube.Pod) { p.Phase = kube.Succeeded })

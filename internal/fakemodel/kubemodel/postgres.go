@@ -22,7 +22,7 @@ const (
 // patroniCluster simulates the published state of a Postgres cluster of postgres-operator, which
 // runs Patroni.
 type patroniCluster struct {
-	k               *Cluster
+	cluster         *Cluster
 	namespace, name string
 	set             *workload
 	record          *item  // the Endpoints with the leader record
@@ -33,34 +33,43 @@ type patroniCluster struct {
 	acquired        time.Time
 }
 
+const (
+	spiloImage    = "artifactory.algol60.net/csm-docker/stable/registry.opensource.zalan.do/acid/spilo-14:2.1-p7"
+	patroniConfig = `{"ttl":30,"loop_wait":10,"retry_timeout":10,"maximum_lag_on_failover":33554432,` +
+		`"postgresql":{"use_pg_rewind":true,"use_slots":true}}`
+)
+
+// addPatroniCluster adds a postgresql object, with its Endpoints and its StatefulSet.
 func (c *Cluster) addPatroniCluster(namespace, name string, members int) {
 	labels := map[string]string{"application": "spilo", "cluster-name": name}
-	pg := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
+	spec := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
 	owner := c.addObject(c.findTable("acid.zalan.do", "postgresqls"),
 		kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
 		map[string]json.RawMessage{
-			"spec": json.RawMessage(pg), "status": json.RawMessage(`{"PostgresClusterStatus":"Running"}`),
+			"spec": json.RawMessage(spec), "status": json.RawMessage(`{"PostgresClusterStatus":"Running"}`),
 		})
-	owned := []kube.Owner{
+
+	owners := []kube.Owner{
 		{APIVersion: "acid.zalan.do/v1", Kind: "postgresql", Name: name, UID: owner.rec.objectMeta().UID},
 	}
-	c.addObject(c.endpoints, kube.Meta{Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owned,
-		Annotations: map[string]string{
-			"config":     `{"ttl":30,"loop_wait":10,"retry_timeout":10,"maximum_lag_on_failover":33554432,"postgresql":{"use_pg_rewind":true,"use_slots":true}}`,
-			"initialize": "7012345678901234567",
-		}}, nil)
-	p := &patroniCluster{k: c, namespace: namespace, name: name, timeline: 1, transitions: -1}
-	p.record = c.addObject(c.endpoints, kube.Meta{Namespace: namespace, Name: name, Labels: labels, Owners: owned}, nil)
-	p.set = c.addWorkload(memkube.Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members,
-		Labels: labels, Containers: []kube.Container{{
-			Name:  "postgres",
-			Image: "artifactory.algol60.net/csm-docker/stable/registry.opensource.zalan.do/acid/spilo-14:2.1-p7"}}})
+	c.addObject(c.endpoints, kube.Meta{
+		Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owners,
+		Annotations: map[string]string{"config": patroniConfig, "initialize": "7012345678901234567"},
+	}, nil)
+
+	p := &patroniCluster{cluster: c, namespace: namespace, name: name, timeline: 1, transitions: -1}
+	leaderMeta := kube.Meta{Namespace: namespace, Name: name, Labels: labels, Owners: owners}
+	p.record = c.addObject(c.endpoints, leaderMeta, nil)
+	p.set = c.addWorkload(memkube.Workload{
+		Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members, Labels: labels,
+		Containers: []kube.Container{{Name: "postgres", Image: spiloImage}},
+	})
 	c.patroni = append(c.patroni, p)
 }
 
 // runningMember returns the pod of that name if its Patroni is running, or nil.
 func (p *patroniCluster) runningMember(name string) *item {
-	it := p.k.pods.findItem(p.namespace, name)
+	it := p.cluster.pods.findItem(p.namespace, name)
 	if it == nil || it.workload != p.set || it.ended || !hasReadyCondition(it.rec.Pod.Conditions) {
 		return nil
 	}
@@ -69,7 +78,7 @@ func (p *patroniCluster) runningMember(name string) *item {
 
 // reconcileMembers simulates the reaction of the members to a change.
 func (p *patroniCluster) reconcileMembers() {
-	k := p.k
+	c := p.cluster
 	if p.leader != "" && p.runningMember(p.leader) == nil {
 		p.leader = ""
 		p.publishLeaderRecord() // keeps the last leader's data
@@ -77,6 +86,7 @@ func (p *patroniCluster) reconcileMembers() {
 	if p.leader == "" && !p.electing && p.findLeaderCandidate() != nil {
 		p.scheduleElection()
 	}
+
 	for _, it := range p.set.pods {
 		pod := it.rec.Pod
 		switch {
@@ -85,11 +95,11 @@ func (p *patroniCluster) reconcileMembers() {
 			if pod.Labels["spilo-role"] != p.roleOf(it) && p.leader != "" {
 				p.publishMemberState(it)
 			}
-		case k.instant:
+		case c.instant:
 			p.publishMemberState(it)
 		default:
 			it.joining = true
-			k.scheduleAfter(k.scaleByPace(patroniJoin), func() {
+			c.scheduleAfter(c.scaleByPace(patroniJoin), func() {
 				it.joining = false
 				if p.runningMember(it.name) == it {
 					p.publishMemberState(it)
@@ -108,28 +118,29 @@ func (p *patroniCluster) roleOf(it *item) string {
 
 // publishMemberState publishes the state of a member.
 func (p *patroniCluster) publishMemberState(it *item) {
-	role, host := p.roleOf(it), 10+len(it.name)
-	p.k.updatePod(it, func(pod *kube.Pod) {
+	const format = `{"conn_url":"postgres://10.44.0.%d:5432/postgres","api_url":"http://10.44.0.%d:8008/patroni",` +
+		`"state":"running","role":%q,"version":"2.1.4","xlog_location":%d,"timeline":%d}`
+	role := p.roleOf(it)
+	lastOctet := 10 + len(it.name)
+
+	p.cluster.updatePod(it, func(pod *kube.Pod) {
 		pod.Labels, pod.Annotations = maps.Clone(pod.Labels), maps.Clone(pod.Annotations)
 		if pod.Annotations == nil {
 			pod.Annotations = map[string]string{}
 		}
 		pod.Labels["spilo-role"] = role
-		pod.Annotations["status"] = fmt.Sprintf(
-			`{"conn_url":"postgres://10.44.0.%d:5432/postgres","api_url":"http://10.44.0.%d:8008/patroni",`+
-				`"state":"running","role":%q,"version":"2.1.4","xlog_location":%d,"timeline":%d}`, host, host, role,
-			walPosition, p.timeline)
+		pod.Annotations["status"] = fmt.Sprintf(format, lastOctet, lastOctet, role, walPosition, p.timeline)
 	})
 }
 
 // scheduleElection schedules the election of a new leader.
 func (p *patroniCluster) scheduleElection() {
-	if p.k.instant {
+	if p.cluster.instant {
 		p.promoteMember(p.findLeaderCandidate())
 		return
 	}
 	p.electing = true
-	p.k.scheduleAfter(p.k.scaleByPace(patroniElect), func() {
+	p.cluster.scheduleAfter(p.cluster.scaleByPace(patroniElect), func() {
 		p.electing = false
 		p.promoteMember(p.findLeaderCandidate())
 	})
@@ -150,19 +161,20 @@ func (p *patroniCluster) findLeaderCandidate() *item {
 // names the leader and a healthy member. The key is emptied in any case (Patroni 3.0.2:
 // dcs/kubernetes.py, manual_failover; ha.py, process_manual_failover_from_leader).
 func (p *patroniCluster) handleSwitchoverRequest(key *item) {
-	k, m := p.k, key.rec.objectMeta()
+	c, m := p.cluster, key.rec.objectMeta()
 	if key.table != p.record.table || m.Namespace != p.namespace || m.Name != p.name+"-failover" ||
 		!labelsel.Matches(&kube.Selector{MatchLabels: p.set.Labels}, m.Labels) {
 		return
 	}
-	k.scheduleAfter(k.scaleByPace(patroniLoop), func() {
-		if !k.isStored(key) {
+
+	c.scheduleAfter(c.scaleByPace(patroniLoop), func() {
+		if !c.isStored(key) {
 			return
 		}
 		if m.Annotations["leader"] == p.leader && m.Annotations["member"] != p.leader {
 			p.promoteMember(p.runningMember(m.Annotations["member"]))
 		}
-		k.updateObject(key, func(r *record) { r.Object.Annotations = nil })
+		c.updateObject(key, func(r *record) { r.Object.Annotations = nil })
 	})
 }
 
@@ -171,11 +183,13 @@ func (p *patroniCluster) promoteMember(it *item) {
 	if it == nil {
 		return
 	}
-	p.leader, p.acquired = it.name, p.k.now()
+
+	p.leader, p.acquired = it.name, p.cluster.now()
 	p.transitions++
 	if p.transitions > 0 {
 		p.timeline++
 	}
+
 	p.publishLeaderRecord()
 	for _, member := range p.set.pods {
 		if p.runningMember(member.name) != nil && member.rec.Pod.Annotations["status"] != "" {
@@ -197,22 +211,25 @@ func (c *Cluster) renewPatroniLeaderRecords() {
 
 // publishLeaderRecord writes the leader record.
 func (p *patroniCluster) publishLeaderRecord() {
-	k := p.k
-	if !k.isStored(p.record) {
+	c := p.cluster
+	if !c.isStored(p.record) {
 		return
 	}
-	k.updateObject(p.record, func(r *record) {
-		a := maps.Clone(r.Object.Annotations)
-		if a == nil {
-			a = map[string]string{}
+
+	c.updateObject(p.record, func(r *record) {
+		annotations := maps.Clone(r.Object.Annotations)
+		if annotations == nil {
+			annotations = map[string]string{}
 		}
 		if p.leader != "" {
-			a["leader"], a["acquireTime"] = p.leader, formatPatroniTime(p.acquired)
-			a["transitions"] = fmt.Sprint(p.transitions)
-			a["ttl"], a["optime"] = patroniTTL, fmt.Sprint(walPosition)
+			annotations["leader"] = p.leader
+			annotations["acquireTime"] = formatPatroniTime(p.acquired)
+			annotations["transitions"] = fmt.Sprint(p.transitions)
+			annotations["ttl"] = patroniTTL
+			annotations["optime"] = fmt.Sprint(walPosition)
 		}
-		a["renewTime"] = formatPatroniTime(k.now().Truncate(patroniLoop))
-		r.Object.Annotations = a
+		annotations["renewTime"] = formatPatroniTime(c.now().Truncate(patroniLoop))
+		r.Object.Annotations = annotations
 	})
 }
 

@@ -8,8 +8,8 @@ import (
 
 // BreakRuntime implements [memkube.Admin].
 func (a Admin) BreakRuntime(name string) {
-	a.withLockedCluster(func(k *Cluster) {
-		if m := k.machines[name]; m != nil {
+	a.withLockedCluster(func(c *Cluster) {
+		if m := c.machines[name]; m != nil {
 			m.hasBrokenRuntime = true
 		}
 	})
@@ -17,13 +17,13 @@ func (a Admin) BreakRuntime(name string) {
 
 // RepairRuntime implements [memkube.Admin].
 func (a Admin) RepairRuntime(name string) {
-	a.withLockedCluster(func(k *Cluster) {
-		if m := k.machines[name]; m != nil {
+	a.withLockedCluster(func(c *Cluster) {
+		if m := c.machines[name]; m != nil {
 			m.hasBrokenRuntime = false
 		}
-		for _, it := range k.podsOn(name) {
+		for _, it := range c.podsOn(name) {
 			if it.awaitsSandbox {
-				k.startPod(it)
+				c.startPod(it)
 			}
 		}
 	})

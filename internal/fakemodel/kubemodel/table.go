@@ -122,6 +122,7 @@ func (c *Cluster) insertRecord(t *table, rec *record) *item {
 	if t.Namespaced && t != c.namespaces && c.namespaces.findItem("", m.Namespace) == nil {
 		c.addNamespace(m.Namespace)
 	}
+
 	it := &item{table: t, namespace: m.Namespace, name: m.Name}
 	i, _ := t.searchIndex(m.Namespace, m.Name)
 	t.items = slices.Insert(t.items, i, it)
@@ -157,18 +158,19 @@ func (c *Cluster) removeItem(it *item) {
 	if !ok || it.table.items[i] != it {
 		return
 	}
+
 	it.table.items = slices.Delete(it.table.items, i, i+1)
 	c.version++
 	c.appendChangeAndWake(changeLogEntry{it.table, it.rec, nil, c.version})
 	c.notifyControllers(it, it.rec, nil)
 }
 
-func (c *Cluster) appendChangeAndWake(l changeLogEntry) {
+func (c *Cluster) appendChangeAndWake(e changeLogEntry) {
 	if len(c.log) >= 2*logSize {
 		c.log = append([]changeLogEntry(nil), c.log[logSize:]...)
 		c.oldest = c.log[0].version - 1
 	}
-	c.log = append(c.log, l)
+	c.log = append(c.log, e)
 	c.WakeWatchers()
 }
 
@@ -195,11 +197,13 @@ func (c *Cluster) updateNode(it *item, change func(*kube.Node)) {
 			it.wasCordoned = true
 		}
 	}
+
 	c.wakeDaemonSets(it.rec.Node, &n)
 	isFinalized := !n.Deleting.IsZero() && len(n.Finalizers) == 0 && len(it.rec.Node.Finalizers) > 0
 	rec := *it.rec
 	rec.Node = &n
 	c.storeNewVersion(it, &rec)
+
 	if m := c.machines[it.name]; m != nil {
 		m.OnNodeChanged()
 	}
@@ -222,19 +226,22 @@ func (c *Cluster) listRecords(t *table, q Query, stale bool) ([]*record, int64) 
 	if t == c.endpoints {
 		c.renewPatroniLeaderRecords()
 	}
-	if t.Resource == "leases" && (namespace == "" || namespace == heartbeatNamespace) {
+	if t.Resource == "leases" && matchesFilter(namespace, heartbeatNamespace) {
 		c.renewNodeLeases(t, name)
 	}
+
 	items := t.inNamespace(namespace)
 	if t == c.pods && q.Node != "" {
 		items = (&table{items: c.podsByNode[q.Node]}).inNamespace(namespace)
 	}
-	if name != "" && (namespace != "" || !t.Namespaced) {
+	isNameUnique := namespace != "" || !t.Namespaced
+	if name != "" && isNameUnique {
 		items = nil
 		if it := t.findItem(namespace, name); it != nil {
 			items = []*item{it}
 		}
 	}
+
 	recs := make([]*record, 0, len(items))
 	for _, it := range items {
 		if name == "" || it.name == name {
@@ -244,24 +251,26 @@ func (c *Cluster) listRecords(t *table, q Query, stale bool) ([]*record, int64) 
 	if !stale {
 		return recs, c.version
 	}
-	for i := len(c.log) - 1; i >= 0; i-- {
-		if l := c.log[i]; l.table == t {
-			return l.revertInList(recs, namespace, name), l.version - 1
+
+	for _, change := range slices.Backward(c.log) {
+		if change.table == t {
+			return change.revertInList(recs, q), change.version - 1
 		}
 	}
 	return recs, c.version
 }
 
 // revertInList returns the list as it was before the change.
-func (l changeLogEntry) revertInList(recs []*record, namespace, name string) []*record {
-	if l.new != nil {
-		recs = slices.DeleteFunc(recs, func(r *record) bool { return r == l.new })
+func (e changeLogEntry) revertInList(recs []*record, q Query) []*record {
+	if e.new != nil {
+		recs = slices.DeleteFunc(recs, func(r *record) bool { return r == e.new })
 	}
-	if l.old == nil {
+	if e.old == nil {
 		return recs
 	}
-	m := l.old.objectMeta()
-	if namespace != "" && m.Namespace != namespace || name != "" && m.Name != name {
+
+	m := e.old.objectMeta()
+	if !q.matchesName(m) {
 		return recs
 	}
 	i, _ := slices.BinarySearchFunc(recs, m, func(r *record, m *kube.Meta) int {
@@ -270,5 +279,5 @@ func (l changeLogEntry) revertInList(recs []*record, namespace, name string) []*
 		}
 		return strings.Compare(r.objectMeta().Name, m.Name)
 	})
-	return slices.Insert(recs, i, l.old)
+	return slices.Insert(recs, i, e.old)
 }

@@ -1,6 +1,7 @@
 package kubemodel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,27 +23,29 @@ type Change struct {
 // error, a [*kube.GoneError] if from is too old, nil when the server ends the watch, and
 // Unavailable when the server goes down. Hooks and faults apply only to the start of a watch.
 func (s Store) Watch(ctx context.Context, q Query, from int64, host string, on func(Change) error) error {
-	var ends int
+	var epoch int
 	var t *table
-	k := s.k
-	err := s.k.env.RunCall(ctx, simenv.Call{Op: OpWatch, Host: host, Name: q.Resource}, func(*simenv.Call) error {
-		ends = k.watchEpoch
-		if t = k.findTable(q.Group, q.Resource); t == nil {
+	c := s.cluster
+	err := c.env.RunCall(ctx, simenv.Call{Op: OpWatch, Host: host, Name: q.Resource}, func(*simenv.Call) error {
+		epoch = c.watchEpoch
+		if t = c.findTable(q.Group, q.Resource); t == nil {
 			return unknownResourceError(q)
 		}
-		return k.checkAPIServerUp(host)
+		return c.checkAPIServerUp(host)
 	})
 	if err != nil {
 		return err
 	}
+
 	for {
-		changes, next, err := s.nextChanges(t, q, &from, host, ends)
+		changes, next, err := s.nextChanges(t, q, &from, host, epoch)
+		if errors.Is(err, errWatchClosed) {
+			return nil
+		}
 		if err != nil {
-			if errors.Is(err, errWatchClosed) {
-				return nil
-			}
 			return err
 		}
+
 		for _, change := range changes {
 			if err := on(change); err != nil {
 				return err
@@ -59,10 +62,10 @@ func (s Store) Watch(ctx context.Context, q Query, from int64, host string, on f
 
 var errWatchClosed = errors.New("the server ends the watch")
 
-// watchWaiter tells a watch when the next change is possible.
+// watchWaiter waits until the store may have changed.
 type watchWaiter struct {
-	changed <-chan struct{}
-	in      time.Duration // until the next timer of the cluster; negative means never
+	changed    <-chan struct{}
+	untilTimer time.Duration // until the next timer of the cluster; negative means never
 }
 
 // waitForChange waits for the next possible change, without the cluster's lock.
@@ -70,75 +73,79 @@ func (w watchWaiter) waitForChange(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	var moves <-chan time.Time
-	if w.in >= 0 {
-		timer := time.NewTimer(w.in)
+
+	var timerFired <-chan time.Time
+	if w.untilTimer >= 0 {
+		timer := time.NewTimer(w.untilTimer)
 		defer timer.Stop()
-		moves = timer.C
+		timerFired = timer.C
 	}
 	select {
 	case <-w.changed:
-	case <-moves:
+	case <-timerFired:
 	case <-ctx.Done():
 	}
 	return ctx.Err() // an ended ctx always takes precedence
 }
 
 // nextChanges returns the changes after a version, or when to check again.
-func (s Store) nextChanges(t *table, q Query, from *int64, host string, ends int) ([]Change, watchWaiter, error) {
-	k := s.k
-	k.env.Lock()
-	defer k.env.Unlock()
-	k.env.RunDueTimers()
-	if err := k.checkAPIServerUp(host); err != nil {
+func (s Store) nextChanges(t *table, q Query, from *int64, host string, epoch int) ([]Change, watchWaiter, error) {
+	c := s.cluster
+	c.env.Lock()
+	defer c.env.Unlock()
+	c.env.RunDueTimers()
+
+	if err := c.checkAPIServerUp(host); err != nil {
 		return nil, watchWaiter{}, err
 	}
-	if k.watchEpoch != ends {
+	if c.watchEpoch != epoch {
 		return nil, watchWaiter{}, errWatchClosed
 	}
-	if t == k.endpoints {
-		k.renewPatroniLeaderRecords()
+
+	if t == c.endpoints {
+		c.renewPatroniLeaderRecords()
 	}
-	if *from < k.oldest {
+	if *from < c.oldest {
 		return nil, watchWaiter{}, lifecycle.Wrap(lifecycle.Conflict.Errorf("%w",
 			&kube.GoneError{Version: fmt.Sprint(*from)}), host)
 	}
-	changes := k.changesSince(t, q, *from)
-	*from = max(*from, k.version)
+
+	changes := c.changesSince(t, q, *from)
+	*from = max(*from, c.version)
 	if len(changes) > 0 {
 		return changes, watchWaiter{}, nil
 	}
-	if k.changed == nil {
-		k.changed = make(chan struct{})
+
+	if c.changed == nil {
+		c.changed = make(chan struct{})
 	}
-	return nil, watchWaiter{changed: k.changed, in: k.env.UntilNextTimer()}, nil
+	return nil, watchWaiter{changed: c.changed, untilTimer: c.env.UntilNextTimer()}, nil
 }
 
 // changesSince returns the changes after a version that match q.
 func (c *Cluster) changesSince(t *table, q Query, from int64) []Change {
-	i, _ := slices.BinarySearchFunc(c.log, from+1, func(l changeLogEntry, v int64) int { return int(l.version - v) })
+	byVersion := func(entry changeLogEntry, v int64) int { return int(entry.version - v) }
+	i, _ := slices.BinarySearchFunc(c.log, from+1, byVersion)
+
 	var changes []Change
-	for _, l := range c.log[i:] {
-		if l.table != t {
+	for _, entry := range c.log[i:] {
+		if entry.table != t {
 			continue
 		}
-		rec := l.new
-		if rec == nil {
-			rec = l.old
-		}
-		if m := rec.objectMeta(); q.Namespace != "" && m.Namespace != q.Namespace || q.Name != "" && m.Name != q.Name {
+		if !q.matchesName(cmp.Or(entry.new, entry.old).objectMeta()) {
 			continue
 		}
-		if !q.matchesNode(l.old) && !q.matchesNode(l.new) {
+		if !q.matchesNode(entry.old) && !q.matchesNode(entry.new) {
 			continue
 		}
-		change := Change{Version: l.version}
-		if l.old != nil {
-			o := c.copyObject(l.old)
+
+		change := Change{Version: entry.version}
+		if entry.old != nil {
+			o := c.copyObject(entry.old)
 			change.Old = &o
 		}
-		if l.new != nil {
-			o := c.copyObject(l.new)
+		if entry.new != nil {
+			o := c.copyObject(entry.new)
 			change.New = &o
 		}
 		changes = append(changes, change)

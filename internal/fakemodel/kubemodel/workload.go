@@ -24,7 +24,7 @@ const (
 
 // workload is a workload with its pods.
 type workload struct {
-	k *Cluster
+	cluster *Cluster
 	memkube.Workload
 	owner  kube.Owner
 	pods   []*item          // in the order of their creation
@@ -61,40 +61,45 @@ func (c *Cluster) addWorkload(w memkube.Workload) *workload {
 	if w.Grace == 0 {
 		w.Grace = 30 * time.Second
 	}
-	s := &workload{k: c, Workload: w, byNode: map[string]*item{}, dirty: true}
-	c.workloads = append(c.workloads, s)
+
+	added := &workload{cluster: c, Workload: w, byNode: map[string]*item{}, dirty: true}
+	c.workloads = append(c.workloads, added)
 	c.dirty = true
-	if w.Kind == staticPods {
-		return s
-	}
-	selector := s.Labels
-	add := func(resource, kind, name string, owners []kube.Owner) kube.Owner {
-		labels, _ := json.Marshal(selector)
-		spec := fmt.Sprintf(`{"replicas":%d,"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`,
-			w.Replicas, labels, labels)
-		if kind == daemonSet {
-			spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s},"spec":%s}}`,
-				labels, labels, s.daemonPodSpecJSON())
-		}
-		it := c.addObject(c.findTable("apps", resource),
-			kube.Meta{Namespace: w.Namespace, Name: name, Labels: s.Labels, Owners: owners},
-			map[string]json.RawMessage{"spec": json.RawMessage(spec)})
-		return kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: it.rec.objectMeta().UID, Controller: true}
-	}
+	added.addControllerObjects()
+	return added
+}
+
+// addControllerObjects adds the workload's objects of the API group apps, and sets its pods' owner.
+func (w *workload) addControllerObjects() {
 	switch w.Kind {
+	case staticPods: // owned by their Node
 	case daemonSet:
-		s.owner = add("daemonsets", daemonSet, w.Name, nil)
+		w.owner = w.addControllerObject("daemonsets", daemonSet, w.Name)
 	case statefulSet:
-		s.owner = add("statefulsets", statefulSet, w.Name, nil)
+		w.owner = w.addControllerObject("statefulsets", statefulSet, w.Name)
 	default:
-		d := add("deployments", deployment, w.Name, nil)
+		parent := w.addControllerObject("deployments", deployment, w.Name)
 		hash := stableid.UUID("template", w.Namespace, w.Name)[:8]
-		s.Labels = maps.Clone(s.Labels)
-		s.Labels["pod-template-hash"] = hash
-		selector = s.Labels
-		s.owner = add("replicasets", "ReplicaSet", w.Name+"-"+hash, []kube.Owner{d})
+		w.Labels = maps.Clone(w.Labels)
+		w.Labels["pod-template-hash"] = hash
+		w.owner = w.addControllerObject("replicasets", "ReplicaSet", w.Name+"-"+hash, parent)
 	}
-	return s
+}
+
+// addControllerObject adds an object that selects the workload's pods, and returns its reference.
+func (w *workload) addControllerObject(resource, kind, name string, owners ...kube.Owner) kube.Owner {
+	labels, _ := json.Marshal(w.Labels)
+	spec := fmt.Sprintf(`{"replicas":%d,"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`,
+		w.Replicas, labels, labels)
+	if kind == daemonSet {
+		spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s},"spec":%s}}`,
+			labels, labels, w.daemonPodSpecJSON())
+	}
+
+	meta := kube.Meta{Namespace: w.Namespace, Name: name, Labels: w.Labels, Owners: owners}
+	body := map[string]json.RawMessage{"spec": json.RawMessage(spec)}
+	it := w.cluster.addObject(w.cluster.findTable("apps", resource), meta, body)
+	return kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: it.rec.objectMeta().UID, Controller: true}
 }
 
 func (w *workload) daemonPodSpecJSON() []byte {
@@ -102,6 +107,7 @@ func (w *workload) daemonPodSpecJSON() []byte {
 	for _, c := range w.Containers {
 		list = append(list, map[string]string{"name": c.Name, "image": c.Image})
 	}
+
 	toleration := map[string]string{"operator": "Exists"}
 	if !w.ToleratesAllTaints {
 		toleration["key"] = controlPlaneRole
@@ -110,21 +116,25 @@ func (w *workload) daemonPodSpecJSON() []byte {
 	return spec
 }
 
-// lacksDaemonPod reports whether a DaemonSet has to create a pod for the node. Its controller skips
+// needsDaemonPod reports whether a DaemonSet has to create a pod for the node. Its controller skips
 // a node with a taint that the pod does not tolerate (kubernetes, pkg/controller/daemon,
 // NodeShouldRunDaemonPod).
-func (w *workload) lacksDaemonPod(n *kube.Node) bool {
-	return w.Kind == daemonSet && w.byNode[n.Name] == nil && !slices.ContainsFunc(n.Taints, func(t kube.Taint) bool {
-		return !w.ToleratesAllTaints && t.Effect != "PreferNoSchedule" && t.Key != controlPlaneRole &&
-			!isTransientTaint(t)
-	})
+func (w *workload) needsDaemonPod(n *kube.Node) bool {
+	if w.Kind != daemonSet || w.byNode[n.Name] != nil {
+		return false
+	}
+	return w.ToleratesAllTaints || !slices.ContainsFunc(n.Taints, repelsDaemonPods)
+}
+
+func repelsDaemonPods(t kube.Taint) bool {
+	return t.Effect != "PreferNoSchedule" && t.Key != controlPlaneRole && !isTransientTaint(t)
 }
 
 // wakeDaemonSets simulates the controller, which sees the removal of a taint only after a while.
 func (c *Cluster) wakeDaemonSets(old, now *kube.Node) {
-	for _, s := range c.workloads {
-		if s.lacksDaemonPod(now) && !s.lacksDaemonPod(old) {
-			c.scheduleAfter(c.scaleByPace(time.Second), func() { s.dirty, c.dirty = true, true })
+	for _, w := range c.workloads {
+		if w.needsDaemonPod(now) && !w.needsDaemonPod(old) {
+			c.scheduleAfter(c.scaleByPace(time.Second), func() { w.dirty, c.dirty = true, true })
 		}
 	}
 }
@@ -139,19 +149,20 @@ func (w *workload) removePod(it *item) {
 	}
 }
 
-// createMissingPods creates the missing pods.
+// createMissingPods simulates the controller of the workload.
 func (w *workload) createMissingPods() {
 	switch w.Kind {
 	case daemonSet:
-		for _, n := range w.k.nodes.items {
-			if w.lacksDaemonPod(n.rec.Node) {
-				w.byNode[n.name] = w.createPod(w.Name+"-"+w.k.nextPodSuffix(), n.name)
+		for _, n := range w.cluster.nodes.items {
+			if w.needsDaemonPod(n.rec.Node) {
+				w.byNode[n.name] = w.createPod(w.Name+"-"+w.cluster.nextPodSuffix(), n.name)
 			}
 		}
 	case staticPods:
-		for _, n := range w.k.nodes.items {
-			if m := w.k.machines[n.name]; w.byNode[n.name] == nil && m != nil &&
-				m.Node.Role == lifecycle.Master && m.kubelet {
+		for _, n := range w.cluster.nodes.items {
+			m := w.cluster.machines[n.name]
+			isRunningMaster := m != nil && m.Node.Role == lifecycle.Master && m.kubelet
+			if isRunningMaster && w.byNode[n.name] == nil {
 				w.byNode[n.name] = w.createPod(w.Name+"-"+n.name, n.name)
 			}
 		}
@@ -160,7 +171,7 @@ func (w *workload) createMissingPods() {
 			return
 		}
 		for i := range w.Replicas {
-			if name := fmt.Sprintf("%s-%d", w.Name, i); w.k.pods.findItem(w.Namespace, name) == nil {
+			if name := fmt.Sprintf("%s-%d", w.Name, i); w.cluster.pods.findItem(w.Namespace, name) == nil {
 				w.createPod(name, w.nextPresetNode())
 			}
 		}
@@ -172,7 +183,7 @@ func (w *workload) createMissingPods() {
 			}
 		}
 		for ; alive < w.Replicas; alive++ {
-			w.createPod(w.owner.Name+"-"+w.k.nextPodSuffix(), w.nextPresetNode())
+			w.createPod(w.owner.Name+"-"+w.cluster.nextPodSuffix(), w.nextPresetNode())
 		}
 	}
 }
@@ -200,29 +211,32 @@ func (w *workload) createPod(name, node string) *item {
 		Conditions: []kube.Condition{
 			{
 				Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready",
-				Since: w.k.now(),
+				Since: w.cluster.now(),
 			},
 		},
 	}
+
 	switch w.Kind {
 	case statefulSet:
 		p.Labels = maps.Clone(w.Labels)
 		p.Labels["statefulset.kubernetes.io/pod-name"] = name
 	case staticPods:
-		n := w.k.nodes.findItem("", node).rec.Node
-		p.Containers = w.k.machines[node].staticContainers(w.Name)
+		n := w.cluster.nodes.findItem("", node).rec.Node
+		p.Containers = w.cluster.machines[node].staticContainers(w.Name)
 		p.Owners = []kube.Owner{{APIVersion: "v1", Kind: "Node", Name: node, UID: n.UID, Controller: true}}
 		p.Annotations = map[string]string{
-			"kubernetes.io/config.mirror": w.k.nextPodSuffix(), "kubernetes.io/config.source": "file",
+			"kubernetes.io/config.mirror": w.cluster.nextPodSuffix(), "kubernetes.io/config.source": "file",
 		}
 	}
-	return w.k.addPod(p, w, w.StopTime)
+	return w.cluster.addPod(p, w, w.StopTime)
 }
 
 // nextPodSuffix returns a unique suffix for a pod's name.
 func (c *Cluster) nextPodSuffix() string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	c.suffixes++
+
+	// A linear congruential generator makes the suffixes look random, but equal in each run.
 	h := uint64(c.suffixes) * 0x9e3779b97f4a7c15
 	b := make([]byte, 5)
 	for i := range b {
