@@ -25,12 +25,25 @@ func Matches(s *kube.Selector, labels map[string]string) bool {
 // MatchesAll reports whether the labels meet all requirements.
 func MatchesAll(expressions []kube.Requirement, labels map[string]string) bool {
 	for _, r := range expressions {
-		got, ok := labels[r.Key]
-		in := ok && slices.Contains(r.Values, got)
-		if r.Operator == "In" && !in || r.Operator == "NotIn" && in || r.Operator == "Exists" && !ok ||
-			r.Operator == "DoesNotExist" && ok {
+		if !meetsRequirement(r, labels) {
 			return false
 		}
+	}
+	return true
+}
+
+func meetsRequirement(r kube.Requirement, labels map[string]string) bool {
+	value, exists := labels[r.Key]
+	isListed := exists && slices.Contains(r.Values, value)
+	switch r.Operator {
+	case "In":
+		return isListed
+	case "NotIn":
+		return !isListed
+	case "Exists":
+		return exists
+	case "DoesNotExist":
+		return !exists
 	}
 	return true
 }
