@@ -47,6 +47,7 @@ func (inv *inventory) addNode(n lifecycle.Node) {
 		FQDN: n.Name, MAC: []string{fmt.Sprintf("98:03:9b:%02x:%02x:%02x", sum[0], sum[1], sum[2])},
 		EndpointEnabled: true,
 	})
+
 	if inv.addresses == nil {
 		inv.addresses = map[string]string{}
 	}
@@ -81,7 +82,10 @@ func (inv *inventory) componentByMAC(mac string) (Component, bool) {
 }
 
 func (inv *inventory) componentByNID(nid int64) (Component, bool) {
-	return inv.findComponent(func(c Component) bool { n, err := c.NID.Int64(); return err == nil && n == nid })
+	return inv.findComponent(func(c Component) bool {
+		n, err := c.NID.Int64()
+		return err == nil && n == nid
+	})
 }
 
 // SetInventory replaces the hardware inventory, as the option `-hsm file:` of hms-bss does.

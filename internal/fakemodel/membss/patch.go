@@ -15,6 +15,7 @@ func (s *Store) PrepareHostPatch(host string, p BootParams) (store func(), err e
 	if err != nil {
 		return nil, err
 	}
+
 	changed := old.applyPatch(p)
 	return func() { s.writeIfChanged(host, old, changed) }, nil
 }
@@ -30,44 +31,48 @@ func (s *Store) PhoneHomeParams(message PhoneHome, names ...string) BootParams {
 // readForPatch returns the records that a PATCH would change. Unlike PUT, PATCH uses hosts, MAC
 // addresses and NIDs together.
 func (s *Store) readForPatch(p BootParams) (map[string]bootRecord, error) {
-	olds := map[string]bootRecord{}
-	take := func(names ...string) error {
+	records := map[string]bootRecord{}
+	readFirst := func(names ...string) error {
 		var err error
 		for _, name := range names {
 			var r bootRecord
 			if r, err = s.findRecord(name); err == nil {
-				olds[name] = r
+				records[name] = r
 				return nil
 			}
 		}
 		return err
 	}
+
 	for _, host := range p.Hosts {
-		if err := take(host); err != nil {
+		if err := readFirst(host); err != nil {
 			return nil, err
 		}
 	}
 	for _, mac := range p.MACs {
 		if c, ok := s.hsm.componentByMAC(mac); ok {
-			if err := take(c.ID, mac); err != nil {
+			if err := readFirst(c.ID, mac); err != nil {
 				return nil, err
 			}
 		}
 	}
 	for _, nid := range p.NIDs {
 		if c, ok := s.hsm.componentByNID(int64(nid)); ok {
-			if err := take(c.ID, fmt.Sprintf("nid%d", nid)); err != nil {
+			if err := readFirst(c.ID, fmt.Sprintf("nid%d", nid)); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return olds, nil
+	return records, nil
 }
 
 // applyPatch returns the record after a PATCH. Empty strings and empty cloud-init objects in the
 // PATCH change nothing.
 func (r bootRecord) applyPatch(p BootParams) bootRecord {
-	r.params, r.kernel, r.initrd = cmp.Or(p.Params, r.params), cmp.Or(p.Kernel, r.kernel), cmp.Or(p.Initrd, r.initrd)
+	r.params = cmp.Or(p.Params, r.params)
+	r.kernel = cmp.Or(p.Kernel, r.kernel)
+	r.initrd = cmp.Or(p.Initrd, r.initrd)
+
 	ci := r.decodeCloudInit()
 	ci.MetaData = mergeCloudData(ci.MetaData, p.CloudInit.MetaData)
 	ci.UserData = mergeCloudData(ci.UserData, p.CloudInit.UserData)
@@ -114,9 +119,9 @@ func mergePatch(target, patch map[string]any) map[string]any {
 // the merged entry. As in hms-bss, that function overwrites changes made in between. A host without
 // an entry is a NotFound [Error].
 func (s *Store) PreparePatch(p BootParams) (map[string]func(), error) {
-	olds, err := s.readForPatch(p)
+	records, err := s.readForPatch(p)
 	commits := map[string]func(){}
-	for host, old := range olds {
+	for host, old := range records {
 		commits[host] = func() {
 			s.AddImages(p)
 			s.writeIfChanged(host, old, old.applyPatch(p))

@@ -13,38 +13,40 @@ import (
 
 func (s *Store) findMatchingEntries(sel BootParams, stale bool) []BootParams {
 	var found []BootParams
-	for _, i := range s.listImages(kernelImage) {
-		if i.path == sel.Kernel {
-			found = append(found, BootParams{Kernel: i.path, Params: i.params})
+	for _, image := range s.listImages(kernelImage) {
+		if image.path == sel.Kernel {
+			found = append(found, BootParams{Kernel: image.path, Params: image.params})
 		}
 	}
-	for _, i := range s.listImages(initrdImage) {
-		if i.path == sel.Initrd {
-			found = append(found, BootParams{Initrd: i.path, Params: i.params})
+	for _, image := range s.listImages(initrdImage) {
+		if image.path == sel.Initrd {
+			found = append(found, BootParams{Initrd: image.path, Params: image.params})
 		}
 	}
-	var rest []string
+
+	var unmatched []string
 	for _, host := range sel.Hosts {
 		if r, ok := s.readRecord(host, stale); ok {
 			found = append(found, r.toParams(host))
 		} else {
-			rest = append(rest, host)
+			unmatched = append(unmatched, host)
 		}
 	}
-	if len(rest)+len(sel.MACs)+len(sel.NIDs) == 0 {
+	if len(unmatched)+len(sel.MACs)+len(sel.NIDs) == 0 {
 		return found
 	}
+
+	// The remaining selectors are resolved through the hardware inventory.
 	for _, host := range slices.Sorted(maps.Keys(s.hosts)) {
-		if c, _ := s.hsm.componentByXName(host); isComponentSelected(rest, sel, host, c) {
+		if c, _ := s.hsm.componentByXName(host); isComponentSelected(unmatched, sel, c) {
 			found = append(found, s.hosts[host].toParams(host))
 		}
 	}
 	return found
 }
 
-// isComponentSelected reports whether one of the names, MAC addresses or NIDs is that of component
-// c.
-func isComponentSelected(names []string, sel BootParams, host string, c Component) bool {
+// isComponentSelected reports whether c has one of the names, or a MAC address or NID of sel.
+func isComponentSelected(names []string, sel BootParams, c Component) bool {
 	if slices.ContainsFunc(names, func(n string) bool { return n == c.FQDN && n != "" }) {
 		return true
 	}
@@ -57,29 +59,29 @@ func isComponentSelected(names []string, sel BootParams, host string, c Componen
 }
 
 func notFoundError(sel BootParams) error {
-	var what []string
-	for _, w := range []struct {
+	selectors := []struct {
 		name  string
-		asked bool
+		isSet bool
 	}{
 		{"Hosts", len(sel.Hosts) > 0}, {"MACs", len(sel.MACs) > 0}, {"NIDs", len(sel.NIDs) > 0},
 		{"kernel", sel.Kernel != ""}, {"initrd", sel.Initrd != ""},
-	} {
-		if w.asked {
-			what = append(what, w.name)
+	}
+	var requested []string
+	for _, selector := range selectors {
+		if selector.isSet {
+			requested = append(requested, selector.name)
 		}
 	}
-	n := len(what)
-	switch n {
-	case 0:
+	if len(requested) == 0 {
 		return &Error{lifecycle.Invalid, "No specified data requested"}
-	case 1:
-		return &Error{lifecycle.NotFound, "Cannot find boot parameters for requested " + what[0]}
 	}
-	return &Error{
-		lifecycle.NotFound, "Cannot find boot parameters for requested " + strings.Join(what[:n-1],
-			", ") + " or " + what[n-1],
+
+	last := len(requested) - 1
+	list := requested[last]
+	if last > 0 {
+		list = strings.Join(requested[:last], ", ") + " or " + list
 	}
+	return &Error{lifecycle.NotFound, "Cannot find boot parameters for requested " + list}
 }
 
 // ResolveHosts returns the hosts of a PUT or POST: the hosts in p, else those of the MAC addresses,
@@ -117,11 +119,11 @@ func (s *Store) Entry(host string, stale bool) (bss.Entry, error) {
 // All returns all entries: kernels, initrds, then hosts, each in the order of the service's keys.
 func (s *Store) All() []BootParams {
 	var all []BootParams
-	for _, i := range s.listImages(kernelImage) {
-		all = append(all, BootParams{Kernel: i.path, Params: i.params})
+	for _, image := range s.listImages(kernelImage) {
+		all = append(all, BootParams{Kernel: image.path, Params: image.params})
 	}
-	for _, i := range s.listImages(initrdImage) {
-		all = append(all, BootParams{Initrd: i.path, Params: i.params})
+	for _, image := range s.listImages(initrdImage) {
+		all = append(all, BootParams{Initrd: image.path, Params: image.params})
 	}
 	for _, host := range slices.Sorted(maps.Keys(s.hosts)) {
 		all = append(all, s.hosts[host].toParams(host))
@@ -158,10 +160,11 @@ func (s *Store) EndpointHistory(name, endpoint string) ([]EndpointAccess, error)
 		}
 		return lines, nil
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(s.fetches)) {
-		who, what, _ := strings.Cut(key, "/")
-		if name == "" || name == who {
-			lines = append(lines, EndpointAccess{who, what, s.fetches[key]})
+		host, fetched, _ := strings.Cut(key, "/")
+		if name == "" || name == host {
+			lines = append(lines, EndpointAccess{host, fetched, s.fetches[key]})
 		}
 	}
 	return lines, nil

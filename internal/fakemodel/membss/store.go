@@ -55,8 +55,10 @@ const (
 // New returns an empty store. now is the clock for the fetch history.
 func New(now func() time.Time) *Store {
 	return &Store{
-		now:   now,
-		hosts: map[string]bootRecord{}, before: map[string]*bootRecord{}, images: map[string]bootImage{},
+		now:     now,
+		hosts:   map[string]bootRecord{},
+		before:  map[string]*bootRecord{},
+		images:  map[string]bootImage{},
 		fetches: map[string]int64{},
 		decoded: map[string]bss.CloudInit{},
 	}
@@ -239,6 +241,7 @@ func (s *Store) toEntry(host string, r bootRecord) bss.Entry {
 		}
 		s.decoded[r.cloudInit] = ci
 	}
+
 	ci.MetaData, ci.UserData = deepCopyMap(ci.MetaData), deepCopyMap(ci.UserData)
 	return bss.Entry{Hosts: []string{host}, Params: r.params, Kernel: r.kernel, Initrd: r.initrd, CloudInit: ci}
 }
@@ -294,6 +297,7 @@ func (s *Store) dropUnusedImages(dump []BootParams) {
 	for _, r := range s.hosts {
 		used[imageKey(kernelImage, r.kernel)], used[imageKey(initrdImage, r.initrd)] = true, true
 	}
+
 	for key := range s.images {
 		if !used[key] {
 			delete(s.images, key)
