@@ -12,69 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 )
 
-// formatHealth returns the output of `ceph health detail`.
-func (c *Cluster) formatHealth() string {
-	var warnings []string
-	detail := ""
-	warn := func(code, summary string, lines ...string) {
-		warnings = append(warnings, summary)
-		detail += fmt.Sprintf("[WRN] %s: %s\n", code, summary)
-		for _, line := range lines {
-			detail += "    " + line + "\n"
-		}
-	}
-	quorum, monitors := c.monitorQuorum()
-	var missing, osds, hosts, flags []string
-	for rank, node := range c.hosts.StorageNodes() {
-		if c.noout[node] {
-			flags = append(flags, "host "+node+" has flags noout")
-		}
-		if c.AreDaemonsRunning(node) {
-			continue
-		}
-		if rank < monitors {
-			missing = append(missing,
-				fmt.Sprintf("mon.%s (rank %d) addr v2:10.252.1.%d:3300/0 is down (out of quorum)", node, rank, rank+1))
-		}
-		before := len(osds)
-		for _, id := range c.OSDsOf(node) {
-			if !c.osds[id].out {
-				osds = append(osds, fmt.Sprintf("osd.%d (root=default,host=%s) is down", id, node))
-			}
-		}
-		if n := len(osds) - before; n > 0 {
-			hosts = append(hosts, fmt.Sprintf("host %s (root=default) (%d osds) is down", node, n))
-		}
-	}
-	if len(missing) > 0 {
-		warn("MON_DOWN", fmt.Sprintf("%d/%d mons down, quorum %s", len(missing), monitors, strings.Join(quorum, ",")),
-			missing...)
-	}
-	if len(osds) > 0 {
-		warn("OSD_DOWN", fmt.Sprintf("%d osds down", len(osds)), osds...)
-	}
-	if len(flags) > 0 {
-		warn("OSD_FLAGS", fmt.Sprintf(
-			"%d OSDs or CRUSH {nodes, device-classes} have {NOUP,NODOWN,NOIN,NOOUT} flags set", len(flags)), flags...)
-	}
-	if len(hosts) > 0 {
-		plural := "s"
-		if len(hosts) == 1 {
-			plural = ""
-		}
-		warn("OSD_HOST_DOWN", fmt.Sprintf("%d host%s (%d osds) down", len(hosts), plural, len(osds)), hosts...)
-	}
-	if c.isBackfillPending() && c.countUndersizedGroups() > 0 {
-		warn("PG_DEGRADED", fmt.Sprintf("Degraded data redundancy: %d pgs undersized", c.countUndersizedGroups()))
-	}
-	if c.crashes > 0 {
-		warn("RECENT_CRASH", fmt.Sprintf("%d daemons have recently crashed", c.crashes))
-	}
-	if len(warnings) == 0 {
-		return "HEALTH_OK\n"
-	}
-	return "HEALTH_WARN " + strings.Join(warnings, "; ") + "\n" + detail
-}
+// The command ceph exits with the errno of its error.
+const (
+	exitENOENT = 2
+	exitEAGAIN = 11
+	exitEBUSY  = 16
+	exitEINVAL = 22
+)
 
 // RunCommand simulates the commands of Ceph 16 that ncn uses. fakes/testdata/ceph*.txt have the
 // responses of a real cluster.
@@ -82,9 +26,11 @@ func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int)
 	if len(args) == 0 {
 		return "", "ceph: no command is given\n", 1
 	}
+
 	line, last := strings.Join(args, " "), args[len(args)-1]
 	known := slices.Contains(c.hosts.StorageNodes(), last)
-	begins := func(prefix string) bool { return strings.HasPrefix(line, prefix) }
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(line, prefix) }
+
 	switch {
 	case line == "fsid":
 		return FSID + "\n", "", 0
@@ -93,21 +39,18 @@ func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int)
 		return summary + "\n", "", 0
 	case line == "health detail":
 		return c.formatHealth(), "", 0
-	case begins("mon ok-to-stop "):
+	case hasPrefix("mon ok-to-stop "):
 		return c.monitorOKToStop(last)
-	case begins("osd set-group noout "), begins("osd unset-group noout "):
+	case hasPrefix("osd set-group noout "), hasPrefix("osd unset-group noout "):
 		if !known {
-			return "", fmt.Sprintf("Error EINVAL: unable to parse osd id or crush node or device class: %q. \n",
-				last), 22
-		}
-		if c.noout == nil {
-			c.noout = map[string]bool{}
+			const format = "Error EINVAL: unable to parse osd id or crush node or device class: %q. \n"
+			return "", fmt.Sprintf(format, last), exitEINVAL
 		}
 		c.noout[last] = args[1] == "set-group"
 		return "", "", 0
-	case begins("osd ls-tree "):
+	case hasPrefix("osd ls-tree "):
 		if !known {
-			return "", fmt.Sprintf("Error ENOENT: %q does not exist\n", last), 2
+			return "", fmt.Sprintf("Error ENOENT: %q does not exist\n", last), exitENOENT
 		}
 		for _, id := range c.OSDsOf(last) {
 			stdout += fmt.Sprintln(id)
@@ -123,19 +66,19 @@ func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int)
 		return c.formatGroups(), "dumped pgs_brief\n", 0
 	case line == "pg dump sum --format json":
 		return groupSums, "dumped sum\n", 0
-	case begins("osd "):
+	case hasPrefix("osd "):
 		return c.runOSDCommand(args[1], args[2:])
 	case line == "cephadm get-pub-key":
 		return cephKey + "\n", "", 0
 	case line == "crash archive-all":
 		c.crashes = 0
 		return "", "", 0
-	case begins("config "):
+	case hasPrefix("config "):
 		return c.runConfigCommand(args[1:])
-	case begins("orch "):
+	case hasPrefix("orch "):
 		return c.runOrchCommand(args[1:])
 	}
-	return "", "no valid command found\nError EINVAL: invalid command\n", 22
+	return "", "no valid command found\nError EINVAL: invalid command\n", exitEINVAL
 }
 
 func (c *Cluster) monitorOKToStop(node string) (stdout, stderr string, status int) {
@@ -143,7 +86,7 @@ func (c *Cluster) monitorOKToStop(node string) (stdout, stderr string, status in
 	left := slices.DeleteFunc(quorum, func(n string) bool { return n == node })
 	if 2*len(left) <= all {
 		return "", fmt.Sprintf("Error EBUSY: not enough monitors would be available (%s) after stopping mons [%s]\n",
-			strings.Join(left, ","), node), 16
+			strings.Join(left, ","), node), exitEBUSY
 	}
 	return "", fmt.Sprintf("quorum should be preserved (%s) after stopping [%s]\n", strings.Join(left, ","), node), 0
 }
@@ -151,7 +94,8 @@ func (c *Cluster) monitorOKToStop(node string) (stdout, stderr string, status in
 func (c *Cluster) formatOSDDump() string {
 	out := fmt.Sprintf("epoch %d\nfsid %s\n", c.epoch, FSID)
 	for _, id := range slices.Sorted(maps.Keys(c.osds)) {
-		osd, state, use := c.osds[id], "up  ", "in  weight 1"
+		osd := c.osds[id]
+		state, use := "up  ", "in  weight 1"
 		if !c.AreDaemonsRunning(osd.node) {
 			state = "down"
 		}
@@ -175,6 +119,7 @@ func (c *Cluster) formatOSDTree() string {
 		Children []int   `json:"children,omitempty"`
 		Status   string  `json:"status,omitempty"`
 	}
+
 	var nodes []item
 	for i, node := range c.hosts.StorageNodes() {
 		nodes = append(nodes, item{ID: -2 - i, Name: node, Type: "host", Weight: -1, Children: c.OSDsOf(node)})
@@ -184,17 +129,20 @@ func (c *Cluster) formatOSDTree() string {
 				osd.Status = "down"
 			}
 			if !c.osds[id].out {
-				osd.Weight, osd.Size, osd.Used = 1, disks.OSDDiskSize>>10, disks.OSDDiskSize>>12
+				osd.Weight = 1
+				osd.Size = disks.OSDDiskSize / 1024
+				osd.Used = osd.Size / 4
 			}
 			nodes = append(nodes, osd)
 		}
 	}
+
 	out, _ := json.Marshal(map[string]any{"nodes": nodes})
 	return "\n" + string(out) + "\n"
 }
 
 // runOSDCommand simulates `ceph osd` commands with OSD numbers.
-func (c *Cluster) runOSDCommand(verb string, args []string) (stdout, stderr string, status int) {
+func (c *Cluster) runOSDCommand(command string, args []string) (stdout, stderr string, status int) {
 	var ids []int
 	for _, arg := range args {
 		if id, err := strconv.Atoi(arg); err == nil {
@@ -202,75 +150,89 @@ func (c *Cluster) runOSDCommand(verb string, args []string) (stdout, stderr stri
 		}
 	}
 	list := strings.Join(args, ",")
-	switch verb {
+
+	switch command {
 	case "ok-to-stop":
 		return c.osdsOKToStop(ids, list)
 	case "safe-to-destroy":
-		for _, id := range ids {
-			switch osd := c.osds[id]; {
-			case osd == nil || osd.moved:
-			case !c.AreDaemonsRunning(osd.node):
-				return "", fmt.Sprintf("Error EAGAIN: OSD(s) %s have no reported stats, and not all PGs are "+
-					"active+clean; we cannot draw any conclusions. \n", list), 11
-			default:
-				return "", fmt.Sprintf("Error EBUSY: OSD(s) %s have 14 pgs currently mapped to them. \n", list), 16
-			}
-		}
-		return "", fmt.Sprintf("OSD(s) %s are safe to destroy without reducing data durability.\n", list), 0
+		return c.osdsSafeToDestroy(ids, list)
 	case "out", "in":
 		for _, id := range ids {
-			stderr += c.markOSDInOrOut(id, verb)
+			stderr += c.markOSDInOrOut(id, command)
 		}
 		return "", stderr + "\n", 0
 	case "purge":
-		osd := c.osds[ids[0]]
-		switch {
-		case osd == nil:
-			return "", fmt.Sprintf("osd.%d does not exist\n", ids[0]), 0
-		case c.AreDaemonsRunning(osd.node):
-			return "", fmt.Sprintf("Error EBUSY: osd.%d is not `down`.\n", ids[0]), 16
-		case !osd.moved: // --yes-i-really-mean-it overrides safe-to-destroy
-			c.lost++
-		}
-		delete(c.osds, ids[0])
-		return "", fmt.Sprintf("purged osd.%d\n", ids[0]), 0
+		return c.purgeOSD(ids[0])
 	}
-	return "", "Error EINVAL: invalid command\n", 22
+	return "", "Error EINVAL: invalid command\n", exitEINVAL
+}
+
+// osdsSafeToDestroy simulates `ceph osd safe-to-destroy`.
+func (c *Cluster) osdsSafeToDestroy(ids []int, list string) (stdout, stderr string, status int) {
+	for _, id := range ids {
+		switch osd := c.osds[id]; {
+		case osd == nil || osd.moved:
+		case !c.AreDaemonsRunning(osd.node):
+			return "", fmt.Sprintf("Error EAGAIN: OSD(s) %s have no reported stats, and not all PGs are "+
+				"active+clean; we cannot draw any conclusions. \n", list), exitEAGAIN
+		default:
+			return "", fmt.Sprintf("Error EBUSY: OSD(s) %s have 14 pgs currently mapped to them. \n", list), exitEBUSY
+		}
+	}
+	return "", fmt.Sprintf("OSD(s) %s are safe to destroy without reducing data durability.\n", list), 0
+}
+
+// purgeOSD simulates `ceph osd purge`.
+func (c *Cluster) purgeOSD(id int) (stdout, stderr string, status int) {
+	switch osd := c.osds[id]; {
+	case osd == nil:
+		return "", fmt.Sprintf("osd.%d does not exist\n", id), 0
+	case c.AreDaemonsRunning(osd.node):
+		return "", fmt.Sprintf("Error EBUSY: osd.%d is not `down`.\n", id), exitEBUSY
+	case !osd.moved: // --yes-i-really-mean-it overrides safe-to-destroy
+		c.lost++
+	}
+	delete(c.osds, id)
+	return "", fmt.Sprintf("purged osd.%d\n", id), 0
 }
 
 // markOSDInOrOut simulates `ceph osd in` and `ceph osd out`. The data of an OSD that is out move to
 // other nodes, if enough other nodes have OSDs.
-func (c *Cluster) markOSDInOrOut(id int, verb string) string {
+func (c *Cluster) markOSDInOrOut(id int, command string) string {
 	osd := c.osds[id]
 	switch {
 	case osd == nil:
 		return fmt.Sprintf("osd.%d does not exist. ", id)
-	case osd.out == (verb == "out"):
-		return fmt.Sprintf("osd.%d is already %s. ", id, verb)
+	case osd.out == (command == "out"):
+		return fmt.Sprintf("osd.%d is already %s. ", id, command)
 	}
-	osd.out, osd.moved = verb == "out", false
+
+	osd.out, osd.moved = command == "out", false
 	c.clock.ScheduleAfter(c.moveTime, func() {
 		osd.moved = osd.out && c.countHostsInService() >= cephCopies
 	})
-	return fmt.Sprintf("marked %s osd.%d. ", verb, id)
+	return fmt.Sprintf("marked %s osd.%d. ", command, id)
 }
 
 // osdsOKToStop simulates `ceph osd ok-to-stop`: the OSDs of at most one node may be missing.
 func (c *Cluster) osdsOKToStop(ids []int, list string) (stdout, stderr string, status int) {
-	missing, more := map[string]bool{}, false
+	missing := map[string]bool{}
+	stopsRunningOSD := false
 	for id, osd := range c.osds {
-		if osd.moved {
-			continue
-		}
-		if stops := slices.Contains(ids, id); stops || !c.AreDaemonsRunning(osd.node) {
+		switch {
+		case osd.moved:
+		case !c.AreDaemonsRunning(osd.node):
 			missing[osd.node] = true
-			more = more || stops && c.AreDaemonsRunning(osd.node)
+		case slices.Contains(ids, id):
+			missing[osd.node] = true
+			stopsRunningOSD = true
 		}
 	}
-	ok := !more || len(missing) < 2
+
+	ok := !stopsRunningOSD || len(missing) < 2
 	stdout = fmt.Sprintf("{\"ok_to_stop\":%v,\"osds\":[%s],\"num_ok_pgs\":14}\n", ok, list)
 	if !ok {
-		return stdout, "Error EBUSY: unsafe to stop osd(s) at this time (5 PGs are or would become offline)\n", 16
+		return stdout, "Error EBUSY: unsafe to stop osd(s) at this time (5 PGs are or would become offline)\n", exitEBUSY
 	}
 	return stdout, "", 0
 }
@@ -279,6 +241,7 @@ func (c *Cluster) osdsOKToStop(ids []int, list string) (stdout, stderr string, s
 func (c *Cluster) runOrchCommand(args []string) (stdout, stderr string, status int) {
 	line := strings.Join(args, " ")
 	last := args[len(args)-1]
+
 	switch {
 	case strings.HasPrefix(line, "apply "):
 		if !slices.Contains(c.services, last) {
@@ -287,7 +250,7 @@ func (c *Cluster) runOrchCommand(args []string) (stdout, stderr string, status i
 		return "Scheduled " + last + " update...\n", "", 0
 	case strings.HasPrefix(line, "host add ") && c.hosts.Exists(last):
 		if !c.hosts.AcceptsKey(last, cephKey) {
-			return "", "Error EINVAL: Failed to connect to " + last + "\n", 22
+			return "", "Error EINVAL: Failed to connect to " + last + "\n", exitEINVAL
 		}
 		c.hosts.CreateOSDs(last)
 		return "Added host '" + last + "' with addr '10.252.1.1'\n", "", 0
@@ -311,9 +274,9 @@ func (c *Cluster) runOrchCommand(args []string) (stdout, stderr string, status i
 				return fmt.Sprintf("Scheduled to redeploy %s on host '%s'\n", last, node), "", 0
 			}
 		}
-		return "", "Error EINVAL: Unable to find " + last + " daemon(s)\n", 22
+		return "", "Error EINVAL: Unable to find " + last + " daemon(s)\n", exitEINVAL
 	}
-	return "", "Error EINVAL: invalid command\n", 22
+	return "", "Error EINVAL: invalid command\n", exitEINVAL
 }
 
 // containerImageOptionNames are the options of Ceph that name container images.
@@ -330,18 +293,12 @@ func (c *Cluster) runConfigCommand(args []string) (stdout, stderr string, status
 	switch {
 	case len(args) == 3 && args[0] == "get":
 		_, daemon, _ := strings.Cut(args[2], "container_image_")
-		inNexus := "registry.local/artifactory.algol60.net/csm-docker/stable/quay.io/ceph/" + cmp.Or(daemon,
-			"ceph") + ":v1"
+		const repository = "registry.local/artifactory.algol60.net/csm-docker/stable/quay.io/ceph/"
+		inNexus := repository + cmp.Or(daemon, "ceph") + ":v1"
 		return cmp.Or(c.config[args[2]], inNexus) + "\n", "", 0
 	case len(args) == 4 && args[0] == "set":
-		if c.config == nil {
-			c.config = map[string]string{}
-		}
 		c.config[args[2]] = args[3]
 		return "", "", 0
 	}
-	return "", "Error EINVAL: invalid command\n", 22
+	return "", "Error EINVAL: invalid command\n", exitEINVAL
 }
-
-// IsHealthy reports whether Ceph has no warning.
-func (c *Cluster) IsHealthy() bool { return c.formatHealth() == "HEALTH_OK\n" }

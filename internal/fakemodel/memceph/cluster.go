@@ -64,7 +64,15 @@ type cephOSD struct {
 
 // New returns a cluster without OSDs. Moving the data of an OSD to other nodes takes moveTime.
 func New(hosts Hosts, clock *simenv.Clock, moveTime time.Duration) *Cluster {
-	return &Cluster{hosts: hosts, clock: clock, moveTime: moveTime}
+	return &Cluster{
+		hosts:    hosts,
+		clock:    clock,
+		moveTime: moveTime,
+		noout:    map[string]bool{},
+		down:     map[string]bool{},
+		osds:     map[int]*cephOSD{},
+		config:   map[string]string{},
+	}
 }
 
 // AddOSD adds an OSD in use, and returns its number.
@@ -73,9 +81,7 @@ func (c *Cluster) AddOSD(node string) int {
 	for c.osds[id] != nil {
 		id++
 	}
-	if c.osds == nil {
-		c.osds = map[int]*cephOSD{}
-	}
+
 	c.epoch++
 	osd := &cephOSD{node: node, filling: c.lost > 0, upFrom: c.epoch}
 	c.osds[id] = osd
@@ -146,9 +152,6 @@ func (c *Cluster) isBackfillPending() bool {
 
 // SetDaemonsRunning starts or stops the daemons of a node.
 func (c *Cluster) SetDaemonsRunning(node string, runs bool) {
-	if c.down == nil {
-		c.down = map[string]bool{}
-	}
 	wasDown := c.down[node]
 	c.down[node] = !runs
 	if wasDown {

@@ -27,8 +27,10 @@ func (c *Cluster) placementGroups() (groups []placementGroup) {
 			holders = append(holders, ids)
 		}
 	}
+
 	for i := range groupCount {
-		g, backfill := placementGroup{ID: fmt.Sprintf("2.%x", i), Acting: []int{}}, ""
+		g := placementGroup{ID: fmt.Sprintf("2.%x", i), Acting: []int{}}
+		backfill := ""
 		for n := range min(cephCopies, len(holders)) {
 			ids := holders[(i+n)%len(holders)]
 			switch id := ids[i%len(ids)]; {
@@ -39,6 +41,7 @@ func (c *Cluster) placementGroups() (groups []placementGroup) {
 				g.Acting = append(g.Acting, id)
 			}
 		}
+
 		states := []string{"unknown", "undersized+degraded+peered", "active+undersized+degraded", "active+clean"}
 		g.State = states[len(g.Acting)] + backfill
 		groups = append(groups, g)

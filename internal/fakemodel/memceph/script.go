@@ -9,6 +9,7 @@ import (
 
 // RunScript simulates ncn's scripts that call ceph, and returns their exit status.
 func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer) (exitStatus int) {
+	// ceph runs one command. The first failure determines the script's status and error output.
 	ceph := func(args ...string) (string, bool) {
 		out, errs, status := c.RunCommand(args...)
 		if status != 0 && exitStatus == 0 {
@@ -17,7 +18,7 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 		}
 		return out, status == 0
 	}
-	able := func(args ...string) bool { _, _, status := c.RunCommand(args...); return status == 0 }
+
 	switch name {
 	case "ncn.ceph-status":
 		c.printNodeStatus(args[0], stdout)
@@ -42,10 +43,10 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 	case "ncn.ceph-groups":
 		_, _ = io.WriteString(stdout, c.formatGroups()+groupSums)
 	case "ncn.ceph-empty":
-		if args = append([]string{"osd", "safe-to-destroy"}, args...); able(args...) {
+		_, why, status := c.RunCommand(append([]string{"osd", "safe-to-destroy"}, args...)...)
+		if status == 0 {
 			fmt.Fprintln(stdout, "empty")
 		} else {
-			_, why, _ := c.RunCommand(args...)
 			_, _ = io.WriteString(stdout, why)
 		}
 	case "ncn.ceph-osd":
@@ -86,6 +87,7 @@ func (c *Cluster) printNodeStatus(node string, stdout io.Writer) {
 			_, _ = io.WriteString(stdout, line)
 		}
 	}
+
 	ids := c.OSDsOf(node)
 	list := strings.Trim(fmt.Sprint(ids), "[]")
 	fmt.Fprintln(stdout, "osds "+list)
@@ -93,6 +95,7 @@ func (c *Cluster) printNodeStatus(node string, stdout io.Writer) {
 	if _, _, status := c.osdsOKToStop(ids, list); monitor == 0 && status == 0 {
 		fmt.Fprintln(stdout, "stoppable")
 	}
+
 	if strings.Contains(health, node) {
 		fmt.Fprintln(stdout, "blamed")
 	}
@@ -102,7 +105,8 @@ func (c *Cluster) printNodeStatus(node string, stdout io.Writer) {
 	if c.noout[node] {
 		fmt.Fprintln(stdout, "noout")
 	}
-	if len(ids) == 0 && !slices.Contains(c.monitorNodes(), node) || c.AreDaemonsRunning(node) {
+	hasNoDaemons := len(ids) == 0 && !slices.Contains(c.monitorNodes(), node)
+	if hasNoDaemons || c.AreDaemonsRunning(node) {
 		fmt.Fprintln(stdout, "up")
 	}
 }
