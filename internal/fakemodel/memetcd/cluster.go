@@ -83,25 +83,32 @@ func (c *Cluster) newMemberID() uint64 {
 func (c *Cluster) Start(node string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	n, err := c.findNode(node)
-	if err != nil || n.running {
+	if err != nil {
 		return err
 	}
+	if n.running {
+		return nil
+	}
+
 	i := slices.IndexFunc(c.members, func(m etcd.Member) bool { return m.Peer == n.peer })
+	matchesInitialCluster := i >= 0 && len(c.members) == len(c.nodes)
 	refuse := func(kind lifecycle.Kind, format string, args ...any) error {
 		return lifecycle.Wrap(kind.Errorf(format, args...), node)
 	}
 	switch {
 	case n.data != 0 && !slices.ContainsFunc(c.members, func(m etcd.Member) bool { return m.ID == n.data }):
 		return refuse(lifecycle.Precondition, "the member has been permanently removed from the cluster")
-	case n.data == 0 && (i < 0 || len(c.members) != len(c.nodes)):
+	case n.data == 0 && !matchesInitialCluster:
 		return refuse(lifecycle.Precondition, "error validating peerURLs: member count is unequal")
 	case n.data == 0 && c.members[i].Name != "":
 		return refuse(lifecycle.Conflict, "the member %s starts without its data, and has forgotten its votes",
 			c.members[i])
 	}
+
 	c.members[i].Name = node
-	n.data, n.running, n.paused, n.since = c.members[i].ID, true, false, time.Now()
+	*n = nodeState{peer: n.peer, data: c.members[i].ID, running: true, since: time.Now()}
 	return nil
 }
 
@@ -110,6 +117,7 @@ func (c *Cluster) Start(node string) error {
 func (c *Cluster) ReplaceMember(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	n := c.nodes[node]
 	if n == nil || n.data != 0 || c.countConnectedMembers() <= len(c.nodes)/2 {
 		return
@@ -125,7 +133,10 @@ func (c *Cluster) Stop(node string) error {
 
 // Erase ends the process on a node and empties its data directory.
 func (c *Cluster) Erase(node string) error {
-	return c.changeNode(node, func(n *nodeState) { n.running, n.paused, n.data = false, false, 0 })
+	return c.changeNode(node, func(n *nodeState) {
+		n.running, n.paused = false, false
+		n.data = 0
+	})
 }
 
 // Pause stops the process on a node without ending it (SIGSTOP): connections stay open, and nothing
@@ -142,11 +153,13 @@ func (c *Cluster) Resume(node string) error {
 func (c *Cluster) changeNode(node string, f func(*nodeState)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	n, err := c.findNode(node)
-	if err == nil {
-		f(n)
+	if err != nil {
+		return err
 	}
-	return err
+	f(n)
+	return nil
 }
 
 func (c *Cluster) findNode(name string) (*nodeState, error) {
@@ -174,9 +187,12 @@ func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 	if !strings.HasPrefix(peer, "http://") && !strings.HasPrefix(peer, "https://") {
 		return added, lifecycle.Invalid.Errorf("%q is not a peer URL", peer)
 	}
+
 	err = c.runIfQuorum(ctx, CallAdd, func() error {
-		started, voters := c.countStartedMembers(0), len(c.members)+1
-		if (started < voters/2+1 && voters != 2) || voters > 2 && c.countConnectedMembers() < voters/2+1 {
+		voters := len(c.members) + 1
+		tooFewStarted := voters != 2 && c.countStartedMembers(0) < quorumOf(voters) // a lone member may add a second
+		tooFewConnected := voters > 2 && c.countConnectedMembers() < quorumOf(voters)
+		if tooFewStarted || tooFewConnected {
 			return lifecycle.Precondition.Errorf("etcdserver: unhealthy cluster")
 		}
 		for _, m := range c.members {
@@ -184,6 +200,7 @@ func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 				return lifecycle.Conflict.Errorf("etcdserver: Peer URLs already exists")
 			}
 		}
+
 		added = etcd.Member{ID: c.newMemberID(), Peer: peer}
 		c.members = append(c.members, added)
 		return nil
@@ -198,10 +215,15 @@ func (c *Cluster) Remove(ctx context.Context, id uint64) error {
 		if i < 0 {
 			return lifecycle.NotFound.Errorf("etcdserver: member not found")
 		}
-		n, quorum := c.nodes[c.members[i].Name], (len(c.members)-1)/2+1
-		if c.countStartedMembers(id) < quorum || n != nil && n.isResponding() && c.countConnectedMembers()-1 < quorum {
+
+		n := c.nodes[c.members[i].Name]
+		quorum := quorumOf(len(c.members) - 1)
+		tooFewStarted := c.countStartedMembers(id) < quorum
+		tooFewConnected := n != nil && n.isResponding() && c.countConnectedMembers()-1 < quorum
+		if tooFewStarted || tooFewConnected {
 			return lifecycle.Precondition.Errorf("etcdserver: unhealthy cluster")
 		}
+
 		if n != nil {
 			n.running = false
 		}
@@ -220,6 +242,8 @@ func (c *Cluster) Snapshot(ctx context.Context, w io.Writer) error {
 	})
 }
 
+func quorumOf(voters int) int { return voters/2 + 1 }
+
 // runIfQuorum runs an effect with the lock held, or returns Unavailable without a quorum. Like a
 // real client, runIfQuorum first waits for paused members.
 func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() error) error {
@@ -227,15 +251,16 @@ func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() erro
 	if hook == nil {
 		hook = func(_ context.Context, _ Call, effect func() error) error { return effect() }
 	}
+
 	return hook(ctx, call, func() error {
 		if err := c.simulatePausedMemberTimeout(ctx); err != nil {
 			return lifecycle.Wrap(err, "")
 		}
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if down := c.listDownMembers(); len(c.members)-len(down) < len(c.members)/2+1 {
-			return lifecycle.Unavailable.Errorf("etcd has no quorum; no response from %s",
-				strings.Join(down, ", "))
+		if down := c.listDownMembers(); len(c.members)-len(down) < quorumOf(len(c.members)) {
+			return lifecycle.Unavailable.Errorf("etcd has no quorum; no response from %s", strings.Join(down, ", "))
 		}
 		return effect()
 	})
@@ -322,6 +347,7 @@ func (c *Cluster) countConnectedMembers() int {
 			n++
 		}
 	}
+
 	if n == 0 && up {
 		return 1
 	}
