@@ -3,10 +3,10 @@ package redfishserver
 import (
 	"bytes"
 	"context"
-	"crypto/subtle"
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -59,32 +59,33 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.calls.Done()
+
 	ctx, cancel := context.WithTimeout(s.ctx, callTimeout)
 	defer cancel()
 	if delay := s.cfg.Personality.ResponseDelay; delay > 0 && clock.Sleep(ctx, delay) != nil {
 		return
 	}
+
 	e := Event{BMC: s.cfg.BMC, Method: r.Method, Path: r.URL.Path, IfMatch: r.Header.Get("If-Match")}
-	a := s.routeRequest(ctx, &e, r)
-	e.Status, e.Lost = max(a.status, http.StatusOK), a.lost
-	if a.lost {
+	resp := s.routeRequest(ctx, &e, r)
+	e.Status, e.Lost = max(resp.status, http.StatusOK), resp.lost
+	if resp.lost {
 		e.Status = 0
 		s.cfg.OnEvent(e)
 		dropConnection(w)
 		return
 	}
 	s.cfg.OnEvent(e) // before the response, so that a client with the response can rely on the event
-	for k, v := range a.header {
-		w.Header()[k] = v
-	}
+
+	maps.Copy(w.Header(), resp.header)
 	w.Header().Set("OData-Version", "4.0")
-	if a.body == nil {
+	if resp.body == nil {
 		w.WriteHeader(e.Status)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.WriteHeader(e.Status)
-	_ = json.NewEncoder(w).Encode(a.body)
+	_ = json.NewEncoder(w).Encode(resp.body)
 }
 
 // dropConnection closes the connection instead of responding.
@@ -99,14 +100,15 @@ func dropConnection(w http.ResponseWriter) {
 // routeRequest applies due writes, checks the login, and calls the resource's handler.
 func (s *Server) routeRequest(ctx context.Context, e *Event, r *http.Request) reply {
 	if s.consumeBootingRefusal() {
-		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable",
+		resp := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable",
 			"The service is temporarily unavailable. Retry in 1 seconds.")
-		a.header = http.Header{"Retry-After": {"1"}}
-		return a
+		resp.header = http.Header{"Retry-After": {"1"}}
+		return resp
 	}
-	if a, busy := s.busyReplyIfConfigured(r); busy {
-		return a
+	if resp, busy := s.busyReplyIfConfigured(r); busy {
+		return resp
 	}
+
 	s.applyDueWrites(ctx)
 	path := strings.TrimSuffix(r.URL.Path, "/")
 	switch {
@@ -115,13 +117,18 @@ func (s *Server) routeRequest(ctx context.Context, e *Event, r *http.Request) re
 	case path == pathSessions && r.Method == http.MethodPost:
 		return s.handleLogin(e, r)
 	case !s.authenticateRequest(e, r):
-		a := errorReply(http.StatusUnauthorized, "NoValidSession",
+		resp := errorReply(http.StatusUnauthorized, "NoValidSession",
 			"There is no valid session established with the implementation.")
 		if !s.cfg.Personality.SessionOnly {
-			a.header = http.Header{"Www-Authenticate": {`Basic realm="redfish"`}}
+			resp.header = http.Header{"Www-Authenticate": {`Basic realm="redfish"`}}
 		}
-		return a
+		return resp
 	}
+	return s.routeAuthenticated(ctx, e, r, path)
+}
+
+// routeAuthenticated calls the handler of a resource that requires a login.
+func (s *Server) routeAuthenticated(ctx context.Context, e *Event, r *http.Request, path string) reply {
 	switch {
 	case strings.HasPrefix(path, pathSessions+"/") && r.Method == http.MethodDelete:
 		return s.handleLogout(path)
@@ -156,34 +163,37 @@ func (s *Server) routeRequest(ctx context.Context, e *Event, r *http.Request) re
 }
 
 // busyReplyIfConfigured applies Personality.Busy.
-func (s *Server) busyReplyIfConfigured(r *http.Request) (a reply, busy bool) {
+func (s *Server) busyReplyIfConfigured(r *http.Request) (resp reply, busy bool) {
 	refusal := s.cfg.Personality.Busy
 	if refusal.For <= 0 {
-		return a, false
+		return resp, false
 	}
+
 	var body []byte
 	if r.Body != nil {
 		body, _ = io.ReadAll(io.LimitReader(r.Body, maxRequest))
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
 	if !strings.Contains(r.Method+" "+string(body), refusal.Match) {
-		return a, false
+		return resp, false
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.busyEnd.IsZero() {
 		s.busyEnd = time.Now().Add(refusal.For)
 	}
+
 	property := "MessageId"
 	if refusal.ILO4 {
 		property = "MessageID"
 	}
 	info := []any{jsonObject{property: refusal.MessageID}}
-	return reply{
-		status: refusal.Status, body: jsonObject{"error": jsonObject{"@Message.ExtendedInfo": info}},
-	}, time.Now().Before(s.busyEnd)
+	resp = reply{status: refusal.Status, body: jsonObject{"error": jsonObject{"@Message.ExtendedInfo": info}}}
+	return resp, time.Now().Before(s.busyEnd)
 }
 
+// consumeBootingRefusal counts a request, and reports whether Personality.Booting refuses it.
 func (s *Server) consumeBootingRefusal() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -197,16 +207,17 @@ func (s *Server) consumeBootingRefusal() bool {
 // applyDueWrites applies the delayed writes that are due.
 func (s *Server) applyDueWrites(ctx context.Context) {
 	s.mu.Lock()
-	var now []delayedWrite
+	var ready []delayedWrite
 	s.due = slices.DeleteFunc(s.due, func(d delayedWrite) bool {
 		past := !d.at.After(time.Now())
 		if past {
-			now = append(now, d)
+			ready = append(ready, d)
 		}
 		return past
 	})
 	s.mu.Unlock()
-	for _, d := range now {
+
+	for _, d := range ready {
 		_ = d.do(ctx)
 	}
 }
@@ -220,6 +231,7 @@ func (s *Server) applyDelayOrDropWrite(ctx context.Context, do func(context.Cont
 		s.due = append(s.due, delayedWrite{time.Now().Add(late), do})
 	}
 	s.mu.Unlock()
+
 	if late > 0 || s.cfg.Personality.IgnoresWrites {
 		return nil
 	}
@@ -244,10 +256,10 @@ func backendErrorReply(err error) reply {
 	case lifecycle.NotFound:
 		return errorReply(http.StatusNotFound, "ResourceNotFound", "The resource was not found.")
 	case lifecycle.Unavailable:
-		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable",
+		resp := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable",
 			"The service is temporarily unavailable.")
-		a.header = http.Header{"Retry-After": {"1"}}
-		return a
+		resp.header = http.Header{"Retry-After": {"1"}}
+		return resp
 	}
 	return errorReply(http.StatusInternalServerError, "InternalError",
 		"The request failed due to an internal service error.")
@@ -255,9 +267,12 @@ func backendErrorReply(err error) reply {
 
 func (s *Server) serviceRoot() jsonObject {
 	return jsonObject{
-		"@odata.id": pathRoot, "@odata.type": "#ServiceRoot.v1_5_0.ServiceRoot", "Id": "RootService",
+		"@odata.id":      pathRoot,
+		"@odata.type":    "#ServiceRoot.v1_5_0.ServiceRoot",
+		"Id":             "RootService",
 		"Name":           "Root Service",
-		"RedfishVersion": "1.8.0", "Systems": jsonObject{"@odata.id": pathSystems},
+		"RedfishVersion": "1.8.0",
+		"Systems":        jsonObject{"@odata.id": pathSystems},
 		"SessionService": jsonObject{"@odata.id": "/redfish/v1/SessionService"},
 		"Links":          jsonObject{"Sessions": jsonObject{"@odata.id": pathSessions}},
 	}
@@ -274,155 +289,4 @@ func (s *Server) systemCollection() jsonObject {
 	return jsonObject{
 		"@odata.id": pathSystems, "Name": "Systems", "Members": members, "Members@odata.count": len(members),
 	}
-}
-
-// authenticateRequest checks the session token, or the name and password.
-func (s *Server) authenticateRequest(e *Event, r *http.Request) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	token := r.Header.Get("X-Auth-Token")
-	_, isValid := s.sessions[token]
-	if name, password, ok := r.BasicAuth(); ok && token == "" {
-		isValid = !s.cfg.Personality.SessionOnly && s.isValidLogin(name, password)
-	}
-	if !isValid || s.consumeStray401() {
-		return false
-	}
-	e.User, e.Session = s.cfg.Username, token != ""
-	return true
-}
-
-// consumeStray401 counts a request with valid credentials, and reports whether to reject it anyway.
-func (s *Server) consumeStray401() bool {
-	s.valid++
-	return slices.Contains(s.cfg.Personality.Stray401s, s.valid)
-}
-
-func (s *Server) isValidLogin(name, password string) bool {
-	return subtle.ConstantTimeCompare([]byte(name), []byte(s.cfg.Username))&
-		subtle.ConstantTimeCompare([]byte(password), []byte(s.cfg.Password.Reveal())) == 1
-}
-
-// handleLogin opens a session (DSP0266 §13.3.4).
-func (s *Server) handleLogin(e *Event, r *http.Request) reply {
-	var body struct{ UserName, Password string }
-	malformed := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body) != nil
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if malformed || !s.isValidLogin(body.UserName, body.Password) || s.consumeStray401() {
-		return errorReply(http.StatusUnauthorized, "ResourceAtUriUnauthorized",
-			"While accessing the resource, the service received an authorization error.")
-	}
-	e.User = body.UserName
-	if len(s.sessions) >= s.cfg.Personality.Sessions {
-		return errorReply(http.StatusServiceUnavailable, "SessionLimitExceeded",
-			"The session establishment failed due to the number of simultaneous sessions exceeding the limit.")
-	}
-	s.lastID++
-	name, token := fmt.Sprintf("%s/%d", pathSessions, s.lastID), fmt.Sprintf("token-%d", s.lastID)
-	s.sessions[token] = name
-	return reply{
-		status: http.StatusCreated, header: http.Header{"X-Auth-Token": {token}, "Location": {name}},
-		body: jsonObject{"@odata.id": name, "UserName": body.UserName},
-	}
-}
-
-func (s *Server) handleLogout(name string) reply {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for token, n := range s.sessions {
-		if n == name {
-			delete(s.sessions, token)
-			return reply{status: http.StatusNoContent}
-		}
-	}
-	return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "There is no such session.")
-}
-
-// resetActions are the ResetTypes that have an action of package power.
-var resetActions = map[string]power.Action{
-	"On": power.ActionOn, "ForceOn": power.ActionOn, "ForceOff": power.ActionOff,
-	"GracefulShutdown": power.ActionSoftOff,
-	"ForceRestart":     power.ActionReset, "PowerCycle": power.ActionCycle,
-	"Off": power.ActionSoftOff, // of Cray EX blades (OpenCHAMI/power-control, transitions.go)
-}
-
-func (s *Server) allowedResetTypes() []string {
-	if s.cfg.Personality.ResetTypes != nil {
-		return s.cfg.Personality.ResetTypes
-	}
-	return []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart"}
-}
-
-// handleSystemReset responds to ComputerSystem.Reset.
-func (s *Server) handleSystemReset(ctx context.Context, e *Event, r *http.Request) reply {
-	var body struct{ ResetType string }
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body); err != nil {
-		return errorReply(http.StatusBadRequest, "MalformedJSON", "The request body submitted was malformed JSON.")
-	}
-	e.Reset = body.ResetType
-	action, known := resetActions[body.ResetType]
-	if slices.Contains(s.cfg.Personality.NotImplemented, body.ResetType) {
-		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "The action %s is not implemented.",
-			body.ResetType)
-	}
-	if !known || !slices.Contains(s.allowedResetTypes(), body.ResetType) {
-		return errorReply(http.StatusBadRequest, "ActionParameterNotSupported", "The value %q is not supported.",
-			body.ResetType)
-	}
-	if s.cfg.Personality.AlreadyIs409 {
-		state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
-		if err == nil && (action == power.ActionOn && state == power.On ||
-			action == power.ActionOff && state == power.Off) {
-			return errorReply(http.StatusConflict, "PSU501", "The server is already powered %s.",
-				strings.ToUpper(string(state)))
-		}
-	}
-	err := s.applyDelayOrDropWrite(ctx, func(ctx context.Context) error {
-		if action != power.ActionOff && action != power.ActionSoftOff {
-			if err := s.applyPendingBootOverride(ctx); err != nil {
-				return err
-			}
-		}
-		return s.cfg.Backend.Do(ctx, s.cfg.BMC, action)
-	})
-	if err != nil {
-		return backendErrorReply(err)
-	}
-	if s.cfg.Personality.HasTasks {
-		return s.newTaskReply()
-	}
-	return reply{status: http.StatusNoContent}
-}
-
-// newTaskReply responds with a task (DSP0266 §12.2).
-func (s *Server) newTaskReply() reply {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.lastID++
-	path := fmt.Sprintf("%s/%d", pathTasks, s.lastID)
-	s.tasks[path] = true
-	return reply{status: http.StatusAccepted, header: http.Header{"Location": {path}},
-		body: jsonObject{"@odata.id": strings.Replace(path, "TaskMonitors", "Tasks", 1), "TaskState": "Running"}}
-}
-
-// handleTaskMonitor responds to a request for a task monitor. The first response is Running, and
-// the second one is the end of the task.
-func (s *Server) handleTaskMonitor(path string) reply {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	running, ok := s.tasks[path]
-	if !ok {
-		return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "There is no such task.")
-	}
-	if running {
-		s.tasks[path] = false
-		return reply{
-			status: http.StatusAccepted, header: http.Header{"Location": {path}},
-			body: jsonObject{"TaskState": "Running"},
-		}
-	}
-	delete(s.tasks, path)
-	return reply{status: http.StatusNoContent}
 }

@@ -55,8 +55,8 @@ type Personality struct {
 	NotImplemented  []string      // ResetTypes, or "Boot", that get the status 501
 	AlreadyIs409    bool          // refuses On if the machine is on, and ForceOff if it is off (Dell)
 
-	// ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. Cray EX: On,
-	// ForceOff, Off
+	// ResetTypes is ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. A Cray
+	// EX blade has On, ForceOff and Off.
 	ResetTypes    []string
 	NoAllowable   bool // lists no ResetTypes at all
 	HasActionInfo bool // lists them in an ActionInfo resource (OpenBMC)
@@ -67,8 +67,8 @@ type Personality struct {
 	WantsMode        bool // refuses a boot override without BootSourceOverrideMode (Supermicro)
 	WantsIfMatch     bool // returns 428 to a PATCH without If-Match, and 412 to one with another ETag
 	WeakETag         bool // sends a weak ETag, but accepts it only without W/ (like some BMCs that want If-Match)
-	// accepts a boot override only in the @Redfish.Settings object; applied at the next reset
-	// (ASRock)
+	// WantsSettings accepts a boot override only in the @Redfish.Settings object, and applies it at
+	// the next reset (ASRock).
 	WantsSettings bool
 
 	// NoMode neither shows nor takes BootSourceOverrideMode, and boots with UEFI (ironic, release
@@ -154,6 +154,7 @@ func New(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, lifecycle.Wrap(lifecycle.Internal.Errorf("make a certificate: %w", err), cfg.BMC.String())
 	}
+
 	s := &Server{
 		cfg: cfg, cert: cert, booting: cfg.Personality.Booting,
 		sessions: map[string]string{}, tasks: map[string]bool{}, open: map[net.Conn]struct{}{},
@@ -170,17 +171,20 @@ func Serve(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", s.cfg.Addr)
 	if err != nil {
 		s.cancel()
 		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("choose another address: %w", err), cfg.BMC.String())
 	}
+
 	s.addr, s.done = l.Addr().String(), make(chan struct{})
 	s.http = &http.Server{
 		Handler: s, ErrorLog: log.New(io.Discard, "", 0), ConnState: s.trackConnection,
 		ReadHeaderTimeout: time.Minute,
 		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{*s.cert}, MinVersion: tls.VersionTLS12},
 	}
+
 	go func() {
 		defer close(s.done)
 		_ = s.http.ServeTLS(l, "", "")
@@ -197,6 +201,7 @@ func (c *Config) validateAndSetDefaults() error {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"Config.Username and Password must not be empty"), c.BMC.String())
 	}
+
 	if c.Addr == "" {
 		c.Addr = "127.0.0.1:0"
 	}
@@ -206,9 +211,10 @@ func (c *Config) validateAndSetDefaults() error {
 	if c.Serial == "" {
 		c.Serial = "SN-" + c.BMC.String()
 	}
+
 	p := &c.Personality
-	p.Sessions, p.Systems = max(p.Sessions, 0), max(p.Systems, 1)
-	if p.Sessions == 0 {
+	p.Systems = max(p.Systems, 1)
+	if p.Sessions <= 0 {
 		p.Sessions = 4
 	}
 	return nil
@@ -228,6 +234,7 @@ func newSelfSignedCert(name string) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name},
 		NotBefore: time.Unix(0, 0), NotAfter: time.Date(2999, 1, 1, 0, 0, 0, 0, time.UTC),
@@ -236,6 +243,7 @@ func newSelfSignedCert(name string) (*tls.Certificate, error) {
 		BasicConstraintsValid: true, IsCA: true,
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
 	if err != nil {
 		return nil, err
@@ -313,11 +321,13 @@ func (s *Server) Close() error {
 	}
 	s.closed = true
 	s.mu.Unlock()
+
 	s.cancel()
 	if s.http == nil {
 		s.calls.Wait()
 		return nil
 	}
+
 	err := s.http.Close()
 	s.calls.Wait()
 	<-s.done
@@ -346,6 +356,7 @@ func (s *Server) SetPassword(password lifecycle.Secret) {
 func (s *Server) OccupySessionSlots() (release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var taken []string
 	for len(s.sessions) < s.cfg.Personality.Sessions {
 		s.lastID++
@@ -353,6 +364,7 @@ func (s *Server) OccupySessionSlots() (release func()) {
 		s.sessions[token] = fmt.Sprintf("%s/%d", pathSessions, s.lastID)
 		taken = append(taken, token)
 	}
+
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
