@@ -1,6 +1,7 @@
 package redfishserver_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -10,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -28,7 +28,7 @@ var (
 	secret = lifecycle.NewSecret("initial0")
 )
 
-// redfishFixture talks to a fake BMC without any client of ours.
+// redfishFixture sends plain HTTP requests to a fake BMC, without this module's Redfish client.
 type redfishFixture struct {
 	t    *testing.T
 	srv  *redfishserver.Server
@@ -45,16 +45,18 @@ func newRedfishFixture(
 	}
 	srv, err := redfishserver.Serve(cfg)
 	require.NoError(t, err)
+
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: srv.RootCAs()}}}
 	t.Cleanup(func() {
 		client.CloseIdleConnections()
 		require.NoError(t, srv.Close())
-		require.NoError(t, srv.Close())
+		require.NoError(t, srv.Close(), "a second Close does nothing")
 	})
 	return &redfishFixture{t, srv, client}
 }
 
-// sendRequest sends one request, "METHOD path" with headers after it, and returns status and body.
+// sendRequest sends a request of the form "METHOD path", and returns the status and the body. The
+// status is 0 if there is no response.
 func (f *redfishFixture) sendRequest(request, body string, headers ...string) (int, map[string]any) {
 	f.t.Helper()
 	method, path, _ := strings.Cut(request, " ")
@@ -65,11 +67,13 @@ func (f *redfishFixture) sendRequest(request, body string, headers ...string) (i
 		name, value, _ := strings.Cut(h, ": ")
 		req.Header.Set(name, value)
 	}
+
 	resp, err := f.http.Do(req)
 	if err != nil {
 		return 0, nil
 	}
 	defer resp.Body.Close()
+
 	var out map[string]any
 	_ = json.NewDecoder(resp.Body).Decode(&out)
 	return resp.StatusCode, out
@@ -80,179 +84,214 @@ const getSystemRequest = "GET /redfish/v1/Systems/1"
 // Each personality shows its quirk to a plain HTTP client.
 func TestRedfishPersonalities(t *testing.T) {
 	const (
-		reset = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
-		patch = "PATCH /redfish/v1/Systems/1"
-		sd    = "PATCH /redfish/v1/Systems/1/SD"
-		once  = `{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe","BootSourceOverrideMode":"UEFI"}}`
-		bare  = `{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe"}}`
-		off   = `{"ResetType":"ForceOff"}`
+		reset         = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
+		patch         = "PATCH /redfish/v1/Systems/1"
+		patchSettings = "PATCH /redfish/v1/Systems/1/SD"
+		once          = `{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe","BootSourceOverrideMode":"UEFI"}}`
+		noMode        = `{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe"}}`
+		off           = `{"ResetType":"ForceOff"}`
 	)
-	for _, tt := range []struct {
-		name        string
-		personality redfishserver.Personality
-		request     string
-		body        string
-		headers     []string
-		status      int
-		power       any
-		enabled     string
+	type quirks = redfishserver.Personality
+	// The machine is on and has no boot override. It must stay so, unless a case says otherwise.
+	tests := map[string]struct {
+		quirks                  quirks
+		request, body           string
+		headers                 []string
+		wantStatus              int
+		wantPower, wantOverride string
 	}{
-		{"obeys", redfishserver.Personality{}, reset, off, nil, 204, "Off", "Disabled"},
-		{"boot", redfishserver.Personality{}, patch, once, nil, 204, "On", "Once"},
-		{
-			"PowerCycle is not offered", redfishserver.Personality{}, reset, `{"ResetType":"PowerCycle"}`, nil, 400,
-			"On", "Disabled",
+		"powers off":                {request: reset, body: off, wantStatus: 204, wantPower: "Off"},
+		"stores an override":        {request: patch, body: once, wantStatus: 204, wantOverride: "Once"},
+		"PowerCycle is not offered": {request: reset, body: `{"ResetType":"PowerCycle"}`, wantStatus: 400},
+		"malformed JSON":            {request: reset, body: `{`, wantStatus: 400},
+		"no settings object":        {request: patchSettings, body: once, wantStatus: 404},
+
+		"ignores a reset":     {quirks: quirks{IgnoresWrites: true}, request: reset, body: off, wantStatus: 204},
+		"ignores an override": {quirks: quirks{IgnoresWrites: true}, request: patch, body: once, wantStatus: 204},
+		"always reports On":   {quirks: quirks{FixedPowerState: power.On}, request: reset, body: off, wantStatus: 204},
+		"delays a reset":      {quirks: quirks{WriteDelay: time.Hour}, request: reset, body: off, wantStatus: 204},
+		"reset type is not implemented": {
+			quirks: quirks{NotImplemented: []string{"ForceOff"}}, request: reset, body: off, wantStatus: 501,
 		},
-		{"ignores", redfishserver.Personality{IgnoresWrites: true}, reset, off, nil, 204, "On", "Disabled"},
-		{"ignores boot", redfishserver.Personality{IgnoresWrites: true}, patch, once, nil, 204, "On", "Disabled"},
-		{"lies", redfishserver.Personality{FixedPowerState: power.On}, reset, off, nil, 204, "On", "Disabled"},
-		{"late", redfishserver.Personality{WriteDelay: time.Hour}, reset, off, nil, 204, "On", "Disabled"},
-		{"501", redfishserver.Personality{NotImplemented: []string{"ForceOff"}}, reset, off, nil, 501, "On", "Disabled"},
-		{"not listed", redfishserver.Personality{ResetTypes: []string{"On"}}, reset, off, nil, 400, "On", "Disabled"},
-		{"409", redfishserver.Personality{AlreadyIs409: true}, reset, `{"ResetType":"On"}`, nil, 409, "On", "Disabled"},
-		{"task", redfishserver.Personality{HasTasks: true}, reset, off, nil, 202, "Off", "Disabled"},
-		{"no JSON", redfishserver.Personality{}, reset, `{`, nil, 400, "On", "Disabled"},
-		{"Once is Continuous", redfishserver.Personality{OnceIsContinuous: true}, patch, once, nil, 204, "On", "Continuous"},
-		{"no If-Match", redfishserver.Personality{WantsIfMatch: true}, patch, once, nil, 428, "On", "Disabled"},
-		{
-			"old If-Match", redfishserver.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "7"`}, 412,
-			"On", "Disabled",
+		"reset type is not listed": {
+			quirks: quirks{ResetTypes: []string{"On"}}, request: reset, body: off, wantStatus: 400,
 		},
-		{
-			"If-Match", redfishserver.Personality{WantsIfMatch: true}, patch, once, []string{`If-Match: "0"`},
-			204, "On", "Once",
+		"already on": {
+			quirks: quirks{AlreadyIs409: true}, request: reset, body: `{"ResetType":"On"}`, wantStatus: 409,
 		},
-		{"refuses the mode", redfishserver.Personality{RejectsMode: true}, patch, once, nil, 400, "On", "Disabled"},
-		{"takes none", redfishserver.Personality{RejectsMode: true}, patch, bare, nil, 204, "On", "Once"},
-		{"wants the mode", redfishserver.Personality{WantsMode: true}, patch, bare, nil, 400, "On", "Disabled"},
-		{"not the System", redfishserver.Personality{WantsSettings: true}, patch, once, nil, 405, "On", "Disabled"},
-		{
-			"the settings, from the next reset on", redfishserver.Personality{WantsSettings: true}, sd, once, nil, 204,
-			"On", "Disabled",
+		"responds with a task": {
+			quirks: quirks{HasTasks: true}, request: reset, body: off, wantStatus: 202, wantPower: "Off",
 		},
-		{"no settings", redfishserver.Personality{}, sd, once, nil, 404, "On", "Disabled"},
-		{
-			"no boot override", redfishserver.Personality{NotImplemented: []string{"Boot"}}, patch, once, nil, 501,
-			"On", "Disabled",
+		"stores Once as Continuous": {
+			quirks: quirks{OnceIsContinuous: true}, request: patch, body: once,
+			wantStatus: 204, wantOverride: "Continuous",
 		},
-		{"null", redfishserver.Personality{PowerStates: []string{"null"}}, getSystemRequest, "", nil, 200, "On", "Disabled"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			s := newRedfishFixture(t, &powertest.Machine{Initial: power.On}, tt.personality)
-			status, _ := s.sendRequest(tt.request, tt.body, tt.headers...)
-			require.Equal(t, tt.status, status)
-			_, doc := s.sendRequest(getSystemRequest, "")
-			boot, ok := doc["Boot"].(map[string]any)
+		"missing If-Match": {quirks: quirks{WantsIfMatch: true}, request: patch, body: once, wantStatus: 428},
+		"stale If-Match": {
+			quirks: quirks{WantsIfMatch: true}, request: patch, body: once, headers: []string{`If-Match: "7"`},
+			wantStatus: 412,
+		},
+		"current If-Match": {
+			quirks: quirks{WantsIfMatch: true}, request: patch, body: once, headers: []string{`If-Match: "0"`},
+			wantStatus: 204, wantOverride: "Once",
+		},
+		"rejects the mode": {quirks: quirks{RejectsMode: true}, request: patch, body: once, wantStatus: 400},
+		"accepts an override without the mode": {
+			quirks: quirks{RejectsMode: true}, request: patch, body: noMode, wantStatus: 204, wantOverride: "Once",
+		},
+		"requires the mode": {quirks: quirks{WantsMode: true}, request: patch, body: noMode, wantStatus: 400},
+		"requires the settings object": {
+			quirks: quirks{WantsSettings: true}, request: patch, body: once, wantStatus: 405,
+		},
+		"settings have no effect before the next reset": {
+			quirks: quirks{WantsSettings: true}, request: patchSettings, body: once, wantStatus: 204,
+		},
+		"overrides are not implemented": {
+			quirks: quirks{NotImplemented: []string{"Boot"}}, request: patch, body: once, wantStatus: 501,
+		},
+		"power state is null for one read": {
+			quirks: quirks{PowerStates: []string{"null"}}, request: getSystemRequest, wantStatus: 200,
+		},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f := newRedfishFixture(t, &powertest.Machine{Initial: power.On}, tt.quirks)
+
+			status, _ := f.sendRequest(tt.request, tt.body, tt.headers...)
+
+			require.Equal(t, tt.wantStatus, status)
+			_, system := f.sendRequest(getSystemRequest, "")
+			boot, ok := system["Boot"].(map[string]any)
 			require.True(t, ok)
-			got := []any{doc["PowerState"], boot["BootSourceOverrideEnabled"]}
-			if diff := cmp.Diff([]any{tt.power, tt.enabled}, got); diff != "" {
-				t.Errorf("the System (-want +got):\n%s", diff)
-			}
+			require.Equal(t, cmp.Or(tt.wantPower, "On"), system["PowerState"])
+			require.Equal(t, cmp.Or(tt.wantOverride, "Disabled"), boot["BootSourceOverrideEnabled"])
 		})
 	}
 }
 
 // Fields that a PATCH does not contain stay unchanged.
 func TestRedfishPatchKeepsTheRest(t *testing.T) {
-	for _, p := range []redfishserver.Personality{{}, {WantsSettings: true}} {
-		path := "/redfish/v1/Systems/1"
-		if p.WantsSettings {
-			path += "/SD"
-		}
-		s := newRedfishFixture(t, &powertest.Machine{}, p)
-		shown := func() []any {
-			_, doc := s.sendRequest("GET "+path, "")
-			boot, _ := doc["Boot"].(map[string]any)
-			return []any{
-				boot["BootSourceOverrideEnabled"], boot["BootSourceOverrideTarget"], boot["BootSourceOverrideMode"],
+	steps := []struct {
+		body string
+		want []any // enabled, target and mode
+	}{
+		{
+			`{"Boot":{"BootSourceOverrideEnabled":"Continuous","BootSourceOverrideTarget":"Pxe","BootSourceOverrideMode":"UEFI"}}`,
+			[]any{"Continuous", "Pxe", "UEFI"},
+		},
+		{`{"Boot":{"BootSourceOverrideTarget":"Hdd"}}`, []any{"Continuous", "Hdd", "UEFI"}},
+		{
+			`{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe"}}`,
+			[]any{"Once", "Pxe", "UEFI"},
+		},
+		{`{"Boot":{"BootSourceOverrideMode":"Legacy"}}`, []any{"Once", "Pxe", "Legacy"}},
+		{`{"Boot":{"BootSourceOverrideEnabled":"Disabled"}}`, []any{"Disabled", "None", "Legacy"}},
+	}
+	tests := map[string]struct {
+		path        string
+		personality redfishserver.Personality
+	}{
+		"System":   {path: "/redfish/v1/Systems/1"},
+		"settings": {path: "/redfish/v1/Systems/1/SD", personality: redfishserver.Personality{WantsSettings: true}},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f := newRedfishFixture(t, &powertest.Machine{}, tt.personality)
+
+			for _, step := range steps {
+				status, _ := f.sendRequest("PATCH "+tt.path, step.body)
+
+				require.Equal(t, 204, status)
+				_, doc := f.sendRequest("GET "+tt.path, "")
+				boot, _ := doc["Boot"].(map[string]any)
+				got := []any{
+					boot["BootSourceOverrideEnabled"], boot["BootSourceOverrideTarget"], boot["BootSourceOverrideMode"],
+				}
+				require.Equal(t, step.want, got, step.body)
 			}
-		}
-		for _, step := range []struct {
-			body string
-			want []any
-		}{
-			{
-				`{"Boot":{"BootSourceOverrideEnabled":"Continuous","BootSourceOverrideTarget":"Pxe","BootSourceOverrideMode":"UEFI"}}`, []any{"Continuous", "Pxe", "UEFI"},
-			},
-			{`{"Boot":{"BootSourceOverrideTarget":"Hdd"}}`, []any{"Continuous", "Hdd", "UEFI"}},
-			{
-				`{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe"}}`,
-				[]any{"Once", "Pxe", "UEFI"},
-			},
-			{`{"Boot":{"BootSourceOverrideMode":"Legacy"}}`, []any{"Once", "Pxe", "Legacy"}},
-			{`{"Boot":{"BootSourceOverrideEnabled":"Disabled"}}`, []any{"Disabled", "None", "Legacy"}},
-		} {
-			status, _ := s.sendRequest("PATCH "+path, step.body)
-			require.Equal(t, 204, status)
-			require.Equal(t, step.want, shown(), step.body)
-		}
+		})
 	}
 }
 
+// A client waits for the BMC to boot, logs in, reads with the session's token, and logs out.
 func TestRedfishUsers(t *testing.T) {
-	s := newRedfishFixture(t, &powertest.Machine{}, redfishserver.Personality{
+	f := newRedfishFixture(t, &powertest.Machine{}, redfishserver.Personality{
 		SessionOnly: true, Sessions: 1, Booting: 1, PowerStates: []string{"null", "PoweringOn"},
 	})
-	status, _ := s.sendRequest("GET /redfish/v1/", "")
-	require.Equal(t, 503, status, "it boots")
-	status, _ = s.sendRequest("GET /redfish/v1/", "")
+
+	status, _ := f.sendRequest("GET /redfish/v1/", "")
+	require.Equal(t, 503, status, "the BMC is still booting")
+	status, _ = f.sendRequest("GET /redfish/v1/", "")
 	require.Equal(t, 200, status)
-	status, _ = s.sendRequest(getSystemRequest, "")
+	status, _ = f.sendRequest(getSystemRequest, "")
 	require.Equal(t, 401, status, "no basic authentication")
+
 	const login, good = "POST /redfish/v1/SessionService/Sessions", `{"UserName":"root","Password":"initial0"}`
-	status, _ = s.sendRequest(login, `{"UserName":"root","Password":"wrong"}`)
+	status, _ = f.sendRequest(login, `{"UserName":"root","Password":"wrong"}`)
 	require.Equal(t, 401, status)
-	status, doc := s.sendRequest(login, good)
+	status, doc := f.sendRequest(login, good)
 	require.Equal(t, 201, status)
-	status, _ = s.sendRequest(login, good)
+	status, _ = f.sendRequest(login, good)
 	require.Equal(t, 503, status, "one session only")
+
 	for _, want := range []any{nil, "PoweringOn", "Off"} {
-		_, sys := s.sendRequest(getSystemRequest, "", "X-Auth-Token: token-1")
+		_, sys := f.sendRequest(getSystemRequest, "", "X-Auth-Token: token-1")
 		require.Equal(t, want, sys["PowerState"])
 	}
-	status, _ = s.sendRequest(fmt.Sprint("DELETE ", doc["@odata.id"]), "", "X-Auth-Token: token-1")
+
+	status, _ = f.sendRequest(fmt.Sprint("DELETE ", doc["@odata.id"]), "", "X-Auth-Token: token-1")
 	require.Equal(t, 204, status)
-	require.Zero(t, s.srv.SessionCount())
-	status, _ = s.sendRequest(getSystemRequest, "", "X-Auth-Token: token-1")
+	require.Zero(t, f.srv.SessionCount())
+	status, _ = f.sendRequest(getSystemRequest, "", "X-Auth-Token: token-1")
 	require.Equal(t, 401, status)
 }
 
 // Backend errors become HTTP statuses or a lost response.
 func TestRedfishErrors(t *testing.T) {
-	for kind, want := range map[lifecycle.Kind]int{
+	const noResponse = 0
+	tests := map[lifecycle.Kind]int{
 		lifecycle.Precondition: 409, lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.Conflict: 423,
-		lifecycle.NotFound: 404, lifecycle.Unavailable: 503, lifecycle.Internal: 500, lifecycle.Unknown: 0,
-	} {
+		lifecycle.NotFound: 404, lifecycle.Unavailable: 503, lifecycle.Internal: 500, lifecycle.Unknown: noResponse,
+	}
+	for kind, want := range tests {
 		t.Run(string(kind), func(t *testing.T) {
 			m := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
 				return true, kind.Errorf("no")
 			}}
 			var seen []redfishserver.Event
-			s := newRedfishFixture(t, m, redfishserver.Personality{}, func(c *redfishserver.Config) {
+			f := newRedfishFixture(t, m, redfishserver.Personality{}, func(c *redfishserver.Config) {
 				c.OnEvent = func(e redfishserver.Event) { seen = append(seen, e) }
 			})
-			status, _ := s.sendRequest("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
+
+			status, _ := f.sendRequest("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
+
 			require.Equal(t, want, status)
 			require.Len(t, m.RecordedActions(), 1)
 			require.Len(t, seen, 1)
-			require.Equal(t, want == 0, seen[0].Lost)
+			require.Equal(t, want == noResponse, seen[0].Lost)
 		})
 	}
 }
 
 func TestServeRedfishInvalid(t *testing.T) {
-	for what, cfg := range map[string]redfishserver.Config{
+	tests := map[string]redfishserver.Config{
 		"no backend":  {Username: "root", Password: secret},
 		"no user":     {Backend: &powertest.Machine{}, Password: secret},
 		"no password": {Backend: &powertest.Machine{}, Username: "root"},
-	} {
-		_, err := redfishserver.Serve(cfg)
-		require.ErrorIs(t, err, lifecycle.Invalid, what)
 	}
-	_, err := redfishserver.Serve(redfishserver.Config{
-		Addr: "127.0.0.1:99999", Backend: &powertest.Machine{}, Username: "root", Password: secret,
+	for name, cfg := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := redfishserver.Serve(cfg)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
+	}
+
+	t.Run("port out of range", func(t *testing.T) {
+		_, err := redfishserver.Serve(redfishserver.Config{
+			Addr: "127.0.0.1:99999", Backend: &powertest.Machine{}, Username: "root", Password: secret,
+		})
+		require.ErrorIs(t, err, lifecycle.Unavailable)
 	})
-	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
 func ExampleServe() {
@@ -273,6 +312,7 @@ func ExampleServe() {
 		redfish.Config{Credentials: lifecycle.StaticCredentials{"bmc/x3000c0s7b0": root}, Roots: srv.RootCAs()},
 	)
 	defer ctl.Close()
+
 	err = ctl.Do(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}, power.ActionOn)
 	fmt.Println(err, machine.RecordedActions())
 	// Output:
