@@ -54,16 +54,13 @@ func (c *Clock) ScaleByPace(d time.Duration) time.Duration {
 // RunDueTimers runs the timers that are due, in order.
 func (c *Clock) RunDueTimers() {
 	now := c.Now()
-	for {
-		if len(c.timers) == 0 || c.timers[0].due.After(now) {
-			c.timerTime = time.Time{}
-			return
-		}
+	for len(c.timers) > 0 && !c.timers[0].due.After(now) {
 		next := c.timers[0]
 		c.timers = c.timers[1:]
 		c.timerTime = next.due
 		next.run()
 	}
+	c.timerTime = time.Time{}
 }
 
 // UntilNextTimer returns the time until the first timer is due, at least 0, or -1 without timers.
