@@ -49,6 +49,7 @@ func run(ctx context.Context, what string, f func() error, done func(error)) {
 		}
 		done(err)
 	}()
+
 	err = f()
 	hasReturned = true
 }
@@ -106,6 +107,7 @@ func (g *Group) Wait() {
 func formatPanicStack() string {
 	pc := make([]uintptr, 64)
 	frames := runtime.CallersFrames(pc[:runtime.Callers(3, pc)])
+
 	var calls []string
 	for more := true; more; {
 		var f runtime.Frame
