@@ -1,4 +1,4 @@
-// Package hostlock has a lock for each host, whose wait can be canceled.
+// Package hostlock provides one lock per host. Waiting for a lock can be canceled.
 package hostlock
 
 import (
@@ -8,8 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Locks has the method Lock of bss.API. The zero Locks is ready for use, and must not be copied
-// after first use. Each host that was ever locked takes a little memory.
+// Locks implements the Lock method of bss.API. The zero Locks is ready for use, and must not be
+// copied after first use. Each host that was ever locked takes a little memory.
 type Locks struct {
 	mu    sync.Mutex
 	hosts map[string]chan struct{}
@@ -20,24 +20,20 @@ func (l *Locks) Lock(ctx context.Context, host string) (unlock func(), err error
 	// Use a channel instead of a mutex, because waiting for it can end with ctx.
 	ch := l.channelForHost(host)
 	unlock = sync.OnceFunc(func() { <-ch })
+
+	// A free lock is taken even if ctx has already ended.
 	select {
 	case ch <- struct{}{}:
 		return unlock, nil
 	default:
 	}
+
 	select {
 	case ch <- struct{}{}:
 		return unlock, nil
 	case <-ctx.Done():
-		return nil, lifecycle.Wrap(
-			lifecycle.KindOf(
-				ctx.Err(),
-			).Errorf(
-				"stopped while waiting for another update of this entry to end: %w",
-				ctx.Err(),
-			),
-			host,
-		)
+		const format = "stopped while waiting for another update of this entry to end: %w"
+		return nil, lifecycle.Wrap(lifecycle.KindOf(ctx.Err()).Errorf(format, ctx.Err()), host)
 	}
 }
 
