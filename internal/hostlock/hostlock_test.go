@@ -17,13 +17,16 @@ func TestHostLocks(t *testing.T) {
 		var locks hostlock.Locks
 		unlock, err := locks.Lock(t.Context(), "a")
 		require.NoError(t, err)
+
 		other, err := locks.Lock(t.Context(), "b")
 		require.NoError(t, err, "another host is free")
 		other()
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = locks.Lock(ctx, "a")
 		require.ErrorIs(t, err, lifecycle.Timeout)
+
 		unlock()
 		unlock() // harmless
 		unlock, err = locks.Lock(t.Context(), "a")
