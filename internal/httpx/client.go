@@ -19,7 +19,7 @@ type Config struct {
 	URL     string                // base URL, with any prefix: "https://api-gw-service-nmn.local/apis/bss"
 	HTTP    *http.Client          // for a CA bundle, proxy or tracing; default: a plain client
 	Tokens  lifecycle.TokenSource // default: no token is sent
-	// limit for one attempt, including the body; default: the timeout of HTTP, or else 30 s
+	// Timeout limits one attempt, including the body. Default: the timeout of HTTP, or else 30 s.
 	Timeout  time.Duration
 	MaxBytes int64 // limit for a response body; default: 8 MiB
 }
@@ -45,12 +45,16 @@ func New(cfg Config) *Client {
 // parseBaseURL never quotes the URL in errors, because the URL may contain a password.
 func parseBaseURL(cfg Config) (*url.URL, error) {
 	u, err := url.Parse(cfg.URL)
-	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" ||
-		u.Fragment != "" {
+	if err != nil || !isBaseURL(u) {
 		return nil, lifecycle.Invalid.Errorf("the URL of %s is missing or not of the form "+
 			"https://host[:port][/prefix]: correct the configuration", cfg.Service)
 	}
 	return u, nil
+}
+
+func isBaseURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.RawQuery == "" && u.Fragment == ""
 }
 
 // Request is one HTTP request. At most one of JSON and Form may be set.
@@ -95,6 +99,7 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 	if err := ctx.Err(); err != nil {
 		return Response{}, lifecycle.KindOf(err).Errorf("no request was sent to %s: %w", c.cfg.Service, err)
 	}
+
 	resp, token, err := c.sendWithToken(ctx, r)
 	if err != nil {
 		return Response{}, err
@@ -102,6 +107,7 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 	if resp.Status < 200 || resp.Status > 299 {
 		return Response{}, c.statusError(r, resp, token)
 	}
+
 	if err := decodeJSON(resp.Body, out); err != nil {
 		return Response{}, lifecycle.Invalid.Errorf(
 			"%s returned %d, but not as %s does (%w): check that its URL leads to the service",
@@ -117,6 +123,7 @@ func (c *Client) sendWithToken(ctx context.Context, r Request) (resp Response, t
 	if err != nil {
 		return Response{}, token, err
 	}
+
 	for _, fresh := range []bool{false, true} {
 		if c.cfg.Tokens != nil {
 			if token, err = c.cfg.Tokens.Token(ctx, fresh); err != nil {
@@ -124,11 +131,14 @@ func (c *Client) sendWithToken(ctx context.Context, r Request) (resp Response, t
 			}
 		}
 		resp, err = c.sendWithRetry(ctx, r, body, contentType, token)
-		if err != nil || resp.Status != http.StatusUnauthorized || c.cfg.Tokens == nil {
+		if err != nil {
+			return resp, token, err
+		}
+		if resp.Status != http.StatusUnauthorized || c.cfg.Tokens == nil {
 			break
 		}
 	}
-	return resp, token, err
+	return resp, token, nil
 }
 
 func (r Request) encodeBody() (body []byte, contentType string, err error) {

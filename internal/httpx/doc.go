@@ -13,7 +13,7 @@
 //     [lifecycle.Unknown], and the caller checks its effect.
 //   - After a 401, the request is sent once more with a fresh token.
 //   - Redirects are followed for reads only, and never to another host or from https to http.
-//   - A response that is not JSON is an error, because gateways response 200 for unknown paths.
+//   - A response that is not JSON is an error, because gateways return 200 for unknown paths.
 //   - No error contains a query, user information, a token, or the body of a successful response.
 //
 // See [Client.Do] for the error kinds, and [StatusError] for the service's message.

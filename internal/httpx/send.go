@@ -38,14 +38,15 @@ func withTimeoutAndRedirectPolicy(hc *http.Client, timeout time.Duration) *http.
 	if hc == nil {
 		hc = &http.Client{}
 	}
-	own := *hc
+	client := *hc
 	switch {
 	case timeout > 0:
-		own.Timeout = timeout
-	case own.Timeout <= 0:
-		own.Timeout = defaultTimeout
+		client.Timeout = timeout
+	case client.Timeout <= 0:
+		client.Timeout = defaultTimeout
 	}
-	own.CheckRedirect = func(req *http.Request, via []*http.Request) error {
+
+	client.CheckRedirect = func(req *http.Request, via []*http.Request) error {
 		from := via[len(via)-1]
 		read := from.Method == http.MethodGet || from.Method == http.MethodHead
 		if !read || req.URL.Host != from.URL.Host || req.URL.Scheme != from.URL.Scheme || len(via) >= 10 {
@@ -56,7 +57,7 @@ func withTimeoutAndRedirectPolicy(hc *http.Client, timeout time.Duration) *http.
 		}
 		return nil
 	}
-	return &own
+	return &client
 }
 
 // NewRetryClient returns a retrying client on top of hc. The client logs nothing, backs off with
@@ -84,8 +85,8 @@ func jitteredBackoff(lo, hi time.Duration, attempt int, resp *http.Response) tim
 func (c *Client) sendWithRetry(
 	ctx context.Context, r Request, body []byte, contentType string, token lifecycle.Secret,
 ) (Response, error) {
-	var seen attemptTracker
-	req, err := retryablehttp.NewRequestWithContext(seen.withTrace(ctx), r.Method, c.requestURL(r), body)
+	var attempt attemptTracker
+	req, err := retryablehttp.NewRequestWithContext(attempt.withTrace(ctx), r.Method, c.requestURL(r), body)
 	if err != nil {
 		// The error would quote the URL.
 		return Response{}, lifecycle.Invalid.Errorf("%s is not a valid request", c.describeRequest(r))
@@ -97,6 +98,7 @@ func (c *Client) sendWithRetry(
 	if !token.IsZero() {
 		req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	}
+
 	var out Response
 	req.SetResponseHandler(func(resp *http.Response) error {
 		response, err := c.readResponse(resp)
@@ -106,14 +108,15 @@ func (c *Client) sendWithRetry(
 		return err
 	})
 	rc := NewRetryClient(c.http)
-	rc.RequestLogHook = func(retryablehttp.Logger, *http.Request, int) { seen.reset() }
-	rc.CheckRetry = seen.retryPolicy(r.isSafeToRepeat())
+	rc.RequestLogHook = func(retryablehttp.Logger, *http.Request, int) { attempt.reset() }
+	rc.CheckRetry = attempt.retryPolicy(r.isSafeToRepeat())
+
 	resp, err := rc.Do(req)
 	if err == nil && out.Status == 0 {
 		out, err = c.readResponse(resp) // the retries are exhausted, and the last response is still unread
 	}
 	if err != nil {
-		return Response{}, c.transportError(ctx, r, &seen, err)
+		return Response{}, c.transportError(ctx, r, &attempt, err)
 	}
 	return out, nil
 }
@@ -136,13 +139,14 @@ func (c *Client) readResponse(resp *http.Response) (Response, error) {
 
 // transportError returns the error for a request without a response. The *url.Error is unwrapped,
 // because it quotes the query.
-func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTracker, err error) error {
+func (c *Client) transportError(ctx context.Context, r Request, attempt *attemptTracker, err error) error {
 	var ue *url.Error
 	for errors.As(err, &ue) {
 		err = ue.Err
 	}
+
 	switch {
-	case !r.isSafeToRepeat() && !seen.wasNothingSent(err):
+	case !r.isSafeToRepeat() && !attempt.wasNothingSent(err):
 		return lifecycle.Unknown.Errorf("%s was sent and its response lost (%w): check whether it took effect before "+
 			"sending it again", c.describeRequest(r), err)
 	case ctx.Err() != nil:
@@ -160,25 +164,25 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 }
 
 // attemptTracker records whether any part of one attempt may have reached the server.
-type attemptTracker struct{ asked, got atomic.Bool }
+type attemptTracker struct{ requestedConn, gotConn atomic.Bool }
 
 func (a *attemptTracker) withTrace(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { a.asked.Store(true) },
-		GotConn: func(httptrace.GotConnInfo) { a.got.Store(true) },
+		GetConn: func(string) { a.requestedConn.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { a.gotConn.Store(true) },
 	})
 }
 
 func (a *attemptTracker) reset() {
-	a.asked.Store(false)
-	a.got.Store(false)
+	a.requestedConn.Store(false)
+	a.gotConn.Store(false)
 }
 
 // wasNothingSent reports whether nothing was sent for certain: a connection was requested but not
 // obtained. With a transport that calls no trace hooks, only a dial error counts.
 func (a *attemptTracker) wasNothingSent(err error) bool {
-	if a.asked.Load() {
-		return !a.got.Load()
+	if a.requestedConn.Load() {
+		return !a.gotConn.Load()
 	}
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
@@ -188,10 +192,11 @@ func (a *attemptTracker) wasNothingSent(err error) bool {
 // the server returned 429.
 func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 	return func(ctx context.Context, resp *http.Response, err error) (bool, error) {
+		wasNotSent := err != nil && a.wasNothingSent(err)
 		switch {
 		case errors.Is(err, errTooLarge):
 			return false, nil
-		case safe || (err != nil && a.wasNothingSent(err)):
+		case safe || wasNotSent:
 			return retryablehttp.DefaultRetryPolicy(ctx, resp, err)
 		case ctx.Err() != nil:
 			return false, nil //nolint:nilerr // the response, if there is one, still counts
@@ -210,6 +215,7 @@ func decodeJSON(body []byte, out any) error {
 		}
 		return errors.New("the body is not JSON")
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.UseNumber()
 	if err := dec.Decode(out); err != nil {

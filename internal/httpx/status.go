@@ -1,6 +1,7 @@
 package httpx
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"mime"
@@ -44,6 +45,7 @@ func KindOfStatus(status int) lifecycle.Kind {
 	case http.StatusRequestTimeout, http.StatusTooManyRequests:
 		return lifecycle.Unavailable
 	}
+
 	switch {
 	case status >= 500:
 		return lifecycle.Unavailable
@@ -62,6 +64,7 @@ func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) e
 		secrets = append(secrets, lifecycle.NewSecret(pw))
 	}
 	se.Detail = redactAndShorten(se.Detail, secrets)
+
 	kind := KindOfStatus(resp.Status)
 	if !r.isSafeToRepeat() && isGatewayStatus(resp.Status) && !se.Problem {
 		kind = lifecycle.Unknown // a gateway responded, so the service may have executed the request
@@ -107,10 +110,8 @@ func parseErrorDetail(resp Response) (detail string, problem bool) {
 		if json.Unmarshal(resp.Body, &p) != nil {
 			return "", false
 		}
-		detail = p.Detail
-		if detail == "" {
-			detail = p.Title
-		}
+
+		detail = cmp.Or(p.Detail, p.Title)
 		if s, ok := p.Error.(string); ok && detail == "" {
 			detail = strings.TrimSuffix(s+": "+p.Description, ": ")
 		}
