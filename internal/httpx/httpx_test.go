@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -25,28 +27,38 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeTransport is a transport without sockets; n counts from 1.
+// fakeTransport is a transport without sockets. It passes the number of each attempt to do,
+// starting at 1.
 type fakeTransport struct {
-	n  atomic.Int32
-	do func(n int, r *http.Request) (*http.Response, error)
+	attempts atomic.Int32
+	do       func(n int, r *http.Request) (*http.Response, error)
 }
 
 func (t *fakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		_, _ = io.Copy(io.Discard, r.Body)
 	}
-	return t.do(int(t.n.Add(1)), r)
+	return t.do(int(t.attempts.Add(1)), r)
 }
 
-func newResponse(status int, kind, body string) *http.Response {
+func newResponse(status int, contentType, body string) *http.Response {
 	return &http.Response{
-		StatusCode: status, Header: http.Header{"Content-Type": {kind}}, Body: io.NopCloser(strings.NewReader(body)),
+		StatusCode: status,
+		Header:     http.Header{"Content-Type": {contentType}},
+		Body:       io.NopCloser(strings.NewReader(body)),
 	}
 }
 
-func newFixedTransport(status int, kind, body string) *fakeTransport {
+// newTruncatedResponse returns a 200 response whose body breaks off after the given text.
+func newTruncatedResponse(body string) *http.Response {
+	r := newResponse(200, "application/json", "")
+	r.Body = io.NopCloser(io.MultiReader(strings.NewReader(body), iotest.ErrReader(io.ErrUnexpectedEOF)))
+	return r
+}
+
+func newFixedTransport(status int, contentType, body string) *fakeTransport {
 	return &fakeTransport{
-		do: func(int, *http.Request) (*http.Response, error) { return newResponse(status, kind, body), nil },
+		do: func(int, *http.Request) (*http.Response, error) { return newResponse(status, contentType, body), nil },
 	}
 }
 
@@ -54,6 +66,7 @@ func newTestClient(t *fakeTransport) *httpx.Client {
 	return httpx.New(httpx.Config{Service: "BSS", URL: "https://gw.test/apis/bss", HTTP: &http.Client{Transport: t}})
 }
 
+// In these tests, any text with "canary" is a secret that must not appear in an error.
 var (
 	get  = httpx.Request{Method: http.MethodGet, Path: "/x", Query: url.Values{"q": {"canary-query"}}}
 	post = httpx.Request{Method: http.MethodPost, Path: "/x", JSON: map[string]string{"a": "b"}}
@@ -61,7 +74,7 @@ var (
 )
 
 func TestErrorKinds(t *testing.T) {
-	for _, tc := range []struct {
+	tests := []struct {
 		status      int
 		read, write lifecycle.Kind
 	}{
@@ -81,98 +94,114 @@ func TestErrorKinds(t *testing.T) {
 		{502, lifecycle.Unavailable, lifecycle.Unknown},
 		{503, lifecycle.Unavailable, lifecycle.Unknown},
 		{504, lifecycle.Unavailable, lifecycle.Unknown},
-		{100 + 99, lifecycle.Internal, lifecycle.Internal},
-	} {
-		t.Run(http.StatusText(tc.status), func(t *testing.T) {
+		{199, lifecycle.Internal, lifecycle.Internal},
+	}
+	for _, tc := range tests {
+		t.Run(strconv.Itoa(tc.status), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, err := newTestClient(newFixedTransport(tc.status, "text/plain", "words of the service")).Do(
-					t.Context(), get, nil)
+				client := newTestClient(newFixedTransport(tc.status, "text/plain", "words of the service"))
+
+				_, err := client.Do(t.Context(), get, nil)
+
 				require.Equal(t, tc.read, lifecycle.KindOf(err), "%v", err)
 				var se *httpx.StatusError
 				require.ErrorAs(t, err, &se)
 				require.Equal(t, tc.status, se.Status)
 				require.Equal(t, "words of the service", se.Detail)
 				require.NotContains(t, err.Error(), "canary")
+
 				_, err = newTestClient(newFixedTransport(tc.status, "text/plain", "")).Do(t.Context(), post, nil)
 				require.Equal(t, tc.write, lifecycle.KindOf(err), "%v", err)
 			})
 		})
 	}
-	_, err := newTestClient(newFixedTransport(503, "application/problem+json", `{"title":"maintenance"}`)).Do(
-		t.Context(), post, nil)
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "the service itself turned it away")
+
+	t.Run("503 from the service instead of a gateway", func(t *testing.T) {
+		client := newTestClient(newFixedTransport(503, "application/problem+json", `{"title":"maintenance"}`))
+
+		_, err := client.Do(t.Context(), post, nil)
+
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "the write has certainly had no effect")
+	})
 }
 
 func TestDecoding(t *testing.T) {
-	for _, tc := range []struct {
+	tests := []struct {
 		name, body string
-		want       bool // an object is wanted
-		ok         bool
+		isIgnored  bool // the caller passes no target
+		want       map[string]any
+		wantErr    bool
 	}{
-		{"object", `{"n":12345678901234567890}`, true, true},
-		{"null", "null\n", true, true},
-		{"empty for nothing", "", false, true},
-		{"JSON for nothing", `{"code":0}`, false, true},
-		{"empty", "", true, false},
-		{"hello", "Hello World!\n", true, false},
-		{"hello for nothing", "Hello World!\n", false, false},
-		{"two values", `{} {}`, true, false},
-		{"cut", `{"n":`, true, false},
-		{"another type", `["canary-body"]`, true, false},
-	} {
+		{
+			name: "object",
+			body: `{"n":12345678901234567890}`,
+			want: map[string]any{"n": json.Number("12345678901234567890")},
+		},
+		{name: "null", body: "null\n"},
+		{name: "ignored empty body", isIgnored: true},
+		{name: "ignored JSON", body: `{"code":0}`, isIgnored: true},
+		{name: "empty body", wantErr: true},
+		{name: "text", body: "Hello World!\n", wantErr: true},
+		{name: "ignored text", body: "Hello World!\n", isIgnored: true, wantErr: true},
+		{name: "two values", body: `{} {}`, wantErr: true},
+		{name: "truncated", body: `{"n":`, wantErr: true},
+		{name: "another type", body: `["canary-body"]`, wantErr: true},
+	}
+	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
+			client := newTestClient(newFixedTransport(200, "application/json", tc.body))
 			var out map[string]any
-			var err error
-			if tc.want {
-				_, err = newTestClient(newFixedTransport(200, "application/json", tc.body)).Do(t.Context(), get, &out)
-			} else {
-				_, err = newTestClient(newFixedTransport(200, "application/json", tc.body)).Do(t.Context(), get, nil)
+			var target any
+			if !tc.isIgnored {
+				target = &out
 			}
-			if tc.ok {
-				require.NoError(t, err)
-			} else {
+
+			_, err := client.Do(t.Context(), get, target)
+
+			if tc.wantErr {
 				require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 				require.NotContains(t, err.Error(), "canary")
+				return
 			}
-			if tc.name == "object" {
-				require.Equal(t, json.Number("12345678901234567890"), out["n"])
-			}
+			require.NoError(t, err)
+			require.Equal(t, tc.want, out)
 		})
 	}
 }
 
 func TestOnlySafeRequestsAreRetried(t *testing.T) {
-	dial := &net.OpError{Op: "dial", Err: errors.New("connection refused")}
-	reset := &net.OpError{Op: "read", Err: errors.New("connection reset by peer")}
-	for _, tc := range []struct {
-		name  string
-		fault func() (*http.Response, error)
-		r     httpx.Request
-		tries int
-		kind  lifecycle.Kind
+	type fault func() (*http.Response, error)
+	refused := func() (*http.Response, error) {
+		return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
+	}
+	reset := func() (*http.Response, error) {
+		return nil, &net.OpError{Op: "read", Err: errors.New("connection reset by peer")}
+	}
+	status := func(code int) fault {
+		return func() (*http.Response, error) { return newResponse(code, "", ""), nil }
+	}
+	truncated := func(body string) fault {
+		return func() (*http.Response, error) { return newTruncatedResponse(body), nil }
+	}
+
+	tests := []struct {
+		name    string
+		request httpx.Request
+		fault   fault // of the first two attempts
+		tries   int
+		kind    lifecycle.Kind
 	}{
-		{"read, 500", func() (*http.Response, error) { return newResponse(500, "", ""), nil }, get, 3, ""},
-		{"read, reset", func() (*http.Response, error) { return nil, reset }, get, 3, ""},
-		{"read, cut", func() (*http.Response, error) {
-			r := newResponse(200, "", "")
-			r.Body = io.NopCloser(io.MultiReader(strings.NewReader("[1,"), failingReader{}))
-			return r, nil
-		}, get, 3, ""},
-		{"marked, reset", func() (*http.Response, error) { return nil, reset }, form, 3, ""},
-		{"write, not sent", func() (*http.Response, error) { return nil, dial }, post, 3, ""},
-		{"write, turned away", func() (*http.Response, error) { return newResponse(429, "", ""), nil }, post, 3, ""},
-		{"write, reset", func() (*http.Response, error) { return nil, reset }, post, 1, lifecycle.Unknown},
-		{
-			"write, 500", func() (*http.Response, error) {
-				return newResponse(500, "", ""), nil
-			}, post, 1, lifecycle.Unavailable,
-		},
-		{"write, response cut", func() (*http.Response, error) {
-			r := newResponse(200, "", "")
-			r.Body = io.NopCloser(failingReader{})
-			return r, nil
-		}, post, 1, lifecycle.Unknown},
-	} {
+		{name: "read, 500", request: get, fault: status(500), tries: 3},
+		{name: "read, reset", request: get, fault: reset, tries: 3},
+		{name: "read, truncated", request: get, fault: truncated("[1,"), tries: 3},
+		{name: "repeatable write, reset", request: form, fault: reset, tries: 3},
+		{name: "write, not sent", request: post, fault: refused, tries: 3},
+		{name: "write, 429", request: post, fault: status(429), tries: 3},
+		{name: "write, reset", request: post, fault: reset, tries: 1, kind: lifecycle.Unknown},
+		{name: "write, 500", request: post, fault: status(500), tries: 1, kind: lifecycle.Unavailable},
+		{name: "write, truncated", request: post, fault: truncated(""), tries: 1, kind: lifecycle.Unknown},
+	}
+	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
@@ -181,9 +210,11 @@ func TestOnlySafeRequestsAreRetried(t *testing.T) {
 					}
 					return newResponse(200, "application/json", "[1]"), nil
 				}}
+
 				var out []int
-				_, err := newTestClient(tr).Do(t.Context(), tc.r, &out)
-				require.EqualValues(t, tc.tries, tr.n.Load())
+				_, err := newTestClient(tr).Do(t.Context(), tc.request, &out)
+
+				require.EqualValues(t, tc.tries, tr.attempts.Load())
 				if tc.kind == "" {
 					require.NoError(t, err)
 					require.Equal(t, []int{1}, out)
@@ -195,25 +226,21 @@ func TestOnlySafeRequestsAreRetried(t *testing.T) {
 	}
 }
 
-type failingReader struct{}
-
-func (failingReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
-
-// Half a response of the first attempt must not pass for the response of the last.
+// The partial response to the first attempt must not be mistaken for the response to the last.
 func TestTruncatedResponseIsDiscardedOnRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
 			if n > 1 {
 				return newResponse(503, "text/plain", "down"), nil
 			}
-			r := newResponse(200, "application/json", "")
-			r.Body = io.NopCloser(io.MultiReader(strings.NewReader("[1]"), failingReader{}))
-			return r, nil
+			return newTruncatedResponse("[1]"), nil
 		}}
+
 		var out []int
 		_, err := newTestClient(tr).Do(t.Context(), get, &out)
+
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
-		require.EqualValues(t, 5, tr.n.Load())
+		require.EqualValues(t, 5, tr.attempts.Load())
 	})
 }
 
@@ -224,35 +251,45 @@ func TestDeadlines(t *testing.T) {
 			return nil, r.Context().Err()
 		}}
 	}
+
 	t.Run("one attempt of a write", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
+
 			_, err := newTestClient(hang()).Do(t.Context(), post, nil)
+
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err))
 			require.Equal(t, 30*time.Second, time.Since(start))
 		})
 	})
+
 	t.Run("all attempts of a read", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
+
 			_, err := newTestClient(hang()).Do(t.Context(), get, nil)
+
 			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
 			require.Less(t, time.Since(start), 3*time.Minute)
 		})
 	})
+
 	t.Run("the caller's", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
+
 			_, err := newTestClient(hang()).Do(ctx, get, nil)
 			require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 			require.ErrorContains(t, err, "GET https://gw.test/apis/bss/x")
+
 			tr := hang()
 			_, err = newTestClient(tr).Do(ctx, post, nil)
 			require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err), "nothing was sent")
-			require.Zero(t, tr.n.Load())
+			require.Zero(t, tr.attempts.Load())
 		})
 	})
+
 	t.Run("a long Retry-After", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
@@ -261,7 +298,9 @@ func TestDeadlines(t *testing.T) {
 				return r, nil
 			}}
 			start := time.Now()
+
 			_, err := newTestClient(tr).Do(t.Context(), get, nil)
+
 			require.ErrorIs(t, err, lifecycle.Unavailable)
 			require.Less(t, time.Since(start), time.Minute)
 		})
@@ -273,6 +312,7 @@ func TestRedirects(t *testing.T) {
 		t.Errorf("%s went elsewhere with %q", r.Method, r.Header.Get("Authorization"))
 	}))
 	defer elsewhere.Close()
+
 	mux := http.NewServeMux()
 	mux.Handle("/near", http.RedirectHandler("/there?token=canary-query", http.StatusFound))
 	mux.Handle("/far", http.RedirectHandler(elsewhere.URL+"/there?token=canary-query", http.StatusTemporaryRedirect))
@@ -283,19 +323,27 @@ func TestRedirects(t *testing.T) {
 	c := httpx.New(httpx.Config{
 		Service: "BSS", URL: server.URL, HTTP: server.Client(), Tokens: staticToken("canary-token"),
 	})
-	var out []int
-	_, err := c.Do(t.Context(), httpx.Request{Method: http.MethodGet, Path: "/near"}, &out)
-	require.NoError(t, err)
-	for _, r := range []httpx.Request{
-		{Method: http.MethodPatch, Path: "/near", JSON: 1},
-		{Method: http.MethodPatch, Path: "/far", JSON: 1},
-		{Method: http.MethodGet, Path: "/far"},
-		{Method: http.MethodGet, Path: "/loop"},
-	} {
-		_, err := c.Do(t.Context(), r, nil)
-		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%s %s: %v", r.Method, r.Path, err)
-		require.ErrorContains(t, err, "configure the URL")
-		require.NotContains(t, err.Error(), "canary")
+
+	t.Run("a read follows a redirect on the same host", func(t *testing.T) {
+		var out []int
+		_, err := c.Do(t.Context(), httpx.Request{Method: http.MethodGet, Path: "/near"}, &out)
+		require.NoError(t, err)
+	})
+
+	refused := map[string]httpx.Request{
+		"write to the same host": {Method: http.MethodPatch, Path: "/near", JSON: 1},
+		"write to another host":  {Method: http.MethodPatch, Path: "/far", JSON: 1},
+		"read from another host": {Method: http.MethodGet, Path: "/far"},
+		"loop":                   {Method: http.MethodGet, Path: "/loop"},
+	}
+	for name, request := range refused {
+		t.Run(name, func(t *testing.T) {
+			_, err := c.Do(t.Context(), request, nil)
+
+			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
+			require.ErrorContains(t, err, "configure the URL")
+			require.NotContains(t, err.Error(), "canary")
+		})
 	}
 }
 
@@ -312,23 +360,34 @@ func (failingTokens) Token(context.Context, bool) (lifecycle.Secret, error) {
 }
 
 func TestTokens(t *testing.T) {
-	tr := newFixedTransport(401, "text/plain", "token canary-token is bad")
-	c := httpx.New(httpx.Config{
-		Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: staticToken("canary-token"),
-	})
-	_, err := c.Do(t.Context(), post, nil)
-	require.ErrorIs(t, err, lifecycle.Unauthenticated)
-	require.EqualValues(t, 2, tr.n.Load(), "one fresh token, no more")
-	require.NotContains(t, err.Error(), "canary")
-	require.ErrorContains(t, err, "[redacted]")
+	t.Run("a rejected token is renewed once", func(t *testing.T) {
+		tr := newFixedTransport(401, "text/plain", "token canary-token is bad")
+		c := httpx.New(httpx.Config{
+			Service: "BSS",
+			URL:     "https://gw.test",
+			HTTP:    &http.Client{Transport: tr},
+			Tokens:  staticToken("canary-token"),
+		})
 
-	tr = newFixedTransport(200, "", "")
-	c = httpx.New(httpx.Config{
-		Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: failingTokens{},
+		_, err := c.Do(t.Context(), post, nil)
+
+		require.ErrorIs(t, err, lifecycle.Unauthenticated)
+		require.EqualValues(t, 2, tr.attempts.Load(), "one fresh token, no more")
+		require.NotContains(t, err.Error(), "canary")
+		require.ErrorContains(t, err, "[redacted]")
 	})
-	_, err = c.Do(t.Context(), post, nil)
-	require.ErrorIs(t, err, lifecycle.Unauthenticated)
-	require.Zero(t, tr.n.Load())
+
+	t.Run("nothing is sent without a token", func(t *testing.T) {
+		tr := newFixedTransport(200, "", "")
+		c := httpx.New(httpx.Config{
+			Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: failingTokens{},
+		})
+
+		_, err := c.Do(t.Context(), post, nil)
+
+		require.ErrorIs(t, err, lifecycle.Unauthenticated)
+		require.Zero(t, tr.attempts.Load())
+	})
 }
 
 func TestRequestEncoding(t *testing.T) {
@@ -346,10 +405,12 @@ func TestRequestEncoding(t *testing.T) {
 	c := httpx.New(httpx.Config{
 		Service: "BSS", URL: server.URL + "/apis/bss/", HTTP: server.Client(), Tokens: staticToken("tok"),
 	})
+
 	for _, r := range []httpx.Request{get, post, form} {
 		_, err := c.Do(t.Context(), r, nil)
 		require.NoError(t, err)
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	require.Equal(t, []string{
@@ -360,51 +421,60 @@ func TestRequestEncoding(t *testing.T) {
 }
 
 func TestSecretsStayOutOfErrors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for name, do := range map[string]func() *fakeTransport{
-			"echoed": func() *fakeTransport {
-				return newFixedTransport(400, "text/plain",
-					"bad: canary-form canary-pw "+strings.Repeat("x", 280)+"canary-form")
-			},
-			"OAuth": func() *fakeTransport {
-				return newFixedTransport(400, "application/json",
-					`{"error":"invalid_client","error_description":"canary-form"}`)
-			},
-			"no response": func() *fakeTransport {
-				return &fakeTransport{
-					do: func(int, *http.Request) (*http.Response, error) { return nil, errors.New("eof") },
-				}
-			},
-			"wrong body": func() *fakeTransport { return newFixedTransport(200, "application/json", `canary-form`) },
-		} {
+	request := httpx.Request{
+		Method:  http.MethodPost,
+		Path:    "/t",
+		Query:   url.Values{"secret": {"canary-query"}},
+		Form:    url.Values{"client_secret": {"canary-form"}},
+		Secrets: []lifecycle.Secret{lifecycle.NewSecret("canary-form")},
+	}
+	longEcho := "bad: canary-form canary-pw " + strings.Repeat("x", 280) + "canary-form"
+	const oauthError = `{"error":"invalid_client","error_description":"canary-form"}`
+	transports := map[string]*fakeTransport{
+		"echoed":      newFixedTransport(400, "text/plain", longEcho),
+		"OAuth":       newFixedTransport(400, "application/json", oauthError),
+		"no response": {do: func(int, *http.Request) (*http.Response, error) { return nil, errors.New("eof") }},
+		"wrong body":  newFixedTransport(200, "application/json", `canary-form`),
+	}
+	for name, tr := range transports {
+		t.Run(name, func(t *testing.T) {
 			c := httpx.New(httpx.Config{
-				Service: "S", URL: "https://user:canary-pw@gw.test/", HTTP: &http.Client{Transport: do()},
+				Service: "S", URL: "https://user:canary-pw@gw.test/", HTTP: &http.Client{Transport: tr},
 			})
-			r := httpx.Request{Method: http.MethodPost, Path: "/t", Query: url.Values{"secret": {"canary-query"}},
-				Form:    url.Values{"client_secret": {"canary-form"}},
-				Secrets: []lifecycle.Secret{lifecycle.NewSecret("canary-form")}}
-			_, err := c.Do(t.Context(), r, nil)
+
+			_, err := c.Do(t.Context(), request, nil)
+
 			require.Error(t, err)
-			require.NotContains(t, err.Error(), "canary", name)
-		}
-	})
-	for _, bad := range []string{
+			require.NotContains(t, err.Error(), "canary")
+		})
+	}
+
+	invalidURLs := []string{
 		"", "gw.test/canary", "ftp://canary", "https://gw?token=canary", "https://gw/#canary", "https://u:canary@%zz",
 		"https:///canary",
-	} {
-		_, err := httpx.New(httpx.Config{Service: "S", URL: bad}).Do(t.Context(), get, nil)
-		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), bad)
-		require.NotContains(t, err.Error(), "canary")
 	}
-	_, err := newTestClient(newFixedTransport(200, "", "")).Do(t.Context(),
-		httpx.Request{Method: "GET", JSON: make(chan int)}, nil)
-	require.ErrorIs(t, err, lifecycle.Invalid)
+	for _, invalid := range invalidURLs {
+		t.Run("URL "+invalid, func(t *testing.T) {
+			_, err := httpx.New(httpx.Config{Service: "S", URL: invalid}).Do(t.Context(), get, nil)
+
+			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
+			require.NotContains(t, err.Error(), "canary")
+		})
+	}
+
+	t.Run("body that cannot be encoded", func(t *testing.T) {
+		c := newTestClient(newFixedTransport(200, "", ""))
+		_, err := c.Do(t.Context(), httpx.Request{Method: "GET", JSON: make(chan int)}, nil)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+	})
 }
 
 func TestResponseSizeIsLimited(t *testing.T) {
 	tr := newFixedTransport(200, "application/json", "["+strings.Repeat(" ", 100)+"]")
 	c := httpx.New(httpx.Config{Service: "S", URL: "https://gw", HTTP: &http.Client{Transport: tr}, MaxBytes: 100})
+
 	_, err := c.Do(t.Context(), get, nil)
+
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
-	require.EqualValues(t, 1, tr.n.Load())
+	require.EqualValues(t, 1, tr.attempts.Load())
 }
