@@ -51,22 +51,24 @@ func ReadOnceForKey[T any](ctx context.Context, key string, read func(context.Co
 	if !IsPreview(ctx) {
 		return read(ctx)
 	}
+
 	entry, hasReader := SharedValue[responses[T]](ctx).LoadOrStore(key, &response[T]{tried: make(chan struct{})})
-	a := entry.(*response[T])
+	shared := entry.(*response[T])
 	if hasReader {
 		select {
-		case <-a.tried:
+		case <-shared.tried:
 		case <-ctx.Done():
 		}
 	} else {
-		defer close(a.tried)
+		defer close(shared.tried)
 	}
-	if known := a.value.Load(); known != nil {
+	if known := shared.value.Load(); known != nil {
 		return *known, nil
 	}
+
 	value, err := read(ctx)
 	if err == nil {
-		a.value.Store(&value)
+		shared.value.Store(&value)
 	}
 	return value, err
 }
