@@ -32,9 +32,13 @@ func readRenewTime(ctx context.Context, api kube.Objects, node string) (time.Tim
 	list, err := api.Objects(ctx, kube.ObjectQuery{
 		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: "kube-node-lease", Name: node,
 	})
-	if err != nil || len(list) == 0 {
+	if err != nil {
 		return time.Time{}, err
 	}
+	if len(list) == 0 {
+		return time.Time{}, nil
+	}
+
 	var lease struct{ Spec struct{ RenewTime time.Time } }
 	if err := json.Unmarshal(list[0].JSON, &lease); err != nil {
 		return time.Time{}, fmt.Errorf("cannot decode the node's Lease: %w", err)
