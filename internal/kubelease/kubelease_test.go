@@ -13,28 +13,32 @@ import (
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 )
 
-const here = "ncn-w001"
+const node = "ncn-w001"
 
 func TestHeartbeatFollowsTheKubelet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		age := func() time.Duration {
-			beat, err := kubelease.LastHeartbeat(t.Context(), w.Kube(), here)
+			beat, err := kubelease.LastHeartbeat(t.Context(), cluster.Kube(), node)
 			require.NoError(t, err)
 			return time.Since(beat)
 		}
+
 		time.Sleep(25 * time.Second)
-		require.Equal(t, 5*time.Second, age())
-		w.Kubernetes().StopKubelet(here)
+		require.Equal(t, 5*time.Second, age(), "the Lease is renewed every 10 s")
+
+		cluster.Kubernetes().StopKubelet(node)
 		time.Sleep(30 * time.Second)
 		require.Equal(t, 35*time.Second, age())
-		fakeaccess.MachineOf(w.Machine(here)).ReportUp("boot-2", "", false)
-		require.Equal(t, 35*time.Second, age())
+
+		const reinstalled = false
+		fakeaccess.MachineOf(cluster.Machine(node)).ReportUp("boot-2", "", reinstalled)
+		require.Equal(t, 35*time.Second, age(), "the kubelet starts some time after the boot")
 		time.Sleep(time.Minute)
 		require.Less(t, age(), 10*time.Second)
 
-		w.Kubernetes().RemoveNode(here)
-		_, err := kubelease.LastHeartbeat(t.Context(), w.Kube(), here)
+		cluster.Kubernetes().RemoveNode(node)
+		_, err := kubelease.LastHeartbeat(t.Context(), cluster.Kube(), node)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 	})
 }
