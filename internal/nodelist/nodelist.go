@@ -68,6 +68,7 @@ func Named(ctx context.Context, api kube.Nodes, names []string) (nodes []kube.No
 			return !isNamed
 		}), err
 	}
+
 	for _, name := range names {
 		switch n, err := api.Node(ctx, name); {
 		case err == nil:
@@ -84,6 +85,7 @@ func Reread(ctx context.Context, api kube.Nodes, hints []kube.Node, names []stri
 	if hints == nil || len(names) > maxGets {
 		return All(ctx, api)
 	}
+
 	fresh, err := Named(ctx, api, names)
 	nodes := slices.DeleteFunc(slices.Clone(hints), func(n kube.Node) bool { return slices.Contains(names, n.Name) })
 	nodes = append(nodes, fresh...)
@@ -142,6 +144,7 @@ func OfRole(
 				return nil, err
 			}
 		}
+
 		all, err := Inventory(ctx, inventory, known)
 		for _, n := range all {
 			if n.Role == role {
@@ -152,12 +155,18 @@ func OfRole(
 	})
 }
 
-func readCandidates(ctx context.Context, i kube.Inventory, api kube.API, role lifecycle.Role) ([]kube.Node, error) {
+// readCandidates returns the Nodes that could have the role, by their labels or by an override.
+func readCandidates(
+	ctx context.Context,
+	inventory kube.Inventory,
+	api kube.API,
+	role lifecycle.Role,
+) ([]kube.Node, error) {
 	var names []string
 	switch {
 	case role == lifecycle.Storage: // only an override gives this role
 	case role == lifecycle.Worker || api == nil:
-		return All(ctx, i.API)
+		return All(ctx, inventory.API)
 	default:
 		var err error
 		if names, err = ControlPlane(ctx, api); err != nil {
@@ -165,12 +174,12 @@ func readCandidates(ctx context.Context, i kube.Inventory, api kube.API, role li
 		}
 	}
 
-	for name, override := range i.Overrides {
+	for name, override := range inventory.Overrides {
 		if override.Role == role {
 			names = append(names, name)
 		}
 	}
-	return Named(ctx, i.API, names)
+	return Named(ctx, inventory.API, names)
 }
 
 type nodeAPI = kube.Nodes // a field named Nodes would collide with the method
