@@ -13,16 +13,19 @@ import (
 )
 
 func TestMastersAreReadAgainByEachLabelAndOverride(t *testing.T) {
-	w, ctx := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 2, Workers: 4}), jobscope.New(t.Context())
-	_, err := nodelist.All(ctx, w.Kube())
+	cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 2, Workers: 4})
+	ctx := jobscope.New(t.Context())
+	_, err := nodelist.All(ctx, cluster.Kube()) // a cached list, which the new labels make stale
 	require.NoError(t, err)
 	for name, role := range map[string]string{"worker1": "etcd", "worker2": "master"} {
-		w.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["node-role.kubernetes.io/"+role] = "" })
+		cluster.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["node-role.kubernetes.io/"+role] = "" })
 	}
-	inventory := kube.Inventory{API: w.Kube(), Overrides: map[string]lifecycle.Node{
+	inventory := kube.Inventory{API: cluster.Kube(), Overrides: map[string]lifecycle.Node{
 		"master2": {Role: lifecycle.Worker}, "worker3": {Role: lifecycle.Master}, "gone": {Role: lifecycle.Master},
 	}}
-	masters, err := nodelist.OfRole(ctx, inventory, w.Kube(), lifecycle.Master)
+
+	masters, err := nodelist.OfRole(ctx, inventory, cluster.Kube(), lifecycle.Master)
+
 	require.NoError(t, err)
 	var names []string
 	for _, n := range masters {
@@ -32,19 +35,24 @@ func TestMastersAreReadAgainByEachLabelAndOverride(t *testing.T) {
 }
 
 func TestNamedNodesAreFreshWhetherFewOrMany(t *testing.T) {
-	for _, count := range []int{2, 25} {
-		w, ctx := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Workers: 30}), jobscope.New(t.Context())
-		all, err := nodelist.All(ctx, w.Kube())
-		require.NoError(t, err)
-		var names []string
-		for _, n := range all[:count] {
-			names = append(names, n.Name)
-		}
-		w.Kubernetes().RemoveNode(names[0])
-		w.Kubernetes().Cordon(names[1], "ops")
-		nodes, err := nodelist.Named(ctx, w.Kube(), names)
-		require.NoError(t, err)
-		require.Len(t, nodes, count-1)
-		require.True(t, nodes[0].Unschedulable)
+	for name, count := range map[string]int{"few are read one by one": 2, "many are listed": 25} {
+		t.Run(name, func(t *testing.T) {
+			cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Workers: 30})
+			ctx := jobscope.New(t.Context())
+			all, err := nodelist.All(ctx, cluster.Kube())
+			require.NoError(t, err)
+			var names []string
+			for _, n := range all[:count] {
+				names = append(names, n.Name)
+			}
+			cluster.Kubernetes().RemoveNode(names[0])
+			cluster.Kubernetes().Cordon(names[1], "ops")
+
+			nodes, err := nodelist.Named(ctx, cluster.Kube(), names)
+
+			require.NoError(t, err)
+			require.Len(t, nodes, count-1)
+			require.True(t, nodes[0].Unschedulable)
+		})
 	}
 }
