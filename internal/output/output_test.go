@@ -25,15 +25,17 @@ func TestBufferKeepsAllOrNothing(t *testing.T) {
 }
 
 func TestCollectFailsEvenIfTheRunnerIgnoresTheWriteError(t *testing.T) {
-	for name, tt := range map[string]struct {
-		chunk  string // is repeated to fill a MiB
-		mib    int
-		wanted error
+	tests := map[string]struct {
+		chunk   string // is repeated to fill a MiB
+		mib     int
+		wantMiB int
+		wantErr error
 	}{
-		"more than a result holds": {"x", 65, nil},
-		"too many bytes":           {"x", 257, output.ErrTooLarge},
-		"too many lines":           {"\n", 8, output.ErrTooLarge},
-	} {
+		"more than a result holds": {chunk: "x", mib: 65, wantMiB: 65},
+		"too many bytes":           {chunk: "x", mib: 257, wantErr: output.ErrTooLarge},
+		"too many lines":           {chunk: "\n", mib: 8, wantErr: output.ErrTooLarge},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			chunk := bytes.Repeat([]byte(tt.chunk), 1<<20)
 			run := func(_ context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
@@ -44,11 +46,9 @@ func TestCollectFailsEvenIfTheRunnerIgnoresTheWriteError(t *testing.T) {
 			}
 
 			out, err := output.Collect(t.Context(), run, lifecycle.Command{Name: "list"})
-			require.ErrorIs(t, err, tt.wanted)
-			if tt.wanted != nil {
-				tt.mib = 0
-			}
-			require.Equal(t, tt.mib<<20, len(out.Stdout)) //nolint:testifylint // Len would print the output
+
+			require.ErrorIs(t, err, tt.wantErr)
+			require.Equal(t, tt.wantMiB<<20, len(out.Stdout)) //nolint:testifylint // Len would print the output
 		})
 	}
 }
@@ -56,11 +56,13 @@ func TestCollectFailsEvenIfTheRunnerIgnoresTheWriteError(t *testing.T) {
 func TestTailKeepsTheEnd(t *testing.T) {
 	var tail output.Tail
 	require.Nil(t, tail.Bytes())
+
 	for _, letter := range "abcd" {
 		n, err := tail.Write(bytes.Repeat([]byte{byte(letter)}, 100<<10))
 		require.NoError(t, err)
 		require.Equal(t, 100<<10, n)
 	}
 	_, _ = tail.Write([]byte("!"))
+
 	require.Equal(t, append(bytes.Repeat([]byte("d"), 64<<10-1), '!'), tail.Bytes())
 }
