@@ -11,15 +11,15 @@ const ellipsis = "…"
 
 // SanitizeLine returns text as one line of valid UTF-8. Each run of spaces and unprintable
 // characters becomes one space. A line of more than limit bytes is cut to limit, including a final
-// "…".
-// Redact secrets first, so that no half of one is left.
+// "…". Redact secrets first, so that truncation cannot leave part of one.
 func SanitizeLine(text string, limit int) string {
 	var line []byte
 	for word := range strings.FieldsFuncSeq(text, isSeparator) {
 		if len(line) > 0 {
 			line = append(line, ' ')
 		}
-		if line = append(line, word[:min(len(word), limit+1)]...); len(line) > limit {
+		line = append(line, word[:min(len(word), limit+1)]...)
+		if len(line) > limit {
 			return strings.ToValidUTF8(string(line[:max(limit-len(ellipsis), 0)]), "") + ellipsis
 		}
 	}
