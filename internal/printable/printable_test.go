@@ -9,16 +9,20 @@ import (
 )
 
 func TestLine(t *testing.T) {
-	for text, want := range map[string]string{
-		"":                      "",
-		" a \r\n\tb\n":          "a b",
-		"\x1b[2Ja\u202eb\xffc":  "[2Ja b c",
-		"0123456789":            "0123456789",
-		"0123456789a":           "0123456…",
-		"éééééé":                "ééé…",
-		"a                   b": "a b",
-	} {
-		require.Equal(t, want, printable.SanitizeLine(text, 10), "%q", text)
+	const limit = 10
+	tests := []struct{ name, text, want string }{
+		{"empty", "", ""},
+		{"white space", " a \r\n\tb\n", "a b"},
+		{"unprintable characters", "\x1b[2Ja\u202eb\xffc", "[2Ja b c"},
+		{"at the limit", "0123456789", "0123456789"},
+		{"over the limit", "0123456789a", "0123456…"},
+		{"cut within a character", "éééééé", "ééé…"},
+		{"fits once spaces are collapsed", "a                   b", "a b"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			require.Equal(t, tt.want, printable.SanitizeLine(tt.text, limit))
+		})
 	}
 }
 
