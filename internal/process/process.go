@@ -24,12 +24,15 @@ import (
 func Run(ctx context.Context, name string, command []string, input []byte, env ...string) (lifecycle.Result, error) {
 	ctx, stop := cancelOnLeaseLoss(ctx)
 	defer stop()
-	for busy := 0; ; busy++ {
+
+	// A child that was just forked keeps a newly unpacked program open until its own exec, which
+	// makes starting that program fail with ETXTBSY.
+	const maxRetries = 100
+	for retries := 0; ; retries++ {
 		out, err := runOnce(ctx, name, command, input, env)
-		if !errors.Is(err, syscall.ETXTBSY) || busy == 100 {
+		if !errors.Is(err, syscall.ETXTBSY) || retries == maxRetries {
 			return out, err
 		}
-		// a child that was just forked still has the unpacked file open, until its own exec
 		time.Sleep(20 * time.Millisecond)
 	}
 }
@@ -38,12 +41,15 @@ func runOnce(ctx context.Context, name string, command []string, input []byte, e
 	stdout, stderr := output.NewBuffer(output.MaxResult), new(output.Tail)
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}, env...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), stdout, stderr
+	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stdout, cmd.Stderr = stdout, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the program's children end with it
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 5 * time.Second
+
 	err := runKillingOnParentDeath(ctx, cmd)
 	out := lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes()}
+
 	exit, hasExited := errors.AsType[*exec.ExitError](err)
 	switch {
 	case stdout.Err() != nil:
@@ -69,8 +75,8 @@ func exitStatus(exit *exec.ExitError) int {
 
 // Tail returns the last 500 bytes of a program's output, for a message.
 func Tail(text []byte) string {
-	const most = 500
-	return string(bytes.TrimSpace(bytes.ToValidUTF8(text[max(0, len(text)-most):], []byte("?"))))
+	const limit = 500
+	return string(bytes.TrimSpace(bytes.ToValidUTF8(text[max(0, len(text)-limit):], []byte("?"))))
 }
 
 // cancelOnLeaseLoss returns a context that ends when a check of the run's lease fails. The lease is
@@ -90,7 +96,11 @@ func cancelOnLeaseLoss(parent context.Context) (ctx context.Context, stop func()
 			}
 		}
 	})
-	return ctx, func() { cancel(nil); watcher.Wait() }
+
+	return ctx, func() {
+		cancel(nil)
+		watcher.Wait()
+	}
 }
 
 // killGroupScript reads the ID of a process group, and kills the group if its input ends without a
@@ -98,8 +108,8 @@ func cancelOnLeaseLoss(parent context.Context) (ctx context.Context, stop func()
 const killGroupScript = `read -r group && { read -r ended || kill -9 "-$group"; }`
 
 // runKillingOnParentDeath runs a program that has a process group of its own. If this process dies,
-// a shell kills the group: otherwise, the next process could run the program a second time beside
-// the first.
+// a shell kills the group. Otherwise, the next controller could start the program again while the
+// first copy is still running.
 func runKillingOnParentDeath(ctx context.Context, cmd *exec.Cmd) error {
 	watcher := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", killGroupScript)
 	watcher.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it
@@ -110,7 +120,11 @@ func runKillingOnParentDeath(ctx context.Context, cmd *exec.Cmd) error {
 	if err := watcher.Start(); err != nil {
 		return err
 	}
-	defer func() { _, _ = lines.Close(), watcher.Wait() }()
+	defer func() {
+		_ = lines.Close()
+		_ = watcher.Wait()
+	}()
+
 	if err := cmd.Start(); err != nil {
 		return err
 	}

@@ -38,10 +38,12 @@ func RunnerFrom(ctx context.Context) Runner {
 // NewCommand returns a command that makes a [Runner] execute a program. Its arguments are the
 // node's name, and then the variables, in which backslashes and newlines are escaped.
 func NewCommand(name, node string, program []string, env ...string) lifecycle.Command {
-	args, words := []string{node}, []string{"exec"}
+	args := []string{node}
 	for _, variable := range env {
 		args = append(args, strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(variable))
 	}
+
+	words := []string{"exec"}
 	for _, word := range program {
 		words = append(words, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")
 	}
