@@ -17,9 +17,16 @@ const (
 	leadSize = 96
 	maxTags  = 1 << 12 // a package of a distribution has some 100
 
-	typeInt16, typeInt32, typeInt64, typeString, typeStrings = 3, 4, 5, 6, 8
+	// The types of a tag's values.
+	typeInt16   = 3
+	typeInt32   = 4
+	typeInt64   = 5
+	typeString  = 6
+	typeStrings = 8
 
-	sigSHA1, sigSHA256 = 269, 273 // tags of the main header's digests in the signature header
+	// The tags of the main header's digests in the signature header.
+	sigSHA1   = 269
+	sigSHA256 = 273
 )
 
 var (
@@ -48,13 +55,16 @@ func ReadHeader(r io.Reader, limit int64) (Header, error) {
 	if _, err := io.ReadFull(r, lead); err != nil || !bytes.HasPrefix(lead, leadMagic) {
 		return Header{}, errNoPackage
 	}
+
 	signature, err := readHeaderSection(r, limit)
 	if err != nil {
 		return Header{}, err
 	}
-	if _, err := io.CopyN(io.Discard, r, int64((8-len(signature.store)%8)%8)); err != nil {
+	padding := (8 - len(signature.store)%8) % 8
+	if _, err := io.CopyN(io.Discard, r, int64(padding)); err != nil {
 		return Header{}, errNoPackage
 	}
+
 	return readVerifiedHeader(r, limit, signature)
 }
 
@@ -75,6 +85,7 @@ func readVerifiedHeader(r io.Reader, limit int64, signature Header) (Header, err
 	if err != nil {
 		return Header{}, err
 	}
+
 	h, err := readHeaderSection(io.TeeReader(r, sum), limit)
 	if err == nil && !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), want[0]) {
 		err = errors.New("its header is damaged: it differs from its digest")
@@ -94,6 +105,7 @@ func readHeaderSection(r io.Reader, limit int64) (Header, error) {
 	if int64(size) > limit {
 		return Header{}, fmt.Errorf("%w: %w: it has %d bytes, more than %d", errNoPackage, ErrTooLarge, size, limit)
 	}
+
 	index := make([]indexEntry, tags)
 	if err := binary.Read(r, binary.BigEndian, index); err != nil {
 		return Header{}, errNoPackage
@@ -103,6 +115,7 @@ func readHeaderSection(r io.Reader, limit int64) (Header, error) {
 	if _, err := io.CopyN(&store, r, int64(size)); err != nil {
 		return Header{}, errNoPackage
 	}
+
 	h := Header{index: make(map[uint32]indexEntry, tags), store: store.Bytes()}
 	for _, e := range index {
 		if _, twice := h.index[e.Tag]; !twice {
@@ -136,17 +149,18 @@ func (h Header) tagData(tag uint32) (indexEntry, []byte, error) {
 
 // Uints returns the unsigned integers of a tag. A count other than n is an error.
 func (h Header) Uints(tag uint32, n int) ([]uint64, error) {
-	e, at, err := h.tagData(tag)
+	e, data, err := h.tagData(tag)
 	if err != nil {
 		return nil, err
 	}
 	width := map[uint32]int{typeInt16: 2, typeInt32: 4, typeInt64: 8}[e.Type]
-	if width == 0 || int64(e.Count)*int64(width) > int64(len(at)) || int64(e.Count) != int64(n) {
+	if width == 0 || int64(e.Count)*int64(width) > int64(len(data)) || int64(e.Count) != int64(n) {
 		return nil, fmt.Errorf("tag %d of its header is of the wrong type or number", tag)
 	}
+
 	values := make([]uint64, e.Count)
 	for i := range values {
-		switch b := at[i*width:]; width {
+		switch b := data[i*width:]; width {
 		case 2:
 			values[i] = uint64(binary.BigEndian.Uint16(b))
 		case 4:
@@ -161,20 +175,22 @@ func (h Header) Uints(tag uint32, n int) ([]uint64, error) {
 // Strings returns the strings of a tag. A count other than n is an error. Together, the strings are
 // no longer than the header.
 func (h Header) Strings(tag uint32, n int) ([]string, error) {
-	e, at, err := h.tagData(tag)
+	e, data, err := h.tagData(tag)
 	if err != nil {
 		return nil, err
 	}
-	if e.Type != typeStrings && e.Type != typeString || int64(e.Count) > int64(len(at)) || int64(e.Count) != int64(n) {
+	isText := e.Type == typeStrings || e.Type == typeString
+	if !isText || int64(e.Count) > int64(len(data)) || int64(e.Count) != int64(n) {
 		return nil, fmt.Errorf("tag %d of its header is of the wrong type or number", tag)
 	}
+
 	values := make([]string, e.Count)
 	for i := range values {
-		end := bytes.IndexByte(at, 0)
+		end := bytes.IndexByte(data, 0)
 		if end < 0 {
 			return nil, fmt.Errorf("tag %d of its header ends early", tag)
 		}
-		values[i], at = string(at[:end]), at[end+1:]
+		values[i], data = string(data[:end]), data[end+1:]
 	}
 	return values, nil
 }

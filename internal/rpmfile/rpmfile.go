@@ -28,7 +28,11 @@ func (p Package) NEVRA() string {
 const (
 	maxHeader = 64 << 20 // bytes; a header holds the name of every file
 
-	tagName, tagVersion, tagRelease, tagEpoch, tagArch = 1000, 1001, 1002, 1003, 1022
+	tagName    = 1000
+	tagVersion = 1001
+	tagRelease = 1002
+	tagEpoch   = 1003
+	tagArch    = 1022
 )
 
 // namePattern matches the names that rpm permits, except those that could be an option or a path.
@@ -40,10 +44,10 @@ func Read(r io.Reader) (Package, error) {
 	if err != nil {
 		return Package{}, err
 	}
+
 	var p Package
-	for tag, part := range map[uint32]*string{
-		tagName: &p.Name, tagVersion: &p.Version, tagRelease: &p.Release, tagArch: &p.Arch,
-	} {
+	required := map[uint32]*string{tagName: &p.Name, tagVersion: &p.Version, tagRelease: &p.Release, tagArch: &p.Arch}
+	for tag, part := range required {
 		text, err := h.Strings(tag, 1)
 		if err != nil || !namePattern.MatchString(text[0]) {
 			return Package{}, fmt.Errorf("%w: its name, version, release or architecture is missing or invalid",
@@ -51,6 +55,7 @@ func Read(r io.Reader) (Package, error) {
 		}
 		*part = text[0]
 	}
+
 	if epoch, err := h.Uints(tagEpoch, 1); err == nil {
 		p.Epoch, p.HasEpoch = uint32(epoch[0]), true
 	}
