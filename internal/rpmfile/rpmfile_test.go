@@ -16,61 +16,81 @@ import (
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 )
 
+// A package starts with a lead. Each header then starts with an intro, which has the number of
+// entries at offset 8 and the size of the store at offset 12.
+const leadSize, introSize = 96, 16
+
 func TestRead(t *testing.T) {
 	got, err := rpmfile.Read(bytes.NewReader(fakes.BuildEmptyRPM("docs-csm", "1.5.12~rc1", "1+g12", "noarch")))
+
 	require.NoError(t, err)
-	require.Empty(t, cmp.Diff(rpmfile.Package{
-		Name: "docs-csm", Version: "1.5.12~rc1", Release: "1+g12", Arch: "noarch",
-	}, got))
+	want := rpmfile.Package{Name: "docs-csm", Version: "1.5.12~rc1", Release: "1+g12", Arch: "noarch"}
+	require.Empty(t, cmp.Diff(want, got))
 	require.Equal(t, "docs-csm-1.5.12~rc1-1+g12.noarch", got.NEVRA())
 	require.Equal(t, "a-3:1-2.x86_64",
 		rpmfile.Package{Name: "a", Version: "1", Release: "2", Arch: "x86_64", Epoch: 3, HasEpoch: true}.NEVRA())
 }
 
-// packageWithEpoch is a package that has one, and a signature header with the digest of the other,
-// whose store must be padded.
+// packageWithEpoch returns the package docs-7:1-2.noarch, with a digest of its main header.
 func packageWithEpoch() []byte {
-	header := func(store string, entries ...[4]uint32) []byte {
+	const typeInt32, typeString = 4, 6
+	type entry struct{ Tag, Type, Offset, Count uint32 }
+	header := func(store string, entries ...entry) []byte {
 		b := bytes.NewBuffer([]byte{0x8e, 0xad, 0xe8, 1, 0, 0, 0, 0})
 		_ = binary.Write(b, binary.BigEndian, []uint32{uint32(len(entries)), uint32(len(store))})
 		_ = binary.Write(b, binary.BigEndian, entries)
 		b.WriteString(store)
 		return b.Bytes()
 	}
-	main := header("docs\x001\x002\x00noarch\x00\x00\x00\x00\x07", [4]uint32{1000, 6, 0, 1}, [4]uint32{1001, 6, 5, 1},
-		[4]uint32{1002, 6, 7, 1},
-		[4]uint32{1022, 6, 9, 1}, [4]uint32{1003, 4, 16, 1})
-	signature := header(fmt.Sprintf("%x\x00", sha1.Sum(main)), [4]uint32{269, 6, 0, 1})
-	// 41 bytes, to a multiple of 8
-	return slices.Concat(fakes.BuildEmptyRPM("a", "1", "1", "noarch")[:96], signature, make([]byte, 7), main)
+
+	lead := fakes.BuildEmptyRPM("a", "1", "1", "noarch")[:leadSize]
+	main := header("docs\x001\x002\x00noarch\x00\x00\x00\x00\x07",
+		entry{1000, typeString, 0, 1}, // name
+		entry{1001, typeString, 5, 1}, // version
+		entry{1002, typeString, 7, 1}, // release
+		entry{1022, typeString, 9, 1}, // architecture
+		entry{1003, typeInt32, 16, 1}, // epoch
+	)
+	signature := header(fmt.Sprintf("%x\x00", sha1.Sum(main)), entry{269, typeString, 0, 1})
+	padding := make([]byte, 7) // from the digest's 41 bytes to a multiple of 8
+	return slices.Concat(lead, signature, padding, main)
 }
 
 func TestReadEpoch(t *testing.T) {
 	got, err := rpmfile.Read(bytes.NewReader(append(packageWithEpoch(), "payload"...)))
 	require.NoError(t, err)
 	require.Equal(t, "docs-7:1-2.noarch", got.NEVRA())
+
 	_, err = rpmfile.Read(bytes.NewReader(bytes.Replace(packageWithEpoch(), []byte("docs"), []byte("dogs"), 1)))
 	require.ErrorContains(t, err, "damaged")
 }
 
 func TestReadRefuses(t *testing.T) {
 	good := fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch")
-	huge := bytes.Clone(good)
-	binary.BigEndian.PutUint32(huge[96+12:], 1<<31) // the signature header's size
-	many := bytes.Clone(good)
-	binary.BigEndian.PutUint32(many[96+8:], 1<<31) // its entries
-	liar := bytes.Clone(good)
-	binary.BigEndian.PutUint32(liar[96+16+12:], 32<<20) // more than there is
-	far := bytes.Clone(good)
-	binary.BigEndian.PutUint32(far[96+16+16+8:], 1<<30) // where the name is
-	for name, data := range map[string][]byte{
-		"nothing": nil, "text": []byte(strings.Repeat("no rpm ", 100)), "a lead": good[:96], "half": good[:150],
-		"a huge header": huge, "many entries": many, "a header that ends early": liar, "a name outside": far,
-		"no name": fakes.BuildEmptyRPM("", "1", "1", "noarch"), "an option": fakes.BuildEmptyRPM("-e", "1", "1",
-			"noarch"), "a path": fakes.BuildEmptyRPM("../a", "1", "1", "noarch"),
-		"two lines": fakes.BuildEmptyRPM("a", "1\n2", "1", "noarch"), "a blank": fakes.BuildEmptyRPM("a", "1", "1 2",
-			"noarch"), "no architecture": fakes.BuildEmptyRPM("a", "1", "1", ""),
-	} {
+	const signature, main = leadSize, leadSize + introSize // offsets of the headers; the first is empty
+	overwrite := func(offset int, value uint32) []byte {
+		data := bytes.Clone(good)
+		binary.BigEndian.PutUint32(data[offset:], value)
+		return data
+	}
+
+	tests := map[string][]byte{
+		"empty file":                  nil,
+		"text":                        []byte(strings.Repeat("no rpm ", 100)),
+		"only a lead":                 good[:leadSize],
+		"truncated":                   good[:150],
+		"huge header":                 overwrite(signature+12, 1<<31),
+		"too many entries":            overwrite(signature+8, 1<<31),
+		"header longer than the file": overwrite(main+12, 32<<20),
+		"name outside the header":     overwrite(main+introSize+8, 1<<30),
+		"no name":                     fakes.BuildEmptyRPM("", "1", "1", "noarch"),
+		"name is an option":           fakes.BuildEmptyRPM("-e", "1", "1", "noarch"),
+		"name is a path":              fakes.BuildEmptyRPM("../a", "1", "1", "noarch"),
+		"newline in the version":      fakes.BuildEmptyRPM("a", "1\n2", "1", "noarch"),
+		"space in the release":        fakes.BuildEmptyRPM("a", "1", "1 2", "noarch"),
+		"no architecture":             fakes.BuildEmptyRPM("a", "1", "1", ""),
+	}
+	for name, data := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := rpmfile.Read(bytes.NewReader(data))
 			require.ErrorContains(t, err, "not an RPM package")
@@ -78,8 +98,7 @@ func TestReadRefuses(t *testing.T) {
 	}
 }
 
-// FuzzRead: whatever is read, it does not take more memory than the file has, and what it says is
-// safe as an argument.
+// FuzzRead checks that the name of any accepted package is safe to use as a command argument.
 func FuzzRead(f *testing.F) {
 	f.Add(fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch"))
 	f.Add(packageWithEpoch())
