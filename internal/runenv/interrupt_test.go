@@ -31,11 +31,14 @@ func TestSecondInterruptCancelsOnlyAfterASecond(t *testing.T) {
 			t.Error("Ctrl-C would leave an erased node")
 		default:
 		}
+
 		sendAfter(time.Second, syscall.SIGTERM)
 		<-stop
 		require.NoError(t, ctx.Err())
+
 		sendAfter(time.Nanosecond, syscall.SIGHUP)
 		require.NoError(t, ctx.Err(), "a closed terminal never cancels")
+
 		sendAfter(0, syscall.SIGINT)
 		require.Error(t, ctx.Err())
 	})
