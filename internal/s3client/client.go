@@ -61,14 +61,18 @@ func CheckURL(field, text string, plainHTTP bool) error {
 	switch {
 	case text == "":
 		return nil
-	case err != nil, u.Scheme != "http" && u.Scheme != "https", u.Host == "", u.User != nil,
-		u.RawQuery+u.Fragment != "":
+	case err != nil, !isBaseURL(u):
 		return fmt.Errorf("%s is not of the form https://host[:port]", field)
 	case u.Scheme == "http" && !plainHTTP:
 		return fmt.Errorf("%s is http://, over which objects can be read and changed in transit: use https://, "+
 			"or accept it with PlainHTTP", field)
 	}
 	return nil
+}
+
+func isBaseURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.User == nil && u.RawQuery == "" && u.Fragment == ""
 }
 
 // Client is an S3 client, safe for concurrent use. Send each request through [CallWithKeyRefresh].
@@ -83,22 +87,27 @@ type Client struct {
 	keys   *cache.Value[aws.Credentials]
 }
 
-// signingKeys is the context key under which Call passes the keys of one request.
+// signingKeys is the context key under which CallWithKeyRefresh passes the keys of one request.
 type signingKeys struct{}
 
 // New returns a client, and does no I/O.
 func New(cfg Config) *Client {
 	c := &Client{MaxBackoff: cfg.MaxBackoff, source: cfg.Credentials, keys: cache.NewValue[aws.Credentials]()}
 	c.FetchKeys = c.fetchStaticKeys
+
 	o := s3.Options{
-		AppID: userAgent, Region: cmp.Or(cfg.Region, "us-east-1"), HTTPClient: newIdleTimeoutClient(cfg),
-		Retryer: c.newRetryer(cfg.Attempts), UsePathStyle: cfg.PathStyle, DisableMultiRegionAccessPoints: true,
+		AppID:                          userAgent,
+		Region:                         cmp.Or(cfg.Region, "us-east-1"),
+		HTTPClient:                     newIdleTimeoutClient(cfg),
+		Retryer:                        c.newRetryer(cfg.Attempts),
+		UsePathStyle:                   cfg.PathStyle,
+		DisableMultiRegionAccessPoints: true,
 		Credentials: aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {
 			keys, _ := ctx.Value(signingKeys{}).(aws.Credentials)
 			return keys, nil
 		}),
 		// Older Ceph RGW and MinIO, and proxies, break on the checksums that newer clients send
-		// unasked.
+		// by default.
 		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenRequired,
 		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
 	}
@@ -109,6 +118,7 @@ func New(cfg Config) *Client {
 		o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Expected-Bucket-Owner", cfg.Owner))
 	}
 	o.APIOptions = append(o.APIOptions, leaveAcceptEncodingUnsigned)
+
 	c.Client = s3.New(o)
 	return c
 }
@@ -155,6 +165,7 @@ func CallWithKeyRefresh[T any](
 		out, err := request(context.WithValue(ctx, signingKeys{}, keys))
 		return out, ClassifyError(ctx, err, keys.SecretAccessKey, keys.SessionToken)
 	}
+
 	used, err := c.cachedAccessKeys(ctx, false)
 	if err != nil {
 		return out, err
@@ -163,7 +174,9 @@ func CallWithKeyRefresh[T any](
 	if lifecycle.KindOf(err) != lifecycle.Unauthenticated {
 		return out, err
 	}
-	for _, refused := range []bool{false, true} { // another request may have renewed the keys
+
+	// Try the cache before forcing a renewal, because another request may have renewed the keys.
+	for _, refused := range []bool{false, true} {
 		keys, keysErr := c.cachedAccessKeys(ctx, refused)
 		if keysErr != nil {
 			break
@@ -190,6 +203,7 @@ func (c *Client) fetchStaticKeys(ctx context.Context, refused bool) (none aws.Cr
 	if f, ok := c.source.(lifecycle.Invalidator); ok && refused {
 		f.Invalidate(credentialName)
 	}
+
 	got, err := c.source.Credential(ctx, credentialName)
 	if err != nil {
 		return none, lifecycle.KindOf(err).Errorf("no credentials %q for the store: %w", credentialName, err)

@@ -73,38 +73,62 @@ var (
 // classByCode maps the error codes of servers to kinds and advice (S3 API reference, "Error
 // responses"; STS, "Common errors"; extensions of versitygw, Ceph RGW and MinIO).
 var classByCode = map[string]errorClass{
-	"NoSuchKey": classNotFound, "NotFound": classNotFound,
+	"NoSuchKey":    classNotFound,
+	"NotFound":     classNotFound,
 	"NoSuchBucket": classNoBucket,
 	"NoSuchUpload": {lifecycle.Unavailable, "somebody has aborted the upload: try again"},
 	"InvalidPart": {
 		lifecycle.Unavailable, "the store has lost a part of the upload: try again, and check the store's health",
 	},
 
-	"AccessDenied": classDenied, "AllAccessDisabled": classDenied, "AccountProblem": classDenied,
-	"InvalidAccessKeyId": classBadKeys, "XAdminUserNotFound": classBadKeys, "SignatureDoesNotMatch": classBadKeys,
-	"InvalidSecurity": classBadKeys,
-	"InvalidToken":    classBadKeys, "ExpiredToken": classBadKeys, "ExpiredTokenException": classBadKeys,
-	"TokenRefreshRequired": classBadKeys,
-	"InvalidClientTokenId": classBadKeys, "InvalidIdentityToken": classBadKeys, "IDPRejectedClaim": classBadKeys,
-	"AuthFailure": classBadKeys,
+	"AccessDenied":      classDenied,
+	"AllAccessDisabled": classDenied,
+	"AccountProblem":    classDenied,
+
+	"InvalidAccessKeyId":    classBadKeys,
+	"XAdminUserNotFound":    classBadKeys,
+	"SignatureDoesNotMatch": classBadKeys,
+	"InvalidSecurity":       classBadKeys,
+	"InvalidToken":          classBadKeys,
+	"ExpiredToken":          classBadKeys,
+	"ExpiredTokenException": classBadKeys,
+	"TokenRefreshRequired":  classBadKeys,
+	"InvalidClientTokenId":  classBadKeys,
+	"InvalidIdentityToken":  classBadKeys,
+	"IDPRejectedClaim":      classBadKeys,
+	"AuthFailure":           classBadKeys,
 	"RequestTimeTooSkewed": {
 		lifecycle.Unauthenticated, "set the clocks: this machine's and the store's differ too much",
 	},
 
-	"PreconditionFailed": classExists, "ConditionalRequestConflict": classExists, "OperationAborted": classExists,
+	"PreconditionFailed":         classExists,
+	"ConditionalRequestConflict": classExists,
+	"OperationAborted":           classExists,
 
-	"BadDigest": classCorrupted, "XAmzContentSHA256Mismatch": classCorrupted, "IncompleteBody": classCorrupted,
-	"InvalidDigest": classCorrupted,
-	"SlowDown":      classBusy, "ServiceUnavailable": classBusy, "InternalError": classBusy,
-	"RequestTimeout":  classBusy,
-	"Throttling":      classBusy,
-	"TooManyRequests": classBusy, "IDPCommunicationError": classBusy,
-	"QuotaExceeded": classFull, "InsufficientStorage": classFull, "XMinioStorageFull": classFull,
+	"BadDigest":                 classCorrupted,
+	"XAmzContentSHA256Mismatch": classCorrupted,
+	"IncompleteBody":            classCorrupted,
+	"InvalidDigest":             classCorrupted,
+
+	"SlowDown":              classBusy,
+	"ServiceUnavailable":    classBusy,
+	"InternalError":         classBusy,
+	"RequestTimeout":        classBusy,
+	"Throttling":            classBusy,
+	"TooManyRequests":       classBusy,
+	"IDPCommunicationError": classBusy,
+
+	"QuotaExceeded":        classFull,
+	"InsufficientStorage":  classFull,
+	"XMinioStorageFull":    classFull,
 	"InsufficientCapacity": classFull,
 
-	"PermanentRedirect": classWrongEndpoint, "TemporaryRedirect": classWrongEndpoint, "Redirect": classWrongEndpoint,
-	"MovedPermanently":             classWrongEndpoint,
-	"AuthorizationHeaderMalformed": classWrongEndpoint, "IllegalLocationConstraintException": classWrongEndpoint,
+	"PermanentRedirect":                  classWrongEndpoint,
+	"TemporaryRedirect":                  classWrongEndpoint,
+	"Redirect":                           classWrongEndpoint,
+	"MovedPermanently":                   classWrongEndpoint,
+	"AuthorizationHeaderMalformed":       classWrongEndpoint,
+	"IllegalLocationConstraintException": classWrongEndpoint,
 }
 
 // errorClassForStatus maps the status to kind and advice if there is no code, or an unknown one.
@@ -124,7 +148,7 @@ func errorClassForStatus(status int) errorClass {
 		return classWrongEndpoint
 	case status == http.StatusInsufficientStorage:
 		return classFull
-	case status == http.StatusNotImplemented || status >= 400 && status < 500:
+	case status == http.StatusNotImplemented, status >= 400 && status < 500:
 		return classUnsupported
 	}
 	return classBusy
@@ -142,13 +166,15 @@ func ClassifyError(ctx context.Context, err error, secrets ...string) error {
 	case errors.As(err, &known): // from the idle timeout
 		return known
 	}
+
 	if response := parseServerError(err, secrets); response != nil {
-		v, ok := classByCode[response.Code]
+		class, ok := classByCode[response.Code]
 		if !ok {
-			v = errorClassForStatus(response.Status)
+			class = errorClassForStatus(response.Status)
 		}
-		return v.kind.Errorf("%w; %s", response, v.advice)
+		return class.kind.Errorf("%w; %s", response, class.advice)
 	}
+
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {
 		return lifecycle.Unavailable.Errorf(
@@ -159,7 +185,6 @@ func ClassifyError(ctx context.Context, err error, secrets ...string) error {
 }
 
 func parseServerError(err error, secrets []string) *ServerError {
-	var api smithy.APIError
 	var resp *smithyhttp.ResponseError
 	if !errors.As(err, &resp) || resp.HTTPStatusCode() == 0 {
 		return nil
@@ -168,6 +193,7 @@ func parseServerError(err error, secrets []string) *ServerError {
 	if resp.HTTPStatusCode() < 300 && errors.As(err, &broken) {
 		return nil // a truncated response
 	}
+
 	clean := func(text string, limit int) string {
 		for _, secret := range secrets {
 			text = lifecycle.NewSecret(secret).Redact(text)
@@ -175,6 +201,7 @@ func parseServerError(err error, secrets []string) *ServerError {
 		return printable.SanitizeLine(text, limit)
 	}
 	response := &ServerError{Status: resp.HTTPStatusCode()}
+	var api smithy.APIError
 	if errors.As(err, &api) {
 		response.Code, response.Message = clean(api.ErrorCode(), 80), clean(api.ErrorMessage(), 300)
 	}
@@ -244,5 +271,5 @@ func isRetryable(err error) aws.Ternary {
 	return aws.UnknownTernary
 }
 
-// IsKnownErrorCode reports whether Classify has a rule for an error code.
+// IsKnownErrorCode reports whether [ClassifyError] has a rule for an error code.
 func IsKnownErrorCode(code string) bool { return classByCode[code] != errorClass{} }

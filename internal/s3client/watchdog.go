@@ -13,18 +13,19 @@ import (
 // ends. Redirects are not followed, because a signature is valid for one host only. There is no
 // limit for the whole request, because uploads may take long.
 func newIdleTimeoutClient(cfg Config) *http.Client {
-	own := http.Client{}
+	client := http.Client{}
 	if cfg.HTTP != nil {
-		own = *cfg.HTTP
+		client = *cfg.HTTP
 	}
-	own.Timeout = 0
-	own.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	next := own.Transport
+	client.Timeout = 0
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+	next := client.Transport
 	if next == nil {
 		next = http.DefaultTransport
 	}
-	own.Transport = &idleTimeoutTransport{next: next, idle: cfg.Timeout}
-	return &own
+	client.Transport = &idleTimeoutTransport{next: next, idle: cfg.Timeout}
+	return &client
 }
 
 // idleTimeoutTransport ends requests without progress.
@@ -47,6 +48,7 @@ func (t *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, err
 		// meantime. A retry during that time has destroyed objects (minio/minio issue 17858).
 		idle *= 10
 	}
+
 	ctx, cancel := context.WithCancelCause(req.Context())
 	stalled := lifecycle.Unavailable.Errorf("%s made no progress for %s: check the network and the store",
 		req.URL.Host, idle)
@@ -55,6 +57,7 @@ func (t *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, err
 	if req.Body != nil && req.Body != http.NoBody {
 		req.Body = &idleTimeoutRequestBody{req.Body, timer, idle}
 	}
+
 	resp, err := t.next.RoundTrip(req)
 	timer.Stop()
 	if err != nil {
@@ -64,6 +67,7 @@ func (t *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, err
 		cancel(nil)
 		return nil, err
 	}
+
 	resp.Body = &idleTimeoutResponseBody{
 		ReadCloser: resp.Body, timer: timer, idle: idle, ctx: ctx, stalled: stalled, cancel: cancel,
 	}
