@@ -14,7 +14,7 @@ import (
 
 // attachRun adds the status of a run that has ended to its result, if Conclude needs it.
 func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
-	if res.isOpen || h.d.rollout.Conclude == nil {
+	if res.isOpen || h.coord.rollout.Conclude == nil {
 		return res
 	}
 	var err error
@@ -36,21 +36,26 @@ func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 	if run.Run == "" {
 		return true
 	}
+
 	var conclusion rollout.Conclusion
-	if err := guard.Call(
-		"Conclude",
-		func() error { conclusion = c.rollout.Conclude(c.progress(), run); return nil },
-	); err != nil {
+	err := guard.Call("Conclude", func() error {
+		conclusion = c.rollout.Conclude(c.progress(), run)
+		return nil
+	})
+	if err != nil {
 		c.stopRollout(err)
 		return false
 	}
+
 	if conclusion.Deferred != "" && rec.Outcome == lifecycle.OutcomeDone {
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeDeferred, lifecycle.Deferred, conclusion.Deferred
+		rec.Outcome, rec.Kind = lifecycle.OutcomeDeferred, lifecycle.Deferred
+		rec.Message = conclusion.Deferred
 	}
 	if conclusion.Note != "" && rec.Message != "" {
 		rec.Message += "; "
 	}
 	rec.Message += conclusion.Note
+
 	if conclusion.Permanent {
 		markPermanent(rec)
 	}
@@ -63,6 +68,7 @@ func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 	if conclusion.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped
 	}
+
 	return conclusion.Halt == "" || c.haltBeforeResult(ctx, conclusion.Halt)
 }
 

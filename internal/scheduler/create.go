@@ -23,11 +23,11 @@ func (r *Rollout) Check() error {
 // Create records the rollout without running it. [Rollout.Run] with the same ID then runs it.
 // After an error with [lifecycle.StateOpen], the rollout may exist.
 func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
-	d := r.newCoordinator(opts)
-	if err := d.createRollout(ctx); err != nil {
+	c := r.newCoordinator(opts)
+	if err := c.createRollout(ctx); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	if err := d.releaseLease(ctx); err != nil {
+	if err := c.releaseLease(ctx); err != nil {
 		return lifecycle.Wrap(&lifecycle.StateError{Run: r.ID, State: lifecycle.StateOpen, Err: err}, "")
 	}
 	return nil
@@ -51,12 +51,12 @@ type Reopening struct {
 func Reopen(
 	ctx context.Context, old Status, how Reopening, admit func(Status) error, opts ...lifecycle.Option,
 ) error {
-	d := (&Rollout{ID: old.Run}).newCoordinator(opts)
+	c := (&Rollout{ID: old.Run}).newCoordinator(opts)
 	err := lifecycle.Wait(ctx, "the last owner of job "+old.Run, time.Second, 10*time.Second,
 		func(ctx context.Context) (_ bool, _ string, err error) {
-			d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
+			c.lease, err = c.Journal.Acquire(ctx, old.Target, old.Run, c.Owner)
 			if errors.As(err, new(*lifecycle.LockedError)) {
-				if now, readErr := Load(ctx, d.Journal, old.Run); readErr == nil && now.rev == old.rev {
+				if now, readErr := Load(ctx, c.Journal, old.Run); readErr == nil && now.rev == old.rev {
 					return false, err.Error(), nil // the rollout has ended, and its owner is about to release it
 				}
 			}
@@ -65,7 +65,7 @@ func Reopen(
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, how, admit), d.releaseLease(ctx)), "")
+	return lifecycle.Wrap(errors.Join(c.reopenRollout(ctx, old, how, admit), c.releaseLease(ctx)), "")
 }
 
 func (c *coordinator) reopenRollout(ctx context.Context, old Status, how Reopening, admit func(Status) error) error {

@@ -206,16 +206,19 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &decider{
+
+	dec := &decider{
 		Policy: p, width: max(1, p.MaxConcurrent), windows: ws, group: make([]int, len(hosts)), end: len(hosts),
 	}
-	r.awaitsRepair = make([]bool, len(hosts))
-	r.findJobPhases(hosts)
-	r.assignWavesAroundJobPhases(p.Canary)
-	r.maxUnavailable = r.width
+	dec.awaitsRepair = make([]bool, len(hosts))
+	dec.findJobPhases(hosts)
+	dec.assignWavesAroundJobPhases(p.Canary)
+
+	dec.maxUnavailable = dec.width
 	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
-		r.maxUnavailable = p.MaxUnavailable.HostCount(r.end - r.first)
+		dec.maxUnavailable = p.MaxUnavailable.HostCount(dec.end - dec.first)
 	}
+
 	groups := map[string]int{}
 	for i := range hosts {
 		name := hosts[i].Group
@@ -225,23 +228,24 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 			if !named {
 				width = p.MaxPerGroup
 			}
-			r.groupWidth = append(r.groupWidth, width)
+			dec.groupWidth = append(dec.groupWidth, width)
 		}
-		r.group[i] = groups[name]
+		dec.group[i] = groups[name]
 	}
+
 	if len(p.After) > 0 {
-		r.after, r.waitsForGroup = make([][]int, len(groups)), make([]bool, len(groups))
+		dec.after, dec.waitsForGroup = make([][]int, len(groups)), make([]bool, len(groups))
 	}
 	for name, others := range p.After {
 		for _, other := range others {
 			g, ok := groups[name]
 			if before, known := groups[other]; ok && known && before < g { // earlier groups only, to avoid cycles
-				r.after[g] = append(r.after[g], before)
+				dec.after[g] = append(dec.after[g], before)
 			}
 		}
 	}
-	r.perGroup = make([]int, len(groups))
-	return r, nil
+	dec.perGroup = make([]int, len(groups))
+	return dec, nil
 }
 
 func (dec *decider) findJobPhases(hosts []HostState) {
@@ -354,10 +358,12 @@ func (dec *decider) countHosts(s *State) {
 	clear(dec.perGroup)
 	dec.markHostsAwaitingRepairs(s)
 	dec.markGroupsAwaitingOthers(s)
+
 	c := &dec.counts
 	c.awaitsFirst = dec.first > 0 && s.Hosts[0].Outcome != lifecycle.OutcomeDone
 	c.awaitsHosts = dec.end < len(s.Hosts) &&
 		slices.ContainsFunc(s.Hosts[:dec.end], func(h HostState) bool { return h.Outcome == "" })
+
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
 		if h.Disruption != nil && !h.isRunning() {
@@ -513,6 +519,7 @@ func (dec *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 		d.Blocked = dec.counts.running == 0
 		return
 	}
+
 	later := dec.isTooEarlyToStart(now, d)
 	wave, ok := dec.lastStartableWave(s, now, d)
 	slots := dec.width - dec.counts.running
@@ -523,6 +530,7 @@ func (dec *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	default:
 		dec.selectHostsToStart(s, wave, slots, d)
 	}
+
 	if later { // the other rules were still evaluated, because their deadlines keep running
 		d.Start = nil
 	} else if taken := dec.listTakenHosts(s, d); len(taken) > 0 {
@@ -582,6 +590,7 @@ func (dec *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 		d.addBlockReason(BlockReason{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
 	}
+
 	soaked := timewindow.Earlier(c.lastEnd, now).Add(time.Duration(dec.Waves.Soak))
 	if !c.lastEnd.IsZero() && soaked.After(now) {
 		d.addBlockReason(BlockReason{
@@ -590,6 +599,7 @@ func (dec *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 		d.wakeNoLaterThan(soaked)
 		return 0, false
 	}
+
 	if s.Healthy < c.nextWave {
 		dec.requestHealthCheckOrHalt(s, now, d)
 		return 0, false
@@ -750,15 +760,14 @@ func (dec *decider) addBlockedHostReasons(s *State, d *Decision) {
 			excluded.addName(h.Host)
 		}
 	}
+
 	if excluded.n > 0 {
 		d.addBlockReason(BlockReason{
 			Rule: "serial", Detail: excluded.String() + " must wait until the earlier nodes have ended",
 		})
 	}
 	if held.n > 0 {
-		d.addBlockReason(BlockReason{
-			Rule: "held", Detail: held.String(),
-		})
+		d.addBlockReason(BlockReason{Rule: "held", Detail: held.String()})
 	}
 	if out.n > 0 {
 		d.addBlockReason(BlockReason{

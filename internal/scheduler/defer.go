@@ -208,10 +208,10 @@ func (e claimedError) Unwrap() error { return e.error }
 
 // checkUnclaimed calls [Rollout.CheckUnclaimed].
 func (h *hostRun) checkUnclaimed(ctx context.Context) error {
-	if h.d.rollout.CheckUnclaimed == nil {
+	if h.coord.rollout.CheckUnclaimed == nil {
 		return nil
 	}
-	err := h.d.rollout.CheckUnclaimed(ctx, h.name)
+	err := h.coord.rollout.CheckUnclaimed(ctx, h.name)
 	if !h.isLockedError(err) {
 		return err
 	}
@@ -226,7 +226,7 @@ func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult 
 		return res
 	}
 
-	blame := h.d.rollout.Blame
+	blame := h.coord.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
 	if res.err == nil || res.isOpen || blame == nil || isCanceled || rollout.IsJobPhase(h.name) {
 		return res

@@ -2,8 +2,12 @@ package scheduler
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // readExtent selects the hosts whose availability is read.
@@ -67,4 +71,42 @@ func (s *State) listUnavailableHosts() (hosts []string) {
 		hosts = append(hosts, o.Host)
 	}
 	return hosts
+}
+
+// fetchDisruptions calls [Rollout.Unavailable], and stores its result or its error in s.
+func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *State, index map[string]int) {
+	if r.Unavailable == nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	var out []lifecycle.Disruption
+	err := guard.CallContext(ctx, "Unavailable", func() (err error) {
+		out, err = r.Unavailable(ctx)
+		return err
+	})
+	if err != nil {
+		s.DisruptionError = err.Error()
+		return
+	}
+
+	s.DisruptionError = ""
+	out = slices.Clone(out)
+	for i := range out { // a host that an earlier attempt of this rollout took out may be started again
+		if job, ok := journal.JobOfRun(out[i].By, out[i].Host); ok && job == r.ID {
+			out[i].By = ""
+		}
+	}
+	s.setDisruptions(out, index)
+
+	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
+		return
+	}
+	// Otherwise a failed host would keep the only slot even after an operator has skipped it.
+	for i := range s.Hosts {
+		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
+			h.Disruption = nil
+		}
+	}
 }

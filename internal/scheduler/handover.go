@@ -42,6 +42,7 @@ func (dec *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error
 	if s.Canceled != "" || next.Done || len(next.Start)+len(next.Defer) > 0 {
 		return nil
 	}
+
 	var othersWait, blocksOthers bool
 	waitsForCanary := slices.ContainsFunc(next.Reasons, func(b BlockReason) bool { return b.Rule == "canary" })
 	for i := range s.Hosts {
@@ -60,6 +61,7 @@ func (dec *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error
 			othersWait = true
 		}
 	}
+
 	if othersWait && !blocksOthers {
 		return nil
 	}

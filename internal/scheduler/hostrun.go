@@ -28,7 +28,7 @@ const hostReleaseTimeout = 10 * time.Minute
 
 // hostRun is the current run of one host.
 type hostRun struct {
-	d       *coordinator // only its immutable fields may be used
+	coord   *coordinator // only its immutable fields may be used
 	name    string
 	id      string
 	earlier []string // IDs of the host's failed runs
@@ -54,7 +54,7 @@ type hostResult struct {
 func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	host := &c.state.Hosts[i]
 	h := &hostRun{
-		d: c, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
+		coord: c, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
 		journal: &hostJournal{Journal: c.Journal, rollout: c.lease},
 	}
 	if c.turn.host == h.name {
@@ -77,8 +77,9 @@ func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 
 // executeToEnd runs the host's plan to its end, unless the rollout is stopped.
 func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isOpen bool) {
-	h.blockers = h.d.newBlockers(ctx, h.name)
+	h.blockers = h.coord.newBlockers(ctx, h.name)
 	defer h.blockers.Close()
+
 	free := time.Now() // when the host was last free of other owners
 	lastDetail := ""
 	for attempt := 1; ; attempt++ {
@@ -91,6 +92,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 			}
 			return err
 		})
+
 		if !h.isLockedError(err) {
 			free = time.Now()
 		}
@@ -113,16 +115,18 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 		case attempt == maxHostAttempts || guard.Exited(ctx) != nil:
 			return err, h.mayBeUnfinished(ctx)
 		}
+
 		detail := "resuming the run: " + err.Error()
 		if h.isLockedError(err) {
 			detail = "waiting for another run: " + err.Error()
 		}
 		if detail != lastDetail {
-			h.d.notifyObservers(lifecycle.Event{
-				Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Node: h.name, Detail: detail,
+			h.coord.notifyObservers(lifecycle.Event{
+				Time: h.coord.Now(), Type: lifecycle.EventWait, Run: h.id, Node: h.name, Detail: detail,
 			})
 		}
 		lastDetail = detail
+
 		h.blockRun(err)
 		h.sleepBeforeRetry(ctx, attempt)
 		resume = true
@@ -137,7 +141,8 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	if err := h.checkUnclaimed(ctx); err != nil {
 		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, h.name)
 	}
-	planning, cancel := deadline.WithTimeout(ctx, orDefault(h.d.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
+
+	planning, cancel := deadline.WithTimeout(ctx, orDefault(h.coord.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
 	defer cancel()
 	p, err := h.makePlan(h.blockers.Attach(planning))
 	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // a journal outage must not refuse the host
@@ -149,6 +154,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 		}
 		return false, lifecycle.Wrap(err, h.name)
 	}
+
 	if p == nil {
 		return false, lifecycle.Wrap(lifecycle.Invalid.Errorf("Rollout.Plan returned no plan"), h.name)
 	}
@@ -156,16 +162,17 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 		return false, lifecycle.Wrap(lifecycle.Invalid.Errorf("the plan is for %s: use the name %s in Rollout.Hosts",
 			p.Target, p.Target), h.name)
 	}
+
 	p.ID = h.id
 	err = engine.Run(ctx, p, h.runOptions()...)
 	return lifecycle.KindOf(err).Temporary(), err
 }
 
 func (h *hostRun) makePlan(ctx context.Context) (*lifecycle.Plan, error) {
-	if r := h.d.rollout; len(h.earlier) > 0 && r.Replan != nil {
+	if r := h.coord.rollout; len(h.earlier) > 0 && r.Replan != nil {
 		return r.Replan(ctx, h.name, slices.Clone(h.earlier))
 	}
-	return h.d.rollout.Plan(ctx, h.name)
+	return h.coord.rollout.Plan(ctx, h.name)
 }
 
 // resumeRetryOrStart resumes the host's run, which may have ended, or may not have a plan yet.
@@ -190,24 +197,28 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 			Run: h.id, IsHostRun: true, State: status.State, Err: records[len(records)-1].Err(),
 		}, h.name)
 	}
-	if h.d.rollout.Planner == nil {
-		return false, lifecycle.Wrap(
-			lifecycle.Invalid.Errorf("run %s was interrupted, but the rollout has no Planner: resume that run "+
-				"by itself", h.id),
-			h.name,
-		)
+
+	if h.coord.rollout.Planner == nil {
+		const format = "run %s was interrupted, but the rollout has no Planner: resume that run by itself"
+		return false, lifecycle.Wrap(lifecycle.Invalid.Errorf(format, h.id), h.name)
 	}
+
 	h.isBegun = true
-	err = take(ctx, h.id, h.d.rollout.Planner, h.runOptions()...)
+	err = take(ctx, h.id, h.coord.rollout.Planner, h.runOptions()...)
 	return lifecycle.KindOf(err).Temporary(), err
 }
 
 func (h *hostRun) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
-		engine.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts), engine.WithJobRequests(h.readRequests),
-		lifecycle.WithObserver(h.d.notifyObservers), engine.WithClock(h.d.Now),
+		engine.WithJournal(h.journal),
+		lifecycle.WithStop(h.coord.stopHosts),
+		engine.WithJobRequests(h.readRequests),
+		lifecycle.WithObserver(h.coord.notifyObservers),
+		engine.WithClock(h.coord.Now),
 		lifecycle.WithObserver(h.unblockRun),
-		lifecycle.WithActor(h.d.Actor), lifecycle.WithRequestID(h.d.Request), lifecycle.WithOwner(h.d.Owner),
+		lifecycle.WithActor(h.coord.Actor),
+		lifecycle.WithRequestID(h.coord.Request),
+		lifecycle.WithOwner(h.coord.Owner),
 	}
 }
 
@@ -217,12 +228,12 @@ func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lif
 
 // checkLockedByOtherRun returns the lock conflict if another run has locked the host, or nil.
 func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
-	if h.d.rollout.ReadOnly || rollout.IsJobPhase(h.name) {
+	if h.coord.rollout.ReadOnly || rollout.IsJobPhase(h.name) {
 		return nil
 	}
 	// Probe with a different ID. Using the run's own ID would bind the run to the host's lock,
 	// which a read-only plan does not take.
-	lease, err := h.journal.Acquire(ctx, h.name, h.id+".probe", h.d.Owner)
+	lease, err := h.journal.Acquire(ctx, h.name, h.id+".probe", h.coord.Owner)
 	if h.isLockedError(err) {
 		return err
 	}
@@ -255,7 +266,7 @@ func (h *hostRun) isStopping(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return true
-	case <-h.d.stopHosts:
+	case <-h.coord.stopHosts:
 		return true
 	default:
 		return false
@@ -263,11 +274,12 @@ func (h *hostRun) isStopping(ctx context.Context) bool {
 }
 
 func (h *hostRun) sleepBeforeRetry(ctx context.Context, attempt int) {
-	timer := time.NewTimer(min(h.d.pollInterval()<<max(0, attempt-1), max(maxHostRetryDelay, h.d.pollInterval())))
+	interval := h.coord.pollInterval()
+	timer := time.NewTimer(min(interval<<max(0, attempt-1), max(maxHostRetryDelay, interval)))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
-	case <-h.d.stopHosts:
+	case <-h.coord.stopHosts:
 	case <-timer.C:
 	}
 }

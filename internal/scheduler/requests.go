@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -16,7 +17,7 @@ import (
 // requestReader reads the requests to a rollout for the runs of its hosts. Concurrent callers share
 // one read, so that at most one journal read is in flight.
 type requestReader struct {
-	d     *coordinator // only its immutable fields may be used
+	coord *coordinator // only its immutable fields may be used
 	reads atomic.Int64 // number of reads that have started
 
 	mutex         chan struct{} // a send locks the fields below, a receive unlocks them
@@ -28,8 +29,13 @@ type requestReader struct {
 	held, skipped map[string]error // by host
 }
 
-func newRequestReader(d *coordinator) *requestReader {
-	return &requestReader{d: d, mutex: make(chan struct{}, 1), held: map[string]error{}, skipped: map[string]error{}}
+func newRequestReader(c *coordinator) *requestReader {
+	return &requestReader{
+		coord:   c,
+		mutex:   make(chan struct{}, 1),
+		held:    map[string]error{},
+		skipped: map[string]error{},
+	}
 }
 
 // read returns the requests for a host, from a journal read that began after the call.
@@ -43,7 +49,7 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 	}
 	if r.lastRead <= stale {
 		read := r.reads.Add(1)
-		all, err := engine.Signals(ctx, r.d.Journal, r.d.rollout.ID)
+		all, err := engine.Signals(ctx, r.coord.Journal, r.coord.rollout.ID)
 		if err != nil && ctx.Err() != nil { // only this caller's context ended, so do not share the error
 			return engine.JobRequests{}, err
 		}
@@ -53,7 +59,7 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 		}
 	}
 	requests := engine.JobRequests{Cancels: slices.Clip(r.cancels), Excluded: cmp.Or(r.held[host], r.skipped[host])}
-	if cause := cmp.Or(r.stopped, r.d.checkWindDown()); cause != nil && len(r.cancels) == 0 {
+	if cause := cmp.Or(r.stopped, r.coord.checkWindDown()); cause != nil && len(r.cancels) == 0 {
 		requests.Stopped = stoppedError{cause}
 	}
 	return requests, r.lastErr
@@ -73,7 +79,7 @@ func (r *requestReader) apply(req journal.Request) {
 		r.held[host] = lifecycle.Canceled.Errorf("held %s", formatActorAndReason(req))
 	case action == ActionUnhold:
 		delete(r.held, host)
-	case r.applied < r.d.oldRequests:
+	case r.applied < r.coord.oldRequests:
 	case action == ActionSkip:
 		r.skipped[host] = lifecycle.Canceled.Errorf("skipped %s", formatActorAndReason(req))
 	case isCancelRequest(req):
@@ -87,7 +93,7 @@ type stoppedError struct{ error }
 func (e stoppedError) Unwrap() error { return e.error }
 
 func (h *hostRun) readRequests(ctx context.Context) (engine.JobRequests, error) {
-	return h.d.requests.read(ctx, h.name)
+	return h.coord.requests.read(ctx, h.name)
 }
 
 // checkMayStart returns an error if a request or Reserve forbids starting or reopening the run.
@@ -180,4 +186,53 @@ func IsRunCanceled(ctx context.Context, j journal.Journal, run, host string) (bo
 	}
 	sinceRetry := requests[min(len(requests), countRequestsBeforeRetry(records)):]
 	return slices.ContainsFunc(sinceRetry, isCancelRequest), nil
+}
+
+// pollControlRequests handles new requests to the rollout.
+func (c *coordinator) pollControlRequests(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+		c.stopRollout(errInterrupted(ctx))
+		return
+	case <-c.Stop:
+		c.stopRollout(errAskedToStop())
+		return
+	default:
+	}
+
+	requests, err := engine.Signals(ctx, c.Journal, c.rollout.ID)
+	if err != nil {
+		c.stopRollout(err)
+		return
+	}
+	for ; c.handledRequests < len(requests); c.handledRequests++ {
+		if !endsWithRetry(requests[c.handledRequests]) || c.handledRequests >= c.oldRequests {
+			c.applyControlRequest(ctx, requests[c.handledRequests])
+		}
+	}
+}
+
+func (c *coordinator) applyControlRequest(ctx context.Context, req journal.Request) {
+	s := &c.state
+	action, host, _ := strings.Cut(req.Action, " ")
+	i, known := c.index[host]
+	switch {
+	case s.consumeRecordedSkip(req, c.index):
+	case !s.applyControlRequest(req, c.index):
+		// Report the request as ignored, unless it took effect before the host began or the host's
+		// run will obey it.
+		isTooLate := known && req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning()
+		if !known || isTooLate {
+			c.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
+				Detail: fmt.Sprintf("request %q %s is ignored: the action or node is unknown, or the node has started",
+					req.Action, formatActorAndReason(req))})
+		}
+	case action == ActionUnhold:
+		c.isConfirmed = false
+	case action == ActionSkip && s.Hosts[i].canSkip():
+		c.recordHostResult(ctx, journal.Record{
+			Type: journal.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped,
+			Message: "skipped " + formatActorAndReason(req),
+		})
+	}
 }

@@ -28,10 +28,12 @@ func (c *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCu
 	if len(next.Start) == 0 || c.rollout.Reserve == nil {
 		return true
 	}
+
 	next.Start = next.Start[:1]
 	if c.turn.isTaken {
 		return true
 	}
+
 	c.turn.host = next.Start[0]
 	began := time.Now()
 	blocker, hasResponded := c.callReserve(ctx)
@@ -67,6 +69,7 @@ func (c *coordinator) callReserve(ctx context.Context) (blocker string, hasRespo
 	if !hasResponded || ctx.Err() != nil {
 		return "", false
 	}
+
 	c.turn.refusal = err
 	c.turn.counted = input.Unavailable
 	c.turn.isTaken = err != nil || blocker == ""

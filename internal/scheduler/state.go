@@ -89,11 +89,13 @@ func statusFromRecords(records []journal.Record, requests []journal.Request) (St
 			return Status{}, err
 		}
 	}
+
 	s := Status{
 		Status: journal.StatusOf(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
 		Hosts: a.initialState(), rev: len(records), requests: len(requests), FirstJob: first.Job,
 	}
 	s.Hosts.replayRecords(records)
+
 	index := s.Hosts.indexByHost()
 	for i, req := range requests {
 		isObsolete := endsWithRetry(req) && i < countRequestsBeforeRetry(records)
@@ -320,6 +322,7 @@ func (s *State) applyControlRequest(req journal.Request, index map[string]int) b
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := index[host]
 	waits := known && s.Hosts[i].isWaiting()
+
 	switch {
 	case action == ActionPause && host == "":
 		s.Paused = formatActorAndReason(req)
